@@ -12,7 +12,7 @@ import {
   type RoundOutcome,
 } from '../../protocol/documents/background-sync.ts'
 import { loadCode, oncePer } from '../core/index.ts'
-import { extendCore, getEdges, leaseClockMs as clockIncludingSleepMs } from '../core/internals.ts'
+import { leaseClockMs as clockIncludingSleepMs, extendCore, getEdges } from '../core/internals.ts'
 import type { OpenDocuments } from './open-documents.ts'
 
 /** Timers stand still while the device sleeps, so we look at the clock at least this often. */

@@ -13,10 +13,10 @@ export function callLimits(
   what: string,
   { timeoutMs = DEFAULT_TIMEOUT_MS, signal }: CallOptions = {},
   host: FeatureHost,
-  { log }: Replica,
+  { logSync }: Replica,
 ) {
   const timeoutError = () => {
-    const { cause } = log
+    const cause = logSync.connectionError
     const why = cause instanceof Error ? `: ${cause.message}` : ''
     const options = cause instanceof WaypostError ? { cause, hint: cause.hint } : { cause }
 

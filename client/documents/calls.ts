@@ -18,12 +18,7 @@ import {
   type Waypost,
   within,
 } from '../core/index.ts'
-import {
-  getEdges,
-  hasFeature,
-  isServer,
-  missingFeatureError,
-} from '../core/internals.ts'
+import { getEdges, hasFeature, isServer, missingFeatureError } from '../core/internals.ts'
 import type { DocumentMover } from '../users/index.ts'
 import type {
   DocumentOptions,
@@ -34,8 +29,8 @@ import type {
 } from './api.ts'
 import { checkSettings, type DocumentTarget, parseTarget } from './arguments.ts'
 import { syncInBackground } from './background-sync.ts'
-import { findAccess } from './find-access.ts'
 import { parseUrl } from './document-url.ts'
+import { findAccess } from './find-access.ts'
 import type { MailHistory, MailHistoryOptions } from './history/api.ts'
 import { OpenDocuments } from './open-documents.ts'
 import { type FoundDocument, openFound } from './opening.ts'

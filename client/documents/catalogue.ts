@@ -118,7 +118,7 @@ export class Catalogue {
   /** Merges this device's notes about opened documents into the catalogue. */
   async mergeNotes(): Promise<void> {
     const { storage } = this.#documents.host
-    const { doc, device } = this.replica
+    const { doc, storedCopy } = this.replica
     const items = doc.getMap<CatalogueItem>('documents')
     const notes = await storage.list(FOLDERS.opened)
 
@@ -137,9 +137,9 @@ export class Catalogue {
     }
 
     // The notes may be deleted only once the catalogue that contains them is on disk.
-    await device.commit()
+    await storedCopy.commit()
 
-    if (device.isStored && notes.length > 0) {
+    if (storedCopy.isStored && notes.length > 0) {
       await storage.commit(new Map(notes.map(([key]) => [key, undefined])))
     }
   }

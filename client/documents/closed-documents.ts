@@ -179,13 +179,13 @@ async function syncDocument(
   const replica = await documents.load(access, { doc: new Y.Doc(), schema: item?.schema ?? 0 })
   const inspect = async (document?: SyncedDocument) => ({
     isSaved: document?.synced && document.saved === 'edge',
-    problem: replica.log.confirmedProblem,
+    problem: replica.logSync.confirmedProblem,
   })
 
   const limits = { timeoutMs: SYNC_TIMEOUT_MS, waitsForDownload: true }
   const { isSaved, problem } = await runSync(documents, access, replica, limits, inspect)
 
-  if (replica.device.hasFailed) {
+  if (replica.storedCopy.hasFailed) {
     return 'storage-failed'
   }
 
@@ -193,7 +193,7 @@ async function syncDocument(
     return 'done'
   }
 
-  const outcome = judgeFailedSync({ problem, refusal: replica.log.refusal })
+  const outcome = judgeFailedSync({ problem, refusal: replica.logSync.refusal })
   if (outcome === 'retry') {
     return 'failed'
   }
@@ -206,7 +206,7 @@ async function syncDocument(
 
   // The edge has refused the document for a lasting reason. As above, we record the check so that
   // the next rounds skip it.
-  replica.device.saveCheckedDate(wallClockMs())
-  await replica.device.commit()
-  return replica.device.hasFailed ? 'storage-failed' : 'done'
+  replica.storedCopy.saveCheckedDate(wallClockMs())
+  await replica.storedCopy.commit()
+  return replica.storedCopy.hasFailed ? 'storage-failed' : 'done'
 }

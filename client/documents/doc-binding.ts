@@ -8,16 +8,16 @@
 import * as Y from 'yjs'
 import { unlessThrown } from '../../protocol/core/base/unless-thrown.ts'
 import { oncePerMicrotask } from '../core/index.ts'
-import type { DeviceLog } from './device-log.ts'
 import { diverged } from './divergence.ts'
 import type { Membership } from './membership.ts'
+import type { StoredCopy } from './stored-copy.ts'
 import type { UpdateSource } from './sync-peer.ts'
 import { applyUpdates, classifyChange } from './updates.ts'
 
 export interface DocBindingOptions {
   readonly doc: Y.Doc
   readonly membership: Membership
-  readonly device: DeviceLog
+  readonly storedCopy: StoredCopy
   /** The Yjs origin of the transactions that we start. Any other transaction is a local edit. */
   readonly origin: object
   /** Once this returns true, no more updates are applied. */
@@ -79,10 +79,10 @@ export class DocBinding {
   }
 
   apply(updates: readonly Uint8Array[], source: UpdateSource): void {
-    const { doc, device, origin, isClosed, onError } = this.#options
+    const { doc, storedCopy, origin, isClosed, onError } = this.#options
 
     // The application's server never applies a document's content.
-    if (isClosed() || device.isServerCopy || updates.length === 0) {
+    if (isClosed() || storedCopy.isServerCopy || updates.length === 0) {
       return
     }
 
@@ -99,7 +99,7 @@ export class DocBinding {
 
     // Remove the stored updates that cause the damage, so that the document can be opened again.
     if (this.#isDamaged) {
-      device.dropHarmful()
+      storedCopy.dropHarmful()
     }
   }
 

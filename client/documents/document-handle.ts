@@ -37,7 +37,7 @@ export function connectHandles(
   { ownsDoc }: { readonly ownsDoc: boolean },
 ): void {
   const { doc } = document
-  document.markOpenedByApplication()
+  document.wasOpenedByApplication = true
   documentsByDoc.set(doc, document)
 
   const updateState = () => {

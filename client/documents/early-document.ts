@@ -17,17 +17,17 @@ import type { WaypostError } from '../../protocol/core/base/errors.ts'
 import { Listeners, OpenHandle } from '../core/index.ts'
 import type { EarlyStorage, SharedResource } from '../core/internals.ts'
 import type { DocumentEvents, Role, SharedDocument } from './api.ts'
-import { DeviceLog, type DeviceLogOptions, TAB_ID_BYTES } from './device-log.ts'
 import { diverged, openDiscardChannel } from './divergence.ts'
 import { DocumentPresence } from './presence.ts'
 import { isVoluntarySignOut, problemError, unsavedEditsError } from './problems.ts'
+import { StoredCopy, type StoredCopyOptions, TAB_ID_BYTES } from './stored-copy.ts'
 import { applyUpdates } from './updates.ts'
 
 export interface StoredContent {
   readonly id: string
   readonly role: Role
   readonly doc: Y.Doc
-  readonly device: DeviceLog
+  readonly storedCopy: StoredCopy
   readonly roster: readonly Uint8Array[]
 }
 
@@ -36,7 +36,7 @@ export async function readContent(
   { storage, suite }: EarlyStorage,
   id: string,
 ): Promise<StoredContent | undefined> {
-  const device = new DeviceLog({
+  const storedCopy = new StoredCopy({
     storage,
     name: id,
     tab: toBase64url(suite.random(TAB_ID_BYTES)),
@@ -45,8 +45,8 @@ export async function readContent(
     freeStorage: async () => false, // Until the client runs, we delete nothing to make space.
   })
 
-  const { roster, updates } = await device.load()
-  const { role } = device
+  const { roster, updates } = await storedCopy.load()
+  const { role } = storedCopy
   if (role === undefined || updates.length === 0) {
     return undefined
   }
@@ -58,7 +58,7 @@ export async function readContent(
     return undefined // A harmful update has damaged the Y.Doc. Only a replica can repair that.
   }
 
-  return { id, role, doc, device, roster }
+  return { id, role, doc, storedCopy, roster }
 }
 
 type EarlyState =
@@ -74,7 +74,7 @@ export class EarlyDocument {
   readonly role: Role
   readonly doc: Y.Doc
   readonly presence = new DocumentPresence()
-  readonly device: DeviceLog
+  readonly storedCopy: StoredCopy
   readonly roster: readonly Uint8Array[]
   readonly events = new Listeners<{ change(): void }>('early document', ['change'])
   readonly #storage: EarlyStorage
@@ -88,16 +88,16 @@ export class EarlyDocument {
   #placeholder: OpenHandle<DocumentEvents> | undefined
   #error: WaypostError | undefined
 
-  constructor(storage: EarlyStorage, { id, role, doc, device, roster }: StoredContent) {
+  constructor(storage: EarlyStorage, { id, role, doc, storedCopy, roster }: StoredContent) {
     this.id = id
     this.role = role
     this.doc = doc
-    this.device = device
+    this.storedCopy = storedCopy
     this.roster = roster
     this.#storage = storage
 
     doc.on('update', this.#storeEdit)
-    device.setCommitListener(() => this.#updateStatus())
+    storedCopy.setCommitListener(() => this.#updateStatus())
     void storage.ended.then((error) => this.end(error))
     this.#discardChannel = openDiscardChannel(storage.network, storage.identityId, id)
     this.#discardChannel?.addEventListener('message', () => this.#discard())
@@ -117,11 +117,11 @@ export class EarlyDocument {
       return 'memory'
     }
 
-    if (this.device.pending.size === 0) {
+    if (this.storedCopy.pending.size === 0) {
       return 'edge'
     }
 
-    return this.device.isStored ? 'device' : 'memory'
+    return this.storedCopy.isStored ? 'device' : 'memory'
   }
 
   get error(): WaypostError | undefined {
@@ -149,7 +149,7 @@ export class EarlyDocument {
     this.#referenceCount--
 
     if (this.#referenceCount > 0) {
-      return this.device.commit()
+      return this.storedCopy.commit()
     }
 
     // This was the last one. After a handover, the client's document looks after the edits.
@@ -158,10 +158,10 @@ export class EarlyDocument {
     }
 
     await Promise.all([this.end(), this.#placeholder?.close()])
-    await this.device.commit()
+    await this.storedCopy.commit()
 
     // Edits that the user has given up, by discarding them or by signing out, are no loss.
-    const isGivenUp = this.device.isFrozen || isVoluntarySignOut(this.#error)
+    const isGivenUp = this.storedCopy.isFrozen || isVoluntarySignOut(this.#error)
     if (this.saved === 'memory' && !isGivenUp) {
       throw unsavedEditsError(this.#error)
     }
@@ -178,8 +178,8 @@ export class EarlyDocument {
   }
 
   /** Switches to the client's storage connection and closes ours, while the replica is loading. */
-  async moveTo(client: Pick<DeviceLogOptions, 'storage' | 'freeStorage'>): Promise<void> {
-    await this.device.moveTo(client)
+  async moveTo(client: Pick<StoredCopyOptions, 'storage' | 'freeStorage'>): Promise<void> {
+    await this.storedCopy.moveTo(client)
     await this.#storage.close()
   }
 
@@ -198,7 +198,7 @@ export class EarlyDocument {
 
     this.#error = error ?? this.#error
     this.#stop('ended')
-    await this.device.commit()
+    await this.storedCopy.commit()
     await this.#storage.close()
   }
 
@@ -217,7 +217,7 @@ export class EarlyDocument {
     if (this.role === 'read') {
       diverged.add(this.doc)
     } else {
-      this.device.addPending(update)
+      this.storedCopy.addPending(update)
     }
 
     this.#updateStatus()
@@ -225,21 +225,21 @@ export class EarlyDocument {
 
   #discard(): void {
     diverged.add(this.doc)
-    void this.device.freeze()
+    void this.storedCopy.freeze()
     void this.end(problemError('discarded'))
   }
 
   #updateStatus(): void {
     const problem = this.#problem
     if (this.#state === 'open' && problem !== this.#error?.code) {
-      this.#error = problem && problemError(problem, this.device.failure)
+      this.#error = problem && problemError(problem, this.storedCopy.failure)
     }
 
     this.events.emit('change')
   }
 
   get #problem(): 'storage-failed' | 'read-only' | undefined {
-    if (this.device.hasFailed) {
+    if (this.storedCopy.hasFailed) {
       return 'storage-failed'
     }
 

@@ -19,7 +19,10 @@ import { MARK, SUCCESSOR_MARKS } from './storage-keys.ts'
  * Call this only while the catalogue is synced, so that it cannot overwrite what other devices have
  * recorded.
  */
-export async function inherit(documents: OpenDocuments, { doc, device }: Replica): Promise<void> {
+export async function inherit(
+  documents: OpenDocuments,
+  { doc, storedCopy }: Replica,
+): Promise<void> {
   const { host } = documents
 
   // A document's id is normally derived from the identity and the document's name. An inherited
@@ -48,10 +51,10 @@ export async function inherit(documents: OpenDocuments, { doc, device }: Replica
   }
 
   doc.getMap('flags').set('isInherited', true)
-  await device.commit() // `device` is this device's stored copy of the catalogue.
+  await storedCopy.commit() // `device` is this device's stored copy of the catalogue.
 
   // If the copy could not be stored, the next read of the catalogue makes it again.
-  if (device.isStored) {
+  if (storedCopy.isStored) {
     await host.storage.commit(new Map([[doneKey, MARK]]))
   }
 }

@@ -17,13 +17,13 @@ import {
 } from '../../protocol/documents/frames.ts'
 import { LIVE_BYTES_MAX, LIVE_PERIOD_MS } from '../../protocol/documents/limits.ts'
 import type { Time } from '../core/internals.ts'
-import type { DeviceLog } from './device-log.ts'
 import type { LogSync } from './log-sync.ts'
 import type { Membership } from './membership.ts'
 import type { PeerSync } from './peer-sync.ts'
 import { mergeOldest } from './pending-updates.ts'
 import type { OutgoingPresence, PresenceSync } from './presence-sync.ts'
 import { SocketSweeper } from './socket-sweeper.ts'
+import type { StoredCopy } from './stored-copy.ts'
 import { throttle } from './throttle.ts'
 import { mergeInHalves } from './updates.ts'
 
@@ -34,7 +34,7 @@ interface Options {
   readonly time: Time
   readonly membership: Membership
   /** This device's copy of the log, with the local edits that are not in the log yet. */
-  readonly device: DeviceLog
+  readonly storedCopy: StoredCopy
   readonly appendSchedule: Pick<AppendSchedule, 'setOtherClientCount'>
   /** Owns the socket. Its `idle` resolves once its queued work, such as reading, has finished. */
   readonly logSync: Pick<LogSync, 'send' | 'mayShareEdits' | 'idle'>
@@ -124,7 +124,7 @@ export class LiveFrames {
   /** In a `joined` frame, `number` counts the other clients. In the rest, it is an address. */
   async receive({ kind, number, payload }: DocumentFrame): Promise<void> {
     // The application's server never applies a document's content.
-    if (this.#options.device.isServerCopy) {
+    if (this.#options.storedCopy.isServerCopy) {
       return
     }
 
@@ -224,7 +224,7 @@ export class LiveFrames {
 
     // Send the joining client the edits that are not in the log yet, because later live edits
     // depend on them.
-    const edits = this.#options.device.pending
+    const edits = this.#options.storedCopy.pending
     const pending = edits.size > 0 ? mergeOldest(edits.values()) : undefined
     if (pending !== undefined) {
       this.#sendEdits([pending])

@@ -29,7 +29,7 @@ interface ListOwner {
   reportChanges(): void
   changeRoster(what: string, build: RosterTask['build'], options?: CallOptions): Promise<void>
   /** Runs the work under the call's timeout and signal. `what` names the call in errors. */
-  within<Result>(
+  runCall<Result>(
     what: string,
     work: (limits: CallOptions) => Promise<Result>,
     options?: CallOptions,
@@ -88,11 +88,11 @@ export class MemberList implements DocumentMembers {
   }
 
   add(who: UserOrPeer, role: Role, options?: CallOptions): Promise<void> {
-    return this.#document.within('add', (limits) => this.#add(who, role, limits), options)
+    return this.#document.runCall('add', (limits) => this.#add(who, role, limits), options)
   }
 
   remove(who: UserOrPeer, options?: CallOptions): Promise<void> {
-    return this.#document.within('remove', (limits) => this.#remove(who, limits), options)
+    return this.#document.runCall('remove', (limits) => this.#remove(who, limits), options)
   }
 
   list(): DocumentMember[] {

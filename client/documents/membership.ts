@@ -31,8 +31,8 @@ import {
 import { DocumentRoster } from '../../protocol/documents/roster.ts'
 import type { RosterSlot } from '../../protocol/documents/roster-slot.ts'
 import type { DocumentAccess, GroupAccess } from './access-types.ts'
-import type { DeviceLog } from './device-log.ts'
 import { beginBody, RosterChanges, type SignOptions } from './roster-changes.ts'
+import type { StoredCopy } from './stored-copy.ts'
 
 export class Membership {
   readonly roster = new DocumentRoster()
@@ -46,7 +46,7 @@ export class Membership {
   readonly wantsUndelete: boolean
   readonly former: readonly MemberKeys[]
   readonly #suite: Suite
-  readonly #device: DeviceLog
+  readonly #storedCopy: StoredCopy
   #self: MemberKeys
   #group: GroupAccess | undefined
   #invitation: MemberKeys | undefined
@@ -59,10 +59,10 @@ export class Membership {
   /** The hash of the last edit that this tab signed. */
   #lastEditHash = ZERO_HASH
 
-  constructor(suite: Suite, access: DocumentAccess, device: DeviceLog) {
+  constructor(suite: Suite, access: DocumentAccess, storedCopy: StoredCopy) {
     const { id, self, invitation, former = [], room, group } = access
     this.signatures = new EntrySignatures(suite, id, this.roster)
-    this.changes = new RosterChanges(suite, this, device)
+    this.changes = new RosterChanges(suite, this, storedCopy)
     this.#self = self
     this.#group = group
     this.room = room
@@ -71,7 +71,7 @@ export class Membership {
     this.former = former
     this.#invitation = invitation
     this.#suite = suite
-    this.#device = device
+    this.#storedCopy = storedCopy
   }
 
   // ---- this client's role and keys --------------------------------------------------------------
@@ -261,7 +261,7 @@ export class Membership {
 
   #save(entries: readonly LogEntry[]): void {
     for (const entry of entries) {
-      this.#device.saveRosterEntry(entry.version, encodeLogEntry(entry).slice())
+      this.#storedCopy.saveRosterEntry(entry.version, encodeLogEntry(entry).slice())
     }
   }
 
@@ -272,7 +272,7 @@ export class Membership {
     }
 
     this.#confirmedVersion = version
-    this.#device.saveConfirmedHash(this.roster.hashAt(version))
+    this.#storedCopy.saveConfirmedHash(this.roster.hashAt(version))
   }
 
   /**

@@ -197,8 +197,8 @@ export class OpenDocuments {
     try {
       this.host.signal.throwIfAborted()
       limits?.signal?.throwIfAborted()
-      replica.device.saveRole(document.role)
-      replica.log.connect()
+      replica.storedCopy.saveRole(document.role)
+      replica.logSync.connect()
 
       if (!canOpenOffline(replica.membership)) {
         await waitForAdmission(document, access, limits)
@@ -235,23 +235,23 @@ export class OpenDocuments {
   /** Records on this device what the replica learns about its access, and reports its status. */
   #followChanges(access: DocumentAccess, document: SyncedDocument, opened: OpenDocument): void {
     const { replica } = opened
-    const { device, log } = replica
+    const { storedCopy, logSync } = replica
     let hasHandledLossOfAccess = false
     let wasSynced = false
 
     replica.setChangeListener(() => {
       if (document.synced && !wasSynced) {
-        device.saveCheckedDate(wallClockMs())
+        storedCopy.saveCheckedDate(wallClockMs())
       }
 
       wasSynced = document.synced
-      device.saveRole(document.role)
+      storedCopy.saveRole(document.role)
 
-      const { problem } = log
+      const { problem } = logSync
       if (problem === 'deleted' && !hasHandledLossOfAccess) {
         // The application has asked for the erasure if it has called `delete()`, or has called
         // `discardUnsent()`, which freezes the stored copy.
-        const isRequested = document.isDeleting || device.isFrozen
+        const isRequested = document.isDeleting || storedCopy.isFrozen
         hasHandledLossOfAccess = this.#eraseCopy(access, replica, { isRequested })
       }
 
@@ -289,7 +289,9 @@ export class OpenDocuments {
   /** Appends the pending edits of all open documents without the usual delay. */
   sendNow(): Promise<unknown> {
     return Promise.all(
-      [...this.#documents.values()].map(({ replica }) => replica.log.sendDue({ isUrgent: true })),
+      [...this.#documents.values()].map(({ replica }) =>
+        replica.logSync.sendDue({ isUrgent: true }),
+      ),
     )
   }
 
@@ -299,7 +301,7 @@ export class OpenDocuments {
 
   /** True if an open document is responsible for the pending update with this storage key. */
   isSending(key: string): boolean {
-    return [...this.#documents.values()].some(({ replica }) => replica.device.pending.has(key))
+    return [...this.#documents.values()].some(({ replica }) => replica.storedCopy.pending.has(key))
   }
 
   // ---- closing ----------------------------------------------------------------------------------
@@ -344,7 +346,7 @@ export class OpenDocuments {
     const { lossError } = document
     if (lossError !== undefined) {
       this.#unreportedLosses.set(document.id, lossError)
-    } else if (document.hasHandles && document.saved !== 'edge') {
+    } else if (document.wasOpenedByApplication && document.saved !== 'edge') {
       this.#onClosedWithUnsentEdits?.()
     }
   }
@@ -406,12 +408,12 @@ export class OpenDocuments {
    */
   #eraseCopy(
     access: DocumentAccess,
-    { id, device }: Replica,
+    { id, storedCopy }: Replica,
     { isRequested }: { isRequested: boolean },
   ): boolean {
-    const isLogEmpty = device.rows.length === 0
+    const isLogEmpty = storedCopy.rows.length === 0
     const keepsUnsent = isLogEmpty && !isRequested
-    if (keepsUnsent && device.pending.size > 0) {
+    if (keepsUnsent && storedCopy.pending.size > 0) {
       return false
     }
 
@@ -421,7 +423,7 @@ export class OpenDocuments {
       folders.push(FOLDERS.pending)
     }
 
-    this.#erasures = Promise.all([this.#erasures, device.freeze()])
+    this.#erasures = Promise.all([this.#erasures, storedCopy.freeze()])
       .then(async () => {
         await eraseStoredCopy(this.host.storage, id, folders)
         this.notes.add(access, { isDeleted: true, deletedAtMs: wallClockMs() })

@@ -182,15 +182,15 @@ async function loadReplica(
   const item = { schema, openedAtMs: Date.now(), ...origin }
 
   const recordInCatalogue = () => {
-    const { membership, log, device } = replica
-    const lacksAccess = membership.role === undefined || ACCESS_PROBLEMS.includes(log.problem)
+    const { membership, logSync, storedCopy } = replica
+    const lacksAccess = membership.role === undefined || ACCESS_PROBLEMS.includes(logSync.problem)
     if (lacksAccess) {
       return
     }
 
     documents.notes.add(access, {
       ...item,
-      bytes: device.rows.reduce((sum, { update }) => sum + update.length, 0),
+      bytes: storedCopy.rows.reduce((sum, { update }) => sum + update.length, 0),
       isUnlisted: !listed,
       isRemoved: false,
       isDeleted: false,

@@ -1,5 +1,5 @@
 // Merges a document's *pending* updates, which are the Yjs updates that this device has not seen in
-// the edge's log yet. device-log.ts stores them. A merge is used only if it provably contains all
+// the edge's log yet. stored-copy.ts stores them. A merge is used only if it provably contains all
 // of its parts.
 
 import { unlessThrown } from '../../protocol/core/base/unless-thrown.ts'

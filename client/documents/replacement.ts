@@ -175,7 +175,7 @@ async function move(
   )
   const self = await deriveMemberKeys(host, id, next.identity)
   const replica = await documents.load({ id, self, former }, { doc: new Y.Doc(), schema })
-  const { membership, log } = replica
+  const { membership, logSync } = replica
   const { roster } = membership
 
   const { promise, resolve, reject } = Promise.withResolvers<MoveOutcome>()
@@ -187,10 +187,10 @@ async function move(
   replica.setChangeListener(() => {
     // Only an admin can *rotate* a document's keys, so that the old identity can read no more.
     const willRotate =
-      membership.slot?.role === 'admin' && !isUnopened && log.rotationResult !== 'not-allowed'
+      membership.slot?.role === 'admin' && !isUnopened && logSync.rotationResult !== 'not-allowed'
 
     const { needsNewKeys, isDeleted } = roster
-    const { problem, refusal } = log
+    const { problem, refusal } = logSync
     const progress = { hasMoved: hasMoved(), needsNewKeys, isDeleted, willRotate, problem, refusal }
 
     const outcome = judgeMove(progress)
@@ -204,7 +204,7 @@ async function move(
   })
 
   try {
-    log.connect()
+    logSync.connect()
     return await within(
       `moving the document ${formatUrl({ id })}`,
       { closed: host.signal, timeoutMs: STEP_TIMEOUT_MS },
@@ -223,7 +223,7 @@ async function move(
         { id },
         { isRemoved: !hasMoved(), isDeleted: true, deletedAtMs: wallClockMs() },
       )
-    } else if (log.problem === 'removed') {
+    } else if (logSync.problem === 'removed') {
       documents.notes.add({ id }, { isRemoved: true, isDeleted: false })
     }
 

@@ -7,10 +7,12 @@ import type { Replica } from './replica.ts'
 
 /** Returns the most serious problem, if there are several. */
 export function findProblem(replica: Replica): DocumentProblem | undefined {
-  const { logSync, device } = replica
-  const storageProblem = device.hasFailed ? 'storage-failed' : undefined
+  const { logSync, storedCopy } = replica
+  const storageProblem = storedCopy.hasFailed ? 'storage-failed' : undefined
 
-  return findPermanentProblem(replica) ?? storageProblem ?? logSync.problem ?? findReaderProblem(replica)
+  return (
+    findPermanentProblem(replica) ?? storageProblem ?? logSync.problem ?? findReaderProblem(replica)
+  )
 }
 
 /**
@@ -22,7 +24,8 @@ export function findSyncError(replica: Replica): WaypostError | undefined {
 
   // `logSync.problem` may rest on stored data, such as a role that has changed since. That must not
   // fail a call, so we use only what a connection to the edge has confirmed.
-  const problem = findPermanentProblem(replica) ?? logSync.confirmedProblem ?? findReaderProblem(replica)
+  const problem =
+    findPermanentProblem(replica) ?? logSync.confirmedProblem ?? findReaderProblem(replica)
   if (problem === undefined) {
     return undefined
   }
@@ -37,7 +40,11 @@ export function findSyncError(replica: Replica): WaypostError | undefined {
 }
 
 /** Returns a problem that reconnecting cannot solve. */
-function findPermanentProblem({ logSync, isDamaged, isDiscarded }: Replica): DocumentProblem | undefined {
+function findPermanentProblem({
+  logSync,
+  isDamaged,
+  isDiscarded,
+}: Replica): DocumentProblem | undefined {
   if (logSync.problem === 'deleted') {
     return 'deleted'
   }

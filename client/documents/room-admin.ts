@@ -77,7 +77,7 @@ export async function withRoomRoster<Result>(
 ): Promise<Result> {
   const host = getFeatureHost(waypost, 'documents')
   const { replica, document } = await connectCurrent(host, room, { isRosterOnly: true })
-  const { membership, log } = replica
+  const { membership, logSync } = replica
 
   const roster: RoomRoster = {
     get epoch() {
@@ -95,7 +95,7 @@ export async function withRoomRoster<Result>(
   }
 
   try {
-    if (!log.isSynced) {
+    if (!logSync.isSynced) {
       throw document.syncError
     }
 
@@ -135,7 +135,7 @@ async function connectCurrent(
   { isRosterOnly }: { readonly isRosterOnly: boolean },
 ): Promise<CurrentDocument> {
   const documents = OpenDocuments.of(host)
-  const key = FOLDERS.successor + room
+  const key = FOLDERS.deletedRoomDocumentCount + room
   const stored = await host.storage.get(key)
   const deletedCount = stored === undefined ? 0 : decode(u64, stored)
 
@@ -147,17 +147,17 @@ async function connectCurrent(
 
     const replica = await documents.load(access, { doc: new Y.Doc(), schema: 0, isRosterOnly })
     const document = await documents.connect(access, replica)
-    const { log } = replica
+    const { logSync } = replica
 
     try {
-      const hasAnswer = () => log.isSynced || log.confirmedProblem !== undefined
+      const hasAnswer = () => logSync.isSynced || logSync.confirmedProblem !== undefined
       await document.until("reading a room's document", hasAnswer)
     } catch (error) {
       await document.close()
       throw error
     }
 
-    if (!log.isDeletedForGood) {
+    if (!logSync.isDeletedForGood) {
       return { access, replica, document, isSuccessor }
     }
 

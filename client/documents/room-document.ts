@@ -58,9 +58,13 @@ export async function roomAccess(
   key ??= await fetchKey(documents, room.name, {})
 
   if (id !== undefined && !equalBytes(id, toBytes(key.id))) {
-    throw new WaypostError('not-allowed', `this device has no key for that document of the room`, {
-      hint: "Open it with the room's password.",
-    })
+    throw new WaypostError(
+      'not-allowed',
+      `this storedCopy has no key for that document of the room`,
+      {
+        hint: "Open it with the room's password.",
+      },
+    )
   }
 
   const { self, group } = await deriveGroupAccess(documents, room.name, key)

@@ -65,7 +65,7 @@ export class RoomLog {
    * good, and its log is still empty.
    */
   get isUnusedSuccessor(): boolean {
-    return this.#isSuccessor && this.#replica.device.position.seq === 0
+    return this.#isSuccessor && this.#replica.storedCopy.position.seq === 0
   }
 
   /** Rejects if the document is deleted or out of reach. */
@@ -167,7 +167,9 @@ export class RoomLog {
 
     signal.throwIfAborted()
 
-    const isStored = await this.#replica.logSync.serverWriter.tryAppend(mergeInHalves(batch.updates))
+    const isStored = await this.#replica.logSync.serverWriter.tryAppend(
+      mergeInHalves(batch.updates),
+    )
     if (isStored) {
       return undefined
     }

@@ -30,7 +30,7 @@ import {
 import { DOCUMENT_MEMBERS_MAX } from '../../protocol/documents/limits.ts'
 import type { DocumentRoster } from '../../protocol/documents/roster.ts'
 import { invitationExpiresAtMs, type RosterSlot } from '../../protocol/documents/roster-slot.ts'
-import type { DeviceLog } from './device-log.ts'
+import type { StoredCopy } from './stored-copy.ts'
 
 /**
  * When members are removed, at most this number of their log entries stay valid. The other entries
@@ -71,13 +71,13 @@ export class RosterChanges {
   readonly #suite: Suite
   readonly #member: SigningMember
   readonly #roster: DocumentRoster
-  readonly #device: DeviceLog
+  readonly #storedCopy: StoredCopy
 
-  constructor(suite: Suite, member: SigningMember, device: DeviceLog) {
+  constructor(suite: Suite, member: SigningMember, storedCopy: StoredCopy) {
     this.#suite = suite
     this.#member = member
     this.#roster = member.roster
-    this.#device = device
+    this.#storedCopy = storedCopy
   }
 
   async invite(
@@ -309,15 +309,15 @@ export class RosterChanges {
    * content (`isRosterOnly`). It then lists them all, and each device detects the harmful ones.
    */
   #findRetainedHashes(remainingNumbers: readonly number[]): Uint8Array[] {
-    const device = this.#device
-    device.dropHarmful()
+    const storedCopy = this.#storedCopy
+    storedCopy.dropHarmful()
 
     // An earlier rotation has already listed the entries of the members that had left by then.
     const isDeparting = (signer: number) =>
       !remainingNumbers.includes(signer) && !this.#roster.isRotatedOut(signer)
 
-    return device.rows
-      .filter(({ update }) => update.length > 0 || device.isRosterOnly)
+    return storedCopy.rows
+      .filter(({ update }) => update.length > 0 || storedCopy.isRosterOnly)
       .filter(({ source }) => isDeparting(source.signer))
       .slice(0, RETAINED_ENTRIES_MAX)
       .map(({ source }) => source.hash)

@@ -5,11 +5,12 @@
 import { encodeLogEntry, type LogEntry, splitIntoRuns } from '../../protocol/documents/entry.ts'
 import type { RequestResult } from '../../protocol/documents/frames.ts'
 import { PROBLEM_BY_RESULT, type SyncProblem } from '../../protocol/documents/sync-state.ts'
-import { type LogConnection, SyncFailure } from './log-connection.ts'
+import type { LogConnection } from './log-connection.ts'
 import { refusedChangeError } from './sync-errors.ts'
+import { SyncFailure } from './sync-failure.ts'
 import type { LogSyncOptions, RosterTask } from './sync-types.ts'
 
-type Options = Pick<LogSyncOptions, 'membership' | 'device' | 'dateMs' | 'onConflictChange'>
+type Options = Pick<LogSyncOptions, 'membership' | 'storedCopy' | 'dateMs' | 'onConflictChange'>
 
 export class RosterWriter {
   readonly #options: Options
@@ -136,7 +137,7 @@ export class RosterWriter {
 
   /** We say how far we have read, because the edge refuses a removal unless that is everything. */
   #append(connection: LogConnection, entry: LogEntry): Promise<RequestResult | undefined> {
-    return connection.append(entry, { unreadSeq: this.#options.device.position.seq + 1 })
+    return connection.append(entry, { unreadSeq: this.#options.storedCopy.position.seq + 1 })
   }
 
   // ---- keeping the edge's roster and ours the same ----------------------------------------------

@@ -7,8 +7,8 @@
 
 import { orAborted } from '../../protocol/core/base/promises.ts'
 import { Coverage } from './coverage.ts'
-import type { DeviceLog } from './device-log.ts'
 import type { LogConnection } from './log-connection.ts'
+import type { StoredCopy } from './stored-copy.ts'
 
 interface SyncCall {
   /** The edits that the call waits for. A `Coverage` is a set of the ids of Yjs edits. */
@@ -19,11 +19,11 @@ interface SyncCall {
 }
 
 export class SyncCalls {
-  readonly #device: DeviceLog
+  readonly #storedCopy: StoredCopy
   readonly #calls = new Set<SyncCall>()
 
-  constructor(device: DeviceLog) {
-    this.#device = device
+  constructor(storedCopy: StoredCopy) {
+    this.#storedCopy = storedCopy
   }
 
   /** True if a call waits for edits that are not in the log yet. */
@@ -92,7 +92,7 @@ export class SyncCalls {
   }
 
   #addPendingEdits({ editIds }: SyncCall): void {
-    for (const { coverage } of this.#device.pending.values()) {
+    for (const { coverage } of this.#storedCopy.pending.values()) {
       editIds.add(coverage)
     }
   }

@@ -3,7 +3,11 @@
 
 import { WireError } from '../../protocol/core/base/bytes.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
-import type { Interruption, SyncRefusal, WriteProblem } from '../../protocol/documents/sync-state.ts'
+import type {
+  Interruption,
+  SyncRefusal,
+  WriteProblem,
+} from '../../protocol/documents/sync-state.ts'
 import { SyncFailure } from './sync-failure.ts'
 
 /** Describes how a failed sync task ends its connection. With no `problem`, we just reconnect. */

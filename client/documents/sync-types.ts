@@ -10,8 +10,8 @@ import type { LogEntry } from '../../protocol/documents/entry.ts'
 import type { DocumentFrame } from '../../protocol/documents/frames.ts'
 import type { SyncRefusal } from '../../protocol/documents/sync-state.ts'
 import type { Time } from '../core/internals.ts'
-import type { DeviceLog } from './device-log.ts'
 import type { Membership } from './membership.ts'
+import type { StoredCopy } from './stored-copy.ts'
 
 export interface SocketListener {
   /** Prepares for a connection attempt, and returns the first frame to send. */
@@ -46,7 +46,7 @@ export interface LogSyncOptions extends SyncPorts {
   readonly schema: number
   readonly membership: Membership
   /** This device's copy of the log. */
-  readonly device: DeviceLog
+  readonly storedCopy: StoredCopy
   /** Decides when our edits are appended to the log. */
   readonly appendSchedule: AppendSchedule
   /** Returns the content of the Y.Doc that is not in the log yet. */

@@ -121,7 +121,7 @@ export class SyncedDocument extends DocumentStatus {
    * events to emit and whether to look the members up again.
    */
   get #fingerprints() {
-    const problems = `${this.problem} ${this.#replica.log.confirmedProblem}`
+    const problems = `${this.problem} ${this.#replica.logSync.confirmedProblem}`
     const status = `${this.role} ${this.synced} ${this.saved} ${problems} ${this.hasEnded}`
     const { version } = this.#replica.membership.roster
     const members = `${version} ${this.hasLostAccess} ${this.members.userIdsFingerprint}`
@@ -147,7 +147,7 @@ export class SyncedDocument extends DocumentStatus {
 
   async sync(options: CallOptions = {}): Promise<void> {
     checkOptions('sync', options, ['timeoutMs', 'signal'])
-    await this.whileSyncable(options, (signal) => this.#replica.log.sync(signal))
+    await this.whileSyncable(options, (signal) => this.#replica.logSync.sync(signal))
 
     if (this.evictionError !== undefined) {
       throw this.evictionError
@@ -178,7 +178,7 @@ export class SyncedDocument extends DocumentStatus {
   // ---- versions and deletion --------------------------------------------------------------------
 
   versionAt(date: Date, options?: CallOptions): Promise<DocumentVersion> {
-    return downloadVersion(this, this.#replica.log, date, options)
+    return downloadVersion(this, this.#replica.logSync, date, options)
   }
 
   restore(version: DocumentVersion, options?: CallOptions): Promise<void> {

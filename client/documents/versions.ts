@@ -19,7 +19,7 @@ export interface VersionedDocument {
   /** Resolves once the condition holds. `what` names the call in errors. */
   until(what: string, condition: () => boolean, limits: CallOptions): Promise<void>
   /** Runs the work under the timeout and the signal of `options`. */
-  within<Result>(
+  runCall<Result>(
     what: string,
     work: (limits: CallOptions) => Promise<Result>,
     options?: CallOptions,
@@ -50,7 +50,7 @@ export async function downloadVersion(
     }
   }
 
-  const { updates, savedAtMs } = await document.within('versionAt', download, options)
+  const { updates, savedAtMs } = await document.runCall('versionAt', download, options)
 
   const doc = new Doc()
   applyUpdates(doc, updates)
@@ -86,5 +86,5 @@ export async function restoreVersion(
     await document.sync(limits)
   }
 
-  await document.within('restore', replaceContent, options)
+  await document.runCall('restore', replaceContent, options)
 }

@@ -45,7 +45,7 @@ async function setUp(settings: Partial<SimulatedDocument['edge']['settings']> = 
   /** Mallory replaces the log, and keeps her own device from repairing it. */
   async function forge(content: Uint8Array, options?: { isSealed?: boolean; row?: number }) {
     const before = edge.server.log.checkpoint.seq
-    replica(mallory).device.addPending = () => {}
+    replica(mallory).storedCopy.addPending = () => {}
     mallory.appendEdit(replica(mallory), EMPTY_STATE)
     await document.pass(2_000)
     mallory.appendCheckpoint(replica(mallory), content, options)
@@ -56,7 +56,7 @@ async function setUp(settings: Partial<SimulatedDocument['edge']['settings']> = 
   async function textAt(dateMs: number, device = ada) {
     const [version] = await Promise.all([
       replica(device)
-        .log.readVersion(Math.ceil(dateMs))
+        .logSync.readVersion(Math.ceil(dateMs))
         .catch((error) => error),
       document.pass(5_000),
     ])
@@ -186,12 +186,12 @@ describe('a false checkpoint', () => {
     for (let round = 0; round < 10; round++) {
       await forge(EMPTY_STATE)
       await document.pass(REMOVAL_PAUSE_MS)
-      void replica(ada).log.sync(new AbortController().signal)
+      void replica(ada).logSync.sync(new AbortController().signal)
       await document.pass(REMOVAL_PAUSE_MS)
     }
 
     expect(edge.server.log.head.total - totalBefore).toBeLessThan(5 * MIB)
-    expect(replica(ada).log.problem).toBe('quota')
+    expect(replica(ada).logSync.problem).toBe('quota')
 
     await remove(mallory)
     await document.settle([ada])
@@ -295,7 +295,7 @@ describe('key envelopes', () => {
     const phone = new SimulatedDevice(document, 'phone', bob.access)
     await phone.openTab()
     await document.pass(5_000)
-    expect(replica(phone).log.refusal?.error.code).toBe('unverified')
+    expect(replica(phone).logSync.refusal?.error.code).toBe('unverified')
 
     await reopen(ada)
     await document.settle([phone])

@@ -50,7 +50,7 @@ async function moveAway(
   const host = getFeatureHost(waypost, 'documents')
   const access = { id, self: await memberKeys(host.suite, host.suite.random(32)), former: [former] }
   const replica = await OpenDocuments.of(host).load(access, { doc: new Y.Doc(), schema: 0 })
-  replica.log.connect()
+  replica.logSync.connect()
   await expect.poll(() => replica.membership.slot).toBeDefined()
   await replica.close()
 

@@ -3,8 +3,8 @@
 
 import { expect, it } from 'vitest'
 import * as Y from 'yjs'
-import type { SyncPeer } from '../../client/documents/peer-sync.ts'
 import type { Replica } from '../../client/documents/replica.ts'
+import type { SyncPeer } from '../../client/documents/sync-peer.ts'
 import type { LogClient } from '../../durable-objects/documents/log-client.ts'
 import { encodeCbor } from '../../protocol/core/base/cbor.ts'
 import { DAY_MS, MIB, NO_BYTES } from '../../protocol/core/base/units.ts'
@@ -63,11 +63,11 @@ it.each(['stays open', 'is opened again'])(
   'a reader that signs two entries for one version cannot break a document that %s',
   async (how) => {
     const { document, edge, ada, eve } = await create('read')
-    const { membership, log } = replicaOf(eve)
+    const { membership, logSync } = replicaOf(eve)
     edge.unreachable.add(ada.name)
     edge.cut(ada.name)
     sendByLink(eve, ada, await membership.sign('leave', NO_BYTES))
-    log.send(
+    logSync.send(
       documentFrame(
         'append',
         0,
@@ -86,14 +86,14 @@ it.each(['stays open', 'is opened again'])(
 
 it('a member that keeps resending a conflicting roster entry cannot stop others from saving edits or rotating the keys', async () => {
   const { document, edge, ada, eve } = await create('read')
-  const { membership, log } = replicaOf(eve)
+  const { membership, logSync } = replicaOf(eve)
   const [forPeers, forEdge] = [
     await membership.sign('leave', NO_BYTES),
     await membership.sign('leave', NO_BYTES, { schema: 1 }),
   ]
   edge.unreachable.add(ada.name)
   edge.cut(ada.name)
-  log.send(documentFrame('append', 0, encodeLogEntry(forEdge)))
+  logSync.send(documentFrame('append', 0, encodeLogEntry(forEdge)))
   await document.pass(1_000)
   edge.unreachable.clear()
   bodyOf(ada).insert(0, 'a')
@@ -103,8 +103,8 @@ it('a member that keeps resending a conflicting roster entry cannot stop others 
     await document.pass(200)
   }
 
-  const { device, membership: adas } = replicaOf(ada)
-  expect({ unsaved: device.pending.size, epoch: adas.roster.epoch }).toEqual({
+  const { storedCopy, membership: adas } = replicaOf(ada)
+  expect({ unsaved: storedCopy.pending.size, epoch: adas.roster.epoch }).toEqual({
     unsaved: 0,
     epoch: 1,
   })
@@ -134,7 +134,7 @@ it('a member never discards an entry that the edge has confirmed, so a used invi
   await document.admit('mallory', invitation)
   await ada.openTab()
   await document.pass(5_000)
-  expect(replicaOf(ada).log.problem).toBe('unverified')
+  expect(replicaOf(ada).logSync.problem).toBe('unverified')
 })
 
 it('a peer without the `send` right cannot invite others', async () => {
@@ -183,12 +183,12 @@ it('a peer cannot join with an expired invitation', async () => {
  * the log.
  */
 function freeloader(eve: SimulatedDevice) {
-  const { membership, log } = replicaOf(eve)
+  const { membership, logSync } = replicaOf(eve)
   const doc = new Y.Doc()
   return async (bytes: number) => {
     const before = Y.encodeStateVector(doc)
     doc.getArray('junk').push([new Uint8Array(bytes)])
-    log.send(
+    logSync.send(
       documentFrame(
         'edit',
         0,
@@ -252,7 +252,7 @@ it('a peer without the `send` right cannot remove others', async () => {
 
 it('a member cannot fake the success of its removal with a `leave` that the edge never gets', async () => {
   const { document, edge, ada, eve } = await create('write')
-  const [admin, { membership, log }] = [replicaOf(ada), replicaOf(eve)]
+  const [admin, { membership, logSync }] = [replicaOf(ada), replicaOf(eve)]
   const { suite, random } = document
   const spare = await memberKeys(suite, random.bytes(32))
   const record = await memberRecord(suite, spare)
@@ -277,23 +277,26 @@ it('a member cannot fake the success of its removal with a `leave` that the edge
   await document.pass(1_000)
   document.changeRoster(admin, () => admin.membership.changes.remove(eve.access.self.id, 0))
   await document.pass(30_000)
-  expect([admin.log.isChangingRoster, edge.server.log.roster.members.length]).toEqual([false, 1])
+  expect([admin.logSync.isChangingRoster, edge.server.log.roster.members.length]).toEqual([
+    false,
+    1,
+  ])
 })
 
 it("does not pass over a peer's malformed roster entry in silence", async () => {
   const { ada } = await create('read')
 
-  await expect(replicaOf(ada).log.addRoster([NO_BYTES], () => true)).rejects.toThrow()
+  await expect(replicaOf(ada).logSync.addRoster([NO_BYTES], () => true)).rejects.toThrow()
 })
 
 it('does not report an edit as too large while the current keys are missing', async () => {
   const { document, ada } = await create('read')
-  const { membership, log } = replicaOf(ada)
+  const { membership, logSync } = replicaOf(ada)
 
   // This happens if another tab passes on a rotation before the edge does.
   Object.defineProperty(membership, 'keys', { value: undefined })
   bodyOf(ada).insert(0, 'a')
   await document.pass(10_000)
 
-  expect(log.problem).toBeUndefined()
+  expect(logSync.problem).toBeUndefined()
 })

@@ -3,8 +3,8 @@
 
 import { memoryStorage } from '../../client/core/identity/memory-storage.ts'
 import type { DocumentAccess } from '../../client/documents/access-types.ts'
-import { DeviceLog } from '../../client/documents/device-log.ts'
 import { Membership } from '../../client/documents/membership.ts'
+import { StoredCopy } from '../../client/documents/stored-copy.ts'
 import { NO_BYTES } from '../../protocol/core/base/units.ts'
 import type { Suite } from '../../protocol/core/crypto/suite.ts'
 import { memberKeys } from '../../protocol/documents/crypto/keys.ts'
@@ -30,7 +30,7 @@ export class Members {
   /** Opens the document with the current roster, by default as a new identity. */
   async open(access: Partial<DocumentAccess> = {}): Promise<Membership> {
     const self = access.self ?? (await this.#newKeys())
-    const device = new DeviceLog({
+    const device = new StoredCopy({
       isServerCopy: false,
       isRosterOnly: false,
       storage: memoryStorage(),

@@ -8,8 +8,8 @@ import { promisify } from 'node:util'
 import { afterAll, beforeAll, expect, it, vi } from 'vitest'
 import * as Y from 'yjs'
 import { getFeatureHost } from '../../client/core/index.ts'
+import { ContentUploader } from '../../client/documents/content-uploader.ts'
 import { openDocument, type SharedDocument } from '../../client/documents/index.ts'
-import { LogContent } from '../../client/documents/log-content.ts'
 import { OpenDocuments } from '../../client/documents/open-documents.ts'
 import { openClient } from '../support/clients.ts'
 import { LocalEdge } from '../support/local-edge.ts'
@@ -71,7 +71,7 @@ it('the independent reader joins by invitation, reads across a key rotation, and
   await append(ada, ', by Ada')
 
   // Without a checkpoint, the large edit stays in the log.
-  using _ = vi.spyOn(LogContent.prototype, 'appendCheckpoint').mockResolvedValue('stale')
+  using _ = vi.spyOn(ContentUploader.prototype, 'appendCheckpoint').mockResolvedValue('stale')
   await append(ada, '.'.repeat(200_000))
   expect(await runReader(link)).toEqual({
     roster: 7,

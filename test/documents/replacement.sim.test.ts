@@ -71,7 +71,7 @@ it.each(['read', 'write', 'admin'] as const)(
     await document.settle([ada, next])
     expect(roster.members.map((slot) => slot.role)).toEqual(['admin', role])
     expect([bodyOf(next).toString(), bodyOf(bob).toString()]).toEqual([`${before}b`, before])
-    expect(replicaOf(bob).log.problem).toBe('refused')
+    expect(replicaOf(bob).logSync.problem).toBe('refused')
     expect(roster.epoch).toBe(1)
     const opened = await openEpochs(document.suite, roster, oldSlot, bob.access.self)
     expect(
@@ -110,7 +110,7 @@ it.each(['refuses', 'ignores'])(
     expect([roster.epoch, server.log.head.seq, bodyOf(ada).toString()]).toEqual([0, 0, ''])
 
     if (how === 'refuses') {
-      expect(replicaOf(next).log.problem).toBe('read-only')
+      expect(replicaOf(next).logSync.problem).toBe('read-only')
     }
 
     // A linked member would append the edit under the same keys.

@@ -81,20 +81,20 @@ it.each([1, 2, 3, 4, 7])(
     arrival.resolve()
     await room.document.pass(3_000)
 
-    expect(replicaOf(carol).log.refusal).toBeUndefined()
+    expect(replicaOf(carol).logSync.refusal).toBeUndefined()
     expect(read(carol)).toEqual(['saved'])
   },
 )
 
 it('pauses if the server keeps supplying a key that the edge denies', async () => {
   const room = await SimulatedRoom.create(1)
-  const { membership, log } = replicaOf(await room.enter('bob', 'write'))
+  const { membership, logSync } = replicaOf(await room.enter('bob', 'write'))
   const renewal = vi.spyOn(membership, 'renewGroup').mockResolvedValue()
 
   await room.rotate()
 
   expect(renewal).toHaveBeenCalledTimes(4)
-  expect(log.refusal).toMatchObject({ error: { code: 'unverified' }, isPermanent: false })
+  expect(logSync.refusal).toMatchObject({ error: { code: 'unverified' }, isPermanent: false })
 })
 
 it('keeps the role and the edits while the server cannot supply the next key', async () => {
@@ -106,7 +106,7 @@ it('keeps the role and the edits while the server cannot supply the next key', a
   lines(bob).push(['meanwhile'])
   await room.document.pass(120_000)
   expect(replicaOf(bob).membership.role).toBe('write')
-  expect(replicaOf(bob).log.refusal?.error.code).toBe('edge-unreachable')
+  expect(replicaOf(bob).logSync.refusal?.error.code).toBe('edge-unreachable')
 
   room.isServerDown = false
   await room.document.settle([bob, room.document.owner])
@@ -134,7 +134,7 @@ it('exchanges nothing with a revoked user, even over a link that the edge vouche
 
   expect(read(bob)).toEqual(['secret'])
   expect(read(mallory)).toEqual(['forged'])
-  expect(replicaOf(mallory).log.refusal).toMatchObject({ isPermanent: true })
+  expect(replicaOf(mallory).logSync.refusal).toMatchObject({ isPermanent: true })
 })
 
 it("takes a writer's edit over a link, but not a reader's, whatever rights the edge reports", async () => {
@@ -187,7 +187,7 @@ it('changes the role when the token does, without a rotation', async () => {
 
     await document.pass(10_000)
     expect(replicaOf(bob).membership.slot?.role).toBe(role)
-    expect(replicaOf(bob).log.isSynced).toBe(true)
+    expect(replicaOf(bob).logSync.isSynced).toBe(true)
   }
 })
 
@@ -206,12 +206,12 @@ it('keeps outdated pages from writing after a rotation, until they reload', asyn
   await document.pass(120_000)
 
   for (const device of [online, offline]) {
-    expect(replicaOf(device).log.problem).toBe('version-mismatch')
+    expect(replicaOf(device).logSync.problem).toBe('version-mismatch')
   }
 
   // The version may have been that of a malicious writer, which the rotation has removed.
   const reloaded = await room.enter('reloaded', 'write')
-  expect(replicaOf(reloaded).log.mayAppend).toBe(true)
+  expect(replicaOf(reloaded).logSync.mayAppend).toBe(true)
 })
 
 it('lets no user of a group end its slot, or move it to another key', async () => {
@@ -262,8 +262,8 @@ it('recovers when the edge goes back to before a rotation', async () => {
   await document.pass(30_000)
 
   expect(document.edge.server.log.roster.epoch).toBe(1)
-  expect(replicaOf(bob).device.pending.size).toBe(0)
-  expect(replicaOf(bob).log.isSynced).toBe(true)
+  expect(replicaOf(bob).storedCopy.pending.size).toBe(0)
+  expect(replicaOf(bob).logSync.isSynced).toBe(true)
 })
 
 it('sends a new device less than 500 kB of roster after a year of weekly rotations', async () => {

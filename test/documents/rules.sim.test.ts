@@ -59,7 +59,7 @@ async function isAccepted(
   entry?: LogEntry,
 ): Promise<boolean> {
   const before = document.edge.server.log.roster.version
-  replicaOf(from).log.send(documentFrame('append', 0, encodeLogEntry(entry as LogEntry)))
+  replicaOf(from).logSync.send(documentFrame('append', 0, encodeLogEntry(entry as LogEntry)))
   await document.pass(2_000)
 
   return document.edge.server.log.roster.version > before
@@ -79,7 +79,7 @@ it('an invitation expires after seven days, even for a peer that is already a me
   const { membership } = replicaOf(reader)
   membership.acceptInvitation(late)
   expect(await isAccepted(document, reader, await membership.changes.join())).toBe(false)
-  expect(replicaOf(dave).log.problem).toBe('refused')
+  expect(replicaOf(dave).logSync.problem).toBe('refused')
 })
 
 it("the roster refuses a join with another peer's key, a copied access hash, and changes made by a writer", async () => {
@@ -234,10 +234,10 @@ it('a writer that appends constantly cannot delay its removal', async () => {
   const document = await create()
   const admin = replicaOf(document.owner)
   const mallory = await document.admit('mallory', 'write')
-  const { membership, log } = replicaOf(mallory)
+  const { membership, logSync } = replicaOf(mallory)
 
   for (let step = 0; step < 200; step++) {
-    log.send(
+    logSync.send(
       documentFrame(
         'append',
         0,
@@ -267,20 +267,20 @@ it('the log accepts edits again if an admin sends an outdated removal and never 
   await document.pass(REMOVAL_PAUSE_MS - 2_000)
   expect(edge.server.log.head.seq).toBe(1)
   await document.pass(REMOVAL_PAUSE_MS)
-  expect([edge.server.log.head.seq, replicaOf(bob).device.pending.size]).toEqual([2, 0])
+  expect([edge.server.log.head.seq, replicaOf(bob).storedCopy.pending.size]).toEqual([2, 0])
 })
 
 it('an update with an empty struct is ignored', async () => {
   const document = await create()
   const { owner } = document
-  const { membership, log } = replicaOf(await document.admit('bob', 'write'))
+  const { membership, logSync } = replicaOf(await document.admit('bob', 'write'))
   const append = async (update: Uint8Array) => {
     const entry = await membership.sign(
       'edit',
       (await membership.keys?.seal('edit', update)) as Uint8Array,
     )
-    log.send(documentFrame('edit', 0, await membership.keys?.sealLive(update, false)))
-    log.send(documentFrame('append', 0, encodeLogEntry(entry)))
+    logSync.send(documentFrame('edit', 0, await membership.keys?.sealLive(update, false)))
+    logSync.send(documentFrame('append', 0, encodeLogEntry(entry)))
     await document.pass(2_000)
   }
 
@@ -295,9 +295,9 @@ it("a document reopens after an edit that breaks Yjs, and removing the edit's au
   const mallory = (await document.admit('mallory', 'write', HostileDevice)) as HostileDevice
   await type(document, mallory, 'a')
   await type(document, owner, 'b')
-  const { membership, log } = replicaOf(mallory)
+  const { membership, logSync } = replicaOf(mallory)
   const sealed = (await membership.keys?.seal('edit', harmfulUpdate())) as Uint8Array
-  log.send(documentFrame('append', 0, encodeLogEntry(await membership.sign('edit', sealed))))
+  logSync.send(documentFrame('append', 0, encodeLogEntry(await membership.sign('edit', sealed))))
   await document.pass(2_000)
   close(mallory)
   const damaged = replicaOf(owner)
@@ -323,7 +323,7 @@ it('the client reports its internal exceptions as internal errors, rather than b
   const bob = await document.admit('bob', 'write')
   const [bug, presenceBug] = [new TypeError('a bug'), new TypeError('another bug')]
   const { keys } = replicaOf(bob).membership
-  replicaOf(bob).log.send(
+  replicaOf(bob).logSync.send(
     documentFrame('presence', 0, await keys?.seal('presence bob', Uint8Array.of(9))),
   )
   await document.pass(1_000)
@@ -334,7 +334,7 @@ it('the client reports its internal exceptions as internal errors, rather than b
   await document.pass(1_000)
   replicaOf(owner).membership.add = () => Promise.reject(bug)
   await type(document, bob, 'a')
-  expect([replicaOf(owner).log.problem, edge.errors]).toEqual(['internal', [presenceBug, bug]])
+  expect([replicaOf(owner).logSync.problem, edge.errors]).toEqual(['internal', [presenceBug, bug]])
 })
 
 it("the edge cannot pass off one member's presence as another's", async () => {
@@ -459,7 +459,7 @@ it('a deleted document accepts no edits, and the edge erases its content after a
   await document.pass(60_000)
 
   for (const device of [owner, bob, mallory]) {
-    expect(replicaOf(device).log.problem).toBe('deleted')
+    expect(replicaOf(device).logSync.problem).toBe('deleted')
   }
 
   const results: unknown[] = []
@@ -506,7 +506,7 @@ it("an edit by a reader's observer reaches nobody after a promotion, not even th
   bodyOf(bob).observe(() => bodyOf(bob).delete(0, bodyOf(bob).length))
   await type(document, document.owner, 'a')
   replicaOf(bob).membership.acceptInvitation(await document.invite('write'))
-  void replicaOf(bob).log.sendDue()
+  void replicaOf(bob).logSync.sendDue()
   await document.pass(5_000)
   await bob.openTab()
   await document.pass(120_000)

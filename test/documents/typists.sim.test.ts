@@ -50,7 +50,7 @@ it('eight typists append little more than one would, even if their leader crashe
 it('an edit that the leader leaves out stays unsaved until its author appends it', async () => {
   const { document, writers, type } = await startCrowd(4)
   const [leader, author] = writers as [SimulatedDevice, SimulatedDevice]
-  replica(author).log.send = () => {} // Its live edits reach nobody.
+  replica(author).logSync.send = () => {} // Its live edits reach nobody.
 
   await type([leader], 1)
   body(author).insert(0, 'mine')

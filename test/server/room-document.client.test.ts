@@ -8,8 +8,8 @@ import * as Y from 'yjs'
 import { download } from '../../client/attachments/index.ts'
 import { getFeatureHost } from '../../client/core/host/feature-registry.ts'
 import { syncClosedDocuments } from '../../client/documents/closed-documents.ts'
+import { ContentUploader } from '../../client/documents/content-uploader.ts'
 import { listDocuments, openDocument } from '../../client/documents/index.ts'
-import { LogContent } from '../../client/documents/log-content.ts'
 import { OpenDocuments } from '../../client/documents/open-documents.ts'
 import { roomAccess } from '../../client/documents/room-document.ts'
 import type { Waypost } from '../../client/index.ts'
@@ -421,10 +421,12 @@ it("rotates the key without applying a writer's content, which can take minutes"
   const document = await documents.connect(key, replica)
 
   // The attacker's own client must not apply the update, which it also would for a checkpoint.
-  const checkpoints = vi.spyOn(LogContent.prototype, 'appendCheckpoint').mockResolvedValue('ok')
+  const checkpoints = vi
+    .spyOn(ContentUploader.prototype, 'appendCheckpoint')
+    .mockResolvedValue('ok')
   onTestFinished(() => checkpoints.mockRestore())
   skipSlowUpdate(replica.doc, count)
-  replica.device.addPending(slowUpdate(count))
+  replica.storedCopy.addPending(slowUpdate(count))
   await document.sync()
   await mallory.close()
 

@@ -3,8 +3,8 @@
 import * as Y from 'yjs'
 import type { Storage } from '../../../client/core/identity/storage.ts'
 import type { DocumentAccess } from '../../../client/documents/access-types.ts'
-import { OTHER_TABS, type SyncPeer } from '../../../client/documents/peer-sync.ts'
 import { Replica } from '../../../client/documents/replica.ts'
+import { OTHER_TABS, type SyncPeer } from '../../../client/documents/sync-peer.ts'
 import type { LogSocket, SocketListener } from '../../../client/documents/sync-types.ts'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
 import type { Random } from '../../sim/random.ts'
@@ -86,7 +86,7 @@ export class SimulatedDevice {
     tab.replica = await Replica.open(ports, this.access, { doc, schema: this.schema })
     tab.replica.presence.identify({ id: this.name, connectionId: String(doc.clientID) })
     tab.replica.setChangeListener(() => this.#noteSaved(tab))
-    tab.replica.log.connect()
+    tab.replica.logSync.connect()
 
     for (const other of this.tabs) {
       link(this.#environment, [tab, other], true)
@@ -130,24 +130,24 @@ export class SimulatedDevice {
     return { atMs: event.atMs, cancel }
   }
 
-  #noteSaved({ replica: { device, doc }, marks, isAlive }: SimulatedTab): void {
+  #noteSaved({ replica: { storedCopy, doc }, marks, isAlive }: SimulatedTab): void {
     if (!isAlive || doc._transactionCleanups.length > 0) {
       return
     }
 
-    if (device.isStored) {
+    if (storedCopy.isStored) {
       for (const mark of marks) {
         this.saved.device.add(mark)
       }
     }
 
-    if (device.pending.size === 0) {
+    if (storedCopy.pending.size === 0) {
       for (const mark of marks) {
         this.saved.edge.add(mark)
       }
     }
 
-    if (device.isStored && device.pending.size === 0) {
+    if (storedCopy.isStored && storedCopy.pending.size === 0) {
       marks.length = 0
     }
   }

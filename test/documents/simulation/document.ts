@@ -60,15 +60,15 @@ export class SimulatedDocument implements Environment {
    * Waits until the devices have caught up with the edge's log, and no writer has unsaved edits.
    */
   settle(devices: SimulatedDevice[]): Promise<void> {
-    const isSettled = ({ log, device, membership }: Replica) =>
-      log.isSynced &&
-      device.position.seq === this.edge.server.log.head.seq &&
+    const isSettled = ({ logSync, storedCopy, membership }: Replica) =>
+      logSync.isSynced &&
+      storedCopy.position.seq === this.edge.server.log.head.seq &&
       membership.roster.version === this.edge.server.log.roster.version &&
-      (device.pending.size === 0 || !membership.isWriter)
+      (storedCopy.pending.size === 0 || !membership.isWriter)
 
     return this.#until(() =>
       devices.flatMap(({ name, replica }) =>
-        replica && isSettled(replica) ? [] : `${name} (${replica?.log.problem})`,
+        replica && isSettled(replica) ? [] : `${name} (${replica?.logSync.problem})`,
       ),
     )
   }
@@ -80,7 +80,7 @@ export class SimulatedDocument implements Environment {
       change.outcome ??= outcome
     }
 
-    const cancel = replica.log.changeRoster({
+    const cancel = replica.logSync.changeRoster({
       build,
       resolve: () => settle('done'),
       reject: (error) => settle(error.code ?? error.name),

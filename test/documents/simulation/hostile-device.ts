@@ -4,6 +4,7 @@
 import * as Y from 'yjs'
 import type { DocumentAccess } from '../../../client/documents/access-types.ts'
 import { LogConnection } from '../../../client/documents/log-connection.ts'
+import { SyncFailure } from '../../../client/documents/sync-failure.ts'
 import type { Replica } from '../../../client/documents/replica.ts'
 import type { LogSocket, SocketListener } from '../../../client/documents/sync-types.ts'
 import { checkpointBody, type LogEntry } from '../../../protocol/documents/entry.ts'
@@ -101,28 +102,35 @@ export class HostileDevice extends SimulatedDevice {
     content: Uint8Array,
     { isSealed = true, row = -1 } = {},
   ): void {
-    const { membership, device } = replica
+    const { membership, storedCopy } = replica
 
     this.#append(replica, async () => {
       const sealed = isSealed ? await membership.keys?.seal('checkpoint', content) : undefined
       const blob = sealed ?? content
       const name = { hash: await this.#setting.suite.hash.sha256(blob), length: blob.length }
-      const body = checkpointBody(name, device.rows.at(row) ?? device.position)
+      const body = checkpointBody(name, storedCopy.rows.at(row) ?? storedCopy.position)
 
       return [await membership.sign('checkpoint', body), blob]
     })
   }
 
-  #append({ log }: Replica, make: () => Promise<[LogEntry, Uint8Array?]>): void {
-    void log.enqueue(async () => {
-      if (!log.isSynced) {
+  #append({ logSync }: Replica, make: () => Promise<[LogEntry, Uint8Array?]>): void {
+    const appending = logSync.enqueue(async () => {
+      if (!logSync.isSynced) {
         return
       }
 
-      const connection = new LogConnection((frame) => log.send(frame))
+      const connection = new LogConnection((frame) => logSync.send(frame))
       this.#connection = connection
       const [entry, blob] = await make()
       await connection.append(entry, { blob }).finally(() => connection.close())
+    })
+
+    // The attack simply ends if the connection is lost.
+    appending.catch((error) => {
+      if (!(error instanceof SyncFailure)) {
+        throw error
+      }
     })
   }
 }

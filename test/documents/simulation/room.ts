@@ -60,14 +60,14 @@ export class SimulatedRoom {
       throw new WaypostError(this.isServerDown ? 'edge-unreachable' : 'not-allowed', 'no key')
     }
 
-    const { membership, log } = this.server
+    const { membership, logSync } = this.server
     const { suite } = this.document
     const currentKeys = async () =>
       memberKeys(suite, await suite.hash.sha256(utf8(`${role} ${membership.roster.epoch}`)))
 
     const { promise, resolve, reject } = Promise.withResolvers<void>()
     const build = async () => membership.changes.addGroup(await currentKeys(), role)
-    log.changeRoster({ build, resolve, reject })
+    logSync.changeRoster({ build, resolve, reject })
     await promise
 
     return { self: await currentKeys(), group: { role, renew: () => this.#keyFor(user) } }

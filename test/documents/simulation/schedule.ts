@@ -299,7 +299,7 @@ class Schedule {
       edge.cut()
     } else if (hostile !== undefined) {
       const replica = hostile.replica ?? (await hostile.openTab()).replica
-      await this.#document.pass(replica.log.isSynced ? 0 : 500)
+      await this.#document.pass(replica.logSync.isSynced ? 0 : 500)
 
       if (random.chance(FALSE_CHECKPOINT_SHARE)) {
         this.#counts.falseCheckpoints++

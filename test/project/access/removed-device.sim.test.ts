@@ -184,7 +184,7 @@ async function signRemoval(url: string) {
       doc: new sdk.Y.Doc(),
       schema: 0,
     })
-    await replica.log.idle
+    await replica.logSync.idle
     const { roster, changes } = replica.membership
     const entry = await changes.remove(roster.slots[1]?.id as Uint8Array, 0)
 
@@ -202,12 +202,12 @@ it("does not let the thief use the owner's keys from an account of its own", asy
   const replica = await mallory.run(async (waypost) => {
     const documents = team.sdk.OpenDocuments.of(team.sdk.getFeatureHost(waypost, 'documents'))
     const loaded = await documents.load(access, { doc: new team.sdk.Y.Doc(), schema: 0 })
-    loaded.log.connect()
+    loaded.logSync.connect()
 
     return loaded
   })
 
-  await team.until(() => replica.log.problem === 'refused' || replica.log.isSynced)
+  await team.until(() => replica.logSync.problem === 'refused' || replica.logSync.isSynced)
   expect(replica.doc.getText().toString()).toBe('')
 
   // A member's client uploads an entry that it took from a peer while it was offline.
@@ -220,7 +220,7 @@ it("does not let the thief use the owner's keys from an account of its own", asy
       schema: 0,
     })
     await relay.membership.add([entry])
-    relay.log.connect()
+    relay.logSync.connect()
   })
 
   await team.advance(SETTLE_MS)
@@ -238,12 +238,12 @@ it("does not let the thief keep a socket by renewing it with another account's t
   const replica = await throwaway.run(async (waypost) => {
     const documents = sdk.OpenDocuments.of(sdk.getFeatureHost(waypost, 'documents'))
     const loaded = await documents.load(access, { doc: new sdk.Y.Doc(), schema: 0 })
-    loaded.log.connect()
+    loaded.logSync.connect()
 
     return loaded
   })
 
-  await team.until(() => replica.log.isSynced)
+  await team.until(() => replica.logSync.isSynced)
 
   userId = 'mallory'
   await removePhone()
