@@ -1,5 +1,5 @@
 // Derives an open document's status from its *replica*, which connects the Y.Doc to this device's
-// storage and to the edge. A *problem* is the code of a reason why the document cannot sync or save.
+// storage and to the edge. A *problem* is a code for why the document cannot sync or save.
 // Each of the three errors answers a different question:
 //
 // - `error`: what is wrong now?

@@ -51,7 +51,7 @@ export async function inherit(
   }
 
   doc.getMap('flags').set('isInherited', true)
-  await storedCopy.commit() // `device` is this device's stored copy of the catalogue.
+  await storedCopy.commit()
 
   // If the copy could not be stored, the next read of the catalogue makes it again.
   if (storedCopy.isStored) {

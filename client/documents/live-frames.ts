@@ -4,7 +4,7 @@
 //
 // Losing a live frame loses no edit, because every edit is also appended to the document's *log*.
 //
-// The owner (replica.ts) calls `receive` and `handleEdgeLoss` from one queue, so they never overlap.
+// replica.ts calls `receive` and `handleEdgeLoss` from one queue, so they never overlap.
 
 import { decode } from '../../protocol/core/base/codec.ts'
 import type { AppendSchedule } from '../../protocol/documents/append-schedule.ts'
@@ -95,7 +95,7 @@ export class LiveFrames {
         return undefined
       }
 
-      // An edit must prove that a writer has sent it. Writers check a MAC, but readers lack its key.
+      // An edit must prove that it is from a writer. Readers cannot check the usual MAC.
       const needsSignature = membership.hasReaders
       return keys.sealLive(update, needsSignature)
     })

@@ -1,5 +1,5 @@
 // Adds the content of a page of the edge's log to this device's copy, as one *row* for each entry.
-// A page has edits, and may begin with a *checkpoint*: a snapshot that replaces the log up to there.
+// A page has edits, and may begin with a *checkpoint*: a snapshot that replaces the log so far.
 //
 // An entry is *void* if its author has been removed, and the removal did not list it as still
 // valid. Its row then has no content.

@@ -85,7 +85,7 @@ export class RoomLog {
     })
   }
 
-  /** Resolves to the newest version that the edge had stored by this date. Rejects if it has none. */
+  /** Resolves to the newest version that the edge had stored by this date. Rejects if none. */
   readAt(date: Date): Promise<DocumentLog> {
     return this.#retry<DocumentLog>('readDocument', async (signal) => {
       await this.#document.sync({ signal })

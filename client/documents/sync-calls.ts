@@ -67,7 +67,7 @@ export class SyncCalls {
   }
 
   /**
-   * Resolves the calls whose edits are in the log, after a round trip if one of them still needs it.
+   * Resolves the calls whose edits are in the log, after a round trip if one of them needs it.
    * Call it whenever the log has been read to its end.
    */
   async confirmAndResolve(connection: LogConnection): Promise<void> {

@@ -271,7 +271,7 @@ it('a member cannot fake the success of its removal with a `leave` that the edge
     parseDocumentFrame(frame)?.kind === 'page'
       ? void document.world.after(5_000, () => send(frame))
       : send(frame)
-  log.send(documentFrame('append', 0, encodeLogEntry(replace)))
+  logSync.send(documentFrame('append', 0, encodeLogEntry(replace)))
   await document.pass(1_000)
   sendByLink(eve, ada, leave)
   await document.pass(1_000)
