@@ -110,8 +110,8 @@ export class FrameOpener {
   }
 
   /** Reports our own epoch record to the machine, after the earlier records of others. */
-  addOwnRecord(position: LogPosition): void {
-    void this.#epochRecordQueue.run(() => this.#dispatch({ kind: 'ownRecord', position }))
+  addOwnRecord(at: LogPosition): void {
+    void this.#epochRecordQueue.run(() => this.#dispatch({ kind: 'ownRecord', at }))
   }
 
   /** Receives the machine's answer to the request that `#decrypt` made with this token. */
@@ -236,12 +236,7 @@ export class FrameOpener {
         return dropped('signature')
       }
 
-      this.#dispatch({
-        kind: 'record',
-        sender: sender.hash,
-        record: readEpochRecord(frame),
-        position: at,
-      })
+      this.#dispatch({ kind: 'record', sender: sender.hash, record: readEpochRecord(frame), at })
       return { outcome: 'epoch-record' }
     })
   }
@@ -274,7 +269,7 @@ export class FrameOpener {
       this.#keyWaiters.set(token, (key) => resolve(decryptWith(key)))
 
       const lookup = { token, sender: sender.hash, frameKind: kind, keyId, seen, arrivedAtMs }
-      this.#dispatch({ kind: 'keyToOpen', ...lookup })
+      this.#dispatch({ kind: 'open', ...lookup })
     })
   }
 }

@@ -13,11 +13,7 @@ import type {
   RoomInbox,
 } from '../../../protocol/core/room/delivery/inbox.ts'
 import { decodeLogged } from '../../../protocol/core/room/delivery/logged-message.ts'
-import {
-  isLossReport,
-  isStream,
-  type LoggedMessage,
-} from '../../../protocol/core/room/delivery/messages.ts'
+import { isStream, type LoggedMessage } from '../../../protocol/core/room/delivery/messages.ts'
 import type { FrameContent, FrameLabel } from '../../../protocol/core/room/key/types.ts'
 import type { Rejection } from '../../../protocol/core/wire/frame-registry.ts'
 import type { Endpoint } from '../base/endpoint.ts'
@@ -196,7 +192,7 @@ export class MessageReceiver {
   #addLogged(
     from: Endpoint,
     { stream, counter: number, plaintext }: FrameContent,
-    { previous, copiedTo }: LoggedMessage,
+    { previous, byLink }: LoggedMessage,
     message: ReceivedMessage | undefined,
   ): void {
     const followsLaterMessage = previous > number
@@ -211,8 +207,7 @@ export class MessageReceiver {
       stream,
       number,
       previous,
-      copiedTo,
-      isLost: isLossReport({ number, previous }),
+      byLink,
       message: message && { ...message, position },
       bytes: plaintext.length,
     })

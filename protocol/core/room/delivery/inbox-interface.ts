@@ -1,41 +1,35 @@
 // The inputs and effects of a room's inbox (inbox.ts), which puts received messages in order.
 //
-// A reliable message for the whole room arrives as a *copy* over its sender's link, as a *frame* in
-// the room's log, or both. Each priority of each sender is a *stream* with its own order. `Message`
-// is the caller's type for the content, which the inbox never looks into.
+// A message for the whole room arrives as a *copy* over its sender's link, as a *frame* in the
+// room's log, or both. A *placeholder* is a frame without content, which tells us to wait for the
+// copy. `Message` is the caller's type for the content, which the inbox never looks into.
 
 import type { Position, Recipient } from './messages.ts'
 
 interface FramePosition {
   readonly sender: string
-  /** Which of the sender's streams, as an index into `PRIORITIES`. */
+  /** The index of the message's priority. */
   readonly stream: number
-  /** Counts the room-wide messages of that stream, whichever way they travel. */
   readonly number: number
 }
 
 export interface ReceivedFrame<Message> extends FramePosition {
   readonly kind: 'frame'
-  /** The number of the stream's previous frame. The messages in between went only over links. */
+  /** The number of the sender's previous frame. See also `isLossReport` in messages.ts. */
   readonly previous: number
-  /** The members that were sent a copy over their links, and must use that instead of this frame. */
-  readonly copiedTo: readonly Recipient[]
-  /** True if the sender reports that those copies may never arrive. */
-  readonly isLost: boolean
-  /** Undefined if the content is only in the copies. */
-  readonly message: Message | undefined
   /**
-   * The frame's size, which counts against the inbox's memory limit. What comes over a link needs
-   * none, because the link's own window limits it.
+   * The members that must wait for their copy over the link. If the message is lost, these are the
+   * members that may lack it.
    */
+  readonly byLink: readonly Recipient[]
+  /** Undefined if the frame is a placeholder. */
+  readonly message: Message | undefined
   readonly bytes: number
 }
 
-/** A copy, or a message to us alone. */
-export interface ReceivedFromLink<Message> {
+export interface ReceivedByLink<Message> {
   readonly kind: 'linkMessage'
   readonly sender: string
-  /** The message's stream, and its place in that stream. */
   readonly position: Position
   readonly message: Message
 }
@@ -50,27 +44,25 @@ export interface UnreadableFrame extends FramePosition {
   readonly isForUs: boolean
 }
 
-/** A message that the edge has forwarded without logging it. It belongs to no stream. */
-export interface UnreliableMessage<Message> {
+export interface UnreliableFrame<Message> {
   readonly kind: 'unreliable'
   readonly sender: string
-  /** Counts the sender's unreliable messages, so that we can drop repeats and late ones. */
   readonly counter: number
   readonly message: Message
 }
 
 export type InboxInput<Message> =
-  | ReceivedFromLink<Message>
+  | ReceivedByLink<Message>
   | ReceivedFrame<Message>
   | UnreadableFrame
-  | UnreliableMessage<Message>
+  | UnreliableFrame<Message>
   /** Whether our socket is in the room. */
   | { readonly kind: 'online'; readonly isOnline: boolean }
-  /** We could not read a part of the log. The caller tells the application itself. */
+  /** We could not read a part of the log. The host reports that loss itself. */
   | { readonly kind: 'logGap' }
   /**
-   * The sender has left, or we have blocked it, so we stop waiting for its missing messages. If it
-   * `isBlocked` and we unblock it later, what it sent in between is not reported as missed.
+   * Nothing more will arrive from the sender, because it has left or we have blocked it. The
+   * messages that we skip while it is blocked are not reported as lost.
    */
   | { readonly kind: 'removed'; readonly sender: string; readonly isBlocked: boolean }
   /** We are leaving the room. The inbox can be reused for the next join. */

@@ -8,8 +8,7 @@
 // Each priority is a `stream`, whose messages are ordered by their `number`.
 
 import type { LoggedMessage } from './messages.ts'
-import type { LinkMessage } from './outbox-members.ts'
-import type { SendRequest } from './outbox-state.ts'
+import type { LinkMessage, SendRequest } from './outbox-state.ts'
 
 /**
  * `rejected` means that the member does not want the message, and `absent` that it did not know us
@@ -56,7 +55,7 @@ export type OutboxInput =
 export type SendOutcome = 'member' | 'edge' | 'empty' | 'unreachable' | 'queue-full'
 
 /** Asks the host to encrypt and sign a frame for the log. */
-export type SealRequest = LoggedMessage & {
+export interface SealRequest extends LoggedMessage {
   readonly kind: 'seal'
   readonly attemptId: number
   readonly stream: number

@@ -6,11 +6,8 @@
 // which holds the secret from which the asker computes its keys.
 //
 // A chain's keys go only to a member that is in the room now, and that founded the chain or joined
-// during it. It gets no keys from before its own step. Presence keys are the exception: any member
-// in the room gets them, because it must read the presence that others published before it came.
-//
-// A request that we cannot answer yet waits, because we are probably fetching the same key, or are
-// about to see the asker join.
+// during it. It gets no keys from before its own step. A request that we cannot answer yet waits,
+// because we are probably fetching the same key, or are about to see the asker join.
 
 import { BoundedMap } from '../../base/bounded-map.ts'
 import type { ChainSeed, KeyChain } from './chain.ts'
@@ -81,7 +78,7 @@ export class KeyServer {
     nowMs: number,
   ): ServerEffect | undefined {
     // The asker must be in our roster, under the endpoint that its link has authenticated.
-    const asker = this.#members.findPresent(request.asker)
+    const asker = this.#members.present(request.asker)
     if (asker?.entry.endpoint !== endpoint) {
       return undefined
     }
@@ -97,34 +94,31 @@ export class KeyServer {
 
     // The asker's rate limit is charged only now that we answer. A waiting request is tried again
     // after every input, and would otherwise use up the allowance.
-    asker.limits.tryTake(ANSWER_RATE, nowMs)
+    asker.limits.charge(ANSWER_RATE, nowMs)
     return { kind: 'sendAnswer', to: request.asker, message }
   }
 
-  /**
-   * Looks up the wanted key: the current one, a presence key, or a key of some chain. `seedFor`
-   * enforces the rule above, and returns undefined for a member that is not entitled to the key.
-   */
+  /** Looks up the wanted key: the current one, a presence key, or a key of some chain. */
   #findAnswer(request: KeyRequest, currentChain: KeyChain | undefined): KeyAnswer | undefined {
-    const { wanted, asker: askerHash } = request
+    const { wanted, asker } = request
     if (wanted === CURRENT) {
       if (currentChain === undefined) {
         return undefined
       }
 
-      const seed = currentChain.seedFor(askerHash, currentChain.newest.id)
+      const seed = currentChain.seedFor(asker, currentChain.newest.id)
       return seed && this.#createGrant(request, currentChain, seed)
     }
 
-    const presenceKey = this.#store.presenceKeys.get(wanted)
-    if (presenceKey !== undefined) {
-      return { kind: 'presenceGrant', wanted, secret: presenceKey.secret.slice() }
+    const presence = this.#store.presenceKey(wanted)
+    if (presence !== undefined) {
+      return { kind: 'presenceGrant', wanted, secret: presence.secret.slice() }
     }
 
-    for (const { chain } of this.#store.epochsWith(wanted)) {
+    for (const { chain } of this.#store.withKey(wanted)) {
       // A member that joined while the chain was being announced asks for the chain's first key,
-      // to which it is not entitled. It gets the keys from its own step on instead.
-      const seed = chain.seedFor(askerHash, wanted) ?? chain.seedFor(askerHash, chain.newest.id)
+      // which it may not have. It gets the keys from its own step on instead.
+      const seed = chain.seedFor(asker, wanted) ?? chain.seedFor(asker, chain.newest.id)
       if (seed !== undefined) {
         return this.#createGrant(request, chain, seed)
       }
@@ -133,9 +127,9 @@ export class KeyServer {
     return undefined
   }
 
-  #createGrant({ wanted, foundersHash }: KeyRequest, chain: KeyChain, seed: ChainSeed): KeyAnswer {
+  #createGrant({ wanted, expectedList }: KeyRequest, chain: KeyChain, seed: ChainSeed): KeyAnswer {
     // The list of founders can be long, so it is left out if the asker has sent its correct hash.
-    const knowsFounders = foundersHash === chain.foundersHash
+    const knowsFounders = expectedList === chain.listHash
 
     // A newcomer also needs the older keys under which the members have published their presence.
     const isNewcomer = wanted === CURRENT
@@ -145,9 +139,7 @@ export class KeyServer {
       wanted,
       ...seed,
       founders: knowsFounders ? [] : seed.founders,
-      olderPresenceSecrets: isNewcomer
-        ? this.#store.presenceKeys.otherSecrets(chain.presence.id)
-        : [],
+      olderPresence: isNewcomer ? this.#store.rosterSecrets(chain.presence.id) : [],
     }
   }
 }
