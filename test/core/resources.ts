@@ -43,10 +43,7 @@ export const ROOM_INBOX: Resources = [
   { '#senders.*.streams.*': ['#waitingBytes', '#waitingByNumber'] },
 ]
 
-export const MEMBERSHIP: Resources = [
-  { '#held': ['#bySender', '#bytes'] },
-  { '#joinWait': ['#awaited'] },
-]
+export const MEMBERSHIP: Resources = [{ '#held': ['#bySender', '#bytes'] }, '#awaitedByJoin']
 
 const CHANNELS: Resources = [
   'unsent',
