@@ -2,9 +2,9 @@
 // application's own Worker.
 
 import { createEdge } from './core/edge.ts'
+import { exportedFeatures, exportLine } from './core/exported-features.ts'
 import type { Authorize, EdgeFeature } from './core/feature.ts'
 import { withCore } from './core/index.ts'
-import { exportedFeatures, exportLine } from './core/middleware/enabled.ts'
 import { OPTIONAL_FEATURES } from './core/optional-features.ts'
 import { serveDashboard } from './dashboard.ts'
 

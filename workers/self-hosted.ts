@@ -27,7 +27,10 @@ const WARNING_INTERVAL_MS = 60_000
 /** A refused client has this long to read the reason and answer the close frame. */
 const CLOSE_MS = 3_000
 
-/** `proxies` lists the addresses and ranges of the trusted proxies, separated by commas. */
+/**
+ * `proxies` lists the addresses and ranges of the trusted proxies, separated by commas. The CLI has
+ * validated it. If it is empty, no proxy is trusted.
+ */
 export function selfHosted(worker: Handler, proxies: string): Handler {
   const parsed = parseAddressList(proxies)
   const trusted: AddressList = parsed?.kind === 'only' ? parsed : { kind: 'only', ranges: [] }

@@ -51,7 +51,7 @@ export function enforceBans(room: ObservedRoom): RoomObserver | undefined {
 
   return {
     observe() {}, // Bans do not depend on what happens in the room.
-    admit({ peer, stay: membership }, lease) {
+    checkJoin({ peer, stay: membership }, lease) {
       // Bans must apply to everyone in this room, so nobody may join it with a password.
       if (membership && hasPasswordProof(membership.credentials)) {
         return NO_PASSWORDS
@@ -60,7 +60,7 @@ export function enforceBans(room: ObservedRoom): RoomObserver | undefined {
       return isBanned(peer, lease) ? BANNED : undefined
     },
     // The agreement's object calls this with new decisions, and repeats all bans when it starts.
-    call(changes) {
+    onObjectMessage(changes) {
       for (const [key, isImposed] of changes as BanChanges) {
         if (!isImposed) {
           kv.delete(key)

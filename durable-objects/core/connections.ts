@@ -2,14 +2,10 @@
 // members here, through the `MemberDirectory` interface, and signaling-room.ts adds, saves and
 // removes them as the machine instructs.
 //
-// Each socket has an *attachment*, a small value that the platform keeps while the object
-// hibernates. It holds the member's record, and a text *note* that the monitoring feature uses for
-// its metrics.
-//
-// A member is found by its *address*, a number that identifies it within the room. The address
-// contains the number of the member's *slot*. Slots are reused after a member leaves, so a lookup
-// by slot may find a later member. If the edge has access control, each member also has a *lease*,
-// which holds its rights.
+// A member's *address* is a number that identifies it within the room. It contains the number of
+// the member's *slot*, which is reused after the member has left. Each member's record is saved in
+// its socket's attachment, a small value that survives hibernation, together with a text *note*
+// that belongs to the monitoring feature.
 
 import type { Lease } from '../../protocol/core/access/lease.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
@@ -28,34 +24,17 @@ import { DENIED, type RefusalCode } from '../../protocol/core/wire/frame-registr
 import { encode } from '../../protocol/core/wire/frames.ts'
 import { addressSlot } from '../../protocol/core/wire/member-address.ts'
 import { LeasedSockets, type LeaseOptions } from './leased-sockets.ts'
+import { Outbox } from './outbox.ts'
+import { ipHashOf, type Tags } from './socket-tags.ts'
 import type { SocketSettings } from './sockets.ts'
 import type { Upgrade } from './upgrade.ts'
 
-/** What is on its way to one member. Only frame-batcher.ts changes these fields. */
-interface Outgoing {
-  /**
-   * Bytes that the member has not yet acknowledged. Hibernation resets the count, but by then the
-   * member has either read those bytes or disconnected.
-   */
-  unreadBytes: number
-  /** Frames waiting to be sent as one message. */
-  queue: Uint8Array[]
-  /** True if the next flush includes this connection. */
-  isInNextFlush: boolean
-  /** The sequence number of the last event in which a frame was sent to the member. */
-  lastEventNumber: number
-  /** True if the member's record has changed since it was last saved to the attachment. */
-  needsSaving: boolean
-}
-
 /** A member and its socket. */
-export interface Connection extends Outgoing {
+export interface Connection {
   readonly member: ConnectedMember
   readonly socket: WebSocket
-  /**
-   * The buffer of the last saved attachment, kept for reuse. It stays undefined until the
-   * attachment first changes.
-   */
+  readonly outbox: Outbox
+  /** The buffer into which `save` has last packed the member's record. It is kept for reuse. */
   record: Uint8Array | undefined
 }
 
@@ -67,7 +46,7 @@ export class Connections implements MemberDirectory {
   /** Each member's latest socket, whose tags are still needed just after the member has left. */
   readonly #lastSockets = new WeakMap<ConnectedMember, WebSocket>()
 
-  /** `beforeClose` must pass the closure to the room's machine, which then removes the member. */
+  /** `callbacks.beforeClose` must tell the room's machine, which then removes the member. */
   constructor(
     ctx: DurableObjectState,
     env: SocketSettings,
@@ -82,19 +61,37 @@ export class Connections implements MemberDirectory {
     })
   }
 
-  get count(): number {
-    return this.sockets.all.size
-  }
-
   get bySocket(): ReadonlyMap<WebSocket, Connection> {
     return this.sockets.all
   }
 
+  /**
+   * Returns undefined if the member has left. Nothing needs restoring here, because restoring a
+   * connection is what creates its member.
+   */
+  connectionOf(member: ConnectedMember): Connection | undefined {
+    const connection = this.connectionInSlotOf(member)
+    return connection?.member === member ? connection : undefined
+  }
+
+  /** Returns the connection that `add` would replace. */
+  connectionInSlotOf({ address }: ConnectedMember): Connection | undefined {
+    return this.#bySlot.get(addressSlot(address))
+  }
+
+  // ---- `MemberDirectory`, through which the machine asks about connected members
+
+  get count(): number {
+    return this.sockets.all.size
+  }
+
+  /** Returns the member at this address. */
   at(address: number): ConnectedMember | undefined {
     const member = this.#findBySlot(addressSlot(address))?.member
     return member?.address === address ? member : undefined
   }
 
+  /** Returns the peer's members, one for each of its tabs and devices. */
   ofPeer(peer: Uint8Array): readonly ConnectedMember[] {
     if (this.count === 0) {
       return []
@@ -125,12 +122,7 @@ export class Connections implements MemberDirectory {
   }
 
   unreadBytes(member: ConnectedMember): number {
-    return this.connectionOf(member)?.unreadBytes ?? 0
-  }
-
-  leaseOf(member: ConnectedMember): Lease | undefined {
-    const socket = this.connectionOf(member)?.socket
-    return socket && this.sockets.leaseOf(socket)
+    return this.connectionOf(member)?.outbox.unreadBytes ?? 0
   }
 
   /** Returns the frame that announces the member's rights, or no bytes if it has no lease. */
@@ -139,38 +131,56 @@ export class Connections implements MemberDirectory {
     return lease === undefined ? NO_BYTES : encodeAccessFrame(member, lease)
   }
 
+  /** Without access control there are no leases, and everyone may send. */
   maySend(member: ConnectedMember): boolean {
-    const deniedRights = this.leaseOf(member)?.denied ?? 0
-    return (deniedRights & DENIED.send) === 0
+    const lease = this.leaseOf(member)
+    return lease === undefined || (lease.denied & DENIED.send) === 0
   }
 
   /** Returns the hash of the member's IP address, or an empty string if it is unknown. */
   getSourceHash(member: ConnectedMember): string {
-    const socket = this.#lastSockets.get(member)
-    // The socket's tag `address` is that hash, and not the member's address within the room.
-    return (socket && this.sockets.tagsOf(socket).address) ?? ''
+    return ipHashOf(this.#tagsOf(member)) ?? ''
   }
 
-  /** Returns the connection in the member's slot, which may by now belong to a later member. */
-  connectionOf(member: ConnectedMember): Connection | undefined {
-    return this.#bySlot.get(addressSlot(member.address))
-  }
+  // ---- what the Worker has told us about a member
 
-  regionOf(member: ConnectedMember): Region | '' {
+  /** Returns the member's rights. It has no lease if the edge has no access control. */
+  leaseOf(member: ConnectedMember): Lease | undefined {
     const socket = this.connectionOf(member)?.socket
-    const region = String(socket && this.sockets.tagsOf(socket).region)
-    return isRegion(region) ? region : ''
+    return socket && this.sockets.leaseOf(socket)
   }
 
-  /** Returns the account whose storage budget pays for the writes that this member causes. */
-  payerOf(member: ConnectedMember): Payer {
-    const socket = this.#lastSockets.get(member)
-    return socket && this.sockets.tagsOf(socket).payer
+  /** Returns an empty string if the region is unknown, or the member has left. */
+  regionOf(member: ConnectedMember): Region | '' {
+    if (this.connectionOf(member) === undefined) {
+      return ''
+    }
+
+    const { region } = this.#tagsOf(member)
+    return typeof region === 'string' && isRegion(region) ? region : ''
   }
+
+  /**
+   * Returns the account that pays for the member's writes, or undefined if they are not limited.
+   */
+  payerOf(member: ConnectedMember): Payer {
+    return this.#tagsOf(member).payer
+  }
+
+  /**
+   * Returns the fixed facts about the member's socket, even after the member has left. They are
+   * those of `add`, and the IP hash and payer that `sockets` records for every client.
+   */
+  #tagsOf(member: ConnectedMember): Tags {
+    const socket = this.#lastSockets.get(member)
+    return socket === undefined ? {} : this.sockets.tagsOf(socket)
+  }
+
+  // ---- adding, saving and removing members
 
   /** Accepts the member's socket, and closes the member's previous socket if there is one. */
   add(member: ConnectedMember, upgrade: Upgrade): Connection {
-    const previous = this.connectionOf(member)
+    const previous = this.connectionInSlotOf(member)
     if (previous !== undefined) {
       this.sockets.remove(previous.socket, 'superseded')
     }
@@ -203,13 +213,15 @@ export class Connections implements MemberDirectory {
 
   saveNote(member: ConnectedMember, note: string): void {
     const connection = this.connectionOf(member)
-    if (connection?.member !== member) {
+    if (connection === undefined) {
       return
     }
 
     this.#notes.set(member, note)
     this.save(connection)
   }
+
+  // ---- waking from hibernation
 
   /** Rebuilds a connection after hibernation, from the attachment that `save` wrote. */
   #restore(attachment: unknown, socket: WebSocket): Connection | undefined {
@@ -238,16 +250,7 @@ export class Connections implements MemberDirectory {
   }
 
   #createConnection(member: ConnectedMember, socket: WebSocket): Connection {
-    const connection = {
-      member,
-      socket,
-      unreadBytes: 0,
-      queue: [],
-      isInNextFlush: false,
-      lastEventNumber: 0,
-      needsSaving: false,
-      record: undefined,
-    }
+    const connection = { member, socket, outbox: new Outbox(socket), record: undefined }
 
     this.#bySlot.set(addressSlot(member.address), connection)
     this.#lastSockets.set(member, socket)

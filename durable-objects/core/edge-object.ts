@@ -15,9 +15,9 @@ export class EdgeObject<Settings> extends DurableObject<Settings> {
 
   constructor(ctx: DurableObjectState, env: Settings) {
     super(ctx, env)
-    for (const { name, attach } of EdgeObject.features) {
+    for (const { name, createPart } of EdgeObject.features) {
       const objectClass = new.target
-      const part = attach?.(ctx, env, objectClass)
+      const part = createPart?.(ctx, env, objectClass)
       if (part !== undefined) {
         this.#parts.set(name, part)
       }
@@ -26,7 +26,7 @@ export class EdgeObject<Settings> extends DurableObject<Settings> {
 
   /** Forwards a request from the Worker to a feature's part of this object. */
   requestFeature(feature: string, query: unknown): unknown {
-    return this.#parts.get(feature)?.request?.(query)
+    return this.#parts.get(feature)?.onWorkerRequest?.(query)
   }
 
   /**

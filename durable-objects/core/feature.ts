@@ -1,13 +1,10 @@
 // The interface between Durable Objects and features, which are the optional parts of the edge,
-// such as the blacklist and monitoring. `durable-objects/features.ts` lists them.
+// such as the blacklist and monitoring. A feature implements `ObjectFeature`, whose hooks the
+// objects call. `durable-objects/features.ts` lists the features.
 //
-// A feature implements `ObjectFeature`, whose hooks the objects call. `ConnectedObject` and
-// `ObservedRoom` are what an object passes to those hooks. `PeerAdmission`, `RoomObserver` and
-// `ObjectPart` are what the hooks return.
-//
-// An *open* edge has no access control. On any other edge, each socket has a *lease*, which says
-// what its user may do and until when, and may have a *grant*, which identifies the user's token so
-// that it can be revoked.
+// If the edge has access control, each socket has a *lease*, which says what its user may do and
+// until when. It may also have a *grant*, which identifies the user's token so that it can be
+// revoked.
 
 import type { Grant, GrantStatus, ObjectAddress } from '../../protocol/core/access/grant.ts'
 import type { Lease } from '../../protocol/core/access/lease.ts'
@@ -24,28 +21,29 @@ export interface ObjectFeature {
   readonly name: string
   /** Receives the `edge()` option named after this feature. */
   configure?(option: unknown): void
-  /**
-   * Services that run in instances of `ServiceObject`, by name. A service that sets an alarm has an
-   * `alarm()` method.
-   */
-  readonly services?: Readonly<
-    Record<string, new (ctx: DurableObjectState, env: never, name: string) => object>
-  >
-  /** Returns the feature's check of which peers may connect to this object, such as a blacklist. */
-  admit?(object: ConnectedObject): PeerAdmission
+  /** The feature's services, by name. service-object.ts runs each in a Durable Object. */
+  readonly services?: Readonly<Record<string, ServiceClass>>
+  /** Called when an object that clients connect to starts. */
+  createPeerGuard?(host: SocketHost): PeerGuard
   /**
    * Says whether a grant has been revoked. If it is still valid, the feature must remember which
-   * object asked, and call that object's `recheckSockets` when any of the user's access is revoked.
+   * object asked, and call its `recheckSockets` (socket-object.ts) at the user's next revocation.
    */
   checkGrant?(question: GrantQuestion): Promise<GrantStatus>
   /** Returns undefined if the feature has nothing to do in this room. */
   observeRoom?(room: ObservedRoom): RoomObserver | undefined
   /**
-   * Called when an object of any class starts. Returns the feature's part of that object, if it has
-   * one.
+   * Called when an object of any class starts. Returns undefined if the feature has nothing to do
+   * in it. `objectClass` is the object's constructor, for use as the key of a cache.
    */
-  attach?(ctx: DurableObjectState, env: unknown, objectClass: object): ObjectPart | undefined
+  createPart?(ctx: DurableObjectState, env: unknown, objectClass: object): ObjectPart | undefined
 }
+
+/**
+ * A service is a plain class with its own storage, and an `alarm()` method if it sets alarms. Each
+ * declares its own type for `env`, and `never` is the parameter type that accepts all of them.
+ */
+type ServiceClass = new (ctx: DurableObjectState, env: never, name: string) => object
 
 /** Asks whether a grant is still valid. `object` is the object that holds the grant's socket. */
 export interface GrantQuestion {
@@ -55,13 +53,14 @@ export interface GrantQuestion {
   readonly grant: Grant
 }
 
+/** The code that a feature runs inside another object, such as the backup code in a mailbox. */
 export interface ObjectPart {
   /** Handles a request from the same feature's code in the Worker. */
-  request?(query: unknown): unknown
+  onWorkerRequest?(query: unknown): unknown
 }
 
 /** What a feature may use of an object that clients connect to. */
-export interface ConnectedObject {
+export interface SocketHost {
   readonly ctx: DurableObjectState
   readonly env: unknown
   readonly network: string
@@ -80,29 +79,30 @@ export interface Refusal {
   readonly detail?: string
 }
 
-export interface PeerAdmission {
+/** Watches the peers of one object, and decides which of them are banned. */
+export interface PeerGuard {
   /**
    * Returns undefined if the peer may connect. The result is a promise only if the check requires a
    * call to another object.
    */
-  admit(peer: Uint8Array): Refusal | undefined | Promise<Refusal | undefined>
+  checkPeer(peer: Uint8Array): Refusal | undefined | Promise<Refusal | undefined>
   /** Called when a connected peer sends something to other peers. */
   onPeerActive(peer: Uint8Array): void
   /** Called when a peer's message is dropped, or causes its connection to be closed. */
   onDropped(peer: Uint8Array, reason: string): void
 }
 
-/** Returns true if this peer is to be banned. There is no lease on an open edge. */
+/** Returns true if this peer is to be banned. Without access control, there is no lease. */
 export type BanTest = (peer: Uint8Array, lease: Pick<Lease, 'user'> | undefined) => boolean
 
 /** What a feature may use of a signaling room. */
-export interface ObservedRoom extends ConnectedObject {
+export interface ObservedRoom extends SocketHost {
   readonly memberCount: number
   /**
-   * True if the room closed its sockets after hibernation because the edge's settings had changed.
-   * Observers receive no `remove` effect for the members of those sockets.
+   * True if the room has dropped its sockets since it last woke, because a deployment had changed
+   * the edge's settings. Observers receive no `remove` effect for those members.
    */
-  hasClosedStale(): boolean
+  droppedSocketsOnWake(): boolean
   members(): Iterable<ConnectedMember>
   /** Returns the member's region, or an empty string if it is unknown. */
   regionOf(member: ConnectedMember): Region | ''
@@ -113,11 +113,11 @@ export interface ObservedRoom extends ConnectedObject {
   noteOf(member: ConnectedMember): string | undefined
   /** Returns the budget to charge for the member's writes, even just after the member has left. */
   payerOf(member: ConnectedMember): Payer
-  /** The note must be ASCII, and no longer than `NOTE_LENGTH_MAX`. */
+  /** The note must be ASCII, and at most 7 KiB long (`NOTE_LENGTH_MAX`). */
   saveNote(member: ConnectedMember, note: string): void
   /** Bans whoever passes the test, including members that are reconnecting or have just left. */
   banWhere(isBanned: BanTest, refusal: Refusal): void
-  /** This is undefined on an open edge, which has no access control. */
+  /** This is undefined if the edge has no access control. */
   leaseOf(member: ConnectedMember): Lease | undefined
 }
 
@@ -128,9 +128,9 @@ export interface RoomObserver {
    * Called when a member sends a message to this feature. Returns a reason if the message is
    * dropped.
    */
-  receive?(from: ConnectedMember, bytes: Uint8Array, nowMs: number): DropReason | undefined
+  onMemberMessage?(from: ConnectedMember, bytes: Uint8Array, nowMs: number): DropReason | undefined
   /** Returns undefined if the peer may join this room. */
-  admit?(join: JoinFrame, lease: Lease | undefined): Refusal | undefined
+  checkJoin?(join: JoinFrame, lease: Lease | undefined): Refusal | undefined
   /** Called with data that another object of this feature sends to the room. */
-  call?(data: unknown): void
+  onObjectMessage?(data: unknown): void
 }

@@ -26,6 +26,12 @@ export class FlushPolicy {
   #backoffEvents = 1
   /** How many of those events are still missing. */
   #eventsUntilNextTimer = 1
+  readonly #recipientsOfEvent = new Set<object>()
+  /**
+   * What the current batch would have cost without the timer: a message per event and recipient.
+   */
+  #messagesWithoutTimer = 0
+  #messagesSent = 0
 
   /** True while flushes should wait for the timer. */
   get usesTimer(): boolean {
@@ -34,6 +40,8 @@ export class FlushPolicy {
 
   /** Enough closely spaced events start the timer, and a pause with nothing to send stops it. */
   onEvent(sinceLastEventMs: number, hasUnsentFrames: boolean): void {
+    this.#recipientsOfEvent.clear()
+
     if (this.#usesTimer) {
       const isQuiet = sinceLastEventMs > QUIET_AFTER_MS && !hasUnsentFrames
       this.#usesTimer = !isQuiet
@@ -43,8 +51,26 @@ export class FlushPolicy {
     }
   }
 
+  /** Called when something starts to wait for a flush, and nothing else was waiting. */
+  onBatchStarted(): void {
+    this.#messagesWithoutTimer = 0
+    this.#messagesSent = 0
+  }
+
+  onFrameQueued(recipient: object): void {
+    if (!this.#recipientsOfEvent.has(recipient)) {
+      this.#recipientsOfEvent.add(recipient)
+      this.#messagesWithoutTimer++
+    }
+  }
+
+  onMessagesSent(count: number): void {
+    this.#messagesSent += count
+  }
+
   /** Keeps using the timer if it was worth its cost this time, and backs off if it was not. */
-  onTimerFired(messagesSaved: number): void {
+  onTimerFired(): void {
+    const messagesSaved = this.#messagesWithoutTimer - this.#messagesSent
     const hasPaidOff = messagesSaved >= MESSAGES_SAVED_MIN
 
     this.#usesTimer = hasPaidOff

@@ -1,5 +1,5 @@
 // Checks whether the token that admitted a socket has been revoked. A *grant* is the record that
-// identifies that token and its user. The `Sockets` of each object pass grants to this class, which
+// identifies that token and its user. The sockets of each object pass grants to this class, which
 // asks the feature that can revoke tokens. The same call registers this object with that feature,
 // so that the object is notified of the user's next revocation.
 //
@@ -9,18 +9,27 @@
 
 import type { Grant, GrantStatus } from '../../protocol/core/access/grant.ts'
 import { findQuotaProblem } from '../../protocol/core/edge/budget/quota.ts'
+import type { ServiceEnv } from '../../protocol/core/edge/service-object.ts'
 import { EdgeObject } from './edge-object.ts'
 import type { GrantQuestion } from './feature.ts'
 import { logFailure } from './log-failure.ts'
 import { retryOnce } from './object-calls.ts'
+
+/**
+ * How to close a socket whose grant is not valid. `token-expired` makes the client fetch a new
+ * token, and `edge-busy` makes it try again later.
+ */
+export const REFUSAL_BY_GRANT_STATUS = { revoked: 'token-expired', busy: 'edge-busy' } as const
 
 export class GrantChecks {
   readonly #context: Omit<GrantQuestion, 'grant'>
   /** The checks that have no answer yet. One is outdated if its user has had a revocation since. */
   readonly #pending = new Set<{ readonly userId: string; isOutdated: boolean }>()
 
-  constructor(context: Omit<GrantQuestion, 'grant'>) {
-    this.#context = context
+  /** `binding` is that of the object's class, through which a revocation reaches the object. */
+  constructor(ctx: DurableObjectState, env: object, binding: string, network: string) {
+    const object = { binding, name: ctx.id.name ?? '' }
+    this.#context = { env: env as ServiceEnv, network, object }
   }
 
   /**

@@ -1,10 +1,9 @@
-// Sends the state of an object to the metrics service. The object, called a *source*, calls
-// `scheduleReport` whenever its state changes, and changes in quick succession share one report.
+// Sends the state of an object, called a *source*, to the metrics service. The source calls
+// `scheduleReport` whenever its state changes. Nothing is sent while it does not change.
 //
-// Waiting for more changes takes a timer, which keeps the object awake, and one second of that
-// costs about as much as one report. So a few changes in a row are each sent immediately. This
-// works like a token bucket: each reported change postpones the next report by a second, and a
-// source that has been quiet has up to two seconds of credit.
+// After a quiet period, the first three changes are each reported at once. Further changes wait and
+// share a report. Waiting keeps the object awake, and one second of that costs about as much as one
+// report, which is why we do not wait from the start.
 
 import type { Payer } from '../../protocol/core/edge/budget/budget.ts'
 import {
@@ -24,9 +23,7 @@ export interface MetricsEnv extends ServiceEnv, ReportSettings {}
 const DELAY_PER_CHANGE_MS = 1_000
 /** With this much credit, three consecutive reports need no timer. */
 const CREDIT_MAX_MS = 2_000
-/**
- * A change reaches the service within this time, or within the reporting period if that is shorter.
- */
+/** However many changes a report covers, it delays the next one by no more than this. */
 const DELAY_MAX_MS = 30_000
 /**
  * Delays between retries of a failed report. If the last retry fails too, the report is sent with
@@ -34,17 +31,37 @@ const DELAY_MAX_MS = 30_000
  */
 const RETRY_DELAYS_MS = [1_000, 5_000]
 
+/** The state with which the service deletes a source. */
+const REMOVED: SourceState = { gauges: undefined }
+
+/** Spaces reports out. A source earns credit while it is quiet, and spends it to skip delays. */
+class Throttle {
+  #nextReportAtMs = 0
+
+  waitMs(nowMs: number): number {
+    return Math.max(0, this.#nextReportAtMs - nowMs)
+  }
+
+  recordReport(changes: number, nowMs: number): void {
+    const quietMs = Math.max(0, nowMs - this.#nextReportAtMs)
+    const creditMs = Math.min(quietMs, CREDIT_MAX_MS)
+    const delayMs = Math.min(changes * DELAY_PER_CHANGE_MS, DELAY_MAX_MS)
+
+    this.#nextReportAtMs = nowMs + delayMs - creditMs
+  }
+}
+
 export class MetricsReporter {
-  /** The reporting period. If metrics are turned off, the period is 0 and nothing is sent. */
+  /** The edge's reporting period, which no report waits longer than. 0 turns metrics off. */
   readonly everyMs: number
   readonly #send: (state: SourceState, payer?: Payer) => Promise<void>
   readonly #read: () => SourceState
+  readonly #throttle = new Throttle()
   #unreportedChanges = 0
-  /** The account of whoever caused the latest change. The next report is charged to it. */
+  /** The account of whoever caused the latest change, if any. The next report is charged to it. */
   #payer: Payer
-  /** The earliest time of the next report. If it lies in the past, the difference is credit. */
-  #nextReportAtMs = 0
   #isSending = false
+  #isRemoved = false
 
   /** `read` is called for each report, and returns the state at that moment. */
   constructor(env: MetricsEnv, source: SourceId, read: () => SourceState) {
@@ -55,27 +72,35 @@ export class MetricsReporter {
     this.#read = read
   }
 
+  get #isEnabled(): boolean {
+    return this.everyMs > 0
+  }
+
   /**
    * Schedules a report. `payer` identifies who caused the change. It is undefined if the report was
-   * already paid for as part of a write. A large source passes a `weight` above 1, so that it
-   * reports less often.
+   * already paid for as part of a write. A large source counts each change as several (`weight`),
+   * so that it reports less often.
    */
   scheduleReport(payer: Payer, weight = 1): void {
     this.#payer = payer
     this.#unreportedChanges += weight
+    this.#isRemoved = false
 
-    if (this.everyMs > 0 && !this.#isSending) {
+    if (this.#isEnabled && !this.#isSending) {
       void this.#sendChanges()
     }
   }
 
   /**
-   * Removes this source from the metrics service permanently. Rejects if the service does not
-   * confirm the removal.
+   * Removes this source from the metrics service until it changes again, and cancels any report
+   * that is waiting. Rejects if the service does not confirm the removal.
    */
   async remove(): Promise<void> {
-    if (this.everyMs > 0) {
-      await this.#send({ gauges: undefined })
+    this.#isRemoved = true
+    this.#unreportedChanges = 0
+
+    if (this.#isEnabled) {
+      await this.#send(REMOVED)
     }
   }
 
@@ -83,43 +108,34 @@ export class MetricsReporter {
   async #sendChanges(): Promise<void> {
     this.#isSending = true
 
-    let failures = 0
     while (this.#unreportedChanges > 0) {
-      const waitMs = this.#nextReportAtMs - Date.now()
-
       // Awaiting even when there is no delay lets the event that caused the change finish first.
-      const delay = waitMs > 0 ? scheduler.wait(Math.min(waitMs, this.everyMs)) : undefined
-      await delay
-
-      this.#delayNextReport()
-      this.#unreportedChanges = 0
-
-      try {
-        await this.#send(this.#read(), this.#payer)
-      } catch (error) {
-        const retryMs = RETRY_DELAYS_MS[failures]
-        failures++
-
-        if (retryMs === undefined) {
-          logFailure('metrics could not be reported', error)
-          break
-        }
-
-        // Counting the failure as a change makes the loop send the report again.
-        this.#unreportedChanges++
-        this.#nextReportAtMs = Date.now() + retryMs
-      }
+      await this.#wait(this.#throttle.waitMs(Date.now()))
+      await this.#sendWithRetries()
     }
 
     this.#isSending = false
   }
 
-  /** Charges the changes in this report to the credit, and postpones the next one by the rest. */
-  #delayNextReport(): void {
-    const nowMs = Date.now()
-    const creditMs = Math.min(Math.max(nowMs - this.#nextReportAtMs, 0), CREDIT_MAX_MS)
-    const delayMs = Math.min(this.#unreportedChanges * DELAY_PER_CHANGE_MS, DELAY_MAX_MS)
+  async #sendWithRetries(): Promise<void> {
+    for (let failures = 0; !this.#isRemoved; failures++) {
+      this.#throttle.recordReport(this.#unreportedChanges, Date.now())
+      this.#unreportedChanges = 0
 
-    this.#nextReportAtMs = nowMs + delayMs - creditMs
+      try {
+        return await this.#send(this.#read(), this.#payer)
+      } catch (error) {
+        const retryMs = RETRY_DELAYS_MS[failures]
+        if (retryMs === undefined) {
+          return logFailure('metrics could not be reported', error)
+        }
+
+        await this.#wait(retryMs)
+      }
+    }
+  }
+
+  #wait(delayMs: number): Promise<void> {
+    return delayMs > 0 ? scheduler.wait(Math.min(delayMs, this.everyMs)) : Promise.resolve()
   }
 }

@@ -24,9 +24,9 @@ export class RoomObservers {
   }
 
   /** Returns the first feature's refusal, or undefined if all of them admit the peer. */
-  admit(join: JoinFrame, lease: Lease | undefined): Refusal | undefined {
+  checkJoin(join: JoinFrame, lease: Lease | undefined): Refusal | undefined {
     for (const observer of this.#byFeature.values()) {
-      const refusal = observer.admit?.(join, lease)
+      const refusal = observer.checkJoin?.(join, lease)
       if (refusal !== undefined) {
         return refusal
       }
@@ -45,15 +45,15 @@ export class RoomObservers {
   deliver(from: ConnectedMember, message: Uint8Array, nowMs: number): DropReason | undefined {
     const decoded = tryDecodeFeatureMessage(message)
     const observer = decoded && this.#byFeature.get(decoded.feature)
-    if (decoded === undefined || observer?.receive === undefined) {
+    if (decoded === undefined || observer?.onMemberMessage === undefined) {
       return 'unexpected'
     }
 
-    return observer.receive(from, decoded.bytes, nowMs)
+    return observer.onMemberMessage(from, decoded.bytes, nowMs)
   }
 
   /** Hands a feature's observer the data that another object of that feature has sent. */
-  call(feature: string, data: unknown): void {
-    this.#byFeature.get(feature)?.call?.(data)
+  deliverObjectMessage(feature: string, data: unknown): void {
+    this.#byFeature.get(feature)?.onObjectMessage?.(data)
   }
 }

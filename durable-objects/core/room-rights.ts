@@ -8,10 +8,16 @@ import type { Lease } from '../../protocol/core/access/lease.ts'
 import { parseJsonFields } from '../../protocol/core/base/json.ts'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import type { RoomInput } from '../../protocol/core/room/server/host-interface.ts'
+import type { ConnectedMember } from '../../protocol/core/room/server/member.ts'
 import { tryDecode } from '../../protocol/core/wire/frames.ts'
 import { type Connection, type Connections, encodeAccessFrame } from './connections.ts'
 import type { BanTest, Refusal } from './feature.ts'
 import type { FrameBatcher } from './frame-batcher.ts'
+
+/** Both a lease and an `access` frame hold the user's id and claims as JSON. */
+function userIdOf(rights: Pick<Lease, 'user'>): unknown {
+  return parseJsonFields(rights.user)?.userId
+}
 
 export class RoomRights {
   readonly #connections: Connections
@@ -31,30 +37,33 @@ export class RoomRights {
 
   /**
    * Sends a new member's rights to the existing members, and sends the existing members' rights to
-   * the new member. This must happen before the join is announced and the roster is sent.
+   * the new member. It runs inside the join's batch of frames, ahead of the announcement and the
+   * roster.
    */
   announceJoiner(joiner: Connection, lease: Lease): void {
-    this.#batcher.sendAll(joiner, encodeAccessFrame(joiner.member, lease))
-    for (const [socket, { member }] of this.#connections.sockets.all) {
-      const memberLease = this.#connections.sockets.leaseOf(socket)
+    this.#batcher.broadcast(encodeAccessFrame(joiner.member, lease), { except: joiner })
+
+    for (const member of this.#connections.all()) {
+      const memberLease = this.#connections.leaseOf(member)
       if (memberLease !== undefined) {
         this.#batcher.send(joiner, encodeAccessFrame(member, memberLease))
       }
     }
   }
 
-  /** Tells everyone that a member's rights have changed with the renewal of its lease. */
+  /** Tells everyone that a renewal has changed a member's rights. This is a batch of its own. */
   announceChange(connection: Connection, lease: Lease): void {
     this.#batcher.begin(Date.now())
-    this.#batcher.sendAll(undefined, encodeAccessFrame(connection.member, lease))
+    this.#batcher.broadcast(encodeAccessFrame(connection.member, lease))
     this.#batcher.end()
   }
 
   /** Bans the matching members, both the connected ones and those that have no socket right now. */
   banWhere(isBanned: BanTest, refusal: Refusal): void {
-    for (const member of [...this.#connections.all()]) {
+    const connected: ConnectedMember[] = [...this.#connections.all()]
+    for (const member of connected) {
       if (isBanned(member.peer, this.#connections.leaseOf(member))) {
-        this.#connections.sockets.closePeer(member.peer, refusal)
+        this.#connections.sockets.bans.closePeer(member.peer, refusal)
       }
     }
 
@@ -66,9 +75,9 @@ export class RoomRights {
    * device could drop its socket to avoid the check, and keep its links and its key.
    */
   banAbsentDevices({ userId, peerIds }: RevokedUser): void {
-    this.#banAbsentWhere((peer, lease) => {
+    this.#banAbsentWhere((peer, rights) => {
       const isRevokedPeer = peerIds.includes(peerIdText(peer))
-      return isRevokedPeer || parseJsonFields(lease?.user ?? '')?.userId === userId
+      return isRevokedPeer || (rights !== undefined && userIdOf(rights) === userId)
     })
   }
 
@@ -77,6 +86,7 @@ export class RoomRights {
    * the member's last `access` frame, which describes the same user.
    */
   #banAbsentWhere(isBanned: BanTest): void {
+    // The machine applies this input only to members without a socket.
     this.#dispatch({
       kind: 'banWhere',
       isBanned: (peer, access) => {

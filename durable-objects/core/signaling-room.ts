@@ -1,15 +1,15 @@
 // The Durable Object behind a signaling room. It feeds socket events to the room's state machine
-// (protocol/core/room/server/machine.ts) and performs the resulting effects. All state lives in the
-// sockets' attachments, so the room writes nothing to storage.
+// (protocol/core/room/server/machine.ts), performs the resulting effects, and shows them to the
+// features that observe the room. All state is kept with the sockets, so nothing goes to storage.
 //
-// A *pass* proves a peer's identity to the edge. If the edge has access control, each socket also
-// has a *lease*, which says what its user may do and until when. Features such as monitoring follow
-// the room's effects through *observers*.
+// A peer is a *member* of the room once for each of its tabs. The machine knows only members, and a
+// *connection* pairs a member with its socket. If the edge has access control, each socket also has
+// a *lease*, which says what its user may do and until when.
 
 import type { PassSecrets } from '../../protocol/core/admission/pass-secret.ts'
 import { DropCounts, type DropReason } from '../../protocol/core/base/drops.ts'
 import { fromBase64url } from '../../protocol/core/base/encoding.ts'
-import { networkOfRoom, roomObjectName } from '../../protocol/core/base/names.ts'
+import { roomObjectName } from '../../protocol/core/base/names.ts'
 import { getSocketsPerAddressMax } from '../../protocol/core/edge/rate-limit/limits.ts'
 import { memoized } from '../../protocol/core/edge/settings/setting-types.ts'
 import { GROUP_PREFIX } from '../../protocol/core/room/origin.ts'
@@ -28,19 +28,25 @@ import type { ConnectedMember, Endpoint } from '../../protocol/core/room/server/
 import { JOIN_HEADER, NEW_PASS_HEADER } from '../../protocol/core/room/upgrade-headers.ts'
 import { encode, type JoinFrame, tryDecode } from '../../protocol/core/wire/frames.ts'
 import { type Connection, Connections, encodeAccessFrame } from './connections.ts'
-import type { ObservedRoom, Refusal } from './feature.ts'
+import type { Refusal } from './feature.ts'
 import { FrameBatcher } from './frame-batcher.ts'
+import { KeepAwake } from './keep-awake.ts'
 import type { LeasedSockets } from './leased-sockets.ts'
+import { createObservedRoom } from './observed-room.ts'
 import { renewedPassFrame } from './pass-renewal.ts'
+import { reportConduct } from './room-conduct.ts'
 import { RoomObservers } from './room-observers.ts'
 import { RoomRights } from './room-rights.ts'
 import { SocketObject } from './socket-object.ts'
-import { ABNORMAL_CLOSURE, type Closure, type SocketSettings } from './sockets.ts'
+import type { Closure, SocketSettings } from './sockets.ts'
 import { BAD_REQUEST, BUSY, type Upgrade } from './upgrade.ts'
 
 interface Settings extends RoomSettings, PassSecrets, SocketSettings {}
 
 const readConfig = memoized(Object.keys(ROOM_SETTINGS) as (keyof RoomSettings)[], roomConfig)
+
+/** What is listed for a member if the edge has no access control, and so knows no users. */
+const NO_USER_JSON = '{}'
 
 export class SignalingRoom extends SocketObject<Settings> {
   protected readonly className = 'SignalingRoom'
@@ -51,24 +57,24 @@ export class SignalingRoom extends SocketObject<Settings> {
   readonly #drops = new DropCounts()
   readonly #rights: RoomRights
   readonly #observers = new RoomObservers()
-  #awakeUntilMs = 0
-  #awakeTimer: ReturnType<typeof setTimeout> | undefined
+  readonly #keepAwake = new KeepAwake()
 
   constructor(ctx: DurableObjectState, env: Settings) {
     super(ctx, env)
     this.#connections = new Connections(ctx, env, {
-      beforeClose: (connection, closure) => this.#onClosed(connection, closure),
-      onPeerClosed: (peer) => this.#dispatch({ kind: 'ban', peer }),
+      beforeClose: (connection, closure) => this.#beforeClose(connection, closure),
+      onPeerBanned: (peer) => this.#dispatch({ kind: 'ban', peer }),
       onAccessChanged: (connection, lease) => this.#rights.announceChange(connection, lease),
+      // The user's connected devices have been closed by now, which leaves the absent ones.
       onRevoked: (user) => this.#rights.banAbsentDevices(user),
     })
 
     this.sockets = this.#connections.sockets
-    const name = ctx.id.name ?? ''
-    const network = networkOfRoom(name)
 
-    // A *group* is a hidden room in which the peers of a mesh find each other.
-    const isGroup = name.startsWith(roomObjectName(network, GROUP_PREFIX))
+    // A group is a hidden room in which the peers of a mesh find each other.
+    const isGroup = (ctx.id.name ?? '').startsWith(
+      roomObjectName(this.sockets.network, GROUP_PREFIX),
+    )
     this.#machine = new RoomMachine(this.#connections, readConfig(env), { isGroup })
     this.#batcher = new FrameBatcher(this.#connections, (connection) =>
       this.#dispatch({ kind: 'slowReader', member: connection.member }),
@@ -77,11 +83,12 @@ export class SignalingRoom extends SocketObject<Settings> {
     this.#rights = new RoomRights(this.#connections, this.#batcher, (input) =>
       this.#dispatch(input),
     )
-    this.#observers.attachTo(this.#createObservedRoom(network))
+    this.#observers.attachTo(createObservedRoom(ctx, env, this.#connections, this.#rights))
   }
 
   // ---- socket events ----------------------------------------------------------------------------
 
+  /** Returns the refusals that need no machine. The machine may still refuse the socket itself. */
   protected accept(upgrade: Upgrade): Refusal | undefined {
     const { headers, lease } = upgrade
     const join = parseJoinHeader(headers)
@@ -93,27 +100,25 @@ export class SignalingRoom extends SocketObject<Settings> {
       return BUSY
     }
 
-    const refusal = this.#observers.admit(join, lease)
+    const refusal = this.#observers.checkJoin(join, lease)
     if (refusal !== undefined) {
       return refusal
     }
 
     const access = lease && encodeAccessFrame(join, lease)
-    this.#dispatch(
-      { kind: 'join', join, access, source: this.#describeAddressLimit(upgrade) },
-      upgrade,
-    )
+    this.#dispatchJoin({ kind: 'join', join, access, source: this.#getIpLimit(upgrade) }, upgrade)
     return undefined
   }
 
-  /** Tells the machine how many more sockets the client's IP address may open, if it is limited. */
-  #describeAddressLimit({ caller: { address } }: Upgrade): JoinSource | undefined {
+  /** Returns how many more sockets the client's IP address may open, if that is limited. */
+  #getIpLimit({ caller }: Upgrade): JoinSource | undefined {
+    const ipHash = caller.address
     const limit = getSocketsPerAddressMax(this.env)
-    if (address === undefined || limit === 0) {
+    if (ipHash === undefined || limit === 0) {
       return undefined
     }
 
-    return { hash: address, freePlaces: limit - this.sockets.find('address', address).length }
+    return { hash: ipHash, freePlaces: limit - this.sockets.find('address', ipHash).length }
   }
 
   protected override onRefused({ code }: Refusal): void {
@@ -136,24 +141,24 @@ export class SignalingRoom extends SocketObject<Settings> {
   }
 
   /** A closure has a `refusal` if the room ended the socket, and none if the client did. */
-  #onClosed({ member }: Connection, closure: Closure): void {
-    const { refusal, retryAfterMs = 0, code = ABNORMAL_CLOSURE } = closure
-    if (refusal === undefined) {
-      this.#dispatch({ kind: 'disconnect', member, code })
+  #beforeClose({ member }: Connection, closure: Closure): void {
+    if (closure.refusal === undefined) {
+      this.#dispatch({ kind: 'disconnect', member, code: closure.code })
     } else {
+      const { refusal, retryAfterMs } = closure
       this.#dispatch({ kind: 'close', member, code: refusal, retryAfterMs })
     }
   }
 
   // ---- calls from the Worker --------------------------------------------------------------------
 
-  /** Called by the Worker when it has denied access to an endpoint that tried to reconnect. */
+  /** Ends the membership of a tab that tried to reconnect, and that the Worker has refused. */
   revoke(endpoint: Endpoint): void {
     this.sockets.closeExpired()
     this.#dispatch({ kind: 'refused', endpoint })
   }
 
-  /** Lists the members that have a live socket, in the order in which they connected. */
+  /** Lists the members that have a live socket, oldest first, each with its user as JSON. */
   listConnected(): { readonly peer: Uint8Array; readonly user: string }[] {
     this.sockets.closeExpired()
     const connections = this.#connections
@@ -165,7 +170,10 @@ export class SignalingRoom extends SocketObject<Settings> {
     return [...connections.all()]
       .filter(isLive)
       .sort((one, other) => one.connectedAtMs - other.connectedAtMs)
-      .map((member) => ({ peer: member.peer, user: connections.leaseOf(member)?.user ?? '{}' }))
+      .map((member) => ({
+        peer: member.peer,
+        user: connections.leaseOf(member)?.user ?? NO_USER_JSON,
+      }))
   }
 
   /**
@@ -173,7 +181,7 @@ export class SignalingRoom extends SocketObject<Settings> {
    * in this room.
    */
   callFeature(feature: string, data: unknown): void {
-    this.#observers.call(feature, data)
+    this.#observers.deliverObjectMessage(feature, data)
   }
 
   /** Called by the health route to check that objects of this class are working. */
@@ -183,30 +191,45 @@ export class SignalingRoom extends SocketObject<Settings> {
 
   // ---- the machine ------------------------------------------------------------------------------
 
-  /**
-   * Runs one input through the machine, and performs the effects. For a join, `joining` is the
-   * upgrade that the machine accepts or refuses.
-   */
-  #dispatch(input: RoomInput, joining?: Upgrade): void {
+  #dispatch(input: RoomInput): void {
+    this.#run(input, (effect, nowMs) => this.#perform(effect, nowMs))
+  }
+
+  /** The machine answers a join with `accept` or `refuseJoin`, which apply to the new socket. */
+  #dispatchJoin(input: RoomInput, upgrade: Upgrade): void {
+    this.#run(input, (effect, nowMs) => {
+      if (effect.kind === 'accept') {
+        this.#addMember(effect.member, upgrade)
+      } else if (effect.kind === 'refuseJoin') {
+        upgrade.refuse({ code: effect.code, retryAfterMs: 0 })
+      } else {
+        this.#perform(effect, nowMs)
+      }
+    })
+  }
+
+  /** Runs one input through the machine, and performs its effects as one batch. */
+  #run(input: RoomInput, perform: (effect: RoomEffect, nowMs: number) => void): void {
     const nowMs = Date.now()
     this.#batcher.begin(nowMs)
 
     const effects = this.#machine.receive(input, nowMs)
     for (const effect of effects) {
-      this.#perform(effect, nowMs, joining)
+      perform(effect, nowMs)
     }
 
     this.#batcher.end()
 
-    if ('from' in input) {
-      this.#reportConduct(input.from, effects)
+    if (input.kind === 'message' || input.kind === 'text') {
+      reportConduct(this.sockets.bans.guards, input.from.peer, effects)
     }
 
     this.#observers.notify(effects, nowMs)
-    this.#stayAwake(nowMs)
+    this.#keepAwake.until(this.#machine.awakeUntilMs, nowMs)
   }
 
-  #perform(effect: RoomEffect, nowMs: number, joining: Upgrade | undefined): void {
+  /** A member's connection may be gone by now, and effects for that member are then skipped. */
+  #perform(effect: RoomEffect, nowMs: number): void {
     switch (effect.kind) {
       case 'send': {
         const connection = this.#connections.connectionOf(effect.to)
@@ -219,8 +242,8 @@ export class SignalingRoom extends SocketObject<Settings> {
 
       case 'sendAll': {
         const except = effect.except && this.#connections.connectionOf(effect.except)
-        const options = { isLossy: effect.lossy, only: effect.only }
-        const skipped = this.#batcher.sendAll(except, effect.frame, options)
+        const options = { except, isLossy: effect.lossy, only: effect.only }
+        const skipped = this.#batcher.broadcast(effect.frame, options)
         if (skipped > 0) {
           this.#countDrop('slow-receiver', skipped, nowMs)
         }
@@ -237,38 +260,21 @@ export class SignalingRoom extends SocketObject<Settings> {
         return
       }
 
-      case 'reduceUnread': {
-        const connection = this.#connections.connectionOf(effect.member)
-        if (connection !== undefined) {
-          this.#batcher.acknowledge(connection, effect.bytes)
-        }
-
-        return
-      }
-
-      case 'accept':
-        if (joining !== undefined) {
-          this.#addMember(effect.member, joining)
-        }
-        return
-
-      case 'refuseJoin':
-        return joining?.refuse({ code: effect.code, retryAfterMs: 0 })
+      case 'reduceUnread':
+        return this.#connections.connectionOf(effect.member)?.outbox.reduceUnread(effect.bytes)
 
       case 'remove': {
-        // The member's connection may be gone already, or a later member may have taken its place.
         const connection = this.#connections.connectionOf(effect.member)
-        if (connection?.member !== effect.member) {
-          return
+        if (connection !== undefined) {
+          this.#batcher.flushBeforeClose(connection)
+          this.#connections.remove(connection, effect.code, effect.retryAfterMs)
         }
 
-        this.#batcher.flushBeforeClose(connection)
-        this.#connections.remove(connection, effect.code, effect.retryAfterMs)
         return
       }
 
       case 'checkBan':
-        return this.ctx.waitUntil(this.sockets.closePeerIfBanned(effect.peer))
+        return this.ctx.waitUntil(this.sockets.bans.closePeerIfBanned(effect.peer))
 
       case 'renewPass':
         return this.ctx.waitUntil(this.#renewPass(effect.member))
@@ -283,7 +289,7 @@ export class SignalingRoom extends SocketObject<Settings> {
 
   #addMember(member: ConnectedMember, upgrade: Upgrade): void {
     // A member that resumes first gets the frames that were queued for its previous socket.
-    const previous = this.#connections.connectionOf(member)
+    const previous = this.#connections.connectionInSlotOf(member)
     if (previous !== undefined) {
       this.#batcher.flushBeforeClose(previous)
     }
@@ -301,18 +307,19 @@ export class SignalingRoom extends SocketObject<Settings> {
     }
   }
 
-  /** Renews a member's pass. The member may leave while the pass is being signed. */
+  /** Renews a member's pass, the short-lived credential that proves its peer id to the edge. */
   async #renewPass(member: ConnectedMember): Promise<void> {
-    // The Worker that admitted these sockets may have had other settings than this object has now.
+    // During a deployment, the Worker that admitted this member may have had other settings, such
+    // as another PASS_SECRET. We must not vouch for the member under ours, so it gets no new pass.
     if (!this.sockets.wereAdmittedUnderOwnSettings) {
       return
     }
 
-    const network = networkOfRoom(this.ctx.id.name ?? '')
-    const passFrame = await renewedPassFrame(this.env, network, member.peer)
+    const passFrame = await renewedPassFrame(this.env, this.sockets.network, member.peer)
 
+    // The member may have left while the pass was being signed.
     const connection = this.#connections.connectionOf(member)
-    if (connection?.member !== member) {
+    if (connection === undefined) {
       return
     }
 
@@ -321,73 +328,7 @@ export class SignalingRoom extends SocketObject<Settings> {
     this.#batcher.end()
   }
 
-  /**
-   * Keeps the object in memory for as long as the machine asks, by setting a timer that does
-   * nothing. A pending timer prevents hibernation, and that time is billed, so the machine rarely
-   * asks.
-   */
-  #stayAwake(nowMs: number): void {
-    const untilMs = this.#machine.awakeUntilMs
-    if (untilMs === this.#awakeUntilMs) {
-      return
-    }
-
-    this.#awakeUntilMs = untilMs
-
-    if (this.#awakeTimer !== undefined) {
-      clearTimeout(this.#awakeTimer)
-    }
-
-    this.#awakeTimer = untilMs > nowMs ? setTimeout(() => {}, untilMs - nowMs) : undefined
-  }
-
   // ---- features ---------------------------------------------------------------------------------
-
-  /** Returns the part of this room that features may use. */
-  #createObservedRoom(network: string): ObservedRoom {
-    const connections = this.#connections
-
-    return {
-      ctx: this.ctx,
-      env: this.env,
-      network,
-      close: (peer, refusal) => this.sockets.closePeer(peer, refusal),
-      get memberCount() {
-        return connections.count
-      },
-      hasClosedStale: () => this.sockets.hasClosedStale,
-      members: () => connections.all(),
-      regionOf: (member) => connections.regionOf(member),
-      payerOf: (member) => connections.payerOf(member),
-      noteOf: (member) => connections.noteOf(member),
-      saveNote: (member, note) => connections.saveNote(member, note),
-      leaseOf: (member) => connections.leaseOf(member),
-      banWhere: (isBanned, refusal) => this.#rights.banWhere(isBanned, refusal),
-    }
-  }
-
-  /**
-   * Reports a member's activity and dropped frames to features such as the blacklist. Activity
-   * means that the message caused a frame to be sent or dropped.
-   */
-  #reportConduct({ peer }: ConnectedMember, effects: readonly RoomEffect[]): void {
-    let isActive = false
-    for (const effect of effects) {
-      isActive ||= effect.kind === 'send' || effect.kind === 'sendAll' || effect.kind === 'drop'
-
-      if (effect.kind === 'drop') {
-        this.sockets.admissions.onDropped(peer, effect.reason)
-      }
-
-      if (effect.kind === 'remove' && effect.code === 'flooding') {
-        this.sockets.admissions.onDropped(peer, effect.code)
-      }
-    }
-
-    if (isActive) {
-      this.sockets.admissions.onPeerActive(peer)
-    }
-  }
 
   /** Counts a frame that was dropped outside the state machine. */
   #countDrop(reason: DropReason, times: number, nowMs: number): void {
@@ -403,7 +344,7 @@ export class SignalingRoom extends SocketObject<Settings> {
     }
 
     this.#countDrop(reason, 1, nowMs)
-    this.sockets.admissions.onDropped(from.peer, reason)
+    this.sockets.bans.guards.onDropped(from.peer, reason)
   }
 }
 

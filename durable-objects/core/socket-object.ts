@@ -2,30 +2,35 @@
 // passes close events and the Worker's access checks on to the object's `Sockets`. A subclass
 // provides `sockets`, decides in `accept` whether to take a new socket, and handles messages.
 
-import type { RevokedUser, SocketHolder } from '../../protocol/core/access/grant.ts'
+import type { RevokedUser } from '../../protocol/core/access/grant.ts'
 import type { Lease } from '../../protocol/core/access/lease.ts'
 import { fromBase64url } from '../../protocol/core/base/encoding.ts'
 import { EdgeObject } from './edge-object.ts'
 import type { Refusal } from './feature.ts'
 import type { RenewalOutcome } from './leased-sockets.ts'
-import { ABNORMAL_CLOSURE, type SocketSettings, type Sockets } from './sockets.ts'
+import type { SocketBans } from './socket-bans.ts'
+import { ABNORMAL_CLOSURE, type SocketSettings } from './sockets.ts'
 import { tracedFetch } from './tracing.ts'
 import { Upgrade } from './upgrade.ts'
 
-/**
- * The methods that leased-sockets.ts adds to `Sockets`. A lease is a socket's time-limited access,
- * which the client must renew. Objects for third-party clients have no leases.
- */
-interface Leases {
-  closeExpired(): void
-  renew(id: string, lease: Lease): Promise<RenewalOutcome>
+/** What this class needs of `LeasedSockets` or `CompatSockets`. */
+interface ObjectSockets {
+  readonly bans: SocketBans
+  handleClose(socket: WebSocket, code: number, reason: string, wasClean: boolean): void
+  hasSocketsOf(userId: string): boolean
+  recheckSockets(user: RevokedUser): boolean | Promise<boolean>
+
+  // A lease is a socket's time-limited access. Third-party clients have none, and lack these two.
+  closeExpired?(): void
+  renew?(id: string, lease: Lease): Promise<RenewalOutcome>
 }
+
+/** A custom response, a refusal, or undefined if the socket was accepted. */
+export type AcceptResult = Response | Refusal | undefined
 
 /** Only the Worker calls `fetch`, after it has admitted the client. */
 export abstract class SocketObject<Settings extends SocketSettings> extends EdgeObject<Settings> {
-  protected abstract readonly sockets: Pick<Sockets<unknown>, 'handleClose' | 'admissions'> &
-    SocketHolder &
-    Partial<Leases>
+  protected abstract readonly sockets: ObjectSockets
   /**
    * The name used in the object's trace spans. The name of the class itself does not survive
    * minification.
@@ -45,21 +50,26 @@ export abstract class SocketObject<Settings extends SocketSettings> extends Edge
     )
   }
 
-  /** Checks that the peer is not banned, and then lets the subclass accept or refuse the socket. */
   #handleUpgrade(request: Request): Response | Promise<Response> {
     this.sockets.closeExpired?.()
 
     const upgrade = new Upgrade(request)
-    const peer = upgrade.caller.peer && fromBase64url(upgrade.caller.peer)
+    return andThen(this.#acceptUnlessBanned(upgrade), (result) => this.#respond(upgrade, result))
+  }
 
-    // Clients of other libraries cannot read a refusal frame. Their sockets are accepted first,
-    // and then closed if the client is banned.
-    const banCheck = peer && upgrade.isWaypost ? this.sockets.admissions.admit(peer) : undefined
+  #acceptUnlessBanned(upgrade: Upgrade): AcceptResult | Promise<AcceptResult> {
+    return andThen(this.#findBan(upgrade), (ban) => ban ?? this.accept(upgrade))
+  }
 
-    return andThen(banCheck, (refusal) => {
-      const accepting = refusal ?? this.accept(upgrade)
-      return andThen(accepting, (result) => this.#respond(upgrade, result))
-    })
+  #findBan({ caller, isWaypost }: Upgrade): Refusal | undefined | Promise<Refusal | undefined> {
+    // Third-party clients cannot read a refusal frame. `CompatSockets` therefore accepts their
+    // sockets first, and then closes those that are banned.
+    if (!isWaypost || !caller.peer) {
+      return undefined
+    }
+
+    const peer = fromBase64url(caller.peer)
+    return peer && this.sockets.bans.guards.checkPeer(peer)
   }
 
   #respond(upgrade: Upgrade, result: AcceptResult): Response {
@@ -98,18 +108,19 @@ export abstract class SocketObject<Settings extends SocketSettings> extends Edge
     return outcome !== 'revoked'
   }
 
-  /** This method and the next are called by the feature that revokes users' tokens. */
+  /** Lets the feature that revokes tokens find out whether it must keep track of this object. */
   hasSocketsOf(userId: string): boolean {
     return this.sockets.hasSocketsOf(userId)
   }
 
+  /**
+   * Called when one of a user's tokens has been revoked. It makes the user's sockets prove their
+   * access again, and returns true if the user has sockets here.
+   */
   recheckSockets(user: RevokedUser): boolean | Promise<boolean> {
     return this.sockets.recheckSockets(user)
   }
 }
-
-/** A custom response, a refusal, or undefined if the socket was accepted. */
-export type AcceptResult = Response | Refusal | undefined
 
 /** Like `then`, but calls `next` synchronously if the value is not a promise. */
 function andThen<In, Out>(

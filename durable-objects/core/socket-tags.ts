@@ -29,3 +29,8 @@ export function decodeTags(encoded: readonly string[]): Tags {
 
   return tags
 }
+
+/** Returns the keyed hash of the client's IP address, or undefined if that is not rate limited. */
+export function ipHashOf(tags: Tags): string | undefined {
+  return tags.address
+}

@@ -38,7 +38,7 @@ export function tracedFetch(
   }
 
   const beganAtMs = Date.now()
-  const recordSpan = (response: Response) => {
+  const recordSpan = (status: number) => {
     const span = {
       traceId: parent.traceId,
       spanId: newSpanId((length) => crypto.getRandomValues(new Uint8Array(length))),
@@ -47,17 +47,30 @@ export function tracedFetch(
       kind: 'server',
       beganAtMs,
       endedAtMs: Date.now(),
-      failed: false,
-      attributes: { 'http.response.status_code': response.status },
+      failed: status >= 500,
+      attributes: { 'http.response.status_code': status },
     } as const
 
     ctx.waitUntil(exportSpans(settings, 'waypost', [span]))
+  }
+
+  const onResponse = (response: Response) => {
+    recordSpan(response.status)
     return response
   }
 
+  const onError = (error: unknown): never => {
+    recordSpan(500)
+    throw error
+  }
+
   // A synchronous handler stays synchronous, so that sockets are accepted in arrival order.
-  const response = handle()
-  return response instanceof Promise ? response.then(recordSpan) : recordSpan(response)
+  try {
+    const response = handle()
+    return response instanceof Promise ? response.then(onResponse, onError) : onResponse(response)
+  } catch (error) {
+    return onError(error)
+  }
 }
 
 /**

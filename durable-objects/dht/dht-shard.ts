@@ -21,11 +21,11 @@ import type {
   ShardLookup,
 } from '../../protocol/dht/shard/types.ts'
 import type { ShardAnswer, ShardRequest } from '../../protocol/dht/types.ts'
-import { Admissions } from '../core/admissions.ts'
 import { Alarm } from '../core/alarm.ts'
 import { EdgeObject } from '../core/edge-object.ts'
 import { type MetricsEnv, MetricsReporter } from '../core/metrics-reporter.ts'
 import { retryOnce } from '../core/object-calls.ts'
+import { PeerGuards } from '../core/peer-guards.ts'
 import { SqliteShardStore } from './sqlite-store.ts'
 
 /**
@@ -60,7 +60,7 @@ export class DhtShard extends EdgeObject<Settings> {
   readonly #alarm: Alarm
   #loaded: LoadedShard | undefined
   /** Counts refused writes against the peers that sent them. */
-  readonly #admissions: Admissions
+  readonly #guards: PeerGuards
   readonly #reporter: MetricsReporter
   #requestCount = 0
   #storeFailures = 0
@@ -84,7 +84,7 @@ export class DhtShard extends EdgeObject<Settings> {
       const { machine, monitor } = this.#loadOnce()
       return monitor.report(machine.gauges(), isReplica)
     })
-    this.#admissions = new Admissions({ ctx, env, network, close: () => {} })
+    this.#guards = new PeerGuards({ ctx, env, network, close: () => {} })
   }
 
   /** Executes verified requests in order, in one transaction. */
@@ -201,7 +201,7 @@ export class DhtShard extends EdgeObject<Settings> {
 
       const writer = findWriter(requests[index])
       if (writer !== undefined) {
-        this.#admissions.onDropped(writer, answer.reason)
+        this.#guards.onDropped(writer, answer.reason)
       }
     }
   }

@@ -220,7 +220,7 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
       return
     }
 
-    this.sockets.noteActive(socket)
+    this.sockets.bans.noteActive(socket)
 
     const bytes = typeof message === 'string' ? new Uint8Array() : new Uint8Array(message)
     const request = readOwnerRequest(bytes)
@@ -234,7 +234,7 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
 
     const tokens = request.kind === 'renewPass' ? TOKEN_COST.pass : TOKEN_COST.message
     if (!this.sockets.spend(socket, OWNER_RATE, tokens)) {
-      this.sockets.noteDropped(socket, 'flooding')
+      this.sockets.bans.noteDropped(socket, 'flooding')
       this.sockets.close(socket, 'flooding')
       return
     }
@@ -243,7 +243,7 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
       this.ctx.waitUntil(this.#renewPass(socket))
     } else if (request.kind === 'invalid') {
       const { code } = request
-      this.sockets.noteDropped(socket, code)
+      this.sockets.bans.noteDropped(socket, code)
       sendTo(socket, encode({ kind: 'refusal', code, refusedType: bytes[0] ?? 0, retryAfterMs: 0 }))
     }
   }

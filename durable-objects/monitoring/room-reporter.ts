@@ -74,7 +74,7 @@ export class RoomReporter implements RoomObserver {
 
     // A room that wakes after the edge's settings have changed closes its sockets. We get no
     // `remove` effects for those members, so nothing else would trigger a report.
-    if (room.hasClosedStale()) {
+    if (room.droppedSocketsOnWake()) {
       this.#reporter.scheduleReport(undefined)
     }
   }
@@ -90,7 +90,7 @@ export class RoomReporter implements RoomObserver {
   }
 
   /** Handles a member's condition or periodic report. Returns a reason if it is dropped. */
-  receive(from: ConnectedMember, bytes: Uint8Array, nowMs: number): DropReason | undefined {
+  onMemberMessage(from: ConnectedMember, bytes: Uint8Array, nowMs: number): DropReason | undefined {
     const condition = tryDecodeCondition(bytes)
     if (condition !== undefined) {
       return this.#receiveCondition(from, condition, nowMs)

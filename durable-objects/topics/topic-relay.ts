@@ -229,7 +229,7 @@ export class TopicRelay extends SocketObject<Settings> {
     this.#sweep()
 
     if (!frames.every(isSweep)) {
-      this.sockets.noteActive(socket)
+      this.sockets.bans.noteActive(socket)
     }
 
     await this.#frameQueue.run(() => this.#handleFrames(socket, frames))

@@ -21,13 +21,17 @@ export interface Caller {
 
 /** Defines a setting whose value is a comma-separated list of room names or patterns. */
 const roomList = (purpose: string) =>
-  text(purpose, '', 'must be a list of rooms, separated by commas', (list) => {
-    const patterns = list
-      .split(',')
-      .map((pattern) => pattern.trim())
-      .filter((pattern) => pattern !== '')
+  text(purpose, {
+    default: '',
+    requirement: 'must be a list of rooms, separated by commas',
+    parse: (list) => {
+      const patterns = list
+        .split(',')
+        .map((pattern) => pattern.trim())
+        .filter((pattern) => pattern !== '')
 
-    return patterns.every(isRoomName) ? patterns : undefined
+      return patterns.every(isRoomName) ? patterns : undefined
+    },
   })
 
 export const AGREEMENT_SETTINGS = {

@@ -11,9 +11,11 @@ export const ONE_SITE: readonly ShardSite[] = [{ region: '', hint: undefined }]
 export const SITE_SETTINGS = {
   DHT_REGIONS: text<readonly ShardSite[]>(
     'Comma-separated location hints of the regions that each hold a full copy of the [DHT](../protocol/dht/README.md#regions). Never change the first one',
-    '',
-    `must list regions from ${REGIONS.join(', ')}, each at most once`,
-    parseSites,
+    {
+      default: '',
+      requirement: `must list regions from ${REGIONS.join(', ')}, each at most once`,
+      parse: parseSites,
+    },
   ),
 }
 

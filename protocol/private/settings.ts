@@ -13,11 +13,13 @@ export const PRIVATE_SETTINGS = {
   ),
   PRIVATE_HOPS: text(
     'Comma-separated ids of the only peers that may be hops of private routes. If empty, any peer may',
-    '',
-    'must be a comma-separated list of peer ids',
-    (list) => {
-      const ids = list.split(/[\s,]+/).filter(Boolean)
-      return ids.every(isPeerId) ? ids : undefined
+    {
+      default: '',
+      requirement: 'must be a comma-separated list of peer ids',
+      parse: (list) => {
+        const ids = list.split(/[\s,]+/).filter(Boolean)
+        return ids.every(isPeerId) ? ids : undefined
+      },
     },
   ),
 }

@@ -107,7 +107,9 @@ export class Ledger {
     const totals = mapCounters((counter) =>
       Object.values(this.#amountsByLabel[counter]).reduce((a, b) => a + b, 0),
     )
-    return { ...totals, ...toUsage(totals), by: this.#amountsByLabel }
+    const by = mapCounters((counter) => ({ ...this.#amountsByLabel[counter] }))
+
+    return { ...totals, ...toUsage(totals), by }
   }
 
   /** Starts a new measurement. Today's earlier usage still counts against the limits. */

@@ -13,7 +13,8 @@ import {
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import type { EdgeContext, EdgeFeature, Env, Namespace, RoomStub } from '../core/feature.ts'
-import { getClientAddress, keyedHash } from '../core/middleware/client-address.ts'
+import { keyedHash } from '../core/keyed-hash.ts'
+import { getAddressOrPrefix } from '../core/middleware/client-address.ts'
 import { refuseUpgrade } from '../core/refusal.ts'
 import { socketRequest, socketRoute } from '../core/routes/socket.ts'
 import * as s from '../core/schema.ts'
@@ -114,7 +115,7 @@ async function openLog(c: EdgeContext): Promise<Response> {
 
 /** Returns a keyed hash of the caller's block of IP addresses, or '' if it has no address. */
 async function hashAddressBlock(c: EdgeContext): Promise<string> {
-  const addressGroups = getClientAddress(c.req.raw)?.split(/[.:]/)
+  const addressGroups = getAddressOrPrefix(c.req.raw)?.split(/[.:]/)
   if (addressGroups === undefined) {
     return ''
   }

@@ -5,9 +5,10 @@
 import { equalMacs } from '../../protocol/core/crypto/equal-macs.ts'
 import { hashText } from './admission-context.ts'
 import { recordAdminRequest } from './audit.ts'
+import { BEARER, readBearer } from './bearer.ts'
 import type { EdgeContext } from './feature.ts'
 import { isPublicPageAtLocalEdge } from './middleware/own-origin.ts'
-import { BEARER, readBearer, refuse } from './refusal.ts'
+import { refuse } from './refusal.ts'
 
 export async function refuseUnlessAdmin(c: EdgeContext): Promise<Response | undefined> {
   if (c.get('settings').ADMIN_TOKEN === undefined) {

@@ -18,21 +18,21 @@ import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { type AdmissionSuite, platformSuite } from '../../protocol/core/crypto/platform-suite.ts'
 import type { Subtle } from '../../protocol/core/crypto/subtle-crypto.ts'
 import { cachedHmacKeys, nativeHash } from '../../protocol/core/crypto/webcrypto.ts'
+import { Misconfigured } from './errors.ts'
 import type { Env } from './feature.ts'
-import { Misconfigured } from './refusal.ts'
 import { settings } from './settings/settings.ts'
 
 export interface AdmissionContext extends PassIssuer {
   readonly random: (length: number) => Uint8Array
   /** Returns the current proof-of-work difficulty, plus any `extraBits` for a busy address. */
-  readonly bits: (nowMs: number, extraBits?: number) => number
+  readonly difficultyForLoad: (nowMs: number, extraBits?: number) => number
   /** Measures how many passes this isolate issues per second. */
   readonly load: PassLoad
   /**
    * Returns false while many peers are requesting passes, in which case every pass requires proof
    * of work.
    */
-  readonly isCalm: (nowMs: number) => boolean
+  readonly isLoadLow: (nowMs: number) => boolean
 }
 
 // Both values are per isolate, so each isolate sees only its share of the challenges and of the
@@ -84,8 +84,8 @@ export async function admissionContext(env: Env): Promise<AdmissionContext> {
     replayCache,
     load,
     random: (length) => crypto.getRandomValues(new Uint8Array(length)),
-    isCalm: (nowMs) => load.perSecond(nowMs) <= CALM_PASSES_PER_SECOND,
-    bits: (nowMs, extraBits = 0) =>
+    isLoadLow: (nowMs) => load.perSecond(nowMs) <= CALM_PASSES_PER_SECOND,
+    difficultyForLoad: (nowMs, extraBits = 0) =>
       Math.min(PROOF_OF_WORK_BITS_MAX, difficulty(load.perSecond(nowMs), baseBits) + extraBits),
   }
 }

@@ -3,7 +3,7 @@
 //
 // To get one, a client signs a challenge (`passChallenge`), solves its proof of work, and sends the
 // result as a *pass request* (`issuePass`). Each address gets a few *free* passes per hour, which
-// need no proof of work.
+// need no proof of work. The *difficulty* of a proof of work is measured in bits.
 
 import {
   type AdmissionRefusal,
@@ -18,7 +18,7 @@ import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { admissionContext, hash } from './admission-context.ts'
 import type { EdgeContext } from './feature.ts'
 import { minProofOfWorkBits } from './feature-hooks.ts'
-import { limitedAddress } from './middleware/client-address.ts'
+import { addressToLimit } from './middleware/client-address.ts'
 import { hasFreePass, takeFreePass } from './middleware/free-passes.ts'
 import { extraBitsForCaller } from './middleware/rate-limit.ts'
 
@@ -31,30 +31,34 @@ export async function passChallenge(
 ): Promise<{ readonly challenge: string; readonly difficulty: number }> {
   const { env } = c
   const network = c.get('network')
-  const { ring, random, bits, isCalm } = await admissionContext(env)
+  const context = await admissionContext(env)
   const nowMs = Date.now()
-  const address = limitedAddress(c.req.raw, env)
+  const address = addressToLimit(c.req.raw, env)
 
-  const isFree = isCalm(nowMs) && hasFreePass(env, address, nowMs)
-  const bitsForLoad = isFree ? 0 : bits(nowMs, extraBitsForCaller(env, address, network, nowMs))
-  const difficulty = Math.max(bitsForLoad, minProofOfWorkBits(c))
+  const isFree = context.isLoadLow(nowMs) && hasFreePass(env, address, nowMs)
+  const extraBits = extraBitsForCaller(env, address, network, nowMs)
+  const usualDifficulty = isFree ? 0 : context.difficultyForLoad(nowMs, extraBits)
 
+  // A feature may demand more, even for a free pass.
+  const difficulty = Math.max(usualDifficulty, minProofOfWorkBits(c))
+
+  const { ring: keyRing, random } = context
   const purpose = { scope: SCOPE.pass, resource: await proofOfWorkAudience(c) }
-  const challenge = await makeChallenge(hash, ring.current, purpose, difficulty, nowMs, random)
+  const challenge = await makeChallenge(hash, keyRing.current, purpose, difficulty, nowMs, random)
 
   return { challenge: toBase64url(challenge), difficulty }
 }
 
 /**
  * Returns a voucher, which is a challenge that needs no proof of work, and that only this peer can
- * answer.
+ * answer. An established peer requests one to spare a newcomer that work.
  */
 export async function makeVoucher(c: EdgeContext, peer: Uint8Array): Promise<string> {
-  const { ring, random } = await admissionContext(c.env)
+  const { ring: keyRing, random } = await admissionContext(c.env)
   const audience = await proofOfWorkAudience(c)
   const purpose = { scope: SCOPE.voucher, resource: await proofOfWorkBinding(hash, audience, peer) }
 
-  return toBase64url(await makeChallenge(hash, ring.current, purpose, 0, Date.now(), random))
+  return toBase64url(await makeChallenge(hash, keyRing.current, purpose, 0, Date.now(), random))
 }
 
 /**
@@ -70,14 +74,24 @@ export async function issuePass(
   const context = await admissionContext(env)
   const nowMs = Date.now()
   const { origin } = new URL(c.req.url)
-  const address = limitedAddress(c.req.raw, env)
+  const address = addressToLimit(c.req.raw, env)
 
-  // A request without proof of work is accepted if the edge demands none at all, or if the load is
-  // low and the address has a free pass left.
-  const takeFree = () =>
-    context.bits(nowMs) === 0 || (context.isCalm(nowMs) && takeFreePass(env, address, nowMs))
-  const bitsMin = minProofOfWorkBits(c)
-  const terms = { origin, network: c.get('network'), socket, address, bitsMin, takeFree }
+  // `decidePass` first refuses any challenge that is easier than the features demand (`bitsMin`).
+  // If the challenge then needs no work at all, it asks `takeFree` whether that is still
+  // acceptable.
+  const tryWaiveProofOfWork = () => {
+    const isWorkDisabled = context.difficultyForLoad(nowMs) === 0
+    return isWorkDisabled || (context.isLoadLow(nowMs) && takeFreePass(env, address, nowMs))
+  }
+
+  const terms = {
+    origin,
+    network: c.get('network'),
+    socket,
+    address,
+    bitsMin: minProofOfWorkBits(c),
+    takeFree: tryWaiveProofOfWork,
+  }
 
   const issued = await decidePass(context, body, terms, nowMs)
   if (!isAdmissionRefusal(issued)) {

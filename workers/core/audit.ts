@@ -11,8 +11,8 @@ import type { Next } from 'hono'
 import { routePath } from 'hono/route'
 import { BoundedMap } from '../../protocol/core/base/bounded-map.ts'
 import {
+  AUDIT_DUPLICATE_WINDOW_MS,
   AUDIT_PAGE_MAX,
-  AUDIT_READS_EVERY_MS,
   AUDIT_VALUE_LENGTH_MAX,
   type AuditDetails,
   type AuditService,
@@ -21,7 +21,7 @@ import { findQuotaProblem } from '../../protocol/core/edge/budget/quota.ts'
 import { serviceClient } from '../../protocol/core/edge/service-object.ts'
 import type { EdgeContext, Route } from './feature.ts'
 import { logFailure } from './metrics/log.ts'
-import { getClientAddress } from './middleware/client-address.ts'
+import { getAddressOrPrefix } from './middleware/client-address.ts'
 import * as s from './schema.ts'
 
 /** The audit entries of write requests that are still being handled. */
@@ -42,7 +42,7 @@ export async function recordAdminRequest(c: EdgeContext): Promise<void> {
   const entry = {
     action: `${c.req.method} ${routePath(c)}`,
     details,
-    address: getClientAddress(c.req.raw) ?? null,
+    address: getAddressOrPrefix(c.req.raw) ?? null,
   }
 
   const isRead = c.req.method === 'GET' || c.req.method === 'HEAD'
@@ -54,7 +54,7 @@ export async function recordAdminRequest(c: EdgeContext): Promise<void> {
 
   const key = JSON.stringify(entry)
   const lastRecordedAtMs = recordedReads.get(key) ?? 0
-  if (Date.now() - lastRecordedAtMs < AUDIT_READS_EVERY_MS) {
+  if (Date.now() - lastRecordedAtMs < AUDIT_DUPLICATE_WINDOW_MS) {
     return
   }
 

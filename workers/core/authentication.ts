@@ -25,9 +25,10 @@ import {
 import { splitCredentials } from './access/authorization.ts'
 import { issuePass, passChallenge } from './admission.ts'
 import { getKeyRing, hash } from './admission-context.ts'
+import { BEARER, readBearer } from './bearer.ts'
 import type { EdgeContext } from './feature.ts'
 import { admitNewPeer } from './feature-hooks.ts'
-import { BEARER, type HttpRefusal, readBearer } from './refusal.ts'
+import type { RequestRefusal } from './refusal.ts'
 
 /**
  * An authenticated peer and the access token that it presented. The token has not been verified
@@ -40,7 +41,7 @@ export interface Caller {
 
 type FirstPassResult =
   | { readonly kind: 'issued'; readonly pass: string }
-  | { readonly kind: 'refused'; readonly refusal: HttpRefusal }
+  | { readonly kind: 'refused'; readonly refusal: RequestRefusal }
 
 /** Refusals that are not listed count as `pass-malformed`. */
 const PASS_ERROR_CODES: Partial<Record<AdmissionRefusal, PassErrorCode>> = {
@@ -73,7 +74,7 @@ const PASS_REQUEST_LENGTHS = [PASS_REQUEST_BYTES, EPHEMERAL_PASS_REQUEST_BYTES].
 export async function authenticateRequest(
   c: EdgeContext,
   owner: Uint8Array | undefined,
-): Promise<Caller | HttpRefusal> {
+): Promise<Caller | RequestRefusal> {
   const presented = readBearer(c.req.raw)
   if (presented === undefined) {
     return {
@@ -96,7 +97,7 @@ export async function authenticateSocket(
   c: EdgeContext,
   owner: Uint8Array | undefined,
   room: string | undefined,
-): Promise<Caller | HttpRefusal> {
+): Promise<Caller | RequestRefusal> {
   const offered = c.req.header('Sec-WebSocket-Protocol')
   if (!offersWaypost(offered)) {
     return {
@@ -121,7 +122,7 @@ async function authenticateJoin(
   room: string,
   passOrRequest: string,
   token: string | undefined,
-): Promise<Caller | HttpRefusal> {
+): Promise<Caller | RequestRefusal> {
   const join = offeredJoin(c.req.header('Sec-WebSocket-Protocol'))
   if (join === undefined) {
     return { status: 400, code: 'bad-request', message: 'the upgrade offers no valid join' }
@@ -174,7 +175,10 @@ async function issueFirstPass(
   return { kind: 'issued', pass: issued.pass }
 }
 
-async function passRequestRefusal(c: EdgeContext, reason: AdmissionRefusal): Promise<HttpRefusal> {
+async function passRequestRefusal(
+  c: EdgeContext,
+  reason: AdmissionRefusal,
+): Promise<RequestRefusal> {
   const code = toPassErrorCode(reason)
   if (code !== 'pass-expired' && code !== 'pass-forged') {
     return passRefusal(code)
@@ -191,7 +195,7 @@ async function authenticate(
   presented: string,
   token: string | undefined,
   owner: Uint8Array | undefined,
-): Promise<Caller | HttpRefusal> {
+): Promise<Caller | RequestRefusal> {
   const ring = await getKeyRing(c.env)
   const expected = { network: c.get('network'), subject: owner }
   const pass = await checkPass(hash, ring, presented, expected, Date.now())
@@ -203,7 +207,7 @@ function toPassErrorCode(refusal: AdmissionRefusal): PassErrorCode {
   return PASS_ERROR_CODES[refusal] ?? 'pass-malformed'
 }
 
-function passRefusal(code: PassErrorCode): HttpRefusal {
+function passRefusal(code: PassErrorCode): RequestRefusal {
   if (code === 'pass-foreign') {
     return { status: 403, code, message: PASS_ERROR_MESSAGES[code] }
   }

@@ -1,32 +1,36 @@
 // Charges the storage writes of a request to the caller's daily budget (see
 // protocol/core/edge/budget/machine.ts). Route handlers call `pay` or `paidWrite`, or pass the
-// result of `getPayer` to the Durable Object that does the writing. A *payer* is the number of a
-// budget account, derived from a user id or an IP address.
+// result of `getPayer` to the Durable Object that does the writing. A *payer* is the number of the
+// account to charge, derived from a user id or an IP address. It is undefined if no account is
+// charged, as in local development.
 
 import { Budget, type Payer } from '../../protocol/core/edge/budget/budget.ts'
 import { PAYERS } from '../../protocol/core/edge/budget/limits.ts'
 import { type Cost, withReserve } from '../../protocol/core/edge/budget/machine.ts'
 import type { EdgeContext, Env } from './feature.ts'
-import { keyedHash, limitedAddress, splitSubnet } from './middleware/client-address.ts'
+import { keyedHash } from './keyed-hash.ts'
+import { addressToLimit, splitSubnet } from './middleware/client-address.ts'
 
-/** The number of budgets that all addresses of one IPv6 /48 share. */
+/** The number of accounts that all addresses of one IPv6 /48 share. */
 const ACCOUNTS_PER_RANGE = 8
 
-/**
- * Returns the budget to charge. This is the user's budget if there is a user id, or the budget of
- * the client's address if there is none. The hash is keyed, so an attacker cannot choose a user id
- * or address range that shares someone else's budget.
- */
+/** Returns the caller's account, marked with whether this request may use its reserve. */
 export async function getPayer(c: EdgeContext, userId = c.get('userId')): Promise<Payer> {
-  const payer = await getRequestPayer(c.req.raw, c.env, userId)
+  const payer = await getPayerWithoutReserve(c.req.raw, c.env, userId)
+
   // If a user's device is stolen, the thief can use up the user's budget. Requests that recover
-  // from the theft may therefore also draw on a small reserve.
+  // from the theft may therefore also draw on a small reserve. `withReserve` encodes that
+  // permission in the payer's number.
   return c.get('mayUseReserve') ? withReserve(payer) : payer
 }
 
-/** Resolves to undefined for a local request, such as one in development, which has no account. */
-export async function getRequestPayer(request: Request, env: Env, userId?: string): Promise<Payer> {
-  const address = limitedAddress(request, env)
+/** Returns the user's account if there is a user id, or else that of the client's address. */
+export async function getPayerWithoutReserve(
+  request: Request,
+  env: Env,
+  userId?: string,
+): Promise<Payer> {
+  const address = addressToLimit(request, env)
   if (address === undefined) {
     return undefined
   }
@@ -42,7 +46,7 @@ export async function getRequestPayer(request: Request, env: Env, userId?: strin
  * Returns the name of the account that an address is charged to. An IPv4 address has an account of
  * its own.
  *
- * An IPv6 client could get any number of budgets by changing its address, because one home often
+ * An IPv6 client could get any number of accounts by changing its address, because one home often
  * has the 256 subnets of a /56, and anyone can get a /48. All subnets of a /48 therefore share a
  * few accounts. Each /56 uses only two of them, so that one home cannot exhaust those of all its
  * neighbours.
@@ -53,14 +57,16 @@ function accountNameFor(address: string): string {
     return `payer at ${range}`
   }
 
-  // The high byte of the subnet identifies the /56, and its lowest bit picks one of two accounts.
+  // `subnet` has 16 bits, of which the upper 8 identify the /56.
   const home = subnet >> 8
-  const account = (home + (subnet % 2)) % ACCOUNTS_PER_RANGE
+  const whichOfTwo = subnet & 1
+  const account = (home + whichOfTwo) % ACCOUNTS_PER_RANGE
   return `payer at ${range} ${account}`
 }
 
 export const payerOfUser = (env: Env, userId: string) => hashToPayer(env, `payer named ${userId}`)
 
+/** The hash is keyed, so an attacker cannot choose a name that shares someone else's account. */
 async function hashToPayer(env: Env, name: string): Promise<number> {
   const hash = await keyedHash(env, name)
   return new DataView(hash.buffer, hash.byteOffset).getUint32(0) % PAYERS
@@ -76,7 +82,8 @@ export async function pay(c: EdgeContext, cost: Cost): Promise<void> {
 
 /**
  * Charges a write to the caller's budget and performs it. The cost is refunded if `hasStored`
- * reports that nothing was stored.
+ * reports that nothing was stored. A write that rejects is not refunded, because it may have been
+ * stored all the same, for example after a timeout.
  */
 export async function paidWrite<Result>(
   c: EdgeContext,

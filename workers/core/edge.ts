@@ -1,8 +1,5 @@
-// Builds the Worker from a list of features.
-//
-// A request passes through early load shedding, the middleware that sets up its context and
-// metrics, `REQUEST_CHECKS`, the in-flight limit, and the checks that its route declares. Only then
-// does the handler run. workers/README.md lists the errors of each stage.
+// Builds the Worker from a list of features. `createEdge` lists the stages that a request passes
+// through before its handler runs, and workers/README.md lists the errors of each stage.
 
 import { waitUntil } from 'cloudflare:workers'
 import { Hono, type MiddlewareHandler, type Next } from 'hono'
@@ -16,26 +13,32 @@ import { findSettingProblems, memoized } from '../../protocol/core/edge/settings
 import { markLocal } from './access/local-requests.ts'
 import { completeAudit } from './audit.ts'
 import { errorResponse, refuseUnrouted } from './error-responses.ts'
-import type { Authorize, Edge, EdgeContext, EdgeFeature, Env, Exchange, Route } from './feature.ts'
+import { missingBindingAdvice } from './exported-features.ts'
+import type {
+  Authorize,
+  EdgeContext,
+  EdgeFeature,
+  EdgeHonoEnv,
+  Env,
+  Exchange,
+  Route,
+} from './feature.ts'
 import { firstRefusal } from './feature-hooks.ts'
-import { ensureIsolateStarted, registerObjectClass } from './metrics/counters.ts'
+import { registerObjectClass } from './metrics/breakers.ts'
+import { ensureIsolateStarted } from './metrics/isolate.ts'
+import { createBindingMeter } from './metrics/metered-bindings.ts'
 import { measure, startMeter } from './metrics/middleware.ts'
-import { meterObjects } from './metrics/object-calls.ts'
-import { missingBinding, refuseDisabled, refuseUnlistedNetwork } from './middleware/enabled.ts'
+import { refuseDisabled, refuseUnlistedNetwork } from './middleware/enabled.ts'
 import { shedEarly, shedLoad } from './middleware/load-shedding.ts'
 import { checkRates } from './middleware/rate-limit.ts'
 import { checkRequest } from './middleware/request-filter.ts'
 import { responseHeaders } from './middleware/response-headers.ts'
-import { isUpgrade, refuse, setSocketRefusal } from './refusal.ts'
+import { isUpgrade, refuse, setRefusalStyle } from './refusal.ts'
 import { checkRoute } from './route-checks.ts'
-import { settings, turnProblem } from './settings/settings.ts'
+import { type Settings, settings, turnProblem } from './settings/settings.ts'
 import { isRehearsal, warmUp } from './warm-up.ts'
 
-/**
- * The checks that every request must pass, cheapest first. The first refusal ends the request. Load
- * shedding runs before and after this list (`shedEarly` and `shedLoad`), and the route's own checks
- * come last (`checkRoute`).
- */
+/** The checks that every request must pass, cheapest first. The first refusal ends the request. */
 const REQUEST_CHECKS = [
   checkRequest,
   applyFeatureFilters,
@@ -56,28 +59,32 @@ const DEFAULT_PRIORITIES: Readonly<Record<string, Priority>> = {
 /** All routes of the edge, keyed by method and path. */
 type RouteTable = Readonly<Record<string, Route | undefined>>
 
+/** Describes the first invalid setting or missing binding, if there is one. */
+type FindMisconfiguration = (env: Env) => string | undefined
+
 interface EdgeParts {
   readonly features: readonly EdgeFeature[]
   readonly routes: RouteTable
   readonly authorize: Authorize | undefined
-  /** Describes the first invalid setting, if there is one. */
-  findProblem(env: Env): string | undefined
+  readonly findMisconfiguration: FindMisconfiguration
   /** Handles a request that the edge makes to itself, such as for a tunnelled socket. */
   fetchSelf(request: Request, env: Env, context: EdgeContext['executionCtx']): Promise<Response>
 }
 
 export function createEdge(features: readonly EdgeFeature[], authorize?: Authorize) {
+  // Durable Objects cannot see the hook, but must know of it. When a deployment adds or removes it,
+  // they close the sockets that were admitted before.
   if (authorize !== undefined) {
     noteAuthorizeHook()
   }
 
   // By default hono first builds a RegExpRouter, and then discards it for this one because it
   // cannot express our routes.
-  const app = new Hono<Edge>({ router: new TrieRouter() })
+  const app = new Hono<EdgeHonoEnv>({ router: new TrieRouter() })
   const routes: RouteTable = Object.fromEntries(
     features.flatMap((feature) => Object.entries(feature.routes ?? {})),
   )
-  const findProblem = settingsChecker(features)
+  const findMisconfiguration = settingsChecker(features)
 
   const notifyFeatures = (exchange: Exchange) => {
     for (const feature of features) {
@@ -87,20 +94,27 @@ export function createEdge(features: readonly EdgeFeature[], authorize?: Authori
     return exchange.response
   }
 
+  // A request to ourselves skips `shedEarly`, which the client's request behind it has passed.
   const fetchSelf: EdgeParts['fetchSelf'] = async (request, env, context) => {
     const response = await app.fetch(request, env, context)
     return notifyFeatures({ request, response, env, context })
   }
 
-  const setUpContext = contextMiddleware({ features, routes, authorize, findProblem, fetchSelf })
   app.use(
     assignRequestId,
-    setUpContext,
+    // Fills in the values of `c.get()`.
+    setUpContext({ features, routes, authorize, findMisconfiguration, fetchSelf }),
+    // Counts, traces and logs the request and its calls to objects.
+    meterRequests(features),
+    // Adds the CORS and security headers to any response, including the refusals below.
     responseHeaders,
-    checkMiddleware(findProblem),
+    // Checks the settings, `REQUEST_CHECKS`, and the number of requests in flight.
+    checkRequests(findMisconfiguration),
+    // Records the outcome of an administrator's request.
     completeAudit,
   )
 
+  // The checks that a route declares come last.
   for (const feature of features) {
     for (const [methodAndPath, route] of Object.entries<Route>(feature.routes ?? {})) {
       const [method = '', path = ''] = methodAndPath.split(' ')
@@ -113,6 +127,7 @@ export function createEdge(features: readonly EdgeFeature[], authorize?: Authori
 
   const worker = {
     async fetch(request: Request, env: Env, context: ExecutionContext): Promise<Response> {
+      // During a flood, `shedEarly` refuses requests before any of the stages above.
       const response = (await shedEarly(request, env)) ?? (await app.fetch(request, env, context))
       return notifyFeatures({ request, response, env, context })
     },
@@ -123,25 +138,15 @@ export function createEdge(features: readonly EdgeFeature[], authorize?: Authori
   return worker
 }
 
-/** Returns the middleware that fills in a request's context and starts measuring the request. */
-function contextMiddleware({ features, routes, authorize, findProblem, fetchSelf }: EdgeParts) {
-  const objects = Object.assign({}, ...features.map((feature) => feature.objects))
-  const wrapBindings = meterObjects(objects)
-
-  for (const objectClass of Object.values<string>(objects)) {
-    registerObjectClass(objectClass)
-  }
-
+function setUpContext({ features, routes, authorize, findMisconfiguration, fetchSelf }: EdgeParts) {
   return (c: EdgeContext, next: Next) => {
     const { env } = c
-    const validSettings = findProblem(env) === undefined ? settings(env) : undefined
     const method = c.req.method === 'HEAD' ? 'GET' : c.req.method
-    // The last matching path is the route's own, because the middleware is registered first.
-    const pattern = routePath(c, -1)
-    const route = routes[`${method} ${pattern}`]
+    const route = routes[`${method} ${getRoutePattern(c)}`]
 
-    if (route?.socketRefusal !== undefined) {
-      setSocketRefusal(c.req.raw, route.socketRefusal)
+    // A third-party client needs any refusal in a form that it can read.
+    if (route?.refusalStyle !== undefined) {
+      setRefusalStyle(c.req.raw, route.refusalStyle)
     }
 
     // At startup, warm-up.ts sends a fake join through this code so that V8 compiles it. That
@@ -159,24 +164,43 @@ function contextMiddleware({ features, routes, authorize, findProblem, fetchSelf
     c.set('fetchSelf', (request) => fetchSelf(request, env, c.executionCtx))
     c.set('priority', route?.priority ?? DEFAULT_PRIORITIES[method] ?? 'low')
 
-    if (validSettings !== undefined) {
-      c.set('settings', validSettings)
+    if (findMisconfiguration(env) === undefined) {
+      c.set('settings', settings(env))
     }
 
-    const meter = startMeter(c, validSettings)
-    c.set('meter', meter)
-    c.env = wrapBindings(c.env, meter)
-
-    return measure(c, pattern, next, validSettings)
+    return next()
   }
 }
 
-/** Returns the middleware that checks the settings, `REQUEST_CHECKS` and the in-flight limit. */
-function checkMiddleware(findProblem: EdgeParts['findProblem']) {
+/** The last matching path is the route's own, because the middleware is registered first. */
+function getRoutePattern(c: EdgeContext): string {
+  return routePath(c, -1)
+}
+
+function meterRequests(features: readonly EdgeFeature[]) {
+  const classNameByBinding = Object.assign({}, ...features.map((feature) => feature.objects))
+  const meterBindings = createBindingMeter(classNameByBinding)
+
+  for (const objectClass of Object.values<string>(classNameByBinding)) {
+    registerObjectClass(objectClass)
+  }
+
+  return (c: EdgeContext, next: Next) => {
+    // A request is measured even if the settings are invalid, and so missing from the context.
+    const validSettings: Settings | undefined = c.get('settings')
+    const meter = startMeter(c, validSettings)
+    c.set('meter', meter)
+    c.env = meterBindings(c.env, meter)
+
+    return measure(c, getRoutePattern(c), next, validSettings)
+  }
+}
+
+function checkRequests(findMisconfiguration: FindMisconfiguration) {
   return async (c: EdgeContext, next: Next) => {
     // Clients show the text after the semicolon as the error's hint, in place of their advice to
     // check the network.
-    const problem = findProblem(c.env)
+    const problem = findMisconfiguration(c.env)
     if (problem !== undefined) {
       return refuse(c, 500, 'misconfigured', `${problem}; the edge's operator must fix this`)
     }
@@ -221,15 +245,13 @@ function assignRequestId(c: EdgeContext, next: Next): ReturnType<MiddlewareHandl
   return next()
 }
 
-/**
- * Returns a function that validates all settings and describes the first problem, if there is one.
- */
-function settingsChecker(features: readonly EdgeFeature[]): (env: Env) => string | undefined {
+/** Returns a check of all features' settings, which runs again only when one of them changes. */
+function settingsChecker(features: readonly EdgeFeature[]): FindMisconfiguration {
   const table = Object.assign({}, ...features.map((feature) => feature.settings))
   const names = Object.keys(table) as (keyof Env)[]
 
   return memoized(names, (env: Env) => {
     const [invalidSetting] = findSettingProblems(table, env as unknown as Record<string, unknown>)
-    return invalidSetting ?? turnProblem(settings(env)) ?? missingBinding(env)
+    return invalidSetting ?? turnProblem(settings(env)) ?? missingBindingAdvice(env)
   })
 }

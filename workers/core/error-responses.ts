@@ -3,9 +3,10 @@
 import type { Hono } from 'hono'
 import { untilTomorrowMs } from '../../protocol/core/edge/budget/machine.ts'
 import { findQuotaProblem } from '../../protocol/core/edge/budget/quota.ts'
-import type { Edge, EdgeContext } from './feature.ts'
+import { Misconfigured, Unavailable } from './errors.ts'
+import type { EdgeContext, EdgeHonoEnv } from './feature.ts'
 import { METHODS } from './middleware/request-filter.ts'
-import { Misconfigured, refuse, Unavailable } from './refusal.ts'
+import { refuse } from './refusal.ts'
 
 /** Turns an error that a handler threw into a refusal. Unexpected errors reveal no details. */
 export function errorResponse(error: Error, c: EdgeContext): Response {
@@ -30,7 +31,7 @@ export function errorResponse(error: Error, c: EdgeContext): Response {
 }
 
 /** Answers the requests that no route has handled. `routes` is keyed by method and path. */
-export function refuseUnrouted(app: Hono<Edge>, routes: object): void {
+export function refuseUnrouted(app: Hono<EdgeHonoEnv>, routes: object): void {
   for (const [path, methods] of methodsByPath(routes)) {
     app.all(path, (c) =>
       refuse(c, 405, 'method-not-allowed', `${c.req.method} is not served here; use ${methods}`, {

@@ -3,11 +3,11 @@
 
 import type { EdgeContext } from './feature.ts'
 
-export const admitPeer = (c: EdgeContext, peer: Uint8Array) =>
+export const findBan = (c: EdgeContext, peer: Uint8Array) =>
   firstRefusal(c.get('features'), (feature) => feature.admitPeer?.(c, peer))
 
-export const checkGrantedAccess = (c: EdgeContext, peer: Uint8Array) =>
-  firstRefusal(c.get('features'), (feature) => feature.checkGrantedAccess?.(c, peer))
+export const findRevocation = (c: EdgeContext, peer: Uint8Array) =>
+  firstRefusal(c.get('features'), (feature) => feature.checkRevocation?.(c, peer))
 
 export const admitNewPeer = (c: EdgeContext) =>
   firstRefusal(c.get('features'), (feature) => feature.admitNewPeer?.(c))

@@ -30,7 +30,7 @@ const COMMON_ERRORS: ErrorCodes = {
   500: ['misconfigured', 'internal'],
   503: ['unavailable', 'overloaded'],
 }
-const SERVER_ERRORS: ErrorCodes = { 401: ['not-allowed'], 403: ['not-allowed'] }
+const SERVER_AUTH_ERRORS: ErrorCodes = { 401: ['not-allowed'], 403: ['not-allowed'] }
 export const ADMIN_ERRORS: ErrorCodes = {
   401: ['admin-missing'],
   403: ['admin-wrong'],
@@ -40,7 +40,8 @@ const PASS_ERRORS: ErrorCodes = {
   401: ['pass-missing', 'pass-malformed', 'pass-expired', 'pass-forged'],
   403: ['pass-foreign', 'blacklisted', 'not-allowed', 'token-expired'],
 }
-const COMPAT_ERRORS: ErrorCodes = { 403: ['blacklisted', 'not-allowed'] }
+const THIRD_PARTY_ERRORS: ErrorCodes = { 403: ['blacklisted', 'not-allowed'] }
+/** For a route that takes the name of a network, or has a name such as a room's in its path. */
 const NAME_ERRORS: ErrorCodes = { 400: ['bad-name'] }
 
 const SECURITY = {
@@ -93,7 +94,9 @@ export function openApiDocument(features: readonly EdgeFeature[], { strict = fal
     }
   }
 
-  const { pathsWithReferences, schemas } = extractTitledSchemas(paths, { strict })
+  const publishedPaths = strict ? paths : mapObjects(paths, allowExtraFields)
+  const { pathsWithReferences, schemas } = extractTitledSchemas(publishedPaths)
+
   return {
     openapi: '3.1.0',
     info: {
@@ -109,32 +112,41 @@ export function openApiDocument(features: readonly EdgeFeature[], { strict = fal
   }
 }
 
+/** Copies a JSON value, and passes each object in it through `transform`, innermost first. */
+function mapObjects(value: unknown, transform: (object: Json) => Json): unknown {
+  if (Array.isArray(value)) {
+    return value.map((item) => mapObjects(item, transform))
+  }
+
+  if (value === null || typeof value !== 'object') {
+    return value
+  }
+
+  const fields = Object.entries(value)
+    .filter(([, field]) => field !== undefined)
+    .map(([name, field]) => [name, mapObjects(field, transform)])
+  return transform(Object.fromEntries(fields))
+}
+
+function allowExtraFields(schema: Json): Json {
+  const { additionalProperties, ...withoutRestriction } = schema
+  return additionalProperties === false ? withoutRestriction : schema
+}
+
 /** Collects the schemas that have a title, and leaves a reference in the place of each. */
-function extractTitledSchemas(paths: Json, { strict }: { strict: boolean }) {
-  const schemas: Record<string, unknown> = {}
+function extractTitledSchemas(paths: unknown) {
+  const schemas: Record<string, Json> = {}
 
-  // `JSON.stringify` calls its replacer for every nested value, which saves us a tree walk.
-  const rewrite = (tree: Json): Json => JSON.parse(JSON.stringify(tree, replacer))
-
-  function replacer(_key: string, value: unknown): unknown {
-    if (value === null || typeof value !== 'object' || Array.isArray(value)) {
-      return value
-    }
-
-    const { title, ...schema } = value as Record<string, unknown>
-    if (!strict && schema.additionalProperties === false) {
-      delete schema.additionalProperties
-    }
-
+  const pathsWithReferences = mapObjects(paths, ({ title, ...schema }) => {
     if (typeof title !== 'string') {
       return schema
     }
 
-    schemas[title] ??= rewrite(schema)
+    schemas[title] ??= schema
     return { $ref: `#/components/schemas/${title}` }
-  }
+  })
 
-  return { pathsWithReferences: rewrite(paths), schemas }
+  return { pathsWithReferences, schemas }
 }
 
 function describeOperation(methodAndPath: string, tag: string, route: Route): Json {
@@ -142,7 +154,7 @@ function describeOperation(methodAndPath: string, tag: string, route: Route): Js
     summary,
     description,
     access,
-    path = {},
+    path: pathParameters = {},
     query = {},
     headers = {},
     body,
@@ -152,7 +164,7 @@ function describeOperation(methodAndPath: string, tag: string, route: Route): Js
 
   const { security, errors: accessErrors } = describeAccess(access)
   const parameters = [
-    ...Object.entries(path).map(([name, schema]) => ({
+    ...Object.entries(pathParameters).map(([name, schema]) => ({
       ...describeParameter(name, schema, 'path'),
       required: true,
     })),
@@ -160,9 +172,8 @@ function describeOperation(methodAndPath: string, tag: string, route: Route): Js
     ...Object.entries(headers).map(([name, schema]) => describeParameter(name, schema, 'header')),
   ]
 
-  // A route can refuse a name if it has one in its path, or takes a network.
-  const hasNames = 'network' in query || 'path' in route
-  const codes = [errors, COMMON_ERRORS, hasNames ? NAME_ERRORS : {}, accessErrors]
+  const takesNames = 'network' in query || route.path !== undefined
+  const codes = [errors, COMMON_ERRORS, takesNames ? NAME_ERRORS : {}, accessErrors]
 
   return {
     operationId: operationId(methodAndPath),
@@ -186,23 +197,24 @@ function describeAccess(access: Route['access']): {
   security: readonly Json[]
   errors: ErrorCodes
 } {
-  if (access === 'public') {
-    return { security: [], errors: {} }
+  switch (access) {
+    case 'public':
+      return { security: [], errors: {} }
+    case 'server':
+      return { security: [{ server: [] }], errors: SERVER_AUTH_ERRORS }
+    case 'admin':
+    case 'viewer':
+    case 'viewerIfClosed':
+      return { security: [{ admin: [] }], errors: ADMIN_ERRORS }
   }
 
-  if (access === 'server') {
-    return { security: [{ server: [] }], errors: SERVER_ERRORS }
+  // Third-party clients, such as PeerJS, have no pass, and send any token in the query.
+  const isForThirdParties = 'roomToAuthorize' in access
+  if (isForThirdParties) {
+    return { security: [], errors: THIRD_PARTY_ERRORS }
   }
 
-  if (typeof access === 'string') {
-    return { security: [{ admin: [] }], errors: ADMIN_ERRORS }
-  }
-
-  if ('compatRoom' in access) {
-    return { security: [], errors: COMPAT_ERRORS }
-  }
-
-  // An empty security requirement means that the pass is optional.
+  // The route is for Waypost's peers. An empty requirement means that their pass is optional.
   const security = access.anonymous ? [{ pass: [] }, {}] : [{ pass: [] }]
   return { security, errors: PASS_ERRORS }
 }
@@ -263,15 +275,15 @@ function errorBody(codes: readonly string[], ownBody: s.Body | undefined): s.Bod
   return s.json(`${ownBody.description}. Or ${description}`, { anyOf: [ownSchema, schema] })
 }
 
-function describeResponse(success: s.Body): Json {
-  const headers = Object.entries(success.headers ?? {}).map(([name, description]) => [
+function describeResponse(body: s.Body): Json {
+  const headers = Object.entries(body.headers ?? {}).map(([name, description]) => [
     name,
     { description, schema: { type: 'string' } },
   ])
 
   return {
-    description: success.description,
+    description: body.description,
     ...(headers.length > 0 && { headers: Object.fromEntries(headers) }),
-    ...(success.content !== undefined && { content: describeContent(success) }),
+    ...(body.content !== undefined && { content: describeContent(body) }),
   }
 }

@@ -9,7 +9,7 @@
 // add even if the feature's code is not in the bundle.
 
 import { text } from '../../protocol/core/edge/settings/setting-types.ts'
-import type { SocketRefusal } from './refusal.ts'
+import type { RefusalStyle } from './refusal.ts'
 
 interface OptionalFeature {
   readonly paths: RegExp
@@ -17,32 +17,34 @@ interface OptionalFeature {
    * How to refuse a socket so that the feature's clients understand it. Default: with Waypost's
    * refusal frame.
    */
-  readonly socketRefusal?: SocketRefusal
+  readonly refusalStyle?: RefusalStyle
 }
 
 /** Keyed by the name of the feature's folder. */
 export const OPTIONAL_FEATURES: Readonly<Record<string, OptionalFeature>> = {
   agreement: { paths: /^\/v1\/agreements\// },
   ipfs: { paths: /^\/routing\// },
-  parties: { paths: /^\/parties\//, socketRefusal: 'close' },
+  parties: { paths: /^\/parties\//, refusalStyle: 'close' },
   peerjs: {
     paths: /^\/compat\/peerjs(\/|$)/,
-    socketRefusal: (msg) => JSON.stringify({ type: 'ERROR', payload: { msg } }),
+    refusalStyle: (msg) => JSON.stringify({ type: 'ERROR', payload: { msg } }),
   },
   private: { paths: /^\/(v1|network)\/private(\/|$)/ },
-  tracker: { paths: /^\/compat\/tracker(\/|$)/, socketRefusal: 'close' },
-  'y-webrtc': { paths: /^\/compat\/y-webrtc(\/|$)/, socketRefusal: 'status' },
-  'y-websocket': { paths: /^\/compat\/y-websocket(\/|$)/, socketRefusal: 'close' },
+  tracker: { paths: /^\/compat\/tracker(\/|$)/, refusalStyle: 'close' },
+  'y-webrtc': { paths: /^\/compat\/y-webrtc(\/|$)/, refusalStyle: 'status' },
+  'y-websocket': { paths: /^\/compat\/y-websocket(\/|$)/, refusalStyle: 'close' },
 }
 
 const NAMES = Object.keys(OPTIONAL_FEATURES)
 
 export const FEATURES = text<readonly string[]>(
   `[Optional features](guides/hosting.md#optional-features) to enable, separated by commas. \`*\` enables all of them`,
-  '',
-  `must be * or some of ${NAMES.join(', ')}, separated by commas`,
-  (raw) => {
-    const names = raw === '*' ? NAMES : (raw.match(/[^\s,]+/g) ?? [])
-    return names.every((name) => NAMES.includes(name)) ? names : undefined
+  {
+    default: '',
+    requirement: `must be * or some of ${NAMES.join(', ')}, separated by commas`,
+    parse: (raw) => {
+      const names = raw === '*' ? NAMES : (raw.match(/[^\s,]+/g) ?? [])
+      return names.every((name) => NAMES.includes(name)) ? names : undefined
+    },
   },
 )

@@ -23,12 +23,15 @@ export type ErrorStatus = ClientErrorStatusCode | ServerErrorStatusCode
 export interface RefusalOptions {
   readonly retryAfterMs?: number
   readonly headers?: Readonly<Record<string, string>>
-  /** Text to append to the code in the close reason of a Waypost socket. */
+  /**
+   * The text for a Waypost client's socket, which is not sent the `message`. It follows the code in
+   * the close reason. The codes in `AMBIGUOUS_CODES` ignore it, and do send the `message`.
+   */
   readonly detail?: string
 }
 
 /** A refusal that has not been turned into a response yet. `refuseWith` does that. */
-export interface HttpRefusal extends RefusalOptions {
+export interface RequestRefusal extends RefusalOptions {
   readonly status: ErrorStatus
   readonly code: string
   readonly message: string
@@ -57,18 +60,29 @@ const SOCKET_CODES: Readonly<Record<string, RefusalCode>> = {
 /** These codes have several causes, so a socket's close reason includes the message. */
 const AMBIGUOUS_CODES: readonly RefusalCode[] = ['forbidden', 'edge-busy', 'misconfigured']
 
-/**
- * How a route refuses a third-party client's socket. `status` responds with an HTTP error. `close`
- * accepts the socket and closes it with the message. If the value is a function, it converts the
- * message to a text frame, which is sent before the socket is closed.
- */
-export type SocketRefusal = 'status' | 'close' | ((message: string) => string)
+/** Converts the reason for a refusal to a text frame that a third-party client understands. */
+type FormatFrame = (reason: string) => string
 
-/** The style of refusal for each request from a third-party client. Waypost's have no entry. */
-const socketRefusals = new WeakMap<Request, SocketRefusal>()
+/** How to refuse a WebSocket upgrade, so that its client can tell why. */
+export type RefusalStyle =
+  /** Accept the socket, send Waypost's refusal frame, and close it. This is the default. */
+  | 'waypost'
+  /** Accept the socket, send the frame that this function returns, and close it. */
+  | FormatFrame
+  /** Accept the socket, and close it with the message as the reason. */
+  | 'close'
+  /** Respond with the HTTP error. */
+  | 'status'
 
-export function setSocketRefusal(request: Request, style: SocketRefusal): void {
-  socketRefusals.set(request, style)
+const styles = new WeakMap<Request, RefusalStyle>()
+
+/** Called early for the request of a third-party client, in case a later check refuses it. */
+export function setRefusalStyle(request: Request, style: RefusalStyle): void {
+  styles.set(request, style)
+}
+
+function getRefusalStyle(request: Request): RefusalStyle {
+  return styles.get(request) ?? 'waypost'
 }
 
 /** Like `refuseWith`, for a refusal that is written out at the call. */
@@ -86,15 +100,14 @@ export function refuse(
  * Returns the refusal in the form that the caller can read, which is JSON for an HTTP request and a
  * short-lived socket for an upgrade.
  */
-export function refuseWith(c: Context, refusal: HttpRefusal): Response {
+export function refuseWith(c: Context, refusal: RequestRefusal): Response {
   const { status, code, message, retryAfterMs = 0, headers = {}, detail } = refusal
 
-  const style = socketRefusals.get(c.req.raw)
+  const style = getRefusalStyle(c.req.raw)
   if (isUpgrade(c.req.raw) && style !== 'status') {
     const socketCode = toSocketCode(code)
-    const isThirdParty = style !== undefined
-    const needsMessage = isThirdParty || AMBIGUOUS_CODES.includes(socketCode)
-    return refuseUpgrade(c.req.raw, socketCode, retryAfterMs, needsMessage ? message : detail)
+    const sendsMessage = style !== 'waypost' || AMBIGUOUS_CODES.includes(socketCode)
+    return refuseUpgrade(c.req.raw, socketCode, retryAfterMs, sendsMessage ? message : detail)
   }
 
   countRefusal(code, 'http')
@@ -116,40 +129,20 @@ function toSocketCode(code: string): RefusalCode {
   return code in REFUSAL ? (code as RefusalCode) : 'internal'
 }
 
-/** The options of a refusal with status 401. */
-export const BEARER: RefusalOptions = { headers: { 'WWW-Authenticate': 'Bearer' } }
-
-/** Returns the credentials in a request's `Authorization: Bearer` header. */
-export function readBearer(request: Request): string | undefined {
-  return /^Bearer (\S.*)$/i.exec(request.headers.get('Authorization') ?? '')?.[1]
-}
-
 export function isUpgrade(request: Request): boolean {
   return request.headers.get('Upgrade')?.toLowerCase() === 'websocket'
 }
 
-interface RefusedUpgrade {
-  readonly code: RefusalCode
-  readonly server: WebSocket
-}
-
-/** The responses of `refuseUpgrade`, which look like successful upgrades from the outside. */
-const refusedUpgrades = new WeakMap<Response, RefusedUpgrade>()
-
-export const wasRefused = (response: Response) => refusedUpgrades.has(response)
-export const getSocketRefusalCode = (response: Response) => refusedUpgrades.get(response)?.code
-export const getRefusedSocket = (response: Response) => refusedUpgrades.get(response)?.server
-
 /**
  * Accepts the socket, sends the reason, and closes it. The response selects the first offered
- * subprotocol, because a browser fails the connection if none is selected. `detail` is appended to
+ * subprotocol, because a browser fails the connection if none is selected. `reasonText` follows
  * the code in the close reason.
  */
 export function refuseUpgrade(
   request: Request,
   code: RefusalCode,
   retryAfterMs = 0,
-  detail?: string,
+  reasonText?: string,
 ): Response {
   countRefusal(code, 'socket')
 
@@ -158,14 +151,14 @@ export function refuseUpgrade(
   const { 0: client, 1: server } = new WebSocketPair()
   server.accept()
 
-  const style = socketRefusals.get(request)
-  if (style === undefined) {
+  const style = getRefusalStyle(request)
+  if (style === 'waypost') {
     server.send(encode({ kind: 'refusal', code, refusedType: NO_FRAME_TYPE, retryAfterMs }))
   } else if (typeof style === 'function') {
-    server.send(style(detail === undefined ? code : `${code}: ${detail}`))
+    server.send(style(reasonText === undefined ? code : `${code}: ${reasonText}`))
   }
 
-  server.close(CLOSE_CODE_BASE + REFUSAL[code], closeReason(code, detail))
+  server.close(CLOSE_CODE_BASE + REFUSAL[code], closeReason(code, reasonText))
 
   const response = new Response(null, { status: 101, webSocket: client, headers })
   refusedUpgrades.set(response, { code, server })
@@ -173,18 +166,15 @@ export function refuseUpgrade(
   return response
 }
 
-/** Thrown when the edge cannot work until its operator changes the configuration. */
-export class Misconfigured extends Error {
-  override readonly name = 'Misconfigured'
+/** What `refuseUpgrade` did. Its response alone looks like that of a successful upgrade. */
+interface RefusedUpgrade {
+  readonly code: RefusalCode
+  /** Our end of the socket. A self-hosted edge checks whether the client answers its close. */
+  readonly server: WebSocket
 }
 
-/** Thrown when a Durable Object times out, or when its circuit breaker is open. */
-export class Unavailable extends Error {
-  override readonly name = 'Unavailable'
-  readonly retryAfterMs: number
+const refusedUpgrades = new WeakMap<Response, RefusedUpgrade>()
 
-  constructor(message: string, retryAfterMs: number) {
-    super(message)
-    this.retryAfterMs = retryAfterMs
-  }
-}
+export const wasRefused = (response: Response) => refusedUpgrades.has(response)
+export const getRefusedUpgradeCode = (response: Response) => refusedUpgrades.get(response)?.code
+export const getRefusedSocket = (response: Response) => refusedUpgrades.get(response)?.server

@@ -25,9 +25,9 @@ import { joinSubprotocols } from '../../protocol/core/room/upgrade-headers.ts'
 import { SESSION_BYTES, WIRE_VERSION } from '../../protocol/core/wire/frame-registry.ts'
 import { issuePass } from './admission.ts'
 import { getKeyRing, hash } from './admission-context.ts'
-import type { Edge, EdgeContext, EdgeFeature, Env } from './feature.ts'
+import type { EdgeContext, EdgeFeature, EdgeHonoEnv, Env } from './feature.ts'
 import { admitNewPeer } from './feature-hooks.ts'
-import { resetCounters } from './metrics/counters.ts'
+import { resetCountersAndBreakers } from './metrics/breakers.ts'
 import { logFailure } from './metrics/log.ts'
 import { settingsIfValid } from './settings/settings.ts'
 
@@ -100,9 +100,11 @@ async function rehearseJoin(worker: Worker, features: readonly EdgeFeature[]): P
     { headers },
   )
 
-  await rehearsePassRequest(new Context<Edge>(request, { env }), features)
+  await rehearsePassRequest(new Context<EdgeHonoEnv>(request, { env }), features)
 
-  const { status } = await worker.fetch(request, env, REHEARSAL_CONTEXT).finally(resetCounters)
+  const { status } = await worker
+    .fetch(request, env, REHEARSAL_CONTEXT)
+    .finally(resetCountersAndBreakers)
   if (status !== 204) {
     throw new Error(`the join did not reach its room, and ended with status ${status}`)
   }

@@ -10,7 +10,7 @@ import { fromBase64url } from '../../protocol/core/base/encoding.ts'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
 import { hash } from '../core/admission-context.ts'
-import type { EdgeContext, PeerAccess, Route } from '../core/feature.ts'
+import type { EdgeContext, PeerRule, Route } from '../core/feature.ts'
 import { refuse } from '../core/refusal.ts'
 import * as s from '../core/schema.ts'
 import { getMailbox, getOwner } from './find-mailbox.ts'
@@ -27,11 +27,11 @@ const OWNER_HEADERS = {
   ),
 }
 
-export const OWNER: PeerAccess = {
+export const OWNER: PeerRule = {
   right: 'mail',
   owner: (c) => parsePeerId(c.req.param('id') ?? ''),
 }
-export const SENDER: PeerAccess = { right: 'mail', anonymous: true }
+export const SENDER: PeerRule = { right: 'mail', anonymous: true }
 
 /**
  * Returns true if the sender is the application's server, whose mail needs no proof of work. Other

@@ -28,9 +28,9 @@ import { proofOfWorkAudience } from '../core/admission.ts'
 import { admissionContext } from '../core/admission-context.ts'
 import { getPayer, paidWrite } from '../core/budget.ts'
 import type { EdgeContext, Routes } from '../core/feature.ts'
-import { addressTag, limitedAddress } from '../core/middleware/client-address.ts'
+import { addressTag, addressToLimit } from '../core/middleware/client-address.ts'
 import { extraBitsForCaller } from '../core/middleware/rate-limit.ts'
-import { type HttpRefusal, refuse, refuseWith } from '../core/refusal.ts'
+import { type RequestRefusal, refuse, refuseWith } from '../core/refusal.ts'
 import * as s from '../core/schema.ts'
 import { isFromBackend, mailboxQuery, OWNER, SENDER } from './access.ts'
 import { findDeviceMailbox, getOwner, refuseUnknownDevice } from './find-mailbox.ts'
@@ -106,7 +106,7 @@ export const prekeyRoutes: Routes = {
   },
 }
 
-const PUBLICATION_ERRORS: Readonly<Record<PrekeyDrop, HttpRefusal>> = {
+const PUBLICATION_ERRORS: Readonly<Record<PrekeyDrop, RequestRefusal>> = {
   malformed: {
     status: 400,
     code: 'malformed',
@@ -171,7 +171,7 @@ async function drawPrekeys(c: EdgeContext): Promise<Response> {
     return refuseUnknownDevice(c)
   }
 
-  const { hash, ring, random, bits } = await admissionContext(c.env)
+  const { hash, ring, random, difficultyForLoad } = await admissionContext(c.env)
   const audience = await proofOfWorkAudience(c)
 
   const isChallengeOnly = c.req.query('challenge') === 'only'
@@ -186,8 +186,8 @@ async function drawPrekeys(c: EdgeContext): Promise<Response> {
 
   // The challenge gets harder under load. The application's server does no work.
   const nowMs = Date.now()
-  const loadBits = extraBitsForCaller(c.env, limitedAddress(c.req.raw, c.env), network, nowMs)
-  const difficulty = isFromBackend(c) ? 0 : bits(nowMs, loadBits)
+  const loadBits = extraBitsForCaller(c.env, addressToLimit(c.req.raw, c.env), network, nowMs)
+  const difficulty = isFromBackend(c) ? 0 : difficultyForLoad(nowMs, loadBits)
   const terms = { scope: SCOPE.mail, resource: await mailResource(hash, audience, id) }
   const challenge = await makeChallenge(hash, ring.current, terms, difficulty, nowMs, random)
 

@@ -2,8 +2,8 @@
 
 import { STREAM_LIFETIME_MS } from '../../protocol/monitoring/limits.ts'
 import type { EdgeContext } from '../core/feature.ts'
-import { limitedAddress } from '../core/middleware/client-address.ts'
-import { newSocketWaitMs } from '../core/middleware/rate-limit.ts'
+import { addressToLimit } from '../core/middleware/client-address.ts'
+import { takeSocketToken } from '../core/middleware/rate-limit.ts'
 
 interface OpenStream {
   readonly address: string
@@ -23,7 +23,7 @@ export type StreamAdmission =
 
 /** Counts a new stream, unless its address is over the limit. */
 export function admitStream(c: EdgeContext): StreamAdmission {
-  const address = limitedAddress(c.req.raw, c.env)
+  const address = addressToLimit(c.req.raw, c.env)
   const max = c.get('settings').SOCKETS_PER_ADDRESS_MAX
   if (address === undefined || max === 0) {
     return { kind: 'admitted', release() {} }
@@ -34,7 +34,7 @@ export function admitStream(c: EdgeContext): StreamAdmission {
 
   const openCount = [...streams].filter((stream) => stream.address === address).length
   const retryAfterMs =
-    openCount >= max ? STREAM_LIFETIME_MS : newSocketWaitMs(c.env, address, nowMs)
+    openCount >= max ? STREAM_LIFETIME_MS : takeSocketToken(c.env, address, nowMs)
   if (retryAfterMs > 0) {
     return { kind: 'refused', retryAfterMs }
   }

@@ -14,7 +14,8 @@ import { HOUR_MS } from '../../protocol/core/base/units.ts'
 import { equalMacs } from '../../protocol/core/crypto/equal-macs.ts'
 import type { AttemptEnd } from '../../protocol/monitoring/attempts.ts'
 import type { EdgeContext } from '../core/feature.ts'
-import { getClientAddress, keyedHash } from '../core/middleware/client-address.ts'
+import { keyedHash } from '../core/keyed-hash.ts'
+import { getAddressOrPrefix } from '../core/middleware/client-address.ts'
 import { getCfProperties } from '../core/region.ts'
 
 /** How long a ticket is accepted in reports. */
@@ -29,7 +30,7 @@ const MAC_BYTES = 12
 /** Returns undefined if the platform provides no location for the request. */
 export async function getOrigin(c: EdgeContext): Promise<Origin | undefined> {
   const provider = getCfProperties(c.req.raw).asn
-  const address = getClientAddress(c.req.raw)
+  const address = getAddressOrPrefix(c.req.raw)
   if (typeof provider !== 'number' || address === undefined) {
     return undefined
   }

@@ -2,8 +2,8 @@
 
 import { isAdminToken, isViewOpen, refuseUnlessAdmin } from '../core/admin-token.ts'
 import { recordAdminRequest } from '../core/audit.ts'
+import { readBearer } from '../core/bearer.ts'
 import type { EdgeContext } from '../core/feature.ts'
-import { readBearer } from '../core/refusal.ts'
 
 export const WHO_SEES = `Callers with the ADMIN_TOKEN see everything. If NETWORK_VIEW is \`open\`, others see everything except user ids.
 Otherwise they see only totals, and on a closed edge nothing, and a request with a wrong token is refused.`

@@ -17,7 +17,7 @@ import {
 import { HOP_USERS_MAX } from '../../protocol/private/limits.ts'
 import { paidWrite } from '../core/budget.ts'
 import type { EdgeContext, Routes } from '../core/feature.ts'
-import { getClientAddress } from '../core/middleware/client-address.ts'
+import { getAddressOrPrefix } from '../core/middleware/client-address.ts'
 import * as s from '../core/schema.ts'
 import { getBody } from '../core/validation.ts'
 
@@ -125,7 +125,7 @@ async function renewHop(c: EdgeContext): Promise<Response> {
   const application = getBody(c, Application)
 
   // In local development, the platform reports the same made-up location for every caller.
-  const isLocal = getClientAddress(c.req.raw) === undefined
+  const isLocal = getAddressOrPrefix(c.req.raw) === undefined
   const { cf } = c.req.raw as { cf?: { asn?: unknown; country?: unknown } }
   const location = isLocal ? undefined : cf
   const { asn, country } = location ?? {}

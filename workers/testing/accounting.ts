@@ -2,23 +2,25 @@
 // each object is awake.
 //
 // This is part of the simulated Cloudflare (platform.ts). `invocations` tells any code which
-// request or event it is running for, and `ledger` adds up what Cloudflare would bill. Importing
-// this file also patches `WebSocket.accept` and `ReadableStream`.
+// request or event it is running for, and `ledger` adds up what Cloudflare would bill.
 
 import { AsyncLocalStorage } from 'node:async_hooks'
 import { type Counter, Ledger, type Usage } from '../../protocol/testing/ledger.ts'
-import { clock } from './clock.ts'
 
 /** One invocation: a request to the Worker, or an event in an object. */
 export interface Invocation {
+  /** Names the work in the ledger, such as `SignalingRoom.fetch`. Calls are listed by label too. */
   readonly label: string
   readonly object?: ObjectRecord
-  /** The calls to objects so far. All invocations that the same request caused share this list. */
-  readonly calls: string[]
-  /** The longest chain of consecutive object calls that has finished so far. */
-  chain: readonly string[]
-  objectCalls: number
-  /** Calls of `fetch()` and of the Cache API. */
+  /**
+   * Every object call that the original request has caused. All its invocations share this list.
+   */
+  readonly allCalls: string[]
+  /** The longest run of finished calls that followed one another, and so each cost a round trip. */
+  longestChain: readonly string[]
+  /** How many objects this invocation itself has called. Cloudflare limits that. */
+  ownCallCount: number
+  /** How often it has called `fetch()` or the Cache API. Cloudflare limits that too. */
   subrequests: number
 }
 
@@ -28,18 +30,26 @@ export const ledger = new Ledger()
 export function newInvocation(
   label: string,
   object?: ObjectRecord,
-  calls: string[] = [],
+  allCalls: string[] = [],
 ): Invocation {
-  return { label, ...(object && { object }), calls, chain: [], objectCalls: 0, subrequests: 0 }
+  return {
+    label,
+    ...(object && { object }),
+    allCalls,
+    longestChain: [],
+    ownCallCount: 0,
+    subrequests: 0,
+  }
 }
 
+/** Records raw events, such as calls or alarms. The ledger derives the billed `Usage` from them. */
 export function count(counter: Counter, label: string, amount = 1): void {
   ledger.add(counter, label, amount, Date.now())
 }
 
-/** Throws Cloudflare's error if one of these meters has reached its daily limit. */
-export function checkLimits(...meters: readonly (keyof Usage)[]): void {
-  const message = ledger.findLimitError(Date.now(), ...meters)
+/** Throws Cloudflare's error if one of these kinds of usage has reached its daily limit. */
+export function throwIfAtLimit(...kinds: readonly (keyof Usage)[]): void {
+  const message = ledger.findLimitError(Date.now(), ...kinds)
   if (message !== undefined) {
     throw new Error(message)
   }
@@ -48,17 +58,18 @@ export function checkLimits(...meters: readonly (keyof Usage)[]): void {
 /** The simulated platform's record of one object. The record outlives the object's instances. */
 export class ObjectRecord {
   /**
-   * The time of the object's alarm. It is `unknown` if only workerd knows the time, because the
-   * alarm was set before a restart or is being retried.
+   * The time of the object's alarm on the test's clock. It is `unknown` if only workerd knows the
+   * time, because the alarm was set before a restart or is being retried.
    */
   alarm: number | 'none' | 'unknown' = 'unknown'
-  /** The message that the runtime answers without waking the object. */
-  ping: string | undefined
+  /** The text of the ping that the runtime answers without waking the object. */
+  pingText: string | undefined
   storedBytes = 0
 
-  #version: number | undefined
+  #deploymentVersion: number | undefined
   /** Awake time has been billed up to here. */
   #billedUntilMs = 0
+  #idleSinceMs = 0
   /** One entry for each event, timer or socket that keeps the object awake. */
   readonly #holds = new Set<object>()
   readonly label: string
@@ -71,9 +82,13 @@ export class ObjectRecord {
     this.id = id
   }
 
-  /** The deployment that the running instance belongs to. Undefined while the object hibernates. */
-  get version(): number | undefined {
-    return this.#version
+  get isRunning(): boolean {
+    return this.#deploymentVersion !== undefined
+  }
+
+  /** Undefined unless the object is running. */
+  get deploymentVersion(): number | undefined {
+    return this.#deploymentVersion
   }
 
   /** When the alarm is due, or Infinity if we know of none. */
@@ -81,9 +96,9 @@ export class ObjectRecord {
     return typeof this.alarm === 'number' ? this.alarm : Number.POSITIVE_INFINITY
   }
 
-  /** When an object that is not busy was last busy. */
+  /** When the last hold ended. This is meaningful only while `isBusy` is false. */
   get idleSinceMs(): number {
-    return this.#billedUntilMs
+    return this.#idleSinceMs
   }
 
   get isBusy(): boolean {
@@ -91,7 +106,7 @@ export class ObjectRecord {
   }
 
   /** Keeps the object awake until the returned function is called. */
-  hold(): () => void {
+  keepAwake(): () => void {
     const hold = {}
     if (!this.isBusy) {
       this.#billedUntilMs = Date.now()
@@ -100,7 +115,9 @@ export class ObjectRecord {
     this.#holds.add(hold)
     return () => {
       this.billAwakeTime()
-      this.#holds.delete(hold)
+      if (this.#holds.delete(hold)) {
+        this.#idleSinceMs = Date.now()
+      }
     }
   }
 
@@ -114,50 +131,19 @@ export class ObjectRecord {
   }
 
   /** Called when a new instance starts, which means that any previous one is gone. */
-  markStarted(version: number): void {
+  markStarted(deploymentVersion: number): void {
     this.markStopped()
-    this.#version = version
+    this.#deploymentVersion = deploymentVersion
   }
 
   /** Called when the instance has been destroyed, together with its timers and sockets. */
   markStopped(): void {
-    this.billAwakeTime()
+    if (this.isBusy) {
+      this.billAwakeTime()
+      this.#idleSinceMs = Date.now()
+    }
+
     this.#holds.clear()
-    this.#version = undefined
+    this.#deploymentVersion = undefined
   }
 }
-
-/** Keeps the object whose code is running awake, until the returned function is called. */
-const holdCurrentObject = () => invocations.getStore()?.object?.hold()
-
-// An object cannot hibernate while it has a pending timer.
-clock.onTimer = holdCurrentObject
-
-// Nor can it while it has a socket that it accepted without the hibernation API.
-const { accept } = WebSocket.prototype
-WebSocket.prototype.accept = function (...options) {
-  accept.apply(this, options)
-
-  const release = holdCurrentObject()
-  if (release !== undefined) {
-    for (const end of ['close', 'error'] as const) {
-      this.addEventListener(end, release)
-    }
-  }
-}
-
-// workerd pulls a response's body outside the async context of its request. Without this, the work
-// of a long stream would escape the limits of its invocation.
-const AttributedStream = new Proxy(ReadableStream, {
-  construct(Stream, args, newTarget) {
-    const source: { pull?: (controller: unknown) => unknown } | undefined = args[0]
-    const invocation = invocations.getStore()
-    if (source?.pull !== undefined && invocation !== undefined) {
-      const pull = source.pull.bind(source)
-      source.pull = (controller) => invocations.run(invocation, () => pull(controller))
-    }
-
-    return Reflect.construct(Stream, args, newTarget)
-  },
-})
-Object.assign(globalThis, { ReadableStream: AttributedStream })

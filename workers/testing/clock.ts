@@ -5,6 +5,8 @@
 // fire timers directly. Instead, each timer checks the clock at short intervals.
 
 const POLL_MS = 10
+/** A live timer notices a jump within one poll. We allow a few, in case it is slow to run. */
+const POLLS_BEFORE_TIMER_IS_DEAD = 3
 const JUMPS_MAX = 1_000
 
 /** The real clock and timers. */
@@ -15,11 +17,15 @@ export const system = {
   sleep: scheduler.wait.bind(scheduler),
 }
 
+/** Called when a timer starts. It may return a function to call when that timer ends. */
+type TimerHook = () => (() => void) | undefined
+
+const NO_HOOK: TimerHook = () => undefined
+
 interface Timer {
   dueAtMs: number
   systemId?: number
-  /** What `clock.onTimer` returned for this timer. */
-  readonly release: (() => void) | undefined
+  readonly onEnd: (() => void) | undefined
 }
 
 const timers = new Map<number, Timer>()
@@ -30,13 +36,8 @@ const jumps = [{ systemMs: 0, aheadMs: 0 }]
 export const clock = {
   /** How far this clock is ahead of the real one. */
   aheadMs: 0,
-  /**
-   * The time of the clients' last assumed ping. Real clients would have kept pinging during the
-   * time that a jump skips.
-   */
-  assumedPingAtMs: 0,
-  /** accounting.ts sets this hook. It runs for each new timer, and its result when that ends. */
-  onTimer: (): (() => void) | undefined => undefined,
+  /** The simulated platform sets this, to keep an object awake while it has a timer. */
+  onTimerStart: NO_HOOK,
 
   nextTimerAtMs: () => Math.min(...Array.from(timers.values(), ({ dueAtMs }) => dueAtMs)),
 
@@ -58,7 +59,7 @@ export const clock = {
     }
 
     const due = () => [...timers].filter(([, { dueAtMs }]) => dueAtMs <= atMs)
-    for (let polls = 0; polls < 3 && due().length > 0; polls++) {
+    for (let polls = 0; polls < POLLS_BEFORE_TIMER_IS_DEAD && due().length > 0; polls++) {
       await system.sleep(POLL_MS)
     }
 
@@ -76,12 +77,11 @@ function startTimer(
   { repeats }: { repeats: boolean },
 ): number {
   const id = ++lastTimerId
-  const timer: Timer = { dueAtMs: Date.now() + delayMs, release: clock.onTimer() }
+  const timer: Timer = { dueAtMs: Date.now() + delayMs, onEnd: clock.onTimerStart() }
 
   function fire(): void {
-    timer.dueAtMs = Date.now() + Math.max(1, delayMs)
-
     if (repeats) {
+      timer.dueAtMs = Date.now() + Math.max(1, delayMs)
       pollUntilDue(timer, fire)
     }
 
@@ -106,7 +106,7 @@ function pollUntilDue(timer: Timer, onDue: () => void): void {
 }
 
 function removeTimer(id: number): void {
-  timers.get(id)?.release?.()
+  timers.get(id)?.onEnd?.()
   timers.delete(id)
 }
 
@@ -115,10 +115,15 @@ function clearTimer(id: number): void {
   removeTimer(id)
 }
 
-const timerFunction =
-  ({ repeats }: { repeats: boolean }) =>
-  (callback: (...args: unknown[]) => void, delayMs = 0, ...args: unknown[]) =>
-    startTimer(() => callback(...args), delayMs, { repeats })
+type Callback = (...args: unknown[]) => void
+
+function fakeSetTimeout(callback: Callback, delayMs = 0, ...args: unknown[]): number {
+  return startTimer(() => callback(...args), delayMs, { repeats: false })
+}
+
+function fakeSetInterval(callback: Callback, delayMs = 0, ...args: unknown[]): number {
+  return startTimer(() => callback(...args), delayMs, { repeats: true })
+}
 
 const systemPerformanceNow = performance.now.bind(performance)
 
@@ -127,8 +132,8 @@ performance.now = () => systemPerformanceNow() + clock.aheadMs
 scheduler.wait = (delayMs) =>
   new Promise((resolve) => startTimer(resolve, delayMs, { repeats: false }))
 Object.assign(globalThis, {
-  setTimeout: timerFunction({ repeats: false }),
-  setInterval: timerFunction({ repeats: true }),
+  setTimeout: fakeSetTimeout,
+  setInterval: fakeSetInterval,
   clearTimeout: clearTimer,
   clearInterval: clearTimer,
 })

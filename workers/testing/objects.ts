@@ -10,12 +10,12 @@ import { DurableObject } from 'cloudflare:workers'
 import { parseServiceObjectName } from '../../protocol/core/edge/service-object.ts'
 import { type PlatformOptions, SOCKET_HEADER } from '../../protocol/testing/controls.ts'
 import {
-  checkLimits,
   count,
   type Invocation,
   invocations,
   newInvocation,
   ObjectRecord,
+  throwIfAtLimit,
 } from './accounting.ts'
 import { clock, system } from './clock.ts'
 import { intercept } from './intercept.ts'
@@ -35,6 +35,12 @@ export const objects = new Map<string, ObjectRecord>()
 /** The calls in progress, keyed by the id that is passed along with each call. */
 export const callsInProgress = new Map<string, Invocation>()
 let lastCallId = 0
+
+/**
+ * Real clients would keep pinging during the time that a test skips. When platform.ts moves the
+ * clock, it therefore sets the time at which every socket counts as having pinged.
+ */
+export const assumedPing = { atMs: 0 }
 
 function getRecord(className: string, binding: string, id: DurableObjectId): ObjectRecord {
   const service = className === 'ServiceObject' ? parseServiceObjectName(id.name ?? '').service : ''
@@ -93,28 +99,17 @@ async function callObject(
   { latencyMs, plan }: PlatformOptions,
 ): Promise<unknown> {
   const caller = invocations.getStore() ?? newInvocation('unknown')
-  caller.objectCalls++
-  if (caller.objectCalls > OBJECT_CALLS_MAX[plan]) {
+  caller.ownCallCount++
+  if (caller.ownCallCount > OBJECT_CALLS_MAX[plan]) {
     throw new Error('Too many API requests by single worker invocation.')
   }
 
-  checkLimits('objectRequests', 'objectGbSeconds')
+  throwIfAtLimit('objectRequests', 'objectGbSeconds')
 
   // The first argument of a ServiceObject's `run` is the name of the service method to call.
   const name = method === 'run' && typeof args[0] === 'string' ? args[0] : method
-  const callee = newInvocation(`${record.label}.${name}`, record, caller.calls)
-  const callId = `${++lastCallId}`
-
-  // A calling object stays awake while it waits.
-  const release = caller.object?.hold()
-
-  count('calls', callee.label)
-  caller.calls.push(callee.label)
-  callsInProgress.set(callId, callee)
-
-  // A *chain* lists calls that ran one after another, and so shows how many round trips a request
-  // took. This call extends the caller's chain by itself, and by the calls that the callee makes.
-  const callerChain = caller.chain
+  const callee = newInvocation(`${record.label}.${name}`, record, caller.allCalls)
+  const { callId, finish } = beginCall(caller, callee)
   let calleeChain: readonly string[] = []
 
   try {
@@ -125,7 +120,7 @@ async function callObject(
     const call =
       method === 'fetch' ? fetchObject(stub, callId, args) : stub.invoke(callId, method, args)
     const answer = await call
-    calleeChain = callee.chain
+    calleeChain = callee.longestChain
 
     if (latencyMs > 0) {
       await system.sleep(latencyMs / 2)
@@ -133,15 +128,35 @@ async function callObject(
 
     return answer
   } finally {
-    // Parallel calls start from the same chain, and the caller keeps the longest result.
-    const chain = [...callerChain, callee.label, ...calleeChain]
-    if (chain.length > caller.chain.length) {
-      caller.chain = chain
+    finish(calleeChain)
+  }
+}
+
+/** Records that a call has begun. `finish` takes the chain of calls that the callee has made. */
+function beginCall(caller: Invocation, callee: Invocation) {
+  const callId = `${++lastCallId}`
+  const chainBefore = caller.longestChain
+
+  // A calling object stays awake while it waits.
+  const release = caller.object?.keepAwake()
+
+  count('calls', callee.label)
+  caller.allCalls.push(callee.label)
+  callsInProgress.set(callId, callee)
+
+  function finish(calleeChain: readonly string[]): void {
+    // A chain lists calls that ran one after another, and so shows how many round trips a request
+    // took. Parallel calls extend the same chain, and the caller keeps the longest result.
+    const chain = [...chainBefore, callee.label, ...calleeChain]
+    if (chain.length > caller.longestChain.length) {
+      caller.longestChain = chain
     }
 
     callsInProgress.delete(callId)
     release?.()
   }
+
+  return { callId, finish }
 }
 
 function fetchObject(stub: Fetcher, callId: string, args: readonly unknown[]): Promise<Response> {
@@ -200,7 +215,7 @@ export class ObjectHost extends DurableObject {
   }
 
   override async webSocketMessage(...args: unknown[]): Promise<void> {
-    checkLimits('objectRequests', 'objectGbSeconds')
+    throwIfAtLimit('objectRequests', 'objectGbSeconds')
     count('socketMessages', this.#record.label)
     await this.#dispatch('webSocketMessage', args)
   }
@@ -216,14 +231,17 @@ export class ObjectHost extends DurableObject {
   override async alarm(...args: unknown[]): Promise<void> {
     // After the clock has jumped, `runDueAlarm` runs alarms early, but workerd may still fire its
     // own. If our record shows no alarm, this one has already run or been deleted.
-    if (this.#record.alarm === 'none') {
-      return
+    if (this.#record.alarm !== 'none') {
+      await this.#runAlarmHandler(args)
     }
+  }
 
+  /** The record's `alarm` is a time, `none`, or `unknown` if only workerd knows the time. */
+  async #runAlarmHandler(args: readonly unknown[]): Promise<void> {
     this.#record.alarm = 'none'
 
     try {
-      checkLimits('objectRequests', 'objectGbSeconds')
+      throwIfAtLimit('objectRequests', 'objectGbSeconds')
       count('alarms', this.#record.label)
       await this.#dispatch('alarm', args)
     } catch (error) {
@@ -245,10 +263,8 @@ export class ObjectHost extends DurableObject {
       return
     }
 
-    // Deleting workerd's alarm also clears our record, which would make `alarm` skip the handler.
     void this.ctx.storage.deleteAlarm()
-    this.#record.alarm = 'unknown'
-    await this.alarm()
+    await this.#runAlarmHandler([])
   }
 
   reset(): void {
@@ -264,7 +280,7 @@ export class ObjectHost extends DurableObject {
     const record = this.#record
     const invocation =
       callsInProgress.get(callId ?? '') ?? newInvocation(`${record.label}.${method}`, record)
-    const release = record.hold()
+    const release = record.keepAwake()
 
     try {
       return await invocations.run(invocation, () => this.#instance[method]?.(...args))
@@ -274,21 +290,23 @@ export class ObjectHost extends DurableObject {
   }
 }
 
-/** Makes `waitUntil` keep the object awake, and puts the times of pings on the test's clock. */
 function watchContext(ctx: DurableObjectState, record: ObjectRecord): void {
-  intercept(ctx, 'waitUntil', (waitUntil, work: unknown) =>
-    waitUntil(Promise.resolve(work).finally(record.hold())),
-  )
+  // Background work keeps the object awake.
+  intercept(ctx, 'waitUntil', (waitUntil, work: unknown) => {
+    const release = record.keepAwake()
+    return waitUntil(Promise.resolve(work).finally(release))
+  })
+
+  // Pings never reach the object but are billed, so the platform must be able to recognize them.
   intercept(ctx, 'setWebSocketAutoResponse', (set, pair?: WebSocketRequestResponsePair) => {
-    record.ping = pair?.request
+    record.pingText = pair?.request
     set(pair)
   })
+
+  // The time of a socket's last ping is reported on the test's clock.
   intercept(ctx, 'getWebSocketAutoResponseTimestamp', (get, socket: WebSocket) => {
     const pingedAt = get(socket) as Date | null
-    const atMs = Math.max(
-      pingedAt ? clock.fromSystem(pingedAt.getTime()) : 0,
-      clock.assumedPingAtMs,
-    )
+    const atMs = Math.max(pingedAt ? clock.fromSystem(pingedAt.getTime()) : 0, assumedPing.atMs)
 
     return atMs === 0 ? null : new Date(atMs)
   })

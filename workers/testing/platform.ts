@@ -1,12 +1,9 @@
-// The simulated Cloudflare of `waypost/test` and `waypost dev --cloud`. It runs in workerd and
-// wraps the unchanged edge.
+// The simulated Cloudflare of `waypost/test` and `waypost dev --cloud`. It runs in workerd, passes
+// each request to the unchanged edge, and meters its work. A test in Node calls the other public
+// methods through requests to CONTROL_PATH. `Controls` and `Housekeeping` document them.
 //
-// cli/miniflare-edge.ts passes in the edge's bundle as a function, and each call of that function
-// evaluates all of its modules again. Each such evaluation is called an "isolate" here. It has its
-// own module state, but shares one V8 heap, one clock and one ledger with the other isolates. We
-// can therefore create any number of isolates. A deploy simply starts a new set of isolates with
-// different settings, while workerd keeps the objects' sockets open. Objects are evicted by workerd
-// itself. Node controls all of this through requests to CONTROL_PATH.
+// There are two clocks. `system.now()` is the real time. `Date.now()` is the test's clock, which
+// runs `clock.aheadMs` ahead of it.
 
 import unsafe from 'workerd:unsafe'
 import {
@@ -19,24 +16,25 @@ import {
 } from '../../protocol/testing/controls.ts'
 import { FREE_PLAN, type Meters, type Usage } from '../../protocol/testing/ledger.ts'
 import { count, invocations, ledger, newInvocation, type ObjectRecord } from './accounting.ts'
+import { installAttributionPatches } from './attribution-patches.ts'
 import { clock, system } from './clock.ts'
-import { checkVariables, limitGlobals } from './limits.ts'
+import { type DeployChanges, Deployments, type EdgeModule } from './deployments.ts'
+import { limitGlobals } from './limits.ts'
 import {
+  assumedPing,
   callsInProgress,
-  meteredNamespaces,
   type Namespaces,
   type ObjectClass,
   ObjectHost,
   objects,
 } from './objects.ts'
+import { createSeededRandom } from './seeded-random.ts'
 
 /**
  * The idle time after which Cloudflare hibernates an object. workerd also hibernates idle objects,
  * but it does not notice when a test moves the clock.
  */
 const HIBERNATE_AFTER_MS = 10_000
-/** How long Cloudflare lets a busy object run its old code after a deferred update. */
-const UPDATE_DELAY_MS = 300_000
 /**
  * How long we wait for calls to finish. One that takes longer is blocked on something, or belongs
  * to a cancelled request.
@@ -44,46 +42,22 @@ const UPDATE_DELAY_MS = 300_000
 const CALLS_TIMEOUT_MS = 2_000
 const REQUESTS_MAX = 1_000
 
-type EdgeModule = Readonly<Record<string, unknown>> & {
-  readonly default: {
-    fetch(request: Request, env: object, context: ExecutionContext): Promise<Response>
-  }
-}
-
-interface Isolate {
-  readonly module: EdgeModule
-  readonly env: object
-  requests: number
-}
-
 export class Platform implements Controls, Housekeeping {
-  readonly #load: () => EdgeModule
   readonly #options: PlatformOptions
   readonly #namespaces: Namespaces
-  readonly #assets: unknown
-  #vars: Map<string, string | number>
-  #workerIsolates: (Isolate | undefined)[] = []
-  #objectIsolate: Isolate | undefined
-  /**
-   * The time at which each deployment was replaced. The array's length is the current version
-   * number.
-   */
-  readonly #replacedAtMs: number[] = []
-  #requests: RequestRecord[] = []
-  readonly #randomIsolate: () => number
+  readonly #deployments: Deployments
   readonly #randomEviction: () => number
+  #requests: RequestRecord[] = []
 
+  /** Each call of `load` evaluates the edge's bundle again. */
   constructor(load: () => EdgeModule, env: object, options: PlatformOptions) {
-    this.#load = load
-    this.#namespaces = env as Namespaces
-    this.#assets = 'ASSETS' in env ? env.ASSETS : undefined
     this.#options = options
-    this.#vars = new Map(Object.entries(env).filter(([, value]) => typeof value === 'string'))
-    this.#randomIsolate = createSeededRandom(options.seed)
+    this.#namespaces = env as Namespaces
+    this.#deployments = new Deployments(load, env, options)
     this.#randomEviction = createSeededRandom(options.seed)
     ledger.limits = options.plan === 'free' ? FREE_PLAN : {}
 
-    checkVariables(this.#vars, options.plan)
+    installAttributionPatches()
     limitGlobals(options.plan)
   }
 
@@ -91,11 +65,10 @@ export class Platform implements Controls, Housekeeping {
   objectClass(binding: string): unknown {
     const className = this.#options.classes[binding] ?? ''
     const currentCode = () => {
-      this.#objectIsolate ??= this.#newIsolate()
-      const { module, env } = this.#objectIsolate
+      const { module, env } = this.#deployments.objectIsolate
       const Class = module[className] as ObjectClass
 
-      return { className, binding, Class, env, version: this.#replacedAtMs.length }
+      return { className, binding, Class, env, version: this.#deployments.version }
     }
 
     return class extends ObjectHost {
@@ -120,12 +93,12 @@ export class Platform implements Controls, Housekeeping {
     const invocation = newInvocation(`${method} ${path.split('/', 3).join('/')}`)
     count('workerRequests', invocation.label)
 
-    const { module, env } = this.#chooseIsolate()
+    const { module, env } = this.#deployments.chooseWorkerIsolate()
     const response = await invocations.run(invocation, () =>
       module.default.fetch(request, env, context),
     )
 
-    const { chain, calls } = invocation
+    const { longestChain: chain, allCalls: calls } = invocation
     this.#requests.push({ method, path, status: response.status, chain, calls })
     if (this.#requests.length > REQUESTS_MAX) {
       this.#requests.shift()
@@ -134,84 +107,56 @@ export class Platform implements Controls, Housekeeping {
     return response
   }
 
+  /** With `assumePings`, clients count as having kept pinging during the time that is skipped. */
   async advance(ms: number, { assumePings = true } = {}): Promise<void> {
-    await waitForCalls()
+    await waitForCallsOrAbandon()
 
     // The clock stops at each alarm and timer on the way, so that they run in order.
-    const aheadMs = clock.aheadMs + ms
+    const targetAheadMs = clock.aheadMs + ms
     do {
-      const untilMs = system.now() + aheadMs
+      const untilMs = system.now() + targetAheadMs
       const alarms = Array.from(objects.values(), ({ alarmDueAtMs }) => alarmDueAtMs)
       const atMs = Math.min(untilMs, clock.nextTimerAtMs(), ...alarms)
 
       if (assumePings) {
-        clock.assumedPingAtMs = atMs
+        assumedPing.atMs = atMs
       }
 
       await clock.jumpTo(atMs)
       await this.#catchUp()
-      await waitForCalls()
-    } while (clock.aheadMs < aheadMs)
+      await waitForCallsOrAbandon()
+    } while (clock.aheadMs < targetAheadMs)
   }
 
   async meters(): Promise<Meters> {
-    await waitForCalls()
-
-    for (const object of objects.values()) {
-      object.billAwakeTime()
-    }
-
+    await settleAwakeTime()
     return ledger.meters()
   }
 
   async resetMeters(): Promise<void> {
-    await this.meters()
+    await settleAwakeTime()
     ledger.reset()
     this.#requests = []
   }
 
   async requests(): Promise<readonly RequestRecord[]> {
-    await waitForCalls()
+    await waitForCallsOrAbandon()
     return this.#requests
   }
 
+  /** Hibernates the idle objects of a class, or of all classes, and returns their number. */
   async evict(className?: string): Promise<number> {
-    await waitForCalls()
-
-    // A service's label is its class, followed by `#` and the name of the service.
-    return this.#hibernate(
-      ({ label }) => className === undefined || `${label}#`.startsWith(`${className}#`),
-    )
+    await waitForCallsOrAbandon()
+    return this.#hibernate((object) => className === undefined || isOfClass(object, className))
   }
 
   async replaceIsolates(): Promise<void> {
-    this.#workerIsolates = []
+    this.#deployments.replaceWorkerIsolates()
   }
 
-  async deploy({ vars = {}, deferred }: Parameters<Controls['deploy']>[0] = {}): Promise<void> {
-    await waitForCalls()
-
-    const changed = new Map(this.#vars)
-    for (const [name, value] of Object.entries(vars)) {
-      if (value === null) {
-        changed.delete(name)
-      } else {
-        changed.set(name, value)
-      }
-    }
-
-    checkVariables(changed, this.#options.plan)
-
-    this.#vars = changed
-    this.#replacedAtMs.push(Date.now())
-
-    // Backdating the deployments makes every busy object overdue for its reset.
-    if (!deferred) {
-      this.#replacedAtMs.fill(Date.now() - UPDATE_DELAY_MS)
-    }
-
-    this.#workerIsolates = []
-    this.#objectIsolate = undefined
+  async deploy(changes: DeployChanges = {}): Promise<void> {
+    await waitForCallsOrAbandon()
+    this.#deployments.deploy(changes)
     await this.#catchUp()
   }
 
@@ -219,6 +164,7 @@ export class Platform implements Controls, Housekeeping {
     ledger.limits = limits
   }
 
+  /** Runs what is due, and sometimes evicts a random object. Returns how many it has so evicted. */
   async tick(): Promise<number> {
     await this.#catchUp()
 
@@ -232,9 +178,10 @@ export class Platform implements Controls, Housekeeping {
     return this.#hibernate((object) => object === chosen)
   }
 
-  async countPing(socketId: string, text: string): Promise<void> {
-    const object = objects.get(socketId)
-    if (object?.ping === text) {
+  /** Bills a client's message if it is a ping, which the runtime answers in the object's place. */
+  async countPing(objectId: string, text: string): Promise<void> {
+    const object = objects.get(objectId)
+    if (object?.pingText === text) {
       count('pings', object.label)
     }
   }
@@ -251,27 +198,6 @@ export class Platform implements Controls, Housekeeping {
     }
   }
 
-  #newIsolate(): Isolate {
-    const vars = Object.fromEntries(Array.from(this.#vars, ([name, value]) => [name, `${value}`]))
-    return {
-      module: this.#load(),
-      env: { ...vars, ASSETS: this.#assets, ...meteredNamespaces(this.#namespaces, this.#options) },
-      requests: 0,
-    }
-  }
-
-  /** Picks a random isolate for a request. One that has served enough requests is then replaced. */
-  #chooseIsolate(): Isolate {
-    const slot = Math.floor(this.#randomIsolate() * this.#options.isolates)
-    const isolate = this.#workerIsolates[slot] ?? this.#newIsolate()
-    isolate.requests++
-
-    const isUsedUp = isolate.requests >= this.#options.requestsPerIsolate
-    this.#workerIsolates[slot] = isUsedUp ? undefined : isolate
-
-    return isolate
-  }
-
   /**
    * Performs everything that is due according to the test's clock: hibernation, code updates and
    * alarms.
@@ -279,12 +205,13 @@ export class Platform implements Controls, Housekeeping {
   async #catchUp(): Promise<void> {
     await this.#hibernate((object) => {
       const hasIdledLongEnough = object.idleSinceMs + HIBERNATE_AFTER_MS <= Date.now()
-      const isOutdated = this.#outdatedSinceMs(object) <= Date.now()
+      const isOutdated = object.deploymentVersion !== this.#deployments.version
       return hasIdledLongEnough || isOutdated
     })
 
     for (const object of objects.values()) {
-      if (this.#outdatedSinceMs(object) + UPDATE_DELAY_MS <= Date.now()) {
+      const version = object.deploymentVersion
+      if (version !== undefined && this.#deployments.isDueForReset(version)) {
         // This call resets the object, and therefore always fails.
         await this.#getStub(object)
           .reset()
@@ -297,12 +224,6 @@ export class Platform implements Controls, Housekeeping {
         await this.#getStub(object).runDueAlarm()
       }
     }
-  }
-
-  /** Returns Infinity for an object that is hibernating or runs the current deployment. */
-  #outdatedSinceMs({ version }: ObjectRecord): number {
-    const replacedAtMs = version === undefined ? undefined : this.#replacedAtMs[version]
-    return replacedAtMs ?? Number.POSITIVE_INFINITY
   }
 
   /** Evicts the chosen objects if they are idle, and returns how many were running. */
@@ -340,27 +261,32 @@ export class Platform implements Controls, Housekeeping {
  */
 function isIdle(object: ObjectRecord): boolean {
   const isCalled = [...callsInProgress.values()].some((call) => call.object === object)
-  return object.version !== undefined && !object.isBusy && !isCalled
+  return object.isRunning && !object.isBusy && !isCalled
 }
 
-/** Waits until no call to an object is in progress. */
-async function waitForCalls(): Promise<void> {
+/** The label of a service's object is its class, followed by `#` and the name of the service. */
+function isOfClass({ label }: ObjectRecord, className: string): boolean {
+  return label === className || label.startsWith(`${className}#`)
+}
+
+/** Brings the ledger up to date with the time for which busy objects have been awake. */
+async function settleAwakeTime(): Promise<void> {
+  await waitForCallsOrAbandon()
+
+  for (const object of objects.values()) {
+    object.billAwakeTime()
+  }
+}
+
+/**
+ * Waits for the object calls that are in progress, and abandons those that outlast the timeout.
+ * That is no error: when workerd cancels a request, its calls never finish.
+ */
+async function waitForCallsOrAbandon(): Promise<void> {
   const deadlineMs = system.now() + CALLS_TIMEOUT_MS
   while (callsInProgress.size > 0 && system.now() < deadlineMs) {
     await system.sleep(2)
   }
 
   callsInProgress.clear()
-}
-
-/**
- * Returns a generator of numbers in [0, 1). It is a linear congruential generator with the
- * constants of Numerical Recipes.
- */
-function createSeededRandom(seed: number): () => number {
-  let state = Math.imul(seed, 0x9e3779b9)
-  return () => {
-    state = (Math.imul(state, 1_664_525) + 1_013_904_223) >>> 0
-    return state / 2 ** 32
-  }
 }

@@ -5,7 +5,7 @@
 // This is part of the simulated Cloudflare (platform.ts). objects.ts calls `meterStorage` before it
 // creates an object, which replaces the methods of that object's storage with counting wrappers.
 
-import { checkLimits, count, invocations, ledger, type ObjectRecord } from './accounting.ts'
+import { count, invocations, ledger, type ObjectRecord, throwIfAtLimit } from './accounting.ts'
 import { clock } from './clock.ts'
 import { intercept } from './intercept.ts'
 
@@ -52,6 +52,8 @@ export function meterStorage(storage: DurableObjectStorage, object: ObjectRecord
 
 function meterAlarm(storage: DurableObjectStorage, object: ObjectRecord, bill: Bill): void {
   intercept(storage, 'getAlarm', async (getAlarm) => {
+    // We have no record of an alarm that was set before a restart, or that workerd is retrying.
+    // Such an alarm runs on the real clock, so we pass on workerd's time as it is.
     if (object.alarm === 'unknown') {
       return getAlarm()
     }
@@ -60,11 +62,12 @@ function meterAlarm(storage: DurableObjectStorage, object: ObjectRecord, bill: B
   })
 
   intercept(storage, 'setAlarm', (setAlarm, at: number | Date) => {
-    checkLimits('rowsWritten')
+    throwIfAtLimit('rowsWritten')
     bill('rowsWritten', () => 1)
     object.alarm = Number(at)
 
-    // workerd's alarm runs on the real clock, which is `aheadMs` behind the test's.
+    // workerd's alarm runs on the real clock, which is `aheadMs` behind the test's. It accepts only
+    // positive times.
     return setAlarm(Math.max(1, Number(at) - clock.aheadMs))
   })
 
@@ -76,32 +79,45 @@ function meterAlarm(storage: DurableObjectStorage, object: ObjectRecord, bill: B
 
 function meterSql(storage: DurableObjectStorage, bill: Bill): void {
   intercept(storage.sql, 'exec', (exec, ...args: unknown[]) => {
-    checkLimits('rowsRead')
+    throwIfAtLimit('rowsRead')
     const run = () => exec(...args) as SqlStorageCursor<never>
 
-    // The only way to find out whether a statement writes is to run it. If that write exceeds a
-    // limit, the transaction rolls it back.
-    const runWithinLimits = () => {
-      const bytesBefore = storage.sql.databaseSize
-      const cursor = run()
-      if (cursor.rowsWritten > 0) {
-        checkLimits('rowsWritten')
-      }
-
-      if (storage.sql.databaseSize > bytesBefore) {
-        checkLimits('storedBytes')
-      }
-
-      return cursor
-    }
-
+    // The write that reaches a limit still succeeds, and only later ones fail.
     const isAtLimit = ledger.findLimitError(Date.now(), 'rowsWritten', 'storedBytes') !== undefined
-    const cursor = isAtLimit ? storage.transactionSync(runWithinLimits) : run()
+    const cursor = isAtLimit ? runOrRollBackWrites(storage, run) : run()
     bill('rowsRead', () => cursor.rowsRead)
     bill('rowsWritten', () => cursor.rowsWritten)
 
     return cursor
   })
+}
+
+/**
+ * Runs a statement while a limit on writes is exhausted. The only way to find out whether it writes
+ * is to run it, so we do that in a transaction, which is rolled back if we throw.
+ */
+function runOrRollBackWrites(
+  storage: DurableObjectStorage,
+  run: () => SqlStorageCursor<never>,
+): SqlStorageCursor<never> {
+  return storage.transactionSync(() => {
+    const bytesBefore = storage.sql.databaseSize
+    const cursor = run()
+    if (cursor.rowsWritten > 0) {
+      throwIfAtLimit('rowsWritten')
+    }
+
+    if (storage.sql.databaseSize > bytesBefore) {
+      throwIfAtLimit('storedBytes')
+    }
+
+    return cursor
+  })
+}
+
+/** The key-value methods take one key, an array of keys, or an object of entries. */
+function countKeys(keys: string | object): number {
+  return typeof keys === 'string' ? 1 : Object.keys(keys).length
 }
 
 function meterKeys(store: object, bill: Bill): void {
@@ -114,19 +130,25 @@ function meterKeys(store: object, bill: Bill): void {
 
   for (const { name, counter, otherLimits } of operations) {
     intercept(store, name, (call, keys: string | object, ...rest: unknown[]) => {
-      checkLimits(counter, ...otherLimits)
+      throwIfAtLimit(counter, ...otherLimits)
       const result = call(keys, ...rest)
-      const foundNothing = name === 'delete' && result === false
-      if (!foundNothing) {
-        bill(counter, () => (typeof keys === 'string' ? 1 : Object.keys(keys).length))
+
+      // Deleting a missing key writes no row. The asynchronous API reports that in a promise.
+      const billUnlessMissing = (outcome: unknown) => {
+        if (name !== 'delete' || outcome !== false) {
+          bill(counter, () => countKeys(keys))
+        }
+
+        return outcome
       }
 
-      return result
+      const isPendingDelete = name === 'delete' && result instanceof Promise
+      return isPendingDelete ? result.then(billUnlessMissing) : billUnlessMissing(result)
     })
   }
 
   intercept(store, 'list', (list, options: unknown) => {
-    checkLimits('rowsRead')
+    throwIfAtLimit('rowsRead')
 
     // `storage.list` returns a promise, whereas `storage.kv.list` reads lazily through an iterator.
     const listed = list(options) as Iterable<unknown> | Promise<Map<string, unknown>>

@@ -8,7 +8,7 @@
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { isRevoked, SETTLING_MS } from '../../protocol/users/directory.ts'
 import type { EdgeContext } from '../core/feature.ts'
-import type { HttpRefusal } from '../core/refusal.ts'
+import type { RequestRefusal } from '../core/refusal.ts'
 import { issuedAtMs } from './caller.ts'
 import { cachedOwnerEntry, cachedStanding, invalidateCachedUser } from './directory.ts'
 import { userRefusal } from './refusals.ts'
@@ -17,7 +17,7 @@ import { userRefusal } from './refusals.ts'
 export async function admitUser(
   c: EdgeContext,
   peer: Uint8Array,
-): Promise<HttpRefusal | undefined> {
+): Promise<RequestRefusal | undefined> {
   const access = c.get('access')
   if (access === undefined) {
     return undefined

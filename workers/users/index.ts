@@ -138,5 +138,5 @@ export const users: EdgeFeature = {
   name: 'users',
   routes,
   settings: VOUCHER_SETTINGS,
-  checkGrantedAccess: admitUser,
+  checkRevocation: admitUser,
 }

@@ -1,6 +1,6 @@
 // The errors with which the edge refuses a request because of the user directory.
 
-import type { HttpRefusal } from '../core/refusal.ts'
+import type { RequestRefusal } from '../core/refusal.ts'
 
 const ERRORS = {
   'identity-conflict': { status: 409, detail: 'this user already has another identity' },
@@ -32,7 +32,7 @@ export function isUserRefusal(result: object | UserRefusal): result is UserRefus
   return typeof result === 'string'
 }
 
-export function userRefusal(code: UserRefusal): HttpRefusal {
+export function userRefusal(code: UserRefusal): RequestRefusal {
   const { status, detail } = ERRORS[code]
   return { status, code, message: detail, detail }
 }

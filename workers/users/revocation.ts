@@ -9,8 +9,8 @@ import { Budget } from '../../protocol/core/edge/budget/budget.ts'
 import type { Refill } from '../../protocol/core/edge/budget/machine.ts'
 import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
 import { payerOfUser } from '../core/budget.ts'
+import { Unavailable } from '../core/errors.ts'
 import type { EdgeContext } from '../core/feature.ts'
-import { Unavailable } from '../core/refusal.ts'
 import { getUserShard, invalidateCachedUser } from './directory.ts'
 
 export interface Revocation {

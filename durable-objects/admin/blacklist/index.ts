@@ -25,15 +25,15 @@ import {
 } from '../../../protocol/admin/blacklist/offences.ts'
 import type { ServiceEnv } from '../../../protocol/core/edge/service-object.ts'
 import { parsePeerId } from '../../../protocol/core/identity/peer-id-codec.ts'
-import type { ConnectedObject, ObjectFeature, PeerAdmission, Refusal } from '../../core/feature.ts'
+import type { ObjectFeature, PeerGuard, Refusal, SocketHost } from '../../core/feature.ts'
 import { logFailure } from '../../core/log-failure.ts'
 import { Blacklist } from './blacklist.ts'
 
 /** Shared by all objects of the isolate, so it usually outlasts an object's hibernation. */
 const copies = new BlacklistCache()
 
-class BlacklistAdmission implements PeerAdmission {
-  readonly #object: ConnectedObject
+class BlacklistAdmission implements PeerGuard {
+  readonly #object: SocketHost
   readonly #copy: BlacklistCopy
   readonly #offences = new OffenceCounter()
   /** The version of the list whose bans this object has applied to its sockets. */
@@ -48,7 +48,7 @@ class BlacklistAdmission implements PeerAdmission {
    */
   #pausedUntilMs = 0
 
-  constructor(object: ConnectedObject) {
+  constructor(object: SocketHost) {
     this.#object = object
     this.#copy = copies.getOrCreate(object.network)
   }
@@ -57,7 +57,7 @@ class BlacklistAdmission implements PeerAdmission {
    * Returns a refusal if the peer is banned. The result is a promise only if we must wait for a new
    * list.
    */
-  admit(peer: Uint8Array): Refusal | undefined | Promise<Refusal | undefined> {
+  checkPeer(peer: Uint8Array): Refusal | undefined | Promise<Refusal | undefined> {
     const refusal = this.#findRefusal(peer)
     if (!this.#needsFetch(COPY_FRESH_MS)) {
       this.#hasUncheckedPeer = true
@@ -155,11 +155,11 @@ class BlacklistAdmission implements PeerAdmission {
 export const blacklist: ObjectFeature = {
   name: 'blacklist',
   services: { blacklist: Blacklist },
-  admit: (object) => new BlacklistAdmission(object),
+  createPeerGuard: (object) => new BlacklistAdmission(object),
   // When an administrator bans a peer, the Worker calls that peer's rooms so that they fetch the
   // new list.
   observeRoom: (room) => ({
     observe() {},
-    call: () => void new BlacklistAdmission(room).refresh(),
+    onObjectMessage: () => void new BlacklistAdmission(room).refresh(),
   }),
 }

@@ -28,7 +28,7 @@ const bindings = new WeakMap<object, string | undefined>()
 export const recovery: ObjectFeature = {
   name: 'recovery',
   services: { catalog: BackupCatalog },
-  attach(ctx, env, objectClass) {
+  createPart(ctx, env, objectClass) {
     const { name } = ctx.id
     if (name === undefined) {
       return undefined
@@ -79,7 +79,7 @@ class Recovery implements ObjectPart {
     this.#entry = entry
   }
 
-  async request(query: RecoveryRequest): Promise<RecoveryAnswers[keyof RecoveryAnswers]> {
+  async onWorkerRequest(query: RecoveryRequest): Promise<RecoveryAnswers[keyof RecoveryAnswers]> {
     const { storage } = this.#ctx
     switch (query.kind) {
       case 'read': {

@@ -2,20 +2,20 @@
 // are patched in place, so the application does not have to change its exports. The objects run the
 // same script as the Worker, so they use the patched classes too.
 //
-// A *party* is one object of such a class, and its *guard* is the `PartyGuard` that tracks its
+// A *party* is one object of such a class, and its *guard* is the `CompatSockets` that tracks its
 // sockets. `patchPartyClass` patches a class at startup. The first time that a patched method runs
 // on an object, `installGuard` creates that object's guard and wraps its handlers.
 
-import type { Grant, RevokedUser, SocketHolder } from '../../../protocol/core/access/grant.ts'
-import { getSocketCaller } from '../../../protocol/core/access/socket-caller.ts'
+import type { RevokedUser, SocketHolder } from '../../../protocol/core/access/grant.ts'
+import { getSocketCaller, OBJECT_FULL_STATUS } from '../../../protocol/core/access/socket-caller.ts'
 import { DEFAULT_NETWORK } from '../../../protocol/core/base/names.ts'
 import { MIB } from '../../../protocol/core/base/units.ts'
 import { SIGNALING_LIMITS, type SocketLimits } from '../../../protocol/core/edge/compat/limits.ts'
-import { COMPAT_VERSION, CompatSockets } from '../../core/compat-sockets.ts'
+import { CompatSockets } from '../../core/compat-sockets.ts'
 import type { ObjectFeature } from '../../core/feature.ts'
-import type { Tags } from '../../core/socket-tags.ts'
 import type { SocketSettings } from '../../core/sockets.ts'
 import { answerClose } from '../../core/websocket.ts'
+import { callerOf, PartyStore } from './party-store.ts'
 
 const PARTY_LIMITS: SocketLimits = {
   ...SIGNALING_LIMITS,
@@ -32,10 +32,6 @@ const PARTY_LIMITS: SocketLimits = {
 
 type Frame = ArrayBuffer | ArrayBufferView | string
 
-interface Connection extends WebSocket {
-  readonly uri: string | null
-}
-
 /**
  * The parts of `Server` that are used here. The edge does not import partyserver: the application
  * brings its own version.
@@ -43,11 +39,11 @@ interface Connection extends WebSocket {
 interface Party extends SocketHolder {
   readonly ctx: DurableObjectState
   readonly env: SocketSettings
-  getConnections(): Iterable<Connection>
-  onConnect(connection: Connection, context: unknown): unknown
-  onMessage(connection: Connection, frame: Frame): unknown
-  onClose(connection: Connection, code: number, reason: string, wasClean: boolean): unknown
-  onError(connection: Connection, error: unknown): unknown
+  getConnections(): Iterable<WebSocket>
+  onConnect(connection: WebSocket, context: unknown): unknown
+  onMessage(connection: WebSocket, frame: Frame): unknown
+  onClose(connection: WebSocket, code: number, reason: string, wasClean: boolean): unknown
+  onError(connection: WebSocket, error: unknown): unknown
   fetch(request: Request): Promise<Response>
 }
 
@@ -68,71 +64,8 @@ const ENTRY_POINTS = [
   'getConnections',
 ]
 
-/**
- * partyserver accepts these sockets and owns their tags and attachments, so the Worker passes the
- * client's details in the URL instead.
- */
-class PartyGuard extends CompatSockets<never> {
-  readonly #party: Party
-  readonly #removed = new WeakSet<WebSocket>()
-
-  constructor(party: Party, binding: string, limits: SocketLimits) {
-    super(party.ctx, party.env, { binding, limits, network: DEFAULT_NETWORK })
-    this.#party = party
-  }
-
-  /** Starts to track a socket, and makes its `send` obey the limits. */
-  adopt(connection: WebSocket): void {
-    this.track(connection, { activeAtMs: Date.now() })
-    void this.closeIfBanned(connection)
-    connection.send = (frame) => {
-      if (this.tryChargeSend(connection, frameLength(frame))) {
-        WebSocket.prototype.send.call(connection, frame)
-      }
-    }
-  }
-
-  /** Called for a new connection, but not for those that are adopted after hibernation. */
-  adoptNew(connection: WebSocket): void {
-    this.adopt(connection)
-    void this.closeIfRevoked(connection)
-  }
-
-  /** The attachments belong to partyserver, so we save nothing. */
-  override save(): void {}
-
-  protected override getGrant(socket: WebSocket): Grant | undefined {
-    const { uri } = socket as Connection
-    return uri ? getSocketCaller(uri).grant : undefined
-  }
-
-  /** Returns all sockets, or those whose tag `name` has this value. */
-  protected override listPlatformSockets(name?: string, value?: string | number): WebSocket[] {
-    if (name === undefined) {
-      return [...this.#party.getConnections()]
-    }
-
-    return [...this.all.keys()].filter((socket) => this.tagsOf(socket)[name] === value)
-  }
-
-  protected override readTags(socket: WebSocket): Tags {
-    const { uri } = socket as Connection
-    return { ...(uri ? getSocketCaller(uri) : {}), grant: undefined, version: COMPAT_VERSION }
-  }
-
-  /**
-   * `Sockets` restores a socket from its attachment after hibernation, but partyserver owns the
-   * real attachments. We return a fresh state instead, or null if the socket was removed. Once all
-   * sockets are restored, an unknown socket is a new one, which `adopt` will track.
-   */
-  protected override readAttachment(socket: WebSocket): unknown {
-    return this.isRestored || this.#removed.has(socket) ? null : { activeAtMs: Date.now() }
-  }
-
-  protected override clearAttachment(socket: WebSocket): void {
-    this.#removed.add(socket)
-  }
-}
+/** We keep no data of our own with a party's sockets. */
+type PartyGuard = CompatSockets<never>
 
 const guards = new WeakMap<Party, PartyGuard>()
 const frameLength = (frame: Frame) => (typeof frame === 'string' ? frame.length : frame.byteLength)
@@ -160,9 +93,16 @@ function patchPartyClass(binding: string, { prototype, socketLimits }: PartyClas
   const { fetch } = prototype
   prototype.fetch = async function (request) {
     const guard = ensureGuard(this)
-    const isUpgrade = request.headers.has('Upgrade')
-    const isRefused = isUpgrade && !guard.tryAdmit(getSocketCaller(request.url))
-    return isRefused ? new Response(null, { status: 503 }) : fetch.call(this, request)
+    if (request.headers.has('Upgrade')) {
+      const caller = getSocketCaller(request.url)
+      guard.adoptSettingsOf(caller)
+
+      if (!guard.hasRoomFor(caller)) {
+        return new Response(null, { status: OBJECT_FULL_STATUS })
+      }
+    }
+
+    return fetch.call(this, request)
   }
 }
 
@@ -172,15 +112,24 @@ function patchPartyClass(binding: string, { prototype, socketLimits }: PartyClas
  */
 function installGuard(party: Party, binding: string, limits: SocketLimits): PartyGuard {
   const { onConnect, onMessage, onClose, onError } = party
-  const guard = new PartyGuard(party, binding, limits)
-  guards.set(party, guard)
+  const store = new PartyStore()
+  const options = { binding, limits, store, network: DEFAULT_NETWORK }
+  const guard: PartyGuard = new CompatSockets(party.ctx, party.env, options)
 
+  // `getConnections` is patched to install a guard, so this one must be registered first.
+  guards.set(party, guard)
+  store.load(party.getConnections())
+
+  // These sockets have survived hibernation. Their peers may have been banned in the meantime.
   for (const connection of [...guard.all.keys()]) {
-    guard.adopt(connection)
+    limitSends(guard, connection)
+    void guard.bans.closeIfBanned(connection)
   }
 
   party.onConnect = async (connection, context) => {
-    guard.adoptNew(connection)
+    guard.adopt(connection, callerOf(connection))
+    limitSends(guard, connection)
+
     try {
       await onConnect.call(party, connection, context)
     } catch (error) {
@@ -213,6 +162,15 @@ function installGuard(party: Party, binding: string, limits: SocketLimits): Part
   }
 
   return guard
+}
+
+/** Makes the application's sends count against the limit on unread bytes. */
+function limitSends(guard: PartyGuard, connection: WebSocket): void {
+  connection.send = (frame) => {
+    if (guard.tryChargeSend(connection, frameLength(frame))) {
+      WebSocket.prototype.send.call(connection, frame)
+    }
+  }
 }
 
 export const parties: ObjectFeature = {

@@ -84,7 +84,7 @@ export class PeerjsShard extends SocketObject<Bindings> {
     super(ctx, env)
     this.#updateAutoResponse()
 
-    for (const { socket, saved } of this.sockets.listSaved()) {
+    for (const { socket, data: saved } of this.sockets.listData()) {
       this.#socketById.set(saved.id, socket)
     }
   }
@@ -100,7 +100,7 @@ export class PeerjsShard extends SocketObject<Bindings> {
       return refuseTakenId()
     }
 
-    return this.sockets.accept(upgrade, (socket) => {
+    return this.sockets.acceptOrRefuse(upgrade, (socket) => {
       // The owner has reconnected, and the new socket replaces its old one.
       const previous = this.#socketById.get(id)
       if (previous !== undefined) {
@@ -108,7 +108,7 @@ export class PeerjsShard extends SocketObject<Bindings> {
       }
 
       this.#socketById.set(id, socket)
-      this.sockets.saveValue(socket, { id, owner, isPaid })
+      this.sockets.setData(socket, { id, owner, isPaid })
 
       // A random id is reserved at once, so that it stays its owner's even if this object crashes.
       if (isPaid && isRandomPeerjsId(id)) {
@@ -127,7 +127,7 @@ export class PeerjsShard extends SocketObject<Bindings> {
     this.#expireOffers()
 
     const fields = this.sockets.readJson(socket, data)
-    const claim = this.sockets.getSaved(socket)
+    const claim = this.sockets.getData(socket)
     if (fields === undefined || claim === undefined) {
       return undefined
     }
@@ -167,8 +167,8 @@ export class PeerjsShard extends SocketObject<Bindings> {
 
   #findOwner(id: string): string | undefined {
     const socket = this.#socketById.get(id)
-    if (socket !== undefined && this.sockets.isAlive(socket)) {
-      return this.sockets.getSaved(socket)?.owner
+    if (socket !== undefined && this.sockets.checkAlive(socket)) {
+      return this.sockets.getData(socket)?.owner
     }
 
     return this.#reservations.findOwner(id)

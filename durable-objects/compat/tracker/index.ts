@@ -72,15 +72,15 @@ export class Tracker extends SocketObject<Bindings> {
 
   constructor(ctx: DurableObjectState, env: Bindings) {
     super(ctx, env)
-    for (const { socket, saved } of this.sockets.listSaved()) {
+    for (const { socket, data: saved } of this.sockets.listData()) {
       this.#socketById.set(saved.id, socket)
     }
   }
 
   protected accept(upgrade: Upgrade): AcceptResult {
-    return this.sockets.accept(upgrade, (socket) => {
+    return this.sockets.acceptOrRefuse(upgrade, (socket) => {
       const id = `${this.#shards.index} ${crypto.randomUUID().slice(-12)}`
-      this.sockets.saveValue(socket, { id, joined: new Map() })
+      this.sockets.setData(socket, { id, joined: new Map() })
       this.#socketById.set(id, socket)
     })
   }
@@ -90,7 +90,7 @@ export class Tracker extends SocketObject<Bindings> {
     data: string | ArrayBuffer,
   ): Promise<void> | undefined {
     const fields = this.sockets.readJson(socket, data)
-    const socketState = this.sockets.getSaved(socket)
+    const socketState = this.sockets.getData(socket)
     if (fields === undefined || socketState === undefined) {
       return undefined
     }
@@ -113,7 +113,7 @@ export class Tracker extends SocketObject<Bindings> {
 
     const hasMembershipChanged = socketState.joined.get(request.hash) !== membershipBefore
     if (hasMembershipChanged) {
-      this.sockets.saveValue(socket, socketState)
+      this.sockets.setData(socket, socketState)
     }
 
     return this.#passToSwarmOwner(socketState.id, request)
@@ -140,7 +140,7 @@ export class Tracker extends SocketObject<Bindings> {
     const entries: SwarmEntry[] = []
 
     for (const [id, socket] of [...this.#socketById]) {
-      const state = this.sockets.isAlive(socket) ? this.sockets.getSaved(socket) : undefined
+      const state = this.sockets.checkAlive(socket) ? this.sockets.getData(socket) : undefined
       for (const [hash, membership] of state?.joined ?? []) {
         if (shardIndex(hash, this.#shardCount) === shard) {
           entries.push({ hash, socket: id, membership })

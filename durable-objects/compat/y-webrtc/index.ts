@@ -29,13 +29,13 @@ export class YWebrtcHub extends SocketObject<SocketSettings> {
     super(ctx, env)
     ctx.setWebSocketAutoResponse(new WebSocketRequestResponsePair(Y_WEBRTC_PING, Y_WEBRTC_PONG))
 
-    for (const { socket, saved } of this.sockets.listSaved()) {
+    for (const { socket, data: saved } of this.sockets.listData()) {
       this.#addSubscriber(socket, saved)
     }
   }
 
   protected accept(upgrade: Upgrade): AcceptResult {
-    return this.sockets.accept(upgrade)
+    return this.sockets.acceptOrRefuse(upgrade)
   }
 
   override webSocketMessage(socket: WebSocket, data: ArrayBuffer | string): void {
@@ -89,9 +89,9 @@ export class YWebrtcHub extends SocketObject<SocketSettings> {
   }
 
   #subscribe(socket: WebSocket, topics: readonly string[]): void {
-    const subscriptions = [...new Set([...(this.sockets.getSaved(socket) ?? []), ...topics])]
+    const subscriptions = [...new Set([...(this.sockets.getData(socket) ?? []), ...topics])]
     if (areTopicsWithinLimits(subscriptions)) {
-      this.sockets.saveValue(socket, subscriptions)
+      this.sockets.setData(socket, subscriptions)
       this.#addSubscriber(socket, subscriptions)
     } else {
       this.sockets.close(socket, 'too-large')
@@ -108,9 +108,9 @@ export class YWebrtcHub extends SocketObject<SocketSettings> {
       }
     }
 
-    const saved = this.sockets.getSaved(socket) ?? []
+    const saved = this.sockets.getData(socket) ?? []
     const remaining = saved.filter((topic) => this.#subscribers.get(topic)?.has(socket))
-    this.sockets.saveValue(socket, remaining)
+    this.sockets.setData(socket, remaining)
   }
 
   #addSubscriber(socket: WebSocket, topics: readonly string[]): void {

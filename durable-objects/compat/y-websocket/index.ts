@@ -87,13 +87,13 @@ export class YWebsocketRoom extends SocketObject<Settings> {
 
   constructor(ctx: DurableObjectState, env: Settings) {
     super(ctx, env)
-    for (const { socket, saved } of this.sockets.listSaved()) {
+    for (const { socket, data: saved } of this.sockets.listData()) {
       this.#awareness.restore(socket, saved)
     }
   }
 
   protected accept(upgrade: Upgrade): AcceptResult {
-    return this.sockets.accept(upgrade, (socket) => {
+    return this.sockets.acceptOrRefuse(upgrade, (socket) => {
       // Opening an empty document must not write anything, so its first edit starts the expiry.
       if (this.#hasAccessControl(socket)) {
         this.#expiry.cancel()
@@ -246,10 +246,10 @@ export class YWebsocketRoom extends SocketObject<Settings> {
 
   /** Awareness is the short-lived state of each Yjs client, such as its name and cursor. */
   #receiveAwareness(socket: WebSocket, entries: readonly AwarenessEntry[]): void {
-    const isFirst = this.sockets.getSaved(socket) === undefined
+    const isFirst = this.sockets.getData(socket) === undefined
     const changed = this.#awareness.receive(socket, entries, Date.now())
     if (isFirst || changed.length > 0) {
-      this.sockets.saveValue(socket, this.#awareness.listClocks(socket))
+      this.sockets.setData(socket, this.#awareness.listClocks(socket))
     }
 
     // The sender receives its own entries too, because a client reconnects after 30 s without any

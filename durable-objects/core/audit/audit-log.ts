@@ -1,11 +1,12 @@
 // The service that stores the audit log, which records the requests of the deployment's
-// administrators. The Worker calls `record` before it runs a request, and `complete` afterwards.
-// The log is excluded from backups, so that a restore cannot overwrite it.
+// administrators. The Worker calls `record` before it runs a request, and `complete` afterwards
+// unless the request is read-only. The log is excluded from backups, so that a restore cannot
+// overwrite it.
 
 import { desc, eq, lt } from 'drizzle-orm'
 import {
+  AUDIT_DUPLICATE_WINDOW_MS,
   AUDIT_PAGE_MAX,
-  AUDIT_READS_EVERY_MS,
   AUDIT_RETENTION_MS,
   type AuditDetails,
   type AuditEntry,
@@ -13,11 +14,11 @@ import {
 } from '../../../protocol/core/edge/audit.ts'
 import { Tables } from '../tables.ts'
 import { migrations } from './migrations/index.ts'
-import { entries } from './schema.ts'
+import { entries as entriesTable } from './schema.ts'
 
 /**
- * Number of recent entries that are searched for a duplicate when a read is recorded. The number is
- * small because a backup adds thousands of entries, and Cloudflare bills each row read.
+ * Number of entries that are searched for a duplicate. It is small because a backup adds thousands
+ * of entries, and Cloudflare bills each row that a query reads.
  */
 const DUPLICATE_SEARCH_ROWS = 20
 
@@ -34,50 +35,70 @@ export class AuditLog implements AuditService {
     this.#tables = new Tables(ctx.storage, migrations)
   }
 
-  /** Stores an entry, deletes the expired ones, and returns the time that identifies the entry. */
-  record(entry: NewEntry, isRead: boolean): number {
+  /**
+   * Stores an entry, deletes the expired ones, and returns the time that identifies the entry. A
+   * read-only request that repeats a recent one gets that one's entry instead.
+   */
+  record(entry: NewEntry, isReadOnly: boolean): number {
     const db = this.#tables.write()
     const nowMs = Date.now()
-    const newest = db
-      .select()
-      .from(entries)
-      .orderBy(desc(entries.atMs))
-      .limit(DUPLICATE_SEARCH_ROWS)
-      .all()
 
-    // A read that repeats a recent entry is not recorded again.
-    const content = serializeContent(entry)
-    const recent = newest.filter(({ atMs }) => atMs > nowMs - AUDIT_READS_EVERY_MS)
-    const duplicate = recent.find((stored) => serializeContent(stored) === content)
-    if (isRead && duplicate !== undefined) {
+    const duplicate = isReadOnly ? this.#findRecentDuplicate(entry, nowMs) : undefined
+    if (duplicate !== undefined) {
       return duplicate.atMs
     }
 
     // The time is the primary key, so each entry must be later than the one before.
-    const atMs = Math.max(nowMs, (newest[0]?.atMs ?? 0) + 1)
-    db.insert(entries)
+    const [previous] = this.#listBefore(Number.MAX_SAFE_INTEGER, 1)
+    const atMs = Math.max(nowMs, (previous?.atMs ?? 0) + 1)
+    db.insert(entriesTable)
       .values({ ...entry, atMs })
       .run()
 
-    db.delete(entries)
-      .where(lt(entries.atMs, nowMs - AUDIT_RETENTION_MS))
+    db.delete(entriesTable)
+      .where(lt(entriesTable.atMs, nowMs - AUDIT_RETENTION_MS))
       .run()
 
     return atMs
   }
 
-  /** Adds the outcome of a request to the entry that was recorded before it ran. */
+  /** Adds the outcome of a write request to the entry that was recorded before it ran. */
   complete(entryId: number, status: number, details: AuditDetails): void {
     this.#tables
       .write()
-      .update(entries)
+      .update(entriesTable)
       .set({ status, details })
-      .where(eq(entries.atMs, entryId))
+      .where(eq(entriesTable.atMs, entryId))
       .run()
   }
 
+  /** Returns one page of the entries before this time, newest first. */
   entries(beforeMs: number): readonly AuditEntry[] {
-    const older = this.#tables.read()?.select().from(entries).where(lt(entries.atMs, beforeMs))
-    return older?.orderBy(desc(entries.atMs)).limit(AUDIT_PAGE_MAX).all() ?? []
+    return this.#listBefore(beforeMs, AUDIT_PAGE_MAX)
+  }
+
+  #findRecentDuplicate(entry: NewEntry, nowMs: number): AuditEntry | undefined {
+    const content = serializeContent(entry)
+    const sinceMs = nowMs - AUDIT_DUPLICATE_WINDOW_MS
+
+    return this.#listBefore(Number.MAX_SAFE_INTEGER, DUPLICATE_SEARCH_ROWS).find(
+      (stored) => stored.atMs > sinceMs && serializeContent(stored) === content,
+    )
+  }
+
+  #listBefore(beforeMs: number, limit: number): readonly AuditEntry[] {
+    // There is no database until the first write.
+    const db = this.#tables.read()
+    if (db === undefined) {
+      return []
+    }
+
+    return db
+      .select()
+      .from(entriesTable)
+      .where(lt(entriesTable.atMs, beforeMs))
+      .orderBy(desc(entriesTable.atMs))
+      .limit(limit)
+      .all()
   }
 }

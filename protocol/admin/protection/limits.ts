@@ -20,13 +20,15 @@ export const PROTECTION_SETTINGS = {
   ),
   ADDRESSES: text(
     'IP addresses and ranges to allow, separated by commas, such as `192.0.2.0/24,2001:db8::/32`. Prefix each with `!` to deny them instead',
-    '',
-    'must be addresses or ranges like 192.0.2.0/24, separated by commas, with ! before either all of them or none',
-    parseAddressList,
+    {
+      default: '',
+      requirement:
+        'must be addresses or ranges like 192.0.2.0/24, separated by commas, with ! before either all of them or none',
+      parse: parseAddressList,
+    },
   ),
   ATTACK_SENSITIVITY: oneOf(
     'How many similar requests in 10 s count as an attack when 90% of them are refused: 100 (`high`), 500 (`medium`) or 2,000 (`low`). `off` disables detection',
-    ['high', 'medium', 'low', 'off'],
-    'medium',
+    { words: ['high', 'medium', 'low', 'off'], default: 'medium' },
   ),
 }

@@ -35,6 +35,12 @@ export interface SocketCaller {
 }
 
 /**
+ * The status with which an object tells the Worker that it has no room for a client of another
+ * library.
+ */
+export const OBJECT_FULL_STATUS = 503
+
+/**
  * The query parameter that carries the caller as JSON. A header would not work, because partyserver
  * keeps only the URL of a socket.
  */

@@ -12,7 +12,7 @@ export const AUDIT_RETENTION_MS = 90 * DAY_MS
  * Monitoring tools poll constantly, so identical reads from one address are recorded only once in
  * this period.
  */
-export const AUDIT_READS_EVERY_MS = 600_000
+export const AUDIT_DUPLICATE_WINDOW_MS = 600_000
 export const AUDIT_PAGE_MAX = 500
 /** Maximum length of a value in an audit entry. Longer values are truncated. */
 export const AUDIT_VALUE_LENGTH_MAX = 1_024

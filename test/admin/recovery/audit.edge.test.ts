@@ -4,7 +4,7 @@
 import { env } from 'cloudflare:workers'
 import { expect, it, onTestFinished, vi } from 'vitest'
 import {
-  AUDIT_READS_EVERY_MS,
+  AUDIT_DUPLICATE_WINDOW_MS,
   AUDIT_RETENTION_MS,
   type AuditEntry,
 } from '../../../protocol/core/edge/audit.ts'
@@ -139,7 +139,7 @@ it('the audit log records a repeated read only once every ten minutes, and delet
     expect(await entriesOf('192.0.2.4')).toMatchObject([
       { status: null, details: { name: 'audited/1' } },
     ])
-    moveClock(AUDIT_READS_EVERY_MS + 1_000)
+    moveClock(AUDIT_DUPLICATE_WINDOW_MS + 1_000)
     await read()
     expect(await entriesOf('192.0.2.4')).toHaveLength(2)
     moveClock(AUDIT_RETENTION_MS + 1_000)

@@ -17,14 +17,20 @@ import { accessMode, splitCredentials } from '../../../workers/core/access/autho
 import { leaseRoute } from '../../../workers/core/access/lease-route.ts'
 import { checkAccess } from '../../../workers/core/access/route-access.ts'
 import { isAdminToken } from '../../../workers/core/admin-token.ts'
-import type { Edge, EdgeContext, Env, Route, RouteAccess } from '../../../workers/core/feature.ts'
+import type {
+  AccessRule,
+  EdgeContext,
+  EdgeHonoEnv,
+  Env,
+  Route,
+} from '../../../workers/core/feature.ts'
 import { settings } from '../../../workers/core/settings/settings.ts'
 import { allowLimitOverrides } from '../../support/limit-overrides.ts'
 import { hash, passFor, TEST_SECRET } from '../../support/passes.ts'
 
 allowLimitOverrides()
 
-type Variables = Edge['Variables']
+type Variables = EdgeHonoEnv['Variables']
 
 const TOKEN_SECRET = 's'.repeat(32)
 const ADMIN_TOKEN = toBase64url(new Uint8Array(32).fill(7))
@@ -45,7 +51,7 @@ interface Call {
  * context that the checks filled in.
  */
 async function call(
-  access: RouteAccess,
+  access: AccessRule,
   { env, url = '/', bearer, headers, variables, route }: Call = {},
 ) {
   const audit = vi.fn(async () => 0)
@@ -68,7 +74,7 @@ async function call(
   }
 
   let context!: EdgeContext
-  const app = new Hono<Edge>().post('/:room?', async (c) => {
+  const app = new Hono<EdgeHonoEnv>().post('/:room?', async (c) => {
     context = c
 
     for (const [name, value] of Object.entries(all)) {
@@ -198,7 +204,7 @@ describe('a route for peers', () => {
   })
 })
 
-async function firstRateLimit(access: RouteAccess, how: Call) {
+async function firstRateLimit(access: AccessRule, how: Call) {
   for (let tries = 0; tries < 100; tries++) {
     const { outcome, error } = await call(access, how)
     if (outcome === '429 rate-limited') {
@@ -213,7 +219,7 @@ describe('on a closed edge', () => {
   const asUser = async (
     access: Access,
     room = '',
-    rule: RouteAccess = { right: 'join' },
+    rule: AccessRule = { right: 'join' },
     more: Call = {},
   ) =>
     call(rule, {
@@ -350,7 +356,7 @@ describe('on a closed edge', () => {
 })
 
 describe("a route for another library's clients", () => {
-  const rule = { compatRoom: () => 'lobby' }
+  const rule = { roomToAuthorize: () => 'lobby' }
   const withToken = async (access: Access) => ({
     env: CLOSED,
     url: `/?token=${await createToken(TOKEN_SECRET, access)}`,
@@ -372,7 +378,7 @@ describe("a route for another library's clients", () => {
     const url = '/?token=anything'
     expect(await outcomeOf(rule, { url })).toBe('403 not-allowed')
     expect((await call(rule, { url })).error?.message).toContain('TOKEN_SECRET')
-    expect(await outcomeOf({ ...rule, hasOwnToken: true }, { url })).toBe(200)
+    expect(await outcomeOf({ ...rule, allowsForeignTokenParam: true }, { url })).toBe(200)
   })
 
   it('needs a token that allows sending in the room', async () => {

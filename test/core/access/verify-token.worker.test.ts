@@ -7,7 +7,7 @@ import { EXPIRED } from '../../../protocol/core/access/access.ts'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import { Denial } from '../../../workers/core/access/denial.ts'
 import { verifyToken } from '../../../workers/core/access/token.ts'
-import { Unavailable } from '../../../workers/core/refusal.ts'
+import { Unavailable } from '../../../workers/core/errors.ts'
 import { settings } from '../../../workers/core/settings/settings.ts'
 import { TEST_SECRET } from '../../support/passes.ts'
 

@@ -2,14 +2,17 @@
 
 import { env } from 'cloudflare:workers'
 import { expect, it } from 'vitest'
-import { getRequestPayer } from '../../../workers/core/budget.ts'
+import { getPayerWithoutReserve } from '../../../workers/core/budget.ts'
 import type { Env } from '../../../workers/core/feature.ts'
 
 /** Counts the different payers among 256 addresses. */
 async function payersOf(addressAt: (index: number) => string): Promise<number> {
   const payers = Array.from({ length: 256 }, (_, index) => {
     const headers = { 'CF-Connecting-IP': addressAt(index) }
-    return getRequestPayer(new Request('https://edge.example', { headers }), env as unknown as Env)
+    return getPayerWithoutReserve(
+      new Request('https://edge.example', { headers }),
+      env as unknown as Env,
+    )
   })
 
   return new Set(await Promise.all(payers)).size

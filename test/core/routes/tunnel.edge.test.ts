@@ -165,7 +165,7 @@ it.each([
   }
 
   const tunnel = new Tunnel(room[0], {
-    socket: inbox[0],
+    inbox: inbox[0],
     key: '',
     connect: async () => null,
     waitUntil: () => {},
@@ -283,8 +283,16 @@ it('a tunnel is closed if its client stops reading, and stays open if the client
     pair[1].accept()
   }
 
-  new Tunnel(slow[0])
-  const next = readerOf(new Tunnel(fast[0]).events)
+  const newHost = () => {
+    const inbox = new WebSocketPair()
+    inbox[1].accept()
+    return { inbox: inbox[0], key: 'key', connect: async () => null, waitUntil: () => {} }
+  }
+
+  new Tunnel(slow[0], newHost())
+  const next = readerOf(new Tunnel(fast[0], newHost()).events)
+  expect(await next(() => true)).toEqual({ socket: 0, key: 'key' })
+
   const closed = new Promise((resolve) => slow[1].addEventListener('close', resolve))
   const message = 'x'.repeat(TUNNELS_BUFFERED_MAX / 32)
 

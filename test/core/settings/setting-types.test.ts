@@ -37,7 +37,7 @@ describe('setting types', () => {
   })
 
   it('a choice setting accepts only its listed words', () => {
-    const setting = oneOf('who', ['admin', 'open'], 'admin')
+    const setting = oneOf('who', { words: ['admin', 'open'], default: 'admin' })
     expect([undefined, '', 'open'].map((given) => setting.read('VIEW', given))).toEqual([
       'admin',
       'admin',
@@ -52,16 +52,23 @@ describe('setting types', () => {
   })
 
   it('a text setting applies its parser to both the configured value and the default', () => {
-    const setting = text('pairs', '1,2', 'must be pairs', (given) =>
-      given.includes(',') ? given.split(',') : undefined,
-    )
+    const setting = text('pairs', {
+      default: '1,2',
+      requirement: 'must be pairs',
+      parse: (given) => (given.includes(',') ? given.split(',') : undefined),
+    })
     expect(setting.read('PAIRS', undefined)).toEqual(['1', '2'])
     expect(setting.read('PAIRS', ' 3,4 ')).toEqual(['3', '4'])
     expect(() => setting.read('PAIRS', '5')).toThrow('PAIRS must be pairs, not 5')
   })
 
   it('a JSON setting also accepts a table from the configuration file', () => {
-    const setting = json('edges', { default: [], shown: 'none' }, 'is no list of edges', parseEdges)
+    const setting = json('edges', {
+      default: [],
+      shown: 'none',
+      requirement: 'is no list of edges',
+      parse: parseEdges,
+    })
     const edges = [{ url: 'https://edge.example' }]
     expect(setting.read('EDGES', '')).toEqual([])
     expect(setting.read('EDGES', JSON.stringify(edges))).toEqual(edges)

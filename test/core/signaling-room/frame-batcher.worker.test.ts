@@ -3,12 +3,16 @@
 import { expect, it, vi } from 'vitest'
 import type { Connection, Connections } from '../../../durable-objects/core/connections.ts'
 import { FrameBatcher } from '../../../durable-objects/core/frame-batcher.ts'
+import { Outbox } from '../../../durable-objects/core/outbox.ts'
 import { packMessages } from '../../../protocol/core/wire/batch.ts'
 
 function newMember() {
   const received: Uint8Array[] = []
   const socket = { readyState: 1, send: (message: Uint8Array) => received.push(message) }
-  const connection = { socket, queue: [], unreadBytes: 0 } as unknown as Connection
+  const connection = {
+    socket,
+    outbox: new Outbox(socket as unknown as WebSocket),
+  } as unknown as Connection
 
   return { connection, received }
 }
@@ -38,7 +42,7 @@ it('sends a large room’s frames in rounds, but holds back no frame for a singl
 
   for (const [index, frame] of [first!, second!, third!].entries()) {
     batcher.begin(1_000 + 20 * index)
-    batcher.sendAll(undefined, frame)
+    batcher.broadcast(frame)
     batcher.end()
   }
 

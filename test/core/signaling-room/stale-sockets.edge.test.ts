@@ -11,12 +11,6 @@ import { createEdge } from '../../../workers/core/edge.ts'
 import { RoomSocket } from '../../support/edge/socket.ts'
 import { deployedWith, roomObject } from './rooms.edge.ts'
 
-class TokenlessSockets extends Sockets<unknown> {
-  protected override getGrant(): undefined {
-    return undefined
-  }
-}
-
 const NEW_SECRET = 'c-secret-of-no-deployment-used-in-tests-only'
 
 async function enter(room: string): Promise<RoomSocket> {
@@ -66,10 +60,7 @@ it('a room that wakes after an unrelated change keeps its sockets', async () => 
 it('sockets are closed if their stored attachments have a different format version', async () => {
   const member = await enter('version')
   await runInDurableObject(roomObject('version'), (_, ctx) => {
-    expect(
-      new TokenlessSockets(ctx, env as object, { binding: 'ROOMS', version: RECORD_VERSION + 1 })
-        .all.size,
-    ).toBe(0)
+    expect(new Sockets(ctx, env as object, { version: RECORD_VERSION + 1 }).all.size).toBe(0)
   })
 
   expect((await member.closing()).reason).toBe('edge-changed')

@@ -6,7 +6,7 @@ import { env } from 'cloudflare:workers'
 import { createEdge } from '../../../workers/core/edge.ts'
 import type { Authorize, EdgeContext, Route } from '../../../workers/core/feature.ts'
 import { withCore } from '../../../workers/core/index.ts'
-import { getSocketRefusalCode } from '../../../workers/core/refusal.ts'
+import { getRefusedUpgradeCode } from '../../../workers/core/refusal.ts'
 import * as features from '../../../workers/features.ts'
 
 const all = withCore({
@@ -58,7 +58,7 @@ export function probeEdge(
     response.webSocket?.accept()
 
     if (response.status === 101) {
-      return { code: getSocketRefusalCode(response) ?? 'opened' }
+      return { code: getRefusedUpgradeCode(response) ?? 'opened' }
     }
 
     const body = await response.json<Outcome & { error?: Outcome }>()

@@ -15,7 +15,7 @@ import { toOffence } from '../../../protocol/admin/blacklist/offences.ts'
 import { roomObjectName } from '../../../protocol/core/base/names.ts'
 import type { EdgeContext, EdgeFeature } from '../../core/feature.ts'
 import { logFailure } from '../../core/metrics/log.ts'
-import { type HttpRefusal, isUpgrade } from '../../core/refusal.ts'
+import { isUpgrade, type RequestRefusal } from '../../core/refusal.ts'
 
 /** Stays well below the Free plan's limit of 1,000 Durable Object calls per request. */
 const ROOMS_NOTIFIED_MAX = 500
@@ -31,7 +31,7 @@ export const getBlacklist = (c: EdgeContext, network: string) => blacklistClient
 export async function admitPeer(
   c: EdgeContext,
   peer: Uint8Array,
-): Promise<HttpRefusal | undefined> {
+): Promise<RequestRefusal | undefined> {
   const network = c.get('network')
   const copy = copies.getOrCreate(network)
 

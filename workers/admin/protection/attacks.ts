@@ -17,11 +17,12 @@ import { ATTACK_BLOCK_MS, PATTERNS_MAX } from '../../../protocol/admin/protectio
 import { PROOF_OF_WORK_BITS_MAX } from '../../../protocol/core/admission/limits.ts'
 import { BucketTable } from '../../../protocol/core/edge/rate-limit/bucket-table.ts'
 import { RATE_BUCKETS_MAX } from '../../../protocol/core/edge/rate-limit/limits.ts'
+import { findPassHolder } from '../../core/access/pass-holder.ts'
 import { isAdminToken } from '../../core/admin-token.ts'
+import { readBearer } from '../../core/bearer.ts'
 import type { EdgeContext, Env, Exchange } from '../../core/feature.ts'
-import { limitedAddress, splitSubnet } from '../../core/middleware/client-address.ts'
-import { findPassHolder } from '../../core/middleware/load-shedding.ts'
-import { getSocketRefusalCode, readBearer, refuse } from '../../core/refusal.ts'
+import { addressToLimit, splitSubnet } from '../../core/middleware/client-address.ts'
+import { getRefusedUpgradeCode, refuse } from '../../core/refusal.ts'
 import { getCfProperties } from '../../core/region.ts'
 import { raiseAlert } from '../../monitoring/index.ts'
 import { wasOverCap } from './cap.ts'
@@ -98,7 +99,7 @@ export function countRequest(exchange: Exchange): void {
   const isRefused = isCallersFault(response) && !wasOverCap(request)
 
   // A single customer may control a whole IPv6 /48, so such a range counts as one source.
-  const { range: source } = splitSubnet(limitedAddress(request, env) ?? '')
+  const { range: source } = splitSubnet(addressToLimit(request, env) ?? '')
 
   const counted = { pattern: requestPattern(request), isRefused, source }
   const attack = detector.count(counted, requestsMin, nowMs)
@@ -168,7 +169,7 @@ async function refuseUnlessExempt(
     return undefined
   }
 
-  const address = limitedAddress(raw, c.env) ?? ''
+  const address = addressToLimit(raw, c.env) ?? ''
   if (blockedAddressLimits.take(address, BLOCKED_ADDRESS_RATE, Date.now()).ok) {
     return undefined
   }
@@ -183,7 +184,7 @@ async function refuseUnlessExempt(
  */
 function attackThreshold(request: Request, env: Env): number {
   try {
-    const isLimited = limitedAddress(request, env) !== undefined
+    const isLimited = addressToLimit(request, env) !== undefined
     return ATTACK_REQUESTS[isLimited ? protectionSettings(env).ATTACK_SENSITIVITY : 'off']
   } catch (error) {
     if (error instanceof RangeError) {
@@ -195,7 +196,7 @@ function attackThreshold(request: Request, env: Env): number {
 }
 
 function isCallersFault(response: Response): boolean {
-  const code = getSocketRefusalCode(response)
+  const code = getRefusedUpgradeCode(response)
   if (code !== undefined) {
     return !EDGE_FAULTS.includes(code)
   }

@@ -9,9 +9,10 @@ import { RECOUNT_EVERY_MS } from '../../../protocol/admin/protection/limits.ts'
 import { BoundedMap } from '../../../protocol/core/base/bounded-map.ts'
 import { withDeadline } from '../../../protocol/core/base/promises.ts'
 import { metricsService } from '../../../protocol/monitoring/service.ts'
+import { Misconfigured } from '../../core/errors.ts'
 import type { EdgeContext } from '../../core/feature.ts'
 import { logFailure } from '../../core/metrics/log.ts'
-import { type HttpRefusal, Misconfigured } from '../../core/refusal.ts'
+import type { RequestRefusal } from '../../core/refusal.ts'
 import { raiseAlert, reportPeriodMs } from '../../monitoring/index.ts'
 import { protectionSettings } from './settings.ts'
 
@@ -49,7 +50,7 @@ const requestsOverCap = new WeakSet<Request>()
 export const wasOverCap = (request: Request) => requestsOverCap.has(request)
 
 /** Resolves to a refusal if the network is full, or if its connections cannot be counted. */
-export async function admitNewPeer(c: EdgeContext): Promise<HttpRefusal | undefined> {
+export async function admitNewPeer(c: EdgeContext): Promise<RequestRefusal | undefined> {
   const cap = protectionSettings(c.env).CONNECTIONS_MAX
   const isUnlimited = cap === 0
   if (isUnlimited) {

@@ -6,9 +6,12 @@
 import { userJson } from '../../../protocol/core/access/access.ts'
 import { setSocketCaller } from '../../../protocol/core/access/socket-caller.ts'
 import { DEFAULT_NETWORK } from '../../../protocol/core/base/names.ts'
-import type { AdmittedClient, EdgeContext, EdgeFeature, Route, Routes } from '../../core/feature.ts'
-import { isUpgrade, Misconfigured, refuse } from '../../core/refusal.ts'
-import { type CompatObjects, refuseIfFull, SOCKET } from '../../core/routes/socket.ts'
+import type { AdmittedClient } from '../../core/caller.ts'
+import { Misconfigured } from '../../core/errors.ts'
+import type { EdgeContext, EdgeFeature, Route, Routes } from '../../core/feature.ts'
+import { isUpgrade, refuse } from '../../core/refusal.ts'
+import { type CompatObjects, translateFullResponse } from '../../core/routes/compat-socket.ts'
+import { UPGRADE_RESPONSE } from '../../core/routes/socket.ts'
 import * as s from '../../core/schema.ts'
 import { readBody } from '../../core/validation.ts'
 
@@ -27,8 +30,8 @@ function partyRoutes(bindings: readonly string[]): Routes {
   const route: Route = {
     summary: "Reach a room of the application's partyserver class",
     access: {
-      compatRoom: (c) => `parties/${c.req.param('server')}/${partyObjectName(c)}`,
-      hasOwnToken: true,
+      roomToAuthorize: (c) => `parties/${c.req.param('server')}/${partyObjectName(c)}`,
+      allowsForeignTokenParam: true,
     },
     network: () => DEFAULT_NETWORK,
     priority: 'normal',
@@ -37,9 +40,9 @@ function partyRoutes(bindings: readonly string[]): Routes {
       room: s.roomName,
     },
     query: { token: s.described('The access token, which a closed edge requires', s.text()) },
-    responses: { 101: SOCKET, 200: { description: "The application's answer" } },
+    responses: { 101: UPGRADE_RESPONSE, 200: { description: "The application's answer" } },
     errors: { 400: ['bad-name'], 403: ['not-allowed', 'blacklisted'], 404: ['not-found'] },
-    socketRefusal: 'close',
+    refusalStyle: 'close',
     handler: (c) => passToParty(c, bindingByServer),
   }
 
@@ -97,7 +100,7 @@ async function passToParty(
     .getByName(partyObjectName(c))
     .fetch(partyRequest(original, server, c.get('compat')))
 
-  return isUpgrade(c.req.raw) ? refuseIfFull(c, response) : response
+  return isUpgrade(c.req.raw) ? translateFullResponse(c, response) : response
 }
 
 /** Returns the request for the object, with the caller's details as the edge has verified them. */

@@ -15,7 +15,8 @@ import { DEFAULT_NETWORK } from '../../../protocol/core/base/names.ts'
 import { hashText } from '../../core/admission-context.ts'
 import type { EdgeContext, EdgeFeature, Env } from '../../core/feature.ts'
 import { refuse } from '../../core/refusal.ts'
-import { COMPAT_SOCKET, type CompatObjects, forwardCompatSocket } from '../../core/routes/socket.ts'
+import { type CompatObjects, forwardCompatSocket } from '../../core/routes/compat-socket.ts'
+import { SOCKET_ROUTE_DEFAULTS } from '../../core/routes/socket.ts'
 import * as s from '../../core/schema.ts'
 
 interface Bindings extends Env {
@@ -42,7 +43,10 @@ export const peerjs: EdgeFeature = {
     },
     'GET /compat/peerjs/peerjs': {
       summary: 'Open the WebSocket of a PeerJS client',
-      access: { compatRoom: (c) => `compat/peerjs/${c.req.query('id')}`, hasOwnToken: true },
+      access: {
+        roomToAuthorize: (c) => `compat/peerjs/${c.req.query('id')}`,
+        allowsForeignTokenParam: true,
+      },
       network: networkFromKey,
       query: {
         key: s.described('The network. `peerjs` means `default`', s.networkName),
@@ -52,8 +56,8 @@ export const peerjs: EdgeFeature = {
           s.text(),
         ),
       },
-      ...COMPAT_SOCKET,
-      socketRefusal: peerjsError,
+      ...SOCKET_ROUTE_DEFAULTS,
+      refusalStyle: peerjsError,
       handler: openSocket,
     },
   },

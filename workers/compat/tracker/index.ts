@@ -5,10 +5,10 @@ import { shardIndex } from '../../../protocol/core/base/names.ts'
 import type { EdgeContext, EdgeFeature, Env } from '../../core/feature.ts'
 import {
   COMPAT_QUERY,
-  COMPAT_SOCKET,
   type CompatObjects,
   forwardCompatSocket,
-} from '../../core/routes/socket.ts'
+} from '../../core/routes/compat-socket.ts'
+import { SOCKET_ROUTE_DEFAULTS } from '../../core/routes/socket.ts'
 
 interface Bindings extends Env {
   readonly TRACKERS: CompatObjects
@@ -22,10 +22,10 @@ export const tracker: EdgeFeature = {
   routes: {
     'GET /compat/tracker': {
       summary: 'Open the WebSocket of a WebTorrent tracker',
-      access: { compatRoom: () => 'compat/tracker' },
+      access: { roomToAuthorize: () => 'compat/tracker' },
       query: COMPAT_QUERY,
-      ...COMPAT_SOCKET,
-      socketRefusal: 'close',
+      ...SOCKET_ROUTE_DEFAULTS,
+      refusalStyle: 'close',
       handler: openSocket,
     },
   },

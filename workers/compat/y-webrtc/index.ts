@@ -3,10 +3,10 @@
 import type { EdgeFeature, Env } from '../../core/feature.ts'
 import {
   COMPAT_QUERY,
-  COMPAT_SOCKET,
   type CompatObjects,
   forwardCompatSocket,
-} from '../../core/routes/socket.ts'
+} from '../../core/routes/compat-socket.ts'
+import { SOCKET_ROUTE_DEFAULTS } from '../../core/routes/socket.ts'
 
 interface Bindings extends Env {
   readonly Y_WEBRTC_HUBS: CompatObjects
@@ -18,12 +18,12 @@ export const yWebrtc: EdgeFeature = {
   routes: {
     'GET /compat/y-webrtc': {
       summary: 'Open the signaling socket of a y-webrtc client',
-      access: { compatRoom: () => 'compat/y-webrtc' },
+      access: { roomToAuthorize: () => 'compat/y-webrtc' },
       query: COMPAT_QUERY,
-      ...COMPAT_SOCKET,
+      ...SOCKET_ROUTE_DEFAULTS,
       // We refuse with an HTTP error instead of closing the socket, because the client reconnects
       // without any backoff if its socket was open even briefly.
-      socketRefusal: 'status',
+      refusalStyle: 'status',
       handler: (c) => forwardCompatSocket(c, (c.env as Bindings).Y_WEBRTC_HUBS, 'compat/y-webrtc'),
     },
   },

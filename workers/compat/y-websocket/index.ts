@@ -3,10 +3,10 @@
 import type { EdgeFeature, Env } from '../../core/feature.ts'
 import {
   COMPAT_QUERY,
-  COMPAT_SOCKET,
   type CompatObjects,
   forwardCompatSocket,
-} from '../../core/routes/socket.ts'
+} from '../../core/routes/compat-socket.ts'
+import { SOCKET_ROUTE_DEFAULTS } from '../../core/routes/socket.ts'
 import * as s from '../../core/schema.ts'
 
 interface Bindings extends Env {
@@ -19,11 +19,11 @@ export const yWebsocket: EdgeFeature = {
   routes: {
     'GET /compat/y-websocket/:room': {
       summary: 'Sync a Yjs document with a y-websocket client',
-      access: { compatRoom: (c) => c.req.param('room') ?? '' },
+      access: { roomToAuthorize: (c) => c.req.param('room') ?? '' },
       path: { room: s.roomName },
       query: COMPAT_QUERY,
-      ...COMPAT_SOCKET,
-      socketRefusal: 'close',
+      ...SOCKET_ROUTE_DEFAULTS,
+      refusalStyle: 'close',
       handler: (c) =>
         forwardCompatSocket(c, (c.env as Bindings).Y_WEBSOCKET_ROOMS, c.req.param('room') ?? ''),
     },

@@ -2,7 +2,7 @@
 // token, the `authorize` hook, or both. An edge with neither is *open*. The decision about a socket
 // is recorded in a *lease*, which the client must renew before it expires.
 //
-// route-access.ts calls `grantLease` once it has checked the peer's *pass*, the credential that
+// route-access.ts calls `issueLease` once it has checked the peer's *pass*, the credential that
 // proves its peer id. `decideAccess` makes the decision itself, and also serves third-party
 // clients.
 
@@ -20,19 +20,29 @@ import { fromBase64url } from '../../../protocol/core/base/encoding.ts'
 import { isReservedName } from '../../../protocol/core/base/names.ts'
 import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { GROUP_PREFIX } from '../../../protocol/core/room/origin.ts'
-import type { EdgeContext } from '../feature.ts'
+import type { AuthorizeRequest, EdgeContext } from '../feature.ts'
+import type { RequestRefusal } from '../refusal.ts'
 import { Denial } from './denial.ts'
 import { getLocalAccess } from './local-requests.ts'
-import { verifyToken } from './token.ts'
+import { TOKEN_REVOKED, verifyToken } from './token.ts'
 
 export const ACCESS_MODES = ['open', 'token', 'hook'] as const
+
+const REFUSED_BY_APPLICATION = 'the application refused this user'
 
 /**
  * The error for a client that presents a token to an open edge. Together with its error code, the
  * text must fit into the 123 bytes of a socket's close reason.
  */
-export const UNEXPECTED_TOKEN_MESSAGE =
+const UNEXPECTED_TOKEN_MESSAGE =
   "this client has a token, but the edge is open to everyone; set the edge's TOKEN_SECRET, or remove `token`"
+
+export const UNEXPECTED_TOKEN: RequestRefusal = {
+  status: 403,
+  code: 'not-allowed',
+  message: UNEXPECTED_TOKEN_MESSAGE, // For an HTTP response.
+  detail: UNEXPECTED_TOKEN_MESSAGE, // For the close reason of a socket.
+}
 
 export function accessMode(c: EdgeContext): (typeof ACCESS_MODES)[number] {
   if (needsToken(c)) {
@@ -74,11 +84,12 @@ interface LeaseRequest {
   readonly subject: Uint8Array
   readonly token: string | undefined
   readonly right: Right | undefined
+  /** The room to authorize, or a reserved name that stands for a document. */
   readonly room: string | undefined
 }
 
 /** Call this only on a closed edge. */
-export async function grantLease(
+export async function issueLease(
   c: EdgeContext,
   { subject, token, right, room }: LeaseRequest,
 ): Promise<Lease | Denial> {
@@ -90,20 +101,25 @@ export async function grantLease(
   }
 
   c.set('userId', access.userId)
-
-  // A lease may last longer than usual if the token is valid for longer. That does not apply if
-  // there is a hook, because a hook may change its answer at any time.
-  const hasHook = c.get('authorize') !== undefined
-  const expiresAtMs = access.expiresAt?.getTime() ?? 0
-  const validForMs = hasHook ? 0 : expiresAtMs - Date.now()
-  const lifetimeMs = leaseLifetimeMs(validForMs, c.get('settings').ACCESS_LEASE_MS)
-
-  return createLease(peer, access, lifetimeMs, need)
+  return createLease(peer, access, chooseLifetimeMs(c, access), need)
 }
 
 /**
- * Authorizes a request on a closed edge. Resolves to the user's access if that access covers
- * `need`, or to a denial if it does not.
+ * A lease may last longer than usual if the token is valid for longer. That does not apply if there
+ * is a hook, because a hook may change its answer at any time.
+ */
+function chooseLifetimeMs(c: EdgeContext, { expiresAt }: Access): number {
+  const usualMs = c.get('settings').ACCESS_LEASE_MS
+  if (c.get('authorize') !== undefined || expiresAt === undefined) {
+    return usualMs
+  }
+
+  return leaseLifetimeMs(expiresAt.getTime() - Date.now(), usualMs)
+}
+
+/**
+ * Authorizes a request on a closed edge. Resolves to the user's access if that covers `need`, or to
+ * a denial if it does not. Handlers can then read the access with `c.get('access')`.
  */
 export async function decideAccess(
   c: EdgeContext,
@@ -111,32 +127,66 @@ export async function decideAccess(
   token: string | undefined,
   need: AccessNeed,
 ): Promise<Access | Denial> {
-  // The application's server in this Worker passes its access directly, and needs no token.
-  const localAccess = getLocalAccess(c.req.raw)
-  if (localAccess !== undefined) {
-    c.set('access', localAccess)
-    return localAccess
+  // The application's server in this Worker states its own access. It is trusted, so we check
+  // neither a token nor `need`.
+  const serverAccess = getLocalAccess(c.req.raw)
+  if (serverAccess !== undefined) {
+    c.set('access', serverAccess)
+    return serverAccess
   }
 
-  // First the token is verified, unless an earlier decision about this request has done so.
-  let tokenAccess: Access | Denial | undefined
-  if (needsToken(c)) {
-    tokenAccess = c.get('tokenAccess') ?? (await verifyToken(token, c.get('settings')))
-  }
-
+  const tokenAccess = needsToken(c) ? await verifyTokenOnce(c, token) : undefined
   if (tokenAccess instanceof Denial) {
     return tokenAccess
   }
 
-  c.set('tokenAccess', tokenAccess)
-
-  // Then the hook, if there is one, has the last word.
-  const authorize = c.get('authorize')
   const { network, room, document } = need
   const question = { peer, network, room, document, token, access: tokenAccess, request: c.req.raw }
-  const decision = authorize === undefined ? tokenAccess : await authorize(question)
+  const access = await applyHook(c, question)
+  if (access instanceof Denial) {
+    return access
+  }
+
+  if (access.userId !== undefined && c.get('settings').TOKENS_REVOKED.has(access.userId)) {
+    return new Denial('the user was revoked')
+  }
+
+  // We record the access even if it falls short, because a route's `onDenied` needs the user's id.
+  c.set('access', access)
+
+  const reason = findDenial(access, need, Date.now())
+  return reason === undefined ? access : new Denial(reason)
+}
+
+/** One request may need several decisions, so the token's access is kept in the context. */
+async function verifyTokenOnce(
+  c: EdgeContext,
+  token: string | undefined,
+): Promise<Access | Denial> {
+  const access = c.get('tokenAccess') ?? (await verifyToken(token, c.get('settings')))
+  if (!(access instanceof Denial)) {
+    c.set('tokenAccess', access)
+  }
+
+  return access
+}
+
+/** Returns true if the request that met with this denial had a token with a valid signature. */
+export function hadGenuineToken(c: EdgeContext, denial: Denial): boolean {
+  return c.get('tokenAccess') !== undefined || denial.reason === TOKEN_REVOKED
+}
+
+/** The application's hook has the last word. Without a hook, the token's access stands. */
+async function applyHook(c: EdgeContext, question: AuthorizeRequest): Promise<Access | Denial> {
+  const tokenAccess = question.access
+  const authorize = c.get('authorize')
+  if (authorize === undefined) {
+    return tokenAccess ?? new Denial(REFUSED_BY_APPLICATION)
+  }
+
+  const decision = await authorize(question)
   if (!decision) {
-    return new Denial('the application refused this user')
+    return new Denial(REFUSED_BY_APPLICATION)
   }
 
   const problem = accessProblem(decision)
@@ -144,15 +194,7 @@ export async function decideAccess(
     return new Denial(`authorize(): ${problem}`)
   }
 
-  const access = applyDecision(tokenAccess, decision)
-  if (c.get('settings').TOKENS_REVOKED.has(access.userId)) {
-    return new Denial('the user was revoked')
-  }
-
-  c.set('access', access)
-
-  const reason = findDenial(access, need, Date.now())
-  return reason === undefined ? access : new Denial(reason)
+  return applyDecision(tokenAccess, decision)
 }
 
 /**
@@ -166,14 +208,18 @@ function applyDecision(tokenAccess: Access | undefined, decision: Access): Acces
 
 /**
  * Returns what the user's access must cover for this request. Rooms with reserved names are used by
- * Waypost itself, so tokens need not list them. A name that stands for a document needs access to
- * that document. A group, which is a room in which the peers of a topic meet, needs the right
- * `join`. Any other reserved name needs `dht`.
+ * Waypost itself, so tokens need not list them.
  */
 function requiredAccess(network: string, right: Right | undefined, room?: string): AccessNeed {
+  // A name that stands for a document needs access to that document.
   const document = parseDocumentScope(room)
-  if (document !== undefined || room?.startsWith(GROUP_PREFIX)) {
+  if (document !== undefined) {
     return { network, document, right: 'join' }
+  }
+
+  // A group is a room in which the peers of a topic meet.
+  if (room?.startsWith(GROUP_PREFIX)) {
+    return { network, right: 'join' }
   }
 
   if (room !== undefined && isReservedName(room)) {

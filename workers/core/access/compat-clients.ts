@@ -7,22 +7,32 @@
 // the application authorizes, their sockets get a fixed expiry time.
 
 import { type Access, isReadOnly, TOKEN_LENGTH_MAX } from '../../../protocol/core/access/access.ts'
+import type { SocketCaller } from '../../../protocol/core/access/socket-caller.ts'
 import { admissionFingerprint } from '../../../protocol/core/admission/fingerprint.ts'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { hashText } from '../admission-context.ts'
 import { getPayer } from '../budget.ts'
-import type { CompatAccess, EdgeContext } from '../feature.ts'
-import { admitPeer, checkGrantedAccess } from '../feature-hooks.ts'
+import type { EdgeContext, ThirdPartyRule } from '../feature.ts'
+import { findBan, findRevocation } from '../feature-hooks.ts'
 import { hashAddress } from '../middleware/client-address.ts'
-import { peerWaitMs } from '../middleware/rate-limit.ts'
-import type { HttpRefusal } from '../refusal.ts'
-import { accessMode, decideAccess, UNEXPECTED_TOKEN_MESSAGE } from './authorization.ts'
+import { takePeerToken } from '../middleware/rate-limit.ts'
+import type { RequestRefusal } from '../refusal.ts'
+import { accessMode, decideAccess, UNEXPECTED_TOKEN } from './authorization.ts'
 import { Denial } from './denial.ts'
 
 /** Maximum lifetime of a socket, and so the longest delay before its access is decided again. */
 const SOCKET_LIFETIME_MS = 3_600_000
 /** What the `authorize` hook sees as the peer, because these clients have no key. */
 const NO_PEER_ID = ''
+/** Part of the hashed text, so that this hash of an address differs from all others. */
+const ADDRESS_HASH_PURPOSE = 'a compat client'
+
+interface Identity {
+  /** Undefined for requests that are exempt from limits, such as those in local development. */
+  readonly addressHash: Uint8Array | undefined
+  /** Stands in for a peer id. It is the hash of the user id, or else `addressHash`. */
+  readonly peer: Uint8Array | undefined
+}
 
 /**
  * Returns a refusal, or stores the admitted client in the context as `compat`. These clients have
@@ -30,68 +40,80 @@ const NO_PEER_ID = ''
  */
 export async function admitCompatClient(
   c: EdgeContext,
-  { compatRoom, hasOwnToken }: CompatAccess,
-): Promise<HttpRefusal | undefined> {
+  { roomToAuthorize, allowsForeignTokenParam }: ThirdPartyRule,
+): Promise<RequestRefusal | undefined> {
   const isOpenEdge = accessMode(c) === 'open'
 
   // An application that sends an access token expects the edge to keep strangers out, which an open
-  // edge does not do. `hasOwnToken` marks clients that use `?token=` for something else.
-  if (isOpenEdge && !hasOwnToken && c.req.query('token')) {
-    return {
-      status: 403,
-      code: 'not-allowed',
-      message: UNEXPECTED_TOKEN_MESSAGE,
-      detail: UNEXPECTED_TOKEN_MESSAGE,
-    }
+  // edge does not do.
+  if (isOpenEdge && !allowsForeignTokenParam && c.req.query('token')) {
+    return UNEXPECTED_TOKEN
   }
 
-  const room = compatRoom(c)
+  const room = roomToAuthorize(c)
   const access = isOpenEdge ? undefined : await decideRoomAccess(c, room)
   if (access instanceof Denial) {
     return { status: 403, code: 'not-allowed', message: `${access.reason} (room ${room})` }
   }
 
-  const address = await hashAddress(c.req.raw, c.env, 'a compat client')
+  const addressHash = await hashAddress(c.req.raw, c.env, ADDRESS_HASH_PURPOSE)
+  let peer = addressHash
 
-  // The checks below expect a peer id, so a hash of the user id takes its place.
-  const userPeer = access?.userId === undefined ? undefined : await compatUserPeer(access.userId)
+  if (access?.userId !== undefined) {
+    peer = await compatUserPeer(access.userId)
 
-  const revocation = userPeer && (await checkGrantedAccess(c, userPeer))
+    const refusal = await checkUser(c, peer)
+    if (refusal !== undefined) {
+      return refusal
+    }
+  }
+
+  if (peer !== undefined) {
+    const ban = await findBan(c, peer)
+    if (ban !== undefined) {
+      return ban
+    }
+  }
+
+  c.set('compat', { client: await describeClient(c, { addressHash, peer }, access), access })
+  return undefined
+}
+
+/** Refuses a user whose token has been revoked, or who makes too many requests. */
+async function checkUser(c: EdgeContext, peer: Uint8Array): Promise<RequestRefusal | undefined> {
+  const revocation = await findRevocation(c, peer)
   if (revocation !== undefined) {
     return revocation
   }
 
-  const retryAfterMs = userPeer === undefined ? 0 : peerWaitMs(c, userPeer)
+  const retryAfterMs = takePeerToken(c, peer)
   if (retryAfterMs > 0) {
-    return {
-      status: 429,
-      code: 'rate-limited',
-      message: 'too many requests from this user',
-      retryAfterMs,
-    }
+    const message = 'too many requests from this user'
+    return { status: 429, code: 'rate-limited', message, retryAfterMs }
   }
 
-  const peer = userPeer ?? address
-  const refusal = peer && (await admitPeer(c, peer))
-  if (refusal !== undefined) {
-    return refusal
-  }
+  return undefined
+}
 
-  // On an open edge there is no access to expire, so `untilMs` is undefined.
-  const expiresAtMs = access?.expiresAt?.getTime() ?? Infinity
-  const untilMs = access && Math.min(expiresAtMs, Date.now() + SOCKET_LIFETIME_MS)
-  const payer = await getPayer(c, access?.userId)
-  const client = {
+/** Returns what the Durable Object must know about the client. An open edge has no `access`. */
+async function describeClient(
+  c: EdgeContext,
+  { addressHash, peer }: Identity,
+  access: Access | undefined,
+): Promise<SocketCaller> {
+  return {
     fingerprint: admissionFingerprint(c.env),
-    untilMs,
+    untilMs: access && socketExpiryMs(access),
+    // `findRevocation` has set this if the user's token can be revoked later.
     grant: c.get('grant'),
-    payer,
-    address: address && toBase64url(address),
+    payer: await getPayer(c, access?.userId),
+    address: addressHash && toBase64url(addressHash),
     peer: peer && toBase64url(peer),
   }
+}
 
-  c.set('compat', { client, access })
-  return undefined
+function socketExpiryMs({ expiresAt }: Access): number {
+  return Math.min(expiresAt?.getTime() ?? Infinity, Date.now() + SOCKET_LIFETIME_MS)
 }
 
 /** Returns the id under which the blacklist knows the user of a third-party client. */

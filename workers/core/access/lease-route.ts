@@ -6,20 +6,23 @@ import type { EdgeContext, LeaseStub, Route } from '../feature.ts'
 import { refuse } from '../refusal.ts'
 import * as s from '../schema.ts'
 
+/** Returns the object that holds the caller's socket, or undefined if the request names none. */
+export type FindObject = (c: EdgeContext) => LeaseStub | undefined | Promise<LeaseStub | undefined>
+
 /**
  * Returns the route that renews the lease of a socket. Its path is the socket's path followed by
  * `/lease`.
  */
 export function leaseRoute(
-  socket: Required<Pick<Route, 'access' | 'path' | 'query'>>,
-  findObject: (c: EdgeContext) => LeaseStub | undefined | Promise<LeaseStub | undefined>,
+  socketRoute: Required<Pick<Route, 'access' | 'path' | 'query'>>,
+  findObject: FindObject,
 ): Route {
   return {
-    ...socket,
+    ...socketRoute,
     summary: 'Renew the lease of a socket on a closed edge',
     priority: 'high',
     query: {
-      ...socket.query,
+      ...socketRoute.query,
       lease: s.described("The lease id from the socket's `renew` message", s.text()),
     },
     responses: {
@@ -29,14 +32,23 @@ export function leaseRoute(
       },
     },
     async handler(c) {
-      const lease = c.get('lease')
-      const object = lease && (await findObject(c))
-      if (lease === undefined || object === undefined) {
+      // The access check has just issued this lease. An edge without access control issues none.
+      const newLease = c.get('lease')
+      if (newLease === undefined) {
         return c.body(null, 204)
       }
 
-      const isValid = await object.renewLease(c.req.query('lease') ?? '', lease)
-      if (!isValid) {
+      // Status 204 only confirms the caller's access. The client learns over its socket whether the
+      // lease was renewed, so a socket that we cannot find is not an error here.
+      const object = await findObject(c)
+      if (object === undefined) {
+        return c.body(null, 204)
+      }
+
+      const leaseId = c.req.query('lease') ?? ''
+      const isTokenValid = await object.renewLease(leaseId, newLease)
+      if (!isTokenValid) {
+        // This code makes the client fetch a new token, which is also the cure for a revoked one.
         return refuse(c, 403, 'token-expired', 'the token has been revoked')
       }
 

@@ -4,8 +4,8 @@
 
 import { createLocalJWKSet, type JWTVerifyGetKey } from 'jose'
 import { sleep } from '../../../protocol/core/base/promises.ts'
+import { Unavailable } from '../errors.ts'
 import { logFailure } from '../metrics/log.ts'
-import { Unavailable } from '../refusal.ts'
 
 /** How often the key set is refreshed, and therefore how long a removed key stays valid. */
 const REFRESH_MS = 60_000

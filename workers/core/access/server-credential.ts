@@ -6,8 +6,9 @@
 import { SERVER_CREDENTIAL_MS, serverCredentialText } from '../../../protocol/core/access/server.ts'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import { fromBase64url } from '../../../protocol/core/base/encoding.ts'
+import { BEARER, readBearer } from '../bearer.ts'
 import type { EdgeContext, Env } from '../feature.ts'
-import { BEARER, type HttpRefusal, readBearer } from '../refusal.ts'
+import type { RequestRefusal } from '../refusal.ts'
 import { settings } from '../settings/settings.ts'
 import { accessMode } from './authorization.ts'
 import { getLocalAccess } from './local-requests.ts'
@@ -16,7 +17,7 @@ import { getLocalAccess } from './local-requests.ts'
 const CREDENTIAL = /^(\d{1,15})\.([\w-]{43})$/
 
 /** Resolves to a refusal unless the caller is the application's server. */
-export async function admitServer(c: EdgeContext): Promise<HttpRefusal | undefined> {
+export async function admitServer(c: EdgeContext): Promise<RequestRefusal | undefined> {
   if (accessMode(c) === 'open') {
     return {
       status: 403,

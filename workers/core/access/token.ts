@@ -9,7 +9,8 @@ import {
   EXPIRED,
 } from '../../../protocol/core/access/access.ts'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
-import { Unavailable } from '../refusal.ts'
+import { Unavailable } from '../errors.ts'
+import { logFailure } from '../metrics/log.ts'
 import type { Settings } from '../settings/settings.ts'
 import { Denial } from './denial.ts'
 import { findPublicKey } from './public-keys.ts'
@@ -54,7 +55,7 @@ export async function verifyToken(
       )
     }
 
-    if (TOKENS_REVOKED.has(userId) || TOKENS_REVOKED.has(jti)) {
+    if ([userId, jti].some((id) => id !== undefined && TOKENS_REVOKED.has(id))) {
       return new Denial(TOKEN_REVOKED)
     }
 
@@ -62,6 +63,12 @@ export async function verifyToken(
   } catch (error) {
     if (error instanceof Unavailable) {
       throw error
+    }
+
+    // A key that does not suit the token can cause other errors than jose's own. The token is still
+    // refused, but the operator may need to know.
+    if (!(error instanceof errors.JOSEError)) {
+      logFailure('verifying a token')(error)
     }
 
     return new Denial(describeFailure(error))

@@ -74,8 +74,9 @@ const STACK_FRAMES_MAX = 4
 
 /** Returns the error's name, message and stack. The stack is reduced to function names. */
 function errorText(error: unknown): string {
+  // Any other thrown value may be a request's data, so only its type is logged.
   if (!(error instanceof Error)) {
-    return redact(typeof error)
+    return typeof error
   }
 
   const { name, message, stack = '' } = error

@@ -57,11 +57,11 @@ function recordResponse(
   const ms = endedAtMs - meter.beganAtMs
 
   counters.requests.add(`method="${method}",route="${route}",status="${status}"`)
-  counters.durations.observe(`route="${route}"`, ms)
+  counters.requestDurations.observe(`route="${route}"`, ms)
 
   if (isUpgrade(c.req.raw) && status === 101) {
     const outcome = wasRefused(c.res) ? 'refused' : 'accepted'
-    counters.upgrades.add(`route="${route}",outcome="${outcome}"`)
+    counters.socketUpgrades.add(`route="${route}",outcome="${outcome}"`)
   }
 
   const failed = hasFailed(c, meter)

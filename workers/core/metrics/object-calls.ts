@@ -1,85 +1,23 @@
-// Wraps the Worker's Durable Object bindings. Every call goes through the circuit breakers, has a
-// timeout, is counted, and becomes a span if the request is traced. Handlers use the wrapped
-// bindings exactly as they would use the real ones.
-//
-// edge.ts replaces each request's `env` with an object that inherits from the real one, and holds
-// the request's *meter*, which collects its spans and its first failure. Reading a binding from
-// that object returns a namespace whose stubs send every method call through `meteredCall`.
+// Makes the Worker's calls to Durable Objects. Every call goes through the circuit breakers, has a
+// timeout, is counted, and becomes a span if the request is traced. metered-bindings.ts routes all
+// calls through here, each with its request's *meter*, which collects the spans and failures.
 
 import { withDeadline } from '../../../protocol/core/base/promises.ts'
 import { findQuotaProblem } from '../../../protocol/core/edge/budget/quota.ts'
-import type { ObjectCall } from '../../../protocol/core/edge/circuit-breaker/breaker-table.ts'
+import type { ObjectCall as BreakerPermit } from '../../../protocol/core/edge/circuit-breaker/breaker-table.ts'
 import {
   BREAKER_OPEN_MS,
   CALL_TIMEOUT_MS,
 } from '../../../protocol/core/edge/circuit-breaker/circuit-breaker.ts'
 import { TRACE_HEADER } from '../../../protocol/core/edge/trace/trace-context.ts'
-import type { Env, Namespace } from '../feature.ts'
-import { Unavailable } from '../refusal.ts'
-import { countCall, counters, getBreakers, type ObjectCallOutcome } from './counters.ts'
-import type { RequestMeter, TracedCall } from './request-meter.ts'
-
-const METER = Symbol('meter')
-type MeteredEnv = Env & { readonly [METER]: RequestMeter }
-type Bindings = Readonly<Record<string, Namespace<object>>>
-
-/**
- * Takes the class names keyed by binding, and returns a function that wraps the environment for one
- * request.
- */
-export function meterObjects(objects: Readonly<Record<string, string>>) {
-  // An isolate normally has one environment, so the getters are defined only once.
-  const prototypes = new WeakMap<Env, object>()
-
-  return (env: Env, meter: RequestMeter): Env => {
-    const prototype = prototypes.get(env) ?? withMeteredBindings(env, objects)
-    prototypes.set(env, prototype)
-
-    const wrapped = Object.create(prototype)
-    wrapped[METER] = meter
-    return wrapped
-  }
-}
-
-/** Bindings are wrapped lazily by getters, because most requests use only one of them. */
-function withMeteredBindings(env: Env, objects: Readonly<Record<string, string>>): object {
-  const bindings = env as unknown as Bindings
-  const prototype = Object.create(env)
-
-  for (const [binding, objectClass] of Object.entries(objects)) {
-    Object.defineProperty(prototype, binding, {
-      get(this: MeteredEnv) {
-        return meterNamespace(bindings[binding] as Namespace<object>, objectClass, this[METER])
-      },
-    })
-  }
-
-  return prototype
-}
-
-function meterNamespace(
-  namespace: Namespace<object>,
-  objectClass: string,
-  meter: RequestMeter,
-): Namespace<object> {
-  return {
-    getByName: (name, options) =>
-      new Proxy(namespace.getByName(name, options), {
-        get: (stub, method) => {
-          // `await` looks for a `then` method, and must not mistake the stub for a promise.
-          if (typeof method !== 'string' || method === 'then') {
-            return undefined
-          }
-
-          return (...args: readonly unknown[]) =>
-            meteredCall({ objectClass, name, method, meter }, stub, args)
-        },
-      }),
-  }
-}
+import { Unavailable } from '../errors.ts'
+import { getBreakers } from './breakers.ts'
+import { countCall, counters, type ObjectCallOutcome } from './counters.ts'
+import type { TracedCall as OpenSpan, RequestMeter } from './request-meter.ts'
 
 interface CallTarget {
   readonly objectClass: string
+  /** The name of the object. */
   readonly name: string
   readonly method: string
   readonly meter: RequestMeter
@@ -90,9 +28,9 @@ interface Call {
   readonly target: CallTarget
   readonly beganAtMs: number
   /** Undefined if the call bypasses the circuit breakers. */
-  readonly breakerCall: ObjectCall | undefined
+  readonly permit: BreakerPermit | undefined
   /** Undefined if the request is not traced. */
-  readonly tracing: TracedCall | undefined
+  readonly span: OpenSpan | undefined
 }
 
 /** When an object started and finished handling a call, according to its own clock. */
@@ -101,48 +39,33 @@ interface ObjectTiming {
   readonly endedAtMs: number
 }
 
-interface TimedAnswer extends ObjectTiming {
+interface Reply {
   readonly answer: unknown
+  readonly timing?: ObjectTiming
 }
 
-type Callable = Readonly<Record<string, (...args: readonly unknown[]) => Promise<unknown>>>
+type Method = (...args: readonly unknown[]) => Promise<unknown>
+
+/** Every object inherits `timed` from `EdgeObject`. It calls a method and reports its timing. */
+interface TimedStub {
+  timed(method: string, args: readonly unknown[]): Promise<ObjectTiming & { answer: unknown }>
+}
 
 /** Makes one call to an object, unless its circuit breaker is open, and records the outcome. */
-async function meteredCall(
+export async function meteredCall(
   target: CallTarget,
   stub: object,
   args: readonly unknown[],
 ): Promise<unknown> {
   const { objectClass, method, meter } = target
   const beganAtMs = Date.now()
-  const breakerCall = checkBreakers(target, beganAtMs)
-  const tracing = meter.beginCall()
-  const call = { target, beganAtMs, breakerCall, tracing }
-
-  const [request] = args
-  const isFetch = request instanceof Request
-
-  if (tracing !== undefined && isFetch) {
-    request.headers.set(TRACE_HEADER, tracing.traceparent)
-  }
+  const permit = acquirePermit(target, beganAtMs)
+  const span = meter.beginCall()
+  const call = { target, beganAtMs, permit, span }
 
   try {
-    if (tracing === undefined || isFetch) {
-      const invoke = () => (stub as Callable)[method]?.(...args)
-
-      // `fetch` is only used to open sockets. We set no timeout for it, because clients have their
-      // own timeout, and a timer would add 10% to the cost of a join.
-      const answer = isFetch ? await invoke() : await withCallTimeout(invoke)
-      recordCall(call, 'succeeded')
-      return answer
-    }
-
-    // RPC has no headers for the trace context. Instead, the object returns its timing and the
-    // Worker creates the span.
-    const invokeTimed = () => (stub as Callable).timed?.(method, args)
-    const { answer, ...timing } = (await withCallTimeout(invokeTimed)) as TimedAnswer
+    const { answer, timing } = await invoke(stub, method, args, span)
     recordCall(call, 'succeeded', timing)
-
     return answer
   } catch (error) {
     recordCall(call, classifyFailure(error))
@@ -151,11 +74,43 @@ async function meteredCall(
   }
 }
 
-/** Throws `Unavailable` if the breaker of the object or of its class is open. */
-function checkBreakers(
+async function invoke(
+  stub: object,
+  method: string,
+  args: readonly unknown[],
+  span: OpenSpan | undefined,
+): Promise<Reply> {
+  const callDirectly = () => (stub as Record<string, Method>)[method]?.(...args)
+
+  // Calls with a request, such as `fetch`, only open sockets. We set no timeout for them, because
+  // clients have their own timeout, and a timer would add 10% to the cost of a join.
+  const [firstArgument] = args
+  if (firstArgument instanceof Request) {
+    if (span !== undefined) {
+      firstArgument.headers.set(TRACE_HEADER, span.traceparent)
+    }
+
+    return { answer: await callDirectly() }
+  }
+
+  if (span === undefined) {
+    return { answer: await withCallTimeout(callDirectly()) }
+  }
+
+  // RPC has no headers for the trace context. Instead, the object returns its timing and the Worker
+  // creates the object's span.
+  const { answer, ...timing } = await withCallTimeout((stub as TimedStub).timed(method, args))
+  return { answer, timing }
+}
+
+/**
+ * Returns the permit with which the call's outcome is reported to the circuit breakers. Throws
+ * `Unavailable` if the breaker of the object or of its class is open.
+ */
+function acquirePermit(
   { objectClass, name, method }: CallTarget,
   nowMs: number,
-): ObjectCall | undefined {
+): BreakerPermit | undefined {
   // Health probes bypass the breakers, because failing objects are exactly what they need to reach.
   if (method === 'probe') {
     return undefined
@@ -189,19 +144,19 @@ function classifyFailure(error: unknown): ObjectCallOutcome {
 
 /** Reports a finished call to the circuit breaker, the counters and the request's trace. */
 function recordCall(call: Call, outcome: ObjectCallOutcome, timing?: ObjectTiming): void {
-  const { target, beganAtMs, breakerCall, tracing } = call
+  const { target, beganAtMs, permit, span } = call
   const { objectClass, method, meter } = target
   const endedAtMs = Date.now()
   const failed = outcome === 'failed' || outcome === 'timeout'
 
-  if (breakerCall !== undefined) {
-    getBreakers(objectClass).record(breakerCall, failed ? 'failed' : 'succeeded', endedAtMs)
+  if (permit !== undefined) {
+    getBreakers(objectClass).record(permit, failed ? 'failed' : 'succeeded', endedAtMs)
   }
 
   countCall(objectClass, outcome)
-  counters.callDurations.observe(`class="${objectClass}"`, endedAtMs - beganAtMs)
+  counters.objectCallDurations.observe(`class="${objectClass}"`, endedAtMs - beganAtMs)
 
-  if (tracing === undefined) {
+  if (span === undefined) {
     return
   }
 
@@ -210,7 +165,7 @@ function recordCall(call: Call, outcome: ObjectCallOutcome, timing?: ObjectTimin
     'rpc.method': method,
     'waypost.outcome': outcome,
   }
-  meter.endCall(tracing, {
+  meter.endCall(span, {
     name: `${objectClass}.${method}`,
     beganAtMs,
     endedAtMs,
@@ -219,7 +174,7 @@ function recordCall(call: Call, outcome: ObjectCallOutcome, timing?: ObjectTimin
   })
 
   if (timing !== undefined) {
-    meter.addObjectSpan(tracing, {
+    meter.addObjectSpan(span, {
       name: `${objectClass} handles ${method}`,
       ...timing,
       failed,
@@ -229,8 +184,8 @@ function recordCall(call: Call, outcome: ObjectCallOutcome, timing?: ObjectTimin
 }
 
 /** Rejects with `Unavailable` after `CALL_TIMEOUT_MS`. The object may still complete the call. */
-function withCallTimeout(invoke: () => Promise<unknown> | undefined): Promise<unknown> {
-  return withDeadline(Promise.resolve(invoke()), CALL_TIMEOUT_MS, () => {
+function withCallTimeout<Answer>(pending: Answer | Promise<Answer>): Promise<Answer> {
+  return withDeadline(Promise.resolve(pending), CALL_TIMEOUT_MS, () => {
     throw new Unavailable('a Durable Object did not respond in time', BREAKER_OPEN_MS)
   })
 }

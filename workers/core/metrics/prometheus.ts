@@ -19,6 +19,10 @@ export function labels(values: Readonly<Record<string, string | number>>): Label
     .join(',')
 }
 
+function joinLabels(...parts: Labels[]): Labels {
+  return parts.filter((part) => part !== NO_LABELS).join(',')
+}
+
 function escapeLabelValue(text: string): string {
   return text.replace(/[\\"\n]/g, (character) => (character === '\n' ? '\\n' : `\\${character}`))
 }
@@ -122,7 +126,7 @@ export class MetricsPage {
       for (const [index, count] of counts.entries()) {
         const upperBound = LATENCY_BUCKETS[index] ?? '+Inf'
         total += count
-        this.#writeSample(`${name}_bucket`, `${labels},le="${upperBound}"`, total)
+        this.#writeSample(`${name}_bucket`, joinLabels(labels, `le="${upperBound}"`), total)
       }
 
       this.#writeSample(`${name}_sum`, labels, sum)
@@ -135,7 +139,6 @@ export class MetricsPage {
   }
 
   #writeSample(name: string, labels: Labels, value: number): void {
-    const all = labels === NO_LABELS ? this.#commonLabels : `${this.#commonLabels},${labels}`
-    this.#text += `${name}{${all}} ${value}\n`
+    this.#text += `${name}{${joinLabels(this.#commonLabels, labels)}} ${value}\n`
   }
 }

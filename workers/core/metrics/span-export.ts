@@ -7,7 +7,8 @@ import {
   TRACE_EXPORTS_MAX,
 } from '../../../protocol/core/edge/trace/limits.ts'
 import { exportRequest, type Span } from '../../../protocol/core/edge/trace/otlp.ts'
-import { counters, type EXPORT_OUTCOMES, ensureIsolateStarted } from './counters.ts'
+import { counters, type EXPORT_OUTCOMES } from './counters.ts'
+import { ensureIsolateStarted } from './isolate.ts'
 import type { TraceSettings } from './request-meter.ts'
 
 type ExportOutcome = (typeof EXPORT_OUTCOMES)[number]
@@ -64,5 +65,5 @@ async function postSpans(
 }
 
 function countExport(outcome: ExportOutcome): void {
-  counters.exports.add(`outcome="${outcome}"`)
+  counters.traceExports.add(`outcome="${outcome}"`)
 }

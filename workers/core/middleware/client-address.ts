@@ -2,71 +2,63 @@
 // which is typically assigned to one household. Durable Objects receive only a keyed hash of it, so
 // they can count sockets per address without learning the address.
 
-import { passSecret } from '../../../protocol/core/admission/pass-secret.ts'
-import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
-import type { Subtle } from '../../../protocol/core/crypto/subtle-crypto.ts'
-import { cachedHmacKeys, nativeHash } from '../../../protocol/core/crypto/webcrypto.ts'
 import { expandIpv6 } from '../../../protocol/core/edge/settings/address-list.ts'
-import { fixedLimits } from '../../../protocol/core/edge/settings/fixed-limits.ts'
+import { fixedLimits as withTestOverrides } from '../../../protocol/core/edge/settings/fixed-limits.ts'
 import { getLocalAccess } from '../access/local-requests.ts'
 import type { Env } from '../feature.ts'
+import { keyedHash } from '../keyed-hash.ts'
 
 const TAG_BYTES = 12
 /** Part of the hashed text, so that a socket's tag differs from other hashes of its address. */
 const SOCKET_TAG_PURPOSE = 'a socket'
-const subtle = crypto.subtle as unknown as Subtle
-const hash = nativeHash(subtle, cachedHmacKeys(subtle, 1))
+/** What all requests from the edge's own machine count as, if they are limited at all. */
+const SHARED_LOOPBACK_ADDRESS = 'local'
 
 /**
- * Returns the address to rate limit, or undefined for local requests, such as those in development
- * and tests, and those of the application's server in this Worker.
+ * Returns the address whose limits apply to this request, or undefined if the request is exempt.
  */
-export function limitedAddress(request: Request, env: Env): string | undefined {
-  if (getLocalAccess(request) !== undefined) {
+export function addressToLimit(request: Request, env: Env): string | undefined {
+  // The application's server, calling from within this Worker, is always exempt.
+  const isInProcess = getLocalAccess(request) !== undefined
+  if (isInProcess) {
     return undefined
   }
 
-  const address = getClientAddress(request)
+  const address = getAddressOrPrefix(request)
   if (address !== undefined) {
     return address
   }
 
-  return limitsLocalRequests(env) ? 'local' : undefined
+  return limitsLoopback(env) ? SHARED_LOOPBACK_ADDRESS : undefined
 }
 
 /**
- * Requests from the same machine are normally exempt from rate limits. On a self-hosted edge they
- * are not, because behind a local proxy that the operator has not declared, every request would
- * look local.
+ * Requests from the same machine, as in development, are normally exempt from rate limits. On a
+ * self-hosted edge they are not, because behind a proxy that the operator has not declared, every
+ * request would seem to come from there.
  */
-function limitsLocalRequests(env: Env): boolean {
-  const isSelfHosted = 'SELF_HOSTED' in env
-
-  // `fixedLimits` returns its first argument, unless a test has overridden the value.
-  const { RATE_LIMIT_LOCAL } = fixedLimits({ RATE_LIMIT_LOCAL: isSelfHosted }, env)
-  return RATE_LIMIT_LOCAL
+function limitsLoopback(env: Env): boolean {
+  const defaults = { RATE_LIMIT_LOCAL: 'SELF_HOSTED' in env }
+  return withTestOverrides(defaults, env).RATE_LIMIT_LOCAL
 }
 
-/**
- * Returns the opaque tag by which Durable Objects count an address's sockets, or undefined for
- * local requests.
- */
+/** Returns the tag by which objects count an address's sockets, unless the request is exempt. */
 export async function addressTag(request: Request, env: Env): Promise<string | undefined> {
   const mac = await hashAddress(request, env, SOCKET_TAG_PURPOSE)
   return mac && toBase64url(mac.subarray(0, TAG_BYTES))
 }
 
 /**
- * Returns a keyed hash of the client's address, or undefined for local requests, which are not rate
- * limited. Each purpose yields a different hash.
+ * Returns a keyed hash of the client's address, or undefined if the request is exempt from rate
+ * limits. Each purpose yields a different hash.
  */
 export async function hashAddress(
   request: Request,
   env: Env,
   purpose: string,
 ): Promise<Uint8Array | undefined> {
-  const address = limitedAddress(request, env)
+  const address = addressToLimit(request, env)
   if (address === undefined) {
     return undefined
   }
@@ -74,17 +66,8 @@ export async function hashAddress(
   return keyedHash(env, `address of ${purpose} ${address}`)
 }
 
-/**
- * Hashes text with the edge's secret. The text must start with its purpose, so that hashes for
- * different uses never collide.
- */
-export async function keyedHash(env: Env, text: string): Promise<Uint8Array> {
-  const secret = await passSecret(env)
-  return hash.hmac(utf8(secret), utf8(`waypost/1 ${text}`))
-}
-
-/** Returns the client's address, or undefined if it is unknown or a loopback address. */
-export function getClientAddress(request: Request): string | undefined {
+/** Returns the client's IPv4 address or IPv6 prefix. Undefined if it is unknown or loopback. */
+export function getAddressOrPrefix(request: Request): string | undefined {
   const address = request.headers.get('CF-Connecting-IP')?.trim()
   if (address === undefined || address === '' || isLoopback(address)) {
     return undefined
@@ -94,7 +77,7 @@ export function getClientAddress(request: Request): string | undefined {
 }
 
 /**
- * Splits the result of `limitedAddress` into its /48 and the number of its subnet within that. An
+ * Splits the result of `addressToLimit` into its /48 and the number of its subnet within that. An
  * IPv4 address is a range of its own.
  */
 export function splitSubnet(address: string): { range: string; subnet?: number } {

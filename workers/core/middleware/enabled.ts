@@ -1,21 +1,15 @@
 // Refuses requests for optional features and networks that the deployment has not enabled. Each
-// error names the line of configuration to add. Networks must be listed because each has its own
-// objects and limits. An attacker could multiply those limits by inventing network names.
+// error names the line of configuration to add.
+//
+// There are two ways to deploy. An application with its own Worker enables a feature by exporting
+// it. Our CLI instead bundles the features that the setting FEATURES lists.
 
 import { matches } from '../../../protocol/core/access/access.ts'
 import { DEFAULT_NETWORK, isNetworkName } from '../../../protocol/core/base/names.ts'
-import type { EdgeContext, EdgeFeature } from '../feature.ts'
+import { exportedFeatures, exportLine } from '../exported-features.ts'
+import type { EdgeContext } from '../feature.ts'
 import { OPTIONAL_FEATURES } from '../optional-features.ts'
-import { refuse, setSocketRefusal } from '../refusal.ts'
-
-/**
- * The features that an application's Worker has exported. Each `waypost/edge/NAME` module adds its
- * feature when it is loaded.
- */
-export const exportedFeatures: Record<string, EdgeFeature> = {}
-
-/** The line with which an application's own Worker enables a feature. */
-export const exportLine = (name: string) => `export * from 'waypost/edge/${name}'`
+import { refuse, setRefusalStyle } from '../refusal.ts'
 
 /**
  * Refuses a request to a feature that is not enabled. The message fits the 123 bytes of a socket's
@@ -24,52 +18,49 @@ export const exportLine = (name: string) => `export * from 'waypost/edge/${name}
 export function refuseDisabled(c: EdgeContext): Response | undefined {
   const { path } = c.req
   const match = Object.entries(OPTIONAL_FEATURES).find(([, { paths }]) => paths.test(path))
-  const [name, optionalFeature] = match ?? []
-  if (name === undefined || name in exportedFeatures) {
+  if (match === undefined) {
     return undefined
   }
 
-  const isListed = c.get('settings').FEATURES.includes(name)
-  const isBundled = c.get('features').some((feature) => feature.name === name)
-  if (isListed && isBundled) {
+  const [name, { refusalStyle }] = match
+  if (isEnabled(c, name)) {
     return undefined
   }
 
-  if (optionalFeature?.socketRefusal !== undefined) {
-    setSocketRefusal(c.req.raw, optionalFeature.socketRefusal)
+  // The feature's route may be missing, so it has not said how its clients read a refusal.
+  if (refusalStyle !== undefined) {
+    setRefusalStyle(c.req.raw, refusalStyle)
   }
 
-  // The advice depends on how the edge was deployed. Every configuration that our CLI generates
-  // sets FEATURES, so if that setting is missing, we must be running in an application's own
-  // Worker. The same holds if the feature is listed but its code is not in the bundle.
-  const isOwnWorker = isListed || c.env.FEATURES === undefined
-  const advice = isOwnWorker
-    ? `add this line to your Worker: ${exportLine(name)}`
-    : `add FEATURES = "${name}" to the edge's [vars] in wrangler.toml`
-  const message = `${name} is disabled; ${advice}`
-
-  return refuse(c, 403, 'disabled', message, { detail: message })
+  return refuseWithAdvice(c, 'disabled', `${name} is disabled; ${adviseHowToEnable(c, name)}`)
 }
 
-/**
- * Cloudflare creates a class only if the configuration declares it. If an exported feature's class
- * is not declared, this returns instructions for adding it.
- */
-export function missingBinding(env: object): string | undefined {
-  const objects = Object.values(exportedFeatures).flatMap((feature) =>
-    Object.entries(feature.objects ?? {}),
-  )
-
-  const missing = objects.find(([binding]) => !(binding in env))
-  if (missing === undefined) {
-    return undefined
+function isEnabled(c: EdgeContext, name: string): boolean {
+  if (name in exportedFeatures) {
+    return true
   }
 
-  const [binding, className] = missing
-  return (
-    `in your wrangler configuration, add { "name": "${binding}", "class_name": "${className}" } to durable_objects.bindings, ` +
-    `and "${className}": { "type": "durable-object", "storage": "sqlite" } to exports`
-  )
+  const isBundled = c.get('features').some((feature) => feature.name === name)
+  return isBundled && isListed(c, name)
+}
+
+function isListed(c: EdgeContext, name: string): boolean {
+  return c.get('settings').FEATURES.includes(name)
+}
+
+function adviseHowToEnable(c: EdgeContext, name: string): string {
+  // Our CLI always writes the variable FEATURES, even if it is empty, and bundles all that it
+  // lists. So a feature that is listed but disabled means that the Worker is the application's own.
+  const isCliDeployment = c.env.FEATURES !== undefined && !isListed(c, name)
+
+  return isCliDeployment
+    ? `add FEATURES = "${name}" to the edge's [vars] in wrangler.toml`
+    : `add this line to your Worker: ${exportLine(name)}`
+}
+
+/** An HTTP response shows the `message`, and a socket's close reason shows the `detail`. */
+function refuseWithAdvice(c: EdgeContext, code: string, message: string): Response {
+  return refuse(c, 403, code, message, { detail: message })
 }
 
 function isServed(patterns: readonly string[], network: string): boolean {
@@ -77,8 +68,9 @@ function isServed(patterns: readonly string[], network: string): boolean {
 }
 
 /**
- * Refuses a request that names a network which this edge does not serve. The routes themselves
- * refuse invalid names.
+ * Refuses a request that names a network which this edge does not serve. Each network has its own
+ * objects and limits, so an attacker could otherwise multiply those limits by inventing names. The
+ * routes themselves refuse invalid names.
  */
 export function refuseUnlistedNetwork(c: EdgeContext): Response | undefined {
   const { NETWORKS } = c.get('settings')
@@ -94,5 +86,5 @@ export function refuseUnlistedNetwork(c: EdgeContext): Response | undefined {
   // The network name goes at the end of the message, because a socket's close reason may be
   // truncated.
   const message = `this network is not served; add to the edge's [vars] in wrangler.toml: NETWORKS = "${unlisted}"`
-  return refuse(c, 403, 'network-denied', message, { detail: message })
+  return refuseWithAdvice(c, 'network-denied', message)
 }

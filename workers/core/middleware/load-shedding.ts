@@ -1,42 +1,29 @@
 // Applies the load shedder (protocol/core/edge/rate-limit/load-shedder.ts) at two points.
 // `shedEarly` runs before routing, where a refusal takes a third less CPU time than at any later
 // stage. `shedLoad` runs after the other checks, because it needs the route's priority.
-// A request does not count as in flight while it waits for its own body (`awaitBody`).
 //
 // A *pass* is the credential that proves a peer's id. A peer that has one gets a small allowance of
 // its own during a flood, because it may share its address with the attacker.
 
 import type { Next } from 'hono'
-import { isAdmissionRefusal } from '../../../protocol/core/admission/challenge.ts'
-import { checkPass } from '../../../protocol/core/admission/pass.ts'
 import { knownPassSecret } from '../../../protocol/core/admission/pass-secret.ts'
-import { DEFAULT_NETWORK } from '../../../protocol/core/base/names.ts'
-import { withDeadline } from '../../../protocol/core/base/promises.ts'
 import { IN_FLIGHT_MAX, LoadShedder } from '../../../protocol/core/edge/rate-limit/load-shedder.ts'
-import {
-  bodyDeadlineMs,
-  PROMPT_BODY_MS,
-  SlowBodies,
-} from '../../../protocol/core/edge/rate-limit/slow-bodies.ts'
-import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
-import { offeredPass } from '../../../protocol/core/room/upgrade-headers.ts'
-import { splitCredentials } from '../access/authorization.ts'
 import { getLocalAccess } from '../access/local-requests.ts'
+import { findPassHolder } from '../access/pass-holder.ts'
 import { hasServerCredential } from '../access/server-credential.ts'
-import { getKeyRing, hash } from '../admission-context.ts'
 import type { EdgeContext, Env } from '../feature.ts'
-import { areObjectsSlow, counters } from '../metrics/counters.ts'
-import { readBearer, refuse } from '../refusal.ts'
+import { areObjectsSlow } from '../metrics/breakers.ts'
+import { counters } from '../metrics/counters.ts'
+import { refuse } from '../refusal.ts'
 import { settingsIfValid } from '../settings/settings.ts'
-import { limitedAddress, splitSubnet } from './client-address.ts'
+import { addressToLimit } from './client-address.ts'
 import { requiredHeaders } from './response-headers.ts'
 
-const STILL_ARRIVING = Symbol('slow')
-const SLOW_RETRY_MS = 5_000
+/** A maximum rate of 0 turns the limit off. */
+const NO_LIMIT = 0
 
 /** Shared by all requests of this isolate. */
 export const shedder = new LoadShedder()
-const slowBodies = new SlowBodies()
 /** The requests that the shedder counts at the moment. */
 const inFlight = new WeakSet<EdgeContext>()
 
@@ -46,23 +33,26 @@ const inFlight = new WeakSet<EdgeContext>()
  */
 export function shedEarly(request: Request, env: Env): undefined | Promise<Response | undefined> {
   const nowMs = Date.now()
-  const ratePerSecondMax = settingsIfValid(env)?.OVERLOAD_REQUESTS_PER_SECOND ?? 0
+  const ratePerSecondMax = settingsIfValid(env)?.OVERLOAD_REQUESTS_PER_SECOND ?? NO_LIMIT
   const isFlooded = shedder.countArrival(ratePerSecondMax, nowMs)
   if (!isFlooded) {
     return undefined
   }
 
-  const address = limitedAddress(request, env)
+  const address = addressToLimit(request, env)
   if (address === undefined) {
     return undefined
   }
 
   const waitMs = shedder.addressWaitMs(address, nowMs)
-  return waitMs === 0 ? undefined : refuseEarly(request, env, waitMs)
+  return waitMs === 0 ? undefined : answerOverLimit(request, env, waitMs)
 }
 
-/** Refuses a request from an address that is over its limit, unless its credentials exempt it. */
-async function refuseEarly(
+/**
+ * Handles a request from an address that is over its limit. A preflight is answered, a request
+ * whose credentials exempt it goes on (undefined), and any other is refused.
+ */
+async function answerOverLimit(
   request: Request,
   env: Env,
   waitMs: number,
@@ -109,20 +99,6 @@ async function isExemptPassHolder(request: Request, env: Env): Promise<boolean> 
   return peer !== undefined && shedder.peerWaitMs(peer, Date.now()) === 0
 }
 
-/** Returns the peer's network and id if the request carries a valid pass. */
-export async function findPassHolder(request: Request, env: Env): Promise<string | undefined> {
-  const text = offeredPass(request.headers.get('Sec-WebSocket-Protocol')) ?? readBearer(request)
-  if (text === undefined) {
-    return undefined
-  }
-
-  const network = new URL(request.url).searchParams.get('network') ?? DEFAULT_NETWORK
-  const ring = await getKeyRing(env)
-  const pass = await checkPass(hash, ring, splitCredentials(text).pass, { network }, Date.now())
-
-  return isAdmissionRefusal(pass) ? undefined : `${network}/${peerIdText(pass.subject)}`
-}
-
 /** Runs the rest of the request, unless too many requests of its priority are already in flight. */
 export async function shedLoad(c: EdgeContext, next: Next): Promise<Response | undefined> {
   // The application's server calls the edge from within this Worker, often on behalf of a request
@@ -148,7 +124,7 @@ export async function shedLoad(c: EdgeContext, next: Next): Promise<Response | u
 }
 
 /** Counts the request as in flight, or returns a refusal if there is no room for it. */
-function addInFlight(c: EdgeContext): Response | undefined {
+export function addInFlight(c: EdgeContext): Response | undefined {
   const priority = c.get('priority')
   const nowMs = Date.now()
   const retryAfterMs = shedder.enter(priority, areObjectsSlow(nowMs), nowMs, IN_FLIGHT_MAX)
@@ -165,67 +141,11 @@ function addInFlight(c: EdgeContext): Response | undefined {
 }
 
 /** Stops counting the request as in flight. Returns false if it was not counted. */
-function removeInFlight(c: EdgeContext): boolean {
+export function removeInFlight(c: EdgeContext): boolean {
   const wasCounted = inFlight.delete(c)
   if (wasCounted) {
     shedder.leave(c.get('priority'))
   }
 
   return wasCounted
-}
-
-/**
- * Waits for a body of up to `bytes` bytes, or returns a refusal. The sender decides how long that
- * takes, so the request gives up its place among those in flight until the body has arrived.
- */
-export async function awaitBody<Body>(
-  c: EdgeContext,
-  pendingBody: Promise<Body>,
-  bytes: number,
-): Promise<Body | Response> {
-  const wasInFlight = removeInFlight(c)
-  if (!wasInFlight) {
-    return pendingBody
-  }
-
-  // Most bodies arrive at once. Only the others count against the limits on slow uploads.
-  const promptBody = await withDeadline(pendingBody, PROMPT_BODY_MS, () => STILL_ARRIVING)
-  const body =
-    promptBody === STILL_ARRIVING ? await awaitSlowBody(c, pendingBody, bytes) : await pendingBody
-  if (body instanceof Response) {
-    return body
-  }
-
-  const refusal = addInFlight(c)
-  return refusal ?? body
-}
-
-/** Limits the number of slow uploads, and gives each a deadline that depends on its size. */
-async function awaitSlowBody<Body>(
-  c: EdgeContext,
-  pendingBody: Promise<Body>,
-  bytes: number,
-): Promise<Body | Response> {
-  const address = limitedAddress(c.req.raw, c.env)
-  if (address === undefined) {
-    return pendingBody
-  }
-
-  const nowMs = Date.now()
-  const deadlineMs = bodyDeadlineMs(bytes)
-  const slowBody = { address: splitSubnet(address).range, untilMs: nowMs + deadlineMs }
-  if (!slowBodies.add(slowBody, nowMs)) {
-    shedder.noteShed('slow-bodies', nowMs)
-    return refuse(c, 429, 'rate-limited', 'too many slow uploads are in progress', {
-      retryAfterMs: SLOW_RETRY_MS,
-    })
-  }
-
-  try {
-    return await withDeadline(pendingBody, deadlineMs, () =>
-      refuse(c, 408, 'timeout', `the request's body did not arrive within ${deadlineMs} ms`),
-    )
-  } finally {
-    slowBodies.remove(slowBody)
-  }
 }

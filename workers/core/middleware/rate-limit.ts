@@ -1,8 +1,9 @@
-// Rate limits per address, network and peer. These limits are approximate, because each isolate
-// counts separately. Exact limits are enforced in Durable Objects. If Cloudflare's rate limiting
-// binding is configured, it adds a limit across the whole data centre.
+// Rate limits per IP address, per peer, and per *network*, which is one application's namespace on
+// the edge. These limits are approximate, because each isolate counts separately. Exact limits are
+// enforced in Durable Objects. If Cloudflare's rate limiting binding is configured, it adds a limit
+// across the whole data centre.
 //
-// `checkRates` runs for every request, and `peerWaitMs` once the caller is authenticated.
+// `checkRates` runs for every request, and `takePeerToken` once the caller is authenticated.
 // `extraBitsForCaller` makes the proof of work harder for a caller that is close to its limits.
 
 import { DEFAULT_NETWORK, isNetworkName } from '../../../protocol/core/base/names.ts'
@@ -13,17 +14,16 @@ import {
   extraWorkBits,
   RATE_BUCKETS_MAX,
   REQUEST_LIMITS,
-  REQUEST_REFUSALS_BURST,
 } from '../../../protocol/core/edge/rate-limit/limits.ts'
 import { fixedLimits } from '../../../protocol/core/edge/settings/fixed-limits.ts'
 import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { hasServerCredential } from '../access/server-credential.ts'
 import type { EdgeContext, Env } from '../feature.ts'
-import { reportOffence } from '../feature-hooks.ts'
 import { logFailure } from '../metrics/log.ts'
 import { isUpgrade, refuse } from '../refusal.ts'
 import { settings } from '../settings/settings.ts'
-import { limitedAddress } from './client-address.ts'
+import { addressToLimit } from './client-address.ts'
+import { noteRefusal } from './flooding.ts'
 
 /**
  * The burst size, expressed as a number of seconds at the sustained rate. A page sends many
@@ -35,7 +35,6 @@ const RATE_BURST_SECONDS = 10
  * address's burst for peers at the same address that want to join rooms or fetch mail.
  */
 const RATE_SHARES = { critical: 1, high: 0.9, normal: 0.75, low: 0.5 } as const
-const REQUEST_REFUSALS_PER_SECOND = 5
 /** How long an address's allowance of new sockets takes to refill. */
 const NEW_SOCKETS_REFILL_SECONDS = 60
 
@@ -44,16 +43,10 @@ const addressBuckets = new BucketTable(RATE_BUCKETS_MAX)
 const peerBuckets = new BucketTable(RATE_BUCKETS_MAX)
 const networkBuckets = new BucketTable(RATE_BUCKETS_MAX)
 const newSocketBuckets = new BucketTable(RATE_BUCKETS_MAX)
-/** How many refusals a peer may cause before it counts as flooding. */
-const refusalBuckets = new BucketTable(RATE_BUCKETS_MAX)
-const floodReportBuckets = new BucketTable(RATE_BUCKETS_MAX)
 
-/** Milliseconds until the request may be retried, or 0 if it is allowed now. */
+/** The result of taking a token: 0 if there was one, or else the milliseconds until there is. */
 type WaitMs = number
 
-/** Each flooding peer is reported to the blacklist at most once a minute. */
-const FLOOD_REPORT_RATE = { perSecond: 1 / 60, burst: 1 }
-const REFUSAL_RATE = { perSecond: REQUEST_REFUSALS_PER_SECOND, burst: REQUEST_REFUSALS_BURST }
 /**
  * The period of the rate limiting binding in wrangler.toml. We use this period as the retry delay,
  * because the binding does not return a delay.
@@ -61,39 +54,43 @@ const REFUSAL_RATE = { perSecond: REQUEST_REFUSALS_PER_SECOND, burst: REQUEST_RE
 const BINDING_PERIOD_MS = 10_000
 
 /**
- * Applies the limits of the address and the network. Returns undefined synchronously for local
- * requests.
+ * Checks the address's requests, then its new sockets, and then the network's requests. Two kinds
+ * of caller are exempt: those without an address to limit, as in development, and the application's
+ * own server on the routes that are meant for it.
  */
-export function checkRates(c: EdgeContext): undefined | Promise<Response | undefined> {
-  const address = limitedAddress(c.req.raw, c.env)
-  return address === undefined ? undefined : checkAddressAndNetwork(c, address)
-}
-
-/** Checks the address's requests, then its new sockets, and then the network's requests. */
-async function checkAddressAndNetwork(
-  c: EdgeContext,
-  address: string,
-): Promise<Response | undefined> {
+export async function checkRates(c: EdgeContext): Promise<Response | undefined> {
   const { env, req } = c
-  if (c.get('route')?.access === 'server' && (await hasServerCredential(req.raw, env))) {
+  const address = addressToLimit(req.raw, env)
+  if (address === undefined) {
+    return undefined
+  }
+
+  const isServerRoute = c.get('route')?.access === 'server'
+  if (isServerRoute && (await hasServerCredential(req.raw, env))) {
     return undefined
   }
 
   const priority = c.get('priority')
   const nowMs = Date.now()
   const { RATE_ADDRESS_PER_SECOND } = settings(env)
-  let retryAfterMs = takeOrWaitMs(addressBuckets, address, RATE_ADDRESS_PER_SECOND, priority, nowMs)
+  let retryAfterMs = takeByPriority(
+    addressBuckets,
+    address,
+    RATE_ADDRESS_PER_SECOND,
+    priority,
+    nowMs,
+  )
 
   // Cloudflare's binding is unaware of priorities, so critical requests skip it.
   if (retryAfterMs === 0 && priority !== 'critical') {
-    retryAfterMs = await bindingWaitMs(env, address)
+    retryAfterMs = await takeBindingToken(env, address)
   }
 
   if (retryAfterMs > 0) {
     return refuseRateLimited(c, 'too many requests from this address', retryAfterMs)
   }
 
-  const socketWaitMs = isUpgrade(req.raw) ? newSocketWaitMs(env, address, nowMs) : 0
+  const socketWaitMs = isUpgrade(req.raw) ? takeSocketToken(env, address, nowMs) : 0
   if (socketWaitMs > 0) {
     return refuse(c, 429, 'edge-busy', 'too many new sockets from this address', {
       retryAfterMs: socketWaitMs,
@@ -107,7 +104,7 @@ async function checkAddressAndNetwork(
   }
 
   const { RATE_NETWORK_PER_SECOND } = fixedLimits(REQUEST_LIMITS, env)
-  const networkWaitMs = takeOrWaitMs(
+  const networkWaitMs = takeByPriority(
     networkBuckets,
     network,
     RATE_NETWORK_PER_SECOND,
@@ -121,19 +118,17 @@ async function checkAddressAndNetwork(
   return undefined
 }
 
-/**
- * Applies the rate limit of an authenticated peer, and reports the peer for flooding if it ignores
- * hundreds of refusals.
- */
-export function peerWaitMs(c: EdgeContext, peer: Uint8Array): WaitMs {
-  if (limitedAddress(c.req.raw, c.env) === undefined) {
+/** Applies the rate limit of an authenticated peer. A peer that ignores it may get banned. */
+export function takePeerToken(c: EdgeContext, peer: Uint8Array): WaitMs {
+  // A request that is exempt from the limits of addresses is exempt from this one too.
+  if (addressToLimit(c.req.raw, c.env) === undefined) {
     return 0
   }
 
   const nowMs = Date.now()
   const name = `${c.get('network')}/${peerIdText(peer)}`
   const { RATE_PEER_PER_SECOND } = fixedLimits(REQUEST_LIMITS, c.env)
-  const retryAfterMs = takeOrWaitMs(
+  const retryAfterMs = takeByPriority(
     peerBuckets,
     name,
     RATE_PEER_PER_SECOND,
@@ -141,9 +136,8 @@ export function peerWaitMs(c: EdgeContext, peer: Uint8Array): WaitMs {
     nowMs,
   )
 
-  const isFlooding = retryAfterMs > 0 && !refusalBuckets.take(name, REFUSAL_RATE, nowMs).ok
-  if (isFlooding && floodReportBuckets.take(name, FLOOD_REPORT_RATE, nowMs).ok) {
-    reportOffence(c, peer, 'flooding')
+  if (retryAfterMs > 0) {
+    noteRefusal(c, peer, name, nowMs)
   }
 
   return retryAfterMs
@@ -153,7 +147,7 @@ export function peerWaitMs(c: EdgeContext, peer: Uint8Array): WaitMs {
  * Limits how fast an address opens sockets. Durable Objects limit how many sockets the address
  * keeps open.
  */
-export function newSocketWaitMs(env: Env, address: string, nowMs: number): WaitMs {
+export function takeSocketToken(env: Env, address: string, nowMs: number): WaitMs {
   const max = settings(env).SOCKETS_PER_ADDRESS_MAX
   if (max === 0) {
     return 0
@@ -167,7 +161,7 @@ export function newSocketWaitMs(env: Env, address: string, nowMs: number): WaitM
  * Consults Cloudflare's rate limiting binding, if there is one. If the binding fails, only the
  * isolate's own limits apply.
  */
-async function bindingWaitMs(env: Env, address: string): Promise<WaitMs> {
+async function takeBindingToken(env: Env, address: string): Promise<WaitMs> {
   if (env.RATE_LIMITER === undefined) {
     return 0
   }
@@ -209,8 +203,8 @@ function withBurst(perSecond: number): Rate {
   return { perSecond, burst: perSecond * RATE_BURST_SECONDS }
 }
 
-/** Takes a token from the named bucket, or returns the time until there is one. */
-function takeOrWaitMs(
+/** Takes a token from the share of the named bucket that this priority may use. */
+function takeByPriority(
   buckets: BucketTable,
   name: string,
   perSecond: number,

@@ -7,11 +7,11 @@ import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { VERSION } from '../../../protocol/core/base/version.ts'
 import {
   bootstrapLimits,
+  type Relay as EdgeEntry,
   type PathInfo,
-  type Relay,
 } from '../../../protocol/core/edge/bootstrap.ts'
 import { REGIONS, type Region } from '../../../protocol/core/edge/regions.ts'
-import { relayScore } from '../../../protocol/core/edge/relay-score.ts'
+import { relayScore as scoreServer } from '../../../protocol/core/edge/relay-score.ts'
 import type { NamedEdge } from '../../../protocol/core/edge/settings/filter-lists.ts'
 import { roomConfig } from '../../../protocol/core/room/server/config.ts'
 import { METADATA_BYTES_MAX } from '../../../protocol/core/room/server/limits.ts'
@@ -21,12 +21,18 @@ import { WIRE_VERSION } from '../../../protocol/core/wire/frame-registry.ts'
 import { ACCESS_MODES, accessMode } from '../access/authorization.ts'
 import { passChallenge } from '../admission.ts'
 import type { EdgeContext, EdgeFeature, Route } from '../feature.ts'
-import { getClientAddress, hashAddress } from '../middleware/client-address.ts'
+import { getAddressOrPrefix, hashAddress } from '../middleware/client-address.ts'
 import { getRequestRegion } from '../region.ts'
 import * as s from '../schema.ts'
 import { hasTurn, stunOnly } from '../turn/provider.ts'
 
-const region = s.oneOf(REGIONS)
+const REGION_SCHEMA = s.oneOf(REGIONS)
+const MESSAGE_SIZE_LIMITS = {
+  messageBytesMax: MESSAGE_BYTES_MAX,
+  metadataBytesMax: METADATA_BYTES_MAX,
+}
+/** The weight of this edge, and of any other for which the setting EDGES gives none. */
+const DEFAULT_WEIGHT = 1
 /**
  * Length of the *site id*, a keyed hash of the caller's address that lets peers notice that they
  * share an address. The id is too short to reveal the address, and a collision wastes only one
@@ -43,14 +49,14 @@ export const IceServer = s.object(
   'IceServer',
 )
 
-const FIELDS = {
+const CORE_FIELD_SCHEMAS = {
   version: s.object({ software: s.text(), wire: s.count }),
   network: s.networkName,
   access: s.described(
     'Who may connect: everyone, users with a token, or users that the `authorize` hook allows',
     s.oneOf(ACCESS_MODES),
   ),
-  region: s.optional(s.described('The region of the caller, if it is known', region)),
+  region: s.optional(s.described('The region of the caller, if it is known', REGION_SCHEMA)),
   iceServers: s.described(
     'The STUN servers. TURN servers are available from GET /v1/turn, which needs a pass',
     s.list(IceServer),
@@ -69,9 +75,10 @@ const FIELDS = {
       s.described('An id that is equal for callers at the same IP address', s.base64url),
     ),
   }),
+  // Despite its name, this field lists edges, and has nothing to do with TURN.
   relays: s.described(
     'The edges that the caller may use, including this one, best first',
-    s.list(s.object({ url: s.text(), region: s.optional(region) })),
+    s.list(s.object({ url: s.text(), region: s.optional(REGION_SCHEMA) })),
   ),
   challenge: s.described('The challenge to sign when requesting a pass', s.base64url),
   difficulty: s.described(
@@ -91,13 +98,20 @@ const FIELDS = {
 }
 
 export function bootstrapRoute(features: readonly EdgeFeature[]): Route {
-  const parts = features.flatMap(({ bootstrap }) => bootstrap ?? [])
-  const fields = Object.assign({}, FIELDS, ...parts.map((part) => part.fields))
+  const extensions = features.flatMap(({ bootstrap }) => bootstrap ?? [])
+  const fields = Object.assign(
+    {},
+    CORE_FIELD_SCHEMAS,
+    ...extensions.map((extension) => extension.fields),
+  )
 
   return {
     summary: 'Get the information that a client needs to connect',
     access: 'public',
-    query: Object.assign({ network: s.networkName }, ...parts.map((part) => part.query)),
+    query: Object.assign(
+      { network: s.networkName },
+      ...extensions.map((extension) => extension.query),
+    ),
     responses: {
       200: s.json(
         'Versions, limits, ICE servers, and a challenge for a pass',
@@ -111,8 +125,12 @@ export function bootstrapRoute(features: readonly EdgeFeature[]): Route {
 async function serveBootstrap(c: EdgeContext): Promise<Response> {
   const { ICE_SERVERS, EDGES, ADMIN_TOKEN } = c.get('settings')
   const region = getRequestRegion(c.req.raw) || undefined
-  const featureAnswers = c.get('features').map((feature) => feature.bootstrap?.answer(c))
-  const wire = { messageBytesMax: MESSAGE_BYTES_MAX, metadataBytesMax: METADATA_BYTES_MAX }
+
+  const [paths, challenge, featureFields] = await Promise.all([
+    pathInfo(c),
+    passChallenge(c),
+    Promise.all(c.get('features').map((feature) => feature.bootstrap?.answer(c))),
+  ])
 
   // JSON leaves out the fields that are undefined.
   const body = {
@@ -121,15 +139,14 @@ async function serveBootstrap(c: EdgeContext): Promise<Response> {
     access: accessMode(c),
     region,
     iceServers: stunOnly(ICE_SERVERS),
-    relays: rankRelays(new URL(c.req.url).origin, EDGES, region),
+    relays: rankEdges(new URL(c.req.url).origin, EDGES, region),
     turn: hasTurn(c.get('settings')) ? true : undefined,
     admin: ADMIN_TOKEN === undefined ? undefined : true,
-    paths: await pathInfo(c),
-    ...(await passChallenge(c)),
-    limits: bootstrapLimits(roomConfig(c.env), wire),
+    paths,
+    ...challenge,
+    limits: bootstrapLimits(roomConfig(c.env), MESSAGE_SIZE_LIMITS),
   }
 
-  const featureFields = await Promise.all(featureAnswers)
   return c.json(Object.assign(body, ...featureFields))
 }
 
@@ -138,43 +155,49 @@ async function pathInfo(c: EdgeContext): Promise<PathInfo> {
   const { PATH_CENTS_MAX: centsMax, TURN_KEY_ID } = c.get('settings')
   // Only Cloudflare's TURN service has a known price.
   const turnCents = TURN_KEY_ID === '' ? 0 : CLOUDFLARE_TURN_CENTS
-  if (getClientAddress(c.req.raw) === undefined) {
-    return { centsMax, turnCents }
+  const site = await findSiteId(c)
+
+  return site === undefined ? { centsMax, turnCents } : { centsMax, turnCents, site }
+}
+
+/** Callers on the edge's own machine have no site id, and nor has the application's server. */
+async function findSiteId(c: EdgeContext): Promise<string | undefined> {
+  if (getAddressOrPrefix(c.req.raw) === undefined) {
+    return undefined
   }
 
-  const addressHash = await hashAddress(c.req.raw, c.env, `a site of ${c.get('network')}`)
-  if (addressHash === undefined) {
-    return { centsMax, turnCents }
-  }
-
-  return { centsMax, turnCents, site: toBase64url(addressHash.subarray(0, SITE_BYTES)) }
+  // The purpose is part of the hashed text, so an address has a different id in each network.
+  const purpose = `a site of ${c.get('network')}`
+  const addressHash = await hashAddress(c.req.raw, c.env, purpose)
+  return addressHash && toBase64url(addressHash.subarray(0, SITE_BYTES))
 }
 
 /**
  * Lists the edges that a client may use, best first. `ownUrl` is the edge that received this
  * request, so it is assumed to be near the client.
  */
-function rankRelays(
+function rankEdges(
   ownUrl: string,
   configured: readonly NamedEdge[],
   clientRegion: Region | undefined,
-): Relay[] {
-  const others = configured.filter(({ url }) => url !== ownUrl)
-  const totalWeight = 1 + others.reduce((sum, { weight = 1 }) => sum + weight, 0)
-  const meanWeight = totalWeight / (1 + others.length)
+): EdgeEntry[] {
+  const own = { url: ownUrl, region: clientRegion, weight: DEFAULT_WEIGHT }
+  const others = configured
+    .filter(({ url }) => url !== ownUrl)
+    .map(({ url, region, weight = DEFAULT_WEIGHT }) => ({ url, region, weight }))
 
-  // An edge with more weight has more capacity, so its relative load is lower.
-  const relativeLoad = (weight = 1) => meanWeight / (meanWeight + weight)
-  const edges = [
-    {
-      relay: { url: ownUrl },
-      score: relayScore({ region: clientRegion, load: relativeLoad() }, clientRegion),
-    },
-    ...others.map(({ url, region, weight }) => ({
-      relay: region === undefined ? { url } : { url, region },
-      score: relayScore({ region, load: relativeLoad(weight) }, clientRegion),
-    })),
-  ]
+  const edges = [own, ...others]
+  const meanWeight = edges.reduce((sum, { weight }) => sum + weight, 0) / edges.length
 
-  return edges.sort((one, other) => other.score - one.score).map(({ relay }) => relay)
+  const scored = edges.map(({ url, region, weight }) => {
+    // We cannot measure an edge's load, so we estimate it from its weight, which stands for its
+    // capacity. The load is between 0 and 1, and 0.5 for an edge of average weight.
+    const load = meanWeight / (meanWeight + weight)
+
+    // Our own region is only an assumption, so the client is not told it.
+    const entry = url === ownUrl || region === undefined ? { url } : { url, region }
+    return { entry, score: scoreServer({ region, load }, clientRegion) }
+  })
+
+  return scored.sort((one, other) => other.score - one.score).map(({ entry }) => entry)
 }

@@ -10,7 +10,7 @@ import { findQuotaProblem } from '../../../protocol/core/edge/budget/quota.ts'
 import { serviceClient } from '../../../protocol/core/edge/service-object.ts'
 import { refuseUnlessAdmin } from '../admin-token.ts'
 import type { EdgeContext, EdgeFeature, Namespace, Route } from '../feature.ts'
-import { ensureIsolateStarted } from '../metrics/counters.ts'
+import { ensureIsolateStarted } from '../metrics/isolate.ts'
 import { shedder } from '../middleware/load-shedding.ts'
 import { ADMIN_ERRORS } from '../openapi.ts'
 import * as s from '../schema.ts'
@@ -31,7 +31,7 @@ const SHEDDING_REASONS = {
   'slow-bodies': 'too many request bodies are unfinished, so further slow ones are refused',
 }
 
-const Probe = s.anyOf(
+const PROBE_SCHEMA = s.anyOf(
   s.object({ ok: s.only(true), latencyMs: s.ms }),
   s.object({ ok: s.only(false), latencyMs: s.ms, reason: s.text() }),
 )
@@ -42,8 +42,10 @@ type ProbedNamespace = Namespace<{ probe(): Promise<unknown> }>
 
 export function healthRoute(features: readonly EdgeFeature[]): Route {
   const classes: Classes = Object.assign({}, ...features.map((feature) => feature.objects))
-  const probes = Object.fromEntries(Object.values(classes).map((name) => [name, Probe]))
-  const body = s.object(
+  const probeSchemas = Object.fromEntries(
+    Object.values(classes).map((name) => [name, PROBE_SCHEMA]),
+  )
+  const bodySchema = s.object(
     {
       status: s.oneOf(['ok', 'quota', 'unavailable', 'overloaded']),
       reason: s.optional(s.described('The cause, if the status is not `ok`', s.text())),
@@ -54,7 +56,7 @@ export function healthRoute(features: readonly EdgeFeature[]): Route {
       version: s.text(),
       uptimeMs: s.described('The uptime of this isolate', s.ms),
       objects: s.optional(
-        s.described('Included only for requests with the admin token', s.object(probes)),
+        s.described('Included only for requests with the admin token', s.object(probeSchemas)),
       ),
       budget: s.optional(
         s.described(
@@ -73,8 +75,11 @@ export function healthRoute(features: readonly EdgeFeature[]): Route {
     access: 'public',
     priority: 'critical',
     responses: {
-      200: s.json('The edge is healthy', body),
-      503: s.json('A quota is used up, an object did not answer, or the edge is overloaded', body),
+      200: s.json('The edge is healthy', bodySchema),
+      503: s.json(
+        'A quota is used up, an object did not answer, or the edge is overloaded',
+        bodySchema,
+      ),
     },
     errors: ADMIN_ERRORS,
     handler: (c) => serveHealth(c, classes),
@@ -89,6 +94,26 @@ interface CheckResult<Value> {
   readonly value?: Value
 }
 
+/** The fields of the response that do not depend on its status. */
+interface HealthDetails {
+  readonly uptimeMs: number
+  readonly warning: string | undefined
+  readonly objects?: Readonly<Record<string, ProbeReport>>
+  readonly budget?: BudgetUsage | undefined
+}
+
+interface ProbeReport {
+  readonly ok: boolean
+  readonly latencyMs: number
+  readonly reason: string | undefined
+}
+
+interface BudgetUsage {
+  readonly rowsToday: number
+  readonly bytesToday: number
+  readonly storedBytes: number
+}
+
 /** The last check for anonymous callers. */
 let cached:
   | { readonly atMs: number; readonly check: Promise<CheckResult<BudgetStatus>> }
@@ -99,8 +124,8 @@ async function serveHealth(c: EdgeContext, classes: Classes): Promise<Response> 
   const uptimeMs = Date.now() - startedAtMs
 
   if (c.req.header('Authorization') === undefined) {
-    const budget = await checkBudgetCached(c)
-    return respond(c, budget, { uptimeMs, warning: budgetWarning(budget.value) })
+    const budgetCheck = await checkBudgetCached(c)
+    return respond(c, budgetCheck, { uptimeMs, warning: budgetWarning(budgetCheck.value) })
   }
 
   const refusal = await refuseUnlessAdmin(c)
@@ -108,30 +133,30 @@ async function serveHealth(c: EdgeContext, classes: Classes): Promise<Response> 
     return refusal
   }
 
-  const probing = Object.entries(classes).map(([binding, name]) => probeClass(c, binding, name))
-  const [budget, probes] = await Promise.all([checkBudget(c), Promise.all(probing)])
+  const [budgetCheck, probes] = await Promise.all([checkBudget(c), probeClasses(c, classes)])
 
-  const objects: Record<string, object> = {}
+  const objects: Record<string, ProbeReport> = {}
   for (const { name, status, latencyMs, reason } of probes) {
     objects[name] = { ok: status === 'ok', latencyMs, reason }
   }
 
-  const failedProbe = probes.find(({ status }) => status !== 'ok')
+  const decidingCheck = probes.find(({ status }) => status !== 'ok') ?? budgetCheck
+  const budgetStatus = budgetCheck.value
 
-  // There is no usage to report if the budget service has not answered.
-  const { today, storedBytes } = budget.value ?? {}
-  const usage = today && { rowsToday: today.rows, bytesToday: today.bytes, storedBytes }
-
-  return respond(c, failedProbe ?? budget, {
+  return respond(c, decidingCheck, {
     uptimeMs,
-    warning: budgetWarning(budget.value),
+    warning: budgetWarning(budgetStatus),
     objects,
-    budget: usage,
+    budget: budgetStatus && describeUsage(budgetStatus),
   })
 }
 
+function describeUsage({ today, storedBytes }: BudgetStatus): BudgetUsage {
+  return { rowsToday: today.rows, bytesToday: today.bytes, storedBytes }
+}
+
 /** Builds the response from the deciding check and this isolate's recent load shedding. */
-function respond(c: EdgeContext, result: CheckResult<unknown>, details: object): Response {
+function respond(c: EdgeContext, result: CheckResult<unknown>, details: HealthDetails): Response {
   const cause = shedder.findRecentCause(Date.now())
   const shedding = cause && SHEDDING_REASONS[cause]
 
@@ -157,6 +182,10 @@ function checkBudgetCached(c: EdgeContext): Promise<CheckResult<BudgetStatus>> {
   return cached.check
 }
 
+function probeClasses(c: EdgeContext, classes: Classes) {
+  return Promise.all(Object.entries(classes).map(([binding, name]) => probeClass(c, binding, name)))
+}
+
 async function probeClass(c: EdgeContext, binding: string, name: string) {
   const bindings = c.env as unknown as Readonly<Record<string, ProbedNamespace>>
   const result = await timeCall(() =>
@@ -166,12 +195,12 @@ async function probeClass(c: EdgeContext, binding: string, name: string) {
   return { name, ...result }
 }
 
-function budgetWarning(budget: BudgetStatus | undefined): string | undefined {
-  if (budget === undefined || budget.payerShare >= 1) {
+function budgetWarning(status: BudgetStatus | undefined): string | undefined {
+  if (status === undefined || status.payerShare >= 1) {
     return undefined
   }
 
-  const percent = Math.floor(100 * budget.payerShare)
+  const percent = Math.floor(100 * status.payerShare)
   return `each address or user gets only ${percent}% of its daily storage budget, because the edge's own budget or storage is running out`
 }
 
@@ -185,16 +214,27 @@ async function checkBudget(c: EdgeContext): Promise<CheckResult<BudgetStatus>> {
 async function timeCall<Value>(call: () => Promise<Value>): Promise<CheckResult<Value>> {
   const beganAtMs = Date.now()
 
-  const succeeding = Promise.resolve()
-    .then(call)
-    .then((value) => ({ status: 'ok', value }) as const)
-  const timedOut = () => ({ status: 'unavailable', reason: 'no answer in time' }) as const
-  const outcome = await withDeadline(succeeding, PROBE_TIMEOUT_MS, timedOut).catch(describeFailure)
-
-  return { ...outcome, latencyMs: Date.now() - beganAtMs }
+  try {
+    const value = await withDeadline(call(), PROBE_TIMEOUT_MS, () => {
+      throw new ProbeTimeout()
+    })
+    return { status: 'ok', value, latencyMs: Date.now() - beganAtMs }
+  } catch (error) {
+    return { ...describeFailure(error), latencyMs: Date.now() - beganAtMs }
+  }
 }
 
+class ProbeTimeout extends Error {}
+
+/**
+ * Anyone may read the reason, so it never quotes an unknown error. The metered bindings have
+ * already recorded that error for the request's log line.
+ */
 function describeFailure(error: unknown): Pick<CheckResult<never>, 'status' | 'reason'> {
+  if (error instanceof ProbeTimeout) {
+    return { status: 'unavailable', reason: 'no answer in time' }
+  }
+
   const quotaProblem = findQuotaProblem(error)
   if (quotaProblem !== undefined) {
     return { status: 'quota', reason: quotaProblem }

@@ -12,7 +12,9 @@ import { METRICS_NETWORKS_MAX } from '../../../protocol/core/edge/trace/limits.t
 import { WIRE_VERSION } from '../../../protocol/core/wire/frame-registry.ts'
 import { admissionContext } from '../admission-context.ts'
 import type { EdgeContext, Routes } from '../feature.ts'
-import { counters, ensureIsolateStarted, getBreakers, objectClasses } from '../metrics/counters.ts'
+import { getBreakers, objectClasses } from '../metrics/breakers.ts'
+import { counters } from '../metrics/counters.ts'
+import { ensureIsolateStarted } from '../metrics/isolate.ts'
 import { type Labels, labels, MetricsPage, NO_LABELS } from '../metrics/prometheus.ts'
 import { shedder } from '../middleware/load-shedding.ts'
 import * as s from '../schema.ts'
@@ -58,9 +60,9 @@ async function serveMetrics(c: EdgeContext): Promise<Response> {
     [[NO_LABELS, startedAtSeconds]],
   )
 
-  const { bits } = await admissionContext(c.env)
+  const { difficultyForLoad } = await admissionContext(c.env)
   page.gauge('waypost_proof_of_work_bits', 'Current difficulty of the proof of work, in bits.', [
-    [NO_LABELS, bits(nowMs)],
+    [NO_LABELS, difficultyForLoad(nowMs)],
   ])
 
   writeRequests(page)
@@ -76,8 +78,16 @@ async function serveMetrics(c: EdgeContext): Promise<Response> {
 }
 
 function writeRequests(page: MetricsPage): void {
-  const { requests, durations, refusals, upgrades, shed, passes, exports, suppressedLogLines } =
-    counters
+  const {
+    requests,
+    requestDurations,
+    refusals,
+    socketUpgrades,
+    shed,
+    passesIssued,
+    traceExports,
+    suppressedLogLines,
+  } = counters
   page.counter(
     'waypost_http_requests_total',
     'HTTP requests handled, by method, route and status.',
@@ -87,7 +97,7 @@ function writeRequests(page: MetricsPage): void {
   page.histogram(
     'waypost_http_request_duration_seconds',
     'HTTP request duration, by route.',
-    durations,
+    requestDurations,
   )
 
   page.gauge(
@@ -103,14 +113,18 @@ function writeRequests(page: MetricsPage): void {
     refusals,
   )
 
-  page.counter('waypost_upgrades_total', 'WebSocket upgrades, by route and outcome.', upgrades)
+  page.counter(
+    'waypost_upgrades_total',
+    'WebSocket socketUpgrades, by route and outcome.',
+    socketUpgrades,
+  )
   page.counter(
     'waypost_passes_issued_total',
     'Passes issued, with or without a proof of work.',
-    passes,
+    passesIssued,
   )
 
-  page.counter('waypost_trace_exports_total', 'Trace exports, by outcome.', exports)
+  page.counter('waypost_trace_exports_total', 'Trace traceExports, by outcome.', traceExports)
   page.counter(
     'waypost_log_lines_suppressed_total',
     'Log lines dropped by the rate limit.',
@@ -122,13 +136,13 @@ function writeObjects(page: MetricsPage, nowMs: number): void {
   page.counter(
     'waypost_object_calls_total',
     'Durable Object calls, by class and outcome.',
-    counters.calls,
+    counters.objectCalls,
   )
 
   page.histogram(
     'waypost_object_call_duration_seconds',
     'Durable Object call duration, by class.',
-    counters.callDurations,
+    counters.objectCallDurations,
   )
 
   page.gauge(

@@ -13,7 +13,7 @@ import {
 } from '../../../protocol/core/admission/pass-issuer.ts'
 import { issuePass } from '../admission.ts'
 import type { EdgeContext, Routes } from '../feature.ts'
-import { admitNewPeer, admitPeer } from '../feature-hooks.ts'
+import { admitNewPeer, findBan } from '../feature-hooks.ts'
 import { counters } from '../metrics/counters.ts'
 import { NO_LABELS } from '../metrics/prometheus.ts'
 import { type ErrorStatus, refuse, refuseWith } from '../refusal.ts'
@@ -103,12 +103,12 @@ async function servePass(c: EdgeContext): Promise<Response> {
   }
 
   // Other features, such as the blacklist, may still refuse the peer.
-  const refusal = (await admitNewPeer(c)) ?? (await admitPeer(c, issued.subject))
+  const refusal = (await admitNewPeer(c)) ?? (await findBan(c, issued.subject))
   if (refusal !== undefined) {
     return refuseWith(c, refusal)
   }
 
-  counters.passes.add(NO_LABELS)
+  counters.passesIssued.add(NO_LABELS)
 
   const answer: s.TypeOf<typeof Pass> = { pass: issued.pass, expiresAt: issued.expiresAtMs }
   return c.json(answer)

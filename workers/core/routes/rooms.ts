@@ -13,7 +13,7 @@ import {
 } from '../../../protocol/core/room/upgrade-headers.ts'
 import { encode, type JoinFrame } from '../../../protocol/core/wire/frames.ts'
 import type { EdgeContext, RoomStub, Routes } from '../feature.ts'
-import { keyedHash } from '../middleware/client-address.ts'
+import { keyedHash } from '../keyed-hash.ts'
 import { getCfProperties, getRequestRegion } from '../region.ts'
 import * as s from '../schema.ts'
 import { socketRequest, socketRoute } from './socket.ts'

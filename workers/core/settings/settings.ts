@@ -4,14 +4,14 @@
 
 import { optionalSecret } from '../../../protocol/core/admission/keys.ts'
 import {
-  FREE_PASSES_PER_HOUR,
-  PROOF_OF_WORK_BITS,
+  FREE_PASSES_PER_HOUR as DEFAULT_FREE_PASSES_PER_HOUR,
+  PROOF_OF_WORK_BITS as DEFAULT_PROOF_OF_WORK_BITS,
   PROOF_OF_WORK_BITS_MAX,
 } from '../../../protocol/core/admission/limits.ts'
 import { isNetworkName } from '../../../protocol/core/base/names.ts'
 import type { IceServer } from '../../../protocol/core/edge/bootstrap.ts'
-import { BUDGET_SCALE } from '../../../protocol/core/edge/budget/limits.ts'
-import { SOCKETS_PER_ADDRESS_MAX } from '../../../protocol/core/edge/rate-limit/limits.ts'
+import { BUDGET_SCALE as budgetScaleSetting } from '../../../protocol/core/edge/budget/limits.ts'
+import { SOCKETS_PER_ADDRESS_MAX as socketsPerAddressSetting } from '../../../protocol/core/edge/rate-limit/limits.ts'
 import { isRegion, REGIONS } from '../../../protocol/core/edge/regions.ts'
 import {
   isAsn,
@@ -33,9 +33,9 @@ import {
   type ValuesOf,
 } from '../../../protocol/core/edge/settings/setting-types.ts'
 import { ROOM_SETTINGS } from '../../../protocol/core/room/server/config.ts'
-import { PATH_CENTS_MAX } from '../../../protocol/core/webrtc/paths/limits.ts'
+import { PATH_CENTS_MAX as DEFAULT_PATH_CENTS_MAX } from '../../../protocol/core/webrtc/paths/limits.ts'
 import { ACCESS_SETTINGS } from '../access/settings.ts'
-import { FEATURES } from '../optional-features.ts'
+import { FEATURES as featuresSetting } from '../optional-features.ts'
 import {
   parseCents,
   parseCollector,
@@ -56,56 +56,70 @@ function allowListRule(names: string): string {
 
 /**
  * Two of Cloudflare's addresses that answer STUN without credentials. A client needs two to detect
- * its type of NAT (decision 7).
+ * its type of NAT (docs/decisions/0007-paths.md).
  */
 const STUN_URLS = ['stun:stun.cloudflare.com:3478', 'stun:turn.cloudflare.com:3478']
 
-const NETWORKS = text<readonly string[]>(
+const networksSetting = text<readonly string[]>(
   'Networks to serve in addition to `default`, separated by commas. `team-*` matches a prefix, and `*` allows any name',
-  '',
-  'must be names of networks, separated by commas, each with an optional * at its end',
-  (raw) => {
-    const patterns = raw.match(/[^\s,]+/g) ?? []
-    // A pattern is valid if a name that it matches is.
-    const isValid = (pattern: string) => isNetworkName(pattern.replace(/\*$/, 'x'))
-    return patterns.every(isValid) ? patterns : undefined
+  {
+    default: '',
+    requirement:
+      'must be names of networks, separated by commas, each with an optional * at its end',
+    parse: (raw) => {
+      const patterns = raw.match(/[^\s,]+/g) ?? []
+      // A pattern is valid if a name that it matches is.
+      const isValid = (pattern: string) => isNetworkName(pattern.replace(/\*$/, 'x'))
+      return patterns.every(isValid) ? patterns : undefined
+    },
   },
 )
 
 /** The settings of the core. Each feature declares its own. */
 export const SETTINGS = {
-  FEATURES,
-  NETWORKS,
+  FEATURES: featuresSetting,
+  NETWORKS: networksSetting,
   ...ROOM_SETTINGS,
 
   // What clients connect to.
   ROOM_REGION: text<string>(
     'Region in which new rooms are created, as a location hint such as `weur`. By default, a room is created near its first member',
-    '',
-    `must be one of ${REGIONS.join(', ')}`,
-    (raw) => (raw === '' || isRegion(raw) ? raw : undefined),
+    {
+      default: '',
+      requirement: `must be one of ${REGIONS.join(', ')}`,
+      parse: (raw) => (raw === '' || isRegion(raw) ? raw : undefined),
+    },
   ),
   ICE_SERVERS: json<readonly IceServer[]>(
     'STUN and TURN servers, as a JSON list of `{ urls, username?, credential? }`. STUN connects most peers directly, and the rest use the relay. Detecting the NAT type takes two STUN servers. Set `[]` for none',
-    { default: [{ urls: STUN_URLS }], shown: STUN_URLS.map((url) => `\`${url}\``).join(', ') },
-    'must be a list of { urls, username?, credential? }: stun: addresses, or turn: with a username and a credential',
-    parseIceServersSetting,
+    {
+      default: [{ urls: STUN_URLS }],
+      shown: STUN_URLS.map((url) => `\`${url}\``).join(', '),
+      requirement:
+        'must be a list of { urls, username?, credential? }: stun: addresses, or turn: with a username and a credential',
+      parse: parseIceServersSetting,
+    },
   ),
   PATH_CENTS_MAX: text<number>(
     "Highest cost of a path that links will choose, in cents per GB. The default keeps Cloudflare's TURN for calls, and 5 lets messages and files use it too. Values below 0.1 use the relay only when nothing else works",
-    `${PATH_CENTS_MAX}`,
-    'must be a number from 0',
-    parseCents,
+    {
+      default: `${DEFAULT_PATH_CENTS_MAX}`,
+      requirement: 'must be a number from 0',
+      parse: parseCents,
+    },
   ),
   EDGES: json<readonly NamedEdge[]>(
     'Other edges that clients can fail over to, as a JSON list of `{ url, region?, weight? }`',
-    { default: [], shown: 'none' },
-    `must be a list of { url, region?, weight? } with urls like https://edge.example and regions of ${REGIONS.join(', ')}`,
-    parseEdges,
+    {
+      default: [],
+      shown: 'none',
+      requirement: `must be a list of { url, region?, weight? } with urls like https://edge.example and regions of ${REGIONS.join(', ')}`,
+      parse: parseEdges,
+    },
   ),
 
   // Protection against abuse.
-  BUDGET_SCALE,
+  BUDGET_SCALE: budgetScaleSetting,
   // Many users in an office or on a mobile network can share one address. A page makes four
   // requests when it loads, and then one a minute.
   RATE_ADDRESS_PER_SECOND: rateSetting(
@@ -117,79 +131,90 @@ export const SETTINGS = {
     'Request rate above which an isolate limits each address to the requests that a page load needs. 0 disables this',
     500,
   ),
-  SOCKETS_PER_ADDRESS_MAX,
+  SOCKETS_PER_ADDRESS_MAX: socketsPerAddressSetting,
   FREE_PASSES_PER_HOUR: integer('Passes that one address can get per hour without proof of work', {
-    default: FREE_PASSES_PER_HOUR,
+    default: DEFAULT_FREE_PASSES_PER_HOUR,
     min: 0,
     max: 1_000_000,
   }),
   PROOF_OF_WORK_BITS: integer('Difficulty of the proof of work, in bits', {
-    default: PROOF_OF_WORK_BITS,
+    default: DEFAULT_PROOF_OF_WORK_BITS,
     min: 0,
     max: PROOF_OF_WORK_BITS_MAX,
   }),
   ORIGINS: text(
     'Origins of the pages that may use the edge, separated by commas. By default, any page may',
-    '',
-    'must be origins like https://app.example, separated by commas',
-    parseOrigins,
+    {
+      default: '',
+      requirement: 'must be origins like https://app.example, separated by commas',
+      parse: parseOrigins,
+    },
   ),
   EDGE_ORIGINS: text(
     'Origins at which the edge itself is served, separated by commas. By default, any that Cloudflare routes to it over HTTPS, and private addresses',
-    '',
-    'must be origins like https://edge.example, separated by commas',
-    parseOrigins,
+    {
+      default: '',
+      requirement: 'must be origins like https://edge.example, separated by commas',
+      parse: parseOrigins,
+    },
   ),
   COUNTRIES: text(
     'Countries to allow, as two-letter codes separated by commas. Prefix each with `!` to deny them instead',
-    '',
-    allowListRule('countries, of two capital letters each'),
-    (raw) => parseFilterList(raw, isCountry),
+    {
+      default: '',
+      requirement: allowListRule('countries, of two capital letters each'),
+      parse: (raw) => parseFilterList(raw, isCountry),
+    },
   ),
   ASNS: text(
     'Autonomous system numbers to allow, separated by commas. Prefix each with `!` to deny them instead',
-    '',
-    allowListRule('numbers of autonomous systems'),
-    (raw) => parseFilterList(raw, isAsn),
+    {
+      default: '',
+      requirement: allowListRule('numbers of autonomous systems'),
+      parse: (raw) => parseFilterList(raw, isAsn),
+    },
   ),
 
   // Monitoring.
   NETWORK_VIEW: oneOf(
     'Who can see the peers and metrics of a network: only holders of `ADMIN_TOKEN` (`admin`), or everyone (`open`). User ids always need the token',
-    ['admin', 'open'],
-    'admin',
+    { words: ['admin', 'open'], default: 'admin' },
   ),
   TRACE_SAMPLE: text<number>(
     'Fraction of requests that are traced and logged, and of messages in rooms that are traced, from 0 to 1',
-    '0',
-    'must be a number from 0 to 1',
-    parseShare,
+    { default: '0', requirement: 'must be a number from 0 to 1', parse: parseShare },
   ),
   TRACE_COLLECTOR: text<string>(
     'OTLP endpoint that receives spans, such as `https://collector.example/v1/traces`',
-    '',
-    'must be an address like https://collector.example/v1/traces, without a name and password',
-    parseCollector,
+    {
+      default: '',
+      requirement:
+        'must be an address like https://collector.example/v1/traces, without a name and password',
+      parse: parseCollector,
+    },
   ),
 
   // TURN.
-  TURN_KEY_ID: text<string>(
-    'Id of a key for the Cloudflare TURN service',
-    '',
-    'must be one line of text',
-    (raw) => (/^.*$/.test(raw) ? raw : undefined),
-  ),
+  TURN_KEY_ID: text<string>('Id of a key for the Cloudflare TURN service', {
+    default: '',
+    requirement: 'must be one line of text',
+    parse: (raw) => (/^.*$/.test(raw) ? raw : undefined),
+  }),
   TURN_URLS: text(
     'Your own TURN servers, separated by commas, such as `turn:turn.example.org:3478,turns:turn.example.org:443?transport=tcp`',
-    '',
-    'must be turn: or turns: URLs, separated by commas',
-    parseTurnUrls,
+    {
+      default: '',
+      requirement: 'must be turn: or turns: URLs, separated by commas',
+      parse: parseTurnUrls,
+    },
   ),
   TURN_REGIONS: text(
     'Regions of the servers in `TURN_URLS`, separated by commas, such as `turn.example.org=weur`. Peers try nearby servers first',
-    '',
-    `must be host=region pairs separated by commas, where each region is one of ${REGIONS.join(', ')}`,
-    parseTurnRegions,
+    {
+      default: '',
+      requirement: `must be host=region pairs separated by commas, where each region is one of ${REGIONS.join(', ')}`,
+      parse: parseTurnRegions,
+    },
   ),
 
   // Secrets.
@@ -219,7 +244,8 @@ export type Settings = ValuesOf<typeof SETTINGS>
 
 const NAMES = Object.keys(SETTINGS) as (keyof RawCoreSettings)[]
 
-const parseSettings = memoized(
+/** Compares the value of every setting with last time, and parses them only if one has changed. */
+const parseIfChanged = memoized(
   NAMES,
   (raw: RawCoreSettings): Settings => readSettings(SETTINGS, raw),
 )
@@ -227,12 +253,12 @@ let lastParsed: { readonly raw: RawCoreSettings; readonly settings: Settings } |
 
 /**
  * Returns the parsed settings, and throws a RangeError that names any invalid one. A request calls
- * this many times with the same environment, so we first check whether `raw` is the same object as
- * last time. Comparing every setting instead would take 3 µs per call.
+ * this many times with the same environment, and even `parseIfChanged` takes 3 µs. We therefore
+ * skip it if `raw` is the same object as last time.
  */
 export function settings(raw: RawCoreSettings): Settings {
   if (lastParsed?.raw !== raw) {
-    lastParsed = { raw, settings: parseSettings(raw) }
+    lastParsed = { raw, settings: parseIfChanged(raw) }
   }
 
   return lastParsed.settings
@@ -301,5 +327,6 @@ function parseBearerToken(name: string, raw: string): string | undefined {
 
 /** Checks a secret's strength, and returns its text. Returns undefined if it is not set. */
 function parseOptionalSecret(name: string, raw: string): string | undefined {
-  return optionalSecret(name, raw) && raw
+  const isSet = optionalSecret(name, raw) !== undefined // Throws if the secret is too weak.
+  return isSet ? raw : undefined
 }

@@ -5,7 +5,8 @@
 //
 // The response that opens a tunnel streams events to the client. The client's later requests may
 // reach any isolate, so they pass through the tunnel's *inbox*, a Durable Object that forwards them
-// to the request that holds the stream. The tunnel's *key* names that inbox.
+// to the request that holds the stream. They carry the tunnel's *key*, which consists of the
+// inbox's id and a MAC of that id.
 
 import { admissionFingerprint } from '../../../protocol/core/admission/fingerprint.ts'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
@@ -13,11 +14,12 @@ import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { equalMacs } from '../../../protocol/core/crypto/equal-macs.ts'
 import { GOODBYE, TUNNEL_POST_LENGTH_MAX } from '../../../protocol/core/edge/tunnel/events.ts'
 import type { EdgeContext, Routes } from '../feature.ts'
-import { keyedHash } from '../middleware/client-address.ts'
+import { keyedHash } from '../keyed-hash.ts'
 import { refuse, wasRefused } from '../refusal.ts'
 import * as s from '../schema.ts'
 import { getBody } from '../validation.ts'
-import { type Inbox, type InboxMessage, Tunnel, type Upgrade } from './tunnel.ts'
+import { streamRefusal } from './refusal-stream.ts'
+import { type InboxMessage, Tunnel, type TunnelHost, type Upgrade } from './tunnel.ts'
 
 /**
  * Maximum size of a request to open a tunnel. It matches Cloudflare's 128 KB limit on headers,
@@ -94,14 +96,23 @@ export const tunnelRoutes: Routes = {
 
 async function openTunnel(c: EdgeContext): Promise<Response> {
   const upgrade = buildUpgrade(c)
-  const response = upgrade && (await fetchUpgrade(c, upgrade))
-  if (!response?.webSocket) {
+  if (upgrade === undefined) {
     return refuseMalformed(c)
   }
 
-  // A refused socket only has to deliver its reason, which needs no inbox.
-  const inbox = wasRefused(response) ? undefined : await openInbox(c)
-  return c.body(new Tunnel(response.webSocket, inbox).events, 200, STREAM_HEADERS)
+  // A socket route always answers with a WebSocket, even to refuse it. So a response without one
+  // means that the path is not that of a socket.
+  const response = await fetchUpgrade(c, upgrade)
+  if (!response.webSocket) {
+    return refuseMalformed(c)
+  }
+
+  if (wasRefused(response)) {
+    return c.body(streamRefusal(response.webSocket), 200, STREAM_HEADERS)
+  }
+
+  const tunnel = new Tunnel(response.webSocket, await createHost(c))
+  return c.body(tunnel.events, 200, STREAM_HEADERS)
 }
 
 /**
@@ -110,14 +121,18 @@ async function openTunnel(c: EdgeContext): Promise<Response> {
  */
 async function addSocket(c: EdgeContext): Promise<Response> {
   const upgrade = buildUpgrade(c)
-  const { socket } = parseAuthorization(c)
-  if (upgrade === undefined || socket === GOODBYE) {
+  if (upgrade === undefined) {
     return refuseMalformed(c)
+  }
+
+  const { inboxId, target } = parseAuthorization(c)
+  if (target === GOODBYE) {
+    return refuse(c, 400, 'malformed', 'the Authorization header must end with a socket number')
   }
 
   // This header holds the tunnel's key, which the socket's route must not take for a credential.
   const headers = upgrade.headers.filter(([name]) => name !== 'authorization')
-  return forward(c, { kind: 'open', socket: Number(socket), upgrade: { ...upgrade, headers } })
+  return forward(c, inboxId, { kind: 'open', socket: target, upgrade: { ...upgrade, headers } })
 }
 
 const refuseMalformed = (c: EdgeContext) =>
@@ -155,13 +170,14 @@ function buildUpgrade(c: EdgeContext): Upgrade | undefined {
   return { url: url.href, headers: [...headers] }
 }
 
-async function openInbox(c: EdgeContext): Promise<Inbox> {
+/** Opens a new inbox, and returns everything that a tunnel needs from this request. */
+async function createHost(c: EdgeContext): Promise<TunnelHost> {
   const id = crypto.randomUUID()
   const upgrade = new Request(c.req.url, { headers: { Upgrade: 'websocket' } })
   const { webSocket } = await c.env.TUNNEL_INBOXES.getByName(id).fetch(upgrade)
 
   return {
-    socket: webSocket as WebSocket,
+    inbox: webSocket as WebSocket,
     key: await signTunnelKey(c, id),
     async connect(request) {
       const response = await fetchUpgrade(c, request)
@@ -171,46 +187,53 @@ async function openInbox(c: EdgeContext): Promise<Inbox> {
   }
 }
 
-/** Captures the whole key, the tunnel's id within that key, and the socket's number. */
-const AUTHORIZATION = /^Bearer (([\w-]{36})\.[\w-]+)\.(\d{1,3}|goodbye)$/
+/** Matches `Bearer <inbox id>.<mac>.<target>`. The key is the first two of those parts. */
+const AUTHORIZATION = new RegExp(String.raw`^Bearer (([\w-]{36})\.[\w-]+)\.(\d{1,3}|${GOODBYE})$`)
 
-/** All fields are empty if the header is malformed. */
-function parseAuthorization(c: EdgeContext): { key: string; id: string; socket: string } {
+interface Authorization {
+  readonly key: string
+  readonly inboxId: string
+  /** The number of the socket that the request is for, or the word that closes them all. */
+  readonly target: number | typeof GOODBYE
+}
+
+/** A malformed header yields an empty key, which `checkKey` refuses before any handler runs. */
+function parseAuthorization(c: EdgeContext): Authorization {
   const header = c.req.header('Authorization') ?? ''
-  const [, key = '', id = '', socket = ''] = AUTHORIZATION.exec(header) ?? []
+  const [, key = '', inboxId = '', target] = AUTHORIZATION.exec(header) ?? []
 
-  return { key, id, socket }
+  return { key, inboxId, target: target === GOODBYE ? GOODBYE : Number(target) }
 }
 
 const refuseClosed = (c: EdgeContext) =>
   refuse(c, 410, 'tunnel-closed', 'no open tunnel has this key; open a new one')
 
 async function checkKey(c: EdgeContext): Promise<Response | undefined> {
-  const { key, id } = parseAuthorization(c)
-  const expected = await signTunnelKey(c, id)
+  const { key, inboxId } = parseAuthorization(c)
+  const expected = await signTunnelKey(c, inboxId)
 
   return equalMacs(utf8(key), utf8(expected)) ? undefined : refuseClosed(c)
 }
 
 function postEvents(c: EdgeContext): Promise<Response> {
-  const { socket } = parseAuthorization(c)
-  if (socket === GOODBYE) {
-    return forward(c, { kind: 'goodbye' })
+  const { inboxId, target } = parseAuthorization(c)
+  if (target === GOODBYE) {
+    return forward(c, inboxId, { kind: 'goodbye' })
   }
 
   const text = new TextDecoder().decode(c.get('bytes'))
-  return forward(c, { kind: 'events', socket: Number(socket), text })
+  return forward(c, inboxId, { kind: 'events', socket: target, text })
 }
 
-async function forward(c: EdgeContext, message: InboxMessage): Promise<Response> {
-  const inbox = c.env.TUNNEL_INBOXES.getByName(parseAuthorization(c).id)
+async function forward(c: EdgeContext, inboxId: string, message: InboxMessage): Promise<Response> {
+  const inbox = c.env.TUNNEL_INBOXES.getByName(inboxId)
   const isOpen = await inbox.forward(JSON.stringify(message))
   return isOpen ? c.body(null, 204) : refuseClosed(c)
 }
 
 /**
- * Returns the key of the tunnel with this id. The key is signed, so that a request with a forged
- * key cannot create an inbox object.
+ * Returns the key of the tunnel whose inbox has this id. The key is signed, so that a request with
+ * a forged key cannot create an inbox object.
  *
  * The signature also covers the settings that decide who is admitted. A deploy that changes them
  * thus invalidates the key, because the tunnel would still open sockets under the old rules.

@@ -11,9 +11,11 @@ const MB = 1_000_000
 /** The budgets, reserves and the storage limit below are multiplied by this setting. */
 export const BUDGET_SCALE = text<number>(
   'Multiplier for the [storage budgets](operations.md#budgets). 1 fits the Free plan. Writes beyond a budget fail with `quota`',
-  '1',
-  'must be a number above 0',
-  (raw) => (Number(raw) > 0 && Number.isFinite(Number(raw)) ? Number(raw) : undefined),
+  {
+    default: '1',
+    requirement: 'must be a number above 0',
+    parse: (raw) => (Number(raw) > 0 && Number.isFinite(Number(raw)) ? Number(raw) : undefined),
+  },
 )
 
 /**

@@ -56,8 +56,7 @@ export function integer(description: string, range: Range): Setting<number, stri
 /** Declares a setting whose value is one of a fixed list of words. */
 export function oneOf<Word extends string>(
   description: string,
-  words: readonly Word[],
-  defaultWord: Word,
+  { words, default: defaultWord }: { readonly words: readonly Word[]; readonly default: Word },
 ): Setting<Word> {
   return {
     description,
@@ -78,17 +77,17 @@ export function oneOf<Word extends string>(
   }
 }
 
-/**
- * Declares a text setting. `parse` returns undefined for invalid text, and the error message is
- * then the setting's name followed by `requirement`. The default goes through `parse` too, so the
- * default is always a value that an operator could have set.
- */
-export function text<Value>(
-  description: string,
-  defaultText: string,
-  requirement: string,
-  parse: (text: string) => Value | undefined,
-): Setting<Value> {
+interface TextOptions<Value> {
+  /** It goes through `parse` too, so it is always a value that an operator could have set. */
+  readonly default: string
+  /** The error message for invalid text is the setting's name followed by this. */
+  readonly requirement: string
+  /** Returns undefined for invalid text. */
+  readonly parse: (text: string) => Value | undefined
+}
+
+export function text<Value>(description: string, options: TextOptions<Value>): Setting<Value> {
+  const { default: defaultText, requirement, parse } = options
   return {
     description,
     default: defaultText === '' ? 'none' : `\`${defaultText}\``,
@@ -104,16 +103,20 @@ export function text<Value>(
   }
 }
 
+interface JsonOptions<Value> {
+  readonly default: Value
+  /** How the documentation shows the default. */
+  readonly shown: string
+  readonly requirement: string
+  readonly parse: (value: unknown) => Value | undefined
+}
+
 /**
  * Declares a structured setting. It can be written as JSON text, or as a table in wrangler.toml,
  * which arrives already parsed.
  */
-export function json<Value>(
-  description: string,
-  options: { readonly default: Value; readonly shown: string },
-  requirement: string,
-  parse: (value: unknown) => Value | undefined,
-): Setting<Value> {
+export function json<Value>(description: string, options: JsonOptions<Value>): Setting<Value> {
+  const { requirement, parse } = options
   return {
     description,
     default: options.shown,

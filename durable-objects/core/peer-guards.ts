@@ -1,0 +1,36 @@
+// Combines the `PeerGuard` of each enabled feature that can ban peers, such as the blacklist.
+
+import { EdgeObject } from './edge-object.ts'
+import type { PeerGuard, Refusal, SocketHost } from './feature.ts'
+
+export class PeerGuards implements PeerGuard {
+  readonly #all: readonly PeerGuard[]
+
+  constructor(host: SocketHost) {
+    this.#all = EdgeObject.features.flatMap((feature) => feature.createPeerGuard?.(host) ?? [])
+  }
+
+  /** Returns the first refusal. The result is a promise only if one of the answers is. */
+  checkPeer(peer: Uint8Array): Refusal | undefined | Promise<Refusal | undefined> {
+    const answers = this.#all.map((guard) => guard.checkPeer(peer))
+    const isRefusal = (answer: (typeof answers)[number]) => answer !== undefined
+
+    if (!answers.some((answer) => answer instanceof Promise)) {
+      return answers.find(isRefusal)
+    }
+
+    return Promise.all(answers).then((known) => known.find(isRefusal))
+  }
+
+  onPeerActive(peer: Uint8Array): void {
+    for (const guard of this.#all) {
+      guard.onPeerActive(peer)
+    }
+  }
+
+  onDropped(peer: Uint8Array, reason: string): void {
+    for (const guard of this.#all) {
+      guard.onDropped(peer, reason)
+    }
+  }
+}

@@ -1,0 +1,36 @@
+// Tests the span that an object exports for a traced request.
+
+import { afterEach, expect, it, vi } from 'vitest'
+import { tracedFetch } from '../../durable-objects/core/tracing.ts'
+import { TRACE_HEADER } from '../../protocol/core/edge/trace/trace-context.ts'
+
+const OTLP_ERROR = '"code":2'
+
+afterEach(() => {
+  vi.unstubAllGlobals()
+})
+
+function fail(): never {
+  throw new Error('broken')
+}
+
+it.each([
+  ['responds with status 500', () => new Response(null, { status: 500 })],
+  ['throws', fail],
+  ['rejects', async () => fail()],
+])('exports a failed span if the handler %s', async (_, handle) => {
+  const bodies: unknown[] = []
+  vi.stubGlobal('fetch', async (_url: string, { body }: RequestInit) => {
+    bodies.push(body)
+    return new Response()
+  })
+
+  const ctx = { waitUntil() {} } as unknown as DurableObjectState
+  const headers = { [TRACE_HEADER]: `00-${'a'.repeat(32)}-${'b'.repeat(16)}-01` }
+  const request = new Request('https://edge.example', { headers })
+  const settings = { TRACE_COLLECTOR: 'https://collector.example' }
+  const respond = async () => tracedFetch(ctx, settings, 'Room', request, handle)
+  await Promise.allSettled([respond()])
+
+  expect(bodies).toEqual([expect.stringContaining(OTLP_ERROR)])
+})
