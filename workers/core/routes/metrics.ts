@@ -115,7 +115,7 @@ function writeRequests(page: MetricsPage): void {
 
   page.counter(
     'waypost_upgrades_total',
-    'WebSocket socketUpgrades, by route and outcome.',
+    'WebSocket upgrades, by route and outcome.',
     socketUpgrades,
   )
   page.counter(
@@ -124,7 +124,7 @@ function writeRequests(page: MetricsPage): void {
     passesIssued,
   )
 
-  page.counter('waypost_trace_exports_total', 'Trace traceExports, by outcome.', traceExports)
+  page.counter('waypost_trace_exports_total', 'Trace exports, by outcome.', traceExports)
   page.counter(
     'waypost_log_lines_suppressed_total',
     'Log lines dropped by the rate limit.',
