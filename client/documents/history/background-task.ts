@@ -31,7 +31,7 @@ export function isInterruption(error: unknown): boolean {
  * Runs `work` now, whenever the document is edited or reconnects, and again after a failure, until
  * the document closes.
  */
-export function runInBackground(
+export function runOnEveryChange(
   host: FeatureHost,
   document: SharedDocument,
   activity: string,

@@ -1,13 +1,11 @@
 // Implements `openMailHistory()`, which keeps the messages of a mail channel in one of the user's
 // private documents, so that they are the same on all of the user's devices.
 //
-// This class records what happens on the channel, and presents it to the application. store.ts has
-// the document's layout, file-outbox.ts sends the messages that contain files, and file-copies.ts
-// keeps those files.
+// This class presents the history to the application. store.ts has the document's layout,
+// recorder.ts writes the channel's traffic into it, file-outbox.ts sends the messages that contain
+// files, and file-copies.ts keeps those files from expiring.
 
-import { encodeCbor } from '../../../protocol/core/base/cbor.ts'
 import type { WaypostError } from '../../../protocol/core/base/errors.ts'
-import { unlessThrown } from '../../../protocol/core/base/unless-thrown.ts'
 import {
   type Channel,
   type FeatureHost,
@@ -16,20 +14,20 @@ import {
   type On,
   type To,
 } from '../../core/index.ts'
-import { getExtensions, parseRecipient, sendToEach, watchSends } from '../../core/internals.ts'
+import { getExtensions, sendToEach } from '../../core/internals.ts'
 import type { SharedDocument } from '../api.ts'
 import type { HistoryMessage, MailHistory, MailHistoryEvents } from './api.ts'
 import {
   findFiles,
   isBlob,
   isReference,
-  readStamp,
-  removeStamp,
   replaceFiles,
 } from './content-files.ts'
 import { FileCopies } from './file-copies.ts'
-import { FileOutbox, ignoreIfStillQueued } from './file-outbox.ts'
-import { HistoryStore, type ListedMessage, sentKey, waitUntilSaved } from './store.ts'
+import { FileOutbox, ignoreIfSentLater } from './file-outbox.ts'
+import { recordChannel } from './recorder.ts'
+import { withoutStamp } from './stamps.ts'
+import { HistoryStore, type ListedMessage } from './store.ts'
 
 interface User {
   readonly userId: string
@@ -81,14 +79,9 @@ export class DocumentHistory<Content> implements MailHistory<Content> {
 
     doc.on('update', reportChange)
     document.on('state', reportChange)
+    signal.addEventListener('abort', () => doc.off('update', reportChange))
 
-    getExtensions(host).messageRouter?.watchSent((mailId) => this.#markSent(mailId), signal)
-
-    const stopListening = this.#listen(name)
-    signal.addEventListener('abort', () => {
-      doc.off('update', reportChange)
-      stopListening()
-    })
+    recordChannel({ host, document, store: this.#store, channel, channelName: name })
   }
 
   get state(): Handle['state'] {
@@ -121,22 +114,36 @@ export class DocumentHistory<Content> implements MailHistory<Content> {
 
     this.#document.signal.throwIfAborted()
 
-    const isSelf = (user: To) => (user as User).userId === this.#host.waypost.userId
-    const sendTo = (user: To) =>
-      this.#channel
-        .send(content, { to: { userId: (user as User).userId } })
-        .catch(ignoreIfStillQueued)
-        .catch(ignoreIfDeleted)
-
+    const userIds = recipients.map(({ userId }) => userId)
     if (findFiles(content, isBlob).length > 0) {
-      // As with `sendToEach`, a message to nobody but the sender fails instead of vanishing.
-      const addressed = recipients.filter((user) => !isSelf(user) || recipients.every(isSelf))
-      await this.#fileOutbox.add(content, [...new Set(addressed.map(({ userId }) => userId))])
+      await this.#sendWithFiles(content, userIds)
     } else if (Array.isArray(options.to)) {
-      await sendToEach(recipients, sendTo, isSelf)
+      await this.#sendToList(content, recipients)
     } else {
-      await sendTo(options.to as User)
+      await this.#sendPlain(content, options.to as User)
     }
+  }
+
+  #sendWithFiles(content: unknown, userIds: readonly string[]): Promise<void> {
+    const listed = [...new Set(userIds)]
+    const others = listed.filter((userId) => userId !== this.#host.waypost.userId)
+
+    // We skip the sender, unless the message would then silently go to nobody.
+    return this.#fileOutbox.add(content, others.length > 0 ? others : listed)
+  }
+
+  /** Skips the sender too, and rejects with one error that lists the recipients who have failed. */
+  #sendToList(content: unknown, recipients: readonly User[]): Promise<unknown> {
+    const isSelf = (user: To) => (user as User).userId === this.#host.waypost.userId
+    return sendToEach(recipients, (user) => this.#sendPlain(content, user as User), isSelf)
+  }
+
+  /** The message gets into the history through `recordChannel`, which sees every `send()`. */
+  #sendPlain(content: unknown, { userId }: User): Promise<unknown> {
+    return this.#channel
+      .send(content, { to: { userId } })
+      .catch(ignoreIfSentLater)
+      .catch(ignoreIfDeleted)
   }
 
   markRead(userId: string | undefined): void {
@@ -177,81 +184,17 @@ export class DocumentHistory<Content> implements MailHistory<Content> {
   #present(message: ListedMessage): HistoryMessage<Content> {
     const { key, userId, isOwn, sentAtMs, state, error } = message
 
+    // Each reference to a file should lead to our lasting copy, and lose the id that the sender's
+    // outbox has added to it (its stamp).
     let { content } = message
     if (message.files.length > 0) {
       content = replaceFiles(content, isReference, (file) =>
-        this.#fileCopies.resolve(removeStamp(file)),
+        this.#fileCopies.resolve(withoutStamp(file)),
       )
     }
 
     const sentAt = new Date(sentAtMs)
     const progress = state === 'pending' ? this.#fileOutbox.getProgress(key) : undefined
     return { id: key, userId, isOwn, content: content as Content, sentAt, state, progress, error }
-  }
-
-  #listen(name: string): () => void {
-    const stopMessages = this.#channel.on('message', async (content, { id, from, to, sentAt }) => {
-      const stamp = readStamp(content)
-      const sender = from.userId ?? from.id
-
-      // Only a copy of what the user has sent from another device names a recipient.
-      const isOwn = to !== undefined
-      const key = isOwn ? sentKey(id) : `received ${sender} ${stamp?.id ?? id}`
-      this.#store.add(key, {
-        userId: (to ?? from).userId,
-        isOwn,
-        encodedContent: encodeCbor([content], 'message'),
-        sentAtMs: stamp?.writtenAtMs ?? sentAt.getTime(),
-      })
-
-      // Mail is deleted once this listener has finished, so the message must be saved by then.
-      await waitUntilSaved(this.#document)
-    })
-
-    // A `handled` receipt only means that the recipient's history has stored the message.
-    const stopReceipts = this.#channel.on('receipt', ({ id, state }) =>
-      this.#store.setOutcome(id, state === 'handled' ? 'delivered' : state),
-    )
-
-    // A message with a stamp comes from the file outbox, which has listed it already.
-    const stopSends = watchSends(this.#host, (channel, content, to, sending) => {
-      if (channel === name && readStamp(content) === undefined) {
-        this.#storeSent(content, to, sending)
-      }
-    })
-
-    return () => {
-      stopSends()
-      stopMessages()
-      stopReceipts()
-    }
-  }
-
-  #storeSent(
-    content: unknown,
-    to: To | undefined,
-    sending: Promise<unknown> & { id: string },
-  ): void {
-    // Invalid arguments leave nothing to list. `sending` reports them to the caller.
-    const recipient = to && unlessThrown(() => parseRecipient(to))
-    const encodedContent = unlessThrown(() => encodeCbor([content], 'message'))
-    if (!recipient || encodedContent === undefined) {
-      return
-    }
-
-    const key = sentKey(sending.id)
-
-    // If the message is addressed to a peer id, we look up the user to whom that belongs.
-    const userId = recipient.userId ?? getExtensions(this.#host).userOfKey?.(recipient.id as string)
-    this.#store.add(key, { userId, isOwn: true, encodedContent, sentAtMs: Date.now() })
-
-    sending.catch(ignoreIfStillQueued).catch((error) => this.#store.markFailed(key, error))
-  }
-
-  #markSent(mailId: string): void {
-    // The user may now close the page or sign out, so this edit does not wait for the next batch.
-    if (this.#store.markSent(mailId)) {
-      this.#document.sync().catch(this.#host.report.failure('saving a mail history'))
-    }
   }
 }

@@ -1,37 +1,42 @@
-// Sends the messages that contain files. Such a message is stored on this device and listed as
-// `pending`. Once its files have been uploaded, it is mailed with their references in their place.
+// Sends the messages that contain files. Such a message waits in this device's upload queue, and is
+// listed as `pending`. Once its files have been uploaded, it is mailed with their references in
+// their place.
 //
-// It stays in the queue until mail has taken it over, so a crash at any step only repeats that
-// step. The recipient recognises a repeated message by its stamp (see content-files.ts).
+// It leaves the upload queue only when the mail feature has taken it over, so a crash at any step
+// only repeats that step. It is mailed with a *stamp*, an id by which the recipient recognises a
+// repetition.
 
 import { DOWNLOAD_BYTES_DEFAULT } from '../../../protocol/attachments/limits.ts'
-import { encodeCbor } from '../../../protocol/core/base/cbor.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { type QueueEntry, UploadQueue } from '../../attachments/index.ts'
 import { type Channel, type FeatureHost, wallClockMs } from '../../core/index.ts'
 import type { SharedDocument } from '../api.ts'
-import { isInterruption, runInBackground } from './background-task.ts'
-import { addStamp, findFiles, isBlob, replaceFiles } from './content-files.ts'
-import { type HistoryStore, waitUntilSaved } from './store.ts'
+import { isInterruption, runOnEveryChange } from './background-task.ts'
+import { findFiles, isBlob, replaceFiles } from './content-files.ts'
+import { stampContent } from './stamps.ts'
+import { encodeContent, type HistoryStore, queuedKey, waitUntilSaved } from './store.ts'
 
-type QueuedMessage = QueueEntry<{
+/** What the upload queue stores for us beside a message's files, as the `note` of its entry. */
+interface MessageNote {
   /** It has references in place of the files. */
   readonly content: unknown
   readonly userIds: readonly string[]
   readonly writtenAtMs: number
-}>
+}
+
+type QueuedMessage = QueueEntry<MessageNote>
 
 /** Progress is reported in this many steps, because each report rebuilds the list of messages. */
 const PROGRESS_STEPS = 20
 
 /** Each recipient's conversation lists the message under a key of its own. */
-const keyOf = ({ id }: QueuedMessage, userId: string) => `queued ${id} ${userId}`
+const keyOf = ({ id }: QueuedMessage, userId: string) => queuedKey(id, userId)
 
 /**
- * Ignores the timeout of a `channel.send()` whose message stays in mail's outbox, and throws any
- * other error. Such a timeout has a `messageId`, and the message's receipt comes later.
+ * `channel.send()` can time out although the mail feature has stored the message, and will send it
+ * later. Only such an error has a `messageId`. This ignores it, and throws any other.
  */
-export function ignoreIfStillQueued(error: WaypostError): void {
+export function ignoreIfSentLater(error: WaypostError): void {
   if (error.messageId === undefined) {
     throw error
   }
@@ -41,7 +46,7 @@ export class FileOutbox {
   readonly #document: SharedDocument
   readonly #store: HistoryStore
   readonly #channel: Channel
-  readonly #queue: UploadQueue<QueuedMessage['note']>
+  readonly #queue: UploadQueue<MessageNote>
   readonly #onProgress: () => void
   /** This tab's latest upload. */
   #upload: { readonly keys: readonly string[]; readonly progress: number } | undefined
@@ -59,7 +64,8 @@ export class FileOutbox {
     this.#channel = channel
     this.#queue = new UploadQueue(host.waypost, document.id)
 
-    runInBackground(host, document, 'sending files', () => this.#sendAll())
+    // `#sendAll` runs now, after each edit of the history, and after a failure.
+    runOnEveryChange(host, document, 'sending files', () => this.#sendAll())
   }
 
   /** Resolves when the message and its files are stored on this device. */
@@ -79,7 +85,7 @@ export class FileOutbox {
       writtenAtMs,
     }))
 
-    // This edits the document, which starts the background task.
+    // This is an edit of the history, so it also triggers `#sendAll`.
     this.#addToHistory(message)
   }
 
@@ -100,7 +106,7 @@ export class FileOutbox {
 
   #addToHistory(message: QueuedMessage): void {
     const { content, userIds, writtenAtMs } = message.note
-    const encodedContent = encodeCbor([content], 'message')
+    const encodedContent = encodeContent(content)
     this.#document.signal.throwIfAborted()
 
     for (const userId of userIds) {
@@ -140,6 +146,7 @@ export class FileOutbox {
       )
     } catch (error) {
       this.#failUnlessInterrupted(message, getWaitingUsers(), error)
+      return
     }
 
     for (const userId of getWaitingUsers()) {
@@ -153,15 +160,15 @@ export class FileOutbox {
 
   async #mail(message: QueuedMessage, userId: string): Promise<void> {
     const { content, writtenAtMs } = message.note
-    const stamped = addStamp(content, { id: message.id, writtenAtMs })
+    const stamped = stampContent(content, { id: message.id, writtenAtMs })
     this.#document.signal.throwIfAborted()
 
     const sending = this.#channel.send(stamped, { to: { userId } })
     this.#store.setMailId(keyOf(message, userId), sending.id)
-    await sending.catch(ignoreIfStillQueued)
+    await sending.catch(ignoreIfSentLater)
   }
 
-  /** An interruption is thrown again, so that the background task retries the message. */
+  /** An outage is no failure. We throw it, so that `#sendAll` runs again and retries. */
   #failUnlessInterrupted(message: QueuedMessage, userIds: readonly string[], error: unknown): void {
     if (isInterruption(error) || this.#document.signal.aborted) {
       throw error

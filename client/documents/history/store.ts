@@ -1,11 +1,15 @@
-// The layout of a mail history in its document.
+// The layout of a mail history in its Y.Doc.
 //
-// Each device receives its own copy of a message, and stores it under the same *key*, so the
-// history has it only once. Everything that changes later is kept in separate maps. Otherwise a
-// device that receives the message late would overwrite those changes when it stores its copy.
+// Each of the user's devices receives its own copy of a message, and stores it under the same key,
+// so the history has it only once. Everything that changes later is kept in separate maps.
+// Otherwise a device that receives the message late would overwrite those changes.
+//
+// What happens to an outgoing mail is recorded under `sentKey(mailId)`, which is normally the key of
+// its message too. But a message with files is listed before it has a mail id, so it has a
+// `queuedKey`, and `#sentKeyByQueuedKey` leads from there to its mail.
 
-import type { Doc } from 'yjs'
-import { decodeCbor } from '../../../protocol/core/base/cbor.ts'
+import type * as Y from 'yjs'
+import { decodeCbor, encodeCbor } from '../../../protocol/core/base/cbor.ts'
 import type { WaypostError } from '../../../protocol/core/base/errors.ts'
 import type { Attachment } from '../../attachments/index.ts'
 import type { SharedDocument } from '../api.ts'
@@ -17,16 +21,16 @@ type State = HistoryMessage['state']
 const SENT_PREFIX = 'sent '
 
 export interface StoredMessage {
+  /** The other user: the recipient of an own message, and otherwise the sender. */
   readonly userId: string | undefined
   readonly isOwn: boolean
-  /** In CBOR, as on the channel. Yjs would turn a `Date`, a `Map` or a `Set` into `{}`. */
   readonly encodedContent: Uint8Array
   readonly sentAtMs: number
 }
 
 interface DecodedContent {
   readonly content: unknown
-  /** The references in the content. */
+  /** The attachments that the content refers to. */
   readonly files: readonly Attachment[]
 }
 
@@ -36,34 +40,44 @@ export interface ListedMessage extends StoredMessage, DecodedContent {
   readonly error: HistoryMessage['error']
 }
 
-/** The key of one of the user's own messages, given the id of the mail that carries it. */
 export const sentKey = (mailId: string) => SENT_PREFIX + mailId
+export const queuedKey = (queueId: string, recipient: string) => `queued ${queueId} ${recipient}`
+export const receivedKey = (sender: string, id: string) => `received ${sender} ${id}`
+
+/** Content is stored in CBOR, because Yjs would turn a `Date`, a `Map` or a `Set` into `{}`. */
+export function encodeContent(content: unknown): Uint8Array {
+  return encodeCbor([content], 'message') // The codec takes a sequence of values.
+}
+
+function decodeContent(bytes: Uint8Array): DecodedContent {
+  const [content] = decodeCbor(bytes)
+  return { content, files: findFiles(content, isReference) }
+}
 
 export class HistoryStore {
-  readonly #doc: Doc
-  readonly #messages
-  /** The state of each message that is no longer `unread`, `pending` or `sent`. */
-  readonly #states
-  /** Kept apart from `#states`, so that one tab's `sent` cannot overwrite another's `delivered`. */
-  readonly #mailedKeys
-  readonly #errors
-  readonly #deletedKeys
+  readonly #doc: Y.Doc
+  readonly #messages: Y.Map<StoredMessage>
+  /** `read` or `failed` under a message's key, and a mail's receipt under its `sentKey`. */
+  readonly #states: Y.Map<State>
   /**
-   * A message that waits for its files gets its key before it has a mail id. This maps that key to
-   * the `sentKey` of its mail, under which the mail's progress is recorded.
+   * The `sentKey` of each mail that the edge has stored. This is not part of `#states`, where one
+   * tab's `sent` could overwrite another's `delivered`.
    */
-  readonly #mailKeys
+  readonly #storedAtEdge: Y.Map<true>
+  readonly #errors: Y.Map<HistoryMessage['error']>
+  readonly #deletedKeys: Y.Map<true>
+  readonly #sentKeyByQueuedKey: Y.Map<string>
   /** Each message is decoded once, so its content stays the same object from list to list. */
   readonly #decoded = new WeakMap<StoredMessage, DecodedContent>()
 
-  constructor(doc: Doc) {
+  constructor(doc: Y.Doc) {
     this.#doc = doc
-    this.#messages = doc.getMap<StoredMessage>('messages')
-    this.#states = doc.getMap<State>('states')
-    this.#mailedKeys = doc.getMap<true>('mailed')
-    this.#errors = doc.getMap<HistoryMessage['error']>('errors')
-    this.#deletedKeys = doc.getMap<true>('deleted')
-    this.#mailKeys = doc.getMap<string>('mailKeys')
+    this.#messages = doc.getMap('messages')
+    this.#states = doc.getMap('states')
+    this.#storedAtEdge = doc.getMap('mailed')
+    this.#errors = doc.getMap('errors')
+    this.#deletedKeys = doc.getMap('deleted')
+    this.#sentKeyByQueuedKey = doc.getMap('mailKeys')
 
     // A device that did not know of a deletion may have stored the message again.
     const staleKeys = [...this.#messages.keys()].filter((key) => this.isDeleted(key))
@@ -90,12 +104,13 @@ export class HistoryStore {
   }
 
   isPending(key: string): boolean {
-    return this.#messages.has(key) && this.#getOwnState(key) === 'pending'
+    const isOwn = this.#messages.get(key)?.isOwn ?? false
+    return isOwn && this.#getOwnState(key) === 'pending'
   }
 
   /** Returns undefined for a received message, and for one that still waits for its files. */
   getMailId(key: string): string | undefined {
-    const mailKey = this.#mailKeys.get(key) ?? key
+    const mailKey = this.#toMailKey(key)
     return mailKey.startsWith(SENT_PREFIX) ? mailKey.slice(SENT_PREFIX.length) : undefined
   }
 
@@ -106,26 +121,29 @@ export class HistoryStore {
     }
   }
 
+  /** Records which mail carries a queued message. */
   setMailId(key: string, mailId: string): void {
-    this.#mailKeys.set(key, sentKey(mailId))
+    this.#sentKeyByQueuedKey.set(key, sentKey(mailId))
   }
 
   /** Records that a mail is at the edge. Returns false if no pending message was waiting for it. */
   markSent(mailId: string): boolean {
     const mailKey = sentKey(mailId)
-    const isListed = this.#messages.has(mailKey) || [...this.#mailKeys.values()].includes(mailKey)
-    if (!isListed || this.#getOwnState(mailKey) !== 'pending') {
+    const isListed =
+      this.#messages.has(mailKey) || [...this.#sentKeyByQueuedKey.values()].includes(mailKey)
+    if (!isListed || this.#getMailState(mailKey) !== 'pending') {
       return false
     }
 
-    this.#mailedKeys.set(mailKey, true)
+    this.#storedAtEdge.set(mailKey, true)
     return true
   }
 
   /** Records a receipt. `delivered` is final. */
   setOutcome(mailId: string, state: 'delivered' | 'failed' | 'expired'): void {
-    if (this.#states.get(sentKey(mailId)) !== 'delivered') {
-      this.#states.set(sentKey(mailId), state)
+    const mailKey = sentKey(mailId)
+    if (!this.isDeleted(mailKey) && this.#states.get(mailKey) !== 'delivered') {
+      this.#states.set(mailKey, state)
     }
   }
 
@@ -149,7 +167,7 @@ export class HistoryStore {
   }
 
   delete(key: string): void {
-    const mailKey = this.#mailKeys.get(key) ?? key
+    const mailKey = this.#toMailKey(key)
 
     this.#doc.transact(() => {
       this.#deletedKeys.set(key, true)
@@ -157,27 +175,30 @@ export class HistoryStore {
       this.#states.delete(key)
       this.#errors.delete(key)
 
-      this.#mailKeys.delete(key)
+      this.#sentKeyByQueuedKey.delete(key)
       this.#states.delete(mailKey)
-      this.#mailedKeys.delete(mailKey)
+      this.#storedAtEdge.delete(mailKey)
     })
   }
 
-  #getOwnState(key: string): State {
-    const mailKey = this.#mailKeys.get(key) ?? key
-    const outcome = this.#states.get(key) ?? this.#states.get(mailKey)
+  /** Returns the key under which we record what happens to a message's mail. */
+  #toMailKey(key: string): string {
+    return this.#sentKeyByQueuedKey.get(key) ?? key
+  }
 
-    return outcome ?? (this.#mailedKeys.has(mailKey) ? 'sent' : 'pending')
+  /** A queued message can fail on this device, whatever the state of its mail. */
+  #getOwnState(key: string): State {
+    return this.#states.get(key) ?? this.#getMailState(this.#toMailKey(key))
+  }
+
+  #getMailState(mailKey: string): State {
+    const receipt = this.#states.get(mailKey)
+    return receipt ?? (this.#storedAtEdge.has(mailKey) ? 'sent' : 'pending')
   }
 
   #decode(message: StoredMessage): DecodedContent {
-    let decoded = this.#decoded.get(message)
-    if (decoded === undefined) {
-      const [content] = decodeCbor(message.encodedContent)
-      decoded = { content, files: findFiles(content, isReference) }
-      this.#decoded.set(message, decoded)
-    }
-
+    const decoded = this.#decoded.get(message) ?? decodeContent(message.encodedContent)
+    this.#decoded.set(message, decoded)
     return decoded
   }
 }
