@@ -31,5 +31,11 @@ export interface DocumentAccess {
 export interface GroupAccess {
   readonly role: GroupRole
   /** Asks the application's server for the current key, because the edge has denied this one. */
-  renew(): Promise<{ readonly self: MemberKeys; readonly group: GroupAccess }>
+  renew(): Promise<GroupKeys>
+}
+
+/** The keys that a group shares, and the way to get the next ones. */
+export interface GroupKeys {
+  readonly self: MemberKeys
+  readonly group: GroupAccess
 }

@@ -24,9 +24,9 @@ import type {
  */
 export interface DocumentOptions<Presence extends object = DeclaredPresence> extends CallOptions {
   /**
-   * Lets everyone who knows the name and the password read and write. Without a password, the
-   * document is private until you invite others. Generate it with `crypto.randomUUID()`, because
-   * the edge can test guesses offline.
+   * Lets everyone who knows the name and the password read and write. Generate the password with
+   * `crypto.randomUUID()`, because the edge can test guesses offline. A document without a password
+   * is private until you invite others.
    */
   readonly password?: string
   /** Your initial presence, which the others see as `peer.presence`. */
@@ -34,14 +34,15 @@ export interface DocumentOptions<Presence extends object = DeclaredPresence> ext
   /** Your own Y.Doc. Its content is merged into the document. */
   readonly doc?: Doc
   /**
-   * Adds the initial content of a new document. It is called twice, and must produce the same
-   * content on every device. So it must not use the time or random values, and you must not change
-   * it for an existing document.
+   * Adds the initial content of a new document. Devices recognise each other's initial content by
+   * its hash, so that it appears only once. The function is therefore called twice, first to get
+   * that hash, and must always produce the same content. Do not use the time or random values in
+   * it, and do not change it for an existing document.
    */
   initial?(doc: Doc): void
   /**
-   * The version of your data model, from 0 to 65535. Once the document contains an edit that was
-   * made with a higher version, this client can no longer write to it. Default: 0.
+   * The schema version of your data model, from 0 to 65535. Once the document contains an edit that
+   * was made with a higher one, this client can no longer write to it. Default: 0.
    */
   readonly version?: number
   /**
@@ -53,8 +54,8 @@ export interface DocumentOptions<Presence extends object = DeclaredPresence> ext
 }
 
 /**
- * A room whose document you open. The document's presence has the same type as the room's, unless
- * the call has a type argument, in which case any room will do.
+ * A room whose document you open. Any room will do. The first member of the union exists only so
+ * that TypeScript infers the document's `Presence` from the room's.
  */
 export type DocumentRoom<Presence extends object = DeclaredPresence> =
   | Pick<Room<Presence>, 'name' | 'state' | 'presence'>
@@ -65,9 +66,9 @@ export type DocumentRoom<Presence extends object = DeclaredPresence> =
  * sync or save, `error` says why, and docs/reference/errors.md explains how to handle each code.
  * Its `state` is `connected` once it has received everything that the edge has stored.
  *
- * Its `peers` are those who have it open, and only its members can see their presence. All
- * fields of that are optional, because a document can be opened without one. To give it
- * a type other than your `Presence`, call `openDocument<Caret>(…)`.
+ * `peers` lists the clients that have the document open. Only members can see their presence. Every
+ * presence field is optional, because a peer can open the document without a presence. For another
+ * type than your declared `Presence`, call `openDocument<Caret>(…)`.
  */
 export interface SharedDocument<Presence extends object = DeclaredPresence>
   extends Handle,
@@ -109,9 +110,12 @@ export interface SharedDocument<Presence extends object = DeclaredPresence>
   /**
    * Encrypts a file and stores it at the edge, for as long as this document exists. Resolves to a
    * small reference, which you put into `doc` or into a message. Others get the file with
-   * `attachments.download()`, and only when they ask for it. Pass a reference instead of a file to
-   * undo `detach()`, or to copy an attachment of up to 64 MiB from elsewhere. A user who copies the
-   * same file again gets the same attachment.
+   * `attachments.download()`, and only when they ask for it.
+   *
+   * You can also pass an existing attachment:
+   * - One of this document's is brought back after `detach()`.
+   * - Any other, of up to 64 MiB, is copied into this document. If the same user copies it again,
+   *   the result is the same copy.
    *
    * @throws {WaypostError} `read-only` or `not-allowed` unless this client may edit the document,
    * `quota` if the budget of attachments cannot cover the file, `too-large` above 256 MiB, or
@@ -309,10 +313,10 @@ export interface ListOptions extends CallOptions {
 /** The options of `fields()`. */
 export interface FieldsOptions<T> {
   /**
-   * How to resolve concurrent writes. A function receives the versions, newest first. Default:
-   * `newest`.
+   * How to resolve concurrent writes. A function receives the conflicting values, newest first.
+   * Default: `newest`.
    */
-  readonly conflict?: 'newest' | 'ask' | ((versions: T[]) => T)
+  readonly conflict?: 'newest' | 'ask' | ((values: T[]) => T)
 }
 
 /** A key-value view of a shared document, as returned by `fields()`. */
@@ -330,9 +334,9 @@ export interface SharedFields<T> {
   keys(): string[]
   /**
    * `conflict` fires only with the option `conflict: 'ask'`. After a conflict, `get` returns the
-   * newest version until the key is set again.
+   * newest value until the key is set again.
    */
-  readonly on: On<{ change(key: string): void; conflict(key: string, versions: T[]): void }>
+  readonly on: On<{ change(key: string): void; conflict(key: string, values: T[]): void }>
 }
 
 /** A map that only a room's host can write, as returned by `hostMap()`. */

@@ -40,7 +40,7 @@ import type {
 } from './api.ts'
 import { checkSettings, type DocumentTarget, parseTarget, toPasswordScope } from './arguments.ts'
 import { syncInBackground } from './background-sync.ts'
-import { derivePasswordSeed, privateAccess, sharedAccess, urlAccess } from './document-access.ts'
+import { derivePasswordSeed, derivePrivateAccess, derivePasswordAccess, deriveMemberAccess } from './document-access.ts'
 import { parseUrl } from './document-url.ts'
 import type { MailHistory, MailHistoryOptions } from './history/api.ts'
 import { OpenDocuments } from './open-documents.ts'
@@ -113,7 +113,7 @@ async function findAccess(
   const documents = OpenDocuments.of(host)
 
   // This device may still be erasing its copy of a deleted document, which could be this one.
-  await documents.waitForErasures()
+  await documents.erasures.finished()
 
   // A password yields a seed for the keys. A plain URL has no secret, but this device may have
   // stored the seed when it opened that document by its password.
@@ -133,18 +133,18 @@ async function findAccess(
   }
 
   if (seed !== undefined) {
-    return { access: await sharedAccess(host, seed), origin: { ...origin, seed } }
+    return { access: await derivePasswordAccess(host, seed), origin: { ...origin, seed } }
   }
 
   if (url !== undefined) {
-    return { access: await urlAccess(host, url), origin }
+    return { access: await deriveMemberAccess(host, url), origin }
   }
 
   // `creation` lets a device create the document when its name is first opened. If this device has
   // erased the document after a deletion, we leave `creation` out. Opening then waits for the edge,
   // which knows whether the document has been undeleted.
   const { creation, ...access } = await ownAccess(documents, name)
-  if (await documents.hasErased(toBase64url(access.id))) {
+  if (await documents.erasures.hasErased(toBase64url(access.id))) {
     return { access, origin, wasDeleted: true }
   }
 
@@ -164,7 +164,7 @@ async function ownAccess(documents: OpenDocuments, name: string): Promise<Docume
   const isKnownSuccessor =
     getReplacement(host).former.length > 0 || getExtensions(host).hasPredecessor?.()
   const [derived, isSuccessor] = await Promise.all([
-    privateAccess(host, `name ${name}`),
+    derivePrivateAccess(host, `name ${name}`),
     isKnownSuccessor || host.storage.get(SUCCESSOR_MARKS.isSuccessor + host.self.id),
   ])
 
@@ -172,8 +172,8 @@ async function ownAccess(documents: OpenDocuments, name: string): Promise<Docume
     return derived
   }
 
-  const { inheritedAccess } = await loadReplacement()
-  return inheritedAccess(documents, name, derived)
+  const { findInheritedAccess } = await loadCode(() => import('./inherited-names.ts'))
+  return findInheritedAccess(documents, name, derived)
 }
 
 export async function listDocuments(
@@ -188,8 +188,8 @@ export async function listDocuments(
 
   const edgeWaitMs = Math.min(LIST_WAIT_MS, (options.timeoutMs ?? DEFAULT_TIMEOUT_MS) / 2)
   return within('listDocuments', { ...options, closed: host.signal }, async () => {
-    const { listCatalogue } = await loadList()
-    return listCatalogue(documents, edgeWaitMs, options)
+    const list = await loadList()
+    return list.listDocuments(documents, edgeWaitMs, options)
   })
 }
 
@@ -203,8 +203,8 @@ export async function watchDocuments(
   getEdges(host).forgetRefusal()
   syncInBackground(documents)
 
-  const { watchCatalogue } = await loadList()
-  await watchCatalogue(documents, AbortSignal.any([host.signal, stopped]), listener)
+  const list = await loadList()
+  await list.watchDocuments(documents, AbortSignal.any([host.signal, stopped]), listener)
 }
 
 export async function dismissDocument(
@@ -221,8 +221,8 @@ export async function dismissDocument(
 
   const host = getFeatureHost(waypost, 'documents')
   await within('dismissDocument', { ...options, closed: host.signal }, async () => {
-    const { dismissShare } = await loadList()
-    await dismissShare(OpenDocuments.of(host), toBase64url(id))
+    const list = await loadList()
+    await list.dismissDocument(OpenDocuments.of(host), toBase64url(id))
   })
 }
 

@@ -1,55 +1,47 @@
 // Records changes for the *catalogue*, the private document that lists all of the user's other
 // documents. Loading the catalogue for every change would be slow, so a device only stores a small
-// *note*, which catalogue.ts merges into the catalogue when that is next read.
+// *note*, with some fields of the document's item. catalogue.ts merges the notes later.
+//
+// A note's key is `opened/<document id>/<day>`. The day tells the background sync how often the
+// user opens the document. A later note of the same day replaces one that has not been merged yet.
 
-import { encodeCbor } from '../../protocol/core/base/cbor.ts'
+import { decodeCbor, encodeCbor } from '../../protocol/core/base/cbor.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { DAY_MS } from '../../protocol/core/base/units.ts'
-import type { FeatureHost } from '../core/index.ts'
+import type { FeatureHost, Storage } from '../core/index.ts'
 import type { Changes } from '../core/internals.ts'
 import type { DocumentAccess } from './access-types.ts'
+import type { CatalogueItem } from './catalogue-items.ts'
 import { FOLDERS } from './storage-keys.ts'
 
-export interface CatalogueNote {
-  readonly name?: string
-  /** The name in an invite URL. It is only shown, whereas `name` also opens the document. */
-  readonly invitedTo?: string
-  /** Set for a password-protected document. */
-  readonly seed?: Uint8Array
-  /** Set for a room's document. */
-  readonly room?: string
-  /** The version of the application's data model with which it was last opened. */
-  readonly schema: number
-  readonly bytes: number
-  readonly openedAtMs: number
-  /** True once a device has learned that the identity is no longer a member. */
-  readonly isRemoved?: boolean
-  /**
-   * True once a device has reported a deletion. That is no proof, so it only unlists the document
-   * on devices that have no copy.
-   */
-  readonly isDeleted?: boolean
-  /** When a device first saw the deletion. */
-  readonly deletedAtMs?: number
-  /** The id of the user who has added this one to the document. */
-  readonly sharedBy?: string
-  /**
-   * True for a document that was shared with the user's previous identity, and that the user has
-   * not opened yet.
-   */
-  readonly isUnopened?: boolean
-  /**
-   * True if the application keeps the document out of its lists. It is still synced in the
-   * background, and moved to a new identity.
-   */
-  readonly isUnlisted?: boolean
+export type CatalogueNote = Partial<Omit<CatalogueItem, 'days'>>
+
+export interface StoredNote {
+  readonly key: string
+  readonly documentId: string
+  /** In days since 1970. */
+  readonly day: number
+  readonly note: CatalogueNote
+}
+
+/** The codec takes a sequence of values, and a label for its error messages. */
+const encodeNote = (note: CatalogueNote) => encodeCbor([note], 'note')
+
+export async function listStoredNotes(storage: Storage): Promise<StoredNote[]> {
+  const entries = await storage.list(FOLDERS.opened)
+
+  return entries.map(([key, bytes]) => {
+    const [_folder, documentId = '', day] = key.split('/')
+    const [note] = decodeCbor(bytes)
+    return { key, documentId, day: Number(day), note: note as CatalogueNote }
+  })
 }
 
 export class CatalogueNotes {
   readonly #host: FeatureHost
   readonly #listeners = new Set<() => void>()
-  /** The encoded notes that the device has not stored yet, by storage key. */
-  readonly #unstoredNotes = new Map<string, Uint8Array>()
+  /** What we have yet to store, by storage key. */
+  readonly #pendingWrites = new Map<string, Uint8Array>()
 
   constructor(host: FeatureHost) {
     this.#host = host
@@ -65,30 +57,33 @@ export class CatalogueNotes {
    * Records that a document was opened, or what has become of it. This needs neither the network
    * nor a lock.
    */
-  add(
-    { id }: Pick<DocumentAccess, 'id'>,
-    { name, invitedTo, ...note }: Partial<CatalogueNote>,
-  ): void {
-    const idText = toBase64url(id)
-    const unstored = this.#unstoredNotes
-    const key = `${FOLDERS.opened}${idText}/${Math.floor(Date.now() / DAY_MS)}`
-    unstored.set(key, encodeCbor([note], 'note'))
+  add({ id }: Pick<DocumentAccess, 'id'>, { name, invitedTo, ...note }: CatalogueNote): void {
+    const documentId = toBase64url(id)
+    const key = `${FOLDERS.opened}${documentId}/${Math.floor(Date.now() / DAY_MS)}`
+    this.#pendingWrites.set(key, encodeNote(note))
 
-    // A later note of the same day overwrites the one above, and has no name if the document was
-    // opened by its URL. Names therefore get keys of their own, so that they are not lost.
+    // Each opening records the other fields again, but opening by URL knows no name. Names get keys
+    // of their own, so that such a later note cannot replace them.
     if (name) {
-      unstored.set(`${key}/name`, encodeCbor([{ name }], 'note'))
+      this.#pendingWrites.set(`${key}/name`, encodeNote({ name }))
     }
 
     if (invitedTo) {
-      unstored.set(`${key}/invitedTo`, encodeCbor([{ invitedTo }], 'note'))
+      this.#pendingWrites.set(`${key}/invitedTo`, encodeNote({ invitedTo }))
     }
 
+    // Opening a password-protected document by its URL looks for the password's seed here, without
+    // loading the catalogue.
     if (note.seed) {
-      unstored.set(FOLDERS.seed + idText, note.seed)
+      this.#pendingWrites.set(FOLDERS.seed + documentId, note.seed)
     }
 
     this.commitWithNotes(new Map()).catch(this.#host.report.failure('listing a document'))
+  }
+
+  /** Records that the user is no longer a member of a document that still exists. */
+  addRemoval(access: Pick<DocumentAccess, 'id'>): void {
+    this.add(access, { isRemoved: true, isDeleted: false })
   }
 
   /**
@@ -96,13 +91,13 @@ export class CatalogueNotes {
    * the background only for documents in the catalogue, so an edit must not be stored without them.
    */
   async commitWithNotes(changes: Changes): Promise<void> {
-    const notes = [...this.#unstoredNotes]
-    await this.#host.storage.commit(new Map([...notes, ...changes]))
+    const writes = [...this.#pendingWrites]
+    await this.#host.storage.commit(new Map([...writes, ...changes]))
 
     // A note that was replaced during the commit still has to be stored.
-    const stored = notes.filter(([key, note]) => this.#unstoredNotes.get(key) === note)
+    const stored = writes.filter(([key, value]) => this.#pendingWrites.get(key) === value)
     for (const [key] of stored) {
-      this.#unstoredNotes.delete(key)
+      this.#pendingWrites.delete(key)
     }
 
     if (stored.length > 0) {

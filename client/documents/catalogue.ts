@@ -1,67 +1,56 @@
-// Keeps the list of an identity's documents. document-list.ts shows it to the application.
+// Loads, updates and syncs the *catalogue*, the private document that lists all of an identity's
+// other documents. Being a document, it reaches the identity's other devices too.
 //
-// The list (the *catalogue*) is itself a private document, so it syncs to the identity's other
-// devices. It has an *item* for each document that the identity has opened. When another user adds
-// this one to a document, the edge delivers a notice called a *share* (shares.ts). The document is
-// listed from its share until it is first opened. It is never downloaded before that, so other
-// users cannot use up this device's storage or bandwidth.
-//
-// Opening a document only stores a *note* on the device (catalogue-notes.ts). The notes are merged
-// into the catalogue whenever it is read.
+// It is updated from two sources. Opening a document stores a *note* on the device
+// (catalogue-notes.ts). And when another user adds this one to a document, the edge delivers a
+// *share* (shares.ts). Such a document is listed, but not downloaded until the user opens it, so
+// other users cannot use up this device's storage or bandwidth.
 
 import * as Y from 'yjs'
-import { decodeCbor } from '../../protocol/core/base/cbor.ts'
+import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { HISTORY_DAYS } from '../../protocol/documents/background-round.ts'
-import { UNDELETE_PERIOD_MS } from '../../protocol/documents/limits.ts'
 import { wallClockMs } from '../core/index.ts'
 import type { DocumentAccess } from './access-types.ts'
-import type { CatalogueNote } from './catalogue-notes.ts'
-import { privateAccess } from './document-access.ts'
-import { inherit, isOpenedByName } from './inheritance.ts'
+import { buildListing, type DocumentListing } from './catalogue-contents.ts'
+import {
+  type CatalogueItem,
+  displayName,
+  getItems,
+  getShareDetails,
+  isInherited,
+} from './catalogue-items.ts'
+import { listStoredNotes, type StoredNote } from './catalogue-notes.ts'
+import { derivePrivateAccess } from './document-access.ts'
+import { inherit } from './inheritance.ts'
 import type { OpenDocuments } from './open-documents.ts'
 import type { Replica } from './replica.ts'
+import { NO_SCHEMA } from './replica-options.ts'
 import { runSync } from './run-sync.ts'
-import { deleteShare, type ReceivedShare, ShareInbox } from './shares.ts'
+import { deleteShare, ShareInbox } from './shares.ts'
 import { FOLDERS } from './storage-keys.ts'
 import type { SyncedDocument } from './synced-document.ts'
 
-export interface CatalogueItem extends CatalogueNote {
-  /** The days on which the document was opened, as days since 1970 in ascending order. */
-  readonly days: readonly number[]
-}
-
-export interface CatalogueContents {
-  /**
-   * The ids of the documents that are reported as deleted, and of which this device has no copy.
-   */
-  readonly deleted: ReadonlySet<string>
-  /** The documents in `deleted` that an admin may still be able to undelete. */
-  readonly recentlyDeleted: Map<string, CatalogueItem>
-  /** The documents that this identity has opened and is still a member of, by id. */
-  readonly items: Map<string, CatalogueItem>
-  readonly unopened: readonly ReceivedShare[]
-  /** The names of the documents that the user opens by name, by id. */
-  readonly namesById: ReadonlyMap<string, string | undefined>
-  /**
-   * A user who replaces their identity gets a new catalogue. True once a device has copied the old
-   * identity's catalogue into this one.
-   */
+export interface CatalogueContents extends DocumentListing {
+  /** True once the catalogue of the identity that this one has replaced has been copied into it. */
   readonly isInherited: boolean
-  /** The state of the catalogue's own sync when it was read. Undefined if it was not connected. */
-  readonly sync: CatalogueSync | undefined
+  /** Undefined if the catalogue was read without a connection to the edge. */
+  readonly status: ConnectionStatus | undefined
 }
 
-interface CatalogueSync extends Pick<SyncedDocument, 'synced' | 'saved' | 'error'> {
-  /** True if the catalogue has synced, or has failed to for a known reason. */
+interface ConnectionStatus {
+  /** True if we have everything that the edge has stored. */
+  readonly isDownloaded: boolean
+  /** True if the edge has all of our changes. */
+  readonly isUploaded: boolean
+  /** True if the catalogue is downloaded, or if we know why it cannot be. */
   readonly hasEdgeAnswered: boolean
+  readonly error: WaypostError | undefined
 }
 
 /** Resolves to this device's copy of the catalogue, without contacting the edge. */
 export async function readStoredCatalogue(documents: OpenDocuments): Promise<CatalogueContents> {
-  const catalogue = await Catalogue.load(documents)
-  await catalogue.mergeNotes()
-
-  return catalogue.read().finally(() => catalogue.replica.close())
+  const catalogue = await loadWithNotes(documents)
+  return catalogue.refresh().finally(() => catalogue.replica.close())
 }
 
 /** Syncs the catalogue, for at most `timeoutMs`, and resolves to its contents. */
@@ -74,31 +63,48 @@ export async function syncCatalogue(
     return readStoredCatalogue(documents)
   }
 
-  const catalogue = await Catalogue.load(documents)
-  await catalogue.mergeNotes()
+  const catalogue = await loadWithNotes(documents)
+  return runSync(documents, catalogue.access, catalogue.replica, { timeoutMs }, (connection) =>
+    catalogue.refresh(connection),
+  )
+}
 
-  const read = (document?: SyncedDocument) => catalogue.read(document)
-  return runSync(documents, catalogue.access, catalogue.replica, { timeoutMs }, read)
+async function loadWithNotes(documents: OpenDocuments): Promise<Catalogue> {
+  const catalogue = await Catalogue.load(documents)
+
+  try {
+    await catalogue.mergeNotes()
+    return catalogue
+  } catch (error) {
+    await catalogue.replica.close()
+    throw error
+  }
+}
+
+export function notSyncedError(cause?: WaypostError): WaypostError {
+  const problem = "the user's list of documents could not be synced"
+  return cause ?? new WaypostError('edge-unreachable', problem)
 }
 
 /** Returns the name under which a document is listed, or an empty string. */
 export function listedName({ items }: CatalogueContents, id: string): string {
-  const item = items.get(id)
-  return item?.name ?? item?.invitedTo ?? ''
+  return displayName(items.get(id) ?? {}) ?? ''
 }
 
 export class Catalogue {
   readonly access: DocumentAccess
+  /** Holds the catalogue's Y.Doc, and stores its changes on this device. */
   readonly replica: Replica
   readonly inbox: ShareInbox
   readonly #documents: OpenDocuments
-  /** The shares whose deletion we have requested. */
-  readonly #deletedShares = new Set<string>()
+  /** The shares that we have asked the edge to delete, so that we ask only once. */
+  readonly #requestedDeletions = new Set<string>()
 
   static async load(documents: OpenDocuments): Promise<Catalogue> {
-    const access = await privateAccess(documents.host, 'catalogue')
+    const access = await derivePrivateAccess(documents.host, 'catalogue')
     const inbox = new ShareInbox(documents)
-    const replica = await documents.load(access, { doc: new Y.Doc(), schema: 0 }, inbox.intercept)
+    const options = { doc: new Y.Doc(), schema: NO_SCHEMA }
+    const replica = await documents.load(access, options, inbox.intercept)
 
     return new Catalogue(documents, access, replica, inbox)
   }
@@ -115,37 +121,30 @@ export class Catalogue {
     this.inbox = inbox
   }
 
-  /** Merges this device's notes about opened documents into the catalogue. */
+  /** Moves this device's notes into the catalogue. */
   async mergeNotes(): Promise<void> {
     const { storage } = this.#documents.host
     const { doc, device } = this.replica
-    const items = doc.getMap<CatalogueItem>('documents')
-    const notes = await storage.list(FOLDERS.opened)
+    const items = getItems(doc)
+    const notes = await listStoredNotes(storage)
 
-    for (const [key, bytes] of notes) {
-      // A note's key begins with `opened/<document id>/<day>`.
-      const [, id = '', day] = key.split('/')
-      const oldItem = items.get(id)
-      const days = [...new Set([...(oldItem?.days ?? []), Number(day)])]
-        .sort((a, b) => a - b)
-        .slice(-HISTORY_DAYS)
-      const item = { ...oldItem, ...(decodeCbor(bytes)[0] as CatalogueNote), days }
-
-      // Each attempt to open a deleted document reports the deletion again. We keep the first date.
-      const deletedAtMs = oldItem?.isDeleted ? oldItem.deletedAtMs : undefined
-      items.set(id, deletedAtMs === undefined ? item : { ...item, deletedAtMs })
+    for (const note of notes) {
+      items.set(note.documentId, applyNote(items.get(note.documentId), note))
     }
 
     // The notes may be deleted only once the catalogue that contains them is on disk.
     await device.commit()
 
     if (device.isStored && notes.length > 0) {
-      await storage.commit(new Map(notes.map(([key]) => [key, undefined])))
+      await storage.commit(new Map(notes.map(({ key }) => [key, undefined])))
     }
   }
 
-  /** Returns what the catalogue lists now. `connection` syncs the catalogue with the edge. */
-  async read(connection?: SyncedDocument): Promise<CatalogueContents> {
+  /**
+   * Does the catalogue's housekeeping, and resolves to what it lists then. Pass its connection to
+   * the edge if it has one.
+   */
+  async refresh(connection?: SyncedDocument): Promise<CatalogueContents> {
     const { doc } = this.replica
 
     // If this identity has replaced another, it takes over that one's list.
@@ -154,113 +153,72 @@ export class Catalogue {
     }
 
     const shares = await this.inbox.read({ isSynced: connection?.synced ?? false })
-    const allItems = [...doc.getMap<CatalogueItem>('documents')]
-    const deleted = await this.#findDeleted(allItems)
+    const allItems = new Map(getItems(doc))
+    const erasedIds = await this.#findErasedIds(allItems)
+    const listing = buildListing({ allItems, shares, erasedIds, dateMs: wallClockMs() })
 
-    // `isRemoved` means that this identity is no longer a member of the document.
-    const isListed = (id: string, item: CatalogueItem) =>
-      item.isDeleted ? !deleted.has(id) : !item.isRemoved
-    const items = new Map(allItems.filter(([id, item]) => isListed(id, item)))
-    const namesById = new Map(
-      allItems.filter(([, item]) => isOpenedByName(item)).map(([id, { name }]) => [id, name]),
+    // We delete a share only when the edge has the item that replaces it.
+    if (connection?.synced && connection.saved === 'edge') {
+      this.#deleteSpentShares(listing)
+    }
+
+    this.#copyShareDetails(listing)
+    await this.#storeSeeds(listing)
+
+    const shareDetails = getShareDetails(doc)
+    const items = new Map(
+      [...listing.items].map(([id, item]) => [id, { ...shareDetails.get(id), ...item }]),
     )
 
-    const deletedItems = allItems.filter(([id]) => deleted.has(id))
-    const unopened = this.#processShares(shares, items, new Map(deletedItems), connection)
-
-    for (const [id, item] of items) {
-      items.set(id, { ...this.#origins.get(id), ...item })
-    }
-
-    await this.#storeSeeds(items)
-
-    return {
-      items,
-      deleted,
-      recentlyDeleted: new Map(
-        deletedItems.filter(([id, item]) => !unopened.has(id) && isRecentlyDeleted(item)),
-      ),
-      unopened: [...unopened.values()],
-      namesById,
-      isInherited: doc.getMap('flags').has('isInherited'),
-      sync: connection && describeSync(connection),
-    }
+    const status = connection && describeConnection(connection)
+    return { ...listing, items, isInherited: isInherited(doc), status }
   }
 
-  /**
-   * Another device's report of a deletion is no proof. While this device has a copy, the document
-   * stays listed and keeps syncing, until we have verified the deletion and erased the copy.
-   */
-  async #findDeleted(items: Iterable<[string, CatalogueItem]>): Promise<Set<string>> {
-    const deleted = new Set<string>()
+  /** Finds the documents that are reported as deleted, and of which this device has no copy. */
+  async #findErasedIds(items: ReadonlyMap<string, CatalogueItem>): Promise<Set<string>> {
+    const erasedIds = new Set<string>()
     for (const [id, { isDeleted }] of items) {
-      if (isDeleted && !(await this.#documents.hasCopy(id))) {
-        deleted.add(id)
+      if (isDeleted && !(await this.#documents.erasures.hasCopy(id))) {
+        erasedIds.add(id)
       }
     }
 
-    return deleted
+    return erasedIds
   }
 
-  /**
-   * Who has shared each document, and under which name. This is a map of its own, so that another
-   * device's concurrent note about the same document cannot overwrite it.
-   */
-  get #origins() {
-    return this.replica.doc.getMap<Omit<ReceivedShare, 'document' | 'atMs'>>('origins')
+  /** True if the user has opened a document, but only its share knows its name and its sender. */
+  #lacksShareDetails({ items }: DocumentListing, id: string): boolean {
+    const item = items.get(id)
+    const isNameless = item !== undefined && item.name === undefined
+    return isNameless && !getShareDetails(this.replica.doc).has(id)
   }
 
-  /**
-   * Returns the shares of unopened documents, by id. The other shares are copied into the catalogue
-   * if it lacks their details, and are deleted after that.
-   */
-  #processShares(
-    shares: readonly ReceivedShare[],
-    items: ReadonlyMap<string, CatalogueItem>,
-    deletedItems: ReadonlyMap<string, CatalogueItem>,
-    connection: SyncedDocument | undefined,
-  ): Map<string, ReceivedShare> {
-    const { host } = this.#documents
-    const unopened = new Map<string, ReceivedShare>()
-
-    for (const share of shares) {
-      const { document: id, atMs, ...origin } = share
-      const item = items.get(id)
-
-      // A document without an item is unopened, unless it is deleted. A share that is newer than
-      // the deletion shows that the document has been undeleted.
-      const deletedAtMs = deletedItems.get(id)?.deletedAtMs ?? 0
-      if (item === undefined && atMs > deletedAtMs) {
-        const firstShare = unopened.get(id) ?? share
-        unopened.set(id, firstShare)
-        continue
+  #copyShareDetails(listing: DocumentListing): void {
+    for (const { document: id, atMs: _, ...details } of listing.spentShares) {
+      if (this.#lacksShareDetails(listing, id)) {
+        getShareDetails(this.replica.doc).set(id, details)
       }
+    }
+  }
 
-      // The document has been opened, but only its share knows its name and who has shared it.
-      if (item !== undefined && item.name === undefined && !this.#origins.has(id)) {
-        this.#origins.set(id, origin)
-        continue
-      }
+  /** If a deletion fails, the next sync of the catalogue tries again. */
+  #deleteSpentShares(listing: DocumentListing): void {
+    const { report } = this.#documents.host
 
-      // We delete a share only when the edge has the catalogue entry that replaces it. If that
-      // fails, the next sync tries again.
+    for (const { document: id, atMs } of listing.spentShares) {
       const shareId = `${id}${atMs}`
-      const isCatalogueSaved = connection?.synced && connection.saved === 'edge'
-      if (isCatalogueSaved && !this.#deletedShares.has(shareId)) {
-        this.#deletedShares.add(shareId)
-        deleteShare(this.#documents, id).catch(host.report.failure('deleting a share'))
+      if (!this.#lacksShareDetails(listing, id) && !this.#requestedDeletions.has(shareId)) {
+        this.#requestedDeletions.add(shareId)
+        deleteShare(this.#documents, id).catch(report.failure('deleting a share'))
       }
     }
-
-    return unopened
   }
 
   /**
-   * The keys of a password-protected document come from a *seed*, which its catalogue item carries.
-   * Storing the seeds on this device lets the URL alone open such a document, even if the password
-   * was entered on another device.
+   * The item of a password-protected document carries the seed of its keys. With the seed stored on
+   * this device, the URL alone opens the document, even if the password was entered elsewhere.
    */
-  async #storeSeeds(items: ReadonlyMap<string, CatalogueItem>): Promise<void> {
+  async #storeSeeds({ items }: DocumentListing): Promise<void> {
     const { storage } = this.#documents.host
     const stored = new Map(await storage.list(FOLDERS.seed))
     const seeds = new Map<string, Uint8Array>()
@@ -277,10 +235,22 @@ export class Catalogue {
   }
 }
 
-function describeSync({ synced, saved, error, problem }: SyncedDocument): CatalogueSync {
-  return { synced, saved, error, hasEdgeAnswered: synced || problem !== undefined }
+function applyNote(oldItem: CatalogueItem | undefined, { note, day }: StoredNote): CatalogueItem {
+  const days = [...new Set([...(oldItem?.days ?? []), day])]
+    .sort((a, b) => a - b)
+    .slice(-HISTORY_DAYS)
+  const item = { ...oldItem, ...note, days } as CatalogueItem
+
+  // Each attempt to open a deleted document reports the deletion again. We keep the first date.
+  const deletedAtMs = oldItem?.isDeleted ? oldItem.deletedAtMs : undefined
+  return deletedAtMs === undefined ? item : { ...item, deletedAtMs }
 }
 
-function isRecentlyDeleted({ deletedAtMs = 0, isRemoved }: CatalogueItem): boolean {
-  return !isRemoved && wallClockMs() < deletedAtMs + UNDELETE_PERIOD_MS
+function describeConnection({ synced, saved, error, problem }: SyncedDocument): ConnectionStatus {
+  return {
+    isDownloaded: synced,
+    isUploaded: saved === 'edge',
+    hasEdgeAnswered: synced || problem !== undefined,
+    error,
+  }
 }

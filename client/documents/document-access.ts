@@ -1,87 +1,106 @@
-// Derives a document's id and keys from its name, its password or its URL.
+// Derives a document's *access*, which is its id together with the keys that open it.
 //
-// The result is called the document's *access*. In it, `self` holds this member's keys, and
-// `former` those of the identities that this one has replaced. `creation` is set if this client can
-// create the document in case it does not exist yet.
+// A member derives its keys for each document from its identity and the document's id. The users of
+// a password-protected document instead all derive the same keys from the password.
 
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
-import { deriveDocumentKey, memberKeys } from '../../protocol/documents/crypto/keys.ts'
+import {
+  deriveDocumentKey,
+  type MemberKeys,
+  memberKeys,
+} from '../../protocol/documents/crypto/keys.ts'
 import type { PasswordScope } from '../../protocol/documents/crypto/password.ts'
 import { CATALOGUE_SALT, documentId } from '../../protocol/documents/crypto/signatures.ts'
 import { type FeatureHost, loadCode } from '../core/index.ts'
 import { getReplacement, type Identity } from '../core/internals.ts'
 import type { DocumentAccess } from './access-types.ts'
 import type { DocumentUrl } from './document-url.ts'
-import { findSeed, saveSeed } from './password-seeds.ts'
+import { loadOrDeriveSeed, saveSeed } from './password-seeds.ts'
 
 /**
- * Derives a private document's id and keys from a label. Every device of the identity gets the same
- * result, even offline.
+ * Derives the access to a document that this identity creates. The label, such as `name notes`,
+ * determines its id, so every device of the identity finds the same document, even offline.
  */
-export async function privateAccess(host: FeatureHost, label: string): Promise<DocumentAccess> {
+export async function derivePrivateAccess(
+  host: FeatureHost,
+  label: string,
+): Promise<DocumentAccess> {
   // The catalogue, which lists the user's documents, has a fixed salt that the edge recognises.
   const salt = label === 'catalogue' ? CATALOGUE_SALT : await host.self.secret(label)
   const id = await documentId(host.suite.hash, host.self.bytes, salt)
-  const access = await urlAccess(host, { id })
+  const access = await deriveMemberAccess(host, { id })
 
+  // With `creation`, this client creates the document if it does not exist yet.
   return { ...access, creation: { salt, role: 'admin' } }
 }
 
-/** Derives this identity's keys for a document, and those of the URL's invitation if it has one. */
-export async function urlAccess(
+/** Derives the access to a document whose id we know, and the keys of an invitation to it. */
+export async function deriveMemberAccess(
   host: FeatureHost,
-  { id, seed }: DocumentUrl,
+  { id, seed: invitationSeed }: DocumentUrl,
 ): Promise<DocumentAccess> {
-  const former = await Promise.all(
-    getReplacement(host).former.map((identity) => deriveMemberKeys(host, id, identity)),
+  // If the user has replaced their identity, an earlier one may still be the member.
+  const formerIdentities = getReplacement(host).former
+  const formerKeys = await Promise.all(
+    formerIdentities.map((identity) => deriveMemberKeys(host, id, identity)),
   )
-  const self = await deriveMemberKeys(host, id)
+  const access = { id, self: await deriveMemberKeys(host, id), former: formerKeys }
 
-  if (seed === undefined) {
-    return { id, self, former }
+  if (invitationSeed === undefined) {
+    return access
   }
 
-  return { id, self, former, invitation: await memberKeys(host.suite, seed) }
+  return { ...access, invitation: await memberKeys(host.suite, invitationSeed) }
 }
 
-/** Derives the keys that an identity has in a document. The default is this client's identity. */
-export async function deriveMemberKeys(host: FeatureHost, id: Uint8Array, identity?: Identity) {
-  const self = identity ? getReplacement(host).selfAs(identity) : host.self
-  return memberKeys(host.suite, await self.secret(`member ${toBase64url(id)}`), {
-    id: self.bytes,
-    key: self.key,
-    published: async () => {
-      const users = await loadCode(() => import('../users/index.ts'))
-      return users.deriveUserSealingKeys(host, identity)
-    },
-  })
+/** Derives the keys that this client's identity, or another of the user's, has in a document. */
+export async function deriveMemberKeys(
+  host: FeatureHost,
+  id: Uint8Array,
+  otherIdentity?: Identity,
+): Promise<MemberKeys> {
+  const owner = otherIdentity ? getReplacement(host).selfAs(otherIdentity) : host.self
+  const memberSeed = await owner.secret(`member ${toBase64url(id)}`)
+
+  // An admin who adds the user without an invitation cannot know the keys from `memberSeed`, and
+  // encrypts for the key that the identity has published in the user directory instead.
+  const loadPublishedKeyPair = async () => {
+    const users = await loadCode(() => import('../users/index.ts'))
+    return users.deriveUserSealingKeys(host, otherIdentity)
+  }
+
+  // A member signs with its identity's own key.
+  const signer = { id: owner.bytes, key: owner.key, published: loadPublishedKeyPair }
+  return memberKeys(host.suite, memberSeed, signer)
 }
 
-/** Derives the id and the keys that all users of a password share. */
-export async function sharedAccess(
+/** Derives the access that all users of a password share, from `derivePasswordSeed`'s result. */
+export async function derivePasswordAccess(
   { suite }: FeatureHost,
-  seed: Uint8Array,
+  passwordSeed: Uint8Array,
 ): Promise<DocumentAccess> {
-  const [self, salt] = await Promise.all([
-    memberKeys(suite, seed),
-    deriveDocumentKey(suite, seed, 'salt'),
+  const [sharedKeys, salt] = await Promise.all([
+    memberKeys(suite, passwordSeed),
+    deriveDocumentKey(suite, passwordSeed, 'salt'),
   ])
 
   return {
-    id: await documentId(suite.hash, self.id, salt),
-    self,
+    id: await documentId(suite.hash, sharedKeys.id, salt),
+    self: sharedKeys,
     creation: { salt, role: 'write' },
   }
 }
 
-/** Resolves to the secret from which all users of a password derive the document's keys. */
+/** Stretches a password into a secret. That is slow on purpose, so the result is cached. */
 export async function derivePasswordSeed(
   { waypost, storage, suite, self, report }: FeatureHost,
   scope: PasswordScope,
   password: string,
 ): Promise<Uint8Array> {
   const store = { storage, suite, network: self.network }
-  const seed = await findSeed(waypost, store, { scope, password })
+  const seed = await loadOrDeriveSeed(waypost, store, { scope, password })
+
+  // This does nothing if the seed is stored already, or must not be stored.
   saveSeed(store, { scope, password }, seed).catch(report.failure('caching the key of a password'))
 
   return seed

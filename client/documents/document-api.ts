@@ -1,38 +1,32 @@
 // Builds the methods and properties of the object that `openDocument()` returns.
 //
 // The application can get that object before the client has started (early-handle.ts). It can edit
-// the Y.Doc (`doc`) at once, but calls that need the network wait for the `SyncEngine`.
+// the Y.Doc (`doc`) at once, but calls that need the network wait for the *engine*, the parts of
+// the running client that carry them out. The object's *lifetime* holds its listeners, and has the
+// signal that aborts when it closes.
 //
 // This file runs before the core has loaded, so it may use only those helpers from core/index.ts
 // that are bundled apart from the core. ARCHITECTURE.md lists them under "How a page starts".
 
 import { type CallOptions, type Handle, loadCode, type OpenHandle, within } from '../core/index.ts'
 import type { DocumentEvents, DocumentMembers, SharedDocument } from './api.ts'
-import type { OpenDocuments } from './open-documents.ts'
 import { type DocumentPresence, PRESENCE_EVENTS } from './presence.ts'
-import type { SyncedDocument } from './synced-document.ts'
+import type { SyncEngine } from './sync-engine.ts'
 
 export const DOCUMENT_EVENTS = ['status', 'members', ...PRESENCE_EVENTS] as const
 
+/** The lifetime adds the rest, such as `state`, `on` and `close`. */
 export type DocumentApi = Omit<SharedDocument, keyof Handle>
 
-/** The parts of a running client that carry out the calls on one document. */
-export interface SyncEngine {
-  /** Keeps the Y.Doc in sync with this device's storage, the edge and peers. */
-  readonly synced: SyncedDocument
-  /** Tracks everything that this client has open. */
-  readonly registry: OpenDocuments
-}
-
-/** What a handle shows, and where its calls go. */
-export interface HandleSource
+/** What the object shows, and where its calls go. */
+export interface DocumentSource
   extends Pick<SharedDocument, 'id' | 'doc' | 'url' | 'role' | 'saved'> {
   readonly presence: DocumentPresence
   /** This is a promise until the client has started and opened the document. */
   readonly engine: SyncEngine | Promise<SyncEngine>
 }
 
-type DocumentHandle = OpenHandle<DocumentEvents>
+type Lifetime = OpenHandle<DocumentEvents>
 
 /** Runs the call named `what` as soon as there is an engine, and passes the options on to it. */
 type RunCall = <Options extends CallOptions, Result>(
@@ -45,7 +39,7 @@ const NO_PEERS = [] as const
 
 const loadAttachments = () => loadCode(() => import('./attachments.ts'))
 
-export function createDocumentApi(source: HandleSource, handle: DocumentHandle): DocumentApi {
+export function createDocumentApi(source: DocumentSource, lifetime: Lifetime): DocumentApi {
   const { id, doc, url, presence } = source
 
   const run: RunCall = async (what, options, call) => {
@@ -54,15 +48,17 @@ export function createDocumentApi(source: HandleSource, handle: DocumentHandle):
       return call(engine, options)
     }
 
-    const limits = { timeoutMs: options?.timeoutMs, signal: options?.signal, closed: handle.signal }
-    return call(await within(what, limits, () => engine), options)
+    // The wait for the engine and the call itself each get the full `timeoutMs`.
+    const limits = { timeoutMs: options?.timeoutMs, signal: options?.signal, closed: lifetime.signal }
+    const startedEngine = await within(what, limits, () => engine)
+    return call(startedEngine, options)
   }
 
-  // Most calls are also aborted when the handle closes.
-  const runGuarded: RunCall = (what, options, call) =>
-    handle.guard(what, options, (guarded) => run(what, guarded, call))
+  // Most calls are also aborted when the document is closed. `guard` adds that to their `signal`.
+  const runAbortable: RunCall = (what, options, call) =>
+    lifetime.guard(what, options, (abortableOptions) => run(what, abortableOptions, call))
 
-  forwardPresenceEvents(presence, handle)
+  forwardPresenceEvents(presence, lifetime)
 
   return {
     id,
@@ -75,7 +71,7 @@ export function createDocumentApi(source: HandleSource, handle: DocumentHandle):
       return source.saved
     },
     get peers() {
-      return handle.signal.aborted ? NO_PEERS : presence.peers
+      return lifetime.signal.aborted ? NO_PEERS : presence.peers
     },
     get self() {
       return presence.self
@@ -84,88 +80,82 @@ export function createDocumentApi(source: HandleSource, handle: DocumentHandle):
       return presence.ownPresence
     },
     updatePresence(changes) {
-      handle.signal.throwIfAborted()
+      lifetime.signal.throwIfAborted()
       presence.update(changes)
     },
-    members: createMemberCalls(source, runGuarded),
+    members: createMemberCalls(source, runAbortable),
     versionAt: (date, options) =>
-      runGuarded('versionAt', options, ({ synced }, guarded) => synced.versionAt(date, guarded)),
+      runAbortable('versionAt', options, ({ document }, abortableOptions) => document.versionAt(date, abortableOptions)),
     restore: (version, options) =>
-      runGuarded('restore', options, ({ synced }, guarded) => synced.restore(version, guarded)),
-    ...createAttachmentCalls(runGuarded),
-    ...createUnguardedCalls(run, handle),
+      runAbortable('restore', options, ({ document }, abortableOptions) => document.restore(version, abortableOptions)),
+    ...createAttachmentCalls(runAbortable),
+    ...createCallsThatSurviveClosing(run, lifetime),
   }
 }
 
-function forwardPresenceEvents({ events }: DocumentPresence, handle: DocumentHandle): void {
+function forwardPresenceEvents({ events }: DocumentPresence, lifetime: Lifetime): void {
   for (const event of ['join', 'leave', 'update'] as const) {
-    handle.addCleanup(events.add(event, (peer) => handle.listeners.emit(event, peer)))
+    lifetime.addCleanup(events.add(event, (peer) => lifetime.listeners.emit(event, peer)))
   }
 
-  handle.addCleanup(
-    events.add('presence', (presence) => handle.listeners.emit('presence', presence)),
+  lifetime.addCleanup(
+    events.add('presence', (presence) => lifetime.listeners.emit('presence', presence)),
   )
 }
 
-function createMemberCalls(source: HandleSource, runGuarded: RunCall): DocumentMembers {
+function createMemberCalls(source: DocumentSource, runAbortable: RunCall): DocumentMembers {
   return {
-    list: () => (source.engine instanceof Promise ? [] : source.engine.synced.members.list()),
+    list: () => (source.engine instanceof Promise ? [] : source.engine.document.members.list()),
     add: (who, role, options) =>
-      runGuarded('add', options, ({ synced }, guarded) => synced.members.add(who, role, guarded)),
+      runAbortable('add', options, ({ document }, abortableOptions) => document.members.add(who, role, abortableOptions)),
     invite: (role, options) =>
-      runGuarded('invite', options, ({ synced }, guarded) => synced.members.invite(role, guarded)),
+      runAbortable('invite', options, ({ document }, abortableOptions) => document.members.invite(role, abortableOptions)),
     remove: (who, options) =>
-      runGuarded('remove', options, ({ synced }, guarded) => synced.members.remove(who, guarded)),
+      runAbortable('remove', options, ({ document }, abortableOptions) => document.members.remove(who, abortableOptions)),
   }
 }
 
-function createAttachmentCalls(runGuarded: RunCall): Pick<DocumentApi, 'attach' | 'detach'> {
+function createAttachmentCalls(runAbortable: RunCall): Pick<DocumentApi, 'attach' | 'detach'> {
   return {
     attach: (file, options) =>
-      runGuarded('attach', options, async ({ synced, registry }, guarded) => {
+      runAbortable('attach', options, async ({ document, registry }, abortableOptions) => {
         const { upload, attachReference, toOwningDocument } = await loadAttachments()
         const { waypost } = registry.host
 
         return file instanceof Blob
-          ? upload(waypost, file, guarded, toOwningDocument(synced))
-          : attachReference(waypost, file, guarded, toOwningDocument(synced))
+          ? upload(waypost, file, abortableOptions, toOwningDocument(document))
+          : attachReference(waypost, file, abortableOptions, toOwningDocument(document))
       }),
     detach: (attachment, options) =>
-      runGuarded('detach', options, async ({ synced, registry }, guarded) => {
+      runAbortable('detach', options, async ({ document, registry }, abortableOptions) => {
         const { remove, toOwningDocument } = await loadAttachments()
-        return remove(registry.host.waypost, attachment, guarded, toOwningDocument(synced))
+        return remove(registry.host.waypost, attachment, abortableOptions, toOwningDocument(document))
       }),
   }
 }
 
 /**
- * Closing the handle does not abort these calls. A pending `sync()` should still succeed while
- * `close()` uploads the last edits, and `delete()` and `discardUnsent()` close the handle
+ * Closing does not abort these calls. A pending `sync()` should still succeed while
+ * `close()` uploads the last edits, and `delete()` and `discardUnsent()` close the document
  * themselves.
  */
-function createUnguardedCalls(
+function createCallsThatSurviveClosing(
   run: RunCall,
-  handle: DocumentHandle,
+  lifetime: Lifetime,
 ): Pick<DocumentApi, 'sync' | 'delete' | 'discardUnsent'> {
   return {
     sync: (options) =>
-      run('sync', options, async ({ synced }) => {
-        handle.signal.throwIfAborted()
-        await synced.sync(options)
+      run('sync', options, async ({ document }) => {
+        lifetime.signal.throwIfAborted()
+        await document.sync(options)
       }),
     delete: (options) =>
-      run('delete', options, async ({ synced, registry }) => {
-        handle.signal.throwIfAborted()
-        await synced.delete(options)
-        await registry.waitForErasures()
+      run('delete', options, async ({ document, registry }) => {
+        lifetime.signal.throwIfAborted()
+        await document.delete(options)
+        await registry.erasures.finished()
       }),
     discardUnsent: () =>
-      run('discardUnsent', {}, ({ synced, registry }) => registry.discardUnsent(synced)),
+      run('discardUnsent', {}, ({ document, registry }) => registry.discardUnsent(document)),
   }
 }
-
-/**
- * The engine behind each handle that a running client has opened. A handle from before the client
- * started opens such a second handle, and looks up its engine here.
- */
-export const enginesByHandle = new WeakMap<DocumentApi, SyncEngine>()

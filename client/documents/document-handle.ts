@@ -1,25 +1,20 @@
 // Connects an open document (synced-document.ts) to its *handles*, the objects that
-// `openDocument()` returns. Each call gets its own handle, and all of them share one `Resource`,
-// which holds their common state. opening.ts calls these functions.
+// `openDocument()` returns. They all share one `Resource`, which holds their state.
 //
-// A Y.Doc cannot refuse an edit, so closing needs more care than elsewhere. When a document closes
-// by itself, for example because the user's login has ended, an editor is usually still attached to
-// it. Its edits are therefore saved on the device until the application calls `close()`. An edit
-// after that call is lost, and is reported as an uncaught error.
+// A Y.Doc cannot refuse an edit, so a document closes in two stages:
+//
+// 1. It stops syncing, for example because the user's login has ended, and the handles' `state`
+//    becomes `closed`. An editor is usually still attached, so edits are still saved on the device.
+// 2. The resource ends, normally when the application has called `close()` on the last handle.
+//    Nothing is saved after that, and a later edit is reported as an uncaught error.
 
-import type { Transaction } from 'yjs'
 import type { OpenHandle, Resource, Room } from '../core/index.ts'
 import { delayClose } from '../core/internals.ts'
 import type { DocumentEvents, SharedDocument } from './api.ts'
-import {
-  createDocumentApi,
-  type DocumentApi,
-  enginesByHandle,
-  type HandleSource,
-  type SyncEngine,
-} from './document-api.ts'
+import { createDocumentApi, type DocumentApi, type DocumentSource } from './document-api.ts'
 import type { OpenDocuments } from './open-documents.ts'
 import { reportUncaught } from './problems.ts'
+import { enginesByApi, type SyncEngine } from './sync-engine.ts'
 import type { SyncedDocument } from './synced-document.ts'
 
 /** The document that most recently used each Y.Doc. */
@@ -40,116 +35,71 @@ export function connectHandles(
   document.markOpenedByApplication()
   documentsByDoc.set(doc, document)
 
-  const updateState = () => {
-    // Once the device's copy of the document is erased or discarded, no more edits can be saved. So
-    // we end the handles at once, instead of waiting for the application to call `close()`.
-    if (document.isErased || document.problem === 'discarded') {
-      resource.end(document.error)
-      return
-    }
+  document.on('status', () => mirrorState(resource, document))
+  mirrorState(resource, document)
+  doc.once('destroy', () => void resource.end())
 
-    if (document.hasEnded) {
-      resource.setState('closed', document.error)
-    } else if (document.synced) {
-      resource.setState('connected', document.error)
-    } else {
-      const hasConnectedBefore = resource.state !== 'connecting'
-      resource.setState(hasConnectedBefore ? 'reconnecting' : 'connecting', document.error)
+  const onSavingStopped = () => {
+    if (ownsDoc) {
+      reportNextEdit(resource, document)
     }
   }
+  resource.onEnd = () => document.close(onSavingStopped)
 
-  const reportLateEdit = (
-    _update: unknown,
-    _origin: unknown,
-    _doc: unknown,
-    { local }: Transaction,
-  ) => {
+  // All callers may have given up while the document was being opened. The resource has then ended
+  // before it had `onEnd`, so we call that ourselves.
+  const hasResourceEnded = resource.closed.aborted
+  if (hasResourceEnded) {
+    void resource.onEnd()
+  }
+}
+
+function mirrorState(resource: Resource<DocumentEvents>, document: SyncedDocument): void {
+  const { error, hasEnded: hasStoppedSyncing, synced: isSynced } = document
+
+  // Once the device's copy is erased or discarded, no more edits can be saved. So we skip to the
+  // second stage, instead of waiting for the application to call `close()`.
+  if (document.isErased || document.problem === 'discarded') {
+    resource.end(error)
+  } else if (hasStoppedSyncing) {
+    resource.setState('closed', error)
+  } else if (isSynced) {
+    resource.setState('connected', error)
+  } else {
+    const hasConnectedBefore = resource.state !== 'connecting'
+    resource.setState(hasConnectedBefore ? 'reconnecting' : 'connecting', error)
+  }
+}
+
+/** Reports the first edit that the user makes after we have stopped saving the Y.Doc. */
+function reportNextEdit(resource: Resource<DocumentEvents>, document: SyncedDocument): void {
+  const { doc } = document
+
+  doc.on('update', function onUpdate(_update, _origin, _doc, { local }) {
     if (!local) {
       return
     }
 
-    doc.off('update', reportLateEdit)
+    doc.off('update', onUpdate)
 
     // The edit is not lost if the application has reopened the document with this Y.Doc.
     if (documentsByDoc.get(doc) === document) {
       reportUncaught(resource.closedError())
     }
-  }
-
-  document.on('status', updateState)
-  updateState()
-  doc.once('destroy', () => void resource.end())
-
-  // This runs when the last handle has closed. From then on, nothing saves the Y.Doc's edits.
-  resource.onEnd = () =>
-    document.close(() => {
-      if (ownsDoc) {
-        doc.on('update', reportLateEdit)
-      }
-    })
-
-  // All callers may have given up while the document was being opened. The resource has then ended
-  // before it had `onEnd`, so we call that ourselves.
-  if (resource.closed.aborted) {
-    void resource.onEnd()
-  }
+  })
 }
 
 /**
- * Closes the handle when the application closes the room, and throws if the room is closed already.
- * If the room fails instead, an editor may still be attached, so the document keeps saving.
+ * Builds the document's own part of one handle. The core then adds `state`, `on` and `close` to the
+ * same object, which makes it a `SharedDocument`. `lifetime` holds that handle's listeners.
  */
-export function closeWithRoom(handle: SharedDocument, room: Room): void {
-  const release = handle.close
-  if (room.signal.aborted) {
-    void release()
-    throw room.signal.reason
-  }
-
-  const onRoomClosed = () => {
-    if (room.error === undefined) {
-      delayClose(room, release())
-    }
-  }
-  room.signal.addEventListener('abort', onRoomClosed)
-
-  const close = () => {
-    room.signal.removeEventListener('abort', onRoomClosed)
-    return release()
-  }
-  Object.assign(handle, { close })
-}
-
-/**
- * Wraps the handle's `close()`, so that it rejects if edits were lost. Only the application's own
- * call does that. When the client closes a handle by itself, nobody could catch the error, so such
- * a loss is reported by `waypost.close()` instead.
- */
-export function reportLossOnClose(
-  documents: OpenDocuments,
-  handle: SharedDocument,
-): SharedDocument {
-  const release = handle.close
-  const close = async () => {
-    await release()
-
-    const loss = documents.takeLoss(handle.id)
-    if (loss !== undefined) {
-      throw loss
-    }
-  }
-
-  return Object.assign(handle, { close, [Symbol.asyncDispose]: close })
-}
-
-/** Builds the methods of one handle on a document that the client has opened. */
 export function createHandleApi(
   engine: SyncEngine,
-  handle: OpenHandle<DocumentEvents>,
+  lifetime: OpenHandle<DocumentEvents>,
 ): DocumentApi {
-  const document = engine.synced
+  const { document } = engine
   const { id, doc, url, presence } = document
-  const source: HandleSource = {
+  const source: DocumentSource = {
     id,
     doc,
     url,
@@ -163,12 +113,59 @@ export function createHandleApi(
     },
   }
 
-  const api = createDocumentApi(source, handle)
-  enginesByHandle.set(api, engine)
-  handle.addCleanup(
-    document.on('status', () => handle.listeners.emit('status', api as SharedDocument)),
-  )
-  handle.addCleanup(document.on('members', (members) => handle.listeners.emit('members', members)))
+  const api = createDocumentApi(source, lifetime)
+  enginesByApi.set(api, engine) // For a handle from before the client started, which mirrors ours.
+
+  const { listeners } = lifetime
+  lifetime.addCleanup(document.on('status', () => listeners.emit('status', api as SharedDocument)))
+  lifetime.addCleanup(document.on('members', (members) => listeners.emit('members', members)))
 
   return api
+}
+
+/**
+ * Gives a handle the `close()` that the application calls, which rejects if edits were lost. If the
+ * handle was opened through a room, it also closes with that room.
+ */
+export function completeHandle(
+  documents: OpenDocuments,
+  handle: SharedDocument,
+  room: Room | undefined,
+): SharedDocument {
+  // When we close a handle by ourselves, nobody could catch an error. We then use this plain
+  // version, and `waypost.close()` reports the loss later.
+  const closeQuietly = handle.close
+  const stopFollowingRoom = room && closeWithRoom(room, closeQuietly)
+
+  const close = async () => {
+    stopFollowingRoom?.()
+    await closeQuietly()
+
+    const loss = documents.unsavedEdits.take(handle.id)
+    if (loss !== undefined) {
+      throw loss
+    }
+  }
+
+  return Object.assign(handle, { close, [Symbol.asyncDispose]: close })
+}
+
+/** Throws if the room is closed already. Returns a function that stops following the room. */
+function closeWithRoom(room: Room, closeHandle: () => Promise<void>): () => void {
+  if (room.signal.aborted) {
+    void closeHandle()
+    throw room.signal.reason
+  }
+
+  const onRoomClosed = () => {
+    // If the room has failed, an editor may still be attached, so the document keeps saving.
+    const wasClosedByApplication = room.error === undefined
+    if (wasClosedByApplication) {
+      const closing = closeHandle()
+      delayClose(room, closing) // `room.close()` resolves only once the document has closed too.
+    }
+  }
+
+  room.signal.addEventListener('abort', onRoomClosed)
+  return () => room.signal.removeEventListener('abort', onRoomClosed)
 }

@@ -1,50 +1,37 @@
-// Implements `listDocuments()`, `watchDocuments()` and `dismissDocument()`, by turning the user's
-// catalogue (catalogue.ts) into the list that the application sees.
+// Turns the user's catalogue into the list of documents that the application sees. calls.ts checks
+// the arguments of the public functions, and then calls those of the same name here.
 //
-// The *catalogue* is a private document with an *item* for each document that the user has opened.
-// A *share* is the notice that our user gets when someone else adds it to a document.
+// The *catalogue* is a private document with an *item* for each document in the list. A *share* is
+// the notice that someone has added the user to a document, and is listed until the user opens it.
 
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { SerialQueue } from '../../protocol/core/base/promises.ts'
 import type { ListedDocument, ListListener } from './api.ts'
-import {
-  Catalogue,
-  type CatalogueContents,
-  type CatalogueItem,
-  readStoredCatalogue,
-  syncCatalogue,
-} from './catalogue.ts'
+import { Catalogue, type CatalogueContents, readStoredCatalogue, syncCatalogue } from './catalogue.ts'
+import { type CatalogueItem, displayName } from './catalogue-items.ts'
 import { formatUrl, parseId } from './document-url.ts'
 import type { OpenDocuments } from './open-documents.ts'
 import { reportUncaught } from './problems.ts'
-import { deleteShare } from './shares.ts'
+import { deleteShare, type ReceivedShare } from './shares.ts'
 
 /**
  * Syncs the catalogue and lists it. If the edge is unreachable, the list comes from this device's
  * copy of the catalogue.
  */
-export async function listCatalogue(
+export async function listDocuments(
   documents: OpenDocuments,
   edgeWaitMs: number,
   { deleted = false } = {},
 ): Promise<ListedDocument[]> {
   const contents = await syncCatalogue(documents, edgeWaitMs)
-  if (!deleted) {
-    return toList(contents)
-  }
-
-  const items = contents.recentlyDeleted
-  return toList({ items, unopened: [] }).map((listed) => ({
-    ...listed,
-    deletedAt: new Date(items.get(listed.id)?.deletedAtMs ?? 0),
-  }))
+  return deleted ? toDeletedList(contents) : toList(contents)
 }
 
 /**
  * Removes an unopened document from the list by deleting its shares. A document that has an item in
  * the catalogue would stay listed regardless, so this throws if this device's copy has one.
  */
-export async function dismissShare(documents: OpenDocuments, id: string): Promise<void> {
+export async function dismissDocument(documents: OpenDocuments, id: string): Promise<void> {
   const { items } = await readStoredCatalogue(documents)
   const item = items.get(id)
   if (item !== undefined && !item.isUnlisted) {
@@ -60,13 +47,13 @@ export async function dismissShare(documents: OpenDocuments, id: string): Promis
  * Keeps the catalogue connected until the signal aborts, and calls the listener whenever the list
  * or its error has changed.
  */
-export async function watchCatalogue(
+export async function watchDocuments(
   documents: OpenDocuments,
   signal: AbortSignal,
   listener: ListListener,
 ) {
   const catalogue = await Catalogue.load(documents)
-  const document = await documents.connect(catalogue.access, catalogue.replica, { signal })
+  const connection = await documents.connect(catalogue.access, catalogue.replica, { signal })
 
   const queue = new SerialQueue()
   let isQueued = false
@@ -80,10 +67,11 @@ export async function watchCatalogue(
       return
     }
 
-    let { error } = document
+    let { error } = connection
     try {
+      // Opening a document only stores a note on the device, which must get into the catalogue.
       await catalogue.mergeNotes()
-      list = toList(await catalogue.read(document))
+      list = toList(await catalogue.refresh(connection))
     } catch (cause) {
       error = new WaypostError('storage-failed', 'the list of documents could not be read', {
         cause,
@@ -106,11 +94,10 @@ export async function watchCatalogue(
     isQueued = true
   }
 
-  // The list depends on the shares in the inbox, on the catalogue itself, and on the notes of
-  // recently opened documents that have not been merged into the catalogue yet.
+  // The list depends on the shares in the inbox, on the catalogue itself, and on the notes.
   catalogue.inbox.setListener(queueUpdate)
-  document.doc.on('update', queueUpdate)
-  document.on('status', queueUpdate)
+  connection.doc.on('update', queueUpdate)
+  connection.on('status', queueUpdate)
   const stopWatchingNotes = documents.notes.onStored(queueUpdate)
   queueUpdate()
 
@@ -119,34 +106,50 @@ export async function watchCatalogue(
   }
 
   stopWatchingNotes()
-  await document.close()
+  await connection.close()
 }
 
 /**
  * The shares come first, newest first, and then the other documents, most recently opened first.
  */
-function toList({
-  items,
-  unopened,
-}: Pick<CatalogueContents, 'items' | 'unopened'>): ListedDocument[] {
-  const shared = unopened.toReversed().map((share) => toListed(share.document, share))
-  const opened = [...items]
-    .filter(([, item]) => !item.isUnlisted)
-    .sort(([, a], [, b]) => b.openedAtMs - a.openedAtMs)
-    .map(([id, item]) => toListed(id, item))
+function toList({ items, pendingShares }: CatalogueContents): ListedDocument[] {
+  const shared = [...pendingShares.values()].reverse().map(describeShare)
+  const others = sortVisible(items).map(([id, item]) => describeItem(id, item))
 
-  return [...shared, ...opened]
+  return [...shared, ...others]
 }
 
-function toListed(id: string, item: Partial<CatalogueItem>): ListedDocument {
-  const { name, invitedTo, room, sharedBy, bytes = 0, openedAtMs, isUnopened } = item
+function toDeletedList({ recentlyDeleted }: CatalogueContents): ListedDocument[] {
+  return sortVisible(recentlyDeleted).map(([id, item]) => ({
+    ...describeItem(id, item),
+    deletedAt: new Date(item.deletedAtMs as number), // Without a date, it would not be recent.
+  }))
+}
+
+function sortVisible(itemsById: ReadonlyMap<string, CatalogueItem>): [string, CatalogueItem][] {
+  return [...itemsById]
+    .filter(([, item]) => !item.isUnlisted)
+    .sort(([, a], [, b]) => b.openedAtMs - a.openedAtMs)
+}
+
+function describeShare({ document: id, name, sharedBy }: ReceivedShare): ListedDocument {
+  const url = formatUrl({ id: parseId(id) })
+  return { id, url, name, sharedBy, bytes: 0, openedAt: undefined }
+}
+
+function describeItem(id: string, item: CatalogueItem): ListedDocument {
+  // An item lacks the fields of an opening if it only records, for example, a deletion.
+  const { room, sharedBy, bytes = 0, openedAtMs } = item
+
+  // When the user's identity is replaced, its pending shares become items that are `isUnopened`.
+  const wasOpened = openedAtMs !== undefined && !item.isUnopened
   const listed = {
     id,
     url: formatUrl({ id: parseId(id), room }),
-    name: name ?? invitedTo ?? room,
+    name: displayName(item) ?? room,
     sharedBy,
     bytes,
-    openedAt: openedAtMs === undefined || isUnopened ? undefined : new Date(openedAtMs),
+    openedAt: wasOpened ? new Date(openedAtMs) : undefined,
   }
 
   return room === undefined ? listed : { ...listed, room }

@@ -29,7 +29,7 @@ export interface DocumentUrl {
   readonly room?: string | undefined
 }
 
-/** Turns a document's id from text into bytes. */
+/** Turns an id that we have encoded ourselves back into bytes. Use `parseUrl` for user input. */
 export function parseId(id: string): Uint8Array {
   return fromBase64url(id) ?? NO_BYTES
 }
@@ -62,10 +62,11 @@ export function parseUrl(text: string): DocumentUrl | undefined {
 
   const [code = '', roomCode = ''] = payload?.trim().split('.') ?? []
   const bytes = fromBase64url(code)
+  const roomBytes = fromBase64url(roomCode)
 
   // An id alone names a document. Anything longer is an invitation.
-  if (bytes?.length === SIZES.hash) {
-    const room = new TextDecoder().decode(fromBase64url(roomCode))
+  if (bytes?.length === SIZES.hash && roomBytes !== undefined) {
+    const room = new TextDecoder().decode(roomBytes)
     return room === '' ? { id: bytes } : { id: bytes, room }
   }
 

@@ -1,80 +1,35 @@
 // An *early document* is one that a page has opened from its storage before the client has started,
-// so that the user can see and edit it at once. early-documents.ts creates it, and early-handle.ts
-// shows it to the application.
+// so that the user can see and edit it at once. It stores those edits on the device.
 //
-// It stores the user's edits until the client is ready to take over its Y.Doc, its stored log and
-// its presence. The client calls `keepOpen`, `moveTo` and `handOver`, in that order. If it is
-// refused or the user signs out first, `end` is called instead.
-//
-// Nothing is verified here, because the device stores only what it has verified.
-//
-// A *replica* connects a Y.Doc to this device's storage, to the edge and to peers. A Y.Doc has
-// *diverged* if it contains edits that will never be saved.
+// When the client has started, it opens the same document in the ordinary way. That *successor*
+// takes over our Y.Doc, our stored copy and our presence. If the client is refused, or the user
+// signs out first, there is no successor, and we end.
 
-import * as Y from 'yjs'
-import { toBase64url } from '../../protocol/core/base/encoding.ts'
+import type { Doc } from 'yjs'
 import type { WaypostError } from '../../protocol/core/base/errors.ts'
 import { Listeners, OpenHandle } from '../core/index.ts'
 import type { EarlyStorage, SharedState } from '../core/internals.ts'
 import type { DocumentEvents, Role, SharedDocument } from './api.ts'
-import { DeviceLog, type DeviceLogOptions, TAB_ID_BYTES } from './device-log.ts'
+import type { DeviceLog, DeviceLogOptions } from './device-log.ts'
 import { diverged, openDiscardChannel } from './divergence.ts'
+import type { StoredContent } from './early-content.ts'
 import { DocumentPresence } from './presence.ts'
 import { isVoluntarySignOut, problemError, unsavedEditsError } from './problems.ts'
-import { applyUpdates } from './updates.ts'
-
-export interface StoredContent {
-  readonly id: string
-  readonly role: Role
-  readonly doc: Y.Doc
-  readonly device: DeviceLog
-  readonly roster: readonly Uint8Array[]
-}
-
-/** Resolves to undefined unless the device has content, and was a member at its last sync. */
-export async function readContent(
-  { storage, suite }: EarlyStorage,
-  id: string,
-): Promise<StoredContent | undefined> {
-  const device = new DeviceLog({
-    storage,
-    name: id,
-    tab: toBase64url(suite.random(TAB_ID_BYTES)),
-    isServerCopy: false,
-    isRosterOnly: false,
-    freeStorage: async () => false, // Until the client runs, we delete nothing to make space.
-  })
-
-  const { roster, updates } = await device.load()
-  const { role } = device
-  if (role === undefined || updates.length === 0) {
-    return undefined
-  }
-
-  const doc = new Y.Doc()
-  try {
-    applyUpdates(doc, updates)
-  } catch {
-    return undefined // A harmful update has damaged the Y.Doc. Only a replica can repair that.
-  }
-
-  return { id, role, doc, device, roster }
-}
 
 type EarlyState =
-  /** We store the edits. */
+  /** We store the edits, even while the successor is loading. */
   | 'open'
-  /** The client has taken over, and stores them from now on. */
+  /** The successor stores them. */
   | 'handed-over'
-  /** The client will not take over, and nobody stores them. */
+  /** Nobody stores them. */
   | 'ended'
 
 export class EarlyDocument {
   readonly id: string
   readonly role: Role
-  readonly doc: Y.Doc
+  readonly doc: Doc
   readonly presence = new DocumentPresence()
-  readonly device: DeviceLog
+  readonly storedCopy: DeviceLog
   readonly roster: readonly Uint8Array[]
   readonly events = new Listeners<{ change(): void }>('early document', ['change'])
   readonly #storage: EarlyStorage
@@ -82,22 +37,26 @@ export class EarlyDocument {
   readonly #discardChannel: BroadcastChannel | undefined
   #state: EarlyState = 'open'
   #referenceCount = 0
-  /** The ordinary document that the running client opens, and that takes over from this one. */
-  #clientDocument: SharedState<DocumentEvents> | undefined
-  /** A handle of our own on that document, which keeps it open (see `keepOpen`). */
-  #placeholder: OpenHandle<DocumentEvents> | undefined
-  #error: WaypostError | undefined
+  #successor: SharedState<DocumentEvents> | undefined
+  /** Keeps the successor open until our last reference is released. */
+  #successorHandle: OpenHandle<DocumentEvents> | undefined
+  /** Why edits cannot be saved at the moment. This may clear again. */
+  #saveError: WaypostError | undefined
+  #endReason: WaypostError | undefined
+  #isDiscarded = false
 
-  constructor(storage: EarlyStorage, { id, role, doc, device, roster }: StoredContent) {
+  constructor(storage: EarlyStorage, { id, role, doc, storedCopy, roster }: StoredContent) {
     this.id = id
     this.role = role
     this.doc = doc
-    this.device = device
+    this.storedCopy = storedCopy
     this.roster = roster
     this.#storage = storage
 
     doc.on('update', this.#storeEdit)
-    device.setCommitListener(() => this.#updateStatus())
+    storedCopy.setCommitListener(() => this.#updateStatus())
+
+    // The storage ends if the user signs out in any tab, or if the browser evicts it.
     void storage.ended.then((error) => this.end(error))
     this.#discardChannel = openDiscardChannel(storage.network, storage.identityId, id)
     this.#discardChannel?.addEventListener('message', () => this.#discard())
@@ -111,34 +70,89 @@ export class EarlyDocument {
     return this.#storage.identityId
   }
 
+  get error(): WaypostError | undefined {
+    return this.#endReason ?? this.#saveError
+  }
+
   /** The safest place that all edits have reached. */
   get saved(): SharedDocument['saved'] {
-    if (diverged.has(this.doc) || this.#error?.reason === 'storage-evicted') {
+    if (diverged.has(this.doc) || this.#endReason?.reason === 'storage-evicted') {
       return 'memory'
     }
 
-    if (this.device.pending.size === 0) {
+    // A stored edit is pending until the edge confirms it, which may have been on an earlier visit.
+    if (this.storedCopy.pending.size === 0) {
       return 'edge'
     }
 
-    return this.device.isStored ? 'device' : 'memory'
+    return this.storedCopy.isStored ? 'device' : 'memory'
   }
 
-  get error(): WaypostError | undefined {
-    return this.#error
+  // ---- storing edits ----------------------------------------------------------------------------
+
+  readonly #storeEdit = (update: Uint8Array): void => {
+    // A Y.Doc cannot refuse a reader's edit. We mark it as `diverged`, so that it is never saved.
+    if (this.role === 'read') {
+      diverged.add(this.doc)
+    } else {
+      this.storedCopy.addPending(update)
+    }
+
+    this.#updateStatus()
   }
 
-  /** The error with which the client's document has closed, if it has. */
-  get closedError(): WaypostError | undefined {
-    return this.#clientDocument?.state === 'closed' ? this.#clientDocument.error : undefined
+  #updateStatus(): void {
+    const code = this.#saveErrorCode
+    if (this.#state === 'open' && code !== this.#saveError?.code) {
+      this.#saveError = code === undefined ? undefined : problemError(code, this.storedCopy.failure)
+    }
+
+    this.events.emit('change')
   }
 
-  /** True if the client's document has taken over and then closed, so that nobody stores edits. */
-  get isAbandoned(): boolean {
-    return this.#state === 'handed-over' && this.#clientDocument?.released !== undefined
+  get #saveErrorCode(): 'storage-failed' | 'read-only' | undefined {
+    if (this.storedCopy.hasFailed) {
+      return 'storage-failed'
+    }
+
+    return diverged.has(this.doc) ? 'read-only' : undefined
   }
 
-  /** Adds a reference, for a handle or a replica that is loading. Call `release()` to drop it. */
+  // ---- the handover, in the order of its steps --------------------------------------------------
+
+  /**
+   * A document shuts down when its last handle closes, and the application's handles move to the
+   * successor only later. We therefore open a handle on it, which counts in their place.
+   */
+  setSuccessor(successor: SharedState<DocumentEvents>): void {
+    this.#successor = successor
+    this.#successorHandle = new OpenHandle(successor)
+  }
+
+  /** Switches to the client's connection to the storage, and closes ours. */
+  async useClientStorage(client: Pick<DeviceLogOptions, 'storage' | 'freeStorage'>): Promise<void> {
+    await this.storedCopy.moveTo(client)
+    await this.#storage.close()
+  }
+
+  /** The successor must start listening to the Y.Doc synchronously, or edits would be lost. */
+  handOver(): void {
+    this.#stopStoring('handed-over')
+  }
+
+  /** Why the successor has stopped syncing, if it has. It may still be storing edits. */
+  get successorError(): WaypostError | undefined {
+    return this.#successor?.state === 'closed' ? this.#successor.error : undefined
+  }
+
+  /** True if the successor has taken over and then shut down, so that nobody stores edits. */
+  get hasSuccessorShutDown(): boolean {
+    return this.#state === 'handed-over' && this.#successor?.released !== undefined
+  }
+
+  // ---- ending -----------------------------------------------------------------------------------
+
+  /** Adds a reference, for a handle or for the successor while it loads. */
   retain(): this {
     this.#referenceCount++
     return this
@@ -147,62 +161,47 @@ export class EarlyDocument {
   /** Drops a reference. Rejects if it was the last one, and an edit exists only in memory. */
   async release(): Promise<void> {
     this.#referenceCount--
+    return this.#referenceCount > 0 ? this.storedCopy.commit() : this.#closeLastReference()
+  }
 
-    if (this.#referenceCount > 0) {
-      return this.device.commit()
-    }
-
-    // This was the last one. After a handover, the client's document looks after the edits.
+  async #closeLastReference(): Promise<void> {
     if (this.#state === 'handed-over') {
-      return this.#placeholder?.close()
+      return this.#successorHandle?.close()
     }
 
-    await Promise.all([this.end(), this.#placeholder?.close()])
-    await this.device.commit()
+    await Promise.all([this.end(), this.#successorHandle?.close()])
+
+    // If we had ended before, `end()` has not waited for the commit of that earlier call. This one
+    // does. It never rejects, and leaves `saved` at `memory` if the edits could not be stored.
+    await this.storedCopy.commit()
 
     // Edits that the user has given up, by discarding them or by signing out, are no loss.
-    const isGivenUp = this.device.isFrozen || isVoluntarySignOut(this.#error)
+    const isGivenUp = this.#isDiscarded || isVoluntarySignOut(this.#endReason)
     if (this.saved === 'memory' && !isGivenUp) {
-      throw unsavedEditsError(this.#error)
+      throw unsavedEditsError(this.error)
     }
-  }
-
-  /**
-   * Keeps the client's document open until our last reference is released. A document shuts down
-   * when its last handle closes, and the handles that the application got from us move over to it
-   * only later. We therefore open a placeholder handle, which counts in their place.
-   */
-  keepOpen(document: SharedState<DocumentEvents>): void {
-    this.#clientDocument = document
-    this.#placeholder = new OpenHandle(document)
-  }
-
-  /** Switches to the client's storage connection and closes ours, while the replica is loading. */
-  async moveTo(client: Pick<DeviceLogOptions, 'storage' | 'freeStorage'>): Promise<void> {
-    await this.device.moveTo(client)
-    await this.#storage.close()
-  }
-
-  /**
-   * Stops storing edits. The replica must start listening synchronously, or edits would be lost.
-   */
-  handOver(): void {
-    this.#stop('handed-over')
   }
 
   /** Stores the edits so far, and no later ones. */
-  async end(error?: WaypostError): Promise<void> {
+  async end(reason?: WaypostError): Promise<void> {
     if (this.#state !== 'open') {
       return
     }
 
-    this.#error = error ?? this.#error
-    this.#stop('ended')
-    await this.device.commit()
+    this.#endReason = reason
+    this.#stopStoring('ended')
+    await this.storedCopy.commit()
     await this.#storage.close()
   }
 
-  #stop(state: EarlyState): void {
+  #discard(): void {
+    this.#isDiscarded = true
+    diverged.add(this.doc)
+    void this.storedCopy.freeze()
+    void this.end(problemError('discarded'))
+  }
+
+  #stopStoring(state: 'handed-over' | 'ended'): void {
     this.doc.off('update', this.#storeEdit)
     this.#discardChannel?.close()
 
@@ -210,39 +209,5 @@ export class EarlyDocument {
       this.#state = state
       this.events.emit('change')
     }
-  }
-
-  readonly #storeEdit = (update: Uint8Array): void => {
-    // A Y.Doc cannot refuse a reader's edit, so all that we can do is never to save it.
-    if (this.role === 'read') {
-      diverged.add(this.doc)
-    } else {
-      this.device.addPending(update)
-    }
-
-    this.#updateStatus()
-  }
-
-  #discard(): void {
-    diverged.add(this.doc)
-    void this.device.freeze()
-    void this.end(problemError('discarded'))
-  }
-
-  #updateStatus(): void {
-    const problem = this.#problem
-    if (this.#state === 'open' && problem !== this.#error?.code) {
-      this.#error = problem && problemError(problem, this.device.failure)
-    }
-
-    this.events.emit('change')
-  }
-
-  get #problem(): 'storage-failed' | 'read-only' | undefined {
-    if (this.device.hasFailed) {
-      return 'storage-failed'
-    }
-
-    return diverged.has(this.doc) ? 'read-only' : undefined
   }
 }

@@ -1,88 +1,76 @@
 // Keeps track of *early documents*, which a page has opened from storage before its client has
-// started. early-handle.ts opens them with `openEarlyDocument`, and the client takes them over with
+// started. The page opens them with `openEarlyDocument`, and the client takes them over with
 // `claimEarlyDocument`. So all handles of a document share one Y.Doc, whether they are opened
 // before or after the client starts.
+//
+// An early document counts its users. Whoever gets one from this file must call its `release()`.
 
 import { WaypostError } from '../../protocol/core/base/errors.ts'
-import { isUnguessable } from '../../protocol/documents/crypto/password.ts'
 import { oncePer, type Waypost } from '../core/index.ts'
-import {
-  type EarlyStorage,
-  ignoreStorageFailure,
-  openEarlyStorage,
-  runBeforeClient,
-} from '../core/internals.ts'
-import { type DocumentTarget, toPasswordScope } from './arguments.ts'
-import { openDiscardChannel } from './divergence.ts'
-import { EarlyDocument, readContent, type StoredContent } from './early-document.ts'
-import { findSeed } from './password-seeds.ts'
-import { readShortcut } from './shortcuts.ts'
+import type { DocumentTarget } from './arguments.ts'
+import { loadEarlyContent } from './early-content.ts'
+import { EarlyDocument } from './early-document.ts'
+import { reportUncaught } from './problems.ts'
 
-interface EarlyDocuments {
+/** The early documents of one client. */
+interface Registry {
+  /** Those that still store their own edits. */
   readonly byId: Map<string, EarlyDocument>
   /** The documents that the client has begun to open. It is too late to open them early. */
   readonly claimedIds: Set<string>
 }
 
-const earlyDocumentsByClient = new WeakMap<Waypost, EarlyDocuments>()
+/** A client has no entry if the page has not tried to open a document before it started. */
+const registryByClient = new WeakMap<Waypost, Registry>()
 
-const getEarlyDocuments = oncePer((connecting: Promise<Waypost>) => {
-  const documents: EarlyDocuments = { byId: new Map(), claimedIds: new Set() }
+/**
+ * The page knows a client only by the promise from `connect()`, so the registry is created for that
+ * promise. It is filed under the client as soon as that exists, before the client can have derived
+ * the id of a document to claim.
+ */
+const registryWhileConnecting = oncePer((connecting: Promise<Waypost>) => {
+  const registry: Registry = { byId: new Map(), claimedIds: new Set() }
+
   // A failure to connect is ignored here, because the callers of `openDocument()` get that error.
-  connecting.then((waypost) => earlyDocumentsByClient.set(waypost, documents)).catch(() => {})
-  return documents
+  connecting.then((waypost) => registryByClient.set(waypost, registry)).catch(() => {})
+  return registry
 })
 
 /**
  * The client calls this before it reads a document from storage. Returns the early document to take
- * over, if there is one, which the caller must release. From now on, this document can no longer be
- * opened early.
+ * over, if there is one. From now on, this document can no longer be opened early.
  */
 export function claimEarlyDocument(waypost: Waypost, id: string): EarlyDocument | undefined {
-  const documents = earlyDocumentsByClient.get(waypost)
-  const early = documents?.byId.get(id)
-  documents?.claimedIds.add(id)
+  const registry = registryByClient.get(waypost)
+  registry?.claimedIds.add(id)
 
-  if (early?.state !== 'open' || early.identityId !== waypost.id) {
-    return undefined
-  }
-
-  return early.retain()
+  const early = registry?.byId.get(id)
+  const canTakeOver = early?.state === 'open' && early.identityId === waypost.id
+  return canTakeOver ? early.retain() : undefined
 }
 
-/** Resolves to undefined if the document has to wait for the client. */
+/**
+ * Resolves to undefined if the document has to wait for the client, which includes a failure of the
+ * storage. It rejects only after an unexpected error.
+ */
 export async function openEarlyDocument(
   connecting: Promise<Waypost>,
   target: DocumentTarget,
   password: string | undefined,
 ): Promise<EarlyDocument | undefined> {
-  const { byId, claimedIds } = getEarlyDocuments(connecting)
-  const opening = openEarlyStorage(connecting, 'documents')
-
-  // A failure can be ignored here, because the client reads the same entries, and then repairs the
-  // damage or reports the failure.
-  const reading = opening
-    .then((storage) => storage && findContent(connecting, storage, target, password))
-    .catch(ignoreStorageFailure)
-
-  // Reading is quick, so the client lets it go first. But a password that could be guessed takes a
-  // slow derivation (password-seeds.ts), and the client might as well start meanwhile.
-  if (password === undefined || isUnguessable(password)) {
-    runBeforeClient(connecting, reading)
-  }
-
-  const content = await readIfAllowed(opening, reading)
-  const storage = await opening
-  if (storage === undefined || content === undefined || claimedIds.has(content.id)) {
-    void storage?.close()
+  const { byId, claimedIds } = registryWhileConnecting(connecting)
+  const loaded = await loadEarlyContent(connecting, target, password)
+  if (loaded === undefined) {
     return undefined
   }
 
-  // Another call has opened this document early too, so both use the same one.
+  // While we were reading, the client or another call may have opened the same document.
+  const { storage, content } = loaded
+  const isClaimed = claimedIds.has(content.id)
   const existing = byId.get(content.id)
-  if (existing !== undefined) {
+  if (isClaimed || existing !== undefined) {
     void storage.close()
-    return existing.retain()
+    return isClaimed ? undefined : existing?.retain()
   }
 
   const early = new EarlyDocument(storage, content)
@@ -93,79 +81,27 @@ export async function openEarlyDocument(
     }
   })
 
-  void endIfRefused(early, connecting)
+  endIfRefused(early, connecting).catch(reportUncaught)
   return early.retain()
-}
-
-/** Resolves to the content if it may be shown. Closes the storage before it rejects. */
-async function readIfAllowed(
-  opening: Promise<EarlyStorage | undefined>,
-  reading: Promise<StoredContent | undefined>,
-): Promise<StoredContent | undefined> {
-  try {
-    const [storage, content] = await Promise.all([opening, reading])
-    if (storage === undefined || content === undefined) {
-      return undefined
-    }
-
-    const isAllowed = await mayShow(storage, content)
-    return isAllowed ? content : undefined
-  } catch (error) {
-    void (await opening)?.close()
-    throw error
-  }
-}
-
-/**
- * Waits until we know that the current user may see this storage. Resolves to false if not, or if
- * another tab has meanwhile discarded unsent edits, which the content that we read may include.
- */
-async function mayShow(storage: EarlyStorage, { id }: StoredContent): Promise<boolean> {
-  let isDiscarded = false
-  const discardChannel = openDiscardChannel(storage.network, storage.identityId, id)
-  discardChannel?.addEventListener('message', () => {
-    isDiscarded = true
-  })
-
-  const isAllowed = await storage.isAllowed
-  discardChannel?.close()
-  return isAllowed && !isDiscarded
-}
-
-/**
- * Reads the document's stored content. Its id comes from a *shortcut*, a record of which document
- * the same arguments of `openDocument()` led to last time.
- */
-async function findContent(
-  connecting: Promise<Waypost>,
-  storage: EarlyStorage,
-  target: DocumentTarget,
-  password: string | undefined,
-): Promise<StoredContent | undefined> {
-  let seed: Uint8Array | undefined
-  if (password !== undefined) {
-    seed = await findSeed(connecting, storage, { scope: toPasswordScope(target), password })
-  }
-
-  const id = await readShortcut(storage, { ...target, seed })
-  return id === undefined ? undefined : readContent(storage, id)
 }
 
 /**
  * Stops storing edits if the client is refused, or starts with another identity. Whoever is typing
- * may then not be the owner of the storage. An unreachable edge is no such refusal.
+ * may then not be the owner of the storage.
  */
 async function endIfRefused(early: EarlyDocument, connecting: Promise<Waypost>): Promise<void> {
-  try {
-    const { id } = await connecting
-    if (id !== early.identityId) {
-      await early.end(otherIdentityError())
-    }
-  } catch (error) {
-    if (error instanceof WaypostError && error.code !== 'edge-unreachable') {
-      await early.end(error)
-    }
+  const reason = await connecting.then(
+    ({ id }) => (id === early.identityId ? undefined : otherIdentityError()),
+    (error) => (isRefusal(error) ? error : undefined),
+  )
+
+  if (reason !== undefined) {
+    await early.end(reason)
   }
+}
+
+function isRefusal(error: unknown): error is WaypostError {
+  return error instanceof WaypostError && error.code !== 'edge-unreachable'
 }
 
 function otherIdentityError(): WaypostError {

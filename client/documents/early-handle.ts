@@ -1,77 +1,21 @@
-// Implements `openDocument()` for a client that is still connecting. If this device has a stored
-// copy, the application at once gets an `EarlyHandle`, which shows that copy (the *early document*,
-// early-document.ts). When the client has started, this handle asks it to open the same document,
-// and from then on mirrors the state and events of the handle that the client returns.
+// The object that `openDocument()` returns before the client has started. It has two phases:
+//
+// 1. It shows the *early document*, which is the copy from this device's storage.
+// 2. The client opens the same document, with the same Y.Doc. That is our *successor*, and from then
+//    on we mirror its state and events, and pass the application's calls to it.
+//
+// If the client cannot open the document, our `state` becomes `closed` instead.
 
 import type { Doc, Transaction } from 'yjs'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
-import { sleep } from '../../protocol/core/base/promises.ts'
-import { OpenHandle, type Waypost } from '../core/index.ts'
+import { OpenHandle } from '../core/index.ts'
 import { SharedState } from '../core/internals.ts'
-import type { DocumentEvents, DocumentOptions, SharedDocument } from './api.ts'
-import { checkSettings, parseTarget } from './arguments.ts'
-import {
-  createDocumentApi,
-  DOCUMENT_EVENTS,
-  enginesByHandle,
-  type HandleSource,
-  type SyncEngine,
-} from './document-api.ts'
-import { formatUrl, parseId } from './document-url.ts'
+import type { DocumentEvents, SharedDocument } from './api.ts'
+import { createDocumentApi, DOCUMENT_EVENTS, type DocumentSource } from './document-api.ts'
 import type { EarlyDocument } from './early-document.ts'
-import { openEarlyDocument } from './early-documents.ts'
-import { loadCalls, waitWithin } from './load.ts'
 import type { DocumentPresence } from './presence.ts'
 import { reportUncaught } from './problems.ts'
-
-export async function openWhileConnecting(
-  connecting: Promise<Waypost>,
-  document: unknown,
-  options: DocumentOptions,
-): Promise<SharedDocument> {
-  const target = parseTarget(document)
-  const { password } = checkSettings(options, target.url)
-  const { timeoutMs, signal, presence, ...settings } = options
-
-  // A Y.Doc that the application supplies may already have content and observers, which an early
-  // document cannot handle. Such a call waits for the client.
-  const openStoredCopy = async (stepSignal: AbortSignal) => {
-    const storedCopy = options.doc
-      ? undefined
-      : await openEarlyDocument(connecting, target, password)
-
-    // If the call has been given up meanwhile, nobody else will release the copy.
-    if (stepSignal.aborted) {
-      await storedCopy?.release()
-    }
-
-    return storedCopy
-  }
-  const { result: early, remaining } = await waitWithin('openDocument', options, openStoredCopy)
-
-  const waitForClient = () => Promise.all([connecting, loadCalls()])
-  if (early !== undefined) {
-    const url = formatUrl({ id: parseId(early.id), room: target.room })
-    const { api } = new EarlyHandle(early, url, async (closed) => {
-      await sleep(0) // The application shows the stored content first.
-      const [waypost, calls] = await waitForClient()
-      closed.throwIfAborted()
-
-      return calls.openDocument(waypost, document, { ...settings, signal: closed })
-    })
-
-    if (presence !== undefined) {
-      early.presence.update(presence)
-    }
-
-    return api
-  }
-
-  // This device has nothing to show, so we wait for the client, within the time that is left.
-  const started = await waitWithin('openDocument', remaining, waitForClient)
-  const [waypost, calls] = started.result
-  return calls.openDocument(waypost, document, started.remaining)
-}
+import { enginesByApi, type SyncEngine } from './sync-engine.ts'
 
 function otherDocumentError(): WaypostError {
   return new WaypostError('identity-conflict', 'this name now belongs to another document', {
@@ -80,22 +24,24 @@ function otherDocumentError(): WaypostError {
   })
 }
 
-class EarlyHandle implements HandleSource {
+export class EarlyHandle implements DocumentSource {
+  /** What the application gets. It reads the public members of this class. */
   readonly api: SharedDocument
   readonly id: string
   readonly doc: Doc
   readonly url: string
   readonly presence: DocumentPresence
-  engine: HandleSource['engine']
+  /** Carries out the calls on `api`. In the first phase it is a promise, for which they wait. */
+  engine: SyncEngine | Promise<SyncEngine>
   readonly #early: EarlyDocument
-  /** Holds the state and the listeners of this handle. */
-  readonly #shared = new SharedState<DocumentEvents>('the document', DOCUMENT_EVENTS, () =>
+  /** Sets `api.state` and emits its events. `api.close()` ends this, which runs `#release`. */
+  readonly #stateAndEvents = new SharedState<DocumentEvents>('the document', DOCUMENT_EVENTS, () =>
     this.#release(),
   )
-  readonly #handle = new OpenHandle(this.#shared)
+  /** Its signal aborts when `api.state` becomes `closed`. */
+  readonly #lifetime = new OpenHandle(this.#stateAndEvents)
   readonly #stopWatchingEarly: () => void
-  /** The handle that the client has opened on the same document, once it has. */
-  #clientHandle: SharedDocument | undefined
+  #successor: SharedDocument | undefined
   /** True if the Y.Doc was edited after it had stopped being saved. */
   #hasLateEdit = false
   /** The `#statusFingerprint` at the last `status` event. */
@@ -104,89 +50,86 @@ class EarlyHandle implements HandleSource {
   constructor(
     early: EarlyDocument,
     url: string,
-    open: (closed: AbortSignal) => Promise<SharedDocument>,
+    openSuccessor: (closed: AbortSignal) => Promise<SharedDocument>,
   ) {
     this.#early = early
     this.id = early.id
     this.doc = early.doc
     this.url = url
     this.presence = early.presence
-    this.api = this.#handle.expose(createDocumentApi(this, this.#handle))
+    this.api = this.#lifetime.expose(createDocumentApi(this, this.#lifetime))
 
     this.#reportedFingerprint = this.#statusFingerprint
-    this.#stopWatchingEarly = early.events.add('change', () => this.#showEarlyState())
-    this.#showEarlyState()
-    early.doc.once('destroy', () => this.#end())
+    this.#stopWatchingEarly = early.events.add('change', () => this.#mirrorEarlyDocument())
+    this.#mirrorEarlyDocument()
+    early.doc.once('destroy', () => void this.#stateAndEvents.end().catch(reportUncaught))
 
-    const attaching = open(this.#handle.signal).then((document) =>
-      this.#followClientHandle(document),
+    this.engine = openSuccessor(this.#lifetime.signal).then((successor) =>
+      this.#mirrorSuccessor(successor),
     )
-    attaching.catch((error) => this.#fail(error))
-    this.engine = attaching
+    this.engine.catch((error) => this.#handleOpenFailure(error))
   }
 
   get role(): SharedDocument['role'] {
-    return (this.#clientHandle ?? this.#early).role
+    return (this.#successor ?? this.#early).role
   }
 
   get saved(): SharedDocument['saved'] {
-    return this.#hasLateEdit ? 'memory' : (this.#clientHandle ?? this.#early).saved
+    return this.#hasLateEdit ? 'memory' : (this.#successor ?? this.#early).saved
   }
 
-  async #followClientHandle(document: SharedDocument): Promise<SyncEngine> {
-    // Normally the client has adopted our Y.Doc. It has another one if the early document ended
-    // first, or if the name now leads to a different document. This handle then fails.
-    const isSameDoc = document.doc === this.#early.doc
-    if (this.#handle.signal.aborted || !isSameDoc) {
-      await document.close()
-      this.#handle.signal.throwIfAborted()
-      throw this.#early.closedError ?? otherDocumentError()
-    }
-
-    const engine = enginesByHandle.get(document) as SyncEngine
-    this.engine = engine
-    this.#clientHandle = document
-    this.#stopWatchingEarly()
-    document.on('state', (state, error) => this.#shared.setState(state, error))
-    document.on('status', () => this.#reportStatus())
-    document.on('members', (members) => this.#shared.emit('members', members))
-
-    this.#shared.setState(document.state, document.error)
+  #mirrorEarlyDocument(): void {
+    const { state, error } = this.#early
+    const hasStoppedSaving = state === 'ended'
+    this.#stateAndEvents.setState(hasStoppedSaving ? 'closed' : 'connecting', error)
     this.#reportStatus()
 
-    if (document.members.list().length > 0) {
-      this.#shared.emit('members', document.members.list())
+    if (hasStoppedSaving) {
+      this.doc.on('update', this.#reportLateEdit)
+    }
+  }
+
+  async #mirrorSuccessor(successor: SharedDocument): Promise<SyncEngine> {
+    // The client uses another Y.Doc if the early document ended before it could be taken over, or
+    // if the name now leads to a different document. We cannot switch to that one.
+    const isSameDoc = successor.doc === this.doc
+    if (this.#lifetime.signal.aborted || !isSameDoc) {
+      await successor.close()
+      this.#lifetime.signal.throwIfAborted()
+      throw this.#early.successorError ?? otherDocumentError()
+    }
+
+    const engine = enginesByApi.get(successor) as SyncEngine
+    this.engine = engine
+    this.#successor = successor
+    this.#stopWatchingEarly()
+    successor.on('state', (state, error) => this.#stateAndEvents.setState(state, error))
+    successor.on('status', () => this.#reportStatus())
+    successor.on('members', (members) => this.#stateAndEvents.emit('members', members))
+
+    this.#stateAndEvents.setState(successor.state, successor.error)
+    this.#reportStatus()
+
+    if (successor.members.list().length > 0) {
+      this.#stateAndEvents.emit('members', successor.members.list())
     }
 
     return engine
   }
 
-  #showEarlyState(): void {
-    const { state, error, doc } = this.#early
-    this.#shared.setState(state === 'ended' ? 'closed' : 'connecting', error)
-    this.#reportStatus()
-
-    if (state === 'ended') {
-      doc.on('update', this.#reportLateEdit)
-    }
-  }
-
-  /**
-   * Called if the client cannot open the document. Unless the early document has ended, it still
-   * stores edits until the application calls `close()`.
-   */
-  #fail(cause: unknown): void {
+  /** The early document normally goes on storing edits, until the application calls `close()`. */
+  #handleOpenFailure(cause: unknown): void {
     const error =
       cause instanceof WaypostError
         ? cause
         : new WaypostError('closed', `the document could not be opened: ${cause}`, { cause })
 
     // The client may have taken over the Y.Doc before it failed. Nothing saves its edits then.
-    if (this.#early.isAbandoned && !this.#handle.signal.aborted) {
-      this.#early.doc.on('update', this.#reportLateEdit)
+    if (this.#early.hasSuccessorShutDown && !this.#lifetime.signal.aborted) {
+      this.doc.on('update', this.#reportLateEdit)
     }
 
-    this.#shared.setState('closed', error)
+    this.#stateAndEvents.setState('closed', error)
   }
 
   /** Listens to a Y.Doc that is no longer saved, and reports the first edit that will be lost. */
@@ -198,7 +141,7 @@ class EarlyHandle implements HandleSource {
   ) => {
     if (local && !this.#hasLateEdit) {
       this.#hasLateEdit = true
-      reportUncaught(this.#shared.closedError())
+      reportUncaught(this.#stateAndEvents.closedError())
     }
   }
 
@@ -211,19 +154,16 @@ class EarlyHandle implements HandleSource {
   #reportStatus(): void {
     if (this.#statusFingerprint !== this.#reportedFingerprint) {
       this.#reportedFingerprint = this.#statusFingerprint
-      this.#shared.emit('status', this.api)
+      this.#stateAndEvents.emit('status', this.api)
     }
   }
 
-  #end(): void {
-    this.#shared.end().catch(reportUncaught)
-  }
-
   async #release(): Promise<void> {
-    // Both of these keep the document open, and only the last to close it is told of lost edits.
-    // That must be `#clientHandle`, so the order matters.
-    await Promise.all([this.#early.release(), this.#clientHandle?.close()]).finally(
-      this.#stopWatchingEarly,
-    )
+    // Both keep the client's document open, and only the last to let go is told of lost edits. That
+    // must be the successor. Each lets go synchronously, so the order of the two calls ensures it.
+    const releasing = this.#early.release()
+    const closing = this.#successor?.close()
+
+    await Promise.all([releasing, closing]).finally(this.#stopWatchingEarly)
   }
 }

@@ -24,7 +24,7 @@ import type {
   ListOptions,
   SharedDocument,
 } from './api.ts'
-import { openWhileConnecting } from './early-handle.ts'
+import { openWhileConnecting } from './early-opening.ts'
 import type { MailHistory, MailHistoryOptions } from './history/api.ts'
 import { loadCalls, preloadCalls, waitWithin } from './load.ts'
 

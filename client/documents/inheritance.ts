@@ -1,101 +1,114 @@
-// Copies the catalogues of an identity's predecessors into its own. catalogue.ts calls this when it
-// reads a synced catalogue. Each device makes the copy once, because its version of an old
-// catalogue may list documents that no other device knows.
+// Copies the catalogues of an identity's predecessors into its own. Each device makes the copy
+// once, because its version of an old catalogue may list documents that no other device knows.
 //
 // The *catalogue* is the private document that lists all of the user's other documents. A
-// *predecessor* is an identity that the user has replaced, for example after a theft. The map
-// `documents` has an item for each document, and `origins` says who has shared it under which name.
+// *predecessor* is an identity that the user has replaced, for example after a theft.
 
 import * as Y from 'yjs'
 import { CATALOGUE_SALT, documentId } from '../../protocol/documents/crypto/signatures.ts'
-import { getReplacement } from '../core/internals.ts'
-import type { CatalogueNote } from './catalogue-notes.ts'
+import type { FeatureHost } from '../core/index.ts'
+import { getReplacement, type Identity } from '../core/internals.ts'
+import {
+  getItems,
+  getShareDetails,
+  isInherited,
+  isOpenedByName,
+  markInherited,
+} from './catalogue-items.ts'
 import { deriveMemberKeys } from './document-access.ts'
 import type { OpenDocuments } from './open-documents.ts'
 import type { Replica } from './replica.ts'
+import { NO_SCHEMA } from './replica-options.ts'
 import { MARK, SUCCESSOR_MARKS } from './storage-keys.ts'
 
 /**
  * Call this only while the catalogue is synced, so that it cannot overwrite what other devices have
  * recorded.
  */
-export async function inherit(documents: OpenDocuments, { doc, device }: Replica): Promise<void> {
-  const { host } = documents
-
-  // A document's id is normally derived from the identity and the document's name. An inherited
-  // document keeps its old id, so its name has to be looked up in the catalogue instead. If the
-  // catalogue says that it has inherited, we store a mark on this device that turns the lookup on.
-  const successorKey = SUCCESSOR_MARKS.isSuccessor + host.self.id
-  const isInherited = doc.getMap('flags').has('isInherited')
-  if (isInherited && !(await host.storage.get(successorKey))) {
-    await host.storage.commit(new Map([[successorKey, MARK]]))
+export async function inherit(documents: OpenDocuments, catalogue: Replica): Promise<void> {
+  if (isInherited(catalogue.doc)) {
+    await enableNameLookup(documents.host)
   }
 
-  const doneKey = SUCCESSOR_MARKS.hasInherited + host.self.id
-  const hasFormerKeys = getReplacement(host).former.length > 0
-  if (!hasFormerKeys || (await host.storage.get(doneKey))) {
+  await copyPredecessorCatalogues(documents, catalogue)
+}
+
+/**
+ * A document's id is normally derived from the identity and its name, but an inherited one keeps
+ * its old id. This mark makes `openDocument()` look names up in the catalogue, even on a device that
+ * has never had a predecessor's keys.
+ */
+async function enableNameLookup({ storage, self }: FeatureHost): Promise<void> {
+  const markKey = SUCCESSOR_MARKS.isSuccessor + self.id
+  if (!(await storage.get(markKey))) {
+    await storage.commit(new Map([[markKey, MARK]]))
+  }
+}
+
+async function copyPredecessorCatalogues(
+  documents: OpenDocuments,
+  catalogue: Replica,
+): Promise<void> {
+  const { host } = documents
+  const predecessors = getReplacement(host).former
+  const hasCopiedKey = SUCCESSOR_MARKS.hasInherited + host.self.id
+  if (predecessors.length === 0 || (await host.storage.get(hasCopiedKey))) {
     return
   }
 
-  // Open each old catalogue with the keys of its identity, and copy it.
-  for (const identity of getReplacement(host).former) {
-    const id = await documentId(host.suite.hash, identity.bytes, CATALOGUE_SALT)
-    const self = await deriveMemberKeys(host, id, identity)
-    const oldReplica = await documents.load({ id, self }, { doc: new Y.Doc(), schema: 0 })
-    await oldReplica.close()
-
-    copyCatalogue(oldReplica.doc, doc)
+  for (const predecessor of predecessors) {
+    copyCatalogue(await readCatalogueOf(documents, predecessor), catalogue.doc)
   }
 
-  doc.getMap('flags').set('isInherited', true)
-  await device.commit() // `device` is this device's stored copy of the catalogue.
+  markInherited(catalogue.doc)
+  await catalogue.device.commit()
 
-  // If the copy could not be stored, the next read of the catalogue makes it again.
-  if (device.isStored) {
-    await host.storage.commit(new Map([[doneKey, MARK]]))
+  // If the result could not be stored, the next call copies again.
+  if (catalogue.device.isStored) {
+    await host.storage.commit(new Map([[hasCopiedKey, MARK]]))
   }
 }
 
-/** Adds what the new catalogue lacks, and overwrites nothing. */
+/** Reads what this device has stored of a predecessor's catalogue. */
+async function readCatalogueOf(documents: OpenDocuments, predecessor: Identity): Promise<Y.Doc> {
+  const { host } = documents
+  const id = await documentId(host.suite.hash, predecessor.bytes, CATALOGUE_SALT)
+  const access = { id, self: await deriveMemberKeys(host, id, predecessor) }
+
+  // Loading fills the Y.Doc, which keeps its content when the replica closes.
+  const doc = new Y.Doc()
+  const replica = await documents.load(access, { doc, schema: NO_SCHEMA })
+  await replica.close()
+
+  return doc
+}
+
+/** Adds the old catalogue's items to the current one, whose own fields take precedence. */
 function copyCatalogue(old: Y.Doc, current: Y.Doc): void {
-  const items = current.getMap<Partial<CatalogueNote>>('documents')
-  const origins = current.getMap('origins')
+  const items = getItems(current)
+  const shareDetails = getShareDetails(current)
   const usedNames = new Set([...items.values()].filter(isOpenedByName).map(({ name }) => name))
 
-  for (const [id, origin] of old.getMap('origins')) {
-    if (!origins.has(id)) {
-      origins.set(id, origin)
+  for (const [id, details] of getShareDetails(old)) {
+    if (!shareDetails.has(id)) {
+      shareDetails.set(id, details)
     }
   }
 
-  for (const [id, item] of old.getMap<CatalogueNote>('documents')) {
-    const isAlreadyNamed = items.get(id)?.name !== undefined
-    if (isAlreadyNamed) {
+  for (const [id, oldItem] of getItems(old)) {
+    const currentItem = items.get(id)
+    if (currentItem?.name !== undefined) {
       continue
     }
 
-    // If the name already leads to another document, this one is still listed under it, but opens
-    // only by its URL.
-    const { name, ...nameless } = item
-    const isNameTaken = isOpenedByName(item) && usedNames.has(name)
-    if (isNameTaken) {
-      origins.set(id, { name })
+    // An item's name opens its document, whereas a name in the share details is only displayed. So
+    // if the name already opens another document, we move it there. This one then opens by its URL.
+    const { name, ...withoutName } = oldItem
+    if (name !== undefined && isOpenedByName(oldItem) && usedNames.has(name)) {
+      shareDetails.set(id, { name })
+      items.set(id, { ...withoutName, ...currentItem })
+    } else {
+      items.set(id, { ...oldItem, ...currentItem })
     }
-
-    const inherited = isNameTaken ? nameless : item
-    items.set(id, { ...inherited, ...items.get(id) })
   }
-}
-
-/** True for a document that the user opens by its name alone. */
-export function isOpenedByName({
-  name,
-  seed,
-  room,
-  sharedBy,
-  isRemoved,
-}: Partial<CatalogueNote>): boolean {
-  // Only a password-protected document has a `seed`.
-  const isShared = seed !== undefined || room !== undefined || sharedBy !== undefined
-  return name !== undefined && !isShared && !isRemoved
 }

@@ -53,7 +53,7 @@ export class LogReader {
     // First catch up with the edge's roster, asking for more pages if necessary. Then check that
     // both have the same hash at that version, which proves that they have the same entries.
     if (!(await membership.add(page.roster))) {
-      rosterWriter.failOnConflict('unverified')
+      throw rosterWriter.resolveConflict('unverified')
     }
 
     if (page.version > roster.version) {
@@ -61,10 +61,10 @@ export class LogReader {
     }
 
     if (!equalBytes(roster.hashAt(page.version), page.rosterHash)) {
-      rosterWriter.failOnConflict('unverified')
+      throw rosterWriter.resolveConflict('unverified')
     }
 
-    membership.confirm(page.version)
+    membership.storedRoster.confirm(page.version)
     appends.setEpoch(roster.epoch)
 
     if (roster.isDeleted) {

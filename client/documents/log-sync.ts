@@ -203,7 +203,7 @@ export class LogSync {
     }
 
     // After a change of the roster, the edge sends a page, and reading that brings us back here.
-    if ((await this.#rosterWriter.appendNextChange(connection)) === 'changed') {
+    if ((await this.#rosterWriter.appendNextChange(connection)) === 'must-read') {
       return
     }
 

@@ -1,15 +1,8 @@
-// This client's membership in a document: the verified roster of members, its role there, and the
-// keys that it can decrypt. This class does no networking. log-reader.ts feeds it the entries that
-// arrive.
+// This client's place among a document's members: its role, and the keys that it holds. This class
+// does no networking. log-reader.ts feeds it the entries that arrive.
 //
-// Only the edge decides the order of roster entries. A member could sign two entries for the same
-// version and give one of them to a peer, so an entry from a peer is provisional until the edge
-// confirms it. A removal is final immediately, because only an admin can sign one.
-//
-// Each member or invitation has a *slot* in the roster. In a room's document, all users with the
-// same role share one, called a *group*. Each removal starts a new epoch, whose keys are encrypted
-// for each slot in an *envelope*. A user who has replaced their identity may still have a slot
-// under the former one.
+// The *roster* is the signed list of members and invitations, with a *slot* for each. Each removal
+// starts a new *epoch*, with new keys for the content, which are encrypted for each remaining slot.
 
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import type { Suite } from '../../protocol/core/crypto/suite.ts'
@@ -22,80 +15,86 @@ import {
 import { EntrySignatures } from '../../protocol/documents/crypto/signatures.ts'
 import {
   type DocumentRole,
-  type EntryKind,
   encodeLogEntry,
   type LogEntry,
-  splitIntoRuns,
   ZERO_HASH,
 } from '../../protocol/documents/entry.ts'
 import { DocumentRoster } from '../../protocol/documents/roster.ts'
-import type { RosterSlot } from '../../protocol/documents/roster-slot.ts'
+import { isPasswordSlot, type RosterSlot } from '../../protocol/documents/roster-slot.ts'
 import type { DocumentAccess, GroupAccess } from './access-types.ts'
 import type { DeviceLog } from './device-log.ts'
-import { beginBody, RosterChanges, type SignOptions } from './roster-changes.ts'
+import { EntrySigner } from './entry-signer.ts'
+import { beginBody, RosterChanges } from './roster-changes.ts'
+import { StoredRoster } from './stored-roster.ts'
 
 export class Membership {
   readonly roster = new DocumentRoster()
   readonly signatures: EntrySignatures
+  /** Stores the roster, and knows how much of it the edge has confirmed. */
+  readonly storedRoster: StoredRoster
   /** Builds the entries that change the roster. */
   readonly changes: RosterChanges
+  /** Signs an entry, by default with our own keys. */
+  readonly sign: EntrySigner['sign']
+  /** Set for a room's document. */
   readonly room: DocumentAccess['room']
   /** True if this client runs in the application's server. */
   readonly isServer: boolean
-  /** True if this client undoes a deletion, instead of erasing its copy. */
-  readonly wantsUndelete: boolean
+  /** The member keys of the identities that the user has replaced, which may still have slots. */
   readonly former: readonly MemberKeys[]
   readonly #suite: Suite
-  readonly #device: DeviceLog
-  #self: MemberKeys
+  #ownKeys: MemberKeys
   #group: GroupAccess | undefined
   #invitation: MemberKeys | undefined
   #epochs: EpochKeys[] = []
-  #onRosterChange: (() => void) | undefined
-  /** The slot and epoch for which `epochs` was last decrypted. */
+  /** The slot and epoch for which `#epochs` was last decrypted. */
   #decryptedFor: string | undefined
-  /** The newest version that the edge has confirmed to this device. */
-  #confirmedVersion = 0
-  /** The hash of the last edit that this tab signed. */
-  #lastEditHash = ZERO_HASH
+  #onRosterChange: (() => void) | undefined
 
-  constructor(suite: Suite, access: DocumentAccess, device: DeviceLog) {
-    const { id, self, invitation, former = [], room, group } = access
-    this.signatures = new EntrySignatures(suite, id, this.roster)
-    this.changes = new RosterChanges(suite, this, device)
-    this.#self = self
-    this.#group = group
-    this.room = room
+  constructor(suite: Suite, access: DocumentAccess, storedCopy: DeviceLog) {
+    this.room = access.room
     this.isServer = access.isServer ?? false
-    this.wantsUndelete = access.wantsUndelete ?? false
-    this.former = former
-    this.#invitation = invitation
+    this.former = access.former ?? []
     this.#suite = suite
-    this.#device = device
+    this.#ownKeys = access.self
+    this.#group = access.group
+    this.#invitation = access.invitation
+
+    this.signatures = new EntrySignatures(suite, access.id, this.roster)
+    this.storedRoster = new StoredRoster(this.roster, this.signatures, storedCopy)
+    this.changes = new RosterChanges(suite, this, storedCopy, access)
+
+    const signer = new EntrySigner(this.roster, this.signatures, () => this.self)
+    this.sign = (kind, body, options) => signer.sign(kind, body, options)
   }
 
   // ---- this client's role and keys --------------------------------------------------------------
 
-  /** In a room's document, these are the keys of our `group`, and change with each rotation. */
+  /** The keys that identify us as a member. */
   get self(): MemberKeys {
-    return this.#self
+    return this.#ownKeys
   }
 
+  /**
+   * In a room's document, all users with the same role form a group. They share one slot and one
+   * `self`, which the application's server replaces in each epoch.
+   */
   get group(): GroupAccess | undefined {
     return this.#group
   }
 
-  /** The keys of each epoch, indexed by epoch number. */
+  /** The content keys of each epoch, indexed by epoch number. */
   get epochs(): readonly EpochKeys[] {
     return this.#epochs
   }
 
+  /** Our slot, while we are a member. */
   get slot(): RosterSlot | undefined {
     return this.roster.find(this.self.id)
   }
 
   /**
-   * A rotation ends a group's slot. Its users keep the group's role while they fetch the next key.
+   * A new epoch ends a group's slot. Its users keep the group's role while they fetch the next key.
    */
   get role(): DocumentRole | undefined {
     return this.group?.role ?? this.slot?.role
@@ -109,17 +108,13 @@ export class Membership {
     return this.role === 'read'
   }
 
-  /** True for a password-protected document, whose users share the creator's slot. */
+  /** True for a password-protected document, whose users all share the creator's slot. */
   get hasPassword(): boolean {
-    return this.roster.slots[0]?.role === 'write'
+    const [creatorSlot] = this.roster.slots
+    return creatorSlot !== undefined && isPasswordSlot(creatorSlot)
   }
 
-  /** False while the roster has entries that the edge has not confirmed, and may still refuse. */
-  get isConfirmed(): boolean {
-    return this.#confirmedVersion >= this.roster.version
-  }
-
-  /** The keys of the current epoch. */
+  /** The content keys of the current epoch. */
   get keys(): EpochKeys | undefined {
     return this.epochs[this.roster.epoch]
   }
@@ -149,13 +144,19 @@ export class Membership {
     return roster.slots.some((other) => !roster.isRotatedOut(other.number) && isFormer(other))
   }
 
-  /** True if an entry has arrived without the envelope that this client needs. */
+  /**
+   * The content keys that are encrypted for a slot are its *envelope*, which can be missing from
+   * an entry. This is true if the roster says where ours should be, but it has not arrived.
+   */
   get lacksEnvelope(): boolean {
-    const { roster, self, invitation, former } = this
-    const candidates = [self, invitation, ...former].filter((keys) => keys !== undefined)
-    const slot = candidates.map(({ id }) => roster.find(id)).find((found) => found !== undefined)
+    const location = this.#findSlotOfAnyOwnKey()?.envelope
+    return location !== undefined && this.roster.envelopeAt(location) === undefined
+  }
 
-    return slot?.envelope !== undefined && roster.envelopeAt(slot.envelope) === undefined
+  /** Until we have a slot of our own, we read with that of our invitation or a former identity. */
+  #findSlotOfAnyOwnKey(): RosterSlot | undefined {
+    const ownKeys = [this.self, this.invitation, ...this.former].filter((keys) => keys !== undefined)
+    return ownKeys.map(({ id }) => this.roster.find(id)).find((slot) => slot !== undefined)
   }
 
   // ---- the invitation ---------------------------------------------------------------------------
@@ -181,27 +182,13 @@ export class Membership {
     this.#onRosterChange = listener
   }
 
-  /**
-   * Loads the stored roster entries, which were verified when they arrived. Creates the document if
-   * there are no entries and `creation` is set. `confirmedHash` is that of the newest entry that
-   * the edge has confirmed.
-   */
+  /** Loads the stored roster, or creates the document if there is none and `creation` is set. */
   async load(
     stored: readonly Uint8Array[],
     creation: DocumentAccess['creation'],
     confirmedHash: Uint8Array = ZERO_HASH,
   ): Promise<void> {
-    const entries = await Promise.all(stored.map((bytes) => this.signatures.parse(bytes)))
-    for (const entry of entries) {
-      const change = this.roster.check(entry)
-      if (change !== undefined) {
-        this.roster.apply(entry, change)
-      }
-    }
-
-    const confirmed = this.roster.entries.findIndex(({ hash }) => equalBytes(hash, confirmedHash))
-    this.#confirmedVersion = confirmed === -1 ? 0 : confirmed + 1
-
+    await this.storedRoster.load(stored, confirmedHash)
     if (this.roster.version > 0 || creation === undefined) {
       return
     }
@@ -221,70 +208,22 @@ export class Membership {
     entries: readonly Uint8Array[],
     isAllowed?: (entry: LogEntry) => boolean,
   ): Promise<boolean> {
-    const { roster, signatures } = this
-    const versionBefore = roster.version
+    const versionBefore = this.roster.version
 
     try {
-      const parsed = await Promise.all(entries.map((bytes) => signatures.parse(bytes)))
-
-      // An entry states the version that it builds on, and so creates the next one.
-      const isKnown = ({ hash, version }: LogEntry) => equalBytes(hash, roster.hashAt(version + 1))
-
-      // An entry that we have may now come with envelopes that we lack.
-      for (const entry of parsed.filter(isKnown)) {
-        if (await signatures.bringsEnvelopes(entry)) {
-          this.#save([roster.setEnvelopes(entry.version, entry.envelopes)])
-        }
-      }
-
-      // A run is a series of entries that are all proven by the signature on the last one.
-      const newEntries = parsed.filter((entry) => !isKnown(entry))
-      for (const run of splitIntoRuns(newEntries)) {
-        for (const entry of run) {
-          const change = await signatures.verifyChange(entry, run)
-          if (change === undefined || isAllowed?.(entry) === false) {
-            return false
-          }
-
-          this.#save(roster.apply(entry, change))
-        }
-      }
-
-      return true
+      return await this.storedRoster.add(entries, isAllowed)
     } finally {
+      // Even after a failure, the entries before the bad one have been applied.
       await this.openKeys()
-      if (roster.version > versionBefore) {
+      if (this.roster.version > versionBefore) {
         this.#onRosterChange?.()
       }
     }
   }
 
-  #save(entries: readonly LogEntry[]): void {
-    for (const entry of entries) {
-      this.#device.saveRosterEntry(entry.version, encodeLogEntry(entry).slice())
-    }
-  }
-
-  /** Records that the edge's roster matches this client's roster up to the given version. */
-  confirm(version: number): void {
-    if (version <= this.#confirmedVersion) {
-      return
-    }
-
-    this.#confirmedVersion = version
-    this.#device.saveConfirmedHash(this.roster.hashAt(version))
-  }
-
-  /**
-   * Discards the roster entries that the edge has not confirmed, and returns true if there were
-   * any. Their stored copies are overwritten when the edge's entries arrive.
-   */
-  dropProvisional(): boolean {
-    return this.roster.rewind(this.#confirmedVersion)
-  }
-
-  /** Decrypts this client's keys, unless the roster has no newer ones than before. */
+  /** Decrypts our content keys, unless the roster has no newer ones than before. */
   async openKeys(): Promise<void> {
+    // Unlike `this.slot`, this finds our latest slot even if it has ended.
     const slot = this.roster.slots.findLast(({ id }) => equalBytes(id, this.self.id))
     const slotAndEpoch = `${slot?.number} ${slot?.envelope?.epoch}`
     if (slot === undefined || slotAndEpoch === this.#decryptedFor || this.lacksEnvelope) {
@@ -303,37 +242,8 @@ export class Membership {
     this.#epochs = []
     const next = await group.renew()
 
-    this.#self = next.self
+    this.#ownKeys = next.self
     this.#group = next.group
     this.#decryptedFor = undefined
-  }
-
-  // ---- signing ----------------------------------------------------------------------------------
-
-  /**
-   * Signs an entry. A tab's edits form a hash chain, so its latest signature covers all of them.
-   */
-  async sign(
-    kind: EntryKind,
-    body: Uint8Array,
-    { schema = 0, signer = this.self, envelopes = [] }: SignOptions = {},
-  ): Promise<LogEntry> {
-    const { roster } = this
-    const isEdit = kind === 'edit' || kind === 'largeEdit'
-    const fields = {
-      kind,
-      schema,
-      version: roster.version,
-      signer: roster.find(signer.id)?.number ?? 0,
-      previous: isEdit ? this.#lastEditHash : roster.hashAt(roster.version),
-      body,
-    }
-
-    const entry = await this.signatures.sign(signer.key, fields, envelopes)
-    if (isEdit) {
-      this.#lastEditHash = entry.hash
-    }
-
-    return entry
   }
 }

@@ -1,66 +1,55 @@
-// Tracks a client's open documents, and connects each replica to the client's storage, sockets and
-// links. There is one `OpenDocuments` for each client. A document is opened in up to three steps:
-// `load` reads it from storage, `connect` starts syncing it with the edge, and `syncWithPeers` with
-// other tabs and peers. The background sync skips the last step.
+// Tracks a client's open documents. There is one `OpenDocuments` for each client.
 //
-// A *replica* connects a Y.Doc to this device's storage, to the edge and to peers. The *roster* is
-// a document's signed list of members. The *catalogue* is the private document that lists all of
-// the user's other documents.
+// A document is opened in up to three steps:
+//
+// 1. `load` reads it from storage into a *replica*, which holds its Y.Doc and does the syncing.
+// 2. `connect` starts syncing with the edge. It wraps the replica in a `SyncedDocument`, which adds
+//    a status, events and calls. Closing that closes the replica.
+// 3. `syncWithPeers` also syncs it with other tabs and peers. The background sync skips this step.
 
-import { DOCUMENT_SCOPE } from '../../protocol/core/access/access.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
-import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
-import { CATALOGUE_SALT } from '../../protocol/documents/crypto/signatures.ts'
 import {
   type CallOptions,
-  type Contact,
   type EdgeAccess,
   type Endpoint,
   type FeatureHost,
   oncePer,
   wallClockMs,
 } from '../core/index.ts'
-import {
-  type Changes,
-  extendCore,
-  getEdges,
-  getExtensions,
-  getRooms,
-  REAL_TIME,
-} from '../core/internals.ts'
+import { getEdges } from '../core/internals.ts'
 import type { DocumentAccess } from './access-types.ts'
 import { CatalogueNotes } from './catalogue-notes.ts'
 import { openDiscardChannel } from './divergence.ts'
+import { Erasures } from './erasures.ts'
 import { canOpenOffline, waitForAdmission } from './first-admission.ts'
-import { openLogSocket } from './log-socket.ts'
+import { forwardPeerEvents } from './peer-events.ts'
 import { PeerLinks } from './peer-links.ts'
-import { isVoluntarySignOut, reportUncaught } from './problems.ts'
 import { Replica } from './replica.ts'
 import type { ReplicaOptions } from './replica-options.ts'
+import { createReplicaPorts } from './replica-ports.ts'
 import { FOLDERS } from './storage-keys.ts'
-import { deleteUnusedLogs, eraseStoredCopy, listDeletions } from './stored-documents.ts'
+import { listDeletions } from './stored-documents.ts'
 import type { SocketListener } from './sync-types.ts'
 import { SyncedDocument } from './synced-document.ts'
+import { UnsavedEdits } from './unsaved-edits.ts'
 
-interface OpenDocument {
+/** What we keep about each open document. */
+interface Entry {
   readonly id: string
   readonly replica: Replica
-  /** Set once the document syncs with other tabs and peers. */
+  /** Set by `syncWithPeers`. */
   links?: PeerLinks | undefined
 }
 
 export class OpenDocuments {
   readonly host: FeatureHost
+  /** Collects changes to the user's list of documents. */
   readonly notes: CatalogueNotes
-  readonly #documents = new Map<SyncedDocument, OpenDocument>()
-  readonly #linkedPeers = new Set<Endpoint>()
-  /**
-   * The error of each document that was closed with unsaved edits, by id. An entry stays until the
-   * handle's or the client's `close()` has reported it.
-   */
-  readonly #unreportedLosses = new Map<string, WaypostError>()
-  #erasures: Promise<unknown> = Promise.resolve()
+  readonly erasures: Erasures
+  readonly unsavedEdits = new UnsavedEdits()
+  readonly #entries = new Map<SyncedDocument, Entry>()
+  readonly #linkedPeers: ReadonlySet<Endpoint>
   #onClosedWithUnsentEdits: (() => void) | undefined
 
   static readonly of = oncePer((host: FeatureHost): OpenDocuments => new OpenDocuments(host))
@@ -68,53 +57,18 @@ export class OpenDocuments {
   private constructor(host: FeatureHost) {
     this.host = host
     this.notes = new CatalogueNotes(host)
-    this.#followPeers()
+    this.erasures = new Erasures(host, this.notes)
+    this.#linkedPeers = forwardPeerEvents(host, () => this.#entries.values())
     host.onClose(() => this.#closeAll())
 
     // Flush when the page is hidden, because it may never run again.
+    const page = globalThis.document
     const flush = () => {
-      if (document.hidden) {
+      if (page.hidden) {
         void this.sendNow()
       }
     }
-    globalThis.document?.addEventListener('visibilitychange', flush, { signal: host.signal })
-  }
-
-  /** Passes what happens on the client's links and in its rooms on to each open document. */
-  #followPeers(): void {
-    const { host } = this
-
-    host.peers.onChange((endpoint, isConnected) => {
-      if (isConnected) {
-        this.#linkedPeers.add(endpoint)
-      } else {
-        this.#linkedPeers.delete(endpoint)
-      }
-
-      for (const { links } of this.#documents.values()) {
-        links?.updatePeer(endpoint, isConnected)
-      }
-    })
-
-    host.peers.onMessage((from, bytes) => {
-      for (const { links } of this.#documents.values()) {
-        links?.receive(from, bytes)
-      }
-    })
-
-    getRooms(host).onMembersChange(() => {
-      for (const { links } of this.#documents.values()) {
-        links?.updateRoomMembers()
-      }
-    })
-
-    extendCore(host, {
-      onBlockChange: () => {
-        for (const { replica } of this.#documents.values()) {
-          replica.presenceSync.refilter()
-        }
-      },
-    })
+    page?.addEventListener('visibilitychange', flush, { signal: host.signal })
   }
 
   /**
@@ -129,43 +83,19 @@ export class OpenDocuments {
 
   /**
    * Loads a replica from storage without connecting it. `intercept` can wrap the listener of its
-   * socket. The catalogue uses that to hear of documents that others have shared with the user.
+   * socket. The user's list uses that to hear of documents that others have shared.
    */
   load(
     access: DocumentAccess,
     options: ReplicaOptions,
     intercept = (listener: SocketListener) => listener,
   ): Promise<Replica> {
-    const { suite, storage } = this.host
-    const id = toBase64url(access.id)
-    const room = access.room?.name
-
-    // Every user may open their own catalogue, so its token needs no scope.
-    const isCatalogue = access.creation?.salt === CATALOGUE_SALT
-    const scope = room ?? (isCatalogue ? undefined : DOCUMENT_SCOPE + id)
-    const query = room === undefined ? '' : `?${new URLSearchParams({ room })}`
-
-    const ports = {
-      suite,
-      storage: { ...storage, commit: (changes: Changes) => this.notes.commitWithNotes(changes) },
-      onDropped: this.host.report.dropped,
-      time: REAL_TIME,
-      dateMs: wallClockMs,
-      random: Math.random,
-      freeStorage: () =>
-        deleteUnusedLogs(this.host.storage, (other) => other === id || this.isOpen(other)),
-      connect: (listener: SocketListener) =>
-        openLogSocket(this.edge, `v1/documents/${id}${query}`, scope, intercept(listener)),
-      onError: reportUncaught,
-      isHidden: (contact: Contact) => this.#isHidden(contact),
-    }
-
-    return Replica.open(ports, access, options)
+    return Replica.open(createReplicaPorts(this, access, intercept), access, options)
   }
 
   /**
-   * Connects a replica to the edge. Waits for the edge only if the stored roster does not list this
-   * client as a member.
+   * Connects a replica to the edge. Waits for the edge only if this device does not know yet that
+   * we are a member. If it rejects, it has closed the replica.
    */
   async connect(
     access: DocumentAccess,
@@ -173,26 +103,26 @@ export class OpenDocuments {
     limits?: CallOptions,
     onClosed?: () => void,
   ): Promise<SyncedDocument> {
-    const opened: OpenDocument = { id: toBase64url(access.id), replica }
-    const discardChannel = this.#openDiscardChannel(opened.id)
+    const entry: Entry = { id: toBase64url(access.id), replica }
+    const discardChannel = this.#openDiscardChannel(entry.id)
     discardChannel?.addEventListener('message', () => void replica.discard())
 
     const document = new SyncedDocument(this.host, access.id, replica, () => {
-      opened.links?.close()
+      entry.links?.close()
       discardChannel?.close()
       this.#handleClosed(document)
       onClosed?.()
     })
 
-    this.#documents.set(document, opened)
+    this.#entries.set(document, entry)
 
     if (!this.host.self.isPersistent && replica.hasUnsentEdits) {
       // A temporary identity's storage lives in memory, so edits that were unsent when the document
       // last closed counted as lost. We have just loaded them again, so they can still be sent.
-      this.#unreportedLosses.delete(document.id)
+      this.unsavedEdits.forget(document.id)
     }
 
-    this.#followChanges(access, document, opened)
+    this.#followChanges(access, document, entry)
 
     try {
       this.host.signal.throwIfAborted()
@@ -213,33 +143,33 @@ export class OpenDocuments {
 
   /** Starts syncing an open document with other tabs and with peers. */
   async syncWithPeers(document: SyncedDocument): Promise<void> {
-    const opened = this.#documents.get(document)
-    if (opened === undefined) {
+    const entry = this.#entries.get(document)
+    if (entry === undefined) {
       return
     }
 
-    opened.links = await PeerLinks.open(this.host, opened.replica)
+    entry.links = await PeerLinks.open(this.host, entry.replica)
 
-    const hasClosedMeanwhile = !this.#documents.has(document)
+    const hasClosedMeanwhile = !this.#entries.has(document)
     if (hasClosedMeanwhile) {
-      return opened.links?.close()
+      return entry.links?.close()
     }
 
     for (const endpoint of this.#linkedPeers) {
-      opened.links?.updatePeer(endpoint, true)
+      entry.links?.updatePeer(endpoint, true)
     }
 
-    opened.links?.joinRoomIfShared()
+    entry.links?.joinRoomIfShared()
   }
 
-  /** Records on this device what the replica learns about its access, and reports its status. */
-  #followChanges(access: DocumentAccess, document: SyncedDocument, opened: OpenDocument): void {
-    const { replica } = opened
-    const { device, log } = replica
-    let hasHandledLossOfAccess = false
+  /** Records on this device what the replica learns from the edge, and reports its status. */
+  #followChanges(access: DocumentAccess, document: SyncedDocument, entry: Entry): void {
+    const { device, log } = entry.replica
+    let hasHandledRevocation = false
     let wasSynced = false
 
-    replica.setChangeListener(() => {
+    entry.replica.setChangeListener(() => {
+      // The background sync chooses documents by the date on which they last synced.
       if (document.synced && !wasSynced) {
         device.saveCheckedDate(wallClockMs())
       }
@@ -247,28 +177,21 @@ export class OpenDocuments {
       wasSynced = document.synced
       device.saveRole(document.role)
 
-      const { problem } = log
-      if (problem === 'deleted' && !hasHandledLossOfAccess) {
-        // The application has asked for the erasure if it has called `delete()`, or has called
-        // `discardUnsent()`, which freezes the stored copy.
-        const isRequested = document.isDeleting || device.isFrozen
-        hasHandledLossOfAccess = this.#eraseCopy(access, replica, { isRequested })
+      if (log.problem === 'deleted' && !hasHandledRevocation) {
+        const hasDiscardedEdits = device.isFrozen
+        const isRequested = document.isDeleting || hasDiscardedEdits
+        const hasErasureStarted = this.erasures.tryToStart(access, device, { isRequested })
+        hasHandledRevocation = hasErasureStarted // Otherwise we try again after the next change.
       }
 
-      if (problem === 'removed' && !hasHandledLossOfAccess) {
-        hasHandledLossOfAccess = true
-        this.notes.add(access, { isRemoved: true, isDeleted: false })
+      if (log.problem === 'removed' && !hasHandledRevocation) {
+        hasHandledRevocation = true
+        this.notes.addRemoval(access)
       }
 
-      opened.links?.joinRoomIfShared()
+      entry.links?.joinRoomIfShared()
       document.reportChanges()
     })
-  }
-
-  /** True if we hide a peer's presence, because it is blocked or poses as another user. */
-  #isHidden({ id, userId }: Contact): boolean {
-    const isImpostor = userId !== undefined && getExtensions(this.host).isImpostor?.(userId, id)
-    return isImpostor || this.host.peers.isBlocked(id as PeerId)
   }
 
   // ---- the open documents -----------------------------------------------------------------------
@@ -279,7 +202,7 @@ export class OpenDocuments {
    * document.
    */
   async releaseDoc(doc: unknown): Promise<void> {
-    for (const document of this.#documents.keys()) {
+    for (const document of this.#entries.keys()) {
       if (document.doc === doc && document.hasEnded) {
         await document.close()
       }
@@ -289,17 +212,17 @@ export class OpenDocuments {
   /** Appends the pending edits of all open documents without the usual delay. */
   sendNow(): Promise<unknown> {
     return Promise.all(
-      [...this.#documents.values()].map(({ replica }) => replica.log.sendDue({ isUrgent: true })),
+      [...this.#entries.values()].map(({ replica }) => replica.log.sendDue({ isUrgent: true })),
     )
   }
 
   isOpen(id: string): boolean {
-    return [...this.#documents.values()].some((opened) => opened.id === id)
+    return [...this.#entries.values()].some((entry) => entry.id === id)
   }
 
   /** True if an open document is responsible for the pending update with this storage key. */
   isSending(key: string): boolean {
-    return [...this.#documents.values()].some(({ replica }) => replica.device.pending.has(key))
+    return [...this.#entries.values()].some(({ replica }) => replica.device.pending.has(key))
   }
 
   // ---- closing ----------------------------------------------------------------------------------
@@ -309,60 +232,45 @@ export class OpenDocuments {
     this.#onClosedWithUnsentEdits = listener
   }
 
-  /** Returns the error, only once, if the document was closed with unsaved edits. */
-  takeLoss(id: string): WaypostError | undefined {
-    const loss = this.#unreportedLosses.get(id)
-    this.#unreportedLosses.delete(id)
-    return loss
-  }
-
-  /** Closes all documents with the client, and reports the first one that has lost edits. */
   async #closeAll(): Promise<void> {
-    await Promise.all([...this.#documents.keys()].map((document) => document.close()))
-    await this.#erasures
+    await Promise.all([...this.#entries.keys()].map((document) => document.close()))
+    await this.erasures.finished()
 
-    const [loss] = this.#unreportedLosses.values()
-    const { cause } = this.host.signal.reason
-    this.#unreportedLosses.clear()
-
-    if (loss === undefined || isVoluntarySignOut(cause)) {
-      return
-    }
-
-    // Without a `cause`, the application has called `close()`, which we can reject. Otherwise the
-    // client has closed by itself, and the loss can only be reported as an uncaught error.
-    if (cause === undefined) {
-      throw loss
-    }
-
-    reportUncaught(loss)
+    // If an error has closed the client, its signal has that error as the cause of its reason.
+    const clientError = this.host.signal.reason.cause
+    this.unsavedEdits.reportAtClientClose(clientError)
   }
 
   #handleClosed(document: SyncedDocument): void {
-    this.#documents.delete(document)
+    this.#entries.delete(document)
 
     const { lossError } = document
     if (lossError !== undefined) {
-      this.#unreportedLosses.set(document.id, lossError)
-    } else if (document.hasHandles && document.saved !== 'edge') {
+      this.unsavedEdits.record(document.id, lossError)
+      return
+    }
+
+    // If the background sync has opened the document, it schedules its own retry.
+    const hasEditsForEdge = document.saved !== 'edge'
+    if (document.hasHandles && hasEditsForEdge) {
       this.#onClosedWithUnsentEdits?.()
     }
   }
 
-  // ---- discarding and erasing -------------------------------------------------------------------
+  // ---- discarding -------------------------------------------------------------------------------
 
   /** Drops a document's unsent edits, in all tabs. */
   async discardUnsent(document: SyncedDocument): Promise<void> {
-    const opened = this.#documents.get(document)
-    if (opened === undefined) {
+    const entry = this.#entries.get(document)
+    if (entry === undefined) {
       throw new WaypostError('closed', 'the document is closed')
     }
 
-    await opened.replica.discard(async () => {
+    await entry.replica.discard(async () => {
       await this.host.storage.commit(
-        await listDeletions(this.host.storage, opened.id, [FOLDERS.pending]),
+        await listDeletions(this.host.storage, entry.id, [FOLDERS.pending]),
       )
-      const discardChannel = this.#openDiscardChannel(opened.id)
+      const discardChannel = this.#openDiscardChannel(entry.id)
       discardChannel?.postMessage('')
       discardChannel?.close()
     })
@@ -372,62 +280,5 @@ export class OpenDocuments {
   #openDiscardChannel(id: string): BroadcastChannel | undefined {
     const { self } = this.host
     return self.isPersistent ? openDiscardChannel(self.network, self.id, id) : undefined
-  }
-
-  /** Resolves when we have finished erasing our copies of the documents deleted so far. */
-  waitForErasures(): Promise<unknown> {
-    return this.#erasures
-  }
-
-  /** Resolves to true if this device has seen the document's deletion, and has no copy left. */
-  async hasErased(id: string): Promise<boolean> {
-    const mark = await this.host.storage.get(FOLDERS.deleted + id)
-    return mark !== undefined && !(await this.hasCopy(id))
-  }
-
-  /** Resolves to true if this device has stored the document's roster, or unsent edits of it. */
-  async hasCopy(id: string): Promise<boolean> {
-    const { storage } = this.host
-    if (await storage.get(`${FOLDERS.roster}${id}/0`)) {
-      return true
-    }
-
-    const pending = await storage.list(`${FOLDERS.pending}${id}/`)
-    return pending.length > 0
-  }
-
-  /**
-   * Erases this device's copy of a document whose deletion the replica has verified. After a
-   * failure, the background sync tries again.
-   *
-   * Returns false, and erases nothing, if the copy consists only of unsent edits. That typically
-   * happens when a new device opens a document by name, and does not know yet that it was deleted.
-   * Such edits are new work, so we erase them only if the application asks (`isRequested`).
-   */
-  #eraseCopy(
-    access: DocumentAccess,
-    { id, device }: Replica,
-    { isRequested }: { isRequested: boolean },
-  ): boolean {
-    const isLogEmpty = device.rows.length === 0
-    const keepsUnsent = isLogEmpty && !isRequested
-    if (keepsUnsent && device.pending.size > 0) {
-      return false
-    }
-
-    // Another tab may have stored such edits, even if this replica has none.
-    const folders: string[] = [FOLDERS.log, FOLDERS.roster]
-    if (!keepsUnsent) {
-      folders.push(FOLDERS.pending)
-    }
-
-    this.#erasures = Promise.all([this.#erasures, device.freeze()])
-      .then(async () => {
-        await eraseStoredCopy(this.host.storage, id, folders)
-        this.notes.add(access, { isDeleted: true, deletedAtMs: wallClockMs() })
-      })
-      .catch(this.host.report.failure('erasing a deleted document'))
-
-    return true
   }
 }

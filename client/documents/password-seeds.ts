@@ -34,7 +34,7 @@ export interface DocumentPassword {
 const seedsByClient = new WeakMap<Client, Map<string, Lazy<Uint8Array>>>()
 
 /** Resolves to the seed from this device's storage, from memory, or from the slow derivation. */
-export async function findSeed(
+export async function loadOrDeriveSeed(
   client: Client,
   store: SeedStore,
   { scope, password }: DocumentPassword,

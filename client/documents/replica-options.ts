@@ -18,6 +18,9 @@ export interface ReplicaPorts extends SyncPorts, Pick<PresencePorts, 'isHidden'>
   onDropped(reason: string): void
 }
 
+/** The `schema` of a replica for which the application has named no version of its data model. */
+export const NO_SCHEMA = 0
+
 export interface ReplicaOptions {
   readonly doc: Y.Doc
   /** The version of the application's data model. */

@@ -87,10 +87,10 @@ export class Replica {
     }
 
     if (early !== undefined) {
-      await early.moveTo(ports)
+      await early.useClientStorage(ports)
     }
 
-    const device = early?.device ?? newDeviceLog(ports, access, options)
+    const device = early?.storedCopy ?? newDeviceLog(ports, access, options)
     const [{ roster, updates }, confirmedHash] = await Promise.all([
       early === undefined ? device.load() : { roster: early.roster, updates: [] },
       device.loadConfirmedHash(),

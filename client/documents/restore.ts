@@ -1,46 +1,51 @@
 // Builds the edit that gives a document the content of an earlier version.
 //
 // A Y.Doc cannot be rolled back, so the edit deletes everything and inserts a copy of the earlier
-// content. Undoing only the difference would not be enough. Any writer may replace the stored edits
-// with a *snapshot* of the document, and a malicious one can put other content under the same Yjs
-// ids. Devices would then disagree about what the difference is.
+// content. We cannot undo just the difference, because it may not be the same on every device: a
+// malicious writer can upload a snapshot that has other content under the same Yjs ids.
 //
 // The copy is made from Yjs's internal items instead of through its public types, because an update
 // does not say whether a top-level type is a text, an array or a map.
 
 import * as Y from 'yjs'
-import { unlessThrown } from '../../protocol/core/base/unless-thrown.ts'
 import { applyUpdates, mergeLog } from './updates.ts'
 
 type SharedType = Y.ContentType['type']
 
-/** Returns undefined if the content is nested too deeply for Yjs to delete it. */
-export function restoringUpdate(current: Y.Doc, earlier: Y.Doc): Uint8Array | undefined {
+/**
+ * Throws if the content is nested too deeply. Yjs deletes recursively, so it may overflow the stack
+ * here, or the edit may be so deep that other devices would refuse it.
+ */
+export function restoringUpdate(current: Y.Doc, earlier: Y.Doc): Uint8Array {
   const currentState = Y.encodeStateAsUpdate(current)
 
-  const update = unlessThrown(() => {
-    // The draft includes the earlier version too, so that we also delete content that a malicious
-    // snapshot has dropped from the current one. Otherwise that content would appear twice, as soon
-    // as a device that still has the original uploads it again.
-    const draft = new Y.Doc()
-    applyUpdates(draft, [currentState, Y.encodeStateAsUpdate(earlier)])
+  // The draft includes the earlier version too, so that we also delete content that a malicious
+  // snapshot has dropped from the current one. Otherwise that content would appear twice, as soon
+  // as a device that still has the original uploads it again.
+  const draft = new Y.Doc()
+  applyUpdates(draft, [currentState, Y.encodeStateAsUpdate(earlier)])
 
-    draft.transact((transaction) => {
-      for (const item of [...draft.share.values()].flatMap(visibleItems)) {
-        item.delete(transaction)
-      }
+  draft.transact((transaction) => {
+    for (const item of [...draft.share.values()].flatMap(visibleItems)) {
+      item.delete(transaction)
+    }
 
-      for (const [name, type] of earlier.share) {
-        copyItems(transaction, type, draft.get(name))
-      }
-    })
-
-    return Y.encodeStateAsUpdate(draft, Y.encodeStateVector(current))
+    for (const [name, type] of earlier.share) {
+      copyItems(transaction, type, draft.get(name))
+    }
   })
 
-  // Try the update on a scratch copy, where `mergeLog` detects whether it would damage a Y.Doc.
-  const isHarmless = update !== undefined && mergeLog([currentState, update]) !== undefined
-  return isHarmless ? update : undefined
+  const update = Y.encodeStateAsUpdate(draft, Y.encodeStateVector(current))
+  if (!appliesCleanly(currentState, update)) {
+    throw new Error('the restoring edit does not apply cleanly')
+  }
+
+  return update
+}
+
+/** Tries an update on a scratch Y.Doc. Merging fails if Yjs throws or a deletion is too deep. */
+function appliesCleanly(state: Uint8Array, update: Uint8Array): boolean {
+  return mergeLog([state, update]) !== undefined
 }
 
 /** Returns a type's keyed items, followed by its sequence. */
@@ -55,19 +60,15 @@ function visibleItems(type: SharedType): Y.Item[] {
 
 /** Appends a copy of each visible item of `source` to `target`, including nested types. */
 function copyItems(transaction: Y.Transaction, source: SharedType, target: SharedType): void {
-  const { clientID, store } = transaction.doc
   let lastInSequence: Y.Item | null = null
 
   for (const item of visibleItems(source)) {
     const { content } = item
     const key = item.parentSub
-    const id = Y.createID(clientID, Y.getState(store, clientID))
 
     // An item has a key if it belongs to a map, and otherwise follows the last item that we copied.
     const left: Y.Item | null = key === null ? lastInSequence : (target._map.get(key) ?? null)
-    const origin: Y.ID | null = left?.lastId ?? null
-    const copy: Y.Item = new Y.Item(id, left, origin, null, null, target, key, content.copy())
-    copy.integrate(transaction, 0)
+    const copy: Y.Item = appendItem(transaction, { parent: target, key, left, content: content.copy() })
 
     if (key === null) {
       lastInSequence = copy
@@ -77,4 +78,28 @@ function copyItems(transaction: Y.Transaction, source: SharedType, target: Share
       copyItems(transaction, content.type, copy.content.type)
     }
   }
+}
+
+interface NewItem {
+  readonly parent: SharedType
+  /** Null for an item of a sequence. */
+  readonly key: string | null
+  /** The item to insert after, or null if this is the first. */
+  readonly left: Y.Item | null
+  readonly content: Y.Item['content']
+}
+
+/** Inserts an item as Yjs's own types do, with nothing to its right. */
+function appendItem(transaction: Y.Transaction, { parent, key, left, content }: NewItem): Y.Item {
+  const { clientID, store } = transaction.doc
+  const id = Y.createID(clientID, Y.getState(store, clientID))
+  const leftOrigin = left?.lastId ?? null
+  const right = null
+  const rightOrigin = null
+
+  const item = new Y.Item(id, left, leftOrigin, right, rightOrigin, parent, key, content)
+  const skippedLength = 0
+  item.integrate(transaction, skippedLength)
+
+  return item
 }

@@ -5,9 +5,6 @@
 // Everything is derived from the server's identity and from the document's roster, so the server
 // need not store any of these keys, and each step can safely be repeated after a crash.
 //
-// Once a document is deleted for good, the room gets a successor. That has another id, so no copy
-// of the old content can find its way into it.
-//
 // The *roster* is the document's signed list of members and invitations, with a *slot* for each.
 // Here the only slots are the server's, and one *group* for each role, which all users with that
 // role share. An *epoch* lasts from one rotation of the keys to the next.
@@ -20,9 +17,10 @@ import type { GroupRole } from '../../protocol/documents/entry.ts'
 import type { DocumentRoster } from '../../protocol/documents/roster.ts'
 import { type FeatureHost, getFeatureHost, type Waypost } from '../core/index.ts'
 import type { DocumentAccess } from './access-types.ts'
-import { privateAccess } from './document-access.ts'
+import { derivePrivateAccess } from './document-access.ts'
 import { OpenDocuments } from './open-documents.ts'
 import type { Replica } from './replica.ts'
+import { NO_SCHEMA } from './replica-options.ts'
 import { RoomLog } from './room-log.ts'
 import { FOLDERS } from './storage-keys.ts'
 import type { SyncedDocument } from './synced-document.ts'
@@ -32,9 +30,9 @@ export type { RoomLog }
 
 /** The current epoch of a room's document. */
 export interface RoomEpoch {
-  /** The document's id. */
+  /** The id of the document, which is the same in every epoch. */
   readonly id: string
-  /** Names the epoch by the hash of the roster entry that began it. */
+  /** The hash of the roster entry that began the epoch. Clients know the epoch by this name. */
   readonly generation: string
   /** The roles that have a group in this epoch. */
   readonly roles: readonly GroupRole[]
@@ -50,20 +48,25 @@ export interface RoomRoster {
 
 interface CurrentDocument {
   readonly access: DocumentAccess
+  /** The server's copy of the document, with its roster. */
   readonly replica: Replica
-  readonly document: SyncedDocument
+  /** Keeps the replica connected to the edge. Closing this closes both. */
+  readonly connection: SyncedDocument
   /** True if the room had an earlier document, which has been deleted for good. */
   readonly isSuccessor: boolean
 }
 
-/** Opens the log of a room's document as its admin, and creates it if necessary. */
+/**
+ * Opens the log of a room's document as its admin, and creates it if necessary. It opens even if it
+ * cannot sync, and its calls then report why.
+ */
 export async function openRoomLog(waypost: Waypost, room: string): Promise<RoomLog> {
   const host = getFeatureHost(waypost, 'documents')
-  const { replica, document, isSuccessor } = await connectCurrent(host, room, {
+  const { replica, connection, isSuccessor } = await connectCurrent(host, room, {
     isRosterOnly: false,
   })
 
-  return new RoomLog(host, replica, document, { isSuccessor })
+  return new RoomLog(host, replica, connection, { isSuccessor })
 }
 
 /**
@@ -76,43 +79,45 @@ export async function withRoomRoster<Result>(
   work: (roster: RoomRoster) => Promise<Result>,
 ): Promise<Result> {
   const host = getFeatureHost(waypost, 'documents')
-  const { replica, document } = await connectCurrent(host, room, { isRosterOnly: true })
+  const { replica, connection } = await connectCurrent(host, room, { isRosterOnly: true })
   const { membership, log } = replica
+
+  if (!log.isSynced) {
+    const { syncError } = connection
+    await connection.close()
+    throw syncError
+  }
 
   const roster: RoomRoster = {
     get epoch() {
       return describeEpoch(replica.id, membership.roster)
     },
     addGroup: (role) =>
-      document.changeRoster("creating a room's key", async () => {
+      connection.changeRoster("creating a room's key", async () => {
         const seed = await groupSeed(waypost, roster.epoch, role)
         return membership.changes.addGroup(await memberKeys(host.suite, seed), role)
       }),
     rotate: () =>
-      document.changeRoster("rotating a room's keys", () =>
+      connection.changeRoster("rotating a room's keys", () =>
         membership.changes.removeGroups(Date.now()),
       ),
   }
 
   try {
-    if (!log.isSynced) {
-      throw document.syncError
-    }
-
     return await work(roster)
   } finally {
-    await document.close()
+    await connection.close()
   }
 }
 
 export async function undeleteRoomDocument(waypost: Waypost, room: string): Promise<void> {
   const host = getFeatureHost(waypost, 'documents')
-  const { access, document } = await connectCurrent(host, room, { isRosterOnly: true })
-  await document.close()
+  const { access, connection } = await connectCurrent(host, room, { isRosterOnly: true })
+  await connection.close()
 
   // Reading a deleted document erases our stored copy of it. That must be over first.
-  await OpenDocuments.of(host).waitForErasures()
-  await undeleteAtEdge(OpenDocuments.of(host), access, {})
+  await OpenDocuments.of(host).erasures.finished()
+  await undeleteAtEdge(OpenDocuments.of(host), access)
 }
 
 /** Derives the secret that the server gives to the users who have this role in this epoch. */
@@ -125,9 +130,12 @@ export function groupSeed(
 }
 
 /**
- * Connects to the room's current document. A room has a numbered series of documents, and the
- * current one is the first that has not been deleted for good. We store how many have been, because
- * the edge forgets a deletion if it loses data or is restored from a backup.
+ * Connects to the room's current document, and waits for the edge's answer. That may be a refusal,
+ * so the result need not be synced.
+ *
+ * Once a document is deleted for good, the room gets a successor with another id, so that no copy
+ * of the old content can find its way into it. We store how many have been deleted, because the
+ * edge forgets a deletion if it loses data or is restored from a backup.
  */
 async function connectCurrent(
   host: FeatureHost,
@@ -135,34 +143,36 @@ async function connectCurrent(
   { isRosterOnly }: { readonly isRosterOnly: boolean },
 ): Promise<CurrentDocument> {
   const documents = OpenDocuments.of(host)
-  const key = FOLDERS.successor + room
-  const stored = await host.storage.get(key)
+  const deletedCountKey = FOLDERS.successor + room
+  const stored = await host.storage.get(deletedCountKey)
   const deletedCount = stored === undefined ? 0 : decode(u64, stored)
 
   for (let index = deletedCount; ; index++) {
     const isSuccessor = index > 0
+
+    // The document's id is derived from this text, so its wording must never change.
     const label = isSuccessor ? `successor ${index} of room ${room}` : `room ${room}`
-    const derived = await privateAccess(host, label)
+    const derived = await derivePrivateAccess(host, label)
     const access = { ...derived, room: { name: room }, isServer: true }
 
-    const replica = await documents.load(access, { doc: new Y.Doc(), schema: 0, isRosterOnly })
-    const document = await documents.connect(access, replica)
+    const replica = await documents.load(access, { doc: new Y.Doc(), schema: NO_SCHEMA, isRosterOnly })
+    const connection = await documents.connect(access, replica)
     const { log } = replica
 
     try {
       const hasAnswer = () => log.isSynced || log.confirmedProblem !== undefined
-      await document.until("reading a room's document", hasAnswer)
+      await connection.until("reading a room's document", hasAnswer)
     } catch (error) {
-      await document.close()
+      await connection.close()
       throw error
     }
 
     if (!log.isDeletedForGood) {
-      return { access, replica, document, isSuccessor }
+      return { access, replica, connection, isSuccessor }
     }
 
-    await document.close()
-    await host.storage.commit(new Map([[key, encode(u64, index + 1)]]))
+    await connection.close()
+    await host.storage.commit(new Map([[deletedCountKey, encode(u64, index + 1)]]))
   }
 }
 

@@ -1,9 +1,9 @@
-// Finds the id and the keys of a room's document. They come from the room's password if it has one,
-// and otherwise from the application's server, which room-admin.ts implements.
+// Finds the id and the keys of a room's document. They come from the room's password if it has one.
+// Otherwise we ask the edge, which passes the request on to the application's server.
 //
-// The server gives all users with the same role the same key, so the document's list of members has
-// one entry for all of them, called a *group*. The server replaces that key after a user has lost
-// access.
+// The server answers with a *grant*: the document's id, the user's role, and a secret seed. All
+// users with the same role get the same seed, and so derive the same keys. They are one member of
+// the document, called a *group*. The server replaces the seeds after a user has lost access.
 
 import { equalBytes, utf8 } from '../../protocol/core/base/bytes.ts'
 import { fromBase64url } from '../../protocol/core/base/encoding.ts'
@@ -14,13 +14,13 @@ import { SIZES } from '../../protocol/core/crypto/suite.ts'
 import { memberKeys } from '../../protocol/documents/crypto/keys.ts'
 import {
   GROUP_ROLES,
-  type RoomKey,
+  type RoomKey as Grant,
   type RoomKeyRequest,
 } from '../../protocol/documents/room-key.ts'
 import { responseError } from '../core/index.ts'
 import { parseEdgeError } from '../core/internals.ts'
-import type { DocumentAccess, GroupAccess } from './access-types.ts'
-import { sharedAccess } from './document-access.ts'
+import type { DocumentAccess, GroupKeys } from './access-types.ts'
+import { derivePasswordAccess } from './document-access.ts'
 import type { OpenDocuments } from './open-documents.ts'
 import { problemError } from './problems.ts'
 import { FOLDERS } from './storage-keys.ts'
@@ -36,45 +36,48 @@ interface KnownDetails {
 const toBytes = (text: string) => fromBase64url(text) ?? NO_BYTES
 const parseJson = (text: string): unknown => unlessThrown(() => JSON.parse(text))
 
-/** Needs the edge only if the room has no password, and this device has no key yet. */
+/** Needs the edge only if the room has no password, and this device has no grant yet. */
 export async function roomAccess(
   documents: OpenDocuments,
   room: NonNullable<DocumentAccess['room']>,
-  { id, seed }: KnownDetails,
+  { id: requestedId, seed: passwordSeed }: KnownDetails,
 ): Promise<DocumentAccess> {
-  if (seed !== undefined) {
-    const access = await sharedAccess(documents.host, seed)
+  if (passwordSeed !== undefined) {
+    const access = await derivePasswordAccess(documents.host, passwordSeed)
     return { ...access, room }
   }
 
-  let key = await readStoredKey(documents, room.name)
+  let grant = await readStoredGrant(documents, room.name)
 
-  // If the stored key's document has been deleted, the room may have a new one, so we ask the
-  // server. A caller that passes an id wants that particular document, and keeps the stored key.
-  if (key !== undefined && id === undefined && (await documents.hasErased(key.id))) {
-    key = undefined
+  // If the stored grant's document has been deleted, the room may have a new one, so we ask the
+  // server. A caller that passes an id wants that particular document, and keeps the stored grant.
+  const wantsCurrent = requestedId === undefined
+  if (grant !== undefined && wantsCurrent && (await documents.erasures.hasErased(grant.id))) {
+    grant = undefined
   }
 
-  key ??= await fetchKey(documents, room.name, {})
+  grant ??= await fetchGrant(documents, room.name, {})
+  const grantedId = toBytes(grant.id)
 
-  if (id !== undefined && !equalBytes(id, toBytes(key.id))) {
+  if (requestedId !== undefined && !equalBytes(requestedId, grantedId)) {
     throw new WaypostError('not-allowed', `this device has no key for that document of the room`, {
       hint: "Open it with the room's password.",
     })
   }
 
-  const { self, group } = await deriveGroupAccess(documents, room.name, key)
-  return { id: toBytes(key.id), room, self, group }
+  const groupKeys = await deriveGroupKeys(documents, room.name, grant)
+  return { id: grantedId, room, ...groupKeys }
 }
 
 /** Derives the group's keys. `renew` fetches new ones once the edge no longer accepts these. */
-async function deriveGroupAccess(
+async function deriveGroupKeys(
   documents: OpenDocuments,
   room: string,
-  { id, seed, role, generation }: RoomKey,
-): ReturnType<GroupAccess['renew']> {
+  { id, seed: groupSeed, role, generation }: Grant,
+): Promise<GroupKeys> {
   const renew = async () => {
-    const next = await fetchKey(documents, room, { denied: { role, generation } })
+    // We say which grant the edge has denied. Its `generation` names the seed without revealing it.
+    const next = await fetchGrant(documents, room, { denied: { role, generation } })
     if (next.id !== id) {
       throw new WaypostError(
         'identity-conflict',
@@ -86,24 +89,24 @@ async function deriveGroupAccess(
       )
     }
 
-    return deriveGroupAccess(documents, room, next)
+    return deriveGroupKeys(documents, room, next)
   }
 
-  const self = await memberKeys(documents.host.suite, toBytes(seed))
-  return { self, group: { role, renew } }
+  const sharedKeys = await memberKeys(documents.host.suite, toBytes(groupSeed))
+  return { self: sharedKeys, group: { role, renew } }
 }
 
-async function readStoredKey({ host }: OpenDocuments, room: string): Promise<RoomKey | undefined> {
+async function readStoredGrant({ host }: OpenDocuments, room: string): Promise<Grant | undefined> {
   const stored = await host.storage.get(storageKeyFor(room))
-  return stored && parseKey(new TextDecoder().decode(stored))
+  return stored && parseGrant(new TextDecoder().decode(stored))
 }
 
-/** Asks the application's server for the current key, and stores it on this device. */
-async function fetchKey(
+/** Requests the current grant, and stores it on this device. */
+async function fetchGrant(
   { host, edge }: OpenDocuments,
   room: string,
   request: RoomKeyRequest,
-): Promise<RoomKey> {
+): Promise<Grant> {
   const path = `v1/rooms/${encodeURIComponent(room)}/document`
   const response = await edge.fetch(path, { method: 'POST', room, body: JSON.stringify(request) })
   const text = await response.text().catch(() => '') // A truncated body is reported below.
@@ -125,26 +128,27 @@ async function fetchKey(
     throw responseError(edge.url, response.status, text)
   }
 
-  const key = parseKey(text)
-  if (key === undefined) {
+  const grant = parseGrant(text)
+  if (grant === undefined) {
     throw new WaypostError('edge-unreachable', "the edge's answer is not the key of a document")
   }
 
-  // Without the stored key, the next page load has to ask again.
+  // Without the stored grant, the next page load has to ask again.
   await host.storage
     .commit(new Map([[storageKeyFor(room), utf8(text)]]))
     .catch(host.report.failure("storing a room's key"))
-  return key
+  return grant
 }
 
+/** Grants are stored by the room's name, not by document id, as in `roomKey/of lobby`. */
 const storageKeyFor = (room: string) => `${FOLDERS.roomKey}of ${encodeURIComponent(room)}`
 
-function parseKey(text: string): RoomKey | undefined {
-  const key = parseJson(text) as RoomKey | undefined
-  const isHash = (value: unknown) =>
+function parseGrant(text: string): Grant | undefined {
+  const grant = parseJson(text) as Grant | undefined
+  const hasHashLength = (value: unknown) =>
     typeof value === 'string' && toBytes(value).length === SIZES.hash
-  const hasValidRole = GROUP_ROLES.some((role) => role === key?.role)
-  const isValid = hasValidRole && [key?.id, key?.seed, key?.generation].every(isHash)
+  const hasValidRole = GROUP_ROLES.some((role) => role === grant?.role)
+  const isValid = hasValidRole && [grant?.id, grant?.seed, grant?.generation].every(hasHashLength)
 
-  return isValid ? key : undefined
+  return isValid ? grant : undefined
 }

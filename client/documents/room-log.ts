@@ -129,7 +129,7 @@ export class RoomLog {
     await this.#document.delete()
 
     // Wait until the copy in our own storage has been erased too.
-    await OpenDocuments.of(this.#host).waitForErasures()
+    await OpenDocuments.of(this.#host).erasures.finished()
   }
 
   close(): Promise<void> {

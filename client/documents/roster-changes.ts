@@ -1,17 +1,16 @@
-// Builds and signs the entries that change a document's roster, which has a *slot* for each member
-// and invitation. Each method resolves to the entry that makes its change, or to undefined if there
-// is nothing to change. The caller sends the entry to the edge.
+// Builds and signs the entries that change a document's *roster*, which has a *slot* for each
+// member and invitation. An *epoch* lasts from one rotation of the document's keys to the next.
 //
-// Each removal rotates the document's keys, and encrypts the new ones for each slot in an
-// *envelope*. In a room's document, all users with the same role share one slot, called a *group*.
+// Each method resolves to the next entry of its change, or to undefined once nothing is left to
+// change. A change can take several entries, so the caller appends each one at the edge, and then
+// calls the method again.
 
-import { concat, equalBytes, Writer } from '../../protocol/core/base/bytes.ts'
+import { equalBytes, Writer } from '../../protocol/core/base/bytes.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { NO_BYTES, SECOND_MS } from '../../protocol/core/base/units.ts'
-import type { Suite } from '../../protocol/core/crypto/suite.ts'
-import { SIZES } from '../../protocol/core/crypto/suite.ts'
+import { SIZES, type Suite } from '../../protocol/core/crypto/suite.ts'
 import {
-  EpochKeys,
+  type EpochKeys,
   type MemberKeys,
   memberRecord,
   openEpochs,
@@ -29,56 +28,57 @@ import {
 } from '../../protocol/documents/entry.ts'
 import { DOCUMENT_MEMBERS_MAX } from '../../protocol/documents/limits.ts'
 import type { DocumentRoster } from '../../protocol/documents/roster.ts'
-import { invitationExpiresAtMs, type RosterSlot } from '../../protocol/documents/roster-slot.ts'
+import type { RosterSlot } from '../../protocol/documents/roster-slot.ts'
+import type { DocumentAccess } from './access-types.ts'
 import type { DeviceLog } from './device-log.ts'
+import type { SignOptions } from './entry-signer.ts'
+import { buildRotation } from './key-rotation.ts'
 
-/**
- * When members are removed, at most this number of their log entries stay valid. The other entries
- * become void, and the remaining writers append their content again.
- */
-const RETAINED_ENTRIES_MAX = 8_192
-
-/**
- * `signature` is the identity's signature over its sealing key. Keys that come from the roster need
- * none.
- */
+/** The public keys of an identity that an admin adds. */
 export type PublishedIdentity = Omit<MemberRecord, 'accessHash'> & {
+  /** The identity's signature over its encryption key. Keys from the roster need none. */
   readonly signature?: Uint8Array
 }
 
-export interface SignOptions {
-  readonly schema?: number
-  /** Default: this client's own keys. */
-  readonly signer?: MemberKeys
-  readonly envelopes?: readonly Uint8Array[]
-}
-
-/** This client as a member of the document. membership.ts describes each part. */
+/** This client, as the one who makes the changes. */
 export interface SigningMember {
   readonly roster: DocumentRoster
   readonly signatures: EntrySignatures
+  /** The keys that identify us as a member. */
   readonly self: MemberKeys
-  /** The identities that this user has replaced. */
+  /** The same for the identities that this user has replaced. */
   readonly former: readonly MemberKeys[]
+  /** The keys from the invite URL with which the document was opened. */
   readonly invitation: MemberKeys | undefined
+  /** Undefined unless we are a member. */
   readonly slot: RosterSlot | undefined
+  /** The keys that encrypt the content in the current epoch. */
   readonly keys: EpochKeys | undefined
-  readonly wantsUndelete: boolean
   sign(kind: EntryKind, body: Uint8Array, options?: SignOptions): Promise<LogEntry>
 }
 
 export class RosterChanges {
   readonly #suite: Suite
-  readonly #member: SigningMember
+  readonly #me: SigningMember
   readonly #roster: DocumentRoster
-  readonly #device: DeviceLog
+  readonly #storedCopy: DeviceLog
+  /** True if the document was opened in order to undo its deletion. */
+  readonly #wantsUndelete: boolean
 
-  constructor(suite: Suite, member: SigningMember, device: DeviceLog) {
+  constructor(
+    suite: Suite,
+    me: SigningMember,
+    storedCopy: DeviceLog,
+    { wantsUndelete = false }: Pick<DocumentAccess, 'wantsUndelete'>,
+  ) {
     this.#suite = suite
-    this.#member = member
-    this.#roster = member.roster
-    this.#device = device
+    this.#me = me
+    this.#roster = me.roster
+    this.#storedCopy = storedCopy
+    this.#wantsUndelete = wantsUndelete
   }
+
+  // ---- granting access --------------------------------------------------------------------------
 
   async invite(
     guest: MemberKeys,
@@ -89,23 +89,21 @@ export class RosterChanges {
       return undefined
     }
 
-    const keys = this.#requireAdminKeys()
+    const epochKeys = this.#requireAdmin()
     this.#checkCapacity()
 
     const record = await memberRecord(this.#suite, guest)
-    const { envelope, envelopeHash } = await this.#encryptKeysFor(record, role, keys)
+    const { envelope, envelopeHash } = await this.#encryptKeysFor(record, role, epochKeys)
 
     const atSeconds = Math.floor(nowMs / SECOND_MS)
     const body = beginBody(role, record).u32(atSeconds).bytes(envelopeHash).done()
-    return this.#member.sign('invite', body, { envelopes: [envelope] })
+    return this.#me.sign('invite', body, { envelopes: [envelope] })
   }
 
   /**
    * Adds an identity by its published keys. If it is already a member, possibly under a newer key,
    * this changes its role instead. `previousIds` are the user's earlier identities. Their keys
    * may have been stolen, so their slots can be demoted but are never promoted.
-   *
-   * An entry changes one slot, so the caller repeats the call until it resolves to undefined.
    */
   async addMember(
     identity: PublishedIdentity,
@@ -113,62 +111,73 @@ export class RosterChanges {
     nowMs: number,
     previousIds: readonly Uint8Array[] = [],
   ): Promise<LogEntry | undefined> {
-    const keys = this.#requireAdminKeys()
+    const epochKeys = this.#requireAdmin()
 
     // `follow` returns the active slots of an id, and of every key that has replaced it.
     const currentSlots = this.#roster.follow(identity.id)
     const previousSlots = previousIds.flatMap((id) => this.#roster.follow(id))
-    const slotToChange =
+
+    const slotWithWrongRole =
       currentSlots.find((slot) => slot.role !== role) ??
       previousSlots.find((slot) => isLowerRole(role, slot.role))
-
-    // The member already has this role. But a demotion is complete only after a rotation, because
-    // until then the member still has the write key.
-    if (slotToChange === undefined && currentSlots.length > 0) {
-      const wasDemoted = [...currentSlots, ...previousSlots].some(({ isDemoted }) => isDemoted)
-      return wasDemoted ? this.rotateIfDue(nowMs) : undefined
+    if (slotWithWrongRole !== undefined) {
+      return this.#changeRole(slotWithWrongRole, role, epochKeys)
     }
 
-    if (slotToChange === this.#member.slot) {
+    if (currentSlots.length === 0) {
+      return this.#addNewMember(identity, role, epochKeys)
+    }
+
+    // The member has this role now. But a demotion is complete only after a rotation, because until
+    // then the member still has the key for writing.
+    const wasDemoted = [...currentSlots, ...previousSlots].some(({ isDemoted }) => isDemoted)
+    return wasDemoted ? this.rotateIfDue(nowMs) : undefined
+  }
+
+  async #addNewMember(identity: PublishedIdentity, role: DocumentRole, epochKeys: EpochKeys) {
+    this.#checkCapacity()
+
+    // A member's record has the hash of the secret with which it opens the socket. We do not know a
+    // new member's, so the edge admits it by its peer id. We fill the field with random bytes,
+    // because the roster refuses a hash that another member already has.
+    const record = { ...identity, accessHash: this.#suite.random(SIZES.hash) }
+    const { envelope, envelopeHash } = await this.#encryptKeysFor(record, role, epochKeys)
+
+    const proof = identity.signature ?? NO_BYTES
+    const body = beginBody(role, record).bytes(envelopeHash).bytes(proof).done()
+    return this.#me.sign('add', body, { envelopes: [envelope] })
+  }
+
+  /** To change a role, we add the member again with the public keys from its slot. */
+  async #changeRole(slot: RosterSlot, role: DocumentRole, epochKeys: EpochKeys) {
+    if (slot === this.#me.slot) {
       throw new WaypostError('not-allowed', 'an admin cannot change their own role')
     }
 
-    if (slotToChange === undefined) {
-      this.#checkCapacity()
-    }
-
-    // A member's record has the hash of the *access key* with which it opens the socket. We do not
-    // know a new member's, so the edge admits it by its peer id. We fill the field with random
-    // bytes, because the roster refuses a hash that another member already has.
-    const record = slotToChange ?? { ...identity, accessHash: this.#suite.random(SIZES.hash) }
-    const { envelope, envelopeHash } = await this.#encryptKeysFor(record, role, keys)
-    const proof = slotToChange ? NO_BYTES : (identity.signature ?? NO_BYTES)
-
-    const body = beginBody(role, record).bytes(envelopeHash).bytes(proof).done()
-    return this.#member.sign('add', body, { envelopes: [envelope] })
+    const { envelope, envelopeHash } = await this.#encryptKeysFor(slot, role, epochKeys)
+    const body = beginBody(role, slot).bytes(envelopeHash).done()
+    return this.#me.sign('add', body, { envelopes: [envelope] })
   }
 
-  async addGroup(keys: MemberKeys, role: GroupRole): Promise<LogEntry | undefined> {
-    if (this.#roster.find(keys.id) !== undefined) {
+  /** In a room's document, all users with the same role share one slot, called a group. */
+  async addGroup(groupKeys: MemberKeys, role: GroupRole): Promise<LogEntry | undefined> {
+    if (this.#roster.find(groupKeys.id) !== undefined) {
       return undefined
     }
 
-    const record = await memberRecord(this.#suite, keys)
-    const adminKeys = this.#requireAdminKeys()
-    const { envelope, envelopeHash } = await this.#encryptKeysFor(record, role, adminKeys)
+    const record = await memberRecord(this.#suite, groupKeys)
+    const epochKeys = this.#requireAdmin()
+    const { envelope, envelopeHash } = await this.#encryptKeysFor(record, role, epochKeys)
 
     const body = beginBody(role, record).bytes(envelopeHash).done()
-    return this.#member.sign('group', body, { envelopes: [envelope] })
+    return this.#me.sign('group', body, { envelopes: [envelope] })
   }
 
-  async removeGroups(nowMs: number): Promise<LogEntry | undefined> {
-    const groups = this.#roster.active.filter(({ isGroup }) => isGroup)
-    return groups.length > 0 ? this.#rotate(groups, nowMs) : undefined
-  }
+  // ---- joining and leaving ----------------------------------------------------------------------
 
   /** Uses this client's invitation, if it has one that is still in the roster. */
   async join(): Promise<LogEntry | undefined> {
-    const { invitation, roster, slot } = this.#member
+    const { invitation, roster, slot } = this.#me
     const offered = invitation && roster.find(invitation.id)
     if (invitation === undefined || offered === undefined) {
       return undefined
@@ -187,8 +196,8 @@ export class RosterChanges {
    * lower role leaves first.
    */
   async takeOver(): Promise<LogEntry | undefined> {
-    const { roster, slot, self } = this.#member
-    const former = this.#member.former.find(({ id }) => roster.find(id))
+    const { roster, slot, self } = this.#me
+    const former = this.#me.former.find(({ id }) => roster.find(id))
     const formerSlot = former && roster.find(former.id)
     if (former === undefined || formerSlot === undefined) {
       return undefined
@@ -196,7 +205,7 @@ export class RosterChanges {
 
     if (slot !== undefined) {
       const leaver = isLowerRole(slot.role, formerSlot.role) ? self : former
-      return this.#member.sign('leave', NO_BYTES, { signer: leaver })
+      return this.#me.sign('leave', NO_BYTES, { signer: leaver })
     }
 
     return this.#takePlace('replace', formerSlot, former)
@@ -207,22 +216,24 @@ export class RosterChanges {
    * inherits its role and keys.
    */
   async #takePlace(kind: 'join' | 'replace', slot: RosterSlot, signer: MemberKeys) {
-    const { roster, self, signatures } = this.#member
+    const { roster, self, signatures } = this.#me
     const epochs = await openEpochs(this.#suite, roster, slot, signer)
-    const keys = epochs[roster.epoch]
-    if (keys === undefined) {
+    const epochKeys = epochs[roster.epoch]
+
+    // The slot's keys have not arrived, or do not decrypt. We cannot take its place without them.
+    if (epochKeys === undefined) {
       return undefined
     }
 
     const record = await memberRecord(this.#suite, self)
-    const envelope = await keys.envelopeFor({ ...record, role: slot.role }, this.#lastHash)
+    const envelope = await epochKeys.envelopeFor({ ...record, role: slot.role }, this.#lastHash)
     const body = await signatures.joinBody(self.key, kind, slot.number, record, envelope)
 
-    return this.#member.sign(kind, body, { signer, envelopes: [envelope] })
+    return this.#me.sign(kind, body, { signer, envelopes: [envelope] })
   }
 
   async leave(): Promise<LogEntry | undefined> {
-    const { slot, roster } = this.#member
+    const { slot, roster } = this.#me
     if (slot === undefined) {
       return undefined
     }
@@ -234,98 +245,59 @@ export class RosterChanges {
       })
     }
 
-    return this.#member.sign('leave', NO_BYTES)
+    return this.#me.sign('leave', NO_BYTES)
   }
 
+  // ---- deleting, removing and rotating ----------------------------------------------------------
+
   async delete(): Promise<LogEntry> {
-    this.#requireAdminKeys('delete the document')
-    return this.#member.sign('delete', NO_BYTES)
+    this.#requireAdmin('delete the document')
+    return this.#me.sign('delete', NO_BYTES)
   }
 
   async undelete(): Promise<LogEntry | undefined> {
-    const isDue = this.#member.wantsUndelete && this.#member.slot?.role === 'admin'
-    return isDue ? this.#member.sign('undelete', NO_BYTES) : undefined
+    const isDue = this.#wantsUndelete && this.#me.slot?.role === 'admin'
+    return isDue ? this.#me.sign('undelete', NO_BYTES) : undefined
   }
 
   /** An admin rotates the keys once a member has left, been demoted or replaced its key. */
   async rotateIfDue(nowMs: number): Promise<LogEntry | undefined> {
-    const isDue = this.#roster.needsNewKeys && this.#member.slot?.role === 'admin'
+    const isDue = this.#roster.needsNewKeys && this.#me.slot?.role === 'admin'
     return isDue ? this.#rotate([], nowMs) : undefined
   }
 
-  /** Removes a member or an invitation, and rotates the keys. */
+  /** Removes a member or an invitation, one slot at a time, and rotates the keys. */
   async remove(id: Uint8Array, nowMs: number): Promise<LogEntry | undefined> {
-    const [target] = this.#roster.follow(id)
-    return target === undefined ? undefined : this.#rotate([target], nowMs)
+    const [nextSlot] = this.#roster.follow(id)
+    return nextSlot === undefined ? undefined : this.#rotate([nextSlot], nowMs)
   }
+
+  async removeGroups(nowMs: number): Promise<LogEntry | undefined> {
+    const groups = this.#roster.active.filter(({ isGroup }) => isGroup)
+    return groups.length > 0 ? this.#rotate(groups, nowMs) : undefined
+  }
+
+  async #rotate(slotsToRemove: readonly RosterSlot[], nowMs: number): Promise<LogEntry> {
+    const { body, envelopes } = await buildRotation({
+      suite: this.#suite,
+      roster: this.#roster,
+      storedCopy: this.#storedCopy,
+      oldKeys: this.#requireAdmin(),
+      slotsToRemove,
+      nowMs,
+    })
+
+    return this.#me.sign('remove', body, { envelopes })
+  }
+
+  // ---- helpers ----------------------------------------------------------------------------------
 
   /**
-   * Builds the `remove` entry that ends these slots, and gives new keys to all that stay. Expired
-   * invitations end with them.
+   * Encrypts the epoch's keys for one member, in an *envelope*. That travels beside the entry,
+   * whose signed body has only its hash.
    */
-  async #rotate(removed: readonly RosterSlot[], nowMs: number): Promise<LogEntry> {
-    const oldKeys = this.#requireAdminKeys()
-    const { active, members } = this.#roster
-    const remainingNumbers = members
-      .filter((slot) => !removed.includes(slot))
-      .map(({ number }) => number)
-
-    // An admin knows the keys of the invitations that it created, so removing the admin also
-    // cancels those invitations.
-    const isValid = ({ invitation }: RosterSlot) => {
-      if (invitation === undefined) {
-        return true
-      }
-
-      return remainingNumbers.includes(invitation.by) && nowMs < invitationExpiresAtMs(invitation)
-    }
-    const staying = active.filter((slot) => !removed.includes(slot) && isValid(slot))
-    const ended = active.filter((slot) => !staying.includes(slot))
-    const retained = this.#findRetainedHashes(remainingNumbers)
-
-    const readAndWriteKeys = this.#suite.random(2 * SIZES.aeadKey)
-    const keys = await EpochKeys.from(this.#suite, readAndWriteKeys, { isWriter: true })
-    const previousKey = await keys.seal('previous key', oldKeys.readKey)
-    const envelopes = await Promise.all(
-      staying.map((slot) => keys.envelopeFor(slot, this.#lastHash)),
-    )
-    const envelopesHash = await this.#suite.hash.sha256(concat(envelopes))
-
-    const body = new Writer().u16(ended.length)
-    for (const { number } of ended) {
-      body.u16(number)
-    }
-
-    body.u16(retained.length).bytes(concat(retained))
-    body.bytes(previousKey).bytes(envelopesHash)
-
-    return this.#member.sign('remove', body.done(), { envelopes })
-  }
-
-  /**
-   * A removal invalidates all log entries of the departing members, except those whose hashes it
-   * lists. This returns that list. Entries that would damage a Y.Doc are left out, so that devices
-   * that join later ignore them too. The application's server may have the entries without their
-   * content (`isRosterOnly`). It then lists them all, and each device detects the harmful ones.
-   */
-  #findRetainedHashes(remainingNumbers: readonly number[]): Uint8Array[] {
-    const device = this.#device
-    device.dropHarmful()
-
-    // An earlier rotation has already listed the entries of the members that had left by then.
-    const isDeparting = (signer: number) =>
-      !remainingNumbers.includes(signer) && !this.#roster.isRotatedOut(signer)
-
-    return device.rows
-      .filter(({ update }) => update.length > 0 || device.isRosterOnly)
-      .filter(({ source }) => isDeparting(source.signer))
-      .slice(0, RETAINED_ENTRIES_MAX)
-      .map(({ source }) => source.hash)
-  }
-
-  /** An entry's signed body has only the hash of the envelope, which travels beside it. */
-  async #encryptKeysFor(record: MemberRecord, role: DocumentRole, keys: EpochKeys) {
-    const envelope = await keys.envelopeFor({ ...record, role }, this.#lastHash)
+  async #encryptKeysFor(record: MemberRecord, role: DocumentRole, epochKeys: EpochKeys) {
+    const envelope = await epochKeys.envelopeFor({ ...record, role }, this.#lastHash)
     return { envelope, envelopeHash: await this.#suite.hash.sha256(envelope) }
   }
 
@@ -344,9 +316,10 @@ export class RosterChanges {
     })
   }
 
-  #requireAdminKeys(action = 'change the members'): EpochKeys {
-    if (this.#member.slot?.role === 'admin' && this.#member.keys !== undefined) {
-      return this.#member.keys
+  /** Throws unless we are an admin. Returns the current epoch's keys, which admins hand out. */
+  #requireAdmin(action = 'change the members'): EpochKeys {
+    if (this.#me.slot?.role === 'admin' && this.#me.keys !== undefined) {
+      return this.#me.keys
     }
 
     throw new WaypostError('not-allowed', `only an admin can ${action}`, {

@@ -1,6 +1,9 @@
-// Writes to a document's *roster*, its signed list of members, at the edge. It uploads the entries
-// that the edge lacks, and carries out changes of membership. A roster's *version* is its number of
-// entries. log-sync.ts calls this class from its queue, one task at a time.
+// Writes to a document's *roster*, its signed list of members, at the edge. The edge keeps the
+// roster's entries together with the edits, in the document's *log*. log-sync.ts calls this class
+// from its queue, one task at a time.
+//
+// A change of the members goes in a cycle: we build an entry and append it, the caller reads the
+// log, and we build again. The change is done when there is nothing left to build.
 
 import { encodeLogEntry, type LogEntry, splitIntoRuns } from '../../protocol/documents/entry.ts'
 import type { RequestResult } from '../../protocol/documents/frames.ts'
@@ -10,6 +13,9 @@ import { refusedChangeError } from './sync-errors.ts'
 import type { LogSyncOptions, RosterTask } from './sync-types.ts'
 
 type Options = Pick<LogSyncOptions, 'membership' | 'device' | 'dateMs' | 'onConflictChange'>
+
+/** `must-read` means that the caller must read the log's new entries before it calls again. */
+type Progress = 'must-read' | 'idle'
 
 export class RosterWriter {
   readonly #options: Options
@@ -29,8 +35,8 @@ export class RosterWriter {
   }
 
   /**
-   * The edge's answer to this admin's last attempt to rotate the keys. It is `not-allowed` if the
-   * token is read-only.
+   * The edge's answer to our last attempt to rotate the keys, or undefined if no rotation was due.
+   * It is `not-allowed` if this admin's token is read-only.
    */
   get rotationResult(): RequestResult | undefined {
     return this.#rotationResult
@@ -50,71 +56,80 @@ export class RosterWriter {
     }
   }
 
-  /**
-   * Appends the next change of membership to the edge's log. `changed` means that the log has
-   * grown, and the caller must read its new entries before it calls this again.
-   */
-  async appendNextChange(connection: LogConnection): Promise<'changed' | 'unchanged'> {
-    if (hasLogChanged(await this.#joinOrRotate(connection))) {
-      return 'changed'
+  /** Appends the next entry that is due, if any. */
+  async appendNextChange(connection: LogConnection): Promise<Progress> {
+    const { changes, storedRoster } = this.#options.membership
+
+    // Joining and rotating need no call from the application.
+    const joinEntry = await changes.join()
+    const progress = joinEntry
+      ? await this.#join(connection, joinEntry)
+      : await this.#rotateKeysIfDue(connection)
+    if (progress === 'must-read') {
+      return 'must-read'
     }
 
     // Peers can send us roster entries that the edge does not have. A member could thus pretend to
     // have left, and a call to remove it would then succeed without doing anything. So the
     // application's changes wait until the edge has confirmed our whole roster.
-    if (!this.#options.membership.isConfirmed) {
-      return 'unchanged'
+    if (!storedRoster.isConfirmed) {
+      return 'idle'
     }
 
     for (const task of this.#tasks) {
-      if ((await this.#advanceTask(connection, task)) === 'unfinished') {
-        return 'changed'
+      if ((await this.#advanceTask(connection, task)) === 'must-read') {
+        return 'must-read'
       }
 
       this.#tasks.delete(task)
     }
 
-    return 'unchanged'
+    return 'idle'
   }
 
-  /** Makes the two changes that need no call from the application, if one of them is due. */
-  async #joinOrRotate(connection: LogConnection): Promise<RequestResult | undefined> {
-    const { membership, dateMs } = this.#options
+  /** Uses an invitation that gives this client a higher role. */
+  async #join(connection: LogConnection, entry: LogEntry): Promise<Progress> {
+    const result = await this.#append(connection, entry)
+    this.#rotationResult = undefined // This round has not tried to rotate.
 
-    const joining = await membership.changes.join()
-    if (joining !== undefined) {
-      const result = await this.#append(connection, joining)
-      this.#rotationResult = undefined
-
-      const isInvitationRefused = !hasLogChanged(result) && result !== 'quota'
-      if (isInvitationRefused) {
-        membership.discardInvitation()
-      }
-
-      return result
+    if (hasLogGrown(result)) {
+      return 'must-read'
     }
 
-    const rotation = await membership.changes.rotateIfDue(dateMs())
-    this.#rotationResult = rotation && (await this.#append(connection, rotation))
-    return this.#rotationResult
+    // A quota passes. Any other answer, even one that we do not know, would only be repeated.
+    if (result !== 'quota') {
+      this.#options.membership.discardInvitation()
+    }
+
+    return 'idle'
   }
 
-  /** Appends a task's next entry. The task succeeds once it has nothing left to change. */
-  async #advanceTask(
-    connection: LogConnection,
-    task: RosterTask,
-  ): Promise<'settled' | 'unfinished'> {
+  /** An admin replaces the document's keys once somebody knows them who no longer should. */
+  async #rotateKeysIfDue(connection: LogConnection): Promise<Progress> {
+    const { membership, dateMs } = this.#options
+    const entry = await membership.changes.rotateIfDue(dateMs())
+    if (entry === undefined) {
+      this.#rotationResult = undefined
+      return 'idle'
+    }
+
+    this.#rotationResult = await this.#append(connection, entry)
+    return hasLogGrown(this.#rotationResult) ? 'must-read' : 'idle'
+  }
+
+  /** Appends a task's next entry. Resolves to `idle` once the task has succeeded or failed. */
+  async #advanceTask(connection: LogConnection, task: RosterTask): Promise<Progress> {
     let entry: LogEntry | undefined
     try {
       entry = await task.build()
     } catch (error) {
       task.reject(error)
-      return 'settled'
+      return 'idle'
     }
 
     if (entry === undefined) {
       task.resolve()
-      return 'settled'
+      return 'idle'
     }
 
     const result = await this.#append(connection, entry)
@@ -123,28 +138,36 @@ export class RosterWriter {
     if (result === 'ok' && entry.kind === 'leave') {
       await this.#options.membership.add([encodeLogEntry(entry)])
       task.resolve()
-      return 'settled'
+      return 'idle'
     }
 
-    if (hasLogChanged(result)) {
-      return 'unfinished'
+    if (hasLogGrown(result)) {
+      return 'must-read'
     }
 
     task.reject(refusedChangeError(result && PROBLEM_BY_RESULT[result]))
-    return 'settled'
+    return 'idle'
   }
 
-  /** We say how far we have read, because the edge refuses a removal unless that is everything. */
+  /**
+   * The edge accepts a removal only from a client that has read the whole log, so we say which
+   * entry we would read next. Resolves to undefined if the edge answers with an unknown code.
+   */
   #append(connection: LogConnection, entry: LogEntry): Promise<RequestResult | undefined> {
-    return connection.append(entry, { unreadSeq: this.#options.device.position.seq + 1 })
+    const lastReadSeq = this.#options.device.position.seq
+    return connection.append(entry, { unreadSeq: lastReadSeq + 1 })
   }
 
   // ---- keeping the edge's roster and ours the same ----------------------------------------------
 
-  /** Uploads the entries that the edge lacks, because the document is new or it has lost data. */
+  /**
+   * Uploads the entries that the edge lacks, because the document is new or it has lost data.
+   * `edgeVersion` is the number of entries that it has.
+   */
   async upload(connection: LogConnection, edgeVersion: number): Promise<void> {
     const missing = this.#options.membership.roster.entries.slice(edgeVersion)
 
+    // A run is a series of entries that one signature covers.
     for (const run of splitIntoRuns(missing)) {
       const result = await connection.appendRun(run)
       if (result === 'stale') {
@@ -155,7 +178,7 @@ export class RosterWriter {
       if (result !== 'ok') {
         const isOutOfSpace = result === 'too-large' || result === 'quota'
         const problem = isOutOfSpace ? PROBLEM_BY_RESULT[result] : undefined
-        this.failOnConflict(problem ?? 'refused')
+        throw this.resolveConflict(problem ?? 'refused')
       }
     }
   }
@@ -170,16 +193,18 @@ export class RosterWriter {
   }
 
   /**
-   * Ends the connection, because our roster conflicts with the edge's. If we have entries that the
-   * edge has not confirmed, we drop them and start over. Only otherwise is `problem` reported.
+   * Call this if the edge's roster and ours cannot be made the same, and throw the result to end
+   * the connection. The cause may be entries from peers that the edge has not confirmed. If we
+   * have any, we drop them and try again. Only otherwise is `problem` reported.
    */
-  failOnConflict(problem: SyncProblem): never {
-    if (!this.#options.membership.dropProvisional()) {
-      throw new SyncFailure(problem)
+  resolveConflict(problem: SyncProblem): SyncFailure {
+    const hasDroppedEntries = this.#options.membership.storedRoster.dropProvisional()
+    if (!hasDroppedEntries) {
+      return new SyncFailure(problem)
     }
 
     this.#setConflict(true)
-    throw new SyncFailure()
+    return new SyncFailure() // Without a problem, the client simply reconnects.
   }
 
   /** Call this once the edge's roster has been read. */
@@ -198,6 +223,6 @@ export class RosterWriter {
 }
 
 /** After `ok` the log has our entry, and after `stale` it has somebody else's. */
-function hasLogChanged(result: RequestResult | undefined): boolean {
+function hasLogGrown(result: RequestResult | undefined): boolean {
   return result === 'ok' || result === 'stale'
 }

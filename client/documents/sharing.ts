@@ -7,47 +7,60 @@
 import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
 import { fetchKeys, getUsers } from '../users/index.ts'
 import { listedName, syncCatalogue } from './catalogue.ts'
-import type { Sharing } from './member-list.ts'
+import type { Sharing } from './member-directory.ts'
 import type { OpenDocuments } from './open-documents.ts'
 import { deleteShare, putShare } from './shares.ts'
 
-/**
- * How long we wait for the catalogue, which has the name of a document that was opened by its URL.
- */
+/** How long we wait for the catalogue to sync, before we use this device's copy of it. */
 const NAME_WAIT_MS = 3_000
 
+/** `knownName` is undefined if the document was opened by its URL. */
 export function createSharing(
   documents: OpenDocuments,
-  document: string,
+  documentId: string,
   knownName?: string,
 ): Sharing {
   const { host, edge } = documents
   const users = getUsers(host.waypost)
-  return {
-    findUserId: (id) => users.findUserId(id),
-    find: (userId) => users.find(userId, { isFresh: true }),
-    async listKeys(userId) {
-      const pin = await users.findPin(userId, { isFresh: true })
 
-      // The *pin* is the key that this device has recorded for the user. Its `change` is a newer
-      // key that still awaits the application's approval, and counts too.
-      const records = pin.change === undefined ? [pin] : [pin, pin.change]
-      return records.flatMap((record) => [...users.pins.table.listFormerKeys(record), record.id])
-    },
-    checkKey: (id) => users.checkKey(id),
-    withdraw: (id) => deleteShare(documents, document, id),
+  // If the catalogue has no name for the document either, it is shared with an empty one.
+  const findName = async () =>
+    knownName ?? listedName(await syncCatalogue(documents, NAME_WAIT_MS), documentId)
+
+  return {
+    findUserId: (peerId) => users.findUserId(peerId),
+    findUser: (userId) => users.find(userId, { isFresh: true }),
+    listPeerIds: (userId) => listPeerIds(users, userId),
+    checkKey: (peerId) => users.checkKey(peerId),
+    withdrawShare: (peerId) => deleteShare(documents, documentId, peerId),
+
     async prepareShare(user) {
-      const keys = await fetchKeys(host, edge, user)
-      const name = knownName ?? listedName(await syncCatalogue(documents, NAME_WAIT_MS), document)
+      const peerId = user.id
+      const publishedKeys = await fetchKeys(host, edge, user)
+      const name = await findName()
 
       return {
-        identity: { ...keys, id: parsePeerId(user.id) },
+        identity: { ...publishedKeys, id: parsePeerId(peerId) },
         async send() {
-          if (user.id !== host.self.id) {
-            await putShare(documents, document, name, keys)
+          if (peerId !== host.self.id) {
+            await putShare(documents, documentId, name, publishedKeys)
           }
         },
       }
     },
   }
+}
+
+/** Resolves to the ids of all identities that a user has or had, trusted or not. */
+async function listPeerIds(users: ReturnType<typeof getUsers>, userId: string): Promise<string[]> {
+  // This device remembers (pins) one identity for each user. If the directory has a newer one, that
+  // awaits the application's approval.
+  const pinned = await users.findPin(userId, { isFresh: true })
+  const unapproved = pinned.change
+  const identities = unapproved === undefined ? [pinned] : [pinned, unapproved]
+
+  return identities.flatMap((identity) => {
+    const formerPeerIds = users.pins.table.listFormerKeys(identity)
+    return [...formerPeerIds, identity.id]
+  })
 }

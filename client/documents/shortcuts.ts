@@ -10,10 +10,11 @@ import { FOLDERS } from './storage-keys.ts'
 
 type ShortcutStore = Pick<EarlyStorage, 'storage' | 'suite' | 'identityId'>
 
-export interface Shortcut extends DocumentTarget {
+/** What the application has passed to `openDocument()`: a name, a URL or a room, and a password. */
+export interface OpenArguments extends DocumentTarget {
   /**
-   * The result of the password's slow derivation, if a password was passed. It stands in for the
-   * password, of which a shortcut must not contain a fast hash.
+   * The result of the password's slow derivation. We hash this instead of the password, because
+   * whoever reads the storage could brute-force a fast hash of the password.
    */
   readonly seed?: Uint8Array | undefined
 }
@@ -21,20 +22,20 @@ export interface Shortcut extends DocumentTarget {
 /** Resolves to the document's id. */
 export async function readShortcut(
   store: ShortcutStore,
-  shortcut: Shortcut,
+  args: OpenArguments,
 ): Promise<string | undefined> {
-  const key = await storageKey(store, shortcut)
+  const key = await storageKey(store, args)
   const id = await store.storage.get(key)
   return id && new TextDecoder().decode(id)
 }
 
 export async function saveShortcut(
   store: ShortcutStore,
-  shortcut: Shortcut,
+  args: OpenArguments,
   id: string,
 ): Promise<void> {
-  if ((await readShortcut(store, shortcut)) !== id) {
-    const key = await storageKey(store, shortcut)
+  if ((await readShortcut(store, args)) !== id) {
+    const key = await storageKey(store, args)
     await store.storage.commit(new Map([[key, utf8(id)]]))
   }
 }
@@ -45,7 +46,7 @@ export async function listShortcutKeys(
   id: string,
 ): Promise<string[]> {
   const shortcuts = await storage.list(FOLDERS.shortcut)
-  return shortcuts.filter(([, target]) => equalBytes(target, utf8(id))).map(([key]) => key)
+  return shortcuts.filter(([, storedId]) => equalBytes(storedId, utf8(id))).map(([key]) => key)
 }
 
 /**
@@ -54,10 +55,12 @@ export async function listShortcutKeys(
  */
 async function storageKey(
   { suite, identityId }: ShortcutStore,
-  { name, url, room, seed }: Shortcut,
+  { name, url, room, seed }: OpenArguments,
 ) {
-  const id = url && toBase64url(url.id)
-  const text = JSON.stringify({ identityId, name, id, room, seed: seed && toBase64url(seed) })
+  // A URL contains the document's id already. Its shortcut says that this identity has opened it.
+  const idInUrl = url && toBase64url(url.id)
+  const seedText = seed && toBase64url(seed)
+  const text = JSON.stringify({ identityId, name, id: idInUrl, room, seed: seedText })
   const hash = await suite.hash.sha256(utf8(text))
 
   return FOLDERS.shortcut + toBase64url(hash)

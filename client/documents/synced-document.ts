@@ -78,7 +78,7 @@ export class SyncedDocument {
     this.#host = host
     this.#replica = replica
     this.#onClosed = onClosed
-    this.members = new MemberList(host, replica, this)
+    this.members = new MemberList(host, replica.membership, this)
     this.#reportedFingerprints = this.#fingerprints
   }
 
@@ -237,7 +237,7 @@ export class SyncedDocument {
     }
 
     if (before.roster !== this.#reportedFingerprints.roster) {
-      this.members.identifyMembers()
+      this.members.directory.identifyMembers()
     }
 
     if (before.status !== this.#reportedFingerprints.status) {
@@ -253,7 +253,7 @@ export class SyncedDocument {
     const problems = `${this.problem} ${this.#replica.log.confirmedProblem}`
     const status = `${this.role} ${this.synced} ${this.saved} ${problems} ${this.hasEnded}`
     const { version } = this.#replica.membership.roster
-    const members = `${version} ${this.hasLostAccess} ${this.members.userIdsFingerprint}`
+    const members = `${version} ${this.hasLostAccess} ${this.members.directory.userIdsFingerprint}`
 
     return { status, members, roster: `${version} ${this.synced}` }
   }

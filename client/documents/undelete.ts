@@ -6,30 +6,32 @@
 
 import * as Y from 'yjs'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
-import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
+import { type PeerId, peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { type CallOptions, wallClockMs } from '../core/index.ts'
 import type { DocumentAccess } from './access-types.ts'
+import type { Sharing } from './member-directory.ts'
 import type { Membership } from './membership.ts'
 import type { OpenDocuments } from './open-documents.ts'
 import type { FoundDocument } from './opening.ts'
 import type { Replica } from './replica.ts'
+import { NO_SCHEMA } from './replica-options.ts'
 import { createSharing } from './sharing.ts'
 
+/** This also succeeds, for any member, if the document is not deleted. So it can be repeated. */
 export async function undelete(
   documents: OpenDocuments,
-  { access, origin }: FoundDocument,
+  { access, origin: { name } }: FoundDocument,
   limits: CallOptions,
 ): Promise<void> {
-  const replica = await undeleteAtEdge(documents, access, limits)
-  const { membership } = replica
+  const { id, membership } = await undeleteAtEdge(documents, access, limits)
 
   // Put the document back into this user's own list.
-  const { name } = origin
-  const note = { isDeleted: false, isRemoved: false, openedAtMs: wallClockMs() }
-  documents.notes.add(access, name ? { ...note, name } : note)
+  const listEntry = { isDeleted: false, isRemoved: false, openedAtMs: wallClockMs() }
+  documents.notes.add(access, name ? { ...listEntry, name } : listEntry)
 
-  if (membership.role === 'admin' && membership.roster.deletionCount > 0) {
-    await notifyMembers(documents, replica.id, membership, name)
+  const wasEverDeleted = membership.roster.deletionCount > 0
+  if (wasEverDeleted && membership.role === 'admin') {
+    await notifyMembers(documents, id, membership, name)
   }
 }
 
@@ -41,9 +43,10 @@ export async function undelete(
 export async function undeleteAtEdge(
   documents: OpenDocuments,
   { creation: _, ...access }: DocumentAccess,
-  limits: CallOptions,
+  limits: CallOptions = {},
 ): Promise<Replica> {
-  const options = { doc: new Y.Doc(), schema: 0 }
+  // This replica only writes the `undelete` entry and never edits, so a throwaway Y.Doc will do.
+  const options = { doc: new Y.Doc(), schema: NO_SCHEMA }
   const replica = await documents.load({ ...access, wantsUndelete: true }, options)
 
   await waitForEdge(documents, access, replica, limits).catch((error) => {
@@ -59,17 +62,17 @@ async function waitForEdge(
   replica: Replica,
   limits: CallOptions,
 ): Promise<void> {
-  const document = await documents.connect(access, replica, limits)
+  const connection = await documents.connect(access, replica, limits)
 
   try {
-    const hasAnswer = () => document.synced || document.syncError !== undefined
-    await document.until('undeleteDocument', hasAnswer, limits)
+    const hasAnswer = () => connection.synced || connection.syncError !== undefined
+    await connection.until('undeleteDocument', hasAnswer, limits)
 
-    if (!document.synced) {
-      throw document.syncError
+    if (!connection.synced) {
+      throw connection.syncError
     }
   } finally {
-    await document.close()
+    await connection.close() // This closes the replica too.
   }
 }
 
@@ -83,7 +86,10 @@ function refusedUndeletionError({ role }: Membership): WaypostError {
   })
 }
 
-/** The members' devices have erased their copies, so the document reaches them as a new share. */
+/**
+ * The members' devices have erased their copies, so the document reaches them as a new share. If
+ * that fails for some, we notify the rest and then reject, so that the call gets repeated.
+ */
 async function notifyMembers(
   documents: OpenDocuments,
   id: string,
@@ -99,18 +105,25 @@ async function notifyMembers(
   const failures: unknown[] = []
 
   for (const member of roster.members) {
-    try {
-      const userId = await sharing.findUserId(peerIdText(member.id))
-      if (userId !== undefined) {
-        const share = await sharing.prepareShare(await sharing.find(userId))
-        await share.send()
-      }
-    } catch (error) {
-      failures.push(error) // The other members are still notified.
-    }
+    await notifyMember(sharing, peerIdText(member.id)).catch((error) => {
+      documents.host.report.failure('sharing an undeleted document')(error)
+      failures.push(error)
+    })
   }
 
   if (failures.length > 0) {
     throw failures[0]
   }
+}
+
+/** A member who is not a logged-in user has no list, and must reopen the document's URL. */
+async function notifyMember(sharing: Sharing, peerId: PeerId): Promise<void> {
+  const userId = await sharing.findUserId(peerId)
+  if (userId === undefined) {
+    return
+  }
+
+  const recipient = await sharing.findUser(userId)
+  const share = await sharing.prepareShare(recipient)
+  await share.send()
 }

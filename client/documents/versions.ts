@@ -75,16 +75,19 @@ export async function restoreVersion(
       throw new WaypostError('not-allowed', 'only an admin can restore an earlier version')
     }
 
-    const update = restoringUpdate(document.doc, version.doc)
-    if (update === undefined) {
-      const problem = 'restore: the content is nested too deeply to replace'
-      const hint = 'Pass `version.doc` as the `doc` of a new document.'
-      throw new WaypostError('too-large', problem, { hint })
-    }
-
-    applyUpdate(document.doc, update)
+    applyUpdate(document.doc, buildRestoringEdit(document.doc, version.doc))
     await document.sync(limits)
   }
 
   await document.within('restore', replaceContent, options)
+}
+
+function buildRestoringEdit(current: Doc, earlier: Doc): Uint8Array {
+  try {
+    return restoringUpdate(current, earlier)
+  } catch (cause) {
+    const problem = 'restore: the content is nested too deeply to replace'
+    const hint = 'Pass `version.doc` as the `doc` of a new document.'
+    throw new WaypostError('too-large', problem, { hint, cause })
+  }
 }

@@ -52,11 +52,14 @@ export async function restore(transport: Transport, room: string, at: Date): Pro
   const earlier = await read(transport, { room, at })
   const latest = await read(transport, { room })
 
-  const update = restoringUpdate(latest, earlier)
-  if (update === undefined) {
+  let update: Uint8Array
+  try {
+    update = restoringUpdate(latest, earlier)
+  } catch (cause) {
     const problem = 'restoreDocument: the content is nested too deeply to replace'
     throw new WaypostError('too-large', problem, {
       hint: 'Copy the version from `readDocument(room, { at })` to another room.',
+      cause,
     })
   }
 

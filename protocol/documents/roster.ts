@@ -140,6 +140,11 @@ export class DocumentRoster {
     return this.active.find((slot) => equalBytes(slot.id, id))
   }
 
+  /** Returns the entry that has ended a slot, or undefined while it is active. */
+  endingEntryOf({ until }: RosterSlot): LogEntry | undefined {
+    return this.entries[until - 1]
+  }
+
   /** Returns the slot to which a member has moved from this one by replacing its key. */
   successorOf(slot: RosterSlot | undefined): RosterSlot | undefined {
     return slot && this.slots.find(({ replaces }) => replaces?.slot === slot.number)

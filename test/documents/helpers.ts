@@ -3,7 +3,7 @@
 import { expect } from 'vitest'
 import { getFeatureHost } from '../../client/core/host/feature-registry.ts'
 import type { DocumentAccess } from '../../client/documents/access-types.ts'
-import { urlAccess } from '../../client/documents/document-access.ts'
+import { deriveMemberAccess } from '../../client/documents/document-access.ts'
 import { type DocumentUrl, parseUrl } from '../../client/documents/document-url.ts'
 import type { SharedDocument } from '../../client/documents/index.ts'
 import type { Waypost } from '../../client/index.ts'
@@ -31,7 +31,7 @@ export const shows = (document: SharedDocument, content: string) =>
 
 /** Resolves to the keys that a client uses to open the document at the given URL. */
 export function accessOf(waypost: Waypost, link: string): Promise<DocumentAccess> {
-  return urlAccess(getFeatureHost(waypost, 'documents'), parseUrl(link) as DocumentUrl)
+  return deriveMemberAccess(getFeatureHost(waypost, 'documents'), parseUrl(link) as DocumentUrl)
 }
 
 /**

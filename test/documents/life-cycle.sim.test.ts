@@ -289,3 +289,49 @@ it('a reply to another tab does not throw if the document has closed meanwhile',
     await greeting.close()
   }
 })
+
+it("refuses the URL of a room's document if the room's part is damaged", () => {
+  expect(() => parseUrl(`#waypost=${'A'.repeat(43)}.cm9vb`)).toThrow('URL is incomplete')
+})
+
+it('uses the invitation of a second call that passes the same Y.Doc', async () => {
+  const { bob, board, copy } = await share('read')
+  await copy.close()
+  const options = { doc: copy.document.doc }
+  const reopened = await openCopy(bob, board.url, options)
+
+  await openCopy(bob, await board.run(({ members }) => members.invite('write')), options)
+  await team.advance(SETTLE_MS)
+  expect(reopened.document.role).toBe('write')
+})
+
+it('closes the catalogue again if its notes cannot be read', async () => {
+  const ada = await open('ada')
+  let openCount = 0
+
+  const listing = ada.run((waypost) => {
+    const documents = internals(waypost)
+    const load = documents.load.bind(documents)
+    documents.load = async (...args) => {
+      const replica = await load(...args)
+      const close = replica.close.bind(replica)
+      openCount += 1
+      replica.close = () => {
+        openCount -= 1
+        return close()
+      }
+
+      return replica
+    }
+
+    const { storage } = documents.host
+    const list = storage.list.bind(storage)
+    storage.list = (prefix) =>
+      prefix === 'opened/' ? Promise.reject(new Error('unreadable')) : list(prefix)
+
+    return team.sdk.syncClosedDocuments(documents)
+  })
+
+  await expect(listing).rejects.toThrow('unreadable')
+  expect(openCount).toBe(0)
+})

@@ -35,11 +35,22 @@ it.each(['edited', 'left out'])('restores nested and formatted content that was 
   damaged.getXmlFragment('xml').delete(0, damaged.getXmlFragment('xml').length)
   damaged.getArray('spam').push([1])
 
-  Y.applyUpdate(damaged, restoringUpdate(damaged, copy(good)) as Uint8Array)
+  Y.applyUpdate(damaged, restoringUpdate(damaged, copy(good)))
   Y.applyUpdate(good, Y.encodeStateAsUpdate(damaged))
 
   expect(content(damaged)).toEqual(expected)
   expect(content(good)).toEqual(expected)
+})
+
+it('passes on the error that keeps it from building the edit', () => {
+  const earlier = new Y.Doc()
+  earlier.getText().insert(0, 'plan')
+  const { content } = earlier.getText()._start as Y.Item
+  content.copy = () => {
+    throw new Error('a bug')
+  }
+
+  expect(() => restoringUpdate(new Y.Doc(), earlier)).toThrow('a bug')
 })
 
 it('an admin previews and restores a version from before a writer erased it', async () => {

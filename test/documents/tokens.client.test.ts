@@ -4,7 +4,7 @@
 import { afterAll, beforeAll, expect, it, onTestFinished } from 'vitest'
 import * as Y from 'yjs'
 import { getFeatureHost } from '../../client/core/host/feature-registry.ts'
-import { privateAccess } from '../../client/documents/document-access.ts'
+import { derivePrivateAccess } from '../../client/documents/document-access.ts'
 import { openDocument } from '../../client/documents/index.ts'
 import { OpenDocuments } from '../../client/documents/open-documents.ts'
 import { connect, type NodeOptions } from '../../client/node.ts'
@@ -74,7 +74,7 @@ it("admits a restricted user to their own catalogue, but not to another user's",
   const restricted = withAccess({ documents: [], readOnly: ['*'] })
   const host = getFeatureHost(await client(restricted), 'documents')
   const documents = OpenDocuments.of(host)
-  const access = await privateAccess(host, 'catalogue')
+  const access = await derivePrivateAccess(host, 'catalogue')
   const catalogue = await documents.connect(
     access,
     await documents.load(access, { doc: new Y.Doc(), schema: 0 }),

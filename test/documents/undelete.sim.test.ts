@@ -92,7 +92,7 @@ it("the edge refuses to delete a user's list of documents", async () => {
 
   const url = await ada.run(async (waypost) => {
     const host = team.sdk.getFeatureHost(waypost, 'documents')
-    const { id } = await team.sdk.privateAccess(host, 'catalogue')
+    const { id } = await team.sdk.derivePrivateAccess(host, 'catalogue')
     return team.sdk.formatUrl({ id })
   })
 

@@ -179,7 +179,7 @@ async function signRemoval(url: string) {
   const { sdk } = team
   return thief.run(async (waypost) => {
     const host = sdk.getFeatureHost(waypost, 'documents')
-    const access = await sdk.urlAccess(host, sdk.parseUrl(url) as never)
+    const access = await sdk.deriveMemberAccess(host, sdk.parseUrl(url) as never)
     const replica = await sdk.OpenDocuments.of(host).load(access, {
       doc: new sdk.Y.Doc(),
       schema: 0,
@@ -214,7 +214,7 @@ it("does not let the thief use the owner's keys from an account of its own", asy
   await copy.close()
   await bob.run(async (waypost) => {
     const host = team.sdk.getFeatureHost(waypost, 'documents')
-    const own = await team.sdk.urlAccess(host, team.sdk.parseUrl(board.url) as never)
+    const own = await team.sdk.deriveMemberAccess(host, team.sdk.parseUrl(board.url) as never)
     const relay = await team.sdk.OpenDocuments.of(host).load(own, {
       doc: new team.sdk.Y.Doc(),
       schema: 0,

@@ -11,9 +11,9 @@ export { syncClosedDocuments } from '../../../../client/documents/closed-documen
 export {
   deriveMemberKeys,
   derivePasswordSeed,
-  privateAccess,
-  sharedAccess,
-  urlAccess,
+  derivePrivateAccess,
+  derivePasswordAccess,
+  deriveMemberAccess,
 } from '../../../../client/documents/document-access.ts'
 export { formatUrl, parseId, parseUrl } from '../../../../client/documents/document-url.ts'
 export {

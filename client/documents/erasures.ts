@@ -1,0 +1,85 @@
+// Erases this device's copies of deleted documents, and knows which ones it has erased.
+//
+// A stored copy has three parts: the *roster*, which is the signed list of members, the *log* of
+// edits that the edge has stored, and the *pending* edits that the edge does not have yet.
+
+import { type FeatureHost, wallClockMs } from '../core/index.ts'
+import type { DocumentAccess } from './access-types.ts'
+import type { CatalogueNotes } from './catalogue-notes.ts'
+import type { DeviceLog } from './device-log.ts'
+import { toBase64url } from '../../protocol/core/base/encoding.ts'
+import { FOLDERS } from './storage-keys.ts'
+import { eraseStoredCopy } from './stored-documents.ts'
+
+export class Erasures {
+  readonly #host: FeatureHost
+  /** Records each deletion in the user's list of documents. */
+  readonly #notes: CatalogueNotes
+  #running: Promise<unknown> = Promise.resolve()
+
+  constructor(host: FeatureHost, notes: CatalogueNotes) {
+    this.#host = host
+    this.#notes = notes
+  }
+
+  /** Resolves when the erasures that have started so far are over. */
+  finished(): Promise<unknown> {
+    return this.#running
+  }
+
+  /** Resolves to true if this device has seen the document's deletion, and has no copy left. */
+  async hasErased(id: string): Promise<boolean> {
+    const mark = await this.#host.storage.get(FOLDERS.deleted + id)
+    return mark !== undefined && !(await this.hasCopy(id))
+  }
+
+  /** Resolves to true if this device has stored the document's roster, or unsent edits of it. */
+  async hasCopy(id: string): Promise<boolean> {
+    const { storage } = this.#host
+    if (await storage.get(`${FOLDERS.roster}${id}/0`)) {
+      return true
+    }
+
+    const pending = await storage.list(`${FOLDERS.pending}${id}/`)
+    return pending.length > 0
+  }
+
+  /**
+   * Starts erasing a document whose deletion has been verified, and returns false if its copy must
+   * stay for now. After a failure, the background sync tries again. `isRequested` is true if the
+   * application has asked for the deletion, or has given up its unsent edits.
+   */
+  tryToStart(
+    access: DocumentAccess,
+    storedCopy: DeviceLog,
+    { isRequested }: { readonly isRequested: boolean },
+  ): boolean {
+    const folders = chooseFolders(storedCopy, isRequested)
+    if (folders === undefined) {
+      return false
+    }
+
+    // Freezing stops the copy from storing anything more.
+    this.#running = Promise.all([this.#running, storedCopy.freeze()])
+      .then(async () => {
+        await eraseStoredCopy(this.#host.storage, toBase64url(access.id), folders)
+        this.#notes.add(access, { isDeleted: true, deletedAtMs: wallClockMs() })
+      })
+      .catch(this.#host.report.failure('erasing a deleted document'))
+
+    return true
+  }
+}
+
+/** Returns the parts of a copy to erase, or undefined to keep all of it. */
+function chooseFolders(storedCopy: DeviceLog, isRequested: boolean): string[] | undefined {
+  const hasLog = storedCopy.rows.length > 0
+  if (hasLog || isRequested) {
+    return [FOLDERS.log, FOLDERS.roster, FOLDERS.pending]
+  }
+
+  // Without a log, this is typically a new device that has opened the document by name, and did not
+  // know yet that it was deleted. Its pending edits are new work, so we keep them. That includes
+  // any that another tab has stored, which this copy does not know about.
+  return storedCopy.pending.size > 0 ? undefined : [FOLDERS.log, FOLDERS.roster]
+}

@@ -1,0 +1,123 @@
+// Syncs one document from the user's list in the background, for closed-documents.ts.
+//
+// The background sync chooses documents by their *check date*, the time when the edge last answered
+// this device about them. A successful sync records it by itself. We record it for a document that
+// the edge refuses for good, or the background sync would choose that document every time.
+
+import * as Y from 'yjs'
+import { decodeCbor, encodeCbor } from '../../protocol/core/base/cbor.ts'
+import { judgeFailedSync } from '../../protocol/documents/outcomes.ts'
+import { type FeatureHost, type Storage, wallClockMs } from '../core/index.ts'
+import type { DocumentAccess } from './access-types.ts'
+import type { CatalogueItem, DocumentOrigin } from './catalogue-items.ts'
+import { deriveMemberAccess, derivePasswordAccess } from './document-access.ts'
+import { parseId } from './document-url.ts'
+import type { OpenDocuments } from './open-documents.ts'
+import { NO_SCHEMA } from './replica-options.ts'
+import { roomAccess } from './room-document.ts'
+import { runSync } from './run-sync.ts'
+import { documentIdOf, FOLDERS } from './storage-keys.ts'
+import type { SyncedDocument } from './synced-document.ts'
+
+export const SYNC_TIMEOUT_MS = 60_000
+
+/** Any result but `done` means that the document should be retried soon. */
+type SyncResult = 'done' | 'failed' | 'storage-failed'
+
+/** Never rejects. `item` is the document's entry in the user's list. */
+export async function syncListedDocument(
+  documents: OpenDocuments,
+  id: string,
+  item: Partial<CatalogueItem> = {},
+): Promise<SyncResult> {
+  try {
+    const access = await deriveAccess(documents, id, item)
+    if (access === undefined) {
+      return await saveCheckDate(documents.host, id)
+    }
+
+    return await syncOnce(documents, access, item.schema ?? NO_SCHEMA)
+  } catch (error) {
+    documents.host.report.failure('syncing in the background')(error)
+    return 'failed'
+  }
+}
+
+/** Resolves to undefined for a room's document to which the user can no longer get a key. */
+async function deriveAccess(
+  documents: OpenDocuments,
+  documentId: string,
+  { seed: passwordSeed, room }: DocumentOrigin,
+): Promise<DocumentAccess | undefined> {
+  const id = parseId(documentId)
+
+  if (room !== undefined) {
+    return roomAccess(documents, { name: room }, { id, seed: passwordSeed }).catch((error) => {
+      if (error.code !== 'not-allowed') {
+        throw error
+      }
+
+      return undefined
+    })
+  }
+
+  if (passwordSeed !== undefined) {
+    return derivePasswordAccess(documents.host, passwordSeed)
+  }
+
+  return deriveMemberAccess(documents.host, { id })
+}
+
+async function syncOnce(
+  documents: OpenDocuments,
+  access: DocumentAccess,
+  schema: number,
+): Promise<SyncResult> {
+  // The replica holds this device's copy of the document, and syncs it with the edge.
+  const replica = await documents.load(access, { doc: new Y.Doc(), schema })
+
+  // `runSync` calls this just before it closes the replica, with no document if connecting failed.
+  const judge = async (document?: SyncedDocument) => {
+    if (document?.synced && document.saved === 'edge') {
+      return 'synced' as const
+    }
+
+    const { confirmedProblem, refusal } = replica.log
+    return judgeFailedSync({ problem: confirmedProblem, refusal })
+  }
+
+  const limits = { timeoutMs: SYNC_TIMEOUT_MS, waitsForDownload: true }
+  const verdict = await runSync(documents, access, replica, limits, judge)
+  if (replica.device.hasFailed) {
+    return 'storage-failed'
+  }
+
+  switch (verdict) {
+    case 'synced':
+      return 'done'
+    case 'retry':
+      return 'failed'
+    case 'deleted':
+      // Learning of the deletion has started the erasure of this device's copy.
+      await documents.erasures.finished()
+      return 'done'
+    case 'give-up':
+      return saveCheckDate(documents.host, replica.id)
+  }
+}
+
+/** Resolves to the check dates in milliseconds, by document id. */
+export async function listCheckDates(storage: Storage): Promise<Map<string, number>> {
+  const entries = await storage.list(FOLDERS.checked)
+  return new Map(entries.map(([key, bytes]) => [documentIdOf(key), decodeCbor(bytes)[0] as number]))
+}
+
+async function saveCheckDate({ storage, report }: FeatureHost, id: string): Promise<SyncResult> {
+  try {
+    await storage.commit(new Map([[FOLDERS.checked + id, encodeCbor([wallClockMs()], 'date')]]))
+    return 'done'
+  } catch (error) {
+    report.failure('syncing in the background')(error)
+    return 'storage-failed'
+  }
+}

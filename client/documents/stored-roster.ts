@@ -1,0 +1,115 @@
+// This device's copy of a document's *roster*, the signed chain of entries that says who its members
+// are. The roster's *version* is its number of entries. This class verifies new entries, stores
+// them, and tracks how many of them the edge has confirmed.
+//
+// Only the edge decides the order of entries. A member could sign two entries for the same version
+// and give one of them to a peer, so an entry from a peer is provisional until the edge confirms
+// it. A removal is final immediately, because only an admin can sign one.
+
+import { equalBytes } from '../../protocol/core/base/bytes.ts'
+import type { EntrySignatures } from '../../protocol/documents/crypto/signatures.ts'
+import { encodeLogEntry, type LogEntry, splitIntoRuns } from '../../protocol/documents/entry.ts'
+import type { DocumentRoster } from '../../protocol/documents/roster.ts'
+import type { DeviceLog } from './device-log.ts'
+
+export class StoredRoster {
+  readonly #roster: DocumentRoster
+  readonly #signatures: EntrySignatures
+  readonly #storedCopy: DeviceLog
+  /** The newest version that the edge has confirmed to this device. */
+  #confirmedVersion = 0
+
+  constructor(roster: DocumentRoster, signatures: EntrySignatures, storedCopy: DeviceLog) {
+    this.#roster = roster
+    this.#signatures = signatures
+    this.#storedCopy = storedCopy
+  }
+
+  /** False while the roster has entries that the edge has not confirmed, and may still refuse. */
+  get isConfirmed(): boolean {
+    return this.#confirmedVersion >= this.#roster.version
+  }
+
+  /**
+   * Applies the stored entries, whose signatures were verified when they arrived. `confirmedHash`
+   * is that of the newest entry that the edge has confirmed.
+   */
+  async load(stored: readonly Uint8Array[], confirmedHash: Uint8Array): Promise<void> {
+    const roster = this.#roster
+    const entries = await Promise.all(stored.map((bytes) => this.#signatures.parse(bytes)))
+
+    // An entry that `dropProvisional` has left in storage may no longer fit the chain. We skip it.
+    for (const entry of entries) {
+      const change = roster.check(entry)
+      if (change !== undefined) {
+        roster.apply(entry, change)
+      }
+    }
+
+    const confirmed = roster.entries.findIndex(({ hash }) => equalBytes(hash, confirmedHash))
+    this.#confirmedVersion = confirmed === -1 ? 0 : confirmed + 1
+  }
+
+  /**
+   * Verifies, applies and stores entries. Resolves to false at the first one that is forged, is not
+   * allowed, or conflicts with one that we already have.
+   */
+  async add(
+    entries: readonly Uint8Array[],
+    isAllowed?: (entry: LogEntry) => boolean,
+  ): Promise<boolean> {
+    const roster = this.#roster
+    const signatures = this.#signatures
+    const parsed = await Promise.all(entries.map((bytes) => signatures.parse(bytes)))
+
+    // An entry states the version that it builds on, and so creates the next one.
+    const isKnown = ({ hash, version }: LogEntry) => equalBytes(hash, roster.hashAt(version + 1))
+
+    // An entry is valid without its *envelopes*, which hold the encrypted keys for the members. So
+    // one that we have may now come with envelopes that we lack.
+    for (const entry of parsed.filter(isKnown)) {
+      if (await signatures.bringsEnvelopes(entry)) {
+        this.#save([roster.setEnvelopes(entry.version, entry.envelopes)])
+      }
+    }
+
+    // A run is a series of entries that are all proven by the signature on the last one.
+    const newEntries = parsed.filter((entry) => !isKnown(entry))
+    for (const run of splitIntoRuns(newEntries)) {
+      for (const entry of run) {
+        const change = await signatures.verifyChange(entry, run)
+        if (change === undefined || isAllowed?.(entry) === false) {
+          return false
+        }
+
+        this.#save(roster.apply(entry, change))
+      }
+    }
+
+    return true
+  }
+
+  #save(entries: readonly LogEntry[]): void {
+    for (const entry of entries) {
+      this.#storedCopy.saveRosterEntry(entry.version, encodeLogEntry(entry).slice())
+    }
+  }
+
+  /** Records that the edge's roster matches this client's roster up to the given version. */
+  confirm(version: number): void {
+    if (version <= this.#confirmedVersion) {
+      return
+    }
+
+    this.#confirmedVersion = version
+    this.#storedCopy.saveConfirmedHash(this.#roster.hashAt(version))
+  }
+
+  /**
+   * Discards the roster entries that the edge has not confirmed, and returns true if there were
+   * any. Their stored copies are overwritten when the edge's entries arrive.
+   */
+  dropProvisional(): boolean {
+    return this.#roster.rewind(this.#confirmedVersion)
+  }
+}
