@@ -40,7 +40,12 @@ import type {
 } from './api.ts'
 import { checkSettings, type DocumentTarget, parseTarget, toPasswordScope } from './arguments.ts'
 import { syncInBackground } from './background-sync.ts'
-import { derivePasswordSeed, derivePrivateAccess, derivePasswordAccess, deriveMemberAccess } from './document-access.ts'
+import {
+  deriveMemberAccess,
+  derivePasswordAccess,
+  derivePasswordSeed,
+  derivePrivateAccess,
+} from './document-access.ts'
 import { parseUrl } from './document-url.ts'
 import type { MailHistory, MailHistoryOptions } from './history/api.ts'
 import { OpenDocuments } from './open-documents.ts'

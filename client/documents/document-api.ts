@@ -49,7 +49,11 @@ export function createDocumentApi(source: DocumentSource, lifetime: Lifetime): D
     }
 
     // The wait for the engine and the call itself each get the full `timeoutMs`.
-    const limits = { timeoutMs: options?.timeoutMs, signal: options?.signal, closed: lifetime.signal }
+    const limits = {
+      timeoutMs: options?.timeoutMs,
+      signal: options?.signal,
+      closed: lifetime.signal,
+    }
     const startedEngine = await within(what, limits, () => engine)
     return call(startedEngine, options)
   }
@@ -85,9 +89,13 @@ export function createDocumentApi(source: DocumentSource, lifetime: Lifetime): D
     },
     members: createMemberCalls(source, runAbortable),
     versionAt: (date, options) =>
-      runAbortable('versionAt', options, ({ document }, abortableOptions) => document.versionAt(date, abortableOptions)),
+      runAbortable('versionAt', options, ({ document }, abortableOptions) =>
+        document.versionAt(date, abortableOptions),
+      ),
     restore: (version, options) =>
-      runAbortable('restore', options, ({ document }, abortableOptions) => document.restore(version, abortableOptions)),
+      runAbortable('restore', options, ({ document }, abortableOptions) =>
+        document.restore(version, abortableOptions),
+      ),
     ...createAttachmentCalls(runAbortable),
     ...createCallsThatSurviveClosing(run, lifetime),
   }
@@ -107,11 +115,17 @@ function createMemberCalls(source: DocumentSource, runAbortable: RunCall): Docum
   return {
     list: () => (source.engine instanceof Promise ? [] : source.engine.document.members.list()),
     add: (who, role, options) =>
-      runAbortable('add', options, ({ document }, abortableOptions) => document.members.add(who, role, abortableOptions)),
+      runAbortable('add', options, ({ document }, abortableOptions) =>
+        document.members.add(who, role, abortableOptions),
+      ),
     invite: (role, options) =>
-      runAbortable('invite', options, ({ document }, abortableOptions) => document.members.invite(role, abortableOptions)),
+      runAbortable('invite', options, ({ document }, abortableOptions) =>
+        document.members.invite(role, abortableOptions),
+      ),
     remove: (who, options) =>
-      runAbortable('remove', options, ({ document }, abortableOptions) => document.members.remove(who, abortableOptions)),
+      runAbortable('remove', options, ({ document }, abortableOptions) =>
+        document.members.remove(who, abortableOptions),
+      ),
   }
 }
 
@@ -129,7 +143,12 @@ function createAttachmentCalls(runAbortable: RunCall): Pick<DocumentApi, 'attach
     detach: (attachment, options) =>
       runAbortable('detach', options, async ({ document, registry }, abortableOptions) => {
         const { remove, toOwningDocument } = await loadAttachments()
-        return remove(registry.host.waypost, attachment, abortableOptions, toOwningDocument(document))
+        return remove(
+          registry.host.waypost,
+          attachment,
+          abortableOptions,
+          toOwningDocument(document),
+        )
       }),
   }
 }

@@ -7,7 +7,12 @@
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { SerialQueue } from '../../protocol/core/base/promises.ts'
 import type { ListedDocument, ListListener } from './api.ts'
-import { Catalogue, type CatalogueContents, readStoredCatalogue, syncCatalogue } from './catalogue.ts'
+import {
+  Catalogue,
+  type CatalogueContents,
+  readStoredCatalogue,
+  syncCatalogue,
+} from './catalogue.ts'
 import { type CatalogueItem, displayName } from './catalogue-items.ts'
 import { formatUrl, parseId } from './document-url.ts'
 import type { OpenDocuments } from './open-documents.ts'

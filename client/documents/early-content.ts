@@ -7,10 +7,10 @@ import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { isUnguessable } from '../../protocol/documents/crypto/password.ts'
 import type { Waypost } from '../core/index.ts'
 import {
+  delayClientUntil,
   type EarlyStorage,
   ignoreStorageFailure,
   openEarlyStorage,
-  runBeforeClient,
 } from '../core/internals.ts'
 import type { Role } from './api.ts'
 import { type DocumentTarget, toPasswordScope } from './arguments.ts'
@@ -51,7 +51,7 @@ export async function loadEarlyContent(
   // with a guessable password, whose key must be derived again on every page load.
   const isQuick = password === undefined || isUnguessable(password)
   if (isQuick) {
-    runBeforeClient(connecting, reading)
+    delayClientUntil(connecting, reading)
   }
 
   let isStorageNeeded = false

@@ -8,7 +8,7 @@
 import type { Doc } from 'yjs'
 import type { WaypostError } from '../../protocol/core/base/errors.ts'
 import { Listeners, OpenHandle } from '../core/index.ts'
-import type { EarlyStorage, SharedState } from '../core/internals.ts'
+import type { EarlyStorage, SharedResource } from '../core/internals.ts'
 import type { DocumentEvents, Role, SharedDocument } from './api.ts'
 import type { DeviceLog, DeviceLogOptions } from './device-log.ts'
 import { diverged, openDiscardChannel } from './divergence.ts'
@@ -37,7 +37,7 @@ export class EarlyDocument {
   readonly #discardChannel: BroadcastChannel | undefined
   #state: EarlyState = 'open'
   #referenceCount = 0
-  #successor: SharedState<DocumentEvents> | undefined
+  #successor: SharedResource<DocumentEvents> | undefined
   /** Keeps the successor open until our last reference is released. */
   #successorHandle: OpenHandle<DocumentEvents> | undefined
   /** Why edits cannot be saved at the moment. This may clear again. */
@@ -124,13 +124,15 @@ export class EarlyDocument {
    * A document shuts down when its last handle closes, and the application's handles move to the
    * successor only later. We therefore open a handle on it, which counts in their place.
    */
-  setSuccessor(successor: SharedState<DocumentEvents>): void {
+  setSuccessor(successor: SharedResource<DocumentEvents>): void {
     this.#successor = successor
     this.#successorHandle = new OpenHandle(successor)
   }
 
   /** Switches to the client's connection to the storage, and closes ours. */
-  async useClientStorage(client: Pick<DeviceLogOptions, 'storage' | 'freeStorage'>): Promise<void> {
+  async switchToClientStorage(
+    client: Pick<DeviceLogOptions, 'storage' | 'freeStorage'>,
+  ): Promise<void> {
     await this.storedCopy.moveTo(client)
     await this.#storage.close()
   }

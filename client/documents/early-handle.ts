@@ -1,15 +1,15 @@
 // The object that `openDocument()` returns before the client has started. It has two phases:
 //
 // 1. It shows the *early document*, which is the copy from this device's storage.
-// 2. The client opens the same document, with the same Y.Doc. That is our *successor*, and from then
-//    on we mirror its state and events, and pass the application's calls to it.
+// 2. The client opens the same document, with the same Y.Doc. That is our *successor*, and from
+//    then on we mirror its state and events, and pass the application's calls to it.
 //
 // If the client cannot open the document, our `state` becomes `closed` instead.
 
 import type { Doc, Transaction } from 'yjs'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { OpenHandle } from '../core/index.ts'
-import { SharedState } from '../core/internals.ts'
+import { SharedResource } from '../core/internals.ts'
 import type { DocumentEvents, SharedDocument } from './api.ts'
 import { createDocumentApi, DOCUMENT_EVENTS, type DocumentSource } from './document-api.ts'
 import type { EarlyDocument } from './early-document.ts'
@@ -35,8 +35,10 @@ export class EarlyHandle implements DocumentSource {
   engine: SyncEngine | Promise<SyncEngine>
   readonly #early: EarlyDocument
   /** Sets `api.state` and emits its events. `api.close()` ends this, which runs `#release`. */
-  readonly #stateAndEvents = new SharedState<DocumentEvents>('the document', DOCUMENT_EVENTS, () =>
-    this.#release(),
+  readonly #stateAndEvents = new SharedResource<DocumentEvents>(
+    'the document',
+    DOCUMENT_EVENTS,
+    () => this.#release(),
   )
   /** Its signal aborts when `api.state` becomes `closed`. */
   readonly #lifetime = new OpenHandle(this.#stateAndEvents)

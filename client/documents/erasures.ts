@@ -3,11 +3,11 @@
 // A stored copy has three parts: the *roster*, which is the signed list of members, the *log* of
 // edits that the edge has stored, and the *pending* edits that the edge does not have yet.
 
+import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { type FeatureHost, wallClockMs } from '../core/index.ts'
 import type { DocumentAccess } from './access-types.ts'
 import type { CatalogueNotes } from './catalogue-notes.ts'
 import type { DeviceLog } from './device-log.ts'
-import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { FOLDERS } from './storage-keys.ts'
 import { eraseStoredCopy } from './stored-documents.ts'
 

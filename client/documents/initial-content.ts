@@ -7,7 +7,10 @@ import type { Hash } from '../../protocol/core/crypto/suite.ts'
  * Builds the initial content with a Yjs client id derived from the content's hash. All devices then
  * produce the same update, so the content is not duplicated.
  */
-export async function initialUpdate(hash: Hash, initial: (doc: Y.Doc) => void): Promise<Uint8Array> {
+export async function initialUpdate(
+  hash: Hash,
+  initial: (doc: Y.Doc) => void,
+): Promise<Uint8Array> {
   const buildUpdate = (clientID: number) => {
     const doc = Object.assign(new Y.Doc(), { clientID })
     initial(doc)

@@ -77,7 +77,7 @@ export class MemberList implements DocumentMembers {
 
   /** Throws for a room's document and for one with a password, whose users are not listed. */
   requireMemberList(what: string): void {
-    const { room, hasPassword } = this.#replica.membership
+    const { room, hasPassword } = this.#membership
     if (room !== undefined) {
       const problem = `${what}: a room's document has no admins or member list`
       throw new WaypostError('not-allowed', problem, {

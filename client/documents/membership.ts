@@ -20,7 +20,7 @@ import {
   ZERO_HASH,
 } from '../../protocol/documents/entry.ts'
 import { DocumentRoster } from '../../protocol/documents/roster.ts'
-import { isPasswordSlot, type RosterSlot } from '../../protocol/documents/roster-slot.ts'
+import type { RosterSlot } from '../../protocol/documents/roster-slot.ts'
 import type { DocumentAccess, GroupAccess } from './access-types.ts'
 import type { DeviceLog } from './device-log.ts'
 import { EntrySigner } from './entry-signer.ts'
@@ -110,8 +110,9 @@ export class Membership {
 
   /** True for a password-protected document, whose users all share the creator's slot. */
   get hasPassword(): boolean {
+    // We create every other kind of document with an admin as its creator.
     const [creatorSlot] = this.roster.slots
-    return creatorSlot !== undefined && isPasswordSlot(creatorSlot)
+    return creatorSlot?.role === 'write'
   }
 
   /** The content keys of the current epoch. */
@@ -155,7 +156,9 @@ export class Membership {
 
   /** Until we have a slot of our own, we read with that of our invitation or a former identity. */
   #findSlotOfAnyOwnKey(): RosterSlot | undefined {
-    const ownKeys = [this.self, this.invitation, ...this.former].filter((keys) => keys !== undefined)
+    const ownKeys = [this.self, this.invitation, ...this.former].filter(
+      (keys) => keys !== undefined,
+    )
     return ownKeys.map(({ id }) => this.roster.find(id)).find((slot) => slot !== undefined)
   }
 

@@ -65,7 +65,11 @@ function listDocumentsToMove(catalogue: CatalogueContents): DocumentToMove[] {
   const listed = [...items, ...recentlyDeleted]
     .filter(([, { seed, room }]) => seed === undefined && room === undefined)
     .map(([id, { schema, isUnopened = false }]) => ({ id, schema, isUnopened }))
-  const shares = [...pendingShares.keys()].map((id) => ({ id, schema: NO_SCHEMA, isUnopened: true }))
+  const shares = [...pendingShares.keys()].map((id) => ({
+    id,
+    schema: NO_SCHEMA,
+    isUnopened: true,
+  }))
 
   return [
     ...listed.filter(({ isUnopened }) => isUnopened),

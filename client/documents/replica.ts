@@ -87,7 +87,7 @@ export class Replica {
     }
 
     if (early !== undefined) {
-      await early.useClientStorage(ports)
+      await early.switchToClientStorage(ports)
     }
 
     const device = early?.storedCopy ?? newDeviceLog(ports, access, options)

@@ -68,7 +68,12 @@ function copyItems(transaction: Y.Transaction, source: SharedType, target: Share
 
     // An item has a key if it belongs to a map, and otherwise follows the last item that we copied.
     const left: Y.Item | null = key === null ? lastInSequence : (target._map.get(key) ?? null)
-    const copy: Y.Item = appendItem(transaction, { parent: target, key, left, content: content.copy() })
+    const copy: Y.Item = appendItem(transaction, {
+      parent: target,
+      key,
+      left,
+      content: content.copy(),
+    })
 
     if (key === null) {
       lastInSequence = copy
@@ -94,8 +99,8 @@ function appendItem(transaction: Y.Transaction, { parent, key, left, content }: 
   const { clientID, store } = transaction.doc
   const id = Y.createID(clientID, Y.getState(store, clientID))
   const leftOrigin = left?.lastId ?? null
-  const right = null
-  const rightOrigin = null
+  const right: Y.Item | null = null
+  const rightOrigin: Y.ID | null = null
 
   const item = new Y.Item(id, left, leftOrigin, right, rightOrigin, parent, key, content)
   const skippedLength = 0

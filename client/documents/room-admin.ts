@@ -155,7 +155,11 @@ async function connectCurrent(
     const derived = await derivePrivateAccess(host, label)
     const access = { ...derived, room: { name: room }, isServer: true }
 
-    const replica = await documents.load(access, { doc: new Y.Doc(), schema: NO_SCHEMA, isRosterOnly })
+    const replica = await documents.load(access, {
+      doc: new Y.Doc(),
+      schema: NO_SCHEMA,
+      isRosterOnly,
+    })
     const connection = await documents.connect(access, replica)
     const { log } = replica
 

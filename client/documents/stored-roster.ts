@@ -1,6 +1,6 @@
-// This device's copy of a document's *roster*, the signed chain of entries that says who its members
-// are. The roster's *version* is its number of entries. This class verifies new entries, stores
-// them, and tracks how many of them the edge has confirmed.
+// This device's copy of a document's *roster*, the signed chain of entries that says who its
+// members are. The roster's *version* is its number of entries. This class verifies new entries,
+// stores them, and tracks how many of them the edge has confirmed.
 //
 // Only the edge decides the order of entries. A member could sign two entries for the same version
 // and give one of them to a peer, so an entry from a peer is provisional until the edge confirms

@@ -59,13 +59,15 @@ export function planCopies(messages: readonly ListedMessage[], history: History)
 
   return [
     ...listExpiringFiles(sent, history).filter(({ file }) => !history.hasCopy(file)),
-    ...[...messagesByContact.values()].flatMap((each) => fit(each, CONTACT_ALLOWANCE, history)),
-    ...fit(fromStrangers, STRANGERS_ALLOWANCE, history),
+    ...[...messagesByContact.values()].flatMap((each) =>
+      selectWithin(each, CONTACT_ALLOWANCE, history),
+    ),
+    ...selectWithin(fromStrangers, STRANGERS_ALLOWANCE, history),
   ]
 }
 
 /** Returns the files that have no copy yet, and fit into the allowance beside those that have. */
-function fit(
+function selectWithin(
   messages: readonly ListedMessage[],
   { bytesMax, fileBytesMin }: Allowance,
   history: History,

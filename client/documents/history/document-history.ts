@@ -17,12 +17,7 @@ import {
 import { getExtensions, sendToEach } from '../../core/internals.ts'
 import type { SharedDocument } from '../api.ts'
 import type { HistoryMessage, MailHistory, MailHistoryEvents } from './api.ts'
-import {
-  findFiles,
-  isBlob,
-  isReference,
-  replaceFiles,
-} from './content-files.ts'
+import { findFiles, isBlob, isReference, replaceFiles } from './content-files.ts'
 import { FileCopies } from './file-copies.ts'
 import { FileOutbox, ignoreIfSentLater } from './file-outbox.ts'
 import { recordChannel } from './recorder.ts'
@@ -160,7 +155,7 @@ export class DocumentHistory<Content> implements MailHistory<Content> {
 
     const mailId = this.#store.getMailId(id)
     if (mailId !== undefined && this.#store.isPending(id)) {
-      getExtensions(this.#host).messageRouter?.cancel(mailId)
+      getExtensions(this.#host).mailRouter?.cancel(mailId)
     }
 
     this.#store.delete(id)

@@ -4,8 +4,8 @@
 // so the history has it only once. Everything that changes later is kept in separate maps.
 // Otherwise a device that receives the message late would overwrite those changes.
 //
-// What happens to an outgoing mail is recorded under `sentKey(mailId)`, which is normally the key of
-// its message too. But a message with files is listed before it has a mail id, so it has a
+// What happens to an outgoing mail is recorded under `sentKey(mailId)`, which is normally the key
+// of its message too. But a message with files is listed before it has a mail id, so it has a
 // `queuedKey`, and `#sentKeyByQueuedKey` leads from there to its mail.
 
 import type * as Y from 'yjs'
