@@ -149,7 +149,7 @@ export class EarlyDocument {
 
   /** True if the successor has taken over and then shut down, so that nobody stores edits. */
   get hasSuccessorShutDown(): boolean {
-    return this.#state === 'handed-over' && this.#successor?.released !== undefined
+    return this.#state === 'handed-over' && this.#successor?.whenReleased !== undefined
   }
 
   // ---- ending -----------------------------------------------------------------------------------
