@@ -124,7 +124,7 @@ export class Catalogue {
   /** Moves this device's notes into the catalogue. */
   async mergeNotes(): Promise<void> {
     const { storage } = this.#documents.host
-    const { doc, device } = this.replica
+    const { doc, storedCopy } = this.replica
     const items = getItems(doc)
     const notes = await listStoredNotes(storage)
 
@@ -133,9 +133,9 @@ export class Catalogue {
     }
 
     // The notes may be deleted only once the catalogue that contains them is on disk.
-    await device.commit()
+    await storedCopy.commit()
 
-    if (device.isStored && notes.length > 0) {
+    if (storedCopy.isStored && notes.length > 0) {
       await storage.commit(new Map(notes.map(({ key }) => [key, undefined])))
     }
   }

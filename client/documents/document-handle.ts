@@ -32,7 +32,7 @@ export function connectHandles(
   { ownsDoc }: { readonly ownsDoc: boolean },
 ): void {
   const { doc } = document
-  document.markOpenedByApplication()
+  document.wasOpenedByApplication = true
   documentsByDoc.set(doc, document)
 
   document.on('status', () => mirrorState(resource, document))

@@ -49,7 +49,7 @@ export async function moveDocument(
 
   try {
     const outcome = watchMove(replica, target)
-    replica.log.connect()
+    replica.logSync.connect()
 
     const limits = { closed: host.signal, timeoutMs: MOVE_TIMEOUT_MS }
     return await within(`moving the document ${formatUrl({ id })}`, limits, () => outcome)
@@ -85,15 +85,15 @@ function watchMove(replica: Replica, target: DocumentToMove): Promise<MoveOutcom
 }
 
 function describeProgress(replica: Replica, { isUnopened }: DocumentToMove): MoveProgress {
-  const { membership, log } = replica
+  const { membership, logSync } = replica
   const { needsNewKeys, isDeleted } = membership.roster
 
   // Only an admin can replace the document's keys, so that the old identity can read no more. For
   // an unopened document we do not wait for that, because it would download the content.
   const isAdmin = membership.slot?.role === 'admin'
-  const willRotate = isAdmin && !isUnopened && log.rotationResult !== 'not-allowed'
+  const willRotate = isAdmin && !isUnopened && logSync.rotationResult !== 'not-allowed'
 
-  const { problem, refusal } = log
+  const { problem, refusal } = logSync
   return { hasMoved: hasMoved(replica), needsNewKeys, isDeleted, willRotate, problem, refusal }
 }
 
@@ -108,7 +108,7 @@ function recordFate(notes: CatalogueNotes, id: Uint8Array, replica: Replica): vo
     // A deleted document moves too, so that the new identity can still undelete it.
     const isMember = hasMoved(replica)
     notes.add({ id }, { isRemoved: !isMember, isDeleted: true, deletedAtMs: wallClockMs() })
-  } else if (replica.log.problem === 'removed') {
+  } else if (replica.logSync.problem === 'removed') {
     notes.addRemoval({ id })
   }
 }

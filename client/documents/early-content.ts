@@ -14,10 +14,10 @@ import {
 } from '../core/internals.ts'
 import type { Role } from './api.ts'
 import { type DocumentTarget, toPasswordScope } from './arguments.ts'
-import { DeviceLog, TAB_ID_BYTES } from './device-log.ts'
 import { openDiscardChannel } from './divergence.ts'
 import { loadOrDeriveSeed } from './password-seeds.ts'
 import { readShortcut } from './shortcuts.ts'
+import { StoredCopy, TAB_ID_BYTES } from './stored-copy.ts'
 import { applyUpdates } from './updates.ts'
 
 export interface StoredContent {
@@ -25,7 +25,7 @@ export interface StoredContent {
   readonly role: Role
   readonly doc: Y.Doc
   /** This device's stored updates, to which new edits are added. */
-  readonly storedCopy: DeviceLog
+  readonly storedCopy: StoredCopy
   /** The signed entries that say who the members are. */
   readonly roster: readonly Uint8Array[]
 }
@@ -94,7 +94,7 @@ async function readContent(
   { storage, suite }: EarlyStorage,
   id: string,
 ): Promise<StoredContent | undefined> {
-  const storedCopy = new DeviceLog({
+  const storedCopy = new StoredCopy({
     storage,
     name: id,
     tab: toBase64url(suite.random(TAB_ID_BYTES)),

@@ -10,11 +10,11 @@ import type { WaypostError } from '../../protocol/core/base/errors.ts'
 import { Listeners, OpenHandle } from '../core/index.ts'
 import type { EarlyStorage, SharedResource } from '../core/internals.ts'
 import type { DocumentEvents, Role, SharedDocument } from './api.ts'
-import type { DeviceLog, DeviceLogOptions } from './device-log.ts'
 import { diverged, openDiscardChannel } from './divergence.ts'
 import type { StoredContent } from './early-content.ts'
 import { DocumentPresence } from './presence.ts'
 import { isVoluntarySignOut, problemError, unsavedEditsError } from './problems.ts'
+import type { StoredCopy, StoredCopyOptions } from './stored-copy.ts'
 
 type EarlyState =
   /** We store the edits, even while the successor is loading. */
@@ -29,7 +29,7 @@ export class EarlyDocument {
   readonly role: Role
   readonly doc: Doc
   readonly presence = new DocumentPresence()
-  readonly storedCopy: DeviceLog
+  readonly storedCopy: StoredCopy
   readonly roster: readonly Uint8Array[]
   readonly events = new Listeners<{ change(): void }>('early document', ['change'])
   readonly #storage: EarlyStorage
@@ -131,7 +131,7 @@ export class EarlyDocument {
 
   /** Switches to the client's connection to the storage, and closes ours. */
   async switchToClientStorage(
-    client: Pick<DeviceLogOptions, 'storage' | 'freeStorage'>,
+    client: Pick<StoredCopyOptions, 'storage' | 'freeStorage'>,
   ): Promise<void> {
     await this.storedCopy.moveTo(client)
     await this.#storage.close()

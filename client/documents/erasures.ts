@@ -7,8 +7,8 @@ import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { type FeatureHost, wallClockMs } from '../core/index.ts'
 import type { DocumentAccess } from './access-types.ts'
 import type { CatalogueNotes } from './catalogue-notes.ts'
-import type { DeviceLog } from './device-log.ts'
 import { FOLDERS } from './storage-keys.ts'
+import type { StoredCopy } from './stored-copy.ts'
 import { eraseStoredCopy } from './stored-documents.ts'
 
 export class Erasures {
@@ -51,7 +51,7 @@ export class Erasures {
    */
   tryToStart(
     access: DocumentAccess,
-    storedCopy: DeviceLog,
+    storedCopy: StoredCopy,
     { isRequested }: { readonly isRequested: boolean },
   ): boolean {
     const folders = chooseFolders(storedCopy, isRequested)
@@ -72,7 +72,7 @@ export class Erasures {
 }
 
 /** Returns the parts of a copy to erase, or undefined to keep all of it. */
-function chooseFolders(storedCopy: DeviceLog, isRequested: boolean): string[] | undefined {
+function chooseFolders(storedCopy: StoredCopy, isRequested: boolean): string[] | undefined {
   const hasLog = storedCopy.rows.length > 0
   if (hasLog || isRequested) {
     return [FOLDERS.log, FOLDERS.roster, FOLDERS.pending]

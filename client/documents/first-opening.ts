@@ -110,19 +110,19 @@ function createListUpdater(
   documents: OpenDocuments,
   { access, origin }: FoundDocument,
   { schema, listed }: DocumentSettings,
-  { membership, log, device }: Replica,
+  { membership, logSync, storedCopy }: Replica,
 ): () => void {
   const opening = { schema, openedAtMs: Date.now(), ...origin }
 
   return () => {
-    const lacksAccess = membership.role === undefined || ACCESS_PROBLEMS.includes(log.problem)
+    const lacksAccess = membership.role === undefined || ACCESS_PROBLEMS.includes(logSync.problem)
     if (lacksAccess) {
       return
     }
 
     documents.notes.add(access, {
       ...opening,
-      bytes: device.rows.reduce((sum, { update }) => sum + update.length, 0),
+      bytes: storedCopy.rows.reduce((sum, { update }) => sum + update.length, 0),
       isUnlisted: !listed,
       isRemoved: false,
       isDeleted: false,

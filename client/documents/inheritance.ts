@@ -61,10 +61,10 @@ async function copyPredecessorCatalogues(
   }
 
   markInherited(catalogue.doc)
-  await catalogue.device.commit()
+  await catalogue.storedCopy.commit()
 
   // If the result could not be stored, the next call copies again.
-  if (catalogue.device.isStored) {
+  if (catalogue.storedCopy.isStored) {
     await host.storage.commit(new Map([[hasCopiedKey, MARK]]))
   }
 }

@@ -9,7 +9,7 @@ import { SIZES, type Suite } from '../../protocol/core/crypto/suite.ts'
 import { EpochKeys } from '../../protocol/documents/crypto/keys.ts'
 import type { DocumentRoster } from '../../protocol/documents/roster.ts'
 import { invitationExpiresAtMs, type RosterSlot } from '../../protocol/documents/roster-slot.ts'
-import type { DeviceLog } from './device-log.ts'
+import type { StoredCopy } from './stored-copy.ts'
 
 /**
  * When members are removed, at most this number of their log entries stay valid. The other entries
@@ -21,7 +21,7 @@ interface Rotation {
   readonly suite: Suite
   readonly roster: DocumentRoster
   /** This device's copy of the document's log of edits. */
-  readonly storedCopy: DeviceLog
+  readonly storedCopy: StoredCopy
   readonly oldKeys: EpochKeys
   readonly slotsToRemove: readonly RosterSlot[]
   readonly nowMs: number
@@ -94,7 +94,7 @@ function listEditsToKeep(
 }
 
 /** We leave out the entries that would damage a Y.Doc, so that new devices ignore them too. */
-function purgeAndListHarmless(storedCopy: DeviceLog): DeviceLog['rows'] {
+function purgeAndListHarmless(storedCopy: StoredCopy): StoredCopy['rows'] {
   // This keeps the row of a harmful entry, but empties its update.
   storedCopy.dropHarmful()
 

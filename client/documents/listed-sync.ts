@@ -82,13 +82,13 @@ async function syncOnce(
       return 'synced' as const
     }
 
-    const { confirmedProblem, refusal } = replica.log
+    const { confirmedProblem, refusal } = replica.logSync
     return judgeFailedSync({ problem: confirmedProblem, refusal })
   }
 
   const limits = { timeoutMs: SYNC_TIMEOUT_MS, waitsForDownload: true }
   const verdict = await runSync(documents, access, replica, limits, judge)
-  if (replica.device.hasFailed) {
+  if (replica.storedCopy.hasFailed) {
     return 'storage-failed'
   }
 

@@ -27,7 +27,7 @@ interface ListOwner {
   reportChanges(): void
   changeRoster(what: string, build: RosterTask['build'], options?: CallOptions): Promise<void>
   /** Runs the work under the call's timeout and signal. `what` names the call in errors. */
-  within<Result>(
+  runCall<Result>(
     what: string,
     work: (limits: CallOptions) => Promise<Result>,
     options?: CallOptions,
@@ -94,7 +94,7 @@ export class MemberList implements DocumentMembers {
   // ---- adding -----------------------------------------------------------------------------------
 
   add(who: MemberArgument, role: Role, options?: CallOptions): Promise<void> {
-    return this.#document.within('add', (limits) => this.#add(who, role, limits), options)
+    return this.#document.runCall('add', (limits) => this.#add(who, role, limits), options)
   }
 
   async #add(who: MemberArgument, role: Role, limits: CallOptions): Promise<void> {
@@ -173,7 +173,7 @@ export class MemberList implements DocumentMembers {
   // ---- removing ---------------------------------------------------------------------------------
 
   remove(who: MemberArgument, options?: CallOptions): Promise<void> {
-    return this.#document.within('remove', (limits) => this.#remove(who, limits), options)
+    return this.#document.runCall('remove', (limits) => this.#remove(who, limits), options)
   }
 
   async #remove(who: MemberArgument, limits: CallOptions): Promise<void> {

@@ -22,9 +22,9 @@ import {
 import { DocumentRoster } from '../../protocol/documents/roster.ts'
 import type { RosterSlot } from '../../protocol/documents/roster-slot.ts'
 import type { DocumentAccess, GroupAccess } from './access-types.ts'
-import type { DeviceLog } from './device-log.ts'
 import { EntrySigner } from './entry-signer.ts'
 import { beginBody, RosterChanges } from './roster-changes.ts'
+import type { StoredCopy } from './stored-copy.ts'
 import { StoredRoster } from './stored-roster.ts'
 
 export class Membership {
@@ -51,7 +51,7 @@ export class Membership {
   #decryptedFor: string | undefined
   #onRosterChange: (() => void) | undefined
 
-  constructor(suite: Suite, access: DocumentAccess, storedCopy: DeviceLog) {
+  constructor(suite: Suite, access: DocumentAccess, storedCopy: StoredCopy) {
     this.room = access.room
     this.isServer = access.isServer ?? false
     this.former = access.former ?? []

@@ -127,8 +127,8 @@ export class OpenDocuments {
     try {
       this.host.signal.throwIfAborted()
       limits?.signal?.throwIfAborted()
-      replica.device.saveRole(document.role)
-      replica.log.connect()
+      replica.storedCopy.saveRole(document.role)
+      replica.logSync.connect()
 
       if (!canOpenOffline(replica.membership)) {
         await waitForAdmission(document, access, limits)
@@ -164,27 +164,27 @@ export class OpenDocuments {
 
   /** Records on this device what the replica learns from the edge, and reports its status. */
   #followChanges(access: DocumentAccess, document: SyncedDocument, entry: Entry): void {
-    const { device, log } = entry.replica
+    const { storedCopy, logSync } = entry.replica
     let hasHandledRevocation = false
     let wasSynced = false
 
     entry.replica.setChangeListener(() => {
       // The background sync chooses documents by the date on which they last synced.
       if (document.synced && !wasSynced) {
-        device.saveCheckedDate(wallClockMs())
+        storedCopy.saveCheckedDate(wallClockMs())
       }
 
       wasSynced = document.synced
-      device.saveRole(document.role)
+      storedCopy.saveRole(document.role)
 
-      if (log.problem === 'deleted' && !hasHandledRevocation) {
-        const hasDiscardedEdits = device.isFrozen
+      if (logSync.problem === 'deleted' && !hasHandledRevocation) {
+        const hasDiscardedEdits = storedCopy.isFrozen
         const isRequested = document.isDeleting || hasDiscardedEdits
-        const hasErasureStarted = this.erasures.tryToStart(access, device, { isRequested })
+        const hasErasureStarted = this.erasures.tryToStart(access, storedCopy, { isRequested })
         hasHandledRevocation = hasErasureStarted // Otherwise we try again after the next change.
       }
 
-      if (log.problem === 'removed' && !hasHandledRevocation) {
+      if (logSync.problem === 'removed' && !hasHandledRevocation) {
         hasHandledRevocation = true
         this.notes.addRemoval(access)
       }
@@ -212,7 +212,7 @@ export class OpenDocuments {
   /** Appends the pending edits of all open documents without the usual delay. */
   sendNow(): Promise<unknown> {
     return Promise.all(
-      [...this.#entries.values()].map(({ replica }) => replica.log.sendDue({ isUrgent: true })),
+      [...this.#entries.values()].map(({ replica }) => replica.logSync.sendDue({ isUrgent: true })),
     )
   }
 
@@ -222,7 +222,7 @@ export class OpenDocuments {
 
   /** True if an open document is responsible for the pending update with this storage key. */
   isSending(key: string): boolean {
-    return [...this.#entries.values()].some(({ replica }) => replica.device.pending.has(key))
+    return [...this.#entries.values()].some(({ replica }) => replica.storedCopy.pending.has(key))
   }
 
   // ---- closing ----------------------------------------------------------------------------------
@@ -252,7 +252,7 @@ export class OpenDocuments {
 
     // If the background sync has opened the document, it schedules its own retry.
     const hasEditsForEdge = document.saved !== 'edge'
-    if (document.hasHandles && hasEditsForEdge) {
+    if (document.wasOpenedByApplication && hasEditsForEdge) {
       this.#onClosedWithUnsentEdits?.()
     }
   }

@@ -80,9 +80,9 @@ export async function withRoomRoster<Result>(
 ): Promise<Result> {
   const host = getFeatureHost(waypost, 'documents')
   const { replica, connection } = await connectCurrent(host, room, { isRosterOnly: true })
-  const { membership, log } = replica
+  const { membership, logSync } = replica
 
-  if (!log.isSynced) {
+  if (!logSync.isSynced) {
     const { syncError } = connection
     await connection.close()
     throw syncError
@@ -143,7 +143,7 @@ async function connectCurrent(
   { isRosterOnly }: { readonly isRosterOnly: boolean },
 ): Promise<CurrentDocument> {
   const documents = OpenDocuments.of(host)
-  const deletedCountKey = FOLDERS.successor + room
+  const deletedCountKey = FOLDERS.deletedRoomDocumentCount + room
   const stored = await host.storage.get(deletedCountKey)
   const deletedCount = stored === undefined ? 0 : decode(u64, stored)
 
@@ -161,17 +161,17 @@ async function connectCurrent(
       isRosterOnly,
     })
     const connection = await documents.connect(access, replica)
-    const { log } = replica
+    const { logSync } = replica
 
     try {
-      const hasAnswer = () => log.isSynced || log.confirmedProblem !== undefined
+      const hasAnswer = () => logSync.isSynced || logSync.confirmedProblem !== undefined
       await connection.until("reading a room's document", hasAnswer)
     } catch (error) {
       await connection.close()
       throw error
     }
 
-    if (!log.isDeletedForGood) {
+    if (!logSync.isDeletedForGood) {
       return { access, replica, connection, isSuccessor }
     }
 

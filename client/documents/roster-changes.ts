@@ -30,9 +30,9 @@ import { DOCUMENT_MEMBERS_MAX } from '../../protocol/documents/limits.ts'
 import type { DocumentRoster } from '../../protocol/documents/roster.ts'
 import type { RosterSlot } from '../../protocol/documents/roster-slot.ts'
 import type { DocumentAccess } from './access-types.ts'
-import type { DeviceLog } from './device-log.ts'
 import type { SignOptions } from './entry-signer.ts'
 import { buildRotation } from './key-rotation.ts'
+import type { StoredCopy } from './stored-copy.ts'
 
 /** The public keys of an identity that an admin adds. */
 export type PublishedIdentity = Omit<MemberRecord, 'accessHash'> & {
@@ -61,14 +61,14 @@ export class RosterChanges {
   readonly #suite: Suite
   readonly #me: SigningMember
   readonly #roster: DocumentRoster
-  readonly #storedCopy: DeviceLog
+  readonly #storedCopy: StoredCopy
   /** True if the document was opened in order to undo its deletion. */
   readonly #wantsUndelete: boolean
 
   constructor(
     suite: Suite,
     me: SigningMember,
-    storedCopy: DeviceLog,
+    storedCopy: StoredCopy,
     { wantsUndelete = false }: Pick<DocumentAccess, 'wantsUndelete'>,
   ) {
     this.#suite = suite

@@ -8,11 +8,12 @@
 import { encodeLogEntry, type LogEntry, splitIntoRuns } from '../../protocol/documents/entry.ts'
 import type { RequestResult } from '../../protocol/documents/frames.ts'
 import { PROBLEM_BY_RESULT, type SyncProblem } from '../../protocol/documents/sync-state.ts'
-import { type LogConnection, SyncFailure } from './log-connection.ts'
+import type { LogConnection } from './log-connection.ts'
 import { refusedChangeError } from './sync-errors.ts'
+import { SyncFailure } from './sync-failure.ts'
 import type { LogSyncOptions, RosterTask } from './sync-types.ts'
 
-type Options = Pick<LogSyncOptions, 'membership' | 'device' | 'dateMs' | 'onConflictChange'>
+type Options = Pick<LogSyncOptions, 'membership' | 'storedCopy' | 'dateMs' | 'onConflictChange'>
 
 /** `must-read` means that the caller must read the log's new entries before it calls again. */
 type Progress = 'must-read' | 'idle'
@@ -154,7 +155,7 @@ export class RosterWriter {
    * entry we would read next. Resolves to undefined if the edge answers with an unknown code.
    */
   #append(connection: LogConnection, entry: LogEntry): Promise<RequestResult | undefined> {
-    const lastReadSeq = this.#options.device.position.seq
+    const lastReadSeq = this.#options.storedCopy.position.seq
     return connection.append(entry, { unreadSeq: lastReadSeq + 1 })
   }
 

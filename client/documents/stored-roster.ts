@@ -10,16 +10,16 @@ import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import type { EntrySignatures } from '../../protocol/documents/crypto/signatures.ts'
 import { encodeLogEntry, type LogEntry, splitIntoRuns } from '../../protocol/documents/entry.ts'
 import type { DocumentRoster } from '../../protocol/documents/roster.ts'
-import type { DeviceLog } from './device-log.ts'
+import type { StoredCopy } from './stored-copy.ts'
 
 export class StoredRoster {
   readonly #roster: DocumentRoster
   readonly #signatures: EntrySignatures
-  readonly #storedCopy: DeviceLog
+  readonly #storedCopy: StoredCopy
   /** The newest version that the edge has confirmed to this device. */
   #confirmedVersion = 0
 
-  constructor(roster: DocumentRoster, signatures: EntrySignatures, storedCopy: DeviceLog) {
+  constructor(roster: DocumentRoster, signatures: EntrySignatures, storedCopy: StoredCopy) {
     this.#roster = roster
     this.#signatures = signatures
     this.#storedCopy = storedCopy
