@@ -60,13 +60,9 @@ export async function roomAccess(
   const grantedId = toBytes(grant.id)
 
   if (requestedId !== undefined && !equalBytes(requestedId, grantedId)) {
-    throw new WaypostError(
-      'not-allowed',
-      `this storedCopy has no key for that document of the room`,
-      {
-        hint: "Open it with the room's password.",
-      },
-    )
+    throw new WaypostError('not-allowed', `this device has no key for that document of the room`, {
+      hint: "Open it with the room's password.",
+    })
   }
 
   const groupKeys = await deriveGroupKeys(documents, room.name, grant)
