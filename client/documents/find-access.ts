@@ -9,7 +9,12 @@ import { type FeatureHost, loadCode } from '../core/index.ts'
 import { getExtensions, getReplacement } from '../core/internals.ts'
 import type { DocumentAccess } from './access-types.ts'
 import type { DocumentTarget } from './arguments.ts'
-import { derivePasswordSeed, privateAccess, sharedAccess, urlAccess } from './document-access.ts'
+import {
+  deriveMemberAccess,
+  derivePasswordAccess,
+  derivePasswordSeed,
+  derivePrivateAccess,
+} from './document-access.ts'
 import type { DocumentUrl } from './document-url.ts'
 import { OpenDocuments } from './open-documents.ts'
 import type { FoundDocument } from './opening.ts'
@@ -22,7 +27,7 @@ export async function findAccess(
   password?: string,
 ): Promise<FoundDocument> {
   // This device may still be erasing its copy of a deleted document, which could be this one.
-  await OpenDocuments.of(host).waitForErasures()
+  await OpenDocuments.of(host).erasures.finished()
 
   if (room !== undefined) {
     return findInRoom(host, room, { url, password })
@@ -34,7 +39,7 @@ export async function findAccess(
 
   if (password !== undefined) {
     const seed = await derivePasswordSeed(host, name, password)
-    return { access: await sharedAccess(host, seed), origin: { name, seed } }
+    return { access: await derivePasswordAccess(host, seed), origin: { name, seed } }
   }
 
   return findPrivate(host, name)
@@ -64,10 +69,10 @@ async function findByUrl(host: FeatureHost, url: DocumentUrl): Promise<FoundDocu
 
   const seed = await readStoredSeed(host, url)
   if (seed !== undefined) {
-    return { access: await sharedAccess(host, seed), origin: { ...origin, seed } }
+    return { access: await derivePasswordAccess(host, seed), origin: { ...origin, seed } }
   }
 
-  return { access: await urlAccess(host, url), origin }
+  return { access: await deriveMemberAccess(host, url), origin }
 }
 
 /** Resolves to the seed if this device has opened the URL's document by its password before. */
@@ -83,7 +88,7 @@ async function findPrivate(host: FeatureHost, name: string): Promise<FoundDocume
 
   // `creation` lets a device create the document when its name is first opened. That must not bring
   // back a deleted one. Without it, opening waits for the edge, which knows of any undeletion.
-  if (await OpenDocuments.of(host).hasErased(toBase64url(access.id))) {
+  if (await OpenDocuments.of(host).erasures.hasErased(toBase64url(access.id))) {
     const { creation: _creation, ...withoutCreation } = access
     return { access: withoutCreation, origin, wasDeleted: true }
   }
@@ -97,7 +102,7 @@ async function findPrivate(host: FeatureHost, name: string): Promise<FoundDocume
  */
 async function findPrivateAccess(host: FeatureHost, name: string): Promise<DocumentAccess> {
   const [derived, mayHaveInherited] = await Promise.all([
-    privateAccess(host, `name ${name}`),
+    derivePrivateAccess(host, `name ${name}`),
     hasReplacedIdentity(host),
   ])
 
@@ -105,8 +110,8 @@ async function findPrivateAccess(host: FeatureHost, name: string): Promise<Docum
     return derived
   }
 
-  const { inheritedAccess } = await loadCode(() => import('./replacement.ts'))
-  return inheritedAccess(OpenDocuments.of(host), name, derived)
+  const { findInheritedAccess } = await loadCode(() => import('./inherited-names.ts'))
+  return findInheritedAccess(OpenDocuments.of(host), name, derived)
 }
 
 async function hasReplacedIdentity(host: FeatureHost): Promise<boolean> {

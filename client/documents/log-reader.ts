@@ -79,7 +79,7 @@ export class LogReader {
 
     const areEntriesValid = await membership.add(page.roster)
     if (!areEntriesValid) {
-      return rosterWriter.failOnConflict('unverified')
+      throw rosterWriter.resolveConflict('unverified')
     }
 
     if (page.version > roster.version) {
@@ -88,10 +88,10 @@ export class LogReader {
 
     // The same hash at the edge's version proves that both rosters have the same entries.
     if (!equalBytes(roster.hashAt(page.version), page.rosterHash)) {
-      return rosterWriter.failOnConflict('unverified')
+      throw rosterWriter.resolveConflict('unverified')
     }
 
-    membership.confirm(page.version)
+    membership.storedRoster.confirm(page.version)
     appendSchedule.setEpoch(roster.epoch)
     return 'complete'
   }
