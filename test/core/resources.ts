@@ -12,7 +12,7 @@ export const LINK: Resources = [
 
 export const STREAMS: Resources = [
   { '#streams': ['#streams', '#localCount'] },
-  { '#unsettled': ['#byToken', '#bytes'] },
+  { '#inFlight': ['#byToken', '#bytes'] },
   'wakeAtMs',
 ]
 

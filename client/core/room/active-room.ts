@@ -135,7 +135,7 @@ export class ActiveRoom {
   /** All other endpoints in the room. */
   get members(): readonly KnownMember[] {
     const members = [...this.connection.machine.roster.members()]
-    return members.filter((member) => this.#passwordFilter?.isProven(member) ?? true)
+    return members.filter((member) => this.#passwordFilter?.isVisible(member) ?? true)
   }
 
   get status(): RoomStatus {

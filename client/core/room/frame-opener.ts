@@ -221,8 +221,9 @@ export class FrameOpener {
     }
 
     this.#unreliableCount += 1
-    const isSigned = await this.#verify(sender, frame)
-    this.#unreliableCount -= 1
+    const isSigned = await this.#verify(sender, frame).finally(() => {
+      this.#unreliableCount -= 1
+    })
 
     return isSigned ? this.#decrypt(sender, frame, 'unreliable') : dropped('signature')
   }

@@ -339,7 +339,7 @@ export class RoomView implements ApplicationView, HandleSource, ReceivingRoom, S
       if (this.members.isReachable(member)) {
         this.delivery
           .sendUnordered(bytes, { priority: 'critical' }, member.connectionId)
-          .catch(() => {})
+          .catch(() => this.#client.dropped('resignation-unsent'))
       }
     }
   }
