@@ -45,7 +45,8 @@ export async function testTurn(servers: readonly IceServer[]): Promise<TurnResul
     return { kind: 'untestable' }
   }
 
-  const [address] = await stunServers(chosen.url)
+  // A server without an IPv4 address cannot be tested from here.
+  const [address] = await stunServers(chosen.url).catch(() => [])
   if (address === undefined) {
     return { kind: 'untestable' }
   }

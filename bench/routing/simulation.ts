@@ -71,7 +71,8 @@ class Results {
 function choosePath(routes: Record<PathName, Route>, directCents: number, random: Random): Route {
   const choice = new PathChoice(() => ({ direct: directCents, relay: RELAY_CENTS }))
   for (let nowMs = 0; Number.isFinite(nowMs); nowMs = Math.max(nowMs, choice.wakeAtMs)) {
-    const token = choice.takePing(routes.direct.trueMs, true, nowMs)
+    choice.advance(routes.direct.trueMs, true, nowMs)
+    const token = choice.compareIfDue(nowMs)
     if (token === undefined) {
       continue
     }

@@ -116,9 +116,12 @@ export class ClientSender implements ChannelOwner {
 
     const { links } = this.#client
     let link = links.all.get(connectionId)
-    const isNamedEndpoint = link?.isInRoom && link.id === id
+    const isNamedEndpoint = link?.hasRelay && link.id === id
     if (!isNamedEndpoint) {
-      link = caller === undefined ? links.of(id) : links.find(id, caller, adviceForUserId)
+      link =
+        caller === undefined
+          ? links.findByPeer(id)
+          : links.findRecipient(id, caller, adviceForUserId)
     }
 
     // Features have links of their own, to peers that share no room with the application. Those

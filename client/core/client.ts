@@ -312,7 +312,7 @@ export class WaypostClient implements ActiveRoomOwner, LinksListener {
     this.#scheduleStatusEvent()
 
     // The endpoint is in none of our rooms, and its last path has now closed too.
-    if (!link.isReachable && !link.isInRoom) {
+    if (!link.isReachable && !link.hasRelay) {
       this.endpointLeft(link)
     }
   }

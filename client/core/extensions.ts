@@ -12,7 +12,7 @@ import type { Endpoint, PeerId } from './base/types.ts'
 import type { SignOutHooks } from './identity/identity.ts'
 import type { Handling } from './link/handling.ts'
 import type { PeerLink } from './link/peer-link.ts'
-import type { Relay } from './link/relay-path.ts'
+import type { RoomRelay } from './link/relay.ts'
 import type { DirectExtensions } from './webrtc/direct-path.ts'
 
 /**
@@ -222,7 +222,7 @@ export interface ClientFeatures {
   hold(from: PeerLink, bytes: Uint8Array, via: Via, handling: Handling): void
   linkChanged(link: PeerLink): void
   /** Asks `isImpostor` about a member. Call this before trusting the user id that it comes with. */
-  checkUser(room: Relay, member: KnownMember): void
+  checkUser(room: RoomRelay, member: KnownMember): void
   /** Checks the members of all rooms again. */
   checkUsers(): void
   /** Updates `room.unapproved` after this member has arrived or departed. */

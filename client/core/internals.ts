@@ -77,7 +77,7 @@ export {
   type Connector,
   DATA_CHANNELS,
   type DirectPath,
-  type DirectPathListener,
+  type DirectPathHost,
 } from './webrtc/direct-path.ts'
 export { withCurrentRole, withLowHostPriority } from './webrtc/ice-restarts.ts'
 export type { IceServers } from './webrtc/ice-servers.ts'

@@ -8,7 +8,7 @@ import { type Abilities, transportsBetween } from '../../protocol/node/transport
 import type { Endpoint, FeatureHost } from '../core/index.ts'
 import {
   type Connector,
-  type DirectPathListener,
+  type DirectPathHost,
   extendCore,
   type IceServers,
 } from '../core/internals.ts'
@@ -142,7 +142,7 @@ export class NodeConnector implements Connector, Transports {
     return this.natProbe.detect(stunUrls)
   }
 
-  create(id: number, servers: IceServers, listener: DirectPathListener): NodePath {
+  create(id: number, servers: IceServers, listener: DirectPathHost): NodePath {
     const path = new NodePath(id, servers, listener, this)
     this.#paths.add(path)
     return path

@@ -45,7 +45,7 @@ export class FrameSocket {
     const { writable, writableLength } = this.socket
 
     // Gossip frames are unreliable, so we drop them instead of queueing them behind a backlog.
-    const isDroppable = kind === 'gossip' && writableLength > DATAGRAM_QUEUE_BYTES_MAX
+    const isDroppable = kind === 'datagram' && writableLength > DATAGRAM_QUEUE_BYTES_MAX
     if (!writable || isDroppable) {
       return
     }

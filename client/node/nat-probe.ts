@@ -20,9 +20,16 @@ export class NatProbe {
     return findPortStep(this.#observation?.mapped ?? [])
   }
 
+  /** Rejects if the type stays unknown and a server's name could not be resolved. */
   async detect(stunUrls: readonly string[]): Promise<NatType> {
     this.#observation = await observeNat(stunUrls)
-    return this.#observation.nat
+
+    const { nat, lookupErrors } = this.#observation
+    if (nat === 'unknown' && lookupErrors.length > 0) {
+      throw lookupErrors[0]
+    }
+
+    return nat
   }
 
   /**

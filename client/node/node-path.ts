@@ -19,7 +19,7 @@ import {
   transportsBetween,
 } from '../../protocol/node/transports.ts'
 import type { Endpoint, FeatureHost, PeerId } from '../core/index.ts'
-import type { DirectPath, DirectPathListener, IceServers } from '../core/internals.ts'
+import type { DirectPath, DirectPathHost, IceServers } from '../core/internals.ts'
 import type { NodeOptions } from './api.ts'
 import type { FrameSocket } from './frame-socket.ts'
 import type { PublicHost } from './local-addresses.ts'
@@ -61,7 +61,7 @@ interface Winner {
 }
 
 export class NodePath implements DirectPath {
-  readonly #listener: DirectPathListener
+  readonly #listener: DirectPathHost
   readonly #id: number
   readonly #owner: PathOwner
   readonly #servers: IceServers
@@ -77,7 +77,7 @@ export class NodePath implements DirectPath {
   #fallbackTimer: ReturnType<typeof setTimeout> | undefined
   #isClosed = false
 
-  constructor(id: number, servers: IceServers, listener: DirectPathListener, owner: PathOwner) {
+  constructor(id: number, servers: IceServers, listener: DirectPathHost, owner: PathOwner) {
     this.#id = id
     this.#servers = servers
     this.#listener = listener
@@ -121,7 +121,7 @@ export class NodePath implements DirectPath {
     this.#peerSdp = sdp
     this.#start('answerer', parseAbilities(sdp), () => {
       // The core may call off an attempt that is unlikely to get through the two NATs.
-      if (this.#listener.skipIfUnlikely()) {
+      if (this.#listener.tryToSkip()) {
         return
       }
 
@@ -230,12 +230,18 @@ export class NodePath implements DirectPath {
   }
 
   /** Sends our offer or answer: the SDP for WebRTC, followed by one line for TCP. */
-  #describe(as: 'offer' | 'answer', round: number): void {
-    const webrtcPart = this.#rtc?.describe(as) ?? ''
+  #describe(type: 'offer' | 'answer', round: number): void {
+    const webrtcPart = this.#rtc?.describe(type) ?? ''
     const tcpPart = this.#tcpAttempt ? tcpLine(this.#tcpAttempt.ownDescription) : ''
     this.#ownSdp = webrtcPart + tcpPart
 
-    this.#dispatch({ kind: 'described', connection: this.#id, as, round, sdp: this.#ownSdp })
+    this.#dispatch({
+      kind: 'localDescription',
+      connection: this.#id,
+      type,
+      round,
+      sdp: this.#ownSdp,
+    })
   }
 
   /**
@@ -288,8 +294,8 @@ export class NodePath implements DirectPath {
   #useSocket(socket: FrameSocket, transport: Transport): void {
     socket.onClose = () => this.giveUp()
     socket.onFrame = (kind, bytes) => {
-      if (kind === 'control' || kind === 'bulk' || kind === 'gossip') {
-        this.#listener.received(kind, bytes)
+      if (kind === 'control' || kind === 'bulk' || kind === 'datagram') {
+        this.#listener.onMessage(kind, bytes)
       } else {
         socket.close()
       }
@@ -302,7 +308,7 @@ export class NodePath implements DirectPath {
   #makeRtc(library: RtcLibrary): RtcConnection {
     const rtc: RtcConnection = new RtcConnection(
       library,
-      this.#servers.forLinks(this.#listener.turnServer()),
+      this.#servers.forLinks(this.#listener.getTurnServer()),
       {
         onCandidate: (candidate) =>
           this.#dispatch({ kind: 'candidate', connection: this.#id, candidate }),
@@ -310,7 +316,7 @@ export class NodePath implements DirectPath {
           this.#tcpAttempt?.close()
           this.#onOpen({ transport: 'webrtc', connection: rtc, usesTurn: rtc.usesTurn })
         },
-        onMessage: (channel, bytes) => this.#listener.received(channel, bytes),
+        onMessage: (channel, bytes) => this.#listener.onMessage(channel, bytes),
         onClose: () => this.giveUp(),
         onError: this.#owner.host.report.failure('sending over WebRTC'),
       },
@@ -334,14 +340,14 @@ export class NodePath implements DirectPath {
         }
       } catch (error) {
         this.#owner.host.report.failure('negotiating a direct path')(error)
-        this.#dispatch({ kind: 'broken', connection: this.#id })
+        this.#dispatch({ kind: 'platformFailed', connection: this.#id })
       }
     })
   }
 
   #dispatch(input: NegotiationInput): void {
     if (!this.#isClosed) {
-      this.#listener.input(input)
+      this.#listener.dispatch(input)
     }
   }
 }

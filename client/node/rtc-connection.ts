@@ -152,12 +152,12 @@ export class RtcConnection {
     }
 
     // A peer that has stopped reading is disconnected. Long before that, we drop the messages of
-    // the gossip channel, which is unreliable anyway.
+    // the datagram channel, which is unreliable anyway.
     try {
       const unsentBytes = channel.bufferedAmount()
       if (unsentBytes > UNSENT_BYTES_MAX) {
         this.#fail()
-      } else if (name !== 'gossip' || unsentBytes <= DATAGRAM_QUEUE_BYTES_MAX) {
+      } else if (name !== 'datagram' || unsentBytes <= DATAGRAM_QUEUE_BYTES_MAX) {
         channel.sendMessageBinary(bytes)
       }
     } catch (error) {

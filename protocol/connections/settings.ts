@@ -5,7 +5,7 @@
 // near it.
 
 import { LINK_QUEUE_MESSAGES_MAX, LINK_TTL_MS } from '../core/link/limits.ts'
-import { PATH_PING_MS } from '../core/link/path-health.ts'
+import { PATH_PING_MS } from '../core/link/ping-schedule.ts'
 
 export const CHOICES = {
   /**

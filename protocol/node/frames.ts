@@ -8,7 +8,7 @@ import { FrameSplitter } from '../core/base/frame-splitter.ts'
 const KINDS = [
   'control',
   'bulk',
-  'gossip',
+  'datagram',
   'hello',
   'chosen',
   'introduction',

@@ -33,7 +33,7 @@ import {
   readM2,
   readM3,
 } from '../../protocol/core/session/handshake/layout.ts'
-import { readJoining } from '../../protocol/core/session/handshake/path-joiner.ts'
+import { readPathMessage } from '../../protocol/core/session/handshake/path-joiner.ts'
 import { parseFingerprint } from '../../protocol/core/session/key-exchange/dtls-fingerprint.ts'
 import { readHeader } from '../../protocol/core/session/records/layout.ts'
 import { decodeStreams } from '../../protocol/core/streams/frames.ts'
@@ -85,7 +85,7 @@ export const decoders: Decoders = {
     readAuth,
   },
   'protocol/core/session/handshake/path-joiner.ts': {
-    readJoining: (bytes) => readJoining('join', bytes) ?? readJoining('accept', bytes),
+    readPathMessage: (bytes) => readPathMessage('join', bytes) ?? readPathMessage('accept', bytes),
   },
   'protocol/core/session/key-exchange/dtls-fingerprint.ts': {
     fingerprintOf: ofText(parseFingerprint),

@@ -5,7 +5,7 @@ import type { Resources } from '../support/released.ts'
 
 export const LINK: Resources = [
   'bytesInFlight',
-  { '#sendingLanes.*': ['waitingMessages', 'inFlight', 'resendAtMs'] },
+  { '#sendingLanes.*': ['waitingMessages', 'inFlight', { timer: ['dueAtMs'] }] },
   { '#incoming': ['#pendingAcks', { '#unread.*': ['bytes'] }] },
   { '#incoming.#receiving.lanes.*': ['#reorderBuffer', '#reorderBytes', '#awaitingVerdict'] },
 ]
@@ -25,7 +25,8 @@ export const SEND_QUEUE: Resources = [
 
 export const KEY_EXCHANGE: Resources = [
   { '#handshakes': ['#answers'] },
-  { '#paths': ['#paths', '#incomingJoins'] },
+  { '#paths': ['all'] },
+  { '#joins': ['#outgoing', '#incoming'] },
 ]
 
 export const ROOM_OUTBOX: Resources = [

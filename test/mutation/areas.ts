@@ -26,6 +26,8 @@ export const AREAS: Readonly<Record<string, Area>> = {
       'initiator.ts',
       'responder.ts',
       'key-schedule.ts',
+      'labels.ts',
+      'secrets.ts',
       'session.ts',
       'channel-binding.ts',
       'path-joiner.ts',

@@ -47,6 +47,12 @@ it('does not take one server that is listed twice as evidence of a cone NAT', as
   expect(await observeNat([...urls, ...urls])).toMatchObject({ nat: 'unknown' })
 })
 
+it('says why a server could not be asked', async () => {
+  const { nat, lookupErrors } = await observeNat(['nonsense'])
+  expect(nat).toBe('unknown')
+  expect(lookupErrors).toEqual([new TypeError('nonsense is not a STUN or TURN URL')])
+})
+
 it('shows the type of NAT and its step in the status, even if the edge names its STUN servers after the first attempt', async () => {
   const urls = await stunUrlsFor([at(4_000), at(4_002)])
   const edge = await LocalEdge.start({ vars: { ICE_SERVERS: JSON.stringify([{ urls }]) } })

@@ -151,7 +151,7 @@ export class EncryptedConnection {
       }
     }
 
-    if (channel === 'gossip') {
+    if (channel === 'datagram') {
       return network.packet(from.name, to.name, () => {
         if (!this.#isSilent) {
           arrives()

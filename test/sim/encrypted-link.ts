@@ -5,7 +5,7 @@ import { bothEnds, type Path } from '../../client/core/base/path.ts'
 import { SecureLink, type SecureLinkOptions } from '../../client/core/link/secure-link.ts'
 import type { PathChannel } from '../../protocol/core/link/machine.ts'
 import { type LinkEffect, type LinkInput, LinkMachine } from '../../protocol/core/link/machine.ts'
-import { PathHealth } from '../../protocol/core/link/path-health.ts'
+import { PathMonitor } from '../../protocol/core/link/path-monitor.ts'
 import type { MemberAddress } from '../../protocol/core/session/handshake/channel-binding.ts'
 import type { LinkListener } from './link-host.ts'
 import { MachineHost } from './machine-host.ts'
@@ -68,7 +68,7 @@ export class EncryptedLink {
           this.#host.dispatch(
             path === 'relay'
               ? { kind: 'pathUp', path }
-              : { kind: 'pathUp', path, health: new PathHealth() },
+              : { kind: 'pathUp', path, monitor: new PathMonitor() },
           ),
         pathDown: (path) => this.#host.dispatch({ kind: 'pathDown', path }),
         dropped: (reason) => this.#dropped(reason),

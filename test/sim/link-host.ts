@@ -4,7 +4,7 @@
 
 import { concat } from '../../protocol/core/base/bytes.ts'
 import { type LinkEffect, type LinkInput, LinkMachine } from '../../protocol/core/link/machine.ts'
-import { PathHealth } from '../../protocol/core/link/path-health.ts'
+import { PathMonitor } from '../../protocol/core/link/path-monitor.ts'
 import type { Lane } from '../../protocol/core/wire/frames.ts'
 import { MachineHost } from './machine-host.ts'
 import type { World } from './simulator.ts'
@@ -61,7 +61,7 @@ export class LinkHost {
 
   directUp(send: (frame: Uint8Array) => void): void {
     this.#sendDirect = send
-    this.dispatch({ kind: 'pathUp', path: 'direct', health: new PathHealth() })
+    this.dispatch({ kind: 'pathUp', path: 'direct', monitor: new PathMonitor() })
   }
 
   directDown(): void {

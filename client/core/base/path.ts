@@ -60,7 +60,7 @@ export function bothEnds<End>(
 const DIRECT_CHANNELS: Readonly<Record<PathChannel, Omit<RecordChannel, 'path'>>> = {
   control: { index: 0, ordered: true },
   bulk: { index: 1, ordered: true },
-  gossip: { index: 2, ordered: false },
+  datagram: { index: 2, ordered: false },
 }
 
 /** Returns the record layer's channel for one of a path's channels. */

@@ -52,7 +52,7 @@ export class ClientStreams {
   }
 
   openForChannel(endpoint: Endpoint): PeerStream {
-    const link = this.#owner.links.to(endpoint)
+    const link = this.#owner.links.findByEndpoint(endpoint)
     if (link === undefined) {
       throw notConnectedError()
     }

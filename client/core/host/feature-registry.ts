@@ -24,7 +24,7 @@ import { memoryStorage } from '../identity/memory-storage.ts'
 import { storageOfFeature } from '../identity/storage.ts'
 import type { Handling } from '../link/handling.ts'
 import type { PeerLink } from '../link/peer-link.ts'
-import type { Relay } from '../link/relay-path.ts'
+import type { RoomRelay } from '../link/relay.ts'
 import { EarlyMessages } from './early-messages.ts'
 import { createEdgeAccess } from './edge-access.ts'
 import type { FeatureHost, FeaturePeers } from './feature-host.ts'
@@ -226,7 +226,7 @@ class FeatureRegistry implements ClientFeatures {
 
     const { links } = this.#client
     const link = links.all.get(connectionId)
-    const access = link?.featureAccess
+    const access = link?.rights.forFeatures
 
     // A room reports its members' rights only if the edge restricts access. Without such a report,
     // we allow an endpoint if it is visible, or if we have seen no sign of such a restriction.
@@ -355,7 +355,7 @@ class FeatureRegistry implements ClientFeatures {
     return status
   }
 
-  checkUser(room: Relay, member: KnownMember): void {
+  checkUser(room: RoomRelay, member: KnownMember): void {
     checkForImpostor(this.#client, room, member)
   }
 
@@ -407,7 +407,7 @@ export function linkTo(
   to: Endpoint | PeerId,
   feature: string,
 ): PeerLink | undefined {
-  return typeof to === 'string' ? links.find(to, feature) : links.to(to)
+  return typeof to === 'string' ? links.findRecipient(to, feature) : links.findByEndpoint(to)
 }
 
 export function unreachableError(to: Endpoint | PeerId): WaypostError {

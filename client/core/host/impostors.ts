@@ -7,8 +7,8 @@ import type { KnownMember, MemberAccess } from '../../../protocol/core/room/clie
 import { oncePerMicrotask } from '../base/machine-runner.ts'
 import { oncePer } from '../base/once-per.ts'
 import type { WaypostClient } from '../client.ts'
-import { ALL_DENIED } from '../link/peer-link.ts'
-import type { Relay } from '../link/relay-path.ts'
+import { ALL_DENIED } from '../link/endpoint-rights.ts'
+import type { RoomRelay } from '../link/relay.ts'
 import type { RoomView } from '../room/room-view.ts'
 
 /** Replaces the access of an impostor, so that its link carries nothing for the application. */
@@ -18,7 +18,11 @@ const IMPOSTOR_ACCESS: MemberAccess = { denied: ALL_DENIED, user: '', isImpostor
 const statedAccess = new WeakMap<MemberAccess, MemberAccess>()
 
 /** Takes away the rights of a member that is not the user it claims to be, or restores them. */
-export function checkForImpostor(client: WaypostClient, room: Relay, member: KnownMember): void {
+export function checkForImpostor(
+  client: WaypostClient,
+  room: RoomRelay,
+  member: KnownMember,
+): void {
   const { access, id, connectionId } = member
   if (access === undefined) {
     return

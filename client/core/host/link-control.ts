@@ -87,18 +87,19 @@ export const getLinks = /* @__PURE__ */ oncePer((host: FeatureHost): LinkControl
       return [...links.all.values()].map((link) => toLinkView(link, client))
     },
     find: (endpoint) => {
-      const link = typeof endpoint === 'string' ? links.of(endpoint) : links.to(endpoint)
+      const link =
+        typeof endpoint === 'string' ? links.findByPeer(endpoint) : links.findByEndpoint(endpoint)
       return link && toLinkView(link, client)
     },
     onChange: (handler) => getRegistry(client).onLinkChange(handler),
-    connect: (endpoint) => links.to(endpoint)?.connect(),
-    reveal: (endpoint) => links.to(endpoint)?.reveal(),
+    connect: (endpoint) => links.findByEndpoint(endpoint)?.connect(),
+    reveal: (endpoint) => links.findByEndpoint(endpoint)?.reveal(),
     holdWhile: (needs) => {
       links.holders.add(needs)
       return () => links.holders.delete(needs)
     },
     close: (endpoint) => {
-      const link = links.to(endpoint)
+      const link = links.findByEndpoint(endpoint)
       if (link !== undefined && !toLinkView(link, client).isUsed) {
         links.end(link)
       }
@@ -160,7 +161,7 @@ function mayOpenCircuit(
 }
 
 function toLinkView(link: PeerLink, { links, allRooms, streams }: WaypostClient): LinkView {
-  const { isReachable, isConnecting, roundTripMs, connectionId } = link
+  const { isReachable, hasDirectConnection: isConnecting, roundTripMs, connectionId } = link
   const isHeldByRoom = [...allRooms].some(
     (room) => !roomsWithoutHold.has(room) && room.connection.machine.roster.get(connectionId),
   )

@@ -40,7 +40,7 @@ export function getLinkTuning(host: FeatureHost): LinkTuning {
         link.wake()
       }
     },
-    getQuality: (endpoint) => measureLinkQuality(links.to(endpoint)),
+    getQuality: (endpoint) => measureLinkQuality(links.findByEndpoint(endpoint)),
     get activity() {
       const datagramTimes = [...links.all.values()].map(({ datagramAtMs }) => datagramAtMs)
       return {

@@ -211,7 +211,7 @@ export class Meeting {
 
     // The room creates a link when it is told that a member has arrived. We have withheld that
     // event so far, or the member's earlier link has ended, so we pass it on now.
-    if (!this.#linkedMembers.has(member) || links.to(member) === undefined) {
+    if (!this.#linkedMembers.has(member) || links.findByEndpoint(member) === undefined) {
       this.#linkedMembers.add(member)
 
       if (this.#selection !== undefined) {
@@ -219,7 +219,7 @@ export class Meeting {
       }
     }
 
-    return links.to(member)
+    return links.findByEndpoint(member)
   }
 
   // ---- selecting members ------------------------------------------------------------------------

@@ -1,23 +1,23 @@
-// A circuit connects two endpoints through a third peer, without the edge. To the link it looks
-// like a room with two members: it forwards encrypted messages, and the signals that negotiate a
+// A circuit connects us to another client through a third peer, without the edge. Like a room, it
+// forwards the encrypted messages of our *link* to that client, and the *signals* that negotiate a
 // direct connection. A feature opens one with `openCircuit` (host/link-control.ts), and carries the
 // bytes to and from the third peer itself.
-//
-// An *endpoint* is one running client of a peer, and the *link* is our encrypted connection to it.
 
 import { fromBase64url } from '../../../protocol/core/base/encoding.ts'
 import { KIB } from '../../../protocol/core/base/units.ts'
 import { parsePeerId } from '../../../protocol/core/identity/peer-id-codec.ts'
-import type { RoomClientInput } from '../../../protocol/core/room/client/machine.ts'
-import type { KnownMember } from '../../../protocol/core/room/client/roster.ts'
+import { bothEnds } from '../base/path.ts'
 import type { Endpoint } from '../base/types.ts'
 import type { ClientParts } from '../client-parts.ts'
 import type { Links } from './links.ts'
 import type { PeerLink } from './peer-link.ts'
-import { type Relay, RelayPath } from './relay-path.ts'
+import type { CircuitRelay, RelayPath } from './relay.ts'
+
+/** `relay` is an encrypted message of the link, and `signal` is a signal. */
+type PayloadKind = 'relay' | 'signal'
 
 /** Forwards bytes to the circuit at the other end. Delivery is not guaranteed. */
-export type Forward = (as: 'relay' | 'signal', bytes: Uint8Array) => void
+export type Forward = (kind: PayloadKind, bytes: Uint8Array) => void
 
 /**
  * Limits the unacknowledged bytes of each of the link's message sequences (lanes) to two full
@@ -27,71 +27,39 @@ export type Forward = (as: 'relay' | 'signal', bytes: Uint8Array) => void
  */
 const WINDOW_BYTES = 128 * KIB
 
-export class Circuit implements Relay {
-  // `Relay` is what a link needs from a room. Unlike a room, a circuit has not sent the first
-  // handshake message in advance, and has no list of members and their rights.
-  readonly name = 'waypost/circuit'
-  readonly network: string
+export class Circuit implements CircuitRelay {
   readonly isCircuit = true
-  readonly sentHello = undefined
-  readonly machine = { roster: { access: new Map() } }
-
-  #onStall: (() => void) | undefined
+  isConfirmed = false
   readonly #links: Links
-  readonly #forward: Forward
-  readonly #onChange: (link: PeerLink) => void
-  readonly #path: RelayPath
   readonly #link: PeerLink
+  readonly #path: RelayPath
+  readonly #onReachChanged: (link: PeerLink) => void
+  #onStall: (() => void) | undefined
 
+  /** `onReachChanged` is called when the circuit has been confirmed, and when it has closed. */
   constructor(
-    { id, connectionId }: Endpoint,
+    remote: Endpoint,
     forward: Forward,
-    { network, identity }: ClientParts,
+    parts: ClientParts,
     links: Links,
-    onChange: (link: PeerLink) => void,
+    onReachChanged: (link: PeerLink) => void,
   ) {
-    // The link expects a member of a room. The fields that only an edge would fill in stay empty.
-    const member: KnownMember = {
-      id,
-      connectionId,
-      peer: parsePeerId(id),
-      session: fromBase64url(connectionId) as Uint8Array,
-      address: 0,
-      metadata: new Uint8Array(),
-      attendance: 'present',
-      credentials: new Uint8Array(),
-      joinPosition: 0,
-      connectedAtMs: 0,
-    }
-
-    this.network = network
     this.#links = links
-    this.#forward = forward
-    this.#onChange = onChange
-    this.#path = new RelayPath(this, { address: 0, session: identity.session }, member)
+    this.#onReachChanged = onReachChanged
+    this.#path = createPath(parts, remote, forward)
 
-    this.#link = links.arrived(this, member)
+    const { id, connectionId } = remote
+    this.#link = links.arrived(this, { id, connectionId, peer: parsePeerId(id) })
     this.#link.limitWindow(WINDOW_BYTES)
-  }
-
-  get onStall(): (() => void) | undefined {
-    return this.#onStall
   }
 
   pathTo(): RelayPath {
     return this.#path
   }
 
-  /** Forwards what the link sends. The other inputs concern only real rooms. */
-  dispatch(input: RoomClientInput): void {
-    if (input.kind === 'relay' || input.kind === 'signal') {
-      this.#forward(input.kind, input.payload)
-    }
-  }
-
   /** Handles the bytes that the other end has forwarded. */
-  receive(as: 'relay' | 'signal', bytes: Uint8Array): void {
-    if (as === 'relay') {
+  receive(kind: PayloadKind, bytes: Uint8Array): void {
+    if (kind === 'relay') {
       this.#link.receiveRelayed(this, bytes)
     } else {
       this.#link.receiveSignal(bytes)
@@ -99,13 +67,18 @@ export class Circuit implements Relay {
   }
 
   /**
-   * Records that the endpoint has answered through this circuit. From now on it counts as
-   * reachable, even if it loses its connection to the edge. `onStall` is called when the link has
-   * resent something several times without getting it through.
+   * Records that the other client has answered through this circuit. From now on it counts as
+   * reachable, even if it loses its connection to the edge.
    */
   confirm(onStall: () => void): void {
+    this.isConfirmed = true
     this.#onStall = onStall
-    this.#onChange(this.#link)
+    this.#onReachChanged(this.#link)
+  }
+
+  /** The link calls this when it has resent something several times without getting it through. */
+  reportStall(): void {
+    this.#onStall?.()
   }
 
   /**
@@ -114,11 +87,10 @@ export class Circuit implements Relay {
    * Pass `isCutOff` if the circuit closes because the third peer has stopped forwarding.
    */
   close(isCutOff = false): void {
-    // An interrupted handshake may have left the two ends with different keys. The link would need
-    // 7 s to notice, during which the next circuit would seem broken too. Reporting our messages as
-    // unanswered makes it start a new handshake as soon as it has a path again.
+    // An interrupted handshake may have left the two ends with different keys. The link would take
+    // seconds to notice, during which the next circuit would seem broken too.
     if (isCutOff && !this.#link.isDirectAlive) {
-      this.#link.ensureSecure().onUnanswered()
+      this.#link.ensureSecure().restartHandshake()
     }
 
     this.#link.limitWindow(Number.POSITIVE_INFINITY)
@@ -127,7 +99,30 @@ export class Circuit implements Relay {
       this.#links.departed(this, this.#link)
     }
 
-    this.#onStall = undefined
-    this.#onChange(this.#link)
+    this.isConfirmed = false
+    this.#onReachChanged(this.#link)
   }
+}
+
+function createPath(
+  { network, identity }: ClientParts,
+  remote: Endpoint,
+  forward: Forward,
+): RelayPath {
+  // The handshake binds its keys to a room, and to the address and session of both ends in it. All
+  // circuits use one reserved name and no addresses. A connection id is the session in base64url.
+  const room = 'waypost/circuit'
+  const ours = { address: 0, session: identity.session }
+  const theirs = { address: 0, session: fromBase64url(remote.connectionId) as Uint8Array }
+
+  const path: RelayPath = {
+    via: 'relay',
+    binding: (role) => ({ kind: 'relay', network, room, ...bothEnds(role, ours, theirs) }),
+    isSameAs: (earlier) => earlier === path,
+    send: (_channel, bytes) => forward('relay', bytes),
+    sendSignal: (bytes) => forward('signal', bytes),
+    giveUp: () => {}, // A circuit may lose data, and the link recovers from that by itself.
+  }
+
+  return path
 }

@@ -1,10 +1,9 @@
 // Performs the asynchronous cryptography that the key exchange machine requests, and holds the
-// resulting sessions. It makes no decisions itself. secure-link.ts passes on the machine's effects
-// (`begin`, `feed`, `end` and `retire`), and gets each result back through `onResult`.
+// resulting sessions. It makes no decisions itself, and reports each result through `onResult`.
 //
-// A *task* is one side of a handshake, whose messages are M1, M2 and M3, or of a *join*, which
-// extends a session to another path. A *session* is the set of keys from one handshake, and has the
-// id of the task that established it.
+// A *task* is our side of one exchange with the peer, on one route (`Path`). It is either a
+// handshake, whose messages M1, M2 and M3 establish the keys of a *session*, or a *join*, which
+// extends a session to another route. A session has the id of the task that established it.
 
 import { equalBytes } from '../../../protocol/core/base/bytes.ts'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
@@ -17,7 +16,7 @@ import type {
   TaskResult,
 } from '../../../protocol/core/session/key-exchange/types.ts'
 import type { Path } from '../base/path.ts'
-import { LiveSession, type Task } from './live-session.ts'
+import { type Exchange, LiveSession } from './live-session.ts'
 
 export interface HandshakeOptions {
   readonly suite: Suite
@@ -30,89 +29,88 @@ export interface HandshakeOptions {
   readonly onFailure: (error: unknown) => undefined
 }
 
-type BeginEffect = Extract<KeyExchangeEffect, { kind: 'begin' }>
+type BeginEffect = Extract<KeyExchangeEffect, { kind: 'beginTask' }>
+
+interface RunningTask {
+  /** Resolves once the task has started. Undefined means that it could not start. */
+  readonly exchange: Promise<Exchange | undefined>
+  /** Resolves once the task has handled every message that it has been given so far. */
+  queue: Promise<unknown>
+}
 
 export class HandshakeTasks {
   readonly #options: HandshakeOptions
   readonly #nowMs: () => number
-  readonly #onResult: (task: number, result: TaskResult) => void
-  /**
-   * One promise per task, which resolves once the task has processed every message fed to it so
-   * far.
-   */
-  readonly #tasks = new Map<number, Promise<Task | undefined>>()
+  readonly #onResult: (taskId: number, result: TaskResult) => void
+  readonly #runningTasks = new Map<number, RunningTask>()
   readonly #sessions = new Map<number, LiveSession>()
 
   constructor(
     options: HandshakeOptions,
     nowMs: () => number,
-    onResult: (task: number, result: TaskResult) => void,
+    onResult: (taskId: number, result: TaskResult) => void,
   ) {
     this.#options = options
     this.#nowMs = nowMs
     this.#onResult = onResult
   }
 
-  session(id: number): LiveSession | undefined {
-    return this.#sessions.get(id)
+  getSession(sessionId: number): LiveSession | undefined {
+    return this.#sessions.get(sessionId)
   }
 
-  /** Starts a task. If that fails, the machine gets the result `impossible`. */
+  /** Starts a task. If that fails, the machine gets the result `failed`. */
   begin(effect: BeginEffect, path: Path): void {
-    const task = this.#createTask(effect, path).catch(this.#options.onFailure)
-    this.#tasks.set(effect.task, task)
+    const exchange = this.#startExchange(effect, path).catch(this.#options.onFailure)
+    this.#runningTasks.set(effect.taskId, { exchange, queue: exchange })
 
-    void task.then((begun) => {
-      if (begun === undefined) {
-        this.#report(effect.task, { kind: 'impossible' })
+    void exchange.then((started) => {
+      if (started === undefined) {
+        this.#report(effect.taskId, { kind: 'failed' })
       }
     })
   }
 
   /**
-   * Feeds messages to a task one at a time. If two handshake messages were processed concurrently,
-   * the task would answer both.
+   * Passes the peer's messages to a task one at a time. If two handshake messages were processed
+   * concurrently, the task would answer both.
    */
-  feed(id: number, bytes: Uint8Array): void {
-    const pending = this.#tasks.get(id)
-    if (pending === undefined) {
+  receive(taskId: number, bytes: Uint8Array): void {
+    const task = this.#runningTasks.get(taskId)
+    if (task === undefined) {
       return
     }
 
     const copy = bytes.slice() // The bytes may be a view of a buffer that will be reused.
-    const received = pending.then(async (task) => {
-      if (task !== undefined && this.#tasks.has(id)) {
-        const result = await task.receive(copy).catch(this.#options.onFailure)
-        this.#report(id, result ?? { kind: 'impossible' })
+    task.queue = task.queue.then(async () => {
+      const exchange = await task.exchange
+      if (exchange !== undefined && this.#runningTasks.has(taskId)) {
+        const result = await exchange.receive(copy).catch(this.#options.onFailure)
+        this.#report(taskId, result ?? { kind: 'failed' })
       }
-
-      return task
     })
-
-    this.#tasks.set(id, received)
   }
 
   /** Releases a task, once it has finished with the message that it is processing. */
-  end(id: number): void {
-    const task = this.#tasks.get(id)
-    this.#tasks.delete(id)
-    void task?.then((begun) => begun?.close?.())
+  end(taskId: number): void {
+    const task = this.#runningTasks.get(taskId)
+    this.#runningTasks.delete(taskId)
+    void task?.queue.then(async () => (await task.exchange)?.close?.())
   }
 
-  /** Erases the keys of a session. */
-  retire(id: number): void {
-    const session = this.#sessions.get(id)
-    this.#sessions.delete(id)
+  eraseSession(sessionId: number): void {
+    const session = this.#sessions.get(sessionId)
+    this.#sessions.delete(sessionId)
     session?.close()
   }
 
   close(): void {
-    for (const id of this.#tasks.keys()) {
-      this.end(id)
+    for (const taskId of this.#runningTasks.keys()) {
+      this.end(taskId)
     }
 
-    for (const id of this.#sessions.keys()) {
-      this.retire(id)
+    for (const sessionId of this.#sessions.keys()) {
+      this.eraseSession(sessionId)
     }
   }
 
@@ -120,58 +118,64 @@ export class HandshakeTasks {
    * Passes a task's result to the machine. If the task has been ended, its result is ignored, and
    * any session that it established is erased.
    */
-  #report(id: number, result: TaskResult): void {
-    if (this.#tasks.has(id)) {
-      this.#onResult(id, result)
+  #report(taskId: number, result: TaskResult): void {
+    if (this.#runningTasks.has(taskId)) {
+      this.#onResult(taskId, result)
     } else if (result.kind === 'established') {
-      this.retire(id)
+      this.eraseSession(taskId)
     }
   }
 
-  /** Resolves to undefined if the task cannot be started. */
-  async #createTask(effect: BeginEffect, path: Path): Promise<Task | undefined> {
-    const { task } = effect
-    // A handshake creates a session, whereas a join names the session that it extends.
-    if (!('session' in effect)) {
-      return effect.as === 'dial' ? this.#initiate(task, path) : this.#respond(task, path)
-    }
+  /** Resolves to undefined for a join whose session is gone, or can take no more routes. */
+  async #startExchange({ taskId, goal }: BeginEffect, path: Path): Promise<Exchange | undefined> {
+    switch (goal.kind) {
+      case 'dial':
+        return this.#dial(taskId, path)
 
-    const session = this.#sessions.get(effect.session)
-    if (effect.as === 'accept') {
-      return session?.accept(path)
-    }
+      case 'answer':
+        return this.#respond(taskId, path)
 
-    return session?.join(path, (bytes) => this.#report(task, { kind: 'send', bytes }))
+      case 'join': {
+        const send = (bytes: Uint8Array) => this.#report(taskId, { kind: 'send', bytes })
+        return this.getSession(goal.sessionId)?.requestJoin(path, send)
+      }
+
+      case 'accept':
+        return this.getSession(goal.sessionId)?.answerJoin(path)
+    }
   }
 
-  async #initiate(id: number, path: Path): Promise<Task> {
+  /** Starts a handshake as its initiator. */
+  async #dial(taskId: number, path: Path): Promise<Exchange> {
     const { suite, identity, peer } = this.#options
-    // If we attached an M1 to our request to join the room, the peer has it already. We then
+    const binding = path.binding('initiator') // Makes the keys valid only on this route.
+
+    // A *hello* is an M1 that the edge has already passed to the peer when we entered its room. We
     // continue that handshake instead of starting another.
     const hello = path.sentHello
-    const binding = path.binding('initiator')
     const initiator = await Initiator.start(suite, { identity, peer, binding, hello })
-    this.#report(id, { kind: 'send', bytes: initiator.m1, isSent: hello !== undefined })
+    this.#report(taskId, { kind: 'send', bytes: initiator.m1, wasSentAsHello: hello !== undefined })
 
     return {
       receive: async (bytes) => {
-        const answer = await initiator.receive(bytes)
-        if (answer.kind === 'drop') {
-          return answer
+        const result = await initiator.receive(bytes)
+        if (result.kind === 'drop') {
+          return result
         }
 
         // The peer has repeated M2, so our M3 may have been lost.
-        if (answer.kind === 'again') {
-          return { kind: 'repeat', bytes: answer.m3 }
+        if (result.kind === 'again') {
+          return { kind: 'resendReply', reply: result.m3 }
         }
 
-        return this.#storeSession(id, answer.session, answer.m3)
+        return this.#storeSession(taskId, result.session, result.m3)
       },
       close: () => initiator.close(),
     }
   }
 
-  async #respond(id: number, path: Path): Promise<Task> {
+  /** Answers the peer's handshake. */
+  async #respond(taskId: number, path: Path): Promise<Exchange> {
     const { suite, identity, peer, admits } = this.#options
     const responder = await Responder.listen(suite, {
       identity,
@@ -181,29 +185,29 @@ export class HandshakeTasks {
 
     return {
       receive: async (bytes) => {
-        const answer = await responder.receive(bytes)
-        if (answer.kind === 'drop') {
-          return answer
+        const result = await responder.receive(bytes)
+        if (result.kind === 'drop') {
+          return result
         }
 
-        if (answer.kind === 'answer') {
-          return { kind: 'send', bytes: answer.m2 }
+        if (result.kind === 'answer') {
+          return { kind: 'send', bytes: result.m2 }
         }
 
-        if (equalBytes(answer.session.peer, peer)) {
-          return this.#storeSession(id, answer.session, undefined)
+        if (equalBytes(result.session.peer, peer)) {
+          return this.#storeSession(taskId, result.session)
         }
 
         // The peer proved its identity, but it is not the peer that the room announced.
-        eraseSession(answer.session)
+        eraseSession(result.session)
         return { kind: 'drop', reason: 'wrong-peer' }
       },
       close: () => responder.close(),
     }
   }
 
-  #storeSession(id: number, session: Session, reply: Uint8Array | undefined): TaskResult {
-    this.#sessions.set(id, new LiveSession(id, this.#options.suite, session, this.#nowMs()))
+  #storeSession(taskId: number, session: Session, reply?: Uint8Array): TaskResult {
+    this.#sessions.set(taskId, new LiveSession(taskId, this.#options.suite, session, this.#nowMs()))
     return { kind: 'established', role: session.role, reply }
   }
 }

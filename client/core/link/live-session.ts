@@ -1,6 +1,9 @@
-// The keys that one handshake has produced, for as long as a link uses them. A session encrypts
-// *records*, which are the link's messages, and replaces its keys from time to time. It can also be
-// extended to another route to the peer without a new handshake, which is called a *join*.
+// The keys that one handshake has produced, for as long as we use them to encrypt *records*, the
+// packets that we send to the peer. The session replaces its keys from time to time.
+//
+// A *path* is one route to the peer, such as a room or a direct connection. The session begins on
+// the path of its handshake, and is extended to others with a short exchange called a *join*. Both
+// sides authenticate `path.binding()`, their description of the path, so it must be the same one.
 
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
 import { PathJoiner } from '../../../protocol/core/session/handshake/path-joiner.ts'
@@ -10,8 +13,8 @@ import { KeyUpdater } from '../../../protocol/core/session/records/key-update.ts
 import { RecordLayer } from '../../../protocol/core/session/records/record-layer.ts'
 import type { Path } from '../base/path.ts'
 
-/** One side of a handshake or of a join, which handles the peer's messages. */
-export interface Task {
+/** Our side of a handshake or of a join, which handles the peer's messages. */
+export interface Exchange {
   /** Does not reject if the bytes are invalid, but reports that in the result. */
   receive(bytes: Uint8Array): Promise<TaskResult>
   close?(): void
@@ -34,44 +37,40 @@ export class LiveSession {
   }
 
   /**
-   * Asks the peer to extend the session to another path, and passes that request to `send`.
-   * Resolves to undefined if the session has used up its path numbers.
+   * Passes a join request to `send`, and returns the handler for the peer's reply. Resolves to
+   * undefined if the session has closed, or has used up its path numbers.
    */
-  async join(path: Path, send: (message: Uint8Array) => void): Promise<Task | undefined> {
-    const join = await this.#joiner.start(path.binding(this.#role))
-    if (join === undefined) {
+  async requestJoin(
+    path: Path,
+    send: (request: Uint8Array) => void,
+  ): Promise<Exchange | undefined> {
+    const pending = await this.#joiner.start(path.binding(this.#role))
+    if (pending === undefined) {
       return undefined
     }
 
-    send(join.message)
+    send(pending.message)
 
     return {
-      receive: async (bytes) => {
-        const answer = await join.receive(bytes)
-        if (answer.kind === 'drop') {
-          return answer
-        }
-
-        return { kind: 'joined', pathNumber: answer.path, reply: undefined }
+      receive: async (reply) => {
+        const result = await pending.receive(reply)
+        return result.kind === 'drop' ? result : { kind: 'joined', pathNumber: pending.path }
       },
     }
   }
 
-  /** Answers the peer's request to extend the session to another path. */
-  accept(path: Path): Task {
+  /** Returns the handler for the peer's join request on this path. */
+  answerJoin(path: Path): Exchange {
     return {
-      receive: async (bytes) => {
-        const answer = await this.#joiner.receive(bytes, path.binding(this.#role))
-        if (answer.kind === 'drop') {
-          return answer
+      receive: async (request) => {
+        const result = await this.#joiner.receive(request, path.binding(this.#role))
+        if (result.kind === 'drop') {
+          return result
         }
 
-        // The peer has repeated its request, so our answer may have been lost.
-        if (answer.again) {
-          return { kind: 'repeat', bytes: answer.accept }
-        }
-
-        return { kind: 'joined', pathNumber: answer.path, reply: answer.accept }
+        // If the peer has repeated its request, our reply may have been lost.
+        const { isRepeat, accept: reply, path: pathNumber } = result
+        return isRepeat ? { kind: 'resendReply', reply } : { kind: 'joined', pathNumber, reply }
       },
     }
   }

@@ -1,21 +1,19 @@
-// The link to one remote endpoint, which is one running client of a peer. It combines three parts:
-// the link machine (reliable, ordered delivery over whichever path works), the secure link
-// (handshakes and encryption), and the negotiation of a direct connection, which loads on demand.
+// The link to one *endpoint*, which is one running client of a peer. A reloaded page is a new
+// endpoint, and gets a new link. The link reaches it directly or through a *relay*: a room, or a
+// circuit through a third peer. Each such route is a *path*.
+//
+// This class tracks the relays, and connects the parts that do the work:
+//
+//   LinkMachine      delivers messages reliably and in order, over whichever path works
+//   SecureLink       runs handshakes, and encrypts the machine's frames
+//   DirectConnector  sets up the direct connection
+//   EndpointRights   decides what the endpoint may do
 //
 // A message goes from `send` to the link machine, whose `transmit` effects pass through the secure
 // link to a path. Incoming bytes take the same route backwards, and end in `#deliver`.
-//
-// A link never changes its endpoint. A reloaded page is a new endpoint, and gets a new link.
-//
-//   path         one route to the endpoint: through a room or a circuit, or a direct connection
-//   circuit      a route through a third peer, which the link treats like a room
-//   hidden room  a room that only features are in; its name is reserved
-//   lane         one of the link's independently ordered queues of messages
-//   signal       a message that negotiates the direct connection, and travels through a room
 
 import type { DropReason } from '../../../protocol/core/base/drops.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
-import { isReservedName } from '../../../protocol/core/base/names.ts'
 import type { Priority } from '../../../protocol/core/base/priority-queue.ts'
 import { LINK_QUEUE_MESSAGES_MAX, LINK_TTL_MS } from '../../../protocol/core/link/limits.ts'
 import type { LinkQuality } from '../../../protocol/core/link/link-meter.ts'
@@ -30,23 +28,27 @@ import {
   DATAGRAMS_HELD_MAX,
   DATAGRAMS_HELD_MS,
 } from '../../../protocol/core/session/key-exchange/limits.ts'
-import { OFFER_WAIT_MS } from '../../../protocol/core/webrtc/negotiation/limits.ts'
 import type { DeclineReason, Rejection } from '../../../protocol/core/wire/frame-registry.ts'
 import type { Lane } from '../../../protocol/core/wire/frames.ts'
-import { type Alarm, nowMs, setAlarm } from '../base/clock.ts'
+import { nowMs } from '../base/clock.ts'
 import { MachineRunner } from '../base/machine-runner.ts'
 import type { DirectStatus, LinkStatus } from '../base/status-report.ts'
 import type { Endpoint, LinkVia, PeerId } from '../base/types.ts'
-import type { ConnectableLink, DirectConnections } from '../webrtc/direct-connections.ts'
-import type { Negotiation } from '../webrtc/negotiation.ts'
+import type { ConnectableLink } from '../webrtc/direct-connections.ts'
 import { Deliveries, type DeliveryCounts, rejectionError } from './deliveries.ts'
+import { DirectConnector, type DirectConnectorOptions } from './direct-connector.ts'
+import { EndpointRights } from './endpoint-rights.ts'
 import { createHandling, type Handling, UNACKNOWLEDGED } from './handling.ts'
-import type { Relay, RelayPath } from './relay-path.ts'
+import {
+  type CircuitRelay,
+  isAppRoom,
+  listPaths,
+  listRooms,
+  type Relay,
+  type RelayPath,
+} from './relay.ts'
 import { SecureLink, type SecureLinkListener, type SecureLinkOptions } from './secure-link.ts'
 import type { LinkSendOptions, PeerLinkSettings } from './send-options.ts'
-
-/** The bit mask of denied rights that denies everything. */
-export const ALL_DENIED = 255
 
 /**
  * A new link to an endpoint must have a higher epoch number than any earlier link to it. A counter
@@ -54,14 +56,12 @@ export const ALL_DENIED = 255
  */
 let lastEpoch = 0
 
-export interface PeerLinkOptions extends SecureLinkOptions {
+export interface PeerLinkOptions extends SecureLinkOptions, DirectConnectorOptions {
   readonly endpoint: Endpoint
   readonly counts: DeliveryCounts
   readonly settings: PeerLinkSettings
   /** The position up to which an earlier link to this endpoint had received messages. */
   readonly resumeAt: ReadPosition | undefined
-  /** Loads the code for direct connections. Resolves to undefined if that fails. */
-  loadDirect(): Promise<DirectConnections | undefined>
   /** The reason why this client never connects directly, if that is the case. */
   readonly notDirect: DeclineReason | undefined
 }
@@ -95,6 +95,7 @@ export class PeerLink implements Endpoint, ConnectableLink {
   readonly id: PeerId
   readonly connectionId: string
   readonly settings: PeerLinkSettings
+  readonly rights: EndpointRights
 
   // Only this class changes these four fields.
   /** True once the application shares a room with the endpoint. Before, only features use it. */
@@ -105,29 +106,20 @@ export class PeerLink implements Endpoint, ConnectableLink {
   /** When we last sent a datagram. */
   datagramAtMs = 0
 
-  /** True unless the endpoint's last departure from a room was due to a lost connection. */
-  #wasDepartureFinal = false
-  #meter: Meter | undefined
-  /** The rights that apply while the endpoint is in none of the application's rooms. */
-  #accessOutsideAppRooms: Endpoint['access']
-  /** The rights that the endpoint had when it left its last room, including hidden rooms. */
-  #accessAtLastDeparture: Endpoint['access']
   readonly #options: PeerLinkOptions
   readonly #listener: LinkListener
-  /** The endpoint's rooms and circuits, each with the path through it, if one is available. */
-  readonly #relays = new Map<Relay, RelayPath | undefined>()
   readonly #machine: LinkMachine
   readonly #runner: MachineRunner<LinkInput, LinkEffect>
   readonly #deliveries: Deliveries
+  readonly #direct: DirectConnector
   #secure: SecureLink | undefined
-  /** Undefined until a direct connection is wanted for the first time. */
-  #negotiation: Negotiation | undefined
-  #loadingNegotiation: Promise<void> | undefined
+  #meter: Meter | undefined
+  /** The relays that we share with the endpoint. Each has a path while it can reach it. */
+  readonly #relays = new Map<Relay, RelayPath | undefined>()
+  /** Why the endpoint last left one of our rooms. */
+  #lastDeparture: Departure | undefined
   /** Datagrams that wait for the first path to open. */
   #heldDatagrams: { readonly data: Uint8Array; readonly untilMs: number }[] = []
-  #connectAlarm: Alarm | undefined
-  /** Until this time we make no offer, because we expect one from the endpoint. */
-  #awaitsOfferUntilMs = 0
 
   constructor(options: PeerLinkOptions, listener: LinkListener) {
     this.id = options.endpoint.id
@@ -135,6 +127,8 @@ export class PeerLink implements Endpoint, ConnectableLink {
     this.settings = options.settings
     this.#options = options
     this.#listener = listener
+    this.#direct = new DirectConnector(this, options)
+    this.rights = new EndpointRights(this.connectionId, this.#relays)
 
     const { resumeAt, settings } = options
     this.#machine = new LinkMachine(++lastEpoch, { needsVerdicts: true, resumeAt, settings })
@@ -150,10 +144,8 @@ export class PeerLink implements Endpoint, ConnectableLink {
     if (this.#secure === undefined) {
       this.#secure = new SecureLink(this.#options, this.#createSecureListener())
 
-      for (const path of this.#relays.values()) {
-        if (path !== undefined) {
-          this.#secure.addPath(path)
-        }
+      for (const path of listPaths(this.#relays)) {
+        this.#secure.addPath(path)
       }
 
       if (this.isClosed) {
@@ -166,25 +158,30 @@ export class PeerLink implements Endpoint, ConnectableLink {
 
   // ---- what we know about the endpoint ----------------------------------------------------------
 
-  /** True if the endpoint is in none of our rooms, and has not merely lost its connection. */
+  /** The endpoint's user, and its rights in the application. */
+  get access(): Endpoint['access'] {
+    return this.rights.forApplication
+  }
+
+  /** True if we share a room or a circuit with the endpoint, even if it cannot be reached now. */
+  get hasRelay(): boolean {
+    return this.#relays.size > 0
+  }
+
+  get isInAppRoom(): boolean {
+    return listRooms(this.#relays).some(isAppRoom)
+  }
+
+  /** True if the endpoint is gone from all relays, and has not merely lost its connection. */
   get hasLeft(): boolean {
-    return this.#wasDepartureFinal && !this.isInRoom
+    const departure = this.#lastDeparture
+    return departure !== undefined && departure !== 'timeout' && !this.hasRelay
   }
 
   /** The circuit through which the endpoint is known to answer, if there is one. */
-  get confirmedCircuit(): Relay | undefined {
-    // Only a confirmed circuit has a handler for stalls.
-    return [...this.#relays.keys()].findLast((relay) => relay.onStall)
-  }
-
-  /** Undefined until `measureWith` has been called. */
-  get quality(): LinkQuality | undefined {
-    return this.#meter?.read()
-  }
-
-  /** Starts measuring the link, unless that has already been done. */
-  measureWith(meter: Meter): void {
-    this.#meter ??= meter
+  get confirmedCircuit(): CircuitRelay | undefined {
+    const circuits = [...this.#relays.keys()].filter((relay) => relay.isCircuit === true)
+    return circuits.findLast((circuit) => circuit.isConfirmed)
   }
 
   /** Lets the application use the link from now on. */
@@ -195,158 +192,71 @@ export class PeerLink implements Endpoint, ConnectableLink {
     }
   }
 
-  // ---- the endpoint's rights --------------------------------------------------------------------
-  //
-  // The edge states a member's rights in each room. `access` governs what the application gets from
-  // the endpoint, and `featureAccess` what features get. Undefined means that nothing is denied.
-
-  /** The endpoint's rights in the latest room that it shares with the application. */
-  get access(): Endpoint['access'] {
-    const room = [...this.#relays.keys()].findLast(({ name }) => !isReservedName(name))
-    return room ? room.machine.roster.access.get(this.connectionId) : this.#accessOutsideAppRooms
-  }
-
-  /**
-   * Like `access`, but it also considers hidden rooms. The last known rights still apply after the
-   * endpoint has left all rooms, because features go on using the link.
-   */
-  get featureAccess(): Endpoint['access'] {
-    const stated = [...this.#relays.keys()].map(({ machine }) =>
-      machine.roster.access.get(this.connectionId),
-    )
-    return stated.findLast(Boolean) ?? this.#accessAtLastDeparture
-  }
-
-  // ---- rooms and paths --------------------------------------------------------------------------
+  // ---- relays and paths -------------------------------------------------------------------------
 
   /** True if a path has keys, so that a message can be sent now. */
   get isReachable(): boolean {
     return this.#machine.path !== undefined
   }
 
+  /** True while the endpoint answers on the direct connection. */
   get isDirectAlive(): boolean {
     return this.#machine.isDirectAlive && !this.isClosed
   }
 
-  /** True while a received message has been neither accepted nor rejected. */
-  get awaitsVerdict(): boolean {
-    return this.#machine.awaitsVerdict
-  }
-
-  get readPosition(): ReadPosition | undefined {
-    return this.#machine.readPosition
-  }
-
-  /**
-   * True if the endpoint is a member of one of our rooms, even if it is unreachable at the moment.
-   */
-  get isInRoom(): boolean {
-    return this.#relays.size > 0
-  }
-
-  /** Like `isInRoom`, but counts only the application's rooms, and not hidden ones. */
-  get isInAppRoom(): boolean {
-    return [...this.#relays.keys()].some(({ name }) => !isReservedName(name))
-  }
-
-  /** True if a room or a circuit can reach the endpoint. */
+  /** True if a relay can reach the endpoint, and so can carry the negotiation of a connection. */
   get canSignal(): boolean {
-    return [...this.#relays.values()].some((path) => path !== undefined)
+    return listPaths(this.#relays).length > 0
   }
 
   /**
-   * The route that a message would take now. It is `relay` as soon as a room can reach the
+   * The route that a message would take now. It is `relay` as soon as a relay can reach the
    * endpoint, even before the handshake.
    */
   get via(): LinkVia | undefined {
     return this.#machine.path ?? (this.canSignal ? 'relay' : undefined)
   }
 
-  get roundTripMs(): number | undefined {
-    const { path } = this.#machine
-    return path && this.#machine.roundTripMs(path)
-  }
-
-  /** True if a direct connection exists or is being made. */
-  get isConnecting(): boolean {
-    return this.#negotiation?.isConnecting === true
-  }
-
-  get waitingMessages(): number {
-    return this.#machine.waitingMessages
-  }
-
-  queueDepth(priority: Priority): number {
-    return this.#machine.queueDepth(priority)
-  }
-
-  /**
-   * Returns false while a room with a password is waiting for the endpoint to prove that it knows
-   * it. All rooms share the link, so each of them must permit its use. Frames are dropped until
-   * then, and the link retransmits them like any others that were lost.
-   */
-  #isPermitted(): boolean {
-    return [...this.#relays.keys()].every((room) => room.permitsLink?.(this.connectionId) ?? true)
-  }
-
-  arrived(room: Relay): void {
+  onArrived(relay: Relay): void {
     // The edge vouches for the members of a room.
-    if (!room.isCircuit) {
+    if (!relay.isCircuit) {
       this.isUnverified = false
     }
 
-    if (!this.#relays.has(room)) {
-      this.#relays.set(room, undefined)
+    if (!this.#relays.has(relay)) {
+      this.#relays.set(relay, undefined)
     }
 
-    this.roomChanged()
+    this.refreshPaths()
   }
 
-  /** `departure` is undefined if the endpoint stays, and it is we who no longer use the room. */
-  departed(room: Relay, { access }: Endpoint, departure?: Departure): void {
-    if (departure !== undefined) {
-      this.#wasDepartureFinal = departure !== 'timeout'
-    }
+  /** `departure` is undefined if the endpoint stays, and it is we who no longer use the relay. */
+  onDeparted(relay: Relay, { access }: Endpoint, departure?: Departure): void {
+    this.#lastDeparture = departure ?? this.#lastDeparture
 
     // The edge has removed the member. A direct connection would outlive that, so we close it.
     if (departure === 'revoked') {
       this.closeDirect()
     }
 
-    const path = this.#relays.get(room)
-    this.#relays.delete(room)
+    const path = this.#relays.get(relay)
+    this.#relays.delete(relay)
 
     if (path !== undefined) {
       this.#secure?.removePath(path)
     }
 
-    this.#accessAtLastDeparture = access ?? this.#accessAtLastDeparture
-
-    // A room reports its members' rights only on a *closed* edge, which restricts access. An *open*
-    // edge admits everyone, so there are no rights to take away.
-    const admitsEveryone = access === undefined
-    if (admitsEveryone || isReservedName(room.name)) {
-      return
-    }
-
-    // On a closed edge, the endpoint may have left because it lost its access. So it has no rights
-    // outside our rooms, and loses its direct connection when it has left the last of them.
-    // No room vouches for its user any more, so that is empty.
-    this.#accessOutsideAppRooms = { denied: ALL_DENIED, user: '' }
-
-    if (!this.isInAppRoom) {
+    const hasLostAllRights = this.rights.onDeparted(relay, access)
+    if (hasLostAllRights) {
       this.closeDirect()
     }
   }
 
-  /**
-   * Called when a room's socket or members have changed, because the paths through it may have
-   * changed too.
-   */
-  roomChanged(): void {
+  /** Asks each relay for its current path. Call this when a room's socket or members change. */
+  refreshPaths(): void {
     let hasNewPath = false
-    for (const [room, oldPath] of this.#relays) {
-      const path = room.pathTo(this.connectionId)
+    for (const [relay, oldPath] of this.#relays) {
+      const path = relay.pathTo(this.connectionId)
       if (path === oldPath || path?.isSameAs(oldPath)) {
         continue
       }
@@ -355,7 +265,7 @@ export class PeerLink implements Endpoint, ConnectableLink {
         this.#secure?.removePath(oldPath)
       }
 
-      this.#relays.set(room, path)
+      this.#relays.set(relay, path)
 
       if (path !== undefined) {
         this.#secure?.addPath(path)
@@ -372,12 +282,12 @@ export class PeerLink implements Endpoint, ConnectableLink {
       this.ensureSecure().requestKeys()
     }
 
-    this.#negotiation?.dispatch({ kind: 'reachable' })
+    this.#direct.negotiation?.dispatch({ kind: 'signalingRestored' })
   }
 
-  /** Receives a record or a handshake message that a room has forwarded. */
-  receiveRelayed(room: Relay, payload: Uint8Array): void {
-    const path = this.#relays.get(room)
+  /** Receives encrypted data or a handshake message that a relay has forwarded. */
+  receiveRelayed(relay: Relay, payload: Uint8Array): void {
+    const path = this.#relays.get(relay)
     if (path === undefined) {
       this.#listener.dropped('unknown-peer')
     } else {
@@ -388,8 +298,8 @@ export class PeerLink implements Endpoint, ConnectableLink {
   // ---- sending ----------------------------------------------------------------------------------
 
   /**
-   * Resolves when the endpoint has the message. Rejects with `queue-full` if too many messages are
-   * queued.
+   * Queues a message on a `lane`, one of the link's independently ordered queues. Resolves when the
+   * endpoint has the message. Rejects with `queue-full` if too many messages are queued.
    */
   async send(lane: Lane, bytes: Uint8Array, options: LinkSendOptions = {}): Promise<LinkVia> {
     if (this.isClosed) {
@@ -414,8 +324,10 @@ export class PeerLink implements Endpoint, ConnectableLink {
     }
 
     const deadlineMs = nowMs() + timeoutMs
-    // If the application has limited its bandwidth, the gate decides when the message may be sent.
+    // If the application has limited its bandwidth, the gate holds the message back as needed.
     const gate = this.settings.shaper?.gateOf(this, lane, options)
+
+    // `Deliveries` gives the message a token, by which the machine later reports its outcome.
     const start = (token: number) =>
       this.#runner.dispatch({ kind: 'send', token, lane, data: bytes, deadlineMs, gate, priority })
     const cancel = (token: number) => this.#runner.dispatch({ kind: 'cancel', token })
@@ -462,7 +374,7 @@ export class PeerLink implements Endpoint, ConnectableLink {
   // ---- control and status -----------------------------------------------------------------------
 
   networkChanged(): void {
-    this.#negotiation?.dispatch({ kind: 'networkChanged' })
+    this.#direct.negotiation?.dispatch({ kind: 'networkChanged' })
     this.wake()
   }
 
@@ -486,14 +398,46 @@ export class PeerLink implements Endpoint, ConnectableLink {
     this.isClosed = true
     this.#deliveries.close()
     this.abandon()
-    this.#connectAlarm?.cancel()
-    this.#negotiation?.close()
+    this.#direct.close()
     this.#secure?.close()
     this.#runner.stop()
   }
 
+  /** True while the application has yet to accept or reject a message that it has received. */
+  get awaitsVerdict(): boolean {
+    return this.#machine.awaitsVerdict
+  }
+
+  /** How far we have received the endpoint's messages. */
+  get readPosition(): ReadPosition | undefined {
+    return this.#machine.readPosition
+  }
+
+  get roundTripMs(): number | undefined {
+    const { path } = this.#machine
+    return path && this.#machine.roundTripMs(path)
+  }
+
+  get waitingMessages(): number {
+    return this.#machine.waitingMessages
+  }
+
+  queueDepth(priority: Priority): number {
+    return this.#machine.queueDepth(priority)
+  }
+
+  /** Starts measuring the link's `quality`, unless that has already been done. */
+  measureWith(meter: Meter): void {
+    this.#meter ??= meter
+  }
+
+  get quality(): LinkQuality | undefined {
+    return this.#meter?.read()
+  }
+
   get status(): Omit<LinkStatus, 'streams'> {
     const machine = this.#machine
+    const { negotiation } = this.#direct
     const reason = this.#options.notDirect
     const beforeNegotiation: DirectStatus =
       reason === undefined ? { state: 'idle' } : { state: 'off', reason }
@@ -502,9 +446,9 @@ export class PeerLink implements Endpoint, ConnectableLink {
       peer: this.id,
       connectionId: this.connectionId,
       via: this.via,
-      direct: this.#negotiation?.status ?? beforeNegotiation,
+      direct: negotiation?.status ?? beforeNegotiation,
       roundTripMs: { direct: machine.roundTripMs('direct'), relay: machine.roundTripMs('relay') },
-      ...this.#negotiation?.health.quality,
+      ...negotiation?.monitor.quality,
       ...this.quality,
       waitingMessages: machine.waitingMessages,
       unacknowledgedBytes: machine.bytesInFlight,
@@ -517,7 +461,8 @@ export class PeerLink implements Endpoint, ConnectableLink {
   #perform(effect: LinkEffect): void {
     switch (effect.kind) {
       case 'transmit':
-        if (!this.#isPermitted()) {
+        // The machine resends the frames that we withhold, like any others that were lost.
+        if (!this.rights.permitsLink) {
           return
         }
 
@@ -553,13 +498,13 @@ export class PeerLink implements Endpoint, ConnectableLink {
       case 'directSilent':
         // The direct connection has gone silent, perhaps because we have lost our network. The
         // sockets of our rooms would then be dead too, so we make them check.
-        for (const room of this.#relays.keys()) {
+        for (const room of listRooms(this.#relays)) {
           room.dispatch({ kind: 'suspected' })
         }
-        return this.#negotiation?.dispatch({ kind: 'silent' })
+        return this.#direct.negotiation?.dispatch({ kind: 'silent' })
 
       case 'directResponsive':
-        return this.#negotiation?.dispatch({ kind: 'responsive' })
+        return this.#direct.negotiation?.dispatch({ kind: 'responsive' })
 
       case 'drop':
         return this.dropped(effect.reason)
@@ -571,11 +516,11 @@ export class PeerLink implements Endpoint, ConnectableLink {
    * If we depend on a circuit, we have that replaced first, which would interrupt a handshake.
    */
   #onUnanswered(): void {
-    const replaceCircuit = this.confirmedCircuit?.onStall
-    if (replaceCircuit === undefined) {
-      this.ensureSecure().onUnanswered()
+    const circuit = this.confirmedCircuit
+    if (circuit === undefined) {
+      this.ensureSecure().restartHandshake()
     } else {
-      replaceCircuit()
+      circuit.reportStall()
     }
   }
 
@@ -590,6 +535,7 @@ export class PeerLink implements Endpoint, ConnectableLink {
 
     this.settings.shaper?.received(this, bytes)
 
+    // The acknowledgement waits until the application has accepted or rejected the message.
     const onVerdict = (rejection?: Rejection) =>
       this.#runner.dispatch({ kind: 'verdict', ticket, rejection })
     this.#listener.receive(this, data, via, createHandling(onVerdict, finish))
@@ -599,19 +545,20 @@ export class PeerLink implements Endpoint, ConnectableLink {
     return {
       frame: (path, bytes) => {
         this.#options.counts.receivedBytes += bytes.length
-        if (this.#isPermitted()) {
+        if (this.rights.permitsLink) {
           this.#runner.dispatch({ kind: 'frame', path, bytes })
         }
       },
       pathUp: (path, roundTripMs) => {
+        const { negotiation } = this.#direct
         if (path === 'relay') {
           this.#runner.dispatch({ kind: 'pathUp', path, roundTripMs })
-        } else if (this.#negotiation !== undefined) {
-          this.#runner.dispatch({ kind: 'pathUp', path, health: this.#negotiation.health })
+        } else if (negotiation !== undefined) {
+          this.#runner.dispatch({ kind: 'pathUp', path, monitor: negotiation.monitor })
         }
 
         this.#sendHeldDatagrams()
-        this.#negotiation?.onSecured()
+        negotiation?.onSecured()
       },
       pathDown: (path) => this.#runner.dispatch({ kind: 'pathDown', path }),
       dropped: (reason) => this.dropped(reason),
@@ -629,68 +576,42 @@ export class PeerLink implements Endpoint, ConnectableLink {
       this.ensureSecure().requestKeys()
     }
 
-    const hasStarted = this.#negotiation?.isIdle === false
-    if (this.#options.notDirect !== undefined || hasStarted) {
-      return
+    const disabledReason = this.#options.notDirect
+    if (disabledReason === undefined) {
+      this.#direct.connect()
     }
+  }
 
-    this.#connectAlarm ??= setAlarm(Math.max(nowMs(), this.#awaitsOfferUntilMs), () => {
-      this.#connectAlarm = undefined
-      this.#withNegotiation((negotiation) => negotiation.dispatch({ kind: 'connect' }))
-    })
+  /** True if a direct connection is open or is being opened. */
+  get hasDirectConnection(): boolean {
+    return this.#direct.negotiation?.hasConnection === true
   }
 
   /**
-   * Receives the first handshake message of an endpoint that has just joined a small room. That
-   * endpoint is about to offer a direct connection, so we delay our own offer to avoid a collision.
+   * Receives the first handshake message of an endpoint that has just entered a small room. Such an
+   * endpoint is about to offer a direct connection.
    */
   receiveHello(room: Relay, hello: Uint8Array): void {
-    this.#awaitsOfferUntilMs = nowMs() + OFFER_WAIT_MS
+    this.#direct.expectOffer()
     this.receiveRelayed(room, hello)
   }
 
-  /** Closes the direct connection, so that messages go through the relay from now on. */
+  /** Closes the direct connection, so that messages go through a relay from now on. */
   closeDirect(): void {
-    this.#negotiation?.dispatch({ kind: 'close' })
+    this.#direct.negotiation?.dispatch({ kind: 'disconnect' })
   }
 
   /** Receives a WebRTC signal from the endpoint. */
   receiveSignal(payload: Uint8Array): void {
-    this.#withNegotiation((negotiation) => negotiation.receiveSignal(payload))
+    this.#direct.receiveSignal(payload)
   }
 
-  /** Runs `next` with the negotiation, loading its code first if necessary. Calls stay in order. */
-  #withNegotiation(next: (negotiation: Negotiation) => void): void {
-    if (this.#negotiation !== undefined) {
-      return next(this.#negotiation)
-    }
-
-    this.#loadingNegotiation ??= this.#loadNegotiation()
-    void this.#loadingNegotiation.then(() => {
-      if (this.#negotiation !== undefined) {
-        next(this.#negotiation)
-      }
-    })
+  /** Sends a WebRTC signal through the first relay that can reach the endpoint. */
+  sendSignal(payload: Uint8Array): void {
+    listPaths(this.#relays)[0]?.sendSignal(payload)
   }
 
-  async #loadNegotiation(): Promise<void> {
-    const direct = await this.#options.loadDirect()
-    this.#loadingNegotiation = undefined // After a failed download, the next message tries again.
-
-    if (!this.isClosed) {
-      this.#negotiation = direct?.negotiate(this, this.#options.winsTies)
-    }
-  }
-
-  /** Sends a WebRTC signal through the first room that can reach the endpoint. */
-  signal(payload: Uint8Array): void {
-    for (const [room, path] of this.#relays) {
-      if (path !== undefined) {
-        return room.dispatch({ kind: 'signal', to: this.connectionId, payload })
-      }
-    }
-  }
-
+  /** Counts something that the endpoint has sent and that we have discarded. */
   dropped(reason: DropReason): void {
     this.#listener.dropped(reason)
   }

@@ -1,28 +1,19 @@
-// Encrypts the link to one remote endpoint, which is one running client of a peer. `PeerLink` adds
-// the paths, passes in the frames to send, and gets the decrypted frames back.
+// Encrypts the link to one remote client. `PeerLink` adds the *paths*, which are the routes to that
+// client, passes in plaintext *frames*, and gets the peer's frames back. What travels on a path are
+// *records*, each with one or more encrypted frames.
 //
 // The key exchange machine decides when to start a handshake and which path gets keys, and
-// `HandshakeTasks` does the cryptography for it. One session serves all paths, and each path has
-// its own keys.
-//
-//   frame    a plaintext unit of the link, such as a fragment or an acknowledgement
-//   record   one or more frames, encrypted
-//   path     one route to the endpoint: through a room, or a direct connection
-//   session  the keys that one handshake has produced
-//
-// A path begins without keys, and holds back the records that arrive on it. Once it is *attached*
-// to a session, it decrypts them. Once it is *open*, it also sends. A new session starts it over.
+// `HandshakeTasks` does the cryptography for it. One handshake's session serves all paths.
 
 import type { DropReason } from '../../../protocol/core/base/drops.ts'
 import type { PathName } from '../../../protocol/core/base/traffic.ts'
 import type { PathChannel } from '../../../protocol/core/link/machine.ts'
 import { readHandshakeType } from '../../../protocol/core/session/handshake/layout.ts'
 import {
+  DECRYPTING_BYTES_MAX,
+  DECRYPTING_OVERHEAD_BYTES,
   HELD_RECORDS_BYTES_MAX,
   HELD_RECORDS_MAX,
-  OPENING_BYTES_MAX,
-  OPENING_OVERHEAD_BYTES,
-  RECORD_BODY_BYTES_MAX,
 } from '../../../protocol/core/session/key-exchange/limits.ts'
 import { KeyExchangeMachine } from '../../../protocol/core/session/key-exchange/machine.ts'
 import type {
@@ -32,20 +23,13 @@ import type {
 import type { RekeyResult } from '../../../protocol/core/session/records/key-update.ts'
 import { RECORD_FRONT_BYTES } from '../../../protocol/core/session/records/layout.ts'
 import type { OpenedRecord } from '../../../protocol/core/session/records/receiver.ts'
-import type {
-  RecordChannel,
-  RecordLayer,
-} from '../../../protocol/core/session/records/record-layer.ts'
-import {
-  type RecordSink,
-  RecordWriter,
-} from '../../../protocol/core/session/records/record-writer.ts'
+import type { RecordLayer } from '../../../protocol/core/session/records/record-layer.ts'
 import { trySplitFrames } from '../../../protocol/core/wire/batch.ts'
 import { type Alarm, REAL_TIME, type Time } from '../base/clock.ts'
 import { MachineRunner } from '../base/machine-runner.ts'
 import { type Path, selectChannel } from '../base/path.ts'
 import { type HandshakeOptions, HandshakeTasks } from './handshake-tasks.ts'
-import type { LiveSession } from './live-session.ts'
+import { PathSender } from './path-sender.ts'
 
 export interface SecureLinkOptions extends HandshakeOptions {
   /** True on exactly one side, whose handshake wins if both sides start one at the same time. */
@@ -57,19 +41,13 @@ export interface SecureLinkOptions extends HandshakeOptions {
 export interface SecureLinkListener {
   /** Receives a decrypted frame. */
   frame(via: PathName, bytes: Uint8Array): void
-  /**
-   * Called when frames can be sent over this path, which remains true until `pathDown` is called.
-   */
+  /** Called when the first path of this kind, relay or direct, can send frames. */
   pathUp(via: PathName, roundTripMs?: number): void
+  /** Called when no path of this kind can send frames any more. */
   pathDown(via: PathName): void
   dropped(reason: DropReason): void
 }
 
-/**
- * Maximum size of a record that carries datagrams. It must fit into one packet, because the loss of
- * any one of its packets would lose all of its datagrams.
- */
-const GOSSIP_BODY_BYTES_MAX = 1_100
 /** The first byte ('W') of every handshake message. Records never start with this byte. */
 const HANDSHAKE_MARK = 0x57
 /**
@@ -78,20 +56,22 @@ const HANDSHAKE_MARK = 0x57
  */
 const REKEY_RETRY_MS = 5_000
 
+/** What a path has while it belongs to a session. A new session starts it afresh. */
+interface PathKeys {
+  readonly sender: PathSender
+  /** A path decrypts as soon as it has keys, but sends only once the machine has opened it. */
+  isOpen: boolean
+  /** The channels on which a valid record has arrived. */
+  readonly receivedOn: Set<PathChannel>
+}
+
 interface PathState {
   /** Identifies the path to the machine. The peer never sees it. */
   readonly id: number
   readonly path: Path
-  /** The path's session, and the number from which both peers derive its keys. */
-  attached: { readonly session: LiveSession; readonly pathNumber: number } | undefined
-  isOpen: boolean
-  /** The channels on which a record of the current session has arrived. */
-  readonly receivedOn: Set<PathChannel>
-  /**
-   * True if an earlier session used this path. Records from that session may still be in transit.
-   */
+  keys?: PathKeys | undefined
+  /** True if the path has had other keys before. Records with those may still be in transit. */
   isReused: boolean
-  readonly writers: Map<PathChannel, RecordWriter>
 }
 
 interface HeldRecord {
@@ -102,7 +82,7 @@ interface HeldRecord {
 
 export class SecureLink {
   readonly #listener: SecureLinkListener
-  readonly #onFailure: (error: unknown) => void
+  readonly #onFailure: (error: unknown) => undefined
   readonly #time: Time
   readonly #machine: KeyExchangeMachine
   readonly #runner: MachineRunner<KeyExchangeInput, KeyExchangeEffect>
@@ -124,25 +104,16 @@ export class SecureLink {
     this.#time = options.time ?? REAL_TIME
     this.#machine = new KeyExchangeMachine(options)
     this.#runner = new MachineRunner(this.#machine, (effect) => this.#perform(effect), this.#time)
-    this.#tasks = new HandshakeTasks(options, this.#time.nowMs, (task, result) => {
-      this.#runner.dispatch({ kind: 'result', task, result })
+    this.#tasks = new HandshakeTasks(options, this.#time.nowMs, (taskId, result) => {
+      this.#runner.dispatch({ kind: 'result', taskId, result })
       this.#retryHeld()
     })
   }
 
   addPath(path: Path): void {
     const id = ++this.#lastPathId
-    this.#paths.set(path, {
-      id,
-      path,
-      attached: undefined,
-      isOpen: false,
-      isReused: false,
-      receivedOn: new Set(),
-      writers: new Map(),
-    })
-
-    this.#runner.dispatch({ kind: 'pathUp', path: id, via: path.via, load: path.load })
+    this.#paths.set(path, { id, path, isReused: false })
+    this.#runner.dispatch({ kind: 'pathAdded', pathId: id, via: path.via, load: path.load })
   }
 
   removePath(path: Path): void {
@@ -153,28 +124,29 @@ export class SecureLink {
 
     this.#detach(state)
     this.#paths.delete(path)
-    this.#runner.dispatch({ kind: 'pathDown', path: state.id })
+    this.#runner.dispatch({ kind: 'pathRemoved', pathId: state.id })
   }
 
   /** Starts a handshake, unless the link already has keys. */
   requestKeys(): void {
-    this.#runner.dispatch({ kind: 'wanted' })
+    this.#runner.dispatch({ kind: 'keysWanted' })
   }
 
-  /** Called when the peer has acknowledged nothing for a long time. */
-  onUnanswered(): void {
+  /**
+   * Call this if the peer may have lost its keys. The handshake begins once a relay is available,
+   * unless the machine finds that a busy room or a recent handshake explains the silence.
+   */
+  restartHandshake(): void {
     this.#runner.dispatch({ kind: 'unanswered' })
   }
 
   /** Encrypts a frame and sends it. Does nothing if no path of this kind is open. */
   transmit(via: PathName, channel: PathChannel, frame: readonly Uint8Array[]): void {
-    const state = this.#findOpenPath(via)
-    if (state === undefined) {
-      return
+    const sender = this.#findOpenPath(via)?.keys?.sender
+    if (sender !== undefined) {
+      sender.getWriter(channel).push(frame)
+      this.#rekeyIfDue(sender)
     }
-
-    this.#getWriter(state, channel)?.push(frame)
-    this.#rekeyIfDue(state)
   }
 
   receive(path: Path, channel: PathChannel, bytes: Uint8Array): void {
@@ -185,7 +157,8 @@ export class SecureLink {
 
     const isRecord = bytes[0] !== HANDSHAKE_MARK
     if (isRecord) {
-      return this.#receiveRecord(state, channel, bytes)
+      void this.#receiveRecord(state, channel, bytes)
+      return
     }
 
     const type = readHandshakeType(bytes)
@@ -193,7 +166,7 @@ export class SecureLink {
       return this.#listener.dropped('malformed')
     }
 
-    this.#runner.dispatch({ kind: 'message', path: state.id, type, bytes: bytes.slice() })
+    this.#runner.dispatch({ kind: 'message', pathId: state.id, type, bytes: bytes.slice() })
   }
 
   close(): void {
@@ -213,25 +186,25 @@ export class SecureLink {
 
   #perform(effect: KeyExchangeEffect): void {
     switch (effect.kind) {
-      case 'feed':
-        return this.#tasks.feed(effect.task, effect.bytes)
+      case 'passToTask':
+        return this.#tasks.receive(effect.taskId, effect.bytes)
 
-      case 'end':
+      case 'endTask':
         // A task can end without a result, and records may have been waiting for it.
         queueMicrotask(() => this.#retryHeld())
-        return this.#tasks.end(effect.task)
+        return this.#tasks.end(effect.taskId)
 
-      case 'retire':
+      case 'eraseSession':
         this.#eraseAlarm?.cancel()
         this.#eraseAlarm = undefined
-        return this.#tasks.retire(effect.session)
+        return this.#tasks.eraseSession(effect.sessionId)
 
       case 'drop':
         return this.#listener.dropped(effect.reason)
 
       default: {
         // The path may have been removed since the machine emitted this effect.
-        const state = [...this.#paths.values()].find(({ id }) => id === effect.path)
+        const state = [...this.#paths.values()].find(({ id }) => id === effect.pathId)
         if (state !== undefined) {
           this.#performOnPath(state, effect)
         }
@@ -239,25 +212,32 @@ export class SecureLink {
     }
   }
 
-  #performOnPath(state: PathState, effect: Extract<KeyExchangeEffect, { path: number }>): void {
+  #performOnPath(state: PathState, effect: Extract<KeyExchangeEffect, { pathId: number }>): void {
     switch (effect.kind) {
-      case 'begin':
+      case 'beginTask':
         return this.#tasks.begin(effect, state.path)
 
       case 'transmit':
         return state.path.send('control', copyWithHeadroom(effect.bytes))
 
       case 'attach': {
-        const session = this.#tasks.session(effect.session)
+        const session = this.#tasks.getSession(effect.sessionId)
         if (session !== undefined) {
-          state.attached = { session, pathNumber: effect.pathNumber }
-          state.receivedOn.clear()
+          const { nowMs } = this.#time
+          const sender = new PathSender(
+            state.path,
+            session,
+            effect.pathNumber,
+            nowMs,
+            this.#onFailure,
+          )
+          state.keys = { sender, isOpen: false, receivedOn: new Set() }
         }
         return
       }
 
       case 'open':
-        return this.#startSending(state, effect)
+        return this.#openPath(state, effect)
 
       case 'detach':
         return this.#detach(state)
@@ -267,15 +247,14 @@ export class SecureLink {
     }
   }
 
-  /** Starts sending on the path. The listener hears only of the first open path of each kind. */
-  #startSending(state: PathState, effect: Extract<KeyExchangeEffect, { kind: 'open' }>): void {
-    if (state.isOpen) {
+  #openPath({ path, keys }: PathState, effect: Extract<KeyExchangeEffect, { kind: 'open' }>): void {
+    if (keys === undefined || keys.isOpen) {
       return
     }
 
-    const { via } = state.path
+    const { via } = path
     const isOnlyOpenPath = this.#findOpenPath(via) === undefined
-    state.isOpen = true
+    keys.isOpen = true
 
     if (isOnlyOpenPath) {
       this.#listener.pathUp(via, effect.roundTripMs)
@@ -284,157 +263,50 @@ export class SecureLink {
     // The peer starts sending on this path only once it has decrypted a record from us. If it is
     // our turn to go first, we send an empty one.
     if (effect.sendsFirst) {
-      this.#getWriter(state, 'control')?.sendEmpty()
+      this.#paths.get(path)?.keys?.sender.getWriter('control').sendEmpty()
     }
   }
 
-  /**
-   * Takes the keys away from a path. The listener hears only of the last open path of each kind.
-   */
+  /** Takes the keys away from a path. */
   #detach(state: PathState): void {
-    const { attached, isOpen, writers, path } = state
-    if (attached !== undefined) {
-      attached.session.records.closePath(attached.pathNumber)
-      state.isReused = true
+    const { keys, path } = state
+    if (keys === undefined) {
+      return
     }
 
-    for (const writer of writers.values()) {
-      writer.close()
-    }
+    keys.sender.close()
+    state.keys = undefined
+    state.isReused = true
 
-    writers.clear()
-    state.attached = undefined
-    state.isOpen = false
-
-    if (isOpen && this.#findOpenPath(path.via) === undefined) {
+    if (keys.isOpen && this.#findOpenPath(path.via) === undefined) {
       this.#listener.pathDown(path.via)
     }
   }
 
   /** Returns the newest open path of this kind. */
   #findOpenPath(via: PathName): PathState | undefined {
-    return [...this.#paths.values()].findLast(({ isOpen, path }) => isOpen && path.via === via)
+    return [...this.#paths.values()].findLast(({ keys, path }) => keys?.isOpen && path.via === via)
   }
 
-  // ---- encrypting -------------------------------------------------------------------------------
-
-  /** Returns the writer that packs a channel's frames into records, or undefined without keys. */
-  #getWriter(state: PathState, channel: PathChannel): RecordWriter | undefined {
-    const { attached, path, writers } = state
-    if (attached === undefined) {
-      return undefined
-    }
-
-    // A relay has only one channel.
-    const name = path.via === 'relay' ? 'control' : channel
-    const existing = writers.get(name)
-    if (existing !== undefined) {
-      return existing
-    }
-
-    // `gossip` is the unreliable channel, which carries datagrams.
-    const bytesMax = name === 'gossip' ? GOSSIP_BODY_BYTES_MAX : RECORD_BODY_BYTES_MAX
-    const sink: RecordSink = {
-      send: (record) => path.send(name, record),
-      expect: (next) => path.expect?.(next),
-      onFailure: this.#onFailure,
-    }
-    const to = selectChannel(path, attached.pathNumber, name)
-    const writer = new RecordWriter(attached.session.records, to, bytesMax, sink, this.#time.nowMs)
-    writers.set(name, writer)
-
-    return writer
-  }
+  // ---- updating keys ----------------------------------------------------------------------------
 
   /** Offers a key update if the session is old enough, or has encrypted enough data. */
-  #rekeyIfDue(state: PathState): void {
-    const session = state.attached?.session
+  #rekeyIfDue(sender: PathSender): void {
+    const { updater } = sender.session
     const nowMs = this.#time.nowMs()
-    if (session === undefined || nowMs - this.#rekeyOfferedAtMs < REKEY_RETRY_MS) {
-      return
-    }
 
-    if (session.updater.isDue(nowMs)) {
+    if (nowMs - this.#rekeyOfferedAtMs >= REKEY_RETRY_MS && updater.isDue(nowMs)) {
       this.#rekeyOfferedAtMs = nowMs
-      this.#sendRekey(state, session, session.updater.offerIfDue(nowMs)).catch(this.#onFailure)
+      this.#continueRekey(sender, updater.offerIfDue(nowMs))
     }
   }
 
-  /** Sends the next record of a key update, if this step of the update produces one. */
-  async #sendRekey(
-    state: PathState,
-    session: LiveSession,
-    step: Promise<RekeyResult>,
-  ): Promise<void> {
-    const result = await step
-    if (result.kind === 'drop') {
-      return this.#listener.dropped(result.reason)
-    }
-
-    // The path may have lost its keys, or moved to another session, while we waited.
-    const { attached, path } = state
-    if (result.kind !== 'send' || attached?.session !== session) {
-      return
-    }
-
-    const channel = selectChannel(path, attached.pathNumber, 'control')
-    const sealing = session.records.seal(channel, result.type, result.body, this.#time.nowMs())
-
-    // If that happens during encryption, `sealing` may reject, and we no longer need the record.
-    await Promise.allSettled([sealing])
-    if (state.attached === attached) {
-      path.send('control', await sealing)
-    }
-  }
-
-  // ---- decrypting -------------------------------------------------------------------------------
-
-  #receiveRecord(state: PathState, channel: PathChannel, bytes: Uint8Array): void {
-    const { attached, path } = state
-    if (attached === undefined) {
-      return this.#hold(path, channel, bytes)
-    }
-
-    const from = selectChannel(path, attached.pathNumber, channel)
-    void this.#decrypt(attached.session.records, from, bytes)?.then((opened) => {
-      // The path has lost these keys while the record was being decrypted.
-      if (state.attached !== attached) {
-        return this.#listener.dropped('stale')
-      }
-
-      if (opened.kind === 'opened') {
-        return this.#handleRecord(state, channel, attached.session, opened)
-      }
-
-      this.#listener.dropped(opened.reason)
-
-      // A record that cannot be decrypted breaks an ordered channel. The exception is a path that
-      // had an earlier session: until the channel's first valid record, a bad one may just be a
-      // late record of that session.
-      const isLeftOver = state.isReused && !state.receivedOn.has(channel)
-      if (from.ordered && !isLeftOver) {
-        this.#runner.dispatch({ kind: 'broken', path: state.id })
-      }
-    })
-  }
-
-  /**
-   * Decrypts a record. If the peer sends faster than we can decrypt, the record is dropped to limit
-   * our memory use, and the result is undefined.
-   */
-  #decrypt(layer: RecordLayer, from: RecordChannel, bytes: Uint8Array) {
-    const cost = bytes.length + OPENING_OVERHEAD_BYTES
-    if (this.#decryptingBytes + cost > OPENING_BYTES_MAX) {
-      this.#listener.dropped('over-window')
-      return undefined
-    }
-
-    this.#decryptingBytes += cost
-    return layer.open(from, bytes, this.#time.nowMs()).then((opened) => {
-      this.#decryptingBytes -= cost
-      this.#eraseOldKeys(layer)
-      return opened
-    })
+  #continueRekey(sender: PathSender, step: Promise<RekeyResult>): void {
+    step
+      .then((result) =>
+        result.kind === 'drop' ? this.#listener.dropped(result.reason) : sender.sendRekey(result),
+      )
+      .catch(this.#onFailure)
   }
 
   /** Erases old keys when they expire, even if no more records arrive. */
@@ -446,28 +318,78 @@ export class SecureLink {
 
     this.#eraseAlarm = this.#time.setAlarm(atMs, () => {
       this.#eraseAlarm = undefined
-      void layer.sweep(this.#time.nowMs()).then(() => this.#eraseOldKeys(layer))
+      layer.sweep(this.#time.nowMs()).then(() => this.#eraseOldKeys(layer), this.#onFailure)
     })
+  }
+
+  // ---- decrypting -------------------------------------------------------------------------------
+
+  /**
+   * A failure to decrypt goes to `onFailure`. An exception from the listener is a bug, and surfaces
+   * as it would from any other event handler.
+   */
+  async #receiveRecord(state: PathState, channel: PathChannel, bytes: Uint8Array): Promise<void> {
+    const { keys, path } = state
+    if (keys === undefined) {
+      return this.#hold(path, channel, bytes)
+    }
+
+    // If the peer sends faster than we can decrypt, we drop its records to limit our memory use.
+    const cost = bytes.length + DECRYPTING_OVERHEAD_BYTES
+    if (this.#decryptingBytes + cost > DECRYPTING_BYTES_MAX) {
+      return this.#listener.dropped('over-window')
+    }
+
+    const { session, pathNumber } = keys.sender
+    const from = selectChannel(path, pathNumber, channel)
+
+    this.#decryptingBytes += cost
+    const result = await session.records
+      .open(from, bytes, this.#time.nowMs())
+      .catch(this.#onFailure)
+    this.#decryptingBytes -= cost
+    this.#eraseOldKeys(session.records)
+
+    if (result === undefined) {
+      return
+    }
+
+    // The path has lost these keys while the record was being decrypted.
+    if (state.keys !== keys) {
+      return this.#listener.dropped('stale')
+    }
+
+    if (result.kind !== 'drop') {
+      return this.#handleRecord(state, keys, channel, result)
+    }
+
+    this.#listener.dropped(result.reason)
+
+    // A record that cannot be decrypted breaks an ordered channel. The exception is a path that had
+    // other keys before: until the channel's first valid record, a bad one may just be a late one.
+    const isLeftOver = state.isReused && !keys.receivedOn.has(channel)
+    if (from.ordered && !isLeftOver) {
+      this.#runner.dispatch({ kind: 'pathBroken', pathId: state.id })
+    }
   }
 
   #handleRecord(
     state: PathState,
+    { sender, receivedOn }: PathKeys,
     channel: PathChannel,
-    session: LiveSession,
     { type, body }: OpenedRecord,
   ): void {
-    const isFirst = state.receivedOn.size === 0
-    state.receivedOn.add(channel)
+    const { session } = sender
+    const isFirst = receivedOn.size === 0
+    receivedOn.add(channel)
 
     if (isFirst) {
-      this.#runner.dispatch({ kind: 'received', session: session.id, path: state.id })
+      this.#runner.dispatch({ kind: 'firstRecord', sessionId: session.id, pathId: state.id })
     }
 
-    // All other records belong to a key update.
+    // A record that has no data belongs to a key update.
     if (type !== 'data') {
-      const step = session.updater.receive(type, body, this.#time.nowMs())
-      this.#sendRekey(state, session, step).catch(this.#onFailure)
-      return
+      return this.#continueRekey(sender, session.updater.receive(type, body, this.#time.nowMs()))
     }
 
     if (body.length === 0) {

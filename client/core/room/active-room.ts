@@ -293,7 +293,7 @@ export class ActiveRoom {
         return this.#owner.checkUser(this.connection, event.member)
       case 'returned':
       case 'reachChanged':
-        return this.#owner.links.roomChanged(event.member.connectionId)
+        return this.#owner.links.onReachChanged(event.member.connectionId)
       case 'received':
         return this.#onReceived(event)
     }
@@ -306,9 +306,9 @@ export class ActiveRoom {
     }
 
     const { links } = this.#owner
-    links.roomChanged()
+    links.refreshPaths()
     if (!isRejoin && this.#view !== undefined) {
-      links.connectAll(this.members)
+      links.connectIfSmallRoom(this.members)
     }
 
     this.#setState('connected')
@@ -331,7 +331,7 @@ export class ActiveRoom {
 
   #onInterrupted(): void {
     this.#avoidReconnectingIfReplaced()
-    this.#owner.links.roomChanged()
+    this.#owner.links.refreshPaths()
 
     if (this.#state === 'connected') {
       this.#setState('reconnecting')

@@ -226,10 +226,12 @@ export class KeySession {
   /** Resolves to true once the member has the message. */
   async #send(to: string, message: KeyMessage): Promise<boolean> {
     // A malicious edge may have given the member's connection id to another peer in another room.
-    // `links.to` checks the peer id too, so that no key goes to that peer.
+    // `links.findByEndpoint` checks the peer id too, so that no key goes to that peer.
     const endpoint = this.#machine.endpointOf(to)
     const link =
-      endpoint === undefined ? undefined : this.#owner.links.to(fromEndpointKey(endpoint))
+      endpoint === undefined
+        ? undefined
+        : this.#owner.links.findByEndpoint(fromEndpointKey(endpoint))
     if (link === undefined) {
       return false
     }

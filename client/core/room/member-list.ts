@@ -74,7 +74,7 @@ export class MemberList {
 
   /** A member without a socket can still be reached directly, or through another member. */
   isReachable(endpoint: KnownMember): boolean {
-    const link = this.#links.to(endpoint)
+    const link = this.#links.findByEndpoint(endpoint)
     const isLinked = link !== undefined && (link.isDirectAlive || Boolean(link.confirmedCircuit))
     return endpoint.attendance === 'present' || isLinked
   }

@@ -210,7 +210,7 @@ export class PasswordFilter implements EventFilter {
 
       // We may already have a link to this member through another room. That link is paused until
       // the member has sent its link proof for this room, so we ask for the proof at once.
-      if (this.#owner.links.to(member)?.isReachable) {
+      if (this.#owner.links.findByEndpoint(member)?.isReachable) {
         this.#requestLinkProof(member.connectionId)
       }
     }
@@ -223,7 +223,7 @@ export class PasswordFilter implements EventFilter {
     if (this.#proven.delete(member)) {
       // Discard what we have queued for a member that never confirmed the password. It would
       // otherwise be sent as soon as another room uses the link.
-      const link = this.#owner.links.to(member)
+      const link = this.#owner.links.findByEndpoint(member)
       if (link !== undefined && !this.#machine.permitsLink(member.connectionId)) {
         link.abandon()
         this.#owner.streams?.failAll(link)

@@ -20,7 +20,8 @@ import { type EarlyJoin, roomPath } from '../edge/early-join.ts'
 import { EdgeSocket } from '../edge/edge-socket.ts'
 import type { Edges } from '../edge/edges.ts'
 import type { Identity } from '../identity/identity.ts'
-import { type Relay, RelayPath } from '../link/relay-path.ts'
+import type { RoomRelay } from '../link/relay.ts'
+import { RoomPath } from '../link/room-path.ts'
 
 /** password-filter.ts and ../host/meeting.ts each have one. */
 export interface EventFilter {
@@ -57,7 +58,7 @@ const BATCHED_INPUTS: ReadonlySet<RoomClientInput['kind']> = new Set([
   'setMetadata',
 ])
 
-export class RoomConnection implements Relay {
+export class RoomConnection implements RoomRelay {
   readonly name: string
   readonly network: string
   readonly machine: RoomClientMachine
@@ -120,14 +121,14 @@ export class RoomConnection implements Relay {
   }
 
   /** Returns undefined if the member cannot be reached through this room now. */
-  pathTo(connectionId: string): RelayPath | undefined {
+  pathTo(connectionId: string): RoomPath | undefined {
     const { address, roster } = this.machine
     const member = roster.get(connectionId)
     if (address === undefined || member === undefined || !this.machine.canReach(connectionId)) {
       return undefined
     }
 
-    return new RelayPath(this, { address, session: this.#options.identity.session }, member)
+    return new RoomPath(this, { address, session: this.#options.identity.session }, member)
   }
 
   /**

@@ -173,7 +173,7 @@ export class RoomView implements ApplicationView, HandleSource, ReceivingRoom, S
     // Ignore an excluded member, and one without a link. The latter happens if a malicious edge has
     // given it a connection id that already belongs to our link to another peer.
     const { links } = this.#client
-    if (this.state === 'closed' || this.#isExcluded(endpoint) || !links.to(endpoint)) {
+    if (this.state === 'closed' || this.#isExcluded(endpoint) || !links.findByEndpoint(endpoint)) {
       return
     }
 

@@ -30,7 +30,7 @@ export class Remote {
    */
   async probe(): Promise<boolean> {
     const link = this.#refreshLink()
-    if (!link.isInRoom) {
+    if (!link.hasRelay) {
       return false
     }
 
@@ -41,7 +41,7 @@ export class Remote {
 
   /** Returns all endpoints of the same peer that are in one of our rooms, with the newest last. */
   siblings(): readonly Endpoint[] {
-    return [...this.#links.all.values()].filter(({ id, isInRoom }) => id === this.#peer && isInRoom)
+    return [...this.#links.all.values()].filter(({ id, hasRelay }) => id === this.#peer && hasRelay)
   }
 
   /** After a long absence, an endpoint returns with a new link. */

@@ -28,7 +28,7 @@ export interface BindingLink {
     receive(path: Path, channel: PathChannel, bytes: Uint8Array): void
   }
   /** Sends a signal to the endpoint, through a room. */
-  signal(payload: Uint8Array): void
+  sendSignal(payload: Uint8Array): void
   dropped(reason: DropReason): void
 }
 
@@ -73,7 +73,7 @@ export class BoundPath {
         return this.#removePath()
       case 'send':
         return effect.via === 'signal'
-          ? this.#link.signal(effect.bytes)
+          ? this.#link.sendSignal(effect.bytes)
           : this.#connection.send('control', effect.bytes)
       case 'deliver':
         return this.#deliver('control', effect.bytes)

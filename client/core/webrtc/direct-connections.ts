@@ -2,14 +2,15 @@
 // our network, and the limit on their number. link/links.ts loads this while the first room is
 // being joined, and each link calls `negotiate` when it first wants a direct connection.
 //
-// A *link* is the connection to one remote client, over any path. It is *visible* if the
-// application uses it, and *held* if a feature wants it to stay open.
+// A *link* is the connection to one remote client, over any route.
 
 import { FEATURE_LINKS_MAX } from '../../../protocol/core/webrtc/negotiation/limits.ts'
 import type { NatType } from '../../../protocol/core/webrtc/paths/nat.ts'
 import type { DeclineReason } from '../../../protocol/core/wire/frame-registry.ts'
 import { nowMs } from '../base/clock.ts'
+import type { Failures } from '../base/failures.ts'
 import type { TurnStatus } from '../base/status-report.ts'
+import { type AttemptReporter, createAttemptReporter } from './attempt-reports.ts'
 import type { Connector, DirectExtensions } from './direct-path.ts'
 import { IceServers, type IceSource } from './ice-servers.ts'
 import { LocalNetwork } from './local-network.ts'
@@ -20,9 +21,9 @@ import { browserConnector } from './webrtc-path.ts'
 export { checkedIceServers } from './ice-servers.ts'
 
 export interface ConnectableLink extends NegotiationLink {
-  /** True if a direct connection exists or is being made. */
-  readonly isConnecting: boolean
-  /** True if the endpoint is in one of our rooms, apart from those reserved for features. */
+  /** True if a direct connection is open or is being opened. Either counts towards the limit. */
+  readonly hasDirectConnection: boolean
+  /** True while the peer is in a room of the application. `isVisible` stays true after it left. */
   readonly isInAppRoom: boolean
   closeDirect(): void
 }
@@ -30,66 +31,59 @@ export interface ConnectableLink extends NegotiationLink {
 /** The client's links, and what uses them besides rooms. */
 interface LinkTable {
   readonly all: ReadonlyMap<string, ConnectableLink>
+  /** The ids of the peers that the application has blocked. */
   readonly blocked: ReadonlySet<string>
+  /** True if a feature wants the link to stay open. */
   isHeld(link: ConnectableLink): boolean
   hasStreams(link: ConnectableLink): boolean
 }
 
 export interface DirectOptions extends IceSource {
-  /** The reason why this client never connects directly, if that is the case. */
+  /** The reason why direct connections are disabled on this client, if they are. */
   readonly notDirect: DeclineReason | undefined
-  readonly links: LinkTable
-  extensions(): DirectExtensions
+  readonly failures: Failures
 }
 
-// The pieces of the client that `createDirectConnections` reads. Its features may load later.
-type Parts = Pick<DirectOptions, 'edges' | 'notDirect'> & {
-  readonly iceServers: DirectOptions['custom']
-}
-type Client = { readonly features: { readonly extensions: DirectExtensions } | undefined }
-
-/** Creates the direct connections of a client. */
-export function createDirectConnections(parts: Parts, links: LinkTable, client: Client) {
-  const extensions = () => client.features?.extensions ?? {}
-  const direct = new DirectConnections({ ...parts, custom: parts.iceServers, links, extensions })
-  direct.prepare()
-
-  return direct
+/** The client. Its features may load after this code has. */
+interface FeatureSource {
+  readonly features: { readonly extensions: DirectExtensions } | undefined
 }
 
 export class DirectConnections {
   readonly #options: DirectOptions
+  readonly #links: LinkTable
+  readonly #client: FeatureSource
   readonly #servers: IceServers
   readonly #network: LocalNetwork
+  readonly #reportAttempt: AttemptReporter
   readonly #browserConnector = browserConnector()
   readonly #negotiations = new WeakMap<ConnectableLink, Negotiation>()
 
-  constructor(options: DirectOptions) {
+  constructor(options: DirectOptions, links: LinkTable, client: FeatureSource) {
+    const { edges, failures } = options
+
     this.#options = options
+    this.#links = links
+    this.#client = client
     this.#servers = new IceServers(options)
-    this.#network = new LocalNetwork(
-      options.edges,
-      this.#servers,
-      () => options.extensions().connector,
-    )
-  }
+    this.#network = new LocalNetwork(edges, this.#servers, () => this.#connector)
+    this.#reportAttempt = createAttemptReporter(edges)
 
-  /**
-   * Prepares the first connection ahead of time. A client that never connects directly skips this,
-   * because it must not contact a STUN server either.
-   */
-  prepare(): void {
-    const { notDirect, edges } = this.#options
-    if (notDirect !== undefined) {
-      return
+    // Prepare the first connection ahead of time. A client that never connects directly skips this,
+    // because it must not contact a STUN server either.
+    if (this.#disabledReason === undefined) {
+      const preparing = this.#connector.prepare?.(this.#servers, edges.client.closed)
+      preparing?.catch(failures.reporter('preparing WebRTC'))
     }
-
-    const { closed, failures } = edges.client
-    this.#connector.prepare?.(this.#servers, closed).catch(failures.reporter('preparing WebRTC'))
   }
 
+  get #disabledReason(): DeclineReason | undefined {
+    return this.#options.notDirect
+  }
+
+  /** Creates the connections. A feature can replace the browser's WebRTC with its own transport. */
   get #connector(): Connector {
-    return this.#options.extensions().connector ?? this.#browserConnector
+    return this.#client.features?.extensions.connector ?? this.#browserConnector
   }
 
   /**
@@ -97,28 +91,32 @@ export class DirectConnections {
    * same time.
    */
   negotiate(link: ConnectableLink, polite: boolean): Negotiation {
-    const negotiation = new Negotiation(
-      link,
-      {
-        polite,
-        declineReason: () => this.#declineReason(link),
-        isHeld: () => this.#options.links.isHeld(link),
-        beforeConnecting: () => {
-          if (this.#isAtLimit(link)) {
-            this.#findReplaceable(link)?.closeDirect()
-          }
-        },
+    const negotiation = new Negotiation(link, {
+      polite,
+      servers: this.#servers,
+      network: this.#network,
+      connector: this.#connector,
+      reportAttempt: this.#reportAttempt,
+      onFailure: this.#options.failures.reporter('using WebRTC'),
+      declineReason: () => this.#declineReason(link),
+      isHeld: () => this.#links.isHeld(link),
+      beforeConnecting: () => {
+        if (this.#isAtLimit(link)) {
+          this.#findReplaceable(link)?.closeDirect()
+        }
       },
-      { servers: this.#servers, network: this.#network, connector: this.#connector },
-    )
+    })
 
     this.#negotiations.set(link, negotiation)
     return negotiation
   }
 
-  /** When something last arrived on the link's direct connection. */
+  /**
+   * When something last arrived on the link's direct connection. Nothing is expected on an idle
+   * one, so that counts as having received something just now.
+   */
   receivedAtMs(link: ConnectableLink): number | undefined {
-    return this.#negotiations.get(link)?.health.silentSinceMs(nowMs())
+    return this.#negotiations.get(link)?.monitor.receivedAtMs(nowMs())
   }
 
   /**
@@ -130,12 +128,12 @@ export class DirectConnections {
     const iceServers = [...this.#servers.current] as RTCIceServer[]
     return {
       iceServers,
-      iceTransportPolicy: this.#options.notDirect === undefined ? 'all' : 'relay',
+      iceTransportPolicy: this.#disabledReason === undefined ? 'all' : 'relay',
     }
   }
 
   get nat(): NatType | undefined {
-    return this.#network.nat
+    return this.#network.lastKnownNat
   }
 
   get turn(): TurnStatus | undefined {
@@ -147,29 +145,28 @@ export class DirectConnections {
    * allowed.
    */
   #declineReason(link: ConnectableLink): DeclineReason | undefined {
-    const { notDirect, links } = this.#options
-    if (notDirect !== undefined) {
-      return notDirect
+    if (this.#disabledReason !== undefined) {
+      return this.#disabledReason
     }
 
     // A blocked peer is told that we have no space, so that it does not learn of the block.
     const isFull = this.#isAtLimit(link) && this.#findReplaceable(link) === undefined
-    return isFull || links.blocked.has(link.id) ? 'too-many' : undefined
+    return isFull || this.#links.blocked.has(link.id) ? 'too-many' : undefined
   }
 
   /**
    * Returns true if there are too many direct connections for this link to get one. The
    * application's links have a separate limit, so that features cannot crowd them out.
    */
-  #isAtLimit({ isVisible }: ConnectableLink): boolean {
-    const { links, extensions } = this.#options
-    const { featureLinksMax = FEATURE_LINKS_MAX } = extensions()
-    const connecting = [...links.all.values()].filter((other) => other.isConnecting)
+  #isAtLimit({ isVisible: isUsedByApp }: ConnectableLink): boolean {
+    const connected = [...this.#links.all.values()].filter((link) => link.hasDirectConnection)
+    if (isUsedByApp) {
+      return connected.filter((link) => link.isVisible).length >= this.#connector.connectionsMax
+    }
 
-    // A visible link competes only with other visible ones, but a feature's link with all.
-    return isVisible
-      ? connecting.filter((other) => other.isVisible).length >= this.#connector.connectionsMax
-      : connecting.length >= featureLinksMax
+    // A link that only features use competes with all others.
+    const { featureLinksMax = FEATURE_LINKS_MAX } = this.#client.features?.extensions ?? {}
+    return connected.length >= featureLinksMax
   }
 
   /**
@@ -183,12 +180,16 @@ export class DirectConnections {
       return undefined
     }
 
-    const { links } = this.#options
+    const links = this.#links
     const formerMembers = [...links.all.values()].filter(
-      (other) =>
-        other.isConnecting && other.isVisible && !other.isInAppRoom && !links.hasStreams(other),
+      (other) => other.hasDirectConnection && isFormerMember(other) && !links.hasStreams(other),
     )
 
     return formerMembers.find((other) => !links.isHeld(other)) ?? formerMembers[0]
   }
+}
+
+/** True if the application has used the link, but the peer has since left its rooms. */
+function isFormerMember(link: ConnectableLink): boolean {
+  return link.isVisible && !link.isInAppRoom
 }

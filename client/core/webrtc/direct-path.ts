@@ -8,7 +8,6 @@ import type { PathChannel } from '../../../protocol/core/link/machine.ts'
 import type { Ends } from '../../../protocol/core/webrtc/negotiation/binding.ts'
 import type { NegotiationInput } from '../../../protocol/core/webrtc/negotiation/types.ts'
 import type { NatType } from '../../../protocol/core/webrtc/paths/nat.ts'
-import type { Path } from '../base/path.ts'
 import type { Endpoint } from '../base/types.ts'
 import type { IceServers } from './ice-servers.ts'
 
@@ -17,17 +16,19 @@ import type { IceServers } from './ice-servers.ts'
  * part of the protocol.
  */
 export const DATA_CHANNELS = {
+  /** Carries everything that is reliable, except for streams. */
   control: { negotiated: true, id: 0, ordered: true },
+  /** Carries streams, so that they do not delay other messages. */
   bulk: { negotiated: true, id: 1, ordered: true },
-  /** Carries datagrams. */
-  gossip: { negotiated: true, id: 2, ordered: false, maxRetransmits: 2 },
+  /** Carries unreliable messages. */
+  datagram: { negotiated: true, id: 2, ordered: false, maxRetransmits: 2 },
 } as const satisfies Record<PathChannel, RTCDataChannelInit>
 
 /**
  * One connection, from its offer until it is closed. Its methods perform the effects of the
  * negotiation machine.
  */
-export interface DirectPath extends Pick<Path, 'send' | 'giveUp'> {
+export interface DirectPath {
   readonly usesTurn: boolean
   /** Returns undefined unless the descriptions identify both ends unambiguously. */
   readEnds(): Ends | undefined
@@ -35,25 +36,37 @@ export interface DirectPath extends Pick<Path, 'send' | 'giveUp'> {
   acceptOffer(round: number, sdp: string): void
   acceptAnswer(sdp: string): void
   addCandidates(candidates: readonly string[]): void
+  /** Sends encrypted bytes to the peer, and takes ownership of them. */
+  send(channel: PathChannel, bytes: Uint8Array): void
+  /** Reports the connection to the machine as lost. The machine then calls `close`, and retries. */
+  giveUp(): void
+  /** Releases the connection. It reports nothing to its host afterwards. */
   close(): void
 }
 
-export interface DirectPathListener {
+/** What a connection needs from the negotiation that has created it. */
+export interface DirectPathHost {
   readonly endpoint: Endpoint
   /** Passes an input to the negotiation machine. */
-  input(input: NegotiationInput): void
+  dispatch(input: NegotiationInput): void
+  /** Returns the host name of the only TURN server to use, if the peers have chosen one. */
+  getTurnServer(): string | undefined
+  /**
+   * If the networks of the two peers are unlikely to allow a connection, ends the attempt and
+   * returns true. Call it before answering an offer, once the ICE servers are known.
+   */
+  tryToSkip(): boolean
+
   /**
    * Called whenever an offer and its answer have been applied. A connection that learns its ends
    * only when it opens does not call this.
    */
-  negotiated(): void
-  received(channel: PathChannel, bytes: Uint8Array): void
-  /** Returns the host of the only TURN server to use, if the peers have chosen one. */
-  turnServer(): string | undefined
+  onNegotiated(): void
+  onMessage(channel: PathChannel, bytes: Uint8Array): void
   /** Called when the connection turns out to use either peer's TURN server. */
   onTurnUsed(): void
-  /** Abandons the attempt and returns true if the attempt is unlikely to succeed. */
-  skipIfUnlikely(): boolean
+  /** Records an error of the platform for `status()`. It does not end the connection. */
+  onFailure(error: unknown): void
 }
 
 /** The extension points through which features change how the client connects directly. */
@@ -86,5 +99,6 @@ export interface Connector {
   detectNat?(stunUrls: readonly string[]): Promise<NatType>
   /** Does the work of a first connection ahead of time. */
   prepare?(servers: IceServers, closed: AbortSignal | undefined): Promise<void>
-  create(id: number, servers: IceServers, listener: DirectPathListener): DirectPath
+  /** `id` is the number by which both peers, and the machine's inputs, refer to the connection. */
+  create(id: number, servers: IceServers, host: DirectPathHost): DirectPath
 }

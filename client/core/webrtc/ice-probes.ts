@@ -42,20 +42,17 @@ export async function gather(servers: readonly IceServer[]): Promise<GatheringRe
 
 /**
  * Measures how long a TURN server takes to allocate a port. Over UDP, an allocation takes two round
- * trips. Resolves to undefined if the allocation fails.
+ * trips. Resolves to undefined if the allocation fails, and rejects if the browser refuses to try.
  */
 export function timeTurnServer(server: IceServer): Promise<number | undefined> {
   const iceServers = [server as RTCIceServer]
-  const timing = probe({ iceServers, iceTransportPolicy: 'relay' }, (connection, done) => {
+  return probe({ iceServers, iceTransportPolicy: 'relay' }, (connection, done) => {
     connection.onicecandidate = ({ candidate }) => {
       if (candidate?.type === 'relay') {
         done()
       }
     }
   })
-
-  // A server that the browser refuses to use counts as one that does not answer.
-  return timing.catch(() => undefined)
 }
 
 /**

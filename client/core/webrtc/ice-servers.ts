@@ -26,6 +26,7 @@ import { MachineRunner } from '../base/machine-runner.ts'
 import { watchNetwork } from '../base/page-events.ts'
 import type { TurnStatus } from '../base/status-report.ts'
 import { fetchFromEdge } from '../edge/edge-fetch.ts'
+import type { EdgeInfo } from '../edge/edge-info.ts'
 import type { Edges } from '../edge/edges.ts'
 
 const TURN_REQUEST_TIMEOUT_MS = 10_000
@@ -33,8 +34,10 @@ const TURN_REQUEST_TIMEOUT_MS = 10_000
 export interface IceSource {
   readonly edges: Edges
   /** The application's servers. They replace those of the edge. */
-  readonly custom: readonly IceServer[] | undefined
+  readonly iceServers: readonly IceServer[] | undefined
 }
+
+type Prices = Pick<PathInfo, 'turnCents' | 'centsMax'>
 
 interface Credentials {
   readonly servers: readonly IceServer[]
@@ -65,6 +68,7 @@ export class IceServers {
     () => {
       this.#pendingRequest = this.#renewCredentials()
     },
+    // Credentials expire while the device sleeps too, and unlike the usual clock, this counts that.
     { nowMs: leaseClockMs, setAlarm: setLeaseAlarm },
   )
   #credentials: Credentials | undefined
@@ -82,8 +86,8 @@ export class IceServers {
    * credentials, or else only the edge's STUN servers.
    */
   get current(): readonly IceServer[] {
-    const { custom, edges } = this.#source
-    return custom ?? this.#validCredentials?.servers ?? edges.current.info?.iceServers ?? []
+    const { iceServers: custom } = this.#source
+    return custom ?? this.#validCredentials?.servers ?? this.#edgeInfo?.iceServers ?? []
   }
 
   /**
@@ -91,8 +95,8 @@ export class IceServers {
    * limit. If the peers have chosen a TURN server, no other one is included.
    */
   forLinks(turnHost?: string): readonly IceServer[] {
-    const stun = this.#source.edges.current.info?.iceServers ?? []
-    if (this.#usesEdgeTurn && !this.hasTurnForLinks) {
+    const stun = this.#edgeInfo?.iceServers ?? []
+    if (this.#usesEdgeTurn && !this.#isEdgeTurnAffordable) {
       return stun
     }
 
@@ -100,22 +104,21 @@ export class IceServers {
     return chosen === undefined ? this.current : [...stun, chosen.server]
   }
 
-  get isCustom(): boolean {
-    return this.#source.custom !== undefined
-  }
-
+  /** True if links can fall back on TURN. We assume that the application's servers include it. */
   get hasTurnForLinks(): boolean {
-    return this.#usesEdgeTurn && this.prices.turnCents <= this.prices.centsMax
+    return this.#isCustom || this.#isEdgeTurnAffordable
   }
 
   /** True if gathering candidates for a link cannot allocate a port on any TURN server. */
   get hasOnlyStunForLinks(): boolean {
+    // The edge's TURN servers are missing from this list until we have credentials for them.
     const urls = this.forLinks().flatMap((server) => server.urls)
-    return !this.hasTurnForLinks && urls.every((url) => url.startsWith('stun:'))
+    return !this.#isEdgeTurnAffordable && urls.every((url) => url.startsWith('stun:'))
   }
 
-  get prices(): PathInfo {
-    const edgePrices = this.isCustom ? undefined : this.#source.edges.current.info?.paths
+  /** The price of TURN, and the most that a link may pay for a route. Both are in cents per GB. */
+  get prices(): Prices {
+    const edgePrices = this.#isCustom ? undefined : this.#edgeInfo?.paths
     return edgePrices ?? DEFAULT_PATH_INFO
   }
 
@@ -144,19 +147,15 @@ export class IceServers {
    * already are. The wait has a timeout, because a connection may succeed without TURN.
    */
   ready(purpose: 'link' | 'call' = 'call'): Promise<void> | undefined {
-    const { custom, edges } = this.#source
-    if (custom !== undefined) {
+    if (this.#isCustom) {
       return undefined
     }
 
-    // We do not know yet whether the edge has TURN. Get its description, and then start again.
-    if (edges.current.info === undefined) {
-      return this.#withTimeout(
-        this.requestEdgeInfo().then(() => edges.current.info && this.ready(purpose)),
-      )
+    if (this.#edgeInfo === undefined) {
+      return this.#withTimeout(this.#readyAfterEdgeInfo(purpose))
     }
 
-    const needsTurn = purpose === 'link' ? this.hasTurnForLinks : this.#usesEdgeTurn
+    const needsTurn = purpose === 'link' ? this.#isEdgeTurnAffordable : this.#usesEdgeTurn
     if (!needsTurn) {
       return undefined
     }
@@ -170,13 +169,20 @@ export class IceServers {
     return this.#withTimeout(this.#pendingRequest)
   }
 
+  /** Only the edge's info tells us whether it has TURN. If that request fails, we stop waiting. */
+  async #readyAfterEdgeInfo(purpose: 'link' | 'call'): Promise<void> {
+    await this.requestEdgeInfo()
+
+    if (this.#edgeInfo !== undefined) {
+      await this.ready(purpose)
+    }
+  }
+
   /** Resolves when the edge has named its ICE servers, or has failed to. */
   async requestEdgeInfo(): Promise<void> {
-    const { custom, edges } = this.#source
-
     // If the request fails, `edge.problem` records the error.
-    if (custom === undefined) {
-      await edges.current.fetchInfo().catch(() => {})
+    if (!this.#isCustom) {
+      await this.#source.edges.current.fetchInfo().catch(() => {})
     }
   }
 
@@ -206,8 +212,22 @@ export class IceServers {
     }
   }
 
+  /** Undefined until the edge has described itself. */
+  get #edgeInfo(): EdgeInfo | undefined {
+    return this.#source.edges.current.info
+  }
+
+  get #isCustom(): boolean {
+    return this.#source.iceServers !== undefined
+  }
+
   get #usesEdgeTurn(): boolean {
-    return this.#source.custom === undefined && this.#source.edges.current.info?.turn === true
+    return !this.#isCustom && this.#edgeInfo?.turn === true
+  }
+
+  /** Links use the edge's TURN only if this is true, whereas calls use it at any price. */
+  get #isEdgeTurnAffordable(): boolean {
+    return this.#usesEdgeTurn && this.prices.turnCents <= this.prices.centsMax
   }
 
   get #validCredentials(): Credentials | undefined {
@@ -242,8 +262,8 @@ export class IceServers {
       const servers = parseIceServers(body?.iceServers)
       // Credentials without a lifetime do not expire.
       const lifetimeMs = body?.lifetimeMs ?? Number.POSITIVE_INFINITY
-      const hasLifetime = typeof lifetimeMs === 'number' && lifetimeMs > 0
-      if (!response.ok || servers === undefined || !hasLifetime) {
+      const isLifetimeValid = typeof lifetimeMs === 'number' && lifetimeMs > 0
+      if (!response.ok || servers === undefined || !isLifetimeValid) {
         return { kind: 'failed', retryAfterMs: parseEdgeError(body).retryAfterMs }
       }
 

@@ -1,13 +1,13 @@
-// Establishes a direct connection to one running client of a peer (an *endpoint*). Each link that
-// wants one has a `Negotiation`, which runs the negotiation machine and performs its effects on the
-// current connection.
+// Establishes a direct connection for one *link*, our lasting session with a remote client. The
+// link works without one too, by relaying through a room at the edge.
 //
-// A *signal* is a message that travels through a room. Besides offers, answers and candidates,
-// there are *binding messages*, which give the connection its keys (bound-path.ts), and *profiles*,
-// which describe each side's network (profile-exchange.ts).
+// The negotiation machine decides when to create, restart and close a connection, and this class
+// performs its effects. It also sorts the peer's *signals*, the messages that set a connection up
+// and travel through a room. They are offers, answers and candidates for the machine, key exchange
+// messages for bound-path.ts, or descriptions of the peer's network for profile-exchange.ts.
 
 import type { LinkSettings } from '../../../protocol/core/link/limits.ts'
-import { PathHealth } from '../../../protocol/core/link/path-health.ts'
+import { PathMonitor } from '../../../protocol/core/link/path-monitor.ts'
 import { isBindingMessage } from '../../../protocol/core/webrtc/negotiation/binding.ts'
 import { NegotiationMachine } from '../../../protocol/core/webrtc/negotiation/machine.ts'
 import type {
@@ -17,72 +17,56 @@ import type {
 } from '../../../protocol/core/webrtc/negotiation/types.ts'
 import { RELAY_CENTS } from '../../../protocol/core/webrtc/paths/limits.ts'
 import { decodeProfile, PROFILE_SIGNAL } from '../../../protocol/core/webrtc/paths/profile.ts'
-import { encode, tryDecode } from '../../../protocol/core/wire/frames.ts'
+import { encode, type FrameOf, tryDecode } from '../../../protocol/core/wire/frames.ts'
 import { nowMs } from '../base/clock.ts'
 import { MachineRunner } from '../base/machine-runner.ts'
 import type { DirectStatus } from '../base/status-report.ts'
 import type { Endpoint } from '../base/types.ts'
 import { type BindingLink, BoundPath } from './bound-path.ts'
 import type { Connector, DirectPath } from './direct-path.ts'
-import type { IceServers } from './ice-servers.ts'
-import type { LocalNetwork } from './local-network.ts'
-import { ProfileExchange } from './profile-exchange.ts'
+import { ProfileExchange, type ProfileOptions } from './profile-exchange.ts'
 
 export interface NegotiationLink extends Endpoint, BindingLink {
-  /** False if only features use the link, and the application does not. */
+  /** True if the application uses the link, and false if only Waypost's own features do. */
   readonly isVisible: boolean
   readonly settings: LinkSettings
+  /** True if a signal can reach the peer now. */
   readonly canSignal: boolean
+  /** Makes the link send whatever is due, such as a ping. */
   wake(): void
 }
 
-interface NegotiationOptions extends Pick<NegotiationConfig, 'polite' | 'declineReason'> {
-  /** Returns true while a feature holds the link. */
+interface NegotiationOptions extends ProfileOptions, Pick<NegotiationConfig, 'declineReason'> {
+  readonly connector: Connector
+  /** Returns true while a feature needs the link, which is then watched closely even when idle. */
   readonly isHeld: () => boolean
   /** Called before a connection is created, so that another one can make way for it. */
   readonly beforeConnecting: () => void
-}
-
-/** What all direct connections of a client share. */
-interface SharedParts {
-  readonly servers: IceServers
-  readonly network: LocalNetwork
-  readonly connector: Connector
+  readonly onFailure: (error: unknown) => void
 }
 
 export class Negotiation {
-  /** Tells the link whether the direct connection is healthy enough to carry messages. */
-  readonly health: PathHealth
+  /** Tells the link whether the connection works, and whether to prefer it to the relay. */
+  readonly monitor: PathMonitor
   readonly #link: NegotiationLink
-  readonly #config: NegotiationOptions & NegotiationConfig
-  readonly #servers: IceServers
+  readonly #options: NegotiationOptions
   readonly #machine: NegotiationMachine
   readonly #runner: MachineRunner<NegotiationInput, NegotiationEffect>
-  readonly #network: LocalNetwork
   readonly #profiles: ProfileExchange
-  readonly #connector: Connector
   #connection: DirectPath | undefined
-  /** The same connection, wrapped in the exchange of binding messages that gives it its keys. */
+  /** Gets keys for `#connection`, and then passes the link's data through it. */
   #boundPath: BoundPath | undefined
 
-  constructor(
-    link: NegotiationLink,
-    config: NegotiationOptions,
-    { servers, network, connector }: SharedParts,
-  ) {
-    this.health = new PathHealth(() => this.#pathPrices(), link.settings, config)
-    this.#connector = connector
+  constructor(link: NegotiationLink, options: NegotiationOptions) {
     this.#link = link
-    this.#servers = servers
-    this.#config = { ...config, canSignal: () => link.canSignal, random: Math.random }
-    this.#machine = new NegotiationMachine(this.#config)
+    this.#options = options
+    this.monitor = new PathMonitor(() => this.#getCentsPerGb(), link.settings, options)
+
+    const canSignal = () => link.canSignal
+    this.#machine = new NegotiationMachine({ ...options, canSignal, random: Math.random })
     this.#runner = new MachineRunner(this.#machine, (effect) => this.#perform(effect))
-    this.#network = network
-    this.#profiles = new ProfileExchange(network, servers, {
-      connectionId: link.connectionId,
-      // The `polite` side gives up its offer if both sides make one. The other side leads.
-      isLeader: !config.polite,
-      signal: (payload) => link.signal(payload),
+
+    this.#profiles = new ProfileExchange(link, options, {
       isAttempting: () => this.#machine.state.kind === 'attempting',
       skip: (reason) => this.dispatch({ kind: 'skip', reason }),
       onTurnChosen: () => this.#switchTurnServer(),
@@ -112,29 +96,29 @@ export class Negotiation {
       return {
         state: 'open',
         ...(this.#connection?.usesTurn && { turnServer: this.#profiles.turnServer ?? 'any' }),
-        ...(this.health.isRelayBetter && { reason: 'relay-better' }),
+        ...(this.monitor.isRelayBetter && { reason: 'relay-better' }),
       }
     }
 
     // An idle link is shown as `off` if it would not be allowed to connect.
-    const reason = state.kind === 'idle' ? this.#config.declineReason() : undefined
+    const reason = state.kind === 'idle' ? this.#options.declineReason() : undefined
     return reason === undefined ? { state: state.kind } : { state: 'off', reason }
   }
 
-  /** True if a connection exists or is being made. */
-  get isConnecting(): boolean {
+  /** True if a connection is open or is being opened. */
+  get hasConnection(): boolean {
     return this.#connection !== undefined
   }
 
   /**
-   * Called when the link has got its keys. A binding message that the peer sent before then can now
-   * be processed.
+   * Called when the link has got its keys. A request from the peer to extend them to the
+   * connection can now be processed.
    */
   onSecured(): void {
     this.#boundPath?.dispatch({ kind: 'wake' })
   }
 
-  /** Receives a signal from the endpoint. */
+  /** Receives a signal from the peer. */
   receiveSignal(payload: Uint8Array): void {
     if (isBindingMessage(payload)) {
       this.#boundPath?.dispatch({ kind: 'received', bytes: payload.slice(), via: 'signal' })
@@ -147,28 +131,15 @@ export class Negotiation {
 
   /** If we would decline this peer's offer, we must not tell it anything about our network. */
   get #wouldDecline(): boolean {
-    return !this.isConnecting && this.#config.declineReason() !== undefined
+    return !this.hasConnection && this.#options.declineReason() !== undefined
   }
 
   #receiveFrame(payload: Uint8Array): void {
     const frame = tryDecode(payload)
-    // The machine itself declines unwanted offers. We filter out those that we cannot use, or that
-    // are unlikely to succeed.
-    if (frame?.kind === 'offer' && !this.#wouldDecline) {
-      if (!this.#connector.accepts(frame.sdp)) {
-        return this.#link.signal(
-          encode({ kind: 'decline', connection: frame.connection, reason: 'no-webrtc' }),
-        )
-      }
-
-      // If the two profiles suggest that the attempt would fail, this ends it and tells the peer.
-      if (this.#profiles.skipIfUnlikely()) {
-        return
-      }
-    }
 
     switch (frame?.kind) {
       case 'offer':
+        return this.#receiveOffer(frame)
       case 'answer':
       case 'candidates':
       case 'decline':
@@ -176,6 +147,24 @@ export class Negotiation {
       default:
         return this.#link.dropped(frame === undefined ? 'malformed' : 'unexpected')
     }
+  }
+
+  #receiveOffer(offer: FrameOf<'offer'>): void {
+    // The machine itself declines an unwanted offer, so we check only those that it would answer.
+    if (!this.#wouldDecline) {
+      if (!this.#options.connector.accepts(offer.sdp)) {
+        return this.#link.sendSignal(
+          encode({ kind: 'decline', connection: offer.connection, reason: 'no-webrtc' }),
+        )
+      }
+
+      const isSkipped = this.#profiles.tryToSkip()
+      if (isSkipped) {
+        return
+      }
+    }
+
+    this.dispatch({ kind: 'signal', frame: offer })
   }
 
   #receiveProfile(payload: Uint8Array): void {
@@ -193,21 +182,21 @@ export class Negotiation {
 
   dispatch(input: NegotiationInput): void {
     if (input.kind === 'networkChanged') {
-      this.#network.forget()
+      this.#options.network.forget()
     }
 
     this.#runner.dispatch(input)
 
-    // After these events the connection may no longer work. We make the link test it now, because
-    // an idle connection would otherwise not be tested until its next ping.
+    // After these events the connection may no longer work. An idle connection is rarely pinged,
+    // so we return to frequent pings, and have the link send one if it is due.
     if (input.kind === 'networkChanged' || input.kind === 'iceState') {
-      this.health.markActive(nowMs())
+      this.monitor.watchClosely(nowMs())
       this.#link.wake()
     }
   }
 
   close(): void {
-    this.#runner.dispatch({ kind: 'close' })
+    this.dispatch({ kind: 'disconnect' })
     this.#runner.stop()
     this.#profiles.close()
   }
@@ -238,17 +227,19 @@ export class Negotiation {
         return
 
       case 'signal': {
-        // Our profile goes ahead of the offer or answer, so that the peer can skip the attempt.
+        // We describe our network before the offer or answer, so that the peer can skip the attempt.
         const isOfferOrAnswer = 'sdp' in effect.frame
         if (isOfferOrAnswer && this.#machine.state.kind === 'attempting') {
           this.#profiles.beginAttempt()
         }
 
-        return this.#link.signal(encode(effect.frame))
+        return this.#link.sendSignal(encode(effect.frame))
       }
 
       case 'opened':
         this.#profiles.endAttempt('opened')
+
+        // The keys are bound to the connection's *ends*, which are its two DTLS fingerprints.
         return this.#boundPath?.dispatch({ kind: 'opened', ends: connection?.readEnds() })
 
       case 'failed':
@@ -265,11 +256,11 @@ export class Negotiation {
   }
 
   /**
-   * Returns the cost of each path. The relay is ruled out for links that only features use, so that
-   * they cause no costs at the edge.
+   * Returns the price of using the connection, and of relaying through a room instead. The latter
+   * is ruled out for links that only features use, so that they cause no costs at the edge.
    */
-  #pathPrices() {
-    const { centsMax, turnCents } = this.#servers.prices
+  #getCentsPerGb() {
+    const { centsMax, turnCents } = this.#options.servers.prices
     const mayRelay = this.#link.isVisible && RELAY_CENTS <= centsMax
     return {
       direct: this.#connection?.usesTurn ? turnCents : 0,
@@ -279,7 +270,7 @@ export class Negotiation {
 
   /**
    * Moves to the TURN server that the peers have chosen. This replaces the connection, because an
-   * ICE restart would keep the old candidate pair if its priority is higher. The relay carries
+   * ICE restart would keep the old candidate pair if its priority is higher. The room relays
    * messages in the meantime.
    */
   #switchTurnServer(): void {
@@ -287,30 +278,32 @@ export class Negotiation {
       return
     }
 
-    this.dispatch({ kind: 'close' })
+    this.dispatch({ kind: 'disconnect' })
     this.dispatch({ kind: 'connect' })
   }
 
   #createConnection(id: number): void {
-    this.#config.beforeConnecting()
+    const { connector, servers, beforeConnecting, onFailure } = this.#options
+    beforeConnecting()
 
     try {
-      this.#connection = this.#connector.create(id, this.#servers, {
+      this.#connection = connector.create(id, servers, {
         endpoint: this.#link,
-        input: (input) => this.dispatch(input),
-        turnServer: () => this.#profiles.turnServer,
-        onTurnUsed: () => this.#profiles.sendTurnScores(),
-        skipIfUnlikely: () => this.#profiles.skipIfUnlikely(),
-        negotiated: () =>
-          this.#boundPath?.dispatch({ kind: 'described', ends: this.#connection?.readEnds() }),
-        received: (channel, bytes) => this.#boundPath?.receive(channel, bytes),
+        dispatch: (input) => this.dispatch(input),
+        getTurnServer: () => this.#profiles.turnServer,
+        tryToSkip: () => this.#profiles.tryToSkip(),
+        onNegotiated: () =>
+          this.#boundPath?.dispatch({ kind: 'negotiated', ends: this.#connection?.readEnds() }),
+        onMessage: (channel, bytes) => this.#boundPath?.receive(channel, bytes),
+        onTurnUsed: () => this.#profiles.startTurnChoice(),
+        onFailure,
       })
 
       this.#boundPath = new BoundPath(this.#link, this.#connection)
-    } catch {
-      // The browser refused to create the connection, because the page has too many connections or
-      // an ICE server is invalid.
-      this.#runner.dispatch({ kind: 'broken', connection: id })
+    } catch (error) {
+      // A browser refuses if the page has too many connections, or if an ICE server is invalid.
+      onFailure(error)
+      this.dispatch({ kind: 'platformFailed', connection: id })
     }
   }
 }

@@ -47,6 +47,8 @@ export interface NatObservation {
    * left.
    */
   readonly mapped: readonly UdpAddress[]
+  /** One error for each URL that could not be resolved, and whose server was not asked. */
+  readonly lookupErrors: readonly unknown[]
 }
 
 /**
@@ -57,7 +59,11 @@ export async function observeNat(
   urls: readonly string[],
   timeoutMs = PROBE_TIMEOUT_MS,
 ): Promise<NatObservation> {
-  const resolved = (await Promise.all(urls.map(stunServers))).flat()
+  const lookups = await Promise.allSettled(urls.map(stunServers))
+  const resolved = lookups.flatMap((lookup) => (lookup.status === 'fulfilled' ? lookup.value : []))
+  const lookupErrors = lookups
+    .filter((lookup) => lookup.status === 'rejected')
+    .map(({ reason }) => reason)
 
   // Remove duplicates. Two names for one server would see the same public port, which would make a
   // symmetric NAT look like a cone NAT.
@@ -76,7 +82,7 @@ export async function observeNat(
   const interfaces = Object.values(process.getBuiltinModule('os').networkInterfaces())
   const ownAddresses = interfaces.flat().map(({ address }) => address)
   if (mapped.some(({ host }) => ownAddresses.includes(host))) {
-    return { nat: 'open', mapped }
+    return { nat: 'open', mapped, lookupErrors }
   }
 
   // Describe the result as ICE candidates, so that it is classified exactly as in a browser.
@@ -89,18 +95,22 @@ export async function observeNat(
   return {
     nat: inferNatType({ candidates, finished: true, errors, servers: servers.length }),
     mapped,
+    lookupErrors,
   }
 }
 
 /**
  * Returns the addresses of a `stun:` or `turn:` URL. A host name may resolve to several addresses,
- * and each counts as a server.
+ * and each counts as a server. Rejects if the URL is malformed or cannot be resolved.
  */
 export async function stunServers(url: string): Promise<UdpAddress[]> {
-  const [, host = '', port = '3478'] =
-    /^(?:stun|turn)s?:(\[[^\]]+\]|[^:?]+)(?::(\d+))?/.exec(url) ?? []
+  const [, host, port = '3478'] = /^(?:stun|turn)s?:(\[[^\]]+\]|[^:?]+)(?::(\d+))?/.exec(url) ?? []
+  if (host === undefined) {
+    throw new TypeError(`${url} is not a STUN or TURN URL`)
+  }
+
   const { lookup } = process.getBuiltinModule('dns/promises')
-  const found = await lookup(host, { all: true, family: 4 }).catch(() => [])
+  const found = await lookup(host, { all: true, family: 4 })
 
   return found.map(({ address }) => ({ host: address, port: Number(port) }))
 }

@@ -8,64 +8,74 @@
 import { EXPLORED_SHARE, PROBE_DELAY_MS } from '../../../protocol/core/webrtc/paths/limits.ts'
 import {
   encodeProfile,
-  fastestServer,
-  type PerServer,
   type Profile,
   type SkipReason,
-  serversToTime,
   skipReason,
 } from '../../../protocol/core/webrtc/paths/profile.ts'
 import { type Alarm, nowMs, setAlarm } from '../base/clock.ts'
+import type { AttemptReporter } from './attempt-reports.ts'
 import type { IceServers } from './ice-servers.ts'
 import type { LocalNetwork } from './local-network.ts'
+import { TurnChoice } from './turn-choice.ts'
 
-export interface ProfileListener {
+export interface ProfileOptions {
+  /** True on exactly one side. The other side is the *leader*, which decides for both peers. */
+  readonly polite: boolean
+  readonly servers: IceServers
+  readonly network: LocalNetwork
+  readonly reportAttempt: AttemptReporter
+}
+
+/** The link to the peer. */
+interface ProfileLink {
   readonly connectionId: string
-  /** True on exactly one side, which makes the decisions on behalf of both peers. */
-  readonly isLeader: boolean
-  signal(payload: Uint8Array): void
+  sendSignal(payload: Uint8Array): void
+}
+
+/** The negotiation, whose attempts we observe and steer. */
+interface ProfileHost {
   isAttempting(): boolean
+  /** Ends the current attempt. */
   skip(reason: SkipReason): void
-  /** Called on the leader, once the times of both peers have determined `turnServer`. */
+  /** Called on the leader, once the peers have agreed on `turnServer`. */
   onTurnChosen(): void
 }
 
 export class ProfileExchange {
-  /**
-   * The TURN server that was fastest for both peers. If undefined, each peer uses its nearest
-   * servers.
-   */
-  turnServer: string | undefined
+  readonly #link: ProfileLink
+  readonly #host: ProfileHost
   readonly #network: LocalNetwork
-  readonly #servers: IceServers
-  readonly #listener: ProfileListener
+  readonly #reportAttempt: AttemptReporter
+  readonly #isLeader: boolean
+  readonly #turnChoice: TurnChoice
   /**
    * The edge keeps statistics on which kinds of networks can connect to each other. A small share
    * of links ignore them and try anyway, so that the statistics stay current.
    */
   readonly #triesUnlikelyAttempts = Math.random() < EXPLORED_SHARE
   #peerProfile: Profile = {}
-  /**
-   * How the edge rates each TURN server for us. Undefined until either peer finds that the
-   * connection uses TURN.
-   */
-  #turnScores: PerServer | undefined
-  /** The times that we have measured to the best TURN servers. */
-  #turnMs: PerServer | undefined
-  #turnState: 'unmeasured' | 'timing' | 'chosen' = 'unmeasured'
+  #lastSentProfile: Profile | undefined
   /** Whether the first attempt succeeded. Undefined until it has ended. */
   #hasFirstAttemptOpened: boolean | undefined
   #hasEverOpened = false
-  #hasSentProfile = false
-  /** The NAT type in our latest profile. */
-  #sentNat: Profile['nat']
   /** Set while the first NAT measurement is being put off. */
   #measurementAlarm: Alarm | undefined
 
-  constructor(network: LocalNetwork, servers: IceServers, listener: ProfileListener) {
-    this.#network = network
-    this.#servers = servers
-    this.#listener = listener
+  constructor(link: ProfileLink, options: ProfileOptions, host: ProfileHost) {
+    this.#link = link
+    this.#host = host
+    this.#network = options.network
+    this.#reportAttempt = options.reportAttempt
+    this.#isLeader = !options.polite
+    this.#turnChoice = new TurnChoice(options.servers, options.network, () => {
+      this.#sendProfile()
+      this.#actOnProfiles()
+    })
+  }
+
+  /** The TURN server that the peers have chosen, if any. */
+  get turnServer(): string | undefined {
+    return this.#turnChoice.turnServer
   }
 
   /**
@@ -75,7 +85,9 @@ export class ProfileExchange {
    */
   beginAttempt(): void {
     this.#sendProfile()
-    if (this.#network.nat === undefined) {
+
+    const isFirstMeasurement = this.#network.lastKnownNat === undefined
+    if (isFirstMeasurement) {
       this.#measurementAlarm ??= setAlarm(nowMs() + PROBE_DELAY_MS, () => this.#measureNat())
     } else {
       this.#measureNat()
@@ -94,7 +106,7 @@ export class ProfileExchange {
   #measureNat(): void {
     this.#cancelMeasurement()
     void this.#network.measure().then(() => {
-      if (this.#network.profile.nat !== this.#sentNat) {
+      if (this.#network.profile.nat !== this.#lastSentProfile?.nat) {
         this.#sendProfile()
       }
 
@@ -107,8 +119,9 @@ export class ProfileExchange {
     this.#hasFirstAttemptOpened ??= hasOpened
     this.#hasEverOpened ||= hasOpened
 
+    // The chosen TURN server may be down, so from now on each peer uses its nearest ones again.
     if (!hasOpened) {
-      this.turnServer = undefined // The server may be down.
+      this.#turnChoice.turnServer = undefined
     }
 
     // The measurement that we have put off can no longer slow the attempt down.
@@ -120,45 +133,40 @@ export class ProfileExchange {
   }
 
   /** Begins the search for the best TURN server, once the connection is known to use TURN. */
-  sendTurnScores(): void {
-    const hasChoice = this.#servers.turnServers.length >= 2
-    if (this.#turnScores !== undefined || !hasChoice) {
-      return
+  startTurnChoice(): void {
+    const hasStarted = this.#turnChoice.start()
+    if (hasStarted) {
+      this.#sendProfile()
     }
-
-    this.#turnScores = Object.fromEntries(
-      this.#servers.turnServers.map(({ host, score }) => [host, score]),
-    )
-    this.#sendProfile()
   }
 
   receive(profile: Profile): void {
     this.#peerProfile = profile
 
     if (profile.skip !== undefined) {
-      return this.#listener.skip(profile.skip)
+      return this.#host.skip(profile.skip)
     }
 
     // The peer has begun to choose a TURN server, and needs our scores.
     if (profile.turnScores !== undefined) {
-      this.sendTurnScores()
+      this.startTurnChoice()
     }
 
     this.#actOnProfiles()
   }
 
   /**
-   * Skips the attempt and notifies the peer if the attempt is expected to fail. Peers that were
-   * connected before always try again.
+   * If the attempt is expected to fail, ends it, notifies the peer and returns true. Peers that
+   * were connected before always try again.
    */
-  skipIfUnlikely(): boolean {
+  tryToSkip(): boolean {
     if (this.#hasEverOpened) {
       return false
     }
 
     // Either side may skip an attempt that cannot work. The leading side also skips those that
     // rarely work according to the edge's statistics.
-    const usesStatistics = this.#listener.isLeader && !this.#triesUnlikelyAttempts
+    const usesStatistics = this.#isLeader && !this.#triesUnlikelyAttempts
     const rarelyWorking = usesStatistics ? this.#network.rarelyWorking : []
     const reason = skipReason(this.#network.profile, this.#peerProfile, rarelyWorking)
     if (reason === undefined) {
@@ -167,71 +175,40 @@ export class ProfileExchange {
 
     void this.#network.measure() // The next attempt must not rely on an old measurement.
     this.#sendProfile(reason)
-    this.#listener.skip(reason)
+    this.#host.skip(reason)
 
     return true
   }
 
   /** Takes every step that the two profiles now allow. It is called whenever we learn something. */
   #actOnProfiles(): void {
-    const { isLeader, connectionId } = this.#listener
-    if (this.#listener.isAttempting()) {
-      this.skipIfUnlikely()
+    if (this.#host.isAttempting()) {
+      this.tryToSkip()
     }
 
-    // The outcome of the first attempt goes into the edge's statistics.
-    if (isLeader && this.#hasFirstAttemptOpened !== undefined) {
-      this.#network.report(this.#peerProfile, connectionId, this.#hasFirstAttemptOpened)
+    // The outcome of the first attempt goes into the edge's statistics. The reporter ignores it
+    // until both profiles are complete, and ignores any repetition after that.
+    const hasOpened = this.#hasFirstAttemptOpened
+    if (this.#isLeader && hasOpened !== undefined) {
+      const { connectionId } = this.#link
+      this.#reportAttempt(this.#network.profile, this.#peerProfile, connectionId, hasOpened)
     }
 
-    this.#chooseTurnServer()
-  }
-
-  /** The peers first exchange scores, then time the best servers, and then pick the fastest. */
-  #chooseTurnServer(): void {
-    const peer = this.#peerProfile
-    if (this.#turnState === 'unmeasured' && this.#turnScores && peer.turnScores) {
-      void this.#timeTurnServers(serversToTime(this.#turnScores, peer.turnScores))
+    const hasChosenTurn = this.#turnChoice.advance(this.#peerProfile)
+    if (hasChosenTurn && this.#isLeader) {
+      this.#host.onTurnChosen()
     }
-
-    // With the times of both sides, both pick the same server.
-    if (this.#turnState !== 'timing' || !this.#turnMs || !peer.turnMs) {
-      return
-    }
-
-    this.#turnState = 'chosen'
-    this.turnServer = fastestServer(this.#turnMs, peer.turnMs)
-
-    if (this.turnServer !== undefined && this.#listener.isLeader) {
-      this.#listener.onTurnChosen()
-    }
-  }
-
-  async #timeTurnServers(hosts: readonly string[]): Promise<void> {
-    this.#turnState = 'timing'
-
-    const servers = this.#servers.turnServers.filter(({ host }) => hosts.includes(host))
-    const timings = await Promise.all(
-      servers.map(async ({ host, server }) => [host, await this.#network.timeTurn(host, server)]),
-    )
-    this.#turnMs = Object.fromEntries(timings.filter(([, ms]) => ms !== undefined))
-
-    this.#sendProfile()
-    this.#actOnProfiles()
   }
 
   #sendProfile(skip?: SkipReason): void {
-    const ownProfile = this.#network.profile
-    const profile = { ...ownProfile, skip, turnScores: this.#turnScores, turnMs: this.#turnMs }
+    const profile = { ...this.#network.profile, skip, ...this.#turnChoice.profile }
 
-    // A profile that says nothing is normally not sent. But after a change of network, it has to
-    // replace the outdated one that the peer has from us.
-    const hasContent = ownProfile.site !== undefined || this.#turnScores !== undefined
-    if (hasContent || this.#hasSentProfile) {
-      this.#listener.signal(encodeProfile(profile))
-      this.#hasSentProfile = true
+    // Without a site, neither peer can skip an attempt, so such a profile matters only for its TURN
+    // scores. But after a change of network, even an empty one has to replace what the peer has.
+    const isUseful = profile.site !== undefined || profile.turnScores !== undefined
+    if (isUseful || this.#lastSentProfile !== undefined) {
+      this.#link.sendSignal(encodeProfile(profile))
+      this.#lastSentProfile = profile
     }
-
-    this.#sentNat = ownProfile.nat
   }
 }

@@ -2,8 +2,8 @@
 // negotiation.ts runs the state machine that makes all decisions, and calls the methods here. Calls
 // to the WebRTC API run one after another, and their outcomes go back to the machine as inputs.
 //
-// A *round* is one offer with its answer. The channels `control` and `bulk` are reliable, and
-// `gossip` carries datagrams. A *record* is an encrypted message of the link.
+// A *round* is one offer with its answer. What we send are the encrypted *records* of the *link*,
+// the reliable session with the peer, which resends whatever this connection loses.
 
 import { SerialQueue } from '../../../protocol/core/base/promises.ts'
 import type { PathChannel } from '../../../protocol/core/link/machine.ts'
@@ -19,7 +19,7 @@ import {
   type Connector,
   DATA_CHANNELS,
   type DirectPath,
-  type DirectPathListener,
+  type DirectPathHost,
 } from './direct-path.ts'
 import { withCurrentRole, withLowHostPriority } from './ice-restarts.ts'
 import type { IceServers } from './ice-servers.ts'
@@ -33,45 +33,46 @@ export function browserConnector(): Connector {
     connectionsMax: CONNECTIONS_MAX,
     accepts: (offer) => /^m=/m.test(offer),
     prepare: (servers, closed) => spare.prepare(servers, closed),
-    create: (id, servers, listener) => new WebRtcPath(id, servers, listener, spare.take()),
+    create: (id, servers, host) => new WebRtcPath(id, servers, host, spare.take()),
   }
 }
 
 class WebRtcPath implements DirectPath {
-  readonly id: number
   usesTurn = false
-  readonly #connection: RTCPeerConnection
-  readonly #listener: DirectPathListener
+  /** The machine's number for this connection, which each input carries as `connection`. */
+  readonly #id: number
+  readonly #peerConnection: RTCPeerConnection
+  readonly #host: DirectPathHost
   readonly #servers: IceServers
   readonly #stopRenewingCredentials: () => void
   readonly #channels: Record<PathChannel, RTCDataChannel>
   /**
    * Records that wait for a channel's buffer to drain. The link's window limits their total size.
    */
-  readonly #waiting: Record<PathChannel, Uint8Array[]> = { control: [], bulk: [], gossip: [] }
+  readonly #waiting: Record<PathChannel, Uint8Array[]> = { control: [], bulk: [], datagram: [] }
   readonly #steps = new SerialQueue()
   #isClosed = false
 
   constructor(
     id: number,
     servers: IceServers,
-    listener: DirectPathListener,
+    host: DirectPathHost,
     spare: RTCPeerConnection | undefined,
   ) {
-    this.id = id
-    this.#listener = listener
+    this.#id = id
+    this.#host = host
     this.#servers = servers
     // Use the connection that was created ahead of time, if there is one. It gets its ICE servers
-    // from `#updateIceServers`, before the first offer or answer.
-    this.#connection =
+    // from `#awaitAndApplyIceServers`, before the first offer or answer.
+    this.#peerConnection =
       spare ??
       new RTCPeerConnection({
-        iceServers: servers.forLinks(listener.turnServer()) as RTCIceServer[],
+        iceServers: servers.forLinks(host.getTurnServer()) as RTCIceServer[],
       })
 
-    this.#stopRenewingCredentials = servers.subscribe(() => this.#applyNewCredentials())
+    this.#stopRenewingCredentials = servers.subscribe(() => this.#onCredentialsRenewed())
     // An empty candidate means that gathering has finished.
-    this.#connection.onicecandidate = ({ candidate }) => {
+    this.#peerConnection.onicecandidate = ({ candidate }) => {
       this.#dispatch({
         kind: 'candidate',
         connection: id,
@@ -79,11 +80,11 @@ class WebRtcPath implements DirectPath {
       })
     }
 
-    this.#connection.onconnectionstatechange = () => this.#onStateChange()
+    this.#peerConnection.onconnectionstatechange = () => this.#onStateChange()
     this.#channels = {
       control: this.#createChannel('control'),
       bulk: this.#createChannel('bulk'),
-      gossip: this.#createChannel('gossip'),
+      datagram: this.#createChannel('datagram'),
     }
   }
 
@@ -92,46 +93,48 @@ class WebRtcPath implements DirectPath {
    * session keys must be bound to one certificate on each end.
    */
   readEnds(): Ends | undefined {
-    const { localDescription, remoteDescription } = this.#connection
+    const { localDescription, remoteDescription } = this.#peerConnection
     const ours = parseFingerprint(localDescription?.sdp ?? '')
     const theirs = parseFingerprint(remoteDescription?.sdp ?? '')
 
     return ours && theirs && { ours, theirs }
   }
 
+  /** The link cannot use this connection. The machine treats it as lost, and calls `close`. */
   giveUp(): void {
-    this.#dispatch({ kind: 'channelsClosed', connection: this.id })
+    this.#dispatch({ kind: 'channelsClosed', connection: this.#id })
   }
 
   makeOffer(round: number, restart: boolean): void {
     this.#enqueue(async () => {
-      await this.#updateIceServers()
+      await this.#awaitAndApplyIceServers()
 
       if (restart) {
-        this.#connection.restartIce()
+        this.#peerConnection.restartIce()
       }
 
-      const offer = await this.#connection.createOffer()
-      await this.#connection.setLocalDescription(offer)
+      const offer = await this.#peerConnection.createOffer()
+      await this.#peerConnection.setLocalDescription(offer)
       this.#reportDescription('offer', round)
     })
   }
 
   acceptOffer(round: number, sdp: string): void {
     this.#enqueue(async () => {
-      await this.#updateIceServers()
+      await this.#awaitAndApplyIceServers()
 
       // While we waited, the edge may have told us about our network. Together with what the peer
       // has said about its own, that may show that a direct connection is unlikely to work.
-      if (this.#isClosed || this.#listener.skipIfUnlikely()) {
+      const hasEnded = this.#isClosed || this.#host.tryToSkip()
+      if (hasEnded) {
         return
       }
 
-      const offerSdp = withCurrentRole(sdp, this.#connection)
-      await this.#connection.setRemoteDescription({ type: 'offer', sdp: offerSdp })
+      const offerSdp = withCurrentRole(sdp, this.#peerConnection)
+      await this.#peerConnection.setRemoteDescription({ type: 'offer', sdp: offerSdp })
 
-      const answer = await this.#connection.createAnswer()
-      await this.#connection.setLocalDescription(answer)
+      const answer = await this.#peerConnection.createAnswer()
+      await this.#peerConnection.setLocalDescription(answer)
       this.#reportDescription('answer', round)
       this.#reportNegotiated()
     })
@@ -139,7 +142,7 @@ class WebRtcPath implements DirectPath {
 
   acceptAnswer(sdp: string): void {
     this.#enqueue(async () => {
-      await this.#connection.setRemoteDescription({ type: 'answer', sdp })
+      await this.#peerConnection.setRemoteDescription({ type: 'answer', sdp })
       this.#reportNegotiated()
     })
   }
@@ -147,16 +150,18 @@ class WebRtcPath implements DirectPath {
   addCandidates(candidates: readonly string[]): void {
     for (const candidate of candidates) {
       // The browser may reject a candidate from a round that was rolled back, or of an unknown
-      // type. The other candidates may still work.
+      // type. The other candidates may still work, so that does not end the connection.
       this.#enqueue(() =>
-        this.#connection.addIceCandidate({ candidate, sdpMLineIndex: 0 }).catch(() => {}),
+        this.#peerConnection
+          .addIceCandidate({ candidate, sdpMLineIndex: 0 })
+          .catch(this.#reportFailure),
       )
     }
   }
 
   /**
    * Sends a record. If the channel is not open yet or its buffer is full, a reliable channel queues
-   * the record, and `gossip` drops it. A send can precede the opening because the channels open one
+   * the record, and `datagram` drops it. A send can precede the opening because the channels open one
    * by one, and we may be replying to a record that has arrived on the first.
    */
   send(name: PathChannel, bytes: Uint8Array): void {
@@ -164,8 +169,7 @@ class WebRtcPath implements DirectPath {
     const waiting = this.#waiting[name]
     const isReady = channel.readyState === 'open' && channel.bufferedAmount <= CHANNEL_HIGH_BYTES
     if (waiting.length > 0 || !isReady) {
-      const isDatagram = name === 'gossip'
-      if (!isDatagram) {
+      if (name !== 'datagram') {
         waiting.push(bytes)
       }
 
@@ -178,14 +182,11 @@ class WebRtcPath implements DirectPath {
   close(): void {
     this.#isClosed = true
     this.#stopRenewingCredentials()
-    this.#connection.close()
+    this.#peerConnection.close()
   }
 
-  /**
-   * Applies the current ICE servers and valid credentials, so that the connection can gather new
-   * candidates.
-   */
-  async #updateIceServers(): Promise<void> {
+  /** Waits for valid TURN credentials if they are needed, before we gather new candidates. */
+  async #awaitAndApplyIceServers(): Promise<void> {
     await this.#servers.ready('link')
     if (!this.#isClosed) {
       this.#applyIceServers()
@@ -194,45 +195,45 @@ class WebRtcPath implements DirectPath {
 
   #applyIceServers(): void {
     try {
-      this.#connection.setConfiguration({
-        ...this.#connection.getConfiguration(),
-        iceServers: this.#servers.forLinks(this.#listener.turnServer()) as RTCIceServer[],
+      this.#peerConnection.setConfiguration({
+        ...this.#peerConnection.getConfiguration(),
+        iceServers: this.#servers.forLinks(this.#host.getTurnServer()) as RTCIceServer[],
       })
-    } catch {
-      // If the browser rejects the new servers, the connection keeps its current ones.
+    } catch (error) {
+      this.#reportFailure(error) // The connection keeps its current servers.
     }
   }
 
   /**
-   * Applies new credentials. Only a path through our own TURN server needs an ICE restart, because
-   * that path stops working when the old credentials expire.
+   * A connection through our own TURN server stops working when the old credentials expire. We tell
+   * the machine about that case, and it restarts ICE.
    */
-  #applyNewCredentials(): void {
+  #onCredentialsRenewed(): void {
     this.#enqueue(async () => {
       this.#applyIceServers()
-      const [ourType] = await selectedCandidateTypes(this.#connection)
+      const [ourType] = await this.#getCandidateTypes()
       if (ourType === 'relay') {
-        this.#dispatch({ kind: 'renewed', connection: this.id })
+        this.#dispatch({ kind: 'turnRenewed', connection: this.#id })
       }
     })
   }
 
   #createChannel(name: PathChannel): RTCDataChannel {
-    const channel = this.#connection.createDataChannel(name, DATA_CHANNELS[name])
+    const channel = this.#peerConnection.createDataChannel(name, DATA_CHANNELS[name])
     channel.binaryType = 'arraybuffer'
     channel.bufferedAmountLowThreshold = CHANNEL_LOW_BYTES
     channel.onopen = () => {
       this.#drain(name)
       if (CHANNEL_NAMES.every((other) => this.#channels[other].readyState === 'open')) {
-        this.#dispatch({ kind: 'channelsOpen', connection: this.id })
+        this.#dispatch({ kind: 'channelsOpen', connection: this.#id })
       }
     }
 
-    channel.onclose = () => this.#dispatch({ kind: 'channelsClosed', connection: this.id })
+    channel.onclose = () => this.#dispatch({ kind: 'channelsClosed', connection: this.#id })
     channel.onbufferedamountlow = () => this.#drain(name)
     channel.onmessage = ({ data }: MessageEvent<unknown>) => {
       if (!this.#isClosed && data instanceof ArrayBuffer) {
-        this.#listener.received(name, new Uint8Array(data))
+        this.#host.onMessage(name, new Uint8Array(data))
       }
     }
 
@@ -254,19 +255,18 @@ class WebRtcPath implements DirectPath {
   #trySend(channel: RTCDataChannel, record: Uint8Array): void {
     try {
       channel.send(record as Uint8Array<ArrayBuffer>)
-    } catch {
-      // The channel has closed, or its buffer is full. The link retransmits whatever is not
-      // acknowledged.
+    } catch (error) {
+      this.#reportFailure(error) // The channel has closed, or its buffer is full.
     }
   }
 
-  #reportDescription(as: 'offer' | 'answer', round: number): void {
-    const { sdp } = this.#connection.localDescription ?? {}
+  #reportDescription(type: 'offer' | 'answer', round: number): void {
+    const { sdp } = this.#peerConnection.localDescription ?? {}
     if (sdp !== undefined) {
       this.#dispatch({
-        kind: 'described',
-        connection: this.id,
-        as,
+        kind: 'localDescription',
+        connection: this.#id,
+        type,
         round,
         sdp: withLowHostPriority(sdp),
       })
@@ -275,24 +275,24 @@ class WebRtcPath implements DirectPath {
 
   #reportNegotiated(): void {
     if (!this.#isClosed) {
-      this.#listener.negotiated()
+      this.#host.onNegotiated()
     }
   }
 
   #onStateChange(): void {
-    const state = this.#connection.connectionState
+    const state = this.#peerConnection.connectionState
     if (state === 'new' || state === 'connecting') {
       return
     }
 
-    this.#dispatch({ kind: 'iceState', connection: this.id, state })
+    this.#dispatch({ kind: 'iceState', connection: this.#id, state })
 
     if (state !== 'connected') {
       return
     }
 
     // ICE may switch to a better candidate pair later, but not every browser has this event.
-    const ice = this.#connection.sctp?.transport.iceTransport
+    const ice = this.#peerConnection.sctp?.transport.iceTransport
     if (ice) {
       ice.onselectedcandidatepairchange = () => void this.#checkTurn()
     }
@@ -302,12 +302,18 @@ class WebRtcPath implements DirectPath {
 
   /** Finds out whether the selected candidates go through a TURN server at either end. */
   async #checkTurn(): Promise<void> {
-    const types = await selectedCandidateTypes(this.#connection)
+    const types = await this.#getCandidateTypes()
     this.usesTurn = types.includes('relay')
 
     if (this.usesTurn && !this.#isClosed) {
-      this.#listener.onTurnUsed()
+      this.#host.onTurnUsed()
     }
+  }
+
+  /** Resolves to the types of our candidate and the peer's, or to none if they are unknown. */
+  async #getCandidateTypes(): Promise<readonly unknown[]> {
+    const stats = await this.#peerConnection.getStats().catch(this.#reportFailure)
+    return stats ? selectedCandidateTypes(stats) : []
   }
 
   /** Runs a step after all earlier ones. If it fails, the connection counts as broken. */
@@ -317,26 +323,33 @@ class WebRtcPath implements DirectPath {
         if (!this.#isClosed) {
           await step()
         }
-      } catch {
-        this.#dispatch({ kind: 'broken', connection: this.id })
+      } catch (error) {
+        this.#reportFailure(error)
+        this.#dispatch({ kind: 'platformFailed', connection: this.#id })
       }
     })
   }
 
+  /** Calls that `close` has interrupted are expected to fail, so their errors are not reported. */
+  readonly #reportFailure = (error: unknown): undefined => {
+    if (!this.#isClosed) {
+      this.#host.onFailure(error)
+    }
+  }
+
   #dispatch(input: NegotiationInput): void {
     if (!this.#isClosed) {
-      this.#listener.input(input)
+      this.#host.dispatch(input)
     }
   }
 }
 
 /**
- * Resolves to the types of our candidate and the peer's in the pair that is in use. The list is
- * empty if no pair is selected.
+ * Returns the types of our candidate and the peer's in the pair that is in use. The list is empty
+ * if no pair is selected.
  */
-async function selectedCandidateTypes(connection: RTCPeerConnection): Promise<readonly unknown[]> {
-  const report: unknown = await connection.getStats().catch(() => new Map())
-  const stats = report as ReadonlyMap<unknown, Readonly<Record<string, unknown>>>
+function selectedCandidateTypes(report: RTCStatsReport): readonly unknown[] {
+  const stats = report as unknown as ReadonlyMap<unknown, Readonly<Record<string, unknown>>>
   const entries = [...stats.values()]
 
   // Most browsers name the selected pair in the transport's entry, but Firefox marks the pair.

@@ -75,29 +75,28 @@ export function mixedKem(subtle: Subtle, mlKem: MlKem, random: Suite['random']):
       const mlKemPublicKey = publicKey.subarray(0, ML_KEM_PUBLIC_KEY_BYTES)
       const x25519PublicKey = publicKey.subarray(ML_KEM_PUBLIC_KEY_BYTES)
 
-      try {
-        const encapsulated = await mlKem.encapsulate(mlKemPublicKey)
-
-        // We import random bytes, because WebKitGTK's `generateKey` fails whenever it draws one of
-        // the keys that `importX25519Key` avoids.
-        const ephemeral = await importX25519Key(subtle, random(X25519_BYTES))
-        const x25519Secret = await deriveX25519Secret(subtle, ephemeral.key, x25519PublicKey)
-        if (x25519Secret === undefined) {
-          return undefined
-        }
-
-        return {
-          ciphertext: concat([encapsulated.ciphertext, ephemeral.publicKey]),
-          sharedSecret: combineKem(
-            encapsulated.secret,
-            x25519Secret,
-            ephemeral.publicKey,
-            x25519PublicKey,
-          ),
-        }
-      } catch {
-        // ML-KEM throws if its half of the public key is invalid.
+      // ML-KEM rejects if its half of the public key is invalid.
+      const encapsulated = await mlKem.encapsulate(mlKemPublicKey).catch(() => undefined)
+      if (encapsulated === undefined) {
         return undefined
+      }
+
+      // We import random bytes, because WebKitGTK's `generateKey` fails whenever it draws one of
+      // the keys that `importX25519Key` avoids.
+      const ephemeral = await importX25519Key(subtle, random(X25519_BYTES))
+      const x25519Secret = await deriveX25519Secret(subtle, ephemeral.key, x25519PublicKey)
+      if (x25519Secret === undefined) {
+        return undefined
+      }
+
+      return {
+        ciphertext: concat([encapsulated.ciphertext, ephemeral.publicKey]),
+        sharedSecret: combineKem(
+          encapsulated.secret,
+          x25519Secret,
+          ephemeral.publicKey,
+          x25519PublicKey,
+        ),
       }
     },
   }
@@ -135,9 +134,12 @@ async function deriveX25519Secret(
   key: object,
   peerPublicKey: Uint8Array,
 ): Promise<Uint8Array | undefined> {
-  const peerKey = await subtle.importKey('raw', peerPublicKey, 'X25519', false, [])
-  return subtle.deriveBits({ name: 'X25519', public: peerKey }, key, 8 * X25519_BYTES).then(
-    (bits) => new Uint8Array(bits),
-    () => undefined,
-  )
+  // A platform may refuse such a key on import, or only when it is used.
+  try {
+    const peerKey = await subtle.importKey('raw', peerPublicKey, 'X25519', false, [])
+    const algorithm = { name: 'X25519', public: peerKey }
+    return new Uint8Array(await subtle.deriveBits(algorithm, key, 8 * X25519_BYTES))
+  } catch {
+    return undefined
+  }
 }

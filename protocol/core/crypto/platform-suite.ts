@@ -31,15 +31,23 @@ export async function platformSuite(subtle: Subtle): Promise<AdmissionSuite> {
   const hash = nativeHash(subtle)
   const signatures = nativeSignatures(subtle)
 
-  const tests = [passesHashTest(hash), passesSignatureTest(nativeMlDsa(subtle))]
-  const results = await Promise.all(tests).catch(() => [false])
-  if (results.includes(false)) {
-    throw new CryptoError(
-      'this platform lacks a working native implementation of SHA-256 or ML-DSA-65',
-    )
-  }
+  await Promise.all([
+    assertPasses('SHA-256', passesHashTest(hash)),
+    assertPasses('ML-DSA-65', passesSignatureTest(nativeMlDsa(subtle))),
+  ])
 
   return { hash, signatures, ed25519: nativeEd25519(subtle) }
+}
+
+async function assertPasses(algorithm: string, test: Promise<boolean>): Promise<void> {
+  const problem = `this platform lacks a working native implementation of ${algorithm}`
+  const hasPassed = await test.catch((cause: unknown) => {
+    throw new CryptoError(problem, { cause })
+  })
+
+  if (!hasPassed) {
+    throw new CryptoError(problem)
+  }
 }
 
 async function passesHashTest(hash: Hash): Promise<boolean> {

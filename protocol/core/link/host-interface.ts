@@ -2,36 +2,43 @@
 //
 // The *host* is the code that runs the link's state machine (client/core/link/peer-link.ts). It
 // encrypts frames and carries them over a *path*: a direct connection or the relay.
-// Messages travel on *lanes*, each with its own order and flow-control window. A side that has lost
-// its state starts a new *epoch*, in which it numbers its fragments from 0 again.
+//
+// Messages travel on four *lanes*, each with its own order and flow control: `messages` and `replies`
+// for the application, `streams` for its streams, and `service` for the client's own messages.
 
 import type { DropReason } from '../base/drops.ts'
 import type { Priority, PrioritySettings } from '../base/priority-queue.ts'
 import type { PathName } from '../base/traffic.ts'
 import type { Rejection } from '../wire/frame-registry.ts'
 import type { Lane } from '../wire/frames.ts'
-import type { PathHealth } from './path-health.ts'
-import type { Acknowledgement } from './receiver.ts'
+import type { PathMonitor } from './path-monitor.ts'
+import type { LanePosition } from './receiver.ts'
 import type { Gate } from './sender.ts'
 
 /**
  * The WebRTC data channels of a direct path, which have nothing to do with the application's named
- * channels. `gossip` is unreliable, and carries datagrams. Streams use `bulk`, so that they do not
+ * channels. `datagram` is unreliable. Streams use `bulk`, so that they do not
  * delay everything else, which uses `control`.
  */
-export type PathChannel = 'control' | 'bulk' | 'gossip'
+export type PathChannel = 'control' | 'bulk' | 'datagram'
 
 export type LinkInput =
-  /** Queues a reliable message. Its outcome is reported with the same `token`. */
+  /**
+   * Queues a reliable message. The host numbers it with a `token`, and gets exactly one `settled` or
+   * `rejected` effect for that number, unless it cancels the message first.
+   */
   | {
       readonly kind: 'send'
       readonly token: number
       readonly lane: Lane
       readonly data: Uint8Array
+      /** The time at which the message times out, if it is not acknowledged by then. */
       readonly deadlineMs: number
       readonly priority?: Priority
+      /** Is asked before each piece of the message is sent, so the host can limit its rate. */
       readonly gate?: Gate | undefined
     }
+  /** Withdraws a message without an effect. If part of it has been sent, it may still arrive. */
   | { readonly kind: 'cancel'; readonly token: number }
   /** Sends unreliable data. */
   | { readonly kind: 'datagram'; readonly data: Uint8Array }
@@ -44,10 +51,10 @@ export type LinkInput =
    */
   | { readonly kind: 'pathUp'; readonly path: 'relay'; readonly roundTripMs?: number | undefined }
   /**
-   * `health` monitors the direct path. The host creates it and passes it in, so that the monitoring
-   * code is downloaded only when a link first gets a direct path.
+   * The direct path can now carry frames. The host supplies the `monitor` that chooses between the
+   * paths, so that its code is downloaded only when a link first gets a direct one.
    */
-  | { readonly kind: 'pathUp'; readonly path: 'direct'; readonly health: PathHealth }
+  | { readonly kind: 'pathUp'; readonly path: 'direct'; readonly monitor: PathMonitor }
   | { readonly kind: 'pathDown'; readonly path: PathName }
   /**
    * The host's decision about a received message. The application will get the message unless
@@ -58,10 +65,11 @@ export type LinkInput =
       readonly ticket: Ticket
       readonly rejection?: Rejection | undefined
     }
-  /** The application has consumed a message of this size. */
+  /** The application has consumed a message of this size, so the peer may send that much more. */
   | { readonly kind: 'consumed'; readonly lane: Lane; readonly bytes: number }
   /** Gives up on all messages that are queued or unacknowledged. */
   | { readonly kind: 'abandon' }
+  /** Send this at the machine's `wakeAtMs`, and when a `gate` has stopped holding data back. */
   | { readonly kind: 'wake' }
 
 export type LinkEffect =
@@ -85,30 +93,41 @@ export type LinkEffect =
       readonly ticket: Ticket
     }
   | { readonly kind: 'deliverDatagram'; readonly data: Uint8Array; readonly via: PathName }
+  /** The peer has accepted our message. */
   | {
       readonly kind: 'settled'
       readonly token: number
       readonly outcome: 'acknowledged'
       readonly via: PathName
     }
+  /** We have given up on our message, which may or may not have arrived. */
   | { readonly kind: 'settled'; readonly token: number; readonly outcome: 'timeout' | 'abandoned' }
   /** The peer has received our message, but will not deliver it to its application. */
   | { readonly kind: 'rejected'; readonly token: number; readonly reason: Rejection }
-  /** The value of `isDirectAlive` has changed. */
-  | { readonly kind: 'directChanged' }
+  /** Messages take this path from now on. It is undefined if neither is up, so that they wait. */
   | { readonly kind: 'pathChanged'; readonly path: PathName | undefined }
-  /** The direct path is open but unresponsive, and may need an ICE restart. */
-  | { readonly kind: 'directSilent' }
   /**
    * Messages on the relay have been unacknowledged for a long time, so the peer may be unable to
    * decrypt them.
    */
   | { readonly kind: 'unanswered' }
-  /** The direct path has started or resumed working. */
-  | { readonly kind: 'directResponsive' }
+  /** Reports that we have ignored a frame, so that the host can count it. */
   | { readonly kind: 'drop'; readonly reason: DropReason }
+  | DirectPathEffect
 
-/** Identifies a received message. */
+/** The first two steer the repair of the direct path. The last is for whoever shows its state. */
+type DirectPathEffect =
+  /** The path is open but has stopped responding, and may need an ICE restart. */
+  | { readonly kind: 'directSilent' }
+  /** The first frame has arrived since the path opened or went silent. */
+  | { readonly kind: 'directResponsive' }
+  /** The machine's `isDirectAlive` has changed: the path opened, closed, went silent or recovered. */
+  | { readonly kind: 'directChanged' }
+
+/**
+ * Identifies a received message by its sequence number. The peer numbers each lane from 0 again when
+ * it has lost its state, and then uses a higher `epoch`.
+ */
 export interface Ticket {
   readonly lane: Lane
   readonly epoch: number
@@ -121,7 +140,7 @@ export interface Ticket {
  */
 export interface ReadPosition {
   readonly epoch: number
-  readonly lanes: Readonly<Record<Lane, Acknowledgement | undefined>>
+  readonly lanes: Readonly<Record<Lane, LanePosition | undefined>>
 }
 
 export interface LinkOptions {
@@ -132,5 +151,6 @@ export interface LinkOptions {
   readonly needsVerdicts?: boolean
   /** Where an earlier link to the same peer stopped receiving. */
   readonly resumeAt?: ReadPosition | undefined
+  /** How strongly the queues favour messages of a higher priority. */
   readonly settings?: PrioritySettings
 }

@@ -11,7 +11,7 @@ import type { FrameOf, Lane, LinkDataFrame } from '../wire/frames.ts'
 import type { LinkOptions, ReadPosition, Ticket } from './host-interface.ts'
 import { LINK_OVERHEAD_BYTES, LINK_WINDOW_BYTES } from './limits.ts'
 import {
-  type Acknowledgement,
+  type LanePosition,
   type ReceiveResult,
   ReceivingLane,
   type UnreadBytes,
@@ -48,8 +48,12 @@ export class IncomingLanes {
   readonly #needsVerdicts: boolean
   readonly #sendAck: SendAck
   #receiving: ReceivingEpoch | undefined
+  /**
+   * Each `ReceivingLane` adds the messages that it delivers, and `release` subtracts them. The counts
+   * outlast an epoch, or the peer could bypass flow control by restarting the link.
+   */
   readonly #unread = perLane((): UnreadBytes => ({ bytes: 0 }))
-  /** The lanes with a pending acknowledgement, each with the path on which to send it. */
+  /** The lanes with a pending acknowledgement, each with the path (direct or relay) to send it on. */
   readonly #pendingAcks = new Map<Lane, PathName>()
   readonly #acknowledgedAtMs = perLane(() => 0)
   /** The window that we last advertised to the peer for each lane. */
@@ -107,15 +111,15 @@ export class IncomingLanes {
     // On a lane's first frame, we start at the sender's `base`. Everything before that has been
     // acknowledged, perhaps by an earlier link, or abandoned.
     const { lanes } = this.#receiving
-    const lane =
+    const receiver =
       lanes[frame.lane] ?? this.#createLane(frame.lane, { next: frame.base, rejected: [] })
-    lanes[frame.lane] = lane
+    lanes[frame.lane] = receiver
 
     this.#scheduleAck(frame.lane, path)
-    return lane.receive(frame)
+    return receiver.receive(frame)
   }
 
-  #createLane(lane: Lane, position: Acknowledgement): ReceivingLane {
+  #createLane(lane: Lane, position: LanePosition): ReceivingLane {
     return new ReceivingLane(position, this.#unread[lane], {
       needsVerdicts: this.hasVerdicts(lane),
     })
@@ -123,7 +127,10 @@ export class IncomingLanes {
 
   // ---- acknowledging ----------------------------------------------------------------------------
 
-  /** Without a `rejection`, the message is accepted. A verdict from an earlier epoch is ignored. */
+  /**
+   * Records the verdict on the message that the ticket names. Without a `rejection`, the message is
+   * accepted. A verdict from an earlier epoch is ignored.
+   */
   applyVerdict(
     { epoch, lane, seq }: Ticket,
     rejection: Rejection | undefined,
@@ -134,6 +141,8 @@ export class IncomingLanes {
     }
 
     this.#receiving.lanes[lane]?.applyVerdict(seq, rejection)
+
+    // If the message's own acknowledgement is still pending, it keeps the path that the data took.
     this.#scheduleAck(lane, this.#pendingAcks.get(lane) ?? currentPath)
   }
 
@@ -166,22 +175,24 @@ export class IncomingLanes {
   sendAckIfDue(lane: Lane, nowMs: number): void {
     const path = this.#pendingAcks.get(lane)
     const receiving = this.#receiving
-    const state = receiving?.lanes[lane]
-    if (path === undefined || receiving === undefined || state === undefined) {
+    const receiver = receiving?.lanes[lane]
+    if (path === undefined || receiving === undefined || receiver === undefined) {
       return
     }
 
     const isEarly = nowMs - this.#acknowledgedAtMs[lane] < ackSpacingMs(lane)
-    if (isEarly && state.unacknowledgedBytes < ACK_AFTER_BYTES) {
+    if (isEarly && receiver.unacknowledgedBytes < ACK_AFTER_BYTES) {
       return
     }
 
-    state.unacknowledgedBytes = 0
+    receiver.unacknowledgedBytes = 0
     this.#pendingAcks.delete(lane)
     this.#acknowledgedAtMs[lane] = nowMs
 
+    // If no path is up, this is lost like any other frame. The peer resends what is unacknowledged,
+    // and probes a full window with one fragment, and both make us acknowledge again.
     const { epoch } = receiving
-    const { acknowledgement, windowBytes } = state
+    const { acknowledgement, windowBytes } = receiver
     if (this.#sendAck({ kind: 'linkAck', epoch, lane, ...acknowledgement, windowBytes }, path)) {
       this.#advertisedWindow[lane] = windowBytes
     }

@@ -4,13 +4,14 @@
 // Messages travel on *lanes*, and each lane is a small reliable transport of its own. sender.ts
 // splits messages into numbered fragments and retains them until they are acknowledged, and
 // incoming-lanes.ts reassembles and acknowledges them. Because this happens above the paths, the
-// link can switch paths at any time and simply resend what is unacknowledged. path-health.ts
-// decides which path to use. A side that has lost its state starts a new *epoch*, and numbers its
-// fragments from 0 again. README.md has the details.
+// link can switch paths at any time and simply resend what is unacknowledged. path-monitor.ts
+// decides which path to use. A side that has lost its state starts a new epoch, in which it numbers
+// its fragments from 0 again.
 //
 // The *host* (client/core/link/peer-link.ts) feeds inputs to this state machine and performs its
 // effects. It accepts or rejects each application message that it is given. That decision is its
-// *verdict*, and the acknowledgement carries it back to the sender.
+// *verdict*, and the acknowledgement carries it back to the sender. host-interface.ts describes
+// each input and effect.
 //
 // Invariants
 // 1. A message is delivered at most once per epoch, in the order of its lane.
@@ -41,7 +42,7 @@ import type {
 } from './host-interface.ts'
 import { IncomingLanes, LANES } from './incoming-lanes.ts'
 import { RESEND_MIN_MS } from './limits.ts'
-import type { PathHealth } from './path-health.ts'
+import type { PathMonitor } from './path-monitor.ts'
 import { smoothed } from './round-trip.ts'
 import { SendingLane } from './sender.ts'
 
@@ -49,28 +50,26 @@ export type { LinkEffect, LinkInput, PathChannel, ReadPosition, Ticket } from '.
 
 /** The data channel that each lane uses on a direct path. */
 const CHANNEL_BY_LANE = {
-  replies: 'control',
-  messages: 'control',
-  streams: 'bulk',
-  service: 'control',
+  replies: 'control', // the application's replies and presence
+  messages: 'control', // its other messages
+  streams: 'bulk', // its streams, which must not delay the rest
+  service: 'control', // the client's own messages
 } as const
 
 export class LinkMachine implements Machine<LinkInput, LinkEffect> {
   /** See `limitWindow`. */
   #windowBytesMax = Number.POSITIVE_INFINITY
   readonly #epoch: number
-  /**
-   * True if the current input has delivered a message to the host. The host usually accepts or
-   * rejects the message immediately, so the acknowledgement waits for that verdict.
-   */
-  #isAckDeferred = false
   #isDirectAlive = false
   /** Lanes are created on first use, because most links in a large room never send anything. */
   readonly #sendingLanes: Partial<Record<Lane, SendingLane>> = {}
   readonly #settings: PrioritySettings | undefined
   readonly #incoming: IncomingLanes
-  /** Undefined until there is a direct path. */
-  #direct: PathHealth | undefined
+  /**
+   * Watches the traffic on both paths, and chooses between them. The host supplies it with the first
+   * direct path. Until then, there is only the relay, and nothing to choose.
+   */
+  #monitor: PathMonitor | undefined
   #isRelayUp = false
   #relayRoundTripMs: number | undefined
   /** The path that messages take now. Undefined while neither is up. */
@@ -106,7 +105,7 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
   }
 
   roundTripMs(path: PathName): number | undefined {
-    return path === 'direct' ? this.#direct?.roundTripMs : this.#relayRoundTripMs
+    return path === 'direct' ? this.#monitor?.roundTripMs : this.#relayRoundTripMs
   }
 
   get waitingMessages(): number {
@@ -137,10 +136,10 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
   }
 
   get wakeAtMs(): number | undefined {
-    const times: (number | undefined)[] = [this.#direct?.wakeAtMs()]
+    const times: (number | undefined)[] = [this.#monitor?.wakeAtMs()]
     for (const lane of LANES) {
       times.push(this.#sendingLanes[lane]?.nextDeadlineMs())
-      times.push(this.#sendingLanes[lane]?.resendAtMs)
+      times.push(this.#sendingLanes[lane]?.timer.dueAtMs)
       times.push(this.#incoming.ackDueAtMs(lane))
     }
 
@@ -157,7 +156,6 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
 
   receive(input: LinkInput, nowMs: number): readonly LinkEffect[] {
     this.#effects = []
-    this.#isAckDeferred = false
     this.#dispatch(input, nowMs)
     this.#advance(nowMs)
 
@@ -203,16 +201,22 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
 
   /** Runs after every input to choose the path, expire messages, and send whatever is due. */
   #advance(nowMs: number): void {
-    const hasGoneSilent = this.#direct?.advance(nowMs)
+    const hasGoneSilent = this.#monitor?.advance(nowMs)
     if (hasGoneSilent) {
       this.#emit({ kind: 'directSilent' })
     }
 
-    for (const { path, token } of this.#direct?.takeDuePings(this.#isRelayUp, nowMs) ?? []) {
+    const pings = this.#monitor?.takeDuePings(this.#isRelayUp, nowMs) ?? []
+    for (const { path, token } of pings) {
       this.#transmit(path, 'control', { kind: 'linkPing', token })
     }
 
     this.#choosePath()
+
+    // The host usually gives its verdict on a message at once, so the acknowledgements wait for that.
+    const expectsVerdict = this.#effects.some(
+      (effect) => effect.kind === 'deliver' && this.#incoming.hasVerdicts(effect.lane),
+    )
 
     for (const lane of LANES) {
       const sending = this.#sendingLanes[lane]
@@ -224,7 +228,7 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
         this.#sendFragments(sending, nowMs)
       }
 
-      if (!this.#isAckDeferred) {
+      if (!expectsVerdict) {
         this.#incoming.sendAckIfDue(lane, nowMs)
       }
     }
@@ -234,14 +238,19 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
 
   #onPathUp(input: Extract<LinkInput, { kind: 'pathUp' }>, nowMs: number): void {
     if (input.path === 'direct') {
-      this.#direct = input.health
-      this.#direct.onOpen(nowMs)
+      this.#monitor = input.monitor
+      this.#monitor.onOpen(nowMs)
       return
     }
 
     this.#isRelayUp = true
-    for (const lane of LANES) {
-      this.#sendingLanes[lane]?.addSample(input.roundTripMs)
+
+    // A handshake's round trip includes its time in the room's queue. That suits the first timeout of
+    // the messages that have waited for it, but is no measurement of the relay itself.
+    if (input.roundTripMs !== undefined) {
+      for (const sending of Object.values(this.#sendingLanes)) {
+        sending.timer.addSample(input.roundTripMs)
+      }
     }
   }
 
@@ -249,19 +258,19 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
     if (path === 'relay') {
       this.#isRelayUp = false
     } else {
-      this.#direct?.onClose()
+      this.#monitor?.onClose()
     }
   }
 
   #choosePath(): void {
     const relayIfUp = this.#isRelayUp ? 'relay' : undefined
-    const path = this.#direct?.choose(relayIfUp) ?? relayIfUp
+    const path = this.#monitor?.prefersDirect(this.#isRelayUp) ? 'direct' : relayIfUp
     if (path !== this.#path) {
       this.#path = path
       this.#emit({ kind: 'pathChanged', path })
     }
 
-    const isDirectAlive = this.#direct?.isAlive === true
+    const isDirectAlive = this.#monitor?.isDirectAlive === true
     if (isDirectAlive !== this.#isDirectAlive) {
       this.#isDirectAlive = isDirectAlive
       this.#emit({ kind: 'directChanged' })
@@ -272,7 +281,7 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
 
   #receiveFrame(path: PathName, bytes: Uint8Array, nowMs: number): void {
     const frame = tryDecode(bytes)
-    const hasBecomeResponsive = this.#direct?.receive(path, frame, nowMs)
+    const hasBecomeResponsive = this.#monitor?.receive(path, frame, nowMs)
     if (hasBecomeResponsive) {
       this.#emit({ kind: 'directResponsive' })
     }
@@ -291,7 +300,7 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
         return this.#transmit(path, 'control', { kind: 'linkPong', token: frame.token })
 
       case 'linkPong':
-        return this.#recordRoundTrip(path, this.#direct?.matchPong(path, frame.token, nowMs))
+        return this.#recordRoundTrip(path, this.#monitor?.matchPong(path, frame.token, nowMs))
 
       case undefined:
         return this.#emit({ kind: 'drop', reason: 'malformed' })
@@ -307,7 +316,7 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
       return this.#emit({ kind: 'deliverDatagram', data: frame.data, via: path })
     }
 
-    const { data, report } = this.#direct?.datagrams.unpack(frame.data) ?? {}
+    const { data, report } = this.#monitor?.datagrams.unpack(frame.data) ?? {}
     if (report !== undefined) {
       this.#transmit(path, 'control', { kind: 'linkDatagram', data: report })
     }
@@ -323,14 +332,13 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
       this.#emit({ kind: 'drop', reason: drop })
     }
 
-    this.#isAckDeferred = this.#incoming.hasVerdicts(frame.lane) && messages.length > 0
-
     for (const { data, seq } of messages) {
       this.#emit({
         kind: 'deliver',
         lane: frame.lane,
         data,
         via: path,
+        // The host hands this back with its verdict.
         ticket: { lane: frame.lane, epoch: frame.epoch, seq },
       })
     }
@@ -341,7 +349,7 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
    * meantime. Returns false if no path is up.
    */
   #transmitAck(frame: FrameOf<'linkAck'>, dataPath: PathName): boolean {
-    const isPathUp = dataPath === 'direct' ? this.#direct?.isUp : this.#isRelayUp
+    const isPathUp = dataPath === 'direct' ? this.#monitor?.isDirectUp : this.#isRelayUp
     const path = isPathUp ? dataPath : this.#path
     if (path === undefined) {
       return false
@@ -359,10 +367,14 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
     }
 
     const sending = this.#getOrCreateLane(frame.lane)
-    const { settled, roundTrip, drop } = sending.acknowledge(frame.next, frame.windowBytes, nowMs)
+    const { acknowledged, roundTrip, drop } = sending.acknowledge(
+      frame.next,
+      frame.windowBytes,
+      nowMs,
+    )
     if (drop === undefined) {
       const hasMoreInFlight = this.bytesInFlight > 0
-      this.#direct?.onAck(path, nowMs, hasMoreInFlight)
+      this.#monitor?.onAck(path, nowMs, hasMoreInFlight)
     } else {
       this.#emit({ kind: 'drop', reason: drop })
     }
@@ -374,7 +386,7 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
     }
 
     const rejections = new Map(frame.rejected.map(({ seq, reason }) => [seq, reason]))
-    for (const { message, seq, via } of settled) {
+    for (const { message, seq, via } of acknowledged) {
       // A message that has timed out or was cancelled is not reported again.
       if (message.isGivenUp) {
         continue
@@ -396,7 +408,7 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
     }
 
     if (via === 'direct') {
-      this.#direct?.addSample(ms)
+      this.#monitor?.addSample(ms)
     } else {
       this.#relayRoundTripMs = smoothed(this.#relayRoundTripMs, ms)
     }
@@ -429,13 +441,14 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
       return
     }
 
-    const direct = path === 'direct' ? this.#direct : undefined
-    const datagrams = direct?.datagrams.pack(data, nowMs) ?? [data]
+    // Only the direct path adds error correction.
+    const packer = path === 'direct' ? this.#monitor?.datagrams : undefined
+    const datagrams = packer?.pack(data, nowMs) ?? [data]
 
     for (const datagram of datagrams) {
       const frame: LinkFrame = { kind: 'linkDatagram', data: datagram }
-      this.#direct?.onSent(path, frame, nowMs)
-      this.#transmit(path, 'gossip', frame)
+      this.#monitor?.onSent(path, frame, nowMs)
+      this.#transmit(path, 'datagram', frame)
     }
   }
 
@@ -445,10 +458,11 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
 
     // When the direct path goes silent, the other lanes move to the relay at once. The `streams`
     // lane stays longer, because moving would make it resend a whole window of data.
-    const staysDirect = sending.lane === 'streams' && this.#direct?.keepsStreams(nowMs)
+    const staysDirect = sending.lane === 'streams' && this.#monitor?.keepsStreams(nowMs)
     const path = staysDirect ? 'direct' : this.#path
 
-    const framesForNewPath = sending.moveTo(path, windowBytesMax, nowMs)
+    // The lane must also learn that there is no path, so that it stops its timer.
+    const framesForNewPath = sending.setPath(path, windowBytesMax, nowMs)
     if (path === undefined) {
       return
     }
@@ -464,7 +478,7 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
 
     // If nothing is acknowledged over the relay for a long time, the peer may be unable to decrypt
     // our messages, so we tell the host.
-    if (sending.takeUnanswered() && path === 'relay') {
+    if (sending.timer.takeUnanswered() && path === 'relay') {
       this.#emit({ kind: 'unanswered' })
     }
 
@@ -478,22 +492,22 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
 
   /**
    * Called after a fragment has been sent. If it belongs to a critical message, this repeats it on
-   * the other path. The copies bypass `#transmitData`, so that `PathHealth` does not wait for an
+   * the other path. The copies bypass `#transmitData`, so that `PathMonitor` does not wait for an
    * acknowledgement on that path.
    */
   #sendRedundantCopies(sending: SendingLane, usedPath: PathName): void {
-    if (!this.#isRelayUp || this.#direct === undefined) {
+    if (!this.#isRelayUp || this.#monitor === undefined) {
       return
     }
 
     const otherPath = usedPath === 'relay' ? 'direct' : 'relay'
-    for (const frame of this.#direct.redundantCopies(sending)) {
+    for (const frame of this.#monitor.redundantCopies(sending)) {
       this.#transmit(otherPath, CHANNEL_BY_LANE[frame.lane], frame)
     }
   }
 
   #transmitData(path: PathName, frame: LinkDataFrame, nowMs: number): void {
-    this.#direct?.onSent(path, frame, nowMs)
+    this.#monitor?.onSent(path, frame, nowMs)
     this.#transmit(path, CHANNEL_BY_LANE[frame.lane], frame)
   }
 

@@ -31,16 +31,17 @@ const FRAGMENTS_AHEAD_MAX = Math.ceil(LINK_WINDOW_BYTES / LINK_OVERHEAD_BYTES)
  */
 const MESSAGE_FRAGMENTS_MAX = 4 * Math.ceil(LINK_MESSAGE_BYTES_MAX / FRAGMENT_BYTES_MAX)
 
+/** A sender that ignores our rejections must not be able to grow their list without bound. */
+const REJECTIONS_KEPT_MAX = FRAGMENTS_AHEAD_MAX
 /**
  * Maximum number of rejections per acknowledgement. If there are more, the acknowledgement covers
  * only the messages before the first rejection that does not fit.
  */
-const REJECTIONS_MAX = 1_024
+const REJECTIONS_PER_ACK_MAX = 1_024
 
 /**
- * The bytes that the application has not consumed yet. The link keeps this count when the peer
- * restarts its numbering (a new *epoch*), because the peer could otherwise bypass flow control by
- * doing so.
+ * The bytes that the application has not consumed yet, which count against the window. We add each
+ * message that we deliver, and incoming-lanes.ts subtracts it once it has been consumed.
  */
 export interface UnreadBytes {
   bytes: number
@@ -54,7 +55,8 @@ export interface ReceivedMessage {
 
 export type ReceiveResult = { readonly messages: ReceivedMessage[]; readonly drop?: DropReason }
 
-export interface Acknowledgement {
+/** How far a lane has been received. An acknowledgement carries this to the sender. */
+export interface LanePosition {
   /** All fragments before this sequence number are acknowledged. */
   readonly next: number
   readonly rejected: readonly RejectedMessage[]
@@ -71,8 +73,9 @@ export class ReceivingLane {
   #reorderBytes = 0
   /** The fragments of the message that is being reassembled. */
   #fragments: Uint8Array[] = []
-  /** The size of the last message that began on this lane, so far. 0 before the first one. */
   #messageBytes = 0
+  /** False until the first fragment of some message has arrived. */
+  #hasSeenMessageStart = false
 
   readonly #needsVerdicts: boolean
   /** The messages that are waiting for a verdict, oldest first. */
@@ -84,7 +87,7 @@ export class ReceivingLane {
   #rejected: RejectedMessage[]
 
   constructor(
-    { next, rejected }: Acknowledgement,
+    { next, rejected }: LanePosition,
     unread: UnreadBytes,
     { needsVerdicts = false } = {},
   ) {
@@ -98,17 +101,17 @@ export class ReceivingLane {
    * The acknowledgement to send now. It stops before the first message that has no verdict yet, or
    * earlier if there are more rejections than one acknowledgement can list.
    */
-  get acknowledgement(): Acknowledgement {
+  get acknowledgement(): LanePosition {
     const [firstWithoutVerdict] = this.#awaitingVerdict
     const verdictsUntil = firstWithoutVerdict ?? this.#nextSeq
     const rejected = this.#rejected
       .filter(({ seq }) => seq < verdictsUntil)
       .sort((a, b) => a.seq - b.seq)
 
-    const firstUnlisted = rejected[REJECTIONS_MAX]
+    const firstUnlisted = rejected[REJECTIONS_PER_ACK_MAX]
     return {
       next: firstUnlisted?.seq ?? verdictsUntil,
-      rejected: rejected.slice(0, REJECTIONS_MAX),
+      rejected: rejected.slice(0, REJECTIONS_PER_ACK_MAX),
     }
   }
 
@@ -136,38 +139,40 @@ export class ReceivingLane {
       this.#skipTo(frame.base)
     }
 
-    if (frame.seq < this.#nextSeq || this.#reorderBuffer.has(frame.seq)) {
-      return { messages: [], drop: 'duplicate' }
+    // Even if we drop this fragment, skipping ahead may have freed others in the reorder buffer.
+    const drop = this.#findDropReason(frame)
+    if (drop !== undefined) {
+      return { ...this.#reassemble(), drop }
     }
 
-    if (this.#exceedsWindow(frame)) {
-      return { messages: [], drop: 'over-window' }
-    }
-
-    if (frame.fragment.length > FRAGMENT_BYTES_MAX) {
-      return { messages: [], drop: 'too-large' }
-    }
-
-    this.#reorderBuffer.set(frame.seq, { ...frame, fragment: copyIfSmall(frame.fragment) })
-    this.#reorderBytes += windowCost(frame.fragment)
-    this.unacknowledgedBytes += frame.fragment.length
+    const fragment = detachFromLargeBuffer(frame.fragment)
+    this.#reorderBuffer.set(frame.seq, { ...frame, fragment })
+    this.#reorderBytes += windowCost(fragment)
+    this.unacknowledgedBytes += fragment.length
 
     return this.#reassemble()
   }
 
-  #exceedsWindow({ seq }: LinkDataFrame): boolean {
+  #findDropReason({ seq, fragment }: LinkDataFrame): DropReason | undefined {
     const ahead = seq - this.#nextSeq
-    const isWindowFull = this.#unread.bytes >= LINK_WINDOW_BYTES
+    if (ahead < 0 || this.#reorderBuffer.has(seq)) {
+      return 'duplicate'
+    }
 
-    // The next expected fragment is always accepted here, because it drains the reorder buffer.
+    // A full reorder buffer does not block the next expected fragment, because that drains it.
     const isReorderBufferFull = ahead > 0 && this.#reorderBytes > LINK_WINDOW_BYTES
+    const isWindowFull = this.#unread.bytes >= LINK_WINDOW_BYTES
+    const hasTooManyRejections = this.#rejected.length > REJECTIONS_KEPT_MAX
+    if (
+      isWindowFull ||
+      isReorderBufferFull ||
+      ahead > FRAGMENTS_AHEAD_MAX ||
+      hasTooManyRejections
+    ) {
+      return 'over-window'
+    }
 
-    // A sender that ignores our rejections must not be able to grow their list without bound.
-    const hasTooManyRejections = this.#rejected.length > FRAGMENTS_AHEAD_MAX
-
-    return (
-      isWindowFull || isReorderBufferFull || ahead > FRAGMENTS_AHEAD_MAX || hasTooManyRejections
-    )
+    return fragment.length > FRAGMENT_BYTES_MAX ? 'too-large' : undefined
   }
 
   /** Processes the fragments that are now in order. */
@@ -238,6 +243,7 @@ export class ReceivingLane {
     if (frame.first) {
       this.#fragments = []
       this.#messageBytes = 0
+      this.#hasSeenMessageStart = true
     } else if (this.#fragments.length === 0) {
       // This continues a message that was too large, or whose start we never saw.
       this.#discard(frame)
@@ -275,10 +281,9 @@ export class ReceivingLane {
   #discard({ last, seq }: LinkDataFrame): void {
     this.#fragments = []
     if (last) {
-      // If this lane has not assembled anything yet, the start of the message went to an earlier
-      // link, which ended because the sender had left our rooms.
-      const startedOnEarlierLink = this.#messageBytes === 0
-      this.#rejected.push({ seq, reason: startedOnEarlierLink ? 'not-in-room' : 'invalid' })
+      // If we have never seen a message start, this one began on an earlier link to the peer. A link
+      // ends when its peer has left our rooms, so that is the reason that we give.
+      this.#rejected.push({ seq, reason: this.#hasSeenMessageStart ? 'invalid' : 'not-in-room' })
     }
   }
 }
@@ -288,7 +293,7 @@ function windowCost(fragment: Uint8Array): number {
   return fragment.length + LINK_OVERHEAD_BYTES
 }
 
-/** Copies a small fragment, because a view would keep the whole WebSocket message in memory. */
-function copyIfSmall(fragment: Uint8Array): Uint8Array {
+/** Copies a fragment that is a small part of its buffer, which it would otherwise keep in memory. */
+function detachFromLargeBuffer(fragment: Uint8Array): Uint8Array {
   return fragment.buffer.byteLength > 2 * windowCost(fragment) ? fragment.slice() : fragment
 }

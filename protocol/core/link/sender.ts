@@ -5,35 +5,24 @@
 // direct connection or the relay. Each frame carries the link's `epoch`, by which the receiver
 // notices that we have restarted.
 //
-// After every input, the link (machine.ts) calls `moveTo` with the current path, then `resend` for
-// retransmissions, and then `nextFragment` for new data. Each takes `bytesMax`, a limit on
-// unacknowledged bytes that applies in addition to the receiver's window.
+// After every input, the link (machine.ts) calls `setPath`, then `resend` for retransmissions, and
+// then `nextFragment` for new data. Each takes `bytesMax`, a limit on unacknowledged bytes besides
+// the receiver's window. It is infinite, unless a third peer with small buffers relays the link.
 
+import { hasPassed } from '../base/deadlines.ts'
 import type { DropReason } from '../base/drops.ts'
 import { type Priority, PriorityQueue, type PrioritySettings } from '../base/priority-queue.ts'
 import { Queue } from '../base/queue.ts'
 import type { PathName } from '../base/traffic.ts'
 import type { Lane, LinkDataFrame } from '../wire/frames.ts'
-import {
-  FRAGMENT_BYTES_MAX,
-  LINK_OVERHEAD_BYTES,
-  LINK_WINDOW_BYTES,
-  RESEND_MAX_MS,
-  RESEND_MIN_MS,
-} from './limits.ts'
+import { FRAGMENT_BYTES_MAX, LINK_OVERHEAD_BYTES, LINK_WINDOW_BYTES } from './limits.ts'
+import { ResendTimer } from './resend-timer.ts'
 
 /**
  * Number of fragments that are resent after a timeout. It is small so as not to overload a bad
  * path.
  */
 const RESEND_FRAGMENTS = 8
-/**
- * A lane counts as *unanswered* when its consecutive retransmission timeouts add up to this, which
- * suggests that the peer cannot read our frames. Starting from the shortest timeout, that takes
- * four timeouts, or 7.5 s. A single timeout never counts, however long it is, because nothing has
- * been resent yet when it expires.
- */
-const UNANSWERED_MS = 7_000
 
 /**
  * Lets the sender of a message hold back its fragments, for example to limit its rate. It returns
@@ -44,7 +33,7 @@ const UNANSWERED_MS = 7_000
 export type Gate = (bytes: number) => boolean
 
 export interface OutgoingMessage {
-  /** Identifies the message. The token is passed back to the host when the message is settled. */
+  /** Identifies the message. It is passed back to the host with the message's outcome. */
   readonly token: number
   readonly data: Uint8Array
   readonly deadlineMs: number
@@ -89,7 +78,7 @@ interface Recovery {
   isDue: boolean
 }
 
-export interface SettledMessage {
+export interface AcknowledgedMessage {
   readonly message: OutgoingMessage
   /** The sequence number of the message's last fragment. */
   readonly seq: number
@@ -97,7 +86,7 @@ export interface SettledMessage {
 }
 
 export interface AckResult {
-  readonly settled: SettledMessage[]
+  readonly acknowledged: AcknowledgedMessage[]
   /** The measured round trip, and its path. */
   readonly roundTrip?: { readonly ms: number; readonly via: PathName } | undefined
   readonly drop?: DropReason
@@ -109,18 +98,18 @@ export class SendingLane {
   readonly #queue: PriorityQueue<OutgoingMessage>
   /** The fragments that have been sent and not acknowledged, oldest first. */
   readonly inFlight = new Queue<Fragment>()
+  /**
+   * Stream data on the direct path always gets the longest timeout. A data channel is reliable, so
+   * overdue data is almost always stuck in a queue, which resending would only make longer.
+   */
+  readonly timer = new ResendTimer(() => this.lane === 'streams' && this.#path === 'direct')
   /** The path on which we send. */
   #path: PathName | undefined
   #bytesInFlight = 0
   #nextSeq = 0
   /** The window that the receiver has advertised. */
   #peerWindowBytes = LINK_WINDOW_BYTES
-  /** The retransmission timeout, and when it expires. */
-  #baseTimeoutMs = RESEND_MIN_MS
-  #resendAtMs: number | undefined
   #recovery: Recovery | undefined
-  /** The sum of the timeouts that have expired since the last progress. */
-  #stalledMs = 0
   /**
    * The earliest deadline of any message. It can be too early, because it is not updated when a
    * message is acknowledged.
@@ -133,8 +122,7 @@ export class SendingLane {
     this.#epoch = epoch
   }
 
-  /** The sequence number of the oldest unacknowledged fragment. */
-  get base(): number {
+  get #oldestUnackedSeq(): number {
     return this.inFlight.at(0)?.seq ?? this.#nextSeq
   }
 
@@ -148,24 +136,6 @@ export class SendingLane {
 
   get bytesInFlight(): number {
     return this.#bytesInFlight
-  }
-
-  get resendAtMs(): number | undefined {
-    return this.#resendAtMs
-  }
-
-  /**
-   * Returns true if the lane has made no progress for a long time, and then starts counting again.
-   * A long timeout alone is not enough, because the timeout also grows on a path that is merely
-   * slow or lossy.
-   */
-  takeUnanswered(): boolean {
-    if (this.#stalledMs < UNANSWERED_MS) {
-      return false
-    }
-
-    this.#stalledMs = 0
-    return true
   }
 
   // ---- sending and acknowledgements -------------------------------------------------------------
@@ -209,30 +179,30 @@ export class SendingLane {
     const fragment = { seq, first, last, bytes, message, sentAtMs: nowMs, via, wasResent: false }
     this.inFlight.push(fragment)
     this.#bytesInFlight += bytes.length
-    this.#resendAtMs ??= nowMs + this.#timeoutMs
+    this.timer.start(nowMs)
 
     return this.#toFrame(fragment)
   }
 
-  /** Handles an acknowledgement of all fragments before `next`. */
-  acknowledge(next: number, windowBytes: number, nowMs: number): AckResult {
-    if (next > this.#nextSeq) {
+  /** Handles an acknowledgement of all fragments before `ackedUntil`. */
+  acknowledge(ackedUntil: number, windowBytes: number, nowMs: number): AckResult {
+    if (ackedUntil > this.#nextSeq) {
       // The peer acknowledges a fragment that was never sent.
-      return { settled: [], drop: 'unexpected' }
+      return { acknowledged: [], drop: 'unexpected' }
     }
 
-    if (next < this.base) {
+    if (ackedUntil < this.#oldestUnackedSeq) {
       // A later acknowledgement arrived first, so this window is outdated.
-      return { settled: [] }
+      return { acknowledged: [] }
     }
 
     this.#peerWindowBytes = Math.min(windowBytes, LINK_WINDOW_BYTES)
 
-    const hasProgressed = next > this.base
-    const settled: SettledMessage[] = []
+    const hasProgressed = ackedUntil > this.#oldestUnackedSeq
+    const acknowledged: AcknowledgedMessage[] = []
     let roundTrip: AckResult['roundTrip']
 
-    while (this.base < next) {
+    while (this.#oldestUnackedSeq < ackedUntil) {
       const fragment = this.inFlight.shift() as Fragment
       this.#bytesInFlight -= fragment.bytes.length
 
@@ -241,28 +211,21 @@ export class SendingLane {
       }
 
       if (fragment.last) {
-        settled.push({ message: fragment.message, seq: fragment.seq, via: fragment.via })
+        acknowledged.push({ message: fragment.message, seq: fragment.seq, via: fragment.via })
       }
     }
 
-    this.addSample(roundTrip?.ms)
+    // Without a valid sample, the timeout stays as it is. If we reset it, a slow path would keep
+    // timing out, and would retransmit every fragment.
+    if (roundTrip !== undefined) {
+      this.timer.addSample(roundTrip.ms)
+    }
 
     if (hasProgressed) {
-      this.#handleProgress(next, nowMs)
+      this.#handleProgress(ackedUntil, nowMs)
     }
 
-    return { settled, roundTrip }
-  }
-
-  /**
-   * Sets the retransmission timeout from a round-trip sample, if there is one. An acknowledgement
-   * without a valid sample leaves the timeout as it is. If it reset the timeout, a slow path would
-   * keep timing out, and would retransmit every fragment.
-   */
-  addSample(roundTripMs: number | undefined): void {
-    if (roundTripMs !== undefined) {
-      this.#baseTimeoutMs = Math.min(RESEND_MAX_MS, Math.max(RESEND_MIN_MS, 2 * roundTripMs))
-    }
+    return { acknowledged, roundTrip }
   }
 
   // ---- resending --------------------------------------------------------------------------------
@@ -272,8 +235,13 @@ export class SendingLane {
 
   /** Returns the fragments to resend now, after a timeout or during loss recovery. */
   resend(via: PathName, roundTripMs: number, bytesMax: number, nowMs: number): LinkDataFrame[] {
-    if (this.#resendAtMs !== undefined && nowMs >= this.#resendAtMs) {
-      this.#startRecovery(roundTripMs, nowMs)
+    if (hasPassed(this.timer.dueAtMs, nowMs)) {
+      this.timer.backOff(roundTripMs, nowMs)
+      this.#recovery = {
+        resentUntil: this.#oldestUnackedSeq,
+        batchSize: RESEND_FRAGMENTS,
+        isDue: true,
+      }
     }
 
     const recovery = this.#recovery
@@ -281,7 +249,7 @@ export class SendingLane {
       return []
     }
 
-    const firstIndex = recovery.resentUntil - this.base
+    const firstIndex = recovery.resentUntil - this.#oldestUnackedSeq
     const frames: LinkDataFrame[] = []
     let bytes = 0
 
@@ -298,9 +266,9 @@ export class SendingLane {
     recovery.isDue = false
     recovery.resentUntil += frames.length
 
-    // Recovery normally ends when an acknowledgement goes beyond what we have resent. With a small
-    // window that never happens, because each batch resends everything in flight. Recovery would
-    // then go on and send every new fragment twice, so we end it here.
+    // Recovery normally ends in `#handleProgress`, when an acknowledgement goes beyond what we have
+    // resent. With a small `bytesMax` that never happens, because each batch resends everything in
+    // flight. Recovery would then go on and send every new fragment twice, so we end it here.
     const isSmallWindow = bytesMax < LINK_WINDOW_BYTES
     const hasResentAll = recovery.resentUntil === this.#nextSeq
     if (isSmallWindow && hasResentAll) {
@@ -310,70 +278,49 @@ export class SendingLane {
     return frames
   }
 
-  /** Doubles the timeout, and begins to resend from the oldest unacknowledged fragment. */
-  #startRecovery(roundTripMs: number, nowMs: number): void {
-    // The cap keeps a single long timeout from making the lane count as unanswered.
-    this.#stalledMs += Math.min(this.#timeoutMs, UNANSWERED_MS - 1)
-
-    this.#baseTimeoutMs = Math.min(
-      RESEND_MAX_MS,
-      Math.max(this.#baseTimeoutMs * 2, roundTripMs * 2),
-    )
-    this.#resendAtMs = nowMs + this.#timeoutMs
-    this.#recovery = { resentUntil: this.base, batchSize: RESEND_FRAGMENTS, isDue: true }
-  }
-
   /**
-   * Switches to a path. If the path has changed, returns all unacknowledged fragments for
-   * resending, unless they exceed `bytesMax`.
+   * If the path has changed, returns all unacknowledged fragments for resending. `via` is undefined
+   * while there is no path, which stops the timer.
    */
-  moveTo(via: PathName | undefined, bytesMax: number, nowMs: number): LinkDataFrame[] {
+  setPath(via: PathName | undefined, bytesMax: number, nowMs: number): LinkDataFrame[] {
     if (via !== undefined && via === this.#path) {
       return []
     }
 
     this.#path = via
-    this.#stalledMs = 0
     this.#recovery = undefined
-    this.#resendAtMs = undefined
+    this.timer.stop()
 
     if (via === undefined || this.inFlight.length === 0) {
       return []
     }
 
-    this.#baseTimeoutMs = RESEND_MIN_MS
-    this.#resendAtMs = nowMs + this.#timeoutMs
+    this.timer.reset()
 
-    if (this.#bytesInFlight <= bytesMax) {
-      return [...this.inFlight].map((fragment) => this.#retransmit(fragment, via, nowMs))
+    // If they are too many for the new path, we handle them like fragments that have just timed out,
+    // so that `resend` sends them in batches.
+    if (this.#bytesInFlight > bytesMax) {
+      this.timer.dueAtMs = nowMs
+      return []
     }
 
-    this.#resendAtMs = nowMs // Loss recovery resends them in batches instead, starting now.
-    return []
+    this.timer.start(nowMs)
+    return [...this.inFlight].map((fragment) => this.#retransmit(fragment, via, nowMs))
   }
 
-  /**
-   * The retransmission timeout to use now. Stream data on the direct path always gets the longest
-   * one. A data channel is reliable, so overdue data is almost always stuck in a queue rather than
-   * lost, and resending it would only make that queue longer.
-   */
-  get #timeoutMs(): number {
-    return this.lane === 'streams' && this.#path === 'direct' ? RESEND_MAX_MS : this.#baseTimeoutMs
-  }
-
-  /**
-   * Restarts the timeout. Once a resent batch is acknowledged, ends recovery or doubles the batch.
-   */
-  #handleProgress(next: number, nowMs: number): void {
-    this.#stalledMs = 0
-    this.#resendAtMs = this.inFlight.length > 0 ? nowMs + this.#timeoutMs : undefined
+  /** Restarts the timer. Once a resent batch is acknowledged, ends recovery or doubles the batch. */
+  #handleProgress(ackedUntil: number, nowMs: number): void {
+    this.timer.stop()
+    if (this.inFlight.length > 0) {
+      this.timer.start(nowMs)
+    }
 
     const recovery = this.#recovery
-    if (recovery === undefined || next < recovery.resentUntil) {
+    if (recovery === undefined || ackedUntil < recovery.resentUntil) {
       return
     }
 
-    if (next > recovery.resentUntil || this.inFlight.length === 0) {
+    if (ackedUntil > recovery.resentUntil || this.inFlight.length === 0) {
       this.#recovery = undefined // The receiver already had the following fragments.
     } else {
       recovery.batchSize *= 2
@@ -388,7 +335,10 @@ export class SendingLane {
     return this.duplicate(fragment)
   }
 
-  /** Returns another frame for a fragment that is in flight, and marks it as resent. */
+  /**
+   * Returns another frame for a fragment that is in flight, and marks it as resent. redundancy.ts
+   * also calls this, to send a critical message over the other path too.
+   */
   duplicate(fragment: Fragment): LinkDataFrame {
     fragment.wasResent = true
     return this.#toFrame(fragment)
@@ -402,7 +352,7 @@ export class SendingLane {
       first,
       last,
       seq,
-      base: this.base,
+      base: this.#oldestUnackedSeq,
       fragment: bytes,
     }
   }
@@ -410,17 +360,16 @@ export class SendingLane {
   // ---- giving up on messages --------------------------------------------------------------------
 
   /**
-   * Abandons all unsettled messages and returns them. Their sequence numbers are never reused, and
+   * Abandons all pending messages and returns them. Their sequence numbers are never reused, and
    * the receiver learns of the gap from `base`.
    */
   abandon(): OutgoingMessage[] {
-    const messages = this.#unsettledMessages()
+    const messages = this.#pendingMessages()
     this.#queue.clear()
     this.inFlight.clear()
     this.#bytesInFlight = 0
-    this.#stalledMs = 0
-    this.#baseTimeoutMs = RESEND_MIN_MS
-    this.#resendAtMs = undefined
+    this.timer.stop()
+    this.timer.reset()
     this.#recovery = undefined
     this.#earliestDeadlineMs = Number.POSITIVE_INFINITY
 
@@ -439,9 +388,9 @@ export class SendingLane {
     const overdue: OutgoingMessage[] = []
     this.#earliestDeadlineMs = Number.POSITIVE_INFINITY
 
-    for (const message of this.#unsettledMessages()) {
-      message.isGivenUp = message.deadlineMs <= nowMs
-      if (message.isGivenUp) {
+    for (const message of this.#pendingMessages()) {
+      if (message.deadlineMs <= nowMs) {
+        message.isGivenUp = true
         overdue.push(message)
       } else {
         this.#earliestDeadlineMs = Math.min(this.#earliestDeadlineMs, message.deadlineMs)
@@ -457,11 +406,11 @@ export class SendingLane {
 
   /** Gives up on a message without reporting an outcome. */
   cancel(token: number): void {
-    for (const message of this.#unsettledMessages()) {
-      message.isGivenUp = message.token === token
+    const message = this.#pendingMessages().find((pending) => pending.token === token)
+    if (message !== undefined) {
+      message.isGivenUp = true
+      this.#dropGivenUp()
     }
-
-    this.#dropGivenUp()
   }
 
   /** Returns when to call `expire`. The time may be early, but is never late. */
@@ -477,10 +426,10 @@ export class SendingLane {
   }
 
   /**
-   * Returns the unsettled messages in sending order. One message can be both partly in flight and
-   * partly queued.
+   * Returns the messages that are neither acknowledged nor given up, in sending order. One message
+   * can be both partly in flight and partly queued.
    */
-  #unsettledMessages(): OutgoingMessage[] {
+  #pendingMessages(): OutgoingMessage[] {
     const inFlight = [...this.inFlight].map(({ message }) => message)
     const messages = new Set([...inFlight, ...this.#queue])
 

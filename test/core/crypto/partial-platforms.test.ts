@@ -2,6 +2,8 @@
 // some of its valid inputs.
 
 import { expect, it } from 'vitest'
+import { mixedKem, nativeMlKem } from '../../../protocol/core/crypto/hybrid-kem.ts'
+import { platformSuite } from '../../../protocol/core/crypto/platform-suite.ts'
 import type { Subtle } from '../../../protocol/core/crypto/subtle-crypto.ts'
 import { chooseSuite } from '../../../protocol/core/crypto/suite-selector.ts'
 import { nativeSuite } from '../../../protocol/core/crypto/webcrypto.ts'
@@ -43,4 +45,23 @@ it('never gives the platform an X25519 key that begins with a zero byte, which W
   const sent = await kem.encapsulate(pair.publicKey)
   expect(sent?.sharedSecret).toHaveLength(32)
   expect(await pair.decapsulate(sent?.ciphertext as Uint8Array)).toEqual(sent?.sharedSecret)
+})
+
+it("does not blame the peer's key if the platform's X25519 fails", async () => {
+  const mlKem = nativeMlKem(platform)
+  const { publicKey } = await mixedKem(platform, mlKem, random).keyPair(random(32))
+
+  const failure = new Error('out of order')
+  const subtle = platformWith({ exportKey: () => Promise.reject(failure) })
+  await expect(mixedKem(subtle, mlKem, random).encapsulate(publicKey)).rejects.toBe(failure)
+})
+
+it("names the edge's self-test that has failed, and its cause", async () => {
+  const cause = new Error('out of order')
+  const subtle = platformWith({ digest: () => Promise.reject(cause) })
+
+  await expect(platformSuite(subtle)).rejects.toMatchObject({
+    message: expect.stringContaining('SHA-256'),
+    cause,
+  })
 })

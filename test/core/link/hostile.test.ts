@@ -11,7 +11,7 @@ import {
   LINK_WINDOW_BYTES,
 } from '../../../protocol/core/link/limits.ts'
 import { type LinkEffect, LinkMachine } from '../../../protocol/core/link/machine.ts'
-import { PathHealth } from '../../../protocol/core/link/path-health.ts'
+import { PathMonitor } from '../../../protocol/core/link/path-monitor.ts'
 import { ReceivingLane } from '../../../protocol/core/link/receiver.ts'
 import {
   encode,
@@ -266,7 +266,7 @@ describe('random frames', () => {
       fc.property(fc.array(input, { maxLength: 80 }), fc.boolean(), (inputs, direct) => {
         const victim = new Victim()
         victim.machine.receive(
-          { kind: 'pathUp', path: 'direct', health: new PathHealth() },
+          { kind: 'pathUp', path: 'direct', monitor: new PathMonitor() },
           victim.nowMs,
         )
         victim.sends(2 * MIB)

@@ -2,11 +2,8 @@
 
 import { describe, expect, it } from 'vitest'
 import { PATH_SILENCE_MAX_MS, PATH_SILENCE_MIN_MS } from '../../../protocol/core/link/limits.ts'
-import {
-  PATH_PING_MS,
-  PATH_PROBATION_MS,
-  STREAMS_SILENCE_MS,
-} from '../../../protocol/core/link/path-health.ts'
+import { PATH_PROBATION_MS, STREAMS_SILENCE_MS } from '../../../protocol/core/link/path-monitor.ts'
+import { PATH_PING_MS } from '../../../protocol/core/link/ping-schedule.ts'
 import { GOOD_PATH, World } from './simulation.ts'
 
 function bothPaths(): World {
@@ -124,13 +121,13 @@ describe('a direct path', () => {
     world.opens('direct')
     world.after(30_000)
     expect(world.a.machine.roundTripMs('direct')).toBeGreaterThan(0)
-    expect(world.a.health?.quality).toEqual({ jitterMs: 0, loss: 0 })
+    expect(world.a.monitor?.quality).toEqual({ jitterMs: 0, loss: 0 })
     world.passes = (from, frame) => from === world.b || frame.kind !== 'linkPing'
     world.after(10_000)
-    expect(world.a.health?.quality.loss).toBeGreaterThan(0.3)
+    expect(world.a.monitor?.quality.loss).toBeGreaterThan(0.3)
     world.passes = () => true
     world.after(60_000)
-    expect(world.a.health?.quality.loss).toBeLessThan(0.1)
+    expect(world.a.monitor?.quality.loss).toBeLessThan(0.1)
   })
 
   it('is also abandoned if it works in only one direction', () => {

@@ -38,3 +38,12 @@ it.each([
   unread.bytes -= messages.length * COST
   expect(lane.windowBytes).toBe(LINK_WINDOW_BYTES)
 })
+
+it('delivers a buffered fragment once the sender has given up the one before it', () => {
+  const lane = new ReceivingLane({ next: 0, rejected: [] }, { bytes: 0 })
+  lane.receive(frame(1, 0))
+
+  const { messages } = lane.receive(frame(1, 1))
+  expect(messages.map(({ seq }) => seq)).toEqual([1])
+  expect(lane.acknowledgement.next).toBe(2)
+})

@@ -12,7 +12,7 @@ import {
   type LinkInput,
   LinkMachine,
 } from '../../../protocol/core/link/machine.ts'
-import { PathHealth } from '../../../protocol/core/link/path-health.ts'
+import { PathMonitor } from '../../../protocol/core/link/path-monitor.ts'
 import { RELAY_CENTS } from '../../../protocol/core/webrtc/paths/limits.ts'
 import { decode, encode, type Lane, type LinkFrame } from '../../../protocol/core/wire/frames.ts'
 import { World as Clock } from '../../sim/simulator.ts'
@@ -46,7 +46,7 @@ export interface UpperProtocol {
 /** One end of the link: its machine, and a record of everything that the machine has done. */
 export class Side {
   machine: LinkMachine
-  health: PathHealth | undefined
+  monitor: PathMonitor | undefined
   readonly delivered: Delivered[] = []
   readonly datagrams: string[] = []
   readonly outcomes = new Map<number, string>()
@@ -128,8 +128,8 @@ export class World {
       if (path === 'relay') {
         this.dispatch(side, { kind: 'pathUp', path })
       } else {
-        side.health = new PathHealth(() => this.cents, this.settings)
-        this.dispatch(side, { kind: 'pathUp', path, health: side.health })
+        side.monitor = new PathMonitor(() => this.cents, this.settings)
+        this.dispatch(side, { kind: 'pathUp', path, monitor: side.monitor })
       }
     }
   }

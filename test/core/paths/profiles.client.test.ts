@@ -2,6 +2,7 @@
 // UDP.
 
 import { expect, it } from 'vitest'
+import { Failures } from '../../../client/core/base/failures.ts'
 import type { Edges } from '../../../client/core/edge/edges.ts'
 import {
   type ConnectableLink,
@@ -13,19 +14,19 @@ import { encode, tryDecode } from '../../../protocol/core/wire/frames.ts'
 
 function answersOf(notDirect: 'relay-only' | undefined): unknown[] {
   const info = { iceServers: [], paths: { ...DEFAULT_PATH_INFO, site: 'ours' } }
-  const edges = { current: { info, fetchInfo: async () => info } } as unknown as Edges
-  const direct = new DirectConnections({
-    extensions: () => ({}),
-    edges,
-    custom: undefined,
-    notDirect,
-    links: { all: new Map(), blocked: new Set(), isHeld: () => false, hasStreams: () => false },
-  })
+  const failures = new Failures()
+  const client = { failures, closed: AbortSignal.abort() }
+  const edges = { client, current: { info, fetchInfo: async () => info } } as unknown as Edges
+  const direct = new DirectConnections(
+    { edges, failures, iceServers: undefined, notDirect },
+    { all: new Map(), blocked: new Set(), isHeld: () => false, hasStreams: () => false },
+    { features: undefined },
+  )
 
   const answers: unknown[] = []
-  const signal = (payload: Uint8Array) =>
+  const sendSignal = (payload: Uint8Array) =>
     void answers.push(tryDecode(payload) ?? decodeProfile(payload))
-  const negotiation = direct.negotiate({ isVisible: true, signal } as ConnectableLink, true)
+  const negotiation = direct.negotiate({ isVisible: true, sendSignal } as ConnectableLink, true)
   negotiation.receiveSignal(encodeProfile({ nat: 'udp-blocked', site: 'theirs' }))
   negotiation.receiveSignal(
     encode({ kind: 'offer', connection: 1, round: 1, sdp: 'm=application' }),

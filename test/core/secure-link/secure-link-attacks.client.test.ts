@@ -155,12 +155,12 @@ describe('an attacker on a direct connection', () => {
     two.interceptor = (carried) => (carried.path === 'direct' ? [] : [carried])
 
     for (const text of ['~1', '~2', '~3', '~4']) {
-      two.a.send('direct', 'gossip', text)
+      two.a.send('direct', 'datagram', text)
       await two.settles()
     }
 
     const [one, , three, four] = two.carried.filter(
-      ({ channel }) => channel === 'gossip',
+      ({ channel }) => channel === 'datagram',
     ) as Packet[]
     for (const carried of [four, one, three, one, four]) {
       two.arrives(carried as Packet)

@@ -4,12 +4,14 @@
 import { afterEach, describe, expect, it, vi } from 'vitest'
 import type { Path } from '../../../client/core/base/path.ts'
 import {
-  OPENING_BYTES_MAX,
-  OPENING_OVERHEAD_BYTES,
+  DECRYPTING_BYTES_MAX,
+  DECRYPTING_OVERHEAD_BYTES,
 } from '../../../protocol/core/session/key-exchange/limits.ts'
 import { EpochKeys } from '../../../protocol/core/session/records/epoch.ts'
 import { OLD_EPOCH_MS } from '../../../protocol/core/session/records/receiver.ts'
+import { RecordLayer } from '../../../protocol/core/session/records/record-layer.ts'
 import { STEP_MS } from '../../../protocol/core/session/records/sender.ts'
+import { expectReleased } from '../../support/released.ts'
 import { type End, frame, meet, securePair } from './secure-link-pair.ts'
 
 const open: End[] = []
@@ -53,10 +55,22 @@ describe('link encryption', () => {
     await expect.poll(() => alice.failures).toEqual([error])
   })
 
+  it('reports a failure of the platform while decrypting, and continues', async () => {
+    const { alice, bob } = await connected()
+    alice.link.transmit('relay', 'control', [frame('before')])
+    await expect.poll(() => bob.frames).toEqual(['before'])
+
+    const error = new Error('out of order')
+    vi.spyOn(RecordLayer.prototype, 'open').mockRejectedValueOnce(error)
+    bob.link.receive(bob.path as Path, 'control', new Uint8Array(24))
+    await expect.poll(() => bob.failures).toEqual([error])
+    expectReleased(bob.link, ['#decryptingBytes'])
+  })
+
   it('limits the records that wait for decryption, and continues after a flood', async () => {
     const { alice, bob } = await connected()
     const rubbish = new Uint8Array(24)
-    const fit = Math.floor(OPENING_BYTES_MAX / (rubbish.length + OPENING_OVERHEAD_BYTES))
+    const fit = Math.floor(DECRYPTING_BYTES_MAX / (rubbish.length + DECRYPTING_OVERHEAD_BYTES))
     for (let i = 0; i < fit + 100; i++) {
       bob.link.receive(bob.path as Path, 'control', rubbish)
     }

@@ -103,7 +103,7 @@ function servers({
     },
   )
 
-  return new IceServers({ edges: { current, client: current.client } as Edges, custom: own })
+  return new IceServers({ edges: { current, client: current.client } as Edges, iceServers: own })
 }
 
 /** Subscribes to changes of the ICE servers, as a connection does, and counts the renewals. */

@@ -578,7 +578,7 @@ export class Schedule implements Stage {
     const { links } = this.#product.getClient(waypost) as WaypostClient
     const all = [...links.all.values()]
     const members = all.filter(({ isInAppRoom }) => isInAppRoom)
-    const unused = all.filter((link) => !link.isInRoom && !links.isHeld(link))
+    const unused = all.filter((link) => !link.hasRelay && !links.isHeld(link))
     const connections = openPeerConnections(page)
 
     if (members.length > peerCount) {

@@ -10,17 +10,10 @@ import { SIZES, type Suite } from '../../crypto/suite.ts'
 import { type Identity, isKeyOf } from '../../identity/keys.ts'
 import { type Binding, encodeBinding } from './channel-binding.ts'
 import { type Hello, makeHello, type SecretKey } from './hello.ts'
-import {
-  type BoxKeys,
-  boxKeys,
-  NAME,
-  SIGN_INITIATOR,
-  SIGN_RESPONDER,
-  wipe,
-  wipeRemainingKeys,
-  ZERO_NONCE,
-} from './key-schedule.ts'
+import { boxKeys, type HandshakeSecrets, wipeRemainingKeys, ZERO_NONCE } from './key-schedule.ts'
+import { INITIATOR_CONTEXT, PROTOCOL_NAME, RESPONDER_CONTEXT } from './labels.ts'
 import { type Auth, type M2, readAuth, readM2, writeAuth, writeM3 } from './layout.ts'
+import { wipe } from './secrets.ts'
 import { type Dropped, dropped, eraseSession, makeSession, type Session } from './session.ts'
 
 export interface InitiatorOptions {
@@ -46,7 +39,7 @@ type State =
 /** An M2 whose box has been decrypted, but whose signature has not been verified yet. */
 interface DecryptedM2 {
   readonly kind: 'decrypted'
-  readonly keys: BoxKeys
+  readonly keys: HandshakeSecrets
   readonly h2: Uint8Array
   readonly auth: Auth
 }
@@ -78,7 +71,7 @@ export class Initiator {
     ])
 
     // We do not await the hash, so that M1 can be sent sooner. If it fails, `receive` reports that.
-    const h1 = suite.hash.sha256(NAME, binding, m1)
+    const h1 = suite.hash.sha256(PROTOCOL_NAME, binding, m1)
     h1.catch(() => {})
 
     return new Initiator(suite, { identity, peer: peer.slice() }, m1, h1, secret)
@@ -188,19 +181,19 @@ export class Initiator {
   /** Verifies the responder's signature over the transcript. */
   #verify({ publicKey, signature }: Auth, h2: Uint8Array): Promise<boolean> {
     const signed = concat([h2, publicKey])
-    return this.#suite.signatures.verify(publicKey, SIGN_RESPONDER, signed, signature)
+    return this.#suite.signatures.verify(publicKey, RESPONDER_CONTEXT, signed, signature)
   }
 
   /** Signs the transcript, which by now includes the responder's box. */
   async #signTranscript(m2: M2, h2: Uint8Array): Promise<Proof> {
     const { key } = this.#options.identity
     const h3 = await this.#suite.hash.sha256(h2, m2.box)
-    const signature = await key.sign(SIGN_INITIATOR, concat([h3, key.publicKey]))
+    const signature = await key.sign(INITIATOR_CONTEXT, concat([h3, key.publicKey]))
     return { h3, signature }
   }
 
   /** Encrypts our proof as M3, and derives the session. */
-  async #createM3AndSession(keys: BoxKeys, { h3, signature }: Proof) {
+  async #createM3AndSession(keys: HandshakeSecrets, { h3, signature }: Proof) {
     const { hash, aead } = this.#suite
     const { identity, peer } = this.#options
 

@@ -1,89 +1,33 @@
-// Derives the keys of a handshake. `h1` to `h4` are the transcript hashes after each step. Each
-// secret is derived with its own label and with the hash of the transcript so far.
+// Derives the secrets of a handshake, in which each peer sends its proof of identity in an encrypted
+// *box*. Each secret is derived with its own label, and with the hash of the transcript so far:
+//
+//   h1  the protocol's name, the route between the peers, and the initiator's KEM public key
+//   h2  also the responder's KEM ciphertext    shared secret -> box keys and master secret
+//   h3  also the responder's box
+//   h4  also the initiator's box               master secret -> the link's secrets
 //
 // Throughout this folder, independent operations are started in parallel. WebCrypto runs each
 // operation on another thread, and on a page that has just loaded, switching threads takes longer
 // than the operation itself.
 
-import { concat, utf8 } from '../../base/bytes.ts'
-import { CONTEXTS } from '../../crypto/contexts.ts'
+import { concat } from '../../base/bytes.ts'
 import { type Hash, SIZES } from '../../crypto/suite.ts'
+import {
+  INITIATOR_BOX_LABEL,
+  INITIATOR_TRAFFIC_LABEL,
+  LINK_ID_LABEL,
+  MASTER_LABEL,
+  PATH_SECRET_LABEL,
+  RESPONDER_BOX_LABEL,
+  RESPONDER_TRAFFIC_LABEL,
+  ROOT_LABEL,
+} from './labels.ts'
 import { LINK_ID_BYTES } from './layout.ts'
-
-// Labels for domain separation. Each has a single use and is followed by fixed-length data, so no
-// two uses can collide.
-
-/**
- * This label begins every transcript, so that a different cipher suite or handshake produces a
- * different transcript.
- */
-export const NAME = utf8('waypost/1 link: X-Wing, ML-DSA-65, ChaCha20-Poly1305, SHA-256')
-
-/**
- * Each role signs in its own ML-DSA context, so that a signature cannot be reflected to its sender.
- */
-export const SIGN_RESPONDER = CONTEXTS.handshakeResponder
-export const SIGN_INITIATOR = CONTEXTS.handshakeInitiator
-
-/**
- * Labels for the three values that are derived from the shared secret. One is the master secret.
- * The other two are the keys that encrypt each peer's proof of identity (its "box").
- */
-const BOX_RESPONDER = utf8('waypost/1 box responder')
-const BOX_INITIATOR = utf8('waypost/1 box initiator')
-const MASTER = utf8('waypost/1 master')
-/**
- * Labels for deriving the traffic secrets and the link's long-lived secrets from the master secret.
- */
-export const TRAFFIC_INITIATOR = utf8('waypost/1 traffic initiator')
-export const TRAFFIC_RESPONDER = utf8('waypost/1 traffic responder')
-export const ROOT = utf8('waypost/1 root')
-const PATHS = utf8('waypost/1 paths')
-const LINK_ID = utf8('waypost/1 link id')
-/**
- * These labels are combined with the path secret and the role, so that a message cannot be
- * reflected to its sender.
- */
-export const PATH_JOIN = utf8('waypost/1 path join')
-export const PATH_ACCEPT = utf8('waypost/1 path accept')
-
-/**
- * Labels for the values that are derived from an epoch's secret: the next epoch's secret, and each
- * channel's key and IV.
- */
-export const RECORD_STEP = utf8('waypost/1 record step')
-export const RECORD_KEY = utf8('waypost/1 record key')
-export const RECORD_IV = utf8('waypost/1 record iv')
-/** The start of the transcript of a key update. */
-export const REKEY = utf8('waypost/1 rekey')
+import { wipe } from './secrets.ts'
 
 const NO_SALT = new Uint8Array(SIZES.hash)
 /** Each of the handshake's keys encrypts only one message, so the nonce can be zero. */
 export const ZERO_NONCE = new Uint8Array(SIZES.nonce)
-
-/**
- * Overwrites secrets with zeros. This cannot erase any copies that the JavaScript engine has made.
- */
-export function wipe(...secrets: readonly (Uint8Array | undefined)[]): void {
-  for (const secret of secrets) {
-    secret?.fill(0)
-  }
-}
-
-/**
- * Returns a copy of the secret and erases the original. It throws if the secret has already been
- * erased. Using a secret twice would repeat nonces, and using an erased secret would derive keys
- * from zeros.
- */
-export function takeSecret(secret: Uint8Array): Uint8Array {
-  if (secret.every((byte) => byte === 0)) {
-    throw new TypeError('this secret has already been taken or erased')
-  }
-
-  const copy = secret.slice()
-  wipe(secret)
-  return copy
-}
 
 /** HKDF-Expand, with the label followed by the context as its `info`. */
 export function expand(
@@ -96,14 +40,18 @@ export function expand(
   return hash.expand(secret, concat([label, context]), length)
 }
 
-export interface BoxKeys {
+export interface HandshakeSecrets {
+  /** The keys that encrypt the responder's box and the initiator's. */
   readonly responder: Uint8Array
   readonly initiator: Uint8Array
   readonly master: Uint8Array
 }
 
-/** Erases what is left of the keys once the responder's box has been encrypted or decrypted. */
-export function wipeRemainingKeys({ initiator, master }: BoxKeys): void {
+/**
+ * Erases the secrets of a handshake that is abandoned halfway. Both sides erase `responder` as soon
+ * as they have used it, so only the other two are left.
+ */
+export function wipeRemainingKeys({ initiator, master }: HandshakeSecrets): void {
   wipe(initiator, master)
 }
 
@@ -112,12 +60,12 @@ export async function boxKeys(
   hash: Hash,
   sharedSecret: Uint8Array,
   h2: Uint8Array,
-): Promise<BoxKeys> {
+): Promise<HandshakeSecrets> {
   const prk = await hash.extract(NO_SALT, sharedSecret)
   const [responder, initiator, master] = await Promise.all([
-    expand(hash, prk, BOX_RESPONDER, h2),
-    expand(hash, prk, BOX_INITIATOR, h2),
-    expand(hash, prk, MASTER, h2),
+    expand(hash, prk, RESPONDER_BOX_LABEL, h2),
+    expand(hash, prk, INITIATOR_BOX_LABEL, h2),
+    expand(hash, prk, MASTER_LABEL, h2),
   ])
   wipe(prk)
 
@@ -142,11 +90,11 @@ export async function linkSecrets(
   h4: Uint8Array,
 ): Promise<LinkSecrets> {
   const [initiator, responder, root, paths, id] = await Promise.all([
-    expand(hash, master, TRAFFIC_INITIATOR, h4),
-    expand(hash, master, TRAFFIC_RESPONDER, h4),
-    expand(hash, master, ROOT, h4),
-    expand(hash, master, PATHS, h4),
-    expand(hash, master, LINK_ID, h4, LINK_ID_BYTES),
+    expand(hash, master, INITIATOR_TRAFFIC_LABEL, h4),
+    expand(hash, master, RESPONDER_TRAFFIC_LABEL, h4),
+    expand(hash, master, ROOT_LABEL, h4),
+    expand(hash, master, PATH_SECRET_LABEL, h4),
+    expand(hash, master, LINK_ID_LABEL, h4, LINK_ID_BYTES),
   ])
 
   return { initiator, responder, root, paths, id }

@@ -1,49 +1,50 @@
-// Adds a path to a link without another handshake. Each peer uses the link's path secret to compute
-// a MAC over the new channel's binding, and sends that MAC. The initiator assigns even path numbers
-// and the responder odd ones. No number is used twice, so records on different paths never share a
-// key.
+// Lets the link between two peers use another route without a new handshake. A route is a room or a
+// data channel, and its *binding* is the description of it that both peers see.
 //
-// A *link* is the connection between two peers, and a *path* is one route that it can use, such as
-// a room or a data channel. A *binding* identifies that route (channel-binding.ts). The request is
-// called a *join*, and its answer an *accept*.
+// One peer sends a *join*, and the other answers with an *accept*. Both messages carry a MAC over
+// the binding, made with a secret from the handshake. Each join gives the route a new path number,
+// from which its keys are derived. The initiator assigns even numbers and the responder odd ones,
+// so no number, and therefore no key, is used twice.
 
 import { concat, equalBytes, Reader } from '../../base/bytes.ts'
 import { equalMacs } from '../../crypto/equal-macs.ts'
 import type { Suite } from '../../crypto/suite.ts'
 import { type Binding, encodeBinding } from './channel-binding.ts'
 import { encodeHeader, RANDOM_BYTES } from './header.ts'
-import { expand, PATH_ACCEPT, PATH_JOIN, takeSecret, wipe } from './key-schedule.ts'
+import { expand } from './key-schedule.ts'
+import { ACCEPT_LABEL, JOIN_LABEL } from './labels.ts'
 import { HEADER_BYTES, isMessage, LINK_ID_BYTES, PREFIX_BYTES } from './layout.ts'
+import { takeSecret, wipe } from './secrets.ts'
 import { type Dropped, dropped, otherRole, type Role, type Session } from './session.ts'
 
 /** The number of the path on which the handshake ran. */
 export const FIRST_PATH = 0
 const PATH_MAX = 0xffff
 /**
- * Maximum number of channels for which we remember the last join. To prevent replays, a join on a
- * channel that we do not remember must use a higher path number than all the joins that we have
+ * Maximum number of routes for which we remember the last join. To prevent replays, a join on a
+ * route that we do not remember must use a higher path number than all the joins that we have
  * forgotten.
  */
-const CHANNELS_MAX = 8
+const ROUTES_MAX = 8
 
 /** Each role's number in the derivation of MAC keys. It is also the parity of its path numbers. */
 const ROLE_NUMBER = { initiator: 0, responder: 1 } as const
 
 /** The parts of a session that are needed to join a path. */
-export type Joinable = Pick<Session, 'role' | 'id' | 'paths'>
+export type SessionToExtend = Pick<Session, 'role' | 'id' | 'paths'>
 
 export type PathJoinResult =
-  /** `again` is true if the peer repeated its join because our answer was lost. */
+  /** `accept` is the message to send back. `isRepeat` is true if the peer repeated its join because our answer was lost. */
   | {
       readonly kind: 'accepted'
       readonly accept: Uint8Array
       readonly path: number
-      readonly again: boolean
+      readonly isRepeat: boolean
     }
   | Dropped
 
 /** A join that is waiting for the peer's response. */
-export interface Join {
+export interface PendingJoin {
   readonly path: number
   /** The host sends this message, and repeats it until an answer arrives. */
   readonly message: Uint8Array
@@ -51,15 +52,16 @@ export interface Join {
   receive(bytes: Uint8Array): Promise<{ readonly kind: 'joined'; readonly path: number } | Dropped>
 }
 
+// In these two, `binding` is the route's binding in its encoded form.
+
 interface SentJoin {
   readonly path: number
-  readonly channel: Uint8Array
+  readonly binding: Uint8Array
   readonly message: Uint8Array
 }
 
 interface AcceptedJoin {
-  /** The encoded binding of the channel on which the join arrived. */
-  readonly channel: Uint8Array
+  readonly binding: Uint8Array
   readonly path: number
   /** The peer's message, and our answer, which we repeat if the same join arrives again. */
   readonly join: Uint8Array
@@ -74,36 +76,36 @@ export class PathJoiner {
   #pathSecret: Uint8Array | undefined
   #nextPath: number
   /**
-   * The last accepted join of each channel. They are tracked separately, because simultaneous joins
-   * on different channels may arrive in any order.
+   * The last accepted join of each route. They are tracked separately, because simultaneous joins
+   * on different routes may arrive in any order.
    */
   #acceptedJoins: readonly AcceptedJoin[] = []
-  /** Path numbers up to this one are rejected on channels that are not in `#acceptedJoins`. */
+  /** Path numbers up to this one are rejected on routes that are not in `#acceptedJoins`. */
   #highestForgottenPath = FIRST_PATH
 
   /** Takes ownership of the session's path secret. */
-  constructor(suite: Suite, session: Joinable) {
+  constructor(suite: Suite, { role, id, paths: pathSecret }: SessionToExtend) {
     this.#suite = suite
-    this.#role = session.role
-    this.#linkId = session.id.slice()
-    this.#pathSecret = takeSecret(session.paths)
-    this.#nextPath = FIRST_PATH + (session.role === 'initiator' ? 2 : 1)
+    this.#role = role
+    this.#linkId = id.slice()
+    this.#pathSecret = takeSecret(pathSecret)
+    this.#nextPath = FIRST_PATH + (role === 'initiator' ? 2 : 1)
   }
 
   /**
    * Creates our join for a new path. Returns undefined if the link is closed, or has used all its
    * path numbers.
    */
-  async start(binding: Binding): Promise<Join | undefined> {
+  async start(route: Binding): Promise<PendingJoin | undefined> {
     const path = this.#nextPath
     if (path > PATH_MAX) {
       return undefined
     }
     this.#nextPath += 2
 
-    const channel = await encodeBinding(this.#suite.hash, binding)
-    const prefix = writeJoinPrefix('join', path, this.#linkId, this.#suite.random(RANDOM_BYTES))
-    const mac = await this.#computeMac(PATH_JOIN, this.#role, channel, prefix)
+    const binding = await encodeBinding(this.#suite.hash, route)
+    const prefix = writePathPrefix('join', path, this.#linkId, this.#suite.random(RANDOM_BYTES))
+    const mac = await this.#computeMac(JOIN_LABEL, this.#role, binding, prefix)
     if (mac === undefined) {
       return undefined
     }
@@ -112,12 +114,13 @@ export class PathJoiner {
     return {
       path,
       message,
-      receive: (bytes) => this.#verifyAccept(bytes, { path, channel, message }),
+      receive: (bytes) => this.#verifyAccept(bytes, { path, binding, message }),
     }
   }
 
-  async #verifyAccept(bytes: Uint8Array, { path, channel, message }: SentJoin) {
-    const accept = readJoining('accept', bytes.slice())
+  async #verifyAccept(bytes: Uint8Array, { path, binding, message }: SentJoin) {
+    // The copy stays intact if the caller reuses its buffer while we await.
+    const accept = readPathMessage('accept', bytes.slice())
     if (accept === undefined) {
       return dropped('malformed')
     }
@@ -127,9 +130,9 @@ export class PathJoiner {
     }
 
     const expectedMac = await this.#computeMac(
-      PATH_ACCEPT,
+      ACCEPT_LABEL,
       this.#role,
-      channel,
+      binding,
       message,
       accept.prefix,
     )
@@ -141,9 +144,9 @@ export class PathJoiner {
   }
 
   /** Handles a join from the peer. Invalid input results in a drop, never in a rejection. */
-  async receive(bytes: Uint8Array, binding: Binding): Promise<PathJoinResult> {
-    const received = bytes.slice()
-    const join = readJoining('join', received)
+  async receive(bytes: Uint8Array, route: Binding): Promise<PathJoinResult> {
+    const received = bytes.slice() // We keep it, and the caller may reuse its buffer.
+    const join = readPathMessage('join', received)
     if (join === undefined) {
       return dropped('malformed')
     }
@@ -156,33 +159,33 @@ export class PathJoiner {
       return dropped('unexpected')
     }
 
-    const channel = await encodeBinding(this.#suite.hash, binding)
-    const expectedMac = await this.#computeMac(PATH_JOIN, joinerRole, channel, join.prefix)
+    const binding = await encodeBinding(this.#suite.hash, route)
+    const expectedMac = await this.#computeMac(JOIN_LABEL, joinerRole, binding, join.prefix)
     if (expectedMac === undefined || !equalMacs(expectedMac, join.mac)) {
       return dropped('mac')
     }
 
     // The peer repeats its join if our answer was lost.
-    const previous = this.#lastJoinOn(channel)
+    const previous = this.#lastJoinOn(binding)
     if (previous !== undefined && equalBytes(received, previous.join)) {
-      return { kind: 'accepted', accept: previous.accept, path: previous.path, again: true }
+      return { kind: 'accepted', accept: previous.accept, path: previous.path, isRepeat: true }
     }
 
-    const prefix = writeJoinPrefix('accept', path, this.#linkId, this.#suite.random(RANDOM_BYTES))
-    const acceptMac = await this.#computeMac(PATH_ACCEPT, joinerRole, channel, received, prefix)
+    const prefix = writePathPrefix('accept', path, this.#linkId, this.#suite.random(RANDOM_BYTES))
+    const acceptMac = await this.#computeMac(ACCEPT_LABEL, joinerRole, binding, received, prefix)
     if (acceptMac === undefined) {
       return dropped('unexpected')
     }
 
     // This is checked after the last `await`, so that two concurrent joins cannot both get the same
     // path number.
-    if (this.#isReplayed(path, channel)) {
+    if (this.#isReplayed(path, binding)) {
       return dropped('replayed')
     }
 
     const accept = concat([prefix, acceptMac])
-    this.#remember({ channel, path, join: received, accept })
-    return { kind: 'accepted', accept, path, again: false }
+    this.#remember({ binding, path, join: received, accept })
+    return { kind: 'accepted', accept, path, isRepeat: false }
   }
 
   close(): void {
@@ -190,27 +193,27 @@ export class PathJoiner {
     this.#pathSecret = undefined
   }
 
-  #lastJoinOn(channel: Uint8Array): AcceptedJoin | undefined {
-    return this.#acceptedJoins.find((join) => equalBytes(join.channel, channel))
+  #lastJoinOn(binding: Uint8Array): AcceptedJoin | undefined {
+    return this.#acceptedJoins.find((join) => equalBytes(join.binding, binding))
   }
 
-  /** A path number must be higher than the last one on its channel, and unused on all others. */
-  #isReplayed(path: number, channel: Uint8Array): boolean {
-    const lastPath = this.#lastJoinOn(channel)?.path ?? this.#highestForgottenPath
+  /** A path number must be higher than the last one on its route, and unused on all others. */
+  #isReplayed(path: number, binding: Uint8Array): boolean {
+    const lastPath = this.#lastJoinOn(binding)?.path ?? this.#highestForgottenPath
     return path <= lastPath || this.#acceptedJoins.some((join) => join.path === path)
   }
 
-  /** Replaces the channel's last join, and forgets the oldest channels if there are too many. */
+  /** Replaces the route's last join, and forgets the oldest routes if there are too many. */
   #remember(latest: AcceptedJoin): void {
-    const onOtherChannels = this.#acceptedJoins.filter(
-      (join) => !equalBytes(join.channel, latest.channel),
+    const onOtherRoutes = this.#acceptedJoins.filter(
+      (join) => !equalBytes(join.binding, latest.binding),
     )
-    const joins = [...onOtherChannels, latest]
+    const joins = [...onOtherRoutes, latest]
 
-    for (const forgotten of joins.slice(0, -CHANNELS_MAX)) {
+    for (const forgotten of joins.slice(0, -ROUTES_MAX)) {
       this.#highestForgottenPath = Math.max(this.#highestForgottenPath, forgotten.path)
     }
-    this.#acceptedJoins = joins.slice(-CHANNELS_MAX)
+    this.#acceptedJoins = joins.slice(-ROUTES_MAX)
   }
 
   /** Returns undefined after `close()`, because anyone can compute a MAC with an erased key. */
@@ -230,7 +233,7 @@ export class PathJoiner {
 }
 
 /** A join or an accept. The two have the same layout. */
-interface JoinMessage {
+interface PathMessage {
   readonly path: number
   readonly link: Uint8Array
   /** Everything before the MAC. */
@@ -239,7 +242,7 @@ interface JoinMessage {
 }
 
 /** Returns the part of a join or an accept that precedes its MAC. */
-export function writeJoinPrefix(
+export function writePathPrefix(
   type: 'join' | 'accept',
   path: number,
   link: Uint8Array,
@@ -248,7 +251,10 @@ export function writeJoinPrefix(
   return concat([encodeHeader(type), Uint8Array.of(path >>> 8, path), link, random])
 }
 
-export function readJoining(type: 'join' | 'accept', bytes: Uint8Array): JoinMessage | undefined {
+export function readPathMessage(
+  type: 'join' | 'accept',
+  bytes: Uint8Array,
+): PathMessage | undefined {
   if (!isMessage(type, bytes)) {
     return undefined
   }

@@ -10,17 +10,10 @@ import type { Suite } from '../../crypto/suite.ts'
 import { derivePeerId, type Identity } from '../../identity/keys.ts'
 import { type Binding, encodeBinding } from './channel-binding.ts'
 import { RANDOM_BYTES } from './header.ts'
-import {
-  type BoxKeys,
-  boxKeys,
-  NAME,
-  SIGN_INITIATOR,
-  SIGN_RESPONDER,
-  wipe,
-  wipeRemainingKeys,
-  ZERO_NONCE,
-} from './key-schedule.ts'
+import { boxKeys, type HandshakeSecrets, wipeRemainingKeys, ZERO_NONCE } from './key-schedule.ts'
+import { INITIATOR_CONTEXT, PROTOCOL_NAME, RESPONDER_CONTEXT } from './labels.ts'
 import { readAuth, readM1, readM3, writeAuth, writeM2Prefix } from './layout.ts'
+import { wipe } from './secrets.ts'
 import { type Dropped, dropped, makeSession, type Session } from './session.ts'
 
 export interface ResponderOptions {
@@ -42,7 +35,7 @@ interface Answered {
   readonly m1: Uint8Array
   readonly m2: Uint8Array
   readonly h3: Uint8Array
-  readonly keys: BoxKeys
+  readonly keys: HandshakeSecrets
 }
 
 type State = { readonly kind: 'listening' } | Answered | { readonly kind: 'closed' }
@@ -103,7 +96,7 @@ export class Responder {
     // Agree on a shared secret, using the initiator's ephemeral key.
     const [encapsulated, h1] = await Promise.all([
       kem.encapsulate(publicKey),
-      hash.sha256(NAME, this.#binding, received),
+      hash.sha256(PROTOCOL_NAME, this.#binding, received),
     ])
     if (encapsulated === undefined) {
       return dropped('not-a-key')
@@ -138,7 +131,7 @@ export class Responder {
   /** Returns the content of our box: our public key, and our signature over the transcript. */
   async #createBoxContent(h2: Uint8Array): Promise<Uint8Array> {
     const { key } = this.#options.identity
-    const signature = await key.sign(SIGN_RESPONDER, concat([h2, key.publicKey]))
+    const signature = await key.sign(RESPONDER_CONTEXT, concat([h2, key.publicKey]))
     return writeAuth({ publicKey: key.publicKey, signature })
   }
 
@@ -162,7 +155,7 @@ export class Responder {
     const peer = await derivePeerId(hash, auth.publicKey)
     const signed = concat([h3, auth.publicKey])
     const [isSigned, h4] = await Promise.all([
-      signatures.verify(auth.publicKey, SIGN_INITIATOR, signed, auth.signature),
+      signatures.verify(auth.publicKey, INITIATOR_CONTEXT, signed, auth.signature),
       hash.sha256(h3, box),
     ])
     if (!isSigned) {

@@ -4,7 +4,8 @@
 
 import type { DropReason } from '../../base/drops.ts'
 import type { Hash } from '../../crypto/suite.ts'
-import { linkSecrets, wipe } from './key-schedule.ts'
+import { linkSecrets } from './key-schedule.ts'
+import { wipe } from './secrets.ts'
 
 export interface Dropped {
   readonly kind: 'drop'

@@ -37,7 +37,7 @@ export class HandshakeLoad {
   }
 
   /** Records that one of our handshakes has advanced by a step. Retransmissions do not count. */
-  onStep(nowMs: number): void {
+  recordProgress(nowMs: number): void {
     const stepEndsAtMs = Math.max(this.#busyUntilMs, nowMs) + STEP_MS
     this.#busyUntilMs = Math.min(stepEndsAtMs, nowMs + BUSY_MAX_MS)
   }
@@ -53,7 +53,7 @@ export class HandshakeLoad {
   }
 
   /** True if a message, or the answer to it, is probably queued behind our own handshakes. */
-  isQueuedHere(sentAtMs: number, nowMs: number): boolean {
+  isBehindOurOwn(sentAtMs: number, nowMs: number): boolean {
     return nowMs < this.#busyUntilMs && this.mayBeQueued(sentAtMs, nowMs)
   }
 }

@@ -1,25 +1,16 @@
 // Runs the handshakes between two peers: it resends their messages, and resolves the case in which
-// both peers start one at once (README.md). machine.ts decides when a handshake is needed.
+// both peers start one at once. machine.ts decides when a handshake is needed.
 //
 // A handshake has three messages, M1, M2 and M3. One that we start is a *dial*, and one that the
-// peer starts is an *answer*. The host does the cryptography of each in a *task*. In a large room,
-// handshakes queue behind each other, so the timeouts first ask the room's `HandshakeLoad` whether
-// a delay is to be expected.
-//
-// A *path* is a direct connection, or the relay of a room that both peers are in. A handshake
-// always runs on a relay. `PathKeys` tracks the paths, sends our messages with backoff, and feeds
-// the peer's messages to their tasks.
+// peer starts is an *answer*. It runs on a *path* through a room that both peers are in. In a large
+// room, handshakes queue behind each other, so the timeouts first ask the path's `load` whether a
+// message may merely be delayed.
 
 import { equalBytes } from '../../base/bytes.ts'
 import { hasPassed } from '../../base/deadlines.ts'
 import type { Role } from '../handshake/session.ts'
-import {
-  HANDSHAKE_RESEND_MS,
-  isResendDue,
-  type PathKeys,
-  type PathKeysOwner,
-  type ResendingTask,
-} from './path-keys.ts'
+import type { PathState, PathTable } from './path-table.ts'
+import type { BeginTask, Task } from './task.ts'
 import type { TaskResult } from './types.ts'
 
 /**
@@ -41,226 +32,182 @@ const DIAL_TRIES = 3
 /** We abandon the peer's handshake once this many copies of our M2 have gone unanswered. */
 const ANSWER_TRIES = 3
 
-export interface Handshake extends ResendingTask {
-  readonly path: number
-}
-
-/** A handshake that the peer started. */
-interface Answer extends Handshake {
+interface Answer {
+  readonly task: Task
   /** The peer's first message, by which we recognize a repetition. */
   readonly m1: Uint8Array
 }
 
-/**
- * The dial that produced the session. We keep it so that we can resend M3, until we know that the
- * peer has received it.
- */
+/** A dial that has succeeded on our side. We keep it until we know that the peer has our M3. */
 interface UnconfirmedDial {
-  readonly task: number
-  readonly path: number
-  readonly m3: Uint8Array | undefined
-  /** When we resend M3 unasked. It is set only in a large room. */
-  dueAtMs: number | undefined
+  /** Its `dueAtMs` is when we repeat M3 unasked, which we do only in a large room. */
+  readonly task: Task
+  readonly m3: Uint8Array
+  readonly establishedAtMs: number
 }
 
-export interface HandshakesOwner extends PathKeysOwner {
-  /** The handshake has produced a session, whose id is the handshake's task. */
-  onSession(handshake: Handshake, role: Role, nowMs: number): void
-  /** Says whether to dial again if no other handshake succeeds. */
-  setNeedsKeys(needsKeys: boolean): void
+export interface HandshakesOwner {
+  readonly beginTask: BeginTask
+  /** The handshake has produced a session, which has the id of its task. */
+  onSession(task: Task, role: Role, nowMs: number): void
+  /** The platform's cryptography has failed, so dialling again at once would not help. */
+  onDialFailed(): void
 }
 
 export class Handshakes {
   /** True on the side whose handshake continues when both peers dial at once. */
   readonly #winsTies: boolean
-  readonly #paths: PathKeys
+  readonly #paths: PathTable
   readonly #owner: HandshakesOwner
-  #dial: Handshake | undefined
+  #dial: Task | undefined
   #unconfirmedDial: UnconfirmedDial | undefined
-  /**
-   * The peer's handshakes, by path. A peer that joins several rooms sends an M1 with each join, but
-   * continues only one of them.
-   */
-  readonly #answers = new Map<number, Answer>()
+  /** A peer that enters several rooms sends an M1 in each, but continues only one of them. */
+  readonly #answers = new Map<PathState, Answer>()
 
-  constructor(winsTies: boolean, paths: PathKeys, owner: HandshakesOwner) {
+  constructor(winsTies: boolean, paths: PathTable, owner: HandshakesOwner) {
     this.#winsTies = winsTies
     this.#paths = paths
     this.#owner = owner
   }
 
-  get isDialing(): boolean {
-    return this.#dial !== undefined
-  }
-
-  get isAnswering(): boolean {
-    return this.#answers.size > 0
-  }
-
-  isAnsweringOn(path: number): boolean {
-    return this.#answers.has(path)
+  get isRunning(): boolean {
+    return this.#dial !== undefined || this.#answers.size > 0
   }
 
   /** False from sending M3 until we know that the peer has received it. */
-  get isLastDialConfirmed(): boolean {
+  get isConfirmed(): boolean {
     return this.#unconfirmedDial === undefined
   }
 
-  resendTimes(): (number | undefined)[] {
-    return this.#all().map((handshake) => handshake?.dueAtMs)
+  get tasks(): Task[] {
+    const answers = [...this.#answers.values()].map(({ task }) => task)
+    const tasks = [this.#dial, this.#unconfirmedDial?.task, ...answers]
+    return tasks.filter((task) => task !== undefined)
   }
 
-  owns(task: number): boolean {
-    return this.#all().some((handshake) => handshake?.task === task)
-  }
-
-  #all(): (Handshake | UnconfirmedDial | undefined)[] {
-    return [this.#dial, this.#unconfirmedDial, ...this.#answers.values()]
-  }
-
-  beginDial(path: number): void {
-    const task = this.#owner.newTask()
-    this.#dial = { task, path, tries: 0 }
-    this.#owner.emit({ kind: 'begin', task, as: 'dial', path })
-  }
-
-  /** The peer has used the session that this task established, so it has received our M3. */
-  confirm(task: number): void {
-    if (this.#unconfirmedDial?.task === task) {
-      this.#endUnconfirmedDial()
+  /** Starts a handshake on this path, unless we should wait for one that is running. */
+  dial(path: PathState): void {
+    // The peer may never continue the M1 that it sent as it entered a room. If both sides waited
+    // for such a handshake, neither would dial. So the winner of ties waits only on this very path.
+    const waitsForPeer = this.#winsTies ? this.#answers.has(path) : this.#answers.size > 0
+    if (!waitsForPeer) {
+      this.#dial ??= this.#owner.beginTask({ kind: 'dial' }, path)
     }
   }
 
-  onPathDown(pathId: number): void {
-    if (this.#dial?.path === pathId) {
-      this.endDial()
-      this.#owner.setNeedsKeys(true)
-    }
-
-    this.#endAnswer(pathId)
-    if (this.#unconfirmedDial?.path === pathId) {
-      this.#endUnconfirmedDial()
+  /** The peer has used this session, so it has received our M3. */
+  confirm(sessionId: number): void {
+    if (this.#unconfirmedDial?.task.id === sessionId) {
+      this.end(this.#unconfirmedDial.task)
     }
   }
 
   // ---- messages from the peer -------------------------------------------------------------------
 
   /** Answers a handshake that the peer has started, unless our own takes precedence. */
-  onM1(path: number, m1: Uint8Array): void {
+  onM1(path: PathState, m1: Uint8Array): void {
     // The peer repeats M1 if our M2 was lost. The task then sends the same M2 again.
     const existing = this.#answers.get(path)
     if (existing !== undefined && equalBytes(existing.m1, m1)) {
-      return this.#paths.feed(existing, m1)
+      return existing.task.receive(m1)
     }
 
-    if (this.#dial !== undefined) {
-      // Both sides dialled. The tie-break winner's handshake continues, unless its messages do not
-      // seem to reach the other side.
-      if (this.#winsTies && this.#dial.tries <= CROSSED_DIAL_TRIES) {
-        return
-      }
-
-      // The winner never abandons its own handshake. The loser abandons its own as soon as the
-      // winner's M1 arrives on the same path.
-      if (!this.#winsTies && this.#dial.path === path) {
-        this.endDial()
-      }
-
-      // We will dial again if the peer's handshake fails.
-      this.#owner.setNeedsKeys(true)
+    // If both sides have dialled, the winner ignores the loser's M1, and the loser abandons its own
+    // dial. Both handshakes run if the winner's M1 seems to be lost, or if they took different paths.
+    const dial = this.#dial
+    if (dial !== undefined && this.#winsTies && dial.tries <= CROSSED_DIAL_TRIES) {
+      return
     }
 
-    this.#endAnswer(path)
+    if (dial?.path === path && !this.#winsTies) {
+      this.end(dial)
+    }
 
-    const answer = { task: this.#owner.newTask(), path, m1, tries: 0 }
-    this.#answers.set(path, answer)
-    this.#owner.emit({ kind: 'begin', task: answer.task, as: 'answer', path })
-    this.#paths.feed(answer, m1)
+    this.end(existing?.task)
+
+    const task = this.#owner.beginTask({ kind: 'answer' }, path)
+    this.#answers.set(path, { task, m1 })
+    task.receive(m1)
   }
 
-  onM2(path: number, m2: Uint8Array): void {
-    const dialOnPath = [this.#dial, this.#unconfirmedDial].find((dial) => dial?.path === path)
-    this.#paths.feed(dialOnPath, m2)
-  }
+  /** Returns the task that handles this message on this path, if there is one. */
+  findRecipient(path: PathState, type: 'm2' | 'm3'): Task | undefined {
+    if (type === 'm3') {
+      return this.#answers.get(path)?.task
+    }
 
-  onM3(path: number, m3: Uint8Array): void {
-    this.#paths.feed(this.#answers.get(path), m3)
+    return [this.#dial, this.#unconfirmedDial?.task].find((task) => task?.path === path)
   }
 
   // ---- results of tasks -------------------------------------------------------------------------
 
-  onResult(task: number, result: TaskResult, nowMs: number): void {
-    if (task === this.#dial?.task) {
-      return this.#onDialResult(this.#dial, result, nowMs)
-    }
-
-    for (const answer of this.#answers.values()) {
-      if (task === answer.task) {
-        return this.#onAnswerResult(answer, result, nowMs)
-      }
-    }
-
-    // The peer has repeated M2, so our M3 was lost.
-    if (task === this.#unconfirmedDial?.task && result.kind === 'repeat') {
-      this.#transmit(this.#unconfirmedDial.path, result.bytes)
+  /** Handles the result of one of `tasks`. */
+  onResult(task: Task, result: TaskResult, nowMs: number): void {
+    if (result.kind === 'resendReply') {
+      task.transmit(result.reply)
+    } else if (task === this.#dial) {
+      this.#onDialResult(task, result, nowMs)
+    } else if (task !== this.#unconfirmedDial?.task) {
+      this.#onAnswerResult(task, result, nowMs)
     }
   }
 
-  #onDialResult(dial: Handshake, result: TaskResult, nowMs: number): void {
+  #onDialResult(dial: Task, result: TaskResult, nowMs: number): void {
     switch (result.kind) {
       case 'send':
-        return this.#paths.send(dial, dial.path, result.bytes, nowMs, result.isSent)
+        return result.wasSentAsHello
+          ? dial.markSent(result.bytes, nowMs)
+          : dial.send(result.bytes, nowMs)
 
       case 'established':
-        this.#completeDial(dial, result.reply)
+        // The initiator always has a reply.
+        this.#completeDial(dial, result.reply as Uint8Array, nowMs)
         return this.#owner.onSession(dial, result.role, nowMs)
 
-      case 'impossible':
-        this.endDial()
-        this.#owner.setNeedsKeys(false)
-        return
+      case 'failed':
+        this.end(dial)
+        return this.#owner.onDialFailed()
     }
   }
 
-  /** Sends M3, and keeps the dial until a record from the peer shows that M3 has arrived. */
-  #completeDial({ task, path }: Handshake, m3: Uint8Array | undefined): void {
-    if (m3 !== undefined) {
-      this.#transmit(path, m3)
-    }
+  /** Sends M3, and keeps the task, because the peer repeats its M2 if M3 is lost. */
+  #completeDial(task: Task, m3: Uint8Array, nowMs: number): void {
+    task.transmit(m3)
 
-    // If both handshakes finish at once, both peers must end up with the same keys. The winner
-    // therefore ends the peer's handshakes, while the loser keeps answering.
+    // If both handshakes finish at once, both peers must end up with the winner's keys. So the winner
+    // drops the peer's handshakes. The loser keeps answering, and so ends up with them too.
     if (this.#winsTies) {
       this.#endAllAnswers()
     }
 
-    // The task lives on, because the peer may repeat its M2.
     this.#dial = undefined
-    this.#endUnconfirmedDial()
-    this.#unconfirmedDial = { task, path, m3, dueAtMs: undefined }
+    this.end(this.#unconfirmedDial?.task)
+    this.#unconfirmedDial = { task, m3, establishedAtMs: nowMs }
+
+    // If the room is large enough to delay a message for this long, the peer will not ask for M3.
+    const repeatAtMs = nowMs + M3_REPEAT_MS
+    task.dueAtMs = task.path.load?.mayBeQueued(nowMs, repeatAtMs) ? repeatAtMs : undefined
   }
 
-  #onAnswerResult(answer: Answer, result: TaskResult, nowMs: number): void {
+  #onAnswerResult(task: Task, result: TaskResult, nowMs: number): void {
     switch (result.kind) {
       case 'send':
-        return this.#paths.send(answer, answer.path, result.bytes, nowMs)
-
-      case 'repeat':
-        return this.#transmit(answer.path, result.bytes)
+        return task.send(result.bytes, nowMs)
 
       case 'established':
         this.#endAllAnswers()
-        return this.#owner.onSession(answer, result.role, nowMs)
+        this.end(this.#dial)
+        return this.#owner.onSession(task, result.role, nowMs)
 
-      case 'impossible':
-        return this.#endAnswer(answer.path)
+      case 'failed':
+        return this.end(task)
 
       case 'drop': {
         // Once we have sent M2, a forged message must not end the handshake, because the real M3
         // may still arrive.
-        const hasSentM2 = answer.message !== undefined
+        const hasSentM2 = task.tries > 0
         if (!hasSentM2) {
-          this.#endAnswer(answer.path)
+          this.end(task)
         }
       }
     }
@@ -268,115 +215,85 @@ export class Handshakes {
 
   // ---- timeouts ---------------------------------------------------------------------------------
 
-  /**
-   * Called when a task has established a session. Usually the responder asks for a lost M3 by
-   * repeating M2. In a large room it waits much longer, so we schedule a repetition ourselves.
-   */
-  scheduleM3Repeat(task: number, nowMs: number): void {
-    const dial = this.#unconfirmedDial
-    const repeatAtMs = nowMs + M3_REPEAT_MS
-    if (dial?.task === task && this.#paths.loadOn(dial.path)?.mayBeQueued(nowMs, repeatAtMs)) {
-      dial.dueAtMs = repeatAtMs
-    }
-  }
-
-  onWake(sessionSinceMs: number, nowMs: number): void {
-    if (isResendDue(this.#dial, nowMs)) {
-      this.#retryDial(this.#dial, nowMs)
-    }
-
-    if (hasPassed(this.#unconfirmedDial?.dueAtMs, nowMs)) {
-      this.repeatM3(sessionSinceMs, nowMs)
-    }
-
-    for (const answer of this.#answers.values()) {
-      if (isResendDue(answer, nowMs)) {
-        this.#retryAnswer(answer, nowMs)
+  onWake(nowMs: number): void {
+    for (const task of this.tasks.filter(({ dueAtMs }) => hasPassed(dueAtMs, nowMs))) {
+      if (task === this.#dial) {
+        this.#retryDial(task, nowMs)
+      } else if (task === this.#unconfirmedDial?.task) {
+        this.repeatM3(nowMs)
+      } else {
+        this.#retryAnswer(task, nowMs)
       }
     }
   }
 
   /** Resends our unanswered M1, or after several tries starts afresh in another shared room. */
-  #retryDial(dial: Handshake, nowMs: number): void {
-    const otherRelay = dial.tries >= DIAL_TRIES ? this.#paths.relayAfter(dial.path) : undefined
+  #retryDial(dial: Task, nowMs: number): void {
+    // We rotate towards older rooms. From the oldest, `at(-1)` wraps around to the newest.
+    const { relays } = this.#paths
+    const nextPath = relays.at(relays.indexOf(dial.path) - 1) ?? dial.path
 
-    if (otherRelay !== undefined) {
-      this.endDial()
-      this.beginDial(otherRelay.id)
-    } else if (dial.message !== undefined) {
-      this.#paths.send(dial, dial.path, dial.message, nowMs)
+    if (dial.tries < DIAL_TRIES || nextPath === dial.path) {
+      return dial.resend(nowMs)
     }
+
+    this.end(dial)
+    this.#dial = this.#owner.beginTask({ kind: 'dial' }, nextPath)
   }
 
-  /**
-   * No M3 has arrived. Depending on the room's load and our tries, we wait, give up or resend M2.
-   */
-  #retryAnswer(answer: Answer, nowMs: number): void {
-    const { path, message, tries, sinceMs = nowMs } = answer
+  /** No M3 has arrived. Depending on the room's load and our tries, we wait, give up or resend. */
+  #retryAnswer(task: Task, nowMs: number): void {
+    const { path, firstSentAtMs = nowMs } = task
 
-    if (this.#paths.loadOn(path)?.mayBeQueued(sinceMs, nowMs)) {
+    if (path.load?.mayBeQueued(firstSentAtMs, nowMs)) {
       // The initiator repeats M1 or M3 if one of them goes unanswered, and it knows better than we
       // do whether it is overloaded.
-      answer.dueAtMs = nowMs + HANDSHAKE_RESEND_MS
-    } else if (message === undefined || tries >= ANSWER_TRIES) {
-      this.#endAnswer(path)
+      task.postpone(nowMs)
+    } else if (task.tries >= ANSWER_TRIES) {
+      this.end(task)
     } else {
-      this.#paths.send(answer, path, message, nowMs)
+      task.resend(nowMs)
     }
   }
 
-  /**
-   * Sends M3 again if the peer may lack it, or postpones that while our other handshakes are
-   * advancing.
-   */
-  repeatM3(sessionSinceMs: number, nowMs: number): void {
-    const dial = this.#unconfirmedDial
-    if (dial === undefined) {
+  /** Sends M3 again if the peer may lack it, unless it is still behind our other handshakes. */
+  repeatM3(nowMs: number): void {
+    if (this.#unconfirmedDial === undefined) {
       return
     }
 
-    if (this.#paths.loadOn(dial.path)?.isQueuedHere(sessionSinceMs, nowMs)) {
-      dial.dueAtMs = nowMs + M3_REPEAT_MS
+    const { task, m3, establishedAtMs } = this.#unconfirmedDial
+    if (task.path.load?.isBehindOurOwn(establishedAtMs, nowMs)) {
+      task.dueAtMs = nowMs + M3_REPEAT_MS
       return
     }
 
-    dial.dueAtMs = undefined
-    if (dial.m3 !== undefined) {
-      this.#transmit(dial.path, dial.m3)
-    }
+    task.dueAtMs = undefined
+    task.transmit(m3)
   }
 
   // ---- ending handshakes ------------------------------------------------------------------------
 
-  endDial(): void {
-    if (this.#dial !== undefined) {
-      this.#owner.emit({ kind: 'end', task: this.#dial.task })
+  /** Ends one of `tasks`. Does nothing if there is none. */
+  end(task: Task | undefined): void {
+    if (task === undefined) {
+      return
+    }
+
+    if (task === this.#dial) {
       this.#dial = undefined
-    }
-  }
-
-  #endUnconfirmedDial(): void {
-    if (this.#unconfirmedDial !== undefined) {
-      this.#owner.emit({ kind: 'end', task: this.#unconfirmedDial.task })
+    } else if (task === this.#unconfirmedDial?.task) {
       this.#unconfirmedDial = undefined
+    } else {
+      this.#answers.delete(task.path)
     }
-  }
 
-  #endAnswer(path: number): void {
-    const answer = this.#answers.get(path)
-    if (answer !== undefined) {
-      this.#owner.emit({ kind: 'end', task: answer.task })
-      this.#answers.delete(path)
-    }
+    task.end()
   }
 
   #endAllAnswers(): void {
-    for (const path of this.#answers.keys()) {
-      this.#endAnswer(path)
+    for (const { task } of this.#answers.values()) {
+      this.end(task)
     }
-  }
-
-  #transmit(path: number, bytes: Uint8Array): void {
-    this.#owner.emit({ kind: 'transmit', path, bytes })
   }
 }

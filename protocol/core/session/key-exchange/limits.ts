@@ -27,8 +27,8 @@ export const HELD_RECORDS_BYTES_MAX = MIB
  * fixed overhead. The limit is more than an honest peer sends while a page is suspended. Further
  * records are dropped.
  */
-export const OPENING_BYTES_MAX = 10 * MIB
-export const OPENING_OVERHEAD_BYTES = 256
+export const DECRYPTING_BYTES_MAX = 10 * MIB
+export const DECRYPTING_OVERHEAD_BYTES = 256
 /**
  * Maximum size of a record body, chosen so that the record fits into one relayed frame. The frame's
  * header takes 5 bytes, and the record's header and tag take 24.

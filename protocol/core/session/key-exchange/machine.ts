@@ -1,16 +1,13 @@
 // Decides when two peers run a handshake, which path carries it, and how the resulting keys are
 // extended to their other paths.
 //
-// A *session* is the keys that one handshake has produced, and a *record* is a message that is
-// encrypted with them. A handshake always runs over a relay path (handshakes.ts). Every other path,
-// including a direct connection, is then added to the session with a short exchange called a *join*
-// (path-keys.ts). This file decides when a new session is needed, and connects those two.
+// A *path* is a direct connection, or the relay of a room. A handshake, with the messages M1, M2 and
+// M3, runs on a relay and establishes the keys of a *session* (handshakes.ts). Every other path is
+// then added to the session with a short exchange called a *join* (joins.ts). This file decides
+// when a new session is needed, and routes each input to those two.
 //
-// A handshake has three messages, M1, M2 and M3. To *dial* is to start one, as its *initiator*. The
-// *responder* *answers* it.
-//
-// The machine does no cryptography itself. It has the host run each side of a handshake or join as
-// a *task*, whose outcome returns as a `result` input (types.ts).
+// The machine does no cryptography itself. It has the host run our side of each handshake or join as
+// a task, whose outcome returns as a `result` input (types.ts).
 //
 // Invariants
 // 1. At most one session is current, and records are encrypted only under that session.
@@ -25,8 +22,10 @@ import type { Machine } from '../../base/machine-interface.ts'
 import { DAY_MS } from '../../base/units.ts'
 import type { MessageType } from '../handshake/header.ts'
 import type { Role } from '../handshake/session.ts'
-import { type Handshake, Handshakes, type HandshakesOwner } from './handshakes.ts'
-import { PathKeys, type SessionState } from './path-keys.ts'
+import { Handshakes } from './handshakes.ts'
+import { Joins } from './joins.ts'
+import { isRelay, type PathState, PathTable } from './path-table.ts'
+import { type BeginTask, Task } from './task.ts'
 import type { KeyExchangeEffect, KeyExchangeInput, TaskResult } from './types.ts'
 
 /** Peers repeat the handshake after this time, which limits how long a stolen session is useful. */
@@ -44,20 +43,33 @@ const PATH_JOIN_WAIT_MS = 3_000
  */
 const NEW_SESSION_PAUSE_MS = 30_000
 
+/** The number that the handshake's own path has in a session. */
+const HANDSHAKE_PATH_NUMBER = 0
+
+interface Session {
+  /** The id of the task that established the session. */
+  readonly id: number
+  /** The `initiator` is the side that started the handshake, or *dialled*. */
+  readonly role: Role
+  /** The path on which the handshake ran. */
+  readonly pathId: number
+  readonly establishedAtMs: number
+  /** True if the session still serves its paths, but our next need for keys must replace it. */
+  isStale: boolean
+}
+
 interface KeyExchangeConfig {
   /** True on exactly one side, whose handshake continues when both peers dial at once. */
   readonly winsTies: boolean
 }
 
 export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchangeEffect> {
-  readonly #winsTies: boolean
-  readonly #paths: PathKeys
+  readonly #paths: PathTable
   readonly #handshakes: Handshakes
-  #session: SessionState | undefined
-  /** True from the moment that we need keys until a path has them. */
+  readonly #joins: Joins
+  #session: Session | undefined
+  /** True until a path can send with a session that is not stale, or until our dial has failed. */
   #needsKeys = false
-  /** True if the session must be replaced. */
-  #isSessionStale = false
   /** When to start a handshake if the peer has not joined a path by then. */
   #joinDeadlineMs: number | undefined
   /** The earliest time at which unanswered records may cause another handshake. */
@@ -66,19 +78,24 @@ export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchange
   #effects: KeyExchangeEffect[] = []
 
   constructor({ winsTies }: KeyExchangeConfig) {
-    this.#winsTies = winsTies
+    const emit = (effect: KeyExchangeEffect) => this.#effects.push(effect)
+    const beginTask: BeginTask = (goal, path) => new Task(++this.#lastTaskId, goal, path, emit)
 
-    const owner: HandshakesOwner = {
-      newTask: () => ++this.#lastTaskId,
-      emit: (effect) => this.#effects.push(effect),
-      onSession: (handshake, role, nowMs) => this.#adoptSession(handshake, role, nowMs),
-      setNeedsKeys: (needsKeys) => {
-        this.#needsKeys = needsKeys
+    this.#paths = new PathTable(emit)
+
+    this.#handshakes = new Handshakes(winsTies, this.#paths, {
+      beginTask,
+      onSession: (task, role, nowMs) => this.#adoptSession(task, role, nowMs),
+      onDialFailed: () => {
+        this.#needsKeys = false
       },
-    }
+    })
 
-    this.#paths = new PathKeys(owner)
-    this.#handshakes = new Handshakes(winsTies, this.#paths, owner)
+    this.#joins = new Joins(this.#paths, {
+      beginTask,
+      onSessionLost: () => this.#requestNewSession(),
+      giveUp: (path) => this.#giveUp(path),
+    })
   }
 
   /**
@@ -86,18 +103,15 @@ export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchange
    * become readable when it completes.
    */
   get isBusy(): boolean {
-    return this.#handshakes.isDialing || this.#handshakes.isAnswering || this.#paths.isJoining
+    return this.#handshakes.isRunning || this.#joins.tasks.length > 0
   }
 
   get wakeAtMs(): number | undefined {
-    const times = [
-      this.#joinDeadlineMs,
-      ...this.#handshakes.resendTimes(),
-      ...this.#paths.resendTimes(),
-    ]
+    const tasks = [...this.#handshakes.tasks, ...this.#joins.tasks]
+    const times = [this.#joinDeadlineMs, ...tasks.map(({ dueAtMs }) => dueAtMs)]
 
     // A session's expiry matters only if we can start a handshake, and are not already due to.
-    if (this.#paths.newestRelay !== undefined && !this.#isSessionStale) {
+    if (this.#hasRelay && !this.#session?.isStale) {
       times.push(this.#sessionExpiresAtMs)
     }
 
@@ -110,8 +124,8 @@ export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchange
 
     // Any input can make a handshake or a join necessary.
     this.#dialIfNeeded()
-    if (this.#session !== undefined) {
-      this.#paths.startJoins(this.#session)
+    if (this.#session?.role === 'initiator') {
+      this.#joins.request(this.#session.id)
     }
 
     if (this.#isWaitingForJoin) {
@@ -125,21 +139,21 @@ export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchange
 
   #dispatch(input: KeyExchangeInput, nowMs: number): void {
     switch (input.kind) {
-      case 'wanted':
+      case 'keysWanted':
         this.#needsKeys = true
         return
-      case 'pathUp':
-        return this.#paths.add(input.path, input.via, input.load)
-      case 'pathDown':
-        return this.#onPathDown(input.path)
-      case 'broken':
-        return this.#onPathBroken(input.path)
+      case 'pathAdded':
+        return this.#paths.add(input.pathId, input.via, input.load)
+      case 'pathRemoved':
+        return this.#removePath(input.pathId)
+      case 'pathBroken':
+        return this.#onPathBroken(input.pathId)
       case 'message':
-        return this.#onMessage(input.path, input.type, input.bytes)
+        return this.#onMessage(input.pathId, input.type, input.bytes)
       case 'result':
-        return this.#onResult(input.task, input.result, nowMs)
-      case 'received':
-        return this.#onFirstRecord(input.session, input.path, nowMs)
+        return this.#onResult(input.taskId, input.result, nowMs)
+      case 'firstRecord':
+        return this.#onFirstRecord(input.sessionId, input.pathId, nowMs)
       case 'unanswered':
         return this.#onRecordsUnanswered(nowMs)
       case 'wake':
@@ -150,66 +164,75 @@ export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchange
   // ---- starting a handshake ---------------------------------------------------------------------
 
   #dialIfNeeded(): void {
-    const { newestRelay, isAnyOpen } = this.#paths
-    if (!this.#needsKeys || this.#handshakes.isDialing || newestRelay === undefined) {
-      return
-    }
-
-    // Each peer sends an M1 when it joins a room, and may never continue that handshake. Both peers
-    // could then be answering such a handshake and wait for each other. The tie-break winner
-    // therefore starts its own handshake, unless it is already answering one on this path.
-    const waitsForPeer = this.#winsTies
-      ? this.#handshakes.isAnsweringOn(newestRelay.id)
-      : this.#handshakes.isAnswering
-    if (waitsForPeer) {
+    const newestRelay = this.#paths.relays.at(-1)
+    if (!this.#needsKeys || newestRelay === undefined) {
       return
     }
 
     // With a good session, a join is enough to give a path keys, so we just wait for one to open.
-    if (this.#session === undefined || this.#isSessionStale) {
-      this.#handshakes.beginDial(newestRelay.id)
-    } else if (isAnyOpen) {
+    if (this.#session === undefined || this.#session.isStale) {
+      this.#handshakes.dial(newestRelay)
+    } else if (this.#hasOpenPath) {
       this.#needsKeys = false
     }
   }
 
   #requestNewSession(): void {
-    this.#isSessionStale = true
     this.#needsKeys = true
+
+    if (this.#session !== undefined) {
+      this.#session.isStale = true
+    }
   }
 
   /** True if we depend on the initiator to join a path, and it has not joined any. */
   get #isWaitingForJoin(): boolean {
-    const isResponder = this.#session?.role === 'responder'
-    if (!isResponder || !this.#needsKeys || this.#isSessionStale) {
-      return false
-    }
-
-    return this.#paths.newestRelay !== undefined && !this.#paths.isAnyOpen
+    const isResponder = this.#session?.role === 'responder' && !this.#session.isStale
+    return isResponder && this.#needsKeys && this.#hasRelay && !this.#hasOpenPath
   }
 
   /** Only the initiator replaces an old session, so that the two peers do not both dial. */
   get #sessionExpiresAtMs(): number | undefined {
     const session = this.#session
-    return session?.role === 'initiator' ? session.sinceMs + SESSION_LIFE_MS : undefined
+    return session?.role === 'initiator' ? session.establishedAtMs + SESSION_LIFE_MS : undefined
   }
 
   // ---- paths and records ------------------------------------------------------------------------
 
-  #onPathDown(pathId: number): void {
+  get #hasRelay(): boolean {
+    return this.#paths.relays.length > 0
+  }
+
+  get #hasOpenPath(): boolean {
+    return this.#paths.all.some(({ phase }) => phase === 'open')
+  }
+
+  /** Forgets a path, and ends the joins and handshakes that run on it. */
+  #removePath(pathId: number): void {
     this.#paths.remove(pathId)
-    this.#handshakes.onPathDown(pathId)
+
+    for (const exchanges of [this.#joins, this.#handshakes]) {
+      for (const task of exchanges.tasks.filter(({ path }) => path.id === pathId)) {
+        exchanges.end(task)
+      }
+    }
   }
 
   #onPathBroken(pathId: number): void {
     const path = this.#paths.get(pathId)
-    if (path?.isAttached) {
-      this.#paths.detach(path)
-      this.#paths.giveUp(path)
+    if (path !== undefined && path.phase !== 'keyless') {
+      this.#giveUp(path)
     }
   }
 
-  /** A record proves that the peer has the session's keys, and that it has attached this path. */
+  /** Forgets an unusable path, and asks the host to close it. */
+  #giveUp(path: PathState): void {
+    this.#paths.detach(path)
+    this.#removePath(path.id)
+    this.#effects.push({ kind: 'giveUp', pathId: path.id })
+  }
+
+  /** An encrypted record proves that the peer has the session's keys for this path too. */
   #onFirstRecord(sessionId: number, pathId: number, nowMs: number): void {
     if (sessionId !== this.#session?.id) {
       return
@@ -217,9 +240,11 @@ export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchange
 
     this.#handshakes.confirm(sessionId)
 
+    // The room's `load` estimates from our progress how long its other handshakes will queue.
     const path = this.#paths.get(pathId)
-    path?.load?.onStep(nowMs)
-    if (path?.isAttached && !path.isOpen) {
+    path?.load?.recordProgress(nowMs)
+
+    if (path?.phase === 'attached') {
       this.#paths.open(path, { sendsFirst: false })
     }
   }
@@ -236,13 +261,13 @@ export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchange
 
     // In a large room, the peer may still be working through its handshakes with the other members,
     // and a new one would only join that queue. We repeat our M3 instead, in case it was lost.
-    if (this.#paths.loadOn(session.path)?.mayBeQueued(session.sinceMs, nowMs)) {
-      return this.#handshakes.repeatM3(session.sinceMs, nowMs)
+    if (this.#paths.get(session.pathId)?.load?.mayBeQueued(session.establishedAtMs, nowMs)) {
+      return this.#handshakes.repeatM3(nowMs)
     }
 
     // `NEW_SESSION_PAUSE_MS` applies only once we know that the peer has completed our last
     // handshake. Until then, the peer may really lack its keys.
-    if (this.#handshakes.isLastDialConfirmed && nowMs < this.#newSessionAllowedAtMs) {
+    if (this.#handshakes.isConfirmed && nowMs < this.#newSessionAllowedAtMs) {
       return
     }
 
@@ -262,85 +287,89 @@ export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchange
       case 'm1':
         // A handshake is bound to both peers' session ids in a room. A direct connection does not
         // provide those ids, so it cannot carry a handshake.
-        return path.via === 'relay' ? this.#handshakes.onM1(pathId, bytes) : this.#dropUnexpected()
+        return isRelay(path) ? this.#handshakes.onM1(path, bytes) : this.#dropUnexpected()
 
       case 'm2':
-        return this.#handshakes.onM2(pathId, bytes)
-
       case 'm3':
-        return this.#handshakes.onM3(pathId, bytes)
+        return this.#passToTask(this.#handshakes.findRecipient(path, type), bytes)
 
       case 'join':
       case 'accept':
         if (this.#session === undefined) {
-          // The peer still uses the session of a link that we have ended. It would need 7 s to find
-          // that out, so we start a new handshake ourselves.
-          if (!this.isBusy) {
-            this.#needsKeys = true
-          }
+          // The peer still uses the session of a link that we have ended. It would find that out
+          // only after several tries, so we start a new handshake ourselves.
+          this.#needsKeys ||= !this.isBusy
           return this.#dropUnexpected()
         }
 
         return type === 'join'
-          ? this.#paths.onJoin(path, bytes, this.#session)
-          : this.#paths.feed(path.join, bytes)
+          ? this.#joins.accept(this.#session.id, path, bytes)
+          : this.#passToTask(this.#joins.findRequest(path), bytes)
+    }
+  }
+
+  #passToTask(task: Task | undefined, bytes: Uint8Array): void {
+    if (task === undefined) {
+      this.#dropUnexpected()
+    } else {
+      task.receive(bytes)
     }
   }
 
   // ---- results of tasks -------------------------------------------------------------------------
 
-  /** Passes a result to the handshake or join that owns the task. */
-  #onResult(task: number, result: TaskResult, nowMs: number): void {
+  /** Passes a result to the handshake or join that owns the task, unless that has ended. */
+  #onResult(taskId: number, result: TaskResult, nowMs: number): void {
     if (result.kind === 'drop') {
       this.#effects.push({ kind: 'drop', reason: result.reason })
     }
 
-    if (this.#handshakes.owns(task)) {
-      return this.#handshakes.onResult(task, result, nowMs)
-    }
+    const handshake = this.#handshakes.tasks.find(({ id }) => id === taskId)
+    const join = this.#joins.tasks.find(({ id }) => id === taskId)
 
-    const outcome = this.#paths.onResult(task, result, this.#session, nowMs)
-    if (outcome === 'sessionLost') {
-      this.#requestNewSession()
+    if (handshake !== undefined) {
+      this.#handshakes.onResult(handshake, result, nowMs)
+    } else if (join !== undefined && this.#session !== undefined) {
+      this.#joins.onResult(join, result, this.#session.id, nowMs)
     }
   }
 
   /** Replaces the current session with the one that this handshake has established. */
-  #adoptSession({ task, path, sinceMs = 0 }: Handshake, role: Role, nowMs: number): void {
+  #adoptSession({ id, path, firstSentAtMs }: Task, role: Role, nowMs: number): void {
     if (this.#session !== undefined) {
-      this.#effects.push({ kind: 'retire', session: this.#session.id })
+      this.#effects.push({ kind: 'eraseSession', sessionId: this.#session.id })
     }
 
-    this.#handshakes.endDial()
-    this.#session = { id: task, role, path, sinceMs: nowMs }
+    this.#session = { id, role, pathId: path.id, establishedAtMs: nowMs, isStale: false }
     this.#needsKeys = false
-    this.#isSessionStale = false
 
-    const load = this.#paths.loadOn(path)
-    load?.onStep(nowMs)
-    this.#handshakes.scheduleM3Repeat(task, nowMs)
+    // The path numbers of the old session, and of its running joins, must not be used in this one.
+    for (const join of this.#joins.tasks) {
+      this.#joins.end(join)
+    }
+
+    for (const other of this.#paths.all) {
+      this.#paths.detach(other)
+    }
 
     // In a large room, this handshake may have waited behind those of other members. Records will
     // be delayed in the same way, so we pass on how long the round trip took.
-    const roundTripMs = load?.mayBeQueued(sinceMs, nowMs) ? nowMs - sinceMs : undefined
-    this.#paths.adopt(this.#session, roundTripMs)
+    path.load?.recordProgress(nowMs)
+    const wasQueued = firstSentAtMs !== undefined && path.load?.mayBeQueued(firstSentAtMs, nowMs)
+    const roundTripMs = wasQueued ? nowMs - firstSentAtMs : undefined
+
+    this.#paths.attach(path, id, HANDSHAKE_PATH_NUMBER)
+    this.#paths.open(path, { sendsFirst: role === 'initiator', roundTripMs })
   }
 
   // ---- timeouts ---------------------------------------------------------------------------------
 
   #onWake(nowMs: number): void {
-    this.#handshakes.onWake(this.#session?.sinceMs ?? 0, nowMs)
+    this.#handshakes.onWake(nowMs)
+    this.#joins.onWake(nowMs)
 
-    if (this.#paths.onWake(nowMs) === 'sessionLost') {
-      this.#requestNewSession()
-    }
-
-    // The initiator has not joined a path in time, so we stop waiting and dial ourselves.
-    if (hasPassed(this.#joinDeadlineMs, nowMs)) {
-      this.#isSessionStale = true
-    }
-
-    if (hasPassed(this.#sessionExpiresAtMs, nowMs)) {
+    // If the initiator has not joined a path in time, we stop waiting and dial ourselves.
+    if (hasPassed(this.#joinDeadlineMs, nowMs) || hasPassed(this.#sessionExpiresAtMs, nowMs)) {
       this.#requestNewSession()
     }
   }

@@ -4,7 +4,9 @@
 // channel does not keep old keys alive.
 
 import { type AeadKey, type Hash, SIZES, type Suite } from '../../crypto/suite.ts'
-import { expand, RECORD_IV, RECORD_KEY, RECORD_STEP, wipe } from '../handshake/key-schedule.ts'
+import { expand } from '../handshake/key-schedule.ts'
+import { RATCHET_LABEL, RECORD_IV_LABEL, RECORD_KEY_LABEL } from '../handshake/labels.ts'
+import { wipe } from '../handshake/secrets.ts'
 
 /** A record header has four bits each for the generation and the step. */
 const MODULUS = 16
@@ -51,8 +53,8 @@ export class EpochKeys {
     // The channel's number, as three big-endian bytes.
     const context = Uint8Array.of(channel >>> 16, channel >>> 8, channel)
     const [keyBytes, iv] = await Promise.all([
-      expand(suite.hash, this.#secret, RECORD_KEY, context),
-      expand(suite.hash, this.#secret, RECORD_IV, context, SIZES.nonce),
+      expand(suite.hash, this.#secret, RECORD_KEY_LABEL, context),
+      expand(suite.hash, this.#secret, RECORD_IV_LABEL, context, SIZES.nonce),
     ])
     const channelKey = { key: await suite.aead.key(keyBytes), iv }
     wipe(keyBytes)
@@ -64,7 +66,7 @@ export class EpochKeys {
   /** Ratchets forward by one step. */
   async next(hash: Hash): Promise<EpochKeys> {
     this.#assertNotErased()
-    const secret = await expand(hash, this.#secret, RECORD_STEP, new Uint8Array())
+    const secret = await expand(hash, this.#secret, RATCHET_LABEL, new Uint8Array())
     return new EpochKeys(secret, this.generation, this.step + 1)
   }
 
@@ -72,7 +74,7 @@ export class EpochKeys {
    * Returns how many steps the given epoch is ahead of this one, or undefined if it belongs to
    * another generation.
    */
-  stepsTo(epochByte: number): number | undefined {
+  stepsWithinGeneration(epochByte: number): number | undefined {
     const generation = epochByte >>> 4
     if (generation !== this.generation % MODULUS) {
       return undefined
@@ -82,6 +84,10 @@ export class EpochKeys {
     return (step - (this.step % MODULUS) + MODULUS) % MODULUS
   }
 
+  /**
+   * Must not overlap with `channel` or `next`. record-layer.ts ensures that, by running everything
+   * that uses or erases one direction's keys in a single queue.
+   */
   erase(): void {
     this.#isErased = true
     wipe(this.#secret)

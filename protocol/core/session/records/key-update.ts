@@ -5,20 +5,20 @@
 // The responder accepts records under the new keys as soon as it has answered, but encrypts with
 // them only after the initiator has used them. The initiator switches both directions when it gets
 // the answer. This order ensures that a record never arrives before its keys. Both sides then send
-// `rekeyDone` with the new keys, in case they have nothing else to send.
+// `rekeyDone` with the new keys, in case they have nothing else to send. Only when the peer has
+// used the new keys is the record layer's `usesNewestKeys` true again, and another update allowed.
 
 import { concat, equalBytes } from '../../base/bytes.ts'
 import { SIZES, type Suite } from '../../crypto/suite.ts'
 import { generateSecretKey, type SecretKey } from '../handshake/hello.ts'
+import { expand } from '../handshake/key-schedule.ts'
 import {
-  expand,
-  REKEY,
-  ROOT,
-  TRAFFIC_INITIATOR,
-  TRAFFIC_RESPONDER,
-  takeSecret,
-  wipe,
-} from '../handshake/key-schedule.ts'
+  INITIATOR_TRAFFIC_LABEL,
+  REKEY_LABEL,
+  RESPONDER_TRAFFIC_LABEL,
+  ROOT_LABEL,
+} from '../handshake/labels.ts'
+import { takeSecret, wipe } from '../handshake/secrets.ts'
 import { type Dropped, dropped, otherRole, type Session } from '../handshake/session.ts'
 import { REKEY_BYTES, REKEY_MS } from '../key-exchange/limits.ts'
 import type { RecordType } from './layout.ts'
@@ -35,7 +35,8 @@ export type RekeyResult =
   | Dropped
 
 interface PendingOffer {
-  readonly secret: SecretKey
+  /** The X-Wing key pair of this one offer, and the seed that it was derived from. */
+  readonly key: SecretKey
   readonly body: Uint8Array
 }
 
@@ -49,7 +50,7 @@ export class KeyUpdater {
   readonly #suite: Suite
   readonly #layer: RecordLayer
   readonly #role: Session['role']
-  #root: Uint8Array
+  #rootSecret: Uint8Array
   /** The number of key updates so far. Each update begins a new *generation* of keys. */
   #generation = 0
   /** When the current generation began. */
@@ -68,7 +69,7 @@ export class KeyUpdater {
     this.#suite = suite
     this.#layer = layer
     this.#role = session.role
-    this.#root = takeSecret(session.root)
+    this.#rootSecret = takeSecret(session.root)
     this.#sinceMs = nowMs
   }
 
@@ -77,13 +78,12 @@ export class KeyUpdater {
    * cross. An idle link keeps its keys.
    */
   isDue(nowMs: number): boolean {
-    const isUpdating = !this.#layer.isSettled
-    const isIdle = this.#layer.bytes === 0
-    if (this.#role !== 'initiator' || isUpdating || isIdle) {
+    const isIdle = this.#layer.bytesSinceRekey === 0
+    if (this.#role !== 'initiator' || !this.#layer.usesNewestKeys || isIdle) {
       return false
     }
 
-    return nowMs - this.#sinceMs >= REKEY_MS || this.#layer.bytes >= REKEY_BYTES
+    return nowMs - this.#sinceMs >= REKEY_MS || this.#layer.bytesSinceRekey >= REKEY_BYTES
   }
 
   /**
@@ -95,18 +95,18 @@ export class KeyUpdater {
       return this.#pendingOffer.body
     }
 
-    if (this.#role !== 'initiator' || this.#layer.isClosed || !this.#layer.isSettled) {
+    if (this.#role !== 'initiator' || this.#layer.isClosed || !this.#layer.usesNewestKeys) {
       return undefined
     }
 
-    const secret = await generateSecretKey(this.#suite)
+    const key = await generateSecretKey(this.#suite)
 
     // In the meantime, the link may have closed, or another call may have made the offer.
     if (this.#layer.isClosed || this.#pendingOffer !== undefined) {
-      wipe(secret.seed)
+      wipe(key.seed)
     } else {
-      const body = concat([encodeGeneration(this.#generation + 1), secret.pair.publicKey])
-      this.#pendingOffer = { secret, body }
+      const body = concat([encodeGeneration(this.#generation + 1), key.pair.publicKey])
+      this.#pendingOffer = { key, body }
     }
 
     return this.#pendingOffer?.body
@@ -119,7 +119,7 @@ export class KeyUpdater {
 
   /** Handles a key update record. Invalid input results in a drop, never in a rejection. */
   async receive(type: RecordType, bytes: Uint8Array, nowMs: number): Promise<RekeyResult> {
-    const body = bytes.slice()
+    const body = bytes.slice() // We keep an offer, and the caller may reuse its buffer.
     if (type === 'rekeyOffer') {
       return this.#onOffer(body, nowMs)
     }
@@ -141,8 +141,8 @@ export class KeyUpdater {
   }
 
   close(): void {
-    wipe(this.#root, this.#pendingOffer?.secret.seed)
-    this.#root = new Uint8Array()
+    wipe(this.#rootSecret, this.#pendingOffer?.key.seed)
+    this.#rootSecret = new Uint8Array()
     this.#pendingOffer = undefined
   }
 
@@ -184,7 +184,7 @@ export class KeyUpdater {
     return (
       this.#role === 'responder' &&
       !this.#layer.isClosed &&
-      this.#layer.isSettled &&
+      this.#layer.usesNewestKeys &&
       equalBytes(generationField(offer), encodeGeneration(this.#generation + 1))
     )
   }
@@ -195,7 +195,7 @@ export class KeyUpdater {
     }
 
     const pendingOffer = this.#pendingOffer
-    if (pendingOffer === undefined || !this.#layer.isSettled) {
+    if (pendingOffer === undefined || !this.#layer.usesNewestKeys) {
       return dropped('unexpected')
     }
 
@@ -203,9 +203,7 @@ export class KeyUpdater {
       return dropped('unexpected')
     }
 
-    const sharedSecret = await pendingOffer.secret.pair.decapsulate(
-      answer.subarray(GENERATION_BYTES),
-    )
+    const sharedSecret = await pendingOffer.key.pair.decapsulate(answer.subarray(GENERATION_BYTES))
     if (sharedSecret === undefined) {
       return dropped('not-a-key')
     }
@@ -217,7 +215,7 @@ export class KeyUpdater {
       return discardSecrets(secrets)
     }
 
-    wipe(pendingOffer.secret.seed)
+    wipe(pendingOffer.key.seed)
     this.#pendingOffer = undefined
     this.#install(secrets, nowMs, { peerHasKeys: true })
     return { kind: 'send', type: 'rekeyDone', body: new Uint8Array() }
@@ -226,22 +224,22 @@ export class KeyUpdater {
   /** Mixes the new shared secret into the root secret, and then erases the shared secret. */
   async #mix(sharedSecret: Uint8Array, offer: Uint8Array, answer: Uint8Array): Promise<NewSecrets> {
     const { hash } = this.#suite
-    const prk = await hash.extract(this.#root, sharedSecret)
-    const transcript = await hash.sha256(REKEY, offer, answer)
+    const mixedSecret = await hash.extract(this.#rootSecret, sharedSecret)
+    const transcript = await hash.sha256(REKEY_LABEL, offer, answer)
     const secrets = {
-      initiator: await expand(hash, prk, TRAFFIC_INITIATOR, transcript),
-      responder: await expand(hash, prk, TRAFFIC_RESPONDER, transcript),
-      root: await expand(hash, prk, ROOT, transcript),
+      initiator: await expand(hash, mixedSecret, INITIATOR_TRAFFIC_LABEL, transcript),
+      responder: await expand(hash, mixedSecret, RESPONDER_TRAFFIC_LABEL, transcript),
+      root: await expand(hash, mixedSecret, ROOT_LABEL, transcript),
     }
 
-    wipe(prk, sharedSecret)
+    wipe(mixedSecret, sharedSecret)
     return secrets
   }
 
   /** Begins the next generation. We send with its keys at once only if the peer has them too. */
   #install(secrets: NewSecrets, nowMs: number, { peerHasKeys }: { peerHasKeys: boolean }): void {
-    wipe(this.#root)
-    this.#root = secrets.root
+    wipe(this.#rootSecret)
+    this.#rootSecret = secrets.root
     this.#generation++
     this.#sinceMs = nowMs
 

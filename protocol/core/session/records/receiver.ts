@@ -3,7 +3,8 @@
 // authenticated.
 //
 // An *epoch* is the lifetime of one set of keys. Each key update starts a new *generation* of
-// epochs, and within a generation the sender ratchets forward in *steps*. See epoch.ts.
+// epochs, and within a generation the sender ratchets forward in *steps*. A record names its epoch
+// in one byte, which has the lowest four bits of the generation and of the step.
 
 import type { Suite } from '../../crypto/suite.ts'
 import { type Dropped, dropped } from '../handshake/session.ts'
@@ -21,10 +22,10 @@ export interface OpenedRecord {
   readonly type: RecordType
   readonly body: Uint8Array
   /**
-   * True for the first record with a new secret. Such a record proves that the peer has derived the
+   * True for the first record of a new generation, which proves that the peer has derived its
    * secret too.
    */
-  readonly renewed: boolean
+  readonly startsGeneration: boolean
 }
 
 interface RetiredKeys {
@@ -32,13 +33,13 @@ interface RetiredKeys {
   readonly untilMs: number
 }
 
-/** Keys that may decrypt a record. We adopt them only if they do. */
+/** Keys that may decrypt a record. */
 interface Candidate {
   readonly keys: EpochKeys
-  /** The epochs that lead to `keys`, including it. Empty if those are current or retired keys. */
-  readonly chain: readonly EpochKeys[]
-  /** Set if the chain was derived from the keys of a generation that has been replaced. */
-  readonly derivedFrom?: RetiredKeys
+  /** The epochs that we have derived on the way to `keys`, which are erased if they fail. */
+  readonly derived: readonly EpochKeys[]
+  /** Stores the derived epochs, once the record has proved to be authentic. */
+  keep?(): void
 }
 
 export class RecordReceiver {
@@ -51,16 +52,16 @@ export class RecordReceiver {
   /** Newest first. */
   #retired: readonly RetiredKeys[] = []
   /** The first keys of the next generation, until the peer uses that generation. */
-  #upcoming: EpochKeys | undefined
+  #nextGeneration: EpochKeys | undefined
 
   constructor(suite: Suite, secret: Uint8Array) {
     this.#suite = suite
     this.#keys = new EpochKeys(secret, 0, 0)
   }
 
-  /** True if we have a new secret that the peer has not used yet. */
-  get hasUnusedSecret(): boolean {
-    return this.#upcoming !== undefined
+  /** True from `addGeneration` until the peer has used that generation. */
+  get hasNextGeneration(): boolean {
+    return this.#nextGeneration !== undefined
   }
 
   /** When the next set of old keys is due to be erased. */
@@ -90,7 +91,7 @@ export class RecordReceiver {
       return dropped('out-of-order')
     }
 
-    const candidate = await this.#findKeys(header.epoch)
+    const candidate = await this.#findKeys(header.epoch, nowMs)
     if (candidate === undefined) {
       return dropped('epoch')
     }
@@ -103,28 +104,27 @@ export class RecordReceiver {
       record.subarray(HEADER_BYTES),
     )
     if (body === undefined) {
-      this.#discard(candidate)
+      for (const keys of candidate.derived) {
+        keys.erase()
+      }
+
       return dropped('unopened')
     }
 
     // The record is authentic, so we can now keep the keys that we derived for it.
-    const renewed = candidate.keys.generation > this.#keys.generation
-    if (candidate.derivedFrom === undefined) {
-      this.#advance(candidate.chain, nowMs)
-    } else {
-      this.#retainLateKeys(candidate.chain, candidate.derivedFrom)
-    }
+    const startsGeneration = candidate.keys.generation > this.#keys.generation
+    candidate.keep?.()
 
     if (!this.#markReceived(channel, ordered, header)) {
       return dropped('replayed')
     }
 
-    return { kind: 'opened', type: header.type, body, renewed }
+    return { kind: 'opened', type: header.type, body, startsGeneration }
   }
 
-  /** Takes ownership of a new secret, which the peer may use from now on. */
-  renew(secret: Uint8Array): void {
-    this.#upcoming = new EpochKeys(secret, this.#keys.generation + 1, 0)
+  /** Takes ownership of the next generation's secret, which the peer may use from now on. */
+  addGeneration(secret: Uint8Array): void {
+    this.#nextGeneration = new EpochKeys(secret, this.#keys.generation + 1, 0)
   }
 
   /** Erases the retired keys that have expired. */
@@ -140,99 +140,83 @@ export class RecordReceiver {
 
   erase(): void {
     this.#keys.erase()
-    this.#upcoming?.erase()
+    this.#nextGeneration?.erase()
     for (const { keys } of this.#retired) {
       keys.erase()
     }
 
     this.#retired = []
-    this.#upcoming = undefined
+    this.#nextGeneration = undefined
   }
 
   // ---- finding a record's keys ------------------------------------------------------------------
 
-  async #findKeys(epochByte: number): Promise<Candidate | undefined> {
+  async #findKeys(epochByte: number, nowMs: number): Promise<Candidate | undefined> {
     const allKeys = [this.#keys, ...this.#retired.map(({ keys }) => keys)]
-    const existing = allKeys.find((keys) => keys.byte === epochByte)
-    if (existing !== undefined) {
-      return { keys: existing, chain: [] }
+    const known = allKeys.find((keys) => keys.byte === epochByte)
+    if (known !== undefined) {
+      return { keys: known, derived: [] }
     }
 
     // The sender may have ratcheted forward within the current generation.
-    const stepsAhead = this.#keys.stepsTo(epochByte)
-    if (stepsAhead !== undefined) {
-      return stepsAhead > STEPS_AHEAD_MAX ? undefined : this.#ratchet(this.#keys, stepsAhead, [])
+    if (this.#keys.stepsWithinGeneration(epochByte) !== undefined) {
+      return this.#ratchet(this.#keys, epochByte, (derived) => this.#advance(derived, nowMs))
     }
 
     // Or it may have moved on to the next generation.
-    const upcoming = this.#upcoming
-    const upcomingSteps = upcoming?.stepsTo(epochByte)
-    if (upcoming !== undefined && upcomingSteps !== undefined && upcomingSteps <= STEPS_AHEAD_MAX) {
-      return this.#ratchet(upcoming, upcomingSteps, [upcoming])
+    const next = this.#nextGeneration
+    if (next?.stepsWithinGeneration(epochByte) !== undefined) {
+      return this.#ratchet(next, epochByte, (derived) => this.#advance([next, ...derived], nowMs))
     }
 
-    return this.#findLateKeys(epochByte)
-  }
-
-  /**
-   * Finds the keys for a late record of the previous generation. One channel may deliver records
-   * with the new keys while another still delivers older ones.
-   */
-  async #findLateKeys(epochByte: number): Promise<Candidate | undefined> {
-    // The list is ordered newest first, so this is the last step that we reached in that
-    // generation.
-    const retired = this.#retired.find(({ keys }) => keys.stepsTo(epochByte) !== undefined)
-    if (retired === undefined || retired.keys.generation === this.#keys.generation) {
+    // Or this is a late record of an earlier generation, since one channel may already deliver
+    // records with new keys while another still delivers older ones. The list is ordered newest
+    // first, so we find the last step that we reached in that generation.
+    const retired = this.#retired.find(
+      ({ keys }) => keys.stepsWithinGeneration(epochByte) !== undefined,
+    )
+    if (retired === undefined) {
       return undefined
     }
 
-    const steps = retired.keys.stepsTo(epochByte) ?? 0
-    if (steps > STEPS_AHEAD_MAX) {
+    return this.#ratchet(retired.keys, epochByte, (derived) =>
+      this.#retainLateKeys(derived, retired),
+    )
+  }
+
+  /** Derives the keys of a later step than `from`. Returns undefined if it is too far ahead. */
+  async #ratchet(
+    from: EpochKeys,
+    epochByte: number,
+    keep: (derived: readonly EpochKeys[]) => void,
+  ): Promise<Candidate | undefined> {
+    const steps = from.stepsWithinGeneration(epochByte)
+    if (steps === undefined || steps > STEPS_AHEAD_MAX) {
       return undefined
     }
 
-    const { keys, chain } = await this.#ratchet(retired.keys, steps, [])
-    return { keys, chain, derivedFrom: retired }
-  }
-
-  /** Derives the keys that are `steps` ahead of `from`. The resulting chain begins with `start`. */
-  async #ratchet(from: EpochKeys, steps: number, start: readonly EpochKeys[]): Promise<Candidate> {
-    const chain = [...start]
+    const derived: EpochKeys[] = []
     let keys = from
 
-    for (let step = 0; step < steps; step++) {
+    while (derived.length < steps) {
       keys = await keys.next(this.#suite.hash)
-      chain.push(keys)
+      derived.push(keys)
     }
 
-    return { keys, chain }
+    return { keys, derived, keep: () => keep(derived) }
   }
 
   // ---- updating the state -----------------------------------------------------------------------
 
-  /** Erases the keys that were derived for a record which turned out to be invalid. */
-  #discard({ chain }: Candidate): void {
-    for (const keys of chain) {
-      if (keys !== this.#upcoming) {
-        keys.erase()
-      }
-    }
-  }
-
-  /** Advances to the last keys of the chain, and retires all earlier ones. */
-  #advance(chain: readonly EpochKeys[], nowMs: number): void {
-    const latest = chain.at(-1)
-    if (latest === undefined) {
-      return
-    }
-
-    const skipped = chain.slice(0, -1).reverse()
+  /** Advances to the last of these epochs, and retires the current one and all in between. */
+  #advance(epochs: readonly EpochKeys[], nowMs: number): void {
+    const [latest = this.#keys, ...skipped] = epochs.toReversed()
     const untilMs = nowMs + OLD_EPOCH_MS
     const newlyRetired = [...skipped, this.#keys].map((keys) => ({ keys, untilMs }))
     this.#setRetired([...newlyRetired, ...this.#retired])
 
     if (latest.generation > this.#keys.generation) {
-      this.#upcoming = undefined
+      this.#nextGeneration = undefined
     }
     this.#keys = latest
   }
@@ -241,8 +225,8 @@ export class RecordReceiver {
    * Stores the keys that were derived for a late record of an old generation. They expire together
    * with the keys that they were derived from.
    */
-  #retainLateKeys(chain: readonly EpochKeys[], derivedFrom: RetiredKeys): void {
-    const late = chain.map((keys) => ({ keys, untilMs: derivedFrom.untilMs })).reverse()
+  #retainLateKeys(derived: readonly EpochKeys[], derivedFrom: RetiredKeys): void {
+    const late = derived.map((keys) => ({ keys, untilMs: derivedFrom.untilMs })).reverse()
     const index = this.#retired.indexOf(derivedFrom)
     this.#setRetired([...this.#retired.slice(0, index), ...late, ...this.#retired.slice(index)])
   }

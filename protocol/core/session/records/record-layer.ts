@@ -6,7 +6,7 @@
 
 import { SerialQueue } from '../../base/promises.ts'
 import type { Suite } from '../../crypto/suite.ts'
-import { takeSecret, wipe } from '../handshake/key-schedule.ts'
+import { takeSecret, wipe } from '../handshake/secrets.ts'
 import type { Dropped, Session } from '../handshake/session.ts'
 import type { RecordType } from './layout.ts'
 import { type OpenedRecord, RecordReceiver } from './receiver.ts'
@@ -53,13 +53,13 @@ export class RecordLayer {
   }
 
   /** Bytes sent and received since the last new secret. */
-  get bytes(): number {
+  get bytesSinceRekey(): number {
     return this.#bytes
   }
 
   /** True if both sides use the newest secret, as far as we know. */
-  get isSettled(): boolean {
-    return !this.#receiver.hasUnusedSecret && this.#nextSendSecret === undefined
+  get usesNewestKeys(): boolean {
+    return !this.#receiver.hasNextGeneration && this.#nextSendSecret === undefined
   }
 
   get wakeAtMs(): number | undefined {
@@ -111,7 +111,7 @@ export class RecordLayer {
 
       this.#bytes += result.body.length
       // The peer has used the new generation, so it can decrypt ours too.
-      if (result.renewed) {
+      if (result.startsGeneration) {
         this.#switchSendingKeys()
       }
 
@@ -121,16 +121,16 @@ export class RecordLayer {
 
   /**
    * Starts a new generation. If `peerHasKeys` is true, we send with the new keys immediately. If it
-   * is false, we wait until the peer has used the new keys. Call this only while `isSettled` is
+   * is false, we wait until the peer has used the new keys. Call this only while `usesNewestKeys` is
    * true.
    */
   renew(traffic: TrafficSecrets, peerHasKeys: boolean): void {
-    if (this.#isClosed || !this.isSettled) {
+    if (this.#isClosed || !this.usesNewestKeys) {
       wipe(traffic.send, traffic.receive)
       throw new TypeError('the link is closed, or a key update is pending')
     }
 
-    this.#receiver.renew(traffic.receive)
+    this.#receiver.addGeneration(traffic.receive)
     this.#nextSendSecret = traffic.send
     this.#bytes = 0
 

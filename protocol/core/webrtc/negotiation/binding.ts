@@ -1,15 +1,18 @@
-// Binds one direct connection to its link while ICE is still running, so that the connection has
-// its keys when it opens.
+// Gets keys for a direct connection while ICE is still running, so that it has them when it opens.
 //
-// The key exchange adds a path with a *join* and an *accept*, which authenticate the fingerprints
-// of both ends. This machine decides when that exchange starts, and how its messages travel: as
-// *signals* through the room until the connection opens, and on the connection afterwards. The
-// *link* is the encrypted channel between the two peers, and a *path* is one of its routes.
+// The peers already share keys from a handshake. Their key exchange extends those to the connection
+// with a *join* and an *accept*, which authenticate the fingerprints of its two *ends*. This machine
+// decides when that exchange starts, and how its messages travel: as signals through the room until
+// the connection opens, and on the connection afterwards. Normally it goes like this:
+//
+// 1. Both sides apply the offer and the answer, and announce the connection to the key exchange.
+// 2. One side signals a join, and the other signals its accept.
+// 3. The first side holds that accept until the connection opens, and then delivers it.
 //
 // Invariants
 // 1. The ends never change once they are known. A connection that shows other ends is given up.
-// 2. An accept reaches the key exchange only after the connection has opened. The link therefore
-//    never sends records on a connection that cannot carry them yet.
+// 2. An accept reaches the key exchange only after the connection has opened. We therefore never
+//    send data on a connection that cannot carry them yet.
 
 import { equalBytes } from '../../base/bytes.ts'
 import type { DropReason } from '../../base/drops.ts'
@@ -30,7 +33,7 @@ interface ReceivedMessage {
 
 export type BindingInput =
   /** An offer and its answer have been applied. `ends` is undefined if they are ambiguous. */
-  | { readonly kind: 'described'; readonly ends: Ends | undefined }
+  | { readonly kind: 'negotiated'; readonly ends: Ends | undefined }
   /** The data channels have opened. `ends` is what the connection shows now. */
   | { readonly kind: 'opened'; readonly ends: Ends | undefined }
   /** The key exchange has a join or an accept for the peer. */
@@ -39,7 +42,7 @@ export type BindingInput =
   | ReceivedMessage
   /** The key exchange has stopped using this path. */
   | { readonly kind: 'abandoned' }
-  /** The link may have finished its handshake. */
+  /** The peers may have finished their handshake. */
   | { readonly kind: 'wake' }
 
 export type BindingEffect =
@@ -49,26 +52,32 @@ export type BindingEffect =
   | { readonly kind: 'send'; readonly bytes: Uint8Array; readonly via: ReceivedMessage['via'] }
   /** Pass the peer's message to the key exchange. */
   | { readonly kind: 'deliver'; readonly bytes: Uint8Array }
-  /** Close the connection, because it cannot be trusted or cannot get keys. */
+  /** Close the connection, because it cannot be trusted or get keys. The machine ends with it. */
   | { readonly kind: 'giveUp' }
   | { readonly kind: 'drop'; readonly reason: DropReason }
 
+type Phase =
+  /** The key exchange does not know the connection. */
+  | 'unannounced'
+  /** It knows the connection, which is not open yet, so its messages travel as signals. */
+  | 'signaling'
+  | 'open'
+
 export class BindingMachine implements Machine<BindingInput, BindingEffect> {
   readonly wakeAtMs = undefined
-  readonly #hasSession: () => boolean
+  readonly #isHandshakeDone: () => boolean
+  #phase: Phase = 'unannounced'
   #ends: Ends | undefined
-  #isPathAdded = false
-  #isOpen = false
   /** Our last signal. It is repeated when the connection opens, in case it is lost or slow. */
   #lastSignal: Uint8Array | undefined
-  /** The peer's last message, which we hold until the key exchange can use it. */
+  /** The peer's last message. `#deliverIfReady` passes it on after this input or a later one. */
   #heldMessage: ReceivedMessage | undefined
   /** A signal that we have delivered, and that the peer may repeat on the connection. */
   #expectedCopy: Uint8Array | undefined
   #effects: BindingEffect[] = []
 
-  constructor(hasSession: () => boolean) {
-    this.#hasSession = hasSession
+  constructor(isHandshakeDone: () => boolean) {
+    this.#isHandshakeDone = isHandshakeDone
   }
 
   receive(input: BindingInput): readonly BindingEffect[] {
@@ -81,11 +90,9 @@ export class BindingMachine implements Machine<BindingInput, BindingEffect> {
 
   #dispatch(input: BindingInput): void {
     switch (input.kind) {
-      case 'described':
-        this.#checkEndsAndAddPath(input.ends)
-        return
+      case 'negotiated':
       case 'opened':
-        return this.#onOpened(input.ends)
+        return this.#onEndsShown(input.ends, input.kind === 'opened')
       case 'send':
         return this.#send(input.bytes)
       case 'received':
@@ -98,34 +105,32 @@ export class BindingMachine implements Machine<BindingInput, BindingEffect> {
   }
 
   /**
-   * Checks that the ends are the same as before, and adds the path if necessary. Returns false if
-   * the connection was given up. Checking only on open would not be enough, because an edge could
-   * put its own certificate in for the DTLS handshake, and then restore the peer's.
+   * Checks that the ends are the same as before, and announces the connection if necessary. Checking
+   * only on open would not be enough, because the signalling server could put its own certificate in
+   * for the DTLS handshake, and then restore the peer's.
    */
-  #checkEndsAndAddPath(ends: Ends | undefined): boolean {
-    this.#ends ??= ends
-
-    const isUnchanged = ends !== undefined && areSameEnds(ends, this.#ends ?? ends)
-    if (!isUnchanged) {
+  #onEndsShown(ends: Ends | undefined, hasOpened: boolean): void {
+    const earlier = this.#ends
+    if (ends === undefined || (earlier !== undefined && !areSameEnds(ends, earlier))) {
       this.#heldMessage = undefined
       this.#effects.push({ kind: 'drop', reason: 'wrong-peer' }, { kind: 'giveUp' })
-      return false
-    }
-
-    if (!this.#isPathAdded) {
-      this.#isPathAdded = true
-      this.#effects.push({ kind: 'addPath', ends })
-    }
-
-    return true
-  }
-
-  #onOpened(ends: Ends | undefined): void {
-    if (!this.#checkEndsAndAddPath(ends)) {
       return
     }
 
-    this.#isOpen = true
+    this.#ends = ends
+
+    if (this.#phase === 'unannounced') {
+      this.#phase = 'signaling'
+      this.#effects.push({ kind: 'addPath', ends })
+    }
+
+    if (hasOpened) {
+      this.#open()
+    }
+  }
+
+  #open(): void {
+    this.#phase = 'open'
 
     // Repeat our last signal on the connection, unless the peer has already answered it.
     if (this.#lastSignal !== undefined && !this.#isHoldingAccept) {
@@ -134,7 +139,7 @@ export class BindingMachine implements Machine<BindingInput, BindingEffect> {
   }
 
   #send(bytes: Uint8Array): void {
-    if (this.#isOpen) {
+    if (this.#phase === 'open') {
       this.#effects.push({ kind: 'send', bytes, via: 'connection' })
       return
     }
@@ -151,17 +156,17 @@ export class BindingMachine implements Machine<BindingInput, BindingEffect> {
 
     this.#lastSignal = bytes
 
-    // The room takes ownership of what it sends.
+    // The room may overwrite what it sends, so it gets a copy.
     this.#effects.push({ kind: 'send', bytes: bytes.slice(), via: 'signal' })
   }
 
   #onMessage(message: ReceivedMessage): void {
-    if (message.via === 'signal') {
-      // Once the connection is open, the peer repeats its last signal there.
-      if (!this.#isOpen) {
-        this.#heldMessage = message
-      }
+    if (message.via === 'signal' && this.#phase === 'open') {
+      return // The peer repeats its last signal on the connection, so we wait for that copy.
+    }
 
+    if (message.via === 'signal') {
+      this.#heldMessage = message
       return
     }
 
@@ -174,29 +179,33 @@ export class BindingMachine implements Machine<BindingInput, BindingEffect> {
     }
   }
 
-  /** ICE may take longer than the key exchange waits, so we start again when it has finished. */
+  /**
+   * On an open connection, this is final. Before that, ICE has merely taken longer than the key
+   * exchange waits, and the `opened` input will announce the connection again.
+   */
   #onAbandoned(): void {
-    if (this.#isOpen) {
+    if (this.#phase === 'open') {
       this.#effects.push({ kind: 'giveUp' })
       return
     }
 
-    this.#isPathAdded = false
+    this.#phase = 'unannounced'
     this.#lastSignal = undefined
     this.#heldMessage = undefined
     this.#effects.push({ kind: 'removePath' })
   }
 
-  /** A join often arrives while we are still verifying the handshake's last message. */
+  /** Passes the held message to the key exchange, if that can use it now. */
   #deliverIfReady(): void {
     const message = this.#heldMessage
-    if (message === undefined || !this.#isPathAdded) {
+    if (message === undefined || this.#phase === 'unannounced') {
       return
     }
 
-    // Before the connection opens, an accept must wait (invariant 2), and a join needs a session.
-    const mustWait = !this.#isOpen && (this.#isHoldingAccept || !this.#hasSession())
-    if (mustWait) {
+    // Before the connection opens, an accept must wait (invariant 2). So must a join that arrives
+    // while we are still verifying the end of the handshake, or the key exchange would drop it.
+    const isEarly = this.#isHoldingAccept || !this.#isHandshakeDone()
+    if (this.#phase === 'signaling' && isEarly) {
       return
     }
 

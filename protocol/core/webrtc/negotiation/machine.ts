@@ -47,7 +47,6 @@ interface Connection {
   readonly signals: OutgoingSignals
   /** True once we have received an offer or an answer from the peer. */
   hasPeerDescription: boolean
-  isOpen: boolean
   /** True if the connection is open but the link receives nothing on it. */
   isSilent: boolean
   /** True if the connection is open but ICE reports it as disconnected. */
@@ -67,20 +66,23 @@ type ConnectionInput = Extract<NegotiationInput, { connection: number }>
  */
 const CLOSED_IDS_MAX = 8
 const OFFER_RATE = { perSecond: OFFERS_PER_SECOND, burst: OFFERS_BURST }
+const IDLE: NegotiationState = { kind: 'idle' }
 
 export class NegotiationMachine implements Machine<NegotiationInput, NegotiationEffect> {
   readonly #config: NegotiationConfig
+  #state: NegotiationState = IDLE
+  /** Set while the state is `attempting` or `open`. */
   #connection: Connection | undefined
-  #stateWithoutConnection: NegotiationState = { kind: 'idle' }
   /** True if an attempt is due, but waits until signals can reach the peer. */
   #isPostponed = false
   /** The number of failed attempts since a connection last opened. */
   #failureCount = 0
+  /** When an open connection last failed. The backoff is shorter for a while after that. */
   #lastOpenAtMs = Number.NEGATIVE_INFINITY
   /** The ids of recently closed connections, which late frames must not reopen. */
   #closedIds: number[] = []
-  /** The token bucket that limits how often the peer may start a connection. */
-  #offersPaidUntilMs = FULL
+  /** Limits how often the peer may start a connection. */
+  #offerBucket = FULL
   #effects: NegotiationEffect[] = []
 
   constructor(config: NegotiationConfig) {
@@ -88,11 +90,11 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
   }
 
   get state(): NegotiationState {
-    if (this.#connection === undefined) {
-      return this.#stateWithoutConnection
-    }
+    return this.#state
+  }
 
-    return this.#connection.isOpen ? { kind: 'open' } : { kind: 'attempting' }
+  get #isOpen(): boolean {
+    return this.#state.kind === 'open'
   }
 
   get wakeAtMs(): number | undefined {
@@ -102,9 +104,7 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
 
     const connection = this.#connection
     if (connection === undefined) {
-      return this.#stateWithoutConnection.kind === 'failed'
-        ? this.#stateWithoutConnection.retryAtMs
-        : undefined
+      return this.#state.kind === 'failed' ? this.#state.retryAtMs : undefined
     }
 
     const { deadlineMs, restartAtMs, signals } = connection
@@ -129,7 +129,7 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
 
     switch (input.kind) {
       case 'connect':
-        if (connection === undefined && this.#stateWithoutConnection.kind === 'idle') {
+        if (this.#state.kind === 'idle') {
           this.#beginAttempt(nowMs)
         }
         return
@@ -138,19 +138,20 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
         return this.#onSignal(input.frame, nowMs)
 
       case 'silent':
-        if (connection?.isOpen) {
+        // The connection is open, but the peer has stopped answering on it.
+        if (connection !== undefined && this.#isOpen) {
           connection.isSilent = true
           connection.restartAtMs ??= nowMs + ICE_RESTART_SILENT_MS + this.#politeDelayMs()
         }
         return
 
       case 'responsive':
-        if (connection?.isOpen) {
+        if (connection !== undefined && this.#isOpen) {
           markWorking(connection)
         }
         return
 
-      case 'reachable':
+      case 'signalingRestored':
         if (this.#isPostponed) {
           this.#beginAttempt(nowMs)
         } else if (connection !== undefined) {
@@ -164,16 +165,13 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
       case 'skip':
         // The two peers' networks make a direct connection impossible or unlikely. Another attempt
         // would fare no better, so we wait for the longest backoff.
-        if (!connection?.isOpen) {
-          this.#fail(input.reason, nowMs, ATTEMPT_RETRY_MAX_MS)
+        if (!this.#isOpen) {
+          this.#retryAfter(ATTEMPT_RETRY_MAX_MS, input.reason, nowMs)
         }
         return
 
-      case 'close':
-        this.#isPostponed = false
-        this.#destroyConnection()
-        this.#stateWithoutConnection = { kind: 'idle' }
-        return
+      case 'disconnect':
+        return this.#endConnection(IDLE)
 
       case 'wake':
         return this.#onWake(connection, nowMs)
@@ -182,8 +180,8 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
 
   #dispatchToConnection(connection: Connection, input: ConnectionInput, nowMs: number): void {
     switch (input.kind) {
-      case 'described':
-        return input.as === 'offer'
+      case 'localDescription':
+        return input.type === 'offer'
           ? connection.signals.sendOffer(input, nowMs)
           : connection.signals.sendAnswer(input, nowMs)
       case 'candidate':
@@ -193,12 +191,13 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
       case 'channelsOpen':
         return this.#onChannelsOpen(connection)
       case 'channelsClosed':
-        return this.#onConnectionLost(connection, nowMs)
-      case 'broken':
+        return this.#onConnectionLost(nowMs)
+      case 'platformFailed':
+        // The browser has thrown an error, so it cannot set up this connection.
         return this.#fail('not-supported', nowMs)
-      case 'renewed':
+      case 'turnRenewed':
         // The connection's TURN credentials have been replaced, which takes effect in a restart.
-        if (connection.isOpen) {
+        if (this.#isOpen) {
           this.#restartIce(connection, nowMs)
         }
     }
@@ -214,7 +213,7 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
 
     // While we would decline the peer's offer, we make none ourselves.
     if (this.#config.declineReason() !== undefined) {
-      this.#stateWithoutConnection = { kind: 'idle' }
+      this.#state = IDLE
       return
     }
 
@@ -224,6 +223,7 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
     this.#makeOffer(connection, { restart: false })
   }
 
+  /** Begins an attempt with a new connection, which replaces any current one. */
   #createConnection(id: number, nowMs: number): Connection {
     const connection: Connection = {
       id,
@@ -232,15 +232,14 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
         isNegotiating: () => connection.deadlineMs !== undefined,
       }),
       hasPeerDescription: false,
-      isOpen: false,
       isSilent: false,
       isDisconnected: false,
       deadlineMs: nowMs + ATTEMPT_TIMEOUT_MS,
       restartAtMs: undefined,
     }
 
+    this.#endConnection({ kind: 'attempting' })
     this.#connection = connection
-    this.#isPostponed = false
     this.#emit({ kind: 'create', connection: id })
 
     return connection
@@ -254,9 +253,8 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
   #restartIce(connection: Connection, nowMs: number): void {
     connection.restartAtMs = undefined
 
-    const isRestarting = connection.signals.isOffering
-    if (isRestarting) {
-      return
+    if (connection.signals.isOffering) {
+      return // A restart is already under way.
     }
 
     connection.deadlineMs = nowMs + RESTART_TIMEOUT_MS
@@ -264,27 +262,29 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
   }
 
   #onNetworkChanged(nowMs: number): void {
-    if (this.#connection?.isOpen) {
+    if (this.#connection !== undefined && this.#isOpen) {
       return this.#restartIce(this.#connection, nowMs)
     }
 
     // An attempt that is unfinished or has failed may succeed on the new network.
-    if (this.#connection !== undefined || this.#stateWithoutConnection.kind === 'failed') {
-      this.#destroyConnection()
+    if (this.#state.kind === 'attempting') {
+      this.#endConnection(IDLE)
+      this.#beginAttempt(nowMs)
+    } else if (this.#state.kind === 'failed') {
       this.#beginAttempt(nowMs)
     }
   }
 
   #onChannelsOpen(connection: Connection): void {
     this.#failureCount = 0
-    connection.isOpen = true
+    this.#state = { kind: 'open' }
     markWorking(connection)
     this.#emit({ kind: 'opened', connection: connection.id })
   }
 
   #onIceState(connection: Connection, state: IceState, nowMs: number): void {
     if (state === 'closed') {
-      return this.#onConnectionLost(connection, nowMs)
+      return this.#onConnectionLost(nowMs)
     }
 
     if (state === 'connected') {
@@ -292,14 +292,14 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
 
       // ICE can report `connected` although no data gets through. So after a `silent` input, which
       // means that the peer has stopped answering, we wait for a `responsive` one.
-      if (connection.isOpen && !connection.isSilent) {
+      if (this.#isOpen && !connection.isSilent) {
         markWorking(connection)
       }
 
       return
     }
 
-    if (!connection.isOpen) {
+    if (!this.#isOpen) {
       if (state === 'failed') {
         this.#fail('ice-failed', nowMs)
       }
@@ -315,35 +315,41 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
     connection.restartAtMs = earliest([connection.restartAtMs, restartAtMs])
   }
 
+  /** Both peers notice a problem at about the same time. One waits, so that offers rarely cross. */
   #politeDelayMs(): number {
     return this.#config.polite ? POLITE_DELAY_MS : 0
   }
 
-  #onConnectionLost(connection: Connection, nowMs: number): void {
-    if (!connection.isOpen) {
+  #onConnectionLost(nowMs: number): void {
+    if (!this.#isOpen) {
       return this.#fail('ice-failed', nowMs)
     }
 
-    this.#lastOpenAtMs = nowMs
-    this.#destroyConnection()
-
+    // No attempt has failed here, so we emit no `failed` effect, and retry soon without backoff.
     const jitterMs = this.#config.random() * RECONNECT_JITTER_MS
     const retryAtMs = nowMs + RECONNECT_DELAY_MS + jitterMs + this.#politeDelayMs()
-    this.#stateWithoutConnection = { kind: 'failed', reason: 'no-path', retryAtMs }
+    this.#lastOpenAtMs = nowMs
+    this.#endConnection({ kind: 'failed', reason: 'no-path', retryAtMs })
   }
 
-  /** Ends the attempt and schedules the next. A failure with a fixed delay skips the backoff. */
-  #fail(reason: FailureReason, nowMs: number, fixedDelayMs?: number): void {
-    this.#destroyConnection()
+  /** Ends the attempt, and schedules the next with backoff. */
+  #fail(reason: FailureReason, nowMs: number): void {
+    const delayMs = retryDelayMs(this.#failureCount, nowMs - this.#lastOpenAtMs)
+    this.#failureCount++
+    this.#retryAfter(delayMs, reason, nowMs)
+  }
 
-    const delayMs = fixedDelayMs ?? retryDelayMs(this.#failureCount++, nowMs - this.#lastOpenAtMs)
+  #retryAfter(delayMs: number, reason: FailureReason, nowMs: number): void {
     const jitterFactor = 1 + this.#config.random() / 4
-    const waitMs = delayMs * jitterFactor
-    this.#stateWithoutConnection = { kind: 'failed', reason, retryAtMs: nowMs + waitMs }
+    this.#endConnection({ kind: 'failed', reason, retryAtMs: nowMs + delayMs * jitterFactor })
     this.#emit({ kind: 'failed', reason })
   }
 
-  #destroyConnection(): void {
+  /** Ends the current connection or postponed attempt, if there is one, and enters a new state. */
+  #endConnection(nextState: NegotiationState): void {
+    this.#state = nextState
+    this.#isPostponed = false
+
     const connection = this.#connection
     if (connection === undefined) {
       return
@@ -360,7 +366,7 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
 
   #onWake(connection: Connection | undefined, nowMs: number): void {
     if (connection === undefined) {
-      const state = this.#stateWithoutConnection
+      const state = this.#state
       if (state.kind === 'failed' && nowMs >= state.retryAtMs) {
         this.#beginAttempt(nowMs)
       }
@@ -370,11 +376,11 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
 
     if (hasPassed(connection.deadlineMs, nowMs)) {
       // The attempt or the ICE restart has run out of time.
-      if (connection.isOpen) {
+      if (this.#isOpen) {
         this.#lastOpenAtMs = nowMs
       }
 
-      const isWorking = connection.isOpen && !connection.isSilent && !connection.isDisconnected
+      const isWorking = this.#isOpen && !connection.isSilent && !connection.isDisconnected
       if (!isWorking) {
         return this.#fail(connection.hasPeerDescription ? 'no-path' : 'no-answer', nowMs)
       }
@@ -429,9 +435,7 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
         })
 
       case 'decline':
-        this.#destroyConnection()
-        this.#stateWithoutConnection = { kind: 'declined', reason: frame.reason }
-        return
+        return this.#endConnection({ kind: 'declined', reason: frame.reason })
     }
   }
 
@@ -460,13 +464,12 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
       return this.#dropStale()
     }
 
-    const allowance = take(this.#offersPaidUntilMs, OFFER_RATE, 1, nowMs)
+    const allowance = take(this.#offerBucket, OFFER_RATE, 1, nowMs)
     if (!allowance.ok) {
       return this.#emit({ kind: 'drop', reason: 'rate-limited' })
     }
 
-    this.#offersPaidUntilMs = allowance.paidUntilMs
-    this.#destroyConnection()
+    this.#offerBucket = allowance.paidUntilMs
 
     const replacement = this.#createConnection(offer.connection, nowMs)
     this.#acceptOffer(replacement, offer)
@@ -478,7 +481,7 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
    */
   #onFurtherOffer(connection: Connection, offer: FrameOf<'offer'>, nowMs: number): void {
     const { signals } = connection
-    if (signals.hasAnswered(offer.round)) {
+    if (signals.isAnswerRound(offer.round)) {
       return signals.resendAnswer(nowMs)
     }
 
@@ -492,7 +495,7 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
     }
 
     // An offer on an open connection is an ICE restart, which needs a deadline of its own.
-    if (connection.isOpen) {
+    if (this.#isOpen) {
       connection.deadlineMs = nowMs + ATTEMPT_TIMEOUT_MS
     }
 

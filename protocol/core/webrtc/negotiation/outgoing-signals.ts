@@ -27,17 +27,24 @@ interface SignalsOwner {
   isNegotiating(): boolean
 }
 
+/** Our latest description of one kind: there is none, the browser is creating it, or it is sent. */
+type Progress<Kind extends 'offer' | 'answer'> =
+  | undefined
+  | { readonly kind: 'creating'; readonly round: number }
+  | FrameOf<Kind>
+
 export class OutgoingSignals {
   readonly #connection: number
   readonly #owner: SignalsOwner
   #round = 0
-  /** Our unanswered offer in this round. It is empty until the browser has created it. */
-  #pendingOffer: { readonly frame?: FrameOf<'offer'>; resendAtMs?: number } | undefined
-  /** The last round in which we answered. `frame` is missing until the browser has created it. */
-  #lastAnswer: { readonly round: number; frame?: FrameOf<'answer'> } | undefined
+  /** Our offer in this round, until the peer has answered it. */
+  #offer: Progress<'offer'>
+  #offerDueAtMs: number | undefined
+  /** Our latest answer. It outlasts its round, because the peer may still ask for it again. */
+  #answer: Progress<'answer'>
   /** Our candidates of this round. */
   #candidates: string[] = []
-  #sentCount = 0
+  #sentCandidateCount = 0
   #candidatesDueAtMs: number | undefined
 
   constructor(connection: number, owner: SignalsOwner) {
@@ -51,7 +58,7 @@ export class OutgoingSignals {
 
   /** True from the start of our offer until the peer has answered it. */
   get isOffering(): boolean {
-    return this.#pendingOffer !== undefined
+    return this.#offer !== undefined
   }
 
   /** When to call `sendCandidates`. */
@@ -61,72 +68,74 @@ export class OutgoingSignals {
 
   /** When to call `resendAll`, because our offer is still unanswered. */
   get resendAtMs(): number | undefined {
-    return this.#pendingOffer?.resendAtMs
+    return this.#offerDueAtMs
   }
 
-  hasAnswered(round: number): boolean {
-    return this.#lastAnswer?.round === round
+  /** True if our latest answer belongs to this round, even if it is still being created. */
+  isAnswerRound(round: number): boolean {
+    return this.#answer?.round === round
   }
 
   beginOffer(): void {
     this.#beginRound(this.#round + 1)
-    this.#pendingOffer = {}
+    this.#offer = { kind: 'creating', round: this.#round }
   }
 
   /** Stops waiting for an answer to our offer. */
   endOffer(): void {
-    this.#pendingOffer = undefined
+    this.#offer = undefined
+    this.#offerDueAtMs = undefined
   }
 
   /** If we were offering too, the browser rolls back our offer when it accepts the peer's. */
   beginAnswer(round: number): void {
     this.#beginRound(round)
-    this.#pendingOffer = undefined
-    this.#lastAnswer = { round }
+    this.#answer = { kind: 'creating', round }
   }
 
   #beginRound(round: number): void {
+    this.endOffer()
     this.#round = round
     this.#candidates = []
-    this.#sentCount = 0
+    this.#sentCandidateCount = 0
   }
 
   sendOffer({ round, sdp }: Description, nowMs: number): void {
     // We may have abandoned this offer while the browser was creating it.
-    if (!this.isOffering || this.#round !== round) {
+    if (this.#offer?.round !== round) {
       return
     }
 
-    const frame = { kind: 'offer', connection: this.#connection, round, sdp } as const
-    this.#pendingOffer = { frame, resendAtMs: nowMs + SIGNAL_RESEND_MS }
-    this.#owner.send(frame)
+    this.#offer = { kind: 'offer', connection: this.#connection, round, sdp }
+    this.#offerDueAtMs = nowMs + SIGNAL_RESEND_MS
+    this.#owner.send(this.#offer)
     this.sendCandidates(nowMs)
   }
 
   sendAnswer({ round, sdp }: Description, nowMs: number): void {
     // A newer offer may have arrived while the browser was creating this answer.
-    if (!this.hasAnswered(round)) {
+    if (!this.isAnswerRound(round)) {
       return
     }
 
-    const frame = { kind: 'answer', connection: this.#connection, round, sdp } as const
-    this.#lastAnswer = { round, frame }
-    this.#owner.send(frame)
+    this.#answer = { kind: 'answer', connection: this.#connection, round, sdp }
+    this.#owner.send(this.#answer)
     this.sendCandidates(nowMs)
   }
 
   /** The peer has repeated its offer, and must get our answer before any newer offer of ours. */
   resendAnswer(nowMs: number): void {
-    if (this.#lastAnswer?.frame !== undefined) {
-      this.#owner.send(this.#lastAnswer.frame)
+    if (this.#answer?.kind === 'answer') {
+      this.#owner.send(this.#answer)
     }
 
-    // Our candidates were probably lost with the answer, so we send them all again.
-    if (!this.isOffering) {
-      this.#sentCount = 0
+    // The answer's candidates were probably lost with it. If we have begun a newer round since,
+    // they are gone, and those of that round need no repetition.
+    if (this.isOffering) {
+      this.sendCandidates(nowMs)
+    } else {
+      this.#resendCandidates(nowMs)
     }
-
-    this.sendCandidates(nowMs)
   }
 
   addCandidate(candidate: string, nowMs: number): void {
@@ -138,48 +147,55 @@ export class OutgoingSignals {
     this.#candidatesDueAtMs = earliest([this.#candidatesDueAtMs, nowMs + waitMs])
   }
 
-  /** Candidates are not acknowledged, so all are repeated until the connection opens. */
+  /**
+   * Sends the candidates that are new. Candidates are not acknowledged, so if there are none, this
+   * repeats all of them for as long as ICE is trying to connect.
+   */
   sendCandidates(nowMs: number): void {
     this.#candidatesDueAtMs = undefined
 
-    const description = this.#pendingOffer ?? this.#lastAnswer
-    const isBeingCreated = description !== undefined && description.frame === undefined
-    if (isBeingCreated) {
+    const description = this.#offer ?? this.#answer
+    if (description?.kind === 'creating') {
       return
     }
 
-    // Without new candidates we repeat the old ones, but only while ICE is trying to connect.
     const isNegotiating = this.#owner.isNegotiating()
-    const unsent = this.#candidates.slice(this.#sentCount)
-    const candidates = unsent.length === 0 && isNegotiating ? [...this.#candidates] : unsent
+    const hasNew = this.#sentCandidateCount < this.#candidates.length
+    const repeatsAll = isNegotiating && !hasNew
+    const candidates = this.#candidates.slice(repeatsAll ? 0 : this.#sentCandidateCount)
     if (candidates.length === 0) {
       return
     }
 
     this.#owner.send({ kind: 'candidates', connection: this.#connection, candidates })
-    this.#sentCount = this.#candidates.length
+    this.#sentCandidateCount = this.#candidates.length
 
     if (isNegotiating) {
       this.#candidatesDueAtMs = nowMs + SIGNAL_RESEND_MS
     }
   }
 
-  /** Repeats everything that the peer may have missed. */
-  resendAll(nowMs: number): void {
-    const offer = this.#pendingOffer
-    const answer = this.#lastAnswer?.frame
+  #resendCandidates(nowMs: number): void {
+    this.#sentCandidateCount = 0
+    this.sendCandidates(nowMs)
+  }
 
-    if (offer?.frame !== undefined) {
-      offer.resendAtMs = nowMs + SIGNAL_RESEND_MS
-      this.#owner.send(offer.frame)
-    } else if (!this.#owner.isNegotiating()) {
+  /** Repeats everything that the peer may have missed, unless the connection is established. */
+  resendAll(nowMs: number): void {
+    const offer = this.#offer
+    const answer = this.#answer
+    if (offer?.kind !== 'offer' && !this.#owner.isNegotiating()) {
       return
-    } else if (answer?.round === this.#round) {
+    }
+
+    if (offer?.kind === 'offer') {
+      this.#offerDueAtMs = nowMs + SIGNAL_RESEND_MS
+      this.#owner.send(offer)
+    } else if (answer?.kind === 'answer' && answer.round === this.#round) {
       this.#owner.send(answer)
     }
 
-    this.#sentCount = 0
-    this.sendCandidates(nowMs)
+    this.#resendCandidates(nowMs)
   }
 }
 

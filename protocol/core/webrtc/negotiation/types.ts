@@ -24,7 +24,7 @@ export interface NegotiationConfig {
   readonly polite: boolean
   /** Returns why new connections are declined now, or undefined if they are accepted. */
   readonly declineReason: () => DeclineReason | undefined
-  /** False while no room or circuit reaches the peer. A `reachable` input ends that time. */
+  /** False while no room or circuit reaches the peer. A `signalingRestored` input ends that time. */
   readonly canSignal: () => boolean
   readonly random: Random
 }
@@ -36,16 +36,16 @@ export type NegotiationInput =
   | { readonly kind: 'signal'; readonly frame: SignalFrame }
   /** The browser has created our offer or answer. */
   | {
-      readonly kind: 'described'
+      readonly kind: 'localDescription'
       readonly connection: number
-      readonly as: 'offer' | 'answer'
+      readonly type: 'offer' | 'answer'
       readonly round: number
       readonly sdp: string
     }
   /** The browser has gathered one of our ICE candidates. */
   | { readonly kind: 'candidate'; readonly connection: number; readonly candidate: string }
   /** The browser has thrown an error while setting up this connection. */
-  | { readonly kind: 'broken'; readonly connection: number }
+  | { readonly kind: 'platformFailed'; readonly connection: number }
   | { readonly kind: 'iceState'; readonly connection: number; readonly state: IceState }
   | { readonly kind: 'channelsOpen'; readonly connection: number }
   | { readonly kind: 'channelsClosed'; readonly connection: number }
@@ -53,27 +53,27 @@ export type NegotiationInput =
   | { readonly kind: 'silent' }
   | { readonly kind: 'responsive' }
   /** The connection uses TURN credentials that have been replaced and will expire. */
-  | { readonly kind: 'renewed'; readonly connection: number }
+  | { readonly kind: 'turnRenewed'; readonly connection: number }
   /** Signals can reach the peer again. Earlier signals may have been lost. */
-  | { readonly kind: 'reachable' }
+  | { readonly kind: 'signalingRestored' }
   | { readonly kind: 'networkChanged' }
   /** The networks of the two peers allow no direct connection. */
   | { readonly kind: 'skip'; readonly reason: SkipReason }
   /** We no longer want a direct connection. */
-  | { readonly kind: 'close' }
+  | { readonly kind: 'disconnect' }
   | { readonly kind: 'wake' }
 
 export type NegotiationEffect =
   /** Create an RTCPeerConnection. */
   | { readonly kind: 'create'; readonly connection: number }
-  /** Create an offer, and report it as `described`. `restart` asks for an ICE restart. */
+  /** Create an offer, and report it as `localDescription`. `restart` asks for an ICE restart. */
   | {
       readonly kind: 'makeOffer'
       readonly connection: number
       readonly round: number
       readonly restart: boolean
     }
-  /** Apply the peer's offer, create an answer, and report that as `described`. */
+  /** Apply the peer's offer, create an answer, and report that as `localDescription`. */
   | {
       readonly kind: 'acceptOffer'
       readonly connection: number
@@ -95,7 +95,7 @@ export type NegotiationEffect =
   | { readonly kind: 'drop'; readonly reason: DropReason }
 
 /** An offer or an answer that our browser has created. */
-export type Description = Extract<NegotiationInput, { kind: 'described' }>
+export type Description = Extract<NegotiationInput, { kind: 'localDescription' }>
 
 export type NegotiationState =
   | { readonly kind: 'idle' }

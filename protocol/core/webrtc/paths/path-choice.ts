@@ -1,7 +1,7 @@
 // Chooses between a working direct path and the relay, by round-trip time, packet loss and price.
 // To compare the paths, a link pings both at the same moment, so that a busy page delays both
 // equally. Pings on the relay cost money, so a link sends none while it is nearly idle, or while
-// WebRTC is so fast that the relay cannot be better. See README.md.
+// the direct path is so fast that the relay cannot be better. See README.md.
 //
 // A *link* is the connection between two peers, and the *relay* is its path through the room. One
 // pair of pings is a *comparison*. The link switches once the unused path has won several in a row.
@@ -13,16 +13,10 @@ import {
   PATH_SILENCE_MIN_MS,
   PATH_SILENCE_USUAL_MAX_MS,
 } from '../../link/limits.ts'
+import { LossEstimator, type PerPath } from './loss-estimator.ts'
 
 /** One percent of packet loss counts as this much additional round-trip time. */
 const LOSS_PERCENT_MS = 20
-/**
- * A pong whose round trip exceeds the previous one by this margin was probably retransmitted, since
- * TCP and SCTP wait at least this long before they retransmit.
- */
-const RETRANSMITTED_MS = 200
-/** Approximate number of comparisons over which the loss rate is averaged. */
-const LOSS_COMPARISONS = 32
 /** The cheaper path is preferred as long as it is slower by no more than this margin. */
 const CHEAPER_WITHIN_MS = 20
 /**
@@ -53,16 +47,18 @@ const COMPARE_AFTER_MESSAGES = 32
 /** The round-trip time that is assumed if a pong never arrives. */
 const COMPARE_TIMEOUT_MS = 2_000
 /**
- * Above this throughput a link always uses WebRTC, because rooms limit the bandwidth of their
+ * Above this throughput a link always uses the direct path, because rooms limit the bandwidth of their
  * members. Comparisons are paused while the throughput is that high, because pings would mostly
  * measure the time spent behind the link's own data.
  */
 const BULK_BYTES_PER_SECOND = 128 * KIB
-
-type PerPath = Record<PathName, number>
+/** A link stays on the direct path for this long after it has carried bulk traffic. */
+const BULK_HOLD_MS = 2_000
+/** A link is busy if its last two messages were less than this far apart. */
+const BUSY_GAP_MS = 2_000
 
 /**
- * Returns the cents per GB of each path. A relay that costs `Infinity` is used only while WebRTC
+ * Returns the cents per GB of each path. A relay that costs `Infinity` is used only while the direct path
  * does not work.
  */
 export type PathPrices = () => Readonly<PerPath>
@@ -74,13 +70,12 @@ interface Comparison {
   readonly roundTripMs: Partial<PerPath>
 }
 
-export const PATHS = ['direct', 'relay'] as const
-/** The price of a relay that may be used only while WebRTC does not work. */
+/** The price of a relay that may be used only while the direct path does not work. */
 const UNAFFORDABLE = Number.POSITIVE_INFINITY
 const LONG_AGO = Number.NEGATIVE_INFINITY
 /**
- * The tokens of comparison pings start at this value, so that they cannot be confused with those of
- * `PathHealth`, which count up from 0.
+ * The tokens of comparison pings start at this value, so that they cannot be confused with the pings that
+ * test whether a path is alive, which count up from 0.
  */
 const FIRST_TOKEN = 2 ** 31
 
@@ -88,32 +83,28 @@ export class PathChoice {
   /** The path on which we send. */
   path: PathName = 'direct'
   readonly #prices: PathPrices
-  /** The estimated round trip of the direct path. It is undefined unless both paths work. */
+  readonly #loss = new LossEstimator()
+
+  // The comparisons
+  /** A pessimistic estimate of the direct path's round trip. Undefined unless both paths work. */
   #directMs: number | undefined
   #comparison: Comparison | undefined
   #lastToken = FIRST_TOKEN
   #comparedAtMs = LONG_AGO
-  /**
-   * The number of comparisons since the direct path opened. A temporary silence does not reset the
-   * count.
-   */
-  #comparisonCount = 0
+  #pausedUntilMs = LONG_AGO
+  #lastRoundTripMs: PerPath | undefined
   /** How many comparisons in a row the unused path has won. */
   #consecutiveWins = 0
-  #lastRoundTripMs: PerPath | undefined
-  /**
-   * The path whose pong was late in the last comparison. It is undefined if both pongs were late,
-   * or neither was.
-   */
-  #latePath: PathName | undefined
-  readonly #lossRate: PerPath = { direct: 0, relay: 0 }
+  /** False from the opening of a direct path until the comparisons have first favoured a path. */
+  #hasDecided = false
+
+  // The link's traffic, which determines how often comparing is worth its cost
   #messagesSinceComparison = 0
   #lastDataAtMs = LONG_AGO
-  /** True if the last two application frames were less than `COMPARE_OFTEN_MS` apart. */
   #isBusy = false
   /** The bytes that the link has carried in the current second. */
   #throughput = { fromMs: LONG_AGO, bytes: 0 }
-  #pausedUntilMs = LONG_AGO
+
   /** When we sent the oldest unanswered data on the relay, while the relay is the chosen path. */
   #relayUnansweredSinceMs: number | undefined
 
@@ -122,18 +113,18 @@ export class PathChoice {
   }
 
   get wakeAtMs(): number {
-    return Math.min(this.#relaySilentAtMs(), this.#comparisonDueAtMs())
+    return Math.min(this.#relaySilentAtMs(), this.#timeoutAtMs(), this.#nextComparisonAtMs())
   }
 
   /** Records that a new direct path has opened. */
   onOpen(): void {
-    this.#comparisonCount = 0
+    this.#hasDecided = false
   }
 
   /** Records application data that was sent or received. */
   onData(bytes: number, nowMs: number): void {
     this.#messagesSinceComparison++
-    this.#isBusy = nowMs - this.#lastDataAtMs < COMPARE_OFTEN_MS
+    this.#isBusy = nowMs - this.#lastDataAtMs < BUSY_GAP_MS
     this.#lastDataAtMs = nowMs
 
     if (nowMs - this.#throughput.fromMs >= 1_000) {
@@ -143,8 +134,13 @@ export class PathChoice {
     this.#throughput.bytes += bytes
 
     if (this.#throughput.bytes > BULK_BYTES_PER_SECOND) {
-      this.#pauseComparisons(nowMs + COMPARE_OFTEN_MS)
+      this.onBulkData(nowMs)
     }
+  }
+
+  /** Records that the link has more to carry than the relay should. */
+  onBulkData(nowMs: number): void {
+    this.#forceDirectUntil(nowMs + BULK_HOLD_MS)
   }
 
   /** Records that a frame which expects a response was sent on the relay. */
@@ -181,10 +177,10 @@ export class PathChoice {
   }
 
   /**
-   * Returns the token of a ping to send on both paths now, if a comparison is due. `directMs` is a
-   * pessimistic estimate of WebRTC's round-trip time, or undefined while that path does not work.
+   * Applies the timeouts, and the current state of both paths. `directMs` is a pessimistic estimate
+   * of the direct path's round-trip time, or undefined while that path does not work.
    */
-  takePing(directMs: number | undefined, isRelayUp: boolean, nowMs: number): number | undefined {
+  advance(directMs: number | undefined, isRelayUp: boolean, nowMs: number): void {
     const canRelay = isRelayUp && this.#prices().relay !== UNAFFORDABLE
     if (!canRelay) {
       this.#switchTo('direct')
@@ -198,17 +194,20 @@ export class PathChoice {
       this.#comparison = undefined
     }
 
-    // The relay has stopped answering, so we go back to WebRTC and stay there for a while.
+    // The relay has stopped answering, so we go back to the direct path and stay there for a while.
     if (nowMs >= this.#relaySilentAtMs()) {
-      this.#pauseComparisons(nowMs + COMPARE_EVERY_MS)
+      this.#forceDirectUntil(nowMs + COMPARE_EVERY_MS)
     }
 
     // A comparison that has timed out ends with the pongs that have arrived.
-    if (this.#comparison !== undefined && nowMs >= this.#comparisonDueAtMs()) {
+    if (this.#comparison !== undefined && nowMs >= this.#timeoutAtMs()) {
       this.#finishComparison(this.#comparison)
     }
+  }
 
-    if (nowMs < this.#comparisonDueAtMs()) {
+  /** If a comparison is due, starts it, and returns the token of the ping to send on both paths. */
+  compareIfDue(nowMs: number): number | undefined {
+    if (nowMs < this.#nextComparisonAtMs()) {
       return undefined
     }
 
@@ -220,8 +219,8 @@ export class PathChoice {
     return this.#lastToken
   }
 
-  /** Returns to WebRTC, and suspends comparisons until the given time. */
-  #pauseComparisons(untilMs: number): void {
+  /** Returns to the direct path, and suspends comparisons until the given time. */
+  #forceDirectUntil(untilMs: number): void {
     this.#pausedUntilMs = Math.max(this.#pausedUntilMs, untilMs)
     this.#comparison = undefined
     this.#switchTo('direct')
@@ -239,44 +238,24 @@ export class PathChoice {
       relay: comparison.roundTripMs.relay ?? COMPARE_TIMEOUT_MS,
     }
 
-    this.#countLoss(roundTripMs)
+    this.#loss.add(roundTripMs, this.#lastRoundTripMs ?? roundTripMs)
     this.#lastRoundTripMs = roundTripMs
     this.#comparison = undefined
 
     this.#consecutiveWins = this.#doesOtherPathWin(roundTripMs) ? this.#consecutiveWins + 1 : 0
-    this.#comparisonCount++
 
     if (this.#consecutiveWins === SWITCH_WINS) {
       this.#switchTo(otherPath(this.path))
     }
-  }
 
-  /**
-   * Both paths retransmit, so a lost packet shows up as a single late pong. If both pongs are late,
-   * a page was busy, and if the next pong is late too, the route has changed. Neither counts as
-   * loss.
-   */
-  #countLoss(roundTripMs: PerPath): void {
-    const previousMs = this.#lastRoundTripMs ?? roundTripMs
-    const riseMs = (path: PathName) => roundTripMs[path] - previousMs[path]
-
-    for (const path of PATHS) {
-      // The last pong was late and this one is quick again, so the late one was retransmitted.
-      const wasLost = this.#latePath === path && riseMs(path) < -RETRANSMITTED_MS
-      const sample = wasLost ? 1 : 0
-      this.#lossRate[path] += (sample - this.#lossRate[path]) / LOSS_COMPARISONS
-    }
-
-    const late = PATHS.filter((path) => riseMs(path) > RETRANSMITTED_MS)
-    this.#latePath = late.length === 1 ? late[0] : undefined
+    // Either the current path has won, or we have just switched.
+    this.#hasDecided ||= this.#consecutiveWins === 0
   }
 
   /** Returns true if the unused path is the better choice, given these round-trip times. */
   #doesOtherPathWin(roundTripMs: PerPath): boolean {
-    // A single lost packet says nothing about the loss rate, so one loss is ignored.
-    const lossRate = (path: PathName) => Math.max(0, this.#lossRate[path] - 1 / LOSS_COMPARISONS)
     const effectiveMs = (path: PathName) =>
-      roundTripMs[path] + 100 * lossRate(path) * LOSS_PERCENT_MS
+      roundTripMs[path] + 100 * this.#loss.get(path) * LOSS_PERCENT_MS
 
     const other = otherPath(this.path)
     const gainMs = effectiveMs(this.path) - effectiveMs(other)
@@ -288,20 +267,18 @@ export class PathChoice {
     }
 
     // Requiring a relative gain keeps a link from flapping between paths. That margin does not
-    // apply to the first decision after WebRTC has opened.
-    const isFirstDecision = this.#comparisonCount === this.#consecutiveWins
-    const relativeMarginMs = isFirstDecision ? 0 : SWITCH_GAIN * effectiveMs(this.path)
+    // apply to the first decision after the direct path has opened.
+    const relativeMarginMs = this.#hasDecided ? SWITCH_GAIN * effectiveMs(this.path) : 0
     return gainMs > CHEAPER_WITHIN_MS + SWITCH_GAIN_MS && gainMs >= relativeMarginMs
   }
 
-  /** Returns when the current comparison times out, or when the next one begins. */
-  #comparisonDueAtMs(): number {
-    if (this.#directMs === undefined) {
-      return NEVER
-    }
+  #timeoutAtMs(): number {
+    return this.#comparison === undefined ? NEVER : this.#comparedAtMs + COMPARE_TIMEOUT_MS
+  }
 
-    if (this.#comparison !== undefined) {
-      return this.#comparedAtMs + COMPARE_TIMEOUT_MS
+  #nextComparisonAtMs(): number {
+    if (this.#directMs === undefined || this.#comparison !== undefined) {
+      return NEVER
     }
 
     const intervalMs = this.#intervalMs(this.#directMs)
@@ -321,7 +298,7 @@ export class PathChoice {
       return NEVER
     }
 
-    const isUndecided = this.#consecutiveWins > 0 || this.#comparisonCount === 0
+    const isUndecided = this.#consecutiveWins > 0 || !this.#hasDecided
     if (isUndecided) {
       return COMPARE_SOON_MS
     }

@@ -10,9 +10,9 @@ import type {
   MemberAddress,
 } from '../../../../protocol/core/session/handshake/channel-binding.ts'
 import {
-  SIGN_INITIATOR,
-  SIGN_RESPONDER,
-} from '../../../../protocol/core/session/handshake/key-schedule.ts'
+  INITIATOR_CONTEXT,
+  RESPONDER_CONTEXT,
+} from '../../../../protocol/core/session/handshake/labels.ts'
 import { readAuth } from '../../../../protocol/core/session/handshake/layout.ts'
 import { suiteOf } from '../../crypto/suites.ts'
 import { type Claim, Forger, forgedM2 } from './forgery.ts'
@@ -43,20 +43,22 @@ describe('when the responder is impersonated, the initiator', () => {
   }
 
   it('accepts a hand-made M2 signed with the real key, which shows that the forging helper works', async () => {
-    expect(await answered(signed(peers.bob, SIGN_RESPONDER))).toMatchObject({ kind: 'established' })
+    expect(await answered(signed(peers.bob, RESPONDER_CONTEXT))).toMatchObject({
+      kind: 'established',
+    })
   })
 
   it('drops an M2 from a peer other than the dialled one', async () => {
-    expect(await answered(signed(peers.mallory, SIGN_RESPONDER))).toEqual(drop('wrong-peer'))
+    expect(await answered(signed(peers.mallory, RESPONDER_CONTEXT))).toEqual(drop('wrong-peer'))
   })
 
   it('drops an M2 that claims the dialled peer’s identity but is signed with another key', async () => {
-    const claim = signed(peers.mallory, SIGN_RESPONDER, peers.bob)
+    const claim = signed(peers.mallory, RESPONDER_CONTEXT, peers.bob)
     expect(await answered(claim)).toEqual(drop('signature'))
   })
 
   it('drops an M2 with a signature that the dialled peer made as an initiator', async () => {
-    expect(await answered(signed(peers.bob, SIGN_INITIATOR))).toEqual(drop('signature'))
+    expect(await answered(signed(peers.bob, INITIATOR_CONTEXT))).toEqual(drop('signature'))
   })
 
   it('drops an M2 with a signature from another handshake', async () => {
@@ -71,15 +73,20 @@ describe('when the responder is impersonated, the initiator', () => {
   })
 
   it('drops an M2 that is signed with the initiator’s own stolen key', async () => {
-    expect(await answered(signed(peers.alice, SIGN_RESPONDER))).toEqual(drop('wrong-peer'))
-    expect(await answered(signed(peers.alice, SIGN_RESPONDER, peers.bob))).toEqual(
+    expect(await answered(signed(peers.alice, RESPONDER_CONTEXT))).toEqual(drop('wrong-peer'))
+    expect(await answered(signed(peers.alice, RESPONDER_CONTEXT, peers.bob))).toEqual(
       drop('signature'),
     )
   })
 
   it('sends no M3 after a forged M2, and so does not reveal its identity', async () => {
     const initiator = await dial(suite, peers.alice, peers.bob)
-    const forged = await forgedM2(suite, initiator.m1, RELAY, signed(peers.mallory, SIGN_RESPONDER))
+    const forged = await forgedM2(
+      suite,
+      initiator.m1,
+      RELAY,
+      signed(peers.mallory, RESPONDER_CONTEXT),
+    )
     expect(Object.keys(await initiator.receive(forged))).toEqual(['kind', 'reason'])
 
     // A forged M2 does not end the handshake. The real one is still accepted.
@@ -98,27 +105,29 @@ describe('when the initiator is impersonated, the responder', () => {
   }
 
   it('accepts a hand-made M3 signed with the real key, which shows that the forging helper works', async () => {
-    expect(await dialled(signed(peers.alice, SIGN_INITIATOR))).toMatchObject({
+    expect(await dialled(signed(peers.alice, INITIATOR_CONTEXT))).toMatchObject({
       kind: 'established',
     })
   })
 
   it('drops an M3 that is not signed with the key of the peer that it claims to be from', async () => {
-    expect(await dialled(signed(peers.mallory, SIGN_INITIATOR, peers.alice))).toEqual(
+    expect(await dialled(signed(peers.mallory, INITIATOR_CONTEXT, peers.alice))).toEqual(
       drop('signature'),
     )
   })
 
   it('drops an M3 with a signature that the claimed peer made as a responder', async () => {
-    expect(await dialled(signed(peers.alice, SIGN_RESPONDER))).toEqual(drop('signature'))
+    expect(await dialled(signed(peers.alice, RESPONDER_CONTEXT))).toEqual(drop('signature'))
   })
 
   it('drops an M3 that is signed with the responder’s own stolen key (key compromise impersonation)', async () => {
-    expect(await dialled(signed(peers.bob, SIGN_INITIATOR, peers.alice))).toEqual(drop('signature'))
+    expect(await dialled(signed(peers.bob, INITIATOR_CONTEXT, peers.alice))).toEqual(
+      drop('signature'),
+    )
 
     // An attacker with Bob’s key can still connect as a second tab of Bob.
     const session = { peer: peers.bob.id }
-    expect(await dialled(signed(peers.bob, SIGN_INITIATOR))).toMatchObject({
+    expect(await dialled(signed(peers.bob, INITIATOR_CONTEXT))).toMatchObject({
       kind: 'established',
       session,
     })
@@ -127,7 +136,7 @@ describe('when the initiator is impersonated, the responder', () => {
   it('drops an M3 with a signature from an earlier handshake', async () => {
     const first = await Forger.dialling(suite, RELAY)
     const { h3 } = await first.read(await answerM1(await listen(suite, peers.bob), first.m1))
-    const before = await signed(peers.alice, SIGN_INITIATOR)(h3)
+    const before = await signed(peers.alice, INITIATOR_CONTEXT)(h3)
     expect(await dialled(async () => before)).toEqual(drop('signature'))
   })
 })
@@ -156,7 +165,7 @@ describe('a man in the middle', () => {
     const mine = await Forger.dialling(suite, RELAY)
     const m3 = await mine.claiming(
       await answerM1(await listen(suite, peers.bob), mine.m1),
-      signed(peers.mallory, SIGN_INITIATOR),
+      signed(peers.mallory, INITIATOR_CONTEXT),
     )
     expect(await bob.receive(m3)).toEqual(drop('unopened'))
     const result = await alice.receive(m2)

@@ -4,9 +4,10 @@
 
 import { describe, expect, it } from 'vitest'
 import { makeHello } from '../../../../protocol/core/session/handshake/hello.ts'
-import { SIGN_RESPONDER, wipe } from '../../../../protocol/core/session/handshake/key-schedule.ts'
+import { RESPONDER_CONTEXT } from '../../../../protocol/core/session/handshake/labels.ts'
 import { LINK_ID_BYTES } from '../../../../protocol/core/session/handshake/layout.ts'
 import { PathJoiner } from '../../../../protocol/core/session/handshake/path-joiner.ts'
+import { wipe } from '../../../../protocol/core/session/handshake/secrets.ts'
 import type { Session } from '../../../../protocol/core/session/handshake/session.ts'
 import { isErased, watchSecrets } from '../../crypto/erasure.ts'
 import { suiteOf } from '../../crypto/suites.ts'
@@ -56,7 +57,7 @@ describe('the initiator', () => {
 
   const wronglySigned = async (h2: Uint8Array) => ({
     publicKey: bob.key.publicKey,
-    signature: await mallory.key.sign(SIGN_RESPONDER, h2),
+    signature: await mallory.key.sign(RESPONDER_CONTEXT, h2),
   })
   it.each<[string, (m1: Uint8Array) => Promise<Uint8Array>]>([
     ['unopened', async (m1) => flipped(await answerM1(await listen(plain, bob), m1), 8 * 2_000)],

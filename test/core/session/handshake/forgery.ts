@@ -9,11 +9,8 @@ import {
   encodeBinding,
 } from '../../../../protocol/core/session/handshake/channel-binding.ts'
 import { writeM1 } from '../../../../protocol/core/session/handshake/header.ts'
-import {
-  boxKeys,
-  NAME,
-  ZERO_NONCE,
-} from '../../../../protocol/core/session/handshake/key-schedule.ts'
+import { boxKeys, ZERO_NONCE } from '../../../../protocol/core/session/handshake/key-schedule.ts'
+import { PROTOCOL_NAME } from '../../../../protocol/core/session/handshake/labels.ts'
 import {
   type Auth,
   readM1,
@@ -27,7 +24,7 @@ import {
 export type Claim = (transcript: Uint8Array) => Promise<Auth>
 
 async function hashTranscript(suite: Suite, m1: Uint8Array, binding: Binding): Promise<Uint8Array> {
-  return suite.hash.sha256(NAME, await encodeBinding(suite.hash, binding), m1)
+  return suite.hash.sha256(PROTOCOL_NAME, await encodeBinding(suite.hash, binding), m1)
 }
 
 export async function forgedM2(

@@ -6,7 +6,10 @@ import { beforeAll, describe, expect, it } from 'vitest'
 import type { Backend, Suite } from '../../../../protocol/core/crypto/suite.ts'
 import { encodeBinding } from '../../../../protocol/core/session/handshake/channel-binding.ts'
 import { LENGTH, readHandshakeType } from '../../../../protocol/core/session/handshake/layout.ts'
-import { PathJoiner, readJoining } from '../../../../protocol/core/session/handshake/path-joiner.ts'
+import {
+  PathJoiner,
+  readPathMessage,
+} from '../../../../protocol/core/session/handshake/path-joiner.ts'
 import { cases } from '../../../support/cases.ts'
 import { BACKENDS, suiteOf } from '../../crypto/suites.ts'
 import {
@@ -144,7 +147,7 @@ describe('random bytes', () => {
     await fc.assert(
       fc.asyncProperty(messages, async (bytes) => {
         readHandshakeType(bytes)
-        readJoining('join', bytes)
+        readPathMessage('join', bytes)
 
         for (const receiving of [alice, bob, answered]) {
           expect((await receiving.receive(bytes)).kind).toBe('drop')

@@ -8,18 +8,19 @@ import {
   type Binding,
   encodeBinding,
 } from '../../../../protocol/core/session/handshake/channel-binding.ts'
-import { expand, PATH_JOIN } from '../../../../protocol/core/session/handshake/key-schedule.ts'
+import { expand } from '../../../../protocol/core/session/handshake/key-schedule.ts'
+import { JOIN_LABEL } from '../../../../protocol/core/session/handshake/labels.ts'
 import {
-  type Join,
-  type Joinable,
   PathJoiner,
-  writeJoinPrefix,
+  type PendingJoin,
+  type SessionToExtend,
+  writePathPrefix,
 } from '../../../../protocol/core/session/handshake/path-joiner.ts'
 import { suiteOf } from '../../crypto/suites.ts'
 import { cast, DTLS, dial, drop, flipped, listen, meet, patched, RELAY } from './peer-pair.ts'
 
 let suite: Suite
-let sessions: { readonly alices: Joinable; readonly bobs: Joinable }
+let sessions: { readonly alices: SessionToExtend; readonly bobs: SessionToExtend }
 beforeAll(async () => {
   suite = await suiteOf('native')
   const { alice, bob } = await cast(suite)
@@ -27,13 +28,16 @@ beforeAll(async () => {
 })
 
 /** Copies a session, because a session's path secret can be used only once. */
-const copy = (session: Joinable): Joinable => ({ ...session, paths: session.paths.slice() })
+const copy = (session: SessionToExtend): SessionToExtend => ({
+  ...session,
+  paths: session.paths.slice(),
+})
 const both = () => ({
   alice: new PathJoiner(suite, copy(sessions.alices)),
   bob: new PathJoiner(suite, copy(sessions.bobs)),
 })
 
-async function started(joins: PathJoiner, binding = DTLS): Promise<Join> {
+async function started(joins: PathJoiner, binding = DTLS): Promise<PendingJoin> {
   const join = await joins.start(binding)
   if (join === undefined) {
     throw new Error('the path joiner could not start a join')
@@ -79,7 +83,7 @@ describe('joining a path', () => {
       kind: 'accepted',
       accept,
       path: 2,
-      again: true,
+      isRepeat: true,
     })
   })
 
@@ -113,17 +117,17 @@ describe('joins on several channels', () => {
     const second = await bob.receive(two.message, channel(20))
     const first = await bob.receive(one.message, channel(10))
     expect([second, first]).toMatchObject([
-      { kind: 'accepted', path: 4, again: false },
-      { kind: 'accepted', path: 2, again: false },
+      { kind: 'accepted', path: 4, isRepeat: false },
+      { kind: 'accepted', path: 2, isRepeat: false },
     ])
-    expect(await bob.receive(two.message, channel(20))).toEqual({ ...second, again: true })
-    expect(await bob.receive(one.message, channel(10))).toEqual({ ...first, again: true })
+    expect(await bob.receive(two.message, channel(20))).toEqual({ ...second, isRepeat: true })
+    expect(await bob.receive(one.message, channel(10))).toEqual({ ...first, isRepeat: true })
   })
 
   it('are remembered for the last eight channels, and are dropped as replays on older channels', async () => {
     const { alice, bob } = both()
     const early = await startedOn(alice, 100)
-    const joins: Join[] = []
+    const joins: PendingJoin[] = []
 
     for (let i = 0; i < 9; i++) {
       joins.push(await startedOn(alice, i))
@@ -133,8 +137,12 @@ describe('joins on several channels', () => {
       expect(await bob.receive(message, channel(i))).toMatchObject({ kind: 'accepted' })
     }
 
-    expect(await bob.receive((joins[0] as Join).message, channel(0))).toEqual(drop('replayed'))
-    expect(await bob.receive((joins[1] as Join).message, channel(1))).toMatchObject({ again: true })
+    expect(await bob.receive((joins[0] as PendingJoin).message, channel(0))).toEqual(
+      drop('replayed'),
+    )
+    expect(await bob.receive((joins[1] as PendingJoin).message, channel(1))).toMatchObject({
+      isRepeat: true,
+    })
     expect(await bob.receive(early.message, channel(100))).toEqual(drop('replayed'))
   })
 })
@@ -207,8 +215,8 @@ describe('refused joins', () => {
   it('a join is dropped after close(), even if it was made with a key of zeros', async () => {
     const { alice, bob } = both()
     const join = await started(alice)
-    const prefix = writeJoinPrefix('join', 2, sessions.bobs.id, suite.random(32))
-    const zeros = await expand(suite.hash, new Uint8Array(32), PATH_JOIN, Uint8Array.of(0))
+    const prefix = writePathPrefix('join', 2, sessions.bobs.id, suite.random(32))
+    const zeros = await expand(suite.hash, new Uint8Array(32), JOIN_LABEL, Uint8Array.of(0))
     const channel = await encodeBinding(suite.hash, DTLS)
     const forged = concat([prefix, await suite.hash.hmac(zeros, channel, prefix)])
     bob.close()

@@ -8,7 +8,7 @@ import { MachineDriver } from './machine-driver.ts'
 function inRoom(present: number) {
   const driver = new MachineDriver()
   const load = new HandshakeLoad({ present })
-  driver.dispatch({ kind: 'pathUp', path: 1, via: 'relay', load })
+  driver.dispatch({ kind: 'pathAdded', pathId: 1, via: 'relay', load })
   const dial = () => {
     driver.requestKeys()
     driver.taskSends(1, 'm1')
@@ -18,7 +18,7 @@ function inRoom(present: number) {
   const busyFor = (seconds: number) =>
     Array.from({ length: seconds }).flatMap(() => {
       for (let step = 0; step < 20; step++) {
-        load.onStep(driver.nowMs)
+        load.recordProgress(driver.nowMs)
       }
 
       return driver.after(1_000)

@@ -14,7 +14,7 @@ import type {
 export class MachineDriver {
   readonly machine: KeyExchangeMachine
   nowMs = 1_000_000
-  readonly #begun: Extract<KeyExchangeEffect, { kind: 'begin' }>[] = []
+  readonly #begun: Extract<KeyExchangeEffect, { kind: 'beginTask' }>[] = []
 
   constructor(wins = true) {
     this.machine = new KeyExchangeMachine({ winsTies: wins })
@@ -23,7 +23,7 @@ export class MachineDriver {
   dispatch(input: KeyExchangeInput): string[] {
     const effects = this.machine.receive(input, this.nowMs)
     for (const effect of effects) {
-      if (effect.kind === 'begin') {
+      if (effect.kind === 'beginTask') {
         this.#begun.push(effect)
       }
     }
@@ -36,32 +36,37 @@ export class MachineDriver {
    * considered.
    */
   task(as?: string): number {
-    const found = this.#begun.findLast((begun) => as === undefined || begun.as === as)
+    const found = this.#begun.findLast((begun) => as === undefined || begun.goal.kind === as)
     if (found === undefined) {
       throw new Error(`no ${as ?? 'task'} was begun`)
     }
 
-    return found.task
+    return found.taskId
   }
 
   up(path: number, via: PathName = 'relay'): string[] {
-    return this.dispatch({ kind: 'pathUp', path, via })
+    return this.dispatch({ kind: 'pathAdded', pathId: path, via })
   }
 
   down(path: number): string[] {
-    return this.dispatch({ kind: 'pathDown', path })
+    return this.dispatch({ kind: 'pathRemoved', pathId: path })
   }
 
   requestKeys(): string[] {
-    return this.dispatch({ kind: 'wanted' })
+    return this.dispatch({ kind: 'keysWanted' })
   }
 
   onMessage(path: number, type: MessageType, text: string = type): string[] {
-    return this.dispatch({ kind: 'message', path, type, bytes: new TextEncoder().encode(text) })
+    return this.dispatch({
+      kind: 'message',
+      pathId: path,
+      type,
+      bytes: new TextEncoder().encode(text),
+    })
   }
 
   result(task: number, result: TaskResult): string[] {
-    return this.dispatch({ kind: 'result', task, result })
+    return this.dispatch({ kind: 'result', taskId: task, result })
   }
 
   taskSends(task: number, text: string): string[] {
@@ -132,7 +137,7 @@ export class MachineDriver {
       driver.established(driver.task('answer'), 'responder')
     }
 
-    driver.dispatch({ kind: 'received', session: driver.task(), path: 1 })
+    driver.dispatch({ kind: 'firstRecord', sessionId: driver.task(), pathId: 1 })
     return driver
   }
 }
@@ -140,23 +145,23 @@ export class MachineDriver {
 function describeEffect(effect: KeyExchangeEffect): string {
   const text = (bytes: Uint8Array) => new TextDecoder().decode(bytes)
   switch (effect.kind) {
-    case 'begin':
-      return `${effect.as} ${effect.task} on ${effect.path}`
-    case 'feed':
-      return `feed ${effect.task} ${text(effect.bytes)}`
+    case 'beginTask':
+      return `${effect.goal.kind} ${effect.taskId} on ${effect.pathId}`
+    case 'passToTask':
+      return `feed ${effect.taskId} ${text(effect.bytes)}`
     case 'transmit':
-      return `say ${text(effect.bytes)} on ${effect.path}`
-    case 'end':
-      return `end ${effect.task}`
-    case 'retire':
-      return `retire ${effect.session}`
+      return `say ${text(effect.bytes)} on ${effect.pathId}`
+    case 'endTask':
+      return `end ${effect.taskId}`
+    case 'eraseSession':
+      return `retire ${effect.sessionId}`
     case 'attach':
-      return `attach ${effect.path} as number ${effect.pathNumber} of ${effect.session}`
+      return `attach ${effect.pathId} as number ${effect.pathNumber} of ${effect.sessionId}`
     case 'open':
-      return `open ${effect.path}${effect.sendsFirst ? ' first' : ''}`
+      return `open ${effect.pathId}${effect.sendsFirst ? ' first' : ''}`
     case 'detach':
     case 'giveUp':
-      return `${effect.kind} ${effect.path}`
+      return `${effect.kind} ${effect.pathId}`
     case 'drop':
       return `drop ${effect.reason}`
   }

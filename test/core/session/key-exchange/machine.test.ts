@@ -68,10 +68,10 @@ describe('dialling', () => {
     driver.requestKeys()
     driver.established(1, 'initiator', 'm3')
     expect(driver.onMessage(1, 'm2')).toEqual(['feed 1 m2'])
-    expect(driver.result(1, { kind: 'repeat', bytes: new TextEncoder().encode('m3') })).toEqual([
-      'say m3 on 1',
-    ])
-    expect(driver.dispatch({ kind: 'received', session: 1, path: 1 })).toEqual(['end 1'])
+    expect(
+      driver.result(1, { kind: 'resendReply', reply: new TextEncoder().encode('m3') }),
+    ).toEqual(['say m3 on 1'])
+    expect(driver.dispatch({ kind: 'firstRecord', sessionId: 1, pathId: 1 })).toEqual(['end 1'])
     expect(driver.onMessage(1, 'm2')).toEqual(['drop unexpected'])
   })
 
@@ -95,7 +95,7 @@ describe('dialling', () => {
     expect(driver.down(2)).toEqual(['end 1', 'dial 2 on 1'])
     expect(driver.down(1)).toEqual(['end 2'])
     expect(driver.up(3)).toEqual(['dial 3 on 3'])
-    expect(driver.result(3, { kind: 'impossible' })).toEqual(['end 3'])
+    expect(driver.result(3, { kind: 'failed' })).toEqual(['end 3'])
     expect(driver.after(60_000)).toEqual([])
     expect(driver.requestKeys()).toEqual(['dial 4 on 3'])
   })
@@ -150,11 +150,11 @@ describe('answering', () => {
     const driver = new MachineDriver()
     driver.up(1)
     driver.requestKeys()
-    driver.result(1, { kind: 'impossible' })
+    driver.result(1, { kind: 'failed' })
     driver.onMessage(1, 'm1')
     expect(driver.taskDrops(2, 'not-a-key')).toEqual(['drop not-a-key', 'end 2'])
     driver.onMessage(1, 'm1', 'again')
-    expect(driver.result(3, { kind: 'impossible' })).toEqual(['end 3'])
+    expect(driver.result(3, { kind: 'failed' })).toEqual(['end 3'])
     expect(driver.machine.isBusy).toBe(false)
     expect(driver.requestKeys()).toEqual(['dial 4 on 1'])
   })

@@ -17,7 +17,7 @@ describe('additional paths', () => {
 
   it('sends no empty record after it has joined a relay path', () => {
     const driver = MachineDriver.with('initiator')
-    driver.dispatch({ kind: 'pathDown', path: 1 })
+    driver.dispatch({ kind: 'pathRemoved', pathId: 1 })
     driver.up(2)
     driver.taskSends(2, 'join')
     driver.onMessage(2, 'accept')
@@ -35,8 +35,8 @@ describe('additional paths', () => {
       'attach 2 as number 4 of 1',
     ])
 
-    expect(driver.dispatch({ kind: 'received', session: 1, path: 2 })).toEqual(['open 2'])
-    expect(driver.dispatch({ kind: 'received', session: 1, path: 2 })).toEqual([])
+    expect(driver.dispatch({ kind: 'firstRecord', sessionId: 1, pathId: 2 })).toEqual(['open 2'])
+    expect(driver.dispatch({ kind: 'firstRecord', sessionId: 1, pathId: 2 })).toEqual([])
   })
 
   it('a direct path is abandoned if its join is not accepted', () => {
@@ -95,7 +95,7 @@ describe('additional paths', () => {
     driver.onMessage(1, 'm1')
     expect(driver.established(3, 'responder')).toContain('end 2')
     expect(driver.joined(2, 4, 'accept')).toEqual([])
-    expect(driver.dispatch({ kind: 'received', session: 3, path: 2 })).toEqual([])
+    expect(driver.dispatch({ kind: 'firstRecord', sessionId: 3, pathId: 2 })).toEqual([])
     expect(driver.machine.isBusy).toBe(false)
   })
 
@@ -113,8 +113,8 @@ describe('additional paths', () => {
     const driver = MachineDriver.with('initiator')
     driver.up(2, 'direct')
     driver.joined(2, 2)
-    expect(driver.dispatch({ kind: 'broken', path: 2 })).toEqual(['detach 2', 'giveUp 2'])
-    expect(driver.dispatch({ kind: 'broken', path: 2 })).toEqual([])
+    expect(driver.dispatch({ kind: 'pathBroken', pathId: 2 })).toEqual(['detach 2', 'giveUp 2'])
+    expect(driver.dispatch({ kind: 'pathBroken', pathId: 2 })).toEqual([])
     expect(driver.down(2)).toEqual([])
   })
 })
@@ -149,7 +149,7 @@ describe('session renewal', () => {
     driver.after(8_000)
     expect(driver.dispatch({ kind: 'unanswered' })).toEqual(['dial 3 on 1'])
     driver.established(3, 'initiator', 'm3')
-    driver.dispatch({ kind: 'received', session: 3, path: 1 })
+    driver.dispatch({ kind: 'firstRecord', sessionId: 3, pathId: 1 })
     driver.after(29_000)
     expect(driver.dispatch({ kind: 'unanswered' })).toEqual([])
     driver.after(1_000)

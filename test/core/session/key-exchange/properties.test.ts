@@ -13,7 +13,7 @@ import { cases } from '../../../support/cases.ts'
 import { expectReleased } from '../../../support/released.ts'
 import { KEY_EXCHANGE } from '../../resources.ts'
 
-type Begun = Extract<KeyExchangeEffect, { kind: 'begin' }>
+type Begun = Extract<KeyExchangeEffect, { kind: 'beginTask' }>
 const TYPES = ['m1', 'm2', 'm3', 'join', 'accept'] as const
 
 /** Follows the effects as a host would, and throws if they are inconsistent. */
@@ -28,63 +28,63 @@ class Watch {
 
   see(effect: KeyExchangeEffect): void {
     switch (effect.kind) {
-      case 'begin':
-        if (effect.task <= this.begun) {
+      case 'beginTask':
+        if (effect.taskId <= this.begun) {
           throw new Error('a task number was used twice')
         }
 
-        this.begun = effect.task
-        this.tasks.set(effect.task, effect)
+        this.begun = effect.taskId
+        this.tasks.set(effect.taskId, effect)
         return
 
-      case 'end':
-        if (!this.tasks.delete(effect.task)) {
-          throw new Error(`${effect.task} ended twice`)
+      case 'endTask':
+        if (!this.tasks.delete(effect.taskId)) {
+          throw new Error(`${effect.taskId} ended twice`)
         }
         return
 
-      case 'feed':
-        if (!this.tasks.has(effect.task)) {
-          throw new Error(`task ${effect.task} got input after it ended`)
+      case 'passToTask':
+        if (!this.tasks.has(effect.taskId)) {
+          throw new Error(`task ${effect.taskId} got input after it ended`)
         }
         return
 
-      case 'retire':
-        if (!this.sessions.delete(effect.session)) {
-          throw new Error(`${effect.session} retired twice`)
+      case 'eraseSession':
+        if (!this.sessions.delete(effect.sessionId)) {
+          throw new Error(`${effect.sessionId} retired twice`)
         }
         return
 
       case 'attach':
-        if (effect.session !== this.current) {
+        if (effect.sessionId !== this.current) {
           if (this.attached.size > 0) {
             throw new Error('paths are still attached to the previous session')
           }
 
-          if (!this.sessions.has(effect.session)) {
+          if (!this.sessions.has(effect.sessionId)) {
             throw new Error('attached to a session that is not established')
           }
 
-          this.current = effect.session
+          this.current = effect.sessionId
         }
 
-        this.attached.set(effect.path, effect.pathNumber)
+        this.attached.set(effect.pathId, effect.pathNumber)
         return
 
       case 'open':
-        if (!this.attached.has(effect.path)) {
+        if (!this.attached.has(effect.pathId)) {
           throw new Error('a path was opened before it was attached')
         }
 
-        this.open.add(effect.path)
+        this.open.add(effect.pathId)
         return
 
       case 'detach':
-        if (!this.attached.delete(effect.path)) {
+        if (!this.attached.delete(effect.pathId)) {
           throw new Error('a path was detached twice')
         }
 
-        this.open.delete(effect.path)
+        this.open.delete(effect.pathId)
         return
 
       default:
@@ -95,13 +95,13 @@ class Watch {
 
 interface Step {
   readonly what:
-    | 'wanted'
+    | 'keysWanted'
     | 'up'
     | 'down'
     | 'message'
     | 'result'
-    | 'received'
-    | 'broken'
+    | 'firstRecord'
+    | 'pathBroken'
     | 'unanswered'
     | 'wait'
   readonly a: number
@@ -111,14 +111,14 @@ interface Step {
 
 const step: fc.Arbitrary<Step> = fc.record({
   what: fc.constantFrom(
-    ...(['wanted', 'up', 'up', 'down', 'message', 'message', 'message'] as const),
+    ...(['keysWanted', 'up', 'up', 'down', 'message', 'message', 'message'] as const),
     ...([
       'result',
       'result',
       'result',
       'result',
-      'received',
-      'broken',
+      'firstRecord',
+      'pathBroken',
       'unanswered',
       'wait',
       'wait',
@@ -154,8 +154,8 @@ class Run {
       case 'up':
         this.#lastPath++
         return this.dispatch({
-          kind: 'pathUp',
-          path: this.#lastPath,
+          kind: 'pathAdded',
+          pathId: this.#lastPath,
           via: a % 3 ? 'relay' : 'direct',
         })
 
@@ -163,12 +163,12 @@ class Run {
         // A real host also stops all records on the path before it informs the machine.
         this.watch.attached.delete(path)
         this.watch.open.delete(path)
-        return this.dispatch({ kind: 'pathDown', path })
+        return this.dispatch({ kind: 'pathRemoved', pathId: path })
 
       case 'message':
         return this.dispatch({
           kind: 'message',
-          path,
+          pathId: path,
           type: TYPES[a % TYPES.length] as 'm1',
           bytes: bytes(c),
         })
@@ -176,19 +176,19 @@ class Run {
       case 'result':
         return this.#result(a, b, c)
 
-      case 'received': {
+      case 'firstRecord': {
         const sessions = [...this.watch.sessions]
         return sessions.length === 0
           ? undefined
           : this.dispatch({
-              kind: 'received',
-              session: sessions[a % sessions.length] as number,
-              path,
+              kind: 'firstRecord',
+              sessionId: sessions[a % sessions.length] as number,
+              pathId: path,
             })
       }
 
-      case 'broken':
-        return this.dispatch({ kind: 'broken', path })
+      case 'pathBroken':
+        return this.dispatch({ kind: 'pathBroken', pathId: path })
 
       case 'wait':
         return this.waits(WAITS[a % WAITS.length] as number)
@@ -203,16 +203,17 @@ class Run {
     const tasks = [...this.watch.tasks.values()]
     const begun = tasks[a % Math.max(1, tasks.length)]
     if (begun === undefined) {
-      return this.dispatch({ kind: 'result', task: b, result: { kind: 'impossible' } })
+      return this.dispatch({ kind: 'result', taskId: b, result: { kind: 'failed' } })
     }
 
-    const { as, task } = begun
+    const { taskId: task } = begun
+    const as = begun.goal.kind
     const reply = c % 2 ? bytes(c) : undefined
     const result: TaskResult[] = [
       { kind: 'send', bytes: bytes(c) },
-      { kind: 'repeat', bytes: bytes(c) },
+      { kind: 'resendReply', reply: bytes(c) },
       { kind: 'drop', reason: 'mac' },
-      { kind: 'impossible' },
+      { kind: 'failed' },
     ]
 
     if (as === 'join' || as === 'accept') {
@@ -226,7 +227,7 @@ class Run {
       const known = this.watch.sessions.size
       this.dispatch({
         kind: 'result',
-        task,
+        taskId: task,
         result: { kind: 'established', role, reply: said },
       })
 
@@ -237,7 +238,7 @@ class Run {
       return
     }
 
-    this.dispatch({ kind: 'result', task, result: result[b % result.length] as TaskResult })
+    this.dispatch({ kind: 'result', taskId: task, result: result[b % result.length] as TaskResult })
   }
 
   waits(ms: number): void {

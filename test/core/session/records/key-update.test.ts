@@ -54,7 +54,7 @@ describe.each(BACKENDS.flatMap((one) => BACKENDS.map((other) => [one, other] as 
         const after = await bob.seal('new keys')
         expect(generationOf(after)).toBe(generation)
         expect(await alice.open(after)).toBe('new keys')
-        expect(alice.layer.isSettled && bob.layer.isSettled).toBe(true)
+        expect(alice.layer.usesNewestKeys && bob.layer.usesNewestKeys).toBe(true)
       }
     })
   },
@@ -206,7 +206,7 @@ describe('key updates', () => {
     const record = await alice.seal('stepped', GOSSIP)
     expect(record[1]).toBe(0x11)
     expect(await bob.open(record, GOSSIP)).toBe('stepped')
-    expect(bob.layer.isSettled).toBe(true)
+    expect(bob.layer.usesNewestKeys).toBe(true)
   })
 
   it('update messages are dropped if they come from the wrong peer, arrive out of sequence or are malformed', async () => {

@@ -49,9 +49,9 @@ describe('a responder that has answered an offer', () => {
     const fresh = await alice.seal('new')
     expect(await openInOrder(bob, old, [0, 1])).toBe('0 1')
     expect(await bob.open(flipped(fresh, 100))).toBe('unopened')
-    expect([(await bob.seal(''))[1], bob.layer.isSettled]).toEqual([0x00, false])
+    expect([(await bob.seal(''))[1], bob.layer.usesNewestKeys]).toEqual([0x00, false])
     expect(await bob.open(fresh)).toBe('new')
-    expect([(await bob.seal(''))[1], bob.layer.isSettled]).toEqual([0x10, true])
+    expect([(await bob.seal(''))[1], bob.layer.usesNewestKeys]).toEqual([0x10, true])
   })
 
   it('follows the new keys for a limited number of steps', async () => {
@@ -95,7 +95,7 @@ describe('the messages of a key update', () => {
     for (const generation of [1, 2]) {
       const nowMs = generation * REKEY_MS
       await alice.open(await bob.seal('received bytes count too'))
-      expect(alice.layer.bytes).toBe(24)
+      expect(alice.layer.bytesSinceRekey).toBe(24)
       expect(await alice.rekeying.offerIfDue(nowMs - 1)).toEqual({ kind: 'nothing' })
       const offer = await alice.rekeying.offerIfDue(nowMs)
       const body = await offered(alice)

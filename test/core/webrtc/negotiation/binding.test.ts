@@ -19,7 +19,7 @@ const REFUSAL = [{ kind: 'drop', reason: 'wrong-peer' }, { kind: 'giveUp' }]
 
 function described(hasSession = () => true): BindingMachine {
   const machine = new BindingMachine(hasSession)
-  machine.receive({ kind: 'described', ends: ENDS })
+  machine.receive({ kind: 'negotiated', ends: ENDS })
   return machine
 }
 
@@ -87,7 +87,7 @@ describe('the responder', () => {
 })
 
 describe('an edge that replaces a description after the binding', () => {
-  it.each(['described', 'opened'] as const)('is found out when the connection is %s', (kind) => {
+  it.each(['negotiated', 'opened'] as const)('is found out when the connection is %s', (kind) => {
     expect(answered().receive({ kind, ends: FORGED })).toEqual(REFUSAL)
     expect(answered().receive({ kind, ends: undefined })).toEqual(REFUSAL)
   })
@@ -96,7 +96,7 @@ describe('an edge that replaces a description after the binding', () => {
     const machine = answered()
     machine.receive({ kind: 'opened', ends: ENDS })
 
-    expect(machine.receive({ kind: 'described', ends: ENDS })).toEqual([])
-    expect(machine.receive({ kind: 'described', ends: FORGED })).toEqual(REFUSAL)
+    expect(machine.receive({ kind: 'negotiated', ends: ENDS })).toEqual([])
+    expect(machine.receive({ kind: 'negotiated', ends: FORGED })).toEqual(REFUSAL)
   })
 })

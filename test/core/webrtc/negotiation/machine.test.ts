@@ -4,6 +4,7 @@ import { describe, expect, it } from 'vitest'
 import { NegotiationMachine } from '../../../../protocol/core/webrtc/negotiation/machine.ts'
 import { SIGNAL_RESEND_MS } from '../../../../protocol/core/webrtc/negotiation/outgoing-signals.ts'
 import {
+  ATTEMPT_RETRY_MAX_MS,
   ATTEMPT_RETRY_MS,
   ATTEMPT_TIMEOUT_MS,
   RESTART_TIMEOUT_MS,
@@ -85,6 +86,23 @@ describe('connecting', () => {
     },
   )
 
+  it('waits for the longest backoff if a postponed attempt is skipped', () => {
+    let canSignal = false
+    const machine = new NegotiationMachine({
+      canSignal: () => canSignal,
+      polite: false,
+      random: () => 0,
+      declineReason: () => undefined,
+    })
+
+    machine.receive({ kind: 'connect' }, 0)
+    machine.receive({ kind: 'skip', reason: 'udp-blocked' }, 0)
+    canSignal = true
+
+    expect(machine.receive({ kind: 'signalingRestored' }, 1)).toEqual([])
+    expect(machine.wakeAtMs).toBe(ATTEMPT_RETRY_MAX_MS)
+  })
+
   it('sends the first candidate at once, and batches later ones', () => {
     const machine = new NegotiationMachine({
       canSignal: () => true,
@@ -96,7 +114,10 @@ describe('connecting', () => {
     const [{ connection }] = machine.receive({ kind: 'connect' }, 0) as [
       { kind: 'create'; connection: number },
     ]
-    machine.receive({ kind: 'described', connection, as: 'offer', round: 1, sdp: 'offer' }, 0)
+    machine.receive(
+      { kind: 'localDescription', connection, type: 'offer', round: 1, sdp: 'offer' },
+      0,
+    )
     machine.receive({ kind: 'candidate', connection, candidate: 'first' }, 1)
     expect(machine.wakeAtMs).toBe(1)
     expect(machine.receive({ kind: 'wake' }, 1)).toMatchObject([
@@ -174,7 +195,7 @@ describe('failed attempts', () => {
     const frame = { kind: 'offer', connection: 77, round: 1, sdp: 'anew' } as const
     pair.dispatch(pair.polite, { kind: 'signal', frame })
     expect(pair.polite.browser?.id).toBe(77)
-    pair.dispatch(pair.polite, { kind: 'close' })
+    pair.dispatch(pair.polite, { kind: 'disconnect' })
     pair.dispatch(pair.polite, { kind: 'signal', frame: { ...frame, connection: 78 } })
     expect(pair.polite.signals.at(-1)).toEqual({
       kind: 'decline',
@@ -186,7 +207,7 @@ describe('failed attempts', () => {
   it('closed peers make no further attempts', () => {
     const pair = open()
     for (const party of pair.parties) {
-      pair.dispatch(party, { kind: 'close' })
+      pair.dispatch(party, { kind: 'disconnect' })
     }
 
     expect(pair.parties.map(({ machine }) => machine.wakeAtMs)).toEqual([undefined, undefined])
@@ -283,12 +304,12 @@ describe('an open connection', () => {
     const pair = open()
     const connection = pair.other.browser?.id ?? 0
     const offers = () => pair.other.signals.filter(({ kind }) => kind === 'offer')
-    pair.dispatch(pair.other, { kind: 'renewed', connection: connection + 1 })
+    pair.dispatch(pair.other, { kind: 'turnRenewed', connection: connection + 1 })
     expect(offers()).toHaveLength(1)
 
     // Both peers make an offer. The polite one withdraws its own.
     for (const party of pair.parties) {
-      pair.dispatch(party, { kind: 'renewed', connection })
+      pair.dispatch(party, { kind: 'turnRenewed', connection })
     }
 
     pair.after(60_000)
@@ -307,7 +328,7 @@ describe('an open connection', () => {
     pair.after(1_000)
     const offers = () => pair.other.signals.filter(({ kind }) => kind === 'offer').length
     const before = offers()
-    pair.dispatch(pair.other, { kind: 'renewed', connection: pair.other.browser?.id ?? 0 })
+    pair.dispatch(pair.other, { kind: 'turnRenewed', connection: pair.other.browser?.id ?? 0 })
     pair.after(100)
     expect([offers(), pair.other.machine.state.kind]).toEqual([before, 'attempting'])
   })
@@ -325,7 +346,7 @@ describe('an open connection', () => {
 
   it('is replaced when the other peer has lost its end of the connection', () => {
     const pair = open()
-    pair.dispatch(pair.polite, { kind: 'close' })
+    pair.dispatch(pair.polite, { kind: 'disconnect' })
     pair.after(5_000)
     expect(pair.bothOpen).toBe(true)
   })

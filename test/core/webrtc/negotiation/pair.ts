@@ -192,7 +192,7 @@ export class Pair {
       case 'acceptAnswer':
         return this.#queueBrowserStep(party, (browser) => {
           if (browser.pending === undefined || !effect.sdp.endsWith(` to ${browser.pending}`)) {
-            return this.dispatch(party, { kind: 'broken', connection: browser.id })
+            return this.dispatch(party, { kind: 'platformFailed', connection: browser.id })
           }
 
           browser.agreed = `${browser.pending} | ${effect.sdp}`
@@ -244,9 +244,9 @@ export class Pair {
     })
   }
 
-  #reportDescription(party: Party, as: 'offer' | 'answer', round: number, sdp: string): void {
+  #reportDescription(party: Party, type: 'offer' | 'answer', round: number, sdp: string): void {
     const connection = party.browser?.id ?? 0
-    this.dispatch(party, { kind: 'described', connection, as, round, sdp })
+    this.dispatch(party, { kind: 'localDescription', connection, type, round, sdp })
 
     for (const delayMs of [1, 30]) {
       this.#clock.after(delayMs, () => {

@@ -45,8 +45,11 @@ const step: fc.Arbitrary<Step> = fc.oneof(
   { weight: 2, arbitrary: at((pair, party) => pair.changesNetwork(party)) },
   { weight: 1, arbitrary: at((pair, party) => pair.changesNetwork(party, false)) },
   { weight: 1, arbitrary: at((pair, party) => pair.dispatch(party, { kind: 'networkChanged' })) },
-  { weight: 1, arbitrary: at((pair, party) => pair.dispatch(party, { kind: 'reachable' })) },
-  { weight: 1, arbitrary: at((pair, party) => pair.dispatch(party, { kind: 'close' })) },
+  {
+    weight: 1,
+    arbitrary: at((pair, party) => pair.dispatch(party, { kind: 'signalingRestored' })),
+  },
+  { weight: 1, arbitrary: at((pair, party) => pair.dispatch(party, { kind: 'disconnect' })) },
   { weight: 1, arbitrary: fc.constant<Step>((pair) => pair.breaks()) },
   {
     weight: 1,
@@ -87,7 +90,7 @@ function lives(steps: readonly Step[], seed: number): Pair {
 /** Closing must leave neither a connection nor a pending wake-up. */
 function expectCleanClose(pair: Pair): void {
   for (const party of pair.parties) {
-    pair.dispatch(party, { kind: 'close' })
+    pair.dispatch(party, { kind: 'disconnect' })
     expect(party.browser).toBeUndefined()
     expect(party.machine.wakeAtMs).toBeUndefined()
   }

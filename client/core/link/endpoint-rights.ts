@@ -1,0 +1,80 @@
+// Decides what one remote client (an *endpoint*) may do over its link to us.
+//
+// A *closed* edge restricts access, and states each member's rights in each room. An *open* edge
+// admits everyone and states nothing. A link can span several rooms and outlive them all, so this
+// file decides which statement applies, once for the application and once for features.
+
+import type { MemberAccess } from '../../../protocol/core/room/client/roster.ts'
+import { isAppRoom, listRooms, type Relay, type RoomRelay, type SharedRelays } from './relay.ts'
+
+/** The bit mask of denied rights that denies everything. */
+export const ALL_DENIED = 255
+
+/** No room vouches for the endpoint's user any more, so the user is empty. */
+const NO_RIGHTS: MemberAccess = { denied: ALL_DENIED, user: '' }
+
+/** The rights that are denied to an endpoint, and its user. Undefined if no room has stated any. */
+type StatedAccess = MemberAccess | undefined
+
+export class EndpointRights {
+  readonly #connectionId: string
+  readonly #relays: SharedRelays
+  #hasLeftClosedAppRoom = false
+  #accessAtLastDeparture: StatedAccess
+
+  /** The link keeps `relays` up to date. */
+  constructor(connectionId: string, relays: SharedRelays) {
+    this.#connectionId = connectionId
+    this.#relays = relays
+  }
+
+  /**
+   * Governs what the application accepts from the endpoint. On a closed edge, the endpoint may have
+   * left a room because it lost its access, so it has no rights outside the application's rooms.
+   */
+  get forApplication(): StatedAccess {
+    const room = listRooms(this.#relays).findLast(isAppRoom)
+    if (room !== undefined) {
+      return this.#statedBy(room)
+    }
+
+    return this.#hasLeftClosedAppRoom ? NO_RIGHTS : undefined
+  }
+
+  /**
+   * Governs what features accept. They go on using the link after the endpoint has left all rooms,
+   * so the last known rights still apply then.
+   */
+  get forFeatures(): StatedAccess {
+    const statements = listRooms(this.#relays).map((room) => this.#statedBy(room))
+    return statements.findLast(Boolean) ?? this.#accessAtLastDeparture
+  }
+
+  /**
+   * False while a room with a password is waiting for the endpoint to prove that it knows it. All
+   * rooms share the link, so each of them must permit its use.
+   */
+  get permitsLink(): boolean {
+    return listRooms(this.#relays).every((room) => room.permitsLink(this.#connectionId))
+  }
+
+  /**
+   * Records the rights that the endpoint had when it left a relay, which is no longer in `relays`.
+   * Returns true if it has thereby lost all its rights in the application.
+   */
+  onDeparted(relay: Relay, access: StatedAccess): boolean {
+    this.#accessAtLastDeparture = access ?? this.#accessAtLastDeparture
+
+    const isEdgeClosed = access !== undefined
+    if (!isEdgeClosed || !isAppRoom(relay)) {
+      return false
+    }
+
+    this.#hasLeftClosedAppRoom = true
+    return this.forApplication === NO_RIGHTS
+  }
+
+  #statedBy(room: RoomRelay): StatedAccess {
+    return room.machine.roster.access.get(this.#connectionId)
+  }
+}

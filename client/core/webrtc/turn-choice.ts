@@ -1,0 +1,75 @@
+// Chooses the TURN server that is fastest for two peers together. Both sides run the same steps:
+//
+// 1. They exchange their *scores*, which are the edge's ratings of each server for them.
+// 2. They time the servers with the best combined scores, and exchange those times.
+// 3. They pick the server with the lowest combined time, which is the same on both sides.
+//
+// The scores and times travel in each side's profile (profile-exchange.ts). The peers choose once.
+
+import {
+  fastestServer,
+  type PerServer,
+  type Profile,
+  serversToTime,
+} from '../../../protocol/core/webrtc/paths/profile.ts'
+import type { IceServers } from './ice-servers.ts'
+import type { LocalNetwork } from './local-network.ts'
+
+export class TurnChoice {
+  /** The host name of the chosen server. While it is undefined, each peer uses its nearest ones. */
+  turnServer: string | undefined
+  /** The fields that we add to our profile. */
+  readonly profile: { turnScores?: PerServer; turnMs?: PerServer } = {}
+  readonly #servers: IceServers
+  readonly #network: LocalNetwork
+  readonly #onTimed: () => void
+  #step: 'scoring' | 'timing' | 'done' = 'scoring'
+
+  /** `onTimed` is called when our times have been added to `profile`. */
+  constructor(servers: IceServers, network: LocalNetwork, onTimed: () => void) {
+    this.#servers = servers
+    this.#network = network
+    this.#onTimed = onTimed
+  }
+
+  /** Adds our scores to `profile`. Returns false if they are there, or if there is no choice. */
+  start(): boolean {
+    const { turnServers } = this.#servers
+    if (this.profile.turnScores !== undefined || turnServers.length < 2) {
+      return false
+    }
+
+    this.profile.turnScores = Object.fromEntries(
+      turnServers.map(({ host, score }) => [host, score]),
+    )
+    return true
+  }
+
+  /** Takes the next step if both sides are ready for it. Returns true if it has chosen a server. */
+  advance(peer: Profile): boolean {
+    const { turnScores, turnMs } = this.profile
+
+    if (this.#step === 'scoring' && turnScores && peer.turnScores) {
+      this.#step = 'timing'
+      void this.#timeServers(serversToTime(turnScores, peer.turnScores))
+    }
+
+    if (this.#step === 'timing' && turnMs && peer.turnMs) {
+      this.#step = 'done'
+      this.turnServer = fastestServer(turnMs, peer.turnMs)
+      return this.turnServer !== undefined
+    }
+
+    return false
+  }
+
+  async #timeServers(hosts: readonly string[]): Promise<void> {
+    const servers = this.#servers.turnServers.filter(({ host }) => hosts.includes(host))
+    const timings = await Promise.all(
+      servers.map(async ({ host, server }) => [host, await this.#network.timeTurn(host, server)]),
+    )
+
+    this.profile.turnMs = Object.fromEntries(timings.filter(([, ms]) => ms !== undefined))
+    this.#onTimed()
+  }
+}
