@@ -114,6 +114,6 @@ it('counts only the application’s messages as failed once their recipient has 
   expect(await failuresOn('messages')).toBe(1)
 
   // Pretend that the peer has only lost its connection.
-  link.departed({ name: 'another room' } as never, link, 'timeout')
+  link.onDeparted({ name: 'another room' } as never, link, 'timeout')
   expect(await failuresOn('service')).toBe(1)
 })

@@ -203,7 +203,7 @@ export class EncryptedLink {
         return this.#world.trace(this.#name, `path ${effect.path}`)
 
       case 'unanswered':
-        return this.secure.onUnanswered()
+        return this.secure.restartHandshake()
 
       case 'drop':
         return this.#dropped(effect.reason)

@@ -227,7 +227,8 @@ export class Negotiation {
         return
 
       case 'signal': {
-        // We describe our network before the offer or answer, so that the peer can skip the attempt.
+        // We describe our network before the offer or answer, so that the peer can skip the
+        // attempt.
         const isOfferOrAnswer = 'sdp' in effect.frame
         if (isOfferOrAnswer && this.#machine.state.kind === 'attempting') {
           this.#profiles.beginAttempt()

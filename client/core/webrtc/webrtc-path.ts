@@ -161,8 +161,8 @@ class WebRtcPath implements DirectPath {
 
   /**
    * Sends a record. If the channel is not open yet or its buffer is full, a reliable channel queues
-   * the record, and `datagram` drops it. A send can precede the opening because the channels open one
-   * by one, and we may be replying to a record that has arrived on the first.
+   * the record, and `datagram` drops it. A send can precede the opening because the channels open
+   * one by one, and we may be replying to a record that has arrived on the first.
    */
   send(name: PathChannel, bytes: Uint8Array): void {
     const channel = this.#channels[name]

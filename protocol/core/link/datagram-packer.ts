@@ -1,6 +1,6 @@
-// Numbers the unreliable messages (datagrams) of a direct path. If the application has enabled error
-// correction, a *repeater* sends copies of recent datagrams along with each new one, and recognizes
-// the peer's copies by the numbers that it has already received.
+// Numbers the unreliable messages (datagrams) of a direct path. If the application has enabled
+// error correction, a *repeater* sends copies of recent datagrams along with each new one, and
+// recognizes the peer's copies by the numbers that it has already received.
 
 import { encode } from '../base/basic-codecs.ts'
 import { DATAGRAM, type Repeater, type UnpackedDatagram, unpackDatagram } from './datagrams.ts'

@@ -3,8 +3,9 @@
 // The *host* is the code that runs the link's state machine (client/core/link/peer-link.ts). It
 // encrypts frames and carries them over a *path*: a direct connection or the relay.
 //
-// Messages travel on four *lanes*, each with its own order and flow control: `messages` and `replies`
-// for the application, `streams` for its streams, and `service` for the client's own messages.
+// Messages travel on four *lanes*, each with its own order and flow control: `messages` and
+// `replies` for the application, `streams` for its streams, and `service` for the client's own
+// messages.
 
 import type { DropReason } from '../base/drops.ts'
 import type { Priority, PrioritySettings } from '../base/priority-queue.ts'
@@ -24,8 +25,8 @@ export type PathChannel = 'control' | 'bulk' | 'datagram'
 
 export type LinkInput =
   /**
-   * Queues a reliable message. The host numbers it with a `token`, and gets exactly one `settled` or
-   * `rejected` effect for that number, unless it cancels the message first.
+   * Queues a reliable message. The host numbers it with a `token`, and gets exactly one `settled`
+   * or `rejected` effect for that number, unless it cancels the message first.
    */
   | {
       readonly kind: 'send'
@@ -121,12 +122,14 @@ type DirectPathEffect =
   | { readonly kind: 'directSilent' }
   /** The first frame has arrived since the path opened or went silent. */
   | { readonly kind: 'directResponsive' }
-  /** The machine's `isDirectAlive` has changed: the path opened, closed, went silent or recovered. */
+  /**
+   * The machine's `isDirectAlive` has changed: the path opened, closed, went silent or recovered.
+   */
   | { readonly kind: 'directChanged' }
 
 /**
- * Identifies a received message by its sequence number. The peer numbers each lane from 0 again when
- * it has lost its state, and then uses a higher `epoch`.
+ * Identifies a received message by its sequence number. The peer numbers each lane from 0 again
+ * when it has lost its state, and then uses a higher `epoch`.
  */
 export interface Ticket {
   readonly lane: Lane

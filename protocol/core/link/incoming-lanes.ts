@@ -49,11 +49,13 @@ export class IncomingLanes {
   readonly #sendAck: SendAck
   #receiving: ReceivingEpoch | undefined
   /**
-   * Each `ReceivingLane` adds the messages that it delivers, and `release` subtracts them. The counts
-   * outlast an epoch, or the peer could bypass flow control by restarting the link.
+   * Each `ReceivingLane` adds the messages that it delivers, and `release` subtracts them. The
+   * counts outlast an epoch, or the peer could bypass flow control by restarting the link.
    */
   readonly #unread = perLane((): UnreadBytes => ({ bytes: 0 }))
-  /** The lanes with a pending acknowledgement, each with the path (direct or relay) to send it on. */
+  /**
+   * The lanes with a pending acknowledgement, each with the path (direct or relay) to send it on.
+   */
   readonly #pendingAcks = new Map<Lane, PathName>()
   readonly #acknowledgedAtMs = perLane(() => 0)
   /** The window that we last advertised to the peer for each lane. */

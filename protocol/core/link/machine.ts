@@ -66,8 +66,8 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
   readonly #settings: PrioritySettings | undefined
   readonly #incoming: IncomingLanes
   /**
-   * Watches the traffic on both paths, and chooses between them. The host supplies it with the first
-   * direct path. Until then, there is only the relay, and nothing to choose.
+   * Watches the traffic on both paths, and chooses between them. The host supplies it with the
+   * first direct path. Until then, there is only the relay, and nothing to choose.
    */
   #monitor: PathMonitor | undefined
   #isRelayUp = false
@@ -213,7 +213,8 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
 
     this.#choosePath()
 
-    // The host usually gives its verdict on a message at once, so the acknowledgements wait for that.
+    // The host usually gives its verdict on a message at once, so the acknowledgements wait for
+    // that.
     const expectsVerdict = this.#effects.some(
       (effect) => effect.kind === 'deliver' && this.#incoming.hasVerdicts(effect.lane),
     )
@@ -245,8 +246,8 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
 
     this.#isRelayUp = true
 
-    // A handshake's round trip includes its time in the room's queue. That suits the first timeout of
-    // the messages that have waited for it, but is no measurement of the relay itself.
+    // A handshake's round trip includes its time in the room's queue. That suits the first timeout
+    // of the messages that have waited for it, but is no measurement of the relay itself.
     if (input.roundTripMs !== undefined) {
       for (const sending of Object.values(this.#sendingLanes)) {
         sending.timer.addSample(input.roundTripMs)

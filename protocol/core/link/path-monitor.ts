@@ -3,8 +3,8 @@
 //
 // Sending data or a ping on the direct path starts a wait for the response. If that takes too long,
 // the path goes from `steady` to `silent`. When frames arrive again, it is on `probation` for a
-// while before it is `steady` again. `PingSchedule` decides when to ping, and while both paths work,
-// `PathChoice` decides which is better.
+// while before it is `steady` again. `PingSchedule` decides when to ping, and while both paths
+// work, `PathChoice` decides which is better.
 
 import { backoffMs } from '../base/backoff.ts'
 import { hasPassed } from '../base/deadlines.ts'

@@ -281,8 +281,8 @@ export class ReceivingLane {
   #discard({ last, seq }: LinkDataFrame): void {
     this.#fragments = []
     if (last) {
-      // If we have never seen a message start, this one began on an earlier link to the peer. A link
-      // ends when its peer has left our rooms, so that is the reason that we give.
+      // If we have never seen a message start, this one began on an earlier link to the peer. A
+      // link ends when its peer has left our rooms, so that is the reason that we give.
       this.#rejected.push({ seq, reason: this.#hasSeenMessageStart ? 'invalid' : 'not-in-room' })
     }
   }
@@ -293,7 +293,9 @@ function windowCost(fragment: Uint8Array): number {
   return fragment.length + LINK_OVERHEAD_BYTES
 }
 
-/** Copies a fragment that is a small part of its buffer, which it would otherwise keep in memory. */
+/**
+ * Copies a fragment that is a small part of its buffer, which it would otherwise keep in memory.
+ */
 function detachFromLargeBuffer(fragment: Uint8Array): Uint8Array {
   return fragment.buffer.byteLength > 2 * windowCost(fragment) ? fragment.slice() : fragment
 }

@@ -1,5 +1,5 @@
-// Decides what a link sends over both the direct path and the relay, so that a lost packet on one of
-// them does not delay a critical message.
+// Decides what a link sends over both the direct path and the relay, so that a lost packet on one
+// of them does not delay a critical message.
 //
 // A *lane* is an ordered queue of a link's reliable messages, which it sends in *fragments*.
 
@@ -8,8 +8,8 @@ import { FRAGMENT_BYTES_MAX } from './limits.ts'
 import type { SendingLane } from './sender.ts'
 
 /**
- * True if the lane's newest fragment belongs to a critical message of the application, and the bytes
- * to copy are no more than one full fragment. We must copy everything that is unacknowledged,
+ * True if the lane's newest fragment belongs to a critical message of the application, and the
+ * bytes to copy are no more than one full fragment. We must copy everything that is unacknowledged,
  * because the receiver delivers messages in order.
  */
 export function isWorthDuplicating({ inFlight, lane, bytesInFlight }: SendingLane): boolean {
@@ -24,9 +24,9 @@ export function isWorthDuplicating({ inFlight, lane, bytesInFlight }: SendingLan
 }
 
 /**
- * Returns copies of the unacknowledged fragments, oldest first. It leaves out the newest one that has
- * already been sent twice and all before it, so that successive critical messages do not copy the
- * same fragments again.
+ * Returns copies of the unacknowledged fragments, oldest first. It leaves out the newest one that
+ * has already been sent twice and all before it, so that successive critical messages do not copy
+ * the same fragments again.
  */
 export function duplicateInFlight(sending: SendingLane): LinkDataFrame[] {
   const newestFirst: LinkDataFrame[] = []

@@ -1,11 +1,12 @@
-// The retransmission timer of one sequence of messages. Its timeout follows the round-trip time, and
-// doubles each time that it expires.
+// The retransmission timer of one sequence of messages. Its timeout follows the round-trip time,
+// and doubles each time that it expires.
 
 import { RESEND_MAX_MS, RESEND_MIN_MS } from './limits.ts'
 
 /**
- * Our data counts as *unanswered* when consecutive timeouts add up to this, which suggests that the peer
- * cannot read our frames. Starting from the shortest timeout, that takes four timeouts, or 7.5 s.
+ * Our data counts as *unanswered* when consecutive timeouts add up to this, which suggests that the
+ * peer cannot read our frames. Starting from the shortest timeout, that takes four timeouts, or 7.5
+ * s.
  */
 const UNANSWERED_MS = 7_000
 

@@ -297,8 +297,8 @@ export class SendingLane {
 
     this.timer.reset()
 
-    // If they are too many for the new path, we handle them like fragments that have just timed out,
-    // so that `resend` sends them in batches.
+    // If they are too many for the new path, we handle them like fragments that have just timed
+    // out, so that `resend` sends them in batches.
     if (this.#bytesInFlight > bytesMax) {
       this.timer.dueAtMs = nowMs
       return []
@@ -308,7 +308,9 @@ export class SendingLane {
     return [...this.inFlight].map((fragment) => this.#retransmit(fragment, via, nowMs))
   }
 
-  /** Restarts the timer. Once a resent batch is acknowledged, ends recovery or doubles the batch. */
+  /**
+   * Restarts the timer. Once a resent batch is acknowledged, ends recovery or doubles the batch.
+   */
   #handleProgress(ackedUntil: number, nowMs: number): void {
     this.timer.stop()
     if (this.inFlight.length > 0) {

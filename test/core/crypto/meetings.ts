@@ -87,7 +87,7 @@ async function exchangeRecords(
   const fresh = await transfer(bob, alice, 'under fresh keys', 'data')
   findings.holds(
     'the new keys are in use',
-    early[1] !== fresh[1] && alice.isSettled && bob.isSettled,
+    early[1] !== fresh[1] && alice.usesNewestKeys && bob.usesNewestKeys,
   )
 
   for (const end of [alice, bob, offering, answering]) {

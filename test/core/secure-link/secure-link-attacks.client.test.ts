@@ -129,7 +129,7 @@ describe('an attacker on a direct connection', () => {
     }
 
     await two.settles()
-    two.a.link.onUnanswered()
+    two.a.link.restartHandshake()
     await two.after(2_000)
     expect(await two.talk('direct')).toBe(true)
     two.interceptor = (carried) => [carried]
@@ -368,11 +368,11 @@ describe('a relay that drops the last handshake message, and is then replaced', 
   ])('delays the next relay by %i s if the link %s', async (seconds, _, renews) => {
     await met()
     two.interceptor = (carried) => (carried.kind === 'm3' ? [] : [carried])
-    two.b.link.onUnanswered()
+    two.b.link.restartHandshake()
     await two.after(100)
 
     if (renews) {
-      two.b.link.onUnanswered()
+      two.b.link.restartHandshake()
     }
 
     two.interceptor = (carried) => [carried]

@@ -1,5 +1,6 @@
-// Derives the secrets of a handshake, in which each peer sends its proof of identity in an encrypted
-// *box*. Each secret is derived with its own label, and with the hash of the transcript so far:
+// Derives the secrets of a handshake, in which each peer sends its proof of identity in an
+// encrypted *box*. Each secret is derived with its own label, and with the hash of the transcript
+// so far:
 //
 //   h1  the protocol's name, the route between the peers, and the initiator's KEM public key
 //   h2  also the responder's KEM ciphertext    shared secret -> box keys and master secret

@@ -34,7 +34,10 @@ const ROLE_NUMBER = { initiator: 0, responder: 1 } as const
 export type SessionToExtend = Pick<Session, 'role' | 'id' | 'paths'>
 
 export type PathJoinResult =
-  /** `accept` is the message to send back. `isRepeat` is true if the peer repeated its join because our answer was lost. */
+  /**
+   * `accept` is the message to send back. `isRepeat` is true if the peer repeated its join because
+   * our answer was lost.
+   */
   | {
       readonly kind: 'accepted'
       readonly accept: Uint8Array

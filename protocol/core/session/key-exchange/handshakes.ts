@@ -113,7 +113,8 @@ export class Handshakes {
     }
 
     // If both sides have dialled, the winner ignores the loser's M1, and the loser abandons its own
-    // dial. Both handshakes run if the winner's M1 seems to be lost, or if they took different paths.
+    // dial. Both handshakes run if the winner's M1 seems to be lost, or if they took different
+    // paths.
     const dial = this.#dial
     if (dial !== undefined && this.#winsTies && dial.tries <= CROSSED_DIAL_TRIES) {
       return
@@ -174,8 +175,8 @@ export class Handshakes {
   #completeDial(task: Task, m3: Uint8Array, nowMs: number): void {
     task.transmit(m3)
 
-    // If both handshakes finish at once, both peers must end up with the winner's keys. So the winner
-    // drops the peer's handshakes. The loser keeps answering, and so ends up with them too.
+    // If both handshakes finish at once, both peers must end up with the winner's keys. So the
+    // winner drops the peer's handshakes. The loser keeps answering, and so ends up with them too.
     if (this.#winsTies) {
       this.#endAllAnswers()
     }

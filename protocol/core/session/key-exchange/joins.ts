@@ -1,5 +1,5 @@
-// Extends a session's keys to the other paths between two peers. A *path* is a direct connection, or
-// the relay of a room that both peers are in.
+// Extends a session's keys to the other paths between two peers. A *path* is a direct connection,
+// or the relay of a room that both peers are in.
 //
 // A handshake gives keys only to the path on which it ran. Every other path needs a *join*: the
 // session's initiator sends a request on that path, and the responder accepts it. The host does the

@@ -1,13 +1,13 @@
 // Decides when two peers run a handshake, which path carries it, and how the resulting keys are
 // extended to their other paths.
 //
-// A *path* is a direct connection, or the relay of a room. A handshake, with the messages M1, M2 and
-// M3, runs on a relay and establishes the keys of a *session* (handshakes.ts). Every other path is
-// then added to the session with a short exchange called a *join* (joins.ts). This file decides
+// A *path* is a direct connection, or the relay of a room. A handshake, with the messages M1, M2
+// and M3, runs on a relay and establishes the keys of a *session* (handshakes.ts). Every other path
+// is then added to the session with a short exchange called a *join* (joins.ts). This file decides
 // when a new session is needed, and routes each input to those two.
 //
-// The machine does no cryptography itself. It has the host run our side of each handshake or join as
-// a task, whose outcome returns as a `result` input (types.ts).
+// The machine does no cryptography itself. It has the host run our side of each handshake or join
+// as a task, whose outcome returns as a `result` input (types.ts).
 //
 // Invariants
 // 1. At most one session is current, and records are encrypted only under that session.

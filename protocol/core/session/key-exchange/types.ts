@@ -1,9 +1,9 @@
 // The inputs and effects of the key exchange (machine.ts), which gives two peers shared keys. The
 // machine only decides. Its host does the cryptography and the sending.
 //
-// A *path* is one route between the peers: through a room, or a direct connection. A handshake, with
-// the messages M1, M2 and M3, establishes the keys of a *session* on one path. A short exchange
-// called a *join* extends them to another. The host runs our side of each as a task.
+// A *path* is one route between the peers: through a room, or a direct connection. A handshake,
+// with the messages M1, M2 and M3, establishes the keys of a *session* on one path. A short
+// exchange called a *join* extends them to another. The host runs our side of each as a task.
 //
 // `pathId`, `sessionId` and `taskId` are local, and the peer never sees them.
 

@@ -121,8 +121,8 @@ export class RecordLayer {
 
   /**
    * Starts a new generation. If `peerHasKeys` is true, we send with the new keys immediately. If it
-   * is false, we wait until the peer has used the new keys. Call this only while `usesNewestKeys` is
-   * true.
+   * is false, we wait until the peer has used the new keys. Call this only while `usesNewestKeys`
+   * is true.
    */
   renew(traffic: TrafficSecrets, peerHasKeys: boolean): void {
     if (this.#isClosed || !this.usesNewestKeys) {

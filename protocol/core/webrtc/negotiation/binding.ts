@@ -1,9 +1,9 @@
 // Gets keys for a direct connection while ICE is still running, so that it has them when it opens.
 //
 // The peers already share keys from a handshake. Their key exchange extends those to the connection
-// with a *join* and an *accept*, which authenticate the fingerprints of its two *ends*. This machine
-// decides when that exchange starts, and how its messages travel: as signals through the room until
-// the connection opens, and on the connection afterwards. Normally it goes like this:
+// with a *join* and an *accept*, which authenticate the fingerprints of its two *ends*. This
+// machine decides when that exchange starts, and how its messages travel: as signals through the
+// room until the connection opens, and on the connection afterwards. Normally it goes like this:
 //
 // 1. Both sides apply the offer and the answer, and announce the connection to the key exchange.
 // 2. One side signals a join, and the other signals its accept.
@@ -105,9 +105,9 @@ export class BindingMachine implements Machine<BindingInput, BindingEffect> {
   }
 
   /**
-   * Checks that the ends are the same as before, and announces the connection if necessary. Checking
-   * only on open would not be enough, because the signalling server could put its own certificate in
-   * for the DTLS handshake, and then restore the peer's.
+   * Checks that the ends are the same as before, and announces the connection if necessary.
+   * Checking only on open would not be enough, because the signalling server could put its own
+   * certificate in for the DTLS handshake, and then restore the peer's.
    */
   #onEndsShown(ends: Ends | undefined, hasOpened: boolean): void {
     const earlier = this.#ends

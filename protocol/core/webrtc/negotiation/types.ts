@@ -24,7 +24,9 @@ export interface NegotiationConfig {
   readonly polite: boolean
   /** Returns why new connections are declined now, or undefined if they are accepted. */
   readonly declineReason: () => DeclineReason | undefined
-  /** False while no room or circuit reaches the peer. A `signalingRestored` input ends that time. */
+  /**
+   * False while no room or circuit reaches the peer. A `signalingRestored` input ends that time.
+   */
   readonly canSignal: () => boolean
   readonly random: Random
 }

@@ -47,9 +47,9 @@ const COMPARE_AFTER_MESSAGES = 32
 /** The round-trip time that is assumed if a pong never arrives. */
 const COMPARE_TIMEOUT_MS = 2_000
 /**
- * Above this throughput a link always uses the direct path, because rooms limit the bandwidth of their
- * members. Comparisons are paused while the throughput is that high, because pings would mostly
- * measure the time spent behind the link's own data.
+ * Above this throughput a link always uses the direct path, because rooms limit the bandwidth of
+ * their members. Comparisons are paused while the throughput is that high, because pings would
+ * mostly measure the time spent behind the link's own data.
  */
 const BULK_BYTES_PER_SECOND = 128 * KIB
 /** A link stays on the direct path for this long after it has carried bulk traffic. */
@@ -58,8 +58,8 @@ const BULK_HOLD_MS = 2_000
 const BUSY_GAP_MS = 2_000
 
 /**
- * Returns the cents per GB of each path. A relay that costs `Infinity` is used only while the direct path
- * does not work.
+ * Returns the cents per GB of each path. A relay that costs `Infinity` is used only while the
+ * direct path does not work.
  */
 export type PathPrices = () => Readonly<PerPath>
 
@@ -74,8 +74,8 @@ interface Comparison {
 const UNAFFORDABLE = Number.POSITIVE_INFINITY
 const LONG_AGO = Number.NEGATIVE_INFINITY
 /**
- * The tokens of comparison pings start at this value, so that they cannot be confused with the pings that
- * test whether a path is alive, which count up from 0.
+ * The tokens of comparison pings start at this value, so that they cannot be confused with the
+ * pings that test whether a path is alive, which count up from 0.
  */
 const FIRST_TOKEN = 2 ** 31
 

@@ -78,9 +78,9 @@ describe('additional paths', () => {
     expect(driver.established(4, 'initiator', 'm3')).toEqual([
       'say m3 on 1',
       'retire 1',
+      'end 3',
       'detach 1',
       'detach 2',
-      'end 3',
       'attach 1 as number 0 of 4',
       'open 1 first',
       'join 5 on 3',
