@@ -19,7 +19,7 @@ export interface VersionedDocument {
   /** Resolves once the condition holds. `what` names the call in errors. */
   until(what: string, condition: () => boolean, limits: CallOptions): Promise<void>
   /** Runs the work under the timeout and the signal of `options`. */
-  within<Result>(
+  runCall<Result>(
     what: string,
     work: (limits: CallOptions) => Promise<Result>,
     options?: CallOptions,
@@ -50,7 +50,7 @@ export async function downloadVersion(
     }
   }
 
-  const { updates, savedAtMs } = await document.within('versionAt', download, options)
+  const { updates, savedAtMs } = await document.runCall('versionAt', download, options)
 
   const doc = new Doc()
   applyUpdates(doc, updates)
@@ -75,16 +75,19 @@ export async function restoreVersion(
       throw new WaypostError('not-allowed', 'only an admin can restore an earlier version')
     }
 
-    const update = restoringUpdate(document.doc, version.doc)
-    if (update === undefined) {
-      const problem = 'restore: the content is nested too deeply to replace'
-      const hint = 'Pass `version.doc` as the `doc` of a new document.'
-      throw new WaypostError('too-large', problem, { hint })
-    }
-
-    applyUpdate(document.doc, update)
+    applyUpdate(document.doc, buildRestoringEdit(document.doc, version.doc))
     await document.sync(limits)
   }
 
-  await document.within('restore', replaceContent, options)
+  await document.runCall('restore', replaceContent, options)
+}
+
+function buildRestoringEdit(current: Doc, earlier: Doc): Uint8Array {
+  try {
+    return restoringUpdate(current, earlier)
+  } catch (cause) {
+    const problem = 'restore: the content is nested too deeply to replace'
+    const hint = 'Pass `version.doc` as the `doc` of a new document.'
+    throw new WaypostError('too-large', problem, { hint, cause })
+  }
 }

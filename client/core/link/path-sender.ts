@@ -9,7 +9,7 @@ import {
   type RecordSink,
   RecordWriter,
 } from '../../../protocol/core/session/records/record-writer.ts'
-import { type Path, selectChannel } from '../base/path.ts'
+import { type Path, toRecordChannel } from '../base/path.ts'
 import type { LiveSession } from './live-session.ts'
 
 /**
@@ -56,10 +56,10 @@ export class PathSender {
     const sink: RecordSink = {
       send: (record) => path.send(channel, record),
       // The path can wait for a record that is being encrypted, and send several in one batch.
-      expect: (encrypting) => path.expect?.(encrypting),
+      expect: (encrypting) => path.holdBatchFor?.(encrypting),
       onFailure: this.#onFailure,
     }
-    const to = selectChannel(path, this.pathNumber, channel)
+    const to = toRecordChannel(path, this.pathNumber, channel)
     const writer = new RecordWriter(this.session.records, to, bytesMax, sink, this.#nowMs)
     this.#writers.set(channel, writer)
 
@@ -72,7 +72,7 @@ export class PathSender {
       return
     }
 
-    const channel = selectChannel(this.#path, this.pathNumber, 'control')
+    const channel = toRecordChannel(this.#path, this.pathNumber, 'control')
 
     try {
       const record = await this.session.records.seal(channel, step.type, step.body, this.#nowMs())

@@ -31,9 +31,9 @@ import {
 import type { DeclineReason, Rejection } from '../../../protocol/core/wire/frame-registry.ts'
 import type { Lane } from '../../../protocol/core/wire/frames.ts'
 import { nowMs } from '../base/clock.ts'
+import type { Endpoint, LinkVia, PeerId } from '../base/endpoint.ts'
 import { MachineRunner } from '../base/machine-runner.ts'
 import type { DirectStatus, LinkStatus } from '../base/status-report.ts'
-import type { Endpoint, LinkVia, PeerId } from '../base/types.ts'
 import type { ConnectableLink } from '../webrtc/direct-connections.ts'
 import { Deliveries, type DeliveryCounts, rejectionError } from './deliveries.ts'
 import { DirectConnector, type DirectConnectorOptions } from './direct-connector.ts'
@@ -63,7 +63,7 @@ export interface PeerLinkOptions extends SecureLinkOptions, DirectConnectorOptio
   /** The position up to which an earlier link to this endpoint had received messages. */
   readonly resumeAt: ReadPosition | undefined
   /** The reason why this client never connects directly, if that is the case. */
-  readonly notDirect: DeclineReason | undefined
+  readonly directDisabledReason: DeclineReason | undefined
 }
 
 export interface LinkListener {
@@ -438,7 +438,7 @@ export class PeerLink implements Endpoint, ConnectableLink {
   get status(): Omit<LinkStatus, 'streams'> {
     const machine = this.#machine
     const { negotiation } = this.#direct
-    const reason = this.#options.notDirect
+    const reason = this.#options.directDisabledReason
     const beforeNegotiation: DirectStatus =
       reason === undefined ? { state: 'idle' } : { state: 'off', reason }
 
@@ -576,8 +576,7 @@ export class PeerLink implements Endpoint, ConnectableLink {
       this.ensureSecure().requestKeys()
     }
 
-    const disabledReason = this.#options.notDirect
-    if (disabledReason === undefined) {
+    if (this.#options.directDisabledReason === undefined) {
       this.#direct.connect()
     }
   }

@@ -64,7 +64,7 @@ export class RoomPath implements RelayPath {
   }
 
   /** Makes the room wait for a payload that is still being encrypted, to send it in one batch. */
-  expect(encrypting: Promise<unknown>): void {
+  holdBatchFor(encrypting: Promise<unknown>): void {
     this.#room.expect(encrypting)
   }
 

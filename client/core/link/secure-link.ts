@@ -27,7 +27,7 @@ import type { RecordLayer } from '../../../protocol/core/session/records/record-
 import { trySplitFrames } from '../../../protocol/core/wire/batch.ts'
 import { type Alarm, REAL_TIME, type Time } from '../base/clock.ts'
 import { MachineRunner } from '../base/machine-runner.ts'
-import { type Path, selectChannel } from '../base/path.ts'
+import { type Path, toRecordChannel } from '../base/path.ts'
 import { type HandshakeOptions, HandshakeTasks } from './handshake-tasks.ts'
 import { PathSender } from './path-sender.ts'
 
@@ -341,7 +341,7 @@ export class SecureLink {
     }
 
     const { session, pathNumber } = keys.sender
-    const from = selectChannel(path, pathNumber, channel)
+    const from = toRecordChannel(path, pathNumber, channel)
 
     this.#decryptingBytes += cost
     const result = await session.records

@@ -40,7 +40,7 @@ interface LinkTable {
 
 export interface DirectOptions extends IceSource {
   /** The reason why direct connections are disabled on this client, if they are. */
-  readonly notDirect: DeclineReason | undefined
+  readonly directDisabledReason: DeclineReason | undefined
   readonly failures: Failures
 }
 
@@ -78,7 +78,7 @@ export class DirectConnections {
   }
 
   get #disabledReason(): DeclineReason | undefined {
-    return this.#options.notDirect
+    return this.#options.directDisabledReason
   }
 
   /** Creates the connections. A feature can replace the browser's WebRTC with its own transport. */

@@ -12,13 +12,13 @@ import { DEFAULT_PATH_INFO } from '../../../protocol/core/edge/bootstrap.ts'
 import { decodeProfile, encodeProfile } from '../../../protocol/core/webrtc/paths/profile.ts'
 import { encode, tryDecode } from '../../../protocol/core/wire/frames.ts'
 
-function answersOf(notDirect: 'relay-only' | undefined): unknown[] {
+function answersOf(directDisabledReason: 'relay-only' | undefined): unknown[] {
   const info = { iceServers: [], paths: { ...DEFAULT_PATH_INFO, site: 'ours' } }
   const failures = new Failures()
   const client = { failures, closed: AbortSignal.abort() }
   const edges = { client, current: { info, fetchInfo: async () => info } } as unknown as Edges
   const direct = new DirectConnections(
-    { edges, failures, iceServers: undefined, notDirect },
+    { edges, failures, iceServers: undefined, directDisabledReason },
     { all: new Map(), blocked: new Set(), isHeld: () => false, hasStreams: () => false },
     { features: undefined },
   )

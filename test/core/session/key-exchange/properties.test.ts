@@ -268,7 +268,7 @@ describe('the key exchange machine', () => {
         for (const each of steps) {
           run.takes(each)
           const of = (...as: string[]) =>
-            [...run.watch.tasks.values()].filter((task) => as.includes(task.as))
+            [...run.watch.tasks.values()].filter((task) => as.includes(task.goal.kind))
 
           // There can be one dial in progress, one finished dial that is kept to resend M3, and one
           // response in progress.

@@ -3,17 +3,17 @@
 
 export * as Y from 'yjs'
 export { attachments } from '../../../../client/attachments.ts'
-export { getFeatureHost } from '../../../../client/core/index.ts'
+export { getFeatureHost, meet } from '../../../../client/core/index.ts'
 export { getEdges } from '../../../../client/core/internals.ts'
 export { createIdentitySecret, createToken } from '../../../../client/create-token.ts'
 export { moveDocuments } from '../../../../client/document-mover.ts'
 export { syncClosedDocuments } from '../../../../client/documents/closed-documents.ts'
 export {
+  deriveMemberAccess,
   deriveMemberKeys,
+  derivePasswordAccess,
   derivePasswordSeed,
-  privateAccess,
-  sharedAccess,
-  urlAccess,
+  derivePrivateAccess,
 } from '../../../../client/documents/document-access.ts'
 export { formatUrl, parseId, parseUrl } from '../../../../client/documents/document-url.ts'
 export {
