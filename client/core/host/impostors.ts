@@ -9,8 +9,8 @@ import type { KnownMember, MemberAccess } from '../../../protocol/core/room/clie
 import { oncePerMicrotask } from '../base/machine-runner.ts'
 import { oncePer } from '../base/once-per.ts'
 import type { WaypostClient } from '../client.ts'
-import { ALL_DENIED } from '../link/peer-link.ts'
-import type { Relay } from '../link/relay-path.ts'
+import { ALL_DENIED } from '../link/endpoint-rights.ts'
+import type { RoomRelay } from '../link/relay.ts'
 import type { RoomView } from '../room/room-view.ts'
 
 /**
@@ -28,7 +28,11 @@ export function verifyAllMembers(client: WaypostClient): void {
 }
 
 /** Takes away the rights of a member that is not the user it claims to be, or restores them. */
-export function verifyMember(client: WaypostClient, connection: Relay, member: KnownMember): void {
+export function verifyMember(
+  client: WaypostClient,
+  connection: RoomRelay,
+  member: KnownMember,
+): void {
   const { access } = member
   if (access === undefined) {
     return

@@ -219,7 +219,7 @@ export class PasswordFilter implements EventFilter {
 
       // We may already have a link to this member through another room. That link is paused until
       // the member has sent its link proof for this room, so we ask for the proof at once.
-      if (this.#owner.links.to(member)?.isReachable) {
+      if (this.#owner.links.findByEndpoint(member)?.isReachable) {
         this.#requestLinkProof(member.connectionId)
       }
     }
@@ -246,7 +246,7 @@ export class PasswordFilter implements EventFilter {
    * data of the link's streams, which therefore fail. The link itself stays open.
    */
   #discardQueueIfPaused(member: KnownMember): void {
-    const link = this.#owner.links.to(member)
+    const link = this.#owner.links.findByEndpoint(member)
     if (link !== undefined && !this.#hasLinkProof(member.connectionId)) {
       link.abandon()
       this.#owner.streams?.failAll(link)
