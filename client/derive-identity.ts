@@ -3,8 +3,9 @@
 
 import { FEATURE_KEY_LABEL, identityFromRoot } from '../protocol/core/identity/root-key.ts'
 import { featureSecret } from './core/identity/feature-secret.ts'
-import { openSuite, withSession } from './core/identity/identity.ts'
+import { withSession } from './core/identity/identity.ts'
 import { rootFromSecret } from './core/identity/identity-secret.ts'
+import { openSuite } from './core/identity/open-suite.ts'
 
 type Purpose = Parameters<typeof featureSecret>[2]
 

@@ -5,22 +5,22 @@
 import type { Feature, IdentitySecret, Waypost } from './core/api.ts'
 import { disableClockWatch } from './core/base/clock.ts'
 import { Failures } from './core/base/failures.ts'
-import type { EdgeSockets } from './core/edge/edge.ts'
+import type { EdgeSockets } from './core/edge/edge-client.ts'
 import { Edges } from './core/edge/edges.ts'
 import { Tokens } from './core/edge/tokens.ts'
 import type { Device } from './core/identity/database.ts'
-import { openSuite } from './core/identity/identity.ts'
 import { openPersistentIdentity } from './core/identity/identity-manager.ts'
+import { openSuite } from './core/identity/open-suite.ts'
 import { finishStartup } from './finish-startup.ts'
 import { loadFeatures } from './load-features.ts'
 import { createClient } from './start-client.ts'
 
 export {
-  attempt,
   type Database,
   type Fence,
   IDENTITY_ROW,
   type StoredIdentity,
+  wrapStorageErrors,
 } from './core/identity/database.ts'
 export { decodeIdentity, encodeIdentity } from './core/identity/identity-row.ts'
 export type { Device, EdgeSockets }

@@ -10,6 +10,7 @@ import type { LoginGrant } from '../protocol/core/access/login.ts'
 import { WaypostError } from '../protocol/core/base/errors.ts'
 import type { ConnectOptions, IdentitySecret } from './core/api.ts'
 import type { WaypostClient } from './core/client.ts'
+import { signedOutError } from './core/edge/login-grants.ts'
 import {
   type Auth,
   allowsOfflineStart,
@@ -23,7 +24,7 @@ import {
   pageStorage,
   sendFirstRequest,
 } from './core/edge/login-request.ts'
-import { LoginSession, requireSecret, signedOutError } from './core/edge/login-session.ts'
+import { LoginSession, requireSecret } from './core/edge/login-session.ts'
 import { identitiesIn, markOutdated } from './core/identity/identity-manager.ts'
 import { toIdentityName } from './core/identity/identity-name.ts'
 
@@ -234,7 +235,7 @@ function followLogin(client: WaypostClient, session: LoginSession, lastUser: Las
 
   // Another tab has seen a different login, so we check ours instead of waiting for the next token.
   const stopWatching = lastUser.watch(() => {
-    session.fresh().catch(failures.reporter('checking the login'))
+    session.tokens.refresh().catch(failures.reporter('checking the login'))
   })
 
   client.api.on('close', (error) => {

@@ -6,7 +6,8 @@ import { type LoadOptions, loadCode } from './core/base/lazy-code.ts'
 import { missingFeatureError } from './core/base/missing-feature.ts'
 import { WaypostClient } from './core/client.ts'
 import type { ClientParts, FirstParts } from './core/client-parts.ts'
-import { type Edge, loadRequests } from './core/edge/edge.ts'
+import type { Edge } from './core/edge/edge.ts'
+import { loadRequestCode } from './core/edge/edge-server.ts'
 import { Edges } from './core/edge/edges.ts'
 import { loadWebRtc } from './core/webrtc/load.ts'
 import { type FeatureCode, type LoadedFeatures, loadUserChecks } from './load-features.ts'
@@ -88,7 +89,7 @@ function startBackgroundWork(client: WaypostClient): void {
   const stopWaiting = edges.events.add('online', () => {
     stopWaiting()
 
-    loadRequests(options).catch(failures.reporter('preparing for outages'))
+    loadRequestCode(options).catch(failures.reporter('preparing for outages'))
     loadReports(options)
       .then((code) => (client.isClosed ? undefined : code.open?.(client.api)))
       .catch(failures.reporter('starting the reports'))

@@ -10,11 +10,13 @@ import { Failures } from './base/failures.ts'
 import { loadCode } from './base/lazy-code.ts'
 import type { IdentityChoice } from './base/types.ts'
 import type { EarlyJoins } from './edge/early-joins.ts'
-import type { EdgeSockets } from './edge/edge.ts'
+import type { EdgeSockets } from './edge/edge-client.ts'
 import type { Edges } from './edge/edges.ts'
-import type { TokenProvider } from './edge/tokens.ts'
-import { newIdentity, type OpenIdentity, openSuite } from './identity/identity.ts'
+import type { TokenProvider } from './edge/token-provider.ts'
+import { newIdentity } from './identity/identity.ts'
 import type { Login } from './identity/login.ts'
+import type { OpenIdentity } from './identity/open-identity.ts'
+import { openSuite } from './identity/open-suite.ts'
 
 export const loadIdentities = () => loadCode(() => import('./identity/identity-manager.ts'))
 const loadNodeSockets = () => loadCode(() => import('./edge/node-web-socket.ts'))

@@ -121,7 +121,7 @@ export class WaypostClient implements ActiveRoomOwner, LinksListener {
       watchPageHide(() => this.#notifyRooms('pageHidden')),
     ]
 
-    parts.edges.events.add('moved', () => this.#notifyRooms('moved'))
+    parts.edges.events.add('moved', () => this.#notifyRooms('edgeSwitched'))
     parts.edges.events.add('online', this.#scheduleStatusEvent)
     parts.edges.events.add('wrongUser', () => this.close(foreignIdentityError()))
 
@@ -223,7 +223,7 @@ export class WaypostClient implements ActiveRoomOwner, LinksListener {
     // edge, which would then close the new socket as superseded. Tell the connection to expect
     // that.
     if (nowMs() < this.#lastRoomEndedAtMs + LATE_ATTEMPT_MS) {
-      room.connection.dispatch({ kind: 'preceded' })
+      room.connection.dispatch({ kind: 'socketAbandoned' })
     }
 
     return room
@@ -333,10 +333,10 @@ export class WaypostClient implements ActiveRoomOwner, LinksListener {
   }
 
   /**
-   * `moved` means that the client has switched edges. The client then rejoins its rooms at the new
+   * `edgeSwitched` means that the client has switched edges. The client then rejoins its rooms at the new
    * edge, but keeps its direct connections.
    */
-  #notifyRooms(kind: 'networkChanged' | 'pageHidden' | 'moved'): void {
+  #notifyRooms(kind: 'networkChanged' | 'pageHidden' | 'edgeSwitched'): void {
     for (const { connection } of this.allRooms) {
       connection.dispatch({ kind })
     }

@@ -59,7 +59,7 @@ function* listFacts(client: WaypostClient): Iterable<[subject: string, fact: str
   yield ['client', `${report.id}, version ${report.version}, network '${report.network}'`]
 
   const { current } = parts.edges
-  const edgeProblem = parts.tokens?.problem() ?? current.problem ?? current.lastFailure
+  const edgeProblem = parts.tokens?.problem() ?? current.infoError ?? current.httpError
   const edgeState = online ? `online over ${transport}` : 'no socket open'
   yield [`edge ${report.edge}`, `${edgeState}${formatProblem(edgeProblem)}`]
 

@@ -40,7 +40,9 @@ export { delayClose, SharedState } from './base/handles.ts'
 export { awaitCode } from './base/lazy-code.ts'
 
 // Identities, and what the tabs of one identity share.
-export { type Identity, type OpenIdentity, openSuite } from './identity/identity.ts'
+export type { Identity } from './identity/identity.ts'
+export type { OpenIdentity } from './identity/open-identity.ts'
+export { openSuite } from './identity/open-suite.ts'
 export {
   type Changes,
   DEVICE_REMOVED_KEY,
@@ -66,8 +68,8 @@ export { type Handling, UNACKNOWLEDGED } from './link/handling.ts'
 // The details of talking to an edge.
 export type { EdgeClock } from './edge/edge-clock.ts'
 export { parseEdgeError } from '../../protocol/core/edge/error-response.ts'
-export { edgeUrl } from './edge/edge-info.ts'
-export { readEdgeError } from './edge/edge-address.ts'
+export { edgeUrl } from './edge/discovered-edges.ts'
+export { readEdgeError } from './edge/plain-request.ts'
 export type { FeatureSocketOptions } from './edge/feature-socket.ts'
 export { solve, solveChallenge } from './edge/proof-of-work.ts'
 

@@ -44,7 +44,7 @@ export function open(waypost: Waypost): void {
     },
     // `signOut()` calls this to learn whether it would erase unsent mail. It reads storage
     // directly, so that it also works if mail has failed to open.
-    async describeUnsent(getStorage) {
+    async describeUnsentMail(getStorage) {
       const { describeUnsentMail } = await loadMail()
       return describeUnsentMail(getStorage('mail'))
     },

@@ -37,6 +37,7 @@ import { DENIED } from '../../protocol/core/wire/frame-registry.ts'
 import { Alarm } from '../core/alarm.ts'
 import type { Refusal } from '../core/feature.ts'
 import { LeasedSockets } from '../core/leased-sockets.ts'
+import { logFailure } from '../core/log-failure.ts'
 import { SocketObject } from '../core/socket-object.ts'
 import type { SocketSettings } from '../core/sockets.ts'
 import { deleteEverything, markStored } from '../core/storage-events.ts'
@@ -94,7 +95,7 @@ export class AgreementLog extends SocketObject<LogSettings> {
    */
   readonly #broadcasts: Uint8Array[] = []
   readonly #bans = new BanForwarder(this.ctx, this.env.ROOMS, this.#alarm)
-  readonly #budget = new Budget(this.env, Date.now)
+  readonly #budget = new Budget(this.env, Date.now, logFailure)
   #log: StoredLog | undefined
   readonly #queue = new SerialQueue()
 

@@ -14,7 +14,7 @@ import { RateLimiter } from '../../protocol/core/base/rate-limiter.ts'
 import type { Rate } from '../../protocol/core/base/token-bucket.ts'
 import {
   getSocketsPerAddressMax,
-  type ProtectionSettings,
+  type SocketLimitSettings,
 } from '../../protocol/core/edge/rate-limit/limits.ts'
 import type { ServiceEnv } from '../../protocol/core/edge/service-object.ts'
 import type { RefusalCode } from '../../protocol/core/wire/frame-registry.ts'
@@ -28,7 +28,7 @@ import { sendTo } from './websocket.ts'
 
 export type { Closure } from './hibernating-sockets.ts'
 
-export interface SocketSettings extends ProtectionSettings, TraceSettings {}
+export interface SocketSettings extends SocketLimitSettings, TraceSettings {}
 
 export interface SocketOptions<State> extends HibernationOptions<State> {
   /** The binding of the object's class, through which a revocation reaches it. */

@@ -5,7 +5,7 @@
 // charge is lost in a restart.
 
 import type { BudgetService, BudgetStatus } from '../../protocol/core/edge/budget/budget.ts'
-import { BUDGET_SCALE } from '../../protocol/core/edge/budget/limits.ts'
+import { BUDGET_SCALE_SETTING } from '../../protocol/core/edge/budget/limits.ts'
 import {
   type Amount,
   type Cost,
@@ -42,7 +42,10 @@ export class StoredBudget implements BudgetService {
     this.#kv = ctx.storage.kv
 
     const stored = this.#kv.get<Stored>(KEY)
-    this.#ledger = new Ledger(BUDGET_SCALE.read('BUDGET_SCALE', env.BUDGET_SCALE), stored?.state)
+    this.#ledger = new Ledger(
+      BUDGET_SCALE_SETTING.read('BUDGET_SCALE', env.BUDGET_SCALE),
+      stored?.state,
+    )
     this.#savedAtMs = stored?.savedAtMs ?? 0
   }
 

@@ -18,7 +18,7 @@ import { randomU32 } from '../../protocol/core/base/machine-interface.ts'
 import { networkOfRoom } from '../../protocol/core/base/names.ts'
 import { HOUR_MS, NO_BYTES, SECOND_MS } from '../../protocol/core/base/units.ts'
 import { Budget, type Payer } from '../../protocol/core/edge/budget/budget.ts'
-import { RETENTION_DAYS_MAX } from '../../protocol/core/edge/budget/limits.ts'
+import { ASSUMED_LIFETIME_DAYS } from '../../protocol/core/edge/budget/limits.ts'
 import { withReserve } from '../../protocol/core/edge/budget/machine.ts'
 import type { ServiceEnv } from '../../protocol/core/edge/service-object.ts'
 import { fixedLimits } from '../../protocol/core/edge/settings/fixed-limits.ts'
@@ -40,6 +40,7 @@ import { findOwner } from '../../protocol/users/shards.ts'
 import { Alarm } from '../core/alarm.ts'
 import type { Refusal } from '../core/feature.ts'
 import { LeasedSockets } from '../core/leased-sockets.ts'
+import { logFailure } from '../core/log-failure.ts'
 import { suite } from '../core/native-suite.ts'
 import { SocketObject } from '../core/socket-object.ts'
 import type { SocketSettings } from '../core/sockets.ts'
@@ -84,7 +85,7 @@ export class DocumentLog extends SocketObject<LogSettings> {
     onClose: (_, client) => this.#server.remove(client),
     onAccessChanged: (client) => this.#server.reviewAccess(client),
   })
-  readonly #budget = new Budget(this.env, Date.now)
+  readonly #budget = new Budget(this.env, Date.now, logFailure)
   readonly #attachments = new AttachmentList(this.ctx, this.env)
   readonly #shares = new ShareList(this.ctx, this.#budget, (frame) => this.#sendLiveFrame(frame))
   readonly #idleExpiry = new IdleExpiry(this.ctx, this.env, this.#alarm, this.#budget)
@@ -234,7 +235,7 @@ export class DocumentLog extends SocketObject<LogSettings> {
       send: (frame) => void this.sockets.send(socket, frame),
       pay: (amount, options) => {
         const account = options?.mayUseReserve ? withReserve(payer()) : payer()
-        return this.#budget.pay(account, { ...amount, retentionDays: RETENTION_DAYS_MAX })
+        return this.#budget.pay(account, { ...amount, retentionDays: ASSUMED_LIFETIME_DAYS })
       },
       confirmAccess: () => this.sockets.confirmAccess(socket),
       checkKeyStanding: (id) => this.#checkKeyStanding(id, this.sockets.leaseOf(socket)),

@@ -2,7 +2,7 @@
 // document-log.ts does the deleting. Documents expire only on an *open* edge, which has no logins.
 
 import type { Budget, Payer } from '../../protocol/core/edge/budget/budget.ts'
-import { RETENTION_DAYS_MAX } from '../../protocol/core/edge/budget/limits.ts'
+import { ASSUMED_LIFETIME_DAYS } from '../../protocol/core/edge/budget/limits.ts'
 import type { RawValuesOf } from '../../protocol/core/edge/settings/setting-types.ts'
 import { DOCUMENT_IDLE_MS } from '../../protocol/documents/limits.ts'
 import type { Alarm } from '../core/alarm.ts'
@@ -57,7 +57,7 @@ export class IdleExpiry {
       return this.postpone()
     }
 
-    const cost = { rows: 1, bytes: 0, retentionDays: RETENTION_DAYS_MAX }
+    const cost = { rows: 1, bytes: 0, retentionDays: ASSUMED_LIFETIME_DAYS }
     const postponing = this.#budget.tryToPay(payer, cost).then((isPaid) => {
       if (isPaid) {
         this.postpone()

@@ -5,7 +5,7 @@
 import { encode } from '../../protocol/core/base/basic-codecs.ts'
 import { NO_BYTES } from '../../protocol/core/base/units.ts'
 import type { Budget, Payer } from '../../protocol/core/edge/budget/budget.ts'
-import { RETENTION_DAYS_MAX } from '../../protocol/core/edge/budget/limits.ts'
+import { ASSUMED_LIFETIME_DAYS } from '../../protocol/core/edge/budget/limits.ts'
 import { NOTHING } from '../../protocol/core/edge/budget/machine.ts'
 import { documentFrame } from '../../protocol/documents/frames.ts'
 import { mayAddShare, SHARE, type Share, shareKey } from '../../protocol/documents/shares.ts'
@@ -59,7 +59,7 @@ export class ShareList {
     await this.#budget.pay(payer, {
       rows: creation.rows + 2,
       bytes: creation.bytes + shareFrame(share).length,
-      retentionDays: RETENTION_DAYS_MAX,
+      retentionDays: ASSUMED_LIFETIME_DAYS,
     })
 
     // Other shares may have arrived while the payment was pending.

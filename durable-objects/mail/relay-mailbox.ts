@@ -61,6 +61,7 @@ import type { Subscription } from '../../protocol/mail/push.ts'
 import { Alarm } from '../core/alarm.ts'
 import type { Refusal } from '../core/feature.ts'
 import { LeasedSockets } from '../core/leased-sockets.ts'
+import { logFailure } from '../core/log-failure.ts'
 import { type MetricsEnv, MetricsReporter } from '../core/metrics-reporter.ts'
 import { renewedPassFrame } from '../core/pass-renewal.ts'
 import { SocketObject } from '../core/socket-object.ts'
@@ -119,7 +120,7 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
   readonly #proofs: ProofVerifier
   readonly #prekeys = new PrekeyDispenser(this.#ownerStore)
   readonly #reporter: MetricsReporter
-  readonly #budget = new Budget(this.env, Date.now)
+  readonly #budget = new Budget(this.env, Date.now, logFailure)
   readonly #pusher = new Pusher(this.ctx, this.env)
   readonly #envelopes: EnvelopeQueue
   #payingToCreate: Promise<void> | undefined

@@ -11,7 +11,7 @@
 
 import { HOUR_MS, MINUTE_MS } from '../../protocol/core/base/units.ts'
 import type { Payer } from '../../protocol/core/edge/budget/budget.ts'
-import { BUDGET_SCALE } from '../../protocol/core/edge/budget/limits.ts'
+import { BUDGET_SCALE_SETTING } from '../../protocol/core/edge/budget/limits.ts'
 import type {
   Metrics,
   SourceId,
@@ -73,7 +73,7 @@ export class MetricsService implements SourceService, MetricsApi {
   constructor(ctx: DurableObjectState, env: Settings) {
     this.#env = env
     this.#tables = new Tables(ctx.storage, migrations)
-    const budgetScale = BUDGET_SCALE.read('BUDGET_SCALE', env.BUDGET_SCALE)
+    const budgetScale = BUDGET_SCALE_SETTING.read('BUDGET_SCALE', env.BUDGET_SCALE)
     this.#backlog = new Backlog(ctx.storage.kv)
     this.#allowances = new Allowances(this.#backlog, budgetScale)
     this.#waitingCounts = new WaitingCounts(this.#backlog)

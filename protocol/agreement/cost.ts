@@ -4,7 +4,7 @@
 // that follow never have to draw on the budget.
 
 import { SIZES } from '../core/crypto/suite.ts'
-import { RETENTION_DAYS_MAX } from '../core/edge/budget/limits.ts'
+import { ASSUMED_LIFETIME_DAYS } from '../core/edge/budget/limits.ts'
 import type { Cost } from '../core/edge/budget/machine.ts'
 import type { Epoch } from './ledger.ts'
 import type { Message } from './types.ts'
@@ -12,7 +12,7 @@ import type { Message } from './types.ts'
 const longTermCost = ({ rows, bytes }: Pick<Cost, 'rows' | 'bytes'>): Cost => ({
   rows,
   bytes,
-  retentionDays: RETENTION_DAYS_MAX,
+  retentionDays: ASSUMED_LIFETIME_DAYS,
 })
 
 /**

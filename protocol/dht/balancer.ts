@@ -32,7 +32,7 @@ const BREAKER_CALLS_MIN = 1
  * The circuit breakers never treat a call as too slow. A request may start a long job, and has a
  * timeout of its own.
  */
-const BREAKER_PATIENCE = { slowMs: Number.POSITIVE_INFINITY, probeMs: Number.POSITIVE_INFINITY }
+const BREAKER_PATIENCE = { badAfterMs: Number.POSITIVE_INFINITY, probeMs: Number.POSITIVE_INFINITY }
 /** The weight of the latest answer in a peer's average response time. */
 const LATENCY_GAIN = 0.25
 

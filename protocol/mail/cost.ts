@@ -7,7 +7,7 @@
 // encrypted message.
 
 import { DAY_MS, KIB } from '../core/base/units.ts'
-import { RETENTION_DAYS_MAX } from '../core/edge/budget/limits.ts'
+import { ASSUMED_LIFETIME_DAYS } from '../core/edge/budget/limits.ts'
 import type { Cost } from '../core/edge/budget/machine.ts'
 import { MAIL_TTL_MAX_MS } from './limits.ts'
 
@@ -15,7 +15,7 @@ import { MAIL_TTL_MAX_MS } from './limits.ts'
 export const ownerCost = (rows: number, bytes = 0): Cost => ({
   rows,
   bytes,
-  retentionDays: RETENTION_DAYS_MAX,
+  retentionDays: ASSUMED_LIFETIME_DAYS,
 })
 
 /**

@@ -14,7 +14,7 @@ import { utf8 } from '../core/base/bytes.ts'
 import * as t from '../core/base/codec.ts'
 import { KIB } from '../core/base/units.ts'
 import { SIZES } from '../core/crypto/suite.ts'
-import { RETENTION_DAYS_MAX } from '../core/edge/budget/limits.ts'
+import { ASSUMED_LIFETIME_DAYS } from '../core/edge/budget/limits.ts'
 import type { PeerId } from '../core/identity/peer-id.ts'
 import { hasEnded, type LoginService, type Logins } from './logins.ts'
 
@@ -52,7 +52,7 @@ export const PREVIOUS_IDS_MAX = 32
  * listing both of their shards for backups.
  */
 export function entryCost(bytes: number) {
-  return { rows: 6, bytes: KIB + bytes, retentionDays: RETENTION_DAYS_MAX }
+  return { rows: 6, bytes: KIB + bytes, retentionDays: ASSUMED_LIFETIME_DAYS }
 }
 
 // ---- entries and tokens -------------------------------------------------------------------------

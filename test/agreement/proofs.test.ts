@@ -4,7 +4,7 @@
 import { readFileSync } from 'node:fs'
 import { expect, it } from 'vitest'
 import { ApprovalRequests } from '../../client/agreement/approvals.ts'
-import { openSuite } from '../../client/core/identity/identity.ts'
+import { openSuite } from '../../client/core/identity/open-suite.ts'
 import { checkMessage } from '../../protocol/agreement/crypto/signatures.ts'
 import {
   decodeMessage,

@@ -3,7 +3,7 @@
 
 import { toDecision } from '../../client/agreement/decisions.ts'
 import { verifyDecision } from '../../client/agreement/index.ts'
-import { openSuite } from '../../client/core/identity/identity.ts'
+import { openSuite } from '../../client/core/identity/open-suite.ts'
 import { signBallot, signProposal } from '../../protocol/agreement/crypto/signatures.ts'
 import { encodeValue, sortPeers } from '../../protocol/agreement/crypto/wire.ts'
 import { Epoch } from '../../protocol/agreement/ledger.ts'

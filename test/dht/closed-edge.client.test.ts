@@ -31,7 +31,7 @@ it('stops fetching tokens for record renewals after a token is rejected, until a
   const edge = await LocalEdge.start({ vars: { TOKEN_SECRET } })
   onTestFinished(() => edge.stop())
   const scheduled = vi.spyOn(Republisher.prototype, 'set')
-  const fresh = vi.spyOn(Tokens.prototype, 'fresh')
+  const fresh = vi.spyOn(Tokens.prototype, 'refresh')
   onTestFinished(() => void vi.restoreAllMocks())
   let secret = TOKEN_SECRET
   const token = vi.fn(() => createToken(secret, {}))
@@ -48,7 +48,7 @@ it('stops fetching tokens for record renewals after a token is rejected, until a
   secret = 'x'.repeat(32)
 
   // This simulates the expiry of the last valid token.
-  await (fresh.mock.contexts[0] as Tokens).fresh()
+  await (fresh.mock.contexts[0] as Tokens).refresh()
   expect(await renew()).toEqual(['not-allowed', 'not-allowed'])
   token.mockClear()
   expect(await renew()).toEqual(['not-allowed', 'not-allowed'])

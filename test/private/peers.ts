@@ -1,7 +1,7 @@
 // Opens users and hops of private routes in the test's own process, and connects them to a real
 // edge.
 
-import { openSuite } from '../../client/core/identity/identity.ts'
+import { openSuite } from '../../client/core/identity/open-suite.ts'
 import type { ConnectOptions, Waypost } from '../../client/index.ts'
 import {
   openPrivateRoutes,

@@ -45,3 +45,10 @@ test.each([
 test('starts offline if the handler stays silent', async () => {
   expect(await readLate(() => new Promise(() => {}))).toEqual({ startsOffline: true })
 })
+
+test('names the cause if the body of a grant breaks off', async () => {
+  const body = new ReadableStream({ pull: (stream) => stream.error(new Error('connection reset')) })
+  const request = sendFirstRequest(async () => new Response(body), {}, 'ada')
+
+  await expect(awaitAnswer(request)).rejects.toThrow('connection reset')
+})

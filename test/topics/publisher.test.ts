@@ -1,7 +1,8 @@
 // Tests the publisher and its codec with real signatures, and without a relay.
 
 import { expect, it, onTestFinished } from 'vitest'
-import { newIdentity, openSuite } from '../../client/core/identity/identity.ts'
+import { newIdentity } from '../../client/core/identity/identity.ts'
+import { openSuite } from '../../client/core/identity/open-suite.ts'
 import type { FeatureHost } from '../../client/core/index.ts'
 import { NO_VALUE, TopicCodec } from '../../client/topics/codec.ts'
 import { Publisher } from '../../client/topics/publisher.ts'

@@ -74,10 +74,10 @@ export async function issuePass(
 
   // A request without proof of work is accepted if the edge demands none at all, or if the load is
   // low and the address has a free pass left.
-  const takeFree = () =>
+  const claimFreePass = () =>
     context.bits(nowMs) === 0 || (context.isCalm(nowMs) && takeFreePass(env, address, nowMs))
   const bitsMin = minProofOfWorkBits(c)
-  const terms = { origin, network: c.get('network'), socket, address, bitsMin, takeFree }
+  const terms = { origin, network: c.get('network'), socket, address, bitsMin, claimFreePass }
 
   const issued = await decidePass(context, body, terms, nowMs)
   if (!isAdmissionRefusal(issued)) {

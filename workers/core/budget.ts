@@ -4,7 +4,7 @@
 // budget account, derived from a user id or an IP address.
 
 import { Budget, type Payer } from '../../protocol/core/edge/budget/budget.ts'
-import { PAYERS } from '../../protocol/core/edge/budget/limits.ts'
+import { PAYER_ACCOUNTS } from '../../protocol/core/edge/budget/limits.ts'
 import { type Cost, withReserve } from '../../protocol/core/edge/budget/machine.ts'
 import type { EdgeContext, Env } from './feature.ts'
 import { keyedHash, limitedAddress, splitSubnet } from './middleware/client-address.ts'
@@ -63,7 +63,7 @@ export const payerOfUser = (env: Env, userId: string) => hashToPayer(env, `payer
 
 async function hashToPayer(env: Env, name: string): Promise<number> {
   const hash = await keyedHash(env, name)
-  return new DataView(hash.buffer, hash.byteOffset).getUint32(0) % PAYERS
+  return new DataView(hash.buffer, hash.byteOffset).getUint32(0) % PAYER_ACCOUNTS
 }
 
 /**

@@ -7,7 +7,7 @@ import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { isReservedName } from '../../protocol/core/base/names.ts'
 import { KIB } from '../../protocol/core/base/units.ts'
 import { SIZES } from '../../protocol/core/crypto/suite.ts'
-import { RETENTION_DAYS_MAX } from '../../protocol/core/edge/budget/limits.ts'
+import { ASSUMED_LIFETIME_DAYS } from '../../protocol/core/edge/budget/limits.ts'
 import { DENIED } from '../../protocol/core/wire/frame-registry.ts'
 import { GROUP_ROLES, type RoomKey } from '../../protocol/documents/room-key.ts'
 import type { JobResult } from '../../protocol/server/jobs.ts'
@@ -27,8 +27,8 @@ import { runJob } from './jobs.ts'
  * and in the backend. A *rotation* replaces the document's key.
  */
 const COSTS = {
-  room: { rows: 32, bytes: 64 * KIB, retentionDays: RETENTION_DAYS_MAX },
-  rotation: { rows: 24, bytes: 32 * KIB, retentionDays: RETENTION_DAYS_MAX },
+  room: { rows: 32, bytes: 64 * KIB, retentionDays: ASSUMED_LIFETIME_DAYS },
+  rotation: { rows: 24, bytes: 32 * KIB, retentionDays: ASSUMED_LIFETIME_DAYS },
 }
 
 const hash = s.base64urlBytes(SIZES.hash)

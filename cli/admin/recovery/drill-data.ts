@@ -201,14 +201,14 @@ export class DrillData {
     body: Uint8Array<ArrayBuffer>,
   ): Promise<void> {
     const pass = await edge.pass()
-    const token = await edge.client.tokens?.cached(undefined)
+    const token = await edge.client.tokens?.latest(undefined)
     // The credentials are the edge's pass, followed by the encoded access token if there is one.
     const headers = { Authorization: `Bearer ${pass}${token ?? ''}` }
 
     const send = edge.url.protocol === 'https:' ? httpsRequest : httpRequest
     // Any failure is left to the second attempt, which retries and reports its cause.
     const isStored = await new Promise((resolve) => {
-      const request = send(edge.address(path), { method, headers, timeout: PUT_TIMEOUT_MS })
+      const request = send(edge.urlOf(path), { method, headers, timeout: PUT_TIMEOUT_MS })
       request.on('response', (response) => resolve(response.resume().statusCode === 201))
       request.on('timeout', () => request.destroy())
       request.on('error', () => resolve(false))

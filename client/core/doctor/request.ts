@@ -20,7 +20,7 @@ export interface Failure {
 export type Reply<Body> = { readonly body: Body } | { readonly failure: Failure }
 
 interface ErrorBody {
-  readonly error?: { readonly code: string; readonly message: string }
+  readonly error?: { readonly code: string; readonly message: string } | null
 }
 
 /** Gets a JSON object from the edge. Never rejects. `path` may be the URL of another edge. */
@@ -57,11 +57,13 @@ function parseReply<Body>(url: URL, status: number, text: string): Reply<Body> {
     return { failure: notAnEdge(url) }
   }
 
-  if (body.error === undefined) {
+  // The only failure that an edge reports without an `error` is the 503 of its health route.
+  const mayHaveResult = status < 300 || status === 503
+  if (body.error === undefined && mayHaveResult) {
     return { body }
   }
 
-  const { code, message } = body.error
+  const { code, message } = body.error ?? {}
   if (typeof code !== 'string') {
     return { failure: notAnEdge(url) }
   }

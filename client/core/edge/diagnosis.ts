@@ -6,23 +6,37 @@ import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { orAborted, withDeadline } from '../../../protocol/core/base/promises.ts'
 import { JOIN_TIMEOUT_MS } from '../../../protocol/core/reconnecting-socket/reconnecting-socket.ts'
 import { loadCode } from '../base/lazy-code.ts'
-import { type EdgeAddress, untilClosed } from './edge-address.ts'
+import { isInsideEdge, type RequestTarget, signalUntilClosed } from './plain-request.ts'
+import { isTemporaryError } from './socket-error.ts'
 import type { TunnelTransport } from './tunnel-transport.ts'
 
 /** The part of the class `Edge` that a diagnosis uses. */
-interface Edge extends EdgeAddress {
+interface Edge extends RequestTarget {
+  /** True if this URL has behaved like a Waypost edge before. */
   readonly isKnown: boolean
   /** Carries the sockets' traffic over HTTP. `diagnose` sets it while WebSockets are blocked. */
   tunnel: TunnelTransport | undefined
-  fetchInfo(): Promise<unknown>
+  /** Requests the edge's description, and keeps any error to explain the socket's failure. */
   refreshInfo(signal: AbortSignal): Promise<unknown>
-  setRefusal(error: WaypostError): void
+  /** Like `refreshInfo`, but shares one request among all callers. */
+  fetchInfo(): Promise<unknown>
+  /** Makes further connection attempts fail with this error. */
+  setFatalError(error: WaypostError): void
+  socketUrlOf(path: string): URL
   openWebSocket(url: URL): WebSocket
   closeSocket(socket: WebSocket): void
 }
 
+export type SocketFailure =
+  /** The edge has responded without accepting the socket, or we could not get credentials. */
+  | 'refused'
+  /** Nothing has come from the edge. */
+  | 'unanswered'
+
 /** How long the diagnosis waits for each probe. Sockets do not reconnect in the meantime. */
-const PROBE_TIMEOUT_MS = 3_000
+const PROBE_WAIT_MS = 3_000
+/** A test WebSocket stays open for longer than we wait for it, because a late answer counts too. */
+const SOCKET_PROBE_LIFETIME_MS = JOIN_TIMEOUT_MS
 /**
  * How many test WebSockets must fail before we switch to HTTP, because a single one may fail by
  * chance.
@@ -32,28 +46,26 @@ const SOCKET_PROBE_COUNT = 2
 const loadTunnel = () => loadCode(() => import('./tunnel-transport.ts'))
 
 /**
- * Probes an edge that has not accepted a socket. If the edge refuses this client, the refusal is
- * recorded, and if only WebSockets fail, the client switches to HTTP.
+ * Probes an edge that has not accepted a socket. If the server cannot serve this client, further
+ * attempts are stopped. If only WebSockets fail, the client switches to HTTP.
  */
-export async function diagnose(edge: Edge, outcome: 'refused' | 'unanswered'): Promise<void> {
-  // This server has never answered like an edge, so we request its description (GET /v1/bootstrap)
-  // to find out whether it is one.
+export async function diagnose(edge: Edge, failure: SocketFailure): Promise<void> {
   if (!edge.isKnown) {
-    await edge.fetchInfo().catch((problem: unknown) => recordRefusal(edge, problem))
+    await checkIsCompatibleEdge(edge)
   }
 
-  // If WebSockets are blocked, they fail without a reason while HTTP keeps working. We test HTTP
-  // even if we have already switched to it. If that request fails too, `edge` records its error,
-  // which tells the application more than the socket's failure does.
-  const hasOnlySocketFailed = outcome === 'unanswered' && (await answersHttp(edge))
-  if (!hasOnlySocketFailed) {
+  // A network that blocks WebSockets causes silence, and not a refusal.
+  if (failure === 'refused') {
     return
   }
 
-  // Only a client that runs in one of the edge's Durable Objects has its own `fetch`, and no proxy
-  // can be in its way.
-  const mayBeBlocked = edge.tunnel === undefined && edge.client.fetch === undefined
-  if (mayBeBlocked && (await blocksWebSockets(edge))) {
+  // We test HTTP even if we use a tunnel already, because a failed request has a better error to
+  // show than a failed socket.
+  const doesHttpWork = await answersHttp(edge)
+
+  // No proxy can be in the way of a client inside the edge.
+  const mayNeedTunnel = doesHttpWork && edge.tunnel === undefined && !isInsideEdge(edge)
+  if (mayNeedTunnel && (await blocksWebSockets(edge))) {
     const { TunnelTransport } = await loadTunnel()
     edge.tunnel = new TunnelTransport(edge, {
       probe: () => answersWebSocket(edge),
@@ -61,6 +73,21 @@ export async function diagnose(edge: Edge, outcome: 'refused' | 'unanswered'): P
         edge.tunnel = undefined
       },
     })
+  }
+}
+
+/** Requests the server's description, and stops further attempts if a retry would not help. */
+async function checkIsCompatibleEdge(edge: Edge): Promise<void> {
+  try {
+    await edge.fetchInfo()
+  } catch (error) {
+    if (!(error instanceof WaypostError)) {
+      throw error
+    }
+
+    if (!isTemporaryError(error)) {
+      edge.setFatalError(error)
+    }
   }
 }
 
@@ -81,7 +108,7 @@ async function blocksWebSockets(edge: Edge): Promise<boolean> {
   }
 
   for (let count = 0; count < SOCKET_PROBE_COUNT; count++) {
-    await withDeadline(probe(), PROBE_TIMEOUT_MS, () => {})
+    await waitAtMost(probe(), PROBE_WAIT_MS)
     if (hasAnswered || !(await answersHttp(edge))) {
       return false
     }
@@ -90,15 +117,13 @@ async function blocksWebSockets(edge: Edge): Promise<boolean> {
   return !hasAnswered
 }
 
-/** Stops further sockets to this edge, unless the problem is temporary. */
-function recordRefusal(edge: Edge, problem: unknown): void {
-  if (problem instanceof WaypostError && !['edge-unreachable', 'quota'].includes(problem.code)) {
-    edge.setRefusal(problem)
-  }
+function waitAtMost(work: Promise<void>, ms: number): Promise<void> {
+  const stopWaiting = () => {}
+  return withDeadline(work, ms, stopWaiting)
 }
 
 function answersHttp(edge: Edge): Promise<boolean> {
-  return edge.refreshInfo(AbortSignal.timeout(PROBE_TIMEOUT_MS)).then(
+  return edge.refreshInfo(AbortSignal.timeout(PROBE_WAIT_MS)).then(
     () => true,
     () => false, // `refreshInfo` has recorded the cause.
   )
@@ -109,22 +134,25 @@ function answersHttp(edge: Edge): Promise<boolean> {
  * the Worker refuses such a socket without calling a Durable Object.
  */
 async function answersWebSocket(edge: Edge): Promise<boolean> {
-  const url = edge.address('v1/rooms/probe')
-  url.protocol = url.protocol.replace('http', 'ws')
+  const { promise: answer, resolve } = Promise.withResolvers<boolean>()
+  let socket: WebSocket | undefined
 
-  const { promise, resolve } = Promise.withResolvers<boolean>()
   try {
-    const socket = edge.openWebSocket(url)
-    // The edge sends its refusal as a message, so any message shows that the socket got through.
+    socket = edge.openWebSocket(edge.socketUrlOf('v1/rooms/probe'))
+
+    // The edge complains about the missing credentials in a message, so the socket got through.
     socket.onmessage = () => resolve(true)
     socket.onclose = () => resolve(false)
 
-    return await withDeadline(orAborted(promise, untilClosed(edge)), JOIN_TIMEOUT_MS).finally(() =>
-      edge.closeSocket(socket),
-    )
+    const answerUnlessClosed = orAborted(answer, signalUntilClosed(edge))
+    return await withDeadline(answerUnlessClosed, SOCKET_PROBE_LIFETIME_MS)
   } catch {
     // The probe timed out, the client has closed, or the page's content security policy forbids
     // WebSockets.
     return false
+  } finally {
+    if (socket !== undefined) {
+      edge.closeSocket(socket)
+    }
   }
 }

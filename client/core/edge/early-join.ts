@@ -48,14 +48,11 @@ export interface EarlySocket {
 export class EarlyJoin {
   readonly edge: Edge
   /** What this client presents to the other members for the exchange of the room's key. */
-  readonly credentials: Uint8Array
+  readonly keyCredentials: Uint8Array
   /** The first message of a handshake, which travels with the join to save a round trip. */
   readonly hello: Promise<Hello>
-  /**
-   * What this client presents to the edge: its pass or a signed request for one, followed by the
-   * application's token.
-   */
-  readonly pass: Promise<string>
+  /** What this client presents to the edge in order to be admitted. */
+  readonly edgeCredentials: Promise<string>
   /** True once the socket has been adopted or abandoned. */
   isOver = false
   #earlySocket: EarlySocket | undefined
@@ -66,12 +63,13 @@ export class EarlyJoin {
   constructor(edge: Edge, room: string) {
     const { suite, identity } = edge.client
     this.edge = edge
-    this.credentials = newCredentials(suite, identity.key.preimage)
-    this.pass = edge.passWithToken({ room }, room, this)
+    this.keyCredentials = newCredentials(suite, identity.key.preimage)
+    const tokenScope = room
+    this.edgeCredentials = edge.credentials({ room }, tokenScope, this)
     this.hello = makeHello(suite)
 
-    Promise.all([this.hello, this.pass])
-      .then(([hello, pass]) => this.#open(room, hello, pass))
+    Promise.all([this.hello, this.edgeCredentials])
+      .then(([hello, edgeCredentials]) => this.#open(room, hello, edgeCredentials))
       // We can ignore a failure here. The room's ordinary connection awaits the same promises and
       // opens a socket in the same way, so it meets the same error and reports it.
       .catch(() => {})
@@ -83,24 +81,17 @@ export class EarlyJoin {
    */
   adopt(edge: Edge, subprotocols: readonly string[]): EarlySocket | undefined {
     const isSameRequest = edge === this.edge && subprotocols.join() === this.#subprotocols
-    const adopted = isSameRequest ? this.#earlySocket : undefined
-    if (adopted !== undefined) {
-      this.#earlySocket = undefined
+    if (isSameRequest) {
+      return this.#stopWaiting()
     }
 
-    // This ends the wait in both cases, and closes the socket only if we still have it.
     this.abandon()
-    return adopted
+    return undefined
   }
 
   /** Leaves the room. Does nothing once the socket has been adopted. */
   abandon(): void {
-    this.isOver = true
-    clearTimeout(this.#abandonTimer)
-
-    const socket = this.#earlySocket?.socket
-    this.#earlySocket = undefined
-
+    const socket = this.#stopWaiting()?.socket
     if (socket !== undefined) {
       socket.onmessage = null
       socket.onclose = null
@@ -108,27 +99,37 @@ export class EarlyJoin {
     }
   }
 
-  #open(room: string, hello: Hello, pass: string): void {
+  /** Ends the wait. Returns the socket, if we have one, and the caller is then responsible for it. */
+  #stopWaiting(): EarlySocket | undefined {
+    const earlySocket = this.#earlySocket
+    this.#earlySocket = undefined
+    this.isOver = true
+    clearTimeout(this.#abandonTimer)
+
+    return earlySocket
+  }
+
+  #open(room: string, hello: Hello, edgeCredentials: string): void {
     if (this.isOver) {
       return
     }
 
-    const { edge, credentials } = this
+    const { edge, keyCredentials } = this
     const { identity } = edge.client
 
-    // `stay` says where a returning member left off. This is a first join, so it is all zeros.
-    const stay = { logId: 0, position: 0, audience: 0, term: 0, credentials }
+    // A returning member would say where it left off. We have no position in the room yet.
+    const firstStay = { logId: 0, position: 0, audience: 0, term: 0, credentials: keyCredentials }
     const join = {
       version: WIRE_VERSION,
       peer: identity.bytes,
       session: identity.sessionSecret,
       hello: hello.m1,
-      stay,
+      stay: firstStay,
       metadata: NO_BYTES,
     }
-    const subprotocols = joinSubprotocols({ kind: 'join', ...join }, pass)
+    const subprotocols = joinSubprotocols({ kind: 'join', ...join }, edgeCredentials)
 
-    const socket = edge.openWebSocket(edge.socketAddress(roomPath(room)), subprotocols)
+    const socket = edge.openWebSocket(edge.socketUrlOf(roomPath(room)), subprotocols)
     const earlySocket: EarlySocket = { socket, messages: [] }
     this.#earlySocket = earlySocket
     this.#subprotocols = subprotocols.join()

@@ -115,7 +115,7 @@ export class EdgeClock {
     // so we request a new one. If there is none yet, we share the client's first request for it.
     const request = edge?.info ? edge.refreshInfo() : edge?.fetchInfo()
 
-    // If the request fails, `edge.problem` records the error, and the last known correction still
+    // If the request fails, `edge.infoError` records the error, and the last known correction still
     // applies.
     const info = await request?.catch(() => undefined)
     if (info?.dateMs !== undefined) {

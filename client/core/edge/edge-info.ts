@@ -1,8 +1,6 @@
-// Reads what an edge says about itself: its description from GET /v1/bootstrap, and the other
-// edges that it lists.
+// Reads what an edge says about itself, which is its response to GET /v1/bootstrap.
 
 import { challengeFromText } from '../../../protocol/core/admission/challenge.ts'
-import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import {
   type AttemptInfo,
@@ -20,13 +18,9 @@ import {
   responseError,
 } from '../../../protocol/core/edge/error-response.ts'
 import { REGION_LENGTH_MAX } from '../../../protocol/core/edge/regions.ts'
-import {
-  DISCOVERED_EDGES_MAX,
-  EDGE_URL_LENGTH_MAX,
-} from '../../../protocol/core/failover/limits.ts'
 import { WIRE_VERSION } from '../../../protocol/core/wire/frame-registry.ts'
-import { memoryStorage } from '../identity/memory-storage.ts'
-import { type EdgeAddress, noAnswerError } from './edge-address.ts'
+import { parseAdvertisedEdges, storeAdvertisedEdges } from './discovered-edges.ts'
+import { noAnswerError, type RequestTarget } from './plain-request.ts'
 
 export interface EdgeInfo {
   /** True if the application decides whom the edge admits. Such an edge is also called *closed*. */
@@ -44,23 +38,22 @@ export interface EdgeInfo {
   readonly traceSample?: number
   /** This client's region, as detected by the edge. Empty if unknown. */
   readonly region: string
-  /** The URLs of other edges, in order of preference. */
-  readonly others: readonly string[]
+  /** The URLs of the other edges that this one advertises, in order of preference. */
+  readonly advertised: readonly string[]
   /** The edge's time when it responded, accurate to one second. */
   readonly dateMs?: number | undefined
 }
 
 /**
- * Reads the edge's description, and stores the fallback edges listed in it. Rejects with
+ * Reads the edge's description, and stores the edges that it advertises. Rejects with
  * `edge-unreachable` or `quota` if the failure is temporary, and with `not-allowed` or
  * `version-mismatch` if a retry would not help.
  */
 export async function readEdgeInfo(
-  edge: EdgeAddress,
+  edge: RequestTarget,
   answer: Promise<Response>,
 ): Promise<EdgeInfo> {
   const { url } = edge
-  const { network, failures } = edge.client
   let response: Response
   let text: string
 
@@ -80,47 +73,12 @@ export async function readEdgeInfo(
   }
 
   const info = parseInfo(body, url)
-
-  // A client without a persistent identity has no storage yet.
-  edge.client.storage ??= memoryStorage()
-
-  // If this edge goes down, failover needs its list of other edges and can no longer ask for it. So
-  // we store the list now.
-  if (info.others.length > 0) {
-    const list = utf8(JSON.stringify(info.others))
-    const changes = new Map([[otherEdgesKey(url, network), list]])
-    await edge.client.storage.commit(changes).catch(failures.reporter('storing the list of edges'))
+  if (info.advertised.length > 0) {
+    await storeAdvertisedEdges(edge, info.advertised)
   }
 
   return info
 }
-
-/** Returns the other edges that this edge listed in its last response. */
-export async function readOtherEdges(
-  url: URL,
-  { network, storage, failures }: EdgeAddress['client'],
-): Promise<readonly string[]> {
-  const bytes = await storage
-    ?.get(otherEdgesKey(url, network))
-    .catch(failures.reporter('reading the list of edges'))
-  return parseOtherEdges(parseJsonBody(new TextDecoder().decode(bytes)), url)
-}
-
-/**
- * Normalizes an edge's URL to its origin and a slash. Returns undefined if the text is not an HTTP
- * or HTTPS URL, or if it uses plain HTTP and `isSecure` is true.
- */
-export function edgeUrl(text: unknown, isSecure: boolean): string | undefined {
-  if (typeof text !== 'string' || text.length > EDGE_URL_LENGTH_MAX || !URL.canParse(text)) {
-    return undefined
-  }
-
-  const { protocol, origin } = new URL(text)
-  const isAllowed = protocol === 'https:' || (protocol === 'http:' && !isSecure)
-  return isAllowed ? `${origin}/` : undefined
-}
-
-const otherEdgesKey = (url: URL, network: string) => `other edges ${url.href} ${network}`
 
 /** Throws if the body is not the description of an edge that speaks our protocol version. */
 function parseInfo(body: unknown, url: URL): EdgeInfo {
@@ -159,7 +117,7 @@ function parseInfo(body: unknown, url: URL): EdgeInfo {
     reportEveryMs: Number(reportEveryMs) || 0,
     traceSample: Number(traceSample) || 0,
     region: isRegion(region) ? region : '',
-    others: parseOtherEdges(relays, url), // The response calls other edges `relays`.
+    advertised: parseAdvertisedEdges(relays, url), // On the wire, they are called `relays`.
     dateMs: parseEdgeTime(body as { challenge?: unknown }),
   }
 }
@@ -176,36 +134,4 @@ function isRegion(region: unknown): region is string {
   return (
     typeof region === 'string' && region.length <= REGION_LENGTH_MAX && /^[A-Za-z]*$/.test(region)
   )
-}
-
-/** Skips entries that are not the URL of another edge. */
-function parseOtherEdges(list: unknown, ownUrl: URL): string[] {
-  const entries: unknown[] = Array.isArray(list) ? list : []
-  const isSecure = ownUrl.protocol === 'https:'
-  const others = new Set<string>()
-
-  for (const entry of entries) {
-    const text = typeof entry === 'string' ? entry : (entry as { url?: unknown } | null)?.url
-    const url = edgeUrl(text, isSecure)
-    if (url !== undefined && url !== `${ownUrl.origin}/`) {
-      others.add(url)
-    }
-  }
-
-  return [...others].slice(0, DISCOVERED_EDGES_MAX)
-}
-
-/**
- * Returns false if the client may contact only edges that the application configured. This matters
- * because an edge sees the client's IP address and its token.
- *
- * `notDirect` is the reason why the client makes no direct connections, if it has one. `tokens` is
- * set if the client sends access tokens.
- */
-export function mayUseDiscoveredEdges(client: {
-  readonly notDirect?: string | undefined
-  readonly tokens?: unknown
-}): boolean {
-  const hidesAddress = client.notDirect === 'relay-only'
-  return !hidesAddress && client.tokens === undefined
 }

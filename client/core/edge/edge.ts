@@ -1,9 +1,9 @@
-// Represents one edge: its URL, its description of itself, and the pass that admits this client to
-// it. All sockets and requests to the edge share this object, and record their failures in it.
+// One edge, with the credentials that admit this client to it. All sockets and requests to the edge
+// share this object. Its base class (edge-server.ts) has everything that needs no credentials.
 //
 // A *pass* is a credential that the edge issues in exchange for a signed request. The request
 // answers a *challenge*, which may demand proof of work. A *token* comes from the application
-// instead, and says what the user may do.
+// instead, and says what the user may do. The edge receives both in one string, as `pass.token`.
 
 import {
   PASS_LIFETIME_MS,
@@ -18,60 +18,17 @@ import {
 } from '../../../protocol/core/admission/pass-request.ts'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import type { WaypostError } from '../../../protocol/core/base/errors.ts'
-import { lazy } from '../../../protocol/core/base/promises.ts'
-import type { Suite } from '../../../protocol/core/crypto/suite.ts'
 import { RECONNECT_MAX_MS } from '../../../protocol/core/reconnecting-socket/limits.ts'
-import type { DeclineReason } from '../../../protocol/core/wire/frame-registry.ts'
-import type { Failures } from '../base/failures.ts'
-import { type LoadOptions, loadCode } from '../base/lazy-code.ts'
 import { nowMs } from '../base/monotonic-time.ts'
-import type { Identity } from '../identity/identity.ts'
-import type { HeldPass, PassStore } from '../identity/pass-store.ts'
-import type { Storage } from '../identity/storage.ts'
-import type { EdgeInfo } from './edge-info.ts'
+import type { HeldPass } from '../identity/pass-store.ts'
+import { EdgeServer, loadRequestCode } from './edge-server.ts'
 import type { ChallengeAnswer } from './proof-of-work.ts'
-import type { TokenProvider } from './tokens.ts'
-import type { TunnelSocket } from './tunnel-socket.ts'
-import type { TunnelTransport } from './tunnel-transport.ts'
-
-export type EdgeSockets = typeof import('./node-web-socket.ts')
-
-export const loadRequests = (options?: LoadOptions) =>
-  loadCode(() => import('./requests.ts'), options)
-
-/** What an `Edge` needs from the client that it belongs to. */
-export interface EdgeClient {
-  readonly network: string
-  /** The reason why this client never connects directly to peers, if that is the case. */
-  readonly notDirect?: DeclineReason | undefined
-  readonly identity: Identity
-  readonly suite: Suite
-  /** If there is none, the code that first needs it sets this to a storage in memory. */
-  storage?: Storage
-  readonly failures: Failures
-  readonly tokens?: TokenProvider | undefined
-  /**
-   * Set in Node, where closing a WebSocket on a dead connection needs a workaround, and in the
-   * backend's Durable Object, which calls its edge without a network.
-   */
-  readonly sockets?: EdgeSockets | undefined
-  /** Replaces the global `fetch` for requests to the edge. */
-  readonly fetch?: typeof fetch
-  readonly passes?: PassStore | undefined
-  /** Aborts when the client has closed. This cancels all requests to edges. */
-  readonly closed?: AbortSignal
-  /**
-   * Returns the `traceparent` of the application's own trace (W3C Trace Context). The edge adds its
-   * spans to that trace.
-   */
-  readonly traceparent?: (() => string | undefined) | undefined
-}
 
 export interface PassOptions {
   readonly signal?: AbortSignal | undefined
   /**
-   * The room whose socket the pass will open. When joining a room, the client can present a signed
-   * pass request in place of a pass.
+   * The room whose socket the pass will open. A room also accepts a signed request in place of a
+   * pass, which saves a new client a round trip.
    */
   readonly room?: string | undefined
 }
@@ -82,110 +39,50 @@ export interface PassOptions {
 const EXPIRY_MARGIN_MS = 300_000
 
 /**
- * How long a permanent refusal is remembered. This is long enough for every reconnecting socket to
- * make an attempt, see the refusal and stop. After that, new calls contact the edge again.
+ * How long a fatal error is remembered. This is long enough for every reconnecting socket to make
+ * an attempt, see the error and stop. After that, new calls contact the edge again.
  */
-const REFUSAL_LIFETIME_MS = 2 * RECONNECT_MAX_MS
+const FATAL_ERROR_LIFETIME_MS = 2 * RECONNECT_MAX_MS
 
-const INFO_TIMEOUT_MS = 10_000
-
-export class Edge {
-  /** The edge's base URL, which always ends in a slash. */
-  readonly url: URL
-  /** The edge's latest description of itself. */
-  info: EdgeInfo | undefined
-  /**
-   * When to request the next pass over a socket, in monotonic time. The pass itself expires by
-   * wall-clock time, which keeps advancing during sleep.
-   */
+export class Edge extends EdgeServer {
+  /** When an open socket should ask for the next pass, in monotonic time. */
   renewAtMs = Number.POSITIVE_INFINITY
   /**
-   * Why the last request for `info` failed. We also use this error to explain a failed WebSocket,
-   * which reports no cause of its own. Cleared when the edge answers or accepts a socket.
+   * The kinds of background work for which this edge has denied the user access, each with its
+   * error. Requests and sockets check this first, so that they do not keep trying.
    */
-  problem: WaypostError | undefined
-
-  // The code that makes requests and opens sockets keeps its findings in the next three fields.
-
-  /** Why the last HTTP request, other than for `info`, failed. edge-fetch.ts sets and clears it. */
-  lastFailure: WaypostError | undefined
-  /** Opens sockets over HTTP. diagnosis.ts sets this while the network blocks WebSockets. */
-  tunnel: TunnelTransport | undefined
-  /**
-   * The kinds of background work for which this edge has denied access despite a fresh token, with
-   * its reason. Further attempts fail at once, without sending a request or calling `token()`. Each
-   * kind of work has its own entry, because a token may lack just one right. edge-fetch.ts and
-   * edge-socket.ts add the entries.
-   */
-  readonly denials = new Map<string, WaypostError>()
-
-  /** `Edges` replaces this when it takes over an edge that was created before it. */
-  client: EdgeClient
-  /** Set by `setRefusal`. Until it expires, `pass` rejects with its error. */
-  #refusal: { readonly error: WaypostError; readonly untilMs: number } | undefined
+  readonly deniedWork = new Map<string, WaypostError>()
+  /** It expires by the wall clock, which keeps advancing while the device sleeps. */
   #heldPass: HeldPass | undefined
-  /** Resolves when the pass stored by an earlier session of this identity has been loaded. */
-  #restored: Promise<void> | undefined
+  /** Resolves when the pass that an earlier page has stored has been loaded. */
+  #restoring: Promise<void> | undefined
   /** The edge's unanswered challenge, as base64url. The next request for a pass must answer it. */
   #challenge: string | undefined
+  #fatalError: WaypostError | undefined
+  /** In monotonic time. */
+  #fatalUntilMs = 0
 
-  constructor(url: URL, client: EdgeClient) {
-    this.url = url
-    this.client = client
+  /** True if this URL has behaved like a Waypost edge before. */
+  get isKnown(): boolean {
+    return this.info !== undefined || this.#heldPass !== undefined
   }
 
   /**
-   * Returns the URL of a path on this edge. The trace context goes into the URL, because browsers
-   * cannot set headers on a WebSocket.
-   */
-  address(path: string): URL {
-    const { network, traceparent } = this.client
-    const address = new URL(path, this.url)
-    address.searchParams.set('network', network)
-
-    const trace = traceparent?.()
-    if (trace !== undefined) {
-      address.searchParams.set('traceparent', trace)
-    }
-
-    return address
-  }
-
-  socketAddress(path: string): URL {
-    const address = this.address(path)
-    address.protocol = address.protocol === 'https:' ? 'wss:' : 'ws:'
-    return address
-  }
-
-  openWebSocket(url: URL, subprotocols?: string[]): WebSocket {
-    return this.client.sockets?.openWebSocket(url, subprotocols) ?? new WebSocket(url, subprotocols)
-  }
-
-  closeSocket(socket: WebSocket | TunnelSocket, code?: number): void {
-    const { sockets } = this.client
-    if (sockets === undefined) {
-      socket.close(code)
-    } else {
-      sockets.closeWebSocket(socket, code)
-    }
-  }
-
-  /**
-   * Resolves to a pass for this edge. If the client has no pass yet and `room` is set, resolves to
-   * a signed pass request instead. Without `room`, a missing pass is requested over HTTP. Rejects
-   * with `aborted`, `edge-unreachable` or `not-allowed`.
+   * Resolves to the pass that we hold. If there is none, it resolves to a signed request for a
+   * `room`, and otherwise requests a pass over HTTP. Rejects with `aborted`, `edge-unreachable` or
+   * `not-allowed`.
    */
   async pass({ room, signal }: PassOptions = {}): Promise<string> {
-    // The first call loads the pass that an earlier page has stored.
-    this.#restored ??= this.client.passes?.get(this.#storageKey).then((stored) => {
+    // `get` never rejects, because it treats a failed read as a missing pass.
+    this.#restoring ??= this.client.passes?.get(this.#storageKey).then((stored) => {
       if (stored !== undefined) {
         this.#holdPass(stored)
       }
     })
-    await this.#restored
+    await this.#restoring
 
-    if (this.#refusal !== undefined && nowMs() < this.#refusal.untilMs) {
-      throw this.#refusal.error
+    if (this.#fatalError !== undefined && nowMs() < this.#fatalUntilMs) {
+      throw this.#fatalError
     }
 
     if (this.#heldPass !== undefined && Date.now() < this.#heldPass.untilMs) {
@@ -196,19 +93,23 @@ export class Edge {
       return toBase64url(await this.signRequest({ room, signal }))
     }
 
-    const { requestPass } = await loadRequests()
+    const { requestPass } = await loadRequestCode()
     return requestPass(this, signal)
   }
 
   /**
-   * Resolves to the credentials for a socket: the pass, followed by the token for `room` if there
-   * is one. `socket` is any object that stays the same across one socket's attempts. The token
-   * provider uses it to recognize a first attempt, for which a recent token will do.
+   * Resolves to the credentials for a socket: the result of `pass`, and a token if the client has
+   * any.
+   *
+   * @param tokenScope The room or document that the token must cover.
+   * @param socketKey Any object that stays the same across one socket's attempts.
    */
-  async passWithToken(options: PassOptions, room: string | undefined, socket: object) {
-    // The provider returns the token with its separating dot.
-    const parts = await Promise.all([this.pass(options), this.client.tokens?.fresh(room, socket)])
-    return parts.join('')
+  async credentials(options: PassOptions, tokenScope: string | undefined, socketKey: object) {
+    const [pass, dotAndToken = ''] = await Promise.all([
+      this.pass(options),
+      this.client.tokens?.refresh(tokenScope, socketKey),
+    ])
+    return pass + dotAndToken
   }
 
   /**
@@ -222,11 +123,11 @@ export class Edge {
 
     // The signature covers the edge, the network and the socket, so it is useless anywhere else.
     const audience = await hashAudience(suite.hash, this.url.origin, network)
-    const socket = room === undefined ? undefined : roomSocketBinding(room, identity.session)
+    const binding = room === undefined ? undefined : roomSocketBinding(room, identity.session)
     let answer: ChallengeAnswer | undefined
 
     if (challenge) {
-      const { answerChallenge } = await loadRequests()
+      const { answerChallenge } = await loadRequestCode()
       answer = await answerChallenge(suite.hash, challenge, audience, identity.bytes, { signal })
     }
 
@@ -237,31 +138,7 @@ export class Edge {
       proofOfWork: new Uint8Array(PROOF_OF_WORK_BYTES),
     }
 
-    return encodePassRequest(answer.challenge, audience, answer.proofOfWork, identity.key, socket)
-  }
-
-  /** Stores a new pass from the edge. The pass is opaque to the client. */
-  setPass(pass: string): void {
-    // We compute the expiry from the pass's lifetime, because our clock may differ from the edge's.
-    this.#holdPass({ pass, untilMs: Date.now() + PASS_LIFETIME_MS - EXPIRY_MARGIN_MS })
-    this.#persistPass()
-  }
-
-  /**
-   * Forgets a pass or pass request that the edge has refused. The next request must answer
-   * `challenge`.
-   */
-  dropPass(pass: string, challenge?: string): void {
-    this.#challenge = challenge
-
-    // Another socket may have obtained a newer pass in the meantime, which we keep.
-    const [passWithoutToken] = pass.split('.')
-    if (this.#heldPass?.pass !== passWithoutToken) {
-      return
-    }
-
-    this.#heldPass = undefined
-    this.#persistPass()
+    return encodePassRequest(answer.challenge, audience, answer.proofOfWork, identity.key, binding)
   }
 
   /** Stores a challenge from the edge, which the next request for a pass will answer. */
@@ -269,65 +146,45 @@ export class Edge {
     this.#challenge = challenge
   }
 
-  /**
-   * Requests the edge's description once, and caches it. Direct connections and some features need
-   * it, but sending the first message does not.
-   */
-  readonly fetchInfo = lazy(() => this.refreshInfo())
-
-  /** True if this URL has behaved like a Waypost edge before. */
-  get isKnown(): boolean {
-    return this.info !== undefined || this.#heldPass !== undefined
+  /** Stores a new pass from the edge. */
+  setPass(pass: string): void {
+    // We compute the expiry from the pass's lifetime, because our clock may differ from the edge's.
+    const expiresAtWallMs = Date.now() + PASS_LIFETIME_MS
+    this.#holdPass({ pass, untilMs: expiresAtWallMs - EXPIRY_MARGIN_MS })
+    this.#persistPass()
   }
 
-  /**
-   * Requests the edge's description, bypassing the cache. The request is sent while the code that
-   * reads the answer loads, which saves the first direct connection a round trip.
-   */
-  async refreshInfo(signal = AbortSignal.timeout(INFO_TIMEOUT_MS)): Promise<EdgeInfo> {
-    const { identity, closed = signal } = this.client
-    const address = this.address('v1/bootstrap')
+  /** Forgets the pass in credentials that the edge has refused, perhaps with a new `challenge`. */
+  dropPass(credentials: string, challenge?: string): void {
+    this.#challenge = challenge
 
-    // The response includes a signed ticket, which the edge's statistics of direct connection
-    // attempts use. It is valid only for the connection id that we name here.
-    address.searchParams.set('tab', identity.connectionId)
-
-    const send = this.client.fetch ?? fetch
-    const answer = send(address, { signal: AbortSignal.any([signal, closed]) })
-    answer.catch(() => {}) // It is awaited below, unless the download fails first.
-
-    const { readEdgeInfo } = await loadRequests()
-    try {
-      this.info = await readEdgeInfo(this, answer)
-      this.problem = undefined
-      return this.info
-    } catch (error) {
-      this.problem = error as WaypostError
-      throw error
+    // Another socket may have obtained a newer pass in the meantime, which we keep.
+    const [refusedPass] = credentials.split('.')
+    if (this.#heldPass?.pass === refusedPass) {
+      this.#heldPass = undefined
+      this.#persistPass()
     }
   }
 
-  /**
-   * Records that the server at this URL cannot serve this client, so that no further sockets are
-   * opened to it.
-   */
-  setRefusal(error: WaypostError): void {
-    this.#refusal = { error, untilMs: nowMs() + REFUSAL_LIFETIME_MS }
-  }
-
-  #persistPass(): void {
-    const { passes, failures } = this.client
-    passes?.set(this.#storageKey, this.#heldPass).catch(failures.reporter('storing a pass'))
+  /** Records that this server cannot serve the client. For a while, `pass` rejects with the error. */
+  setFatalError(error: WaypostError): void {
+    this.#fatalError = error
+    this.#fatalUntilMs = nowMs() + FATAL_ERROR_LIFETIME_MS
   }
 
   #holdPass(held: HeldPass): void {
     this.#heldPass = held
 
-    // Plan the renewal for between half of `PASS_RENEWAL_MS` and all of it before the pass expires.
+    // `untilMs` is when we stop using the pass, whereas the renewal is planned by its real expiry.
     // The jitter keeps clients that joined together from renewing together.
     const expiresInMs = held.untilMs + EXPIRY_MARGIN_MS - Date.now()
     const leadMs = PASS_RENEWAL_MS * (1 - Math.random() / 2)
     this.renewAtMs = nowMs() + expiresInMs - leadMs
+  }
+
+  #persistPass(): void {
+    const { passes, failures } = this.client
+    passes?.set(this.#storageKey, this.#heldPass).catch(failures.reporter('storing a pass'))
   }
 
   get #storageKey(): string {

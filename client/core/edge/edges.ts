@@ -1,15 +1,17 @@
 // Manages a client's edges, one of which is in use at a time. Without the feature `failover`, there
 // is only one.
 //
-// Every socket reports its outcome to `recordOutcome`. After a failure, this class finds out the
-// cause (diagnosis.ts) and informs failover, which may switch to another edge with `moveTo`. The
-// rest of the client follows these changes through `events`.
+// Every socket reports to `addSocket` when it is accepted, and to `recordOutcome` when it fails.
+// This class then finds out the cause (diagnosis.ts) and informs failover, which may switch to
+// another edge with `moveTo`. The rest of the client follows these changes through `events`.
 
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { sharePending } from '../../../protocol/core/base/promises.ts'
 import { Listeners } from '../base/listeners.ts'
 import type { EdgeStatus } from '../base/status-report.ts'
-import { Edge, type EdgeClient, loadRequests } from './edge.ts'
+import { Edge } from './edge.ts'
+import type { EdgeClient } from './edge-client.ts'
+import { loadRequestCode } from './edge-server.ts'
 import type { SocketOutcome } from './socket-error.ts'
 
 export interface EdgeEvents {
@@ -23,9 +25,10 @@ export interface EdgeEvents {
    */
   wrongUser(): void
   /**
-   * A socket has opened or closed. `hadFailed` is true if there was an outage before this event.
+   * Emitted whenever any socket opens or closes, even if `isOnline` has not changed. `hadOutage` is
+   * true if an outage was in progress until this event.
    */
-  online(isOnline: boolean, hadFailed: boolean): void
+  online(isOnline: boolean, hadOutage: boolean): void
   /**
    * The user's access rights may have changed without our noticing. This is emitted when a socket
    * opens after one had closed, and when the edge demands that a socket prove its access again at
@@ -35,8 +38,8 @@ export interface EdgeEvents {
 }
 
 /** What the feature `failover` adds to a client's edges. host/open-failover.ts implements it. */
-export interface EdgeChooser {
-  /** True once it checks the edges' health, for which it fetches their descriptions itself. */
+export interface EdgeFailover {
+  /** True once it has begun to check the health of the edges. */
   readonly isRunning: boolean
   /** Undefined while the client knows only one edge. */
   readonly status: readonly EdgeStatus[] | undefined
@@ -49,13 +52,14 @@ export interface EdgeChooser {
 }
 
 export class Edges {
+  /** The client's settings and services, which all of its edges share. */
   readonly client: EdgeClient
   /** The edges that the application passed to `connect()`. */
   readonly configured: readonly Edge[]
   /** The edge in use, at which rooms are joined. */
   current: Edge
   /** Undefined without the feature `failover`. */
-  failover: EdgeChooser | undefined
+  failover: EdgeFailover | undefined
   readonly events = new Listeners<EdgeEvents>('edges', [
     'moved',
     'outage',
@@ -72,16 +76,17 @@ export class Edges {
   readonly #closing = new AbortController()
 
   /**
-   * `first` is the edge of the first URL, if `connect()` has already created it to join a room
-   * while the client was loading.
+   * If `connect()` has begun to join a room while the client was loading, it has created the edge
+   * of the first URL already, and passes it as `earlyEdge`.
    */
-  constructor(urls: readonly URL[], client: EdgeClient, first?: Edge) {
+  constructor(urls: readonly URL[], client: EdgeClient, earlyEdge?: Edge) {
     this.client = { ...client, closed: this.#closing.signal }
-    this.configured = urls.map((url) => (url === first?.url ? first : new Edge(url, this.client)))
-    this.current = this.configured[0] as Edge
 
-    // If `first` was given, it was created before our `closed` signal existed, so we update its
-    // `client`.
+    const [firstUrl, ...otherUrls] = urls
+    this.current = earlyEdge ?? new Edge(firstUrl as URL, this.client)
+    this.configured = [this.current, ...otherUrls.map((url) => new Edge(url, this.client))]
+
+    // An early edge was created before `closed` existed, and its requests must end with the client.
     this.current.client = this.client
   }
 
@@ -91,13 +96,14 @@ export class Edges {
   }
 
   /**
-   * The client remembers when the application's `token()` callback or an edge has refused the user.
+   * The client remembers when the application's `token()` callback or an edge has denied the user
+   * access.
    * This forgets that, so that background work tries again. The user may have signed in since.
    */
-  forgetRefusal(): void {
-    this.client.tokens?.forgetRefusal()
+  forgetDenials(): void {
+    this.client.tokens?.forgetDenials()
     for (const edge of [this.current, ...this.configured]) {
-      edge.denials.clear()
+      edge.deniedWork.clear()
     }
   }
 
@@ -107,7 +113,7 @@ export class Edges {
   }
 
   /** Call this when an edge has accepted a socket. */
-  addSocket(): void {
+  addSocket(edge: Edge): void {
     this.#openSockets++
     this.events.emit('online', true, this.hasOutage)
 
@@ -115,6 +121,9 @@ export class Edges {
       this.#awaitsReconnection = false
       this.events.emit('accessInDoubt')
     }
+
+    this.hasOutage = false
+    this.failover?.recordOutcome(edge, 'accepted')
   }
 
   /** Call this when an accepted socket has closed. */
@@ -134,11 +143,11 @@ export class Edges {
     this.events.emit('outage')
   }
 
-  recordOutcome(edge: Edge, outcome: SocketOutcome): void {
-    if (outcome === 'accepted') {
-      this.hasOutage = false
-    }
-
+  /**
+   * Call this when a socket has failed. It is `refused` or `unanswered` if the edge had not accepted
+   * it yet, and otherwise `lost` or `silent`.
+   */
+  recordOutcome(edge: Edge, outcome: Exclude<SocketOutcome, 'accepted'>): void {
     // A socket that had been accepted needs no diagnosis, because it has shown that this is an
     // edge, and that sockets get through.
     if (outcome === 'refused' || outcome === 'unanswered') {
@@ -147,7 +156,7 @@ export class Edges {
 
     if (this.failover !== undefined) {
       this.failover.recordOutcome(edge, outcome)
-    } else if (outcome !== 'accepted') {
+    } else {
       // The socket's owner gets to handle the failure first.
       queueMicrotask(() => this.reportOutage())
     }
@@ -166,9 +175,9 @@ export class Edges {
     this.failover?.close()
   }
 
-  /** If this fails, we try again the next time a socket does. */
+  /** Downloads the code of the diagnosis, and runs it. If that fails, the next socket tries again. */
   #diagnose(edge: Edge, outcome: 'refused' | 'unanswered'): Promise<void> {
-    return loadRequests()
+    return loadRequestCode()
       .then(({ diagnose }) => diagnose(edge, outcome))
       .catch(this.client.failures.reporter('diagnosing a socket'))
   }

@@ -2,9 +2,9 @@
 // This class does everything else: it gets passes, pings, reconnects with backoff, and reacts to
 // network changes and to failover.
 //
-// A state machine, `ReconnectingSocket` (`#machine`), decides when to connect, ping and retry,
-// and `EdgeSocket` (`#socket`) carries that out. Socket events and timers reach the machine through
-// `#runner` and `#receive`. A *pass* is the edge's credential for this client.
+// `#machine` decides when to connect, ping and retry, and `#transport` carries that out. The
+// transport's events and the timer reach the machine through the queue `#inputs`, so that it is
+// never interrupted in the middle of a decision. A *pass* is the edge's credential for this client.
 
 import type { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { NEVER, NO_BYTES } from '../../../protocol/core/base/units.ts'
@@ -21,17 +21,20 @@ import {
   WIRE_VERSION,
 } from '../../../protocol/core/wire/frame-registry.ts'
 import { nowMs } from '../base/clock.ts'
-import { MachineRunner } from '../base/machine-runner.ts'
 import { watchNetwork } from '../base/page-events.ts'
 import type { Edge } from './edge.ts'
 import { EdgeSocket, type EdgeSocketInput } from './edge-socket.ts'
 import type { Edges } from './edges.ts'
-import { toRoomError } from './socket-error.ts'
+import { createInputQueue, type InputQueue, type Wake } from './input-queue.ts'
+import { errorForEndReason } from './socket-error.ts'
 
 export interface FeatureSocketOptions {
   /** Relative to the edge's URL, such as `v1/topics/news`. */
   readonly path: string
-  /** If set, the socket needs the same token and access as joining the room of this name. */
+  /**
+   * If set, the socket needs the same token and access as joining the room of this name. Topics use
+   * this. Like a room, such a route can issue a first pass while the socket connects.
+   */
   readonly room?: string
   /** For a shared document, the name that its token is requested for, in place of a room's. */
   readonly scope?: string | undefined
@@ -69,7 +72,6 @@ export interface FeatureSocketOptions {
 
 type Input =
   | EdgeSocketInput
-  | { readonly kind: 'wake' }
   | { readonly kind: 'reconnect' }
   | { readonly kind: 'sent'; readonly bytes: number }
 
@@ -79,11 +81,14 @@ type Input =
  */
 const SLOW_BYTES_PER_MS = 8
 
+/** The socket keeps trying even if the edge has never accepted it. */
+const GIVE_UP_AFTER_MS = NEVER
+
 export class FeatureSocket {
   readonly #options: FeatureSocketOptions
-  readonly #socket: EdgeSocket
+  readonly #transport: EdgeSocket
   readonly #machine: ReconnectingSocket
-  readonly #runner: MachineRunner<Input, never>
+  readonly #inputs: InputQueue<Input>
   readonly #stopWatching: (() => void)[]
   /** When each unanswered ping on the current connection was sent. */
   #pingsAtMs: number[] = []
@@ -91,29 +96,30 @@ export class FeatureSocket {
   /** Without `edge`, the socket connects to whichever of `edges` the client currently uses. */
   constructor(edges: Edges, edge: Edge | undefined, options: FeatureSocketOptions) {
     const { path, room, scope, leaseHeaders } = options
-    const dispatch = (input: Input) => this.#runner.dispatch(input)
+    const dispatch = (input: Input) => this.#inputs.dispatch(input)
 
-    // The route of a room or topic can issue a first pass while the socket connects. For any other
-    // route, we must have a pass beforehand.
     const needsPass = !room
+    const tokenScope = room ?? scope
 
     this.#options = options
-    this.#socket = new EdgeSocket({
+    this.#transport = new EdgeSocket({
       edges,
       edge,
       path,
-      room: room ?? scope,
+      room: tokenScope,
       leaseHeaders,
       needsPass,
       dispatch,
     })
     this.#machine = this.#createMachine(edges)
-    this.#runner = this.#createRunner()
+    this.#inputs = createInputQueue<Input>(this.#machine, (input, atMs) =>
+      this.#handleInput(input, atMs),
+    )
     this.#stopWatching = [watchNetwork(() => this.networkChanged())]
 
     // A socket that is not pinned to an edge moves when the client fails over.
     if (edge === undefined) {
-      this.#stopWatching.push(edges.events.add('moved', () => dispatch({ kind: 'moved' })))
+      this.#stopWatching.push(edges.events.add('moved', () => dispatch({ kind: 'edgeSwitched' })))
     }
   }
 
@@ -127,35 +133,36 @@ export class FeatureSocket {
 
   /** The most likely reason why the socket is not connected. */
   get cause(): unknown {
-    return this.#socket.cause
+    return this.#transport.cause
   }
 
   /**
-   * Converts the reason into an error for the application. Use `unreachable` when a caller has
-   * waited too long for the socket.
+   * Converts the reason into an error for the application. Pass the reason `'unreachable'` when a
+   * caller has waited too long for the socket.
    */
   toError(reason: SocketEnd): WaypostError {
     const { room, path } = this.#options
     const name = room ?? path.slice(path.lastIndexOf('/') + 1)
-    return toRoomError(reason, name, this.cause, this.#socket.edge.url)
+    return errorForEndReason(reason, name, this.cause, this.#transport.edge.url)
   }
 
   /** Starts connecting. Later calls do nothing. */
   start(): void {
-    this.#runner.dispatch({ kind: 'start' })
+    this.#inputs.dispatch({ kind: 'start' })
   }
 
   /**
    * Marks the connection as working, and pings it at this interval from now on. `pass` is a new
-   * pass, if the edge's welcome has one. Repeated calls on one connection do nothing.
+   * pass, if the edge has sent one. Repeated calls on one connection do nothing.
    */
   markAccepted(pingIntervalMs: number, pass?: string): void {
     if (this.state !== 'connecting') {
       return
     }
 
+    // This bypasses the queue, so that the feature can send as soon as this call returns.
     this.#machine.onJoined(pingIntervalMs, nowMs())
-    this.#socket.onAccepted()
+    this.#transport.onAccepted()
 
     if (pass) {
       this.storePass(pass)
@@ -163,14 +170,18 @@ export class FeatureSocket {
   }
 
   storePass(pass: string): void {
-    this.#socket.setPass(pass)
+    this.#transport.setPass(pass)
   }
 
-  /** Call this if a message says that the edge refuses the socket. It then counts as closed. */
+  /** Call this if a message on an accepted socket says that the edge is about to close it. */
   handleRefusal(code: number): void {
-    const { socket } = this.#machine
-    if (socket !== undefined) {
-      this.#runner.dispatch({ kind: 'socketClosed', socket, code: CLOSE_CODE_BASE + code })
+    const socketId = this.#acceptedSocketId
+    if (socketId !== undefined) {
+      this.#inputs.dispatch({
+        kind: 'socketClosed',
+        socket: socketId,
+        code: CLOSE_CODE_BASE + code,
+      })
     }
   }
 
@@ -179,12 +190,12 @@ export class FeatureSocket {
    * this automatically when the browser reports a network change.
    */
   networkChanged(): void {
-    this.#runner.dispatch({ kind: 'networkChanged' })
+    this.#inputs.dispatch({ kind: 'networkChanged' })
   }
 
   /** Replaces a working connection with a new one. */
   reconnect(): void {
-    this.#runner.dispatch({ kind: 'reconnect' })
+    this.#inputs.dispatch({ kind: 'reconnect' })
   }
 
   /**
@@ -193,13 +204,13 @@ export class FeatureSocket {
    * response can be large.
    */
   send(message: Uint8Array, responseBytes = 0): void {
-    const { socket } = this.#machine
-    if (socket === undefined) {
+    const socketId = this.#acceptedSocketId
+    if (socketId === undefined) {
       return
     }
 
-    this.#socket.perform({ kind: 'sendMessage', socket, message })
-    this.#runner.dispatch({ kind: 'sent', bytes: message.length + responseBytes })
+    this.#transport.perform({ kind: 'sendMessage', socket: socketId, message })
+    this.#inputs.dispatch({ kind: 'sent', bytes: message.length + responseBytes })
   }
 
   close(): void {
@@ -207,50 +218,36 @@ export class FeatureSocket {
       stop()
     }
 
-    this.#runner.stop()
+    this.#inputs.stop()
     this.#machine.close()
-    this.#socket.stop()
+    this.#transport.stop()
+  }
+
+  /** The machine numbers its connections. This is undefined unless the edge has accepted one. */
+  get #acceptedSocketId(): number | undefined {
+    return this.#machine.socket
   }
 
   #createMachine(edges: Edges): ReconnectingSocket {
     const options = this.#options
 
-    return new ReconnectingSocket(Math.random, NEVER, {
+    return new ReconnectingSocket(Math.random, GIVE_UP_AFTER_MS, {
       emit: (effect) => this.#perform(effect),
       connect: (socketId, pass) => {
         const defaults = defaultSubprotocols(edges, pass)
         this.#pingsAtMs = []
-        this.#socket.open(socketId, options.subprotocols?.(pass, defaults) ?? defaults)
+        this.#transport.open(socketId, options.subprotocols?.(pass, defaults) ?? defaults)
       },
-      requestPass: () => options.requestPass?.(),
+      renewPass: () => options.requestPass?.(),
       onLost: () => {
-        this.#socket.onLost()
+        this.#transport.onLost()
         options.onLost()
       },
       onEnded: (reason) => this.#onEnded(reason),
     })
   }
 
-  /**
-   * The runner provides the machine's timer, and keeps its inputs in order. It has no effects to
-   * perform, because this machine calls us instead.
-   */
-  #createRunner(): MachineRunner<Input, never> {
-    const machine = this.#machine
-    const adapter = {
-      receive: (input: Input, atMs: number) => {
-        this.#receive(input, atMs)
-        return []
-      },
-      get wakeAtMs() {
-        return machine.wakeAtMs === NEVER ? undefined : machine.wakeAtMs
-      },
-    }
-
-    return new MachineRunner<Input, never>(adapter, () => {})
-  }
-
-  #receive(input: Input, atMs: number): void {
+  #handleInput(input: Input | Wake, atMs: number): void {
     const machine = this.#machine
 
     switch (input.kind) {
@@ -278,7 +275,7 @@ export class FeatureSocket {
         return
 
       case 'socketText':
-        if (input.text === KEEP_ALIVE_PONG && input.socket === machine.socket) {
+        if (input.text === KEEP_ALIVE_PONG && input.socket === this.#acceptedSocketId) {
           this.#onPong()
         }
         return machine.receive(input, atMs)
@@ -295,16 +292,16 @@ export class FeatureSocket {
 
       const message = this.#options.getPingMessage?.()
       if (message) {
-        this.#socket.perform({ kind: 'sendMessage', socket: effect.socket, message })
+        this.#transport.perform({ kind: 'sendMessage', socket: effect.socket, message })
       }
     }
 
-    this.#socket.perform(effect)
+    this.#transport.perform(effect)
   }
 
   #onEnded(reason: SocketEnd): void {
     const error = this.toError(reason)
-    this.#socket.stop(reason)
+    this.#transport.stop(reason)
     this.close()
     this.#options.onEnd(error, reason)
   }

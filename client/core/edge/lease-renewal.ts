@@ -3,8 +3,8 @@
 
 import { backoffMs } from '../../../protocol/core/base/backoff.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
-import { nowMs, setAlarm } from '../base/clock.ts'
-import { fetchFromEdge, type RequestTarget, readDenial } from './edge-fetch.ts'
+import { type Alarm, nowMs, setAlarm } from '../base/clock.ts'
+import { type CredentialedEdge, fetchFromEdge, readDenial } from './edge-fetch.ts'
 
 /**
  * Initial and maximum backoff after a failed renewal. The initial delay is small, because a lease
@@ -13,13 +13,13 @@ import { fetchFromEdge, type RequestTarget, readDenial } from './edge-fetch.ts'
 const RETRY_BASE_MS = 250
 const RETRY_MAX_MS = 5_000
 /**
- * Timeout for a renewal request. It is short enough to allow several attempts in the 30 s before a
- * lease ends.
+ * Timeout for a renewal request. The edge asks for a renewal up to 30 s before the lease ends, which
+ * leaves time for several attempts.
  */
 const REQUEST_TIMEOUT_MS = 5_000
 
-interface LeasedSocket {
-  readonly edge: RequestTarget
+export interface LeasedSocket {
+  readonly edge: CredentialedEdge
   readonly path: string
   readonly room?: string | undefined
   readonly leaseHeaders?: Record<string, string> | undefined
@@ -33,55 +33,61 @@ interface LeasedSocket {
 }
 
 /**
- * Renews a socket's lease at the time that the edge has requested with the message
- * `renew ID DELAY_MS`.
+ * Renews a socket's lease after a delay. An HTTP response does not end the renewal, even if it
+ * reports success. We repeat the request until the edge confirms the renewal over the socket, which
+ * aborts `signal`.
  */
-export function scheduleRenewal(
-  message: string,
-  { edge, path, room, leaseHeaders = {}, signal, onRefused }: LeasedSocket,
-): void {
-  const [, id = '', delayMs] = message.split(' ')
-  const url = edge.address(path)
-  url.pathname += '/lease'
-  url.searchParams.set('lease', id)
-
-  // The HTTP response does not end the renewal, even if it reports success. We keep repeating the
-  // request until the edge confirms the renewal over the socket, which aborts `signal`.
+export function scheduleRenewal(leaseId: string, delayMs: number, socket: LeasedSocket): void {
+  const { edge, signal, onRefused } = socket
+  let alarm: Alarm | undefined
   let retries = 0
-  const renew = async () => {
+
+  function renewIn(ms: number): void {
+    alarm = setAlarm(nowMs() + ms, renew)
+  }
+
+  async function renew(): Promise<void> {
     // During a sign-out the edge would refuse the renewal, which a browser logs as an error. We
     // wait instead of stopping, because the sign-out may fail.
     if (edge.client.tokens?.isSigningOut) {
-      alarm = setAlarm(nowMs() + RETRY_BASE_MS, renew)
+      return renewIn(RETRY_BASE_MS)
+    }
+
+    const { isRefused } = await requestRenewal(leaseId, socket)
+    if (signal.aborted) {
       return
     }
 
-    const renewal = fetchFromEdge(edge, url.href, {
+    if (isRefused) {
+      onRefused()
+    } else {
+      renewIn(backoffMs(retries++, RETRY_BASE_MS, RETRY_MAX_MS))
+    }
+  }
+
+  renewIn(delayMs)
+  signal.addEventListener('abort', () => alarm?.cancel())
+}
+
+async function requestRenewal(
+  leaseId: string,
+  { edge, path, room, leaseHeaders = {}, signal }: LeasedSocket,
+): Promise<{ isRefused: boolean }> {
+  const url = edge.urlOf(path)
+  url.pathname += '/lease'
+  url.searchParams.set('lease', leaseId)
+
+  try {
+    const response = await fetchFromEdge(edge, url.href, {
       method: 'POST',
       headers: leaseHeaders,
       room,
       signal: AbortSignal.any([signal, AbortSignal.timeout(REQUEST_TIMEOUT_MS)]),
     })
-
-    // Either the edge's response denies the user access, or the request fails with `not-allowed`.
-    const denial = await renewal.then(
-      readDenial,
-      // Other failures are retried. If the lease ends first, the edge closes the socket, and the
-      // attempt to reconnect reports the cause.
-      (error) => error instanceof WaypostError && error.code === 'not-allowed',
-    )
-
-    if (signal.aborted) {
-      return
-    }
-
-    if (denial) {
-      onRefused()
-    } else {
-      alarm = setAlarm(nowMs() + backoffMs(retries++, RETRY_BASE_MS, RETRY_MAX_MS), renew)
-    }
+    return { isRefused: (await readDenial(response)) !== undefined }
+  } catch (error) {
+    // Other failures are retried. If the lease ends first, the edge closes the socket, and the
+    // attempt to reconnect reports the cause.
+    return { isRefused: error instanceof WaypostError && error.code === 'not-allowed' }
   }
-
-  let alarm = setAlarm(nowMs() + (Number(delayMs) || 0), renew)
-  signal.addEventListener('abort', () => alarm.cancel())
 }

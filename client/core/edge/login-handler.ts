@@ -29,9 +29,9 @@ export function checkAuth(auth: Auth): void {
 export function callLoginHandler(
   auth: Auth,
   request: LoginRequest,
-  cancel?: AbortSignal,
+  callerSignal?: AbortSignal,
 ): Promise<LoginAnswer> {
-  return awaitAnswer(sendRequest(auth, request, cancel))
+  return awaitAnswer(sendRequest(auth, request, callerSignal))
 }
 
 /**
@@ -43,35 +43,40 @@ const answers = new WeakMap<Promise<Response>, Promise<LoginAnswer>>()
 /**
  * Waits for the answer to a request that has been sent. Rejects in the same ways as a new request.
  */
-export async function awaitAnswer({ response, signal, cancel }: SentRequest): Promise<LoginAnswer> {
-  const answer = answers.get(response) ?? readAnswer(response, signal)
-  answers.set(response, answer)
+export async function awaitAnswer(request: SentRequest): Promise<LoginAnswer> {
+  const { response: pendingResponse, signal: timeoutOrCancel, callerSignal } = request
+  const answer = answers.get(pendingResponse) ?? readAnswer(pendingResponse, timeoutOrCancel)
+  answers.set(pendingResponse, answer)
 
   try {
-    // If the caller has cancelled, its reason takes precedence over both an answer and a failure.
-    return await answer.finally(() => cancel?.throwIfAborted())
+    return await answer
   } catch (cause) {
-    cancel?.throwIfAborted()
     throw cause instanceof WaypostError ? cause : handlerError(cause)
+  } finally {
+    // If the caller has cancelled, its reason takes precedence over both an answer and a failure.
+    callerSignal?.throwIfAborted()
   }
 }
 
 /**
  * Returns true if, after this error from the handler, the client may start offline as the device's
  * last user. That is allowed if the handler has failed or timed out, but not if it has refused.
+ * An error that is not a `WaypostError`, such as the caller's reason for cancelling, is no refusal.
  */
 export function allowsOfflineStart(error: unknown): boolean {
   return !(error instanceof WaypostError) || error.code === 'edge-unreachable'
 }
 
-async function readAnswer(pending: Promise<Response>, signal: AbortSignal): Promise<LoginAnswer> {
-  // The signal may have fired although the response has arrived, if only its body is late. A
-  // refusal needs no body and must still count, so `pending` comes first in the race.
-  const response = await Promise.race([pending, orAborted(pending, signal)])
-  const { ok, status } = response
+/** Like `orAborted`, but a response that has already arrived counts even if the signal has fired. */
+function responseUnlessAborted(pending: Promise<Response>, signal: AbortSignal): Promise<Response> {
+  // If both promises have settled, `race` picks the first.
+  return Promise.race([pending, orAborted(pending, signal)])
+}
 
-  const reading = orAborted(response.json(), signal).catch(() => null)
-  const body: Partial<LoginGrant & LoginRefusal> | null = await reading
+async function readAnswer(pending: Promise<Response>, signal: AbortSignal): Promise<LoginAnswer> {
+  // The request may time out because only its body is late. A refusal needs no body.
+  const response = await responseUnlessAborted(pending, signal)
+  const { ok, status } = response
 
   if (status === 204) {
     return 'done'
@@ -82,6 +87,10 @@ async function readAnswer(pending: Promise<Response>, signal: AbortSignal): Prom
   }
 
   if (status === 403) {
+    // The body only adds detail, so the refusal counts even if we cannot read it.
+    const body = (await readJson(response, signal).catch(() => undefined)) as
+      | Partial<LoginRefusal>
+      | undefined
     const problem = body?.message ?? 'the login handler refused this user'
     throw new WaypostError('not-allowed', problem, {
       hint: body?.hint ?? 'Check what your route does before it calls `backend.authorize()`.',
@@ -101,12 +110,22 @@ async function readAnswer(pending: Promise<Response>, signal: AbortSignal): Prom
     throw new WaypostError('edge-unreachable', `the login handler answered ${status}`, { hint })
   }
 
+  const body = (await readJson(response, signal)) as Partial<LoginGrant> | undefined
   if (typeof body?.token !== 'string' || typeof body.userId !== 'string') {
-    signal.throwIfAborted()
     throw new Error('its response is not that of `backend.authorize()`')
   }
 
   return body as LoginGrant
+}
+
+/** Resolves to undefined if the body is not JSON, and rejects if it does not arrive in full. */
+async function readJson(response: Response, signal: AbortSignal): Promise<unknown> {
+  const text = await orAborted(response.text(), signal)
+  try {
+    return JSON.parse(text)
+  } catch {
+    return undefined
+  }
 }
 
 function handlerError(cause: unknown): WaypostError {

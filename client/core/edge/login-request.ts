@@ -5,6 +5,7 @@
 import type { LoginRequest } from '../../../protocol/core/access/login.ts'
 import type { ConnectOptions } from '../api.ts'
 
+/** The handler's URL, or a function that calls the handler in place of `fetch`. */
 export type Auth = NonNullable<ConnectOptions['auth']>
 
 /**
@@ -18,24 +19,26 @@ const OFFLINE_AFTER_MS = 5_000
 
 export interface SentRequest {
   readonly response: Promise<Response>
-  /** Aborts when `cancel` does, or when the request times out. */
+  /** Aborts when `callerSignal` does, or when the request times out. */
   readonly signal: AbortSignal
-  /** The caller's own signal. */
-  readonly cancel: AbortSignal | undefined
+  readonly callerSignal: AbortSignal | undefined
 }
 
 export function sendRequest(
   auth: Auth,
   request: LoginRequest,
-  cancel?: AbortSignal,
+  callerSignal?: AbortSignal,
   timeoutMs = ANSWER_TIMEOUT_MS,
 ): SentRequest {
-  // The timeout goes through a controller of our own, so that `stopTimeout` can disarm it.
-  const timeout = AbortSignal.timeout(timeoutMs)
-  const overdue = new AbortController()
-  timeout.onabort = () => overdue.abort(timeout.reason)
+  // `AbortSignal.timeout` cannot be disarmed, so it reaches the request through a controller.
+  const timer = AbortSignal.timeout(timeoutMs)
+  const timeout = new AbortController()
+  timer.onabort = () => timeout.abort(timer.reason)
+  const disarmTimeout = () => {
+    timer.onabort = null
+  }
 
-  const signal = cancel ? AbortSignal.any([cancel, overdue.signal]) : overdue.signal
+  const signal = callerSignal ? AbortSignal.any([callerSignal, timeout.signal]) : timeout.signal
   const init = {
     method: 'POST',
     headers: { 'Content-Type': 'application/json' },
@@ -44,17 +47,16 @@ export function sendRequest(
     signal,
   }
 
+  // An async function turns an exception from `auth` into a rejection.
   const send = async () => (typeof auth === 'string' ? fetch(auth, init) : auth(init))
   const response = send()
 
-  // The code that reads the answer may load only after the timeout. So we download a copy of the
-  // body now, and disarm the timeout once that has finished. `awaitAnswer` reports any failure.
-  const stopTimeout = () => {
-    timeout.onabort = null
-  }
-  response.then((arrived) => arrived.clone().arrayBuffer()).then(stopTimeout, stopTimeout)
+  // login-handler.ts may load only after the timeout, and an abort would destroy a body that has
+  // arrived but is still unread. So we download a copy of the body now, and then disarm the timeout.
+  // login-handler.ts reports any failure.
+  response.then((arrived) => arrived.clone().arrayBuffer()).then(disarmTimeout, disarmTimeout)
 
-  return { response, signal, cancel }
+  return { response, signal, callerSignal }
 }
 
 export interface FirstRequest extends SentRequest {
@@ -65,16 +67,22 @@ export interface FirstRequest extends SentRequest {
 /** Asks who is logged in. */
 export function sendFirstRequest(
   auth: Auth,
-  { secret, replace, signal }: ConnectOptions,
+  { secret, replace, signal: callerSignal }: ConnectOptions,
   lastUserId: string | undefined,
 ): FirstRequest {
   // On a device where nobody has logged in before, we will probably need the secret from which the
-  // user's identity is derived. Asking for it now saves a request.
+  // user's identity is derived. Asking for it now saves a request. A page with its own secret
+  // does not need it, and a replacement asks for a new one later.
   const isNewDevice = lastUserId === undefined
-  const wantsSecret = isNewDevice && secret === undefined && replace?.identity !== true
+  const hasOwnSecret = secret !== undefined
+  const isReplacingIdentity = replace?.identity === true
+  const wantsSecret = isNewDevice && !hasOwnSecret && !isReplacingIdentity
   const timeoutMs = isNewDevice ? ANSWER_TIMEOUT_MS : OFFLINE_AFTER_MS
 
-  return { ...sendRequest(auth, { action: 'connect', wantsSecret }, signal, timeoutMs), lastUserId }
+  return {
+    ...sendRequest(auth, { action: 'connect', wantsSecret }, callerSignal, timeoutMs),
+    lastUserId,
+  }
 }
 
 /**

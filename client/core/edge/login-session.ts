@@ -1,42 +1,20 @@
-// The login of a client that was connected with `auth`. It supplies the client's tokens, and closes
-// the client with `signed-out` when the login ends. client/login.ts creates it.
+// The login of a client that was connected with `auth`, and what its user can do with it, such as
+// signing out. client/login.ts creates it.
 //
 // The *login handler* is the application's route that says who is logged in. Its answer for a
-// logged-in user is a *grant*: a token, with the rooms and documents that it covers.
-//
-// That one token covers everything that the user may do, so all sockets and requests share it. We
-// ask the handler again when the edge has refused the token, or when a new socket needs a room that
-// the grant does not list.
-//
-// The interfaces `TokenProvider` and `Login` document the public methods.
+// logged-in user is a *grant*, which has a token and the time at which the login began. That time
+// identifies the login, so a handler that leaves it out cannot end logins.
 
-import { matches, parseDocumentScope } from '../../../protocol/core/access/access.ts'
 import {
   type LoginGrant,
   type LoginRequest,
   NEEDS_LOGIN_TIME,
 } from '../../../protocol/core/access/login.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
-import { isReservedName } from '../../../protocol/core/base/names.ts'
-import { MINUTE_MS } from '../../../protocol/core/base/units.ts'
-import { leaseClockMs } from '../base/clock.ts'
 import type { Login, NextSecrets } from '../identity/login.ts'
-import { type Auth, callLoginHandler } from './login-handler.ts'
-import { type TokenProvider, tokenSuffix } from './tokens.ts'
-
-/**
- * For how long new sockets reuse a token. It is less than five minutes, because the edge refuses an
- * older token when it registers a device for a user.
- */
-const TOKEN_REUSE_MS = 4 * MINUTE_MS
-
-export function signedOutError(cause?: WaypostError): WaypostError {
-  return new WaypostError('signed-out', cause?.message ?? 'nobody is logged in', {
-    reason: cause?.code === 'identity-conflict' ? cause.code : cause?.reason,
-    ...(cause && { cause }),
-    hint: 'Show your login page, and connect again once the user has logged in.',
-  })
-}
+import { LoginGrants, loginEndedError, signedOutError } from './login-grants.ts'
+import type { Auth } from './login-handler.ts'
+import { LoginTokens } from './login-tokens.ts'
 
 interface SessionOptions {
   readonly auth: Auth
@@ -47,126 +25,31 @@ interface SessionOptions {
   readonly grant: LoginGrant | undefined
 }
 
-export class LoginSession implements Login, TokenProvider {
+export class LoginSession implements Login {
   readonly userId: string
   readonly hasServerSecret: boolean
-  /** True once `signOut` has begun, unless it has failed. */
-  isSigningOut = false
-  /** The handler's last grant, without its secrets. It is undefined after an offline start. */
-  grant: LoginGrant | undefined
-  readonly #ending = Promise.withResolvers<WaypostError>()
+  /** Supplies the tokens for the client's sockets and requests. */
+  readonly tokens: LoginTokens
   /** Resolves when the client has to close, with the reason. */
-  readonly ended = this.#ending.promise
-  readonly #auth: Auth
-  readonly #closing = new AbortController()
-  /**
-   * The sockets that have asked for a token before. One that asks again may have been refused with
-   * the current token, so it gets a new one.
-   */
-  readonly #seenSockets = new WeakSet<object>()
-  #grantedAtMs = 0
-  #renewal: Promise<LoginGrant> | undefined
-  /** Why the last request for a token failed. Cleared by the next grant. */
-  #failure: WaypostError | undefined
+  readonly ended: Promise<WaypostError>
+  readonly #grants: LoginGrants
 
   constructor({ auth, userId, hasServerSecret, grant }: SessionOptions) {
-    this.#auth = auth
     this.userId = userId
     this.hasServerSecret = hasServerSecret
-
-    if (grant !== undefined) {
-      this.#storeGrant(grant)
-    }
+    this.#grants = new LoginGrants(auth, userId, grant)
+    this.tokens = new LoginTokens(this.#grants)
+    this.ended = this.#grants.loginEnded
   }
 
-  // ---- tokens -----------------------------------------------------------------------------------
-
-  async cached(): Promise<string> {
-    const { token } = this.grant ?? (await this.#renew())
-    return tokenSuffix(token)
+  /** The handler's latest grant. It is undefined after an offline start. */
+  get grant(): LoginGrant | undefined {
+    return this.#grants.latest
   }
-
-  async fresh(room?: string, socket?: object): Promise<string> {
-    const isFirstAttempt = socket !== undefined && !this.#seenSockets.has(socket)
-    if (socket !== undefined) {
-      this.#seenSockets.add(socket)
-    }
-
-    const mayReuseToken = isFirstAttempt && this.#canReuseToken(room)
-    if (!mayReuseToken) {
-      await this.#renew()
-    }
-
-    return this.cached()
-  }
-
-  problem(): WaypostError | undefined {
-    const isWaiting = this.#renewal !== undefined && this.#failure === undefined
-    return isWaiting
-      ? new WaypostError('edge-unreachable', 'the login handler has not answered')
-      : this.#failure
-  }
-
-  /** There is nothing to do: once the handler has refused us a token, the client closes. */
-  forgetRefusal(): void {}
-
-  close(): void {
-    this.#closing.abort(new WaypostError('closed', 'this Waypost is closed'))
-  }
-
-  /** True if the current token is recent enough for a new socket, and covers its room. */
-  #canReuseToken(room: string | undefined): boolean {
-    if (this.grant === undefined || leaseClockMs() - this.#grantedAtMs > TOKEN_REUSE_MS) {
-      return false
-    }
-
-    const document = parseDocumentScope(room)
-    if (document !== undefined) {
-      return matches(this.grant.documents, document)
-    }
-
-    // Rooms with reserved names belong to features, and need not be listed in the grant.
-    return room === undefined || isReservedName(room) || matches(this.grant.rooms, room)
-  }
-
-  /** Callers that need a new token at the same time share one request. */
-  #renew(): Promise<LoginGrant> {
-    this.#renewal ??= this.#requestToken().finally(() => {
-      this.#renewal = undefined
-    })
-    return this.#renewal
-  }
-
-  async #requestToken(): Promise<LoginGrant> {
-    try {
-      return await this.request({ action: 'connect' }, this.#closing.signal)
-    } catch (error) {
-      this.#failure = error as WaypostError
-
-      if (this.#failure.code === 'not-allowed') {
-        this.#end(this.#failure)
-      }
-
-      throw error
-    }
-  }
-
-  // ---- the login --------------------------------------------------------------------------------
 
   /** Resolves to a new grant. Closes the client, and rejects, if this user is not logged in. */
-  async request(request: LoginRequest, signal?: AbortSignal): Promise<LoginGrant> {
-    const answer = await callLoginHandler(this.#auth, { ...request, userId: this.userId }, signal)
-
-    // An answer without a grant means that the login has ended, possibly through this request.
-    const isGrant = answer !== 'done' && answer !== 'signed-out'
-    if (isGrant && answer.userId === this.userId) {
-      this.#storeGrant(answer)
-      return answer
-    }
-
-    const error = signedOutError(isGrant ? otherUserError() : undefined)
-    this.#end(error)
-    throw error
+  request(request: LoginRequest): Promise<LoginGrant> {
+    return this.#grants.request(request)
   }
 
   /** Returns the error that the application sees when the client closes with this one. */
@@ -179,53 +62,52 @@ export class LoginSession implements Login, TokenProvider {
     return needsNewLogin ? signedOutError(error) : error
   }
 
+  /** Asks the application's server to enrol another user, who has never logged in. */
   async addUser(missingUserId: string): Promise<void> {
-    await this.request({ action: 'add-user', missingUserId }, this.#closing.signal)
+    await this.#grants.request({ action: 'add-user', missingUserId }, this.#grants.closedSignal)
   }
 
-  /** Rejects unless logins can be ended, which requires the handler to say when each began. */
+  /** Rejects unless the handler can end logins. `action` describes what depends on that. */
   async requireRevocable(action: string): Promise<void> {
-    const { loggedInAtMs } = this.grant ?? (await this.#renew())
+    const { loggedInAtMs } = this.grant ?? (await this.#grants.renew())
     if (loggedInAtMs === undefined) {
       const problem = `${action} would not hold, because this application's logins cannot be ended`
       throw new WaypostError('unsupported', problem, { hint: NEEDS_LOGIN_TIME })
     }
   }
 
-  /** Ends the login. `leave` runs first, while it can still get tokens. */
-  async signOut(leave: () => Promise<unknown>): Promise<void> {
-    // The login is about to end, which would normally make `#end` close the client. This flag
-    // prevents that, because the caller must first delete the user's data.
-    this.isSigningOut = true
+  /** Rejects if `signOut` would, because the handler is unreachable or cannot end this login. */
+  async assertCanSignOut(): Promise<void> {
+    await this.#findEndableLogin().catch(explainIfUnreachable)
+  }
+
+  /** Ends the login. `removeDevice` runs first, while it can still get tokens for the edge. */
+  async signOut(removeDevice: () => Promise<unknown>): Promise<void> {
+    this.#grants.isSigningOut = true
 
     try {
-      const isLoggedIn = await this.#checkLoginCanEnd().catch(explainIfUnreachable)
-      await leave()
+      const login = await this.#findEndableLogin().catch(explainIfUnreachable)
+      await removeDevice()
 
-      if (!isLoggedIn) {
-        return
-      }
-
-      // `leave` has removed this device at the edge, which usually ends the login too. That request
-      // may not have arrived, so we also end the login explicitly.
-      await this.request({ action: 'sign-out' }).catch(ignoreIfSignedOut)
-
-      // Make sure that the login has really ended.
-      if ((await this.#requestGrantIfLoggedIn()) !== undefined) {
-        throw changingLoginError()
+      // Removing the device usually ends the login too, but that request may not have arrived.
+      if (login !== undefined) {
+        await this.#endLogin()
       }
     } catch (error) {
-      this.isSigningOut = false
+      this.#grants.isSigningOut = false
       throw error
     }
   }
 
-  /** Resolves to true if the user is logged in. Rejects if we could not end that login. */
-  async #checkLoginCanEnd(): Promise<boolean> {
+  /**
+   * Resolves to a new grant, or to undefined if the user is not logged in any more. Rejects if the
+   * handler would be unable to end the login.
+   */
+  async #findEndableLogin(): Promise<LoginGrant | undefined> {
     const knownLoggedInAtMs = this.grant?.loggedInAtMs
-    const grant = await this.#requestGrantIfLoggedIn()
+    const grant = await this.#grants.requestIfLoggedIn()
     if (grant === undefined) {
-      return false
+      return undefined
     }
 
     if (grant.loggedInAtMs === undefined) {
@@ -236,37 +118,42 @@ export class LoginSession implements Login, TokenProvider {
       })
     }
 
-    // A login is identified by the time at which it began. A handler that wrongly names a new time
-    // in each answer makes it impossible to end one. A single change of the time may just be a new
-    // login in another tab, so we ask once more, and blame the handler only if it changes again.
-    const latest =
-      grant.loggedInAtMs === knownLoggedInAtMs ? grant : await this.#requestGrantIfLoggedIn()
-    if (latest !== undefined && latest.loggedInAtMs !== grant.loggedInAtMs) {
+    if (grant.loggedInAtMs === knownLoggedInAtMs) {
+      return grant
+    }
+
+    // The time has changed, perhaps through a new login in another tab. But if it changes again,
+    // the handler wrongly names a new time in each answer, and no login can ever be ended.
+    const nextGrant = await this.#grants.requestIfLoggedIn()
+    if (nextGrant !== undefined && nextGrant.loggedInAtMs !== grant.loggedInAtMs) {
       throw changingLoginError()
     }
 
-    return latest !== undefined
+    return nextGrant
   }
 
-  /** Resolves to undefined if this user is not logged in. */
-  #requestGrantIfLoggedIn(): Promise<LoginGrant | undefined> {
-    return this.request({ action: 'connect' }).catch(ignoreIfSignedOut)
+  /** Resolves only once the handler has confirmed that the user is no longer logged in. */
+  async #endLogin(): Promise<void> {
+    await this.#grants.callHandler({ action: 'sign-out' })
+
+    const remainingLogin = await this.#grants.requestIfLoggedIn()
+    if (remainingLogin !== undefined) {
+      throw changingLoginError()
+    }
   }
 
+  /** Ends all of the user's logins, and closes the client. */
   async signOutEverywhere(): Promise<void> {
     await this.requireRevocable('signing out everywhere')
 
-    // If this login has already ended, the handler answers 401 and ends no other login. So only
-    // `done` counts as success.
-    const request = { action: 'sign-out-everywhere', userId: this.userId } as const
-    const answer = await callLoginHandler(this.#auth, request)
+    const answer = await this.#grants.callHandler({ action: 'sign-out-everywhere' })
+    const error = loginEndedError(answer)
+    this.#grants.reportLoginEnd(error)
+
+    // If this login had already ended, the handler has ended no other one, so the call has failed.
     if (answer !== 'done') {
-      const error = signedOutError(answer === 'signed-out' ? undefined : otherUserError())
-      this.#end(error)
       throw error
     }
-
-    this.#end(signedOutError())
   }
 
   /** Ends the user's other logins, and lets this one move the user to a new identity. */
@@ -275,20 +162,6 @@ export class LoginSession implements Login, TokenProvider {
 
     const grant = await this.request({ action: 'replace', wantsSecret })
     return { secret: () => requireSecret(grant), abandoned: grant.abandonedSecrets ?? [] }
-  }
-
-  /** Keeps the grant without its secrets, so that they do not stay in memory. */
-  #storeGrant({ secret: _, abandonedSecrets: __, ...grant }: LoginGrant): void {
-    this.grant = grant
-    this.#grantedAtMs = leaseClockMs()
-    this.#failure = undefined
-  }
-
-  /** Makes the client close, unless `signOut` is going to do that. */
-  #end(error: WaypostError): void {
-    if (!this.isSigningOut) {
-      this.#ending.resolve(error)
-    }
   }
 }
 
@@ -302,12 +175,6 @@ export function requireSecret({ secret }: LoginGrant): string {
   }
 
   return secret
-}
-
-function otherUserError(): WaypostError {
-  return new WaypostError('identity-conflict', 'another user has logged in', {
-    hint: 'Connect again.',
-  })
 }
 
 function changingLoginError(): WaypostError {
@@ -325,12 +192,4 @@ function explainIfUnreachable(cause: WaypostError): never {
 
   const problem = `the user is still logged in, because ${cause.message}`
   throw new WaypostError(cause.code, problem, { cause, hint: cause.hint ?? 'Try again online.' })
-}
-
-function ignoreIfSignedOut(error: unknown): undefined {
-  if (error instanceof WaypostError && error.code === 'signed-out') {
-    return undefined
-  }
-
-  throw error
 }

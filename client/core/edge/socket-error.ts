@@ -34,18 +34,15 @@ export function foreignIdentityError(): WaypostError {
 /**
  * Returns the error for a socket that has ended, or that a caller has waited for too long. `reason`
  * comes from the socket's state machine, and `cause` is the last error that was recorded for the
- * socket. If that error is more specific than the reason, it is returned as it is.
+ * socket. If that error is more specific than the reason, it is returned as it is. `room` names the
+ * socket in messages.
  */
-export function toRoomError(
+export function errorForEndReason(
   reason: EndReason,
   room: string,
   cause: unknown,
   edge: URL,
 ): WaypostError {
-  const recorded = cause instanceof WaypostError ? cause : undefined
-  const isTemporary = recorded?.code === 'edge-unreachable' || recorded?.code === 'quota'
-  const recordedRefusal = isTemporary ? undefined : recorded
-
   switch (reason) {
     case 'identity-foreign':
       return foreignIdentityError()
@@ -53,36 +50,58 @@ export function toRoomError(
     case 'identity-replaced':
       return new WaypostError('signed-out', 'this identity has been replaced', { reason, cause })
 
-    // A client with several edges keeps trying after one of them has refused it, so a recorded
-    // refusal is reported as `edge-unreachable` too.
-    case 'unreachable': {
-      const problem = `could not connect to ${edge}`
-      const message = recorded ? `${problem}: ${recorded.message}` : problem
-      return isTemporary
-        ? recorded
-        : new WaypostError('edge-unreachable', message, { cause, hint: recorded?.hint })
-    }
+    case 'unreachable':
+      return unreachableError(edge, cause)
 
-    // We have no *pass*, the credential that admits us to the edge. Either the edge has refused to
-    // issue one, or preparing the request has failed on this device.
     case 'no-pass':
-      return (
-        recordedRefusal ??
-        (cause instanceof Error ? deviceError(cause) : endError(reason, room, cause))
-      )
+      return noPassError(room, cause)
 
     case 'blacklisted':
     case 'not-allowed':
-    case 'forbidden':
-      return recordedRefusal ?? endError(reason, room, cause)
+    case 'forbidden': {
+      const explainsRefusal = cause instanceof WaypostError && !isTemporaryError(cause)
+      return explainsRefusal ? cause : genericError(reason, room, cause)
+    }
 
     default:
-      return endError(reason, room, cause)
+      return genericError(reason, room, cause)
   }
 }
 
+/** True if a later attempt may succeed. */
+export function isTemporaryError(error: unknown): boolean {
+  return error instanceof WaypostError && ['edge-unreachable', 'quota'].includes(error.code)
+}
+
+function unreachableError(edge: URL, cause: unknown): WaypostError {
+  const recorded = cause instanceof WaypostError ? cause : undefined
+  if (recorded !== undefined && isTemporaryError(recorded)) {
+    return recorded
+  }
+
+  // A client with several edges keeps trying after one of them has refused it, so a recorded
+  // refusal is reported as `edge-unreachable` too.
+  const problem = `could not connect to ${edge}`
+  const message = recorded ? `${problem}: ${recorded.message}` : problem
+  return new WaypostError('edge-unreachable', message, { cause, hint: recorded?.hint })
+}
+
+/** Explains why we have no *pass*, the credential that admits us to the edge. */
+function noPassError(room: string, cause: unknown): WaypostError {
+  if (cause instanceof WaypostError) {
+    return cause
+  }
+
+  // Any other exception means that preparing the request has failed on this device.
+  if (cause instanceof Error) {
+    return deviceError(cause)
+  }
+
+  return genericError('no-pass', room, cause)
+}
+
 /** Describes the end of a socket by its reason alone. */
-function endError(reason: EndReason, room: string, cause: unknown): WaypostError {
+function genericError(reason: EndReason, room: string, cause: unknown): WaypostError {
   const { code, message } = END_ERRORS[reason] ?? {
     code: 'not-allowed',
     message: `the edge refused: ${reason}`,
@@ -107,22 +126,29 @@ const END_ERRORS: Partial<
 }
 
 /** Returns undefined unless the close code is one of the edge's refusals. */
-export function closeError(url: URL, code: number, reason: string): WaypostError | undefined {
+export function errorForCloseCode(
+  url: URL,
+  code: number,
+  closeText: string,
+): WaypostError | undefined {
   const refusal = lookUpName(REFUSAL, code - CLOSE_CODE_BASE)
   if (refusal === undefined) {
     return undefined
   }
 
-  // A close reason consists of the refusal's name, optionally followed by a space and an
+  // The text consists of the refusal's name, optionally followed by a space and an
   // explanation.
-  const explanation = reason.slice(`${refusal} `.length)
-  const isAccessDenied = isDenial(refusal) || refusal === 'forbidden'
-  if (isAccessDenied && explanation !== '') {
+  const explanation = closeText.slice(`${refusal} `.length)
+
+  // Either the application does not admit this user, or the deployment does not admit this page.
+  const isAboutUser = isDenial(refusal)
+  const isAboutPage = refusal === 'forbidden'
+  if ((isAboutUser || isAboutPage) && explanation !== '') {
     return refusalError('not-allowed', explanation)
   }
 
   if (refusal === 'quota') {
-    const nameAndExplanation = reason.replace(' ', ': ')
+    const nameAndExplanation = closeText.replace(' ', ': ')
     return new WaypostError(refusal, nameAndExplanation)
   }
 

@@ -9,7 +9,7 @@
 // Mail, the list of documents, TURN and most of the rooms that features open for themselves share
 // one token that is not tied to a room. Some of them retry automatically, and would keep calling
 // the application's server after a refusal. So we remember a refusal of that token, and do not call
-// again until the user may have signed in (see `forgetRefusal`).
+// again until the user may have signed in (see `forgetDenials`).
 //
 // Status 401 concerns the user's login rather than one room, so it also appears in
 // `status().error`. The client stays open, because the user may sign in again, and may have unsent
@@ -22,6 +22,7 @@ import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { isReservedName } from '../../../protocol/core/base/names.ts'
 import { orAborted, sharePending, withDeadline } from '../../../protocol/core/base/promises.ts'
 import type { ConnectOptions } from '../api.ts'
+import type { TokenProvider } from './token-provider.ts'
 
 type TokenSource = NonNullable<ConnectOptions['token']>
 
@@ -29,31 +30,13 @@ type TokenSource = NonNullable<ConnectOptions['token']>
 const TOKEN_TIMEOUT_MS = 15_000
 
 /** The scope of the token that is not tied to a room or a document. */
-const SHARED_SCOPE = undefined
+const SHARED_SCOPE = Symbol()
+
+/** What a token is for: the name of a room or a document, or everything else. */
+type Scope = string | typeof SHARED_SCOPE
 
 /** Returns what is appended to a pass: a dot, followed by the token in base64url. */
-export const tokenSuffix = (token: string) => `.${toBase64url(utf8(token))}`
-
-/** Supplies a client's tokens, from either `token` or `auth`. Tokens are returned as suffixes. */
-export interface TokenProvider {
-  /** Set if the application's server has said that the user's login has ended. */
-  readonly loginError?: WaypostError | undefined
-  /** True while the user signs out, which revokes the tokens. */
-  readonly isSigningOut?: boolean
-  /** Called when `loginError` changes. */
-  onChange?: () => void
-  /** Resolves to the latest token, and requests one only if there is none. */
-  cached(room?: string): Promise<string>
-  /**
-   * Resolves to a new token. A socket that is about to connect passes itself as `socket`. For that
-   * socket's first attempt, the provider may return a recent token instead of a new one.
-   */
-  fresh(room?: string, socket?: object): Promise<string>
-  /** Returns the reason why no token can be obtained at the moment, if there is one. */
-  problem(room?: string): WaypostError | undefined
-  forgetRefusal(): void
-  close(): void
-}
+export const toPassSuffix = (token: string) => `.${toBase64url(utf8(token))}`
 
 export class Tokens implements TokenProvider {
   /** Set from a response with status 401 until any call succeeds. */
@@ -61,12 +44,12 @@ export class Tokens implements TokenProvider {
   /** Called when `loginError` changes. */
   onChange = () => {}
   readonly #source: TokenSource
-  /** These maps are keyed by the scope of a token (see `tokenScope`). */
-  readonly #latestTokens = new Map<string | undefined, string>()
+  /** The latest token of each scope, in the form that `toPassSuffix` returns. */
+  readonly #latestSuffixes = new Map<Scope, string>()
   /** Callers that need the same token at the same time share one call of `token()`. */
-  readonly #pendingCalls = new Map<string | undefined, Promise<string>>()
+  readonly #pendingCalls = new Map<Scope, Promise<string>>()
   /** Why the last call failed. Cleared when a call succeeds. */
-  readonly #failures = new Map<string | undefined, WaypostError>()
+  readonly #failures = new Map<Scope, WaypostError>()
   readonly #closing = new AbortController()
 
   constructor(source: TokenSource) {
@@ -79,12 +62,12 @@ export class Tokens implements TokenProvider {
     this.#source = source
   }
 
-  async cached(room?: string): Promise<string> {
-    return this.#latestTokens.get(tokenScope(room)) ?? this.fresh(room)
+  async latest(roomOrDocument?: string): Promise<string> {
+    return this.#latestSuffixes.get(tokenScope(roomOrDocument)) ?? this.refresh(roomOrDocument)
   }
 
-  async fresh(room?: string): Promise<string> {
-    const scope = tokenScope(room)
+  async refresh(roomOrDocument?: string): Promise<string> {
+    const scope = tokenScope(roomOrDocument)
     this.#closing.signal.throwIfAborted()
 
     // Only a refusal of the shared token is remembered (see the header).
@@ -100,8 +83,8 @@ export class Tokens implements TokenProvider {
    * Returns the reason why no token can currently be obtained for this room. This is used to
    * explain timeouts.
    */
-  problem(room?: string): WaypostError | undefined {
-    const scope = tokenScope(room)
+  problem(roomOrDocument?: string): WaypostError | undefined {
+    const scope = tokenScope(roomOrDocument)
     const failure = this.#failures.get(scope)
     if (failure === undefined && this.#pendingCalls.has(scope)) {
       return tokenError('it has not answered')
@@ -114,7 +97,7 @@ export class Tokens implements TokenProvider {
    * Clears the remembered refusal of the token that is not tied to a room, because the user may
    * have signed in since.
    */
-  forgetRefusal(): void {
+  forgetDenials(): void {
     if (this.#failures.get(SHARED_SCOPE)?.code === 'not-allowed') {
       this.#failures.delete(SHARED_SCOPE)
     }
@@ -126,7 +109,7 @@ export class Tokens implements TokenProvider {
   }
 
   /** Calls `token()` with a timeout, and records the token or the failure. */
-  async #requestToken(scope: string | undefined): Promise<string> {
+  async #requestToken(scope: Scope): Promise<string> {
     const { signal } = this.#closing
     const onTimeout = () => {
       throw new Error(`it has not answered in ${TOKEN_TIMEOUT_MS} ms`)
@@ -136,32 +119,35 @@ export class Tokens implements TokenProvider {
       const reading = orAborted(this.#callSource(scope), signal)
       const token = await withDeadline(reading, TOKEN_TIMEOUT_MS, onTimeout)
 
-      const suffix = tokenSuffix(token)
-      this.#latestTokens.set(scope, suffix)
+      const suffix = toPassSuffix(token)
+      this.#latestSuffixes.set(scope, suffix)
       this.#failures.delete(scope)
       this.#setLoginError(undefined)
 
       return suffix
-    } catch (cause) {
+    } catch (thrown) {
       signal.throwIfAborted()
-
-      const isRefusal = cause instanceof WaypostError && cause.code === 'not-allowed'
-      const error = isRefusal
-        ? cause
-        : tokenError((cause as Error | undefined)?.message ?? cause, { cause })
-      this.#failures.set(scope, error)
-
-      // After a temporary failure, the cached token may still be valid.
-      if (isRefusal) {
-        this.#latestTokens.delete(scope)
-      }
-
-      if (error.cause instanceof Response && error.cause.status === 401) {
-        this.#setLoginError(error)
-      }
-
-      throw error
+      throw this.#recordFailure(scope, thrown)
     }
+  }
+
+  /** Returns the error to report for what `token()` has thrown. */
+  #recordFailure(scope: Scope, thrown: unknown): WaypostError {
+    const isRefusal = thrown instanceof WaypostError && thrown.code === 'not-allowed'
+    const why = (thrown as Error | undefined)?.message ?? thrown
+    const error = isRefusal ? thrown : tokenError(why, { cause: thrown })
+    this.#failures.set(scope, error)
+
+    // After a temporary failure, the cached token may still be valid.
+    if (isRefusal) {
+      this.#latestSuffixes.delete(scope)
+    }
+
+    if (hasLoginEnded(error)) {
+      this.#setLoginError(error)
+    }
+
+    return error
   }
 
   #setLoginError(cause: WaypostError | undefined): void {
@@ -177,10 +163,12 @@ export class Tokens implements TokenProvider {
     this.onChange()
   }
 
-  async #callSource(scope: string | undefined): Promise<string> {
-    const document = parseDocumentScope(scope)
-    const answer =
-      document === undefined ? await this.#source(scope) : await this.#source(undefined, document)
+  async #callSource(scope: Scope): Promise<string> {
+    const name = scope === SHARED_SCOPE ? undefined : scope
+    const document = parseDocumentScope(name)
+    const answer = await (document === undefined
+      ? this.#source(name)
+      : this.#source(undefined, document))
 
     const token = answer instanceof Response ? await readToken(answer) : answer
     if (typeof token !== 'string' || token.length > TOKEN_LENGTH_MAX) {
@@ -209,6 +197,11 @@ async function readToken(response: Response): Promise<string> {
   })
 }
 
+/** `readToken` attaches the response to a refusal, and its status says whether the login has ended. */
+function hasLoginEnded({ cause }: WaypostError): boolean {
+  return cause instanceof Response && cause.status === 401
+}
+
 function tokenError(why: unknown, options?: ErrorOptions): WaypostError {
   // If the device has no network, the application's server is not to blame, so we report that the
   // device is offline.
@@ -220,9 +213,12 @@ function tokenError(why: unknown, options?: ErrorOptions): WaypostError {
   return new WaypostError('edge-unreachable', `token() failed: ${why}`, { ...options, hint })
 }
 
-/** Returns the room or document that has its own token, or undefined for the shared token. */
-function tokenScope(room: string | undefined): string | undefined {
-  const isFeatureRoom =
-    room !== undefined && isReservedName(room) && parseDocumentScope(room) === undefined
-  return isFeatureRoom ? SHARED_SCOPE : room
+/** Documents and the application's rooms each have their own token. */
+function tokenScope(name: string | undefined): Scope {
+  if (name === undefined) {
+    return SHARED_SCOPE
+  }
+
+  const isFeatureRoom = isReservedName(name) && parseDocumentScope(name) === undefined
+  return isFeatureRoom ? SHARED_SCOPE : name
 }

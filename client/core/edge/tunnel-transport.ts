@@ -12,7 +12,7 @@ import {
 } from '../../../protocol/core/edge/tunnel/fallback.ts'
 import { CLOSE_RECONNECTING } from '../../../protocol/core/wire/frame-registry.ts'
 import { MachineRunner } from '../base/machine-runner.ts'
-import type { EdgeAddress } from './edge-address.ts'
+import type { RequestTarget } from './plain-request.ts'
 import { Tunnel } from './tunnel.ts'
 import { TunnelSocket } from './tunnel-socket.ts'
 
@@ -24,17 +24,19 @@ export interface WebSocketWatch {
 }
 
 export class TunnelTransport {
-  readonly #edge: EdgeAddress
+  readonly #edge: RequestTarget
   readonly #webSocketWatch: WebSocketWatch
+  /** A tunnel accepts only so many sockets, and only for some minutes, so there may be several. */
   readonly #tunnels = new Set<Tunnel>()
   /** The only tunnel to which new sockets are added. */
   #newest: Tunnel | undefined
+  /** Decides when to probe. It has no timer, and is driven by the tunnels' regular heartbeats. */
   readonly #machine = new ProbeMachine()
   readonly #runner = new MachineRunner<ProbeInput, ProbeEffect>(this.#machine, (effect) =>
     this.#perform(effect),
   )
 
-  constructor(edge: EdgeAddress, webSocketWatch: WebSocketWatch) {
+  constructor(edge: RequestTarget, webSocketWatch: WebSocketWatch) {
     this.#edge = edge
     this.#webSocketWatch = webSocketWatch
   }
@@ -46,12 +48,12 @@ export class TunnelTransport {
   }
 
   async #connect(socket: TunnelSocket, url: URL, subprotocols: readonly string[]): Promise<void> {
-    // Wait until the newest tunnel has started. If the edge refuses its first socket, one of the
-    // other waiting sockets starts a new tunnel, and we wait for that one too.
-    let tunnel: Tunnel | undefined
-    while (tunnel !== this.#newest) {
-      tunnel = this.#newest
-      await tunnel?.started
+    // A tunnel takes further sockets only once its first one has settled. If that one fails, another
+    // waiting socket starts a new tunnel before our turn comes, and we must wait for that one too.
+    let awaited: Tunnel | undefined
+    while (this.#newest !== undefined && this.#newest !== awaited) {
+      awaited = this.#newest
+      await awaited.firstSocketSettled // It never rejects.
     }
 
     // While we waited, WebSockets may have begun to work, or the owner may have closed the socket.
@@ -59,15 +61,13 @@ export class TunnelTransport {
       return socket.close(CLOSE_RECONNECTING)
     }
 
-    if (!tunnel?.acceptsSockets) {
-      tunnel = this.#startTunnel()
-    }
-
+    const tunnel = this.#newest?.acceptsSockets ? this.#newest : this.#startTunnel()
     tunnel.add(socket, url, subprotocols)
   }
 
   #startTunnel(): Tunnel {
-    // Free an HTTP connection. The owners of the closed sockets reconnect through the new tunnel.
+    // Each tunnel occupies one of the six connections that a browser has to a host, so we may have
+    // to close one. The owners of its sockets then reconnect through the new tunnel.
     findTunnelToClose([...this.#tunnels])?.close(CLOSE_RECONNECTING)
 
     const tunnel: Tunnel = new Tunnel(this.#edge, {
@@ -83,13 +83,21 @@ export class TunnelTransport {
   }
 
   #perform(effect: ProbeEffect): void {
-    if (effect.kind === 'probe') {
-      void this.#webSocketWatch
-        .probe()
-        .then((gotThrough) => this.#runner.dispatch({ kind: 'probed', gotThrough }))
-      return
+    switch (effect.kind) {
+      case 'probe':
+        void this.#probe()
+        return
+      case 'restore':
+        return this.#switchBackToWebSockets()
     }
+  }
 
+  async #probe(): Promise<void> {
+    const gotThrough = await this.#webSocketWatch.probe()
+    this.#runner.dispatch({ kind: 'probed', gotThrough })
+  }
+
+  #switchBackToWebSockets(): void {
     this.#webSocketWatch.onRestored()
     for (const tunnel of this.#tunnels) {
       tunnel.close(CLOSE_RECONNECTING)

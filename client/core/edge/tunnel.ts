@@ -2,13 +2,13 @@
 // them. The machine in protocol/core/edge/tunnel/ decides what to send and when to give up. This
 // class makes its requests, and reads the long streaming response that carries the edge's events.
 
-import { BROKEN, GOODBYE } from '../../../protocol/core/edge/tunnel/events.ts'
+import { BROKEN, GOODBYE, isOpenedEvent } from '../../../protocol/core/edge/tunnel/events.ts'
 import { TunnelMachine } from '../../../protocol/core/edge/tunnel/machine.ts'
 import type { TunnelEffect, TunnelInput } from '../../../protocol/core/edge/tunnel/types.ts'
 import { nowMs } from '../base/clock.ts'
 import { MachineRunner } from '../base/machine-runner.ts'
 import { watchPageHide } from '../base/page-events.ts'
-import { type EdgeAddress, readEdgeError } from './edge-address.ts'
+import { type RequestTarget, readEdgeError } from './plain-request.ts'
 import type { TunnelSocket } from './tunnel-socket.ts'
 
 /**
@@ -17,6 +17,9 @@ import type { TunnelSocket } from './tunnel-socket.ts'
  */
 const PAGE_HIDE_WAIT_MS = 2_000
 
+/** A goodbye has no events, so its body is one empty line. */
+const GOODBYE_BODY = '\n'
+
 export interface TunnelListener {
   /** Called whenever data arrives, which a heartbeat ensures every few seconds. */
   onData(): void
@@ -24,36 +27,40 @@ export interface TunnelListener {
 }
 
 export class Tunnel {
-  readonly #edge: EdgeAddress
+  readonly #edge: RequestTarget
   readonly #listener: TunnelListener
   readonly #machine = new TunnelMachine(nowMs())
   readonly #runner = new MachineRunner<TunnelInput, TunnelEffect>(this.#machine, (effect) =>
     this.#perform(effect),
   )
-  /** Every socket that the tunnel has carried. A socket's index is its id in the machine. */
+  /** Every socket that the tunnel has carried. A socket's index is its id. */
   readonly #sockets: TunnelSocket[] = []
   readonly #ended = new AbortController()
-  readonly #started = Promise.withResolvers<void>()
+  readonly #firstSocket = Promise.withResolvers<void>()
   /** Resolves when the edge has opened the first socket, or the tunnel has ended. */
-  readonly started = this.#started.promise
+  readonly firstSocketSettled = this.#firstSocket.promise
   readonly #stopWatchingPage = watchPageHide(() => this.#runner.dispatch({ kind: 'pageHidden' }))
 
-  constructor(edge: EdgeAddress, listener: TunnelListener) {
+  constructor(edge: RequestTarget, listener: TunnelListener) {
     this.#edge = edge
     this.#listener = listener
   }
 
   /** The number of sockets that are open or opening. */
   get size(): number {
-    return this.#machine.size
+    return this.#machine.wantedCount
   }
 
   get acceptsSockets(): boolean {
     return this.#machine.acceptsSockets(nowMs())
   }
 
-  /** Opens a socket. Wait for `started` before adding a second one. */
+  /**
+   * Opens a socket. Await `firstSocketSettled` before adding a second one, because later requests
+   * need the key that the edge sends when it opens the first.
+   */
   add(socket: TunnelSocket, url: URL, subprotocols: readonly string[]): void {
+    // The machine, too, numbers the sockets from 0 in the order in which they are added.
     const socketId = this.#sockets.push(socket) - 1
     socket.attach({
       send: (line) => this.#runner.dispatch({ kind: 'send', socket: socketId, line }),
@@ -77,6 +84,7 @@ export class Tunnel {
 
     switch (effect.kind) {
       case 'openStream':
+        // The stream of a healthy tunnel never ends, so an orderly end counts as broken too.
         this.#readStream(effect.body).then(onBroken, onBroken)
         return
 
@@ -85,9 +93,8 @@ export class Tunnel {
         return
 
       case 'deliver':
-        // The edge confirms that it has opened a socket by sending the key for our requests.
-        if ('key' in effect.event) {
-          this.#started.resolve()
+        if (isOpenedEvent(effect.event)) {
+          this.#firstSocket.resolve()
         }
 
         return this.#sockets[effect.socket]?.receive(effect.event)
@@ -103,7 +110,7 @@ export class Tunnel {
   /** Resolves when the stream has ended, or if the edge refuses it. */
   async #readStream(body: string): Promise<void> {
     const { signal } = this.#ended
-    const response = await fetch(this.#edge.address('v1/tunnels'), { method: 'POST', body, signal })
+    const response = await fetch(this.#edge.urlOf('v1/tunnels'), { method: 'POST', body, signal })
     if (!response.ok || response.body === null || signal.aborted) {
       return
     }
@@ -117,24 +124,35 @@ export class Tunnel {
     }
   }
 
-  async #post({ route, socket, key, body }: Extract<TunnelEffect, { kind: 'post' }>) {
+  async #post({ route, socket: socketId, key, body }: Extract<TunnelEffect, { kind: 'post' }>) {
     // Node warns if many requests listen to the same signal, so each one derives its own.
     const signal = AbortSignal.any([this.#ended.signal])
-    const response = await this.#request(route, `${key}.${socket}`, { body, signal })
+    const response = await this.#request(route, key, socketId, { body, signal })
 
     const retryAfterMs = response.ok ? 0 : (await readEdgeError(response)).retryAfterMs
-    this.#runner.dispatch({ kind: 'answered', socket, status: response.status, retryAfterMs })
+    this.#runner.dispatch({
+      kind: 'answered',
+      socket: socketId,
+      status: response.status,
+      retryAfterMs,
+    })
   }
 
   /** The page cannot wait for this request, so it uses `keepalive` to outlive the page. */
   #sayGoodbye(key: string): void {
     // If the request fails, the rooms see a lost connection and wait for the grace period.
-    this.#request('events', `${key}.${GOODBYE}`, { body: '\n', keepalive: true }).catch(() => {})
+    this.#request('events', key, GOODBYE, { body: GOODBYE_BODY, keepalive: true }).catch(() => {})
   }
 
-  #request(route: string, credential: string, init: RequestInit): Promise<Response> {
-    const headers = { Authorization: `Bearer ${credential}` }
-    return fetch(this.#edge.address(`v1/tunnels/${route}`), { method: 'POST', headers, ...init })
+  /** `key` authorizes requests to this tunnel. `target` is one socket's id, or `GOODBYE` for all. */
+  #request(
+    route: string,
+    key: string,
+    target: number | typeof GOODBYE,
+    init: RequestInit,
+  ): Promise<Response> {
+    const headers = { Authorization: `Bearer ${key}.${target}` }
+    return fetch(this.#edge.urlOf(`v1/tunnels/${route}`), { method: 'POST', headers, ...init })
   }
 
   #end(): void {
@@ -151,6 +169,6 @@ export class Tunnel {
     }
 
     this.#listener.onEnd()
-    this.#started.resolve()
+    this.#firstSocket.resolve()
   }
 }

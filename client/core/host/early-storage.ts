@@ -25,10 +25,11 @@ import { type PendingClient, pendingClients } from '../edge/pending-client.ts'
 import { watchEnd } from '../identity/announcements.ts'
 import type { Database } from '../identity/database.ts'
 import { encryptedStorage } from '../identity/encrypted-storage.ts'
-import { openSuite } from '../identity/identity.ts'
 import { toIdentityName } from '../identity/identity-name.ts'
 import { browserDevice, openExistingDatabase } from '../identity/indexeddb.ts'
-import { isOutdated, storageOfKey } from '../identity/key-storage.ts'
+import { storageOfKey } from '../identity/key-storage.ts'
+import { openSuite } from '../identity/open-suite.ts'
+import { isOutdated } from '../identity/root-history.ts'
 import { DEVICE_REMOVED_KEY, type Storage, storageOfFeature } from '../identity/storage.ts'
 
 /** The codes with which storage fails, is missing from the browser, or has been closed. */

@@ -67,7 +67,7 @@ export function createEdgeAccess({ edges, links, clock }: EdgeContext, pinned?: 
       return edge().url
     },
     get problem() {
-      return edges.client.tokens?.problem() ?? edge().problem ?? edge().lastFailure
+      return edges.client.tokens?.problem() ?? edge().infoError ?? edge().httpError
     },
     get checksAccess() {
       return links.hasSeenRights || edges.client.tokens !== undefined

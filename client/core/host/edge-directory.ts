@@ -3,8 +3,8 @@
 import type { On } from '../api.ts'
 import { oncePer } from '../base/once-per.ts'
 import { getClient } from '../client.ts'
+import { mayUseDiscoveredEdges } from '../edge/discovered-edges.ts'
 import type { Edge } from '../edge/edge.ts'
-import { mayUseDiscoveredEdges } from '../edge/edge-info.ts'
 import type { EdgeEvents, Edges } from '../edge/edges.ts'
 import { createEdgeAccess, type EdgeAccess } from './edge-access.ts'
 import type { FeatureHost } from './feature-host.ts'
@@ -50,7 +50,7 @@ export const getEdges = /* @__PURE__ */ oncePer((host: FeatureHost): EdgeDirecto
 
       return edges.events.add(event, listener)
     },
-    forgetRefusal: () => edges.forgetRefusal(),
+    forgetRefusal: () => edges.forgetDenials(),
     recommend: (urls) => recommendEdges(edges, urls),
   }
 })

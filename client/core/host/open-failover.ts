@@ -9,7 +9,7 @@ import type { Waypost } from '../api.ts'
 import type { EdgeStatus } from '../base/status-report.ts'
 import { getClient } from '../client.ts'
 import type { Edge } from '../edge/edge.ts'
-import type { EdgeChooser, Edges } from '../edge/edges.ts'
+import type { EdgeFailover, Edges } from '../edge/edges.ts'
 import { type Failover, openFailover } from '../edge/failover.ts'
 import type { SocketOutcome } from '../edge/socket-error.ts'
 
@@ -28,7 +28,7 @@ export function enableFailover(edges: Edges): void {
   edges.failover = new LazyFailover(edges)
 }
 
-class LazyFailover implements EdgeChooser {
+class LazyFailover implements EdgeFailover {
   readonly #edges: Edges
   /** The URLs that peers recommend, without those of the configured edges. */
   #recommended: readonly string[] = []

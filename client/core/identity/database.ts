@@ -60,7 +60,7 @@ export const IDENTITY_ROW = '~identity'
 export const FENCE_ROW = '~fence '
 
 /** Runs a database operation, and converts any failure into a `storage-failed` error. */
-export async function attempt<Result>(
+export async function wrapStorageErrors<Result>(
   database: 'IndexedDB' | 'SQLite',
   work: () => Result | Promise<Result>,
 ): Promise<Result> {
@@ -71,11 +71,11 @@ export async function attempt<Result>(
   }
 }
 
-/** Tells the database's owner that it has been deleted, and returns the error to throw. */
-export function reportEviction(database: Database): WaypostError {
+/** Tells the database's owner that it has been deleted, and throws the same error. */
+export function throwDeleted(database: Database): never {
   const error = identityError('storage-evicted', 'the data stored on this device has been deleted')
   database.onEvicted?.(error)
-  return error
+  throw error
 }
 
 /** A fencing token. Only the latest token of each name may write. See `Storage.fence`. */

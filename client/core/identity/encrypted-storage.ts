@@ -1,5 +1,9 @@
 // Implements the `Storage` of a persistent identity. It encrypts the keys and values of entries,
 // and writes them as rows to a `Database`.
+//
+// A key is a path such as `outbox/carol/17`. Its *row key* hides the names in that path, but keeps
+// its folders and the order of its numbers, so a range of keys is also a range of rows. A *fence*
+// lets only the tab that has set it most recently write.
 
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
@@ -42,13 +46,13 @@ export async function encryptedStorage(
   const commit = async (changes: Changes, fence?: Fence): Promise<boolean> => {
     closing.signal.throwIfAborted()
 
-    // Encryption starts at once, and overlaps with the earlier commits. It may fail before its turn
-    // has come, so we await it here too.
+    // Encryption starts at once, and overlaps with the earlier commits. We await it here too, or a
+    // failure before its turn would count as an unhandled rejection.
     const encrypting = encryptChanges(encryption, changes)
     const writing = commits.run(async () => database.write(await encrypting, fence))
-    await Promise.all([encrypting, writing])
+    const [, isAccepted] = await Promise.all([encrypting, writing])
 
-    return writing
+    return isAccepted
   }
 
   return {
@@ -61,7 +65,7 @@ export async function encryptedStorage(
     // Returns a `commit` that works until any tab or process sets a new fence of this name.
     fence: async (name, onLost) => {
       const fence = {
-        name: await encryption.encryptKey(name),
+        name: await encryption.hidePath(name),
         token: toBase64url(cryptography.suite.random(16)),
       }
 
@@ -103,7 +107,7 @@ class HeldLocks {
   }
 
   async acquire(name: string, options: LockOptions = {}): Promise<() => void> {
-    const signal = AbortSignal.any([this.#closed, options.signal ?? this.#closed])
+    const signal = options.signal ? AbortSignal.any([this.#closed, options.signal]) : this.#closed
     const release = await this.#database.lock(name, { ...options, signal })
     this.#releases.add(release)
 
@@ -123,12 +127,13 @@ class HeldLocks {
   }
 }
 
+/** As `Storage` promises, a damaged entry counts as missing, here and in a list. */
 async function readEntry(
   database: Database,
   encryption: EntryEncryption,
   key: string,
 ): Promise<Uint8Array | undefined> {
-  const rowKey = await encryption.encryptKey(key)
+  const rowKey = await encryption.hidePath(key)
   const [row] = await database.read(rowKey, nextRowKey(rowKey), 1)
   const entry = row && (await encryption.open(rowKey, row.bytes))
   if (entry === undefined) {
@@ -146,15 +151,32 @@ async function readFolder(
   { after, before, limit }: EntryRange = {},
 ): Promise<readonly StorageEntry[]> {
   // The row keys of a folder begin with its encrypted name, and '~' sorts after all of them.
-  const prefix = await encryption.encryptKey(folder)
-  const from = after === undefined ? prefix : nextRowKey(await encryption.encryptKey(after))
-  const to = before === undefined ? `${prefix}~` : await encryption.encryptKey(before)
+  const prefix = await encryption.hidePath(folder)
+  const from = after === undefined ? prefix : nextRowKey(await encryption.hidePath(after))
+  const to = before === undefined ? `${prefix}~` : await encryption.hidePath(before)
 
+  return readRange(database, encryption, { from, to, limit })
+}
+
+async function readRange(
+  database: Database,
+  encryption: EntryEncryption,
+  { from, to, limit }: { from: string; to: string; limit: number | undefined },
+): Promise<readonly StorageEntry[]> {
   const rows = await database.read(from, to, limit)
-  const entries = await Promise.all(rows.map(({ rowKey, bytes }) => encryption.open(rowKey, bytes)))
+  const opened = await Promise.all(rows.map(({ rowKey, bytes }) => encryption.open(rowKey, bytes)))
+  const entries = opened.filter((entry) => entry !== undefined).map(decodeEntry)
 
-  // A row that cannot be decrypted is damaged, and is left out.
-  return entries.flatMap((entry) => (entry === undefined ? [] : [decodeEntry(entry)]))
+  const damagedCount = rows.length - entries.length
+  const lastRow = rows.at(-1)
+  const mayHaveMoreRows = lastRow !== undefined && rows.length === limit
+  if (damagedCount === 0 || !mayHaveMoreRows) {
+    return entries
+  }
+
+  // Fill up the page, because the caller would take a short one for the last.
+  const rest = { from: nextRowKey(lastRow.rowKey), to, limit: damagedCount }
+  return [...entries, ...(await readRange(database, encryption, rest))]
 }
 
 /**
@@ -167,7 +189,7 @@ async function encryptChanges(encryption: EntryEncryption, changes: Changes): Pr
     ([key, value]) => [key, value && encodeEntry(key, value)] as const,
   )
   const encrypted = entries.map(async ([key, entry]) => {
-    const rowKey = await encryption.encryptKey(key)
+    const rowKey = await encryption.hidePath(key)
     return [rowKey, entry && (await encryption.seal(rowKey, entry))] as const
   })
 

@@ -10,9 +10,10 @@ import {
 } from '../../../protocol/core/identity/storage/backup.ts'
 import { newSecrets, wipeSecrets } from '../../../protocol/core/identity/storage/identity-record.ts'
 import { checkName, checkPassphrase, readPassphraseOption } from './argument-checks.ts'
+import type { Database } from './database.ts'
+import { openDevice } from './open-device.ts'
 import {
   decryptSecrets,
-  openDevice,
   type ProblemDescription,
   readIdentity,
   storeIdentity,
@@ -36,10 +37,11 @@ export async function exportBackup(
     stored,
   )
 
-  const text = await makeBackup(cryptography, secrets.root, passphrase)
-  wipeSecrets(secrets)
-
-  return text
+  try {
+    return await makeBackup(cryptography, secrets.root, passphrase)
+  } finally {
+    wipeSecrets(secrets)
+  }
 }
 
 const BACKUP_PROBLEMS: Readonly<Record<BackupProblem, ProblemDescription>> = {
@@ -86,9 +88,11 @@ export async function importBackup(
   }
 
   const secrets = newSecrets(cryptography.suite.random, root)
-  const database = await device.open(name)
+  let database: Database | undefined
 
   try {
+    database = await device.open(name)
+
     const location = { device, cryptography, name, passphrase: lockPassphrase }
     const id = await storeIdentity(location, database, secrets)
     if (id === undefined) {
@@ -98,6 +102,6 @@ export async function importBackup(
     return peerIdText(id)
   } finally {
     wipeSecrets(secrets)
-    database.close()
+    database?.close()
   }
 }

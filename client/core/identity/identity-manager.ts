@@ -1,98 +1,121 @@
-// Opens persistent identities for `connect()`, and lists, exports and deletes those on a device.
+// Opens a persistent identity for `connect()`. The device has one *database* for each identity. To
+// *unlock* the identity is to decrypt its secrets, which yields a `storage`, the decrypted view of
+// that database. Closing the storage closes the database.
 //
-// The *root* is the secret seed from which an identity's keys are derived. It is random, or comes
-// from the application's `secret()`. A key that the edge has refused is marked as *outdated*, and
-// is derived again the next time. Roots that have been replaced stay in the storage as *former*
-// roots.
+// The identity's key is random, or is derived from the application's `secret()`. A key that the
+// edge has refused is marked as *outdated*, and is derived again the next time.
 
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { orAborted } from '../../../protocol/core/base/promises.ts'
 import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { newSecrets, wipeSecrets } from '../../../protocol/core/identity/storage/identity-record.ts'
-import type { Identities, IdentitySecret, PersistentIdentity } from '../api.ts'
+import type { IdentitySecret } from '../api.ts'
 import type { IdentityChoice } from '../base/types.ts'
-import { announceDeletion, watchEnd } from './announcements.ts'
-import { checkIdentityChoice, checkName } from './argument-checks.ts'
-import type { Database, Device, StoredIdentity } from './database.ts'
-import type { IdentityLifecycle, OpenIdentity } from './identity.ts'
-import { exportBackup, importBackup } from './identity-backup.ts'
-import { exchangeRoot, isSuccessor, replace, SECRET_LOCK } from './identity-replacement.ts'
+import { watchEnd } from './announcements.ts'
+import { checkIdentityChoice } from './argument-checks.ts'
+import type { Database, Device } from './database.ts'
+import {
+  replaceIdentity,
+  SECRET_LOCK,
+  type Successor,
+  switchRootTentatively,
+} from './identity-replacement.ts'
 import { rootFromSecret } from './identity-secret.ts'
-import { FORMER_PREFIX, isOutdated, storeOutdatedMark } from './key-storage.ts'
+import { loadIdentity } from './load-identity.ts'
+import { openDevice } from './open-device.ts'
+import type { IdentityLifecycle, OpenIdentity } from './open-identity.ts'
+import { isOutdated, readFormerRoots, storeOutdatedMark } from './root-history.ts'
 import { signOut } from './sign-out.ts'
 import {
-  deriveKeys,
   type IdentityLocation,
-  notFoundError,
-  openDevice,
   readIdentity,
-  readRoots,
   storeIdentity,
   type UnlockedIdentity,
   unlock,
   withUnlocked,
 } from './stored-identity.ts'
 
-/**
- * Opens an identity for connect(). Creates it if this name is new, and derives it again if the edge
- * has refused its key.
- */
+// A page downloads all code for persistent identities at once, by importing this file.
+export { identitiesIn } from './identities.ts'
+
+/** Opens the chosen identity, and creates it if its name is new. */
 export async function openPersistentIdentity(
-  choice: IdentityChoice | OpenIdentity,
+  choice: IdentityChoice | Successor,
   signal = new AbortController().signal,
   device?: Device,
 ): Promise<OpenIdentity> {
-  if (isSuccessor(choice)) {
+  if (isAlreadyOpen(choice)) {
     return choice
   }
 
   const { name, passphrase, secret, directory } = checkIdentityChoice('connect: identity', choice)
   const location = { ...(await openDevice(directory, device)), name, passphrase }
   const database = await location.device.open(name)
+  let unlocked: UnlockedIdentity | undefined
 
   try {
-    const unlocked = secret
+    unlocked = secret
       ? await unlockOrDerive(location, database, secret, signal)
       : await unlockOrGenerate(location, database)
-    const { id, secrets, storage } = unlocked
-    const formerRoots = await readRoots(storage, FORMER_PREFIX)
-    const opened = await deriveKeys(location, unlocked, formerRoots)
-    wipeSecrets(secrets)
 
-    // `ended` resolves if the identity is replaced or deleted, for example by another tab.
-    const { ended, stop } = watchEnd(location.device, database, name, id)
-    const release = async (error?: WaypostError) => {
-      stop()
-
-      // If the edge has refused this key, we mark it as outdated, so that the next `connect()`
-      // calls `secret()` again. A failed write is harmless: the edge then refuses the next client
-      // too, which writes the mark again.
-      const isKeyRefused =
-        error?.reason === 'identity-replaced' || error?.code === 'identity-conflict'
-      if (isKeyRefused) {
-        await storeOutdatedMark(storage, id).catch(() => {})
-      }
-
-      await storage.close()
-    }
-
-    const lifecycle: IdentityLifecycle = {
-      ended,
-      signOut: (client, options) =>
-        signOut(location, client, { stopWatching: stop, release }, options),
-      replace: (...args) => replace(location, id, ...args),
-    }
-
-    return { ...opened, lifecycle, release }
+    const formerRoots = await readFormerRoots(unlocked.storage)
+    const loaded = await loadIdentity(location.cryptography.suite, unlocked, formerRoots)
+    return { ...loaded, ...createLifecycle(location, database, unlocked) }
   } catch (problem) {
     database.close()
     throw signal.aborted
       ? new WaypostError('aborted', 'connect was aborted', { cause: signal.reason })
       : problem
+  } finally {
+    if (unlocked) {
+      wipeSecrets(unlocked.secrets)
+    }
   }
 }
 
-/** Unlocks the stored identity, or creates one with a random root. */
+/** While a key is being replaced, a second client connects with the new one, which is open already. */
+function isAlreadyOpen(choice: IdentityChoice | Successor): choice is Successor {
+  return (choice as Partial<Successor> | null)?.isSuccessor === true
+}
+
+/** Returns the operations with which a client's use of its identity ends. */
+function createLifecycle(
+  location: IdentityLocation,
+  database: Database,
+  { id, storage }: UnlockedIdentity,
+): { lifecycle: IdentityLifecycle; release: OpenIdentity['release'] } {
+  // `ended` resolves if the identity is replaced or deleted, for example by another tab.
+  const { ended, stop: stopWatching } = watchEnd(location.device, database, location.name, id)
+
+  const release = async (closeReason?: WaypostError) => {
+    stopWatching()
+
+    // A failed write is harmless: the edge then refuses the next client too, which writes the mark.
+    if (closeReason !== undefined && isKeyRefusal(closeReason)) {
+      await storeOutdatedMark(storage, id).catch(() => {})
+    }
+
+    await storage.close()
+  }
+
+  const lifecycle: IdentityLifecycle = {
+    ended,
+    signOut: (client, options) => signOut(location, client, { stopWatching, release }, options),
+    replace: (getSecret, handOver, abandonedSecrets) =>
+      replaceIdentity(location, id, { getSecret, handOver, abandonedSecrets }),
+  }
+
+  return { lifecycle, release }
+}
+
+/** True if a client has closed because its key is no longer, or has never been, that of its user. */
+function isKeyRefusal({ code, reason }: WaypostError): boolean {
+  const wasReplaced = reason === 'identity-replaced'
+  const conflictsWithUser = code === 'identity-conflict'
+  return wasReplaced || conflictsWithUser
+}
+
+/** Unlocks the stored identity, or creates one with a random key. */
 async function unlockOrGenerate(
   location: IdentityLocation,
   database: Database,
@@ -108,21 +131,15 @@ async function unlockOrGenerate(
   return unlock(location, database, await database.identity())
 }
 
-/** Unlocks the stored identity. If it is missing or outdated, first derives it from `secret`. */
+/** Unlocks the stored identity. If it is missing or outdated, first derives it from a secret. */
 async function unlockOrDerive(
   location: IdentityLocation,
   database: Database,
-  secret: IdentitySecret,
+  getSecret: IdentitySecret,
   signal: AbortSignal,
 ): Promise<UnlockedIdentity> {
-  const { suite } = location.cryptography
-  const unlockStored = async () => {
-    const stored = await database.identity()
-    return stored && unlock(location, database, stored)
-  }
-
-  const beforeLock = await unlockStored()
-  if (beforeLock && !(await isOutdated(beforeLock.storage, beforeLock.id))) {
+  const beforeLock = await unlockIfCurrent(location, database)
+  if (beforeLock) {
     return beforeLock
   }
 
@@ -130,17 +147,14 @@ async function unlockOrDerive(
   // may prompt the user. The others then find its result.
   const releaseLock = await database.lock(SECRET_LOCK, { signal })
   try {
-    const existing = await unlockStored()
-    if (existing && !(await isOutdated(existing.storage, existing.id))) {
-      return existing
+    const afterLock = await unlockIfCurrent(location, database)
+    if (afterLock) {
+      return afterLock
     }
 
-    const root = await orAborted(rootFromSecret(suite.hash, secret), signal)
-    if (existing) {
-      await exchangeRoot(location, database, existing, root)
-    } else {
-      await storeIdentity(location, database, newSecrets(suite.random, root))
-    }
+    const { hash } = location.cryptography.suite
+    const root = await orAborted(rootFromSecret(hash, getSecret), signal)
+    await storeRoot(location, database, root)
 
     return await unlock(location, database, await database.identity())
   } finally {
@@ -148,9 +162,46 @@ async function unlockOrDerive(
   }
 }
 
+/** Resolves to undefined if the identity is missing or outdated. */
+async function unlockIfCurrent(
+  location: IdentityLocation,
+  database: Database,
+): Promise<UnlockedIdentity | undefined> {
+  const stored = await database.identity()
+  const unlocked = stored && (await unlock(location, database, stored))
+
+  if (unlocked && (await isOutdated(unlocked.storage, unlocked.id))) {
+    wipeSecrets(unlocked.secrets)
+    return undefined
+  }
+
+  return unlocked
+}
+
+/** Stores the seed of a derived key, either as a new identity or in place of the outdated key. */
+async function storeRoot(
+  location: IdentityLocation,
+  database: Database,
+  root: Uint8Array,
+): Promise<void> {
+  const stored = await database.identity()
+  if (stored === undefined) {
+    await storeIdentity(location, database, newSecrets(location.cryptography.suite.random, root))
+    return
+  }
+
+  const unlocked = await unlock(location, database, stored)
+  try {
+    await switchRootTentatively({ location, database, unlocked }, root)
+  } finally {
+    wipeSecrets(unlocked.secrets)
+  }
+}
+
 /**
  * Makes the next `connect()` derive this identity from its secret again, unless it has the id
- * `unlessId`. Does nothing if the device has no such identity.
+ * `unlessId`. This is for the identity of a logged-in user, which has no passphrase. Does nothing if
+ * the device has no such identity.
  */
 export async function markOutdated(options: {
   readonly name: string
@@ -161,65 +212,12 @@ export async function markOutdated(options: {
   const location = { ...(await openDevice(directory)), name, passphrase: undefined }
 
   const stored = await readIdentity(location.device, name)
-  const storedId = describeIdentity(name, stored)?.id
-  if (storedId === undefined || storedId === unlessId) {
+  if (stored === undefined || stored === 'damaged') {
     return
   }
 
-  await withUnlocked(location, ({ storage }) => storeOutdatedMark(storage, storedId))
-}
-
-// ---- the API `identities` -----------------------------------------------------------------------
-
-/**
- * Manages the persistent identities in a folder, as `identities` does for the default one. Use it
- * if you pass `directory` to `connect()`.
- *
- * @example
- * const backup = await identitiesIn('./data').export('printer', 'correct horse battery staple')
- */
-export function identitiesIn(directory?: string): Identities {
-  return {
-    list: () => list(directory),
-    export: (...args) => exportBackup(directory, ...args),
-    import: (...args) => importBackup(directory, ...args),
-    forget: (name) => forget(directory, name),
+  const storedId = peerIdText(stored.id)
+  if (storedId !== unlessId) {
+    await withUnlocked(location, ({ storage }) => storeOutdatedMark(storage, storedId))
   }
-}
-
-async function list(directory: string | undefined): Promise<readonly PersistentIdentity[]> {
-  const { device } = await openDevice(directory)
-  const names = [...(await device.names())].sort()
-  const all = await Promise.all(
-    names.map(async (name) => describeIdentity(name, await readIdentity(device, name))),
-  )
-
-  return all.filter((identity) => identity !== undefined)
-}
-
-/** Deletes an identity and everything it stored. Its clients close with `signed-out`. */
-async function forget(directory: string | undefined, name: string): Promise<void> {
-  checkName('forget: name', name)
-
-  const { device } = await openDevice(directory)
-  if (!(await device.names()).includes(name)) {
-    throw notFoundError(device, name)
-  }
-
-  // We tell the identity's open clients first, or they would think that the browser had evicted
-  // their storage. The second announcement reaches any that have opened in between.
-  announceDeletion(device, name)
-  await device.erase(name)
-  announceDeletion(device, name)
-}
-
-function describeIdentity(
-  name: string,
-  stored: StoredIdentity | 'damaged' | undefined,
-): PersistentIdentity | undefined {
-  if (stored === 'damaged') {
-    return { name, id: undefined, locked: false }
-  }
-
-  return stored && { name, id: peerIdText(stored.id), locked: stored.locked }
 }

@@ -8,35 +8,35 @@
 // another tab may have created a new database of the same name, with other keys. To recognize that,
 // each database has an empty object store with a random name, which we compare after reopening.
 
-import type { WaypostError } from '../../../protocol/core/base/errors.ts'
-import { sleep } from '../../../protocol/core/base/promises.ts'
 import { PEER_ID_BYTES } from '../../../protocol/core/identity/peer-id.ts'
 import {
-  attempt,
   type Database,
   type Device,
   FENCE_ROW,
   type Fence,
   IDENTITY_ROW,
   type Row,
-  reportEviction,
   type StoredIdentity,
+  throwDeleted,
+  wrapStorageErrors,
 } from './database.ts'
+import {
+  causeName,
+  openExisting,
+  passesConstraints,
+  ROW_STORE,
+  type StoreAction,
+  transact,
+  waitForRequest,
+} from './indexeddb-requests.ts'
 import type { LockOptions } from './storage.ts'
+import { acquireWebLock } from './web-lock.ts'
 
 const NAME_PREFIX = 'waypost identity '
-const ROW_STORE = 'rows'
+const NO_RETRIES = 0
 
 /** The errors with which browsers report a closed or broken connection. */
 const CONNECTION_ERRORS = ['InvalidStateError', 'UnknownError', 'AbortError']
-
-/**
- * We retry a failed reopening, because Chromium refuses to open a database while it is deleting the
- * site's data (December 2026).
- */
-const REOPEN_RETRIES = 8
-const REOPEN_RETRY_MS = 250
-const NO_RETRIES = 0
 
 /**
  * How long we wait after losing the connection before we check for an eviction. Signing out in
@@ -48,38 +48,37 @@ export const browserDevice: Device = {
   where: 'in this browser',
   extractable: false,
   names: async () => {
-    const all = await attempt('IndexedDB', () => indexedDB.databases())
+    const all = await wrapStorageErrors('IndexedDB', () => indexedDB.databases())
     return all.flatMap(({ name }) =>
       name?.startsWith(NAME_PREFIX) ? [name.slice(NAME_PREFIX.length)] : [],
     )
   },
   open: (name) =>
-    attempt('IndexedDB', async () => {
+    wrapStorageErrors('IndexedDB', async () => {
       const request = indexedDB.open(NAME_PREFIX + name)
-      request.onupgradeneeded = () => {
-        request.result.createObjectStore(`tag ${Math.random()}`)
-        request.result
-          .createObjectStore(ROW_STORE, { keyPath: 'rowKey' })
-          .createIndex('fence', 'fence', { unique: true })
-      }
+      request.onupgradeneeded = () => createStores(request.result)
 
       return new IndexedDb(name, await waitForRequest(request))
     }),
   erase: async (name) => {
-    await attempt('IndexedDB', () => waitForRequest(indexedDB.deleteDatabase(NAME_PREFIX + name)))
+    await wrapStorageErrors('IndexedDB', () =>
+      waitForRequest(indexedDB.deleteDatabase(NAME_PREFIX + name)),
+    )
   },
 }
 
 /** Resolves to undefined, and creates nothing, if the identity has no database. */
 export async function openExistingDatabase(name: string): Promise<Database | undefined> {
-  const connection = await attempt('IndexedDB', () => openExisting(NAME_PREFIX + name, NO_RETRIES))
+  const connection = await wrapStorageErrors('IndexedDB', () =>
+    openExisting(NAME_PREFIX + name, NO_RETRIES),
+  )
   return connection && new IndexedDb(name, connection)
 }
 
 class IndexedDb implements Database {
   readonly #name: string
-  /** Includes the store with the random name, and so identifies this database. */
-  readonly #storeNames: string
+  /** Tells this database apart from a later one of the same name. */
+  readonly #instanceId: string
   /** Undefined while the connection is lost. */
   #connection: IDBDatabase | undefined
   #reopening: Promise<IDBDatabase> | undefined
@@ -87,18 +86,18 @@ class IndexedDb implements Database {
 
   constructor(name: string, connection: IDBDatabase) {
     this.#name = name
-    this.#storeNames = listStores(connection)
+    this.#instanceId = instanceIdOf(connection)
     this.#adopt(connection)
   }
 
   async identity(): Promise<StoredIdentity | 'damaged' | undefined> {
-    const found = await this.#transact('readonly', (store) => store.get(IDENTITY_ROW))
+    const found = await this.#transactWithRetry('readonly', (store) => store.get(IDENTITY_ROW))
     return found && parseIdentity(found)
   }
 
   add(identity: StoredIdentity, overwrites = false): Promise<boolean> {
     const row = { rowKey: IDENTITY_ROW, ...identity }
-    const writing = this.#transact('readwrite', (store) =>
+    const writing = this.#transactWithRetry('readwrite', (store) =>
       overwrites ? store.put(row) : store.add(row),
     )
 
@@ -107,21 +106,15 @@ class IndexedDb implements Database {
 
   async read(from: string, to: string, limit?: number): Promise<readonly Row[]> {
     const range = IDBKeyRange.bound(from, to, false, true)
-    const rows: unknown[] = await this.#transact('readonly', (store) => store.getAll(range, limit))
+    const rows: unknown[] = await this.#transactWithRetry('readonly', (store) =>
+      store.getAll(range, limit),
+    )
     return rows.filter((row): row is Row => (row as Partial<Row>).bytes instanceof Uint8Array)
   }
 
-  /**
-   * A fence lets only the holder of its latest token write (see `Storage.fence`).
-   *
-   * We check the fence without reading it from the database. Reading would keep the transaction
-   * open until this page has seen the result, and a page that freezes just then would block all
-   * other tabs. Instead, each token has a row of its own, and a unique index allows one row per
-   * fence. Rewriting our row succeeds while our token is the current one. If another token has
-   * replaced ours, the write aborts the transaction.
-   */
+  /** Resolves to false, and changes nothing, if the fence has passed to another token. */
   write(changes: ReadonlyMap<string, Uint8Array | undefined>, fence?: Fence): Promise<boolean> {
-    const writing = this.#transact('readwrite', (store) => {
+    const writing = this.#transactWithRetry('readwrite', (store) => {
       for (const [rowKey, bytes] of changes) {
         if (bytes === undefined) {
           store.delete(rowKey)
@@ -138,32 +131,14 @@ class IndexedDb implements Database {
 
   /** Replaces the row of the fence's previous token with that of this one. */
   async setFence(fence: Fence): Promise<void> {
-    await this.#transact('readwrite', (store) => {
-      const prefix = `${FENCE_ROW}${fence.name} `
-      store.delete(IDBKeyRange.bound(prefix, `${prefix}~`))
+    await this.#transactWithRetry('readwrite', (store) => {
+      store.delete(tokenRowsOf(fence))
       return store.put(toFenceRow(fence))
     })
   }
 
-  lock(
-    name: string,
-    { signal, steal, onLost }: LockOptions & { signal: AbortSignal },
-  ): Promise<() => void> {
-    return new Promise((resolve, reject) => {
-      let isGranted = false
-      // The browser holds the lock until the promise from this callback resolves, so the caller
-      // gets its `resolve` as the function that releases the lock.
-      const hold = () => {
-        isGranted = true
-        return new Promise<void>((release) => resolve(release))
-      }
-
-      // The request can also reject after the lock was granted: when the lock is stolen, or in
-      // WebKit when the page enters the back/forward cache.
-      navigator.locks
-        .request(`${NAME_PREFIX}${this.#name} ${name}`, steal ? { steal } : { signal }, hold)
-        .catch((problem) => (isGranted ? onLost?.() : reject(problem)))
-    })
+  lock(name: string, options: LockOptions & { signal: AbortSignal }): Promise<() => void> {
+    return acquireWebLock(`${NAME_PREFIX}${this.#name} ${name}`, options)
   }
 
   close(): void {
@@ -191,7 +166,7 @@ class IndexedDb implements Database {
   #checkForEviction(): void {
     if (!this.#isClosed) {
       // After any other failure, the next transaction tries again and reports the error.
-      this.#reopen().catch(() => {})
+      this.#ensureOpen().catch(() => {})
     }
   }
 
@@ -203,7 +178,7 @@ class IndexedDb implements Database {
   }
 
   /** Resolves to an open connection. Concurrent callers share one attempt. */
-  async #reopen(): Promise<IDBDatabase> {
+  async #ensureOpen(): Promise<IDBDatabase> {
     if (this.#connection !== undefined) {
       return this.#connection
     }
@@ -215,12 +190,14 @@ class IndexedDb implements Database {
   }
 
   async #openSameDatabase(): Promise<IDBDatabase> {
-    const connection = await attempt('IndexedDB', () => openExisting(NAME_PREFIX + this.#name))
+    const connection = await wrapStorageErrors('IndexedDB', () =>
+      openExisting(NAME_PREFIX + this.#name),
+    )
 
     // The database has been deleted, and another tab may have created a new one of the same name.
-    if (connection === undefined || listStores(connection) !== this.#storeNames) {
+    if (connection === undefined || instanceIdOf(connection) !== this.#instanceId) {
       connection?.close()
-      throw reportEviction(this)
+      throwDeleted(this)
     }
 
     this.#adopt(connection)
@@ -234,8 +211,11 @@ class IndexedDb implements Database {
   }
 
   /** Runs a transaction, and repeats it once on a new connection if the old one was lost. */
-  async #transact<Result>(mode: IDBTransactionMode, act: StoreAction<Result>): Promise<Result> {
-    const connection = this.#connection ?? (await this.#reopen())
+  async #transactWithRetry<Result>(
+    mode: IDBTransactionMode,
+    act: StoreAction<Result>,
+  ): Promise<Result> {
+    const connection = this.#connection ?? (await this.#ensureOpen())
     try {
       return await transact(connection, mode, act)
     } catch (problem) {
@@ -245,115 +225,21 @@ class IndexedDb implements Database {
     }
 
     this.#discard(connection)
-    return transact(await this.#reopen(), mode, act)
+    return transact(await this.#ensureOpen(), mode, act)
   }
 }
 
-type StoreAction<Result> = (store: IDBObjectStore) => IDBRequest<Result> | undefined
+function createStores(connection: IDBDatabase): void {
+  const randomName = `tag ${Math.random()}`
+  connection.createObjectStore(randomName)
 
-/**
- * Resolves to the result of the request. A write resolves only when its transaction is complete and
- * on disk.
- */
-function transact<Result>(
-  connection: IDBDatabase,
-  mode: IDBTransactionMode,
-  act: StoreAction<Result>,
-): Promise<Result> {
-  const run = (resolve: (result: Result) => void, reject: (problem: unknown) => void) => {
-    const transaction = connection.transaction(ROW_STORE, mode, { durability: 'strict' })
-    transaction.onabort = () => reject(transaction.error)
-
-    try {
-      const request = act(transaction.objectStore(ROW_STORE))
-      const done = () => resolve(request?.result as Result)
-
-      // Chromium completes a committed read before it has loaded values above 64 kB, so a read
-      // waits for its request instead.
-      if (mode === 'readonly' && request) {
-        request.onsuccess = done
-        request.onerror = () => reject(request.error)
-      } else {
-        transaction.oncomplete = done
-      }
-
-      // Commit explicitly. Otherwise a page that closes before all requests have completed would
-      // write nothing, and a frozen page would block other tabs.
-      transaction.commit()
-    } catch (problem) {
-      reject(problem) // A value was too large, for example.
-      transaction.abort()
-    }
-  }
-
-  return attempt('IndexedDB', () => new Promise(run))
+  const rows = connection.createObjectStore(ROW_STORE, { keyPath: 'rowKey' })
+  allowOneTokenPerFence(rows)
 }
 
-/** Resolves to undefined, and creates nothing, if there is no such database. */
-async function openExisting(
-  name: string,
-  retriesLeft = REOPEN_RETRIES,
-): Promise<IDBDatabase | undefined> {
-  const request = indexedDB.open(name)
-
-  // The browser asks for an upgrade only if it has just created the database. We undo that.
-  let isMissing = false
-  request.onupgradeneeded = () => {
-    isMissing = true
-    request.transaction?.abort()
-  }
-
-  try {
-    return await waitForRequest(request)
-  } catch (problem) {
-    if (isMissing) {
-      return undefined
-    }
-
-    if (retriesLeft === 0) {
-      throw problem
-    }
-  }
-
-  await sleep(REOPEN_RETRY_MS)
-  return openExisting(name, retriesLeft - 1)
-}
-
-function listStores(connection: IDBDatabase): string {
+/** The names of the stores identify a database, because one of them is random. */
+function instanceIdOf(connection: IDBDatabase): string {
   return Array.from(connection.objectStoreNames).join()
-}
-
-/** Returns the name of the browser's exception behind a `storage-failed` error. */
-function causeName(problem: unknown): string {
-  return ((problem as WaypostError).cause as DOMException | null)?.name ?? ''
-}
-
-function toFenceRow({ name, token }: Fence): object {
-  return { rowKey: `${FENCE_ROW}${name} ${token}`, fence: name }
-}
-
-/**
- * Resolves to false if the transaction was aborted because a key or an indexed value exists
- * already.
- */
-async function passesConstraints(transaction: Promise<unknown>): Promise<boolean> {
-  try {
-    await transaction
-    return true
-  } catch (problem) {
-    if (causeName(problem) === 'ConstraintError') {
-      return false
-    }
-
-    throw problem
-  }
-}
-
-function waitForRequest<Result>(request: IDBRequest<Result>): Promise<Result> {
-  return new Promise((resolve, reject) => {
-    request.onsuccess = () => resolve(request.result)
-    request.onerror = () => reject(request.error)
-  })
 }
 
 function parseIdentity(found: unknown): StoredIdentity | 'damaged' {
@@ -366,4 +252,27 @@ function parseIdentity(found: unknown): StoredIdentity | 'damaged' {
     key instanceof CryptoKey
 
   return isIntact ? { id, locked, sealed, key } : 'damaged'
+}
+
+// ---- fences -------------------------------------------------------------------------------------
+//
+// A fence lets only the holder of its latest token write (see `Storage.fence`). We check it without
+// reading from the database. Reading would keep the transaction open until this page has seen the
+// result, and a page that freezes just then would block all other tabs.
+//
+// Instead, each token has a row of its own, which every write puts again. That succeeds while our
+// token is the current one. If another has replaced it, a unique index aborts the transaction.
+
+function allowOneTokenPerFence(rows: IDBObjectStore): void {
+  rows.createIndex('fence', 'fence', { unique: true })
+}
+
+function toFenceRow({ name, token }: Fence): object {
+  return { rowKey: `${FENCE_ROW}${name} ${token}`, fence: name }
+}
+
+/** Covers the row of any token of this fence. Tokens are base64url, so '~' sorts after them all. */
+function tokenRowsOf({ name }: Fence): IDBKeyRange {
+  const prefix = `${FENCE_ROW}${name} `
+  return IDBKeyRange.bound(prefix, `${prefix}~`)
 }

@@ -25,12 +25,14 @@ export interface Login {
   addUser(userId: string): Promise<void>
   /** Rejects unless the application's logins can be ended. `action` describes what needs that. */
   requireRevocable(action: string): Promise<void>
+  /** Rejects if `signOut` would, because the login handler cannot be reached or cannot end it. */
+  assertCanSignOut(): Promise<void>
   /**
-   * Ends this login. `leave` runs while the login still gets tokens. Neither happens if the login
+   * Ends this login. `removeDevice` runs while the login still gets tokens. Neither happens if the login
    * handler cannot be reached, or cannot end the login. Resolves only once the handler has
    * confirmed that the user is no longer logged in.
    */
-  signOut(leave: () => Promise<unknown>): Promise<void>
+  signOut(removeDevice: () => Promise<unknown>): Promise<void>
   /** Ends all of the user's logins, and closes the client. */
   signOutEverywhere(): Promise<void>
   /** Ends the user's other logins, and lets this one replace the identity. */

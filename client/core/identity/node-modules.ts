@@ -1,4 +1,4 @@
-// The parts of Node's modules that sqlite.ts uses. The client is compiled without Node's types.
+// The parts of Node's modules that we use for SQLite. The client is compiled without Node's types.
 
 export interface Sqlite {
   readonly DatabaseSync: new (path: string) => Connection
@@ -28,4 +28,9 @@ export interface Files {
 export interface Process {
   readonly versions?: { readonly node?: string }
   getBuiltinModule?(name: string): unknown
+}
+
+/** Returns SQLite's own code for an error that `node:sqlite` has thrown, or 0 for any other. */
+export function sqliteErrorCode(problem: unknown): number {
+  return (problem as { errcode?: number } | null)?.errcode ?? 0
 }

@@ -74,11 +74,15 @@ export interface EntryRange {
 
 /**
  * Returns a view of the storage that is limited to one folder. Keys in the view are relative to
- * that folder, except those that match `unscopedKeys`, which are passed on unchanged.
+ * that folder, but those that match `except` are passed on unchanged.
  */
-export function storageBelow(storage: Storage, folder: string, unscopedKeys?: RegExp): Storage {
+export function storageBelow(
+  storage: Storage,
+  folder: string,
+  { except }: { readonly except?: RegExp } = {},
+): Storage {
   const { processes } = storage
-  const prefixFor = (key: string) => (unscopedKeys?.test(key) ? '' : folder)
+  const prefixFor = (key: string) => (except?.test(key) ? '' : folder)
   const withPrefixes = (commit: Storage['commit']) => (changes: Changes) =>
     commit(new Map([...changes].map(([key, value]) => [prefixFor(key) + key, value])))
 
@@ -123,7 +127,11 @@ export async function withLock<Result>(
   work: () => Promise<Result>,
 ): Promise<Result> {
   const unlock = await storage.lock(name)
-  return work().finally(unlock)
+  try {
+    return await work()
+  } finally {
+    unlock()
+  }
 }
 
 /**

@@ -2,17 +2,16 @@
 // identity-manager.ts and the code for backups and replacements build on these functions.
 //
 // The record holds two secrets: the *root*, from which the identity's keys are derived, and the key
-// that encrypts its storage. A user can replace the root, for example after a theft. The *former*
-// roots then stay in that storage.
+// that encrypts its storage. To *unlock* an identity is to decrypt them, which takes a passphrase
+// only if the user has set one.
 
 import { equalBytes } from '../../../protocol/core/base/bytes.ts'
-import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import type { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { type IdentityReason, identityError } from '../../../protocol/core/base/identity-errors.ts'
 import type { SubtleKey } from '../../../protocol/core/crypto/subtle-crypto.ts'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
-import type { Identity as Signer } from '../../../protocol/core/identity/keys.ts'
 import { type PeerId, peerIdText } from '../../../protocol/core/identity/peer-id.ts'
-import { FEATURE_KEY_LABEL, identityFromRoot } from '../../../protocol/core/identity/root-key.ts'
+import { identityFromRoot } from '../../../protocol/core/identity/root-key.ts'
 import {
   type OpenProblem,
   openSecrets,
@@ -21,16 +20,9 @@ import {
   wipeSecrets,
 } from '../../../protocol/core/identity/storage/identity-record.ts'
 import type { StorageCrypto } from '../../../protocol/core/identity/storage/passphrase-encryption.ts'
-import { requireSubtle } from '../base/platform.ts'
-import { checkDirectory } from './argument-checks.ts'
 import type { Database, Device, StoredIdentity } from './database.ts'
-import { withDeviceSession } from './device-session.ts'
 import { encryptedStorage } from './encrypted-storage.ts'
-import { type Identity, openSuite, withSession } from './identity.ts'
-import { browserDevice } from './indexeddb.ts'
-import { storageAfterReplacement } from './key-storage.ts'
-import { PassStore } from './pass-store.ts'
-import { nodeDevice } from './sqlite.ts'
+import type { Signer } from './identity.ts'
 import type { Storage } from './storage.ts'
 
 /** Where an identity is stored, and how to open it. */
@@ -47,7 +39,7 @@ export interface UnlockedIdentity {
   readonly secrets: Secrets
   /** The signing key, which is slow to derive where WebCrypto lacks ML-DSA. */
   readonly signer: Signer
-  /** The identity's whole storage. Each root that has replaced the first has a folder in it. */
+  /** The decrypted view of the identity's database. Closing it closes the database. */
   readonly storage: Storage & { close(): Promise<void> }
 }
 
@@ -56,14 +48,21 @@ export interface ProblemDescription {
   readonly text: string
 }
 
+/** The caller must wipe the secrets when it no longer needs them. */
 export async function unlock(
   location: IdentityLocation,
   database: Database,
   stored: StoredIdentity | 'damaged' | undefined,
 ): Promise<UnlockedIdentity> {
   const { secrets, signer } = await decryptSecrets(location, stored)
-  const storage = await encryptedStorage(location.cryptography, secrets.storageKey, database)
-  return { id: peerIdText(signer.id), secrets, signer, storage }
+
+  try {
+    const storage = await encryptedStorage(location.cryptography, secrets.storageKey, database)
+    return { id: peerIdText(signer.id), secrets, signer, storage }
+  } catch (error) {
+    wipeSecrets(secrets)
+    throw error
+  }
 }
 
 /**
@@ -90,74 +89,6 @@ export async function withUnlocked<Result>(
   }
 }
 
-export async function readRoots(storage: Storage, folder: string): Promise<Uint8Array[]> {
-  const entries = await storage.list(folder)
-  return entries.map(([, root]) => root)
-}
-
-/**
- * Derives what a client needs from the roots: the current identity with its part of the storage,
- * and the former identities.
- */
-export async function deriveKeys(
-  { cryptography: { suite } }: IdentityLocation,
-  { storage, secrets, signer }: Omit<UnlockedIdentity, 'id'>,
-  formerRoots: Uint8Array[],
-) {
-  // Features derive their own keys from the feature key, so that they never see the root.
-  const withFeatureKey = async (identity: Identity, root: Uint8Array) => ({
-    ...identity,
-    featureKey: await suite.hash.hmac(root, FEATURE_KEY_LABEL),
-  })
-
-  const current = await withDeviceSession(suite, signer, secrets.isOriginal, storage)
-  const identity = await withFeatureKey(current, secrets.root)
-
-  const former = await Promise.all(
-    formerRoots.map(async (root) => {
-      const formerSigner = await identityFromRoot(suite, root)
-      return withFeatureKey(await withSession(suite, formerSigner), root)
-    }),
-  )
-
-  const keyStorage =
-    formerRoots.length === 0 ? storage : await storageAfterReplacement(storage, identity.id)
-
-  return {
-    identity,
-    former: former.filter(({ id }) => id !== identity.id),
-    storage: keyStorage,
-    passes: new PassStore(keyStorage),
-  }
-}
-
-/**
- * Chooses where identities are stored: in IndexedDB in a browser, and in files in Node. A client on
- * another platform, such as a Durable Object, brings its own storage as `hosted`.
- */
-export async function openDevice(
-  directory: string | undefined,
-  hosted?: Device,
-): Promise<Pick<IdentityLocation, 'device' | 'cryptography'>> {
-  checkDirectory('identities', directory)
-  const subtle = requireSubtle('identities')
-  const isBrowser = typeof indexedDB !== 'undefined'
-  if (isBrowser && directory !== undefined) {
-    throw new TypeError('identities: a browser has no directories; leave out the directory')
-  }
-
-  if (isBrowser && (!indexedDB.databases || !globalThis.navigator?.locks)) {
-    throw new WaypostError('unsupported', 'identities need indexedDB.databases and navigator.locks')
-  }
-
-  const device = hosted ?? (isBrowser ? browserDevice : nodeDevice(subtle, directory))
-  if (device === undefined) {
-    throw new WaypostError('unsupported', 'identities need IndexedDB or Node')
-  }
-
-  return { device, cryptography: { subtle, suite: await openSuite() } }
-}
-
 /** Returns undefined if there is no identity of this name. */
 export async function readIdentity(
   device: Device,
@@ -175,7 +106,10 @@ export async function readIdentity(
   }
 }
 
-/** Resolves to the id, or to undefined if another tab or process created the identity first. */
+/**
+ * Resolves to the peer id as bytes, or to undefined if another tab or process created the identity
+ * first.
+ */
 export async function storeIdentity(
   { device, cryptography, name, passphrase }: IdentityLocation,
   database: Database,
@@ -193,10 +127,17 @@ export async function storeIdentity(
   ])
 
   // The secrets are encrypted with that new key, and also with the passphrase if there is one.
-  const locked = passphrase !== undefined
-  const sealed = await sealSecrets(cryptography, key, { name, id, locked }, secrets, passphrase)
+  const hasPassphrase = passphrase !== undefined
+  const publicFields = { id, locked: hasPassphrase }
+  const sealed = await sealSecrets(
+    cryptography,
+    key,
+    { name, ...publicFields },
+    secrets,
+    passphrase,
+  )
 
-  const isStored = await database.add({ id, locked, sealed, key }, overwrites)
+  const isStored = await database.add({ ...publicFields, sealed, key }, overwrites)
   return isStored ? id : undefined
 }
 
@@ -224,21 +165,25 @@ export async function decryptSecrets(
     throw openError(stored)
   }
 
-  const { id, locked, sealed, key } = stored
-  const secrets = await openSecrets(cryptography, key, { name, id, locked }, sealed, passphrase)
-  if (typeof secrets === 'string') {
-    // A string names the reason why the secrets could not be opened. If the caller has given a
-    // passphrase although the identity has none, the message says so.
-    const isPassphraseNeedless = !locked && secrets === 'wrong-passphrase'
-    throw openError(secrets, isPassphraseNeedless ? '; it has none' : '')
+  const { id, locked: hasPassphrase, sealed, key } = stored
+  const metadata = { name, id, locked: hasPassphrase }
+  const opened = await openSecrets(cryptography, key, metadata, sealed, passphrase)
+  if (isOpenProblem(opened)) {
+    const isPassphraseNeedless = !hasPassphrase && opened === 'wrong-passphrase'
+    throw openError(opened, isPassphraseNeedless ? '; it has none' : '')
   }
 
-  const signer = await identityFromRoot(cryptography.suite, secrets.root)
+  const signer = await identityFromRoot(cryptography.suite, opened.root)
   if (!equalBytes(signer.id, id)) {
+    wipeSecrets(opened)
     throw openError('damaged')
   }
 
-  return { secrets, signer }
+  return { secrets: opened, signer }
+}
+
+function isOpenProblem(result: Secrets | OpenProblem): result is OpenProblem {
+  return typeof result === 'string'
 }
 
 export function notFoundError(device: Device, name: string): WaypostError {

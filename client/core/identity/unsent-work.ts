@@ -2,9 +2,10 @@
 // waits until the document edits and the mail in that storage have been sent, so that none is lost.
 
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
-import { sleep, withDeadline } from '../../../protocol/core/base/promises.ts'
+import { sleep } from '../../../protocol/core/base/promises.ts'
 import { nowMs } from '../base/clock.ts'
-import type { ManagedClient } from './identity.ts'
+import { OPTIONAL_STEP_TIMEOUT_MS, waitBestEffort } from './best-effort.ts'
+import type { SignOutClient } from './open-identity.ts'
 import { BOOKKEEPING_MARK, type Storage, storageOfFeature } from './storage.ts'
 
 /**
@@ -12,28 +13,27 @@ import { BOOKKEEPING_MARK, type Storage, storageOfFeature } from './storage.ts'
  * within five seconds.
  */
 const SIGN_OUT_TIMEOUT_MS = 7_000
-/** Without a network, it waits only for the features to store the latest changes. */
+/** Without a network, `signOut()` waits only for the features to store the latest changes. */
 const OFFLINE_TIMEOUT_MS = 300
 const UNSENT_POLL_MS = 100
-/** How long `signOut()` waits for each of its optional steps at the edge. */
-const EDGE_STEP_TIMEOUT_MS = 3_000
 
-/**
- * Waits for a step that needs the edge, but goes on without it, because a client without a login
- * must be able to sign out offline.
- */
-export const attemptAtEdge = (step: Promise<unknown> | undefined, ms = EDGE_STEP_TIMEOUT_MS) =>
-  withDeadline(Promise.allSettled([step]), ms, () => {})
+// This page may not have loaded the features whose work is unsent, so we read their folders directly.
+
+/** The feature `mail` keeps the content of each outgoing message here until it is confirmed. */
+const OUTGOING_MAIL_FOLDER = 'plaintext/'
+/** The feature `attachments` keeps each message here that waits for the upload of its files. */
+const QUEUED_UPLOADS_FOLDER = 'queues/'
 
 /**
  * Resolves when the storage holds no edits or mail that exist only on this device. Rejects if some
  * remain after the timeout.
  */
 export async function waitUntilSent(
-  client: ManagedClient,
+  client: SignOutClient,
   storage: Storage,
   timeoutMs = globalThis.navigator?.onLine === false ? OFFLINE_TIMEOUT_MS : SIGN_OUT_TIMEOUT_MS,
 ): Promise<void> {
+  // The features that this page has loaded take part through these hooks.
   const hooks = client.features?.extensions
   const getStorage = (feature: string) => storageOfFeature(storage, feature, client.parts.network)
 
@@ -41,20 +41,21 @@ export async function waitUntilSent(
   // site may have left some. We cannot tell which of those messages were sent, so we count every
   // stored one as unconfirmed.
   const describeMail = async () => {
-    if (hooks?.describeUnsent !== undefined) {
-      return hooks.describeUnsent(getStorage)
+    if (hooks?.describeUnsentMail !== undefined) {
+      return hooks.describeUnsentMail(getStorage)
     }
 
-    const { length } = await getStorage('mail').list('plaintext/')
+    const { length } = await getStorage('mail').list(OUTGOING_MAIL_FOLDER)
     return length > 0 ? pluralize(length, 'unconfirmed message') : undefined
   }
 
   const deadlineMs = nowMs() + timeoutMs
 
-  // Make the features send what they have, and then poll the storage until nothing is left.
+  // Make the features send what they have. We need not wait long for stored work, because the loop
+  // below watches it. That loop does not see receipts, so they get the whole time here.
   await Promise.all([
-    attemptAtEdge(hooks?.flush?.(), Math.min(EDGE_STEP_TIMEOUT_MS, timeoutMs)),
-    attemptAtEdge(hooks?.flushReceipts?.(), timeoutMs),
+    waitBestEffort(hooks?.flush?.(), Math.min(OPTIONAL_STEP_TIMEOUT_MS, timeoutMs)),
+    waitBestEffort(hooks?.flushReceipts?.(), timeoutMs),
   ])
 
   let unsent: string
@@ -97,9 +98,8 @@ async function describeUnsentEdits(documents: Storage): Promise<string[]> {
   ]
 }
 
-/** A mail history keeps each message that waits for the upload of its files below `queues/`. */
 async function describeQueuedUploads(attachments: Storage): Promise<string | undefined> {
-  const { length } = await attachments.list('queues/')
+  const { length } = await attachments.list(QUEUED_UPLOADS_FOLDER)
   return length > 0 ? `${pluralize(length, 'message')} with files` : undefined
 }
 

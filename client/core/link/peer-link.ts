@@ -554,7 +554,7 @@ export class PeerLink implements Endpoint, ConnectableLink {
         // The direct connection has gone silent, perhaps because we have lost our network. The
         // sockets of our rooms would then be dead too, so we make them check.
         for (const room of this.#relays.keys()) {
-          room.dispatch({ kind: 'suspected' })
+          room.dispatch({ kind: 'mayBeDead' })
         }
         return this.#negotiation?.dispatch({ kind: 'silent' })
 

@@ -25,7 +25,7 @@ import { setDeadline } from '../base/deadline.ts'
 import { loadCode } from '../base/lazy-code.ts'
 import type { RoomStatus } from '../base/status-report.ts'
 import type { Endpoint } from '../base/types.ts'
-import { toRoomError } from '../edge/socket-error.ts'
+import { errorForEndReason } from '../edge/socket-error.ts'
 import type { PeerLink } from '../link/peer-link.ts'
 import type { ClientServices } from './client-services.ts'
 import type { Membership } from './key-session-types.ts'
@@ -218,7 +218,7 @@ export class ActiveRoom {
     }
 
     const passwordError = this.#passwordFilter?.explainTimeout(timeoutMs)
-    return passwordError ?? toRoomError('unreachable', this.name, problem, edge)
+    return passwordError ?? errorForEndReason('unreachable', this.name, problem, edge)
   }
 
   // ---- leaving ----------------------------------------------------------------------------------
@@ -379,7 +379,12 @@ export class ActiveRoom {
   #onEnded(endReason: EndReason): void {
     // If our own later join has replaced the socket, we have simply left.
     const reason = this.#leaving?.isReplaced && endReason === 'superseded' ? 'left' : endReason
-    const error = toRoomError(reason, this.name, this.connection.problem, this.connection.edge)
+    const error = errorForEndReason(
+      reason,
+      this.name,
+      this.connection.problem,
+      this.connection.edge,
+    )
 
     this.#entering.reject(error)
     this.#view?.stopSending(error)

@@ -88,7 +88,7 @@ function startJoining(client: JoiningClient, name: string, join: FirstJoin): Roo
   // The credentials are what we present to the other members to get the room's key. An early join
   // that is still under way has already sent its own, so we must keep those.
   const ongoingJoin = earlyJoin?.isOver ? undefined : earlyJoin
-  const credentials = ongoingJoin?.credentials ?? newCredentials(suite, identity.key.preimage)
+  const credentials = ongoingJoin?.keyCredentials ?? newCredentials(suite, identity.key.preimage)
   const room = client.makeRoom(name, { credentials, password, earlyJoin })
 
   const view = new RoomView(room, client, presence)

@@ -574,7 +574,7 @@ export class RoomView implements ApplicationView, HandleSource, ReceivingRoom, S
     if (isStranger) {
       // A peer believes that it shares this room with us, but the edge has not announced it. Our
       // socket may have died unnoticed, so we ask the connection to test it.
-      this.active.connection.dispatch({ kind: 'suspected' })
+      this.active.connection.dispatch({ kind: 'mayBeDead' })
     }
 
     const waitsForJoinEvent = state === 'arriving' && arrival.followsJoin

@@ -174,7 +174,7 @@ export class IceServers {
   async requestEdgeInfo(): Promise<void> {
     const { custom, edges } = this.#source
 
-    // If the request fails, `edge.problem` records the error.
+    // If the request fails, `edge.infoError` records the error.
     if (custom === undefined) {
       await edges.current.fetchInfo().catch(() => {})
     }

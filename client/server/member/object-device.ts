@@ -11,7 +11,6 @@ import { orAborted } from '../../../protocol/core/base/promises.ts'
 import type { BackendStore } from '../../../protocol/server/backend-host.ts'
 import { type Changes, requireSubtle } from '../../core/internals.ts'
 import {
-  attempt,
   type Database,
   type Device,
   decodeIdentity,
@@ -19,6 +18,7 @@ import {
   type Fence,
   IDENTITY_ROW,
   type StoredIdentity,
+  wrapStorageErrors,
 } from '../../hosted.ts'
 
 const PREFIX = 'device/'
@@ -62,7 +62,7 @@ class ObjectDatabase implements Database {
   }
 
   read(from: string, to: string, limit?: number) {
-    return attempt('SQLite', () =>
+    return wrapStorageErrors('SQLite', () =>
       this.#store
         .read(PREFIX + from, PREFIX + to, limit)
         .map(({ key, bytes }) => ({ rowKey: key.slice(PREFIX.length), bytes })),
@@ -75,7 +75,7 @@ class ObjectDatabase implements Database {
     }
 
     const prefixed = new Map([...changes].map(([key, bytes]) => [PREFIX + key, bytes]))
-    await attempt('SQLite', () => this.#store.write(prefixed))
+    await wrapStorageErrors('SQLite', () => this.#store.write(prefixed))
     return true
   }
 

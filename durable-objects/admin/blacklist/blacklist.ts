@@ -23,7 +23,7 @@ import {
 } from '../../../protocol/admin/blacklist/machine.ts'
 import type { OffenceReport } from '../../../protocol/admin/blacklist/offences.ts'
 import { FULL, type Rate, take } from '../../../protocol/core/base/token-bucket.ts'
-import { BUDGET_SCALE } from '../../../protocol/core/edge/budget/limits.ts'
+import { BUDGET_SCALE_SETTING } from '../../../protocol/core/edge/budget/limits.ts'
 import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { Tables } from '../../core/tables.ts'
 import { migrations } from './migrations/index.ts'
@@ -50,7 +50,7 @@ export class Blacklist implements BlacklistService {
   #loadedMachine: BlacklistMachine | undefined
 
   constructor(ctx: DurableObjectState, env: { readonly BUDGET_SCALE?: string }) {
-    const scale = BUDGET_SCALE.read('BUDGET_SCALE', env.BUDGET_SCALE)
+    const scale = BUDGET_SCALE_SETTING.read('BUDGET_SCALE', env.BUDGET_SCALE)
     this.#rate = {
       perSecond: STORED_BANS_RATE.perSecond * scale,
       burst: STORED_BANS_RATE.burst * scale,

@@ -90,7 +90,7 @@ export class PeerjsShard extends SocketObject<Bindings> {
   }
 
   protected async accept(upgrade: Upgrade): Promise<AcceptResult> {
-    const budget = new Budget(this.env, Date.now)
+    const budget = new Budget(this.env, Date.now, logFailure)
     const isPaid = await budget.tryToPay(upgrade.caller.payer, RESERVATION_COST)
 
     const id = upgrade.headers.get(PEERJS_ID_HEADER) ?? ''

@@ -20,11 +20,12 @@ import {
 import { IDLE_DAYS, Y_WEBSOCKET_LIMITS } from '../../../protocol/compat/y-websocket/limits.ts'
 import { KIB, MIB } from '../../../protocol/core/base/units.ts'
 import { Budget, type Payer } from '../../../protocol/core/edge/budget/budget.ts'
-import { RETENTION_DAYS_MAX } from '../../../protocol/core/edge/budget/limits.ts'
+import { ASSUMED_LIFETIME_DAYS } from '../../../protocol/core/edge/budget/limits.ts'
 import { type Amount, NOTHING, plus } from '../../../protocol/core/edge/budget/machine.ts'
 import { findQuotaProblem } from '../../../protocol/core/edge/budget/quota.ts'
 import type { ServiceEnv } from '../../../protocol/core/edge/service-object.ts'
 import { CompatSockets } from '../../core/compat-sockets.ts'
+import { logFailure } from '../../core/log-failure.ts'
 import { type AcceptResult, SocketObject } from '../../core/socket-object.ts'
 import type { SocketSettings } from '../../core/sockets.ts'
 import { deleteEverything } from '../../core/storage-events.ts'
@@ -73,7 +74,7 @@ export class YWebsocketRoom extends SocketObject<Settings> {
   protected readonly className = 'YWebsocketRoom'
   #document = new StoredYDoc(this.ctx.storage)
   readonly #expiry = new Expiry(this.ctx.storage)
-  readonly #budget = new Budget(this.env, Date.now)
+  readonly #budget = new Budget(this.env, Date.now, logFailure)
   readonly #buffered = new Map<WebSocket, BufferedUpdates>()
   #bufferedBytes = 0
   /** A timer that holds back further writes for `WRITE_INTERVAL_MS` after each write. */
@@ -217,7 +218,7 @@ export class YWebsocketRoom extends SocketObject<Settings> {
   ): Promise<void> {
     const isNew = this.#document.isEmpty
     const creationCost = isNew ? NEW_DOCUMENT_COST : NOTHING
-    const retentionDays = expires ? IDLE_DAYS : RETENTION_DAYS_MAX
+    const retentionDays = expires ? IDLE_DAYS : ASSUMED_LIFETIME_DAYS
     const pay = (amount: Amount) =>
       this.#budget.pay(payer, { ...plus(amount, creationCost), retentionDays })
 

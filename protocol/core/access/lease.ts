@@ -31,8 +31,8 @@ export interface Lease {
   readonly user: string
   readonly lifetimeMs: number
   /**
-   * Identifies the user's token, so that revoking it ends the lease. Absent for a guest, whose
-   * token cannot be revoked.
+   * Identifies the user's token, so that revoking it ends the lease. The Worker adds it to the
+   * result of `createLease`, unless the token cannot be revoked, as that of a guest cannot.
    */
   readonly grant?: Grant
 }
@@ -47,12 +47,13 @@ function tokenLeaseMaxMs(accessLeaseMs: number): number {
 }
 
 /**
- * Returns how long a new lease lasts. `validForMs` is the remaining life of the token, whose claims
- * cannot change before it expires. It is 0 if the `authorize` hook made the decision, because the
- * hook may decide differently at any time.
+ * Returns how long a new lease lasts, which is at least `accessLeaseMs`. It lasts longer if the
+ * decision is known to hold for longer. A token's claims hold until it expires, whereas the
+ * `authorize` hook may decide differently at any time, so its decision holds for 0 ms.
  */
-export function leaseLifetimeMs(validForMs: number, accessLeaseMs: number): number {
-  return Math.max(accessLeaseMs, Math.min(validForMs, tokenLeaseMaxMs(accessLeaseMs)))
+export function leaseLifetimeMs(decisionHoldsMs: number, accessLeaseMs: number): number {
+  const cappedMs = Math.min(decisionHoldsMs, tokenLeaseMaxMs(accessLeaseMs))
+  return Math.max(accessLeaseMs, cappedMs)
 }
 
 /**
@@ -63,26 +64,36 @@ export function renewalMarginMs({ lifetimeMs }: Lease): number {
   return Math.min(RECONNECT_GRACE_MS, lifetimeMs / 2)
 }
 
+/** `access` is what the user may do, and `requested` names the socket's room or document. */
 export function createLease(
   peer: string,
   access: Access,
   lifetimeMs: number,
-  need: AccessNeed,
+  requested: AccessNeed,
 ): Lease {
-  let denied: number = isReadOnly(access, need) ? DENIED.send : 0
+  // Requests for Waypost's internal rooms have no `room`. Those rooms connect strangers. Their
+  // members learn each other's rights in order to enforce them, but not each other's user ids.
+  const isInternalRoom = requested.room === undefined
+  const user = userJson(isInternalRoom ? {} : access)
+
+  return { peer, denied: deniedBits(access, requested), user, lifetimeMs }
+}
+
+function deniedBits(access: Access, requested: AccessNeed): number {
+  let denied: number = isReadOnly(access, requested) ? DENIED.send : 0
+
+  // A user without a list of rights has all of them.
+  if (access.rights === undefined) {
+    return denied
+  }
+
   for (const [right, bit] of Object.entries(DENIED)) {
-    const lacksRight = access.rights?.includes(right as Right) === false
-    if (lacksRight) {
+    if (!access.rights.includes(right as Right)) {
       denied |= bit
     }
   }
 
-  // Requests for Waypost's internal rooms have no `room`. Those rooms connect strangers. Their
-  // members learn each other's rights in order to enforce them, but not each other's user ids.
-  const isInternalRoom = need.room === undefined
-  const user = userJson(isInternalRoom ? {} : access)
-
-  return { peer, denied, user, lifetimeMs }
+  return denied
 }
 
 export function leaseHeader(lease: Lease | undefined): Record<string, string> {

@@ -45,24 +45,24 @@ export interface IssuedPass {
   readonly subject: Uint8Array
 }
 
-/**
- * The context of a request: the network and socket that it is for, and how much work the edge
- * requires.
- */
+/** What the Worker knows about a request, and the conditions on which it issues a pass. */
 export interface PassTerms {
   readonly origin: string
   readonly network: string
-  /** Set if the request is part of a socket upgrade. Such a request can be used only once. */
+  /**
+   * If the request is part of a socket upgrade, the bytes that identify that socket by its room and
+   * session (`roomSocketBinding`). The signature must cover them, and can be used only once.
+   */
   readonly socket?: Uint8Array | undefined
   /** The caller's network address, if it is known. */
   readonly address?: string | undefined
   /** A challenge with fewer bits counts as expired. The default is 0. */
   readonly bitsMin?: number
   /**
-   * Counts a pass that was issued without work. Returns false if the address has used up its free
-   * passes.
+   * Each address gets a few passes without work. This takes one from the caller's address, or
+   * returns false if it has none left.
    */
-  takeFree(): boolean
+  claimFreePass(): boolean
 }
 
 interface PassRequest {
@@ -75,13 +75,13 @@ interface PassRequest {
 }
 
 /** A parsed request, with everything that its checks need. */
-interface Attempt {
+interface RequestContext {
   readonly request: PassRequest
   readonly terms: PassTerms
   /** The hash of the edge's origin and the network. */
   readonly audience: Uint8Array
-  /** How often the request's challenge may be submitted. */
-  readonly triesMax: number
+  /** How often the request's challenge may be used. */
+  readonly usesMax: number
   readonly nowMs: number
 }
 
@@ -106,13 +106,13 @@ export async function decidePass(
 
   const { challengeBytes, subject } = request
   const audience = await hashAudience(hash, origin, network)
-  const triesMax = socket === undefined ? CHALLENGE_TRIES_MAX : 1
-  const attempt = { request, terms, audience, triesMax, nowMs }
+  const usesMax = socket === undefined ? CHALLENGE_TRIES_MAX : 1
+  const context = { request, terms, audience, usesMax, nowMs }
 
   const isVoucher = readChallenge(challengeBytes)?.scope === SCOPE.voucher
   const refusal = isVoucher
-    ? await redeemVoucher(issuer, attempt)
-    : await redeemChallenge(issuer, attempt)
+    ? await redeemVoucher(issuer, context)
+    : await redeemChallenge(issuer, context)
   if (refusal !== undefined) {
     return refusal
   }
@@ -126,11 +126,11 @@ export async function decidePass(
 /** Checks a request that answers an ordinary challenge, and counts that challenge as used. */
 async function redeemChallenge(
   { hash, ring, replayCache }: PassIssuer,
-  attempt: Attempt,
+  context: RequestContext,
 ): Promise<AdmissionRefusal | undefined> {
-  const { request, terms, audience, triesMax, nowMs } = attempt
+  const { request, terms, audience, usesMax, nowMs } = context
   const { challengeBytes } = request
-  const { bitsMin = 0, takeFree } = terms
+  const { bitsMin = 0, claimFreePass } = terms
 
   const purpose = { scope: SCOPE.pass, resource: audience }
   const challenge = await checkChallenge(hash, ring, challengeBytes, purpose, nowMs)
@@ -144,78 +144,86 @@ async function redeemChallenge(
     return 'expired'
   }
 
-  if (replayCache.isSpent(challengeBytes, triesMax)) {
+  if (replayCache.isSpent(challengeBytes, usesMax)) {
     return 'spent'
   }
 
   if (challenge.bits > 0) {
-    if (!(await verifyProofOfWork(hash, challenge, attempt))) {
+    if (!(await verifyProofOfWork(hash, challenge, context))) {
       return 'wrong-proof-of-work'
     }
-  } else if (!takeFree()) {
+  } else if (!claimFreePass()) {
     // The address has used up its free passes, so the client needs a challenge that requires work.
     return 'expired'
   }
 
-  // Count the attempt before the expensive signature check.
-  if (!replayCache.recordUse(challengeBytes, nowMs, triesMax)) {
+  // Count this use before the expensive signature check.
+  if (!replayCache.recordUse(challengeBytes, nowMs, usesMax)) {
     return 'spent'
   }
 
-  return (await verifySignature(attempt)) ? undefined : 'wrong-signature'
+  return (await verifySignature(context)) ? undefined : 'wrong-signature'
 }
 
 /** Checks a request that presents a voucher, and counts that voucher as used. */
 async function redeemVoucher(
   { hash, ring, replayCache }: PassIssuer,
-  attempt: Attempt,
+  context: RequestContext,
 ): Promise<AdmissionRefusal | undefined> {
-  const { request, terms, audience, triesMax, nowMs } = attempt
-  const { challengeBytes, subject } = request
+  const { request, terms, usesMax, nowMs } = context
+  const { challengeBytes } = request
 
   // A voucher's MAC also covers the peer that it was issued for.
-  const resource = await proofOfWorkBinding(hash, audience, subject)
-  const purpose = { scope: SCOPE.voucher, resource }
+  const purpose = { scope: SCOPE.voucher, resource: await hashAudienceAndPeer(hash, context) }
   const voucher = await checkChallenge(hash, ring, challengeBytes, purpose, nowMs)
   if (isAdmissionRefusal(voucher)) {
     return voucher
   }
 
-  if (replayCache.isSpent(challengeBytes, triesMax)) {
+  if (replayCache.isSpent(challengeBytes, usesMax)) {
     return 'spent'
   }
 
-  if (voucher.bits > 0 && !(await verifyProofOfWork(hash, voucher, attempt))) {
+  // The edge issues its vouchers with 0 bits. But a voucher has the format of a challenge, and we
+  // never ignore the work that one states.
+  if (voucher.bits > 0 && !(await verifyProofOfWork(hash, voucher, context))) {
     return 'wrong-proof-of-work'
   }
 
-  // Count the attempt before the expensive signature check. Others may see a voucher and must not
-  // be able to use it up, so these attempts are counted for each address separately.
+  // Count this use before the expensive signature check. Others may see a voucher and must not be
+  // able to use it up, so unverified uses are counted for each address separately.
   const voucherAtAddress = concat([challengeBytes, utf8(` ${terms.address}`)])
-  if (!replayCache.recordUse(voucherAtAddress, nowMs, triesMax)) {
+  if (!replayCache.recordUse(voucherAtAddress, nowMs, usesMax)) {
     return 'spent'
   }
 
-  if (!(await verifySignature(attempt))) {
+  if (!(await verifySignature(context))) {
     return 'wrong-signature'
   }
 
   // The signature shows that this is the voucher's owner, so now the voucher itself counts as used.
-  return replayCache.recordUse(challengeBytes, nowMs, triesMax) ? undefined : 'spent'
+  return replayCache.recordUse(challengeBytes, nowMs, usesMax) ? undefined : 'spent'
 }
 
 /** The claimed peer id is part of the binding, so a proof that was made for another peer fails. */
 async function verifyProofOfWork(
   hash: Hash,
   challenge: Challenge,
-  attempt: Attempt,
+  context: RequestContext,
 ): Promise<boolean> {
-  const { subject, proofOfWork } = attempt.request
-  const binding = await proofOfWorkBinding(hash, attempt.audience, subject)
-  return isValidProofOfWork(hash, challenge, binding, proofOfWork)
+  const binding = await hashAudienceAndPeer(hash, context)
+  return isValidProofOfWork(hash, challenge, binding, context.request.proofOfWork)
 }
 
-function verifySignature({ request, audience, terms }: Attempt): Promise<boolean> {
+/** Returns the hash that ties a proof of work or a voucher to this edge and the requesting peer. */
+function hashAudienceAndPeer(
+  hash: Hash,
+  { audience, request }: RequestContext,
+): Promise<Uint8Array> {
+  return proofOfWorkBinding(hash, audience, request.subject)
+}
+
+function verifySignature({ request, audience, terms }: RequestContext): Promise<boolean> {
   return request.isSignedBySubject(
     concat([request.challengeBytes, audience, terms.socket ?? NO_SOCKET]),
   )

@@ -1,13 +1,15 @@
 // The proof of work that slows down anonymous clients: sixteen small hash puzzles over a challenge.
 // A browser needs about a second to solve them, but a native program only 10 ms.
 //
-//   nonce 4 × 16, each such that SHA-256(challenge 32 ‖ i 1 ‖ binding 32 ‖ nonce)
-//   has the required leading zero bits
+// A proof consists of sixteen nonces of 4 bytes. The nonce of puzzle number i (one byte) is valid
+// if SHA-256(challenge ‖ i ‖ binding ‖ nonce) begins with enough zero bits. The *binding* is a hash
+// of what the proof pays for, such as a *pass*, the credential that admits a client to the edge.
 //
 // This file verifies proofs and sets their difficulty. proof-of-work-solver.ts produces them.
 
 import { utf8 } from '../base/bytes.ts'
 import { decay } from '../base/decay.ts'
+import { SECOND_MS } from '../base/units.ts'
 import type { Hash } from '../crypto/suite.ts'
 import type { Challenge } from './challenge.ts'
 import {
@@ -53,8 +55,8 @@ export class PassLoad {
   }
 
   perSecond(nowMs: number): number {
-    // At a steady rate of one event per half-life, the weight settles at 1 / ln 2.
-    return (this.#weightAt(nowMs) * Math.LN2 * 1_000) / LOAD_HALF_LIFE_MS
+    // At a steady rate, weight = rate × half-life / ln 2. We solve that for the rate.
+    return (this.#weightAt(nowMs) * Math.LN2 * SECOND_MS) / LOAD_HALF_LIFE_MS
   }
 
   #weightAt(nowMs: number): number {
@@ -63,8 +65,9 @@ export class PassLoad {
 }
 
 /**
- * Returns the hash that binds a proof of work to the challenge's resource and to whoever spends the
- * proof. If the spender were not included, a single proof would buy passes for any number of keys.
+ * Returns the hash that binds a proof of work to a resource and to whoever spends the proof. For a
+ * pass, the resource is the hash of the edge's origin and network, and the spender is a peer id. If
+ * the spender were not included, a single proof would buy passes for any number of keys.
  */
 export function proofOfWorkBinding(
   hash: Hash,

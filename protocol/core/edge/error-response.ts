@@ -24,11 +24,11 @@ export function parseJsonBody(text: string): unknown {
   }
 }
 
+/**
+ * The body of an edge's error response has a `code` and a `message`. Both are undefined for any
+ * other body, such as a captive portal's page.
+ */
 export interface EdgeError {
-  /**
-   * Undefined if the body is not an edge's error response. It may be a captive portal's page, for
-   * example.
-   */
   readonly code: string | undefined
   readonly message: string | undefined
   /** 0 if the edge did not specify a delay. */
@@ -72,31 +72,38 @@ export function responseError(
   text: string,
   routeErrors: RouteErrors = {},
 ): WaypostError {
-  const { code, message, retryAfterMs } = parseEdgeError(parseJsonBody(text))
-  const options = retryAfterMs > 0 ? { cause: code, retryAfterMs } : { cause: code }
+  const edgeError = parseEdgeError(parseJsonBody(text))
+  const { code: edgeCode, message, retryAfterMs } = edgeError
+  const options = retryAfterMs > 0 ? { cause: edgeCode, retryAfterMs } : { cause: edgeCode }
 
   // Either the edge reports an exhausted quota itself, or Cloudflare answers in its place.
-  const quotaProblem = code === 'quota' ? message : findQuotaProblemInResponse(status, text)
+  const quotaProblem = edgeCode === 'quota' ? message : findQuotaProblemInResponse(status, text)
   if (quotaProblem !== undefined) {
     return new WaypostError('quota', quotaProblem, { ...options, cause: 'quota' })
   }
 
   const problem = message ?? `${origin} answers with status ${status}; try again later`
-  const routeError = routeErrors[code ?? '']
-  if (routeError?.hint !== undefined) {
-    return new WaypostError(routeError.code, problem, { ...options, hint: routeError.hint })
-  }
+  const routeError = routeErrors[edgeCode ?? '']
+  const code = routeError?.code ?? defaultErrorCode(status, edgeError)
+  const hint = routeError?.hint
 
+  // Unless the route has a hint of its own, `refusalError` takes one from the text after the ';'.
+  return hint === undefined
+    ? refusalError(code, problem, options)
+    : new WaypostError(code, problem, { ...options, hint })
+}
+
+function defaultErrorCode(status: number, { code: edgeCode, message }: EdgeError): ErrorCode {
   // A response without the edge's error comes from something in front of it, which may go away.
-  const isFromEdge = (code ?? message) !== undefined
+  const isFromOtherServer = edgeCode === undefined && message === undefined
 
-  // While a new secret is being deployed, the edge may refuse even a pass that it has just issued.
-  const isStalePass = code === 'pass-expired' || code === 'pass-forged'
-  if (!isFromEdge || isStalePass || isTemporaryStatus(status)) {
-    return refusalError(routeError?.code ?? 'edge-unreachable', problem, options)
+  // While a new secret is being deployed, the edge may refuse even a credential (a pass) that it
+  // has just issued.
+  const isStalePass = edgeCode === 'pass-expired' || edgeCode === 'pass-forged'
+  if (isFromOtherServer || isStalePass || isTemporaryStatus(status)) {
+    return 'edge-unreachable'
   }
 
-  // The edge answers `not-found` if it has no such route.
-  const defaultCode = code === 'not-found' ? 'version-mismatch' : 'not-allowed'
-  return refusalError(routeError?.code ?? defaultCode, problem, options)
+  // The edge answers `not-found` if it lacks the route, which means that it runs another version.
+  return edgeCode === 'not-found' ? 'version-mismatch' : 'not-allowed'
 }

@@ -3,7 +3,7 @@
 export const REGIONS = ['wnam', 'enam', 'sam', 'weur', 'eeur', 'apac', 'oc', 'afr', 'me'] as const
 export type Region = (typeof REGIONS)[number]
 
-/** Maximum length of a region name. The longest name in use has ten characters. */
+/** Maximum length of a region's name as an edge or a peer states it, which may be any word. */
 export const REGION_LENGTH_MAX = 16
 
 export function isRegion(text: string): text is Region {

@@ -1,93 +1,79 @@
-// The health of one edge, which the failover machine (machine.ts) uses to choose between edges.
+// The health of one edge, which the failover machine (machine.ts) uses to choose between edges. A
+// *test* is one health check.
 //
-// An edge starts as `untried`, and is `healthy` once it answers. A lost socket makes it `suspect`,
-// and it gets a *test*, which is one health check. After three failures it has `failed`, and is
-// tested ever less often. When it answers again, it is `recovering` until it has been stable for
-// long enough that the client can *return* to it.
+//   from                         to           when
+//   untried, suspect             healthy      it accepts a socket, or answers a test
+//   untried, healthy             suspect      a socket is lost or refused, or it misses a test
+//   any state                    failed       it refuses three sockets or misses three tests
+//   failed                       recovering   it answers a test
+//   recovering                   healthy      the machine chooses it, or calls `endRecovery`
+//
+// One missed test is enough to fail an edge that has never answered, that is still recovering, or
+// that stays silent while another edge answers.
 
-import { backoffMs } from '../base/backoff.ts'
 import type { Random } from '../base/machine-interface.ts'
 import { NEVER } from '../base/units.ts'
-import { EDGE_STEADY_MS } from './limits.ts'
-import {
-  EDGE_FAILURES_MAX,
-  EDGE_PAUSE_MAX_MS,
-  EDGE_PAUSE_MIN_MS,
-  EDGE_STEADY_MAX_MS,
-  RECOVERY_TEST_INTERVAL_MS,
-  RECOVERY_TESTS_MIN,
-  RELAPSE_WINDOW_MS,
-  SUSPECT_TEST_INTERVAL_MS,
-} from './timing.ts'
-import type { EdgeState } from './types.ts'
+import { Probation } from './probation.ts'
+import { TestSchedule } from './test-schedule.ts'
+import { EDGE_FAILURES_MAX, SUSPECT_TEST_INTERVAL_MS } from './timing.ts'
+import { type EdgeState, WITHDRAWN_RANK } from './types.ts'
 
 interface EdgeIdentity {
   /** The edge's position in the client's list. */
   readonly index: number
   /** True if another edge or a peer has named this one, and false if the application has. */
   readonly isDiscovered: boolean
-  /** The order of preference, lowest first. An edge with the rank `NEVER` is no longer tried. */
+  /** The order of preference, lowest first. */
   readonly rank: number
 }
+
+const LONG_AGO = Number.NEGATIVE_INFINITY
 
 export class EdgeHealth {
   readonly index: number
   readonly isDiscovered: boolean
-  readonly #random: Random
+  readonly tests: TestSchedule
+  /** Tells when a recovering edge has been stable for long enough. */
+  readonly probation = new Probation()
   #rank: number
   #state: EdgeState = 'untried'
+  #scheduledReturnAtMs = NEVER
 
   // Signs of life.
   #hasEverAnswered = false
-  #testAnsweredAtMs: number | undefined
+  #lastTestAnswerAtMs = LONG_AGO
   /** Set when a socket's pings go unanswered, until the edge answers again. */
   #silentSinceMs: number | undefined
 
   // Failures since the last success of the same kind.
-  #failedTests = 0
+  #missedTests = 0
   #refusedSockets = 0
-  #refusedAtMs: number | undefined
-
-  // Tests.
-  #isTesting = false
-  #testAtMs = NEVER
-  /** How often the pause between the tests of a failed edge has doubled. */
-  #backoffStep = 0
-
-  // Recovery.
-  #passedTests = 0
-  #recoveringSinceMs = 0
-  /** How long the edge must be stable before the client returns. */
-  #steadyMs = EDGE_STEADY_MS
-  #returnAtMs = NEVER
-  /** When the client last returned to this edge, unless the edge has failed since. */
-  #returnedAtMs: number | undefined
+  #lastRefusalAtMs = LONG_AGO
 
   constructor({ index, isDiscovered, rank }: EdgeIdentity, random: Random) {
     this.index = index
     this.isDiscovered = isDiscovered
+    this.tests = new TestSchedule(random)
     this.#rank = rank
-    this.#random = random
   }
 
   get state(): EdgeState {
     return this.#state
   }
 
-  get isUsable(): boolean {
+  /** True unless the edge has failed, or is still recovering from that. */
+  get isTrusted(): boolean {
     return this.#state !== 'failed' && this.#state !== 'recovering'
   }
 
+  /** True for a discovered edge that is no longer recommended. */
   get isWithdrawn(): boolean {
-    return this.#rank === NEVER
+    return this.#rank === WITHDRAWN_RANK
   }
 
-  get testAtMs(): number {
-    return this.#testAtMs
-  }
-
-  get returnAtMs(): number {
-    return this.#returnAtMs
+  /** When the client plans to go back to this edge, or `NEVER`. */
+  get scheduledReturnAtMs(): number {
+    return this.#scheduledReturnAtMs
   }
 
   setRank(rank: number): void {
@@ -109,172 +95,145 @@ export class EdgeHealth {
     this.#recordSignOfLife()
     this.#refusedSockets = 0
 
-    if (this.isUsable) {
+    if (this.isTrusted) {
       this.#state = 'healthy'
     }
   }
 
-  /** Counts a refusal, and returns false if it is part of a failure that we know of already. */
-  countRefusal(nowMs: number): boolean {
-    const isSameIncident =
-      this.#refusedAtMs !== undefined && nowMs - this.#refusedAtMs < SUSPECT_TEST_INTERVAL_MS
+  /** Returns false, and does nothing, if the refusal is part of a failure that we know of. */
+  onSocketRefused(nowMs: number): boolean {
+    const isSameIncident = nowMs - this.#lastRefusalAtMs < SUSPECT_TEST_INTERVAL_MS
     if (this.#state === 'failed' || isSameIncident) {
       return false
     }
 
-    this.#refusedAtMs = nowMs
+    this.#lastRefusalAtMs = nowMs
     this.#refusedSockets++
-    return true
-  }
 
-  get hasRefusedTooOften(): boolean {
-    return this.#refusedSockets >= EDGE_FAILURES_MAX
+    if (this.#refusedSockets >= EDGE_FAILURES_MAX) {
+      this.markFailed(nowMs)
+    } else {
+      this.markSuspect(nowMs)
+    }
+
+    return true
   }
 
   onPingsUnanswered(nowMs: number): void {
     this.#silentSinceMs ??= nowMs
-  }
-
-  #recordSignOfLife(): void {
-    this.#hasEverAnswered = true
-    this.#failedTests = 0
-    this.#silentSinceMs = undefined
+    this.markSuspect(nowMs)
   }
 
   // ---- tests ------------------------------------------------------------------------------------
 
-  requestTest(nowMs: number): void {
-    this.#testAtMs = nowMs
-  }
-
-  cancelTest(): void {
-    this.#testAtMs = NEVER
-  }
-
-  /** Returns false if a test is in progress already, which then stands in for this one. */
-  startTest(): boolean {
-    const wasIdle = !this.#isTesting
-    this.#isTesting = true
-    this.cancelTest()
-
-    return wasIdle
-  }
-
   onTestAnswered(nowMs: number): void {
-    this.#isTesting = false
-    this.#testAnsweredAtMs = nowMs
+    this.tests.finish()
+    this.#lastTestAnswerAtMs = nowMs
     this.#recordSignOfLife()
 
     if (this.#state === 'failed') {
       this.#state = 'recovering'
-      this.#passedTests = 0
-      this.#recoveringSinceMs = nowMs
+      this.probation.begin(nowMs)
     }
 
     if (this.#state === 'recovering') {
-      this.#passedTests++
-      this.#testAtMs = nowMs + RECOVERY_TEST_INTERVAL_MS * (1 + this.#random() / 4)
+      this.probation.onTestPassed()
+      this.tests.scheduleForRecovering(nowMs)
     } else if (this.#refusedSockets === 0) {
       // An edge that answers tests but refuses sockets remains suspect.
       this.#state = 'healthy'
     }
   }
 
-  onTestUnanswered(allEdges: readonly EdgeHealth[], nowMs: number): void {
-    this.#isTesting = false
-    this.#failedTests++
+  onTestMissed(allEdges: readonly EdgeHealth[], nowMs: number): void {
+    this.tests.finish()
+    this.#missedTests++
 
-    // An edge gets further chances only if it has worked until now, and if the fault may be ours.
-    const hasWorked = this.#hasEverAnswered && this.isUsable
-    const isOurNetworkUp = allEdges.some((other) => other.#hasAnsweredSince(this.#silentSinceMs))
-    if (!hasWorked || isOurNetworkUp || this.#failedTests >= EDGE_FAILURES_MAX) {
-      return this.markFailed(nowMs)
+    const hasWorkedUntilNow = this.#hasEverAnswered && this.isTrusted
+    const mayBeOurNetwork = !this.#hasAnotherAnsweredDuringSilence(allEdges)
+    const getsAnotherChance =
+      hasWorkedUntilNow && mayBeOurNetwork && this.#missedTests < EDGE_FAILURES_MAX
+
+    if (getsAnotherChance) {
+      this.#state = 'suspect'
+      this.tests.scheduleForSuspect(nowMs)
+    } else {
+      this.markFailed(nowMs)
     }
-
-    this.#state = 'suspect'
-    this.#testAtMs = nowMs + this.#withJitter(SUSPECT_TEST_INTERVAL_MS)
   }
 
-  #hasAnsweredSince(sinceMs: number | undefined): boolean {
-    const answeredAtMs = this.#testAnsweredAtMs
-    return sinceMs !== undefined && answeredAtMs !== undefined && answeredAtMs >= sinceMs
+  #hasAnotherAnsweredDuringSilence(allEdges: readonly EdgeHealth[]): boolean {
+    const sinceMs = this.#silentSinceMs
+    return sinceMs !== undefined && allEdges.some((other) => other.#lastTestAnswerAtMs >= sinceMs)
+  }
+
+  #recordSignOfLife(): void {
+    this.#hasEverAnswered = true
+    this.#missedTests = 0
+    this.#silentSinceMs = undefined
   }
 
   // ---- failing ----------------------------------------------------------------------------------
 
+  /** Has the edge tested at once, unless we know already that it has failed. */
   markSuspect(nowMs: number): void {
-    if (this.isUsable) {
+    if (this.#state === 'failed') {
+      return
+    }
+
+    if (this.isTrusted) {
       this.#state = 'suspect'
     }
 
-    this.requestTest(nowMs)
+    this.tests.scheduleNow(nowMs)
   }
 
   markFailed(nowMs: number): void {
-    // If the edge failed soon after we returned to it, we wait longer before the next return.
-    if (this.#returnedAtMs !== undefined) {
-      const isRelapse = nowMs - this.#returnedAtMs < RELAPSE_WINDOW_MS
-      this.#steadyMs = isRelapse ? Math.min(EDGE_STEADY_MAX_MS, this.#steadyMs * 4) : EDGE_STEADY_MS
-    }
-
     this.#state = 'failed'
-    this.#returnedAtMs = undefined
-    this.#returnAtMs = NEVER
+    this.#scheduledReturnAtMs = NEVER
     this.#refusedSockets = 0
 
-    const pauseMs = backoffMs(this.#backoffStep, EDGE_PAUSE_MIN_MS, EDGE_PAUSE_MAX_MS)
-    this.#backoffStep++
-    this.#testAtMs = nowMs + this.#withJitter(pauseMs)
+    this.probation.onEdgeFailed(nowMs)
+    this.tests.scheduleWithBackoff(nowMs)
   }
 
-  /** Treats the edge as failed until it answers a test, which is due at once. */
-  startRetrying(nowMs: number): void {
+  /** Treats the edge as failed until it answers a test, without counting a new failure. */
+  markFailedAndTestNow(nowMs: number): void {
     this.#state = 'failed'
-    this.#backoffStep = 0
-    this.requestTest(nowMs)
-  }
-
-  /** Returns a random delay between half of the given one and all of it. */
-  #withJitter(delayMs: number): number {
-    return delayMs * (0.5 + this.#random() / 2)
+    this.tests.resetBackoff()
+    this.tests.scheduleNow(nowMs)
   }
 
   // ---- recovering -------------------------------------------------------------------------------
 
-  /** True if a recovering edge has been stable for long enough. */
-  isSteady(nowMs: number): boolean {
-    const stableMs = nowMs - this.#recoveringSinceMs
-    return this.#passedTests >= RECOVERY_TESTS_MIN && stableMs >= this.#steadyMs
-  }
-
   endRecovery(): void {
     this.#state = 'healthy'
-    this.#backoffStep = 0
-    this.cancelTest()
+    this.tests.resetBackoff()
+    this.tests.cancel()
   }
 
   scheduleReturn(atMs: number): void {
-    this.#returnAtMs = atMs
+    this.#scheduledReturnAtMs = atMs
   }
 
   /** The edge has recovered, but the client has found a better one in the meantime. */
-  cancelReturn(): void {
-    this.#returnAtMs = NEVER
+  markHealthyWithoutReturn(): void {
+    this.#scheduledReturnAtMs = NEVER
     this.#state = 'healthy'
   }
 
   /** The client now uses this edge instead of `previous`, which may be the same one. */
   onChosen(previous: EdgeHealth, nowMs: number): void {
-    this.#returnAtMs = NEVER
-    this.#backoffStep = 0
+    this.#scheduledReturnAtMs = NEVER
+    this.tests.resetBackoff()
 
     if (this.#state !== 'recovering') {
       return
     }
 
-    // A relapse counts against this edge only if we could have stayed with a working one.
-    if (previous.isUsable) {
-      this.#returnedAtMs = nowMs
+    // Another failure counts against this edge only if we could have stayed with a working one.
+    if (previous.isTrusted) {
+      this.probation.onClientReturned(nowMs)
     }
 
     this.endRecovery()

@@ -1,8 +1,10 @@
 // Chooses the edge that a client uses: the first healthy one in the order that the application
-// listed them. An edge that loses a socket becomes *suspect*, and is tested. After three failures
-// it has *failed*, and the client moves to the next one. Edges that the client has discovered
-// through other edges or through peers are used only as a last resort. A *test* is one health
-// check, which the host performs. See README.md.
+// configured them. Edges that the client has discovered through other edges or through peers are
+// used only as a last resort. A *test* is one health check, which the host performs.
+//
+// An edge starts as `untried`. When it loses a socket, it becomes `suspect` and is tested. After
+// three failures it has `failed`, and the client moves to the next one. Once it answers again, it
+// is `recovering`: not *trusted* yet, but better than a failed one. edge-health.ts has the details.
 //
 // Invariants
 // 1. Exactly one edge is in use at any time, and a `use` effect always names a different edge than
@@ -10,7 +12,7 @@
 // 2. At most one test per edge is in progress at a time.
 // 3. The client returns to a failed edge only after several successful tests over a period
 //    of time. If no other edge answers, one successful test is enough.
-// 4. A discovered edge that is not in use is tested only while all listed edges have failed,
+// 4. A discovered edge that is not in use is tested only while all configured edges have failed,
 //    because a test reveals the client's IP address to that edge.
 
 import type { Machine, Random, ToWallClock } from '../base/machine-interface.ts'
@@ -23,21 +25,22 @@ import type { EdgeState, FailoverConfig, FailoverEffect, FailoverInput } from '.
 export class FailoverMachine implements Machine<FailoverInput, FailoverEffect> {
   readonly #edges: EdgeHealth[]
   readonly #random: Random
+  /** Shifts the periods of `#nextReturnAtMs`. All clients of one network have the same phase. */
   readonly #phaseMs: number
   readonly #toWallClock: ToWallClock
   #currentIndex = 0
   #effects: FailoverEffect[] = []
 
-  constructor({ discovered, random, phaseMs, dateOf = (nowMs) => nowMs }: FailoverConfig) {
-    this.#edges = discovered.map(
-      (isDiscovered, index) => new EdgeHealth({ index, isDiscovered, rank: index }, random),
+  constructor({ edges, random, phaseMs, toWallClock = (nowMs) => nowMs }: FailoverConfig) {
+    this.#edges = edges.map(
+      ({ isDiscovered }, index) => new EdgeHealth({ index, isDiscovered, rank: index }, random),
     )
     this.#random = random
     this.#phaseMs = phaseMs
-    this.#toWallClock = dateOf
+    this.#toWallClock = toWallClock
   }
 
-  get current(): number {
+  get currentIndex(): number {
     return this.#currentIndex
   }
 
@@ -45,14 +48,15 @@ export class FailoverMachine implements Machine<FailoverInput, FailoverEffect> {
     return this.#edgeAt(edge).state
   }
 
-  /** The edge in use, followed by the other usable ones that the application has listed. */
+  /** The edge in use, followed by the other trusted ones that the application has configured. */
   get order(): readonly number[] {
-    const fallbacks = this.#otherEdges.filter((edge) => edge.isUsable && !edge.isDiscovered)
+    const fallbacks = this.#otherEdges.filter((edge) => edge.isTrusted && !edge.isDiscovered)
     return [this.#currentIndex, ...fallbacks.map(({ index }) => index)]
   }
 
   get wakeAtMs(): number | undefined {
-    const atMs = Math.min(...this.#edges.map((edge) => Math.min(edge.testAtMs, edge.returnAtMs)))
+    const deadlines = this.#edges.flatMap((edge) => [edge.tests.dueAtMs, edge.scheduledReturnAtMs])
+    const atMs = Math.min(...deadlines)
     return atMs === NEVER ? undefined : atMs
   }
 
@@ -66,26 +70,28 @@ export class FailoverMachine implements Machine<FailoverInput, FailoverEffect> {
 
   #dispatch(input: FailoverInput, nowMs: number): void {
     switch (input.kind) {
+      case 'start':
+        return this.#suspect(this.#currentEdge, nowMs)
       case 'tested':
         return input.answered
           ? this.#onTestAnswered(this.#edgeAt(input.edge), nowMs)
-          : this.#onTestUnanswered(this.#edgeAt(input.edge), nowMs)
-      case 'accepted':
+          : this.#onTestMissed(this.#edgeAt(input.edge), nowMs)
+      case 'socketAccepted':
         return this.#edgeAt(input.edge).onSocketAccepted()
-      case 'refused':
+      case 'socketRefused':
         return this.#onSocketRefused(this.#edgeAt(input.edge), nowMs)
-      case 'lost':
+      case 'socketLost':
         return this.#suspect(this.#edgeAt(input.edge), nowMs)
-      case 'silent':
+      case 'pingsUnanswered':
         return this.#onPingsUnanswered(this.#edgeAt(input.edge), nowMs)
-      case 'drained':
+      case 'askedToLeave':
         return this.#fail(this.#edgeAt(input.edge), nowMs)
       case 'networkChanged':
         return this.#onNetworkChanged(nowMs)
-      case 'discovered':
-        return input.isNew
-          ? this.#addDiscovered(input.edge, input.rank, nowMs)
-          : this.#edgeAt(input.edge).setRank(input.rank)
+      case 'edgeAdded':
+        return this.#addDiscovered(input.edge, input.rank, nowMs)
+      case 'rankChanged':
+        return this.#edgeAt(input.edge).setRank(input.rank)
       case 'wake':
         return this.#returnIfDue(nowMs)
     }
@@ -114,13 +120,14 @@ export class FailoverMachine implements Machine<FailoverInput, FailoverEffect> {
     // An edge that has failed may be reachable from the new network.
     for (const edge of this.#edges) {
       if (edge.state === 'failed') {
-        edge.startRetrying(nowMs)
+        edge.markFailedAndTestNow(nowMs)
       }
     }
 
     this.#suspect(this.#currentEdge, nowMs)
   }
 
+  /** The host's list has a maximum length, so it may reuse the index of an edge that it drops. */
   #addDiscovered(index: number, rank: number, nowMs: number): void {
     if (index === this.#currentIndex || index > this.#edges.length) {
       throw new RangeError(`cannot add a discovered edge at index ${index}`)
@@ -130,8 +137,8 @@ export class FailoverMachine implements Machine<FailoverInput, FailoverEffect> {
     this.#edges[index] = edge
 
     // If no other edge works, we use this one as soon as it answers.
-    if (!this.#currentEdge.isUsable) {
-      edge.startRetrying(nowMs)
+    if (!this.#currentEdge.isTrusted) {
+      edge.markFailedAndTestNow(nowMs)
     }
   }
 
@@ -143,16 +150,16 @@ export class FailoverMachine implements Machine<FailoverInput, FailoverEffect> {
     }
 
     // If the current edge does not work, any edge that answers is better (invariant 3).
-    if (!this.#currentEdge.isUsable) {
+    if (!this.#currentEdge.isTrusted) {
       return this.#switchTo(edge, nowMs)
     }
 
-    if (!edge.isSteady(nowMs)) {
+    if (!edge.probation.isOver(nowMs)) {
       return
     }
 
     // If we prefer the recovered edge, we schedule our return, and keep testing it until then.
-    const isReturnScheduled = edge.returnAtMs !== NEVER
+    const isReturnScheduled = edge.scheduledReturnAtMs !== NEVER
     if (!edge.isPreferredTo(this.#currentEdge)) {
       edge.endRecovery()
     } else if (!isReturnScheduled) {
@@ -160,8 +167,8 @@ export class FailoverMachine implements Machine<FailoverInput, FailoverEffect> {
     }
   }
 
-  #onTestUnanswered(edge: EdgeHealth, nowMs: number): void {
-    edge.onTestUnanswered(this.#edges, nowMs)
+  #onTestMissed(edge: EdgeHealth, nowMs: number): void {
+    edge.onTestMissed(this.#edges, nowMs)
 
     if (edge.state === 'failed') {
       this.#leaveIfCurrent(edge, nowMs)
@@ -169,42 +176,41 @@ export class FailoverMachine implements Machine<FailoverInput, FailoverEffect> {
   }
 
   #onSocketRefused(edge: EdgeHealth, nowMs: number): void {
-    const isNewFailure = edge.countRefusal(nowMs)
+    const isNewFailure = edge.onSocketRefused(nowMs)
     if (!isNewFailure) {
       return
     }
 
-    if (edge.hasRefusedTooOften) {
-      this.#fail(edge, nowMs)
+    if (edge.state === 'failed') {
+      this.#leaveIfCurrent(edge, nowMs)
     } else {
-      this.#suspect(edge, nowMs)
+      this.#prepareToLeave(edge, nowMs)
     }
   }
 
   #onPingsUnanswered(edge: EdgeHealth, nowMs: number): void {
     edge.onPingsUnanswered(nowMs)
-    this.#suspect(edge, nowMs)
 
     // Test another edge too. Its answer would show that our own network is not at fault.
     if (edge === this.#currentEdge) {
-      this.#findFallback()?.requestTest(nowMs)
+      this.#findFallback()?.tests.scheduleNow(nowMs)
     }
   }
 
   // ---- leaving an edge --------------------------------------------------------------------------
 
-  /** Tests an edge at once, unless we know already that it has failed. */
   #suspect(edge: EdgeHealth, nowMs: number): void {
-    if (edge.state === 'failed') {
-      return
+    if (edge.state !== 'failed') {
+      edge.markSuspect(nowMs)
+      this.#prepareToLeave(edge, nowMs)
     }
+  }
 
-    edge.markSuspect(nowMs)
-
-    // If we may have to move, we want to know early whether the next edge works.
+  /** If we may have to move, we want to know early whether the next edge works. */
+  #prepareToLeave(suspect: EdgeHealth, nowMs: number): void {
     const fallback = this.#findFallback()
-    if (edge === this.#currentEdge && fallback?.state === 'untried') {
-      fallback.requestTest(nowMs)
+    if (suspect === this.#currentEdge && fallback?.state === 'untried') {
+      fallback.tests.scheduleNow(nowMs)
     }
   }
 
@@ -226,12 +232,12 @@ export class FailoverMachine implements Machine<FailoverInput, FailoverEffect> {
     // No edge works, so we test them all, and use the first that answers.
     for (const edge of this.#otherEdges) {
       if (!edge.isWithdrawn) {
-        edge.requestTest(nowMs)
+        edge.tests.scheduleNow(nowMs)
       }
     }
   }
 
-  /** Returns the most preferred of the other edges that have not failed. */
+  /** Returns the most preferred of the other edges that are still recommended and have not failed. */
   #findFallback(): EdgeHealth | undefined {
     let best: EdgeHealth | undefined
 
@@ -248,12 +254,14 @@ export class FailoverMachine implements Machine<FailoverInput, FailoverEffect> {
   #switchTo(edge: EdgeHealth, nowMs: number): void {
     // We were not allowed to test a discovered edge earlier (invariant 4), so we do it now.
     if (edge.isDiscovered && edge.state === 'untried') {
-      edge.requestTest(nowMs)
+      edge.tests.scheduleNow(nowMs)
     }
 
-    edge.onChosen(this.#currentEdge, nowMs)
+    const previous = this.#currentEdge
+    edge.onChosen(previous, nowMs)
 
-    if (edge !== this.#currentEdge) {
+    // If all edges had failed, the first to answer may be the one that we were using already.
+    if (edge !== previous) {
       this.#currentIndex = edge.index
       this.#effects.push({ kind: 'use', edge: edge.index })
     }
@@ -263,7 +271,8 @@ export class FailoverMachine implements Machine<FailoverInput, FailoverEffect> {
 
   /**
    * Returns when to go back to a recovered edge. Peers meet only if they use the same edge, so all
-   * clients divide the wall clock into the same periods, and move shortly after one has ended.
+   * clients of a network divide the wall clock into the same periods, and move shortly after one
+   * has ended. Each network has its own phase, so that they do not all come back at once.
    */
   #nextReturnAtMs(nowMs: number): number {
     const intoPeriodMs = (this.#toWallClock(nowMs) + this.#phaseMs) % EDGE_RETURN_PERIOD_MS
@@ -271,26 +280,29 @@ export class FailoverMachine implements Machine<FailoverInput, FailoverEffect> {
   }
 
   #returnIfDue(nowMs: number): void {
-    for (const edge of this.#edges.filter(({ returnAtMs }) => returnAtMs <= nowMs)) {
+    for (const edge of this.#edges.filter(
+      ({ scheduledReturnAtMs }) => scheduledReturnAtMs <= nowMs,
+    )) {
       if (edge.isPreferredTo(this.#currentEdge)) {
         this.#switchTo(edge, nowMs)
       } else {
-        edge.cancelReturn()
+        edge.markHealthyWithoutReturn()
       }
     }
   }
 
   #startDueTests(nowMs: number): void {
-    const hasWorkingListedEdge = this.#edges.some(
+    const hasWorkingConfiguredEdge = this.#edges.some(
       (edge) => !edge.isDiscovered && edge.state !== 'failed',
     )
 
-    for (const edge of this.#edges.filter(({ testAtMs }) => testAtMs <= nowMs)) {
+    for (const edge of this.#edges.filter(({ tests }) => tests.dueAtMs <= nowMs)) {
       // A test reveals our IP address to the edge (invariant 4).
-      const mustNotContact = edge.isDiscovered && edge !== this.#currentEdge && hasWorkingListedEdge
+      const mustNotContact =
+        edge.isDiscovered && edge !== this.#currentEdge && hasWorkingConfiguredEdge
       if (mustNotContact) {
-        edge.cancelTest()
-      } else if (edge.startTest()) {
+        edge.tests.cancel()
+      } else if (edge.tests.start()) {
         this.#effects.push({ kind: 'test', edge: edge.index })
       }
     }

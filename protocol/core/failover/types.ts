@@ -1,7 +1,7 @@
 // The inputs, effects and configuration of the failover machine (machine.ts), which chooses the
 // edge that a client uses.
 //
-// Each `edge` field is an index into the client's list of edges. An edge is *listed* if the
+// Each `edge` field is an index into the client's list of edges. An edge is *configured* if the
 // application named it, and *discovered* if another edge or a peer did. A *test* is one health
 // check.
 
@@ -13,26 +13,25 @@ import type { Random, ToWallClock } from '../base/machine-interface.ts'
  */
 export type EdgeState = 'untried' | 'healthy' | 'suspect' | 'failed' | 'recovering'
 
+/** The rank of a discovered edge that is no longer recommended, and that we do not switch to. */
+export const WITHDRAWN_RANK = Number.POSITIVE_INFINITY
+
 export type FailoverInput =
+  /** Tests the first edge at once, so that the client need not wait for a socket to time out. */
+  | { readonly kind: 'start' }
   /** The result of the health check that a `test` effect requested. */
   | { readonly kind: 'tested'; readonly edge: number; readonly answered: boolean }
   /** The edge accepted a socket, dropped one that it had accepted, or failed to accept one. */
-  | { readonly kind: 'accepted' | 'lost' | 'refused'; readonly edge: number }
-  /** The edge stopped answering a socket's pings, or has asked its clients to leave. */
-  | { readonly kind: 'silent' | 'drained'; readonly edge: number }
+  | { readonly kind: 'socketAccepted' | 'socketLost' | 'socketRefused'; readonly edge: number }
+  | { readonly kind: 'pingsUnanswered'; readonly edge: number }
+  /** The edge's operator has asked its clients to move elsewhere. */
+  | { readonly kind: 'askedToLeave'; readonly edge: number }
   /** The device's network has changed, so what we know about the edges may be out of date. */
   | { readonly kind: 'networkChanged' }
-  /**
-   * Adds a discovered edge, or changes the rank of an existing one. A new edge either takes a new
-   * index or replaces an edge that is not in use. The edge with the lowest rank is tried first, and
-   * an edge with the rank NEVER is not tried at all.
-   */
-  | {
-      readonly kind: 'discovered'
-      readonly edge: number
-      readonly rank: number
-      readonly isNew: boolean
-    }
+  /** Adds a discovered edge, either at the end of the list or in place of one that is not in use. */
+  | { readonly kind: 'edgeAdded'; readonly edge: number; readonly rank: number }
+  /** Changes the rank of a discovered edge. The lowest rank is tried first. */
+  | { readonly kind: 'rankChanged'; readonly edge: number; readonly rank: number }
   /** The time in `wakeAtMs` has come. */
   | { readonly kind: 'wake' }
 
@@ -43,11 +42,8 @@ export type FailoverEffect =
   | { readonly kind: 'use'; readonly edge: number }
 
 export interface FailoverConfig {
-  /**
-   * For each edge, true if the application did not list it. Such edges are used only when no other
-   * works.
-   */
-  readonly discovered: readonly boolean[]
+  /** The initial edges, in order of preference. Discovered ones are used only if no other works. */
+  readonly edges: readonly { readonly isDiscovered: boolean }[]
   readonly random: Random
   /**
    * An offset derived from the network's name, so that the clients of different networks return to
@@ -57,5 +53,5 @@ export interface FailoverConfig {
   /**
    * Provides the wall clock, which lets peers that share a room return to an edge at the same time.
    */
-  readonly dateOf?: ToWallClock
+  readonly toWallClock?: ToWallClock
 }

@@ -63,7 +63,10 @@ export class PingSchedule {
     // Jitter the first ping, so that an edge that has restarted is not pinged by all clients at
     // once.
     this.#pingAtMs = nowMs + this.#intervalMs * random()
-    this.#pongDeadlineMs = NEVER
+
+    // Whatever the previous socket was waiting for, or busy with, no longer matters.
+    this.onReceived()
+    this.#busyUntilMs = 0
   }
 
   onReceived(): void {

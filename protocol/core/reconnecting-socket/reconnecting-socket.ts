@@ -2,8 +2,9 @@
 // Rooms, mailboxes and other features all use it, and each owner handles the frames on its socket
 // itself.
 //
-// A *pass* is the short-lived ticket that the edge requires for a socket. A *refusal* is the edge's
-// reason for closing a socket, which it sends as the close code.
+// A *pass* is the short-lived ticket that the edge requires for a socket. To get one, the client
+// signs a *challenge*, which is valid for one attempt. A *refusal* is the edge's reason for closing
+// a socket, which it sends as the close code.
 //
 //   idle → admitting → connecting → joined     `admitting` waits for a pass
 //              ↑            ↓          ↓
@@ -15,10 +16,8 @@
 // sent, calling `wake` at `wakeAtMs` always changes the state, so the machine cannot enter a busy
 // loop.
 
-import { backoffMs } from '../base/backoff.ts'
 import { lookUpName } from '../base/bytes.ts'
 import type { Random } from '../base/machine-interface.ts'
-import { RECONNECT_GRACE_MS } from '../base/timeouts.ts'
 import { NEVER } from '../base/units.ts'
 import {
   CLOSE_CODE_BASE,
@@ -27,26 +26,16 @@ import {
   REFUSAL,
   type RefusalCode,
 } from '../wire/frame-registry.ts'
-import {
-  LATE_ATTEMPT_MS,
-  NAVIGATION_WAIT_MS,
-  RECONNECT_BASE_MS,
-  RECONNECT_MAX_MS,
-} from './limits.ts'
+import { LATE_ATTEMPT_MS, NAVIGATION_WAIT_MS } from './limits.ts'
 import { PingSchedule } from './ping-schedule.ts'
-import type { SocketEnd, SocketInput, SocketOwner, SocketState } from './types.ts'
+import { ReconnectBackoff } from './reconnect-backoff.ts'
+import type { FinalRefusal, SocketEnd, SocketInput, SocketOwner, SocketState } from './types.ts'
 
 /**
  * Timeout for the edge to accept a socket. This is twice the time needed to connect on a slow
  * mobile network.
  */
 export const JOIN_TIMEOUT_MS = 10_000
-/**
- * The maximum backoff while the other peers are still waiting for this client to reconnect. With a
- * longer backoff, the client would often return too late, although its network had recovered in
- * time.
- */
-const RECONNECT_EAGER_MAX_MS = 4_000
 /**
  * The backoff is reset only after a socket has lived this long, so that we do not flood an edge
  * that accepts sockets and then drops them.
@@ -74,38 +63,35 @@ const PERMANENT_REFUSALS: readonly (RefusalCode | undefined)[] = [
   'too-large',
   'pass-malformed',
   'pass-foreign',
-] satisfies SocketEnd[]
+] satisfies FinalRefusal[]
 
 export class ReconnectingSocket {
   readonly #random: Random
   readonly #firstJoinWithinMs: number
   readonly #owner: SocketOwner
+  readonly #backoff = new ReconnectBackoff()
   #state: SocketState = 'idle'
   /** The number of the newest socket. */
   #socketId = 0
   /** The pass with which the newest socket was opened. */
   #pass = ''
-  /** The number of retries since the backoff was last reset. */
-  #retryCount = 0
-  /**
-   * Until this time, we are within the grace period in which peers wait for us, so we reconnect
-   * with a shorter backoff.
-   */
-  #eagerUntilMs = 0
-  /** The deadline for the first accepted socket. There is none afterwards. */
-  #giveUpAtMs = NEVER
+
+  // While we are not joined.
   /** When the current attempt times out, or the current backoff ends. */
   #stateEndsAtMs = NEVER
-  /** True once the edge has accepted any of our sockets. */
-  #hasEverJoined = false
-  #joinedAtMs = 0
+  /** The deadline for the first accepted socket. There is none afterwards. */
+  #giveUpAtMs = NEVER
 
+  // While we are joined.
   readonly #pings = new PingSchedule()
+  #joinedAtMs = 0
   #renewPassAtMs = NEVER
+
+  // What decides whether a refusal is permanent.
+  #hasEverJoined = false
   /**
-   * The number of consecutive refused passes. The count is reset when an attempt fails for another
-   * reason, because that attempt has consumed the challenge, so the next attempt may be refused
-   * again.
+   * The number of consecutive refused passes. Each refusal brings a challenge for the next attempt.
+   * If that attempt fails for another reason, the challenge is lost, so we count from 0 again.
    */
   #passRefusalCount = 0
   /** Number of expired tokens that the edge has refused since it last accepted a socket. */
@@ -167,7 +153,7 @@ export class ReconnectingSocket {
         return input.isPermanent ? this.#end('no-pass') : this.#scheduleRetry(nowMs)
 
       // The client has just abandoned another socket to the same room, which may yet connect.
-      case 'preceded':
+      case 'socketAbandoned':
         this.#lateAttemptUntilMs = nowMs + LATE_ATTEMPT_MS
         return
 
@@ -181,16 +167,16 @@ export class ReconnectingSocket {
       case 'networkChanged':
         // The new network may work, so there is no reason to finish the backoff.
         if (this.#state === 'waiting') {
-          this.#retryCount = 0
+          this.#backoff.reset()
           this.#obtainPass()
         }
         return this.#probe(nowMs)
 
-      case 'moved':
+      case 'edgeSwitched':
         return this.#moveToOtherEdge(nowMs)
 
       // Another connection has gone silent, so this one may be dead too.
-      case 'suspected':
+      case 'mayBeDead':
         return this.#probe(nowMs)
     }
   }
@@ -265,7 +251,10 @@ export class ReconnectingSocket {
     }
   }
 
-  /** Closes the current socket, and schedules a new connection attempt. */
+  /**
+   * Closes the current socket, and schedules a new connection attempt. A room normally keeps our
+   * place meanwhile. With `isLeaving`, it lets us go, and the next socket joins as a newcomer.
+   */
   reconnect(nowMs: number, { isLeaving = false } = {}): void {
     this.#passRefusalCount = 0
 
@@ -285,6 +274,8 @@ export class ReconnectingSocket {
     }
 
     this.#state = 'ended'
+    this.#stateEndsAtMs = NEVER
+    this.#giveUpAtMs = NEVER
   }
 
   #end(reason: SocketEnd): void {
@@ -312,7 +303,7 @@ export class ReconnectingSocket {
   }
 
   #moveToOtherEdge(nowMs: number): void {
-    this.#retryCount = 0
+    this.#backoff.reset()
 
     // A pass that is still being obtained would be for the edge that we are leaving.
     if (this.#state === 'waiting' || this.#state === 'admitting') {
@@ -335,7 +326,7 @@ export class ReconnectingSocket {
     }
 
     if (this.#isPermanent(refusal, nowMs)) {
-      return this.#end(refusal as SocketEnd)
+      return this.#end(refusal as FinalRefusal)
     }
 
     // A token can expire on its way to the edge, so we give up only if the next token has expired
@@ -402,20 +393,11 @@ export class ReconnectingSocket {
 
     const wasSteady = this.#state === 'joined' && nowMs - this.#joinedAtMs >= STEADY_MS
     if (wasSteady) {
-      this.#retryCount = 0
+      this.#backoff.reset()
     }
-
-    // The first retry begins the grace period, in which the other peers still wait for us.
-    if (this.#retryCount === 0) {
-      this.#eagerUntilMs = nowMs + RECONNECT_GRACE_MS
-    }
-
-    const backoffMaxMs = nowMs < this.#eagerUntilMs ? RECONNECT_EAGER_MAX_MS : RECONNECT_MAX_MS
-    const delayMaxMs = backoffMs(this.#retryCount, RECONNECT_BASE_MS, backoffMaxMs)
-    this.#retryCount++
 
     this.#state = 'waiting'
-    this.#stateEndsAtMs = nowMs + extraDelayMs + this.#random() * delayMaxMs
+    this.#stateEndsAtMs = nowMs + extraDelayMs + this.#random() * this.#backoff.next(nowMs)
     this.#owner.onLost(nowMs)
     this.#owner.emit({ kind: 'interrupted', retryAtMs: this.#stateEndsAtMs })
   }
@@ -434,7 +416,7 @@ export class ReconnectingSocket {
 
     if (nowMs >= this.#renewPassAtMs) {
       this.#renewPassAtMs = nowMs + PASS_RENEWAL_RETRY_MS
-      this.#owner.requestPass()
+      this.#owner.renewPass()
     }
   }
 
@@ -454,10 +436,9 @@ export class ReconnectingSocket {
   #ping(nowMs: number): void {
     this.onPinged(nowMs)
 
-    if (this.#owner.replacePing?.(this.#socketId)) {
-      return
+    const hasOwnerPinged = this.#owner.trySendOwnPing?.(this.#socketId)
+    if (!hasOwnerPinged) {
+      this.#owner.emit({ kind: 'sendText', socket: this.#socketId, text: KEEP_ALIVE_PING })
     }
-
-    this.#owner.emit({ kind: 'sendText', socket: this.#socketId, text: KEEP_ALIVE_PING })
   }
 }

@@ -95,4 +95,4 @@ export const decide = (
   nowMs = NOW_MS,
   origin = ORIGIN,
   network = NETWORK,
-) => decidePass(issuer, body, { origin, network, takeFree: () => true }, nowMs)
+) => decidePass(issuer, body, { origin, network, claimFreePass: () => true }, nowMs)

@@ -93,7 +93,13 @@ it('a compact request is valid once, and only for its edge and its socket', asyn
   const newRequest = () =>
     encodePassRequest(makeClientChallenge(NOW_MS, random), audience, NO_WORK, ephemeral.key, socket)
   const submit = (request: Uint8Array, changes = {}) => {
-    const terms = { origin: ORIGIN, network: NETWORK, socket, takeFree: () => true, ...changes }
+    const terms = {
+      origin: ORIGIN,
+      network: NETWORK,
+      socket,
+      claimFreePass: () => true,
+      ...changes,
+    }
     return decidePass(issuer, request, terms, NOW_MS)
   }
 

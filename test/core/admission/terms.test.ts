@@ -53,7 +53,7 @@ const NO_WORK = new Uint8Array(PROOF_OF_WORK_BYTES)
 async function edge() {
   const issuer = await createIssuer(keys)
   return async (body: Uint8Array, terms: Partial<PassTerms> = {}) => {
-    const all = { origin: ORIGIN, network: NETWORK, takeFree: () => true, ...terms }
+    const all = { origin: ORIGIN, network: NETWORK, claimFreePass: () => true, ...terms }
     const result = await decidePass(issuer, body, all, NOW_MS)
     return typeof result === 'string' ? result : 'issued'
   }
@@ -85,11 +85,11 @@ describe("a client's own challenge", () => {
   it("needs one of the address's free passes, which a spent request does not use up", async () => {
     const [submit, socket] = [await edge(), random(8)]
     const request = await encodePassRequest(challenge, audience, NO_WORK, key, socket)
-    const takeFree = vi.fn(() => true)
-    expect(await submit(request, { socket, takeFree: () => false })).toBe('expired')
-    expect(await submit(request, { socket, takeFree })).toBe('issued')
-    expect(await submit(request, { socket, takeFree })).toBe('spent')
-    expect(takeFree).toHaveBeenCalledTimes(1)
+    const claimFreePass = vi.fn(() => true)
+    expect(await submit(request, { socket, claimFreePass: () => false })).toBe('expired')
+    expect(await submit(request, { socket, claimFreePass })).toBe('issued')
+    expect(await submit(request, { socket, claimFreePass })).toBe('spent')
+    expect(claimFreePass).toHaveBeenCalledTimes(1)
   })
 })
 
@@ -128,7 +128,7 @@ describe('a voucher', () => {
 
   it('needs neither work nor a free pass, but is valid only for its peer', async () => {
     const submit = await edge()
-    expect(await submit(await voucherRequest(), { bitsMin: 8, takeFree: () => false })).toBe(
+    expect(await submit(await voucherRequest(), { bitsMin: 8, claimFreePass: () => false })).toBe(
       'issued',
     )
     expect(await submit(await voucherRequest(otherKey))).toBe('foreign')

@@ -11,7 +11,7 @@ import {
   openStream,
   receiveStream,
 } from '../../../client/core/channels/transfers.ts'
-import { openSuite } from '../../../client/core/identity/identity.ts'
+import { openSuite } from '../../../client/core/identity/open-suite.ts'
 import { LinkStreams } from '../../../client/core/streams/link-streams.ts'
 import type { FileOptions, IncomingFile, Transfer } from '../../../client/index.ts'
 import { encodeCbor } from '../../../protocol/core/base/cbor.ts'

@@ -183,3 +183,18 @@ it('reports how far the budgets of payers have shrunk', () => {
   ledger.recordRestored(STORED_BYTES_MAX, DAY_MS)
   expect(ledger.payerShare(DAY_MS)).toBeLessThan(0.02)
 })
+
+it('logs a failure of the budget service that its caller does not see', async () => {
+  const outage = new Error('the service is down')
+  const env = { SERVICE_OBJECTS: { getByName: () => ({ run: () => Promise.reject(outage) }) } }
+  const logged: unknown[] = []
+  const budget = new Budget(
+    env,
+    () => 0,
+    (_, error) => logged.push(error),
+  )
+
+  expect(await budget.tryToPay(77, { rows: 1, bytes: 1, retentionDays: 77 })).toBe(false)
+  await budget.release(1)
+  expect(logged).toEqual([outage, outage])
+})

@@ -4,12 +4,12 @@
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import {
-  BREAKER,
   type BreakerCall,
   type BreakerVerdict,
   type CallOutcome,
   CircuitBreaker,
 } from '../../../protocol/core/edge/circuit-breaker/circuit-breaker.ts'
+import { BREAKER } from '../../../protocol/core/edge/circuit-breaker/thresholds.ts'
 import { cases } from '../../support/cases.ts'
 
 /**
@@ -98,12 +98,12 @@ describe('a closed breaker', () => {
 
   it('opens if calls succeed but take too long', () => {
     const one = scene()
-    one.ended('succeeded', 4, BREAKER.slowMs)
+    one.ended('succeeded', 4, BREAKER.badAfterMs)
     expect(one.breaker.state).toBe('closed')
-    one.ended('succeeded', 1, BREAKER.slowMs)
+    one.ended('succeeded', 1, BREAKER.badAfterMs)
     expect(one.breaker.state).toBe('open')
     const fast = scene()
-    fast.ended('succeeded', 50, BREAKER.slowMs - 1)
+    fast.ended('succeeded', 50, BREAKER.badAfterMs - 1)
     expect(fast.breaker.state).toBe('closed')
   })
 
@@ -185,7 +185,7 @@ describe('an open breaker', () => {
     const slow = scene()
     slow.opens()
     slow.nowMs += 1_000
-    slow.calls('succeeded', 1, BREAKER.slowMs)
+    slow.calls('succeeded', 1, BREAKER.badAfterMs)
     expect(slow.breaker.state).toBe('open')
     const lost = scene()
     lost.opens()

@@ -3,12 +3,20 @@
 
 import { afterEach, beforeEach, expect, it, vi } from 'vitest'
 import { Failures } from '../../../client/core/base/failures.ts'
+import type { Platform } from '../../../client/core/doctor/examination.ts'
+import { request } from '../../../client/core/doctor/request.ts'
 import { diagnose } from '../../../client/core/edge/diagnosis.ts'
 import { Edge } from '../../../client/core/edge/edge.ts'
 import type { EdgeInfo } from '../../../client/core/edge/edge-info.ts'
+import { redeemVoucher } from '../../../client/core/edge/pass-request.ts'
+import { errorForEndReason } from '../../../client/core/edge/socket-error.ts'
 import { TunnelTransport } from '../../../client/core/edge/tunnel-transport.ts'
-import { newIdentity, openSuite } from '../../../client/core/identity/identity.ts'
+import { newIdentity } from '../../../client/core/identity/identity.ts'
+import { openSuite } from '../../../client/core/identity/open-suite.ts'
+import { makeClientChallenge } from '../../../protocol/core/admission/pass-request.ts'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
+import { toBase64url } from '../../../protocol/core/base/encoding.ts'
+import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import {
   BROKEN,
   encodeEvent,
@@ -69,9 +77,39 @@ it.each([
   const edge = newEdge()
   await diagnose(edge, 'unanswered')
 
-  expect(edge.problem?.message).toContain('is not a Waypost edge')
+  expect(edge.infoError?.message).toContain('is not a Waypost edge')
   await expect(edge.pass({ room: 'lobby' })).resolves.toBeTypeOf('string')
   await expect(edge.pass()).rejects.toMatchObject({ code: 'edge-unreachable' })
+})
+
+it('does not blame a voucher for the answer of another server', async () => {
+  vi.stubGlobal('fetch', async () => Response.json({ blocked: true }, { status: 403 }))
+  const voucher = toBase64url(makeClientChallenge(Date.now(), suite.random).bytes)
+
+  await expect(redeemVoucher(newEdge(), voucher)).rejects.toThrow('is not a Waypost edge')
+})
+
+it.each([
+  [403, { message: 'Forbidden' }],
+  [200, { error: null }],
+])('the doctor does not mistake %i %j for the answer of an edge', async (status, body) => {
+  vi.stubGlobal('fetch', async () => Response.json(body, { status }))
+  const platform = { url: newEdge().url, network: 'demo', explainSilence: () => ({}) }
+
+  const reply = await request(platform as unknown as Platform, 'health')
+  expect(reply).toMatchObject({ failure: { code: 'not-an-edge' } })
+})
+
+it('does not blame the device for an error that came from the edge', () => {
+  const cause = new WaypostError('edge-unreachable', 'the edge closed the connection')
+  expect(errorForEndReason('no-pass', 'lobby', cause, newEdge().url)).toBe(cause)
+})
+
+it('does not hide an unexpected error during a diagnosis', async () => {
+  const edge = newEdge()
+  vi.spyOn(edge, 'refreshInfo').mockRejectedValue(new TypeError('a bug'))
+
+  await expect(diagnose(edge, 'refused')).rejects.toThrow('a bug')
 })
 
 /** Returns a transport whose edge opens and closes sockets on request. */
@@ -117,7 +155,7 @@ function startTransport() {
   const edge = newEdge()
   const webSockets = { probe: vi.fn(async () => false), onRestored: vi.fn() }
   const transport = new TunnelTransport(edge, webSockets)
-  const open = () => transport.open(edge.address('v1/rooms/lobby'), [])
+  const open = () => transport.open(edge.urlOf('v1/rooms/lobby'), [])
   const openStreams = () => streams.filter(({ signal }) => !signal.aborted)
 
   return { open, openStreams, posted, faults, webSockets }

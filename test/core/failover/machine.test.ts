@@ -21,7 +21,11 @@ class Scene {
   #answers: { readonly edge: number; readonly atMs: number }[] = []
 
   constructor(discovered: boolean[], seed = 1, phaseMs = 0) {
-    this.machine = new FailoverMachine({ discovered, random: seeded(seed), phaseMs })
+    this.machine = new FailoverMachine({
+      edges: discovered.map((isDiscovered) => ({ isDiscovered })),
+      random: seeded(seed),
+      phaseMs,
+    })
     this.there = discovered.map(() => true)
   }
 
@@ -37,7 +41,7 @@ class Scene {
   }
 
   start(): this {
-    this.dispatch({ kind: 'accepted', edge: 0 })
+    this.dispatch({ kind: 'socketAccepted', edge: 0 })
     return this
   }
 
@@ -83,12 +87,12 @@ const two = (seed?: number, phaseMs?: number) => new Scene([false, false], seed,
  */
 function timeAway(scene: Scene): number {
   scene.there[0] = false
-  scene.dispatch({ kind: 'lost', edge: 0 })
+  scene.dispatch({ kind: 'socketLost', edge: 0 })
   scene.pass(5_000).there[0] = true
   const sinceMs = scene.nowMs
-  expect(scene.machine.current).toBe(1)
+  expect(scene.machine.currentIndex).toBe(1)
 
-  while (scene.machine.current !== 0) {
+  while (scene.machine.currentIndex !== 0) {
     scene.pass(1_000)
   }
 
@@ -112,7 +116,7 @@ describe('the failover machine', () => {
 
     for (let failures = 0; failures < 3; failures++) {
       scene.there[0] = false
-      scene.dispatch({ kind: 'lost', edge: 0 })
+      scene.dispatch({ kind: 'socketLost', edge: 0 })
       scene.pass(5_000).there[0] = true
       scene.pass(10_000)
     }
@@ -128,7 +132,7 @@ describe('the failover machine', () => {
 
   it('checks an edge’s health when a socket breaks, and keeps using the edge if it responds', () => {
     const scene = two()
-    scene.dispatch({ kind: 'lost', edge: 0 })
+    scene.dispatch({ kind: 'socketLost', edge: 0 })
     scene.pass(60_000)
     expect([scene.uses, scene.states]).toEqual([[], ['healthy', 'healthy']])
     expect(scene.looks.map(({ edge }) => edge)).toEqual([0, 1])
@@ -137,7 +141,7 @@ describe('the failover machine', () => {
   it('switches to the next edge within seconds, after three failed health checks', () => {
     const scene = two()
     scene.there[0] = false
-    scene.dispatch({ kind: 'lost', edge: 0 })
+    scene.dispatch({ kind: 'socketLost', edge: 0 })
     scene.pass(2_000)
     expect(scene.uses).toEqual([{ edge: 1, atMs: expect.any(Number) }])
     const usedMs = scene.uses[0]?.atMs ?? 0
@@ -150,28 +154,28 @@ describe('the failover machine', () => {
     for (let i = 0; i < 3; i++) {
       // When ten rooms are refused at the same time, that counts as a single failure.
       for (let room = 0; room < 10; room++) {
-        scene.dispatch({ kind: 'refused', edge: 0 })
+        scene.dispatch({ kind: 'socketRefused', edge: 0 })
       }
 
       expect(scene.uses.length).toBe(i === 2 ? 1 : 0)
       scene.pass(1_000)
     }
 
-    expect(scene.machine.current).toBe(1)
+    expect(scene.machine.currentIndex).toBe(1)
   })
 
   it('returns to a recovered edge once it has been stable, at the next scheduled return time', () => {
     for (let seed = 1; seed <= 50; seed++) {
       const scene = two(seed, 7_000)
       scene.there[0] = false
-      scene.dispatch({ kind: 'lost', edge: 0 })
+      scene.dispatch({ kind: 'socketLost', edge: 0 })
       scene.pass(600_000)
       const backMs = scene.nowMs
       scene.there[0] = true
       scene.pass(
         EDGE_PAUSE_MAX_MS + EDGE_STEADY_MS * 2 + EDGE_RETURN_PERIOD_MS + EDGE_RETURN_SPREAD_MS,
       )
-      expect(scene.machine.current).toBe(0)
+      expect(scene.machine.currentIndex).toBe(0)
       const { atMs } = scene.uses[1] as { atMs: number }
       expect(atMs - backMs).toBeGreaterThan(EDGE_STEADY_MS)
       expect((atMs + 7_000) % EDGE_RETURN_PERIOD_MS).toBeLessThan(EDGE_RETURN_SPREAD_MS)
@@ -185,7 +189,7 @@ describe('the failover machine', () => {
 
     for (let round = 0; round < 3; round++) {
       scene.there[0] = false
-      scene.dispatch({ kind: 'lost', edge: 0 })
+      scene.dispatch({ kind: 'socketLost', edge: 0 })
       scene.pass(3_000)
       scene.there[0] = true
       const upMs = scene.nowMs
@@ -203,7 +207,7 @@ describe('the failover machine', () => {
   it('sends few health checks to an edge that has been down for a long time', () => {
     const scene = two()
     scene.there[0] = false
-    scene.dispatch({ kind: 'lost', edge: 0 })
+    scene.dispatch({ kind: 'socketLost', edge: 0 })
     scene.pass(3_600_000)
     const looks = scene.looks.filter(({ edge }) => edge === 0).length
     expect(looks).toBeLessThan(3_600_000 / (EDGE_PAUSE_MAX_MS / 2))
@@ -213,21 +217,21 @@ describe('the failover machine', () => {
   it('uses the first edge that recovers after all edges have failed', () => {
     const scene = two()
     scene.there.fill(false)
-    scene.dispatch({ kind: 'lost', edge: 0 })
+    scene.dispatch({ kind: 'socketLost', edge: 0 })
     scene.pass(60_000)
     expect(scene.states).toEqual(['failed', 'failed'])
     scene.there[1] = true
     scene.pass(EDGE_PAUSE_MAX_MS + 100)
-    expect(scene.machine.current).toBe(1)
+    expect(scene.machine.currentIndex).toBe(1)
     scene.there[0] = true
     scene.pass(90_000)
-    expect(scene.machine.current).toBe(0)
+    expect(scene.machine.currentIndex).toBe(0)
   })
 
   it('checks the health of the edges immediately when the network changes', () => {
     const scene = two()
     scene.there.fill(false)
-    scene.dispatch({ kind: 'lost', edge: 0 })
+    scene.dispatch({ kind: 'socketLost', edge: 0 })
     scene.pass(3_600_000)
     scene.there.fill(true)
     scene.dispatch({ kind: 'networkChanged' })
@@ -239,7 +243,7 @@ describe('the failover machine', () => {
     const scene = new Scene([false]).start()
     const learns = (edge: number, rank: number, isNew = true, isThere = true) => {
       scene.there[edge] = isThere
-      scene.dispatch({ kind: 'discovered', edge, rank, isNew })
+      scene.dispatch({ kind: isNew ? 'edgeAdded' : 'rankChanged', edge, rank })
     }
     learns(1, 1_001)
     learns(2, 1_000)
@@ -248,25 +252,25 @@ describe('the failover machine', () => {
     scene.pass(60_000)
     expect(scene.looks).toEqual([])
     scene.there[0] = false
-    scene.dispatch({ kind: 'lost', edge: 0 })
+    scene.dispatch({ kind: 'socketLost', edge: 0 })
     scene.pass(5_000)
     expect(scene.uses.map(({ edge }) => edge)).toEqual([2])
     scene.there[2] = false
-    scene.dispatch({ kind: 'lost', edge: 2 })
+    scene.dispatch({ kind: 'socketLost', edge: 2 })
     scene.pass(5_000)
     expect(scene.uses.map(({ edge }) => edge)).toEqual([2, 1])
 
     // While no edge works, a newly discovered edge replaces the expired one and gets a health check
     // immediately.
     scene.there[1] = false
-    scene.dispatch({ kind: 'lost', edge: 1 })
+    scene.dispatch({ kind: 'socketLost', edge: 1 })
     scene.pass(5_000)
     learns(3, 1_000)
     scene.pass(100)
     expect(scene.uses.map(({ edge }) => edge)).toEqual([2, 1, 3])
     scene.there[0] = true
     scene.pass(60_000)
-    expect(scene.machine.current).toBe(0)
+    expect(scene.machine.currentIndex).toBe(0)
     expect(() => learns(0, 1)).toThrow(RangeError)
     expect(() => learns(9, 1)).toThrow(RangeError)
   })
@@ -276,26 +280,26 @@ describe('the failover machine', () => {
     const contacts = () => scene.looks.filter(({ edge }) => edge === 1).length
     const breaks = (isThere: boolean) => {
       scene.there[0] = isThere
-      scene.dispatch({ kind: 'lost', edge: 0 })
+      scene.dispatch({ kind: 'socketLost', edge: 0 })
       scene.pass(60_000)
     }
 
     breaks(true)
     expect(contacts()).toBe(0)
     breaks(false)
-    expect([contacts(), scene.machine.current]).toEqual([1, 1])
+    expect([contacts(), scene.machine.currentIndex]).toEqual([1, 1])
   })
 
   it('uses discovered edges only while no configured edge works', () => {
     const scene = new Scene([false, false, true]).start()
     scene.there[0] = false
     scene.there[1] = false
-    scene.dispatch({ kind: 'lost', edge: 0 })
+    scene.dispatch({ kind: 'socketLost', edge: 0 })
     scene.pass(30_000)
-    expect(scene.machine.current).toBe(2)
+    expect(scene.machine.currentIndex).toBe(2)
     scene.there[1] = true
     scene.pass(90_000)
-    expect(scene.machine.current).toBe(1)
+    expect(scene.machine.currentIndex).toBe(1)
     expect(scene.machine.order).toEqual([1])
   })
 
@@ -308,14 +312,14 @@ describe('the failover machine', () => {
         const edge = Math.floor(random() * 3)
         scene.there[edge] = random() < 0.5
         scene.answerMs = random() * 3_000
-        const kind = (['lost', 'refused', 'accepted', 'networkChanged'] as const)[
+        const kind = (['socketLost', 'socketRefused', 'socketAccepted', 'networkChanged'] as const)[
           Math.floor(random() * 4)
         ]
-        scene.dispatch(kind === 'networkChanged' ? { kind } : { kind: kind ?? 'accepted', edge })
+        scene.dispatch(kind === 'networkChanged' ? { kind } : { kind: kind ?? 'socketAccepted', edge })
         const before = scene.looks.length
         scene.pass(random() * 30_000)
         expect(scene.looks.length - before).toBeLessThan(150)
-        expect(scene.machine.order[0]).toBe(scene.machine.current)
+        expect(scene.machine.order[0]).toBe(scene.machine.currentIndex)
       }
 
       for (const [i, use] of scene.uses.entries()) {
@@ -324,7 +328,7 @@ describe('the failover machine', () => {
 
       scene.there.fill(true)
       scene.pass(900_000)
-      expect(scene.machine.current).toBe(0)
+      expect(scene.machine.currentIndex).toBe(0)
     }
   })
 })

@@ -20,8 +20,12 @@ class Alone {
   nowMs = 1_000_000
 
   constructor(discovered: readonly boolean[]) {
-    this.machine = new FailoverMachine({ discovered, random: () => 0.5, phaseMs: 0 })
-    this.dispatch({ kind: 'accepted', edge: 0 })
+    this.machine = new FailoverMachine({
+      edges: discovered.map((isDiscovered) => ({ isDiscovered })),
+      random: () => 0.5,
+      phaseMs: 0,
+    })
+    this.dispatch({ kind: 'socketAccepted', edge: 0 })
   }
 
   /**
@@ -63,7 +67,7 @@ describe('at startup', () => {
 
   it('an edge that never answered is replaced after one failure', () => {
     const machine = new FailoverMachine({
-      discovered: [false, false, true],
+      edges: [false, false, true].map((isDiscovered) => ({ isDiscovered })),
       random: () => 0.5,
       phaseMs: 0,
     })
@@ -78,7 +82,7 @@ describe('at startup', () => {
   it('the failover order contains only usable edges that the application listed', () => {
     const one = new Alone([false, false, true])
     expect(one.machine.order).toEqual([0, 1])
-    one.dispatch({ kind: 'accepted', edge: 1 })
+    one.dispatch({ kind: 'socketAccepted', edge: 1 })
     expect(one.states).toEqual(['healthy', 'healthy', 'untried'])
   })
 })
@@ -86,29 +90,29 @@ describe('at startup', () => {
 describe('an edge', () => {
   it('has at most one health check in progress, and is suspect until it answers', () => {
     const one = new Alone([false, false, true])
-    expect(one.dispatch({ kind: 'lost', edge: 1 })).toEqual(['test 1'])
-    expect(one.dispatch({ kind: 'lost', edge: 1 })).toEqual([])
+    expect(one.dispatch({ kind: 'socketLost', edge: 1 })).toEqual(['test 1'])
+    expect(one.dispatch({ kind: 'socketLost', edge: 1 })).toEqual([])
     expect(one.dispatch({ kind: 'tested', edge: 1, answered: true })).toEqual([])
     expect(one.states).toEqual(['healthy', 'healthy', 'untried'])
 
     // The next edge is already known to be healthy, so it gets no health check.
-    expect(one.dispatch({ kind: 'lost', edge: 0 })).toEqual(['test 0'])
+    expect(one.dispatch({ kind: 'socketLost', edge: 0 })).toEqual(['test 0'])
     expect(one.states).toEqual(['suspect', 'healthy', 'untried'])
-    expect(one.dispatch({ kind: 'accepted', edge: 0 })).toEqual([])
+    expect(one.dispatch({ kind: 'socketAccepted', edge: 0 })).toEqual([])
     expect(one.states[0]).toBe('healthy')
   })
 
   it('is marked as failed after EDGE_FAILURES_MAX unanswered health checks in a row, and any response resets the count', () => {
-    for (const kind of ['tested', 'accepted'] as const) {
+    for (const kind of ['tested', 'socketAccepted'] as const) {
       const one = new Alone([false, false])
-      one.dispatch({ kind: 'lost', edge: 0 })
+      one.dispatch({ kind: 'socketLost', edge: 0 })
 
       for (let n = 1; n < EDGE_FAILURES_MAX; n++) {
         one.looks(0, false)
       }
 
       one.dispatch(kind === 'tested' ? { kind, edge: 0, answered: true } : { kind, edge: 0 })
-      one.dispatch({ kind: 'lost', edge: 0 })
+      one.dispatch({ kind: 'socketLost', edge: 0 })
 
       for (let n = 1; n < EDGE_FAILURES_MAX; n++) {
         expect(one.looks(0, false)).not.toContain('use 1')
@@ -122,7 +126,7 @@ describe('an edge', () => {
     const one = new Alone([false, false])
     const shut = () => {
       one.nowMs += SUSPECT_TEST_INTERVAL_MS
-      return one.dispatch({ kind: 'refused', edge: 0 })
+      return one.dispatch({ kind: 'socketRefused', edge: 0 })
     }
     expect(shut()).toEqual(['test 0', 'test 1'])
     expect(one.states[0]).toBe('suspect')
@@ -131,7 +135,7 @@ describe('an edge', () => {
     one.dispatch({ kind: 'tested', edge: 0, answered: true })
     expect(one.states[0]).toBe('suspect')
     shut()
-    one.dispatch({ kind: 'accepted', edge: 0 })
+    one.dispatch({ kind: 'socketAccepted', edge: 0 })
     expect([shut(), shut()].flat()).not.toContain('use 1')
     expect(shut()).toContain('use 1')
     expect([shut(), one.states[0]]).toEqual([[], 'failed'])
@@ -139,7 +143,7 @@ describe('an edge', () => {
 
   it('that has failed is checked at growing intervals, and immediately when the network changes', () => {
     const one = new Alone([false, false])
-    one.dispatch({ kind: 'lost', edge: 0 })
+    one.dispatch({ kind: 'socketLost', edge: 0 })
     one.dispatch({ kind: 'tested', edge: 1, answered: true })
     one.fails(0)
     const waits: number[] = []
@@ -160,7 +164,7 @@ describe('an edge', () => {
 describe('a failed edge', () => {
   it('is used again after several successful health checks in a row, and a failed check resets the count', () => {
     const one = new Alone([false, false])
-    one.dispatch({ kind: 'lost', edge: 0 })
+    one.dispatch({ kind: 'socketLost', edge: 0 })
     one.dispatch({ kind: 'tested', edge: 1, answered: true })
     one.fails(0)
     one.looks(0, true)
@@ -169,7 +173,7 @@ describe('a failed edge', () => {
     expect(one.states[0]).toBe('failed')
     const sinceMs = one.nowMs
 
-    while (one.machine.current !== 0) {
+    while (one.machine.currentIndex !== 0) {
       one.looks(0, true)
     }
 
@@ -181,27 +185,27 @@ describe('a failed edge', () => {
 describe('when no edge works', () => {
   it('all configured edges get health checks, and the first to respond is used', () => {
     const one = new Alone([false, false])
-    one.dispatch({ kind: 'discovered', edge: 2, rank: NEVER, isNew: true })
-    one.dispatch({ kind: 'lost', edge: 0 })
+    one.dispatch({ kind: 'edgeAdded', edge: 2, rank: NEVER })
+    one.dispatch({ kind: 'socketLost', edge: 0 })
     one.dispatch({ kind: 'tested', edge: 0, answered: true })
-    one.dispatch({ kind: 'lost', edge: 0 })
+    one.dispatch({ kind: 'socketLost', edge: 0 })
 
     for (const edge of [1, 0]) {
       for (let n = 0; n < EDGE_FAILURES_MAX; n++) {
         one.nowMs += SUSPECT_TEST_INTERVAL_MS
-        one.dispatch({ kind: 'refused', edge })
+        one.dispatch({ kind: 'socketRefused', edge })
       }
     }
 
     expect(one.states).toEqual(['failed', 'failed', 'untried'])
     one.dispatch({ kind: 'tested', edge: 1, answered: false })
     expect(one.dispatch({ kind: 'tested', edge: 1, answered: true })).toEqual(['use 1'])
-    expect([one.machine.current, one.states[1]]).toEqual([1, 'healthy'])
+    expect([one.machine.currentIndex, one.states[1]]).toEqual([1, 'healthy'])
   })
 
   it('discovered edges are tried only after the configured edges', () => {
     const one = new Alone([false, true, false])
-    one.dispatch({ kind: 'lost', edge: 0 })
+    one.dispatch({ kind: 'socketLost', edge: 0 })
     expect(one.fails(0)).toContain('use 2')
     expect(one.machine.order).toEqual([2])
   })
@@ -212,7 +216,7 @@ describe('after unanswered pings', () => {
     const client = new Alone([false, false])
     client.dispatch({ kind: 'tested', edge: 1, answered: true })
     client.nowMs++
-    expect(client.dispatch({ kind: 'silent', edge: 0 })).toEqual(['test 0', 'test 1'])
+    expect(client.dispatch({ kind: 'pingsUnanswered', edge: 0 })).toEqual(['test 0', 'test 1'])
     client.dispatch({ kind: 'tested', edge: 1, answered: true })
     expect(client.dispatch({ kind: 'tested', edge: 0, answered: false })).toEqual(['use 1'])
   })
@@ -221,7 +225,7 @@ describe('after unanswered pings', () => {
     const client = new Alone([false, false])
     client.dispatch({ kind: 'tested', edge: 1, answered: true })
     client.nowMs++
-    client.dispatch({ kind: 'silent', edge: 0 })
+    client.dispatch({ kind: 'pingsUnanswered', edge: 0 })
     expect(client.dispatch({ kind: 'tested', edge: 0, answered: false })).toEqual([])
   })
 })

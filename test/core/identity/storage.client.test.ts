@@ -8,9 +8,10 @@ import {
   RECENT_CONNECTIONS_MAX,
   withDeviceSession,
 } from '../../../client/core/identity/device-session.ts'
-import { newIdentity, openSuite } from '../../../client/core/identity/identity.ts'
+import { newIdentity } from '../../../client/core/identity/identity.ts'
 import { openPersistentIdentity } from '../../../client/core/identity/identity-manager.ts'
 import { memoryStorage } from '../../../client/core/identity/memory-storage.ts'
+import { openSuite } from '../../../client/core/identity/open-suite.ts'
 import { storageBelow } from '../../../client/core/identity/storage.ts'
 import { codeOf } from '../../support/clients.ts'
 import { create, directory, here } from './identity-directory.ts'

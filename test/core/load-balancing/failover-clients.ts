@@ -64,7 +64,7 @@ export function simulateFailover({
     const own = random.fork(i)
     const phaseMs = ((i % networks) * 7_919) % 20_000
     const machine = new FailoverMachine({
-      discovered: [false, false],
+      edges: [false, false].map((isDiscovered) => ({ isDiscovered })),
       random: () => own.unit(),
       phaseMs,
     })
@@ -92,9 +92,9 @@ export function simulateFailover({
   world.runs(FAILURE_MS - 1_000 - world.nowMs)
 
   for (const host of hosts) {
-    host.dispatch({ kind: 'accepted', edge: 0 })
+    host.dispatch({ kind: 'socketAccepted', edge: 0 })
     world.at(FAILURE_MS + random.exponential(NOTICE_MS), () =>
-      host.dispatch({ kind: 'lost', edge: 0 }),
+      host.dispatch({ kind: 'socketLost', edge: 0 }),
     )
   }
 

@@ -3,64 +3,64 @@
 
 import { describe, expect, it } from 'vitest'
 import { PRIORITIES } from '../../../protocol/core/base/priority-queue.ts'
-import { extraWorkBits } from '../../../protocol/core/edge/rate-limit/limits.ts'
 import {
-  IN_FLIGHT_MS_MAX,
-  LoadShedder,
-  OVERLOAD_ADDRESS_BURST,
-  OVERLOAD_HOLD_MS,
-  OVERLOAD_PEER_BURST,
-} from '../../../protocol/core/edge/rate-limit/load-shedder.ts'
+  FLOOD_ADDRESS_BURST,
+  FLOOD_HOLD_MS,
+  FLOOD_PEER_BURST,
+} from '../../../protocol/core/edge/rate-limit/flood-limiter.ts'
+import { IN_FLIGHT_MS_MAX } from '../../../protocol/core/edge/rate-limit/in-flight-limiter.ts'
+import { extraWorkBits } from '../../../protocol/core/edge/rate-limit/limits.ts'
+import { LoadShedder } from '../../../protocol/core/edge/rate-limit/load-shedder.ts'
 
 const AT = 1_000_000
 
 it('an isolate becomes overloaded when the requests in one second exceed the limit, and stays so for a few seconds', () => {
   const shedder = new LoadShedder()
-  const asked = (nowMs: number) => shedder.countArrival(3, nowMs)
+  const asked = (nowMs: number) => shedder.flood.countAndCheckFlood(3, nowMs)
   expect([AT, AT, AT + 999, AT + 1_000, AT + 1_001, AT + 1_999].map(asked)).toEqual(
     Array(6).fill(false),
   )
   expect(asked(AT + 1_999)).toBe(true)
-  expect(asked(AT + 1_999 + OVERLOAD_HOLD_MS - 1)).toBe(true)
-  expect(asked(AT + 1_999 + OVERLOAD_HOLD_MS)).toBe(false)
+  expect(asked(AT + 1_999 + FLOOD_HOLD_MS - 1)).toBe(true)
+  expect(asked(AT + 1_999 + FLOOD_HOLD_MS)).toBe(false)
 })
 
 it('an isolate stays overloaded for as long as a flood continues', () => {
   const shedder = new LoadShedder()
   for (let ms = 0; ms < 60_000; ms += 100) {
-    shedder.countArrival(5, AT + ms)
+    shedder.flood.countAndCheckFlood(5, AT + ms)
   }
 
-  expect(shedder.countArrival(5, AT + 60_000 + OVERLOAD_HOLD_MS - 1_000)).toBe(true)
+  expect(shedder.flood.countAndCheckFlood(5, AT + 60_000 + FLOOD_HOLD_MS - 1_000)).toBe(true)
 })
 
 it('an isolate never counts as overloaded if the limit is disabled', () => {
   const shedder = new LoadShedder()
   for (let n = 0; n < 1_000; n++) {
-    expect(shedder.countArrival(0, AT)).toBe(false)
+    expect(shedder.flood.countAndCheckFlood(0, AT)).toBe(false)
   }
 })
 
 it('an overloaded isolate allows each address enough requests for one page load, and refills the allowance over time', () => {
   const shedder = new LoadShedder()
   const waits = () =>
-    Array.from({ length: OVERLOAD_ADDRESS_BURST }, () => shedder.addressWaitMs('one', AT))
-  expect(waits()).toEqual(Array(OVERLOAD_ADDRESS_BURST).fill(0))
-  const waitMs = shedder.addressWaitMs('one', AT)
+    Array.from({ length: FLOOD_ADDRESS_BURST }, () => shedder.flood.admitAddressOrWaitMs('one', AT))
+  expect(waits()).toEqual(Array(FLOOD_ADDRESS_BURST).fill(0))
+  const waitMs = shedder.flood.admitAddressOrWaitMs('one', AT)
   expect(waitMs).toBeGreaterThan(0)
-  expect(shedder.addressWaitMs('other', AT)).toBe(0)
-  expect(shedder.addressWaitMs('one', AT + waitMs - 1)).toBeGreaterThan(0)
-  expect(shedder.addressWaitMs('one', AT + waitMs)).toBe(0)
+  expect(shedder.flood.admitAddressOrWaitMs('other', AT)).toBe(0)
+  expect(shedder.flood.admitAddressOrWaitMs('one', AT + waitMs - 1)).toBeGreaterThan(0)
+  expect(shedder.flood.admitAddressOrWaitMs('one', AT + waitMs)).toBe(0)
 })
 
 it('an overloaded isolate limits each peer separately', () => {
   const shedder = new LoadShedder()
-  for (let n = 0; n < OVERLOAD_PEER_BURST; n++) {
-    expect(shedder.peerWaitMs('peer', AT)).toBe(0)
+  for (let n = 0; n < FLOOD_PEER_BURST; n++) {
+    expect(shedder.flood.admitPeerOrWaitMs('peer', AT)).toBe(0)
   }
 
-  expect(shedder.peerWaitMs('peer', AT)).toBeGreaterThan(0)
-  expect(shedder.peerWaitMs('peer 2', AT)).toBe(0)
+  expect(shedder.flood.admitPeerOrWaitMs('peer', AT)).toBeGreaterThan(0)
+  expect(shedder.flood.admitPeerOrWaitMs('peer 2', AT)).toBe(0)
 })
 
 it('the proof of work gets up to four bits harder as a client uses up the rate limit of its IP address', () => {
@@ -73,7 +73,7 @@ describe('load shedding', () => {
     const shedder = new LoadShedder()
     for (let i = 0; i < 100; i++) {
       for (const priority of PRIORITIES) {
-        expect(shedder.enter(priority, false, 0, 1_000)).toBe(0)
+        expect(shedder.inFlight.enterOrWaitMs(priority, false, 0, 1_000)).toBe(0)
       }
     }
   })
@@ -84,7 +84,7 @@ describe('load shedding', () => {
 
     for (let i = 0; i < 750; i++) {
       for (const priority of PRIORITIES) {
-        if (shedder.enter(priority, false, 0, 750) > 0) {
+        if (shedder.inFlight.enterOrWaitMs(priority, false, 0, 750) > 0) {
           shed[priority]++
         }
       }
@@ -95,45 +95,48 @@ describe('load shedding', () => {
     expect(low).toBeGreaterThan(normal)
     expect(normal).toBeGreaterThan(high)
     expect(high).toBeGreaterThan(0)
-    expect([shedder.inFlight('critical'), shedder.inFlight('high')]).toEqual([750, 250])
+    expect([shedder.inFlight.count('critical'), shedder.inFlight.count('high')]).toEqual([750, 250])
   })
 
   it('limits a priority class to its share of the capacity only while the total load is above that class’s threshold', () => {
     const shedder = new LoadShedder()
     const enters = (priority: (typeof PRIORITIES)[number]) =>
-      shedder.enter(priority, false, 0, 100) === 0
+      shedder.inFlight.enterOrWaitMs(priority, false, 0, 100) === 0
 
     for (let i = 0; i < 42; i++) {
       enters('critical')
     }
 
     expect(Array.from({ length: 9 }, () => enters('low'))).toEqual([...Array(8).fill(true), false])
-    shedder.leave('critical')
+    shedder.inFlight.leave('critical')
     expect([enters('low'), enters('low')]).toEqual([true, false])
   })
 
   it('stops counting a request as in flight after IN_FLIGHT_MS_MAX', () => {
     const shedder = new LoadShedder()
-    const enters = (nowMs: number) => shedder.enter('low', false, nowMs, 1) === 0
+    const enters = (nowMs: number) => shedder.inFlight.enterOrWaitMs('low', false, nowMs, 1) === 0
     expect([enters(0), enters(IN_FLIGHT_MS_MAX), enters(IN_FLIGHT_MS_MAX + 1)]).toEqual([
       true,
       false,
       true,
     ])
 
-    shedder.leave('low')
-    expect(shedder.inFlight('low')).toBe(0)
+    shedder.inFlight.leave('low')
+    expect(shedder.inFlight.count('low')).toBe(0)
   })
 
   it('admits one request of each priority even at the lowest limit', () => {
     const shedder = new LoadShedder()
-    expect([1, 2].map(() => shedder.enter('low', true, 0, 1) === 0)).toEqual([true, false])
+    expect([1, 2].map(() => shedder.inFlight.enterOrWaitMs('low', true, 0, 1) === 0)).toEqual([
+      true,
+      false,
+    ])
   })
 
   it('limits each priority class to its share of the capacity while a dependency is slow', () => {
     const shedder = new LoadShedder()
     const enters = (priority: (typeof PRIORITIES)[number]) =>
-      shedder.enter(priority, true, 0, 75) === 0
+      shedder.inFlight.enterOrWaitMs(priority, true, 0, 75) === 0
 
     for (const [priority, share] of [
       ['normal', 10],
@@ -144,7 +147,7 @@ describe('load shedding', () => {
       }
 
       expect(enters(priority)).toBe(false)
-      shedder.leave(priority)
+      shedder.inFlight.leave(priority)
       expect(enters(priority)).toBe(true)
     }
 
@@ -152,7 +155,7 @@ describe('load shedding', () => {
       expect(enters('high')).toBe(true)
     }
 
-    expect(shedder.enter('low', true, 0, 75)).toEqual(5_000)
-    expect(shedder.enter('low', false, 0, 150)).toEqual(0)
+    expect(shedder.inFlight.enterOrWaitMs('low', true, 0, 75)).toEqual(5_000)
+    expect(shedder.inFlight.enterOrWaitMs('low', false, 0, 150)).toEqual(0)
   })
 })

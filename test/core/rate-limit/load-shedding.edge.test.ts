@@ -3,9 +3,9 @@
 import { exports } from 'cloudflare:workers'
 import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest'
 import {
-  OVERLOAD_ADDRESS_BURST,
-  OVERLOAD_PEER_BURST,
-} from '../../../protocol/core/edge/rate-limit/load-shedder.ts'
+  FLOOD_ADDRESS_BURST,
+  FLOOD_PEER_BURST,
+} from '../../../protocol/core/edge/rate-limit/flood-limiter.ts'
 import { counters } from '../../../workers/core/metrics/counters.ts'
 import { newPeer } from '../../support/edge/socket.ts'
 import { createSubprotocols, passFor } from '../../support/passes.ts'
@@ -38,10 +38,10 @@ describe('an overloaded isolate', () => {
       const before = earlyCount()
       const asked = await codes(
         () => requestRoute('/v1/bootstrap', { from }),
-        OVERLOAD_ADDRESS_BURST + 3,
+        FLOOD_ADDRESS_BURST + 3,
       )
       expect(asked).toEqual([
-        ...Array(OVERLOAD_ADDRESS_BURST).fill(undefined),
+        ...Array(FLOOD_ADDRESS_BURST).fill(undefined),
         ...Array(3).fill('rate-limited'),
       ])
       expect(earlyCount()).toBe(before + 3)
@@ -92,7 +92,7 @@ describe('an overloaded isolate', () => {
       const within = seen(await preflight('https://app.example'))
       expect(within.slice(0, 2)).toEqual([204, 'https://app.example'])
 
-      for (let n = 0; n < OVERLOAD_ADDRESS_BURST + 4; n++) {
+      for (let n = 0; n < FLOOD_ADDRESS_BURST + 4; n++) {
         await requestRoute('/v1/bootstrap', { from })
       }
 
@@ -108,7 +108,7 @@ describe('an overloaded isolate', () => {
   it('limits peers with a valid pass individually instead of by IP address', () =>
     deployedWith(PRESSED, async () => {
       const from = newAddress()
-      for (let n = 0; n < OVERLOAD_ADDRESS_BURST + 4; n++) {
+      for (let n = 0; n < FLOOD_ADDRESS_BURST + 4; n++) {
         await requestRoute('/v1/bootstrap', { from })
       }
 
@@ -131,8 +131,8 @@ describe('an overloaded isolate', () => {
       const peer = newPeer()
       const Authorization = `Bearer ${await passFor(peer)}.dG9rZW4` // A token may follow the pass.
       const turns = () => requestRoute('/v1/turn', { from, headers: { Authorization } })
-      const answered = await codes(turns, OVERLOAD_PEER_BURST + 1)
-      expect(answered.slice(0, OVERLOAD_PEER_BURST)).not.toContain('rate-limited')
+      const answered = await codes(turns, FLOOD_PEER_BURST + 1)
+      expect(answered.slice(0, FLOOD_PEER_BURST)).not.toContain('rate-limited')
       expect(answered.at(-1)).toBe('rate-limited')
     }))
 
@@ -142,7 +142,7 @@ describe('an overloaded isolate', () => {
       // The number of requests stays below the limit of Cloudflare’s own rate limiter.
       const asked = await codes(
         () => requestRoute('/v1/bootstrap', { from }),
-        OVERLOAD_ADDRESS_BURST * 2,
+        FLOOD_ADDRESS_BURST * 2,
       )
       expect(asked).not.toContain('rate-limited')
     }))

@@ -3,7 +3,7 @@
 import { createExecutionContext } from 'cloudflare:test'
 import { env } from 'cloudflare:workers'
 import { afterEach, expect, it, onTestFinished, vi } from 'vitest'
-import { IN_FLIGHT_MAX } from '../../../protocol/core/edge/rate-limit/load-shedder.ts'
+import { IN_FLIGHT_MAX } from '../../../protocol/core/edge/rate-limit/in-flight-limiter.ts'
 import { shedder } from '../../../workers/core/middleware/load-shedding.ts'
 import worker from '../../../workers/index.ts'
 import { newAddress, openRoomSocket, requestRoute } from '../admission/gate-requests.edge.ts'
@@ -21,9 +21,9 @@ const SLOTS = IN_FLIGHT_MAX / 32
 afterEach(() => vi.restoreAllMocks())
 
 function limitSlots(slots: number) {
-  const enter = shedder.enter.bind(shedder)
+  const enter = shedder.inFlight.enterOrWaitMs.bind(shedder.inFlight)
   return vi
-    .spyOn(shedder, 'enter')
+    .spyOn(shedder.inFlight, 'enterOrWaitMs')
     .mockImplementation((priority, isSlow, nowMs) => enter(priority, isSlow, nowMs, slots))
 }
 

@@ -2,7 +2,8 @@
 // or a link machine.
 
 import { bothEnds, type Path } from '../../../client/core/base/path.ts'
-import { type Identity, newIdentity, openSuite } from '../../../client/core/identity/identity.ts'
+import { type Identity, newIdentity } from '../../../client/core/identity/identity.ts'
+import { openSuite } from '../../../client/core/identity/open-suite.ts'
 import { SecureLink } from '../../../client/core/link/secure-link.ts'
 
 export interface End {

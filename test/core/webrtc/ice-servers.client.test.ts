@@ -4,7 +4,8 @@
 import { createServer, type Server, type ServerResponse } from 'node:http'
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it, vi } from 'vitest'
 import { Failures } from '../../../client/core/base/failures.ts'
-import { Edge, type EdgeClient } from '../../../client/core/edge/edge.ts'
+import { Edge } from '../../../client/core/edge/edge.ts'
+import type { EdgeClient } from '../../../client/core/edge/edge-client.ts'
 import type { EdgeInfo } from '../../../client/core/edge/edge-info.ts'
 import type { Edges } from '../../../client/core/edge/edges.ts'
 import { memoryStorage } from '../../../client/core/identity/memory-storage.ts'
@@ -70,7 +71,7 @@ const info = (turn: boolean): EdgeInfo => ({
   attempts: undefined,
   reportEveryMs: 0,
   region: '',
-  others: [],
+  advertised: [],
 })
 
 interface Terms {

@@ -1,7 +1,7 @@
 // Tests the mesh with Node clients, in which peers answer DHT queries when the edge does not.
 
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it } from 'vitest'
-import { openSuite } from '../../../client/core/identity/identity.ts'
+import { openSuite } from '../../../client/core/identity/open-suite.ts'
 import { DhtQueries, type DhtSource } from '../../../client/dht/queries.ts'
 import type { DhtAnswer } from '../../../protocol/dht/types.ts'
 import { codeOf } from '../../support/clients.ts'

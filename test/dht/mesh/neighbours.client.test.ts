@@ -2,8 +2,9 @@
 // with a valid proof of work.
 
 import { describe, expect, it, vi } from 'vitest'
-import { newIdentity, openSuite } from '../../../client/core/identity/identity.ts'
+import { newIdentity } from '../../../client/core/identity/identity.ts'
 import { memoryStorage } from '../../../client/core/identity/memory-storage.ts'
+import { openSuite } from '../../../client/core/identity/open-suite.ts'
 import { getConnectivity } from '../../../client/core/internals.ts'
 import { Mesh } from '../../../client/dht/mesh/mesh.ts'
 import { HELLO, loadLocalNode } from '../../../client/dht/mesh/node-id.ts'

@@ -2,8 +2,8 @@
 // most once, and the client must limit its retries and its memory use.
 
 import { afterEach, describe, expect, it } from 'vitest'
-import { openSuite } from '../../../client/core/identity/identity.ts'
 import { memoryStorage } from '../../../client/core/identity/memory-storage.ts'
+import { openSuite } from '../../../client/core/identity/open-suite.ts'
 import { MailState } from '../../../client/mail/state.ts'
 import type { Changes } from '../../../client/mail/storage.ts'
 import { KIB } from '../../../protocol/core/base/units.ts'

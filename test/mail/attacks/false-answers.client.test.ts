@@ -2,7 +2,7 @@
 // store envelopes.
 
 import { describe, expect, it } from 'vitest'
-import { openSuite } from '../../../client/core/identity/identity.ts'
+import { openSuite } from '../../../client/core/identity/open-suite.ts'
 import {
   HEAD_BYTES,
   joinBundle,

@@ -1,6 +1,6 @@
 // A malicious peer that uses the protocol's own functions to seal arbitrary content.
 
-import { openSuite } from '../../../client/core/identity/identity.ts'
+import { openSuite } from '../../../client/core/identity/open-suite.ts'
 import { encodeCbor } from '../../../protocol/core/base/cbor.ts'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { parsePeerId } from '../../../protocol/core/identity/peer-id-codec.ts'

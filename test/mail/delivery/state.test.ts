@@ -1,8 +1,8 @@
 // Tests that the client erases mail's secret keys from its storage once they have expired.
 
 import { afterEach, expect, it, vi } from 'vitest'
-import { openSuite } from '../../../client/core/identity/identity.ts'
 import { memoryStorage } from '../../../client/core/identity/memory-storage.ts'
+import { openSuite } from '../../../client/core/identity/open-suite.ts'
 import { MailState } from '../../../client/mail/state.ts'
 import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import type { SessionRecord } from '../../../protocol/mail/crypto/session.ts'

@@ -7,7 +7,7 @@ import { RelayMailbox } from '../../../durable-objects/mail/relay-mailbox.ts'
 import {
   CALL_TIMEOUT_MS,
   OBJECT_CALLS_MIN,
-} from '../../../protocol/core/edge/circuit-breaker/circuit-breaker.ts'
+} from '../../../protocol/core/edge/circuit-breaker/thresholds.ts'
 import { shedder } from '../../../workers/core/middleware/load-shedding.ts'
 import { Metrics } from '../../support/edge/metrics.ts'
 import { fetchEdge } from '../../support/edge/request.ts'
@@ -130,9 +130,9 @@ describe('load shedding', () => {
       )
 
     // Lowers the limit of requests in flight from 1,024 to 15.
-    const enter = shedder.enter.bind(shedder)
+    const enter = shedder.inFlight.enterOrWaitMs.bind(shedder.inFlight)
     const lowered = vi
-      .spyOn(shedder, 'enter')
+      .spyOn(shedder.inFlight, 'enterOrWaitMs')
       .mockImplementation((priority, isSlow, nowMs) => enter(priority, isSlow, nowMs, 15))
     const reading = Array.from({ length: 30 }, () => reads(owner))
     const shed = await Promise.race(reading)

@@ -55,7 +55,7 @@ export class MailboxClientMachine {
       emit,
       connect: (socket, pass) =>
         emit({ kind: 'openSocket', socket, hello: this.#client.beginConnection(), pass }),
-      requestPass: () => this.#client.requestPass(),
+      renewPass: () => this.#client.requestPass(),
       onLost: () => {},
       onEnded: (reason) => emit({ kind: 'ended', reason }),
     })

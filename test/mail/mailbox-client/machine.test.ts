@@ -76,7 +76,7 @@ describe('a mailbox socket that the edge refuses', () => {
       expect(scene.machine.wakeAtMs).toBeUndefined()
       scene
         .dispatch({ kind: 'networkChanged' })
-        .dispatch({ kind: 'suspected' })
+        .dispatch({ kind: 'mayBeDead' })
         .starts()
         .takes(1)
         .after(HOUR_MS)
@@ -137,13 +137,13 @@ describe('an open mailbox socket', () => {
   })
 
   it('treats any message as a reply to its ping', () => {
-    const scene = ownerSocket().dispatch({ kind: 'suspected' })
+    const scene = ownerSocket().dispatch({ kind: 'mayBeDead' })
     expect(scene.texts).toEqual(['ping'])
     scene.says(envelopeFrame(1)).after(PONG_SHORT_TIMEOUT_MS)
     expect(scene.closed).toEqual([])
   })
 
-  it.each(['networkChanged', 'suspected'] as const)(
+  it.each(['networkChanged', 'mayBeDead'] as const)(
     'pings immediately, with a short timeout, after a %s event',
     (kind) => {
       const scene = ownerSocket()

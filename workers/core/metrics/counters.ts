@@ -6,7 +6,7 @@
 
 import { PRIORITIES } from '../../../protocol/core/base/priority-queue.ts'
 import { BreakerTable } from '../../../protocol/core/edge/circuit-breaker/breaker-table.ts'
-import { CLASS_CALLS_MIN } from '../../../protocol/core/edge/circuit-breaker/circuit-breaker.ts'
+import { CLASS_CALLS_MIN } from '../../../protocol/core/edge/circuit-breaker/thresholds.ts'
 import { addMetric, type Metrics } from '../../../protocol/core/edge/metrics.ts'
 import { Counter, Histogram, labels, NO_LABELS } from './prometheus.ts'
 

@@ -9,10 +9,7 @@
 import { withDeadline } from '../../../protocol/core/base/promises.ts'
 import { findQuotaProblem } from '../../../protocol/core/edge/budget/quota.ts'
 import type { ObjectCall } from '../../../protocol/core/edge/circuit-breaker/breaker-table.ts'
-import {
-  BREAKER_OPEN_MS,
-  CALL_TIMEOUT_MS,
-} from '../../../protocol/core/edge/circuit-breaker/circuit-breaker.ts'
+import { BREAKER, CALL_TIMEOUT_MS } from '../../../protocol/core/edge/circuit-breaker/thresholds.ts'
 import { TRACE_HEADER } from '../../../protocol/core/edge/trace/trace-context.ts'
 import type { Env, Namespace } from '../feature.ts'
 import { Unavailable } from '../refusal.ts'
@@ -231,6 +228,6 @@ function recordCall(call: Call, outcome: ObjectCallOutcome, timing?: ObjectTimin
 /** Rejects with `Unavailable` after `CALL_TIMEOUT_MS`. The object may still complete the call. */
 function withCallTimeout(invoke: () => Promise<unknown> | undefined): Promise<unknown> {
   return withDeadline(Promise.resolve(invoke()), CALL_TIMEOUT_MS, () => {
-    throw new Unavailable('a Durable Object did not respond in time', BREAKER_OPEN_MS)
+    throw new Unavailable('a Durable Object did not respond in time', BREAKER.openMs)
   })
 }

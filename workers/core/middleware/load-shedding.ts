@@ -12,7 +12,8 @@ import { checkPass } from '../../../protocol/core/admission/pass.ts'
 import { knownPassSecret } from '../../../protocol/core/admission/pass-secret.ts'
 import { DEFAULT_NETWORK } from '../../../protocol/core/base/names.ts'
 import { withDeadline } from '../../../protocol/core/base/promises.ts'
-import { IN_FLIGHT_MAX, LoadShedder } from '../../../protocol/core/edge/rate-limit/load-shedder.ts'
+import { IN_FLIGHT_MAX } from '../../../protocol/core/edge/rate-limit/in-flight-limiter.ts'
+import { LoadShedder } from '../../../protocol/core/edge/rate-limit/load-shedder.ts'
 import {
   bodyDeadlineMs,
   PROMPT_BODY_MS,
@@ -47,7 +48,7 @@ const inFlight = new WeakSet<EdgeContext>()
 export function shedEarly(request: Request, env: Env): undefined | Promise<Response | undefined> {
   const nowMs = Date.now()
   const ratePerSecondMax = settingsIfValid(env)?.OVERLOAD_REQUESTS_PER_SECOND ?? 0
-  const isFlooded = shedder.countArrival(ratePerSecondMax, nowMs)
+  const isFlooded = shedder.flood.countAndCheckFlood(ratePerSecondMax, nowMs)
   if (!isFlooded) {
     return undefined
   }
@@ -57,7 +58,7 @@ export function shedEarly(request: Request, env: Env): undefined | Promise<Respo
     return undefined
   }
 
-  const waitMs = shedder.addressWaitMs(address, nowMs)
+  const waitMs = shedder.flood.admitAddressOrWaitMs(address, nowMs)
   return waitMs === 0 ? undefined : refuseEarly(request, env, waitMs)
 }
 
@@ -106,7 +107,7 @@ async function isExemptPassHolder(request: Request, env: Env): Promise<boolean> 
   }
 
   const peer = await findPassHolder(request, env)
-  return peer !== undefined && shedder.peerWaitMs(peer, Date.now()) === 0
+  return peer !== undefined && shedder.flood.admitPeerOrWaitMs(peer, Date.now()) === 0
 }
 
 /** Returns the peer's network and id if the request carries a valid pass. */
@@ -151,7 +152,12 @@ export async function shedLoad(c: EdgeContext, next: Next): Promise<Response | u
 function addInFlight(c: EdgeContext): Response | undefined {
   const priority = c.get('priority')
   const nowMs = Date.now()
-  const retryAfterMs = shedder.enter(priority, areObjectsSlow(nowMs), nowMs, IN_FLIGHT_MAX)
+  const retryAfterMs = shedder.inFlight.enterOrWaitMs(
+    priority,
+    areObjectsSlow(nowMs),
+    nowMs,
+    IN_FLIGHT_MAX,
+  )
   if (retryAfterMs === 0) {
     inFlight.add(c)
     return undefined
@@ -168,7 +174,7 @@ function addInFlight(c: EdgeContext): Response | undefined {
 function removeInFlight(c: EdgeContext): boolean {
   const wasCounted = inFlight.delete(c)
   if (wasCounted) {
-    shedder.leave(c.get('priority'))
+    shedder.inFlight.leave(c.get('priority'))
   }
 
   return wasCounted

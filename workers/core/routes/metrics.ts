@@ -93,7 +93,7 @@ function writeRequests(page: MetricsPage): void {
   page.gauge(
     'waypost_http_requests_in_flight',
     'Requests in progress, by priority.',
-    PRIORITIES.map((priority) => [labels({ priority }), shedder.inFlight(priority)]),
+    PRIORITIES.map((priority) => [labels({ priority }), shedder.inFlight.count(priority)]),
   )
 
   page.counter('waypost_shed_total', 'Requests refused by load shedding.', shed)

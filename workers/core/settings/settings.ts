@@ -10,8 +10,8 @@ import {
 } from '../../../protocol/core/admission/limits.ts'
 import { isNetworkName } from '../../../protocol/core/base/names.ts'
 import type { IceServer } from '../../../protocol/core/edge/bootstrap.ts'
-import { BUDGET_SCALE } from '../../../protocol/core/edge/budget/limits.ts'
-import { SOCKETS_PER_ADDRESS_MAX } from '../../../protocol/core/edge/rate-limit/limits.ts'
+import { BUDGET_SCALE_SETTING } from '../../../protocol/core/edge/budget/limits.ts'
+import { SOCKETS_PER_ADDRESS_SETTING } from '../../../protocol/core/edge/rate-limit/limits.ts'
 import { isRegion, REGIONS } from '../../../protocol/core/edge/regions.ts'
 import {
   isAsn,
@@ -105,7 +105,7 @@ export const SETTINGS = {
   ),
 
   // Protection against abuse.
-  BUDGET_SCALE,
+  BUDGET_SCALE: BUDGET_SCALE_SETTING,
   // Many users in an office or on a mobile network can share one address. A page makes four
   // requests when it loads, and then one a minute.
   RATE_ADDRESS_PER_SECOND: rateSetting(
@@ -117,7 +117,7 @@ export const SETTINGS = {
     'Request rate above which an isolate limits each address to the requests that a page load needs. 0 disables this',
     500,
   ),
-  SOCKETS_PER_ADDRESS_MAX,
+  SOCKETS_PER_ADDRESS_MAX: SOCKETS_PER_ADDRESS_SETTING,
   FREE_PASSES_PER_HOUR: integer('Passes that one address can get per hour without proof of work', {
     default: FREE_PASSES_PER_HOUR,
     min: 0,

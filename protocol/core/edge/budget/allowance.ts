@@ -30,7 +30,7 @@ export class Allowance {
    * Deducts a cost at once, so that other requests cannot spend the same amount while we wait for
    * the ledger. Returns undefined if the allowance has covered all of it.
    */
-  spend(cost: Amount): Shortfall | undefined {
+  spendAvailable(cost: Amount): Shortfall | undefined {
     const isCovered = covers(this.#unspent, cost)
     const missing = minus(cost, this.#unspent)
     const target = targetAllowance(this.#spent)
@@ -41,8 +41,8 @@ export class Allowance {
     return isCovered ? undefined : { missing, advance: minus(target, this.#unspent) }
   }
 
-  /** Undoes `spend`, after the ledger has refused the missing part. */
-  cancel(cost: Amount, { missing }: Shortfall): void {
+  /** Undoes `spendAvailable`, after the ledger has refused the missing part. */
+  undoSpend(cost: Amount, { missing }: Shortfall): void {
     this.#unspent = plus(this.#unspent, minus(cost, missing))
     this.#spent = minus(this.#spent, cost)
   }

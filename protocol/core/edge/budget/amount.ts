@@ -19,6 +19,10 @@ export function plus(a: Amount, b: Amount): Amount {
   return { rows: a.rows + b.rows, bytes: a.bytes + b.bytes }
 }
 
+export function times({ rows, bytes }: Amount, factor: number): Amount {
+  return { rows: rows * factor, bytes: bytes * factor }
+}
+
 /** Returns true if `budget` has enough rows and enough bytes for `amount`. */
 export function covers(budget: Amount, amount: Amount): boolean {
   return budget.rows >= amount.rows && budget.bytes >= amount.bytes

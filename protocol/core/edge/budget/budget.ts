@@ -2,11 +2,11 @@
 // kept in a ledger (machine.ts), which the `budget` service hosts. A *draw* is a request to the
 // ledger for part of a budget.
 //
-// A *payer* is the account that is charged: an IP address, or a user who has logged in.
-//
 // To reduce calls to the ledger, each isolate holds an *allowance* for each payer: the amount that
 // it has drawn but not yet spent (allowance.ts). Everything is drawn before it is spent, so no
-// budget is ever exceeded.
+// budget is ever exceeded. A draw may include an *advance*, an extra amount for later writes.
+//
+// This file chains promises with `then`, because a repository rule forbids `async` in this folder.
 
 import { SerialQueue } from '../../base/promises.ts'
 import { type ServiceEnv, serviceClient } from '../service-object.ts'
@@ -16,17 +16,18 @@ import {
   type Amount,
   type Cost,
   type Draw,
-  hasReserve,
+  isGranted,
   NOTHING,
   plus,
   type Refill,
   utcDayNumber,
 } from './machine.ts'
-import { quotaError } from './quota.ts'
+import { splitPayer } from './payer.ts'
+import { findQuotaProblem, quotaError } from './quota.ts'
 
 /**
- * The account that is charged for a write. It is undefined if the client's IP address is unknown,
- * as in local development. Such writes are not limited.
+ * The account that is charged for a write: an IP address, or a user who has logged in. It is
+ * undefined if the address is unknown, as in local development. Such writes are not limited.
  */
 export type Payer = number | undefined
 
@@ -49,6 +50,8 @@ export interface BudgetService {
   status(): BudgetStatus
 }
 
+type LogFailure = (problem: string, error: unknown) => void
+
 /**
  * Allowances are shared by all requests and objects in this isolate, so they often survive an
  * object's hibernation.
@@ -65,15 +68,18 @@ const isolateState = { day: 0, allowances: new Map<string, Allowance>() }
 export class Budget {
   readonly #service: ReturnType<typeof serviceClient<BudgetService>>
   readonly #nowMs: () => number
+  readonly #logFailure: LogFailure | undefined
   /**
    * Payments run one at a time. That keeps them in order, and lets queued payments use the advance
    * that an earlier one has drawn.
    */
   readonly #payments = new SerialQueue()
 
-  constructor(env: ServiceEnv, nowMs: () => number) {
+  /** `tryToPay`, `payInOrder` and `release` need `logFailure` for errors that they do not throw. */
+  constructor(env: ServiceEnv, nowMs: () => number, logFailure?: LogFailure) {
     this.#service = serviceClient<BudgetService>(env, 'budget')
     this.#nowMs = nowMs
+    this.#logFailure = logFailure
   }
 
   /**
@@ -95,7 +101,13 @@ export class Budget {
   tryToPay(payer: Payer, cost: Cost): Promise<boolean> {
     return this.pay(payer, cost).then(
       () => true,
-      () => false,
+      (error: unknown) => {
+        if (findQuotaProblem(error) === undefined) {
+          this.#logFailure?.('an optional write could not be paid for', error)
+        }
+
+        return false
+      },
     )
   }
 
@@ -110,8 +122,7 @@ export class Budget {
       return Promise.resolve(0)
     }
 
-    const paySeparately = () =>
-      this.pay(payer, first).then(() => this.#payRemaining(1, payer, costs))
+    const paySeparately = () => this.pay(payer, first).then(() => this.#payFrom(1, payer, costs))
 
     const haveSameRetention = costs.every((cost) => cost.retentionDays === first.retentionDays)
     if (costs.length === 1 || !haveSameRetention) {
@@ -119,19 +130,20 @@ export class Budget {
     }
 
     // Try to pay for all writes at once. If that is refused, a part of them may still fit.
-    const total = { ...first, ...costs.reduce(plus, NOTHING) }
+    const { rows, bytes } = costs.reduce(plus, NOTHING)
+    const total = { rows, bytes, retentionDays: first.retentionDays }
     return this.pay(payer, total).then(() => costs.length, paySeparately)
   }
 
   /** Pays for the writes from `index` on, and resolves to the index of the first unpaid one. */
-  #payRemaining(index: number, payer: Payer, costs: readonly Cost[]): number | Promise<number> {
+  #payFrom(index: number, payer: Payer, costs: readonly Cost[]): Promise<number> {
     const cost = costs[index]
     if (cost === undefined) {
-      return index
+      return Promise.resolve(index)
     }
 
     return this.tryToPay(payer, cost).then((isPaid) =>
-      isPaid ? this.#payRemaining(index + 1, payer, costs) : index,
+      isPaid ? this.#payFrom(index + 1, payer, costs) : index,
     )
   }
 
@@ -154,7 +166,13 @@ export class Budget {
    * those bytes.
    */
   release(bytes: number): Promise<void> {
-    return bytes <= 0 ? Promise.resolve() : this.#service.release(bytes).catch(() => {})
+    if (bytes <= 0) {
+      return Promise.resolve()
+    }
+
+    return this.#service
+      .release(bytes)
+      .catch((error: unknown) => this.#logFailure?.('deleted bytes could not be released', error))
   }
 
   refillReserve(payer: number, refill: Refill): Promise<void> {
@@ -174,22 +192,24 @@ export class Budget {
       throw quotaError(refusal.exhausted)
     }
 
-    const shortfall = allowance.spend(cost)
+    const shortfall = allowance.spendAvailable(cost)
     if (shortfall === undefined) {
       return undefined
     }
 
     const { missing, advance } = shortfall
-    return this.#service.draw(payer, { ...cost, ...missing }, advance).then((draw) => {
-      if ('advance' in draw) {
+    const missingCost = { ...missing, retentionDays: cost.retentionDays }
+
+    return this.#service.draw(payer, missingCost, advance).then((draw) => {
+      if (isGranted(draw)) {
         return allowance.addAdvance(draw.advance)
       }
 
-      allowance.cancel(cost, shortfall)
+      allowance.undoSpend(cost, shortfall)
 
       // We remember the refusal, unless the payer may use its reserve, which is the extra budget
       // for recovering from a theft. A reserve can be refilled at any moment.
-      if (!hasReserve(payer)) {
+      if (!splitPayer(payer).mayUseReserve) {
         allowance.rememberRefusal({ ...draw, missing, untilMs: this.#nowMs() + REFUSAL_CACHE_MS })
       }
 

@@ -8,37 +8,37 @@ import { text } from '../settings/setting-types.ts'
 
 const MB = 1_000_000
 
-/** The budgets, reserves and the storage limit below are multiplied by this setting. */
-export const BUDGET_SCALE = text<number>(
-  'Multiplier for the [storage budgets](operations.md#budgets). 1 fits the Free plan. Writes beyond a budget fail with `quota`',
-  '1',
-  'must be a number above 0',
-  (raw) => (Number(raw) > 0 && Number.isFinite(Number(raw)) ? Number(raw) : undefined),
+const SCALE_DESCRIPTION =
+  'Multiplier for the [storage budgets](operations.md#budgets). 1 fits the Free plan. Writes beyond a budget fail with `quota`'
+const SCALE_DEFAULT = '1'
+const SCALE_REQUIREMENT = 'must be a number above 0'
+
+function parseScale(raw: string): number | undefined {
+  const scale = Number(raw)
+  return Number.isFinite(scale) && scale > 0 ? scale : undefined
+}
+
+/** Declares the deployment's setting `BUDGET_SCALE`, which is parsed from text. */
+export const BUDGET_SCALE_SETTING = text(
+  SCALE_DESCRIPTION,
+  SCALE_DEFAULT,
+  SCALE_REQUIREMENT,
+  parseScale,
 )
 
+// ---- amounts that `BUDGET_SCALE` multiplies -----------------------------------------------------
+
 /**
- * Daily write budget for all clients together. The Free plan's remaining rows are reserved for the
+ * Daily write budget for all clients together. The Free plan's remaining rows are left for the
  * edge's internal writes.
  */
 export const DEPLOYMENT_BUDGET = { rows: 70_000, bytes: 400 * MB } as const
 /**
- * Daily write budget for one address, or for one user of a closed edge. Even when the maintenance
+ * Daily write budget for one address, or for one user who has logged in. Even when the maintenance
  * writes listed in docs/operations.md are added, one payer uses less than a tenth of the Free
  * plan's limits.
  */
 export const PAYER_BUDGET = { rows: 6_000, bytes: 60 * MB } as const
-/**
- * A few heavy payers must not use up the deployment's budget for everyone. Once this fraction of it
- * is used, each payer's budget therefore begins to shrink. It falls with the square of what is
- * left, so each further heavy payer takes less than the one before.
- */
-export const SHRINK_THRESHOLD = 0.5
-/**
- * A payer's budget never shrinks below this fraction of `PAYER_BUDGET`, which pays for a new
- * mailbox and more than a dozen messages. The amount does not grow with `BUDGET_SCALE`, so it takes
- * more attackers to exhaust a larger deployment.
- */
-export const PAYER_SHARE_MIN = 0.02
 /**
  * A payer's *reserve* is what it may still write after a budget is used up, but only to take access
  * away from someone or to recover from a theft. It is enough to move about 250 documents to a new
@@ -47,6 +47,30 @@ export const PAYER_SHARE_MIN = 0.02
 export const PAYER_RESERVE = { rows: 1_500, bytes: 10 * MB } as const
 /** The sum of all payers' reserves. One payer cannot use it up, even with all of its refills. */
 export const DEPLOYMENT_RESERVE = { rows: 10_000, bytes: 60 * MB } as const
+/**
+ * Maximum number of stored bytes, counting all data that has not expired yet. The rest of the
+ * plan's storage is left for SQLite's overhead, and for features with a budget of their own.
+ */
+export const STORED_BYTES_MAX = 3_000 * MB
+/**
+ * The last part of `STORED_BYTES_MAX` is handed out in equal daily rations. Clients can thus still
+ * write a little every day until older data has expired.
+ */
+export const RATIONED_BYTES = 1_000 * MB
+
+// ---- other limits -------------------------------------------------------------------------------
+
+/**
+ * A few heavy payers must not use up the deployment's budget for everyone. Once this fraction of it
+ * is used, each payer's budget therefore begins to shrink. It falls with the square of what is
+ * left, so each further heavy payer takes less than the one before.
+ */
+export const SHRINK_THRESHOLD = 0.5
+/**
+ * A payer always keeps this fraction of the unscaled `PAYER_BUDGET`, which pays for a new mailbox
+ * and more than a dozen messages. It therefore takes more attackers to exhaust a larger deployment.
+ */
+export const PAYER_SHARE_MIN = 0.02
 /**
  * Someone who steals a user's device could use up the user's reserve, and so block the recovery.
  * Revoking access therefore refills the reserve. This is the number of refills per day for each
@@ -59,26 +83,15 @@ export const REFILLS_PER_DAY = 2
  */
 export const METRICS_ALLOWANCE_ROWS = 1_000
 /**
- * Maximum number of stored bytes, counting all data that has not expired yet. The rest of the
- * plan's storage is reserved for SQLite's overhead, and for features with a budget of their own.
- */
-export const STORED_BYTES_MAX = 3_000 * MB
-/**
  * Assumed lifetime of data without an expiry, because the ledger is not notified when such data is
  * deleted.
  */
-export const RETENTION_DAYS_MAX = 180
-/**
- * The part of `STORED_BYTES_MAX` that is held in reserve. Only a small amount is granted each day,
- * so that the reserve lasts until older data has expired.
- */
-export const STORED_RESERVE_BYTES = 1_000 * MB
-
+export const ASSUMED_LIFETIME_DAYS = 180
 /**
  * Number of payer accounts. Addresses and users are hashed onto them, so the ledger has a fixed
  * size. Users whose hashes collide share one budget.
  */
-export const PAYERS = 4_096
+export const PAYER_ACCOUNTS = 4_096
 /**
  * The payer that is charged for a metrics report if no particular client caused it. This payer gets
  * no free metrics rows.

@@ -1,49 +1,36 @@
 // The ledger of the storage budgets, which put a ceiling on what clients can make the edge write
 // (docs/decisions/0003-abuse.md).
 //
-// Every write is paid for in advance by a payer, which is an address or, on a closed edge, a user.
-// The ledger counts the rows and bytes of each payer and of the whole deployment. Like Cloudflare's
-// own quotas, these counts are reset at 00:00 UTC. The ledger also remembers on which day the
-// granted bytes expire, so that it can bound the total that is stored. It never grants more than
-// what remains of a budget.
-//
-// A few payers must not use up the day for everyone. As the deployment's budget runs out, each
-// payer's budget therefore shrinks, which stops the heavy ones and leaves the rest to light ones.
-//
-// Full storage must not block all writes for months. As storage fills up, the daily byte budgets
-// therefore shrink to a sustainable rate.
+// Every write is paid for in advance by a *payer*, which is an address or a user who has logged in.
+// The ledger counts the rows and bytes of each payer and of the whole deployment, and never grants
+// more than what remains of their budgets (daily-budgets.ts). Like Cloudflare's own quotas, these
+// counts are reset at 00:00 UTC. The ledger also remembers on which day the granted bytes expire,
+// so that it can bound the total that is stored.
 //
 // A user must always be able to revoke access, for example that of a stolen device. Such writes may
-// exceed these budgets, by drawing on a reserve (reserves.ts).
+// exceed the budgets by drawing on the payer's *reserve*, or else on a credit that the
+// application's server has granted (reserves.ts).
 //
 // A *draw* is a request for part of a budget. The whole state is one small value, so a draw costs
 // one written row. The ledger charges that row to the payer too.
 
 import { DAY_MS } from '../../base/units.ts'
 import { type Amount, type Cost, covers, NOTHING, plus } from './amount.ts'
-import {
-  DEPLOYMENT_BUDGET,
-  PAYER_BUDGET,
-  PAYER_SHARE_MIN,
-  RETENTION_DAYS_MAX,
-  SHRINK_THRESHOLD,
-  STORED_BYTES_MAX,
-  STORED_RESERVE_BYTES,
-  TYPICAL_WRITE,
-} from './limits.ts'
+import { DailyBudgets } from './daily-budgets.ts'
+import { TYPICAL_WRITE } from './limits.ts'
+import { splitPayer } from './payer.ts'
 import {
   drawCredit,
   drawReserve,
-  hasReserve,
-  type Refill,
+  grantCredit,
   type ReserveState,
-  resetReserve,
+  type Revocation,
+  refillReserve,
   unusedReserves,
-  withoutReserve,
 } from './reserves.ts'
 
 export { type Amount, type Cost, covers, NOTHING, plus } from './amount.ts'
-export { hasReserve, type Refill, withReserve } from './reserves.ts'
+export { withReserve } from './payer.ts'
 
 /** A backup does not record when its data expires, so the ledger assumes this lifetime. */
 const RESTORED_DAYS = 30
@@ -51,7 +38,7 @@ const RESTORED_DAYS = 30
 export interface LedgerState extends ReserveState {
   /** The current day, counted from 1970 in UTC. */
   day: number
-  /** What has been granted today, in total and to each payer. */
+  /** What has been granted today, in total and by account id, without reserves and credits. */
   total: Amount
   payers: Map<number, Amount>
   /** The number of stored bytes that expire on each day. */
@@ -63,6 +50,15 @@ export interface LedgerState extends ReserveState {
  * failure, `exhausted` describes the budget that has run out.
  */
 export type Draw = { readonly advance: Amount } | { readonly exhausted: string }
+
+export function isGranted(draw: Draw): draw is { readonly advance: Amount } {
+  return 'advance' in draw
+}
+
+export interface Refill extends Revocation {
+  /** True if the application's server has revoked the access by itself, and not for a user. */
+  readonly isByServer?: boolean | undefined
+}
 
 /** The row that the ledger itself writes for each draw. */
 const LEDGER_ROW: Amount = { rows: 1, bytes: 0 }
@@ -92,61 +88,67 @@ export class Ledger {
   /**
    * Grants the cost if the budgets can cover it, and adds the requested advance if they can cover
    * both. An advance lets the caller pay for later writes without another draw. The host must store
-   * the state before it reports a grant. The payer may be marked with `withReserve`.
+   * the state before it reports a grant.
    */
-  draw(markedPayer: number, cost: Cost, wantedAdvance: Amount, nowMs: number): Draw {
+  draw(payer: number, cost: Cost, wantedAdvance: Amount, nowMs: number): Draw {
     this.#advanceDay(nowMs)
 
-    const payer = withoutReserve(markedPayer)
+    const { accountId, mayUseReserve } = splitPayer(payer)
     const needed = plus(cost, LEDGER_ROW)
 
-    const exhausted = this.#findExhaustedBudget(payer, needed)
+    // Bytes that are written late today are kept until late on their last day, so we count them
+    // until the day after.
+    const expiresOn = this.state.day + cost.retentionDays + 1
+
+    const exhausted = this.#findExhaustedBudget(accountId, needed)
     if (exhausted === undefined) {
-      const advance = this.#grant(payer, needed, wantedAdvance)
-      this.#recordStored(needed.bytes + advance.bytes, cost.retentionDays)
+      const advance = this.#grant(accountId, needed, wantedAdvance)
+      this.#recordStored(needed.bytes + advance.bytes, expiresOn)
       return { advance }
     }
 
-    if (!hasReserve(markedPayer)) {
+    if (!mayUseReserve) {
       return { exhausted }
     }
 
-    // Try the payer's reserve, and then the extra one that the application's server can grant.
-    // Neither gives an advance.
-    const isGranted =
-      drawReserve(this.state, payer, needed, this.#scale) || drawCredit(this.state, payer, needed)
-    if (!isGranted) {
+    const isCovered =
+      drawReserve(this.state, accountId, needed, this.#scale) ||
+      drawCredit(this.state, accountId, needed)
+    if (!isCovered) {
       return { exhausted: `${exhausted}, and so is the reserve for recovering from a theft` }
     }
 
-    this.#recordStored(needed.bytes, cost.retentionDays)
+    this.#recordStored(needed.bytes, expiresOn)
     return { advance: NOTHING }
   }
 
   /** Charges the budgets, and returns the advance that they could afford on top of `needed`. */
-  #grant(payer: number, needed: Amount, wantedAdvance: Amount): Amount {
+  #grant(accountId: number, needed: Amount, wantedAdvance: Amount): Amount {
     const canAffordAdvance =
-      this.#findExhaustedBudget(payer, plus(needed, wantedAdvance)) === undefined
+      this.#findExhaustedBudget(accountId, plus(needed, wantedAdvance)) === undefined
     const advance = canAffordAdvance ? wantedAdvance : NOTHING
     const granted = plus(needed, advance)
 
     const { state } = this
     state.total = plus(state.total, granted)
-    state.payers.set(payer, plus(state.payers.get(payer) ?? NOTHING, granted))
+    state.payers.set(accountId, plus(state.payers.get(accountId) ?? NOTHING, granted))
 
     return advance
   }
 
-  /** Resets a payer's reserve, or grants a credit. Returns true if the state has changed. */
-  refillReserve(payer: number, refill: Refill, nowMs: number): boolean {
+  /**
+   * Refills an account's reserve after a revocation, or grants a credit if the application's server
+   * has made it. Returns true if the state has changed.
+   */
+  refillReserve(accountId: number, refill: Refill, nowMs: number): boolean {
     this.#advanceDay(nowMs)
-    return resetReserve(this.state, payer, refill)
-  }
 
-  #recordStored(bytes: number, retentionDays: number): void {
-    const { day, expiring } = this.state
-    const expiresOn = day + retentionDays + 1
-    expiring.set(expiresOn, (expiring.get(expiresOn) ?? 0) + bytes)
+    if (refill.isByServer) {
+      grantCredit(this.state, accountId)
+      return true
+    }
+
+    return refillReserve(this.state, accountId, refill)
   }
 
   /**
@@ -154,8 +156,11 @@ export class Ledger {
    * never refused.
    */
   recordRestored(bytes: number, nowMs: number): void {
+    this.#recordStored(bytes, utcDayNumber(nowMs) + RESTORED_DAYS)
+  }
+
+  #recordStored(bytes: number, expiresOn: number): void {
     const { expiring } = this.state
-    const expiresOn = utcDayNumber(nowMs) + RESTORED_DAYS
     expiring.set(expiresOn, (expiring.get(expiresOn) ?? 0) + bytes)
   }
 
@@ -187,76 +192,43 @@ export class Ledger {
   /** Returns the fraction of its usual rows or bytes that a payer gets, whichever is smaller. */
   payerShare(nowMs: number): number {
     this.#advanceDay(nowMs)
-    const { rows, bytes } = this.state.total
-    const storageShare = this.#storageShare()
-    const deployment = this.#scaleBudget(DEPLOYMENT_BUDGET, storageShare)
-
-    const rowShare = this.#shrunkShare(rows / deployment.rows)
-    const byteShare = storageShare * this.#shrunkShare(bytes / deployment.bytes)
-    return Math.min(rowShare, byteShare)
+    return this.#computeBudgets().payerShare(this.state.total)
   }
 
-  /** Applies the deployment's `BUDGET_SCALE` to a budget, and reduces its bytes to `byteShare`. */
-  #scaleBudget({ rows, bytes }: Amount, byteShare = 1): Amount {
-    return { rows: rows * this.#scale, bytes: bytes * this.#scale * byteShare }
-  }
-
-  /** Returns the fraction of the daily byte budgets that the remaining storage allows. */
-  #storageShare(): number {
-    // The last `STORED_RESERVE_BYTES` of storage are handed out in daily slices, which are small
-    // enough to last until the oldest data expires. Today may use one slice, plus whatever earlier
-    // days have left free of the remaining storage.
+  #computeBudgets(): DailyBudgets {
     const earlierBytes = this.storedBytes - this.state.total.bytes
-    const freeBytes = STORED_BYTES_MAX - STORED_RESERVE_BYTES - earlierBytes / this.#scale
-    const todayBytes = Math.max(0, freeBytes) + STORED_RESERVE_BYTES / (RETENTION_DAYS_MAX + 1)
-
-    return Math.min(1, todayBytes / DEPLOYMENT_BUDGET.bytes)
+    return new DailyBudgets(this.#scale, earlierBytes)
   }
 
-  /** Describes the budget that cannot cover `amount`, or returns undefined if all of them can. */
-  #findExhaustedBudget(payer: number | undefined, amount: Amount): string | undefined {
-    const storageShare = this.#storageShare()
+  /**
+   * Describes the budget that cannot cover `amount`, or returns undefined if all of them can.
+   * Without an account, only the deployment's budget is checked.
+   */
+  #findExhaustedBudget(accountId: number | undefined, amount: Amount): string | undefined {
+    const budgets = this.#computeBudgets()
     const storageNote =
-      storageShare < 1 ? '; it has been reduced because storage is nearly full' : ''
+      budgets.storageFactor < 1 ? '; it has been reduced because storage is nearly full' : ''
 
-    const deploymentBudget = this.#scaleBudget(DEPLOYMENT_BUDGET, storageShare)
     const total = plus(this.state.total, amount)
-    if (!covers(deploymentBudget, total)) {
+    if (!covers(budgets.deployment, total)) {
       return `the edge's daily storage budget is used up${storageNote}`
     }
 
-    if (payer === undefined) {
+    if (accountId === undefined) {
       return undefined
     }
 
     const usedUp = 'the daily storage budget of this address or user is used up'
-    const payerBudget = this.#scaleBudget(PAYER_BUDGET, storageShare)
-    const used = plus(this.state.payers.get(payer) ?? NOTHING, amount)
-    if (!covers(payerBudget, used)) {
+    const used = plus(this.state.payers.get(accountId) ?? NOTHING, amount)
+    if (!covers(budgets.fullPayerBudget, used)) {
       return usedUp + storageNote
     }
 
-    // The payer is within its usual budget, but that shrinks as the deployment's runs out.
-    const shrunkBudget = {
-      rows: payerBudget.rows * this.#shrunkShare(total.rows / deploymentBudget.rows),
-      bytes: payerBudget.bytes * this.#shrunkShare(total.bytes / deploymentBudget.bytes),
-    }
-    if (!covers(shrunkBudget, used)) {
+    if (!covers(budgets.payerBudget(total), used)) {
       return `${usedUp}; it has been reduced because the edge's own is running out`
     }
 
     return undefined
-  }
-
-  /** Returns how much of its budget a payer gets when this much of the deployment's is used. */
-  #shrunkShare(usedFraction: number): number {
-    // `headroom` is 1 until `SHRINK_THRESHOLD` is reached, and then falls to 0.
-    const unusedFraction = Math.max(0, 1 - usedFraction)
-    const headroom = Math.min(1, unusedFraction / (1 - SHRINK_THRESHOLD))
-
-    // Every payer keeps a small amount, which does not grow with the scale.
-    const shareMin = PAYER_SHARE_MIN / Math.max(1, this.#scale)
-    return Math.max(headroom ** 2, shareMin)
   }
 
   /** On a new day, resets the daily budgets and forgets the bytes that have expired. */

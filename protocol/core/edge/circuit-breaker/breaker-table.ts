@@ -16,10 +16,9 @@ import {
   type CallCounts,
   type CallOutcome,
   CircuitBreaker,
-  CLASS_CALLS_MIN,
   type Health,
-  OBJECT_CALLS_MIN,
 } from './circuit-breaker.ts'
+import { CLASS_CALLS_MIN, OBJECT_CALLS_MIN } from './thresholds.ts'
 
 /**
  * Maximum number of per-object breakers for each class in an isolate, at about 1 KiB each. The

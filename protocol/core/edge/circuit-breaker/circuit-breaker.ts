@@ -1,52 +1,25 @@
 // A circuit breaker, which decides whether a dependency may be called. The caller makes the calls
 // and reports their outcomes.
 //
-//   closed     all calls pass; the breaker opens if too many recent calls fail or are slow
+//   closed     all calls pass; the breaker opens if too many recent calls are bad
 //   open       no call passes, for a time that doubles with each failed probe
 //   half-open  one call at a time passes, as a probe; successful probes close the breaker,
 //              and a bad probe opens it again
+//
+// A call is *bad* if it fails or takes several seconds. thresholds.ts has the numbers.
 //
 // The result of a call counts only if the state has not changed since the call began.
 
 import { backoffMs } from '../../base/backoff.ts'
 import type { Random } from '../../base/machine-interface.ts'
-
-/**
- * The timeout for calls to Durable Objects. It is generous because a mailbox can take one or two
- * seconds to load its data from disk.
- */
-export const CALL_TIMEOUT_MS = 10_000
-
-/**
- * A Durable Object has its own breaker, and shares a second one with all objects of its class. The
- * shared one needs this many calls before it can open. That is four times `OBJECT_CALLS_MIN`, so a
- * single failing object trips its own breaker first.
- */
-export const CLASS_CALLS_MIN = 20
-/**
- * How long a breaker stays open the first time. This is long enough for an object that Cloudflare
- * is migrating to become reachable again.
- */
-export const BREAKER_OPEN_MS = 1_000
-
-/** Recent calls are counted in this many time slices, so that they expire gradually. */
-const BREAKER_SLICES = 10
-/**
- * Minimum number of calls before an object's breaker can open. Fewer failures could be due to
- * chance, or to a deploy that moved the object.
- */
-export const OBJECT_CALLS_MIN = 5
-/** A dependency is healthy if at least this share of calls succeeds quickly. */
-const HEALTHY_SHARE = 0.95
-/** A dependency is unhealthy if less than this share of calls succeeds. */
-const DEGRADED_SHARE = 0.8
+import { BREAKER, OBJECT_CALLS_MIN } from './thresholds.ts'
 
 export interface CallCounts {
   readonly calls: number
   readonly failed: number
-  /** Calls that failed or took `slowMs` or longer. Too many of them open the breaker. */
+  /** Calls that failed or took `badAfterMs` or longer. Too many of them open the breaker. */
   readonly bad: number
-  /** Calls that failed or took longer than `fastMs`. They lower the reported health. */
+  /** Calls that failed or took longer than `lateAfterMs`. They lower the reported health. */
   readonly late: number
 }
 
@@ -66,38 +39,8 @@ export type BreakerState = (typeof BREAKER_STATES)[number]
 export const HEALTHS = ['healthy', 'degraded', 'unhealthy', 'unknown'] as const
 export type Health = (typeof HEALTHS)[number]
 
-export const BREAKER = {
-  /**
-   * Length of the window over which calls are counted. This is long enough to evaluate a dependency
-   * that is called only once a second.
-   */
-  windowMs: 10_000,
-  /** The fraction of bad calls at which the breaker opens. */
-  badShare: 0.5,
-  /**
-   * A call that takes this long is bad, even if it succeeds. Even when 1,000 peers join a room at
-   * once, each join is faster.
-   */
-  slowMs: 5_000,
-  /**
-   * A call that takes longer than this counts as late. The threshold allows for a round trip across
-   * a continent and for the object's own work.
-   */
-  fastMs: 500,
-  /**
-   * How long the breaker stays open the first time. Each failed probe doubles this, up to
-   * `openMaxMs`.
-   */
-  openMs: BREAKER_OPEN_MS,
-  openMaxMs: 30_000,
-  /** Number of consecutive successful probes that close the breaker. */
-  successes: 2,
-  /** A probe counts as failed if it has no result after this time. */
-  probeMs: CALL_TIMEOUT_MS,
-} as const
-
 /** Returns the index of the time slice that contains this moment. */
-const sliceIndexAt = (nowMs: number) => Math.floor(nowMs / (BREAKER.windowMs / BREAKER_SLICES))
+const sliceIndexAt = (nowMs: number) => Math.floor(nowMs / (BREAKER.windowMs / BREAKER.slices))
 
 /** Identifies a call in progress. Pass it to `record` when the call ends. */
 export interface BreakerCall {
@@ -116,8 +59,8 @@ export type BreakerVerdict =
  */
 export type CallOutcome = 'succeeded' | 'failed' | 'inconclusive'
 
-/** How long a call and a probe may take. See `BREAKER`. */
-type Timeouts = Readonly<Record<'slowMs' | 'probeMs', number>>
+/** The two values of `BREAKER` that a breaker may override. */
+type Timeouts = Readonly<Record<'badAfterMs' | 'probeMs', number>>
 
 export class CircuitBreaker {
   readonly #callsMin: number
@@ -154,10 +97,21 @@ export class CircuitBreaker {
     return this.#state
   }
 
-  /** Returns true if `tryCall` would pass now, without beginning a call. */
+  /**
+   * Returns true if `tryCall` would pass now, without beginning a call. Like `tryCall`, it first
+   * opens the breaker if its probe is overdue.
+   */
   wouldPass(nowMs: number): boolean {
     this.#expireProbe(nowMs)
-    return this.#state === 'open' ? nowMs >= this.#openUntilMs : this.#probe === undefined
+
+    switch (this.#state) {
+      case 'closed':
+        return true
+      case 'half-open':
+        return this.#probe === undefined
+      case 'open':
+        return nowMs >= this.#openUntilMs
+    }
   }
 
   tryCall(nowMs: number): BreakerVerdict {
@@ -227,11 +181,11 @@ export class CircuitBreaker {
       return false
     }
 
-    return outcome === 'failed' || nowMs - call.beganAtMs >= this.#timeouts.slowMs
+    return outcome === 'failed' || nowMs - call.beganAtMs >= this.#timeouts.badAfterMs
   }
 
   counts(nowMs: number): CallCounts {
-    const recent = this.#slices.filter(({ index }) => index > sliceIndexAt(nowMs) - BREAKER_SLICES)
+    const recent = this.#slices.filter(({ index }) => index > sliceIndexAt(nowMs) - BREAKER.slices)
     return recent.reduce((total, { counts }) => addCounts(total, counts), NO_CALLS)
   }
 
@@ -241,7 +195,7 @@ export class CircuitBreaker {
 
   #addToCounts(call: BreakerCall, outcome: CallOutcome, nowMs: number): void {
     const hasFailed = outcome === 'failed'
-    const isLate = hasFailed || nowMs - call.beganAtMs > BREAKER.fastMs
+    const isLate = hasFailed || nowMs - call.beganAtMs > BREAKER.lateAfterMs
     const counts = {
       calls: 1,
       failed: hasFailed ? 1 : 0,
@@ -255,7 +209,7 @@ export class CircuitBreaker {
     if (newest !== undefined && newest.index >= index) {
       newest.counts = addCounts(newest.counts, counts)
     } else {
-      this.#slices = [...this.#slices, { index, counts }].slice(-BREAKER_SLICES)
+      this.#slices = [...this.#slices, { index, counts }].slice(-BREAKER.slices)
     }
   }
 
@@ -309,7 +263,7 @@ export class CircuitBreaker {
  * Returns the health of a dependency:
  * - unhealthy: the breaker is not closed, or fewer than 80 % of the calls succeed
  * - unknown: there were no calls
- * - healthy: at least 95 % of the calls succeeded within `fastMs`
+ * - healthy: at least 95 % of the calls succeeded within `lateAfterMs`
  * - degraded: anything in between
  */
 function classifyHealth(state: BreakerState, { calls, failed, late }: CallCounts): Health {
@@ -321,9 +275,9 @@ function classifyHealth(state: BreakerState, { calls, failed, late }: CallCounts
     return 'unknown'
   }
 
-  if (1 - failed / calls < DEGRADED_SHARE) {
+  if (1 - failed / calls < BREAKER.unhealthyBelowShare) {
     return 'unhealthy'
   }
 
-  return 1 - late / calls >= HEALTHY_SHARE ? 'healthy' : 'degraded'
+  return 1 - late / calls >= BREAKER.healthyFromShare ? 'healthy' : 'degraded'
 }

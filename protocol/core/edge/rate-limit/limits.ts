@@ -3,7 +3,10 @@
 import { KIB } from '../../base/units.ts'
 import { integer } from '../settings/setting-types.ts'
 
-/** Requests that one isolate accepts. The limit for an IP address is a setting. */
+/**
+ * How many requests one isolate accepts from a peer and for a network. The operator chooses the
+ * corresponding limit for an IP address, with the setting `RATE_ADDRESS_PER_SECOND`.
+ */
 export const REQUEST_LIMITS = {
   RATE_PEER_PER_SECOND: 50,
   RATE_NETWORK_PER_SECOND: 2_000,
@@ -11,13 +14,13 @@ export const REQUEST_LIMITS = {
 
 export const SOCKETS_PER_ADDRESS_DEFAULT = 100
 
-/** Describes the setting of this name. `getSocketsPerAddressMax` returns its value. */
-export const SOCKETS_PER_ADDRESS_MAX = integer(
+/** Declares the deployment's setting `SOCKETS_PER_ADDRESS_MAX`. */
+export const SOCKETS_PER_ADDRESS_SETTING = integer(
   'Open sockets per IP address in one room or mailbox, and also new sockets per minute. Further ones get `edge-busy`. 0 disables the limit',
   { default: SOCKETS_PER_ADDRESS_DEFAULT, min: 0, max: 1_000_000 },
 )
 
-export interface ProtectionSettings {
+export interface SocketLimitSettings {
   readonly SOCKETS_PER_ADDRESS_MAX?: string | number
 }
 
@@ -25,8 +28,9 @@ export interface ProtectionSettings {
  * Returns the limit on sockets per address, or 0 if there is none. Throws a RangeError if the
  * setting is invalid.
  */
-export function getSocketsPerAddressMax(settings: ProtectionSettings): number {
-  return SOCKETS_PER_ADDRESS_MAX.read('SOCKETS_PER_ADDRESS_MAX', settings.SOCKETS_PER_ADDRESS_MAX)
+export function getSocketsPerAddressMax(settings: SocketLimitSettings): number {
+  const name = 'SOCKETS_PER_ADDRESS_MAX'
+  return SOCKETS_PER_ADDRESS_SETTING.read(name, settings[name])
 }
 
 /**
@@ -47,7 +51,8 @@ export function extraWorkBits(usedFraction: number): number {
 }
 
 /**
- * Maximum number of token buckets in each of an isolate's tables. A bucket takes about 100 bytes.
+ * How many addresses, peers or networks one rate limit keeps track of in an isolate. Each has a
+ * token bucket, which takes about 100 bytes.
  */
 export const RATE_BUCKETS_MAX = 16_384
 

@@ -48,15 +48,17 @@ export const TUNNEL_HEARTBEAT_MS = 3_000
 /** The event of a socket that has broken. Clients reconnect after it. */
 export const BROKEN = { code: 1006, reason: '' }
 
-type SocketEvent =
-  /** The edge has opened the socket. The client includes this key in every request. */
-  | { readonly key: string }
-  /** A message on the socket, in either direction. */
-  | { readonly message: string | Uint8Array }
-  /** The socket has closed. */
-  | { readonly code: number; readonly reason: string }
+/** The edge has opened the socket. The client includes this key in every request. */
+type OpenedEvent = { readonly key: string }
+/** A message on the socket, in either direction. */
+type DataEvent = { readonly message: string | Uint8Array }
+type ClosedEvent = { readonly code: number; readonly reason: string }
+type SocketEvent = OpenedEvent | DataEvent | ClosedEvent
 
 export type TunnelEvent = SocketEvent & { readonly socket?: number }
+
+export const isOpenedEvent = (event: TunnelEvent): event is OpenedEvent => 'key' in event
+export const isClosedEvent = (event: TunnelEvent): event is ClosedEvent => 'code' in event
 
 export function encodeEvent(event: TunnelEvent): string {
   // JSON has no bytes, so a binary message travels as base64url in a field of its own.

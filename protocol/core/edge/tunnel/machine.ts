@@ -12,6 +12,8 @@ import { NEVER } from '../../base/units.ts'
 import {
   decodeEvent,
   encodeEvent,
+  isClosedEvent,
+  isOpenedEvent,
   LineSplitter,
   TUNNEL_ADMISSION_PERIOD_MS,
   TUNNEL_HEARTBEAT_MS,
@@ -38,29 +40,40 @@ const SILENT_CHECKS_MAX = 3
 
 const EVENT_PREFIX = 'data: '
 
+type SocketState =
+  | 'opening'
+  /** We have closed the socket before the edge has opened it. Once that happens, it is `closing`. */
+  | 'cancelled'
+  | 'open'
+  /** We have closed the socket, and the edge has yet to confirm that. */
+  | 'closing'
+  | 'closed'
+
+/** What has become of a socket's latest request. */
+type Posting =
+  | { readonly kind: 'idle' }
+  | { readonly kind: 'inFlight'; readonly request: TunnelRequest; readonly timeoutAtMs: number }
+  | { readonly kind: 'rateLimited'; readonly request: TunnelRequest; readonly retryAtMs: number }
+  /** Its events are lost, so the socket must send nothing more. */
+  | { readonly kind: 'refused' }
+
 interface Socket {
   readonly number: number
-  /** True until either side starts to close the socket. */
-  isWanted: boolean
-  /** True from when the edge has opened its end until it reports that end as closed. */
-  isOpenAtEdge: boolean
+  state: SocketState
+  posting: Posting
   /** The encoded events that wait for the next request. An event may span several requests. */
   unsent: string
-  /** The request that the edge has not accepted yet. */
-  request: TunnelRequest | undefined
-  /** When the request in flight times out. */
-  timeoutAtMs: number
-  /** When the rate-limited request is repeated. */
-  retryAtMs: number
   /** The earliest time at which more events may be posted. */
   nextPostAtMs: number
 }
+
+const isWanted = ({ state }: Socket) => state === 'opening' || state === 'open'
+const isOpenAtEdge = ({ state }: Socket) => state === 'open' || state === 'closing'
 
 export class TunnelMachine implements Machine<TunnelInput, TunnelEffect> {
   /** Every socket that the tunnel has carried. A socket's index is its number. */
   readonly #sockets: Socket[] = []
   readonly #lines = new LineSplitter()
-  /** Earlier than the deadline at the edge, so that even a slow request arrives in time. */
   readonly #acceptsUntilMs: number
   /** Authorizes our requests. The edge sends it when the first socket has opened. */
   #key = ''
@@ -72,23 +85,25 @@ export class TunnelMachine implements Machine<TunnelInput, TunnelEffect> {
   #effects: TunnelEffect[] = []
 
   constructor(nowMs: number) {
+    // The edge accepts new sockets on a tunnel only for a limited period. We stop earlier, so that
+    // even a slow request arrives in time.
     this.#acceptsUntilMs = nowMs + TUNNEL_ADMISSION_PERIOD_MS - POST_TIMEOUT_MS
   }
 
   /** The number of sockets that are open or opening. */
-  get size(): number {
-    return this.#hasEnded ? 0 : this.#sockets.filter(({ isWanted }) => isWanted).length
+  get wantedCount(): number {
+    return this.#hasEnded ? 0 : this.#sockets.filter(isWanted).length
   }
 
   acceptsSockets(nowMs: number): boolean {
     const hasSpace = this.#sockets.length < TUNNEL_SOCKETS_MAX
-    return this.size > 0 && hasSpace && nowMs < this.#acceptsUntilMs
+    return this.wantedCount > 0 && hasSpace && nowMs < this.#acceptsUntilMs
   }
 
   get wakeAtMs(): number | undefined {
     let atMs = Math.min(this.#endAtMs, this.#silenceCheckAtMs)
     for (const socket of this.#sockets) {
-      atMs = Math.min(atMs, socket.timeoutAtMs, socket.retryAtMs, postDueAtMs(socket))
+      atMs = Math.min(atMs, timeoutAtMs(socket), postDueAtMs(socket))
     }
 
     return this.#hasEnded || atMs === NEVER ? undefined : atMs
@@ -97,7 +112,7 @@ export class TunnelMachine implements Machine<TunnelInput, TunnelEffect> {
   receive(input: TunnelInput, nowMs: number): readonly TunnelEffect[] {
     // The edge may not have noticed yet that the tunnel has ended, so we say goodbye even then.
     if (input.kind === 'pageHidden') {
-      return this.#hasOpenSockets ? [{ kind: 'sayGoodbye', key: this.#key }] : []
+      return this.#hasSocketsOpenAtEdge ? [{ kind: 'sayGoodbye', key: this.#key }] : []
     }
 
     if (this.#hasEnded) {
@@ -119,12 +134,8 @@ export class TunnelMachine implements Machine<TunnelInput, TunnelEffect> {
       case 'send':
         return this.#enqueue(this.#getSocket(input.socket), input.line)
 
-      case 'close': {
-        const socket = this.#getSocket(input.socket)
-        this.#enqueue(socket, encodeEvent({ code: input.code, reason: '' }))
-        socket.isWanted = false
-        return this.#endIfUnused(nowMs)
-      }
+      case 'close':
+        return this.#closeSocket(this.#getSocket(input.socket), input.code, nowMs)
 
       case 'streamStarted':
         this.#silenceCheckAtMs = nowMs + TUNNEL_HEARTBEAT_MS
@@ -149,12 +160,9 @@ export class TunnelMachine implements Machine<TunnelInput, TunnelEffect> {
   #addSocket(body: string, nowMs: number): void {
     const socket: Socket = {
       number: this.#sockets.length,
-      isWanted: true,
-      isOpenAtEdge: false,
+      state: 'opening',
+      posting: { kind: 'idle' },
       unsent: '',
-      request: undefined,
-      timeoutAtMs: NEVER,
-      retryAtMs: NEVER,
       nextPostAtMs: nowMs,
     }
     this.#sockets.push(socket)
@@ -167,9 +175,18 @@ export class TunnelMachine implements Machine<TunnelInput, TunnelEffect> {
   }
 
   #enqueue(socket: Socket, line: string): void {
-    if (socket.isWanted) {
+    if (isWanted(socket)) {
       socket.unsent += line
     }
+  }
+
+  #closeSocket(socket: Socket, code: number, nowMs: number): void {
+    if (isWanted(socket)) {
+      this.#enqueue(socket, encodeEvent({ code, reason: '' }))
+      socket.state = socket.state === 'open' ? 'closing' : 'cancelled'
+    }
+
+    this.#endIfUnused(nowMs)
   }
 
   #postWhatIsDue(nowMs: number): void {
@@ -178,9 +195,13 @@ export class TunnelMachine implements Machine<TunnelInput, TunnelEffect> {
     }
 
     for (const socket of this.#sockets) {
-      if (socket.request !== undefined && socket.retryAtMs <= nowMs) {
-        this.#post(socket, socket.request, nowMs)
-      } else if (postDueAtMs(socket) <= nowMs) {
+      if (postDueAtMs(socket) > nowMs) {
+        continue
+      }
+
+      if (socket.posting.kind === 'rateLimited') {
+        this.#post(socket, socket.posting.request, nowMs)
+      } else {
         const body = socket.unsent.slice(0, TUNNEL_POST_LENGTH_MAX)
         socket.unsent = socket.unsent.slice(body.length)
         socket.nextPostAtMs = nowMs + POST_PERIOD_MS
@@ -190,22 +211,21 @@ export class TunnelMachine implements Machine<TunnelInput, TunnelEffect> {
   }
 
   #post(socket: Socket, request: TunnelRequest, nowMs: number): void {
-    socket.request = request
-    socket.timeoutAtMs = nowMs + POST_TIMEOUT_MS
-    socket.retryAtMs = NEVER
+    socket.posting = { kind: 'inFlight', request, timeoutAtMs: nowMs + POST_TIMEOUT_MS }
     this.#effects.push({ kind: 'post', socket: socket.number, key: this.#key, ...request })
   }
 
   #onAnswer(answer: Extract<TunnelInput, { kind: 'answered' }>, nowMs: number): void {
     const socket = this.#getSocket(answer.socket)
-    socket.timeoutAtMs = NEVER
+    const { posting } = socket
 
     if (answer.status === 204) {
-      socket.request = undefined
-    } else if (answer.status === 429) {
-      socket.retryAtMs = nowMs + Math.min(answer.retryAfterMs || RETRY_MS, RETRY_MS)
+      socket.posting = { kind: 'idle' }
+    } else if (answer.status === 429 && posting.kind === 'inFlight') {
+      const retryAtMs = nowMs + Math.min(answer.retryAfterMs || RETRY_MS, RETRY_MS)
+      socket.posting = { kind: 'rateLimited', request: posting.request, retryAtMs }
     } else {
-      // The request stays in place, so that the socket sends nothing after the lost events.
+      socket.posting = { kind: 'refused' }
       this.#endBy(nowMs + REFUSAL_GRACE_MS)
     }
   }
@@ -228,7 +248,7 @@ export class TunnelMachine implements Machine<TunnelInput, TunnelEffect> {
     // While a long message for one socket is arriving, the others' pongs queue behind it. An empty
     // message shows each owner that the connection is alive, so that it does not time out.
     if (this.#lines.bufferedLength > 0) {
-      for (const { number } of this.#sockets.filter(({ isOpenAtEdge }) => isOpenAtEdge)) {
+      for (const { number } of this.#sockets.filter(isOpenAtEdge)) {
         this.#effects.push({ kind: 'deliver', socket: number, event: { message: '' } })
       }
     }
@@ -244,12 +264,11 @@ export class TunnelMachine implements Machine<TunnelInput, TunnelEffect> {
 
     this.#effects.push({ kind: 'deliver', socket: socket.number, event })
 
-    if ('key' in event) {
+    if (isOpenedEvent(event)) {
       this.#key = event.key
-      socket.isOpenAtEdge = true
-    } else if ('code' in event) {
-      socket.isOpenAtEdge = false
-      socket.isWanted = false
+      socket.state = isWanted(socket) ? 'open' : 'closing'
+    } else if (isClosedEvent(event)) {
+      socket.state = 'closed'
       socket.unsent = ''
       this.#endIfUnused(nowMs)
     }
@@ -265,7 +284,7 @@ export class TunnelMachine implements Machine<TunnelInput, TunnelEffect> {
 
     // A silent stream must go, or sockets that time out would reconnect through it.
     const isSilent = this.#silentChecks >= SILENT_CHECKS_MAX
-    const hasTimedOut = this.#sockets.some(({ timeoutAtMs }) => timeoutAtMs <= nowMs)
+    const hasTimedOut = this.#sockets.some((socket) => timeoutAtMs(socket) <= nowMs)
     if (isSilent || hasTimedOut || this.#endAtMs <= nowMs) {
       this.#end()
     }
@@ -276,11 +295,11 @@ export class TunnelMachine implements Machine<TunnelInput, TunnelEffect> {
    * sockets get a moment to send their last messages.
    */
   #endIfUnused(nowMs: number): void {
-    if (this.size > 0) {
+    if (this.wantedCount > 0) {
       return
     }
 
-    if (this.#hasOpenSockets) {
+    if (this.#hasSocketsOpenAtEdge) {
       this.#endBy(nowMs + FLUSH_TIMEOUT_MS)
     } else {
       this.#end()
@@ -296,8 +315,8 @@ export class TunnelMachine implements Machine<TunnelInput, TunnelEffect> {
     this.#effects.push({ kind: 'end' })
   }
 
-  get #hasOpenSockets(): boolean {
-    return this.#sockets.some(({ isOpenAtEdge }) => isOpenAtEdge)
+  get #hasSocketsOpenAtEdge(): boolean {
+    return this.#sockets.some(isOpenAtEdge)
   }
 
   /** The host names only sockets that it has added. */
@@ -306,8 +325,17 @@ export class TunnelMachine implements Machine<TunnelInput, TunnelEffect> {
   }
 }
 
-/** Returns when the socket's queued events can be posted, if only time stands in their way. */
-function postDueAtMs({ unsent, isOpenAtEdge, request, nextPostAtMs }: Socket): number {
-  const isReady = unsent !== '' && isOpenAtEdge && request === undefined
+function timeoutAtMs({ posting }: Socket): number {
+  return posting.kind === 'inFlight' ? posting.timeoutAtMs : NEVER
+}
+
+/** Returns when the socket's next request is due, if only time stands in its way. */
+function postDueAtMs(socket: Socket): number {
+  const { posting, unsent, nextPostAtMs } = socket
+  if (posting.kind === 'rateLimited') {
+    return posting.retryAtMs
+  }
+
+  const isReady = posting.kind === 'idle' && unsent !== '' && isOpenAtEdge(socket)
   return isReady ? nextPostAtMs : NEVER
 }

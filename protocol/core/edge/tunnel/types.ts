@@ -8,9 +8,12 @@
 import type { TunnelEvent } from './events.ts'
 
 export type TunnelInput =
-  /** Opens a socket. The edge must have opened the first one before a second is added. */
+  /**
+   * Opens a socket. `body` is JSON with the `path` and `subprotocols` that a WebSocket would have.
+   * The edge must have opened the first socket before a second is added.
+   */
   | { readonly kind: 'add'; readonly body: string }
-  /** `line` is a message, encoded with `encodeEvent`. */
+  /** Queues an outgoing message. `line` is the result of `encodeEvent`, one line of JSON. */
   | { readonly kind: 'send'; readonly socket: number; readonly line: string }
   | { readonly kind: 'close'; readonly socket: number; readonly code: number }
   /** The headers of the stream have arrived. */
@@ -25,18 +28,23 @@ export type TunnelInput =
     }
   /** The stream has ended or could not be opened, or a request has failed without a response. */
   | { readonly kind: 'broken' }
+  /** The page is closing, or navigating away. */
   | { readonly kind: 'pageHidden' }
+  /** The time that the machine has requested in `wakeAtMs` has come. */
   | { readonly kind: 'wake' }
 
-/** A request to `sockets` opens a socket, and one to `events` carries what the socket sends. */
-export interface TunnelRequest {
-  readonly route: 'events' | 'sockets'
-  readonly body: string
-}
+export type TunnelRequest =
+  /** Opens a socket other than the first. `body` is that of its `add` input. */
+  | { readonly route: 'sockets'; readonly body: string }
+  /** Carries the lines that a socket has queued. The last line may continue in the next request. */
+  | { readonly route: 'events'; readonly body: string }
 
 export type TunnelEffect =
+  /** Starts the stream, and opens the first socket. `body` is that of its `add` input. */
   | { readonly kind: 'openStream'; readonly body: string }
+  /** Send the request, and report its response as `answered`. */
   | ({ readonly kind: 'post'; readonly socket: number; readonly key: string } & TunnelRequest)
+  /** The socket has opened, received a message, or closed. Pass that on to its owner. */
   | { readonly kind: 'deliver'; readonly socket: number; readonly event: TunnelEvent }
   /** Closes all sockets with one request that outlives the page. */
   | { readonly kind: 'sayGoodbye'; readonly key: string }

@@ -107,8 +107,8 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
       emit: (effect) =>
         effect.kind === 'sendText' ? this.#ping(effect.socket) : this.#emit(effect),
       connect: (socket, pass) => this.#connect(socket, pass),
-      replacePing: (socket) => this.#sweepInsteadOfPing(socket),
-      requestPass: () => this.#sendUrgently({ kind: 'passWanted' }),
+      trySendOwnPing: (socket) => this.#sweepInsteadOfPing(socket),
+      renewPass: () => this.#sendUrgently({ kind: 'passWanted' }),
       onLost: () => this.#onSocketLost(),
       onEnded: (reason) => this.#end(reason),
     })

@@ -26,13 +26,13 @@ const hidden = (path: string) =>
 
 describe('the storage location of a key', () => {
   it('follows the documented layout', async () => {
-    const { encryptKey } = await entryEncryption(keeping, KEY)
-    expect(await encryptKey('outbox/carol/17')).toBe(
+    const { hidePath } = await entryEncryption(keeping, KEY)
+    expect(await hidePath('outbox/carol/17')).toBe(
       `${hidden('outbox')}/${hidden('outbox/carol')}/00000000000000017`,
     )
-    expect(await encryptKey('outbox/')).toBe(`${hidden('outbox')}/`)
-    expect(await encryptKey('017')).toBe(hidden('017'))
-    expect(await encryptKey('')).toBe('')
+    expect(await hidePath('outbox/')).toBe(`${hidden('outbox')}/`)
+    expect(await hidePath('017')).toBe(hidden('017'))
+    expect(await hidePath('')).toBe('')
   })
 
   it('differs between storage keys, and between encryption keys', async () => {
@@ -45,9 +45,9 @@ describe('the storage location of a key', () => {
       .filter((text) => !text.endsWith('/'))
     await fc.assert(
       fc.asyncProperty(key, key, async (a, b) => {
-        expect((await one.encryptKey(a)) === (await one.encryptKey(b))).toBe(a === b)
+        expect((await one.hidePath(a)) === (await one.hidePath(b))).toBe(a === b)
         if (!/^[\d/]*$/.test(a)) {
-          expect(await other.encryptKey(a)).not.toBe(await one.encryptKey(a))
+          expect(await other.hidePath(a)).not.toBe(await one.hidePath(a))
         }
       }),
       { numRuns: cases(100) },
@@ -55,10 +55,10 @@ describe('the storage location of a key', () => {
   })
 
   it('preserves the order of numeric keys', async () => {
-    const { encryptKey } = await entryEncryption(keeping, KEY)
+    const { hidePath } = await entryEncryption(keeping, KEY)
     await fc.assert(
       fc.asyncProperty(fc.nat(), fc.nat(), async (a, b) => {
-        expect((await encryptKey(`log/${a}`)) < (await encryptKey(`log/${b}`))).toBe(a < b)
+        expect((await hidePath(`log/${a}`)) < (await hidePath(`log/${b}`))).toBe(a < b)
       }),
       { numRuns: cases(100) },
     )
@@ -67,8 +67,8 @@ describe('the storage location of a key', () => {
 
 describe('a stored entry', () => {
   it('follows the documented layout', async () => {
-    const { encryptKey, seal } = await entryEncryption(keeping, KEY)
-    const place = await encryptKey('a')
+    const { hidePath, seal } = await entryEncryption(keeping, KEY)
+    const place = await hidePath('a')
     const sealed = await seal(place, encodeEntry('a', utf8('value')))
     const cipher = createDecipheriv(
       'aes-256-gcm',
@@ -87,10 +87,10 @@ describe('a stored entry', () => {
       await entryEncryption(keeping, KEY),
       await entryEncryption(keeping, OTHER_KEY),
     ]
-    const place = await one.encryptKey('a')
+    const place = await one.hidePath('a')
     const sealed = await one.seal(place, utf8('entry'))
     expect(await one.open(place, sealed)).toEqual(utf8('entry'))
-    expect(await one.open(await one.encryptKey('b'), sealed)).toBeUndefined()
+    expect(await one.open(await one.hidePath('b'), sealed)).toBeUndefined()
     expect(await other.open(place, sealed)).toBeUndefined()
     expect(await one.seal(place, utf8('entry'))).not.toEqual(sealed)
 

@@ -1,0 +1,80 @@
+// An edge can *advertise* other edges in its description. If it goes down, failover needs that list
+// and can no longer ask for it, so the client stores the list whenever it gets one.
+
+import { utf8 } from '../../../protocol/core/base/bytes.ts'
+import { parseJsonBody } from '../../../protocol/core/edge/error-response.ts'
+import {
+  DISCOVERED_EDGES_MAX,
+  EDGE_URL_LENGTH_MAX,
+} from '../../../protocol/core/failover/limits.ts'
+import { memoryStorage } from '../identity/memory-storage.ts'
+import type { EdgeClient } from './edge-client.ts'
+import type { RequestTarget } from './plain-request.ts'
+
+const storageKeyOf = ({ url, client }: RequestTarget) => `other edges ${url.href} ${client.network}`
+
+/**
+ * Returns false if the client may contact only edges that the application configured. This matters
+ * because an edge sees the client's IP address and its token.
+ */
+export function mayUseDiscoveredEdges(client: Pick<EdgeClient, 'notDirect' | 'tokens'>): boolean {
+  const hidesAddress = client.notDirect === 'relay-only'
+  const sendsTokens = client.tokens !== undefined
+  return !hidesAddress && !sendsTokens
+}
+
+export async function storeAdvertisedEdges(
+  edge: RequestTarget,
+  urls: readonly string[],
+): Promise<void> {
+  const { client } = edge
+  const changes = new Map([[storageKeyOf(edge), utf8(JSON.stringify(urls))]])
+
+  // A client without a persistent identity keeps the list in memory.
+  client.storage ??= memoryStorage()
+  await client.storage.commit(changes).catch(client.failures.reporter('storing the list of edges'))
+}
+
+export async function loadAdvertisedEdges(edge: RequestTarget): Promise<readonly string[]> {
+  const { storage, failures } = edge.client
+  const bytes = await storage
+    ?.get(storageKeyOf(edge))
+    .catch(failures.reporter('reading the list of edges'))
+  if (bytes === undefined) {
+    return []
+  }
+
+  return parseAdvertisedEdges(parseJsonBody(new TextDecoder().decode(bytes)), edge.url)
+}
+
+/** Skips entries that are not the URL of another edge. */
+export function parseAdvertisedEdges(list: unknown, ownUrl: URL): string[] {
+  const entries: unknown[] = Array.isArray(list) ? list : []
+  const isSecure = ownUrl.protocol === 'https:'
+  const urls = new Set<string>()
+
+  for (const entry of entries) {
+    // A stored list holds strings, whereas an edge sends objects.
+    const text = typeof entry === 'string' ? entry : (entry as { url?: unknown } | null)?.url
+    const url = edgeUrl(text, isSecure)
+    if (url !== undefined && url !== `${ownUrl.origin}/`) {
+      urls.add(url)
+    }
+  }
+
+  return [...urls].slice(0, DISCOVERED_EDGES_MAX)
+}
+
+/**
+ * Normalizes an edge's URL to its origin and a slash. Returns undefined if the text is not an HTTP
+ * or HTTPS URL, or if it uses plain HTTP and `isSecure` is true.
+ */
+export function edgeUrl(text: unknown, isSecure: boolean): string | undefined {
+  if (typeof text !== 'string' || text.length > EDGE_URL_LENGTH_MAX || !URL.canParse(text)) {
+    return undefined
+  }
+
+  const { protocol, origin } = new URL(text)
+  const isAllowed = protocol === 'https:' || (protocol === 'http:' && !isSecure)
+  return isAllowed ? `${origin}/` : undefined
+}

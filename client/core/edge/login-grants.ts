@@ -1,0 +1,154 @@
+// Talks to the *login handler*, the application's route that says who is logged in, on behalf of one
+// user. The handler's answer for a logged-in user is a *grant*: a token, with the rooms and
+// documents that it covers. This class keeps the latest grant, and notices when the login ends.
+
+import type { LoginGrant, LoginRequest } from '../../../protocol/core/access/login.ts'
+import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { leaseClockMs } from '../base/clock.ts'
+import { type Auth, callLoginHandler, type LoginAnswer } from './login-handler.ts'
+
+export class LoginGrants {
+  /** The latest grant, without its secrets. It is undefined after an offline start. */
+  latest: LoginGrant | undefined
+  /**
+   * True once a sign-out has begun, unless it has failed. The end of the login is then expected,
+   * and must not close the client before the user's data has been deleted.
+   */
+  isSigningOut = false
+  readonly #loginEnd = Promise.withResolvers<WaypostError>()
+  readonly #auth: Auth
+  readonly #userId: string
+  readonly #clientClosed = new AbortController()
+  #grantedAtMs = 0
+  #renewal: Promise<LoginGrant> | undefined
+  /** Why the last renewal failed. Cleared by the next grant. */
+  #renewalError: WaypostError | undefined
+
+  constructor(auth: Auth, userId: string, firstGrant: LoginGrant | undefined) {
+    this.#auth = auth
+    this.#userId = userId
+
+    if (firstGrant !== undefined) {
+      this.#store(firstGrant)
+    }
+  }
+
+  /** Resolves when the client has to close, with the reason. */
+  get loginEnded(): Promise<WaypostError> {
+    return this.#loginEnd.promise
+  }
+
+  get closedSignal(): AbortSignal {
+    return this.#clientClosed.signal
+  }
+
+  /** The age of the latest grant. */
+  get ageMs(): number {
+    return leaseClockMs() - this.#grantedAtMs
+  }
+
+  /** Why we cannot get a new grant at the moment, if that is so. */
+  get renewalProblem(): WaypostError | undefined {
+    const isWaiting = this.#renewal !== undefined && this.#renewalError === undefined
+    return isWaiting
+      ? new WaypostError('edge-unreachable', 'the login handler has not answered')
+      : this.#renewalError
+  }
+
+  /** Resolves to the handler's answer as it is, and changes nothing here. */
+  callHandler(request: LoginRequest, signal?: AbortSignal): Promise<LoginAnswer> {
+    return callLoginHandler(this.#auth, { ...request, userId: this.#userId }, signal)
+  }
+
+  /** Resolves to a new grant. Closes the client, and rejects, if this user is not logged in. */
+  async request(request: LoginRequest, signal?: AbortSignal): Promise<LoginGrant> {
+    const answer = await this.callHandler(request, signal)
+    if (!this.#isOwnGrant(answer)) {
+      const error = loginEndedError(answer)
+      this.reportLoginEnd(error)
+      throw error
+    }
+
+    this.#store(answer)
+    return answer
+  }
+
+  /** Resolves to a new grant, or to undefined if this user is not logged in. */
+  async requestIfLoggedIn(): Promise<LoginGrant | undefined> {
+    const answer = await this.callHandler({ action: 'connect' })
+    if (!this.#isOwnGrant(answer)) {
+      return undefined
+    }
+
+    this.#store(answer)
+    return answer
+  }
+
+  /** Requests a grant with a new token. Callers that need one at the same time share a request. */
+  renew(): Promise<LoginGrant> {
+    this.#renewal ??= this.#requestRenewal().finally(() => {
+      this.#renewal = undefined
+    })
+    return this.#renewal
+  }
+
+  /** Makes the client close, unless a sign-out is going to do that. */
+  reportLoginEnd(error: WaypostError): void {
+    if (!this.isSigningOut) {
+      this.#loginEnd.resolve(error)
+    }
+  }
+
+  close(): void {
+    this.#clientClosed.abort(new WaypostError('closed', 'this Waypost is closed'))
+  }
+
+  async #requestRenewal(): Promise<LoginGrant> {
+    try {
+      return await this.request({ action: 'connect' }, this.closedSignal)
+    } catch (error) {
+      this.#renewalError = error as WaypostError
+
+      if (this.#renewalError.code === 'not-allowed') {
+        this.reportLoginEnd(this.#renewalError)
+      }
+
+      throw error
+    }
+  }
+
+  /** The other answers are a word that means that nobody is logged in, and another user's grant. */
+  #isOwnGrant(answer: LoginAnswer): answer is LoginGrant {
+    return typeof answer !== 'string' && answer.userId === this.#userId
+  }
+
+  /** Keeps the grant without its secrets, so that they do not stay in memory. */
+  #store({ secret: _, abandonedSecrets: __, ...grant }: LoginGrant): void {
+    this.latest = grant
+    this.#grantedAtMs = leaseClockMs()
+    this.#renewalError = undefined
+  }
+}
+
+export function signedOutError(cause?: WaypostError): WaypostError {
+  // A conflict has no `reason` of its own, so its code tells the application what has happened.
+  const reason = cause?.code === 'identity-conflict' ? cause.code : cause?.reason
+
+  return new WaypostError('signed-out', cause?.message ?? 'nobody is logged in', {
+    reason,
+    ...(cause && { cause }),
+    hint: 'Show your login page, and connect again once the user has logged in.',
+  })
+}
+
+/** Returns the error for an answer that shows that this user is no longer logged in. */
+export function loginEndedError(answer: LoginAnswer): WaypostError {
+  if (typeof answer === 'string') {
+    return signedOutError()
+  }
+
+  const hint = 'Connect again.'
+  return signedOutError(
+    new WaypostError('identity-conflict', 'another user has logged in', { hint }),
+  )
+}

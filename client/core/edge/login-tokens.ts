@@ -1,0 +1,85 @@
+// Supplies the tokens of a client that was connected with `auth`. They come from the application's
+// login handler, in a *grant* that also lists the rooms and documents that the token covers.
+//
+// That one token covers everything that the user may do, so all sockets and requests share it. We
+// ask the handler again when the edge has refused the token, or when a new socket needs a room that
+// the grant does not list.
+
+import { matches, parseDocumentScope } from '../../../protocol/core/access/access.ts'
+import type { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { isReservedName } from '../../../protocol/core/base/names.ts'
+import { MINUTE_MS } from '../../../protocol/core/base/units.ts'
+import type { LoginGrants } from './login-grants.ts'
+import type { TokenProvider } from './token-provider.ts'
+import { toPassSuffix } from './tokens.ts'
+
+/**
+ * For how long new sockets reuse a token. It is less than five minutes, because the edge refuses an
+ * older token when it registers a device for a user.
+ */
+const TOKEN_REUSE_MS = 4 * MINUTE_MS
+
+export class LoginTokens implements TokenProvider {
+  readonly #grants: LoginGrants
+  /**
+   * The sockets that have asked for a token before. One that asks again may have been refused with
+   * the current token, so it gets a new one.
+   */
+  readonly #seenSockets = new WeakSet<object>()
+
+  constructor(grants: LoginGrants) {
+    this.#grants = grants
+  }
+
+  get isSigningOut(): boolean {
+    return this.#grants.isSigningOut
+  }
+
+  /** Resolves to the latest token, in the form in which it is sent to the edge. */
+  async latest(): Promise<string> {
+    const { token } = this.#grants.latest ?? (await this.#grants.renew())
+    return toPassSuffix(token)
+  }
+
+  /** Resolves to a new token, unless this is a socket's first attempt and the latest one will do. */
+  async refresh(roomOrDocument?: string, socketKey?: object): Promise<string> {
+    const isFirstAttempt = socketKey !== undefined && !this.#seenSockets.has(socketKey)
+    if (socketKey !== undefined) {
+      this.#seenSockets.add(socketKey)
+    }
+
+    const mayReuseToken = isFirstAttempt && this.#isRecentAndCovers(roomOrDocument)
+    if (!mayReuseToken) {
+      await this.#grants.renew()
+    }
+
+    return this.latest()
+  }
+
+  /** Returns the reason why no token can be obtained at the moment, if there is one. */
+  problem(): WaypostError | undefined {
+    return this.#grants.renewalProblem
+  }
+
+  /** There is nothing to forget: once the handler has denied us a token, the client closes. */
+  forgetDenials(): void {}
+
+  close(): void {
+    this.#grants.close()
+  }
+
+  #isRecentAndCovers(name: string | undefined): boolean {
+    const grant = this.#grants.latest
+    if (grant === undefined || this.#grants.ageMs > TOKEN_REUSE_MS) {
+      return false
+    }
+
+    const document = parseDocumentScope(name)
+    if (document !== undefined) {
+      return matches(grant.documents, document)
+    }
+
+    // Rooms with reserved names belong to features, and need not be listed in the grant.
+    return name === undefined || isReservedName(name) || matches(grant.rooms, name)
+  }
+}

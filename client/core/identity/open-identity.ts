@@ -1,0 +1,74 @@
+// What a client gets when it opens an identity, and what it must provide in order to sign out.
+//
+// An identity is either *persistent*, and stored on the device, or *ephemeral*. Only a persistent
+// one has a *lifecycle*: it can be replaced by a new key, or deleted by signing out.
+
+import type { WaypostError } from '../../../protocol/core/base/errors.ts'
+import type { IdentitySecret, SignOutOptions } from '../api.ts'
+import type { Identity } from './identity.ts'
+import type { Login } from './login.ts'
+import type { PassStore } from './pass-store.ts'
+import type { Storage } from './storage.ts'
+
+/**
+ * An identity that is in use by this client, together with its storage. Other tabs may have the
+ * same key and storage open.
+ */
+export interface OpenIdentity {
+  readonly identity: Identity
+  /** Storage that has the same lifetime as the identity. */
+  readonly storage: Storage
+  /** Keeps the edges' credentials for the next page. Undefined unless the identity is persistent. */
+  readonly passes?: PassStore
+  /** The identities that this one has replaced on this device. */
+  readonly former?: readonly Identity[]
+  /** Undefined unless the identity is persistent. */
+  readonly lifecycle?: IdentityLifecycle
+  /** `reason` is the error with which the client closes. */
+  release(reason?: WaypostError): Promise<void>
+}
+
+export interface IdentityLifecycle {
+  /** Resolves when any tab has deleted or replaced the identity, or it has been evicted. */
+  readonly ended: Promise<WaypostError>
+  signOut(client: SignOutClient, options?: SignOutOptions): Promise<void>
+  /**
+   * Derives the next identity from what `getSecret` returns, and stores it in place of this one once `handOver` has
+   * moved the user's documents to it. `next` can be passed to `connect()` as its `identity`.
+   *
+   * Other devices may have begun a replacement and never finished it. Pass their secrets as
+   * `abandonedSecrets`, so that the next identity can reach the documents that they have already moved.
+   */
+  replace<Result>(
+    getSecret: IdentitySecret,
+    handOver: (next: OpenIdentity) => Promise<Result>,
+    abandonedSecrets?: readonly string[],
+  ): Promise<Result>
+}
+
+/** The extension points through which features take part in signing out. */
+export interface SignOutHooks {
+  /** Sends stored work now, instead of at its usual time. */
+  flush?(): Promise<unknown>
+  /**
+   * Sends the receipts that this device owes. Signing out waits for them, but goes on if they
+   * cannot be sent in time.
+   */
+  flushReceipts?(): Promise<unknown>
+  /**
+   * Describes the stored messages that have not left this device, if there are any. It is also
+   * called after the client has closed.
+   */
+  describeUnsentMail?(getStorage: (feature: string) => Storage): Promise<string | undefined>
+  /** Tells the edge that this device no longer has the identity. */
+  leave?(): Promise<unknown>
+}
+
+/** The part of a client that signing out needs. */
+export interface SignOutClient {
+  /** `login` is set if the client was connected with the option `auth`. */
+  readonly parts: { readonly network: string; readonly login?: Login | undefined }
+  readonly isClosed: boolean
+  readonly features: { readonly extensions: SignOutHooks } | undefined
+  close(reason?: WaypostError): Promise<void>
+}

@@ -1,0 +1,62 @@
+// Tests how the storage of an identity behaves when a write, a row or its caller's work fails.
+
+import { mkdtempSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { DatabaseSync } from 'node:sqlite'
+import { expect, it, onTestFinished } from 'vitest'
+import type { Device } from '../../../client/core/identity/database.ts'
+import { encryptedStorage } from '../../../client/core/identity/encrypted-storage.ts'
+import { memoryStorage } from '../../../client/core/identity/memory-storage.ts'
+import { openSuite } from '../../../client/core/identity/open-suite.ts'
+import { nodeDevice } from '../../../client/core/identity/sqlite.ts'
+import { withLock } from '../../../client/core/identity/storage.ts'
+import type { Subtle } from '../../../protocol/core/crypto/subtle-crypto.ts'
+
+/** Returns a storage, and a second connection with which to tamper with its file. */
+async function openStorage() {
+  const subtle = crypto.subtle as unknown as Subtle
+  const suite = await openSuite()
+  const directory = mkdtempSync(join(tmpdir(), 'waypost-failures-'))
+  const database = await (nodeDevice(subtle, directory) as Device).open('ada')
+  const storage = await encryptedStorage({ subtle, suite }, suite.random(32), database)
+  const file = new DatabaseSync(join(directory, 'ada.sqlite'))
+
+  onTestFinished(async () => {
+    file.close()
+    await storage.close()
+    rmSync(directory, { recursive: true })
+  })
+
+  return { storage, file }
+}
+
+it('names the cause of a write that SQLite has rolled back by itself', async () => {
+  const { storage, file } = await openStorage()
+  file.exec("CREATE TRIGGER fail BEFORE INSERT ON rows BEGIN SELECT RAISE(ROLLBACK, 'full'); END")
+
+  await expect(storage.commit(new Map([['key', Uint8Array.of(1)]]))).rejects.toThrow('full')
+})
+
+it('fills a page although one of its rows is damaged', async () => {
+  const { storage, file } = await openStorage()
+  await storage.commit(new Map([1, 2, 3, 4].map((n) => [`log/${n}`, Uint8Array.of(n)])))
+  file.exec("UPDATE rows SET bytes = zeroblob(64) WHERE rowKey LIKE '%00002'")
+
+  const page = await storage.list('log/', { limit: 2 })
+  expect(page.map(([key]) => key)).toEqual(['log/1', 'log/3'])
+})
+
+it('releases a lock if the work throws synchronously', async () => {
+  let isLocked = true
+  const unlock = () => {
+    isLocked = false
+  }
+  const storage = { ...memoryStorage(), lock: async () => unlock }
+  const work = () => {
+    throw new Error('at once')
+  }
+
+  await expect(withLock(storage, 'name', work)).rejects.toThrow('at once')
+  expect(isLocked).toBe(false)
+})
