@@ -15,7 +15,7 @@ export interface EdgeClient {
   /** The name of the network, which keeps the applications at one edge apart. */
   readonly network: string
   /** The reason why this client never connects directly to peers, if that is the case. */
-  readonly notDirect?: DeclineReason | undefined
+  readonly directDisabledReason?: DeclineReason | undefined
   readonly identity: Identity
   readonly suite: Suite
   /** An ephemeral identity has none until discovered-edges.ts creates one in memory. */

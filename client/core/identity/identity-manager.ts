@@ -10,7 +10,7 @@ import { orAborted } from '../../../protocol/core/base/promises.ts'
 import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { newSecrets, wipeSecrets } from '../../../protocol/core/identity/storage/identity-record.ts'
 import type { IdentitySecret } from '../api.ts'
-import type { IdentityChoice } from '../base/types.ts'
+import type { IdentityChoice } from './open-identity.ts'
 import { watchEnd } from './announcements.ts'
 import { checkIdentityChoice } from './argument-checks.ts'
 import type { Database, Device } from './database.ts'
@@ -206,7 +206,7 @@ async function storeRoot(
 export async function markOutdated(options: {
   readonly name: string
   readonly directory: string | undefined
-  readonly unlessId: string | undefined
+  readonly unlessId?: string | undefined
 }): Promise<void> {
   const { name, directory, unlessId } = options
   const location = { ...(await openDevice(directory)), name, passphrase: undefined }

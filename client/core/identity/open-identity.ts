@@ -10,14 +10,22 @@ import type { Login } from './login.ts'
 import type { PassStore } from './pass-store.ts'
 import type { Storage } from './storage.ts'
 
-/**
- * An identity that is in use by this client, together with its storage. Other tabs may have the
- * same key and storage open.
- */
-export interface OpenIdentity {
+/** Selects a persistent identity by its name. */
+export type IdentityChoice =
+  | string
+  | {
+      readonly name: string
+      /** Encrypts the stored identity. */
+      readonly passphrase?: string
+      /** The secret from which the keys are derived, if this device does not have them yet. */
+      readonly secret?: IdentitySecret
+      /** The folder in which Node stores the identity. */
+      readonly directory?: string
+    }
+
+/** An identity that this client uses until `release`. Other tabs may use the same key. */
+export interface IdentityInUse {
   readonly identity: Identity
-  /** Storage that has the same lifetime as the identity. */
-  readonly storage: Storage
   /** Keeps the edges' credentials for the next page. Undefined unless the identity is persistent. */
   readonly passes?: PassStore
   /** The identities that this one has replaced on this device. */
@@ -26,6 +34,11 @@ export interface OpenIdentity {
   readonly lifecycle?: IdentityLifecycle
   /** `reason` is the error with which the client closes. */
   release(reason?: WaypostError): Promise<void>
+}
+
+export interface OpenIdentity extends IdentityInUse {
+  /** Storage that has the same lifetime as the identity. */
+  readonly storage: Storage
 }
 
 export interface IdentityLifecycle {

@@ -22,9 +22,9 @@ import { hasPasswordProof } from '../../../protocol/core/room/key/credentials.ts
 import type { Hello } from '../../../protocol/core/session/handshake/hello.ts'
 import type { HandleState } from '../api.ts'
 import { setDeadline } from '../base/deadline.ts'
+import type { Endpoint } from '../base/endpoint.ts'
 import { loadCode } from '../base/lazy-code.ts'
 import type { RoomStatus } from '../base/status-report.ts'
-import type { Endpoint } from '../base/types.ts'
 import { errorForEndReason } from '../edge/socket-error.ts'
 import type { PeerLink } from '../link/peer-link.ts'
 import type { ClientServices } from './client-services.ts'
@@ -34,19 +34,17 @@ import type { PasswordFilter } from './password-filter.ts'
 import { RoomConnection, type RoomConnectionOptions } from './room-connection.ts'
 
 export interface ActiveRoomOwner extends ClientServices {
-  readonly allRooms: Set<ActiveRoom>
+  /** The client's list of rooms (room-registry.ts), which we keep informed of our life cycle. */
+  readonly rooms: {
+    readonly all: Set<ActiveRoom>
+    markLeaving(room: ActiveRoom, delivered: Promise<void>): void
+    markEnded(room: ActiveRoom): void
+  }
   /** Checks the member's key against its user. This must precede any use of its access. */
-  checkUser(room: RoomConnection, member: KnownMember): void
+  verifyMember(room: RoomConnection, member: KnownMember): void
   readonly streams:
     | { closeRoom(room: string): Promise<void>; failAll(link: PeerLink): void }
     | undefined
-  /**
-   * Called when we start leaving. From then on, joining the same name creates a new room. `leaving`
-   * resolves when our last messages have been delivered.
-   */
-  roomLeft(room: ActiveRoom, leaving: Promise<void>): void
-  /** Called when the socket has closed and will not reconnect. */
-  roomEnded(room: ActiveRoom): void
 }
 
 /** The application's side of the room. */
@@ -78,6 +76,8 @@ export class ActiveRoom {
   readonly name: string
   readonly password: string | undefined
   readonly connection: RoomConnection
+  /** If false, a feature may close the link to a member although we share this room. */
+  keepsLinksInUse = true
   readonly #credentials: Uint8Array
   readonly #owner: ActiveRoomOwner
   #state: HandleState = 'connecting'
@@ -116,7 +116,7 @@ export class ActiveRoom {
       (event) => this.#onEvent(event),
     )
 
-    owner.allRooms.add(this)
+    owner.rooms.all.add(this)
     this.#entering.promise.catch(() => {}) // The error is reported to each caller of `wait()`.
   }
 
@@ -230,7 +230,7 @@ export class ActiveRoom {
   leave(sending?: Promise<unknown>): Promise<void> {
     if (this.#leaving === undefined) {
       this.#leaving = { finished: this.#leave(sending) }
-      this.#owner.roomLeft(this, this.#leaving.finished)
+      this.#owner.rooms.markLeaving(this, this.#leaving.finished)
     }
 
     return this.#leaving.finished
@@ -290,7 +290,7 @@ export class ActiveRoom {
       case 'departed':
         return this.#onDeparted(event)
       case 'entryChanged':
-        return this.#owner.checkUser(this.connection, event.member)
+        return this.#owner.verifyMember(this.connection, event.member)
       case 'returned':
       case 'reachChanged':
         return this.#owner.links.roomChanged(event.member.connectionId)
@@ -345,7 +345,7 @@ export class ActiveRoom {
   }
 
   #onArrived({ member, hello }: RoomEventOf<'arrived'>): void {
-    this.#owner.checkUser(this.connection, member)
+    this.#owner.verifyMember(this.connection, member)
 
     const isVisible = this.#view !== undefined
     const link = this.#owner.links.arrived(this.connection, member, isVisible)
@@ -379,12 +379,7 @@ export class ActiveRoom {
   #onEnded(endReason: EndReason): void {
     // If our own later join has replaced the socket, we have simply left.
     const reason = this.#leaving?.isReplaced && endReason === 'superseded' ? 'left' : endReason
-    const error = errorForEndReason(
-      reason,
-      this.name,
-      this.connection.problem,
-      this.connection.edge,
-    )
+    const error = errorForEndReason(reason, this.name, this.connection.problem, this.connection.edge)
 
     this.#entering.reject(error)
     this.#view?.stopSending(error)
@@ -395,6 +390,6 @@ export class ActiveRoom {
       void this.#closeStreams()
     }
 
-    this.#owner.roomEnded(this)
+    this.#owner.rooms.markEnded(this)
   }
 }
