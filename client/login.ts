@@ -11,6 +11,7 @@ import { WaypostError } from '../protocol/core/base/errors.ts'
 import type { ConnectOptions, IdentitySecret } from './core/api.ts'
 import type { WaypostClient } from './core/client.ts'
 import { LastUser } from './core/edge/last-user.ts'
+import { signedOutError } from './core/edge/login-grants.ts'
 import {
   type Auth,
   allowsOfflineStart,
@@ -20,7 +21,6 @@ import {
 } from './core/edge/login-handler.ts'
 import { type FirstRequest, sendFirstRequest } from './core/edge/login-request.ts'
 import { LoginSession, requireSecret } from './core/edge/login-session.ts'
-import { signedOutError } from './core/edge/login-grants.ts'
 import { markOutdated } from './core/identity/identity-manager.ts'
 import { toIdentityName } from './core/identity/identity-name.ts'
 

@@ -15,11 +15,10 @@ import type { EarlyJoins } from './edge/early-joins.ts'
 import type { EdgeSockets } from './edge/edge-client.ts'
 import type { Edges } from './edge/edges.ts'
 import type { TokenProvider } from './edge/token-provider.ts'
-import type { IdentityChoice } from './identity/open-identity.ts'
 import { newIdentity } from './identity/identity.ts'
-import { type IdentityInUse } from './identity/open-identity.ts'
-import { openSuite } from './identity/open-suite.ts'
 import type { Login } from './identity/login.ts'
+import type { IdentityChoice, IdentityInUse } from './identity/open-identity.ts'
+import { openSuite } from './identity/open-suite.ts'
 import type { Storage } from './identity/storage.ts'
 
 export const loadIdentities = () => loadCode(() => import('./identity/identity-manager.ts'))

@@ -17,7 +17,9 @@ const storageKeyOf = ({ url, client }: RequestTarget) => `other edges ${url.href
  * Returns false if the client may contact only edges that the application configured. This matters
  * because an edge sees the client's IP address and its token.
  */
-export function mayUseDiscoveredEdges(client: Pick<EdgeClient, 'directDisabledReason' | 'tokens'>): boolean {
+export function mayUseDiscoveredEdges(
+  client: Pick<EdgeClient, 'directDisabledReason' | 'tokens'>,
+): boolean {
   const hidesAddress = client.directDisabledReason === 'relay-only'
   const sendsTokens = client.tokens !== undefined
   return !hidesAddress && !sendsTokens

@@ -379,7 +379,12 @@ export class ActiveRoom {
   #onEnded(endReason: EndReason): void {
     // If our own later join has replaced the socket, we have simply left.
     const reason = this.#leaving?.isReplaced && endReason === 'superseded' ? 'left' : endReason
-    const error = errorForEndReason(reason, this.name, this.connection.problem, this.connection.edge)
+    const error = errorForEndReason(
+      reason,
+      this.name,
+      this.connection.problem,
+      this.connection.edge,
+    )
 
     this.#entering.reject(error)
     this.#view?.stopSending(error)

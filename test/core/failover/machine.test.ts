@@ -315,7 +315,9 @@ describe('the failover machine', () => {
         const kind = (['socketLost', 'socketRefused', 'socketAccepted', 'networkChanged'] as const)[
           Math.floor(random() * 4)
         ]
-        scene.dispatch(kind === 'networkChanged' ? { kind } : { kind: kind ?? 'socketAccepted', edge })
+        scene.dispatch(
+          kind === 'networkChanged' ? { kind } : { kind: kind ?? 'socketAccepted', edge },
+        )
         const before = scene.looks.length
         scene.pass(random() * 30_000)
         expect(scene.looks.length - before).toBeLessThan(150)
