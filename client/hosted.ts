@@ -18,11 +18,11 @@ import { createClient } from './start-client.ts'
 
 // server/member/ needs these to implement `Device` on top of the Durable Object's storage.
 export {
-  attempt,
   type Database,
   type Fence,
   IDENTITY_ROW,
   type StoredIdentity,
+  wrapStorageErrors,
 } from './core/identity/database.ts'
 export { decodeIdentity, encodeIdentity } from './core/identity/identity-row.ts'
 export type { Device, EdgeSockets }
