@@ -71,8 +71,8 @@ export function createEdgeAccess({ edges, links, clock }: EdgeContext, pinned?: 
     },
     get problem() {
       const tokenError = edges.client.tokens?.problem()
-      const { problem: infoError, httpError: requestError } = edge()
-      return tokenError ?? infoError ?? requestError
+      const { infoError, httpError } = edge()
+      return tokenError ?? infoError ?? httpError
     },
     get checksAccess() {
       // We infer this. An application configures tokens for an edge that demands them, and only
