@@ -115,8 +115,8 @@ export async function listDocuments(
 
   const edgeWaitMs = Math.min(LIST_WAIT_MS, (options.timeoutMs ?? DEFAULT_TIMEOUT_MS) / 2)
   return within('listDocuments', { ...options, closed: host.signal }, async () => {
-    const { listCatalogue } = await loadList()
-    return listCatalogue(documents, edgeWaitMs, options)
+    const list = await loadList()
+    return list.listDocuments(documents, edgeWaitMs, options)
   })
 }
 
@@ -130,8 +130,8 @@ export async function watchDocuments(
   getEdges(host).forgetRefusal()
   syncInBackground(documents)
 
-  const { watchCatalogue } = await loadList()
-  await watchCatalogue(documents, AbortSignal.any([host.signal, stopped]), listener)
+  const list = await loadList()
+  await list.watchDocuments(documents, AbortSignal.any([host.signal, stopped]), listener)
 }
 
 export async function dismissDocument(
@@ -148,8 +148,8 @@ export async function dismissDocument(
 
   const host = getFeatureHost(waypost, 'documents')
   await within('dismissDocument', { ...options, closed: host.signal }, async () => {
-    const { dismissShare } = await loadList()
-    await dismissShare(OpenDocuments.of(host), toBase64url(id))
+    const list = await loadList()
+    await list.dismissDocument(OpenDocuments.of(host), toBase64url(id))
   })
 }
 

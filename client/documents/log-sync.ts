@@ -193,7 +193,7 @@ export class LogSync {
     }
 
     // A change of the roster causes a page too, which we have to read first.
-    if ((await this.#rosterWriter.appendNextChange(connection)) === 'changed') {
+    if ((await this.#rosterWriter.appendNextChange(connection)) === 'must-read') {
       return
     }
 

@@ -16,21 +16,22 @@ const INFO_TIMEOUT_MS = 10_000
 export const loadRequestCode = (options?: LoadOptions) =>
   loadCode(() => import('./requests.ts'), options)
 
+/** Its fields use `declare`, which emits no code, because this is part of a page's first script. */
 export class EdgeServer {
   /** The edge's base URL, which always ends in a slash. */
-  readonly url: URL
+  declare readonly url: URL
   /** Not readonly, because a page creates its first edge before the client is complete. */
-  client: EdgeClient
-  info: EdgeInfo | undefined
+  declare client: EdgeClient
+  declare info: EdgeInfo | undefined
   /**
    * Why the last request for `info` failed. This error also explains a failed WebSocket, which
    * reports no cause of its own.
    */
-  infoError: WaypostError | undefined
+  declare infoError: WaypostError | undefined
   /** Why the last HTTP request of a feature failed. edge-fetch.ts sets and clears it. */
-  httpError: WaypostError | undefined
+  declare httpError: WaypostError | undefined
   /** Opens sockets over HTTP. diagnosis.ts sets it while the network blocks WebSockets. */
-  tunnel: TunnelTransport | undefined
+  declare tunnel: TunnelTransport | undefined
 
   constructor(url: URL, client: EdgeClient) {
     this.url = url

@@ -8,11 +8,6 @@ import { text } from '../settings/setting-types.ts'
 
 const MB = 1_000_000
 
-const SCALE_DESCRIPTION =
-  'Multiplier for the [storage budgets](operations.md#budgets). 1 fits the Free plan. Writes beyond a budget fail with `quota`'
-const SCALE_DEFAULT = '1'
-const SCALE_REQUIREMENT = 'must be a number above 0'
-
 function parseScale(raw: string): number | undefined {
   const scale = Number(raw)
   return Number.isFinite(scale) && scale > 0 ? scale : undefined
@@ -20,10 +15,8 @@ function parseScale(raw: string): number | undefined {
 
 /** Declares the deployment's setting `BUDGET_SCALE`, which is parsed from text. */
 export const BUDGET_SCALE_SETTING = text(
-  SCALE_DESCRIPTION,
-  SCALE_DEFAULT,
-  SCALE_REQUIREMENT,
-  parseScale,
+  'Multiplier for the [storage budgets](operations.md#budgets). 1 fits the Free plan. Writes beyond a budget fail with `quota`',
+  { default: '1', requirement: 'must be a number above 0', parse: parseScale },
 )
 
 // ---- amounts that `BUDGET_SCALE` multiplies -----------------------------------------------------
