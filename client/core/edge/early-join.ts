@@ -6,7 +6,7 @@
 // connection *adopts* the socket as its first attempt, and so handles every refusal. If the socket
 // has been abandoned by then, that connection opens its own.
 
-import { NO_BYTES } from '../../../protocol/core/base/units.ts'
+import type { NO_BYTES } from '../../../protocol/core/base/units.ts'
 import { newCredentials } from '../../../protocol/core/room/key/credentials.ts'
 import { type Hello, makeHello } from '../../../protocol/core/session/handshake/hello.ts'
 import { joinSubprotocols, WIRE_VERSION } from '../../../protocol/core/wire/join-request.ts'
@@ -117,17 +117,29 @@ export class EarlyJoin {
     const { edge, keyCredentials } = this
     const { identity } = edge.client
 
+<<<<<<< HEAD
     // A returning member would say where it left off. We have no position in the room yet.
     const firstStay = { logId: 0, position: 0, audience: 0, term: 0, credentials: keyCredentials }
+=======
+    // `membership` says where a returning member left off. This is a first join, so it is all zeros.
+    const membership = { logId: 0, position: 0, audience: 0, term: 0, credentials }
+>>>>>>> next
     const join = {
       version: WIRE_VERSION,
       peer: identity.bytes,
       session: identity.sessionSecret,
       hello: hello.m1,
+<<<<<<< HEAD
       stay: firstStay,
       metadata: NO_BYTES,
     }
     const subprotocols = joinSubprotocols({ kind: 'join', ...join }, edgeCredentials)
+=======
+      membership,
+      metadata: NO_BYTES,
+    }
+    const subprotocols = joinSubprotocols(join, pass)
+>>>>>>> next
 
     const socket = edge.openWebSocket(edge.socketUrlOf(roomPath(room)), subprotocols)
     const earlySocket: EarlySocket = { socket, messages: [] }

@@ -19,7 +19,7 @@ import {
   CLOSE_RECONNECTING,
   CLOSE_REVOKED,
   REFUSAL,
-  RENEW_LEASE,
+  RENEW_LEASE_PREFIX,
 } from '../../../protocol/core/wire/frame-registry.ts'
 import type { EarlyJoin, EarlySocket } from './early-join.ts'
 import type { Edge } from './edge.ts'
@@ -165,8 +165,13 @@ export class EdgeSocket {
 
       dispatch({ kind: 'socketText', socket: socketId, text: data })
 
+<<<<<<< HEAD
       if (data.startsWith(RENEW_LEASE) && this.#socket === socket) {
         this.#planLeaseRenewal(socketId, data)
+=======
+      if (data.startsWith(RENEW_LEASE_PREFIX) && this.#socket === socket) {
+        void this.#renewLease(socketId, data)
+>>>>>>> next
       }
     }
 
@@ -211,7 +216,7 @@ export class EdgeSocket {
     void followLeaseNotice(notice, this.#options.edges, leasedSocket)
   }
 
-  perform(effect: EdgeSocketEffect): void {
+  perform(effect: EdgeSocketEffect): void 
     switch (effect.kind) {
       case 'obtainPass':
         void this.#obtainCredentials()
@@ -225,7 +230,6 @@ export class EdgeSocket {
       case 'sendMessage':
         return this.#send(effect.message as Uint8Array<ArrayBuffer>)
     }
-  }
 
   /** Called when the edge has accepted the socket. */
   onAccepted(): void {
@@ -266,10 +270,9 @@ export class EdgeSocket {
   }
 
   /** Stores a new pass that the edge sent on this socket. */
-  setPass(pass: string): void {
+  setPass(pass: string): void 
     this.edge.setPass(pass)
     this.#options.dispatch({ kind: 'pass', pass, renewAtMs: this.edge.renewAtMs })
-  }
 
   /**
    * Called when the machine gives up, in which case `reason` says why, or when the owner closes the

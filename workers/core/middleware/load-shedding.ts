@@ -7,8 +7,8 @@
 
 import type { Next } from 'hono'
 import { knownPassSecret } from '../../../protocol/core/admission/pass-secret.ts'
-import { LoadShedder } from '../../../protocol/core/edge/rate-limit/load-shedder.ts'
 import { IN_FLIGHT_MAX } from '../../../protocol/core/edge/rate-limit/in-flight-limiter.ts'
+import { LoadShedder } from '../../../protocol/core/edge/rate-limit/load-shedder.ts'
 import { getLocalAccess } from '../access/local-requests.ts'
 import { findPassHolder } from '../access/pass-holder.ts'
 import { hasServerCredential } from '../access/server-credential.ts'
