@@ -117,29 +117,17 @@ export class EarlyJoin {
     const { edge, keyCredentials } = this
     const { identity } = edge.client
 
-<<<<<<< HEAD
     // A returning member would say where it left off. We have no position in the room yet.
-    const firstStay = { logId: 0, position: 0, audience: 0, term: 0, credentials: keyCredentials }
-=======
-    // `membership` says where a returning member left off. This is a first join, so it is all zeros.
-    const membership = { logId: 0, position: 0, audience: 0, term: 0, credentials }
->>>>>>> next
+    const membership = { logId: 0, position: 0, audience: 0, term: 0, credentials: keyCredentials }
     const join = {
       version: WIRE_VERSION,
       peer: identity.bytes,
       session: identity.sessionSecret,
       hello: hello.m1,
-<<<<<<< HEAD
-      stay: firstStay,
-      metadata: NO_BYTES,
-    }
-    const subprotocols = joinSubprotocols({ kind: 'join', ...join }, edgeCredentials)
-=======
       membership,
       metadata: NO_BYTES,
     }
-    const subprotocols = joinSubprotocols(join, pass)
->>>>>>> next
+    const subprotocols = joinSubprotocols(join, edgeCredentials)
 
     const socket = edge.openWebSocket(edge.socketUrlOf(roomPath(room)), subprotocols)
     const earlySocket: EarlySocket = { socket, messages: [] }

@@ -165,13 +165,8 @@ export class EdgeSocket {
 
       dispatch({ kind: 'socketText', socket: socketId, text: data })
 
-<<<<<<< HEAD
-      if (data.startsWith(RENEW_LEASE) && this.#socket === socket) {
-        this.#planLeaseRenewal(socketId, data)
-=======
       if (data.startsWith(RENEW_LEASE_PREFIX) && this.#socket === socket) {
-        void this.#renewLease(socketId, data)
->>>>>>> next
+        this.#planLeaseRenewal(socketId, data)
       }
     }
 
