@@ -6,7 +6,7 @@
 // connection *adopts* the socket as its first attempt, and so handles every refusal. If the socket
 // has been abandoned by then, that connection opens its own.
 
-import type { NO_BYTES } from '../../../protocol/core/base/units.ts'
+import { NO_BYTES } from '../../../protocol/core/base/units.ts'
 import { newCredentials } from '../../../protocol/core/room/key/credentials.ts'
 import { type Hello, makeHello } from '../../../protocol/core/session/handshake/hello.ts'
 import { joinSubprotocols, WIRE_VERSION } from '../../../protocol/core/wire/join-request.ts'

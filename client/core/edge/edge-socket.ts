@@ -211,7 +211,7 @@ export class EdgeSocket {
     void followLeaseNotice(notice, this.#options.edges, leasedSocket)
   }
 
-  perform(effect: EdgeSocketEffect): void 
+  perform(effect: EdgeSocketEffect): void {
     switch (effect.kind) {
       case 'obtainPass':
         void this.#obtainCredentials()
@@ -225,6 +225,7 @@ export class EdgeSocket {
       case 'sendMessage':
         return this.#send(effect.message as Uint8Array<ArrayBuffer>)
     }
+  }
 
   /** Called when the edge has accepted the socket. */
   onAccepted(): void {
@@ -265,9 +266,10 @@ export class EdgeSocket {
   }
 
   /** Stores a new pass that the edge sent on this socket. */
-  setPass(pass: string): void 
+  setPass(pass: string): void {
     this.edge.setPass(pass)
     this.#options.dispatch({ kind: 'pass', pass, renewAtMs: this.edge.renewAtMs })
+  }
 
   /**
    * Called when the machine gives up, in which case `reason` says why, or when the owner closes the
