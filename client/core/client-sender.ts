@@ -111,7 +111,7 @@ export class ClientSender implements ChannelOwner {
 
   /** Returns the link to the endpoint in `to`, or else to another endpoint of its peer or user. */
   findLink(to: To): PeerLink | undefined {
-    return this.#findLink(to, (peer) => this.#client.links.of(peer))
+    return this.#findLink(to, (peer) => this.#client.links.findByPeer(peer))
   }
 
   /**
@@ -119,7 +119,9 @@ export class ClientSender implements ChannelOwner {
    * `callName` goes into the error's message.
    */
   checkAndFindLink(to: To, callName: string): PeerLink | undefined {
-    return this.#findLink(to, (peer) => this.#client.links.find(peer, callName, adviceForUserId))
+    return this.#findLink(to, (peer) =>
+      this.#client.links.findRecipient(peer, callName, adviceForUserId),
+    )
   }
 
   #findLink(to: To, findAnyLink: (peer: PeerId) => PeerLink | undefined): PeerLink | undefined {
@@ -129,8 +131,10 @@ export class ClientSender implements ChannelOwner {
       return undefined
     }
 
-    const namedLink = connectionId ? this.#client.links.to({ id: peer, connectionId }) : undefined
-    const link = namedLink?.isInRoom ? namedLink : findAnyLink(peer)
+    const namedLink = connectionId
+      ? this.#client.links.findByEndpoint({ id: peer, connectionId })
+      : undefined
+    const link = namedLink?.hasRelay ? namedLink : findAnyLink(peer)
 
     // Features have links of their own, to peers that share no room with the application. Those
     // links are not visible, and the application must not use them.

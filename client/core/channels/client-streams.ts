@@ -52,7 +52,7 @@ export class ClientStreams {
   }
 
   openForChannel(endpoint: Endpoint): PeerStream {
-    const link = this.#client.links.to(endpoint)
+    const link = this.#client.links.findByEndpoint(endpoint)
     if (link === undefined) {
       throw notConnectedError()
     }

@@ -71,7 +71,7 @@ export class Meeting {
   connect(endpoint: Endpoint): void {
     const member = this.findMember(endpoint)
     if (member !== undefined) {
-      this.client.links.to(member)?.connect()
+      this.client.links.findByEndpoint(member)?.connect()
     }
   }
 
