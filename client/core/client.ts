@@ -115,7 +115,7 @@ export class WaypostClient implements ActiveRoomOwner, LinksListener {
       watchPageHide(() => this.#notifyRooms('pageHidden')),
     ]
 
-    parts.edges.events.add('moved', () => this.#notifyRooms('moved'))
+    parts.edges.events.add('moved', () => this.#notifyRooms('edgeSwitched'))
     parts.edges.events.add('online', this.#scheduleStatusEvent)
     parts.edges.events.add('wrongUser', () => this.close(foreignIdentityError()))
 
@@ -209,10 +209,10 @@ export class WaypostClient implements ActiveRoomOwner, LinksListener {
   }
 
   /**
-   * `moved` means that the client has switched edges. The client then rejoins its rooms at the new
+   * After `edgeSwitched`, the client rejoins its rooms at the new
    * edge, but keeps its direct connections.
    */
-  #notifyRooms(kind: 'networkChanged' | 'pageHidden' | 'moved'): void {
+  #notifyRooms(kind: 'networkChanged' | 'pageHidden' | 'edgeSwitched'): void {
     for (const { connection } of this.rooms.all) {
       connection.dispatch({ kind })
     }

@@ -499,7 +499,7 @@ export class PeerLink implements Endpoint, ConnectableLink {
         // The direct connection has gone silent, perhaps because we have lost our network. The
         // sockets of our rooms would then be dead too, so we make them check.
         for (const room of listRooms(this.#relays)) {
-          room.dispatch({ kind: 'suspected' })
+          room.dispatch({ kind: 'mayBeDead' })
         }
         return this.#direct.negotiation?.dispatch({ kind: 'silent' })
 

@@ -180,7 +180,7 @@ export class IceServers {
 
   /** Resolves when the edge has named its ICE servers, or has failed to. */
   async requestEdgeInfo(): Promise<void> {
-    // If the request fails, `edge.problem` records the error.
+    // If the request fails, `edge.infoError` records the error.
     if (!this.#isCustom) {
       await this.#source.edges.current.fetchInfo().catch(() => {})
     }

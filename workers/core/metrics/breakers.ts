@@ -2,7 +2,7 @@
 // one table of breakers for each class of objects.
 
 import { BreakerTable } from '../../../protocol/core/edge/circuit-breaker/breaker-table.ts'
-import { CLASS_CALLS_MIN } from '../../../protocol/core/edge/circuit-breaker/circuit-breaker.ts'
+import { CLASS_CALLS_MIN } from '../../../protocol/core/edge/circuit-breaker/thresholds.ts'
 import { resetCounters, startCallSeries } from './counters.ts'
 
 /** We judge the speed of all classes together by as many calls as a breaker needs for one. */

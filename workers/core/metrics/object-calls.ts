@@ -5,10 +5,7 @@
 import { withDeadline } from '../../../protocol/core/base/promises.ts'
 import { findQuotaProblem } from '../../../protocol/core/edge/budget/quota.ts'
 import type { ObjectCall as BreakerPermit } from '../../../protocol/core/edge/circuit-breaker/breaker-table.ts'
-import {
-  BREAKER_OPEN_MS,
-  CALL_TIMEOUT_MS,
-} from '../../../protocol/core/edge/circuit-breaker/circuit-breaker.ts'
+import { BREAKER, CALL_TIMEOUT_MS } from '../../../protocol/core/edge/circuit-breaker/thresholds.ts'
 import { TRACE_HEADER } from '../../../protocol/core/edge/trace/trace-context.ts'
 import { Unavailable } from '../errors.ts'
 import { getBreakers } from './breakers.ts'
@@ -186,6 +183,6 @@ function recordCall(call: Call, outcome: ObjectCallOutcome, timing?: ObjectTimin
 /** Rejects with `Unavailable` after `CALL_TIMEOUT_MS`. The object may still complete the call. */
 function withCallTimeout<Answer>(pending: Answer | Promise<Answer>): Promise<Answer> {
   return withDeadline(Promise.resolve(pending), CALL_TIMEOUT_MS, () => {
-    throw new Unavailable('a Durable Object did not respond in time', BREAKER_OPEN_MS)
+    throw new Unavailable('a Durable Object did not respond in time', BREAKER.openMs)
   })
 }
