@@ -24,7 +24,8 @@ const CHUNKS = {
   clock: 'client/core/base/clock-watch.ts',
   codecs: 'protocol/core/base/basic-codecs.ts',
   core: 'client/start-client.ts',
-  requests: 'client/core/edge/requests.ts',
+  // Every client loads these two at the same moment, and they compress better as one file.
+  requests: ['client/core/edge/requests.ts', 'client/reports.ts'],
   direct: 'client/core/webrtc/direct-connections.ts',
   cryptography: 'protocol/core/crypto/suite-selector.ts',
 }
@@ -73,6 +74,12 @@ const PACKAGE_CHUNKS = {
  * are derived from others.
  */
 const INLINE_CONSTANTS = { inlineConst: { mode: 'all', pass: 3 } } as const
+
+/**
+ * Keeps a small file for each target of `import()`. Rolldown would otherwise wrap the target in a
+ * namespace object inside its chunk, which costs every page the wrappers and a file of helpers.
+ */
+const KEEP_IMPORT_TARGETS = { chunkOptimization: false }
 
 /** Folds the constants within each chunk, and keeps the names and lines that a debugger shows. */
 const FOLD_CONSTANTS = {
@@ -200,7 +207,7 @@ export async function bundleClient({
     platform: 'browser',
     external: isPage ? /^node:/ : isLeftToApplication,
     preserveEntrySignatures: isPage ? 'allow-extension' : 'strict',
-    ...(!isPage && { optimization: INLINE_CONSTANTS }),
+    ...(!isPage && { optimization: INLINE_CONSTANTS, experimental: KEEP_IMPORT_TARGETS }),
     plugins: [...plugins, pageEntry, ...(isPage ? [keyScheduleCopy, runtimePreload] : [])],
   })
 

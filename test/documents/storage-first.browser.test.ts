@@ -100,7 +100,7 @@ async function loadWithoutCore(page: Page, visit: Visit): Promise<() => void> {
   const released = Promise.withResolvers<void>()
   await page.goto('about:blank')
   await page.unrouteAll({ behavior: 'ignoreErrors' })
-  await page.route(/\/assets\/(core|cryptography)-/, async (route) => {
+  await page.route(/\/assets\/(core|suite-selector)-/, async (route) => {
     await released.promise
     await route.continue()
   })

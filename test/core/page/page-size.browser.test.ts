@@ -19,7 +19,7 @@ const FIRST_BYTES_MAX = 87_000
 const FALLBACK_BYTES_MAX = 20_000
 const TOTAL_BYTES_MAX = 109_600
 
-const LAZY_SCRIPTS = /\/assets\/(?!(index|connect|clock|core|rolldown-runtime)-)/
+const LAZY_SCRIPTS = /\/assets\/(?!(index|connect|codecs|core|start-client)-)/
 
 const REACT_APP = `import { createElement, StrictMode } from 'react'
 import { createRoot } from 'react-dom/client'
@@ -98,7 +98,7 @@ it('the first script is small, and starts its downloads at once', async () => {
 
   for (const url of [
     /\/core-/,
-    /\/cryptography-/,
+    /\/suite-selector-/,
     /\/identity-manager-/,
     /\/login\d?-/,
     /\/login$/,
@@ -151,12 +151,12 @@ it('without post-quantum WebCrypto, it also needs the fallback, and `connect()` 
   const [page] = await chat.openPair(browser, edge.url, async (page) => {
     await page.addInitScript(hidePostQuantum)
     // The first message waits for none of the scripts that load during the join.
-    await page.route(/\/assets\/(direct|requests|reports|link-measurements|read-stream)-/, () => {})
-    await page.route(/\/assets\/cryptography-/, (route) => route.abort(), { times: 3 })
+    await page.route(/\/assets\/(direct|requests2?|reports|read-stream)-/, () => {})
+    await page.route(/\/assets\/suite-selector-/, (route) => route.abort(), { times: 3 })
   })
 
   const { files, gzippedBytes } = chat.scriptsOf(page)
-  expect(files).toContain('cryptography')
+  expect(files).toContain('suite-selector')
   expect(gzippedBytes, files.join(', ')).toBeLessThanOrEqual(FIRST_BYTES_MAX + FALLBACK_BYTES_MAX)
 })
 
@@ -169,7 +169,7 @@ it('a page that only chats never loads the code for streams or for other feature
 
   await expect
     .poll(() => page.clock.runFor(1_000).then(() => filesOf(page)))
-    .toEqual(expect.arrayContaining(['direct', 'reports', 'requests']))
+    .toEqual(expect.arrayContaining(['direct-connections', 'reports', 'requests']))
 
   // Any further timer gets its chance to load something.
   for (let second = 0; second < 12; second++) {
@@ -211,7 +211,7 @@ it('pages that listen for files can exchange them after the site has gone down',
     await page.evaluate(ACCEPT_FILES)
     await expect
       .poll(() => filesOf(page))
-      .toEqual(expect.arrayContaining(['direct', 'requests', 'streaming']))
+      .toEqual(expect.arrayContaining(['direct-connections', 'requests', 'streaming']))
     await page.route(LAZY_SCRIPTS, (route) => route.abort())
   }
 
