@@ -62,6 +62,7 @@ it('ignores short datagrams, echoes of our own request, and responses with anoth
 
   for (const datagram of [
     answer.with(24, 1),
+    answer.with(24, 1).with(3, 2), // An error in response to another request.
     answer.subarray(0, 59),
     PCP.encode(request),
     new Uint8Array(),

@@ -32,3 +32,22 @@ it('stops a task that was replaced while starting, before it starts the replacem
   expect(events).toEqual(['start old', 'stop old', 'start new'])
   expect(tasks.status).toMatchObject([{ state: 'active' }])
 })
+
+it('does not promise to try again when a removed task fails to stop', async () => {
+  const closing = new AbortController()
+  onTestFinished(() => closing.abort())
+
+  const lines: string[] = []
+  const tasks = new Tasks((line) => lines.push(line), closing.signal)
+  const stop = () => Promise.reject(new Error('the disk is gone'))
+  const task: Task = {
+    kind: 'content',
+    name: 'a file',
+    start: async () => ({ check: () => 'running', stop }),
+  }
+
+  tasks.add(task)
+  await tasks.remove(task)
+
+  await expect.poll(() => lines.at(-1)).toBe('content a file: could not stop: the disk is gone')
+})
