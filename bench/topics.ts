@@ -70,7 +70,7 @@ async function makePublisherKey(): Promise<SigningSession> {
   })
 
   // Use an older key, so that the relay does not broadcast it.
-  return signatures.makePublisherKey(
+  return signatures.startSession(
     { bytes, key },
     new Uint8Array(NONCE_BYTES),
     Date.now() + PUBLISHER_KEY_LIFETIME_MS / 2,

@@ -13,7 +13,7 @@ import {
   type IceServers,
 } from '../core/internals.ts'
 import type { NodeOptions, NodeStatus } from './api.ts'
-import { interfaceHosts, PublicHost } from './local-addresses.ts'
+import { interfaceHosts, PublicIp } from './local-addresses.ts'
 import { NatProbe } from './nat-probe.ts'
 import { NodePath } from './node-path.ts'
 import { PortMapping } from './port-mapping.ts'
@@ -37,19 +37,20 @@ export class NodeConnector implements Connector, Transports {
   readonly connectionsMax = NODE_CONNECTIONS_MAX
   readonly host: FeatureHost
   readonly options: NodeOptions
-  readonly publicHost: PublicHost
+  /** Learns our public IP address from the edge. */
+  readonly publicIp: PublicIp
   readonly natProbe = new NatProbe()
   readonly tcpListener: TcpListener | undefined
   readonly rtcLibrary: RtcLibrary | undefined
   readonly #mapping: PortMapping | undefined
   readonly #paths = new Set<NodePath>()
-  /** The addresses at which `findPeers` has reached peers, by connection id. */
+  /** The addresses at which peer discovery (finder.ts) has reached peers, by connection id. */
   readonly #knownAddresses = new Map<string, Address>()
 
   private constructor(host: FeatureHost, options: NodeOptions, transports: Transports) {
     this.host = host
     this.options = options
-    this.publicHost = new PublicHost(host)
+    this.publicIp = new PublicIp(host)
     this.tcpListener = transports.tcpListener
     this.rtcLibrary = transports.rtcLibrary
 
@@ -69,7 +70,8 @@ export class NodeConnector implements Connector, Transports {
   /** Starts the transports that the options allow, and offers them to the client's links. */
   static async open(host: FeatureHost, options: NodeOptions): Promise<NodeConnector> {
     const { relayOnly, tcp = true, webrtc = true, port = 0 } = options
-    const rtcLibrary = webrtc && !relayOnly ? await loadRtcLibrary() : undefined
+    const onLoadError = host.report.failure('loading the WebRTC library')
+    const rtcLibrary = webrtc && !relayOnly ? await loadRtcLibrary(onLoadError) : undefined
     const tcpListener =
       tcp && !relayOnly ? await TcpListener.open(port, host.report.dropped) : undefined
 
@@ -95,15 +97,15 @@ export class NodeConnector implements Connector, Transports {
       return []
     }
 
-    const publicHost = this.publicHost.address
+    const publicIp = this.publicIp.current
     const addresses = interfaceHosts()
-      .filter((host) => host !== publicHost)
-      .map((host) => ({ host, port }))
+      .filter((ip) => ip !== publicIp)
+      .map((ip) => ({ host: ip, port }))
 
-    if (publicHost) {
+    if (publicIp) {
       const mapping = this.#mapping?.status
       const publicPort = mapping?.state === 'mapped' ? mapping.publicPort : port
-      addresses.unshift({ host: publicHost, port: publicPort })
+      addresses.unshift({ host: publicIp, port: publicPort })
     }
 
     return addresses.slice(0, ADDRESSES_MAX)
@@ -132,25 +134,35 @@ export class NodeConnector implements Connector, Transports {
     return isTurnedOff ? 'off' : 'missing'
   }
 
+  // ---- called by the core
+
   /** Returns true if we have a direct transport in common with the offer's sender. */
   accepts(offer: string): boolean {
-    const [best] = transportsBetween(this.abilities, parseAbilities(offer))
-    return best !== 'relay'
+    const common = transportsBetween(this.abilities, parseAbilities(offer))
+    return common.some((transport) => transport !== 'relay')
   }
 
   detectNat(stunUrls: readonly string[]) {
     return this.natProbe.detect(stunUrls)
   }
 
-  create(id: number, servers: IceServers, listener: DirectPathHost): NodePath {
-    const path = new NodePath(id, servers, listener, this)
+  create(pathId: number, servers: IceServers, listener: DirectPathListener): NodePath {
+    const path = new NodePath(pathId, servers, listener, this)
     this.#paths.add(path)
     return path
   }
 
+  // ---- called by the paths
+
   forgetPath(path: NodePath): void {
     this.#paths.delete(path)
   }
+
+  findKnownAddress({ connectionId }: Endpoint): Address | undefined {
+    return this.#knownAddresses.get(connectionId)
+  }
+
+  // ---- called by peer discovery
 
   /** Records where we have reached an endpoint, so that a path to it dials that address too. */
   rememberAddress({ connectionId }: Endpoint, address: Address): void {
@@ -159,9 +171,5 @@ export class NodeConnector implements Connector, Transports {
 
   forgetAddress({ connectionId }: Endpoint): void {
     this.#knownAddresses.delete(connectionId)
-  }
-
-  findKnownAddress({ connectionId }: Endpoint): Address | undefined {
-    return this.#knownAddresses.get(connectionId)
   }
 }

@@ -1,10 +1,11 @@
 // Implements `findPeers`, with which Node peers that use the same group name find each other. A
 // finder polls its *sources* (a list, mDNS, DNS, the DHT) for addresses. The dialler machine
 // decides when to dial each one, and introductions.ts turns the socket into a link. The finder also
-// meets peers in a hidden room at the edge. group-members.ts then checks that each of these peers
-// knows the group's name, before it is revealed to the application.
+// meets peers in a hidden room at the edge.
 //
-// The group's tag is derived from its name, and identifies the group without revealing that name.
+// An endpoint (one running client of a peer) that we meet in either way is a *candidate*. It is
+// *found*, and revealed to the application, once it has proved to group-members.ts that it knows
+// the group's name. Publicly, a group is known only by a tag that is derived from that name.
 
 import { addressText } from '../../protocol/node/addresses.ts'
 import {
@@ -22,11 +23,9 @@ import {
   type Meeting,
   meet,
   nowMs,
-  oncePer,
   type PeerId,
   type Waypost,
 } from '../core/index.ts'
-import { getLinks } from '../core/internals.ts'
 import type { FindPeersOptions, PeerFinder, PeerFinderEvents, PeerSource } from './api.ts'
 import type { NodeConnector } from './connector.ts'
 import { checkFindPeers } from './finder-options.ts'
@@ -34,6 +33,7 @@ import { GroupKey } from './group-key.ts'
 import { GroupMembers } from './group-members.ts'
 import { Introductions } from './introductions.ts'
 import { Mdns } from './mdns.ts'
+import { getOpenGroups } from './open-groups.ts'
 import { dhtSource, dnsSource } from './sources.ts'
 
 /** Timeout for one query to a source. */
@@ -41,39 +41,6 @@ const SOURCE_TIMEOUT_MS = 20_000
 
 /** The expiry of a candidate that stays for as long as it is in the edge's room. */
 const WHILE_IN_ROOM = Number.POSITIVE_INFINITY
-
-interface OpenGroup {
-  readonly members: GroupMembers
-  close(): void
-}
-
-/** Returns a client's open groups by their tags, and passes the client's events on to them. */
-const getOpenGroups = oncePer((host: FeatureHost) => {
-  const groups = new Map<string, OpenGroup>()
-  host.peers.onMessage((from, bytes) => {
-    for (const { members } of groups.values()) {
-      members.receive(from, bytes)
-    }
-  })
-
-  // Links to found peers stay open even while they are idle.
-  getLinks(host).holdWhile((endpoint) =>
-    [...groups.values()].some(({ members }) => members.isFound(endpoint)),
-  )
-  getLinks(host).onChange((endpoint) => {
-    for (const { members } of groups.values()) {
-      queueMicrotask(() => members.reviewLink(endpoint))
-    }
-  })
-
-  host.signal.addEventListener('abort', () => {
-    for (const group of groups.values()) {
-      group.close()
-    }
-  })
-
-  return groups
-})
 
 export class Finder {
   readonly api: PeerFinder
@@ -91,57 +58,78 @@ export class Finder {
   #room: Meeting | undefined
 
   constructor(waypost: Waypost, connector: NodeConnector, name: string, options: FindPeersOptions) {
-    const { host, tcpListener } = connector
+    const { host } = connector
     checkFindPeers(connector, name, options)
     host.signal.throwIfAborted()
+
     this.#host = host
     this.#options = options
     this.#key = new GroupKey(host.self.network, name)
 
-    const { tag, tagText } = this.#key
-    const openGroups = getOpenGroups(host)
-    if (openGroups.has(tagText)) {
+    const openGroups = getOpenGroups(host).byTag
+    if (openGroups.has(this.#key.tagText)) {
       throw new TypeError(`findPeers: '${name}' is already open; close that finder first`)
     }
 
-    const members = new GroupMembers(host, this.#key, {
+    this.#members = this.#createMembers()
+    openGroups.set(this.#key.tagText, { members: this.#members, close: () => this.#close() })
+
+    this.#introductions = this.#createIntroductions(connector)
+    this.#dialler = this.#createDialler()
+    this.#mdns = this.#createMdns(connector)
+    this.#sources = this.#chooseSources(waypost, connector)
+    this.api = this.#createApi()
+
+    this.#timers = [
+      setInterval(() => this.#search(), SOURCE_PERIOD_MS),
+      setInterval(() => this.#expireAndRedial(), REDIAL_MS),
+    ]
+    this.#search()
+  }
+
+  #createMembers(): GroupMembers {
+    return new GroupMembers(this.#host, this.#key, {
       closed: this.#closing.signal,
       isAccepted: (id) => this.#isAccepted(id),
       onVerified: (endpoint) => this.#introductions.markVerified(endpoint),
       onJoin: (peer) => this.#listeners.emit('join', peer),
       onLeave: (peer) => this.#listeners.emit('leave', peer),
     })
-    this.#members = members
-    openGroups.set(tagText, { members, close: () => this.#close() })
+  }
 
-    this.#introductions = new Introductions(connector, tag, {
-      accepts: (id) => members.mayAdd(id),
-      isFound: (endpoint) => members.isFound(endpoint),
+  #createIntroductions(connector: NodeConnector): Introductions {
+    return new Introductions(connector, this.#key.tag, {
+      mayAdd: (id) => this.#members.mayAdd(id),
+      isVerified: (endpoint) => this.#members.isFound(endpoint),
       onIntroduced: (endpoint, source) =>
-        members.addCandidate(endpoint, source, nowMs() + VERIFY_MS),
+        this.#members.addCandidate(endpoint, source, nowMs() + VERIFY_MS),
     })
+  }
 
+  #createDialler(): MachineRunner<DiallerInput<Endpoint>, DiallerEffect> {
     const isWanted = (endpoint: Endpoint) =>
-      endpoint.id !== host.self.id && !members.isFound(endpoint)
-    const dialler = new Dialler({ isWanted, random: Math.random })
-    this.#dialler = new MachineRunner(dialler, (effect) => this.#perform(effect))
+      endpoint.id !== this.#host.self.id && !this.#members.isFound(endpoint)
 
-    const { mdns = true } = options
-    if (mdns && tcpListener !== undefined) {
-      this.#mdns = new Mdns(tagText, tcpListener.port, (addresses) =>
-        this.#dialler.dispatch({ kind: 'reported', source: 'mdns', addresses }),
-      )
+    const dialler = new Dialler({ isWanted, random: Math.random })
+    return new MachineRunner(dialler, (effect) => this.#perform(effect))
+  }
+
+  #createMdns({ tcpListener }: NodeConnector): Mdns | undefined {
+    const { mdns = true } = this.#options
+    if (!mdns || tcpListener === undefined) {
+      return undefined
     }
 
-    this.#sources = this.#chooseSources(waypost, connector)
-    this.#timers = [
-      setInterval(() => this.#poll(), SOURCE_PERIOD_MS),
-      setInterval(() => this.#expireAndRedial(), REDIAL_MS),
-    ]
-    this.#poll()
+    return new Mdns(this.#key.tagText, tcpListener.port, (addresses) =>
+      this.#dialler.dispatch({ kind: 'reported', source: 'mdns', addresses }),
+    )
+  }
 
+  #createApi(): PeerFinder {
+    const members = this.#members
     const close = async () => this.#close()
-    this.api = {
+
+    return {
       get peers() {
         return members.peers
       },
@@ -176,7 +164,8 @@ export class Finder {
     return [...sources, ...custom]
   }
 
-  #poll(): void {
+  /** Polls all sources, and joins the room at the edge unless we are in it. */
+  #search(): void {
     if (this.#options.edge !== false) {
       this.#room ??= this.#joinRoom()
     }
@@ -205,22 +194,25 @@ export class Finder {
     }
   }
 
-  /** Joins the group's hidden room at the edge, and makes each accepted member a candidate. */
+  /**
+   * Joins the group's hidden room at the edge, and makes each suitable endpoint there a candidate.
+   */
   #joinRoom(): Meeting {
     const room = meet(this.#host, `waypost/node/${this.#key.tagText}`, {
       joinTimeoutMs: SOURCE_TIMEOUT_MS,
-      accept: async (member) => {
-        if (!this.#members.mayAdd(member.id) || !room.has(member)) {
+      accept: async (endpoint) => {
+        // The endpoint may have left the room by the time that this callback runs.
+        if (!this.#members.mayAdd(endpoint.id) || !room.has(endpoint)) {
           return false
         }
 
-        room.connect(member)
-        this.#members.addCandidate(member, 'edge', WHILE_IN_ROOM)
+        room.connect(endpoint)
+        this.#members.addCandidate(endpoint, 'edge', WHILE_IN_ROOM)
         return true
       },
-      memberLeft: (member) => this.#members.removeCandidate(member),
+      memberLeft: (endpoint) => this.#members.removeCandidate(endpoint),
       closed: (reason) => {
-        // The next poll joins the room again.
+        // The next search joins the room again.
         this.#room = undefined
         this.#members.removeCandidatesFrom('edge')
         this.#reportProblem(new Error(`the room at the edge has closed: ${reason}`), 'edge')
@@ -289,7 +281,7 @@ export class Finder {
     }
 
     this.#closing.abort()
-    getOpenGroups(this.#host).delete(this.#key.tagText)
+    getOpenGroups(this.#host).byTag.delete(this.#key.tagText)
 
     for (const timer of this.#timers) {
       clearInterval(timer)

@@ -21,14 +21,14 @@ export class FrameSocket {
   onFrame: (kind: TcpFrameKind, payload: Uint8Array) => void = () => {}
   /** Called once, and never synchronously from `close()`. */
   onClose: (error: Error | undefined) => void = () => {}
-  readonly socket: Socket
+  readonly tcp: Socket
   readonly #reader = new FrameReader(FIRST_FRAME_BYTES_MAX)
   /** Bulk frames are queued here, so that small messages can overtake them. */
   readonly #bulk: Uint8Array[] = []
   #bulkBytes = 0
 
   constructor(socket: Socket) {
-    this.socket = socket
+    this.tcp = socket
     socket.setNoDelay(true).setKeepAlive(true, KEEP_ALIVE_MS)
     socket.on('data', (chunk: Buffer) => this.#read(chunk))
     socket.on('drain', () => this.#sendBulk())
@@ -37,12 +37,12 @@ export class FrameSocket {
   }
 
   /** Call this once the peer has identified itself. */
-  allowFullFrames(): void {
+  raiseFrameSizeLimit(): void {
     this.#reader.raiseLimit(TCP_FRAME_BYTES_MAX)
   }
 
   send(kind: TcpFrameKind, payload: Uint8Array): void {
-    const { writable, writableLength } = this.socket
+    const { writable, writableLength } = this.tcp
 
     // Gossip frames are unreliable, so we drop them instead of queueing them behind a backlog.
     const isDroppable = kind === 'datagram' && writableLength > DATAGRAM_QUEUE_BYTES_MAX
@@ -65,11 +65,11 @@ export class FrameSocket {
   }
 
   close(): void {
-    this.socket.destroy()
+    this.tcp.destroy()
   }
 
   #sendBulk(): void {
-    while (this.#bulk.length > 0 && !this.socket.writableNeedDrain) {
+    while (this.#bulk.length > 0 && !this.tcp.writableNeedDrain) {
       const payload = this.#bulk.shift() as Uint8Array
       this.#bulkBytes -= payload.length
       this.#write('bulk', payload)
@@ -77,17 +77,17 @@ export class FrameSocket {
   }
 
   #write(kind: TcpFrameKind, payload: Uint8Array): void {
-    this.socket.cork()
-    this.socket.write(frameHeader(kind, payload.length))
-    this.socket.write(payload)
-    this.socket.uncork()
+    this.tcp.cork()
+    this.tcp.write(frameHeader(kind, payload.length))
+    this.tcp.write(payload)
+    this.tcp.uncork()
   }
 
   #read(chunk: Uint8Array): void {
     try {
       for (const { kind, payload } of this.#reader.read(chunk)) {
         // The handler of an earlier frame in this chunk may have closed the socket.
-        if (this.socket.destroyed) {
+        if (this.tcp.destroyed) {
           return
         }
 
@@ -98,7 +98,7 @@ export class FrameSocket {
         throw error
       }
 
-      this.socket.destroy(new Error('the other end is not a Waypost peer'))
+      this.tcp.destroy(new Error('the other end is not a Waypost peer'))
     }
   }
 }

@@ -1,23 +1,23 @@
-// Establishes links without the edge, on behalf of finder.ts. Two peers exchange their ids over a
-// TCP socket, which then carries their signaling and relayed traffic in place of a room. The ids
-// are only claims until the link's handshake has verified them.
+// Lets two Node peers meet without the edge, on behalf of finder.ts. One dials the other over TCP,
+// and each sends an *introduction*: the tag that identifies their group, its peer id, and its
+// connection id. socket-circuits.ts then runs a link over the socket.
 //
-// An *introduction* is the first frame in each direction. It holds a *tag*, which is derived from
-// the group name that was passed to `findPeers`, and the sender's peer id and connection id. A
-// *circuit* is the route through such a socket that the link then uses.
+// An introduction is only a claim. A peer is *verified* once it has proved over that link that it
+// belongs to the group. Until then, its socket is closed after a timeout, or to make room.
 
 import { connect } from 'node:net'
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { PEER_ID_BYTES, type PeerId, peerIdText } from '../../protocol/core/identity/peer-id.ts'
-import { SESSION_BYTES } from '../../protocol/core/wire/frame-registry.ts'
+import { SESSION_BYTES as CONNECTION_ID_BYTES } from '../../protocol/core/wire/frame-registry.ts'
 import type { Address } from '../../protocol/node/addresses.ts'
 import { VERIFY_MS } from '../../protocol/node/limits.ts'
 import { type Endpoint, nowMs } from '../core/index.ts'
-import { getLinks, HandshakeLimit } from '../core/internals.ts'
+import { HandshakeLimit } from '../core/internals.ts'
 import type { NodeConnector } from './connector.ts'
 import { FrameSocket } from './frame-socket.ts'
-import { ROUTING_KEY_BYTES } from './tcp-listener.ts'
+import { SocketCircuits } from './socket-circuits.ts'
+import { ROUTING_KEY_BYTES as TAG_BYTES } from './tcp-listener.ts'
 
 /**
  * Maximum number of sockets from peers that are not verified yet. Beyond this, the oldest is
@@ -29,24 +29,18 @@ const NO_ANSWER_MESSAGE =
   'no answer; check that the peer is running, uses the same name and network, and accepts this id'
 
 export interface IntroductionsOwner {
-  accepts(id: PeerId): boolean
-  /** True once the endpoint has proved that it belongs to the group. */
-  isFound(endpoint: Endpoint): boolean
+  mayAdd(id: PeerId): boolean
+  isVerified(endpoint: Endpoint): boolean
   /** Called when a link exists to an endpoint that may belong to the group. */
   onIntroduced(endpoint: Endpoint, source: string): void
 }
 
 type Connector = Pick<NodeConnector, 'host' | 'tcpListener' | 'rememberAddress' | 'forgetAddress'>
 
-type SocketOrigin =
-  | { readonly kind: 'incoming' }
-  | { readonly kind: 'outgoing'; readonly address: Address }
-
-interface LinkSocket {
+interface OpenSocket {
   readonly socket: FrameSocket
-  readonly isOutgoing: boolean
-  /** Closes the socket and ends its link. */
-  end(): void
+  /** Who the other end claims to be. Undefined until its introduction has arrived. */
+  endpoint: Endpoint | undefined
 }
 
 export class Introductions {
@@ -55,19 +49,19 @@ export class Introductions {
   readonly #owner: IntroductionsOwner
   readonly #ownIntroduction: Uint8Array
   readonly #sockets = new Set<FrameSocket>()
-  /** The socket that carries each link, by connection id. */
-  readonly #linkSockets = new Map<string, LinkSocket>()
   /** Sockets whose peers are not verified, the oldest first. */
   readonly #unverified = new Set<FrameSocket>()
+  readonly #circuits: SocketCircuits
   readonly #handshakeLimit = new HandshakeLimit(nowMs)
   readonly #stopExpecting: (() => void) | undefined
 
   constructor(connector: Connector, tag: Uint8Array, owner: IntroductionsOwner) {
-    const { bytes, session } = connector.host.self
+    const { bytes: peerIdBytes, session: connectionIdBytes } = connector.host.self
     this.#connector = connector
     this.#groupTag = tag
     this.#owner = owner
-    this.#ownIntroduction = Buffer.concat([tag, bytes, session])
+    this.#ownIntroduction = Buffer.concat([tag, peerIdBytes, connectionIdBytes])
+    this.#circuits = new SocketCircuits(connector, (endpoint) => owner.isVerified(endpoint))
     this.#stopExpecting = connector.tcpListener?.expect('introduction', tag, (socket, payload) =>
       this.#answerIncoming(socket, payload),
     )
@@ -80,12 +74,15 @@ export class Introductions {
   dial(address: Address, source: string): Promise<Endpoint> {
     const { promise, resolve, reject } = Promise.withResolvers<Endpoint>()
     const socket = new FrameSocket(connect({ host: address.host, port: address.port }))
-    let endpoint: Endpoint | undefined
-    this.#closeUnlessVerified(socket, () => endpoint)
-    socket.onClose = (error) => reject(error ?? new Error(NO_ANSWER_MESSAGE))
+    const open: OpenSocket = { socket, endpoint: undefined }
+    this.#track(socket)
+    this.#closeUnlessVerifiedInTime(open)
 
+    // These handlers serve only until the first frame. `attach` then replaces them.
+    socket.onClose = (error) => reject(error ?? new Error(NO_ANSWER_MESSAGE))
     socket.onFrame = (kind, payload) => {
-      endpoint = kind === 'introduction' ? this.#parseIntroduction(payload) : undefined
+      const endpoint = kind === 'introduction' ? this.#parseIntroduction(payload) : undefined
+      open.endpoint = endpoint
 
       if (endpoint === undefined) {
         return socket.close()
@@ -99,12 +96,12 @@ export class Introductions {
       // The dial counts as answered even if we go on to refuse the peer.
       resolve(endpoint)
 
-      if (!this.#owner.accepts(endpoint.id)) {
+      if (!this.#owner.mayAdd(endpoint.id)) {
         return socket.close()
       }
 
-      const host = socket.socket.remoteAddress ?? address.host
-      this.#attach(socket, endpoint, { kind: 'outgoing', address: { host, port: address.port } })
+      const reached = { host: socket.tcp.remoteAddress ?? address.host, port: address.port }
+      this.#circuits.attach(socket, endpoint, { kind: 'outgoing', address: reached })
       this.#owner.onIntroduced(endpoint, source)
     }
 
@@ -113,10 +110,10 @@ export class Introductions {
   }
 
   /** Protects the endpoint's socket from being closed to make room for unverified ones. */
-  markVerified({ connectionId }: Endpoint): void {
-    const linkSocket = this.#linkSockets.get(connectionId)
-    if (linkSocket !== undefined) {
-      this.#unverified.delete(linkSocket.socket)
+  markVerified(endpoint: Endpoint): void {
+    const socket = this.#circuits.findSocket(endpoint)
+    if (socket !== undefined) {
+      this.#unverified.delete(socket)
     }
   }
 
@@ -134,35 +131,36 @@ export class Introductions {
     // A source may list our own address, so we may have dialled ourselves. We answer that call too,
     // so that the dialler learns that the address is ours.
     const isSelf = endpoint?.id === this.#connector.host.self.id
-    const isWanted = endpoint !== undefined && (isSelf || this.#owner.accepts(endpoint.id))
-    if (!isWanted || !this.#handshakeLimit.admits(socket.socket.remoteAddress ?? '')) {
+    const isWanted = endpoint !== undefined && (isSelf || this.#owner.mayAdd(endpoint.id))
+    if (!isWanted || !this.#handshakeLimit.admits(socket.tcp.remoteAddress ?? '')) {
       this.#connector.host.report.dropped('stranger')
       return socket.close()
     }
 
-    this.#closeUnlessVerified(socket, () => endpoint)
+    this.#track(socket)
+    this.#closeUnlessVerifiedInTime({ socket, endpoint })
     socket.send('introduction', this.#ownIntroduction)
 
     if (isSelf) {
       socket.close()
     } else {
-      this.#attach(socket, endpoint, { kind: 'incoming' })
+      this.#circuits.attach(socket, endpoint, { kind: 'incoming' })
       this.#owner.onIntroduced(endpoint, 'incoming')
     }
   }
 
-  /**
-   * Closes the socket unless its peer is verified in time. `getEndpoint` returns that peer once it
-   * has introduced itself.
-   */
-  #closeUnlessVerified(socket: FrameSocket, getEndpoint: () => Endpoint | undefined): void {
+  #closeUnlessVerifiedInTime(open: OpenSocket): void {
     const timer = setTimeout(() => {
-      const endpoint = getEndpoint()
-      if (endpoint === undefined || !this.#owner.isFound(endpoint)) {
-        socket.close()
+      if (open.endpoint === undefined || !this.#owner.isVerified(open.endpoint)) {
+        open.socket.close()
       }
     }, VERIFY_MS)
 
+    open.socket.tcp.once('close', () => clearTimeout(timer))
+  }
+
+  /** Remembers a new socket until it closes, and makes room for it among the unverified ones. */
+  #track(socket: FrameSocket): void {
     this.#sockets.add(socket)
     this.#unverified.add(socket)
 
@@ -172,91 +170,24 @@ export class Introductions {
       oldest.close()
     }
 
-    socket.socket.once('close', () => {
-      clearTimeout(timer)
+    socket.tcp.once('close', () => {
       this.#sockets.delete(socket)
       this.#unverified.delete(socket)
     })
   }
 
-  /** Runs a link over the socket. */
-  #attach(socket: FrameSocket, endpoint: Endpoint, origin: SocketOrigin): void {
-    const isOutgoing = origin.kind === 'outgoing'
-
-    // If both peers dial at the same time, both keep the socket that was dialled by the peer with
-    // the lower connection id.
-    const existing = this.#linkSockets.get(endpoint.connectionId)
-    const isOurIdLower = this.#connector.host.self.connectionId < endpoint.connectionId
-    const isPreferred = isOutgoing === isOurIdLower
-    const hasCrossed = existing !== undefined && existing.isOutgoing !== isOutgoing
-    if (hasCrossed && isPreferred && !this.#owner.isFound(endpoint)) {
-      existing.end()
-    }
-
-    this.#openCircuit(socket, endpoint, origin)
-  }
-
-  /** Connects the socket's frames to the link. When the socket closes, the link ends too. */
-  #openCircuit(socket: FrameSocket, endpoint: Endpoint, origin: SocketOrigin): void {
-    const { host } = this.#connector
-    const { connectionId } = endpoint
-
-    // Signaling messages reveal our addresses and can make us dial other hosts, so they are blocked
-    // until the handshake is complete.
-    const mayPass = (kind: string) =>
-      kind === 'relay' || getLinks(host).find(endpoint)?.isReachable === true
-
-    const circuit = getLinks(host).openCircuit(endpoint, (kind, bytes) => {
-      if (mayPass(kind)) {
-        socket.send(kind, bytes)
-      }
-    })
-    if (circuit === undefined) {
-      socket.close() // The link already has another path.
-      return
-    }
-
-    const end = () => {
-      // This socket has already ended, and another one may carry the link by now.
-      if (this.#linkSockets.get(connectionId)?.socket !== socket) {
-        return
-      }
-
-      this.#linkSockets.delete(connectionId)
-      this.#connector.forgetAddress(endpoint)
-      socket.close()
-      circuit.close()
-      getLinks(host).close(endpoint)
-    }
-
-    this.#linkSockets.set(connectionId, { socket, isOutgoing: origin.kind === 'outgoing', end })
-    if (origin.kind === 'outgoing') {
-      this.#connector.rememberAddress(endpoint, origin.address)
-    }
-
-    socket.allowFullFrames()
-    socket.onClose = end
-    socket.onFrame = (kind, bytes) => {
-      if (kind !== 'relay' && kind !== 'signal') {
-        end()
-      } else if (mayPass(kind)) {
-        circuit.receive(kind, bytes)
-      }
-    }
-  }
-
   /** Returns undefined if the introduction is malformed, or is for another group. */
   #parseIntroduction(introduction: Uint8Array): Endpoint | undefined {
-    const sessionStart = ROUTING_KEY_BYTES + PEER_ID_BYTES
-    if (introduction.length !== sessionStart + SESSION_BYTES) {
+    const peerIdEnd = TAG_BYTES + PEER_ID_BYTES
+    if (introduction.length !== peerIdEnd + CONNECTION_ID_BYTES) {
       return undefined
     }
 
-    if (!equalBytes(introduction.subarray(0, ROUTING_KEY_BYTES), this.#groupTag)) {
+    if (!equalBytes(introduction.subarray(0, TAG_BYTES), this.#groupTag)) {
       return undefined
     }
 
-    const id = peerIdText(introduction.subarray(ROUTING_KEY_BYTES, sessionStart))
-    return { id, connectionId: toBase64url(introduction.subarray(sessionStart)) }
+    const id = peerIdText(introduction.subarray(TAG_BYTES, peerIdEnd))
+    return { id, connectionId: toBase64url(introduction.subarray(peerIdEnd)) }
   }
 }

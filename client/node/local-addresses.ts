@@ -92,7 +92,7 @@ export function mayDial({ host, port }: Address): boolean {
 }
 
 /** This client's public IP address, as seen by the edge. */
-export class PublicHost {
+export class PublicIp {
   readonly #featureHost: FeatureHost
   #request: Promise<void> = Promise.resolve()
   #validUntilMs = 0
@@ -103,7 +103,7 @@ export class PublicHost {
   }
 
   /** The address that the edge last reported. */
-  get address(): string | undefined {
+  get current(): string | undefined {
     return this.#address
   }
 

@@ -65,14 +65,20 @@ export class Mdns implements PeerSource {
     this.#answerSoon()
 
     // Socket errors arrive as events, when there is no call to reject. We store the last one, and
-    // report it here in the next query.
+    // report it here in the next query. What the other interfaces have found still counts.
     const error = this.#error
     this.#error = undefined
 
     if (error !== undefined) {
+      this.#reportSoon()
       throw error
     }
 
+    return this.#currentAddresses()
+  }
+
+  /** Forgets the addresses that have expired, and returns the others. */
+  #currentAddresses(): string[] {
     for (const [address, untilMs] of this.#expiries) {
       if (untilMs <= nowMs()) {
         this.#expiries.delete(address)
@@ -195,7 +201,7 @@ export class Mdns implements PeerSource {
   #reportSoon(): void {
     this.#reportTimer ??= setTimeout(() => {
       this.#reportTimer = undefined
-      this.#onChange([...this.#expiries.keys()])
+      this.#onChange(this.#currentAddresses())
     }, REPORT_DELAY_MS)
   }
 }

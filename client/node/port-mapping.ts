@@ -45,6 +45,11 @@ export class PortMapping {
   }
 
   get status(): MappingStatus {
+    // A router may grant a lease that ends before we are allowed to renew it.
+    if (this.#status.state === 'mapped' && this.#status.expiresAt <= Date.now()) {
+      return { state: 'failed', reason: 'the lease has expired' }
+    }
+
     return this.#status
   }
 

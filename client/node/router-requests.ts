@@ -62,7 +62,11 @@ export async function requestFromGateway(
     await once(socket, 'connect')
 
     const request = { ...fields, host: socket.address().address }
-    socket.on('error', () => reject(new Error(`${gateway.host} does not support this protocol`)))
+    socket.on('error', (cause: NodeJS.ErrnoException) => {
+      const isPortClosed = cause.code === 'ECONNREFUSED' || cause.code === 'ECONNRESET'
+      const problem = isPortClosed ? 'does not support this protocol' : `failed: ${cause.message}`
+      reject(new Error(`${gateway.host} ${problem}`, { cause }))
+    })
     socket.on('message', (datagram) => {
       // A datagram that does not answer our request decodes to undefined, and is ignored.
       const answer = protocol.decode(datagram, request)
@@ -97,8 +101,8 @@ export async function requestFromGateway(
  * applications have to install it themselves.
  */
 export async function requestByUpnp(port: number, seconds: number): Promise<Lease> {
-  const library = await import('@silentbot1/nat-api/lib/upnp/index.js').catch(() => {
-    throw new Error('run `npm install @silentbot1/nat-api` to use it')
+  const library = await import('@silentbot1/nat-api/lib/upnp/index.js').catch((cause) => {
+    throw new Error('run `npm install @silentbot1/nat-api` to use it', { cause })
   })
 
   // Use the low-level client, because the library's main class hides failure reasons and removes

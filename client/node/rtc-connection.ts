@@ -38,10 +38,23 @@ const UDP_CANDIDATE = /^candidate:\S+ \d+ udp \d+ (\S+) (\d{1,5}) typ /i
 const UDP_SERVER = /^(stun|turn):([^:?]+)(?::(\d+))?(?:\?transport=udp)?$/
 const STUN_PORT = 3_478
 
-/** Resolves to undefined if the package is not installed, or has no binary for this system. */
-export async function loadRtcLibrary(): Promise<RtcLibrary | undefined> {
-  const library = await import('node-datachannel').catch(() => undefined)
-  return library?.PeerConnection
+/**
+ * Resolves to undefined if the optional package is not installed, or cannot be loaded, for example
+ * because it has no binary for this system. The latter is passed to `onError`.
+ */
+export async function loadRtcLibrary(
+  onError: (error: unknown) => void,
+): Promise<RtcLibrary | undefined> {
+  try {
+    const library = await import('node-datachannel')
+    return library.PeerConnection
+  } catch (error) {
+    if ((error as NodeJS.ErrnoException).code !== 'ERR_MODULE_NOT_FOUND') {
+      onError(error)
+    }
+
+    return undefined
+  }
 }
 
 export class RtcConnection {
@@ -55,8 +68,8 @@ export class RtcConnection {
   #ownCandidates: string[] = []
   /** The peer's candidates, each with its IP address. */
   readonly #peerCandidates = new Map<string, string>()
-  /** The id of the SDP's media section. Undefined until the remote description is set. */
-  #mid: string | undefined
+  /** Undefined until it is set. `mid` is the id of its media section. */
+  #remoteDescription: { readonly mid: string } | undefined
   #state: 'connecting' | 'open' | 'closed' = 'connecting'
 
   constructor(Connection: RtcLibrary, servers: readonly IceServer[], listener: RtcListener) {
@@ -93,13 +106,13 @@ export class RtcConnection {
   }
 
   /** Creates our session description, and returns its SDP without the ICE candidates. */
-  describe(as: 'offer' | 'answer'): string {
-    this.#pc.setLocalDescription(as)
+  createLocalDescription(type: 'offer' | 'answer'): string {
+    this.#pc.setLocalDescription(type)
     return this.#pc.localDescription()?.sdp.replace(CANDIDATE_LINES, '') ?? ''
   }
 
   /** Starts ICE. Throws if the description is invalid. */
-  accept(as: 'offer' | 'answer', sdp: string): void {
+  setRemoteDescription(type: 'offer' | 'answer', sdp: string): void {
     const mediaSections = sdp.match(/^m=\w*/gm)?.join()
     if (mediaSections !== 'm=application') {
       throw new TypeError(
@@ -108,41 +121,52 @@ export class RtcConnection {
     }
 
     // Candidates inside the SDP must pass the same checks as those that arrive later.
-    const inlineCandidates = [...sdp.matchAll(/^a=(candidate:.*)/gm)]
-    this.addCandidates(inlineCandidates.map(([, candidate = '']) => candidate))
+    for (const [, candidate = ''] of sdp.matchAll(/^a=(candidate:.*)/gm)) {
+      this.#tryAdmitCandidate(candidate)
+    }
 
-    this.#pc.setRemoteDescription(sdp.replace(CANDIDATE_LINES, ''), as)
-    this.#mid = /^a=mid:(.*)/m.exec(sdp)?.[1] ?? '0'
+    const mid = /^a=mid:(.*)/m.exec(sdp)?.[1] ?? '0'
+    this.#pc.setRemoteDescription(sdp.replace(CANDIDATE_LINES, ''), type)
+    this.#remoteDescription = { mid }
 
     for (const candidate of this.#peerCandidates.keys()) {
-      this.#applyCandidate(candidate)
+      this.#applyCandidate(candidate, mid)
     }
 
     this.#sendCandidates()
   }
 
-  /**
-   * Adds the peer's usable candidates. Candidates with mDNS names are skipped, since the browser's
-   * connectivity checks reveal its address anyway.
-   */
+  /** Adds the peer's usable candidates. They are held until the remote description is set. */
   addCandidates(candidates: readonly string[]): void {
     for (const candidate of candidates) {
-      const [, host = '', port] = UDP_CANDIDATE.exec(candidate) ?? []
-      const isUseless =
-        !mayDial({ host, port: Number(port) }) || this.#peerCandidates.has(candidate)
-      if (isUseless || this.#peerCandidates.size === CANDIDATES_MAX) {
-        continue
+      const isAdmitted = this.#tryAdmitCandidate(candidate)
+      if (isAdmitted && this.#remoteDescription !== undefined) {
+        this.#applyCandidate(candidate, this.#remoteDescription.mid)
       }
-
-      const address = canonicalHost(host)
-      const atAddress = [...this.#peerCandidates.values()].filter((known) => known === address)
-      if (atAddress.length === CANDIDATES_PER_HOST_MAX) {
-        continue
-      }
-
-      this.#peerCandidates.set(candidate, address)
-      this.#applyCandidate(candidate)
     }
+  }
+
+  /** Records a candidate of the peer. Returns false if it is unusable, known, or over a limit. */
+  #tryAdmitCandidate(candidate: string): boolean {
+    // `mayDial` accepts only IP addresses, so it also rejects a browser's mDNS names. The browser's
+    // connectivity checks reveal its address anyway.
+    const [, host, port] = UDP_CANDIDATE.exec(candidate) ?? []
+    if (host === undefined || !mayDial({ host, port: Number(port) })) {
+      return false
+    }
+
+    if (this.#peerCandidates.has(candidate) || this.#peerCandidates.size === CANDIDATES_MAX) {
+      return false
+    }
+
+    const address = canonicalHost(host)
+    const atAddress = [...this.#peerCandidates.values()].filter((known) => known === address)
+    if (atAddress.length === CANDIDATES_PER_HOST_MAX) {
+      return false
+    }
+
+    this.#peerCandidates.set(candidate, address)
+    return true
   }
 
   send(name: PathChannel, bytes: Uint8Array): void {
@@ -155,9 +179,10 @@ export class RtcConnection {
     // the datagram channel, which is unreliable anyway.
     try {
       const unsentBytes = channel.bufferedAmount()
+      const shouldDrop = name === 'gossip' && unsentBytes > DATAGRAM_QUEUE_BYTES_MAX
       if (unsentBytes > UNSENT_BYTES_MAX) {
         this.#fail()
-      } else if (name !== 'datagram' || unsentBytes <= DATAGRAM_QUEUE_BYTES_MAX) {
+      } else if (!shouldDrop) {
         channel.sendMessageBinary(bytes)
       }
     } catch (error) {
@@ -220,11 +245,10 @@ export class RtcConnection {
     this.#listener.onClose()
   }
 
-  /** Does nothing before the remote description is set. `accept` then applies all candidates. */
-  #applyCandidate(candidate: string): void {
+  #applyCandidate(candidate: string, mid: string): void {
     try {
-      if (this.#mid !== undefined && this.#state !== 'closed') {
-        this.#pc.addRemoteCandidate(candidate, this.#mid)
+      if (this.#state !== 'closed') {
+        this.#pc.addRemoteCandidate(candidate, mid)
       }
     } catch {
       // Ignore an invalid candidate, because the others may still work.
@@ -232,7 +256,7 @@ export class RtcConnection {
   }
 
   #sendCandidates(): void {
-    if (this.#mid === undefined) {
+    if (this.#remoteDescription === undefined) {
       return
     }
 

@@ -51,7 +51,7 @@ export function dhtSource(waypost: Waypost, connector: NodeConnector, tag: strin
   let published = { text: '', renewAtMs: 0 }
 
   const publish = async (signal: AbortSignal) => {
-    await connector.publicHost.refresh()
+    await connector.publicIp.refresh()
 
     const text = connector.addresses.slice(0, DHT_ADDRESSES_MAX).map(addressText).join(' ')
     const isUpToDate = text === published.text && leaseClockMs() < published.renewAtMs
@@ -85,6 +85,9 @@ export function dhtSource(waypost: Waypost, connector: NodeConnector, tag: strin
       others.map(({ peer }) => resolveAddresses(peer, signal)),
     )
 
+    // A timeout fails the query, so that the finder keeps the previous addresses. Otherwise we skip
+    // a peer whose record cannot be resolved, because anyone can register without publishing one.
+    signal.throwIfAborted()
     return answers.flatMap(fulfilledItems)
   }
 

@@ -26,18 +26,16 @@ export interface TcpAttemptOptions {
   readonly listener: TcpListener
   readonly isOfferer: boolean
   readonly addresses: readonly Address[]
-  readonly publicHost: string | undefined
+  readonly publicIp: string | undefined
   /** Called when the attempt succeeds. The caller takes ownership of the socket. */
   onConnected(socket: FrameSocket, transport: Transport): void
 }
 
 /** This range lies below the ephemeral ports that operating systems assign to outgoing sockets. */
 const PUNCH_PORTS = { min: 10_000, max: 32_768 }
-/**
- * Maximum number of sockets per attempt. It leaves room for the sockets that either peer dials,
- * including the simultaneous open.
- */
-const SOCKETS_MAX = 2 * (ADDRESSES_MAX + 2)
+/** Each peer dials the other's addresses, one address that it already knew, and one punch. */
+const DIALS_PER_PEER_MAX = ADDRESSES_MAX + 2
+const SOCKETS_MAX = 2 * DIALS_PER_PEER_MAX
 
 export class TcpAttempt {
   /** The TCP part of our offer or answer. */
@@ -47,33 +45,19 @@ export class TcpAttempt {
   readonly #options: TcpAttemptOptions
   readonly #sockets = new Map<FrameSocket, Transport>()
   /** The offerer's sockets on which a hello has arrived ahead of the peer's answer. */
-  readonly #greeted = new Set<FrameSocket>()
+  readonly #socketsWithEarlyHello = new Set<FrameSocket>()
   readonly #stopExpecting: () => void
   #punchTimer: ReturnType<typeof setTimeout> | undefined
 
   constructor(options: TcpAttemptOptions) {
-    const { listener, addresses, publicHost } = options
+    const { listener, addresses, publicIp } = options
     const punch =
-      publicHost === undefined
+      publicIp === undefined
         ? undefined
-        : { host: publicHost, port: randomInt(PUNCH_PORTS.min, PUNCH_PORTS.max) }
+        : { host: publicIp, port: randomInt(PUNCH_PORTS.min, PUNCH_PORTS.max) }
     this.#options = options
     this.ownDescription = { token: randomBytes(32).toString('hex'), punch, addresses }
-    this.#stopExpecting = listener.expect('hello', helloKey(this.ownDescription), (socket, key) => {
-      if (this.#sockets.size >= SOCKETS_MAX) {
-        return socket.close()
-      }
-
-      this.#addSocket(socket, 'tcp')
-
-      // The peer has dialled us, and its hello has arrived. The offerer may now choose this socket.
-      // The answerer returns the hello, and waits to be told.
-      if (options.isOfferer) {
-        this.#onFrame(socket, 'hello', key)
-      } else if (this.#peerDescription !== undefined) {
-        socket.send('hello', helloKey(this.#peerDescription))
-      }
-    })
+    this.#stopExpecting = listener.expect('hello', helloKey(this.ownDescription), (socket) => this.#onIncomingSocket(socket))
   }
 
   /** The two tokens, which identify the ends of the connection. Undefined until `start`. */
@@ -93,9 +77,9 @@ export class TcpAttempt {
     this.#peerDescription = peer
 
     // The answerer's hello may have arrived before its answer did.
-    const [greeted] = this.#greeted
-    if (greeted !== undefined) {
-      return this.#choose(greeted, peer)
+    const [early] = this.#socketsWithEarlyHello
+    if (early !== undefined) {
+      return this.#choose(early, peer)
     }
 
     const allowed = peer.addresses.filter(mayDial)
@@ -117,7 +101,26 @@ export class TcpAttempt {
     }
 
     this.#sockets.clear()
-    this.#greeted.clear()
+    this.#socketsWithEarlyHello.clear()
+  }
+
+  /** Called when the peer has dialled us, and the listener has received a valid hello from it. */
+  #onIncomingSocket(socket: FrameSocket): void {
+    if (this.#sockets.size >= SOCKETS_MAX) {
+      return socket.close()
+    }
+
+    this.#addSocket(socket, 'tcp')
+
+    if (this.#options.isOfferer) {
+      return this.#onHello(socket)
+    }
+
+    // The answerer returns the hello. It calls `start` as soon as it has sent its token, so it has
+    // the peer's description before anyone can dial it.
+    if (this.#peerDescription !== undefined) {
+      socket.send('hello', helloKey(this.#peerDescription))
+    }
   }
 
   /**
@@ -151,7 +154,7 @@ export class TcpAttempt {
     this.#sockets.set(socket, transport)
     socket.onFrame = (kind, key) => this.#onFrame(socket, kind, key)
     socket.onClose = () => {
-      this.#greeted.delete(socket)
+      this.#socketsWithEarlyHello.delete(socket)
 
       // A socket that we closed ourselves is no longer in the map, and has not failed.
       if (this.#sockets.delete(socket)) {
@@ -166,6 +169,8 @@ export class TcpAttempt {
       return socket.close()
     }
 
+    // The answerer sends nothing but hellos, so the offerer need not check the kind. The answerer
+    // has no use for a hello here, because it only waits for the offerer's choice.
     if (this.#options.isOfferer) {
       this.#onHello(socket)
     } else if (kind === 'chosen') {
@@ -176,7 +181,7 @@ export class TcpAttempt {
   /** The offerer chooses once it has both a hello and the answer, which arrive in either order. */
   #onHello(socket: FrameSocket): void {
     if (this.#peerDescription === undefined) {
-      this.#greeted.add(socket)
+      this.#socketsWithEarlyHello.add(socket)
     } else {
       this.#choose(socket, this.#peerDescription)
     }
@@ -192,7 +197,7 @@ export class TcpAttempt {
     const transport = this.#sockets.get(socket) ?? 'tcp'
     this.#sockets.delete(socket)
     this.close()
-    socket.allowFullFrames()
+    socket.raiseFrameSizeLimit()
     this.#options.onConnected(socket, transport)
   }
 }

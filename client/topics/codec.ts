@@ -2,14 +2,12 @@
 // publishers. A message body is CBOR, which is compressed if that saves space, and then encrypted
 // if the topic has a password.
 //
-// A *publisher key* is the short-lived record with which a peer's messages are verified, and its
-// *session* is that key's id. A *closed* edge requires tokens, and *endorses* the key of each user
-// who may publish by signing it.
+// A *publisher key* is the short-lived record with which a peer's messages are verified. An edge
+// that requires tokens *endorses* the key of each user who may publish by signing it.
 
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import { decodeCbor } from '../../protocol/core/base/cbor.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
-import { NO_BYTES } from '../../protocol/core/base/units.ts'
 import type { TopicCipher } from '../../protocol/topics/crypto/password.ts'
 import {
   readUserJson,
@@ -49,12 +47,17 @@ export interface CheckResult {
   readonly value?: unknown
 }
 
+interface ValidationResult {
+  readonly value?: unknown
+  readonly issues?: unknown
+}
+
 interface SignOptions {
   readonly flags: Omit<MessageFlags, 'isCompressed'>
   /** A smaller value is not compressed. */
   readonly compressFromBytes: number
   /** The current time on the edge's clock. */
-  readonly nowMs: number
+  readonly edgeNowMs: number
   /** The id of our last reliable message. */
   readonly previousId?: string | undefined
   /** The id that this message had before, if it is being sent again with a new timestamp. */
@@ -66,14 +69,11 @@ export class TopicCodec {
   readonly #cipher: TopicCipher
   readonly #schema: Schema<unknown> | undefined
   readonly #signatures: TopicSignatures
-  /**
-   * The public key of the closed edge that admitted us last. On an open edge it is empty, and any
-   * peer may publish.
-   */
-  #edgeKey: Uint8Array = NO_BYTES
+  /** The public key of the edge that admitted us last. Undefined if any peer may publish. */
+  #edgeKey: Uint8Array | undefined
   /** The user that the edge has named in each endorsed key. */
   readonly #endorsedUsers = new WeakMap<PublisherKey, Omit<Contact, 'id'>>()
-  #signingSession: SigningSession | undefined
+  #signer: SigningSession | undefined
   /** The timestamp of our last message. It is part of the id, so it must increase with each one. */
   #lastTimeMs = 0
 
@@ -90,24 +90,25 @@ export class TopicCodec {
     this.#signatures = new TopicSignatures(host.suite, topic)
   }
 
-  /** The session id that our own messages carry. */
-  get session(): string | undefined {
-    return this.#signingSession?.publisherKey.session
+  /** The id of our current publisher key, which each of our messages carries. */
+  get ownKeyId(): string | undefined {
+    return this.#signer?.publisherKey.session
   }
 
   /**
-   * Sets the edge's key, which must endorse every publisher. Endorsements by the previous key are
+   * Sets the key with which the edge endorses publishers, which is empty if it requires no tokens.
+   * It arrives in the edge's first frame, before any message. Endorsements by the previous key are
    * no longer accepted, because that key may have been replaced after a theft.
    */
   trust(edgeKey: Uint8Array): void {
-    if (equalBytes(edgeKey, this.#edgeKey)) {
+    if (equalBytes(edgeKey, this.#edgeKey ?? new Uint8Array())) {
       return
     }
 
-    this.#edgeKey = edgeKey
+    this.#edgeKey = edgeKey.length === 0 ? undefined : edgeKey
 
     // Our own publisher key needs a new endorsement too.
-    this.#signingSession = undefined
+    this.#signer = undefined
   }
 
   /**
@@ -116,14 +117,14 @@ export class TopicCodec {
    */
   async sign(
     plain: Uint8Array,
-    { flags, compressFromBytes, nowMs, previousId, originalId }: SignOptions,
+    { flags, compressFromBytes, edgeNowMs, previousId, originalId }: SignOptions,
   ): Promise<{ readonly publisherKey: PublisherKey; readonly message: TopicMessage }> {
     const compressed = plain.length >= compressFromBytes ? await compress(plain) : undefined
-    const key = await this.#currentKey(nowMs)
-    this.#lastTimeMs = Math.max(nowMs, this.#lastTimeMs + 1)
+    const signer = await this.#currentSigner(edgeNowMs)
+    this.#lastTimeMs = Math.max(edgeNowMs, this.#lastTimeMs + 1)
 
     const header = messageHeader(
-      key.publisherKey.session,
+      signer.publisherKey.session,
       this.#lastTimeMs,
       { ...flags, isCompressed: compressed !== undefined },
       previousId,
@@ -135,18 +136,17 @@ export class TopicCodec {
       throw messageTooLargeError(plain.length)
     }
 
-    const message = await key.sign(header, body)
-    return { publisherKey: key.publisherKey, message }
+    const message = await signer.sign(header, body)
+    return { publisherKey: signer.publisherKey, message }
   }
 
   async checkPublisherKey(publisherKey: PublisherKey): Promise<CheckResult> {
-    if (!(await this.#signatures.isPublisherKey(publisherKey))) {
+    if (!(await this.#signatures.isSelfConsistent(publisherKey))) {
       return { verdict: 'forged' }
     }
 
     const edgeKey = this.#edgeKey
-    const isOpenEdge = edgeKey.length === 0
-    if (isOpenEdge) {
+    if (edgeKey === undefined) {
       return { verdict: 'valid' }
     }
 
@@ -172,22 +172,31 @@ export class TopicCodec {
       return { verdict: 'unacceptable' }
     }
 
-    // Decode from a copy, because the application may modify byte arrays in the value while we
-    // still forward the original.
-    const plain = message.isCompressed
-      ? await decompress(decrypted, INFLATED_BYTES_MAX)
-      : decrypted.slice()
-    const values = decodeCbor(plain)
-    if (values.length === 0) {
-      return { verdict: 'valid', value: NO_VALUE }
+    try {
+      // Decode from a copy, because the application may modify byte arrays in the value while we
+      // still forward the original.
+      const plain = message.isCompressed
+        ? await decompress(decrypted, INFLATED_BYTES_MAX)
+        : decrypted.slice()
+
+      // The body is a list that holds the value, or nothing.
+      const values = decodeCbor(plain)
+      return values.length === 0 ? { verdict: 'valid', value: NO_VALUE } : await this.#validate(values[0])
+    } catch {
+      // The publisher has signed a body that does not decode, or that makes the schema throw.
+      return { verdict: 'unacceptable' }
+    }
+  }
+
+  async #validate(value: unknown): Promise<CheckResult> {
+    if (this.#schema === undefined) {
+      return { verdict: 'valid', value }
     }
 
-    const [value] = values
-    const validated = await this.#schema?.['~standard'].validate(value)
-    const checked: { readonly value?: unknown; readonly issues?: unknown } = validated ?? { value }
-
-    return checked.issues === undefined
-      ? { verdict: 'valid', value: checked.value }
+    // `~standard` is the interface that validation libraries share (standardschema.dev).
+    const result: ValidationResult = await this.#schema['~standard'].validate(value)
+    return result.issues === undefined
+      ? { verdict: 'valid', value: result.value }
       : { verdict: 'unacceptable' }
   }
 
@@ -195,26 +204,26 @@ export class TopicCodec {
     return { ...this.#endorsedUsers.get(publisherKey), id: publisherKey.peer }
   }
 
-  /** Resolves to our publisher key, after replacing it if it is missing or about to expire. */
-  async #currentKey(nowMs: number): Promise<SigningSession> {
-    // If our clock was ahead and the relay has corrected it, we need a new key, because the
+  /** Resolves to our signer, after replacing it if its key is missing or about to expire. */
+  async #currentSigner(edgeNowMs: number): Promise<SigningSession> {
+    // If our clock was ahead and the edge has corrected it, we need a new key, because the
     // timestamps of messages signed with one key must never decrease.
-    const wasAhead = this.#lastTimeMs > nowMs + RELAYED_AHEAD_MAX_MS
-    const key = this.#signingSession
-    const isFresh = key !== undefined && nowMs < key.publisherKey.expiresAtMs - RENEWAL_MARGIN_MS
+    const wasAhead = this.#lastTimeMs > edgeNowMs + RELAYED_AHEAD_MAX_MS
+    const signer = this.#signer
+    const isFresh = signer !== undefined && edgeNowMs < signer.publisherKey.expiresAtMs - RENEWAL_MARGIN_MS
     if (isFresh && !wasAhead) {
-      return key
+      return signer
     }
 
     const { self, suite } = this.#host
-    this.#signingSession = await this.#signatures.makePublisherKey(
+    this.#signer = await this.#signatures.startSession(
       self,
       suite.random(NONCE_BYTES),
-      nowMs + PUBLISHER_KEY_LIFETIME_MS,
+      edgeNowMs + PUBLISHER_KEY_LIFETIME_MS,
     )
 
     this.#lastTimeMs = 0
-    return this.#signingSession
+    return this.#signer
   }
 }
 

@@ -9,13 +9,12 @@ import { GOSSIP_DEFAULTS } from '../../protocol/topics/gossip/limits.ts'
 import {
   checkOptions,
   getFeatureHost,
-  type Handle,
   openHandle,
   type Waypost,
 } from '../core/index.ts'
 import { requireSubtle } from '../core/internals.ts'
 import type { Topic, TopicEvents, TopicOptions } from './api.ts'
-import { Subscription } from './subscription.ts'
+import { Subscription, type TopicMembers } from './subscription.ts'
 
 export type { GossipSettings } from '../../protocol/topics/gossip/limits.ts'
 export type { Topic, TopicEvents, TopicMessageInfo, TopicOptions, TopicSendOptions } from './api.ts'
@@ -41,31 +40,42 @@ export async function openTopic<Message = unknown>(
 ): Promise<Topic<Message>> {
   checkArguments(name, options)
 
-  const { password, schema = null, gossip, compress } = options
+  const { password, schema, gossip, compress, timeoutMs, signal } = options
   const host = getFeatureHost(waypost, 'topics')
   const { suite } = host
   const { network } = host.self
-  const cipher =
+
+  // Deriving the cipher is slow. We do not await it here, so that the timeout covers it too.
+  const pendingCipher =
     password === undefined
       ? Promise.resolve(PUBLIC)
       : topicCipher(requireSubtle('topic passwords'), suite, { network, name, password })
 
-  // Calls with the same key share one subscription, and must agree on its settings. The tag is
-  // derived from the password.
-  return openHandle<TopicEvents<unknown>, Subscription, Omit<Topic, keyof Handle>>(host, {
+  // Calls with the same name and password share one subscription. The tag stands for the password.
+  const sharingId = pendingCipher.then(({ tag }) => `${tag}/${name}`)
+
+  const topic = openHandle<TopicEvents<unknown>, Subscription, TopicMembers>(host, {
     title: `the topic '${name}'`,
-    key: cipher.then(({ tag }) => `${tag}/${name}`),
+    key: sharingId,
     events: ['message', 'missed', 'size'],
-    limits: options,
-    settings: { schema, compress },
+    limits: { timeoutMs, signal },
+
+    // Calls that share a subscription must agree on these settings, unless they leave one
+    // undefined. A missing schema becomes null, so that it does not match an existing schema.
+    settings: { schema: schema ?? null, compress },
     settingsByValue: { gossip: gossip && { ...GOSSIP_DEFAULTS, ...gossip } },
+
+    // `resource` is what the handles share: their state, their events, and a signal for closing.
     create: async (resource) => {
-      const readyCipher = await cipher
+      const cipher = await pendingCipher
       resource.closed.throwIfAborted()
-      return new Subscription(host, name, readyCipher, options, resource).opened
+      return new Subscription(host, name, cipher, options, resource).whenOpen
     },
     api: (subscription, handle) => subscription.createApi(handle),
-  }) as Promise<Topic<Message>>
+  })
+
+  // Only the schema, if there is one, checks that the messages really have this type.
+  return topic as Promise<Topic<Message>>
 }
 
 function checkArguments(name: string, options: TopicOptions<unknown>): void {

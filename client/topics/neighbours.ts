@@ -12,9 +12,9 @@ import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import type { Priority } from '../../protocol/core/base/priority-queue.ts'
 import { decodeFrames, encodeFrames, type TopicFrame } from '../../protocol/topics/frames.ts'
 import type { Conduct, GossipInput } from '../../protocol/topics/gossip/types.ts'
-import { groupCount, needsOtherGroups, REGROUP_MS } from '../../protocol/topics/groups.ts'
 import { joinOverlay, type Overlay } from '../connections/index.ts'
 import type { Endpoint, FeatureHost, Waypost } from '../core/index.ts'
+import { GroupAssignment, type Groups } from './group-assignment.ts'
 
 export interface NeighbourPorts {
   readonly waypost: Waypost
@@ -26,8 +26,6 @@ export interface NeighbourPorts {
   requestGroups(): void
   readonly report: FeatureHost['report']
 }
-
-type Groups = Extract<TopicFrame, { kind: 'groups' }>
 
 /** Our membership in the overlay. The overlay's name includes the edge key that we had then. */
 type Membership =
@@ -47,20 +45,14 @@ export class Neighbours {
    */
   #edgeKey = ''
   #topicSize = 0
-  /** Our assigned groups, and how many groups the topic had at that time. */
-  #groups: (Groups & { readonly groupCount: number }) | undefined
-  /** True until the first assignment arrives, and again after we have asked for a new one. */
-  #wantsGroups = true
-  #regroupTimer: ReturnType<typeof setTimeout> | undefined
+  readonly #assignment: GroupAssignment
   /** Whether we last told the gossip machine that this device forwards messages for others. */
-  #isForwarder = true
+  #wasForwarder = true
 
   constructor(ports: NeighbourPorts) {
     this.#ports = ports
-    ports.closed.addEventListener('abort', () => {
-      clearTimeout(this.#regroupTimer)
-      this.#overlay?.leave()
-    })
+    this.#assignment = new GroupAssignment(ports.requestGroups, ports.closed)
+    ports.closed.addEventListener('abort', () => this.#overlay?.leave())
   }
 
   get #overlay(): Overlay | undefined {
@@ -76,7 +68,7 @@ export class Neighbours {
   }
 
   onRelayFrame(frame: TopicFrame): void {
-    this.#updateForwarding()
+    this.#pollForwarding()
 
     switch (frame.kind) {
       case 'welcome':
@@ -92,42 +84,22 @@ export class Neighbours {
   #onSize(size: number): void {
     this.#topicSize = size
     this.#overlay?.setSize(size)
-
-    if (this.#groups !== undefined && needsOtherGroups(size, this.#groups.groupCount)) {
-      this.#regroupLater()
-    }
-
-    this.#leaveOutdatedOverlay()
-
-    if (this.#overlay === undefined) {
-      void this.#joinOverlay()
-    }
+    this.#assignment.onTopicSize(size)
+    this.#reconcileMembership()
   }
 
   #onGroups(groups: Groups): void {
-    // We did not ask for these groups. They may come from a relay that has just restarted, which
-    // undercounts its subscribers until they have all reconnected. We therefore keep our current
-    // groups, and ask for new ones later.
-    if (!this.#wantsGroups) {
-      return this.#regroupLater()
-    }
-
-    this.#wantsGroups = false
-    this.#groups = { ...groups, groupCount: groupCount(this.#topicSize) }
-    this.#leaveOutdatedOverlay()
-
-    if (this.#overlay === undefined) {
-      void this.#joinOverlay()
-    } else {
+    if (this.#assignment.tryAdopt(groups, this.#topicSize)) {
+      this.#reconcileMembership()
       this.#enterGroups()
     }
   }
 
   /**
-   * Sends frames to a neighbour. `ownSession` is the id of the key with which we sign. Messages
-   * with any other id are forwarded for others, and count towards the forwarding limits.
+   * Sends frames to a neighbour. A message whose `session` is not the id of our own publisher key
+   * is forwarded for others, and counts towards the forwarding limits.
    */
-  send(to: string, frames: readonly TopicFrame[], ownSession: string | undefined): void {
+  send(to: string, frames: readonly TopicFrame[], ownKeyId: string | undefined): void {
     const endpoint = this.#endpoints.get(to)
     const [first] = frames
     if (endpoint === undefined || first === undefined) {
@@ -138,7 +110,7 @@ export class Neighbours {
     // priority.
     const message = 'message' in first ? first.message : undefined
     const priority: Priority = message?.priority ?? 'high'
-    const forOthers = message !== undefined && message.session !== ownSession
+    const forOthers = message !== undefined && message.session !== ownKeyId
     void this.#overlay?.send(endpoint, encodeFrames(frames), {
       priority,
       forOthers,
@@ -146,10 +118,22 @@ export class Neighbours {
     })
   }
 
-  report(neighbour: string, conduct: Conduct): void {
+  /** Tells the overlay how a neighbour has behaved, so that it can replace bad ones. */
+  rate(neighbour: string, conduct: Conduct): void {
     const endpoint = this.#endpoints.get(neighbour)
     if (endpoint !== undefined) {
       this.#overlay?.report(endpoint, conduct)
+    }
+  }
+
+  /** Makes sure that we are in the overlay of the current edge key, if there is a reason to be. */
+  #reconcileMembership(): void {
+    this.#leaveOutdatedOverlay()
+
+    const hasGroups = this.#assignment.groups !== undefined
+    const isAlone = this.#topicSize < 2
+    if (this.#membership.state === 'none' && hasGroups && !isAlone && !this.#ports.closed.aborted) {
+      void this.#joinOverlay()
     }
   }
 
@@ -168,14 +152,7 @@ export class Neighbours {
     }
   }
 
-  /** Joins the overlay once we have been assigned to groups, unless we are the only subscriber. */
   async #joinOverlay(): Promise<void> {
-    const isAlone = this.#topicSize < 2
-    const isJoining = this.#membership.state === 'joining'
-    if (isJoining || this.#groups === undefined || isAlone || this.#ports.closed.aborted) {
-      return
-    }
-
     const edgeKey = this.#edgeKey
     this.#membership = { state: 'joining' }
 
@@ -185,24 +162,28 @@ export class Neighbours {
       // We rely on the relay alone for now, and try again at its next `size` or `groups` frame.
       this.#membership = { state: 'none' }
       this.#ports.report.failure('linking to other subscribers')(error)
-      return this.#regroupLater()
+      return this.#assignment.requestLater()
     }
 
     if (this.#ports.closed.aborted) {
       this.#overlay?.leave()
-    } else {
-      this.#enterGroups()
+      return
     }
+
+    // The edge's key may have changed while we were joining.
+    this.#reconcileMembership()
+    this.#enterGroups()
   }
 
   /** Tells the overlay our groups and the topic's size, so that it starts to open links. */
   #enterGroups(): void {
-    if (this.#overlay === undefined || this.#groups === undefined) {
+    const { groups } = this.#assignment
+    if (this.#overlay === undefined || groups === undefined) {
       return
     }
 
-    // We stay in the home group, and visit the temporary one to get links to random peers.
-    const { home, temporary } = this.#groups
+    // We stay in the home group, and only visit the temporary one to get links to random peers.
+    const { home, temporary } = groups
     this.#overlay.setGroups(
       `waypost/group/${home}`,
       temporary === home ? undefined : `waypost/group/${temporary}`,
@@ -228,7 +209,7 @@ export class Neighbours {
           return report.dropped('malformed')
         }
 
-        this.#updateForwarding()
+        this.#pollForwarding()
         dispatch({ kind: 'frames', from: sender.connectionId, frames })
       },
     })
@@ -236,40 +217,25 @@ export class Neighbours {
 
   #addNeighbour(endpoint: Endpoint): void {
     this.#endpoints.set(endpoint.connectionId, endpoint)
-    this.#updateForwarding()
+    this.#pollForwarding()
     this.#ports.dispatch({ kind: 'linked', neighbour: endpoint.connectionId, peer: endpoint.id })
   }
 
   #removeNeighbour(endpoint: Endpoint): void {
     this.#endpoints.delete(endpoint.connectionId)
-    this.#updateForwarding()
+    this.#pollForwarding()
     this.#ports.dispatch({ kind: 'unlinked', neighbour: endpoint.connectionId })
   }
 
   /**
    * Tells the gossip machine if this device has started or stopped forwarding, as a hidden tab
-   * does.
+   * does. The overlay has no event for that, so we poll it whenever something else happens.
    */
-  #updateForwarding(): void {
-    if (this.#overlay === undefined || this.#overlay.isRelayPeer === this.#isForwarder) {
-      return
+  #pollForwarding(): void {
+    const isForwarder = this.#overlay?.isRelayPeer
+    if (isForwarder !== undefined && isForwarder !== this.#wasForwarder) {
+      this.#wasForwarder = isForwarder
+      this.#ports.dispatch({ kind: 'forwardingChanged', isForwarder })
     }
-
-    this.#isForwarder = this.#overlay.isRelayPeer
-    this.#ports.dispatch({ kind: 'forwardingChanged', isForwarder: this.#isForwarder })
-  }
-
-  /** Asks for new groups after a random delay, so that the subscribers do not all move at once. */
-  #regroupLater(): void {
-    if (this.#ports.closed.aborted) {
-      return
-    }
-
-    const regroup = () => {
-      this.#regroupTimer = undefined
-      this.#wantsGroups = true
-      this.#ports.requestGroups()
-    }
-    this.#regroupTimer ??= setTimeout(regroup, REGROUP_MS * (1 + Math.random()))
   }
 }

@@ -4,8 +4,7 @@
 // reports the outcomes back through `onOutcome` and `signAgain`.
 //
 // A message is *accepted* once the relay has acknowledged it. With the `confirmations` option, it
-// then waits for that many neighbours to say that they have it. Each reliable message names the one
-// before it, so that subscribers can detect gaps.
+// then waits for that many neighbours to say that they have it.
 
 import { DEGREE_MAX } from '../../protocol/connections/limits.ts'
 import { encodeCbor } from '../../protocol/core/base/cbor.ts'
@@ -25,6 +24,7 @@ import type { MessageFlags, TopicMessage } from '../../protocol/topics/message.t
 import { checkChoice, checkOptions, nowMs, within } from '../core/index.ts'
 import type { TopicSendOptions } from './api.ts'
 import { messageTooLargeError, type TopicCodec } from './codec.ts'
+import { PredecessorChain } from './predecessor-chain.ts'
 
 export interface PublisherPorts {
   readonly name: string
@@ -39,30 +39,39 @@ export interface PublisherPorts {
   /** Counts a lost message in the client's metrics. */
   dropped(reason: string): void
   /** Observes a signed message, and the result of sending it. */
-  trace(message: TopicMessage, sent: Promise<void>): void
+  trace(message: TopicMessage, result: Promise<void>): void
 }
 
 /** The pause before `announceLastMessage` tries again. */
 const ANNOUNCE_RETRY_MS = 1_000
 
-/** One message on its way. We resolve or reject its promise when we know the outcome. */
-interface OutgoingMessage extends PromiseWithResolvers<void> {
-  /** The encoded value, before compression and encryption. */
-  readonly plain: Uint8Array
-  readonly flags: Omit<MessageFlags, 'isCompressed'>
-  /** Aborted when the caller stops waiting. */
-  callSignal?: AbortSignal
-  /** What the caller waits for. Unlike `promise`, it also rejects on a timeout or an abort. */
-  callResult?: Promise<void>
+/** How far a message has got. */
+interface Progress {
   /** Undefined until the message has been signed. */
   id?: string
   /** The id that the message had first, if it has been signed again with a new timestamp. */
   originalId?: string
-  /** The number of peers that must confirm the message. */
-  readonly confirmationsNeeded: number
-  /** The number of peers that have confirmed it so far. */
+  isAccepted: boolean
+  /** The number of peers that have confirmed the message so far. */
   confirmations: number
-  isAcceptedByRelay: boolean
+  readonly confirmationsNeeded: number
+}
+
+interface OutgoingMessage {
+  /** The encoded value, before compression and encryption. */
+  readonly plain: Uint8Array
+  readonly flags: Omit<MessageFlags, 'isCompressed'>
+  readonly progress: Progress
+  /** We settle this when the message has succeeded or failed. */
+  readonly outcome: PromiseWithResolvers<void>
+  /** Aborted when the caller stops waiting. */
+  readonly callSignal: AbortSignal
+  onSigned(message: TopicMessage): void
+}
+
+/** A body is a list that holds one value. An announcement (`announceLastMessage`) holds none. */
+function encodeBody(values: [unknown] | []): Uint8Array {
+  return encodeCbor(values, 'message')
 }
 
 export class Publisher {
@@ -71,11 +80,7 @@ export class Publisher {
   readonly #awaitingOutcome = new Map<string, OutgoingMessage>()
   /** The promises of all unsettled `send` calls, including those not yet signed. */
   readonly #pending = new Set<Promise<void>>()
-  /**
-   * The id of our last accepted reliable message, followed by the ids of later reliable messages
-   * that are still pending. The next message names the last id in this list as its predecessor.
-   */
-  #predecessors: string[] = []
+  readonly #predecessors = new PredecessorChain()
   readonly #signing = new SerialQueue()
   readonly #limiter = new RateLimiter()
   #isAnnouncing = false
@@ -99,7 +104,7 @@ export class Publisher {
 
     this.#ports.closed.throwIfAborted()
 
-    const plain = encodeCbor([value], 'message')
+    const plain = encodeBody([value])
     if (plain.length > INFLATED_BYTES_MAX) {
       throw messageTooLargeError(plain.length)
     }
@@ -113,23 +118,27 @@ export class Publisher {
    * detect the gap.
    */
   async announceLastMessage(): Promise<void> {
-    if (this.#predecessors.length === 0 || this.#isAnnouncing) {
+    if (this.#predecessors.last === undefined || this.#isAnnouncing) {
       return
     }
 
     this.#isAnnouncing = true
 
-    while (!this.#ports.closed.aborted && (await this.#publishEmpty()) === 'try again') {
+    while (!this.#ports.closed.aborted) {
+      const result = await this.#publishAnnouncement()
+      if (result === 'done') {
+        break
+      }
+
       await new Promise((resolve) => setTimeout(resolve, ANNOUNCE_RETRY_MS))
     }
 
     this.#isAnnouncing = false
   }
 
-  async #publishEmpty(): Promise<'sent' | 'failed' | 'try again'> {
+  async #publishAnnouncement(): Promise<'done' | 'try again'> {
     try {
-      await this.#publish(encodeCbor([], 'message'), {})
-      return 'sent'
+      await this.#publish(encodeBody([]), {})
     } catch (error) {
       const code = error instanceof WaypostError ? error.code : undefined
       if (code === 'timeout' || code === 'rate-limited') {
@@ -139,95 +148,84 @@ export class Publisher {
       if (!this.#ports.closed.aborted) {
         this.#ports.dropped(code ?? 'internal')
       }
-
-      return 'failed'
     }
+
+    return 'done'
   }
 
   /** Queues a message for signing, and resolves once it is accepted and has its confirmations. */
   async #publish(plain: Uint8Array, options: TopicSendOptions): Promise<void> {
     const { priority = 'normal', reliable = true, timeoutMs = DEFAULT_TIMEOUT_MS, signal } = options
-    const { closed } = this.#ports
-    const outgoing: OutgoingMessage = {
-      ...Promise.withResolvers<void>(),
-      plain,
-      flags: { priority, isReliable: reliable },
-      confirmationsNeeded: options.confirmations ?? 0,
-      confirmations: 0,
-      isAcceptedByRelay: false,
-    }
+    const { closed, trace } = this.#ports
+    const flags = { priority, isReliable: reliable }
+    const confirmationsNeeded = options.confirmations ?? 0
+    const progress: Progress = { isAccepted: false, confirmations: 0, confirmationsNeeded }
 
-    const limits = {
-      timeoutMs,
-      signal,
-      closed,
-      timeoutError: () => timeoutError(timeoutMs, outgoing),
-    }
-    const callResult = within('send', limits, (callSignal) => {
-      outgoing.callSignal = callSignal
-      this.#signInTurn(outgoing)
-      return outgoing.promise
+    // The result follows the outcome, but rejects early on a timeout, an abort or a close.
+    const timeoutError = () => sendTimeoutError(timeoutMs, progress)
+    const deadline = { timeoutMs, signal, closed, timeoutError }
+    const result: Promise<void> = within('send', deadline, (callSignal) => {
+      const outcome = Promise.withResolvers<void>()
+      const onSigned = (message: TopicMessage): void => trace(message, result)
+      this.#signInTurn({ plain, flags, progress, outcome, callSignal, onSigned })
+      return outcome.promise
     })
 
-    this.#pending.add(callResult)
-    outgoing.callResult = callResult
+    this.#pending.add(result)
 
-    await callResult.finally(() => {
-      this.#pending.delete(callResult)
-      this.#cancelIfUnsettled(outgoing)
+    await result.finally(() => {
+      this.#pending.delete(result)
+      this.#cancelIfUnsettled(progress)
     })
   }
 
   /** A message that still awaits its outcome when its call ends has timed out or was aborted. */
-  #cancelIfUnsettled({ id, isAcceptedByRelay }: OutgoingMessage): void {
+  #cancelIfUnsettled({ id, isAccepted }: Progress): void {
     if (id === undefined || !this.#awaitingOutcome.has(id)) {
       return
     }
 
     this.#awaitingOutcome.delete(id)
 
-    if (!isAcceptedByRelay) {
-      this.#removePredecessor(id)
+    if (!isAccepted) {
+      this.#predecessors.onFailed(id)
     }
 
     this.#ports.dispatch({ kind: 'cancel', id })
   }
 
   #signInTurn(outgoing: OutgoingMessage): void {
-    this.#signing.run(() => this.#signAndDispatch(outgoing)).catch(outgoing.reject)
+    this.#signing.run(() => this.#signAndDispatch(outgoing)).catch(outgoing.outcome.reject)
   }
 
   /** Signs a message and hands it to the gossip machine, unless the caller has stopped waiting. */
   async #signAndDispatch(outgoing: OutgoingMessage): Promise<void> {
     const { codec, edgeTime, compressFromBytes, dispatch } = this.#ports
-    const { plain, flags, originalId } = outgoing
+    const { plain, flags, progress } = outgoing
 
     const edgeMs = await edgeTime()
     const signed = await codec.sign(plain, {
       flags,
       compressFromBytes: compressFromBytes(),
-      nowMs: edgeMs,
-      previousId: this.#predecessors.at(-1),
-      originalId,
+      edgeNowMs: edgeMs,
+      previousId: this.#predecessors.last,
+      originalId: progress.originalId,
     })
 
-    if (outgoing.callSignal?.aborted) {
+    if (outgoing.callSignal.aborted) {
       return
     }
 
     const { id } = signed.message
     this.#chargeRateLimit(signed.message)
-    outgoing.id = id
+    progress.id = id
     this.#awaitingOutcome.set(id, outgoing)
 
     if (flags.isReliable) {
-      this.#predecessors.push(id)
+      this.#predecessors.add(id)
     }
 
-    if (outgoing.callResult !== undefined) {
-      this.#ports.trace(signed.message, outgoing.callResult)
-    }
-
+    outgoing.onSigned(signed.message)
     dispatch({ kind: 'publish', ...signed })
   }
 
@@ -236,20 +234,17 @@ export class Publisher {
    * device has slept. Signs the message again with the current time, which gives it a new id.
    */
   signAgain(id: string): void {
-    const outgoing = this.#awaitingOutcome.get(id)
-    this.#awaitingOutcome.delete(id)
-    this.#removePredecessor(id)
-
+    const outgoing = this.#takeFailed(id)
     if (outgoing !== undefined) {
-      outgoing.originalId ??= id
+      outgoing.progress.originalId ??= id
       this.#signInTurn(outgoing)
     }
   }
 
-  /** Handles the relay's acceptance (`sent`) or refusal, or a neighbour's confirmation. */
-  onOutcome(effect: Extract<GossipEffect, { kind: 'sent' | 'confirmed' | 'refused' }>): void {
+  /** Handles the relay's acceptance or refusal, or a neighbour's confirmation. */
+  onOutcome(effect: Extract<GossipEffect, { kind: 'accepted' | 'confirmed' | 'refused' }>): void {
     switch (effect.kind) {
-      case 'sent':
+      case 'accepted':
         return this.#onAccepted(effect.id)
       case 'confirmed':
         return this.#onConfirmed(effect.id, effect.count)
@@ -259,64 +254,58 @@ export class Publisher {
   }
 
   #onAccepted(id: string): void {
-    // This message can no longer fail, so no earlier one will be needed as a predecessor.
-    const index = this.#predecessors.indexOf(id)
-    if (index > 0) {
-      this.#predecessors.splice(0, index)
-    }
+    this.#predecessors.onAccepted(id)
 
-    const outgoing = this.#awaitingOutcome.get(id)
-    if (outgoing === undefined) {
+    const progress = this.#awaitingOutcome.get(id)?.progress
+    if (progress === undefined) {
       return
     }
 
-    outgoing.isAcceptedByRelay = true
+    progress.isAccepted = true
 
-    if (outgoing.confirmationsNeeded === 0) {
-      this.#awaitingOutcome.delete(id)
-      outgoing.resolve()
+    const needed = progress.confirmationsNeeded
+    if (needed === 0) {
+      this.#succeed(id)
     } else {
-      // The relay has the message, so the machine can start to ask our neighbours.
-      this.#ports.dispatch({
-        kind: 'collectConfirmations',
-        id,
-        needed: outgoing.confirmationsNeeded,
-      })
+      this.#ports.dispatch({ kind: 'collectConfirmations', id, needed })
     }
   }
 
   #onConfirmed(id: string, count: number): void {
-    const outgoing = this.#awaitingOutcome.get(id)
-    if (outgoing === undefined) {
+    const progress = this.#awaitingOutcome.get(id)?.progress
+    if (progress === undefined) {
       return
     }
 
-    outgoing.confirmations = count
+    progress.confirmations = count
 
-    if (count === outgoing.confirmationsNeeded) {
-      this.#awaitingOutcome.delete(id)
-      outgoing.resolve()
+    if (count === progress.confirmationsNeeded) {
+      this.#succeed(id)
     }
   }
 
   #onRefused(refusal: Extract<GossipEffect, { kind: 'refused' }>): void {
-    const outgoing = this.#awaitingOutcome.get(refusal.id)
-    this.#awaitingOutcome.delete(refusal.id)
-    this.#removePredecessor(refusal.id)
-    outgoing?.reject(refusalError(refusal, this.#ports.name))
+    const outgoing = this.#takeFailed(refusal.id)
+    outgoing?.outcome.reject(refusalError(refusal, this.#ports.name))
+  }
+
+  #succeed(id: string): void {
+    this.#awaitingOutcome.get(id)?.outcome.resolve()
+    this.#awaitingOutcome.delete(id)
+  }
+
+  /** Forgets an id that the relay has refused. Returns its message, if the caller still waits. */
+  #takeFailed(id: string): OutgoingMessage | undefined {
+    const outgoing = this.#awaitingOutcome.get(id)
+    this.#awaitingOutcome.delete(id)
+    this.#predecessors.onFailed(id)
+
+    return outgoing
   }
 
   /** Resolves once every message sent so far has succeeded or failed. */
   flush(): Promise<unknown> {
     return Promise.allSettled(this.#pending)
-  }
-
-  /**
-   * Stops naming a failed message as the predecessor of the next one, because subscribers would
-   * otherwise wait for it.
-   */
-  #removePredecessor(id: string): void {
-    this.#predecessors = this.#predecessors.filter((other) => other !== id)
   }
 
   #chargeRateLimit(message: TopicMessage): void {
@@ -346,9 +335,9 @@ function refusalError(
   })
 }
 
-function timeoutError(timeoutMs: number, outgoing: OutgoingMessage): WaypostError {
-  const { confirmations, confirmationsNeeded, isAcceptedByRelay } = outgoing
-  if (isAcceptedByRelay) {
+function sendTimeoutError(timeoutMs: number, progress: Progress): WaypostError {
+  const { confirmations, confirmationsNeeded, isAccepted } = progress
+  if (isAccepted) {
     return new WaypostError(
       'timeout',
       `send: the relay accepted the message, but only ${confirmations} of ${confirmationsNeeded} peers confirmed it within ${timeoutMs} ms`,

@@ -65,7 +65,7 @@ export class RelaySocket {
     const hasSlept = Math.abs(skewMs - this.#skewMs) >= SLEEP_MIN_MS
     if (hasSlept) {
       this.#skewMs = skewMs
-      this.reconnectForTime()
+      this.reconnectToSyncClock()
     }
 
     if (this.#timeWait !== undefined) {
@@ -74,7 +74,7 @@ export class RelaySocket {
   }
 
   /** Reconnects, and makes `waitForEdgeTime` wait for the next welcome. */
-  reconnectForTime(): void {
+  reconnectToSyncClock(): void {
     this.#timeWait ??= Promise.withResolvers<void>()
     this.socket.reconnect()
   }

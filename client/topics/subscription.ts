@@ -4,6 +4,9 @@
 // The *relay* is the Durable Object that distributes the topic's messages. *Neighbours* are the
 // subscribers to which we have direct links. The machine (protocol/topics/gossip) decides what to
 // deliver, forward and request.
+//
+// Each call of `openTopic` returns its own *handle*. All handles on a topic share one subscription,
+// which reaches them through the core's `Resource`: it holds their state and emits their events.
 
 import { SerialQueue, withDeadline } from '../../protocol/core/base/promises.ts'
 import { CLOSE_TIMEOUT_MS } from '../../protocol/core/base/timeouts.ts'
@@ -39,12 +42,15 @@ import { reportLinks, traceReceived, traceSent } from './telemetry.ts'
 
 type Events = TopicEvents<unknown>
 
+/** The members of a `Topic` that are not common to the handles of all features. */
+export type TopicMembers = Omit<Topic, keyof Handle>
+
 export class Subscription {
   readonly #name: string
   #topicSize = 0
   readonly #opening = Promise.withResolvers<Subscription>()
   /** Resolves when the relay has reported the topic's size. */
-  readonly opened = this.#opening.promise
+  readonly whenOpen = this.#opening.promise
   readonly #relay: RelaySocket
   readonly #resource: Resource<Events>
   readonly #host: FeatureHost
@@ -56,6 +62,9 @@ export class Subscription {
   readonly #getInbox = oncePer((handle: OpenHandle<Events>) => new Inbox(handle))
   /** Signature checks run sequentially, so that messages stay in order. */
   readonly #checks = new SerialQueue()
+  /** Aborted at the end. Unlike `resource.closed`, it waits until the last messages were sent. */
+  readonly #closing = new AbortController()
+  readonly #stopWatchingEdges: () => void
   /** True from a switch to another edge until its relay has welcomed us. */
   #hasSwitchedEdge = false
 
@@ -69,12 +78,26 @@ export class Subscription {
     this.#host = host
     this.#name = name
     this.#resource = resource
-
-    // Unlike `resource.closed`, this signal waits until the last messages have been sent.
-    const closing = new AbortController()
-
     this.#codec = new TopicCodec(host, name, cipher, options.schema)
-    this.#relay = new RelaySocket(host, name, cipher.tag, {
+
+    const settings = { ...GOSSIP_DEFAULTS, ...options.gossip }
+    this.#gossip = new Gossip({ settings, random: Math.random })
+    this.#runner = new MachineRunner(this.#gossip, (effect) => this.#perform(effect))
+
+    this.#relay = this.#createRelaySocket(cipher.tag)
+    this.#neighbours = this.#createNeighbours(cipher.tag)
+    this.#publisher = this.#createPublisher(options)
+
+    reportLinks(host, () => this.#neighbours.endpoints, this.#closing.signal)
+    this.#stopWatchingEdges = getEdges(host).on('moved', () => this.#onEdgeSwitched())
+    resource.timeoutError = () => this.#relay.socket.toError('unreachable')
+    resource.onEnd = (error) => this.#shutDown(error)
+
+    this.#relay.socket.start()
+  }
+
+  #createRelaySocket(tag: string): RelaySocket {
+    return new RelaySocket(this.#host, this.#name, tag, {
       received: (frames) => this.#onRelayFrames(frames),
       getPingMessage: () => this.#sweepRequest(),
       onPong: (pingedAtMs) => this.#runner.dispatch({ kind: 'pong', pingedAtMs }),
@@ -82,63 +105,54 @@ export class Subscription {
         this.#runner.dispatch({ kind: 'relayLost' })
         this.#resource.setState('reconnecting')
       },
-      onEnd: (error) => void resource.end(error),
+      onEnd: (error) => void this.#resource.end(error),
     })
+  }
 
-    const settings = { ...GOSSIP_DEFAULTS, ...options.gossip }
-    this.#gossip = new Gossip({ settings, random: Math.random })
-    this.#runner = new MachineRunner(this.#gossip, (effect) => this.#perform(effect))
-
-    this.#neighbours = new Neighbours({
-      waypost: host.waypost,
-      name: `topics/${cipher.tag}/${name}`,
-      closed: closing.signal,
+  #createNeighbours(tag: string): Neighbours {
+    return new Neighbours({
+      waypost: this.#host.waypost,
+      name: `topics/${tag}/${this.#name}`,
+      closed: this.#closing.signal,
       dispatch: (input) => this.#runner.dispatch(input),
       requestGroups: () => this.#relay.send([{ kind: 'wantGroups' }]),
-      report: host.report,
+      report: this.#host.report,
     })
+  }
 
-    reportLinks(host, this.#neighbours, closing.signal)
-
-    this.#publisher = new Publisher({
-      name,
-      trace: (message, sent) => traceSent(host, message, sent),
+  #createPublisher({ compress }: TopicOptions<unknown>): Publisher {
+    return new Publisher({
+      name: this.#name,
+      trace: (message, result) => traceSent(this.#host, message, result),
       codec: this.#codec,
-      dropped: host.report.dropped,
-      closed: closing.signal,
+      dropped: this.#host.report.dropped,
+      closed: this.#closing.signal,
       edgeTime: async () => {
         await this.#relay.waitForEdgeTime()
         return this.#gossip.edgeTime(nowMs())
       },
       compressFromBytes: () =>
-        options.compress === false ? Number.POSITIVE_INFINITY : this.#neighbours.compressFromBytes,
+        compress === false ? Number.POSITIVE_INFINITY : this.#neighbours.compressFromBytes,
       dispatch: (input) => this.#runner.dispatch(input),
     })
-
-    const stopWatching = getEdges(host).on('moved', () => {
-      this.#hasSwitchedEdge = true
-      this.#runner.dispatch({ kind: 'edgeSwitched' })
-    })
-
-    resource.timeoutError = () => this.#relay.socket.toError('unreachable')
-
-    // After a normal close, pending messages get a moment to be accepted before the socket closes.
-    resource.onEnd = async (error) => {
-      if (error === undefined) {
-        await withDeadline(this.#publisher.flush(), CLOSE_TIMEOUT_MS, () => {})
-      }
-
-      closing.abort(resource.closed.reason)
-      stopWatching()
-      this.#runner.stop()
-      this.#relay.close()
-    }
-
-    this.#relay.socket.start()
   }
 
-  /** Returns the members of a `Topic` that are not common to all handles. */
-  createApi(handle: OpenHandle<Events>): Omit<Topic, keyof Handle> {
+  /**
+   * After a normal close, pending messages get a moment to be accepted before the socket closes.
+   */
+  async #shutDown(error: Error | undefined): Promise<void> {
+    if (error === undefined) {
+      await withDeadline(this.#publisher.flush(), CLOSE_TIMEOUT_MS, () => {})
+    }
+
+    this.#closing.abort(this.#resource.closed.reason)
+    this.#stopWatchingEdges()
+    this.#runner.stop()
+    this.#relay.close()
+  }
+
+  /** Builds one handle's part of the API. `guard` ties a call to the lifetime of that handle. */
+  createApi(handle: OpenHandle<Events>): TopicMembers {
     const subscription = this
     return {
       name: this.#name,
@@ -146,7 +160,7 @@ export class Subscription {
         return subscription.#topicSize
       },
       send: (message: unknown, options?: TopicSendOptions) =>
-        handle.guard('send', options, (guarded) => this.#publisher.send(message, guarded)),
+        handle.guard('send', options, (guardedOptions) => this.#publisher.send(message, guardedOptions)),
     }
   }
 
@@ -194,10 +208,16 @@ export class Subscription {
     }
   }
 
+  #onEdgeSwitched(): void {
+    this.#hasSwitchedEdge = true
+    this.#runner.dispatch({ kind: 'edgeSwitched' })
+  }
+
   #onWelcome(edgeKey: Uint8Array): void {
     this.#codec.trust(edgeKey)
 
-    // After a switch, an empty message tells the subscribers the id of our previous one.
+    // We tell the subscribers the id of our last message, so that they notice if the switch lost
+    // it.
     if (this.#hasSwitchedEdge) {
       this.#hasSwitchedEdge = false
       void this.#publisher.announceLastMessage()
@@ -212,10 +232,10 @@ export class Subscription {
         if (effect.to === RELAY) {
           return this.#relay.send(effect.frames)
         }
-        return this.#neighbours.send(effect.to, effect.frames, this.#codec.session)
+        return this.#neighbours.send(effect.to, effect.frames, this.#codec.ownKeyId)
 
-      case 'conduct':
-        return this.#neighbours.report(effect.neighbour, effect.conduct)
+      case 'rateNeighbour':
+        return this.#neighbours.rate(effect.neighbour, effect.conduct)
 
       case 'checkKey':
       case 'checkMessage':
@@ -228,7 +248,7 @@ export class Subscription {
       case 'missed':
         return this.#forEachInbox((inbox) => inbox.reportMissed())
 
-      case 'sent':
+      case 'accepted':
       case 'confirmed':
       case 'refused':
         return this.#publisher.onOutcome(effect)
@@ -240,7 +260,7 @@ export class Subscription {
         return this.#host.report.dropped(effect.reason)
 
       case 'reconnect':
-        return this.#relay.reconnectForTime()
+        return this.#relay.reconnectToSyncClock()
     }
   }
 
@@ -264,25 +284,24 @@ export class Subscription {
     this.#forEachInbox((inbox) => inbox.deliver(value, { from, sentAt, via }))
   }
 
-  /**
-   * Verifies a publisher key or a message for the machine. A copy of a message that we have already
-   * seen is not verified, because the machine discards it anyway.
-   */
+  /** Verifies a publisher key or a message, and gives the machine the verdict. */
   async #check(check: Check): Promise<void> {
-    let checked: CheckResult = { verdict: 'valid' }
-
-    try {
-      if (check.kind === 'checkKey') {
-        checked = await this.#codec.checkPublisherKey(check.publisherKey)
-      } else if (!this.#gossip.hasSeen(check.message.id)) {
-        checked = await this.#codec.checkMessage(check.publisherKey, check.message)
-      }
-    } catch {
-      // The body does not decode, or the schema threw. The machine counts that as a dropped
-      // message.
-      checked = { verdict: 'unacceptable' }
+    if (check.kind === 'checkMessage' && this.#gossip.hasSeen(check.message.id)) {
+      return this.#runner.dispatch({ kind: 'checked', check, verdict: 'duplicate' })
     }
 
-    this.#runner.dispatch({ kind: 'checked', check, ...checked })
+    const result = await this.#verify(check)
+    this.#runner.dispatch({ kind: 'checked', check, ...result })
+  }
+
+  async #verify(check: Check): Promise<CheckResult> {
+    try {
+      return check.kind === 'checkKey'
+        ? await this.#codec.checkPublisherKey(check.publisherKey)
+        : await this.#codec.checkMessage(check.publisherKey, check.message)
+    } catch (error) {
+      this.#host.report.failure('verifying a message')(error)
+      return { verdict: 'unacceptable' }
+    }
   }
 }

@@ -6,37 +6,41 @@ import { readTraceId, type TopicMessage } from '../../protocol/topics/message.ts
 import { type Endpoint, type FeatureHost, oncePer } from '../core/index.ts'
 import { extendCore, getLinks } from '../core/internals.ts'
 
-interface Neighbours {
-  readonly endpoints: readonly Endpoint[]
-}
+/** Returns the current neighbours in one topic. */
+type GetNeighbours = () => readonly Endpoint[]
 
-/**
- * Returns the neighbours of each open topic. The first call adds their links to the client's
- * reports.
- */
-const getOpenTopics = oncePer((host: FeatureHost) => {
-  const topics = new Set<Neighbours>()
+/** Lists the links of all of a client's open topics whenever the client makes a report. */
+class TopicLinkReports {
+  readonly openTopics = new Set<GetNeighbours>()
+  readonly #host: FeatureHost
 
-  const topicLinks = () =>
-    [...topics]
-      .flatMap(({ endpoints }) => endpoints)
-      .flatMap((endpoint) => getLinks(host).find(endpoint) ?? [])
+  constructor(host: FeatureHost) {
+    this.#host = host
+    extendCore(host, { topicLinks: () => this.#listLinks() })
+  }
+
+  #listLinks() {
+    const links = getLinks(this.#host)
+    const neighbours = [...this.openTopics].flatMap((getNeighbours) => getNeighbours())
+
+    return neighbours
+      .map((neighbour) => links.find(neighbour))
+      .filter((link) => link !== undefined)
       .filter(({ isReachable }) => isReachable)
       .map(({ endpoint, directAliveAtMs, roundTripMs }) => {
-        // Only a link with an open direct connection has this time.
-        const direct = directAliveAtMs !== undefined
-        return { peer: endpoint.id, direct, roundTripMs }
+        const hasDirectConnection = directAliveAtMs !== undefined
+        return { peer: endpoint.id, direct: hasDirectConnection, roundTripMs }
       })
+  }
+}
 
-  extendCore(host, { topicLinks })
-  return topics
-})
+const getLinkReports = oncePer((host: FeatureHost) => new TopicLinkReports(host))
 
 /** Includes a topic's links in the client's reports until the topic closes. */
-export function reportLinks(host: FeatureHost, neighbours: Neighbours, closed: AbortSignal): void {
-  const topics = getOpenTopics(host)
-  topics.add(neighbours)
-  closed.addEventListener('abort', () => topics.delete(neighbours))
+export function reportLinks(host: FeatureHost, getNeighbours: GetNeighbours, closed: AbortSignal): void {
+  const { openTopics } = getLinkReports(host)
+  openTopics.add(getNeighbours)
+  closed.addEventListener('abort', () => openTopics.delete(getNeighbours))
 }
 
 /** Records a span that lasts until our own message has been sent, or has failed. */
@@ -50,7 +54,7 @@ export function traceSent(host: FeatureHost, message: TopicMessage, sent: Promis
   }
 }
 
-/** Records the route by which a message has arrived. */
+/** Records a span for a received message. Its outcome is the route by which the message arrived. */
 export function traceReceived(
   host: FeatureHost,
   message: TopicMessage,
@@ -60,7 +64,10 @@ export function traceReceived(
   endSpan?.(via)
 }
 
-/** Returns the function that ends the span, or undefined if the message is not sampled. */
+/**
+ * Returns the function that ends the span with an outcome, or undefined if the message is not
+ * sampled.
+ */
 function startSpan(host: FeatureHost, message: TopicMessage, { isSender }: { isSender: boolean }) {
   return host.report.tracer?.start({
     type: 'topic message',

@@ -63,23 +63,26 @@ async function checkStorage(): Promise<Finding> {
 }
 
 /** Writes one value, because opening a database can succeed where writing to it fails. */
-function testIndexedDb(): Promise<void> {
+async function testIndexedDb(): Promise<void> {
   const name = 'waypost-doctor'
-  return new Promise((resolve, reject) => {
+  const database = await new Promise<IDBDatabase>((resolve, reject) => {
     const opening = indexedDB.open(name)
     opening.onupgradeneeded = () => opening.result.createObjectStore('tried')
     opening.onerror = () => reject(opening.error)
-    opening.onsuccess = () => {
-      const writing = opening.result.transaction('tried', 'readwrite')
+    opening.onsuccess = () => resolve(opening.result)
+  })
+
+  try {
+    await new Promise((resolve, reject) => {
+      const writing = database.transaction('tried', 'readwrite')
       writing.objectStore('tried').put(1, 1)
       writing.onabort = () => reject(writing.error)
-      writing.oncomplete = () => {
-        opening.result.close()
-        indexedDB.deleteDatabase(name)
-        resolve()
-      }
-    }
-  })
+      writing.oncomplete = resolve
+    })
+  } finally {
+    database.close()
+    indexedDB.deleteDatabase(name)
+  }
 }
 
 /** The requests that the content security policy has blocked since this module was loaded. */

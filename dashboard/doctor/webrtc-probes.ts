@@ -50,8 +50,8 @@ async function testTurn(servers: readonly IceServer[]): Promise<TurnResult> {
     }
 
     return { kind: 'failed' }
-  } catch {
-    return { kind: 'failed' }
+  } catch (error) {
+    return { kind: 'failed', reason: (error as Error).message }
   } finally {
     for (const connection of connections) {
       connection.close()

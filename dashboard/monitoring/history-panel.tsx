@@ -62,7 +62,7 @@ export function HistoryPanel({ history, traffic }: NetworkHealth) {
       charts={CHARTS}
       points={history}
       tablePoints={history.slice(-TABLE_ROWS)}
-      totals={totals}
+      headlineByTitle={totals}
     />
   )
 }

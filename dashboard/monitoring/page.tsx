@@ -1,7 +1,8 @@
 // The Network page: a network's status, topology and history. It polls while it is visible, and
 // sends no requests while it is hidden.
 //
-// Every request wakes a Durable Object, so only the health is polled often: every 30 s by default.
+// Every request wakes a Durable Object, so only the health is polled often. The edge caches it for
+// `refreshMs` (15 s by default), and we poll at twice that interval.
 // The topology is reloaded when the health shows a change, and all data is reloaded on every fourth
 // poll. That adds up to at most 330 requests an hour.
 
@@ -20,7 +21,11 @@ import { StatusPanel } from './status-panel.tsx'
 const POLL_MS_MIN = 1_000
 /** The polling interval until the edge has told us how often its data changes. */
 const INITIAL_POLL_MS = 10_000
+const CACHE_LIFETIMES_PER_POLL = 2
 const FULL_REFRESH_POLLS = 4
+
+/** features.ts exports nothing but panels, so that removing a feature means deleting one line. */
+const FEATURE_PANELS = Object.entries<FC<PollingProps>>(featurePanels)
 
 /** The subpath names the network, as in `#network/shop`. */
 export function Page({ subpath, isVisible }: PageProps) {
@@ -43,31 +48,33 @@ export function Page({ subpath, isVisible }: PageProps) {
 
 function NetworkPanels({ network, isActive }: { network: string; isActive: boolean }) {
   const health = useResource<NetworkHealth>('network/health', { network, isActive })
-  const { value, failure } = health
-  const everyMs = value ? Math.max(POLL_MS_MIN, 2 * value.refreshMs) : INITIAL_POLL_MS
+  const { value: totals, failure } = health
+  const everyMs = totals ? Math.max(POLL_MS_MIN, CACHE_LIFETIMES_PER_POLL * totals.refreshMs) : INITIAL_POLL_MS
   usePolling(health, everyMs)
 
-  // The other panels wait for the first response, which would make the topology load twice.
-  const hasResponse = value !== undefined || failure !== undefined
+  // The other panels wait for the first response. Otherwise it would change `revision`, and the
+  // topology would load twice.
+  const hasResponse = totals !== undefined || failure !== undefined
   const polling = {
     network,
     isActive: isActive && hasResponse,
     everyMs: FULL_REFRESH_POLLS * everyMs,
   }
 
-  // The topology is loaded again whenever this changes.
-  const revision = failure?.code ?? (value && fingerprint(value))
+  // The topology is loaded again whenever the totals change, or a failure begins or ends.
+  const totalsRevision = totals === undefined ? undefined : fingerprint(totals)
+  const revision = failure === undefined ? totalsRevision : failure.code
 
   return (
     <div class="network-panels">
       <StatusPanel health={health} everyMs={everyMs} />
       <GraphPanel {...polling} revision={revision} />
-      {value && <HistoryPanel {...value} />}
-      {Object.entries<FC<PollingProps>>(featurePanels).map(([name, FeaturePanel]) => (
+      {totals && <HistoryPanel {...totals} />}
+      {FEATURE_PANELS.map(([name, FeaturePanel]) => (
         <FeaturePanel key={name} {...polling} />
       ))}
-      <QueuePanel {...polling} backlog={value?.backlog} />
-      {value && <RefusalsPanel {...value} />}
+      <QueuePanel {...polling} backlog={totals?.backlog} />
+      {totals && <RefusalsPanel {...totals} />}
     </div>
   )
 }

@@ -46,7 +46,7 @@ export function HistoryPanel({ points, stepMs }: DeploymentView) {
       charts={CHARTS}
       points={points}
       tablePoints={points.filter(({ requests, clients }) => requests + clients > 0)}
-      totals={totals}
+      headlineByTitle={totals}
       isSparse
     />
   )

@@ -18,7 +18,7 @@ export function Switches({ playground }: Props) {
       {EXPERIMENTS.map((experiment) => {
         const isOn = playground.isSwitchedOn(experiment)
         // An experiment that cannot be stopped runs once, and so is an ordinary button.
-        const isSwitch = experiment.stop !== undefined
+        const isSwitch = experiment.offScript !== undefined
         const aria = isSwitch ? { role: 'switch', 'aria-checked': String(isOn) } : {}
 
         return (
@@ -44,7 +44,7 @@ export function Explanation({ playground }: Props) {
 
   return (
     <section class="explanation" aria-label="What happened">
-      <div class="account" aria-live="polite">
+      <div class="story" aria-live="polite">
         <h3>{experiment.explanation}</h3>
         <ol class="steps">
           {state.phase === 'starting' && <li data-state="running">Starting two clients</li>}

@@ -22,7 +22,7 @@ export function EdgeView({ stage, isTapped }: StageProps & { isTapped: boolean }
   const isCutOff = stage !== undefined && !reachesEdge(stage.ada) && !reachesEdge(stage.bob)
 
   return (
-    <section class="between" aria-label="The edge">
+    <section class="edge-view" aria-label="The edge">
       <div class={isCutOff ? 'edge-card cut-off' : 'edge-card'}>
         <header>
           <img src="icon.svg" alt="" width="26" height="26" />

@@ -24,9 +24,14 @@ export interface Experiment {
   /** True if its effect appears in the picture of the edge. */
   readonly isShownAtEdge?: boolean
   code(visit: Visit): string
-  readonly start: Script
+  /** Runs when its switch is turned on, or its button is clicked. */
+  readonly script: Script
   /** Runs when its switch is turned off. Without it, the experiment has a button instead. */
-  readonly stop?: Script
+  readonly offScript?: Script
+  /** Something other than an outage that lasts while its switch is on. */
+  readonly effect?: { isPresent(stage: Stage): boolean; undo(stage: Stage): void }
+  /** True if its script does not wait until Ada and Bob are connected. */
+  readonly runsWhileDisconnected?: boolean
 }
 
 const PATHS = { direct: 'directly', relay: 'through the relay', mailbox: 'from his mailbox' }
@@ -48,7 +53,7 @@ const { connect } = await import('${edge}/waypost.js')
 const room = await connect('${edge}').join('${room}', { presence: { name: 'You' } })
 await room.channel('chat').send('Hello from the console')`,
 
-  async start(stage, story) {
+  async script(stage, story) {
     const { ada, bob } = stage
 
     await story.step('Saying hello', async () => {
@@ -78,7 +83,7 @@ chat.on('message', (text) => show(text))
 
 const { via } = await chat.send('Still there?') // 'direct' or 'relay'`,
 
-  async start(stage, story) {
+  async script(stage, story) {
     const { ada, bob } = stage
 
     await story.step('Sending a message while the connection breaks', async () => {
@@ -97,7 +102,7 @@ const { via } = await chat.send('Still there?') // 'direct' or 'relay'`,
     return 'Write a message yourself, or turn the switch off again.'
   },
 
-  async stop(stage, story) {
+  async offScript(stage, story) {
     await connectDirectly(stage, story)
     return 'Next, see how they do without the edge.'
   },
@@ -114,7 +119,7 @@ const notes = await openDocument(waypost, 'notes', { password })
 notes.doc.getText('notes').insert(0, 'a compass')
 notes.on('status', ({ saved }) => show(saved)) // 'device', and later 'edge'`,
 
-  async start(stage, story) {
+  async script(stage, story) {
     const { ada, bob } = stage
 
     await story.step('Waiting for a direct connection', async () => {
@@ -134,7 +139,7 @@ notes.on('status', ({ saved }) => show(saved)) // 'device', and later 'edge'`,
     return 'Edit the notes yourself, then turn the switch off to save them.'
   },
 
-  async stop({ ada, bob }, story) {
+  async offScript({ ada, bob }, story) {
     await story.step('Saving the notes', async () => {
       await story.until(() => [ada, bob].every(({ notes }) => notes.shared.saved === 'edge'))
       return 'The edge is back, and has saved every edit from the outage.'
@@ -155,7 +160,7 @@ import { mail } from 'waypost/mail'
 const waypost = await connect(edge, { identity: 'ada', features: [mail] })
 await waypost.channel('mail').send('The bus leaves at 8:15.', { to: bobId })`,
 
-  async start(stage, story) {
+  async script(stage, story) {
     const { ada, bob } = stage
 
     await story.step('Writing to Bob', async () => {
@@ -175,7 +180,7 @@ await waypost.channel('mail').send('The bus leaves at 8:15.', { to: bobId })`,
     return 'Turn the switch off to bring Bob back.'
   },
 
-  async stop(stage, story) {
+  async offScript(stage, story) {
     await story.step('Fetching Bob’s mail', async () => {
       await story.until(() => stage.ada.waitingMail.size === 0)
       return 'Bob is back, and has collected his mail.'
@@ -196,7 +201,7 @@ await chat.send('a secret cake')
 await mail.send('a secret cake', { to: bobId })
 notes.doc.getText('notes').insert(0, 'a secret cake')`,
 
-  async start({ ada, wiretap }, story) {
+  async script({ ada, wiretap }, story) {
     let secret = ''
     const earlier = new Set(wiretap.frames)
 
@@ -220,7 +225,7 @@ notes.doc.getText('notes').insert(0, 'a secret cake')`,
     return 'Add a secret of your own to the document, and search the frames for it.'
   },
 
-  stop: async () => 'Turn the switch on to see the frames again.',
+  offScript: async () => 'Turn the switch on to see the frames again.',
 }
 
 const PUBLISH_FILE: Experiment = {
@@ -233,7 +238,7 @@ const dht = await openDht(waypost)
 const hash = await dht.put(postcard)
 const bytes = await dht.get(hash) // On any other peer, in any room or in none`,
 
-  async start({ ada, bob }, story) {
+  async script({ ada, bob }, story) {
     const postcard = drawPostcard(ada.waypost.id)
     let hash = ''
 
@@ -256,6 +261,7 @@ const bytes = await dht.get(hash) // On any other peer, in any room or in none`,
 
 export const ADD_PEERS: Experiment = {
   title: 'Add more peers',
+  effect: { isPresent: ({ guests }) => guests.areInvited, undo: ({ guests }) => guests.remove() },
   isShownAtEdge: true,
   explanation:
     'Everyone who joins a room by its name sees who else is there, and gets connected to them.',
@@ -264,7 +270,7 @@ export const ADD_PEERS: Experiment = {
 const room = await connect(edge).join('${room}', { presence: { name: 'Cleo' } })
 room.on('join', (peer) => show(peer.presence.name))`,
 
-  async start(stage, story) {
+  async script(stage, story) {
     await story.step('Starting more clients', async () => {
       await stage.guests.invite()
       await story.until(() => countGuests(stage) >= GUESTS.length)
@@ -279,7 +285,7 @@ room.on('join', (peer) => show(peer.presence.name))`,
     return 'The Network page shows the whole edge.'
   },
 
-  async stop(stage, story) {
+  async offScript(stage, story) {
     await story.step('Closing their clients', async () => {
       await story.until(() => countGuests(stage) === 0)
       return 'Ada saw the others leave the room.'
@@ -292,12 +298,13 @@ room.on('join', (peer) => show(peer.presence.name))`,
 /** Shown instead of a switch's own story while another outage is in effect. */
 export const SEVERAL_OUTAGES: Experiment = {
   title: 'Several outages at once',
+  runsWhileDisconnected: true,
   explanation:
     'While two people cannot reach each other, their edits and messages wait, and none is lost.',
   code: () => `// Your code does not change. The client reconnects and catches up by itself.
 room.on('state', (state) => show(state)) // 'reconnecting', and later 'connected'`,
 
-  async start(stage, story) {
+  async script(stage, story) {
     const { ada, bob } = stage
     const { outages } = stage.devices
     const isOnlyOutage = (outage: Outage) => outages.size === 1 && outages.has(outage)

@@ -1,4 +1,7 @@
 // The first page: two users side by side, the edge between them, and switches that break things.
+//
+// The *stage* holds the clients of those two users, Ada and Bob. Each switch runs an *experiment*
+// on them, and the steps of one such run are shown as a *story*.
 
 import { useLayoutEffect, useState } from 'hono/jsx/dom'
 import { checkHealth } from '../edge/health.ts'
@@ -19,12 +22,13 @@ export function Page({ isVisible }: PageProps) {
   const { state, experiment, story } = playground
   const stage = state.phase === 'ready' ? state.stage : undefined
 
-  // Ada notices a real outage long before the header's next poll would.
+  // The dashboard's header shows the edge's health. Ada notices a real outage long before its next
+  // poll would, so we refresh it whenever she loses or regains her connection.
   const isAdaReconnecting = stage?.ada.room.state === 'reconnecting'
   useLayoutEffect(checkHealth, [isAdaReconnecting])
 
   // A phone cannot show everything at once, so we scroll to the effect of each click on a switch.
-  // Each click begins a new `story`, which is the list of steps that follow from it.
+  // The effect depends on `story`, because that is new even if the same switch is clicked again.
   useLayoutEffect(() => {
     if (experiment !== WELCOME) {
       scrollToEffect(experiment)
@@ -83,10 +87,10 @@ function SecondTab({ visitor }: { visitor: User }) {
 }
 
 function scrollToEffect({ isShownAtEdge }: Experiment): void {
-  const edgeView = '.playground .between'
-  const explanation = '.playground .account'
+  const edgeView = '.playground .edge-view'
+  const story = '.playground .story'
   document
-    .querySelector(isShownAtEdge ? edgeView : explanation)
+    .querySelector(isShownAtEdge ? edgeView : story)
     ?.scrollIntoView({ block: 'nearest' })
 }
 

@@ -1,16 +1,13 @@
 // The state of the page: whether it has started, which switches are on, and the current story.
 //
-// The *stage* holds the clients of the two demo users, Ada and Bob. An *experiment* is a switch or
-// a button on the page, and may cause an *outage*: it cuts the direct connections, all connections
-// to the edge, or all of Bob's. A *story* is one run of an experiment's script, shown step by step.
+// The *stage* holds the clients of the two demo users, Ada and Bob. An *experiment* is something to
+// try on them, such as an outage of their connections, and is usually started by a switch or a
+// button. A *story* is one run of an experiment's script, shown step by step.
 
 import { sleep } from '../../protocol/core/base/promises.ts'
 import { addKnownPeers } from '../monitoring/known-peers.ts'
 import type { User } from './device/user.ts'
-import type { Outage } from './devices.ts'
 import {
-  ADD_PEERS,
-  EXPERIMENTS,
   type Experiment,
   type Script,
   SEVERAL_OUTAGES,
@@ -18,11 +15,18 @@ import {
 } from './experiments.ts'
 import { openStage, openVisitor, type Stage } from './stage.ts'
 import { Story } from './story.ts'
+import { Switchboard } from './switchboard.ts'
 import { waitForOtherTabs } from './visit.ts'
+
+interface Ready {
+  readonly phase: 'ready'
+  readonly stage: Stage
+  readonly switches: Switchboard
+}
 
 type State =
   | { readonly phase: 'starting' }
-  | { readonly phase: 'ready'; readonly stage: Stage }
+  | Ready
   /** Ada and Bob are in another tab. */
   | { readonly phase: 'visiting'; readonly visitor: User }
   | { readonly phase: 'stopped'; readonly reason: string }
@@ -34,7 +38,6 @@ export class Playground {
   #state: State = { phase: 'starting' }
   #experiment = WELCOME
   #story: Story | undefined
-  readonly #switchedOn = new Set<Experiment>()
   readonly #onChange: () => void
   /** Aborting it closes the stage. */
   #stageAbort = new AbortController()
@@ -59,7 +62,7 @@ export class Playground {
   }
 
   isSwitchedOn(experiment: Experiment): boolean {
-    return this.#switchedOn.has(experiment)
+    return this.#state.phase === 'ready' && this.#state.switches.isOn(experiment)
   }
 
   async start(): Promise<void> {
@@ -74,7 +77,7 @@ export class Playground {
     this.#onChange()
 
     try {
-      await this.#visitOtherTab(signal)
+      await this.#waitUntilStageIsFree(signal)
       const stage = await openStage(signal, this.#onChange)
       signal.throwIfAborted()
 
@@ -87,8 +90,9 @@ export class Playground {
         })
       }
 
-      this.#state = { phase: 'ready', stage }
-      void this.#play(stage, WELCOME, WELCOME.start)
+      const ready: Ready = { phase: 'ready', stage, switches: new Switchboard(stage) }
+      this.#state = ready
+      void this.#play(ready, WELCOME, WELCOME.script)
     } catch (error) {
       if (!signal.aborted) {
         this.stop(`Ada and Bob could not connect: ${(error as Error).message}`)
@@ -96,8 +100,11 @@ export class Playground {
     }
   }
 
-  /** While another tab runs Ada and Bob, this one joins them as a third user. */
-  async #visitOtherTab(signal: AbortSignal): Promise<void> {
+  /**
+   * Only one tab can run Ada and Bob, so this waits until no other does. If that takes longer than
+   * a reload would, this tab joins them as a third user in the meantime.
+   */
+  async #waitUntilStageIsFree(signal: AbortSignal): Promise<void> {
     const visiting = new AbortController()
 
     const visit = async () => {
@@ -125,7 +132,6 @@ export class Playground {
     this.#state = { phase: 'stopped', reason }
     this.#experiment = WELCOME
     this.#story = undefined
-    this.#switchedOn.clear()
     this.#onChange()
   }
 
@@ -135,92 +141,54 @@ export class Playground {
       return
     }
 
-    const { stage } = this.#state
-    this.#finishPreviousSwitch(stage, experiment)
+    const ready = this.#state
+    ready.switches.onInterrupted(this.#experiment, experiment)
 
-    if (experiment.stop !== undefined && this.#switchedOn.has(experiment)) {
-      this.#stopExperiment(stage, experiment, experiment.stop)
+    if (experiment.offScript !== undefined && ready.switches.isOn(experiment)) {
+      this.#stopExperiment(ready, experiment, experiment.offScript)
     } else {
-      this.#startExperiment(stage, experiment)
+      this.#startExperiment(ready, experiment)
     }
   }
 
-  #startExperiment(stage: Stage, experiment: Experiment): void {
+  #startExperiment(ready: Ready, experiment: Experiment): void {
+    const { stage, switches } = ready
     const { outage } = experiment
-    const isSwitch = experiment.stop !== undefined
+
+    // A button has nothing to turn off, and does not stay on.
+    const isSwitch = experiment.offScript !== undefined
     if (isSwitch) {
-      this.#switchedOn.add(experiment)
+      switches.turnOn(experiment)
     }
 
     // Normally the script itself starts the outage, and it assumes that everything else works. If
     // there is another outage already, we start this one ourselves and play a general story.
-    if (outage !== undefined && hasOtherOutage(stage, outage)) {
+    if (outage !== undefined && switches.hasOutageOtherThan(outage)) {
       stage.devices.cut(outage)
-      void this.#play(stage, SEVERAL_OUTAGES, SEVERAL_OUTAGES.start)
+      void this.#play(ready, SEVERAL_OUTAGES, SEVERAL_OUTAGES.script)
       return
     }
 
-    const notice = this.#reconnectToEdge(stage)
-    void this.#play(stage, experiment, experiment.start, notice)
+    // Scripts need both users at the edge.
+    const titles = switches.reconnectToEdge().map(({ title }) => `“${title}”`)
+    const notice =
+      titles.length > 0 ? `This needs the edge, so we switched off ${titles.join(' and ')}.` : undefined
+    void this.#play(ready, experiment, experiment.script, notice)
   }
 
-  #stopExperiment(stage: Stage, experiment: Experiment, stopScript: Script): void {
+  #stopExperiment(ready: Ready, experiment: Experiment, offScript: Script): void {
     const { outage } = experiment
-    this.#switchOff(stage, experiment)
+    ready.switches.turnOff(experiment)
 
-    if (outage !== undefined && hasOtherOutage(stage, outage)) {
-      void this.#play(stage, SEVERAL_OUTAGES, SEVERAL_OUTAGES.start)
+    if (outage !== undefined && ready.switches.hasOutageOtherThan(outage)) {
+      void this.#play(ready, SEVERAL_OUTAGES, SEVERAL_OUTAGES.script)
     } else {
-      void this.#play(stage, experiment, stopScript)
-    }
-  }
-
-  /**
-   * A click interrupts the current story, which may not yet have done what its switch shows. We
-   * then either start its outage ourselves, or turn the switch off again.
-   */
-  #finishPreviousSwitch(stage: Stage, next: Experiment): void {
-    const previous = this.#experiment
-    if (previous.outage !== undefined && this.#switchedOn.has(previous)) {
-      stage.devices.cut(previous.outage)
-    } else if (previous !== next) {
-      this.#switchOffIfIneffective(stage)
-    }
-  }
-
-  /**
-   * Ends the outages that keep a user from the edge, because scripts need both users there. Returns
-   * a sentence that says so, or undefined if there were none.
-   */
-  #reconnectToEdge(stage: Stage): string | undefined {
-    const obstacles = EXPERIMENTS.filter(
-      ({ outage }) =>
-        outage !== undefined && outage !== 'direct' && stage.devices.outages.has(outage),
-    )
-    if (obstacles.length === 0) {
-      return undefined
-    }
-
-    for (const obstacle of obstacles) {
-      this.#switchOff(stage, obstacle)
-    }
-
-    const titles = obstacles.map(({ title }) => `“${title}”`).join(' and ')
-    return `This needs the edge, so we switched off ${titles}.`
-  }
-
-  #switchOff(stage: Stage, experiment: Experiment): void {
-    this.#switchedOn.delete(experiment)
-
-    if (experiment.outage !== undefined) {
-      stage.devices.restore(experiment.outage)
-    } else if (experiment === ADD_PEERS) {
-      stage.guests.remove()
+      void this.#play(ready, experiment, offScript)
     }
   }
 
   /** Interrupts the current story and starts another. `notice` becomes its first step. */
-  async #play(stage: Stage, experiment: Experiment, script: Script, notice?: string) {
+  async #play({ stage, switches }: Ready, experiment: Experiment, script: Script, notice?: string) {
     this.#storyAbort.abort()
     this.#storyAbort = new AbortController()
 
@@ -230,8 +198,7 @@ export class Playground {
 
     await story.play(async () => {
       await story.step('Connecting', async () => {
-        // With several outages, the users may never connect.
-        await story.until(() => experiment === SEVERAL_OUTAGES || isConnected(stage))
+        await story.until(() => experiment.runsWhileDisconnected === true || isConnected(stage))
         return notice
       })
 
@@ -239,31 +206,13 @@ export class Playground {
     })
 
     if (this.#story === story) {
-      this.#switchOffIfIneffective(stage)
-    }
-  }
-
-  /** A story can fail, or be interrupted, before its switch has taken effect. */
-  #switchOffIfIneffective(stage: Stage): void {
-    if (!isInEffect(stage, this.#experiment)) {
-      this.#switchedOn.delete(this.#experiment)
+      switches.turnOffIfIneffective(experiment)
       this.#onChange()
     }
   }
 }
 
-function hasOtherOutage({ devices }: Stage, outage: Outage): boolean {
-  return [...devices.outages].some((other) => other !== outage)
-}
-
-function isInEffect(stage: Stage, experiment: Experiment): boolean {
-  if (experiment === ADD_PEERS) {
-    return stage.guests.areInvited
-  }
-
-  return experiment.outage === undefined || stage.devices.outages.has(experiment.outage)
-}
-
+/** Returns true if both users are in the room, see each other (as `friend`), and have the notes. */
 function isConnected({ ada, bob }: Stage): boolean {
   return [ada, bob].every(
     ({ room, friend, notes }) =>

@@ -68,10 +68,25 @@ export class Guests {
     return this.#invitation !== undefined
   }
 
-  /** Resolves once all guests have joined the room. */
+  /** Resolves once all guests have joined the room. If one cannot, all are removed again. */
   async invite(): Promise<void> {
-    this.#invitation = new AbortController()
-    const signal = AbortSignal.any([this.#stageSignal, this.#invitation.signal])
+    this.remove()
+
+    const invitation = new AbortController()
+    this.#invitation = invitation
+
+    try {
+      await this.#join(AbortSignal.any([this.#stageSignal, invitation.signal]))
+    } catch (error) {
+      if (this.#invitation === invitation) {
+        this.remove()
+      }
+
+      throw error
+    }
+  }
+
+  async #join(signal: AbortSignal): Promise<void> {
     const device = await this.#devices.add('guests', signal)
 
     for (const name of GUESTS) {

@@ -26,16 +26,19 @@ interface ChartPanelProps<Point> {
   readonly note: string
   readonly charts: readonly ChartSpec<Point>[]
   readonly points: readonly Point[]
-  /** The points to include in the table. */
+  /** A selection of the points, because all of them would make the table too long. */
   readonly tablePoints: readonly Point[]
-  /** Texts that replace the latest value above a chart, by the chart's title. */
-  readonly totals: Readonly<Record<string, string>>
-  /** Draws each measured value as a dot, and skips gaps when it looks for the latest value. */
+  /** The text above each chart, keyed by its title. A chart without one shows its latest value. */
+  readonly headlineByTitle: Readonly<Record<string, string>>
+  /**
+   * True if most points have no measurement. Each value is then drawn as a dot, and the headline
+   * shows the last one that was measured, labelled "Latest".
+   */
   readonly isSparse?: boolean
 }
 
 export function ChartPanel<Point extends Timed>(props: ChartPanelProps<Point>) {
-  const { id, note, charts, points, tablePoints, totals, isSparse = false } = props
+  const { id, note, charts, points, tablePoints, headlineByTitle, isSparse = false } = props
 
   return (
     <Panel id={id} title="History" class="charts-panel" beside={<p class="empty">{note}</p>}>
@@ -44,7 +47,7 @@ export function ChartPanel<Point extends Timed>(props: ChartPanelProps<Point>) {
           <figure key={spec.title} class="chart">
             <figcaption>{spec.title}</figcaption>
             <p class="chart-now">
-              {totals[spec.title] ?? describeLatest({ spec, points, isSparse })}
+              {headlineByTitle[spec.title] ?? describeLatest({ spec, points, isSparse })}
             </p>
             <Chart spec={spec} points={points} isSparse={isSparse} />
           </figure>
@@ -73,7 +76,8 @@ function Chart<Point extends Timed>({ spec, points, isSparse }: ChartProps<Point
     return () => plot.current?.dispose()
   }, [spec, isSparse])
 
-  useLayoutEffect(() => plot.current?.show(points), [points])
+  // A new plot needs the points too.
+  useLayoutEffect(() => plot.current?.show(points), [points, spec, isSparse])
 
   return <div ref={container} class="chart-place" aria-hidden="true" />
 }

@@ -9,7 +9,6 @@ import type { Lease } from '../../protocol/core/access/lease.ts'
 import { secretBytes } from '../../protocol/core/admission/keys.ts'
 import { type PassSecrets, passSecret } from '../../protocol/core/admission/pass-secret.ts'
 import { lazy, SerialQueue, withDeadline } from '../../protocol/core/base/promises.ts'
-import { nativeEd25519 } from '../../protocol/core/crypto/ed25519.ts'
 import { UNATTRIBUTED_PAYER } from '../../protocol/core/edge/budget/limits.ts'
 import { fixedLimits } from '../../protocol/core/edge/settings/fixed-limits.ts'
 import { DENIED } from '../../protocol/core/wire/frame-registry.ts'
@@ -22,12 +21,9 @@ import {
   type TopicAddress,
 } from '../../protocol/topics/address.ts'
 import { relayKeys } from '../../protocol/topics/crypto/relay-keys.ts'
-import { TopicSignatures } from '../../protocol/topics/crypto/signatures.ts'
 import { decodeFrames, encodeFrames, type TopicFrame } from '../../protocol/topics/frames.ts'
 import {
   PEER_BATCH_MAX,
-  PUBLISHER_KEY_LIFETIME_MS,
-  RELAYED_AHEAD_MAX_MS,
   TOPIC_PING_MS,
 } from '../../protocol/topics/limits.ts'
 import type { PublisherKey, TopicMessage } from '../../protocol/topics/message.ts'
@@ -54,7 +50,11 @@ import { type AcceptResult, SocketObject } from '../core/socket-object.ts'
 import type { SocketSettings } from '../core/sockets.ts'
 import { BUSY, type Upgrade } from '../core/upgrade.ts'
 import { sendTo } from '../core/websocket.ts'
+import { logFailure } from '../core/log-failure.ts'
+import { FULL } from '../../protocol/core/base/token-bucket.ts'
+import { PublisherVerifier } from './publisher-verifier.ts'
 import { TopicReporter } from './topic-reporter.ts'
+import { WakeTimer } from './wake-timer.ts'
 
 /**
  * A subscriber is considered gone after three missed pings, and is removed at the object's next
@@ -68,11 +68,12 @@ interface Settings extends PassSecrets, SocketSettings, MetricsEnv {
   readonly TOPIC_RELAYS: DurableObjectNamespace
 }
 
+/**
+ * Another relay object of this topic. It replies with a `Tally`, which has its subscriber counts.
+ */
 interface RelayStub {
   relay(call: RelayCall): Promise<Tally>
 }
-
-type VerifyEffect = Extract<RelayEffect<WebSocket>, { kind: 'verifyKey' | 'verifyMessage' }>
 
 const TREE_KEY = 'tree'
 
@@ -88,10 +89,10 @@ export class TopicRelay extends SocketObject<Settings> {
   protected readonly sockets: LeasedSockets<Subscriber>
   readonly #topic: TopicAddress
   readonly #machine: Relay<WebSocket>
-  readonly #signatures: TopicSignatures
+  readonly #verifier: PublisherVerifier
   readonly #reporter: TopicReporter | undefined
   readonly #alarm: Alarm
-  /** Calls made through the same stub arrive in order. */
+  /** Keeps the calls to each object in order, and retries a failed call once. */
   readonly #objectCalls = new OrderedCalls((node: string) => {
     const locationHint = regionOfNode(node)
     const name = relayObjectName(this.#topic, node)
@@ -108,7 +109,7 @@ export class TopicRelay extends SocketObject<Settings> {
   })
   /** Frames are handled strictly in order, even though verification is asynchronous. */
   readonly #frameQueue = new SerialQueue()
-  #timer: { readonly atMs: number; readonly id: ReturnType<typeof setTimeout> } | undefined
+  readonly #timer = new WakeTimer(() => this.#dispatch({ kind: 'wake' }))
 
   constructor(ctx: DurableObjectState, env: Settings) {
     super(ctx, env)
@@ -134,7 +135,7 @@ export class TopicRelay extends SocketObject<Settings> {
       stored,
     })
 
-    this.#signatures = new TopicSignatures({ ...suite, ed25519: nativeEd25519(subtle) }, topic)
+    this.#verifier = new PublisherVerifier(topic)
     this.#reporter = node === ROOT ? new TopicReporter(env, topic) : undefined
   }
 
@@ -153,12 +154,15 @@ export class TopicRelay extends SocketObject<Settings> {
     const joining = JSON.parse(decodeURIComponent(header)) as NewSubscriber
 
     const nowMs = Date.now()
-    this.#sweep()
+    this.#closeSilentSockets()
+
+    // This reserves nothing, but closes the sockets that were admitted under outdated settings.
+    const hasRoom = this.sockets.tryAdmit(caller)
 
     // A redirect takes precedence over a refusal, because another object may have room.
-    const hasRoom = this.sockets.tryAdmit(caller)
-    const redirect = this.#machine.redirectFor(joining, nowMs)
+    const redirect = this.#machine.placeSubscriber(joining, nowMs)
     if (redirect !== undefined) {
+      // Waking the machine makes it call that object, which then has the recent messages.
       this.#dispatch({ kind: 'wake' })
       return new Response(null, {
         status: 307,
@@ -171,8 +175,14 @@ export class TopicRelay extends SocketObject<Settings> {
     }
 
     const { peer, connectionId, region, pass } = joining
-    const address = caller.address ?? peer
-    const subscriber = { peer, connectionId, region, address, joinedAtMs: nowMs, paidUntilMs: 0 }
+    const subscriber: Subscriber = {
+      peer,
+      connectionId,
+      region,
+      address: caller.address ?? peer,
+      joinedAtMs: nowMs,
+      paidUntilMs: FULL, // The socket's rate limit starts with a full token bucket.
+    }
 
     // The lease id starts with the node name, so that the Worker can route renewals to this object.
     const { node } = this.#machine.tree
@@ -189,7 +199,7 @@ export class TopicRelay extends SocketObject<Settings> {
   /** Called by other objects of this topic. */
   async relay(call: RelayCall): Promise<Tally> {
     this.sockets.closeExpired()
-    this.#sweep()
+    this.#closeSilentSockets()
 
     const earlier = new Set(this.#pendingCalls)
     this.#dispatch({ kind: 'call', call })
@@ -226,7 +236,7 @@ export class TopicRelay extends SocketObject<Settings> {
       return this.sockets.close(socket, 'malformed')
     }
 
-    this.#sweep()
+    this.#closeSilentSockets()
 
     if (!frames.every(isSweep)) {
       this.sockets.bans.noteActive(socket)
@@ -252,11 +262,12 @@ export class TopicRelay extends SocketObject<Settings> {
 
       const lease = this.sockets.leaseOf(socket)
       const maySend = ((lease?.denied ?? 0) & DENIED.send) === 0
-      const verify = this.#dispatch({ kind: 'frame', socket, frame, maySend })
-      if (verify?.kind === 'verifyMessage') {
-        await this.#verifyMessage(socket, verify.publisherKey, verify.message)
-      } else if (verify?.kind === 'verifyKey') {
-        await this.#verifyKey(socket, verify.publisherKey, lease)
+      for (const effect of this.#run({ kind: 'frame', socket, frame, maySend })) {
+        if (effect.kind === 'verifyMessage') {
+          await this.#verifyMessage(socket, effect.publisherKey, effect.message)
+        } else if (effect.kind === 'verifyKey') {
+          await this.#verifyKey(socket, effect.publisherKey, lease)
+        }
       }
     }
   }
@@ -267,7 +278,7 @@ export class TopicRelay extends SocketObject<Settings> {
     publisherKey: PublisherKey,
     message: TopicMessage,
   ): Promise<void> {
-    if (!(await this.#signatures.verifyMessage(publisherKey, message))) {
+    if (!(await this.#verifier.isAuthenticMessage(publisherKey, message))) {
       return this.sockets.close(socket, 'malformed')
     }
 
@@ -280,110 +291,69 @@ export class TopicRelay extends SocketObject<Settings> {
     publisherKey: PublisherKey,
     lease: Lease | undefined,
   ): Promise<void> {
-    if (!(await this.#signatures.isPublisherKey(publisherKey))) {
+    if (!(await this.#verifier.isAuthenticKey(publisherKey))) {
       return this.sockets.close(socket, 'malformed')
     }
 
     // Only a closed edge gives out leases.
-    const acceptedKey =
-      lease === undefined ? publisherKey : await this.#endorse(socket, publisherKey, lease)
-    if (acceptedKey !== undefined) {
-      this.#dispatch({ kind: 'keyVerified', socket, publisherKey: acceptedKey })
-    }
-  }
-
-  /**
-   * A closed edge endorses the socket's own publisher key. It accepts another peer's key only if
-   * that key is already endorsed. Resolves to the endorsed key, or to undefined if it is refused.
-   */
-  async #endorse(
-    socket: WebSocket,
-    publisherKey: PublisherKey,
-    lease: Lease,
-  ): Promise<PublisherKey | undefined> {
-    const { edgeKey } = await this.#loadKeysOrClose(socket)
-    if (publisherKey.peer !== lease.peer) {
-      const isEndorsed = await this.#signatures.isEndorsed(publisherKey, edgeKey.publicKey)
-      return isEndorsed ? publisherKey : undefined
+    if (lease === undefined) {
+      return this.#dispatch({ kind: 'keyVerified', socket, publisherKey })
     }
 
-    // Refuse keys whose expiry is too far in the future, because they would let the user publish
-    // long after losing access.
-    if (publisherKey.expiresAtMs > Date.now() + PUBLISHER_KEY_LIFETIME_MS + RELAYED_AHEAD_MAX_MS) {
-      return undefined
-    }
-
-    return this.#signatures.endorse(publisherKey, edgeKey, lease.user)
-  }
-
-  /** If the secret cannot be fetched, closes the socket, so that its client tries again. */
-  async #loadKeysOrClose(socket: WebSocket) {
-    try {
-      return await this.#loadKeys()
-    } catch (error) {
+    // If the secret cannot be fetched, we close the socket, so that its client tries again.
+    const { edgeKey } = await this.#loadKeys().catch((error) => {
       this.sockets.close(socket, 'internal')
       throw error
+    })
+
+    // An honest client can send a key that we refuse, for example if its clock is ahead. We ignore
+    // the key, and the subscriber learns more from the replies to its messages.
+    const endorsed = await this.#verifier.endorse(publisherKey, lease, edgeKey)
+    if (endorsed !== undefined) {
+      this.#dispatch({ kind: 'keyVerified', socket, publisherKey: endorsed })
     }
   }
 
   // ---- running the machine ----------------------------------------------------------------------
 
-  /**
-   * Runs the machine and performs its effects, except for a verification, which is returned to the
-   * caller.
-   */
-  #dispatch(input: RelayInput<WebSocket>): VerifyEffect | undefined {
-    const nowMs = Date.now()
-    let verify: VerifyEffect | undefined
+  #dispatch(input: RelayInput<WebSocket>): void {
+    this.#run(input)
+  }
 
-    for (const effect of this.#machine.receive(input, nowMs)) {
-      if (effect.kind === 'verifyKey' || effect.kind === 'verifyMessage') {
-        verify = effect
-      } else {
-        this.#perform(effect)
-      }
+  /** Runs the machine, and performs and returns its effects. */
+  #run(input: RelayInput<WebSocket>): readonly RelayEffect<WebSocket>[] {
+    const nowMs = Date.now()
+    const effects = this.#machine.receive(input, nowMs)
+    for (const effect of effects) {
+      this.#perform(effect)
     }
 
+    this.#reportMetrics(input, nowMs)
+    this.#timer.set(this.#machine.wakeAtMs, nowMs)
+
+    // An alarm survives a crash. It restarts the object, which then reports its lost messages.
+    if (this.#machine.needsAlarm) {
+      this.#alarm.noLaterThan(nowMs + CRASH_CHECK_MS)
+    }
+
+    return effects
+  }
+
+  #reportMetrics(input: RelayInput<WebSocket>, nowMs: number): void {
     const payer = 'socket' in input ? this.sockets.tagsOf(input.socket).payer : UNATTRIBUTED_PAYER
     const isActivity = input.kind !== 'frame' || !isSweep(input.frame)
     if (isActivity) {
       this.#reporter?.observe(this.#machine, payer, nowMs)
     }
-
-    this.#setTimer(nowMs)
-
-    if (this.#machine.needsAlarm) {
-      this.#alarm.noLaterThan(nowMs + CRASH_CHECK_MS)
-    }
-
-    return verify
   }
 
-  /** Keeps one timer set for the machine's `wakeAtMs`. */
-  #setTimer(nowMs: number): void {
-    const atMs = this.#machine.wakeAtMs
-    if (atMs === this.#timer?.atMs) {
-      return
-    }
-
-    if (this.#timer !== undefined) {
-      clearTimeout(this.#timer.id)
-      this.#timer = undefined
-    }
-
-    if (atMs === undefined) {
-      return
-    }
-
-    const wake = () => {
-      this.#timer = undefined
-      this.#dispatch({ kind: 'wake' })
-    }
-    this.#timer = { atMs, id: setTimeout(wake, Math.ceil(atMs - nowMs)) }
-  }
-
-  #perform(effect: Exclude<RelayEffect<WebSocket>, VerifyEffect>): void {
+  #perform(effect: RelayEffect<WebSocket>): void {
     switch (effect.kind) {
+      // Only frames cause these. `#handleFrames` performs them, because it must wait for each.
+      case 'verifyKey':
+      case 'verifyMessage':
+        return
+
       case 'write': {
         if (effect.sockets.length === 0) {
           return
@@ -402,17 +372,16 @@ export class TopicRelay extends SocketObject<Settings> {
         return
 
       case 'call': {
-        const call: Promise<unknown> = this.#call(effect.to, effect.call).finally(() =>
-          this.#pendingCalls.delete(call),
-        )
-        this.#pendingCalls.add(call)
+        const pending = this.#callRelay(effect.to, effect.call)
+        const tracked: Promise<unknown> = pending.finally(() => this.#pendingCalls.delete(tracked))
+        this.#pendingCalls.add(tracked)
         return
       }
 
-      case 'save':
+      case 'saveSubscriber':
         return this.sockets.save(effect.socket, effect.subscriber)
 
-      case 'store':
+      case 'saveTree':
         if (effect.stored === undefined) {
           this.ctx.storage.kv.delete(TREE_KEY)
           return
@@ -420,36 +389,41 @@ export class TopicRelay extends SocketObject<Settings> {
 
         return this.ctx.storage.kv.put(TREE_KEY, effect.stored)
 
+      // `remove` closes the socket without telling the machine, which has already forgotten it.
       case 'close':
         return this.sockets.remove(effect.socket, effect.code)
     }
   }
 
+  /** Tells a subscriber its groups, the hidden rooms in which it finds peers to link to. */
   async #sendGroups(socket: WebSocket, peer: string, groupCount: number): Promise<void> {
-    const keys = await this.#loadKeysOrClose(socket)
-    const groups = await keys.assignGroups(peer, groupCount)
-    sendTo(socket, encodeFrames([{ kind: 'groups', ...groups }]))
+    try {
+      const keys = await this.#loadKeys()
+      const groups = await keys.assignGroups(peer, groupCount)
+      sendTo(socket, encodeFrames([{ kind: 'groups', ...groups }]))
+    } catch (error) {
+      logFailure("a subscriber's groups could not be assigned", error)
+      this.sockets.close(socket, 'internal')
+    }
   }
 
   /**
    * Makes the call, and retries it once. If both attempts fail, the machine makes sure that the
    * subscribers served through the called object are notified of the lost messages.
    */
-  async #call(node: string, call: RelayCall): Promise<void> {
+  async #callRelay(node: string, call: RelayCall): Promise<void> {
     const attempt = (stub: RelayStub) => withDeadline(stub.relay(call), RELAY_CALL_TIMEOUT_MS)
 
     // A reply without a tally tells the machine that the call has failed.
     const tally = await this.#objectCalls.call(node, attempt).catch((error) => {
-      // biome-ignore lint/suspicious/noConsole: the operator finds the cause in the Worker's logs
-      console.warn(`a topic's relay object '${node}' could not be called: ${error}`)
+      logFailure(`a topic's relay object '${node}' could not be called`, error)
       return undefined
     })
 
     this.#dispatch({ kind: 'reply', from: node, call, tally })
   }
 
-  /** Removes the subscribers that have stopped pinging. */
-  #sweep(): void {
+  #closeSilentSockets(): void {
     this.sockets.sweep(SWEEP_INTERVAL_MS)
   }
 }

@@ -87,17 +87,26 @@ export const PCP: MappingProtocol = {
     }
 
     // A router that supports only NAT-PMP responds with that protocol's version number.
-    if (answer[0] !== PCP_VERSION || answer[PCP_FIELD.result] !== SUCCESS) {
+    if (answer[0] !== PCP_VERSION) {
       return 'refused'
+    }
+
+    // An error response may be too short to say which request it answers.
+    const isError = answer[PCP_FIELD.result] !== SUCCESS
+    if (answer.length < PCP_BYTES) {
+      return isError ? 'refused' : undefined
     }
 
     const view = dataView(answer)
     const isForOurRequest =
-      answer.length >= PCP_BYTES &&
       nonce.every((byte, index) => byte === answer[PCP_FIELD.nonce + index]) &&
       view.getUint16(PCP_FIELD.port) === port
     if (!isForOurRequest) {
       return undefined
+    }
+
+    if (isError) {
+      return 'refused'
     }
 
     return {
@@ -135,17 +144,25 @@ export const NAT_PMP: MappingProtocol = {
       return undefined
     }
 
-    const view = dataView(answer)
-    if (answer[0] !== PMP_VERSION || view.getUint16(PMP_RESPONSE.result) !== SUCCESS) {
+    if (answer[0] !== PMP_VERSION) {
       return 'refused'
     }
 
+    // An error response may be too short to say which request it answers.
+    const view = dataView(answer)
+    const isError = view.getUint16(PMP_RESPONSE.result) !== SUCCESS
+    if (answer.length < PMP_RESPONSE_BYTES) {
+      return isError ? 'refused' : undefined
+    }
+
     const isForOurRequest =
-      answer.length >= PMP_RESPONSE_BYTES &&
-      answer[1] === RESPONSE_BIT + PMP_MAP_TCP &&
-      view.getUint16(PMP_RESPONSE.port) === port
+      answer[1] === RESPONSE_BIT + PMP_MAP_TCP && view.getUint16(PMP_RESPONSE.port) === port
     if (!isForOurRequest) {
       return undefined
+    }
+
+    if (isError) {
+      return 'refused'
     }
 
     return {

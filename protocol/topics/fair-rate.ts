@@ -25,6 +25,8 @@ const SENDERS_MAX = 4_096
 const ACTIVE_MS = 10_000
 /** How many messages a quiet sender may send in a burst while the topic is at its limit. */
 const QUIET_BURST = 10
+/** How far the shared bucket may be overdrawn, in bursts. */
+const OVERDRAFT = { none: 0, forwarded: 0.5, quiet: 1 } as const
 
 interface Sender {
   /** The sender's own token bucket, which only decides whether it counts as quiet. */
@@ -44,21 +46,29 @@ export class FairRate {
 
   /** Charges for a message, or says how long its sender must wait. */
   take(sender: string, message: Reliability, cost: number, nowMs: number): TakeResult {
-    // For an unreliable message, `rateFor` halves the burst.
-    const { perSecond, burst } = rateFor(this.#rate, message)
-    const isQuiet = message.isReliable && this.#chargeQuietShare(sender, cost, nowMs)
-    const rate = { perSecond, burst: isQuiet ? 2 * burst : burst }
+    if (!message.isReliable) {
+      return this.#chargeShared(message, cost, OVERDRAFT.none, nowMs)
+    }
 
-    return this.#sharedLimiter.take(rate, cost, nowMs)
+    // Even a message that is then refused counts towards making its sender busy.
+    const isQuiet = this.#chargeQuietShare(sender, cost, nowMs)
+    return this.#chargeShared(message, cost, isQuiet ? OVERDRAFT.quiet : OVERDRAFT.none, nowMs)
   }
 
   /**
    * Charges for a message that another of the topic's Durable Objects has admitted. Such messages
-   * can use only half of the extra burst, so that the rest remains for our own quiet senders.
+   * can use only half of the overdraft, so that the rest remains for our own quiet senders. Beyond
+   * that, they pass without being charged.
    */
   chargeForwarded(message: Reliability, cost: number, nowMs: number): void {
+    this.#chargeShared(message, cost, OVERDRAFT.forwarded, nowMs)
+  }
+
+  /** The limiter stores only how much has been used, so a larger burst acts as an overdraft. */
+  #chargeShared(message: Reliability, cost: number, overdraft: number, nowMs: number): TakeResult {
+    // For an unreliable message, `rateFor` halves the burst.
     const { perSecond, burst } = rateFor(this.#rate, message)
-    this.#sharedLimiter.take({ perSecond, burst: 1.5 * burst }, cost, nowMs)
+    return this.#sharedLimiter.take({ perSecond, burst: (1 + overdraft) * burst }, cost, nowMs)
   }
 
   /** Charges the sender's own bucket, and returns true if it is within half of its fair share. */

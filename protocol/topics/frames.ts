@@ -25,28 +25,26 @@ export type RefusalReason = (typeof REASONS)[number]
  * Messages and keys outlive their batch. They are parsed from a copy, so that the rest of the batch
  * can be freed.
  */
-function parsedFromCopy<Value extends { readonly bytes: Uint8Array }>(
+function copyingCodec<Value extends { readonly bytes: Uint8Array }>(
   parse: (bytes: Uint8Array) => Value,
 ) {
-  return t.mapped(
-    t.rest,
-    (bytes) => parse(bytes.slice()),
-    ({ bytes }) => bytes,
-  )
+  const decode = (payload: Uint8Array) => parse(payload.slice())
+  const encode = (value: Value) => value.bytes
+  return t.mapped(t.rest, decode, encode)
 }
 
-export const MESSAGE = parsedFromCopy(parseMessage)
+export const MESSAGE = copyingCodec(parseMessage)
 /** These two are preceded by their length, in one byte. */
-const shortText = t.sized(t.text, t.u8)
-const shortBytes = t.sized(t.rest, t.u8)
-const ids = t.list(t.hex(TOPIC_MESSAGE_ID_BYTES), { max: IDS_MAX })
+const SHORT_TEXT = t.sized(t.text, t.u8)
+const SHORT_BYTES = t.sized(t.rest, t.u8)
+const ID_LIST = t.list(t.hex(TOPIC_MESSAGE_ID_BYTES), { max: IDS_MAX })
 /**
- * `wantsBodies` asks a neighbour for whole messages instead of only their ids. `isRelayPeer` means
+ * `wantsBodies` asks a neighbour for whole messages instead of only their ids. `isForwarder` means
  * that the sender is a subscriber that passes on the messages of others.
  */
-const mode = { wantsBodies: t.flag, isRelayPeer: t.flag }
+const MODE_FIELDS = { wantsBodies: t.flag, isForwarder: t.flag }
 /** Unknown reasons from later protocol versions are decoded as `not-allowed`. */
-const reason = t.mapped(
+const REASON = t.mapped(
   t.u8,
   (index): RefusalReason => REASONS[index] ?? 'not-allowed',
   (name) => REASONS.indexOf(name),
@@ -58,26 +56,32 @@ const reason = t.mapped(
  */
 const FRAME = t.union(
   {
+    // These four travel in any direction, except that `unrelayed` is only for neighbours.
+
+    /** A published message. */
     message: { message: MESSAGE },
-    /**
-     * A message that subscribers might not receive from the relay. Each neighbour should therefore
-     * forward it.
-     */
+    /** A message whose publisher doubts that the relay distributes it. Neighbours forward it. */
     unrelayed: { message: MESSAGE },
     /** A publisher key, sent before its first message or in response to `wantPublisherKey`. */
-    publisherKey: { publisherKey: parsedFromCopy(parsePublisherKey) },
+    publisherKey: { publisherKey: copyingCodec(parsePublisherKey) },
     wantPublisherKey: { session: t.hex(SESSION_ID_BYTES) },
+
+    // Between neighbours.
+
     /**
      * Announces to a neighbour that we have these messages. The relay uses the same frame to
      * acknowledge a resent message that it already had.
      */
-    have: { ids },
+    have: { ids: ID_LIST },
     /** Requests messages that a neighbour has announced. */
-    want: { ids },
+    want: { ids: ID_LIST },
     /** Tells a new neighbour our mode. The neighbour responds with its own, in `mode`. */
-    hello: mode,
+    hello: MODE_FIELDS,
     /** States our mode without asking for an answer. It is sent again whenever that changes. */
-    mode,
+    mode: MODE_FIELDS,
+
+    // Between the relay and a subscriber. Only `wantGroups` and `resume` come from the subscriber.
+
     /**
      * The relay's first frame on a socket, which states the edge's time. `edgeKey` is the public
      * key with which an edge that requires tokens endorses publishers, and `pass` is a newly issued
@@ -86,26 +90,37 @@ const FRAME = t.union(
      */
     welcome: {
       nowMs: t.u64,
-      node: shortText,
-      edgeKey: shortBytes,
+      node: SHORT_TEXT,
+      edgeKey: SHORT_BYTES,
       pass: t.text,
     },
     /** The number of subscribers. */
     size: { size: t.u32 },
-    /** The rooms in which the subscriber finds its neighbours. */
+    /**
+     * A *group* is a hidden room in which subscribers find neighbours. The subscriber stays in its
+     * `home` group, and only visits the `temporary` one.
+     */
     groups: { home: t.hex(GROUP_BYTES), temporary: t.hex(GROUP_BYTES) },
+    /** Asks for new groups, because the topic's size has changed. */
     wantGroups: {},
     /** The relay did not accept a message. */
-    refused: { id: t.hex(TOPIC_MESSAGE_ID_BYTES), reason, retryAfterMs: t.u32 },
+    refused: { id: t.hex(TOPIC_MESSAGE_ID_BYTES), reason: REASON, retryAfterMs: t.u32 },
     /** Asks the relay to replay the messages that it has received since this time. */
     resume: { sinceMs: t.u64 },
     /** Marks the end of a replay. */
     replayed: {},
     /** The relay was unable to deliver some messages to this subscriber. */
     missed: {},
-    /** Asks a neighbour which of these messages it has accepted. It responds with `confirmed`. */
-    confirm: { ids },
-    confirmed: { ids },
+
+    // Between neighbours, if a publisher wants proof that its messages have arrived.
+
+    /** The publisher asks which of these messages the neighbour has. */
+    confirm: { ids: ID_LIST },
+    /** The neighbour's answer. */
+    confirmed: { ids: ID_LIST },
+
+    // From a subscriber to the relay.
+
     /** Wakes the relay, so that it removes the subscribers that have stopped pinging. */
     sweep: {},
   },

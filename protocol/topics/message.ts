@@ -1,36 +1,42 @@
 // The binary formats of a topic's messages and of *publisher keys*, which are the short-lived
 // records with which a peer's messages are verified. A *session* is the lifetime of one such key.
 //
-//   key      `PUBLISHER_KEY`; if the edge requires tokens, also its signature and the user as JSON
+//   key      `PUBLISHER_KEY`, and an endorsement if the edge requires tokens
 //   message  `HEADER`, the original id if the message is redated, the body, and a signature
 //
-// A message is *redated* if the relay has refused its timestamp, and its publisher signs it once
-// more with the current time.
+// An *endorsement* is the edge's signature, followed by the user as JSON. A message is *redated* if
+// the edge has refused its timestamp, and its publisher signs it once more with the current time.
 
 import { concat, Reader, WireError } from '../core/base/bytes.ts'
 import * as t from '../core/base/codec.ts'
 import { fromHex, toHex } from '../core/base/encoding.ts'
 import { PRIORITIES, type Priority } from '../core/base/priority-queue.ts'
 import { SIZES } from '../core/crypto/suite.ts'
+import { PEER_ID_BYTES } from '../core/identity/peer-id.ts'
 import { peerIdCodec } from '../core/identity/peer-id-codec.ts'
 import { BODY_BYTES_MAX } from './limits.ts'
 
 export const SESSION_ID_BYTES = 8
-export const TOPIC_MESSAGE_ID_BYTES = SESSION_ID_BYTES + 4
+/** Ids are handled as hex strings, which have two characters per byte. */
+export const SESSION_ID_LENGTH = 2 * SESSION_ID_BYTES
+const TIME_BYTES = 4
+export const TOPIC_MESSAGE_ID_BYTES = SESSION_ID_BYTES + TIME_BYTES
 /** The nonce gives each tab of an identity its own session. */
 export const NONCE_BYTES = 8
 const EXPIRY_BYTES = 8
 /** The size of a publisher key without the edge's endorsement. */
 export const PUBLISHER_KEY_BYTES =
-  SESSION_ID_BYTES + SIZES.hash + EXPIRY_BYTES + NONCE_BYTES + SIZES.idPreimage
+  SESSION_ID_BYTES + PEER_ID_BYTES + EXPIRY_BYTES + NONCE_BYTES + SIZES.idPreimage
 const TRACE_ID_BYTES = 16
 /** The most that an edge's endorsement, with the user's JSON, may add to a publisher key. */
 const ENDORSEMENT_BYTES_MAX = 1_024
-/** The bits of the flags byte. The lowest two hold the index of the priority. */
-const FLAG = { priority: 3, unreliable: 4, compressed: 8, redated: 16 } as const
+/** The lowest two bits of the flags byte hold the index of the priority. */
+const PRIORITY_MASK = 0b11
+const FLAG = { unreliable: 0b100, compressed: 0b1000, redated: 0b1_0000 } as const
 
-/** It needs no signature of its own, because the signature of each message covers it. */
+/** The publisher does not sign this record, because the signature of each message covers it. */
 const PUBLISHER_KEY = t.record({
+  /** The beginning of the hash of all the fields below. */
   session: t.hex(SESSION_ID_BYTES),
   peer: peerIdCodec,
   expiresAtMs: t.u64,
@@ -41,7 +47,10 @@ const PUBLISHER_KEY = t.record({
 
 const MESSAGE_ID = t.record({
   session: t.hex(SESSION_ID_BYTES),
-  /** The edge's clock in ms, modulo 2^32. It increases with each message of a session. */
+  /**
+   * The publisher's estimate of the edge's clock in ms, modulo 2^32. It increases with each message
+   * of a session.
+   */
   time: t.u32,
 })
 
@@ -92,10 +101,11 @@ export function parsePublisherKey(bytes: Uint8Array): PublisherKey {
 export function splitPublisherKey({ bytes }: PublisherKey) {
   const userOffset = PUBLISHER_KEY_BYTES + SIZES.compactSignature
   return {
-    /** The session id and the other fields together. */
+    /** The whole `PUBLISHER_KEY` record. */
     unendorsed: bytes.subarray(0, PUBLISHER_KEY_BYTES),
     sessionId: bytes.subarray(0, SESSION_ID_BYTES),
-    fields: bytes.subarray(SESSION_ID_BYTES, PUBLISHER_KEY_BYTES),
+    /** The rest of that record, from which the session id is derived. */
+    hashedFields: bytes.subarray(SESSION_ID_BYTES, PUBLISHER_KEY_BYTES),
     signature: bytes.subarray(PUBLISHER_KEY_BYTES, userOffset),
     user: bytes.subarray(userOffset),
   }
@@ -128,7 +138,7 @@ export function parseMessage(bytes: Uint8Array): TopicMessage {
   return {
     id,
     session: messageSession(id),
-    priority: PRIORITIES[flags & FLAG.priority] as Priority,
+    priority: PRIORITIES[flags & PRIORITY_MASK] as Priority,
     isReliable: (flags & FLAG.unreliable) === 0,
     isCompressed: (flags & FLAG.compressed) !== 0,
     bytes,
@@ -149,7 +159,7 @@ export function messageHeader(
     (isCompressed ? FLAG.compressed : 0) |
     (originalId === undefined ? 0 : FLAG.redated)
 
-  const id = t.encode(MESSAGE_ID, { session, time: timeMs % 2 ** 32 }, TOPIC_MESSAGE_ID_BYTES)
+  const id = t.encode(MESSAGE_ID, { session, time: timeMs % 2 ** 32 })
   const header = t.encode(HEADER, { id, flags, previousId: fromHex(previousId) })
 
   return originalId === undefined ? header : concat([header, fromHex(originalId)])
@@ -183,7 +193,7 @@ export function readPreviousId({ bytes }: TopicMessage): string | undefined {
 }
 
 export function messageSession(id: string): string {
-  return id.slice(0, 2 * SESSION_ID_BYTES)
+  return id.slice(0, SESSION_ID_LENGTH)
 }
 
 export function splitMessage({ bytes }: TopicMessage): { header: Uint8Array; body: Uint8Array } {
@@ -200,7 +210,7 @@ export function splitMessage({ bytes }: TopicMessage): { header: Uint8Array; bod
  */
 export function messageTimeMs(id: string, nowMs: number): number {
   const wholeMs = Math.floor(nowMs)
-  const lowBits = Number.parseInt(id.slice(2 * SESSION_ID_BYTES), 16)
+  const lowBits = Number.parseInt(id.slice(SESSION_ID_LENGTH), 16)
 
   // `| 0` wraps the difference into the range of a signed 32-bit integer.
   const differenceMs = (lowBits - wholeMs) | 0

@@ -194,8 +194,8 @@ async function intrude(victim: Waypost, name: string, claimed?: Waypost) {
   const { bytes } = getFeatureHost(claimed ?? victim, 'node').self
   const liar = Object.create(host, claimed ? { self: { value: { ...host.self, bytes } } } : {})
   const owner = {
-    accepts: () => true,
-    isFound: () => true,
+    mayAdd: () => true,
+    isVerified: () => true,
     onIntroduced: (tab: Endpoint) => getLinks(host).connect(tab),
   }
 

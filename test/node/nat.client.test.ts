@@ -99,7 +99,7 @@ it('checks at most 16 ports of an address that a peer claims, however the peer s
   )
 
   onTestFinished(() => [attacker, peer].forEach((each) => void each.close()))
-  peer.accept('offer', attacker.describe('offer'))
+  peer.setRemoteDescription('offer', attacker.createLocalDescription('offer'))
   const candidate = (host: string, port: number) => `candidate:1 1 UDP 1 ${host} ${port} typ srflx`
 
   for (let port = 2_000; port < 2_100; port++) {

@@ -43,7 +43,7 @@ async function attacker(name: string, access: Access) {
   const signed = await codec.sign(encodeCbor(['spam'], 'message'), {
     flags: { priority: 'normal', isReliable: true },
     compressFromBytes: 512,
-    nowMs: Date.now(),
+    edgeNowMs: Date.now(),
   })
 
   return { relay, frames, state, codec, ...signed }

@@ -64,7 +64,7 @@ function subscriber(verdict: Verdict = 'valid') {
 
   for (const [i, neighbour] of ['a', 'b', 'c'].entries()) {
     dispatch({ kind: 'linked', neighbour, peer: toyPeer(i + 1) })
-    receive(neighbour, { kind: 'mode', wantsBodies: neighbour === 'b', isRelayPeer: true })
+    receive(neighbour, { kind: 'mode', wantsBodies: neighbour === 'b', isForwarder: true })
   }
 
   effects.length = 0
@@ -111,7 +111,7 @@ it('drops a forged message, penalizes the neighbour that sent it, and still deli
     kind: 'message',
     message: toyMessage(publisherKey, START_TIME_MS, { isForged: true }),
   })
-  expect([of('conduct'), of('deliver'), sent()]).toMatchObject([
+  expect([of('rateNeighbour'), of('deliver'), sent()]).toMatchObject([
     [{ neighbour: 'a', conduct: 'forged' }],
     [],
     [],
@@ -127,7 +127,7 @@ it('drops an invalid message without forwarding it, requesting it again or penal
   receive('a', frame)
   receive('c', { kind: 'have', ids: [frame.message.id] })
   wait(5_000)
-  expect([of('deliver'), of('conduct'), sent()]).toEqual([[], [], []])
+  expect([of('deliver'), of('rateNeighbour'), sent()]).toEqual([[], [], []])
 })
 
 it('delivers a replayed message only once, even after its id has been forgotten', () => {
@@ -156,7 +156,7 @@ it('requests a message from the next neighbour after 300 ms if the first withhol
   wait(1)
   receive('c', frame)
   wait(3_000)
-  expect(of('conduct')).toMatchObject([
+  expect(of('rateNeighbour')).toMatchObject([
     { neighbour: 'c', conduct: 'delivered' },
     { neighbour: 'a', conduct: 'undelivered' },
   ])
@@ -211,9 +211,9 @@ it('sends over the links immediately while the relay is down, but resolves the s
 
   wait(20_000)
   reconnect(clock.nowMs)
-  expect([of('sent'), sent().at(-1)]).toEqual([[], 'message'])
+  expect([of('accepted'), sent().at(-1)]).toEqual([[], 'message'])
   receive(RELAY, { kind: 'message', message })
-  expect(of('sent')).toHaveLength(1)
+  expect(of('accepted')).toHaveLength(1)
 })
 
 it('keeps messages in order when a small topic starts sending over its links', () => {

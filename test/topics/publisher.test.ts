@@ -42,7 +42,7 @@ async function publisherOf() {
   const sendAndConfirm = async (value: string) => {
     const sent = publisher.send(value)
     const signed = await nextPublished()
-    publisher.onOutcome({ kind: 'sent', id: signed.message.id })
+    publisher.onOutcome({ kind: 'accepted', id: signed.message.id })
     await sent
 
     return signed
@@ -59,7 +59,7 @@ it('dates a stale message again, and resolves its send when the relay accepts it
   clock.edgeMs += 8 * 3_600_000
   publisher.signAgain(original.message.id)
   const { publisherKey, message } = await nextPublished()
-  publisher.onOutcome({ kind: 'sent', id: message.id })
+  publisher.onOutcome({ kind: 'accepted', id: message.id })
   await sent
 
   expect(messageTimeMs(message.id, clock.edgeMs)).toBe(clock.edgeMs)
@@ -79,7 +79,7 @@ it('names its last message at a new edge, unless it has sent none', async () => 
   const last = await sendAndConfirm('Sent at the other edge')
   const announced = publisher.announceLastMessage()
   const { publisherKey, message } = await nextPublished()
-  publisher.onOutcome({ kind: 'sent', id: message.id })
+  publisher.onOutcome({ kind: 'accepted', id: message.id })
   await announced
 
   expect(readPreviousId(message)).toBe(last.message.id)

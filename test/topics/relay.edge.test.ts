@@ -65,7 +65,7 @@ it('creates regional objects that still forward messages and publisher keys afte
 
   const { id: bytes, key } = await identityFromSeed(suite, newPeer())
   const signatures = new TopicSignatures(suite, topic)
-  const { publisherKey, sign } = await signatures.makePublisherKey(
+  const { publisherKey, sign } = await signatures.startSession(
     { bytes, key },
     new Uint8Array(NONCE_BYTES),
     Date.now() + PUBLISHER_KEY_LIFETIME_MS / 2,
@@ -117,7 +117,7 @@ it('keeps the replay log through hibernation, even if the socket whose attachmen
   const topic = { network: 'default', name: 'quiet', tag: '' }
   const { id: bytes, key } = await identityFromSeed(suite, newPeer())
   const signatures = new TopicSignatures(suite, topic)
-  const { publisherKey, sign } = await signatures.makePublisherKey(
+  const { publisherKey, sign } = await signatures.startSession(
     { bytes, key },
     new Uint8Array(NONCE_BYTES),
     Date.now() + PUBLISHER_KEY_LIFETIME_MS / 2,
@@ -159,7 +159,7 @@ it.each([
     const signatures = new TopicSignatures(suite, topic)
     const publisher = async () => {
       const { id: bytes, key } = await identityFromSeed(suite, newPeer())
-      const made = await signatures.makePublisherKey(
+      const made = await signatures.startSession(
         { bytes, key },
         new Uint8Array(NONCE_BYTES),
         Date.now() + PUBLISHER_KEY_LIFETIME_MS / 2,

@@ -40,7 +40,7 @@ it('decodes frames to what was encoded', () => {
     { kind: 'publisherKey', publisherKey },
     { kind: 'wantPublisherKey', session: publisherKey.session },
     { kind: 'have', ids: [message.id, message.id] },
-    { kind: 'hello', wantsBodies: true, isRelayPeer: false },
+    { kind: 'hello', wantsBodies: true, isForwarder: false },
     { kind: 'size', size: 300_000 },
     { kind: 'refused', id: message.id, reason: 'stale', retryAfterMs: 7 },
     { kind: 'resume', sinceMs: START_TIME_MS },
@@ -81,7 +81,7 @@ it("reads a message's time correctly when its 32-bit timestamp wraps around", ()
 it('rejects a modified publisher key, message or endorsement, and a message that was signed for another topic', async () => {
   const signatures = new TopicSignatures(suite, TOPIC)
   const { id: bytes, key } = await identityFromSeed(suite, seed(1))
-  const { publisherKey, sign } = await signatures.makePublisherKey(
+  const { publisherKey, sign } = await signatures.startSession(
     { bytes, key },
     new Uint8Array(NONCE_BYTES),
     START_TIME_MS,
@@ -94,12 +94,12 @@ it('rejects a modified publisher key, message or endorsement, and a message that
   )
   const { edgeKey } = await relayKeys(subtle, suite.hash, seed(3), TOPIC)
   const endorsed = await signatures.endorse(publisherKey, edgeKey, '{"userId":"ada"}')
-  expect(await signatures.isPublisherKey(endorsed)).toBe(true)
+  expect(await signatures.isSelfConsistent(endorsed)).toBe(true)
   expect(await signatures.verifyMessage(publisherKey, message)).toBe(true)
   expect(await signatures.isEndorsed(endorsed, edgeKey.publicKey)).toBe(true)
   const invalid = [
     ...[0, 10, 47, 50, 56, 60, 100].map((at) =>
-      signatures.isPublisherKey(parsePublisherKey(flipped(publisherKey.bytes, at))),
+      signatures.isSelfConsistent(parsePublisherKey(flipped(publisherKey.bytes, at))),
     ),
     ...[0, 11, 12, 14, -1].map((at) =>
       signatures.verifyMessage(publisherKey, parseMessage(flipped(message.bytes, at))),

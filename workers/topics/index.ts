@@ -6,8 +6,6 @@
 
 import { BoundedMap } from '../../protocol/core/base/bounded-map.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
-import { METRICS_SERVICE, type SourceService } from '../../protocol/core/edge/metrics.ts'
-import { serviceClient } from '../../protocol/core/edge/service-object.ts'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import {
   isNode,
@@ -19,48 +17,11 @@ import {
   type TopicAddress,
 } from '../../protocol/topics/address.ts'
 import type { NewSubscriber, Redirect } from '../../protocol/topics/relay/types.ts'
-import { TOPICS_LISTED_MAX } from '../../protocol/topics/summary.ts'
-import type { EdgeContext, EdgeFeature, Env, Namespace, RoomStub, Route } from '../core/feature.ts'
+import type { EdgeContext, EdgeFeature, Env, Namespace, RoomStub } from '../core/feature.ts'
 import { getRequestRegion } from '../core/region.ts'
 import { socketRequest, socketRoute } from '../core/routes/socket.ts'
 import * as s from '../core/schema.ts'
-
-const Topic = s.object(
-  {
-    name: s.text(),
-    hasPassword: s.flag,
-    size: s.described('Subscribers', s.count),
-    messagesPerSecond: s.described('Average rate between the last two reports', {
-      type: 'number',
-      minimum: 0,
-    }),
-    objects: s.described('Relay objects', s.count),
-    regions: s.described(
-      'Regions that have their own relay object, not counting the root',
-      s.list(s.text()),
-    ),
-    reportedAtMs: s.described('Time of the last report. Idle topics do not report', s.ms),
-  },
-  'Topic',
-)
-
-const topicListRoute: Route = {
-  summary: "List a network's topics with their size, message rate and topology",
-  access: 'viewer',
-  query: { network: s.networkName },
-  responses: {
-    200: s.json(
-      `The ${TOPICS_LISTED_MAX} largest`,
-      s.object({ atMs: s.ms, total: s.count, topics: s.list(Topic) }),
-    ),
-  },
-  async handler(c) {
-    const service = serviceClient<SourceService>(c.env, METRICS_SERVICE)
-    const { details, total } = await service.largest('topic', c.get('network'), TOPICS_LISTED_MAX)
-
-    return c.json({ atMs: Date.now(), total, topics: details })
-  },
-}
+import { topicListRoute } from './list.ts'
 
 interface Bindings extends Env {
   readonly TOPIC_RELAYS: Namespace<RoomStub>
@@ -70,14 +31,14 @@ interface Bindings extends Env {
  * The topic's path parameter is called `room`, because the `rooms` list in a token also controls
  * access to topics.
  */
-const path = {
+const subscribePath = {
   room: s.described('The name of the topic: any text on one line', {
     ...s.roomName,
     pattern: `^(?!waypost/)${s.roomName.pattern}`,
     $comment: 'a name on one line that does not begin with waypost/',
   }),
 }
-const query = {
+const subscribeQuery = {
   network: s.networkName,
   tag: s.described(
     'Derived from the password, if the topic has one',
@@ -94,16 +55,11 @@ export const topics: EdgeFeature = {
       access: { right: 'join' },
       description:
         'The join request and the pass are sent as subprotocols, as for a room. The frames are defined in protocol/topics/frames.ts.',
-      path,
-      query,
+      path: subscribePath,
+      query: subscribeQuery,
       errors: { 400: ['bad-name'] },
       handler: subscribe,
-      findObject: (c) => {
-        // A subscriber must renew its socket's authorization, its *lease*, at the relay object that
-        // holds the socket. The lease's id begins with that object's node.
-        const [node = ''] = (c.req.query('lease') ?? '').split(':')
-        return isNode(node) ? getRelay(c, readTopic(c), node) : undefined
-      },
+      findObject: findRelayOfLease,
     }),
     'GET /network/topics': topicListRoute,
   },
@@ -136,6 +92,19 @@ function getRelay(c: EdgeContext, topic: TopicAddress, node: string): RoomStub {
   )
 }
 
+/**
+ * `socketRoute` also adds a route at which a subscriber renews its socket's authorization, its
+ * *lease*. That request must reach the object with the socket, whose node begins the lease's id.
+ */
+function findRelayOfLease(c: EdgeContext): RoomStub | undefined {
+  const [node = ''] = (c.req.query('lease') ?? '').split(':')
+  return isNode(node) ? getRelay(c, readTopic(c), node) : undefined
+}
+
+/**
+ * By now, `socketRoute` has verified the client's `join` request. It may also have issued a new
+ * admission pass for the client's next connection, which the relay object hands over.
+ */
 function subscribe(c: EdgeContext): Promise<Response> {
   const join = c.get('join')
   return joinTree(c, readTopic(c), {
@@ -156,14 +125,15 @@ async function joinTree(
   topic: TopicAddress,
   subscriber: NewSubscriber,
 ): Promise<Response> {
-  const key = relayObjectName(topic, subscriber.region)
-  const cached = nodeCache.get(key)
+  const cacheKey = JSON.stringify([topic.network, topic.name, topic.tag, subscriber.region])
+  const cached = nodeCache.get(cacheKey)
   const isFresh = cached !== undefined && Date.now() < cached.untilMs
 
   let node = isFresh ? cached.node : ROOT
   let redirect: Redirect | undefined
 
   for (;;) {
+    // The previous redirect tells the object that its parent has sent us, and the topic's size.
     const headers = {
       [RELAY_HEADER.subscriber]: encodeURIComponent(JSON.stringify({ ...subscriber, redirect })),
     }
@@ -175,7 +145,7 @@ async function joinTree(
       // This object has answered the upgrade. We cache its node only if a redirect led us here. If
       // every subscriber renewed the entry, it would never expire while the topic is busy.
       if (redirect !== undefined) {
-        nodeCache.set(key, { node, untilMs: Date.now() + NODE_CACHE_MS })
+        nodeCache.set(cacheKey, { node, untilMs: Date.now() + NODE_CACHE_MS })
       }
 
       return response

@@ -44,7 +44,9 @@ export interface ObservedNat {
 /** A browser reports `failed`, because it cannot tell a refusal from silence. */
 export type TurnResult =
   | { readonly kind: 'works'; readonly echoMs?: number }
-  | { readonly kind: 'refused' | 'silent' | 'failed' | 'untestable' }
+  | { readonly kind: 'refused' | 'silent' | 'untestable' }
+  /** `reason` is set if the test ended with an error, rather than by timing out. */
+  | { readonly kind: 'failed'; readonly reason?: string }
 
 /** The fields of GET /v1/bootstrap that the checks read. */
 export interface Bootstrap {

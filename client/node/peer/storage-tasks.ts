@@ -4,7 +4,6 @@
 // they survive a restart.
 
 import { CID } from 'multiformats/cid'
-import { encodeStateAsUpdate } from 'yjs'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { SerialQueue } from '../../../protocol/core/base/promises.ts'
 import { DAY_MS, HOUR_MS } from '../../../protocol/core/base/units.ts'
@@ -13,6 +12,7 @@ import { leaseClockMs } from '../../core/internals.ts'
 import { extendDht, getLazyDht } from '../../dht/index.ts'
 import { openDocument } from '../../documents/index.ts'
 import type { KeepRequest } from './api.ts'
+import { KeptDocument } from './kept-document.ts'
 import { MB } from './limits.ts'
 import { type RunningTask, type Task, type Tasks, taskTitle } from './tasks.ts'
 
@@ -31,8 +31,9 @@ const TASKS_MAX = 500
 const REQUESTS_PREFIX = 'requests/'
 const DOCUMENT_ID_BYTES = 32
 /**
- * Matches the end of an invite URL, which holds the document's id, the invite's secret and a name
- * of up to 384 bytes, all in base64url.
+ * Matches the end of a document's URL, which is in base64url. An invite has 86 to 598 characters:
+ * the document's id and a secret of 32 bytes each, and a name of up to 384 bytes. The id alone has
+ * 43 characters, and is enough if this peer is already a member.
  */
 const INVITE_FRAGMENT = /#waypost=([\w-]{86,598}|[\w-]{43})$/
 
@@ -108,93 +109,67 @@ export class StorageTasks {
     return others.reduce((sum, task) => sum + task.bytes, 0)
   }
 
-  #checkSpace(name: string, bytes: number): void {
+  /** Returns undefined if the task may use this many bytes. */
+  #findSpaceError(name: string, bytes: number): WaypostError | undefined {
     const used = this.#bytesOfOtherTasks(name)
     if (used + bytes <= this.#bytesMax) {
-      return
+      return undefined
     }
 
     const problem = `${used} bytes are in use, and ${bytes} more would exceed the limit of ${this.#bytesMax / MB} MB`
-    throw new WaypostError('too-large', problem, { hint: 'Raise --disk-mb.' })
+    return new WaypostError('too-large', problem, { hint: 'Raise --disk-mb.' })
   }
 
   /** Opens a document, which stays in sync until it is deleted, closed to us, or too large. */
   async #keepDocument(inviteUrl: string, name: string): Promise<RunningTask> {
     // A document that we have never measured needs at least one free byte.
-    this.#checkSpace(name, this.#documentBytes.get(name) ?? 1)
+    const spaceError = this.#findSpaceError(name, this.#documentBytes.get(name) ?? 1)
+    if (spaceError !== undefined) {
+      throw spaceError
+    }
+
     const document = await openDocument(this.#waypost, inviteUrl)
 
-    // `close` rejects if changes could not be saved, for example on a full disk. We only report
-    // that, because this peer makes no edits of its own, and the members still have theirs.
-    const close = () =>
-      document
-        .close()
-        .catch(getFeatureHost(this.#waypost, 'documents').report.failure('closing a document'))
+    // Failures are counted under the feature that had them, so this needs that feature's host.
+    const { report } = getFeatureHost(this.#waypost, 'documents')
+    const kept = new KeptDocument(document, {
+      fits: (bytes) => this.#bytesOfOtherTasks(name) + bytes <= this.#bytesMax,
+      onMeasured: (bytes) => this.#documentBytes.set(name, bytes),
+      onCloseFailed: report.failure('closing a document'),
+    })
 
     if (document.error?.code === 'removed') {
-      await close()
+      await kept.stop()
       throw new Error('an admin of the document has removed this peer')
     }
 
-    // Measuring a document means encoding all of it, so we do that only after a change.
-    let hasChanged = true
-    document.doc.on('update', () => {
-      hasChanged = true
-    })
-
-    const bytes = () => {
-      if (hasChanged) {
-        this.#documentBytes.set(name, encodeStateAsUpdate(document.doc).length)
-        hasChanged = false
-      }
-
-      return this.#documentBytes.get(name) ?? 0
-    }
-
-    const hasLostAccess = () =>
-      document.error?.code === 'removed' || document.error?.code === 'deleted'
-    const isTooLarge = () => this.#bytesOfOtherTasks(name) + bytes() > this.#bytesMax
-
-    // Once the document has been closed, the task stays over until it is restarted.
-    let hasEnded = false
-    const check = () => {
-      hasEnded ||= hasLostAccess() || isTooLarge()
-      if (!hasEnded) {
-        return 'running'
-      }
-
-      void close()
-      return 'over'
-    }
-
-    return { check, bytes, stop: close }
+    return kept
   }
 
   /** Downloads content and provides it to others. The task ends when it is time to renew it. */
   async #keepContent(cid: string): Promise<RunningTask> {
     const dht = getLazyDht(this.#waypost)
-    const tooLarge = new AbortController()
-    const limits = { signal: tooLarge.signal, timeoutMs: CONTENT_TIMEOUT_MS }
+    const download = new AbortController()
 
-    // The size is known only once the download has begun, so the progress callback checks it, and
-    // aborts the download if the content does not fit.
+    // The size is known only once the download has begun, so the progress callback checks it.
     const onProgress = (_: number, { total = 0 }: { readonly total: number | undefined }) => {
-      try {
-        if (total > CONTENT_MB_MAX * MB) {
-          throw new RangeError(`a content item must not exceed ${CONTENT_MB_MAX} MB`)
-        }
-
-        this.#checkSpace(cid, total)
-      } catch (error) {
-        tooLarge.abort(error)
+      const error =
+        total > CONTENT_MB_MAX * MB
+          ? new RangeError(`a content item must not exceed ${CONTENT_MB_MAX} MB`)
+          : this.#findSpaceError(cid, total)
+      if (error !== undefined) {
+        download.abort(error)
       }
     }
 
-    const download = dht.get(cid, { provide: true, onProgress, ...limits })
-    const { length } = await download.catch((error) => {
-      throw tooLarge.signal.reason ?? error
-    })
+    const { signal } = download
+    const { length } = await dht
+      .get(cid, { provide: true, onProgress, signal, timeoutMs: CONTENT_TIMEOUT_MS })
+      .catch((error) => {
+        throw signal.reason ?? error
+      })
 
+    // Unlike a monotonic clock, this one also counts the time that the machine has slept.
     const renewAtMs = leaseClockMs() + CONTENT_RENEW_MS
     return {
       check: () => (leaseClockMs() >= renewAtMs ? 'over' : 'running'),

@@ -11,7 +11,10 @@ import type { TaskStatus } from './api.ts'
  */
 const CHECK_INTERVAL_MS = 5_000
 const RETRY_MAX_MS = 600_000
-/** The least time between a successful start and the next one. */
+/**
+ * The least time between a successful start and the next one. `add` also runs a check, and must not
+ * restart a task that has only just started. Half an interval still lets the next timer tick do so.
+ */
 const RESTART_MIN_MS = CHECK_INTERVAL_MS / 2
 
 export interface Task extends Pick<TaskStatus, 'kind' | 'name'> {
@@ -23,17 +26,22 @@ export interface RunningTask {
   check(): 'running' | 'over'
   /** The disk space that the task uses. */
   bytes?(): number
-  /** Called when the task is removed. */
+  /** Called when the task is removed. It may delete the data that the task has stored. */
   stop(): Promise<unknown>
 }
 
+type TaskState =
+  | { readonly kind: 'starting' }
+  | { readonly kind: 'active' }
+  /** `failures` counts the failed starts in a row. */
+  | { readonly kind: 'failed'; readonly problem: string; readonly failures: number }
+
 interface SupervisedTask {
   readonly task: Task
-  running: RunningTask | undefined
-  /** Why the last start failed, or undefined if it did not. */
-  problem: string | undefined
-  /** The number of failed starts in a row. */
-  failures: number
+  /** The outcome of the last start. It stays the same during a restart. */
+  state: TaskState
+  /** The last run that started. Its data stays on disk even after that run is over. */
+  lastRun: RunningTask | undefined
   /** The earliest time for the next start. */
   dueAtMs: number
 }
@@ -42,10 +50,10 @@ export class Tasks {
   /** The tasks by their *title*, which consists of their kind and name. */
   readonly #entries = new Map<string, SupervisedTask>()
   /**
-   * The titles of the tasks that are starting. If such a task is replaced, it is stopped as soon as
-   * it has started. The new task waits for that, because stopping deletes content that both use.
+   * The titles for which a call to `start` is pending. A new task with such a title waits until the
+   * old one has started and been stopped, because stopping would delete the new task's data too.
    */
-  readonly #starting = new Set<string>()
+  readonly #pendingStarts = new Set<string>()
   readonly #log: (line: string) => void
   readonly #closed: AbortSignal
 
@@ -66,24 +74,17 @@ export class Tasks {
   }
 
   /**
-   * Adds a task. An existing task with the same name is replaced only if it has failed, since a new
-   * invite may work where the old one did not.
+   * Adds a task. An existing task with the same name is replaced only if it has failed, since the
+   * new task may have better credentials.
    */
   add(task: Task): void {
     const title = taskTitle(task)
     const existing = this.#entries.get(title)
-    if (existing !== undefined && existing.problem === undefined) {
+    if (existing !== undefined && existing.state.kind !== 'failed') {
       return
     }
 
-    this.#entries.set(title, {
-      task,
-      running: undefined,
-      problem: undefined,
-      failures: 0,
-      dueAtMs: 0,
-    })
-
+    this.#entries.set(title, { task, state: { kind: 'starting' }, lastRun: undefined, dueAtMs: 0 })
     this.#startDueTasks()
   }
 
@@ -96,13 +97,13 @@ export class Tasks {
 
     this.#entries.delete(title)
     this.#log(`${title}: ended`)
-    await entry.running?.stop()
+    await entry.lastRun?.stop()
   }
 
   #startDueTasks(): void {
     for (const [title, entry] of this.#entries) {
-      const isDue = nowMs() >= entry.dueAtMs && !this.#starting.has(title)
-      if (isDue && (entry.running === undefined || entry.running.check() === 'over')) {
+      const isDue = nowMs() >= entry.dueAtMs && !this.#pendingStarts.has(title)
+      if (isDue && (entry.lastRun === undefined || entry.lastRun.check() === 'over')) {
         void this.#start(entry)
       }
     }
@@ -110,53 +111,54 @@ export class Tasks {
 
   async #start(entry: SupervisedTask): Promise<void> {
     const title = taskTitle(entry.task)
-    this.#starting.add(title)
+    this.#pendingStarts.add(title)
 
     try {
-      const running = await entry.task.start()
+      const run = await entry.task.start()
 
       // The task may have been removed or replaced while it was starting.
-      if (this.#entries.get(title) !== entry) {
-        await running.stop()
-        return
+      if (this.#entries.get(title) === entry) {
+        this.#onStarted(entry, run)
+      } else {
+        await run.stop().catch((error) => this.#log(`${title}: could not stop: ${error.message}`))
       }
-
-      // Some tasks are restarted routinely, for example to renew content. We log only the first
-      // start, and a recovery from a failure.
-      const wasActive = entry.running !== undefined && entry.problem === undefined
-      if (!wasActive) {
-        this.#log(`${title}: active`)
-      }
-
-      entry.running = running
-      entry.problem = undefined
-      entry.failures = 0
-      entry.dueAtMs = nowMs() + RESTART_MIN_MS
     } catch (error) {
-      const { message } = error as Error
-      const isNewProblem = message !== entry.problem
-      if (isNewProblem && !this.#closed.aborted) {
-        this.#log(`${title}: will try again: ${message}`)
-      }
-
-      entry.problem = message
-      entry.dueAtMs = nowMs() + backoffMs(entry.failures, CHECK_INTERVAL_MS, RETRY_MAX_MS)
-      entry.failures++
+      this.#onFailed(entry, (error as Error).message)
     } finally {
-      this.#starting.delete(title)
+      this.#pendingStarts.delete(title)
     }
+  }
+
+  #onStarted(entry: SupervisedTask, run: RunningTask): void {
+    // Some tasks are restarted routinely, which is not worth a line in the log.
+    if (entry.state.kind !== 'active') {
+      this.#log(`${taskTitle(entry.task)}: active`)
+    }
+
+    entry.state = { kind: 'active' }
+    entry.lastRun = run
+    entry.dueAtMs = nowMs() + RESTART_MIN_MS
+  }
+
+  #onFailed(entry: SupervisedTask, problem: string): void {
+    const previous = entry.state.kind === 'failed' ? entry.state : undefined
+    if (problem !== previous?.problem && !this.#closed.aborted) {
+      this.#log(`${taskTitle(entry.task)}: will try again: ${problem}`)
+    }
+
+    const earlierFailures = previous?.failures ?? 0
+    entry.state = { kind: 'failed', problem, failures: earlierFailures + 1 }
+    entry.dueAtMs = nowMs() + backoffMs(earlierFailures, CHECK_INTERVAL_MS, RETRY_MAX_MS)
   }
 }
 
-function toStatus({ task, running, problem }: SupervisedTask): TaskStatus {
-  const stateWithoutProblem = running === undefined ? 'starting' : 'active'
-
+function toStatus({ task, state, lastRun }: SupervisedTask): TaskStatus {
   return {
     kind: task.kind,
     name: task.name,
-    state: problem === undefined ? stateWithoutProblem : 'failed',
-    problem,
-    bytes: running?.bytes?.() ?? 0,
+    state: state.kind,
+    problem: state.kind === 'failed' ? state.problem : undefined,
+    bytes: lastRun?.bytes?.() ?? 0,
   }
 }
 

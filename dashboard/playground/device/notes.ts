@@ -74,8 +74,16 @@ export class Notes {
 
   /** Moves the caret to the end of the line that begins with the author's name, or of the text. */
   moveToOwnLine(): void {
-    const line = new RegExp(`^${this.#author}.*`, 'm').exec(this.text)
-    this.moveCaret(line === null ? this.#text.length : line.index + line[0].length)
+    let lineStart = 0
+    for (const line of this.text.split('\n')) {
+      if (line.startsWith(this.#author)) {
+        return this.moveCaret(lineStart + line.length)
+      }
+
+      lineStart += line.length + 1
+    }
+
+    this.moveCaret(this.#text.length)
   }
 
   insertAtCaret(text: string): void {

@@ -23,8 +23,8 @@ const PARTY_LIMITS: SocketLimits = {
   // A game may send a message for every rendered frame.
   frames: { perSecond: 200, burst: 2_000 },
   bytes: { perSecond: MIB, burst: 8 * MIB },
-  // Messages above the rate limit must not be dropped silently, because the application relies on
-  // receiving them all.
+  // A socket that exceeds a limit is closed. Dropping its messages silently would break the
+  // application, which relies on receiving them all.
   dropsExcess: false,
   // There is no idle timeout, because partysocket sends no pings.
   silenceMs: Number.POSITIVE_INFINITY,
@@ -49,7 +49,8 @@ interface Party extends SocketHolder {
 
 interface PartyClass {
   readonly prototype: Party
-  readonly socketLimits?: Partial<SocketLimits>
+  /** An idle timeout cannot be set, because it would close healthy sockets that send no pings. */
+  readonly socketLimits?: Partial<Omit<SocketLimits, 'silenceMs'>>
 }
 
 /** The methods other than `fetch` that can wake the object from hibernation or access a socket. */
@@ -140,6 +141,7 @@ function installGuard(party: Party, binding: string, limits: SocketLimits): Part
     }
   }
 
+  // `charge` closes the socket if it returns false.
   party.onMessage = (connection, frame) => {
     const isWithinLimits = guard.charge(connection, frameLength(frame))
     return isWithinLimits ? onMessage.call(party, connection, frame) : undefined
@@ -164,7 +166,10 @@ function installGuard(party: Party, binding: string, limits: SocketLimits): Part
   return guard
 }
 
-/** Makes the application's sends count against the limit on unread bytes. */
+/**
+ * Makes the application's sends count against the limit on unread bytes. A socket that exceeds it
+ * is closed.
+ */
 function limitSends(guard: PartyGuard, connection: WebSocket): void {
   connection.send = (frame) => {
     if (guard.tryChargeSend(connection, frameLength(frame))) {

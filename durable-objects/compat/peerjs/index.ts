@@ -54,7 +54,7 @@ interface Claim {
    * True if the cost of a reservation was charged to the client's storage budget. If that is used
    * up, the client can still connect, but its id is not reserved.
    */
-  readonly isPaid: boolean
+  readonly canReserve: boolean
 }
 
 /**
@@ -62,6 +62,9 @@ interface Claim {
  * is deleted.
  */
 const RESERVATION_COST = { rows: 3, bytes: 0, retentionDays: 1 }
+
+/** No attacker can make the edge close a socket for missed heartbeats, or for a new deployment. */
+const UNPROVOKED_REASONS: ReadonlySet<string> = new Set(['vanished', 'edge-changed'])
 
 export class PeerjsShard extends SocketObject<Bindings> {
   protected readonly className = 'PeerjsShard'
@@ -75,10 +78,10 @@ export class PeerjsShard extends SocketObject<Bindings> {
   readonly #shards = new Shards<Shard>(this.ctx, this.env.PEERJS_SHARDS, this)
   readonly #queue = new SignalQueue()
   /**
-   * The EXPIRE replies that this shard's clients will get if their queued offers are not delivered.
-   * Each reply maps to the time at which it is due, and the oldest comes first.
+   * The queued offers of this shard's clients, each with the time at which it expires, oldest
+   * first.
    */
-  readonly #pendingExpiries = new Map<PeerjsSignal, number>()
+  readonly #pendingOffers = new Map<PeerjsSignal, number>()
 
   constructor(ctx: DurableObjectState, env: Bindings) {
     super(ctx, env)
@@ -91,7 +94,7 @@ export class PeerjsShard extends SocketObject<Bindings> {
 
   protected async accept(upgrade: Upgrade): Promise<AcceptResult> {
     const budget = new Budget(this.env, Date.now, logFailure)
-    const isPaid = await budget.tryToPay(upgrade.caller.payer, RESERVATION_COST)
+    const canReserve = await budget.tryToPay(upgrade.caller.payer, RESERVATION_COST)
 
     const id = upgrade.headers.get(PEERJS_ID_HEADER) ?? ''
     const owner = upgrade.headers.get(PEERJS_OWNER_HEADER) ?? ''
@@ -108,10 +111,10 @@ export class PeerjsShard extends SocketObject<Bindings> {
       }
 
       this.#socketById.set(id, socket)
-      this.sockets.setData(socket, { id, owner, isPaid })
+      this.sockets.setData(socket, { id, owner, canReserve })
 
       // A random id is reserved at once, so that it stays its owner's even if this object crashes.
-      if (isPaid && isRandomPeerjsId(id)) {
+      if (canReserve && isRandomPeerjsId(id)) {
         this.#reservations.reserve(id, owner)
       }
 
@@ -146,6 +149,7 @@ export class PeerjsShard extends SocketObject<Bindings> {
       return 'sent'
     }
 
+    // These two only end a negotiation, and a client that connects later has none to end.
     if (signal.type === 'LEAVE' || signal.type === 'EXPIRE') {
       return 'dropped'
     }
@@ -177,23 +181,22 @@ export class PeerjsShard extends SocketObject<Bindings> {
   /**
    * Called when a client's socket closes. Its id is normally released, but is briefly reserved for
    * the same owner in two cases:
-   * - The edge closed the socket, which an attacker could provoke in order to take the id.
+   * - The edge closed the socket for a reason that an attacker could provoke, in order to take the
+   * id.
    * - The connection broke and the id is a random one. An id that the application chose is
    *   released, because a reloaded page may claim the same id with a new token.
    */
-  #onSocketClosed({ id, owner, isPaid }: Claim, { code, refusal }: Closure): void {
+  #onSocketClosed({ id, owner, canReserve }: Claim, { code, refusal: closeReason }: Closure): void {
     this.#socketById.delete(id)
 
     // The owner's new socket is taking the id over.
-    if (refusal === 'superseded') {
+    if (closeReason === 'superseded') {
       return
     }
 
-    // Missed heartbeats (`vanished`) and a deployment (`edge-changed`) do not count.
-    const wasClosedByEdge =
-      refusal !== undefined && refusal !== 'vanished' && refusal !== 'edge-changed'
+    const couldBeProvoked = closeReason !== undefined && !UNPROVOKED_REASONS.has(closeReason)
     const lostRandomId = code === ABNORMAL_CLOSURE && isRandomPeerjsId(id)
-    if (isPaid && (wasClosedByEdge || lostRandomId)) {
+    if (canReserve && (couldBeProvoked || lostRandomId)) {
       this.#reservations.reserveBriefly(id, owner)
     } else {
       this.#reservations.release(id)
@@ -203,45 +206,43 @@ export class PeerjsShard extends SocketObject<Bindings> {
   /** Passes a signal to its recipient's shard. An offer that does not arrive gets an EXPIRE. */
   async #forward(signal: PeerjsSignal): Promise<void> {
     const delivery = await this.#callShard<Delivery>(signal.dst, (shard) => shard.deliver(signal), {
-      ifFailed: 'dropped',
+      fallbackResult: 'dropped',
     })
     if (signal.type !== 'OFFER' || delivery === 'sent') {
       return
     }
 
-    const expiry = createExpirySignal(signal)
-
     // If the offer is not queued, or we cannot track another one, the sender is told at once.
-    if (delivery === 'dropped' || this.#pendingExpiries.size >= PEERJS_QUEUED_SIGNALS_MAX) {
-      this.deliver(expiry)
+    if (delivery === 'dropped' || this.#pendingOffers.size >= PEERJS_QUEUED_SIGNALS_MAX) {
+      this.deliver(createExpirySignal(signal))
       return
     }
 
-    this.#pendingExpiries.set(expiry, Date.now() + PEERJS_OFFER_TIMEOUT_MS)
+    // The offer's text is large, and is not needed for the reply.
+    this.#pendingOffers.set({ ...signal, text: '' }, Date.now() + PEERJS_OFFER_TIMEOUT_MS)
     this.#updateAutoResponse()
   }
 
   /** Withdraws overdue offers, and tells their senders, unless they were delivered meanwhile. */
   #expireOffers(): void {
-    for (const [expiry, dueAtMs] of this.#pendingExpiries) {
+    for (const [offer, dueAtMs] of this.#pendingOffers) {
       if (Date.now() < dueAtMs) {
         return
       }
 
-      this.#pendingExpiries.delete(expiry)
+      this.#pendingOffers.delete(offer)
       this.#updateAutoResponse()
 
-      // An EXPIRE travels in the opposite direction to its offer.
-      const offer = { src: expiry.dst, dst: expiry.src }
+      // If the recipient's shard cannot be reached, we assume that the offer was still queued.
       const withdrawn = this.#callShard<boolean>(
         offer.dst,
         (shard) => shard.withdraw(offer.src, offer.dst),
-        { ifFailed: true },
+        { fallbackResult: true },
       )
 
       void withdrawn.then((wasQueued) => {
         if (wasQueued) {
-          this.deliver(expiry)
+          this.deliver(createExpirySignal(offer))
         }
       })
     }
@@ -253,20 +254,20 @@ export class PeerjsShard extends SocketObject<Bindings> {
    */
   #updateAutoResponse(): void {
     const pair = new WebSocketRequestResponsePair(PEERJS_HEARTBEAT, PEERJS_HEARTBEAT)
-    this.ctx.setWebSocketAutoResponse(this.#pendingExpiries.size === 0 ? pair : undefined)
+    this.ctx.setWebSocketAutoResponse(this.#pendingOffers.size === 0 ? pair : undefined)
   }
 
   /** Calls the shard that owns an id. If the call fails, the peer is treated as unavailable. */
   async #callShard<Result>(
     id: string,
     call: (shard: Shard) => Promise<Result> | Result,
-    { ifFailed }: { readonly ifFailed: Result },
+    { fallbackResult }: { readonly fallbackResult: Result },
   ): Promise<Result> {
     try {
       return await this.#shards.call(peerjsShardIndex(id), call)
     } catch (error) {
       logFailure('a PeerJS shard could not be reached', error)
-      return ifFailed
+      return fallbackResult
     }
   }
 }

@@ -17,6 +17,7 @@ import {
 import { type SocketId, type SwarmCounts, Swarms } from '../../../protocol/compat/tracker/swarms.ts'
 import { shardIndex } from '../../../protocol/core/base/names.ts'
 import { CompatSockets } from '../../core/compat-sockets.ts'
+import { logFailure } from '../../core/log-failure.ts'
 import { Shards } from '../../core/object-calls.ts'
 import { type AcceptResult, SocketObject } from '../../core/socket-object.ts'
 import type { SocketSettings } from '../../core/sockets.ts'
@@ -35,7 +36,10 @@ interface SwarmEntry {
   readonly membership: Membership
 }
 
-/** What shards call on each other. A shard's call to itself may return without a promise. */
+/**
+ * What shards call on each other. A shard's call to itself returns without a promise if it can, so
+ * that most frames are handled synchronously.
+ */
 interface Shard {
   handle(from: SocketId, request: SwarmRequest): Promise<void> | undefined
   counts(hashes: readonly string[]): Promise<readonly (readonly [string, SwarmCounts])[]>
@@ -95,7 +99,7 @@ export class Tracker extends SocketObject<Bindings> {
       return undefined
     }
 
-    // `readTrackerRequest` also records any change of membership in `joined`.
+    // `readTrackerRequest` updates `joined`, and replaces a membership only if it has changed.
     const membershipBefore = socketState.joined.get(fields.info_hash as string)
     const request = readTrackerRequest(fields, socketState.joined, Date.now(), Math.random)
     if (request === undefined) {
@@ -140,9 +144,12 @@ export class Tracker extends SocketObject<Bindings> {
     const entries: SwarmEntry[] = []
 
     for (const [id, socket] of [...this.#socketById]) {
-      const state = this.sockets.checkAlive(socket) ? this.sockets.getData(socket) : undefined
+      // This closes the socket if it has been silent for too long.
+      const isAlive = this.sockets.checkAlive(socket)
+      const state = isAlive ? this.sockets.getData(socket) : undefined
+
       for (const [hash, membership] of state?.joined ?? []) {
-        if (shardIndex(hash, this.#shardCount) === shard) {
+        if (this.#ownerOf(hash) === shard) {
           entries.push({ hash, socket: id, membership })
         }
       }
@@ -158,8 +165,14 @@ export class Tracker extends SocketObject<Bindings> {
     }
   }
 
+  /** Called by the edge's health check. */
   probe(): { readonly swarms: number } {
     return { swarms: this.#swarms.size }
+  }
+
+  /** Returns the index of the shard that owns a swarm. */
+  #ownerOf(hash: string): number {
+    return this.#shardCount === 1 ? 0 : shardIndex(hash, this.#shardCount)
   }
 
   #createSwarms(): Swarms {
@@ -175,7 +188,7 @@ export class Tracker extends SocketObject<Bindings> {
 
     // A socket's id begins with the index of the shard that holds it.
     const index = Number.parseInt(to, 10)
-    this.#shards.call(index, (shard) => shard.deliver(to, frame))?.catch(ignoreLoss)
+    this.#shards.call(index, (shard) => shard.deliver(to, frame))?.catch(logFailedCall)
   }
 
   #leaveAllSwarms({ id, joined }: SocketState): void {
@@ -187,13 +200,13 @@ export class Tracker extends SocketObject<Bindings> {
   }
 
   #passToSwarmOwner(from: SocketId, request: SwarmRequest): Promise<void> | undefined {
-    const owner = this.#shardCount === 1 ? 0 : shardIndex(request.hash, this.#shardCount)
-    return this.#shards.call(owner, (shard) => shard.handle(from, request))?.catch(ignoreLoss)
+    const owner = this.#ownerOf(request.hash)
+    return this.#shards.call(owner, (shard) => shard.handle(from, request))?.catch(logFailedCall)
   }
 
   /** Answers a scrape, which asks for the sizes of swarms, by querying the shards that own them. */
   async #scrape(socket: WebSocket, hashes: readonly string[]): Promise<void> {
-    const groups = [...Map.groupBy(hashes, (hash) => shardIndex(hash, this.#shardCount))]
+    const groups = [...Map.groupBy(hashes, (hash) => this.#ownerOf(hash))]
     const countsByShard = await Promise.all(
       groups.map(([index, group]) => this.#shards.call(index, (shard) => shard.counts(group))),
     )
@@ -214,29 +227,36 @@ export class Tracker extends SocketObject<Bindings> {
 
     this.#rebuildAtMs = Date.now() + TRACKER_REBUILD_MS
 
-    // `listMemberships` may close one of our own silent sockets, which sends a `leave` request that
-    // can re-enter this method. `await undefined` defers the calls until `#rebuilding` is set, so
-    // that such a request waits for the rebuild.
-    const calls = Array.from({ length: this.#shardCount }, async (_, index) => {
-      await undefined
-      return this.#shards.call(index, (shard) => shard.listMemberships(this.#shards.index))
-    })
-    this.#rebuilding = Promise.allSettled(calls).then((results) => {
-      this.#swarms = this.#createSwarms()
-
-      for (const result of results) {
-        const members = result.status === 'fulfilled' ? result.value : []
-        for (const { hash, socket, membership } of members) {
-          this.#swarms.join(hash, socket, membership)
-        }
-      }
-
-      this.#rebuilding = undefined
-    })
-
+    // The rebuild may close one of our own silent sockets, whose `leave` request comes back to this
+    // method. It therefore starts only once `#rebuilding` is set, so that the request waits for it.
+    this.#rebuilding = Promise.resolve().then(() => this.#rebuild())
     return this.#rebuilding
+  }
+
+  async #rebuild(): Promise<void> {
+    const calls = Array.from({ length: this.#shardCount }, (_, index) => this.#fetchMembers(index))
+    const members = (await Promise.all(calls)).flat()
+
+    this.#swarms = this.#createSwarms()
+    for (const { hash, socket, membership } of members) {
+      this.#swarms.join(hash, socket, membership)
+    }
+
+    this.#rebuilding = undefined
+  }
+
+  /** If a shard cannot be reached, its clients are missing until they announce or we rebuild. */
+  async #fetchMembers(index: number): Promise<SwarmEntry[]> {
+    try {
+      return await this.#shards.call(index, (shard) => shard.listMemberships(this.#shards.index))
+    } catch (error) {
+      logFailedCall(error)
+      return []
+    }
   }
 }
 
-/** A lost frame can be ignored, because the client announces again after its interval. */
-function ignoreLoss(): void {}
+/** We need not recover a lost frame, because the client announces again after its interval. */
+function logFailedCall(error: unknown): void {
+  logFailure('a tracker shard could not be called', error)
+}

@@ -58,7 +58,7 @@ interface BufferedUpdates {
   /** Whose storage budget the write is charged to. */
   readonly payer: Payer
   /** True on an open edge, where idle documents are deleted. */
-  readonly expires: boolean
+  readonly isOpenEdge: boolean
   readonly updates: Uint8Array[]
   /**
    * True if one of the updates is a live edit. If a live edit depends on edits that the room lacks,
@@ -80,6 +80,7 @@ export class YWebsocketRoom extends SocketObject<Settings> {
   /** A timer that holds back further writes for `WRITE_INTERVAL_MS` after each write. */
   #writeTimer: ReturnType<typeof setTimeout> | null = null
   readonly #awareness = new AwarenessTable<WebSocket>()
+  /** Each socket's data is the awareness clocks of its clients, which survive hibernation there. */
   protected readonly sockets = new CompatSockets<readonly AwarenessClock[]>(this.ctx, this.env, {
     binding: 'Y_WEBSOCKET_ROOMS',
     limits: Y_WEBSOCKET_LIMITS,
@@ -96,7 +97,7 @@ export class YWebsocketRoom extends SocketObject<Settings> {
   protected accept(upgrade: Upgrade): AcceptResult {
     return this.sockets.acceptOrRefuse(upgrade, (socket) => {
       // Opening an empty document must not write anything, so its first edit starts the expiry.
-      if (this.#hasAccessControl(socket)) {
+      if (!this.#isOpenEdge(socket)) {
         this.#expiry.cancel()
       } else if (!this.#document.isEmpty) {
         this.#expiry.startOrRenew()
@@ -113,12 +114,13 @@ export class YWebsocketRoom extends SocketObject<Settings> {
   }
 
   override webSocketMessage(socket: WebSocket, data: ArrayBuffer | string): void {
+    // The protocol has no text frames, so we treat one like an empty frame, which is malformed.
     const bytes = typeof data === 'string' ? new Uint8Array() : new Uint8Array(data)
 
     // We use a close code that stops the client from reconnecting. After the usual refusal, it
     // would reconnect and send the same oversized update again.
     if (bytes.length > Y_WEBSOCKET_LIMITS.frameLengthMax) {
-      return this.sockets.handleClose(socket, CLOSE_DOCUMENT_FULL, 'too-large')
+      return this.#closeForGood(socket, CLOSE_DOCUMENT_FULL, 'too-large')
     }
 
     if (!this.sockets.charge(socket, bytes.length)) {
@@ -150,6 +152,7 @@ export class YWebsocketRoom extends SocketObject<Settings> {
       return
     }
 
+    // This drops the copy in memory. The new instance reads nothing until it is first used.
     this.#document = new StoredYDoc(this.ctx.storage)
     await deleteEverything(this.ctx.storage)
   }
@@ -158,16 +161,21 @@ export class YWebsocketRoom extends SocketObject<Settings> {
     return { sockets: this.sockets.all.size }
   }
 
-  /** A socket's access expires only on an edge with access control. */
-  #hasAccessControl(socket: WebSocket): boolean {
-    return this.sockets.tagsOf(socket).untilMs !== undefined
+  /** The Worker gives a socket an expiry time exactly if the edge has access control. */
+  #isOpenEdge(socket: WebSocket): boolean {
+    return this.sockets.tagsOf(socket).untilMs === undefined
+  }
+
+  /** Unlike after an ordinary `close`, the client does not reconnect after one of these codes. */
+  #closeForGood(socket: WebSocket, code: number, reason: string): void {
+    this.sockets.handleClose(socket, code, reason)
   }
 
   #receiveUpdate(socket: WebSocket, update: Uint8Array, kind: 'difference' | 'update'): void {
     const { payer } = this.sockets.tagsOf(socket)
     const buffered = this.#buffered.get(socket) ?? {
       payer,
-      expires: !this.#hasAccessControl(socket),
+      isOpenEdge: this.#isOpenEdge(socket),
       updates: [],
       hasLiveUpdate: false,
     }
@@ -201,7 +209,7 @@ export class YWebsocketRoom extends SocketObject<Settings> {
             throw error
           }
 
-          this.sockets.handleClose(socket, CLOSE_QUOTA, `quota ${quota}`)
+          this.#closeForGood(socket, CLOSE_QUOTA, `quota ${quota}`)
         })
       }
 
@@ -214,11 +222,11 @@ export class YWebsocketRoom extends SocketObject<Settings> {
   /** Stores one socket's updates and broadcasts what was new, or else closes that socket. */
   async #write(
     socket: WebSocket,
-    { payer, expires, updates, hasLiveUpdate }: BufferedUpdates,
+    { payer, isOpenEdge, updates, hasLiveUpdate }: BufferedUpdates,
   ): Promise<void> {
     const isNew = this.#document.isEmpty
     const creationCost = isNew ? NEW_DOCUMENT_COST : NOTHING
-    const retentionDays = expires ? IDLE_DAYS : ASSUMED_LIFETIME_DAYS
+    const retentionDays = isOpenEdge ? IDLE_DAYS : ASSUMED_LIFETIME_DAYS
     const pay = (amount: Amount) =>
       this.#budget.pay(payer, { ...plus(amount, creationCost), retentionDays })
 
@@ -228,11 +236,11 @@ export class YWebsocketRoom extends SocketObject<Settings> {
     }
 
     if (applied === 'too-large') {
-      return this.sockets.handleClose(socket, CLOSE_DOCUMENT_FULL, applied)
+      return this.#closeForGood(socket, CLOSE_DOCUMENT_FULL, applied)
     }
 
     if (applied.change !== undefined) {
-      if (expires && isNew) {
+      if (isOpenEdge && isNew) {
         this.#expiry.startOrRenew()
       }
 
@@ -247,9 +255,9 @@ export class YWebsocketRoom extends SocketObject<Settings> {
 
   /** Awareness is the short-lived state of each Yjs client, such as its name and cursor. */
   #receiveAwareness(socket: WebSocket, entries: readonly AwarenessEntry[]): void {
-    const isFirst = this.sockets.getData(socket) === undefined
+    const isFirstFrame = this.sockets.getData(socket) === undefined
     const changed = this.#awareness.receive(socket, entries, Date.now())
-    if (isFirst || changed.length > 0) {
+    if (isFirstFrame || changed.length > 0) {
       this.sockets.setData(socket, this.#awareness.listClocks(socket))
     }
 
@@ -261,8 +269,9 @@ export class YWebsocketRoom extends SocketObject<Settings> {
 
     // A reconnecting client reuses its old awareness clock, so the others would ignore its updates.
     // We therefore answer its first update by telling it that its state was removed, which makes it
-    // increment the clock and send the state again.
-    if (isFirst && changed.length === 1) {
+    // increment the clock and send the state again. With several entries, we could not tell which
+    // is the client's own.
+    if (isFirstFrame && changed.length === 1) {
       this.sockets.send(socket, awarenessFrame(changed.map((entry) => ({ ...entry, state: null }))))
     }
   }

@@ -68,8 +68,9 @@ export class StoredYDoc {
   }
 
   /**
-   * Stores all of the updates or none. Updates that change nothing are free. Do not call any other
-   * method until the returned promise has settled.
+   * Stores all of the updates or none. Updates that change nothing are free, and the others are
+   * charged with `pay`, which rejects if the budget is spent. Do not call any other method until
+   * the returned promise has settled.
    */
   async apply(
     updates: readonly Uint8Array[],
@@ -97,6 +98,7 @@ export class StoredYDoc {
       return applied
     }
 
+    // Yjs has encoded the change itself, so it is not malformed, and has a weight.
     weight += estimateWeight(change) ?? 0
 
     // Compaction replaces the log with one snapshot, which no longer has the deleted content. Only
@@ -109,10 +111,11 @@ export class StoredYDoc {
         return 'too-large'
       }
 
-      await pay({ rows: log.rowsToInsert(snapshot), bytes: change.length })
+      // Only the change's bytes are new. The rest of the snapshot has been paid for before.
+      await pay({ rows: log.writesToInsert(snapshot), bytes: change.length })
       log.replace(snapshot)
     } else {
-      await pay({ rows: log.rowsToAppend(change), bytes: change.length })
+      await pay({ rows: log.writesToAppend(change), bytes: change.length })
       log.append(change)
     }
 
@@ -123,14 +126,18 @@ export class StoredYDoc {
   #load(): LoadedDoc {
     if (this.#loaded === undefined) {
       const doc = new Doc()
+      const { log, stored } = UpdateLog.load(this.#storage)
       let weight = 0
-      const log = new UpdateLog(this.#storage, (update) => {
-        // The first update is either a snapshot or the edit that began the document.
-        const isFirst = weight === 0
-        const estimate = isFirst ? estimateSnapshotWeight : estimateWeight
+
+      for (const [index, update] of stored.entries()) {
+        // The first update is a snapshot, or the edit that began the document. Either way, it has
+        // no earlier content to split, and so weighs less. Only well-formed updates are ever
+        // stored.
+        const estimate = index === 0 ? estimateSnapshotWeight : estimateWeight
         weight += estimate(update) ?? 0
         applyUpdate(doc, update)
-      })
+      }
+
       this.#loaded = { doc, log, weight }
     }
 

@@ -17,40 +17,55 @@ const UPDATE_ROW_BYTES_MAX = MIB
  */
 const MERGED_ROW_BYTES_MAX = 4 * KIB
 
+/**
+ * Reassembles the updates from consecutive rows. Each row holds one `part` of an update, which
+ * begins at the offset `start`. `total` is the length of the whole update.
+ */
+function* joinParts(rows: readonly (typeof updates.$inferSelect)[]) {
+  let update = new Uint8Array()
+
+  for (const { id, start, total, part } of rows) {
+    if (start === 0) {
+      update = new Uint8Array(total)
+    }
+
+    update.set(part, start)
+
+    const isComplete = start + part.byteLength >= total
+    if (isComplete) {
+      yield { lastRowId: id, update }
+    }
+  }
+}
+
 export class UpdateLog {
   readonly #storage: DurableObjectStorage
   readonly #tables: Tables
   #updateCount = 0
   /**
    * The last row, which new changes can be merged into. Nothing is merged into the first update,
-   * because that update may be a snapshot, whose memory use is estimated differently.
+   * because stored-y-doc.ts treats that one as a snapshot when it estimates the document's memory.
    */
   #mergeableRow: { readonly id: number; readonly update: Uint8Array } | undefined
 
-  /** Calls `onUpdate` with each stored update, the oldest first. */
-  constructor(storage: DurableObjectStorage, onUpdate: (update: Uint8Array) => void) {
+  private constructor(storage: DurableObjectStorage) {
     this.#storage = storage
     this.#tables = new Tables(storage, migrations)
+  }
 
-    const rows = this.#tables.read()?.select().from(updates).orderBy(updates.id).all() ?? []
+  /** Opens the log, and returns it with the stored updates, the oldest first. */
+  static load(storage: DurableObjectStorage): { log: UpdateLog; stored: Uint8Array[] } {
+    const log = new UpdateLog(storage)
+    const stored: Uint8Array[] = []
 
-    // A long update is split across consecutive rows.
-    let update = new Uint8Array()
-    for (const { id, start, total, part } of rows) {
-      if (start === 0) {
-        update = new Uint8Array(total)
-      }
-
-      update.set(part, start)
-
-      const hasMoreParts = start + part.byteLength < total
-      if (hasMoreParts) {
-        continue
-      }
-
-      this.#recordAppended(id, update)
-      onUpdate(update)
+    // `read` returns undefined until the first write has created the table.
+    const rows = log.#tables.read()?.select().from(updates).orderBy(updates.id).all() ?? []
+    for (const { lastRowId, update } of joinParts(rows)) {
+      log.#recordAppended(lastRowId, update)
+      stored.push(update)
     }
+
+    return { log, stored }
   }
 
   /** The number of stored updates. Those that were merged into one row count as one. */
@@ -59,13 +74,15 @@ export class UpdateLog {
   }
 
   /** Returns how many row writes `append` costs, including those that delete the update later. */
-  rowsToAppend(update: Uint8Array): number {
+  writesToAppend(update: Uint8Array): number {
     const isMerged = this.#rowWithRoomFor(update) !== undefined
-    return isMerged ? 1 : this.rowsToInsert(update)
+    return isMerged ? 1 : this.writesToInsert(update)
   }
 
-  /** Returns the cost of storing an update in rows of its own, as `replace` does. */
-  rowsToInsert(update: Uint8Array): number {
+  /**
+   * Returns the number of row writes for storing an update in rows of its own, as `replace` does.
+   */
+  writesToInsert(update: Uint8Array): number {
     // Each row is written twice: once now, and once when it is deleted.
     return 2 * Math.ceil(update.length / UPDATE_ROW_BYTES_MAX)
   }
@@ -89,7 +106,7 @@ export class UpdateLog {
 
   replace(snapshot: Uint8Array): void {
     this.#storage.transactionSync(() => {
-      this.#tables.read()?.delete(updates).run()
+      this.#tables.write().delete(updates).run()
       this.#updateCount = 0
       this.#insert(snapshot)
     })

@@ -13,8 +13,10 @@ const WEIGHT = {
   struct: 300,
   type: 500,
   subdocument: 3_000,
-  /** A number, string or key within a value. */
+  /** A number or string within a value. */
   scalar: 60,
+  /** A key of an object. V8 creates a separate hidden class for an object with an unusual key. */
+  key: 120,
   /** An object, array or byte array within a value. */
   container: 220,
 } as const
@@ -37,7 +39,9 @@ export function estimateSnapshotWeight(snapshot: Uint8Array): number | undefined
 }
 
 function weigh(update: Uint8Array, deletedRangeWeight: number): number | undefined {
-  // Yjs constructs the decoder itself, so we pass it a subclass that hands us the instance.
+  // Our updates are in the V1 format, but only the V2 function takes a decoder class as an
+  // argument. Yjs constructs the decoder itself, so we pass it a subclass that hands us the
+  // instance.
   const instances: Weigher[] = []
   try {
     parseUpdateMetaV2(
@@ -107,7 +111,13 @@ class Weigher extends UpdateDecoderV1 {
   }
 
   override readString(): string {
-    return this.#contentKind === CONTENT.json ? `${this.readJSON()}` : super.readString()
+    if (this.#contentKind !== CONTENT.json) {
+      return super.readString()
+    }
+
+    // Yjs passes this string to `JSON.parse`, so we weigh it and return a cheap substitute.
+    this.readJSON()
+    return 'null'
   }
 
   /** Estimates the values in JSON text from its punctuation, without parsing it. */
@@ -121,7 +131,10 @@ class Weigher extends UpdateDecoderV1 {
     return null
   }
 
-  /** Skips one value in lib0's binary encoding, and weighs everything inside it. */
+  /**
+   * Skips one value in lib0's binary encoding, and weighs everything inside it. The substitute is
+   * an object, because Yjs reads the options of a subdocument from such a value.
+   */
   override readAny(): object {
     const { restDecoder } = this
     const tag = restDecoder.arr[restDecoder.pos]
@@ -133,9 +146,9 @@ class Weigher extends UpdateDecoderV1 {
     } else {
       restDecoder.pos++
       for (let remaining = this.readLen(); remaining > 0; remaining--) {
-        // V8 creates a separate hidden class for an object with an unusual key.
         if (tag === TAG.object) {
-          this.weight += WEIGHT.scalar * 2 + this.readKey().length
+          const key = this.readKey()
+          this.weight += WEIGHT.key + key.length
         }
 
         this.readAny()
@@ -149,7 +162,8 @@ class Weigher extends UpdateDecoderV1 {
   countDeletedRanges(): number {
     let ranges = 0
     for (let clients = this.readLen(); clients > 0; clients--) {
-      this.readLen() // The client's id.
+      // This skips the client's id, which is encoded like a length. `readClient` would add weight.
+      this.readLen()
       for (let remaining = this.readLen(); remaining > 0; remaining--) {
         this.readDsClock()
         this.readDsLen()

@@ -24,11 +24,14 @@ export interface Membership {
   /** When this peer id first announced. Used to order sockets that claim the same id. */
   readonly sinceMs: number
   readonly isSeeder: boolean
-  /** The number of announces so far, counted only until the warm-up ends. */
+  /**
+   * The number of announces so far. After the warm-up, those that change nothing are not counted.
+   */
   readonly announces: number
   /**
-   * A position in the list of the other members, which advances by one for each offer of the
-   * warm-up. A client that sends one offer at a time thus reaches a different member each time.
+   * A position in the list of the other members, at which the offers of the last announce began. It
+   * advances by the number of offers in each counted announce. A client that sends one offer at a
+   * time during its warm-up thus reaches a different member each time.
    */
   readonly cursor: number
 }
@@ -42,7 +45,7 @@ export type SwarmRequest = { readonly hash: string } & (
       readonly kind: 'announce'
       readonly membership: Membership
       readonly offers: readonly string[]
-      /** Selects the first of the other members that gets an offer. */
+      /** The position, among the other members, of the first one that gets an offer. */
       readonly cursor: number
     }
   | { readonly kind: 'answer'; readonly toPeerId: string; readonly answer: string }
@@ -97,31 +100,43 @@ export function readTrackerRequest(
     return createFailure('too many swarms on this socket', hash)
   }
 
+  const announce = createAnnounce({ hash, peerId, fields }, previous, nowMs, random)
+  memberships.set(hash, announce.membership)
+  return announce
+}
+
+/** Builds the request for a valid announce. It reuses `previous` if there is nothing to save. */
+function createAnnounce(
+  { hash, peerId, fields }: { hash: string; peerId: string; fields: JsonFields },
+  previous: Membership | undefined,
+  nowMs: number,
+  random: Random,
+): Extract<SwarmRequest, { kind: 'announce' }> {
   const offers = readOffers(hash, peerId, fields)
 
   // `left` is the number of bytes that the client has yet to download.
   const isSeeder = fields.left === 0 || fields.event === 'completed'
 
-  // A new member, and each announce after the warm-up, starts its offers at a random member.
+  // Any large number will do, because a cursor wraps around the list of members.
   const randomCursor = randomU32(random) >>> 4
 
-  // Most announces change nothing, and so need not be saved.
+  // After the warm-up, most announces change nothing. Their offers start at a random member.
   const isSamePeer = previous?.peerId === peerId
   const isUnchanged = isSamePeer && previous.isSeeder === isSeeder
   if (isUnchanged && previous.announces >= TRACKER_WARM_UP.announces) {
     return { kind: 'announce', hash, membership: previous, offers, cursor: randomCursor }
   }
 
+  const cursor = (previous?.cursor ?? randomCursor) + offers.length
   const membership = {
     peerId,
     sinceMs: isSamePeer ? previous.sinceMs : nowMs,
     isSeeder,
     announces: (previous?.announces ?? 0) + 1,
-    cursor: (previous?.cursor ?? randomCursor) + offers.length,
+    cursor,
   }
 
-  memberships.set(hash, membership)
-  return { kind: 'announce', hash, membership, offers, cursor: membership.cursor }
+  return { kind: 'announce', hash, membership, offers, cursor }
 }
 
 function readAnswer(hash: string, peerId: string, fields: JsonFields): SwarmRequest | undefined {

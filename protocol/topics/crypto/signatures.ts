@@ -1,9 +1,14 @@
 // Signs and verifies the publisher keys and messages of one topic. Decision record 17
 // (docs/decisions) explains why messages use Ed25519.
 //
-// A *publisher key* is the short-lived record with which a peer's messages are verified, and has
-// a *session id*. It contains the *preimage* of the peer id, which shows that an
-// Ed25519 key belongs to that peer. message.ts has the layout.
+// A *publisher key* is not a bare key but a short-lived record, like a certificate, with which a
+// peer's messages are verified. A *session* is the lifetime of one such record. Its layout is:
+//
+//   session id | peer id, expiry, nonce, preimage | the edge's signature, user (both optional)
+//
+// The session id is a hash of the middle part. The *preimage* is what hashes to the peer id, and so
+// shows which Ed25519 key belongs to the peer. The core calls that key's signatures "compact",
+// because they are much shorter than its post-quantum ones.
 
 import { concat, equalBytes, utf8, Writer } from '../../core/base/bytes.ts'
 import * as t from '../../core/base/codec.ts'
@@ -52,7 +57,7 @@ export class TopicSignatures {
   }
 
   /** Starts a session, whose messages are signed with the identity's Ed25519 key. */
-  async makePublisherKey(
+  async startSession(
     identity: { readonly bytes: Uint8Array; readonly key: IdentityKey },
     nonce: Uint8Array,
     expiresAtMs: number,
@@ -80,9 +85,9 @@ export class TopicSignatures {
    * Resolves to true if the session id and the preimage match the rest of the key. Anyone can make
    * such a key for any peer, but only that peer can sign messages with it.
    */
-  async isPublisherKey(publisherKey: PublisherKey): Promise<boolean> {
-    const { sessionId, fields } = splitPublisherKey(publisherKey)
-    const expectedId = await this.#deriveSessionId(fields)
+  async isSelfConsistent(publisherKey: PublisherKey): Promise<boolean> {
+    const { sessionId, hashedFields } = splitPublisherKey(publisherKey)
+    const expectedId = await this.#deriveSessionId(hashedFields)
     if (!equalBytes(sessionId, expectedId)) {
       return false
     }
@@ -106,27 +111,28 @@ export class TopicSignatures {
    */
   async endorse(
     publisherKey: PublisherKey,
-    edgeKey: Ed25519Key,
+    edgeSigningKey: Ed25519Key,
     userJson: string,
   ): Promise<PublisherKey> {
     const user = utf8(userJson)
-    const signature = await edgeKey.sign(this.#signedBytes(publisherKey, user))
+    const signature = await edgeSigningKey.sign(this.#signedBytes(publisherKey, user))
     const { unendorsed } = splitPublisherKey(publisherKey)
 
     return parsePublisherKey(concat([unendorsed, signature, user]))
   }
 
   /** Resolves to true if the edge with this public key has endorsed the publisher key. */
-  isEndorsed(publisherKey: PublisherKey, edgeKey: Uint8Array): Promise<boolean> {
+  isEndorsed(publisherKey: PublisherKey, edgePublicKey: Uint8Array): Promise<boolean> {
     const { signature, user } = splitPublisherKey(publisherKey)
     const signedBytes = this.#signedBytes(publisherKey, user)
 
-    return this.#suite.ed25519.verify(edgeKey, signature, signedBytes).catch(() => false)
+    return this.#suite.ed25519.verify(edgePublicKey, signature, signedBytes).catch(() => false)
   }
 
   /**
-   * A message has only 32 bits of its time. Its signature covers the key's full expiry, so that it
-   * cannot be replayed when those bits repeat.
+   * Returns what a signature covers: the topic, the publisher key, and the content, which is a
+   * message or the user that the edge endorses. A message has only 32 bits of its time, but the key
+   * has a full expiry, so the message cannot be replayed when those bits repeat.
    */
   #signedBytes(publisherKey: PublisherKey, content: Uint8Array): Uint8Array {
     return concat([this.#scope, splitPublisherKey(publisherKey).unendorsed, content])

@@ -1,12 +1,11 @@
 // Decides when a subscriber must tell its application that messages may have been lost. There are
 // two sources of evidence.
 //
-// The first source is the *relay*, the Durable Object that distributes the topic. A socket delivers
-// in order, so each message or pong proves that we have received everything the relay wrote before
-// it. After a reconnect we request a replay from that point, and the relay answers `missed` if its
-// log does not reach back that far. The relay also sends `missed` when it withholds a message from
-// us, or when it learns that messages from another relay object were lost. This covers every
-// message whose `send` resolved, because `send` waits for the relay to accept its message.
+// The first source is the *relay*, the Durable Object that distributes the topic. After a reconnect
+// we request a replay of what we lack (replay-cursor.ts), and the relay answers `missed` if its log
+// does not reach back that far. The relay also sends `missed` when it withholds a message from us,
+// or when it learns that messages from another relay object were lost. This covers every message
+// whose `send` resolved, because `send` waits for the relay to accept its message.
 //
 // The second source is the publishers. Each message contains the id of its publisher's previous
 // reliable message, so we can detect a gap even if the edge withholds a message. We give the relay
@@ -18,7 +17,8 @@
 
 import { NEVER } from '../../core/base/units.ts'
 import { REPLAY_MS } from '../limits.ts'
-import { CLOCK_ERROR_MS } from './limits.ts'
+import { LossReports } from './loss-reports.ts'
+import { ReplayCursor } from './replay-cursor.ts'
 import { type Emit, RELAY } from './types.ts'
 
 /**
@@ -31,11 +31,6 @@ export const REPAIR_MS = 10_000
  * subscriber emits `missed`.
  */
 const MISSING_IDS_MAX = 2_000
-/**
- * Minimum interval between `missed` events while a cause of loss, such as a slow connection,
- * persists.
- */
-const MISSED_EVERY_MS = 5_000
 
 /**
  * Maximum amount by which an honest publisher's timestamps run ahead of the edge's clock. This
@@ -43,34 +38,20 @@ const MISSED_EVERY_MS = 5_000
  */
 const TIMESTAMP_LEAD_MS = 1_000
 
-/** Earlier than any real time. */
-const LONG_AGO = Number.NEGATIVE_INFINITY
-
 export class Continuity {
   readonly #emit: Emit
+  readonly #reports = new LossReports()
+  /** Undefined until the first welcome. */
+  #cursor: ReplayCursor | undefined
   #relayState: 'interrupted' | 'replaying' | 'live' = 'interrupted'
-  /** When the relay last finished a replay, or welcomed us for the first time. */
-  #liveAtMs = NEVER
-  /**
-   * We expect every message from this time on. Earlier messages predate the subscription, or their
-   * loss has already been reported.
-   */
-  #expectedSinceEdgeMs = NEVER
-  /** When the latest welcome was sent. */
-  #welcomeEdgeMs = NEVER
-  /** We have received everything that the relay wrote up to this time. */
-  #relayedUpToEdgeMs = LONG_AGO
-  /** When we sent the last ping that the relay has answered. */
-  #pingEdgeMs = LONG_AGO
+  /** When the relay last became live. */
+  #liveSinceMs = 0
   #hasSwitchedEdge = false
   /**
    * The ids of messages that we know to be missing, oldest first, each with the time at which we
    * noticed the gap.
    */
   readonly #missing = new Map<string, number>()
-  /** When the next `missed` event is due, and when the last one was emitted. */
-  #nextReportAtMs = NEVER
-  #lastReportAtMs = LONG_AGO
 
   constructor(emit: Emit) {
     this.#emit = emit
@@ -83,58 +64,50 @@ export class Continuity {
 
   get wakeAtMs(): number {
     if (this.#missing.size === 0) {
-      return this.#nextReportAtMs
+      return this.#reports.dueAtMs
     }
 
     const oldestGapAtMs = this.#missing.values().next().value as number
 
     // While the relay is disconnected, wait longer, because its replay can still fill the gap.
-    const repairedByMs = this.isLive ? Math.max(oldestGapAtMs, this.#liveAtMs) + REPAIR_MS : NEVER
+    const repairedByMs = this.isLive ? Math.max(oldestGapAtMs, this.#liveSinceMs) + REPAIR_MS : NEVER
     const replayableUntilMs = oldestGapAtMs + REPLAY_MS
-    return Math.min(this.#nextReportAtMs, repairedByMs, replayableUntilMs)
+    return Math.min(this.#reports.dueAtMs, repairedByMs, replayableUntilMs)
   }
 
   /**
    * Called when the relay has accepted our socket. After a reconnect, this requests a replay.
-   * `stepMs` is how far this welcome has moved our estimate of the edge's clock.
+   * `clockAdjustmentMs` is how far this welcome has moved our estimate of the edge's clock.
    */
-  onWelcome(edgeMs: number, stepMs: number, nowMs: number): void {
-    this.#welcomeEdgeMs = edgeMs
+  onWelcome(edgeMs: number, clockAdjustmentMs: number, nowMs: number): void {
+    const hasSwitchedEdge = this.#hasSwitchedEdge
+    this.#hasSwitchedEdge = false
 
     // On the first welcome, there is nothing to replay.
-    const isFirstWelcome = this.#expectedSinceEdgeMs === NEVER
-    if (isFirstWelcome) {
-      this.#expectedSinceEdgeMs = edgeMs
-      this.#hasSwitchedEdge = false
-      return this.onReplayEnded(nowMs)
+    if (this.#cursor === undefined) {
+      this.#cursor = new ReplayCursor(edgeMs)
+      return this.#goLive(nowMs)
     }
 
-    // An answered ping proves that we had everything up to the time at which we sent it. If this
-    // welcome has set our estimate of the edge's clock back, that time was too late by the same
-    // amount, so we correct it.
-    const correctedPingEdgeMs = this.#pingEdgeMs + Math.min(0, stepMs)
-    this.#relayedUpToEdgeMs = Math.max(this.#relayedUpToEdgeMs, correctedPingEdgeMs)
-    this.#pingEdgeMs = LONG_AGO
+    this.#cursor.onReconnected(edgeMs, clockAdjustmentMs)
     this.#relayState = 'replaying'
 
-    // The margin allows for reconnecting to a different relay object, which may have received a
-    // message earlier than the previous object did.
-    const replayFromEdgeMs = this.#relayedUpToEdgeMs - CLOCK_ERROR_MS
-    const sinceMs = Math.floor(Math.max(this.#expectedSinceEdgeMs, replayFromEdgeMs))
+    const sinceMs = this.#cursor.replayFromMs
     this.#emit({ kind: 'send', to: RELAY, frames: [{ kind: 'resume', sinceMs }] })
 
-    if (this.#hasSwitchedEdge) {
-      this.reportLoss(nowMs)
+    if (hasSwitchedEdge) {
+      this.scheduleLossReport(nowMs)
     }
-
-    this.#hasSwitchedEdge = false
   }
 
-  /** Called when the replay has ended, so we have everything up to the latest welcome. */
   onReplayEnded(nowMs: number): void {
+    this.#cursor?.onReplayEnded()
+    this.#goLive(nowMs)
+  }
+
+  #goLive(nowMs: number): void {
     this.#relayState = 'live'
-    this.#liveAtMs = nowMs
-    this.#relayedUpToEdgeMs = this.#welcomeEdgeMs
+    this.#liveSinceMs = nowMs
   }
 
   /**
@@ -156,14 +129,14 @@ export class Continuity {
   /** Records that the relay delivered a message that was sent at `edgeMs`. */
   recordRelayedMessage(edgeMs: number): void {
     if (this.isLive) {
-      this.#relayedUpToEdgeMs = Math.max(this.#relayedUpToEdgeMs, edgeMs)
+      this.#cursor?.recordMessage(edgeMs)
     }
   }
 
   /** Records that the relay answered a ping that we sent at `edgeMs`. */
   recordPong(edgeMs: number): void {
     if (this.isLive) {
-      this.#pingEdgeMs = edgeMs
+      this.#cursor?.recordPong(edgeMs)
     }
   }
 
@@ -172,7 +145,7 @@ export class Continuity {
    * predecessor, and `edgeMs` is when it was sent.
    */
   expectPredecessor(id: string, edgeMs: number, nowMs: number): void {
-    if (edgeMs > this.#expectedSinceEdgeMs + TIMESTAMP_LEAD_MS) {
+    if (this.#cursor !== undefined && edgeMs > this.#cursor.expectedSinceMs + TIMESTAMP_LEAD_MS) {
       this.expect(id, nowMs)
     }
   }
@@ -180,7 +153,7 @@ export class Continuity {
   /** Marks a message as missing. A loss is reported unless the message arrives in time. */
   expect(id: string, nowMs: number): void {
     if (this.#missing.size >= MISSING_IDS_MAX) {
-      this.reportLoss(nowMs)
+      this.scheduleLossReport(nowMs)
     } else if (!this.#missing.has(id)) {
       this.#missing.set(id, nowMs)
     }
@@ -190,18 +163,18 @@ export class Continuity {
     this.#missing.delete(id)
   }
 
-  /** Schedules a `missed` event, no sooner than `MISSED_EVERY_MS` after the previous one. */
-  reportLoss(nowMs: number): void {
+  /** Makes `wake` emit a `missed` event soon. */
+  scheduleLossReport(nowMs: number): void {
     // This report covers the whole outage, so a later replay need not reach back before this
     // welcome.
     if (this.#relayState === 'replaying') {
-      this.#expectedSinceEdgeMs = this.#welcomeEdgeMs
+      this.#cursor?.skipOutage()
     }
 
-    const earliestMs = Math.max(nowMs, this.#lastReportAtMs + MISSED_EVERY_MS)
-    this.#nextReportAtMs = Math.min(this.#nextReportAtMs, earliestMs)
+    this.#reports.schedule(nowMs)
   }
 
+  /** Emits `missed` if a report is due, or a missing message has not arrived in time. */
   wake(nowMs: number): void {
     if (nowMs < this.wakeAtMs) {
       return
@@ -209,8 +182,7 @@ export class Continuity {
 
     // One `missed` event covers every loss that is known so far.
     this.#missing.clear()
-    this.#nextReportAtMs = NEVER
-    this.#lastReportAtMs = nowMs
+    this.#reports.onReported(nowMs)
     this.#emit({ kind: 'missed' })
   }
 }

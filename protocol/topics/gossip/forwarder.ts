@@ -80,7 +80,7 @@ export class Forwarder {
   }
 
   /** Caches one of our own messages, and sends it to all neighbours in a frame of this kind. */
-  floodOwn(message: TopicMessage, kind: 'message' | 'unrelayed'): void {
+  pushOwnToAll(message: TopicMessage, kind: 'message' | 'unrelayed'): void {
     const { neighbours, store, emit } = this.#ports
     if (message.isReliable) {
       store.cache(message)
@@ -93,9 +93,9 @@ export class Forwarder {
 
   /**
    * Caches one of our own messages, and pushes it to the neighbours that want full messages. Does
-   * nothing if the message has been shared or flooded before.
+   * nothing if the message has been pushed before.
    */
-  shareOwn(message: TopicMessage): void {
+  pushOwnWhereWanted(message: TopicMessage): void {
     const { neighbours, store, emit } = this.#ports
     const isNew = message.isReliable && store.cache(message)
     if (!isNew) {

@@ -7,8 +7,7 @@
 // travels separately. The host does the cryptography: we emit a `Check`, and it answers with
 // `checked`.
 //
-// This file follows a message from the relay to the application. neighbour-frames.ts handles what
-// neighbours send, outbox.ts sends our own messages, and forwarder.ts passes on those of others.
+// This file routes each input to the part that handles it, and handles the relay's frames itself.
 //
 // Invariants
 // 1. A message is delivered at most once, after the host has verified it. The first copy wins.
@@ -25,34 +24,24 @@
 
 import { equalBytes } from '../../core/base/bytes.ts'
 import type { Machine, Random } from '../../core/base/machine-interface.ts'
-import { RateLimiter } from '../../core/base/rate-limiter.ts'
-import type { Rate } from '../../core/base/token-bucket.ts'
 import { NEVER, NO_BYTES } from '../../core/base/units.ts'
-import { FairRate } from '../fair-rate.ts'
 import type { TopicFrame } from '../frames.ts'
-import { isKeyValidAt, messageCost, rateFor } from '../limits.ts'
-import { messageTimeMs, type PublisherKey, type TopicMessage } from '../message.ts'
+import { type TopicMessage } from '../message.ts'
 import { Confirmations } from './confirmations.ts'
 import { Continuity } from './continuity.ts'
 import { TopicClock } from './edge-clock.ts'
 import { Forwarder } from './forwarder.ts'
-import { type GossipSettings, MESH_RATE } from './limits.ts'
+import { type GossipSettings } from './limits.ts'
 import { Mode } from './mode.ts'
 import { Neighbour } from './neighbour.ts'
 import { NeighbourFrames } from './neighbour-frames.ts'
 import { Outbox } from './outbox.ts'
 import { Prober } from './prober.ts'
 import { PublisherKeys } from './publisher-keys.ts'
-import { References } from './references.ts'
 import { MessageStore } from './store.ts'
-import { type GossipEffect, type GossipInput, type MessageCheck, RELAY } from './types.ts'
+import { type GossipEffect, type GossipInput, RELAY } from './types.ts'
+import { Verdicts } from './verdicts.ts'
 import { Wants } from './wants.ts'
-
-/**
- * Limits how many messages a subscriber submits to the relay on behalf of its neighbours. Messages
- * beyond this limit are only forwarded to other neighbours.
- */
-const SUBMIT_RATE: Rate = { perSecond: 6, burst: 36 }
 
 export interface GossipOptions {
   readonly settings: GossipSettings
@@ -62,22 +51,30 @@ export interface GossipOptions {
 export class Gossip implements Machine<GossipInput, GossipEffect> {
   readonly #clock = new TopicClock()
   readonly #neighbours = new Map<string, Neighbour>()
+  /** Remembers which messages we have seen, and caches recent ones. */
   readonly #store: MessageStore
-  /** Limits the messages whose first copy arrives from a neighbour. */
-  readonly #meshRate = new FairRate(MESH_RATE)
+  /** Caches verified keys, and holds the messages whose key has not arrived yet. */
   readonly #publisherKeys: PublisherKeys
+  /** Fetches from neighbours what they have announced and we lack. */
   readonly #wants: Wants
+  /** Sends our own messages, until the relay has accepted them. */
   readonly #outbox: Outbox
+  /** Requests replays from the relay, and detects lost messages. */
   readonly #continuity: Continuity
+  /** Asks neighbours whether they have our message, if the application wants to know. */
   readonly #confirmations: Confirmations
+  /** Passes messages on to our neighbours. */
   readonly #forwarder: Forwarder
+  /** Tests the neighbours now and then, by requesting a message that we already have. */
   readonly #prober: Prober
-  readonly #references: References
+  /** Watches the relay's health, to decide whether we want ids or full messages from neighbours. */
   readonly #mode: Mode
+  /** Handles what neighbours send. */
   readonly #neighbourFrames: NeighbourFrames
+  /** Delivers and propagates a message once the host has verified it. */
+  readonly #verdicts: Verdicts
   /** The key with which the edge endorses publishers, as of the latest welcome. */
   #edgeKey: Uint8Array = NO_BYTES
-  readonly #submitLimiter = new RateLimiter()
   #effects: GossipEffect[] = []
   readonly #emit = (effect: GossipEffect): void => {
     this.#effects.push(effect)
@@ -100,12 +97,6 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
     this.#confirmations = new Confirmations(shared)
     this.#forwarder = new Forwarder(shared)
     this.#prober = new Prober({ ...shared, wants: this.#wants })
-    this.#references = new References({
-      clock: this.#clock,
-      store: this.#store,
-      publisherKeys: this.#publisherKeys,
-      continuity: this.#continuity,
-    })
 
     this.#outbox = new Outbox({
       settings,
@@ -124,6 +115,18 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
       publisherKeys: this.#publisherKeys,
       outbox: this.#outbox,
       confirmations: this.#confirmations,
+    })
+
+    this.#verdicts = new Verdicts({
+      ...shared,
+      clock: this.#clock,
+      mode: this.#mode,
+      wants: this.#wants,
+      publisherKeys: this.#publisherKeys,
+      outbox: this.#outbox,
+      continuity: this.#continuity,
+      forwarder: this.#forwarder,
+      prober: this.#prober,
     })
   }
 
@@ -156,7 +159,7 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
 
   /** Returns true if the host can skip verifying further copies of this message. */
   hasSeen(id: string): boolean {
-    return this.#store.has(id)
+    return this.#store.mayHaveSeen(id)
   }
 
   receive(input: GossipInput, nowMs: number): readonly GossipEffect[] {
@@ -182,7 +185,7 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
         return
 
       case 'checked':
-        return this.#onChecked(input, nowMs)
+        return this.#verdicts.receive(input, nowMs)
 
       case 'linked':
         this.#neighbours.set(input.neighbour, new Neighbour(input.peer, nowMs))
@@ -208,7 +211,7 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
 
       case 'publish':
         if (this.#publisherKeys.get(input.publisherKey.session) === undefined) {
-          this.#publisherKeys.add(input.publisherKey)
+          this.#publisherKeys.addVerified(input.publisherKey)
         }
 
         this.#store.markSeen(input.message.id, this.edgeTime(nowMs))
@@ -243,13 +246,15 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
         return this.#outbox.resendPublisherKey(nowMs)
       case 'size':
         return this.#outbox.setTopicSize(frame.size)
-      case 'welcome':
-        this.#setEdgeKey(frame.edgeKey)
-        return this.#onWelcome(frame.nowMs, nowMs)
+      case 'welcome': {
+        const { edgeKey, nowMs: edgeMs } = frame
+        this.#setEdgeKey(edgeKey)
+        return this.#onWelcome(edgeMs, nowMs)
+      }
       case 'replayed':
         return this.#continuity.onReplayEnded(nowMs)
       case 'missed':
-        return this.#continuity.reportLoss(nowMs)
+        return this.#continuity.scheduleLossReport(nowMs)
     }
   }
 
@@ -259,17 +264,18 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
    */
   #onRelayedMessage(message: TopicMessage, nowMs: number): void {
     const { id, session, isReliable } = message
-    const edgeMs = this.edgeTime(nowMs)
     const isTimely = this.#clock.isTimely(id, nowMs)
     this.#mode.onRelayDelivered(id)
 
     if (isTimely) {
-      this.#continuity.recordRelayedMessage(Math.min(messageTimeMs(id, edgeMs), edgeMs))
+      // A timestamp may be slightly ahead, but proves nothing about the future.
+      const sentAtMs = Math.min(this.#clock.sentAtMs(id, nowMs), this.edgeTime(nowMs))
+      this.#continuity.recordRelayedMessage(sentAtMs)
     }
 
     // We have seen the message. If it is our own, this copy is how the relay says that it has
     // accepted it.
-    if (this.#store.has(id)) {
+    if (this.#store.mayHaveSeen(id)) {
       return this.#outbox.onAccepted(id, nowMs)
     }
 
@@ -280,7 +286,7 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
     }
 
     if (isTimely) {
-      return this.#publisherKeys.checkMessage({ from: RELAY, message, isUnrelayed: false }, nowMs)
+      return this.#publisherKeys.verifyOnceKeyIsKnown({ from: RELAY, message, isUnrelayed: false }, nowMs)
     }
 
     this.#emit({ kind: 'drop', reason: 'stale' })
@@ -310,7 +316,7 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
 
   #onWelcome(edgeMs: number, nowMs: number): void {
     const isFirst = !this.#clock.hasBeenSet
-    const stepMs = this.#clock.synchronize(edgeMs, nowMs)
+    const clockAdjustmentMs = this.#clock.synchronize(edgeMs, nowMs)
 
     if (isFirst) {
       this.#prober.start(nowMs)
@@ -318,134 +324,9 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
       this.#mode.onRelayReconnected(nowMs)
     }
 
-    this.#continuity.onWelcome(edgeMs, stepMs, nowMs)
+    this.#continuity.onWelcome(edgeMs, clockAdjustmentMs, nowMs)
     this.#publisherKeys.repeatRelayRequests()
     this.#outbox.onRelayConnected()
-  }
-
-  // ---- verified messages ------------------------------------------------------------------------
-
-  /** Acts on the host's verdict: caches a valid key, or delivers and propagates a valid message. */
-  #onChecked(input: Extract<GossipInput, { kind: 'checked' }>, nowMs: number): void {
-    const { check, verdict, value } = input
-    const { from, publisherKey } = check
-
-    if (verdict === 'forged') {
-      this.#emit({ kind: 'drop', reason: 'signature' })
-      if (from !== RELAY) {
-        this.#emit({ kind: 'conduct', neighbour: from, conduct: 'forged' })
-      }
-      return
-    }
-
-    if (check.kind === 'checkKey') {
-      if (verdict === 'valid') {
-        this.#publisherKeys.add(publisherKey)
-      } else {
-        this.#emit({ kind: 'drop', reason: 'not-allowed' })
-      }
-      return
-    }
-
-    const { message } = check
-    if (!this.#admit(from, publisherKey, message, nowMs)) {
-      return
-    }
-
-    const { id } = message
-    this.#store.markSeen(id, this.edgeTime(nowMs))
-    this.#wants.markFound(id)
-    this.#continuity.markFound(id)
-
-    const isFirstCopy = this.#references.recordCopy(publisherKey, message, nowMs)
-    this.#references.checkPredecessor(publisherKey, message, nowMs)
-
-    // An unacceptable message is authentic, but fails another check, such as the application's
-    // schema. We have recorded it above like any other, so that it is not reported as missing.
-    if (verdict === 'unacceptable') {
-      this.#store.markUnacceptable(id)
-      return this.#emit({ kind: 'drop', reason: 'malformed' })
-    }
-
-    if (isFirstCopy) {
-      this.#emit({ kind: 'deliver', publisherKey, message, from, value })
-    }
-
-    this.#propagate(check, nowMs)
-  }
-
-  /** Returns true if a message is new, within its key's lifetime, and within the rate limit. */
-  #admit(from: string, publisherKey: PublisherKey, message: TopicMessage, nowMs: number): boolean {
-    const { id } = message
-    if (from === RELAY) {
-      this.#mode.onRelayDelivered(id)
-    }
-
-    if (this.#store.has(id)) {
-      return false
-    }
-
-    if (!isKeyValidAt(publisherKey, this.#clock.sentAtMs(id, nowMs))) {
-      this.#emit({ kind: 'drop', reason: 'stale' })
-      return false
-    }
-
-    // The relay has already applied its own rate limit.
-    if (from === RELAY) {
-      return true
-    }
-
-    const charge = this.#meshRate.take(publisherKey.peer, message, messageCost(message), nowMs)
-    if (!charge.ok) {
-      if (message.isReliable) {
-        this.#continuity.expect(id, nowMs)
-      }
-
-      this.#emit({ kind: 'drop', reason: 'rate-limited' })
-      return false
-    }
-
-    return true
-  }
-
-  /** Offers a valid message to the relay and the neighbours that may lack it. */
-  #propagate(check: MessageCheck, nowMs: number): void {
-    const { from, publisherKey, message, isUnrelayed } = check
-    const { id } = message
-    const isFromPublisher = this.#neighbours.get(from)?.peer === publisherKey.peer
-
-    // A *repair* is a message that a neighbour delivered although the relay should have been first.
-    // If the relay has not delivered it too within `gapMs`, we conclude that it is losing messages.
-    const isRepair = from !== RELAY && !isUnrelayed && !isFromPublisher
-    if (isRepair && this.#outbox.isRelayConnected && this.#clock.isSinceConnection(id, nowMs)) {
-      this.#mode.expectFromRelay(id, nowMs)
-    }
-
-    // An *unrelayed* message is one that the relay might not have received.
-    if (isUnrelayed && isFromPublisher) {
-      this.#submitForNeighbour(publisherKey, message, nowMs)
-    }
-
-    if (this.#mode.isForwarder) {
-      this.#forwarder.forward(from, message, { isUnrelayed, isRepair }, nowMs)
-    }
-
-    this.#prober.consider(message, nowMs)
-  }
-
-  /**
-   * Sends a neighbour's message to our own relay, because the neighbour's relay may not have it.
-   */
-  #submitForNeighbour(publisherKey: PublisherKey, message: TopicMessage, nowMs: number): void {
-    // The publisher already sends critical messages through both the relay and the links.
-    if (!this.#outbox.isRelayConnected || message.priority === 'critical') {
-      return
-    }
-
-    const cost = messageCost(publisherKey) + messageCost(message)
-    if (this.#submitLimiter.take(rateFor(SUBMIT_RATE, message), cost, nowMs).ok) {
-      this.#send(RELAY, { kind: 'publisherKey', publisherKey }, { kind: 'message', message })
-    }
   }
 
   // ---- timers -----------------------------------------------------------------------------------

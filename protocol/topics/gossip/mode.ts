@@ -49,10 +49,10 @@ export class Mode {
 
   /**
    * Returns the frame that tells a neighbour our mode: `hello` on a new link, and `mode` after a
-   * change. On the wire, a forwarder is called a "relay peer".
+   * change.
    */
   toFrame(kind: 'hello' | 'mode'): TopicFrame {
-    return { kind, wantsBodies: this.#wantsBodies, isRelayPeer: this.#isForwarder }
+    return { kind, wantsBodies: this.#wantsBodies, isForwarder: this.#isForwarder }
   }
 
   onRelayLost(): void {

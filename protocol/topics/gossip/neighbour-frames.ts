@@ -6,6 +6,8 @@
 // subscriber whose relay fails asks them for the messages' bodies instead. Its *mode* says which of
 // the two it wants, and whether it forwards messages.
 //
+// A message's id contains its timestamp, and its `session` is the id of its publisher key.
+//
 // A neighbour is not trusted. The work that its frames cause is charged to its rate limit, and a
 // new message is only passed on for verification. The gossip machine (machine.ts) delivers it.
 
@@ -118,7 +120,7 @@ export class NeighbourFrames {
 
     this.#onAnnouncedIds(from, ids, nowMs)
 
-    const confirmedIds = ids.filter((id) => this.#ports.store.hasValid(id))
+    const confirmedIds = ids.filter((id) => this.#ports.store.mayConfirm(id))
     if (confirmedIds.length > 0) {
       this.#send(from, { kind: 'confirmed', ids: confirmedIds })
     }
@@ -130,7 +132,7 @@ export class NeighbourFrames {
     publisherKey: PublisherKey,
     nowMs: number,
   ): void {
-    const wasRequested = this.#ports.wants.recordAnswer(publisherKey.session, from)
+    const wasRequested = this.#ports.wants.closeRequest(publisherKey.session, from)
     if (!wasRequested) {
       // We have no open request for this key. We still take it if we need it to verify a message
       // from this neighbour, because during an outage there may be no other source.
@@ -146,7 +148,7 @@ export class NeighbourFrames {
   /** Records a neighbour's mode. A new neighbour is also sent the ids of our recent messages. */
   #onMode(from: string, neighbour: Neighbour, frame: ModeFrame, nowMs: number): void {
     const isNew = frame.kind === 'hello' || !neighbour.hasSentMode
-    neighbour.setMode({ wantsBodies: frame.wantsBodies, isForwarder: frame.isRelayPeer })
+    neighbour.setMode({ wantsBodies: frame.wantsBodies, isForwarder: frame.isForwarder })
 
     if (!isNew || !this.#tryCharge(neighbour, CATCH_UP_COST, nowMs)) {
       return
@@ -179,35 +181,40 @@ export class NeighbourFrames {
   ): void {
     const { id } = message
 
-    // `recordAnswer` credits a neighbour that answers our request. We do not verify a message that
-    // we already have, so any bytes under its id would earn that credit, unless we compare them.
-    const ourCopy = this.#ports.store.get(id)
-    const differsFromOurCopy =
+    // Ignore a forgery of a message that we have. It would not be verified again, and so would
+    // count as a good answer to our request.
+    const ourCopy = this.#ports.store.getCached(id)
+    const isForgedCopy =
       ourCopy !== undefined && ourCopy !== message && !equalBytes(ourCopy.bytes, message.bytes)
-    if (differsFromOurCopy) {
+    if (isForgedCopy) {
       return
     }
 
-    this.#ports.wants.recordAnswer(id, from)
+    this.#ports.wants.closeRequest(id, from)
 
     if (!this.#tryCharge(neighbour, messageCost(message), nowMs, rateFor(MESH_RATE, message))) {
       return
     }
 
-    if (this.#ports.store.has(id)) {
-      this.#ports.outbox.recordEcho(id)
-    } else if (!this.#ports.clock.isTimely(id, nowMs)) {
-      this.#ports.emit({ kind: 'drop', reason: 'stale' })
-    } else if (this.#ports.clock.isSinceSubscription(id, nowMs)) {
-      this.#ports.publisherKeys.checkMessage(
-        { from, message, isUnrelayed: kind === 'unrelayed' },
-        nowMs,
-      )
+    if (this.#ports.store.mayHaveSeen(id)) {
+      return this.#ports.outbox.recordEcho(id)
     }
+
+    if (!this.#ports.clock.isTimely(id, nowMs)) {
+      return this.#ports.emit({ kind: 'drop', reason: 'stale' })
+    }
+
+    // A message from before our subscription is not meant for us, but is nobody's fault either.
+    if (!this.#ports.clock.isSinceSubscription(id, nowMs)) {
+      return
+    }
+
+    const isUnrelayed = kind === 'unrelayed'
+    this.#ports.publisherKeys.verifyOnceKeyIsKnown({ from, message, isUnrelayed }, nowMs)
   }
 
   /**
-   * Plans to request the messages that we lack. A working relay gets `wantMs` to deliver them
+   * Plans to request the messages that we lack. A working relay gets some time to deliver them
    * first.
    */
   #onAnnouncedIds(from: string, ids: readonly string[], nowMs: number): void {
@@ -215,7 +222,7 @@ export class NeighbourFrames {
     const requestAtMs = mode.wantsBodies ? nowMs : nowMs + settings.wantMs
 
     for (const id of ids) {
-      if (this.#ports.store.has(id)) {
+      if (this.#ports.store.mayHaveSeen(id)) {
         this.#ports.outbox.recordEcho(id)
       } else if (clock.isTimely(id, nowMs) && clock.isSinceSubscription(id, nowMs)) {
         this.#ports.wants.recordAnnouncement(id, from, requestAtMs)
@@ -226,7 +233,7 @@ export class NeighbourFrames {
   #sendRequested(to: string, neighbour: Neighbour, ids: readonly string[], nowMs: number): void {
     const frames: TopicFrame[] = []
     for (const id of ids) {
-      const message = this.#ports.store.get(id)
+      const message = this.#ports.store.getCached(id)
       if (message !== undefined && this.#tryCharge(neighbour, messageCost(message), nowMs)) {
         frames.push({ kind: 'message', message })
       }

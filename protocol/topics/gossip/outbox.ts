@@ -3,15 +3,13 @@
 // relay knows every subscriber and can notify each of them of a loss. A receipt from neighbours
 // would be worthless if they all left before reaching the relay.
 //
-// Direct links to other subscribers, our *neighbours*, speed up delivery, and keep it working
-// without the relay. In a small topic, all neighbours receive each message immediately. In a topic
-// of any size, we flood a message if it is critical, if the relay does not answer, or if no
-// neighbour announces it. Flooding sends all neighbours an `unrelayed` frame, which asks them to
-// forward the message.
+// Direct links to other subscribers, our neighbours, speed up delivery, and keep it working without
+// the relay. In a small topic, we send each message to all neighbours at once. In a topic of any
+// size, we *flood* a message, which also asks the neighbours to forward it, if it is critical, if
+// the relay does not accept it in time, or if there is no echo. An *echo* is a neighbour's
+// announcement of our own message, which shows that the relay has distributed it.
 //
-// An *echo* is a neighbour's announcement of our own message, which shows that the relay has
-// distributed it. A *publisher key* is the short-lived record with which a peer's messages are
-// verified, and its *session* is that key's id.
+// A message's `session` is the id of the publisher key with which it is verified.
 
 import { NEVER } from '../../core/base/units.ts'
 import type { TopicFrame } from '../frames.ts'
@@ -51,25 +49,24 @@ interface OutboxEntry {
   isEchoed: boolean
   /** A relay that has lost our socket may have lost the message too, so we then send it again. */
   acceptance: 'none' | 'on an earlier socket' | 'on this socket'
-  /** When to check again: first for a missing acceptance or echo, and then for expiry. */
-  dueAtMs: number
-  /** True if all neighbours were sent the message. */
-  isFlooded: boolean
+  /** When `#review` next looks at this entry. */
+  reviewAtMs: number
+  wasSentToNeighbours: boolean
 }
 
 export class Outbox {
   readonly #ports: OutboxPorts
   readonly #entries = new Map<string, OutboxEntry>()
-  /** The earliest `dueAtMs` of any entry. */
-  #entriesDueAtMs = NEVER
+  /** The earliest `reviewAtMs` of any entry. */
+  #nextReviewAtMs = NEVER
   readonly #pacer = new UnreliablePacer()
   #isRelayConnected = false
   /** The number of subscribers, as the relay last counted them. */
   #topicSize = 0
-  /** The session of the publisher key that we have sent on this socket. */
-  #sessionSentToRelay: string | undefined
-  /** The session of our last accepted message. */
-  #acceptedSession: string | undefined
+  /** The id of the publisher key that we have sent on this socket. */
+  #keyIdSentToRelay: string | undefined
+  /** The id of the publisher key of our last accepted message. */
+  #acceptedKeyId: string | undefined
   /** When we last answered the relay's request for our publisher key. */
   #keyResentAtMs = 0
 
@@ -78,19 +75,21 @@ export class Outbox {
   }
 
   get wakeAtMs(): number {
-    return Math.min(this.#entriesDueAtMs, this.#pacer.wakeAtMs)
+    return Math.min(this.#nextReviewAtMs, this.#pacer.wakeAtMs)
   }
 
   get isRelayConnected(): boolean {
     return this.#isRelayConnected
   }
 
-  /** The sessions of the messages that we may have to send again. */
+  /** The ids of the publisher keys of the messages that we may have to send again. */
   get sessions(): ReadonlySet<string> {
     return new Set([...this.#entries.values()].map(({ message }) => message.session))
   }
 
-  /** Sends a message. An unreliable one may be delayed or replaced, and counts as sent at once. */
+  /**
+   * Sends a message. An unreliable one may be delayed or replaced, and counts as accepted at once.
+   */
   publish(message: TopicMessage, nowMs: number): void {
     if (message.isReliable) {
       this.#transmit(message, nowMs)
@@ -99,7 +98,7 @@ export class Outbox {
 
     this.#pacer.offer(message)
     this.#sendUnreliable(nowMs)
-    this.#ports.emit({ kind: 'sent', id: message.id })
+    this.#ports.emit({ kind: 'accepted', id: message.id })
   }
 
   #sendUnreliable(nowMs: number): void {
@@ -114,35 +113,32 @@ export class Outbox {
     const entry: OutboxEntry = {
       message,
       publishedAtMs: nowMs,
-      dueAtMs: NEVER,
+      reviewAtMs: NEVER,
       isEchoed: false,
       acceptance: 'none',
-      isFlooded: false,
+      wasSentToNeighbours: false,
     }
-    this.#entries.set(message.id, entry)
+
+    if (message.isReliable) {
+      this.#entries.set(message.id, entry)
+      this.#scheduleReview(entry, nowMs + this.#ports.settings.relayTimeoutMs)
+    }
+
     this.#sendToRelay([message])
 
-    // We send over the direct links at once if the relay is down or the message is critical. We
-    // also do so in a small topic, but only after the relay has accepted a message with this key,
-    // because the relay decides whether we may publish.
-    const isKeyAccepted = message.session === this.#acceptedSession
-
     if (!this.#isRelayConnected || message.priority === 'critical') {
-      this.#flood(entry)
-    } else if (this.#topicSize < SMALL_TOPIC_BELOW && isKeyAccepted) {
-      // Earlier messages go first, so that this one does not overtake them.
-      for (const pending of this.#entries.values()) {
-        if (!pending.isEchoed) {
-          this.#flood(pending, 'message')
-        }
-      }
+      return this.#flood(entry)
     }
 
-    // Only a reliable message stays in the outbox.
-    if (message.isReliable) {
-      this.#schedule(entry, nowMs + this.#ports.settings.relayTimeoutMs)
-    } else {
-      this.#entries.delete(message.id)
+    // The relay decides whether we may publish, so we do not overtake it until it has accepted a
+    // message with this key.
+    const isKeyAccepted = message.session === this.#acceptedKeyId
+    if (this.#topicSize < SMALL_TOPIC_BELOW && isKeyAccepted) {
+      // Earlier messages go first, so that they stay in order.
+      const earlier = [...this.#entries.values()].filter((other) => other !== entry && !other.isEchoed)
+      for (const next of [...earlier, entry]) {
+        this.#sendToNeighboursOnce(next, 'message')
+      }
     }
   }
 
@@ -167,7 +163,7 @@ export class Outbox {
    */
   onRelayLost(): void {
     this.#isRelayConnected = false
-    this.#sessionSentToRelay = undefined
+    this.#keyIdSentToRelay = undefined
     this.#keyResentAtMs = 0
 
     for (const entry of this.#entries.values()) {
@@ -191,13 +187,13 @@ export class Outbox {
     }
 
     if (entry.acceptance === 'none') {
-      this.#ports.emit({ kind: 'sent', id })
+      this.#ports.emit({ kind: 'accepted', id })
     }
 
     entry.acceptance = 'on this socket'
-    this.#acceptedSession = entry.message.session
-    this.#ports.forwarder.shareOwn(entry.message)
-    this.#schedule(entry, nowMs + this.#ports.settings.echoTimeoutMs)
+    this.#acceptedKeyId = entry.message.session
+    this.#ports.forwarder.pushOwnWhereWanted(entry.message)
+    this.#scheduleReview(entry, nowMs + this.#ports.settings.echoTimeoutMs)
   }
 
   /** Handles the relay's refusal. A stale message is signed again, and any other fails. */
@@ -212,7 +208,9 @@ export class Outbox {
     const entry = this.#entries.get(id)
     this.#entries.delete(id)
 
-    if (entry?.acceptance !== 'none') {
+    // Nobody waits for the outcome of a message that was unreliable, cancelled or accepted before.
+    const isAwaitingOutcome = entry?.acceptance === 'none'
+    if (!isAwaitingOutcome) {
       return
     }
 
@@ -241,7 +239,7 @@ export class Outbox {
       return
     }
 
-    this.#sessionSentToRelay = undefined
+    this.#keyIdSentToRelay = undefined
     this.#keyResentAtMs = nowMs
     this.#sendToRelay(this.#unacceptedMessages())
   }
@@ -257,39 +255,41 @@ export class Outbox {
   wake(nowMs: number): void {
     this.#sendUnreliable(nowMs)
 
-    if (nowMs < this.#entriesDueAtMs) {
+    if (nowMs < this.#nextReviewAtMs) {
       return
     }
 
-    this.#entriesDueAtMs = NEVER
-
-    for (const [id, entry] of this.#entries) {
-      if (nowMs < entry.dueAtMs) {
-        this.#schedule(entry, entry.dueAtMs)
-        continue
+    for (const entry of this.#entries.values()) {
+      if (entry.reviewAtMs <= nowMs) {
+        this.#review(entry, nowMs)
       }
+    }
 
-      this.#floodIfUnconfirmed(entry)
+    const reviewTimes = [...this.#entries.values()].map(({ reviewAtMs }) => reviewAtMs)
+    this.#nextReviewAtMs = Math.min(NEVER, ...reviewTimes)
+  }
 
-      const lifetimeMs =
-        entry.acceptance === 'on this socket' ? RESEND_WINDOW_MS : RELAYED_AGE_MAX_MS
-      const expiresAtMs = entry.publishedAtMs + lifetimeMs
-      if (nowMs < expiresAtMs) {
-        this.#schedule(entry, expiresAtMs)
-        continue
-      }
+  /** Floods a message whose acceptance or echo is overdue, and removes it once it has expired. */
+  #review(entry: OutboxEntry, nowMs: number): void {
+    this.#floodUnlessDistributed(entry)
 
-      this.#entries.delete(id)
+    const lifetimeMs = entry.acceptance === 'on this socket' ? RESEND_WINDOW_MS : RELAYED_AGE_MAX_MS
+    const expiresAtMs = entry.publishedAtMs + lifetimeMs
+    if (nowMs < expiresAtMs) {
+      return this.#scheduleReview(entry, expiresAtMs)
+    }
 
-      // The relay would no longer accept this timestamp, so the host must sign the message again.
-      if (entry.acceptance === 'none') {
-        this.#ports.emit({ kind: 'signAgain', id })
-      }
+    const { id } = entry.message
+    this.#entries.delete(id)
+
+    // The relay would no longer accept this timestamp, so the message must be signed again.
+    if (entry.acceptance === 'none') {
+      this.#ports.emit({ kind: 'signAgain', id })
     }
   }
 
   /** We can expect an echo only if some neighbour forwards the messages of others. */
-  #floodIfUnconfirmed(entry: OutboxEntry): void {
+  #floodUnlessDistributed(entry: OutboxEntry): void {
     const neighbours = [...this.#ports.neighbours.values()]
     const isEchoMissing = !entry.isEchoed && neighbours.some(({ isForwarder }) => isForwarder)
     if (entry.acceptance !== 'on this socket' || isEchoMissing) {
@@ -305,13 +305,13 @@ export class Outbox {
 
     const frames: TopicFrame[] = []
     for (const message of messages) {
-      const isKeySent = message.session === this.#sessionSentToRelay
+      const isKeySent = message.session === this.#keyIdSentToRelay
       const publisherKey = isKeySent ? undefined : this.#ports.getPublisherKey(message.session)
       if (publisherKey !== undefined) {
         frames.push({ kind: 'publisherKey', publisherKey })
       }
 
-      this.#sessionSentToRelay = message.session
+      this.#keyIdSentToRelay = message.session
       frames.push({ kind: 'message', message })
     }
 
@@ -340,21 +340,23 @@ export class Outbox {
     return messages
   }
 
-  /**
-   * Sends a message to all neighbours, once. As a plain `message`, it does not ask them to forward
-   * it.
-   */
-  #flood(entry: OutboxEntry, kind: 'message' | 'unrelayed' = 'unrelayed'): void {
-    if (entry.isFlooded) {
+  /** An `unrelayed` frame asks the neighbours to forward the message. */
+  #flood(entry: OutboxEntry): void {
+    this.#sendToNeighboursOnce(entry, 'unrelayed')
+  }
+
+  /** A second copy would be useless in either kind of frame, because neighbours discard it. */
+  #sendToNeighboursOnce(entry: OutboxEntry, kind: 'message' | 'unrelayed'): void {
+    if (entry.wasSentToNeighbours) {
       return
     }
 
-    entry.isFlooded = true
-    this.#ports.forwarder.floodOwn(entry.message, kind)
+    entry.wasSentToNeighbours = true
+    this.#ports.forwarder.pushOwnToAll(entry.message, kind)
   }
 
-  #schedule(entry: OutboxEntry, dueAtMs: number): void {
-    entry.dueAtMs = dueAtMs
-    this.#entriesDueAtMs = Math.min(this.#entriesDueAtMs, dueAtMs)
+  #scheduleReview(entry: OutboxEntry, reviewAtMs: number): void {
+    entry.reviewAtMs = reviewAtMs
+    this.#nextReviewAtMs = Math.min(this.#nextReviewAtMs, reviewAtMs)
   }
 }

@@ -5,6 +5,9 @@
 // A key is identified by its *session*, which each message names. A message's *source* is either
 // the relay (the Durable Object that distributes the topic) or a neighbour (a subscriber to which
 // we have a direct link).
+//
+// Signatures are checked outside the state machine: we emit `checkKey` or `checkMessage`, and a key
+// that turns out to be valid comes back through `addVerified`.
 
 import { BoundedMap } from '../../core/base/bounded-map.ts'
 import { equalBytes } from '../../core/base/bytes.ts'
@@ -14,10 +17,11 @@ import { type Emit, RELAY } from './types.ts'
 import type { Wants } from './wants.ts'
 
 /**
- * Limits how many messages from one source may wait for their publisher's key, and for how long.
+ * Limits the messages from one source that wait for a key. Each costs 1 per KiB, and at least 1.
  * Excess messages are dropped, and the subscriber emits `missed` unless it receives another copy.
  */
 const WAITING_COST_MAX = 2_000
+/** How long messages may wait for their key. */
 const WAITING_MS_MAX = REPLAY_MS
 /** The minimum interval between two requests to the relay for the same key. */
 const REQUEST_AGAIN_MS = 5_000
@@ -33,8 +37,11 @@ export interface Arrival {
 interface WaitingMessages {
   readonly arrivals: Arrival[]
   readonly sinceMs: number
-  /** When we last requested the key from the relay, or received it from the relay. */
-  requestedAtMs?: number
+  /**
+   * Set once we expect the key from the relay: we have asked for it, or it has arrived and is being
+   * verified. We do not ask again before this time.
+   */
+  askRelayAgainAtMs?: number
 }
 
 export class PublisherKeys {
@@ -65,8 +72,8 @@ export class PublisherKeys {
   }
 
   /**
-   * Asks the host to verify a key that has arrived. A key that we already know is ignored, unless
-   * the relay sends a different version, which it does once the edge has vouched for the key.
+   * Has a key verified. One that we already know is ignored, unless the relay sends a different
+   * version: if tokens are required, it returns our own key with a signature that lets us publish.
    */
   receiveKey(from: string, publisherKey: PublisherKey, nowMs: number): void {
     const known = this.#verifiedKeys.get(publisherKey.session)
@@ -79,14 +86,16 @@ export class PublisherKeys {
 
     // Messages that arrive while this key is being verified must not make us request it again.
     if (from === RELAY) {
-      this.#getWaiting(publisherKey.session, nowMs).requestedAtMs = nowMs
+      this.#discardExpired(nowMs)
+      const waiting = this.#ensureWaiting(publisherKey.session, nowMs)
+      waiting.askRelayAgainAtMs = nowMs + REQUEST_AGAIN_MS
     }
 
     this.#emit({ kind: 'checkKey', from, publisherKey })
   }
 
   /** Caches a verified key, and has the messages checked that were waiting for it. */
-  add(publisherKey: PublisherKey): void {
+  addVerified(publisherKey: PublisherKey): void {
     this.#verifiedKeys.set(publisherKey.session, publisherKey)
     this.#wants.markFound(publisherKey.session)
 
@@ -104,8 +113,8 @@ export class PublisherKeys {
     }
   }
 
-  /** Asks the host to verify the message, either now or as soon as its publisher key is known. */
-  checkMessage(arrival: Arrival, nowMs: number): void {
+  /** Has the message verified, either now or as soon as its publisher key is known. */
+  verifyOnceKeyIsKnown(arrival: Arrival, nowMs: number): void {
     const { from, message } = arrival
     const { session } = message
     const publisherKey = this.#verifiedKeys.get(session)
@@ -113,12 +122,14 @@ export class PublisherKeys {
       return this.#emit({ kind: 'checkMessage', publisherKey, ...arrival })
     }
 
-    const waiting = this.#getWaiting(session, nowMs)
+    this.#discardExpired(nowMs)
+
     const cost = (this.#waitingCost.get(from) ?? 0) + messageCost(message)
     if (cost > WAITING_COST_MAX) {
       return this.#emit({ kind: 'drop', reason: 'too-much-held' })
     }
 
+    const waiting = this.#ensureWaiting(session, nowMs)
     this.#waitingCost.set(from, cost)
     waiting.arrivals.push(arrival)
 
@@ -128,25 +139,24 @@ export class PublisherKeys {
     }
 
     // The relay is asked directly, but only once per `REQUEST_AGAIN_MS`.
-    if (waiting.requestedAtMs !== undefined && nowMs < waiting.requestedAtMs + REQUEST_AGAIN_MS) {
+    if (waiting.askRelayAgainAtMs !== undefined && nowMs < waiting.askRelayAgainAtMs) {
       return
     }
 
-    waiting.requestedAtMs = nowMs
+    waiting.askRelayAgainAtMs = nowMs + REQUEST_AGAIN_MS
     this.#emit({ kind: 'send', to: from, frames: [{ kind: 'wantPublisherKey', session }] })
   }
 
-  /** Repeats pending key requests, which were lost with the previous socket. */
+  /** Asks a new socket for all keys that we still expect from the relay. */
   repeatRelayRequests(): void {
-    for (const [session, { requestedAtMs }] of this.#waiting) {
-      if (requestedAtMs !== undefined) {
+    for (const [session, { askRelayAgainAtMs }] of this.#waiting) {
+      if (askRelayAgainAtMs !== undefined) {
         this.#emit({ kind: 'send', to: RELAY, frames: [{ kind: 'wantPublisherKey', session }] })
       }
     }
   }
 
-  /** Returns the session's waiting list, after discarding the lists that have waited too long. */
-  #getWaiting(session: string, nowMs: number): WaitingMessages {
+  #discardExpired(nowMs: number): void {
     for (const [oldest, { sinceMs }] of this.#waiting) {
       if (nowMs - sinceMs < WAITING_MS_MAX) {
         break
@@ -154,7 +164,10 @@ export class PublisherKeys {
 
       this.#release(oldest)
     }
+  }
 
+  /** Returns the session's waiting list, and creates it if necessary. */
+  #ensureWaiting(session: string, nowMs: number): WaitingMessages {
     const waiting = this.#waiting.get(session) ?? { arrivals: [], sinceMs: nowMs }
     this.#waiting.set(session, waiting)
     return waiting

@@ -5,6 +5,8 @@
 // there is a gap. The *original* id is present if the publisher had to sign the message again with
 // a new timestamp (to *redate* it), which changed its id. We may have delivered it under the old
 // one.
+//
+// An id contains the message's timestamp and its `session`, which identifies the publisher's key.
 
 import { BoundedMap } from '../../core/base/bounded-map.ts'
 import {
@@ -26,6 +28,7 @@ interface Ports {
   readonly clock: TopicClock
   readonly store: MessageStore
   readonly publisherKeys: PublisherKeys
+  /** Tracks the gaps, and reports a loss to the application if one is not filled in time. */
   readonly continuity: Continuity
 }
 
@@ -41,46 +44,47 @@ export class References {
     this.#ports = ports
   }
 
-  /** Returns false if we may already have delivered the message with another timestamp. */
-  recordCopy({ peer }: PublisherKey, message: TopicMessage, nowMs: number): boolean {
-    const { store, publisherKeys, continuity } = this.#ports
+  /** Records a message with a new id. It is a duplicate if we may have had it under another id. */
+  checkDuplicate({ peer }: PublisherKey, message: TopicMessage, nowMs: number): 'new' | 'duplicate' {
     const originalId = readOriginalId(message)
 
     // A redated copy came first. This is either the original, or yet another copy.
     if (this.#redatedIds.has(`${peer} ${originalId ?? message.id}`)) {
-      return false
+      return 'duplicate'
     }
 
-    if (originalId === undefined) {
-      return true
-    }
+    return originalId === undefined ? 'new' : this.#recordRedated(peer, originalId, nowMs)
+  }
 
+  #recordRedated(peer: string, originalId: string, nowMs: number): 'new' | 'duplicate' {
+    const { store, publisherKeys, continuity } = this.#ports
     this.#redatedIds.set(`${peer} ${originalId}`, true)
 
     // This copy fills the gap that the original left, provided that both have the same publisher.
-    if (publisherKeys.get(messageSession(originalId))?.peer === peer) {
+    const originalPublisher = publisherKeys.get(messageSession(originalId))?.peer
+    if (originalPublisher === peer) {
       continuity.markFound(originalId)
     }
 
-    if (!store.has(originalId)) {
-      return true
+    if (!store.mayHaveSeen(originalId)) {
+      return 'new'
     }
 
-    // The original may be too old for us to be sure that we delivered it. We then report a loss,
-    // because a message must never be delivered twice.
-    if (!store.hasCertainly(originalId)) {
-      continuity.reportLoss(nowMs)
+    // If the original is too old for us to know whether we delivered it, we drop the copy so as not
+    // to deliver twice. The message may then be lost, which we must report.
+    if (!store.hasSeen(originalId)) {
+      continuity.scheduleLossReport(nowMs)
     }
 
-    return false
+    return 'duplicate'
   }
 
-  /** Reports a gap if we have seen neither the message's predecessor nor a redated copy of it. */
+  /** Starts to wait for the predecessor, unless we have seen it or a redated copy of it. */
   checkPredecessor({ peer }: PublisherKey, message: TopicMessage, nowMs: number): void {
     const { clock, store, continuity } = this.#ports
     const id = readPreviousId(message)
 
-    if (id !== undefined && !store.has(id) && !this.#redatedIds.has(`${peer} ${id}`)) {
+    if (id !== undefined && !store.mayHaveSeen(id) && !this.#redatedIds.has(`${peer} ${id}`)) {
       continuity.expectPredecessor(id, clock.sentAtMs(id, nowMs), nowMs)
     }
   }

@@ -1,13 +1,13 @@
 // Tracks the messages that a subscriber has seen, and caches recent ones for its neighbours. Times
 // are on the edge's clock.
 //
-// An id is remembered until a copy of the message would be rejected as stale. After that, we store
-// only a high-water mark for each publisher session, which is the newest timestamp among its
-// expired ids. All of the session's messages up to that mark count as seen. This way, a clock that
-// jumps ahead and is then corrected cannot cause a second delivery.
+// A message id consists of its `session` (the id of its publisher's key) and the low 32 bits of its
+// timestamp. `messageTimeMs` restores the other bits from any nearby time.
 //
-// A *session* is the lifetime of one publisher key. A message id consists of its session and the
-// low 32 bits of its timestamp. `messageTimeMs` restores the other bits from any nearby time.
+// An id is remembered until a copy of the message would be rejected as stale. After that, we store
+// only a *high-water mark* for each session, which is the newest timestamp among its forgotten ids.
+// We may have seen any of the session's messages up to that mark, and so deliver none of them. This
+// way, a clock that jumps ahead and is then corrected cannot cause a second delivery.
 
 import { BoundedMap } from '../../core/base/bounded-map.ts'
 import { messageSession, messageTimeMs, type TopicMessage } from '../message.ts'
@@ -23,21 +23,23 @@ const CATCH_UP_IDS_MAX = 256
 const SESSIONS_MAX = 10_000
 
 /**
- * How many ids of unacceptable messages are remembered. At the highest publishing rate, this covers
- * the default timeout of `send`.
+ * We remember this many unacceptable messages, so as not to confirm them to their publishers. A
+ * publisher asks until its call times out, and by default cannot send more than this in that time.
  */
 const UNACCEPTABLE_IDS_MAX = 4_096
+
+/** Stale ids are removed this often. The value only trades memory against the time for a sweep. */
+const SWEEP_INTERVAL_MS = AHEAD_MAX_MS
 
 export class MessageStore {
   readonly #seenIds = new Set<string>()
   /** Messages that were seen but not delivered, for example because they fail the schema. */
   readonly #unacceptableIds = new BoundedMap<string, true>(UNACCEPTABLE_IDS_MAX)
-  /** The high-water mark of each session. */
-  readonly #forgottenUpToMs = new BoundedMap<string, number>(SESSIONS_MAX, (evictedMs) => {
-    this.#othersForgottenUpToMs = Math.max(evictedMs, this.#othersForgottenUpToMs ?? evictedMs)
+  readonly #highWaterMsBySession = new BoundedMap<string, number>(SESSIONS_MAX, (evictedMs) => {
+    this.#sharedHighWaterMs = Math.max(evictedMs, this.#sharedHighWaterMs ?? evictedMs)
   })
-  /** The mark that the evicted sessions share. */
-  #othersForgottenUpToMs: number | undefined
+  /** The high-water mark that the evicted sessions share. */
+  #sharedHighWaterMs: number | undefined
   /** The cached messages, oldest first. */
   readonly #cached = new Map<string, TopicMessage>()
   readonly #bytesMax: number
@@ -49,32 +51,29 @@ export class MessageStore {
   }
 
   /** Returns true if we have seen the message, or can no longer rule that out. */
-  has(id: string): boolean {
+  mayHaveSeen(id: string): boolean {
     if (this.#seenIds.has(id)) {
       return true
     }
 
-    const upToMs = this.#forgottenUpToMs.get(messageSession(id)) ?? this.#othersForgottenUpToMs
-    return upToMs !== undefined && messageTimeMs(id, upToMs) <= upToMs
+    const highWaterMs = this.#highWaterMsBySession.get(messageSession(id)) ?? this.#sharedHighWaterMs
+    return highWaterMs !== undefined && messageTimeMs(id, highWaterMs) <= highWaterMs
   }
 
-  /**
-   * Returns true only if we know that we have seen the message. `has` is also true for any id below
-   * a high-water mark, which we may or may not have seen.
-   */
-  hasCertainly(id: string): boolean {
+  /** Returns true only if we know for certain that we have seen the message. */
+  hasSeen(id: string): boolean {
     // A session's mark is the timestamp of a message that we have seen.
-    const upToMs = this.#forgottenUpToMs.get(messageSession(id))
-    const isAtMark = upToMs !== undefined && messageTimeMs(id, upToMs) === upToMs
+    const highWaterMs = this.#highWaterMsBySession.get(messageSession(id))
+    const isAtMark = highWaterMs !== undefined && messageTimeMs(id, highWaterMs) === highWaterMs
     return this.#seenIds.has(id) || isAtMark
   }
 
-  /** Like `has`, but false for a message that was marked as unacceptable. */
-  hasValid(id: string): boolean {
-    return this.has(id) && !this.#unacceptableIds.has(id)
+  /** Returns true if we can tell the message's publisher that we need no further copy of it. */
+  mayConfirm(id: string): boolean {
+    return this.mayHaveSeen(id) && !this.#unacceptableIds.has(id)
   }
 
-  get(id: string): TopicMessage | undefined {
+  getCached(id: string): TopicMessage | undefined {
     return this.#cached.get(id)
   }
 
@@ -82,9 +81,8 @@ export class MessageStore {
   markSeen(id: string, edgeMs: number): void {
     this.#seenIds.add(id)
 
-    // We sweep at most once in `AHEAD_MAX_MS`. The difference is absolute, because our estimate of
-    // the edge's clock can also move backwards.
-    if (Math.abs(edgeMs - this.#sweptAtMs) < AHEAD_MAX_MS) {
+    // The difference is absolute, because our estimate of the edge's clock can also move backwards.
+    if (Math.abs(edgeMs - this.#sweptAtMs) < SWEEP_INTERVAL_MS) {
       return
     }
 
@@ -127,8 +125,8 @@ export class MessageStore {
     this.#uncache(id)
 
     const session = messageSession(id)
-    const previousMs = this.#forgottenUpToMs.get(session) ?? timeMs
-    this.#forgottenUpToMs.set(session, Math.max(timeMs, previousMs))
+    const previousMs = this.#highWaterMsBySession.get(session) ?? timeMs
+    this.#highWaterMsBySession.set(session, Math.max(timeMs, previousMs))
   }
 
   #uncache(id: string): void {

@@ -1,7 +1,9 @@
-// The inputs and effects of the gossip machine. Its times are on the host's monotonic clock.
+// The inputs and effects of the gossip machine, which runs in each subscriber of a topic. It
+// receives messages from the *relay*, a Durable Object, and repairs losses with its *neighbours*,
+// the subscribers to which it has direct links.
 //
-// That machine runs in each subscriber. It receives messages from the *relay*, a Durable Object,
-// and repairs losses with its *neighbours*, the subscribers to which it has direct links.
+// The *host* is the code that runs the machine and performs its effects. Times are on the host's
+// monotonic clock. An `id` is always the id of a message (`TopicMessage.id`).
 
 import type { RefusalReason, TopicFrame } from '../frames.ts'
 import type { PublisherKey, TopicMessage } from '../message.ts'
@@ -25,7 +27,10 @@ export interface MessageCheck {
   readonly from: string
   readonly publisherKey: PublisherKey
   readonly message: TopicMessage
-  /** True if the relay might not distribute this message, so that we should forward it. */
+  /**
+   * True if a neighbour has asked us to forward the message, because its publisher doubts that the
+   * relay is distributing it.
+   */
   readonly isUnrelayed: boolean
 }
 
@@ -34,8 +39,9 @@ export type Check = KeyCheck | MessageCheck
 /**
  * A `forged` message or key has a wrong signature, and counts against the neighbour that sent it.
  * An `unacceptable` one is authentic but fails another check, such as the application's schema.
+ * A `duplicate` was not verified, because the machine had already seen a message with its id.
  */
-export type Verdict = 'valid' | 'unacceptable' | 'forged'
+export type Verdict = 'valid' | 'unacceptable' | 'forged' | 'duplicate'
 
 export type GossipInput =
   /** Frames have arrived from the relay or from a neighbour. */
@@ -76,7 +82,7 @@ export type GossipInput =
     }
   | { readonly kind: 'wake' }
 
-/** What a neighbour did with a message: sent it on request, failed to, or sent a forged one. */
+/** A neighbour has `delivered` a message that we requested, left it `undelivered`, or forged it. */
 export type Conduct = 'delivered' | 'undelivered' | 'forged'
 
 export type GossipEffect =
@@ -93,10 +99,10 @@ export type GossipEffect =
   /** We may have missed some messages. */
   | { readonly kind: 'missed' }
   /** The relay accepted our message. */
-  | { readonly kind: 'sent'; readonly id: string }
+  | { readonly kind: 'accepted'; readonly id: string }
   /** Another peer has confirmed our message. `count` peers have done so by now. */
   | { readonly kind: 'confirmed'; readonly id: string; readonly count: number }
-  /** The relay refused our message, so its `send` fails. */
+  /** The relay refused our message for good. A `stale` refusal leads to `signAgain` instead. */
   | {
       readonly kind: 'refused'
       readonly id: string
@@ -108,8 +114,8 @@ export type GossipEffect =
    * publish it again.
    */
   | { readonly kind: 'signAgain'; readonly id: string }
-  /** Report a neighbour's conduct to the overlay, which replaces bad neighbours. */
-  | { readonly kind: 'conduct'; readonly neighbour: string; readonly conduct: Conduct }
+  /** Add this conduct to the neighbour's score, so that the host can replace bad neighbours. */
+  | { readonly kind: 'rateNeighbour'; readonly neighbour: string; readonly conduct: Conduct }
   /** Count a dropped frame in the metrics. */
   | { readonly kind: 'drop'; readonly reason: string }
   /**

@@ -3,11 +3,11 @@
 // at a time, and reports which neighbours deliver what they announced.
 //
 // A *publisher key* is the short-lived record with which a peer's messages are verified, and its
-// *session* is that key's id. An `id` here is either a message id or a session.
+// *session* is that key's id. An `id` here is either a message id or a session, in hex.
 
 import { NEVER } from '../../core/base/units.ts'
 import { idFrames } from '../frames.ts'
-import { TOPIC_MESSAGE_ID_BYTES } from '../message.ts'
+import { SESSION_ID_LENGTH } from '../message.ts'
 import type { GossipSettings } from './limits.ts'
 import type { Emit } from './types.ts'
 
@@ -27,14 +27,18 @@ interface OpenRequest {
 
 export class Wants {
   #wakeAtMs = NEVER
-  readonly #settings: GossipSettings
+  /** How long a neighbour has to answer before we rate it badly. */
+  readonly #answerTimeoutMs: number
+  /** How long we wait before we also ask the next source. This is shorter, to repair a gap fast. */
+  readonly #nextSourceDelayMs: number
   readonly #emit: Emit
   readonly #wanted = new Map<string, WantedItem>()
   /** The requests that have not been answered, by `requestKey`, and ordered by deadline. */
   readonly #openRequests = new Map<string, OpenRequest>()
 
   constructor(settings: GossipSettings, emit: Emit) {
-    this.#settings = settings
+    this.#answerTimeoutMs = settings.promiseMs
+    this.#nextSourceDelayMs = settings.wantMs
     this.#emit = emit
   }
 
@@ -57,9 +61,9 @@ export class Wants {
     this.#wakeAtMs = Math.min(this.#wakeAtMs, wanted.requestAtMs)
   }
 
-  /** Asks a neighbour for messages and keys, and gives it `promiseMs` to deliver each. */
+  /** Asks a neighbour for messages and keys. Missing the deadline counts against its score. */
   request(neighbour: string, ids: readonly string[], nowMs: number): void {
-    const deadlineMs = nowMs + this.#settings.promiseMs
+    const deadlineMs = nowMs + this.#answerTimeoutMs
     for (const id of ids) {
       const key = requestKey(id, neighbour)
       if (!this.#openRequests.has(key)) {
@@ -82,12 +86,13 @@ export class Wants {
    * Records that a neighbour has sent a message or key. Returns true if we had requested it from
    * that neighbour.
    */
-  recordAnswer(id: string, neighbour: string): boolean {
-    if (this.#openRequests.size === 0 || !this.#openRequests.delete(requestKey(id, neighbour))) {
+  closeRequest(id: string, neighbour: string): boolean {
+    const wasOpen = this.#openRequests.delete(requestKey(id, neighbour))
+    if (!wasOpen) {
       return false
     }
 
-    this.#emit({ kind: 'conduct', neighbour, conduct: 'delivered' })
+    this.#emit({ kind: 'rateNeighbour', neighbour, conduct: 'delivered' })
     return true
   }
 
@@ -114,13 +119,13 @@ export class Wants {
         const source = wanted.sources.shift()
         if (source === undefined) {
           this.#wanted.delete(id)
-        } else {
-          const ids = requests.get(source) ?? []
-          ids.push(id)
-          requests.set(source, ids)
+          continue
         }
 
-        wanted.requestAtMs = nowMs + this.#settings.wantMs
+        const ids = requests.get(source) ?? []
+        ids.push(id)
+        requests.set(source, ids)
+        wanted.requestAtMs = nowMs + this.#nextSourceDelayMs
       }
 
       this.#wakeAtMs = Math.min(this.#wakeAtMs, wanted.requestAtMs)
@@ -140,7 +145,7 @@ export class Wants {
       }
 
       this.#openRequests.delete(key)
-      this.#emit({ kind: 'conduct', neighbour, conduct: 'undelivered' })
+      this.#emit({ kind: 'rateNeighbour', neighbour, conduct: 'undelivered' })
     }
   }
 }
@@ -151,5 +156,5 @@ function requestKey(id: string, neighbour: string): string {
 
 /** A publisher key is requested by its session id, which is shorter than a message id. */
 function isSessionId(id: string): boolean {
-  return id.length < 2 * TOPIC_MESSAGE_ID_BYTES
+  return id.length === SESSION_ID_LENGTH
 }

@@ -1,7 +1,8 @@
 // Decides whether a relay object (a Durable Object that distributes a topic) accepts what its
 // subscribers send. These checks are cheap, so they run before any signature is verified.
 //
-// A *publisher key* is the short-lived record with which a peer's messages are verified.
+// A *publisher key* is the short-lived record with which a peer's messages are verified. Each
+// message names its key by an id, its `session`.
 
 import { type Rate, take } from '../../core/base/token-bucket.ts'
 import { FairRate } from '../fair-rate.ts'
@@ -18,11 +19,12 @@ import type { Subscriber } from './types.ts'
  * Sockets that exceed it are closed with `flooding`.
  */
 const SOCKET_RATE: Rate = { perSecond: 2 * PUBLISH_RATE.perSecond, burst: 5 * PUBLISH_RATE.burst }
-/**
- * The rate-limit cost of frames other than messages. A new publisher key is expensive because it
- * evicts another one from a full cache.
- */
+/** A new publisher key is expensive because it evicts another one from a full cache. */
 const NEW_PUBLISHER_KEY_COST = 50
+/**
+ * The rate-limit cost of frames other than messages. `wantGroups` makes the object compute keyed
+ * hashes, and `resume` makes it send its whole replay log. Honest clients rarely send either.
+ */
 const FRAME_COST: Partial<Record<TopicFrame['kind'], number>> = {
   publisherKey: 5,
   wantPublisherKey: 2,
@@ -74,9 +76,9 @@ export class Admission {
       return { kind: 'reply', frame: { kind: 'have', ids: [id] } }
     }
 
-    // Check the timestamp before requesting the key. An edge that requires tokens never accepts the
-    // key of a publisher whose clock is ahead, so that publisher must be told that its message is
-    // stale.
+    // The timestamp may be too old or too far ahead, and both are called `stale`. We check it
+    // first, because we may refuse the key of a publisher whose clock is ahead, and would then keep
+    // asking for that key.
     const timeMs = messageTimeMs(id, nowMs)
     if (!isRelayable(timeMs, nowMs)) {
       return refuse(id, 'stale')
@@ -95,7 +97,10 @@ export class Admission {
     // subscriber's own share.
     const isOwn = publisherKey.peer === subscriber.peer
     const sender = isOwn ? subscriber.address : `${subscriber.address} for others`
-    const cost = messageCost(message) + (isAnnounced ? 0 : messageCost(publisherKey))
+
+    // The first message with a key also pays for sending that key to the subscribers.
+    const keyCost = isAnnounced ? 0 : messageCost(publisherKey)
+    const cost = messageCost(message) + keyCost
     const charge = this.#topicRate.take(sender, message, cost, nowMs)
     if (!charge.ok) {
       return refuse(id, 'rate-limited', charge.retryAfterMs)

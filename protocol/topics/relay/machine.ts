@@ -17,21 +17,18 @@
 // 5. A subscriber either receives every reliable message, or receives a `missed` frame. That frame
 //    is sent when a replay does not cover the subscriber's absence, when the subscriber reads too
 //    slowly, and when a call between objects has failed.
-// 6. A crash may lose messages, so after a crash the object reports a loss to the whole tree. The
-//    object assumes that it crashed if it starts without sockets although its stored row marks it
-//    as active. While it has anything to forward, it keeps an alarm set, so that it is restarted
-//    even if no subscriber returns. An object without subscribers instead delays its reply to a
-//    call until it has forwarded the messages, so that the caller notices a crash.
+// 6. A crash may lose messages, so after a crash the object reports a loss to the whole tree.
+//    crash-detector.ts explains how it notices one.
 
 import type { Machine } from '../../core/base/machine-interface.ts'
-import type { Region } from '../../core/edge/regions.ts'
 import { ROOT } from '../address.ts'
 import type { TopicFrame } from '../frames.ts'
 import { groupCount } from '../groups.ts'
-import { SMALL_TOPIC_BELOW } from '../limits.ts'
 import { PUBLISHER_KEY_BYTES, type PublisherKey, type TopicMessage } from '../message.ts'
 import { Admission } from './admission.ts'
 import { Batcher } from './batcher.ts'
+import { CrashDetector } from './crash-detector.ts'
+import { type Applicant, Placement } from './placement.ts'
 import { KeyCache } from './key-cache.ts'
 import type { RelaySettings } from './limits.ts'
 import { OutgoingCalls } from './outgoing-calls.ts'
@@ -41,7 +38,7 @@ import { Subscribers } from './subscribers.ts'
 import { type StoredTree, type Tally, Tree } from './tree.ts'
 import type {
   CachedPublisherKey,
-  NewSubscriber,
+  Origin,
   QueuedMessage,
   Redirect,
   RelayCall,
@@ -52,14 +49,6 @@ import type {
 
 type FrameInput<Socket> = Extract<RelayInput<Socket>, { kind: 'frame' }>
 type JoinInput<Socket> = Extract<RelayInput<Socket>, { kind: 'join' }>
-
-/**
- * How the object notices its own crash (rule 6).
- * - `off`: a crash would lose nothing.
- * - `armed`: a crash could lose messages, so the stored row marks the object as active.
- * - `tripped`: the object has started with such a row but without sockets, and has had no input.
- */
-type CrashDetector = 'off' | 'armed' | 'tripped'
 
 export interface RelayOptions<Socket> {
   readonly node: string
@@ -74,7 +63,7 @@ export interface RelayOptions<Socket> {
 
 export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<Socket>> {
   readonly tree: Tree
-  readonly #settings: RelaySettings
+  readonly #placement: Placement<Socket>
   readonly #subscribers: Subscribers<Socket>
   readonly #admission: Admission
   readonly #batcher: Batcher
@@ -83,7 +72,7 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
   readonly #log = new ReplayLog()
   readonly #savedLog: SavedLog<Socket>
   readonly #calls: OutgoingCalls
-  #crashDetector: CrashDetector = 'off'
+  readonly #crashDetector: CrashDetector
   /**
    * True if the last input triggered a message verification. The host already sets the alarm at
    * that point, so that the alarm is stored before the publisher receives its acknowledgement.
@@ -94,7 +83,6 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
 
   constructor(options: RelayOptions<Socket>) {
     const { node, nowMs, settings, unreadBytes, subscribers = [], stored } = options
-    this.#settings = settings
     this.#admission = new Admission(settings, this.#publisherKeys, this.#log)
     this.#batcher = new Batcher(settings)
     this.#subscribers = new Subscribers({
@@ -123,9 +111,18 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
       emit: (to, call) => this.#effects.push({ kind: 'call', to, call }),
     })
 
-    if (stored?.isActive) {
-      this.#crashDetector = this.subscribers.size === 0 ? 'tripped' : 'armed'
-    }
+    this.#placement = new Placement({
+      tree: this.tree,
+      settings,
+      subscribers: this.#subscribers,
+      onNewChild: (child) => this.#calls.addNewChild(child),
+      onNewRegion: (region) => this.#disconnectSubscribers(region),
+    })
+
+    this.#crashDetector = new CrashDetector({
+      wasActive: stored?.isActive ?? false,
+      hasSockets: this.subscribers.size > 0,
+    })
 
     this.#updateCompleteness(nowMs)
   }
@@ -136,10 +133,10 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
    */
   get needsAlarm(): boolean {
     const hasMessages = this.#isVerifying || this.#batcher.hasMessages
-    const isNeededByOthers = hasMessages && this.tree.nextHops(undefined, []).length > 0
-    const hasUnfinishedCalls = this.#calls.hasOpenCalls || this.#calls.hasLossNotices
+    const isNeededByOthers = hasMessages && this.tree.hasOtherObjects
+    const hasUnfinishedCalls = this.#calls.hasPendingReliableCalls || this.#calls.hasLossNotices
 
-    return this.#crashDetector !== 'off' && (isNeededByOthers || hasUnfinishedCalls)
+    return this.#crashDetector.isActive && (isNeededByOthers || hasUnfinishedCalls)
   }
 
   get subscribers(): ReadonlyMap<Socket, Subscriber> {
@@ -157,15 +154,11 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
 
   receive(input: RelayInput<Socket>, nowMs: number): readonly RelayEffect<Socket>[] {
     const wasEmpty = this.tree.isEmpty
+    this.#isVerifying = false
 
-    if (this.#crashDetector === 'tripped') {
-      this.#crashDetector = 'armed'
-
-      // If the first input is `leave`, the object still had a socket, and was woken by its closing.
-      // So it was hibernating, and did not crash.
-      if (input.kind !== 'leave') {
-        this.#reportLoss(undefined, nowMs)
-      }
+    const hasCrashed = this.#crashDetector.detectCrash({ isSocketClosing: input.kind === 'leave' })
+    if (hasCrashed) {
+      this.#reportLoss(undefined, nowMs)
     }
 
     this.#handle(input, nowMs)
@@ -177,13 +170,14 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
     this.#countSockets()
 
     if (wasEmpty !== this.tree.isEmpty) {
-      this.#updateCompleteness(input.kind === 'join' ? input.subscriber.joinedAtMs : nowMs)
+      // A new subscriber expects the messages since its welcome, which was sent a moment ago.
+      const sinceMs = input.kind === 'join' ? input.subscriber.joinedAtMs : nowMs
+      this.#updateCompleteness(sinceMs)
     }
 
     this.#persist(nowMs)
 
     const effects = this.#effects
-    this.#isVerifying = effects.some(({ kind }) => kind === 'verifyMessage')
     this.#effects = []
 
     return effects
@@ -224,14 +218,14 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
       this.#effects.push(save)
     }
 
-    // An active object stays so until it has neither subscribers nor anything left to send.
-    const wasActive = this.#crashDetector === 'armed'
-    const isForwarding = wasActive && (hasMessages || this.#calls.hasOpenCalls)
-    const isActive = this.subscribers.size > 0 || this.#calls.hasLossNotices || isForwarding
-    this.#crashDetector = isActive ? 'armed' : 'off'
+    this.#crashDetector.update({
+      hasSubscribers: this.subscribers.size > 0,
+      hasLossNotices: this.#calls.hasLossNotices,
+      isForwarding: hasMessages || this.#calls.hasPendingReliableCalls,
+    })
 
     // The row comes first among the effects, so that it is stored before anything is sent.
-    const store = this.tree.updateRow({ isActive })
+    const store = this.tree.updateRow({ isActive: this.#crashDetector.isActive })
     if (store !== undefined) {
       this.#effects.unshift(store)
     }
@@ -243,58 +237,8 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
    * Places a new subscriber. Returns undefined if it may join here, and otherwise the node that now
    * expects it. Dispatch `wake` after a redirect, so that the other node is told.
    */
-  redirectFor(
-    { region, redirect }: Pick<NewSubscriber, 'region' | 'redirect'>,
-    nowMs: number,
-  ): Redirect | undefined {
-    const { tree } = this
-
-    // The node that the Worker had cached may be full or empty by now. In that case the subscriber
-    // starts again from the root, which keeps the tree shallow.
-    if (tree.node !== ROOT && redirect === undefined) {
-      return this.#isFull || tree.localSize === 0 ? { node: ROOT } : undefined
-    }
-
-    const regionalNode = region === '' ? undefined : this.#placeInRegion(region)
-    const node = regionalNode ?? (this.#isFull ? tree.childWithCapacity() : undefined)
-    if (node === undefined) {
-      return undefined
-    }
-
-    if (tree.isChildEmpty(node)) {
-      this.#calls.addNewChild(node)
-    }
-
-    tree.expectSubscriber(node, nowMs)
-    return { node, outside: tree.reportTally(node, nowMs).size }
-  }
-
-  get #isFull(): boolean {
-    return this.tree.localSize >= this.#settings.TOPIC_SOCKETS_MAX
-  }
-
-  /** Once a topic is no longer small, the root sends subscribers to an object in their region. */
-  #placeInRegion(region: Region): string | undefined {
-    const { tree } = this
-    if (tree.node !== ROOT || tree.topicSize + 1 < SMALL_TOPIC_BELOW) {
-      return undefined
-    }
-
-    // The root runs near its first subscriber, so it serves that subscriber's region itself.
-    const [firstSubscriber] = this.subscribers.values()
-    const regionSize = this.#subscribers.countInRegion(region) + 1
-    const node = tree.regionFor(region, {
-      rootRegion: firstSubscriber?.region || undefined,
-      deservesObject: this.#isFull || regionSize >= this.#settings.TOPIC_REGION_MIN,
-    })
-
-    // If this region is just getting an object of its own, our subscribers from there move to it.
-    const startsNewRegion = node === region && !tree.regions.includes(region)
-    if (startsNewRegion) {
-      this.#disconnectSubscribers(region)
-    }
-
-    return node
+  placeSubscriber(applicant: Applicant, nowMs: number): Redirect | undefined {
+    return this.#placement.place(applicant, nowMs)
   }
 
   #onJoin({ socket, subscriber, outside }: JoinInput<Socket>): void {
@@ -321,15 +265,18 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
     }
   }
 
-  /**
-   * If a close event woke the object, the socket is unknown here, so its state is recovered from
-   * the attachment.
-   */
   #onLeave(socket: Socket, attachment: Subscriber | undefined, nowMs: number): void {
-    if (attachment === undefined || this.subscribers.has(socket)) {
-      return this.#subscribers.remove(socket)
+    // If the close event woke the object, the constructor did not see this socket.
+    const wasWokenByClose = attachment !== undefined && !this.subscribers.has(socket)
+    if (wasWokenByClose) {
+      this.#rescueAttachment(attachment, nowMs)
+    } else {
+      this.#subscribers.remove(socket)
     }
+  }
 
+  /** Recovers the log and keys from a closed socket, and has them saved on another one. */
+  #rescueAttachment(attachment: Subscriber, nowMs: number): void {
     this.#restore(attachment)
     this.#savedLog.onAttachmentLost(attachment)
 
@@ -342,12 +289,12 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
    * Updates the time since which our log has every message. All messages pass through the root, but
    * they bypass a child that has no subscribers, so the log of such a child counts as incomplete.
    */
-  #updateCompleteness(nowMs: number): void {
+  #updateCompleteness(sinceMs: number): void {
     const isBypassed = this.tree.node !== ROOT && this.tree.isEmpty
     if (isBypassed) {
       this.#log.markIncomplete()
     } else {
-      this.#log.markCompleteSince(nowMs)
+      this.#log.markCompleteSince(sinceMs)
     }
   }
 
@@ -389,6 +336,7 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
         }
 
         const { publisherKey } = decision
+        this.#isVerifying = true
         this.#effects.push({ kind: 'verifyMessage', socket, publisherKey, message })
         return
       }
@@ -460,7 +408,7 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
       this.#subscribers.write(socket, [{ kind: 'publisherKey', publisherKey }])
     }
 
-    this.#effects.push({ kind: 'save', socket, subscriber })
+    this.#effects.push({ kind: 'saveSubscriber', socket, subscriber })
   }
 
   #sendGroups(socket: Socket, { peer }: Subscriber): void {
@@ -487,12 +435,12 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
 
   /** Returns the reply to a call, after `receive` has handled it. */
   replyTo({ from }: RelayCall, nowMs: number): Tally {
-    return this.tree.reportTally(from, nowMs)
+    return this.tree.takeTallyFor(from, nowMs)
   }
 
   /** Handles the counts, messages, loss notice and log that another object has sent. */
   #onCall(call: RelayCall, nowMs: number): void {
-    this.tree.recordTally(call.from, call, nowMs)
+    this.tree.onTallyReceived(call.from, call, nowMs)
 
     // Our parent has room for all our subscribers, so we make them reconnect to it.
     const hasChildren = this.tree.subtreeObjects !== 1
@@ -510,17 +458,16 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
     }
 
     for (const message of call.messages) {
-      // A duplicate means that the caller timed out and retried. The caller will not retry again,
-      // so this object must detect its own crash.
+      // A duplicate means that the caller timed out and retried.
       if (this.#log.has(message.id)) {
-        this.#crashDetector = 'armed'
+        this.#crashDetector.onRetriedCall()
       }
 
       this.#admission.chargeForwarded(message, nowMs)
 
       // A call always carries the keys of its messages.
       const cachedKey = publisherKeys.get(message.session) as CachedPublisherKey
-      this.#enqueue({ message, cachedKey, call }, nowMs)
+      this.#enqueue({ message, cachedKey, origin: call }, nowMs)
     }
 
     // Restore the log last, because it contains this call's messages, which would otherwise count
@@ -543,14 +490,14 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
 
   /**
    * Notifies every subscriber and object that would have received the lost messages through this
-   * object. `call` brought the news of the loss, and is undefined if this object itself crashed.
+   * object. `origin` is undefined if this object itself crashed.
    */
-  #reportLoss(call: RelayCall | undefined, nowMs: number): void {
+  #reportLoss(origin: Origin | undefined, nowMs: number): void {
     this.#log.markLossBefore(nowMs)
     this.#savedLog.markOutdated()
     this.#subscribers.writeAll([{ kind: 'missed' }])
 
-    for (const node of this.tree.nextHops(call?.from, call?.regions ?? [])) {
+    for (const node of this.tree.nextHops(origin?.from, origin?.regions ?? [])) {
       this.#calls.addLossNotice(node, nowMs)
     }
   }
@@ -560,7 +507,7 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
   /** Queues a message that one of our own subscribers has sent. */
   #enqueueVerified(message: TopicMessage, publisherKey: PublisherKey, nowMs: number): void {
     const cachedKey = this.#publisherKeys.getOrAdd(publisherKey)
-    this.#enqueue({ message, cachedKey, call: undefined }, nowMs)
+    this.#enqueue({ message, cachedKey, origin: undefined }, nowMs)
   }
 
   /** Logs a message and queues it for the next flush, unless it is a duplicate. */
@@ -580,11 +527,11 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
   }
 
   #shouldFlush(input: RelayInput<Socket>, nowMs: number): boolean {
-    // A `sweep` frame only wakes us to remove silent sockets. If it has changed nothing, we skip
-    // the flush, because the first flush after hibernation calls the adjacent objects, and would
-    // therefore wake the whole tree.
-    const isIdleSweep =
-      input.kind === 'frame' && input.frame.kind === 'sweep' && this.#effects.length === 0
+    // A `sweep` frame only wakes the host, and each silent socket that it finds is a separate
+    // `leave` input. Unless waking has left something to send, such as the report of a crash, we
+    // skip the flush. The first flush after hibernation would otherwise wake the whole tree.
+    const isSweep = input.kind === 'frame' && input.frame.kind === 'sweep'
+    const isIdleSweep = isSweep && this.#effects.length === 0
     const isPaused = this.#batcher.hasMessages && nowMs < this.#batcher.pausedUntilMs
 
     return !isIdleSweep && !isPaused

@@ -8,6 +8,7 @@
 // The *replay log* holds recent messages, for subscribers that reconnect. `node` is an object's
 // name in the tree.
 
+import type { PublisherKey, TopicMessage } from '../message.ts'
 import type { KeyCache } from './key-cache.ts'
 import type { ReplayLog } from './replay-log.ts'
 import type { Tree } from './tree.ts'
@@ -31,24 +32,24 @@ interface OutgoingCallsOptions {
 export class OutgoingCalls {
   readonly #tree: Tree
   readonly #log: ReplayLog
-  readonly #publisherKeys: KeyCache
+  readonly #keyCache: KeyCache
   readonly #emit: (to: string, call: RelayCall) => void
   /** Children that still have to be sent our replay log. */
   readonly #newChildren = new Set<string>()
   /** The objects that still need a loss notice, each with the time of our next attempt. */
   readonly #lossNotices = new Map<string, number>()
   /** The number of pending calls whose failure would lose messages. */
-  #openCalls = 0
+  #pendingReliableCalls = 0
 
   constructor({ tree, log, publisherKeys, emit }: OutgoingCallsOptions) {
     this.#tree = tree
     this.#log = log
-    this.#publisherKeys = publisherKeys
+    this.#keyCache = publisherKeys
     this.#emit = emit
   }
 
-  get hasOpenCalls(): boolean {
-    return this.#openCalls > 0
+  get hasPendingReliableCalls(): boolean {
+    return this.#pendingReliableCalls > 0
   }
 
   get hasLossNotices(): boolean {
@@ -70,21 +71,21 @@ export class OutgoingCalls {
 
   /** Records the counts in a reply. A call that has failed has no `tally`. */
   onReply(
-    { from, call, tally }: Extract<RelayInput<unknown>, { kind: 'reply' }>,
+    { from: callee, call, tally }: Extract<RelayInput<unknown>, { kind: 'reply' }>,
     nowMs: number,
   ): void {
     if (mustArrive(call)) {
-      this.#openCalls--
+      this.#pendingReliableCalls--
     }
 
     if (tally !== undefined) {
-      return this.#tree.recordTally(from, tally, nowMs)
+      return this.#tree.onTallyReceived(callee, tally, nowMs)
     }
 
-    this.#tree.onCallFailed(from)
+    this.#tree.onCallFailed(callee)
 
-    if (mustArrive(call) && !this.#lossNotices.has(from)) {
-      this.#lossNotices.set(from, nowMs + LOSS_NOTICE_EVERY_MS)
+    if (mustArrive(call) && !this.#lossNotices.has(callee)) {
+      this.#lossNotices.set(callee, nowMs + LOSS_NOTICE_EVERY_MS)
     }
   }
 
@@ -95,7 +96,7 @@ export class OutgoingCalls {
   send(queue: readonly QueuedMessage[], cause: RelayInput<unknown>, nowMs: number): number {
     const batches = this.#planCalls(queue, cause, nowMs)
     for (const [to, batch] of batches) {
-      this.#call(to, batch, nowMs)
+      this.#sendCall(to, batch, nowMs)
     }
 
     return batches.size
@@ -114,9 +115,8 @@ export class OutgoingCalls {
       batches.set(node, batch)
     }
 
-    // `queued.call` brought us the message. It is undefined if our own subscriber published it.
     for (const queued of queue) {
-      for (const node of this.#tree.nextHops(queued.call?.from, queued.call?.regions ?? [])) {
+      for (const node of this.#tree.nextHops(queued.origin?.from, queued.origin?.regions ?? [])) {
         planCall(node, queued)
       }
     }
@@ -146,32 +146,47 @@ export class OutgoingCalls {
   }
 
   /** Calls one object with its messages, their keys, our counts, and any notice that is pending. */
-  #call(to: string, batch: readonly QueuedMessage[], nowMs: number): void {
-    // A new child also gets our replay log, and the public keys that verify the messages in it.
-    const isNewChild = this.#newChildren.delete(to)
+  #sendCall(to: string, batch: readonly QueuedMessage[], nowMs: number): void {
+    // A new child also gets our replay log. If that call fails, the child knows that its own log
+    // is incomplete, and tells the subscribers who need older messages that they have missed some.
+    const isNewChild = this.#newChildren.has(to)
+    this.#newChildren.delete(to)
+
     const log = isNewChild ? this.#log.snapshot(nowMs) : undefined
     const logged = isNewChild ? this.#log.since(0, nowMs) : []
     const publisherKeys = new Set([
-      ...logged.flatMap(({ session }) => this.#publisherKeys.get(session)?.publisherKey ?? []),
+      ...this.#cachedKeysOf(logged),
       ...batch.map(({ cachedKey }) => cachedKey.publisherKey),
     ])
 
+    // If the call fails, `onReply` schedules the notice again.
+    const hasLossNotice = this.#lossNotices.has(to)
+    this.#lossNotices.delete(to)
+
     const messages = batch.map(({ message }) => message)
     const call = {
-      ...this.#tree.reportTally(to, nowMs),
+      ...this.#tree.takeTallyFor(to, nowMs),
       from: this.#tree.node,
       messages,
       publisherKeys: [...publisherKeys],
-      // This tells a nearly empty child to disconnect its subscribers, who then reconnect to us.
+      // This tells a nearly empty child to disconnect its subscribers, who then reconnect to us. A
+      // child costs nothing while no messages flow, so an idle one is left alone.
       mustMerge: messages.length > 0 && to === this.#tree.childToMerge(nowMs),
-      hasLost: this.#lossNotices.delete(to),
+      hasLost: hasLossNotice,
       log,
     }
 
     if (mustArrive(call)) {
-      this.#openCalls++
+      this.#pendingReliableCalls++
     }
 
     this.#emit(to, call)
+  }
+
+  /** Returns the keys that verify these messages, except those that have left the cache. */
+  #cachedKeysOf(messages: readonly TopicMessage[]): PublisherKey[] {
+    return messages
+      .map(({ session: keyId }) => this.#keyCache.get(keyId)?.publisherKey)
+      .filter((key) => key !== undefined)
   }
 }

@@ -27,14 +27,21 @@ export interface LogSnapshot {
 
 const ENTRY = t.record({ atMs: t.u64, message: t.sized(MESSAGE) })
 type LogEntry = t.Infer<typeof ENTRY>
-const ENTRY_HEADER_BYTES = 10
+/** An encoded entry has 8 bytes for its time, and 2 for the length of its message. */
+const ENTRY_HEADER_BYTES = 8 + 2
 
 export class ReplayLog {
-  /** The log holds every reliable message of the topic since this time, if there is one. */
+  /**
+   * The log holds every reliable message of the topic since this time. It is `NEVER` (infinity)
+   * while the topic's messages do not reach this object.
+   */
   #completeSinceMs = NEVER
-  /** The reliable messages by id, oldest first. */
+  /**
+   * The reliable messages by id, in the order in which they were added. That is the order of their
+   * arrival, except that `restore` may append older ones.
+   */
   readonly #entries = new Map<string, LogEntry>()
-  #bytes = 0
+  #byteCount = 0
   /** Unreliable messages are never replayed. Their ids serve to recognize duplicates. */
   readonly #unreliableIds = new BoundedMap<string, true>(REPLAY_MAX.messages)
 
@@ -57,24 +64,29 @@ export class ReplayLog {
     return this.#entries.has(id) || this.#unreliableIds.has(id)
   }
 
+  /** Adds a message, unless the log already has it. */
   add(message: TopicMessage, atMs: number): void {
+    if (this.has(message.id)) {
+      return
+    }
+
     if (!message.isReliable) {
       this.#unreliableIds.set(message.id, true)
       return
     }
 
     this.#entries.set(message.id, { message, atMs })
-    this.#bytes += message.bytes.length
+    this.#byteCount += message.bytes.length
 
-    // Evict the oldest messages. The log is then complete only after their arrival.
-    for (const [id, oldest] of this.#entries) {
-      if (this.#entries.size <= REPLAY_MAX.messages && this.#bytes <= REPLAY_MAX.bytes) {
+    // Evict the messages that were added first. The log is then complete only after their arrival.
+    for (const [id, evicted] of this.#entries) {
+      if (this.#entries.size <= REPLAY_MAX.messages && this.#byteCount <= REPLAY_MAX.bytes) {
         break
       }
 
       this.#entries.delete(id)
-      this.#bytes -= oldest.message.bytes.length
-      this.markLossBefore(oldest.atMs + 1)
+      this.#byteCount -= evicted.message.bytes.length
+      this.markLossBefore(evicted.atMs + 1)
     }
   }
 
@@ -97,7 +109,7 @@ export class ReplayLog {
   /** Returns the newest reliable messages that fit into `bytesMax`. */
   snapshot(nowMs: number, bytesMax = Number.POSITIVE_INFINITY): LogSnapshot {
     let completeSinceMs = this.#completeSinceMs
-    let bytes = 0
+    let byteCount = 0
     const included: LogEntry[] = []
 
     // A message that does not fit makes the snapshot incomplete up to its arrival.
@@ -106,9 +118,9 @@ export class ReplayLog {
         continue
       }
 
-      bytes += ENTRY_HEADER_BYTES + entry.message.bytes.length
+      byteCount += ENTRY_HEADER_BYTES + entry.message.bytes.length
 
-      if (bytes <= bytesMax) {
+      if (byteCount <= bytesMax) {
         included.push(entry)
       } else {
         completeSinceMs = Math.max(completeSinceMs, entry.atMs + 1)
@@ -127,9 +139,7 @@ export class ReplayLog {
     this.markCompleteSince(completeSinceMs)
 
     for (const { message, atMs } of t.decode(t.list(ENTRY), bytes)) {
-      if (!this.has(message.id)) {
-        this.add(message, atMs)
-      }
+      this.add(message, atMs)
     }
   }
 }

@@ -2,6 +2,9 @@
 // it hibernates. This file saves the newest part of that log, and the publishers' keys that are
 // needed to verify it. They are saved in the *attachment* of one socket, which Cloudflare keeps
 // while the object sleeps. Unlike a write to storage, that costs nothing.
+//
+// A socket's attachment is its `Subscriber` record. A subscriber that publishes keeps its own key
+// there, so only the keys of publishers that are not connected need to be saved with the log.
 
 import type { PublisherKey } from '../message.ts'
 import type { KeyCache } from './key-cache.ts'
@@ -14,12 +17,13 @@ import type { RelayEffect, Subscriber } from './types.ts'
  */
 export const HIBERNATED_LOG_BYTES_MAX = 8 * 1_024
 /**
- * Maximum combined size of the log and all publisher keys in one socket attachment. A subscriber
- * emits `missed` if it needs a key that did not fit.
+ * Maximum combined size of the log and all publisher keys in one attachment. The last KiB is left
+ * for the subscriber's other fields. A subscriber emits `missed` if it needs a key that did not
+ * fit.
  */
-const ATTACHED_BYTES_MAX = 15 * 1_024
+const SAVED_BYTES_MAX = 15 * 1_024
 /** What the parsed fields of a publisher key add to its size in an attachment. */
-const ATTACHED_KEY_FIELDS_BYTES = 160
+const KEY_OVERHEAD_BYTES = 160
 
 export class SavedLog<Socket> {
   /** The socket whose attachment carries the log. If it closes, another one takes over. */
@@ -49,14 +53,20 @@ export class SavedLog<Socket> {
     this.#isOutdated = true
   }
 
-  /** Call this when a socket has closed. Whatever its attachment held must be saved elsewhere. */
+  /**
+   * Call this when a socket has closed. If it held the log, or a key that logged messages may need,
+   * these must be saved on another socket.
+   */
   onAttachmentLost({ log, publisherKey }: Subscriber): void {
     if (log !== undefined || publisherKey !== undefined) {
       this.markOutdated()
     }
   }
 
-  /** Returns the effect that saves the log, unless the copy is current or we have no socket. */
+  /**
+   * Puts the log into one subscriber's record, and returns the effect that writes this record to
+   * its socket. Does nothing if the saved copy is current, or we have no socket.
+   */
   save(nowMs: number): RelayEffect<Socket> | undefined {
     const hasHolder = this.#holder !== undefined && this.#subscribers.has(this.#holder)
     if (hasHolder && !this.#isOutdated) {
@@ -72,14 +82,14 @@ export class SavedLog<Socket> {
     subscriber.log = this.#log.snapshot(nowMs, HIBERNATED_LOG_BYTES_MAX)
 
     // The same attachment also holds this subscriber's own key. Other keys get the remaining space.
-    const ownKeyBytes = (subscriber.publisherKey?.bytes.length ?? 0) + ATTACHED_KEY_FIELDS_BYTES
-    const freeBytes = ATTACHED_BYTES_MAX - subscriber.log.bytes.length - ownKeyBytes
+    const ownKeyBytes = (subscriber.publisherKey?.bytes.length ?? 0) + KEY_OVERHEAD_BYTES
+    const freeBytes = SAVED_BYTES_MAX - subscriber.log.bytes.length - ownKeyBytes
     subscriber.absentPublisherKeys = this.#absentPublisherKeys(freeBytes, nowMs)
 
     this.#holder = socket
     this.#isOutdated = false
 
-    return { kind: 'save', socket, subscriber }
+    return { kind: 'saveSubscriber', socket, subscriber }
   }
 
   /**
@@ -97,14 +107,23 @@ export class SavedLog<Socket> {
       }
     }
 
-    const publisherKeys = [...absent].flatMap(
-      (session) => this.#publisherKeys.get(session)?.publisherKey ?? [],
-    )
-
+    const keys: PublisherKey[] = []
     let freeBytes = bytesMax
-    return publisherKeys.filter(({ bytes }) => {
-      freeBytes -= bytes.length + ATTACHED_KEY_FIELDS_BYTES
-      return freeBytes >= 0
-    })
+
+    for (const session of absent) {
+      const key = this.#publisherKeys.get(session)?.publisherKey
+      if (key === undefined) {
+        continue
+      }
+
+      freeBytes -= key.bytes.length + KEY_OVERHEAD_BYTES
+      if (freeBytes < 0) {
+        break
+      }
+
+      keys.push(key)
+    }
+
+    return keys
   }
 }

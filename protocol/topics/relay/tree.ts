@@ -2,21 +2,20 @@
 // them, called *relay objects*. This is one object's view of that tree: its parent and children,
 // how many subscribers are behind each, and where a new subscriber or a message goes next.
 //
-// Regions are children of the root. Subscriber counts are exchanged only between parents and
-// children. Messages also go directly from region to region, because a detour through the root
-// could cross an ocean twice.
+// Each object has a name, its *node*. The root can have children that are named after regions, and
+// any object can have numbered children, such as `weur.1` and `weur.2` below the region `weur`.
 //
-// A *node* is the name of a relay object (../address.ts), and a *size* is always a number of
-// subscribers.
+// Subscriber counts are exchanged only between parents and children. Messages also go directly
+// from region to region, because a detour through the root could cross an ocean twice. A *size* is
+// always a number of subscribers.
 
 import { isRegion, milesBetween, type Region } from '../../core/edge/regions.ts'
 import { parentNode, ROOT } from '../address.ts'
 
-/**
- * Maximum number of children per object, because an object can make only six concurrent calls. It
- * is also the maximum number of regions per topic, counting the root's region.
- */
-const BRANCHES_MAX = 6
+/** Maximum number of numbered children per object, which can make only six concurrent calls. */
+const NUMBERED_CHILDREN_MAX = 6
+/** Maximum number of regions per topic, counting the one that the root serves itself. */
+const REGIONS_MAX = 6
 /**
  * An object reports its subscriber count when the count has changed by more than this fraction.
  * Calls that carry messages always include the exact count.
@@ -46,16 +45,13 @@ const COUNT_REPEAT_MS = 60_000
 /** The counts that are included in every call and reply between relay objects. */
 export interface Tally {
   /**
-   * The subscribers in the sender's subtree. A parent that reports to its child instead counts all
-   * those outside the child's subtree, so that the child can compute the size of the topic.
+   * The subscribers on the sender's side of the tree: for a child, those in its subtree, and for a
+   * parent, all those outside the child's subtree. Both sides add up to the size of the topic.
    */
   readonly size: number
   /** Number of objects in the sender's subtree, including the sender. */
   readonly objects: number
-  /**
-   * If the sender is the root, this lists all regions. If it is a regional node, this lists the
-   * regions to which that node forwards messages directly.
-   */
+  /** The regional nodes to which the sender forwards messages directly. */
   readonly regions: readonly string[]
 }
 
@@ -66,6 +62,7 @@ export interface StoredTree {
   readonly children: readonly (readonly [node: string, size: number, objects: number])[]
   /** The number of subscribers outside the subtree. */
   readonly outside: number
+  /** For a regional node, the other regions. */
   readonly regions: readonly string[]
   /**
    * True if the object has subscribers, or has messages to forward that no caller is waiting for.
@@ -75,7 +72,7 @@ export interface StoredTree {
 
 /** Writes the object's row to storage, or deletes it if `stored` is undefined. */
 export interface StoreEffect {
-  readonly kind: 'store'
+  readonly kind: 'saveTree'
   readonly stored: StoredTree | undefined
 }
 
@@ -102,9 +99,9 @@ export function hasDrifted(count: number, before: number | undefined): boolean {
   return before === undefined || Math.abs(count - before) > before * COUNT_DRIFT
 }
 
-/** Counts the objects in a tree of this depth whose parents all have `BRANCHES_MAX` children. */
+/** Counts the objects in a tree of this depth whose parents all have the most children. */
 function countObjectsInFullTree(levels: number): number {
-  return levels === 1 ? 1 : 1 + BRANCHES_MAX * countObjectsInFullTree(levels - 1)
+  return levels === 1 ? 1 : 1 + NUMBERED_CHILDREN_MAX * countObjectsInFullTree(levels - 1)
 }
 
 export class Tree {
@@ -154,6 +151,11 @@ export class Tree {
     return this.#subtreeSize === 0
   }
 
+  /** True if the topic has another object to which we would forward a subscriber's message. */
+  get hasOtherObjects(): boolean {
+    return this.#parent !== undefined || this.#children.size > 0
+  }
+
   get topicSize(): number {
     return this.#subtreeSize + this.#outsideSize
   }
@@ -167,6 +169,7 @@ export class Tree {
     return objects
   }
 
+  /** The regional nodes to which we forward messages: the root's children, or a region's peers. */
   get regions(): readonly string[] {
     return this.node === ROOT ? [...this.#children.keys()].filter(isRegion) : this.#siblings
   }
@@ -235,7 +238,7 @@ export class Tree {
   }
 
   /** Returns the tally to send to a node, and remembers that it has been sent. */
-  reportTally(node: string, nowMs: number): Tally {
+  takeTallyFor(node: string, nowMs: number): Tally {
     const { topicSize, subtreeObjects: objects, regions } = this
 
     if (this.#isParentOf(node)) {
@@ -254,7 +257,7 @@ export class Tree {
   }
 
   /** Records the counts that the parent or a child has sent. */
-  recordTally(node: string, { size, objects, regions }: Tally, nowMs: number): void {
+  onTallyReceived(node: string, { size, objects, regions }: Tally, nowMs: number): void {
     if (node === this.#parent) {
       this.#outsideSize = size
       if (isRegion(this.node)) {
@@ -296,7 +299,7 @@ export class Tree {
     }
 
     const regions = this.regions as readonly Region[]
-    if (regions.length + 1 < BRANCHES_MAX) {
+    if (regions.length + 1 < REGIONS_MAX) {
       return region
     }
 
@@ -313,7 +316,7 @@ export class Tree {
    * so the tree stays flat.
    */
   childWithCapacity(): string {
-    const names = Array.from({ length: BRANCHES_MAX }, (_, i) => `${this.node}.${i + 1}`)
+    const names = Array.from({ length: NUMBERED_CHILDREN_MAX }, (_, i) => `${this.node}.${i + 1}`)
 
     // Prefer existing children, because a new one cannot replay what a subscriber missed while
     // reconnecting.
@@ -373,7 +376,7 @@ export class Tree {
     const needsRow = this.#children.size > 0 || (this.#parent !== undefined && isActive)
     if (!needsRow) {
       this.#stored = undefined
-      return hasRow ? { kind: 'store', stored: undefined } : undefined
+      return hasRow ? { kind: 'saveTree', stored: undefined } : undefined
     }
 
     const isCurrent = oldRow?.isActive === isActive && !this.#differsFrom(oldRow)
@@ -385,7 +388,7 @@ export class Tree {
       ([node, { size, objects }]) => [node, size, objects] as const,
     )
     this.#stored = { children, outside: this.#outsideSize, regions: this.#siblings, isActive }
-    return { kind: 'store', stored: this.#stored }
+    return { kind: 'saveTree', stored: this.#stored }
   }
 
   /** True if the children or regions have changed, or a count has drifted from the stored one. */

@@ -18,7 +18,10 @@ export interface NewSubscriber {
   readonly connectionId: string
   /** The subscriber's region, or an empty string if it is unknown. */
   readonly region: Region | ''
-  /** The pass that the Worker has just issued to this subscriber, or an empty string. */
+  /**
+   * A new admission pass, which the subscriber presents when it next connects. Empty if the Worker
+   * has not issued one.
+   */
   readonly pass: string
   /**
    * The redirect that led the subscriber here. It is absent if the Worker started at the root, or
@@ -29,10 +32,11 @@ export interface NewSubscriber {
 
 /** An object's answer that a new subscriber should connect to another node. */
 export interface Redirect {
+  /** A child of the answering object, or the root if the subscriber must start again there. */
   readonly node: string
   /**
-   * The number of subscribers outside that node's subtree. Undefined if the Worker must start again
-   * at the root.
+   * For a child, the number of subscribers outside its subtree. It adds its own to these, to tell
+   * the new subscriber the size of the topic.
    */
   readonly outside?: number
 }
@@ -42,7 +46,10 @@ export interface Subscriber extends Pick<NewSubscriber, 'peer' | 'connectionId' 
   /** A keyed hash of the subscriber's IP address, or its peer id if per-address limits are off. */
   readonly address: string
   readonly joinedAtMs: number
-  /** The token bucket that limits the socket's frames. */
+  /**
+   * The socket's rate limit. Each frame moves this time forward, and the socket is closed when it
+   * gets too far ahead of the clock.
+   */
   paidUntilMs: number
   /** The subscriber's verified publisher key, saved here so that it survives hibernation. */
   publisherKey?: PublisherKey
@@ -58,7 +65,10 @@ export interface Subscriber extends Pick<NewSubscriber, 'peer' | 'connectionId' 
   absentPublisherKeys?: readonly PublisherKey[]
 }
 
-/** A call from one relay object to another. It and its reply both carry a `Tally` of counts. */
+/**
+ * A call from one relay object to another. It and its reply both carry a `Tally`: the numbers of
+ * subscribers and objects, and the `regions` that the sender serves directly.
+ */
 export interface RelayCall extends Tally {
   readonly from: string
   readonly messages: readonly TopicMessage[]
@@ -87,7 +97,7 @@ export interface RelayCall extends Tally {
 /** A verified publisher key in a relay object's cache. */
 export interface CachedPublisherKey {
   readonly publisherKey: PublisherKey
-  /** True once a message signed with this key has been written to the sockets. */
+  /** True once the key has been sent to our subscribers, along with its first message. */
   isAnnounced: boolean
 }
 
@@ -95,11 +105,16 @@ export interface CachedPublisherKey {
 export interface QueuedMessage {
   readonly message: TopicMessage
   readonly cachedKey: CachedPublisherKey
-  /**
-   * The object that sent us the message, and the regions to which that object has already forwarded
-   * it. Undefined if one of our own subscribers published it.
-   */
-  readonly call: Pick<RelayCall, 'from' | 'regions'> | undefined
+  /** Undefined if one of our own subscribers published the message. */
+  readonly origin: Origin | undefined
+}
+
+/** Where a message or a loss notice has come from. */
+export interface Origin {
+  /** The node that has sent it to us. */
+  readonly from: string
+  /** The regions to which that node has already sent it. */
+  readonly regions: readonly string[]
 }
 
 /** A publisher key, and the socket that has sent it. */
@@ -114,7 +129,7 @@ interface SubmittedMessage<Socket> extends SubmittedKey<Socket> {
 }
 
 export type RelayInput<Socket> =
-  /** A subscriber has connected. `outside` comes from the redirect that led it here. */
+  /** A subscriber has connected. `outside` is the count from the redirect that led it here. */
   | {
       readonly kind: 'join'
       readonly socket: Socket
@@ -169,6 +184,6 @@ export type RelayEffect<Socket> =
   /** Call another object, and dispatch `reply` with the result. */
   | { readonly kind: 'call'; readonly to: string; readonly call: RelayCall }
   /** Write the subscriber's state to its socket's attachment. */
-  | { readonly kind: 'save'; readonly socket: Socket; readonly subscriber: Subscriber }
+  | { readonly kind: 'saveSubscriber'; readonly socket: Socket; readonly subscriber: Subscriber }
   | StoreEffect
   | { readonly kind: 'close'; readonly socket: Socket; readonly code: RefusalCode }

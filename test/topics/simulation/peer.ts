@@ -59,7 +59,7 @@ export interface PeerWorld {
   enterGroups(peer: SimPeer, count: number): void
   visit(peer: SimPeer): void
   delivered(peer: SimPeer, message: TopicMessage, from: string): void
-  answered(peer: SimPeer, effect: Extract<GossipEffect, { kind: 'sent' | 'refused' }>): void
+  answered(peer: SimPeer, effect: Extract<GossipEffect, { kind: 'accepted' | 'refused' }>): void
 }
 
 /** The time that a browser takes to decrypt, verify and re-encrypt a message. */
@@ -283,11 +283,11 @@ export class SimPeer implements RelayClient {
         this.notifiedAtMs = this.#world.wheel.nowMs
         return
 
-      case 'sent':
+      case 'accepted':
       case 'refused':
         return this.#world.answered(this, effect)
 
-      case 'conduct':
+      case 'rateNeighbour':
         if (!this.traits.isDropper) {
           this.dispatchTopology({
             kind: 'conduct',

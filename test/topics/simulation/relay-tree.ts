@@ -70,7 +70,7 @@ export class RelayTree {
     let redirect: Redirect | undefined
 
     for (;;) {
-      const next = object.machine.redirectFor({ region, redirect }, nowMs)
+      const next = object.machine.placeSubscriber({ region, redirect }, nowMs)
       if (next === undefined) {
         break
       }
@@ -231,7 +231,7 @@ export class RelayObject {
         return effect.socket.gotGroups(effect.count)
       case 'call':
         return this.#call(effect)
-      case 'store':
+      case 'saveTree':
         this.stored = effect.stored
         return
       case 'close':

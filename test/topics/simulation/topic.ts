@@ -314,7 +314,7 @@ export class SimTopic implements PeerWorld {
 
   answered(
     _peer: SimPeer,
-    { kind, id }: Extract<GossipEffect, { kind: 'sent' | 'refused' }>,
+    { kind, id }: Extract<GossipEffect, { kind: 'accepted' | 'refused' }>,
   ): void {
     const published = this.#published.get(id)
     if (published !== undefined) {

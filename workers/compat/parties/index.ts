@@ -2,6 +2,9 @@
 // docs/compat/parties.md explains how to use them. Only the bindings in `edge({ parties })` are
 // served. We do not use partyserver's own router, because it serves every binding and would expose
 // the edge's own objects.
+//
+// A *party* is one such class. URLs name it by its binding in kebab case, in the parameter
+// `server`.
 
 import { userJson } from '../../../protocol/core/access/access.ts'
 import { setSocketCaller } from '../../../protocol/core/access/socket-caller.ts'
@@ -22,11 +25,14 @@ const ROUTER_HEADERS = ['x-partykit-props', 'x-partykit-room', 'x-partykit-juris
 
 export const parties: EdgeFeature = {
   name: 'parties',
-  configure: (classes) => ({ ...parties, routes: partyRoutes(Object.keys(classes as object)) }),
+  configure(classByBinding) {
+    const bindings = Object.keys(classByBinding as object)
+    return { ...parties, routes: partyRoutes(bindings) }
+  },
 }
 
 function partyRoutes(bindings: readonly string[]): Routes {
-  const bindingByServer = new Map(bindings.map((binding) => [toServerName(binding), binding]))
+  const bindingByParty = new Map(bindings.map((binding) => [toPartyName(binding), binding]))
   const route: Route = {
     summary: "Reach a room of the application's partyserver class",
     access: {
@@ -43,7 +49,7 @@ function partyRoutes(bindings: readonly string[]): Routes {
     responses: { 101: UPGRADE_RESPONSE, 200: { description: "The application's answer" } },
     errors: { 400: ['bad-name'], 403: ['not-allowed', 'blacklisted'], 404: ['not-found'] },
     refusalStyle: 'close',
-    handler: (c) => passToParty(c, bindingByServer),
+    handler: (c) => passToParty(c, bindingByParty),
   }
 
   // The wildcard also matches the room's path without any suffix.
@@ -55,7 +61,7 @@ function partyRoutes(bindings: readonly string[]): Routes {
  * Converts a binding to its name in URLs as partyserver does, so both `GameRoom` and `GAME_ROOM`
  * become `game-room`.
  */
-function toServerName(binding: string): string {
+function toPartyName(binding: string): string {
   const words = binding === binding.toUpperCase() ? binding : binding.replace(/(?!^)[A-Z]/g, '-$&')
   return words.toLowerCase().replaceAll('_', '-')
 }
@@ -64,20 +70,23 @@ function toServerName(binding: string): string {
  * partyserver names an object after the undecoded path segment. We do the same, so that objects
  * find the data that they already stored.
  */
-const partyObjectName = (c: EdgeContext) => new URL(c.req.url).pathname.split('/')[3] ?? ''
+function partyObjectName(c: EdgeContext): string {
+  const [_empty, _parties, _party, room = ''] = new URL(c.req.url).pathname.split('/')
+  return room
+}
 
 async function passToParty(
   c: EdgeContext,
-  bindingByServer: ReadonlyMap<string, string>,
+  bindingByParty: ReadonlyMap<string, string>,
 ): Promise<Response> {
-  const { server = '' } = c.req.param()
-  const binding = bindingByServer.get(server)
+  const { server: party = '' } = c.req.param()
+  const binding = bindingByParty.get(party)
   if (binding === undefined) {
     return refuse(
       c,
       404,
       'not-found',
-      `unknown party; set the option party to ${[...bindingByServer.keys()].join(' or ')}`,
+      `unknown party; set the option party to ${[...bindingByParty.keys()].join(' or ')}`,
     )
   }
 
@@ -95,18 +104,22 @@ async function passToParty(
     return body
   }
 
-  const original = body === null ? c.req.raw : new Request(c.req.raw, { body: body.slice() })
-  const response = await objects
-    .getByName(partyObjectName(c))
-    .fetch(partyRequest(original, server, c.get('compat')))
+  // `slice` gives the bytes a buffer of their own, as the type of a request's body demands.
+  const buffered = body === null ? c.req.raw : new Request(c.req.raw, { body: body.slice() })
 
+  // The middleware has admitted the client to the room that `roomToAuthorize` named.
+  const admitted = c.get('compat')
+  const object = objects.getByName(partyObjectName(c))
+  const response = await object.fetch(partyRequest(buffered, party, admitted))
+
+  // An object that has no room for another socket says so with a status of its own.
   return isUpgrade(c.req.raw) ? translateFullResponse(c, response) : response
 }
 
 /** Returns the request for the object, with the caller's details as the edge has verified them. */
 function partyRequest(
   original: Request,
-  server: string,
+  party: string,
   { client, access }: AdmittedClient,
 ): Request {
   const url = new URL(original.url)
@@ -123,6 +136,6 @@ function partyRequest(
     request.headers.delete(name)
   }
 
-  request.headers.set('x-partykit-namespace', server)
+  request.headers.set('x-partykit-namespace', party)
   return request
 }

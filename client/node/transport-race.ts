@@ -1,0 +1,195 @@
+// Tries TCP (tcp-attempt.ts) and WebRTC (rtc-connection.ts) towards one peer, and keeps whichever
+// opens first. node-path.ts exchanges the offer and the answer, and decides when each one starts.
+
+import type { PathChannel } from '../../protocol/core/link/machine.ts'
+import type { Ends } from '../../protocol/core/webrtc/negotiation/binding.ts'
+import { stunUrls } from '../../protocol/core/webrtc/paths/nat.ts'
+import { type Address, parseTcpDescription, tcpLine } from '../../protocol/node/addresses.ts'
+import type { Transport } from '../../protocol/node/transports.ts'
+import type { Endpoint, FeatureHost } from '../core/index.ts'
+import type { DirectPathListener, IceServers } from '../core/internals.ts'
+import type { NodeOptions } from './api.ts'
+import type { FrameSocket } from './frame-socket.ts'
+import type { PublicIp } from './local-addresses.ts'
+import type { NatProbe } from './nat-probe.ts'
+import { RtcConnection, type RtcLibrary } from './rtc-connection.ts'
+import { TcpAttempt } from './tcp-attempt.ts'
+import type { TcpListener } from './tcp-listener.ts'
+
+/** What all connections of a client share. connector.ts provides it. */
+export interface SharedTransports {
+  readonly host: FeatureHost
+  readonly tcpListener: TcpListener | undefined
+  readonly rtcLibrary: RtcLibrary | undefined
+  readonly publicIp: PublicIp
+  readonly natProbe: NatProbe
+  readonly options: NodeOptions
+  readonly addresses: readonly Address[]
+  /** Returns an address at which we have already reached the endpoint. */
+  findKnownAddress(endpoint: Endpoint): Address | undefined
+}
+
+export type Role = 'offerer' | 'answerer'
+
+interface RaceOptions {
+  readonly role: Role
+  /** The transports to try. */
+  readonly transports: readonly Transport[]
+  readonly shared: SharedTransports
+  readonly servers: IceServers
+  /** The link to the peer, which receives the messages. */
+  readonly link: Pick<DirectPathListener, 'endpoint' | 'received' | 'turnServer'>
+  /** Called with each of our ICE candidates, which must be sent to the peer. */
+  onCandidate(candidate: string): void
+  onOpen(): void
+  /** Called when WebRTC has failed, or the winner has closed. */
+  onClose(): void
+}
+
+/** The connection that has opened first. */
+interface Winner {
+  readonly transport: Transport
+  readonly connection: FrameSocket | RtcConnection
+  readonly usesTurn: boolean
+}
+
+export class TransportRace {
+  readonly #options: RaceOptions
+  /** Each of these two is undefined if its transport is not tried. */
+  readonly #rtc: RtcConnection | undefined
+  readonly #tcp: TcpAttempt | undefined
+  #winner: Winner | undefined
+  #hasPredictedPorts = false
+  #isClosed = false
+
+  constructor(options: RaceOptions) {
+    const { transports, shared } = options
+    this.#options = options
+
+    if (transports.includes('webrtc') && shared.rtcLibrary !== undefined) {
+      this.#rtc = this.#createRtc(shared.rtcLibrary)
+    }
+
+    if (transports.includes('tcp') && shared.tcpListener !== undefined) {
+      this.#tcp = new TcpAttempt({
+        listener: shared.tcpListener,
+        isOfferer: options.role === 'offerer',
+        addresses: shared.addresses,
+        publicIp: shared.publicIp.current,
+        onConnected: (socket, transport) => this.#onTcpOpen(socket, transport),
+      })
+    }
+  }
+
+  /** Undefined until a transport has opened. */
+  get winner(): Winner | undefined {
+    return this.#winner
+  }
+
+  get tcpEnds(): Ends | undefined {
+    return this.#tcp?.ends
+  }
+
+  /** Returns our offer or answer: the SDP for WebRTC, followed by one line for TCP. */
+  createDescription(type: 'offer' | 'answer'): string {
+    const webrtcPart = this.#rtc?.createLocalDescription(type) ?? ''
+    const tcpPart = this.#tcp ? tcpLine(this.#tcp.ownDescription) : ''
+    return webrtcPart + tcpPart
+  }
+
+  startTcp(peerSdp: string): void {
+    const { shared, link } = this.#options
+    const peer = parseTcpDescription(peerSdp)
+    if (peer && !this.#isClosed) {
+      this.#tcp?.start(peer, shared.findKnownAddress(link.endpoint))
+    }
+  }
+
+  applyWebRtcOffer(offer: string): void {
+    this.#rtc?.setRemoteDescription('offer', offer)
+  }
+
+  /** Starts the offerer's connectivity checks, unless TCP has won by then. */
+  async applyWebRtcAnswer(answer: string): Promise<void> {
+    await this.#predictPorts()
+
+    if (this.#winner === undefined && !this.#isClosed) {
+      this.#rtc?.setRemoteDescription('answer', answer)
+    }
+  }
+
+  /** The peer's first candidates start the answerer's connectivity checks. */
+  async addCandidates(candidates: readonly string[]): Promise<void> {
+    if (this.#options.role === 'answerer') {
+      await this.#predictPorts()
+    }
+
+    this.#rtc?.addCandidates(candidates)
+  }
+
+  send(channel: PathChannel, bytes: Uint8Array): void {
+    this.#winner?.connection.send(channel, bytes)
+  }
+
+  close(): void {
+    this.#isClosed = true
+    this.#tcp?.close()
+    this.#winner?.connection.close()
+    this.#rtc?.close()
+  }
+
+  /**
+   * Announces the ports that our NAT will probably assign next. Call this as late as possible, just
+   * before our connectivity checks open those ports.
+   */
+  async #predictPorts(): Promise<void> {
+    const { role, shared, servers, onCandidate } = this.#options
+    const isTryingWebRtc = this.#rtc !== undefined && this.#winner === undefined
+    if (this.#hasPredictedPorts || !isTryingWebRtc || shared.options.portPrediction === false) {
+      return
+    }
+
+    this.#hasPredictedPorts = true
+
+    const isOfferer = role === 'offerer'
+    const candidates = await shared.natProbe.predict(stunUrls(servers.forLinks()), isOfferer)
+    for (const candidate of candidates) {
+      onCandidate(candidate)
+    }
+  }
+
+  #onTcpOpen(socket: FrameSocket, transport: Transport): void {
+    const { link, onOpen, onClose } = this.#options
+
+    socket.onClose = onClose
+    socket.onFrame = (kind, bytes) => {
+      if (kind === 'control' || kind === 'bulk' || kind === 'gossip') {
+        link.received(kind, bytes)
+      } else {
+        socket.close()
+      }
+    }
+
+    this.#rtc?.close()
+    this.#winner = { transport, connection: socket, usesTurn: false }
+    onOpen()
+  }
+
+  #createRtc(library: RtcLibrary): RtcConnection {
+    const { shared, servers, link, onCandidate, onOpen, onClose } = this.#options
+
+    const rtc: RtcConnection = new RtcConnection(library, servers.forLinks(link.turnServer()), {
+      onCandidate,
+      onOpen: () => {
+        this.#tcp?.close()
+        this.#winner = { transport: 'webrtc', connection: rtc, usesTurn: rtc.usesTurn }
+        onOpen()
+      },
+      onMessage: (channel, bytes) => link.received(channel, bytes),
+      onClose,
+      onError: shared.host.report.failure('sending over WebRTC'),
+    })
+
+    return rtc
+  }
+}

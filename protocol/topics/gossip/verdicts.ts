@@ -1,0 +1,188 @@
+// Acts on the results of the signature checks that a topic's gossip machine (machine.ts) has asked
+// for. A valid publisher key is cached. A valid message is delivered to the application, and
+// offered to the *neighbours* (the subscribers to which we have direct links).
+//
+// Messages normally come from the *relay*, the Durable Object that distributes the topic. One is
+// *unrelayed* if its publisher doubts that the relay has it, and asks the neighbours to forward it.
+
+import { RateLimiter } from '../../core/base/rate-limiter.ts'
+import type { Rate } from '../../core/base/token-bucket.ts'
+import { FairRate } from '../fair-rate.ts'
+import { isKeyValidAt, messageCost, rateFor } from '../limits.ts'
+import type { PublisherKey, TopicMessage } from '../message.ts'
+import type { Continuity } from './continuity.ts'
+import type { TopicClock } from './edge-clock.ts'
+import type { Forwarder } from './forwarder.ts'
+import { MESH_RATE } from './limits.ts'
+import type { Mode } from './mode.ts'
+import type { Neighbour } from './neighbour.ts'
+import type { Outbox } from './outbox.ts'
+import type { Prober } from './prober.ts'
+import type { PublisherKeys } from './publisher-keys.ts'
+import { References } from './references.ts'
+import type { MessageStore } from './store.ts'
+import { type Emit, type GossipInput, type MessageCheck, RELAY, type Verdict } from './types.ts'
+import type { Wants } from './wants.ts'
+
+/**
+ * Limits how many messages a subscriber submits to the relay on behalf of its neighbours. Messages
+ * beyond this limit are only forwarded to other neighbours.
+ */
+const SUBMIT_RATE: Rate = { perSecond: 6, burst: 36 }
+
+interface Ports {
+  readonly neighbours: ReadonlyMap<string, Neighbour>
+  readonly clock: TopicClock
+  readonly store: MessageStore
+  readonly publisherKeys: PublisherKeys
+  /** The messages that we are fetching from neighbours. */
+  readonly wants: Wants
+  /** Tracks the missing messages, and reports a loss if one does not arrive. */
+  readonly continuity: Continuity
+  /** Knows whether we forward messages, and watches whether the relay loses any. */
+  readonly mode: Mode
+  readonly outbox: Pick<Outbox, 'isRelayConnected'>
+  readonly forwarder: Forwarder
+  /** Tests the neighbours now and then, by requesting a message that we already have. */
+  readonly prober: Prober
+  readonly emit: Emit
+}
+
+export class Verdicts {
+  readonly #ports: Ports
+  readonly #references: References
+  /** Limits the messages whose first copy arrives from a neighbour. */
+  readonly #meshRate = new FairRate(MESH_RATE)
+  readonly #submitLimiter = new RateLimiter()
+
+  constructor(ports: Ports) {
+    this.#ports = ports
+    this.#references = new References(ports)
+  }
+
+  receive({ check, verdict, value }: Extract<GossipInput, { kind: 'checked' }>, nowMs: number): void {
+    if (verdict === 'forged') {
+      this.#onForgery(check.from)
+    } else if (check.kind === 'checkKey') {
+      this.#onKeyChecked(check.publisherKey, verdict)
+    } else {
+      this.#onMessageChecked(check, verdict, value, nowMs)
+    }
+  }
+
+  #onForgery(from: string): void {
+    this.#drop('signature')
+
+    if (from !== RELAY) {
+      this.#ports.emit({ kind: 'rateNeighbour', neighbour: from, conduct: 'forged' })
+    }
+  }
+
+  #onKeyChecked(publisherKey: PublisherKey, verdict: Verdict): void {
+    if (verdict === 'valid') {
+      this.#ports.publisherKeys.addVerified(publisherKey)
+    } else {
+      this.#drop('not-allowed')
+    }
+  }
+
+  /** `value` is the message's decoded body. */
+  #onMessageChecked(check: MessageCheck, verdict: Verdict, value: unknown, nowMs: number): void {
+    const { clock, store, wants, continuity, mode, emit } = this.#ports
+    const { from, publisherKey, message } = check
+    const { id } = message
+
+    // A neighbour's copy may have been verified while this one waited, and made us expect it from
+    // the relay.
+    if (from === RELAY) {
+      mode.onRelayDelivered(id)
+    }
+
+    if (verdict === 'duplicate' || store.mayHaveSeen(id)) {
+      return
+    }
+
+    if (!isKeyValidAt(publisherKey, clock.sentAtMs(id, nowMs))) {
+      return this.#drop('stale')
+    }
+
+    // The relay has already applied its own rate limit.
+    if (from !== RELAY && !this.#tryChargeMeshRate(check, nowMs)) {
+      if (message.isReliable) {
+        continuity.expect(id, nowMs)
+      }
+
+      return this.#drop('rate-limited')
+    }
+
+    store.markSeen(id, clock.toEdgeTime(nowMs))
+    wants.markFound(id)
+    continuity.markFound(id)
+
+    // The id is new, but a publisher that had to sign a message again has sent it under two ids.
+    const content = this.#references.checkDuplicate(publisherKey, message, nowMs)
+    this.#references.checkPredecessor(publisherKey, message, nowMs)
+
+    // An unacceptable message is authentic, but fails another check, such as the application's
+    // schema. We have recorded it above like any other, so that it is not reported as missing.
+    if (verdict === 'unacceptable') {
+      store.markUnacceptable(id)
+      return this.#drop('malformed')
+    }
+
+    if (content === 'new') {
+      emit({ kind: 'deliver', publisherKey, message, from, value })
+    }
+
+    // Even repeated content is passed on, because others may have received neither copy.
+    this.#propagate(check, nowMs)
+  }
+
+  #tryChargeMeshRate({ publisherKey, message }: MessageCheck, nowMs: number): boolean {
+    return this.#meshRate.take(publisherKey.peer, message, messageCost(message), nowMs).ok
+  }
+
+  #drop(reason: string): void {
+    this.#ports.emit({ kind: 'drop', reason })
+  }
+
+  /** Offers a valid message to the relay and the neighbours that may lack it. */
+  #propagate(check: MessageCheck, nowMs: number): void {
+    const { from, publisherKey, message, isUnrelayed } = check
+    const { id } = message
+    const isFromPublisher = this.#ports.neighbours.get(from)?.peer === publisherKey.peer
+
+    // A *repair* is a message that a neighbour delivered although the relay should have been first.
+    // If the relay does not follow shortly, we conclude that it is losing messages.
+    const isRepair = from !== RELAY && !isUnrelayed && !isFromPublisher
+    if (isRepair && this.#ports.outbox.isRelayConnected && this.#ports.clock.isSinceConnection(id, nowMs)) {
+      this.#ports.mode.expectFromRelay(id, nowMs)
+    }
+
+    if (isUnrelayed && isFromPublisher) {
+      this.#submitForNeighbour(publisherKey, message, nowMs)
+    }
+
+    if (this.#ports.mode.isForwarder) {
+      this.#ports.forwarder.forward(from, message, { isUnrelayed, isRepair }, nowMs)
+    }
+
+    this.#ports.prober.consider(message, nowMs)
+  }
+
+  /**
+   * Sends a neighbour's message to our own relay, because the neighbour's relay may not have it.
+   */
+  #submitForNeighbour(publisherKey: PublisherKey, message: TopicMessage, nowMs: number): void {
+    // The publisher already sends critical messages through both the relay and the links.
+    if (!this.#ports.outbox.isRelayConnected || message.priority === 'critical') {
+      return
+    }
+
+    const cost = messageCost(publisherKey) + messageCost(message)
+    if (this.#submitLimiter.take(rateFor(SUBMIT_RATE, message), cost, nowMs).ok) {
+      const frames = [{ kind: 'publisherKey', publisherKey }, { kind: 'message', message }] as const
+ this.#ports.emit({ kind: 'send', to: RELAY, frames })
+    }
+  }
+}
