@@ -121,7 +121,8 @@ export class NodePath implements DirectPath {
       this.#peerSdp = sdp
       const transports = this.#transportsInCommon(sdp)
       const hasWebRtc = transports.includes('webrtc')
-      const fallBack = () => (hasWebRtc ? this.#race?.applyWebRtcAnswer(sdp) : this.#giveUpUnlessOpen())
+      const fallBack = () =>
+        hasWebRtc ? this.#race?.applyWebRtcAnswer(sdp) : this.#giveUpUnlessOpen()
 
       if (!transports.includes('tcp')) {
         return fallBack()

@@ -57,7 +57,9 @@ export class TcpAttempt {
         : { host: publicIp, port: randomInt(PUNCH_PORTS.min, PUNCH_PORTS.max) }
     this.#options = options
     this.ownDescription = { token: randomBytes(32).toString('hex'), punch, addresses }
-    this.#stopExpecting = listener.expect('hello', helloKey(this.ownDescription), (socket) => this.#onIncomingSocket(socket))
+    this.#stopExpecting = listener.expect('hello', helloKey(this.ownDescription), (socket) =>
+      this.#onIncomingSocket(socket),
+    )
   }
 
   /** The two tokens, which identify the ends of the connection. Undefined until `start`. */

@@ -181,7 +181,9 @@ export class TopicCodec {
 
       // The body is a list that holds the value, or nothing.
       const values = decodeCbor(plain)
-      return values.length === 0 ? { verdict: 'valid', value: NO_VALUE } : await this.#validate(values[0])
+      return values.length === 0
+        ? { verdict: 'valid', value: NO_VALUE }
+        : await this.#validate(values[0])
     } catch {
       // The publisher has signed a body that does not decode, or that makes the schema throw.
       return { verdict: 'unacceptable' }
@@ -210,7 +212,8 @@ export class TopicCodec {
     // timestamps of messages signed with one key must never decrease.
     const wasAhead = this.#lastTimeMs > edgeNowMs + RELAYED_AHEAD_MAX_MS
     const signer = this.#signer
-    const isFresh = signer !== undefined && edgeNowMs < signer.publisherKey.expiresAtMs - RENEWAL_MARGIN_MS
+    const isFresh =
+      signer !== undefined && edgeNowMs < signer.publisherKey.expiresAtMs - RENEWAL_MARGIN_MS
     if (isFresh && !wasAhead) {
       return signer
     }

@@ -6,12 +6,7 @@
 import { isReservedName, isRoomName, NAME_LENGTH_MAX } from '../../protocol/core/base/names.ts'
 import { PUBLIC, topicCipher } from '../../protocol/topics/crypto/password.ts'
 import { GOSSIP_DEFAULTS } from '../../protocol/topics/gossip/limits.ts'
-import {
-  checkOptions,
-  getFeatureHost,
-  openHandle,
-  type Waypost,
-} from '../core/index.ts'
+import { checkOptions, getFeatureHost, openHandle, type Waypost } from '../core/index.ts'
 import { requireSubtle } from '../core/internals.ts'
 import type { Topic, TopicEvents, TopicOptions } from './api.ts'
 import { Subscription, type TopicMembers } from './subscription.ts'

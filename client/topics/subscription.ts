@@ -160,7 +160,9 @@ export class Subscription {
         return subscription.#topicSize
       },
       send: (message: unknown, options?: TopicSendOptions) =>
-        handle.guard('send', options, (guardedOptions) => this.#publisher.send(message, guardedOptions)),
+        handle.guard('send', options, (guardedOptions) =>
+          this.#publisher.send(message, guardedOptions),
+        ),
     }
   }
 

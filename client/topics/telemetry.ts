@@ -37,7 +37,11 @@ class TopicLinkReports {
 const getLinkReports = oncePer((host: FeatureHost) => new TopicLinkReports(host))
 
 /** Includes a topic's links in the client's reports until the topic closes. */
-export function reportLinks(host: FeatureHost, getNeighbours: GetNeighbours, closed: AbortSignal): void {
+export function reportLinks(
+  host: FeatureHost,
+  getNeighbours: GetNeighbours,
+  closed: AbortSignal,
+): void {
   const { openTopics } = getLinkReports(host)
   openTopics.add(getNeighbours)
   closed.addEventListener('abort', () => openTopics.delete(getNeighbours))

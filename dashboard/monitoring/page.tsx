@@ -49,7 +49,9 @@ export function Page({ subpath, isVisible }: PageProps) {
 function NetworkPanels({ network, isActive }: { network: string; isActive: boolean }) {
   const health = useResource<NetworkHealth>('network/health', { network, isActive })
   const { value: totals, failure } = health
-  const everyMs = totals ? Math.max(POLL_MS_MIN, CACHE_LIFETIMES_PER_POLL * totals.refreshMs) : INITIAL_POLL_MS
+  const everyMs = totals
+    ? Math.max(POLL_MS_MIN, CACHE_LIFETIMES_PER_POLL * totals.refreshMs)
+    : INITIAL_POLL_MS
   usePolling(health, everyMs)
 
   // The other panels wait for the first response. Otherwise it would change `revision`, and the

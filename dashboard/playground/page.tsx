@@ -89,9 +89,7 @@ function SecondTab({ visitor }: { visitor: User }) {
 function scrollToEffect({ isShownAtEdge }: Experiment): void {
   const edgeView = '.playground .edge-view'
   const story = '.playground .story'
-  document
-    .querySelector(isShownAtEdge ? edgeView : story)
-    ?.scrollIntoView({ block: 'nearest' })
+  document.querySelector(isShownAtEdge ? edgeView : story)?.scrollIntoView({ block: 'nearest' })
 }
 
 function focusSwitches(): void {

@@ -7,12 +7,7 @@
 import { sleep } from '../../protocol/core/base/promises.ts'
 import { addKnownPeers } from '../monitoring/known-peers.ts'
 import type { User } from './device/user.ts'
-import {
-  type Experiment,
-  type Script,
-  SEVERAL_OUTAGES,
-  WELCOME,
-} from './experiments.ts'
+import { type Experiment, type Script, SEVERAL_OUTAGES, WELCOME } from './experiments.ts'
 import { openStage, openVisitor, type Stage } from './stage.ts'
 import { Story } from './story.ts'
 import { Switchboard } from './switchboard.ts'
@@ -172,7 +167,9 @@ export class Playground {
     // Scripts need both users at the edge.
     const titles = switches.reconnectToEdge().map(({ title }) => `“${title}”`)
     const notice =
-      titles.length > 0 ? `This needs the edge, so we switched off ${titles.join(' and ')}.` : undefined
+      titles.length > 0
+        ? `This needs the edge, so we switched off ${titles.join(' and ')}.`
+        : undefined
     void this.#play(ready, experiment, experiment.script, notice)
   }
 

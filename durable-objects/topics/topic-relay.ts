@@ -9,6 +9,7 @@ import type { Lease } from '../../protocol/core/access/lease.ts'
 import { secretBytes } from '../../protocol/core/admission/keys.ts'
 import { type PassSecrets, passSecret } from '../../protocol/core/admission/pass-secret.ts'
 import { lazy, SerialQueue, withDeadline } from '../../protocol/core/base/promises.ts'
+import { FULL } from '../../protocol/core/base/token-bucket.ts'
 import { UNATTRIBUTED_PAYER } from '../../protocol/core/edge/budget/limits.ts'
 import { fixedLimits } from '../../protocol/core/edge/settings/fixed-limits.ts'
 import { DENIED } from '../../protocol/core/wire/frame-registry.ts'
@@ -22,10 +23,7 @@ import {
 } from '../../protocol/topics/address.ts'
 import { relayKeys } from '../../protocol/topics/crypto/relay-keys.ts'
 import { decodeFrames, encodeFrames, type TopicFrame } from '../../protocol/topics/frames.ts'
-import {
-  PEER_BATCH_MAX,
-  TOPIC_PING_MS,
-} from '../../protocol/topics/limits.ts'
+import { PEER_BATCH_MAX, TOPIC_PING_MS } from '../../protocol/topics/limits.ts'
 import type { PublisherKey, TopicMessage } from '../../protocol/topics/message.ts'
 import {
   CRASH_CHECK_MS,
@@ -43,6 +41,7 @@ import type {
 } from '../../protocol/topics/relay/types.ts'
 import { Alarm } from '../core/alarm.ts'
 import { LeasedSockets } from '../core/leased-sockets.ts'
+import { logFailure } from '../core/log-failure.ts'
 import type { MetricsEnv } from '../core/metrics-reporter.ts'
 import { subtle, suite } from '../core/native-suite.ts'
 import { OrderedCalls } from '../core/object-calls.ts'
@@ -50,8 +49,6 @@ import { type AcceptResult, SocketObject } from '../core/socket-object.ts'
 import type { SocketSettings } from '../core/sockets.ts'
 import { BUSY, type Upgrade } from '../core/upgrade.ts'
 import { sendTo } from '../core/websocket.ts'
-import { logFailure } from '../core/log-failure.ts'
-import { FULL } from '../../protocol/core/base/token-bucket.ts'
 import { PublisherVerifier } from './publisher-verifier.ts'
 import { TopicReporter } from './topic-reporter.ts'
 import { WakeTimer } from './wake-timer.ts'

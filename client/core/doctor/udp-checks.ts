@@ -130,7 +130,8 @@ export function turnFinding(result: TurnResult): Finding {
     case 'failed':
       return turn.bad(
         `The server does not relay data. ${RELAYED}`,
-        result.reason ?? 'Either this network blocks it, in which case TURN over TLS on port 443 would help, or the edge has the wrong TURN secret.',
+        result.reason ??
+          'Either this network blocks it, in which case TURN over TLS on port 443 would help, or the edge has the wrong TURN secret.',
       )
     case 'untestable':
       return turn.skipped('There are credentials, but no server to test them with over UDP.')

@@ -33,7 +33,7 @@ const DOCUMENT_ID_BYTES = 32
 /**
  * Matches the end of a document's URL, which is in base64url. An invite has 86 to 598 characters:
  * the document's id and a secret of 32 bytes each, and a name of up to 384 bytes. The id alone has
- * 43 characters, and is enough if this peer is already a member.
+ * 43 characters, and is enough to name a document, for example to stop keeping it.
  */
 const INVITE_FRAGMENT = /#waypost=([\w-]{86,598}|[\w-]{43})$/
 

@@ -70,7 +70,9 @@ export class Continuity {
     const oldestGapAtMs = this.#missing.values().next().value as number
 
     // While the relay is disconnected, wait longer, because its replay can still fill the gap.
-    const repairedByMs = this.isLive ? Math.max(oldestGapAtMs, this.#liveSinceMs) + REPAIR_MS : NEVER
+    const repairedByMs = this.isLive
+      ? Math.max(oldestGapAtMs, this.#liveSinceMs) + REPAIR_MS
+      : NEVER
     const replayableUntilMs = oldestGapAtMs + REPLAY_MS
     return Math.min(this.#reports.dueAtMs, repairedByMs, replayableUntilMs)
   }

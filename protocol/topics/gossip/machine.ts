@@ -26,12 +26,12 @@ import { equalBytes } from '../../core/base/bytes.ts'
 import type { Machine, Random } from '../../core/base/machine-interface.ts'
 import { NEVER, NO_BYTES } from '../../core/base/units.ts'
 import type { TopicFrame } from '../frames.ts'
-import { type TopicMessage } from '../message.ts'
+import type { TopicMessage } from '../message.ts'
 import { Confirmations } from './confirmations.ts'
 import { Continuity } from './continuity.ts'
 import { TopicClock } from './edge-clock.ts'
 import { Forwarder } from './forwarder.ts'
-import { type GossipSettings } from './limits.ts'
+import type { GossipSettings } from './limits.ts'
 import { Mode } from './mode.ts'
 import { Neighbour } from './neighbour.ts'
 import { NeighbourFrames } from './neighbour-frames.ts'
@@ -286,7 +286,10 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
     }
 
     if (isTimely) {
-      return this.#publisherKeys.verifyOnceKeyIsKnown({ from: RELAY, message, isUnrelayed: false }, nowMs)
+      return this.#publisherKeys.verifyOnceKeyIsKnown(
+        { from: RELAY, message, isUnrelayed: false },
+        nowMs,
+      )
     }
 
     this.#emit({ kind: 'drop', reason: 'stale' })

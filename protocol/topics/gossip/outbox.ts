@@ -135,7 +135,9 @@ export class Outbox {
     const isKeyAccepted = message.session === this.#acceptedKeyId
     if (this.#topicSize < SMALL_TOPIC_BELOW && isKeyAccepted) {
       // Earlier messages go first, so that they stay in order.
-      const earlier = [...this.#entries.values()].filter((other) => other !== entry && !other.isEchoed)
+      const earlier = [...this.#entries.values()].filter(
+        (other) => other !== entry && !other.isEchoed,
+      )
       for (const next of [...earlier, entry]) {
         this.#sendToNeighboursOnce(next, 'message')
       }

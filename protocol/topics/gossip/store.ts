@@ -56,7 +56,8 @@ export class MessageStore {
       return true
     }
 
-    const highWaterMs = this.#highWaterMsBySession.get(messageSession(id)) ?? this.#sharedHighWaterMs
+    const highWaterMs =
+      this.#highWaterMsBySession.get(messageSession(id)) ?? this.#sharedHighWaterMs
     return highWaterMs !== undefined && messageTimeMs(id, highWaterMs) <= highWaterMs
   }
 

@@ -60,7 +60,10 @@ export class Verdicts {
     this.#references = new References(ports)
   }
 
-  receive({ check, verdict, value }: Extract<GossipInput, { kind: 'checked' }>, nowMs: number): void {
+  receive(
+    { check, verdict, value }: Extract<GossipInput, { kind: 'checked' }>,
+    nowMs: number,
+  ): void {
     if (verdict === 'forged') {
       this.#onForgery(check.from)
     } else if (check.kind === 'checkKey') {
@@ -155,7 +158,11 @@ export class Verdicts {
     // A *repair* is a message that a neighbour delivered although the relay should have been first.
     // If the relay does not follow shortly, we conclude that it is losing messages.
     const isRepair = from !== RELAY && !isUnrelayed && !isFromPublisher
-    if (isRepair && this.#ports.outbox.isRelayConnected && this.#ports.clock.isSinceConnection(id, nowMs)) {
+    if (
+      isRepair &&
+      this.#ports.outbox.isRelayConnected &&
+      this.#ports.clock.isSinceConnection(id, nowMs)
+    ) {
       this.#ports.mode.expectFromRelay(id, nowMs)
     }
 
@@ -181,8 +188,11 @@ export class Verdicts {
 
     const cost = messageCost(publisherKey) + messageCost(message)
     if (this.#submitLimiter.take(rateFor(SUBMIT_RATE, message), cost, nowMs).ok) {
-      const frames = [{ kind: 'publisherKey', publisherKey }, { kind: 'message', message }] as const
- this.#ports.emit({ kind: 'send', to: RELAY, frames })
+      const frames = [
+        { kind: 'publisherKey', publisherKey },
+        { kind: 'message', message },
+      ] as const
+      this.#ports.emit({ kind: 'send', to: RELAY, frames })
     }
   }
 }

@@ -40,7 +40,7 @@ interface Published {
   readonly before: number
   /** How often the message was delivered to each peer, indexed by peer number. */
   readonly copies: Uint8Array
-  state: 'waiting' | 'sent' | 'refused'
+  state: 'waiting' | 'accepted' | 'refused'
 }
 
 const HOUR_MS = 3_600_000
@@ -225,7 +225,7 @@ export class SimTopic implements PeerWorld {
           counts.missed++
         }
 
-        if (copies[peer.number] === 0 && state === 'sent' && (peer.notifiedAtMs ?? 0) < atMs) {
+        if (copies[peer.number] === 0 && state === 'accepted' && (peer.notifiedAtMs ?? 0) < atMs) {
           counts.silent++
         }
 
