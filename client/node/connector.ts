@@ -146,7 +146,7 @@ export class NodeConnector implements Connector, Transports {
     return this.natProbe.detect(stunUrls)
   }
 
-  create(pathId: number, servers: IceServers, listener: DirectPathListener): NodePath {
+  create(pathId: number, servers: IceServers, listener: DirectPathHost): NodePath {
     const path = new NodePath(pathId, servers, listener, this)
     this.#paths.add(path)
     return path

@@ -21,7 +21,7 @@ import {
   transportsBetween,
 } from '../../protocol/node/transports.ts'
 import type { PeerId } from '../core/index.ts'
-import type { DirectPath, DirectPathListener, IceServers } from '../core/internals.ts'
+import type { DirectPath, DirectPathHost, IceServers } from '../core/internals.ts'
 import { type Role, type SharedTransports, TransportRace } from './transport-race.ts'
 
 /**
@@ -40,7 +40,7 @@ export interface PathOwner extends SharedTransports {
 export class NodePath implements DirectPath {
   /** The number by which the negotiation machine knows this connection. */
   readonly #id: number
-  readonly #core: DirectPathListener
+  readonly #core: DirectPathHost
   readonly #owner: PathOwner
   readonly #servers: IceServers
   readonly #steps = new SerialQueue()
@@ -51,7 +51,7 @@ export class NodePath implements DirectPath {
   #peerSdp: string | undefined
   #fallbackTimer: ReturnType<typeof setTimeout> | undefined
 
-  constructor(id: number, servers: IceServers, core: DirectPathListener, owner: PathOwner) {
+  constructor(id: number, servers: IceServers, core: DirectPathHost, owner: PathOwner) {
     this.#id = id
     this.#servers = servers
     this.#core = core
@@ -99,7 +99,7 @@ export class NodePath implements DirectPath {
     this.#peerSdp = sdp
     this.#start('answerer', this.#transportsInCommon(sdp), (race) => {
       // The core may call off an attempt that is unlikely to get through the two NATs.
-      const isCalledOff = this.#core.skipIfUnlikely()
+      const isCalledOff = this.#core.tryToSkip()
       if (isCalledOff) {
         return
       }
@@ -208,7 +208,7 @@ export class NodePath implements DirectPath {
   #sendDescription(race: TransportRace, type: 'offer' | 'answer', round: number): void {
     const sdp = race.createDescription(type)
     this.#ownSdp = sdp
-    this.#dispatch({ kind: 'described', connection: this.#id, as: type, round, sdp })
+    this.#dispatch({ kind: 'localDescription', connection: this.#id, type, round, sdp })
   }
 
   #giveUpUnlessOpen(): void {

@@ -179,7 +179,7 @@ export class RtcConnection {
     // the datagram channel, which is unreliable anyway.
     try {
       const unsentBytes = channel.bufferedAmount()
-      const shouldDrop = name === 'gossip' && unsentBytes > DATAGRAM_QUEUE_BYTES_MAX
+      const shouldDrop = name === 'datagram' && unsentBytes > DATAGRAM_QUEUE_BYTES_MAX
       if (unsentBytes > UNSENT_BYTES_MAX) {
         this.#fail()
       } else if (!shouldDrop) {

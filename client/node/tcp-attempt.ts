@@ -57,8 +57,8 @@ export class TcpAttempt {
         : { host: publicIp, port: randomInt(PUNCH_PORTS.min, PUNCH_PORTS.max) }
     this.#options = options
     this.ownDescription = { token: randomBytes(32).toString('hex'), punch, addresses }
-    this.#stopExpecting = listener.expect('hello', helloKey(this.ownDescription), (socket) =>
-      this.#onIncomingSocket(socket),
+    this.#stopExpecting = listener.expect('hello', helloKey(this.ownDescription), (socket, key) =>
+      this.#onIncomingSocket(socket, key),
     )
   }
 
@@ -106,16 +106,19 @@ export class TcpAttempt {
     this.#socketsWithEarlyHello.clear()
   }
 
-  /** Called when the peer has dialled us, and the listener has received a valid hello from it. */
-  #onIncomingSocket(socket: FrameSocket): void {
+  /**
+   * Called when the peer has dialled us, and the listener has read its hello, which carries `key`.
+   */
+  #onIncomingSocket(socket: FrameSocket, key: Uint8Array): void {
     if (this.#sockets.size >= SOCKETS_MAX) {
       return socket.close()
     }
 
     this.#addSocket(socket, 'tcp')
 
+    // The offerer handles this hello like one on a socket that it has dialled itself.
     if (this.#options.isOfferer) {
-      return this.#onHello(socket)
+      return this.#onFrame(socket, 'hello', key)
     }
 
     // The answerer returns the hello. It calls `start` as soon as it has sent its token, so it has

@@ -7,7 +7,7 @@ import { stunUrls } from '../../protocol/core/webrtc/paths/nat.ts'
 import { type Address, parseTcpDescription, tcpLine } from '../../protocol/node/addresses.ts'
 import type { Transport } from '../../protocol/node/transports.ts'
 import type { Endpoint, FeatureHost } from '../core/index.ts'
-import type { DirectPathListener, IceServers } from '../core/internals.ts'
+import type { DirectPathHost, IceServers } from '../core/internals.ts'
 import type { NodeOptions } from './api.ts'
 import type { FrameSocket } from './frame-socket.ts'
 import type { PublicIp } from './local-addresses.ts'
@@ -38,7 +38,7 @@ interface RaceOptions {
   readonly shared: SharedTransports
   readonly servers: IceServers
   /** The link to the peer, which receives the messages. */
-  readonly link: Pick<DirectPathListener, 'endpoint' | 'received' | 'turnServer'>
+  readonly link: Pick<DirectPathHost, 'endpoint' | 'onMessage' | 'getTurnServer'>
   /** Called with each of our ICE candidates, which must be sent to the peer. */
   onCandidate(candidate: string): void
   onOpen(): void
@@ -163,8 +163,8 @@ export class TransportRace {
 
     socket.onClose = onClose
     socket.onFrame = (kind, bytes) => {
-      if (kind === 'control' || kind === 'bulk' || kind === 'gossip') {
-        link.received(kind, bytes)
+      if (kind === 'control' || kind === 'bulk' || kind === 'datagram') {
+        link.onMessage(kind, bytes)
       } else {
         socket.close()
       }
@@ -178,14 +178,14 @@ export class TransportRace {
   #createRtc(library: RtcLibrary): RtcConnection {
     const { shared, servers, link, onCandidate, onOpen, onClose } = this.#options
 
-    const rtc: RtcConnection = new RtcConnection(library, servers.forLinks(link.turnServer()), {
+    const rtc: RtcConnection = new RtcConnection(library, servers.forLinks(link.getTurnServer()), {
       onCandidate,
       onOpen: () => {
         this.#tcp?.close()
         this.#winner = { transport: 'webrtc', connection: rtc, usesTurn: rtc.usesTurn }
         onOpen()
       },
-      onMessage: (channel, bytes) => link.received(channel, bytes),
+      onMessage: (channel, bytes) => link.onMessage(channel, bytes),
       onClose,
       onError: shared.host.report.failure('sending over WebRTC'),
     })

@@ -196,7 +196,7 @@ export class TopicCodec {
     }
 
     // `~standard` is the interface that validation libraries share (standardschema.dev).
-    const result: ValidationResult = await this.#schema['~standard'].validate(value)
+    const result = (await this.#schema['~standard'].validate(value)) as ValidationResult
     return result.issues === undefined
       ? { verdict: 'valid', value: result.value }
       : { verdict: 'unacceptable' }

@@ -172,7 +172,7 @@ it('shows a link between two groups', async () => {
       message: () => {},
     })
     const host = getFeatureHost(waypost, 'topics')
-    reportLinks(host, { endpoints }, host.signal)
+    reportLinks(host, () => endpoints, host.signal)
     overlay.setGroups(home, temporary)
     overlay.setSize(200)
 

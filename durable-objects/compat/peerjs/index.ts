@@ -54,7 +54,7 @@ interface Claim {
    * True if the cost of a reservation was charged to the client's storage budget. If that is used
    * up, the client can still connect, but its id is not reserved.
    */
-  readonly canReserve: boolean
+  readonly isPaid: boolean
 }
 
 /**
@@ -111,7 +111,7 @@ export class PeerjsShard extends SocketObject<Bindings> {
       }
 
       this.#socketById.set(id, socket)
-      this.sockets.setData(socket, { id, owner, canReserve })
+      this.sockets.setData(socket, { id, owner, isPaid: canReserve })
 
       // A random id is reserved at once, so that it stays its owner's even if this object crashes.
       if (canReserve && isRandomPeerjsId(id)) {
@@ -181,12 +181,11 @@ export class PeerjsShard extends SocketObject<Bindings> {
   /**
    * Called when a client's socket closes. Its id is normally released, but is briefly reserved for
    * the same owner in two cases:
-   * - The edge closed the socket for a reason that an attacker could provoke, in order to take the
-   * id.
+   * - The edge closed the socket for a reason that an attacker could provoke to take the id.
    * - The connection broke and the id is a random one. An id that the application chose is
    *   released, because a reloaded page may claim the same id with a new token.
    */
-  #onSocketClosed({ id, owner, canReserve }: Claim, { code, refusal: closeReason }: Closure): void {
+  #onSocketClosed({ id, owner, isPaid: canReserve }: Claim, { code, refusal: closeReason }: Closure): void {
     this.#socketById.delete(id)
 
     // The owner's new socket is taking the id over.
