@@ -107,7 +107,7 @@ describe('mailbox with a failing store', () => {
     box.store.lose(idOf(3))
     box.owner()
     expect(box.numbers()).toEqual([])
-    expect(box.failures.length).toBe(1)
+    expect(box.failures.length).toBe(3)
     expect(box.put(3)).toMatchObject({ ok: true, known: false })
     expect(box.numbers()).toEqual([3])
   })
