@@ -25,7 +25,7 @@ import { setDeadline } from '../base/deadline.ts'
 import type { Endpoint } from '../base/endpoint.ts'
 import { loadCode } from '../base/lazy-code.ts'
 import type { RoomStatus } from '../base/status-report.ts'
-import { toRoomError } from '../edge/socket-error.ts'
+import { errorForEndReason } from '../edge/socket-error.ts'
 import type { PeerLink } from '../link/peer-link.ts'
 import type { ClientServices } from './client-services.ts'
 import type { Membership } from './key-session-types.ts'
@@ -135,7 +135,7 @@ export class ActiveRoom {
   /** All other endpoints in the room. */
   get members(): readonly KnownMember[] {
     const members = [...this.connection.machine.roster.members()]
-    return members.filter((member) => this.#passwordFilter?.isProven(member) ?? true)
+    return members.filter((member) => this.#passwordFilter?.isVisible(member) ?? true)
   }
 
   get status(): RoomStatus {
@@ -218,7 +218,7 @@ export class ActiveRoom {
     }
 
     const passwordError = this.#passwordFilter?.explainTimeout(timeoutMs)
-    return passwordError ?? toRoomError('unreachable', this.name, problem, edge)
+    return passwordError ?? errorForEndReason('unreachable', this.name, problem, edge)
   }
 
   // ---- leaving ----------------------------------------------------------------------------------
@@ -293,7 +293,7 @@ export class ActiveRoom {
         return this.#owner.verifyMember(this.connection, event.member)
       case 'returned':
       case 'reachChanged':
-        return this.#owner.links.roomChanged(event.member.connectionId)
+        return this.#owner.links.onReachChanged(event.member.connectionId)
       case 'received':
         return this.#onReceived(event)
     }
@@ -306,9 +306,9 @@ export class ActiveRoom {
     }
 
     const { links } = this.#owner
-    links.roomChanged()
+    links.refreshPaths()
     if (!isRejoin && this.#view !== undefined) {
-      links.connectAll(this.members)
+      links.connectIfSmallRoom(this.members)
     }
 
     this.#setState('connected')
@@ -331,7 +331,7 @@ export class ActiveRoom {
 
   #onInterrupted(): void {
     this.#avoidReconnectingIfReplaced()
-    this.#owner.links.roomChanged()
+    this.#owner.links.refreshPaths()
 
     if (this.#state === 'connected') {
       this.#setState('reconnecting')
@@ -379,7 +379,12 @@ export class ActiveRoom {
   #onEnded(endReason: EndReason): void {
     // If our own later join has replaced the socket, we have simply left.
     const reason = this.#leaving?.isReplaced && endReason === 'superseded' ? 'left' : endReason
-    const error = toRoomError(reason, this.name, this.connection.problem, this.connection.edge)
+    const error = errorForEndReason(
+      reason,
+      this.name,
+      this.connection.problem,
+      this.connection.edge,
+    )
 
     this.#entering.reject(error)
     this.#view?.stopSending(error)

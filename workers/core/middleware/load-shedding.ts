@@ -7,7 +7,8 @@
 
 import type { Next } from 'hono'
 import { knownPassSecret } from '../../../protocol/core/admission/pass-secret.ts'
-import { IN_FLIGHT_MAX, LoadShedder } from '../../../protocol/core/edge/rate-limit/load-shedder.ts'
+import { IN_FLIGHT_MAX } from '../../../protocol/core/edge/rate-limit/in-flight-limiter.ts'
+import { LoadShedder } from '../../../protocol/core/edge/rate-limit/load-shedder.ts'
 import { getLocalAccess } from '../access/local-requests.ts'
 import { findPassHolder } from '../access/pass-holder.ts'
 import { hasServerCredential } from '../access/server-credential.ts'
@@ -34,7 +35,7 @@ const inFlight = new WeakSet<EdgeContext>()
 export function shedEarly(request: Request, env: Env): undefined | Promise<Response | undefined> {
   const nowMs = Date.now()
   const ratePerSecondMax = settingsIfValid(env)?.OVERLOAD_REQUESTS_PER_SECOND ?? NO_LIMIT
-  const isFlooded = shedder.countArrival(ratePerSecondMax, nowMs)
+  const isFlooded = shedder.flood.countAndCheckFlood(ratePerSecondMax, nowMs)
   if (!isFlooded) {
     return undefined
   }
@@ -44,7 +45,7 @@ export function shedEarly(request: Request, env: Env): undefined | Promise<Respo
     return undefined
   }
 
-  const waitMs = shedder.addressWaitMs(address, nowMs)
+  const waitMs = shedder.flood.admitAddressOrWaitMs(address, nowMs)
   return waitMs === 0 ? undefined : answerOverLimit(request, env, waitMs)
 }
 
@@ -96,7 +97,7 @@ async function isExemptPassHolder(request: Request, env: Env): Promise<boolean> 
   }
 
   const peer = await findPassHolder(request, env)
-  return peer !== undefined && shedder.peerWaitMs(peer, Date.now()) === 0
+  return peer !== undefined && shedder.flood.admitPeerOrWaitMs(peer, Date.now()) === 0
 }
 
 /** Runs the rest of the request, unless too many requests of its priority are already in flight. */
@@ -127,7 +128,12 @@ export async function shedLoad(c: EdgeContext, next: Next): Promise<Response | u
 export function addInFlight(c: EdgeContext): Response | undefined {
   const priority = c.get('priority')
   const nowMs = Date.now()
-  const retryAfterMs = shedder.enter(priority, areObjectsSlow(nowMs), nowMs, IN_FLIGHT_MAX)
+  const retryAfterMs = shedder.inFlight.enterOrWaitMs(
+    priority,
+    areObjectsSlow(nowMs),
+    nowMs,
+    IN_FLIGHT_MAX,
+  )
   if (retryAfterMs === 0) {
     inFlight.add(c)
     return undefined
@@ -144,7 +150,7 @@ export function addInFlight(c: EdgeContext): Response | undefined {
 export function removeInFlight(c: EdgeContext): boolean {
   const wasCounted = inFlight.delete(c)
   if (wasCounted) {
-    shedder.leave(c.get('priority'))
+    shedder.inFlight.leave(c.get('priority'))
   }
 
   return wasCounted
