@@ -56,19 +56,12 @@ export class ChunkReader {
     const { usesCache, onProgress } = this.#options
     const { size } = this.#reference
     const index = this.#nextIndex
-    const chunk = { index, length: sealedLength(size, index) }
 
-    // Storage that fails must not fail the download.
-    const { storage } = this.#host
-    const reportFailure = this.#host.report.failure('caching an attachment')
-    const cached = usesCache
-      ? await readCachedChunk(storage, this.#nextHash).catch(reportFailure)
-      : undefined
+    const cached = usesCache ? await this.#readFromCache() : undefined
+    const sealed = cached ?? (await this.#readFromUploadQueue()) ?? (await this.#download(signal))
 
-    const sealed =
-      cached ??
-      (await readQueuedChunk(storage, this.#reference.id, index).catch(reportFailure)) ??
-      (await request(this.#host, { method: 'GET', address: this.#reference, chunk, signal }))
+    // The device's storage is authenticated, so a local copy cannot be corrupt. If it does not
+    // match the reference, the edge's copy would not match either.
     const opened = await this.#cipher.open(index, { sealed, hash: this.#nextHash })
     if (opened === undefined) {
       const position = `${index + 1} of ${chunkCount(size)}`
@@ -78,7 +71,7 @@ export class ChunkReader {
     }
 
     if (usesCache && cached === undefined) {
-      await cacheChunk(storage, this.#nextHash, sealed).catch(reportFailure)
+      await this.#addToCache(sealed)
     }
 
     this.#nextIndex += 1
@@ -86,5 +79,30 @@ export class ChunkReader {
     onProgress?.(this.isDone ? 1 : (this.#nextIndex * CHUNK_BYTES) / size)
 
     return { bytes: opened.bytes, sealed }
+  }
+
+  #download(signal: AbortSignal): Promise<Uint8Array> {
+    const address = this.#reference
+    const chunk = { index: this.#nextIndex, length: sealedLength(address.size, this.#nextIndex) }
+    return request(this.#host, { method: 'GET', address, chunk, signal })
+  }
+
+  // Storage that fails must not fail the download. So the methods below only report an error, and
+  // then resolve to undefined.
+
+  /** A file that this device is still uploading can be read from its queue of uploads. */
+  #readFromUploadQueue() {
+    const reading = readQueuedChunk(this.#host.storage, this.#reference.id, this.#nextIndex)
+    return reading.catch(this.#host.report.failure('reading a queued attachment'))
+  }
+
+  #readFromCache() {
+    const reading = readCachedChunk(this.#host.storage, this.#nextHash)
+    return reading.catch(this.#host.report.failure('caching an attachment'))
+  }
+
+  #addToCache(sealed: Uint8Array) {
+    const writing = cacheChunk(this.#host.storage, this.#nextHash, sealed)
+    return writing.catch(this.#host.report.failure('caching an attachment'))
   }
 }

@@ -26,8 +26,8 @@ import { getEdges, parseEdgeError } from '../core/internals.ts'
 const RETRY_BASE_MS = 250
 const RETRY_MAX_MS = 10_000
 /**
- * An edge that answers with an error this many times in a row, which takes about half a minute, is
- * broken rather than out of reach. The call then rejects with that error.
+ * An edge that answers with an error this many times to one request, which takes about half a
+ * minute, is broken rather than out of reach. The call then rejects with that error.
  */
 const ERROR_ANSWERS_MAX = 8
 /**
@@ -55,7 +55,10 @@ export const getLastSuccess = oncePer((_: FeatureHost) => ({ atMs: -Infinity }))
 export interface AttachmentRequest {
   readonly method: 'GET' | 'PUT' | 'DELETE'
   readonly address: AttachmentAddress
-  /** The chunk's index and its encrypted length. Deleting and restoring have no chunk. */
+  /**
+   * The chunk's index and its encrypted length. Without a chunk, DELETE deletes the whole file, and
+   * PUT restores a document's deleted file.
+   */
   readonly chunk?: { readonly index: number; readonly length: number }
   readonly query?: Readonly<Record<string, string>>
   readonly body?: Uint8Array
@@ -82,16 +85,24 @@ export function chunkUpload(
     query.ttlMs = `${Math.ceil(ttlMs)}`
   }
 
-  // An upload that has begun waits out an outage, so that its progress is not lost.
-  const failsOffline = index === chunkCount(size) - 1
+  // Only an upload's first request fails when we are offline. The later ones wait out an outage,
+  // so that the progress is not lost.
+  const isFirstRequest = index === chunkCount(size) - 1
   const chunk = { index, length: sealed.length }
 
-  return { method: 'PUT', address, chunk, query, body: sealed, failsOffline, signal }
+  return {
+    method: 'PUT',
+    address,
+    chunk,
+    query,
+    body: sealed,
+    failsOffline: isFirstRequest,
+    signal,
+  }
 }
 
 interface Answer {
   readonly status: number
-  /** It is empty if the edge has sent more than any chunk can have. */
   readonly body: Uint8Array
 }
 
@@ -122,7 +133,9 @@ export async function request(host: FeatureHost, details: AttachmentRequest): Pr
       const { error, retryAfterMs } = parseRefusal(host, answer)
       errorAnswerCount += 1
 
-      if (error.code !== 'edge-unreachable' || errorAnswerCount >= ERROR_ANSWERS_MAX) {
+      // Temporary errors, such as that of an overloaded edge, have the same code as an outage.
+      const isTemporary = error.code === 'edge-unreachable'
+      if (!isTemporary || errorAnswerCount >= ERROR_ANSWERS_MAX) {
         throw error
       }
 
@@ -154,22 +167,37 @@ async function send(host: FeatureHost, details: AttachmentRequest): Promise<Answ
       body: (body as Uint8Array<ArrayBuffer> | undefined) ?? null,
       headers: accessKey === undefined ? {} : { [ACCESS_KEY_HEADER]: toBase64url(accessKey) },
       withPass: true,
-      // The token must cover the attachment's room, or its document if that has no room.
-      room: address.room ?? (address.document && DOCUMENT_SCOPE + address.document),
+      room: accessScope(address),
       signal,
     })
 
     const bytes = await readStream(response.body, CHUNK_BYTES + CHUNK_OVERHEAD_BYTES)
+    if (bytes === undefined && response.ok) {
+      throw new WaypostError('damaged', 'the edge has sent more bytes than any chunk can have')
+    }
+
+    // For an error, the status is enough if the body is too long.
     return { status: response.status, body: bytes ?? NO_BYTES }
   } catch (error) {
     signal.throwIfAborted()
 
+    // Each runtime has its own errors for a broken connection, so we count every error that is not
+    // one of ours as an outage.
     if (error instanceof WaypostError && error.code !== 'edge-unreachable') {
       throw error
     }
 
     return undefined
   }
+}
+
+/** Returns the room that the user must have access to. A document without one has a stand-in. */
+function accessScope({ room, document }: AttachmentAddress): string | undefined {
+  if (room !== undefined) {
+    return room
+  }
+
+  return document === undefined ? undefined : DOCUMENT_SCOPE + document
 }
 
 /**

@@ -15,19 +15,16 @@ import { DAY_MS, HOUR_MS } from '../../protocol/core/base/units.ts'
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import { ACKNOWLEDGEMENT, type Acknowledgement } from '../../protocol/mail/acknowledgement.ts'
 import { sealAcknowledgement } from '../../protocol/mail/crypto/ack-envelope.ts'
+import { deviceProof } from '../../protocol/mail/crypto/device-proof.ts'
 import type { Bundle } from '../../protocol/mail/crypto/prekey-publication.ts'
 import { envelopeHash, toEnvelopeId } from '../../protocol/mail/crypto/put-proof.ts'
-import {
-  deviceProof,
-  needsEmptyReply,
-  newSessionRecord,
-  type Sender,
-  seal,
-} from '../../protocol/mail/crypto/session-record.ts'
+import { seal } from '../../protocol/mail/crypto/seal.ts'
+import { needsEmptyReply, newSessionRecord } from '../../protocol/mail/crypto/session-record.ts'
+import type { Sender } from '../../protocol/mail/crypto/session-start.ts'
+import { type DeviceAddress, deviceAddress } from '../../protocol/mail/device-address.ts'
 import { ackKeyCodec, encodeContent, type Part } from '../../protocol/mail/envelope-content.ts'
 import type { InboxSequence } from '../../protocol/mail/inbox/types.ts'
-import { MAIL_TTL_MAX_MS, MAIL_UNREADABLE_MAX } from '../../protocol/mail/limits.ts'
-import { type DeviceAddress, deviceAddress } from '../../protocol/mail/mailbox/devices.ts'
+import { MAIL_TTL_MAX_MS, MAIL_UNREADABLE_IDS_MAX } from '../../protocol/mail/limits.ts'
 import type { Batch, PutOutcome } from '../../protocol/mail/outbox/types.ts'
 import type { FeatureHost } from '../core/index.ts'
 import type { BundleResult, MailboxAccess, SealedEnvelope } from './mailbox-access.ts'
@@ -100,7 +97,7 @@ export class EnvelopeWriter {
   ): Promise<PutOutcome> {
     const address = deviceAddress(to, device)
     let storedCount = 0
-    let repeatAtMs: number | undefined
+    let repeatDateMs: number | undefined
 
     while (true) {
       const answer = await this.#access.put(address, envelopes.slice(storedCount), {
@@ -119,7 +116,7 @@ export class EnvelopeWriter {
       const { expiresAtMs } = envelopes[storedCount] as SealedEnvelope
       const expiresEarly = answer.firstExpiresAtMs < expiresAtMs - HOUR_MS
       if (expiresEarly) {
-        repeatAtMs ??= Math.ceil(Math.max(answer.firstExpiresAtMs, this.#state.dateMs() + DAY_MS))
+        repeatDateMs ??= Math.ceil(Math.max(answer.firstExpiresAtMs, this.#state.dateMs() + DAY_MS))
       }
 
       storedCount += answer.count
@@ -131,7 +128,7 @@ export class EnvelopeWriter {
           this.#envelopesForRetry.delete(envelopeKey(address, part))
         }
 
-        return { kind: 'stored', through: last.header.number, repeatAtMs }
+        return { kind: 'stored', through: last.header.number, repeatDateMs }
       }
     }
   }
@@ -281,7 +278,7 @@ export class EnvelopeWriter {
  */
 function addEnvelopeIds(peer: PeerState, envelopes: readonly SealedEnvelope[]): string[] {
   const newIds = envelopes.map(({ digest }) => toBase64url(toEnvelopeId(digest)))
-  return [...new Set([...peer.envelopeIds, ...newIds])].slice(-MAIL_UNREADABLE_MAX)
+  return [...new Set([...peer.envelopeIds, ...newIds])].slice(-MAIL_UNREADABLE_IDS_MAX)
 }
 
 /**

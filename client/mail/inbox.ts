@@ -111,11 +111,20 @@ export class Inbox {
       case 'saveSequence':
         return IN_SEQUENCES.write(state.journal, effect.key, effect.value)
 
+      case 'deleteSequence':
+        return IN_SEQUENCES.delete(state.journal, effect.key)
+
       case 'savePart':
         return IN_PARTS.write(state.journal, effect.key, effect.value)
 
+      case 'deletePart':
+        return IN_PARTS.delete(state.journal, effect.key)
+
       case 'saveMessage':
         return IN_MESSAGES.write(state.journal, effect.key, effect.value)
+
+      case 'deleteMessage':
+        return IN_MESSAGES.delete(state.journal, effect.key)
 
       case 'deliver':
         return state.journal.afterCommit(() => this.#senderCheck.check(effect.message))

@@ -8,12 +8,12 @@
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
-import type { PrekeyDrop } from '../../protocol/mail/crypto/drops.ts'
+import type { PrekeyProblem } from '../../protocol/mail/crypto/drops.ts'
 import { type Bundle, readBundle } from '../../protocol/mail/crypto/prekey-publication.ts'
 import { envelopeHash, PREKEY_PROOF_CONTENT } from '../../protocol/mail/crypto/put-proof.ts'
-import { needsBundle } from '../../protocol/mail/crypto/session-record.ts'
+import { needsBundle } from '../../protocol/mail/crypto/seal.ts'
+import { type DeviceAddress, splitAddress } from '../../protocol/mail/device-address.ts'
 import { MAIL_BATCH_ENVELOPES_MAX, MAIL_ENVELOPE_BYTES_MAX } from '../../protocol/mail/limits.ts'
-import { type DeviceAddress, splitAddress } from '../../protocol/mail/mailbox/devices.ts'
 import type { FeatureHost } from '../core/index.ts'
 import type { HashedPut, MailboxApi, PrekeysAnswer, PutAnswer, PutRefusal } from './mailbox-api.ts'
 import type { ReachableEdges } from './mailboxes.ts'
@@ -222,7 +222,7 @@ export class MailboxAccess {
   }
 }
 
-function invalidPrekeysError(peer: string, reason: PrekeyDrop, dateMs: number): WaypostError {
+function invalidPrekeysError(peer: string, reason: PrekeyProblem, dateMs: number): WaypostError {
   const problem = `the prekeys of ${peer}`
   const clock = `this device's clock, which says ${new Date(dateMs).toISOString()}`
 

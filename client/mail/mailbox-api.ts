@@ -20,22 +20,19 @@ import { KIB, MIB } from '../../protocol/core/base/units.ts'
 import { isPeerId, type PeerId } from '../../protocol/core/identity/peer-id.ts'
 import { isDenial } from '../../protocol/core/wire/frame-registry.ts'
 import { toEnvelopeId } from '../../protocol/mail/crypto/put-proof.ts'
+import { type DeviceAddress, splitAddress } from '../../protocol/mail/device-address.ts'
+import {
+  MAIL_DEVICES_MAX,
+  MAIL_PEERS_MAX,
+  MAIL_UNREADABLE_IDS_MAX,
+} from '../../protocol/mail/limits.ts'
+import type { DeviceList } from '../../protocol/mail/mailbox/devices.ts'
 import {
   encodePutBatch,
   MAIL_REFUSALS,
   type MailRefusal,
   type PutRequest,
-} from '../../protocol/mail/frames.ts'
-import {
-  MAIL_DEVICES_MAX,
-  MAIL_PEERS_MAX,
-  MAIL_UNREADABLE_MAX,
-} from '../../protocol/mail/limits.ts'
-import {
-  type DeviceAddress,
-  type DeviceList,
-  splitAddress,
-} from '../../protocol/mail/mailbox/devices.ts'
+} from '../../protocol/mail/put-request.ts'
 import { type EdgeAccess, type EdgeRequest, refusalError } from '../core/index.ts'
 import { parseEdgeError } from '../core/internals.ts'
 
@@ -212,7 +209,9 @@ export class MailboxApi {
     const firstDevice = deviceIds.find((id) => id === first)
     this.#firstDevices.set(peer, firstDevice)
 
-    const unreadableIds = Array.isArray(unreadable) ? unreadable.slice(-MAIL_UNREADABLE_MAX) : []
+    const unreadableIds = Array.isArray(unreadable)
+      ? unreadable.slice(-MAIL_UNREADABLE_IDS_MAX)
+      : []
     return {
       isMailOnly: Boolean(isMailOnly),
       hasRemovals: Boolean(hasRemovals),

@@ -272,7 +272,7 @@ export class Mailboxes {
   }
 
   #perform(effect: ReopeningEffect<OwnMailbox>): void {
-    if (effect.kind === 'forgetRefusal') {
+    if (effect.kind === 'allowTokenRetry') {
       getEdges(this.#host).forgetRefusal()
     } else if (this.#phase !== 'closed') {
       effect.mailbox.connect()

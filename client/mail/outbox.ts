@@ -51,7 +51,7 @@ export class Outbox {
     this.machine = new OutboxMachine(stored, {
       random: Math.random,
       newSecret: (bytes) => toBase64url(host.suite.random(bytes)),
-      dateMs: host.edge.clock.dateMs,
+      toDateMs: host.edge.clock.dateMs,
     })
 
     this.#runner = new MachineRunner(this.machine, (effect) => this.#perform(effect))

@@ -11,9 +11,10 @@ import { backoffMs } from '../../protocol/core/base/backoff.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import type { WaypostError } from '../../protocol/core/base/errors.ts'
 import type { SocketEnd } from '../../protocol/core/reconnecting-socket/types.ts'
-import { type DeviceReplacedFrame, mailSubprotocols } from '../../protocol/mail/frames.ts'
+import type { DeviceReplacedFrame } from '../../protocol/mail/frames.ts'
 import { MAIL_RETRY_BASE_MS, MAIL_RETRY_MAX_MS } from '../../protocol/mail/limits.ts'
 import { MailboxClient, type ReceivedEnvelope } from '../../protocol/mail/mailbox-client.ts'
+import { mailSubprotocols } from '../../protocol/mail/upgrade.ts'
 import {
   type Alarm,
   type EdgeAccess,

@@ -19,7 +19,7 @@ import {
 } from '../../protocol/mail/crypto/prekeys.ts'
 import {
   MAIL_CLOCK_SKEW_MS,
-  MAIL_ONE_TIME_MAX,
+  MAIL_ONE_TIME_PREKEYS_MAX,
   MAIL_PREKEY_ROTATION_MS,
 } from '../../protocol/mail/limits.ts'
 import { MAILBOX_PREKEYS_LOW } from '../../protocol/mail/mailbox/limits.ts'
@@ -145,7 +145,7 @@ export class PrekeyPublisher {
   async #preparePublication(stock: MailboxStock): Promise<Publication | undefined> {
     const { suite, me, prekeys, dateMs } = this.#state
     if (isRotationDue(prekeys.signed[0], dateMs())) {
-      return this.#store(await makePrekeys(suite, me, dateMs(), prekeys), MAIL_ONE_TIME_MAX)
+      return this.#store(await makePrekeys(suite, me, dateMs(), prekeys), MAIL_ONE_TIME_PREKEYS_MAX)
     }
 
     // We repeat a failed upload, because generating more prekeys would push older ones out.
@@ -162,7 +162,7 @@ export class PrekeyPublisher {
     }
 
     // If it is too early for another batch, the mailbox gets the signed prekey alone.
-    const oneTimeCount = mayReplenish ? MAIL_ONE_TIME_MAX : 0
+    const oneTimeCount = mayReplenish ? MAIL_ONE_TIME_PREKEYS_MAX : 0
     return this.#store(await replenish(suite, me, dateMs(), prekeys, oneTimeCount), oneTimeCount)
   }
 

@@ -243,10 +243,10 @@ export class SendCalls {
     // The caller may have named one particular tab of the peer, by its connection id.
     const endpoint = port.findEndpoint(to)
     const isRequestedTab = endpoint?.connectionId === parseRecipient(to).connectionId
-    const namedTab = isRequestedTab ? endpoint : undefined
+    const targetTab = isRequestedTab ? endpoint : undefined
 
     // Otherwise the route depends on whether the peer uses mail. If it is connected, we ask it.
-    if (namedTab === undefined && message.to !== undefined) {
+    if (targetTab === undefined && message.to !== undefined) {
       await links.greet(message.to)
     }
 
@@ -254,7 +254,7 @@ export class SendCalls {
       return
     }
 
-    this.dispatch({ kind: 'route', id: message.id, namedTab })
+    this.dispatch({ kind: 'route', id: message.id, targetTab })
 
     if (options.copyToSelf && message.to !== undefined) {
       this.#copyToSelf(message, options)

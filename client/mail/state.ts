@@ -19,20 +19,24 @@ import {
   PREKEYS,
   type Prekeys,
 } from '../../protocol/mail/crypto/prekeys.ts'
+import type { SessionRecord } from '../../protocol/mail/crypto/session.ts'
 import {
   abandonSessions,
-  forgetOldKeys,
   forgetOtherSessions,
   newSessionRecord,
-  type SessionRecord,
 } from '../../protocol/mail/crypto/session-record.ts'
-import { ACCESS_KEY_BYTES, MAIL_LATE_MS, MAIL_PEERS_MAX } from '../../protocol/mail/limits.ts'
+import { forgetOldKeys } from '../../protocol/mail/crypto/skipped-keys.ts'
 import {
   type DeviceAddress,
-  type DeviceList,
   deviceAddress,
   splitAddress,
-} from '../../protocol/mail/mailbox/devices.ts'
+} from '../../protocol/mail/device-address.ts'
+import {
+  ACCESS_KEY_BYTES,
+  MAIL_LATE_ARRIVAL_MS,
+  MAIL_PEERS_MAX,
+} from '../../protocol/mail/limits.ts'
+import type { DeviceList } from '../../protocol/mail/mailbox/devices.ts'
 import { type Storage, wallClockMs } from '../core/index.ts'
 import { Journal } from './journal.ts'
 import { ACCESS_KEY, type Changes, OWN_PREKEYS, PEERS, type PeerState } from './storage.ts'
@@ -115,14 +119,15 @@ export class MailState {
       for (const [address, peer] of [...this.#peers]) {
         // We may have several sessions with a device. Once the same one has been in use for as long
         // as an envelope can be delayed, no message can arrive in the others, so they are erased.
-        const isSessionStable = peer.sameSessionSinceMs + MAIL_LATE_MS < dateMs
+        const isSessionStable = peer.sameSessionSinceMs + MAIL_LATE_ARRIVAL_MS < dateMs
         const trimmedRecord = isSessionStable
           ? forgetOtherSessions(peer.sessionRecord, dateMs)
           : peer.sessionRecord
         const sessionRecord = forgetOldKeys(trimmedRecord, dateMs)
 
         const { unlistedAtMs } = peer
-        const isLongGone = unlistedAtMs !== undefined && unlistedAtMs + MAIL_LATE_MS < dateMs
+        const isLongGone =
+          unlistedAtMs !== undefined && unlistedAtMs + MAIL_LATE_ARRIVAL_MS < dateMs
         if (isLongGone) {
           this.#deletePeer(address, changes)
         } else if (sessionRecord !== peer.sessionRecord) {
@@ -269,8 +274,12 @@ export class MailState {
    * the name of another device. From now on, we send only in sessions whose device we are sure of.
    */
   #requireVerifiedSessions({ address, sessionRecord }: PeerState, changes: Changes): void {
-    if (!sessionRecord.isStrict) {
-      this.setPeer(address, { sessionRecord: { ...sessionRecord, isStrict: true } }, changes)
+    if (!sessionRecord.sendsOnlyIfVerified) {
+      this.setPeer(
+        address,
+        { sessionRecord: { ...sessionRecord, sendsOnlyIfVerified: true } },
+        changes,
+      )
     }
   }
 

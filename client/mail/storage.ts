@@ -22,7 +22,12 @@ import * as t from '../../protocol/core/base/codec.ts'
 import { peerIdCodec } from '../../protocol/core/identity/peer-id-codec.ts'
 import { STATUS_RANGES, sequenceIdCodec } from '../../protocol/mail/acknowledgement.ts'
 import { SESSION_RECORD } from '../../protocol/mail/crypto/session.ts'
-import { ackKeyCodec, maybe, messageIdCodec, PART } from '../../protocol/mail/envelope-content.ts'
+import {
+  ackKeyCodec,
+  messageIdCodec,
+  PART,
+  sizedOptional,
+} from '../../protocol/mail/envelope-content.ts'
 import { ENVELOPE_ID_BYTES, priorityCodec } from '../../protocol/mail/frames.ts'
 import { ACCESS_KEY_BYTES } from '../../protocol/mail/limits.ts'
 import type { OutboxMessage } from '../../protocol/mail/outbox/types.ts'
@@ -64,10 +69,10 @@ function table<Value>(folder: string, codec: t.Codec<Value>) {
 
 const text = t.sized(t.text)
 const optionalText = t.sized(t.optional(t.text))
-const accessKey = maybe(t.bytes(ACCESS_KEY_BYTES))
+const accessKey = sizedOptional(t.bytes(ACCESS_KEY_BYTES))
 const via = t.oneOf('direct', 'relay', 'mailbox')
 /** When the mailbox stored the data, by the edge's clock. Absent if it came over a link. */
-const storedAtMs = maybe(t.u48)
+const storedAtMs = sizedOptional(t.u48)
 
 const OUT_MESSAGE = t.record({
   id: messageIdCodec,
@@ -113,19 +118,19 @@ export const UNADDRESSED = table('toUser/', UNADDRESSED_MESSAGE)
 const DEVICE_CURSOR = t.record({
   id: peerIdCodec,
   /** The number of the last message that the device's mailbox has accepted. */
-  stored: t.u64,
+  storedThrough: t.u64,
   /** The number of the last message that the device itself has acknowledged. */
-  acknowledged: t.u64,
+  acknowledgedThrough: t.u64,
   /** When to send the unacknowledged messages again, if the mailbox will delete them early. */
-  repeatAtMs: maybe(t.u48),
+  repeatDateMs: sizedOptional(t.u48),
 })
 
 /** The secret with which one device encrypts its acknowledgements of a sequence. */
 const ACK_KEY = t.record({
-  key: ackKeyCodec,
+  secret: ackKeyCodec,
   device: peerIdCodec,
   /** The number of the last message that was sent with this key. */
-  through: t.u64,
+  confirmsThrough: t.u64,
   /** True if the key is sent with no new messages. */
   isRetired: t.flag,
 })
@@ -137,11 +142,11 @@ export const OUT_SEQUENCES = table(
     to: peerIdCodec,
     priority: priorityCodec,
     lastNumber: t.u64,
-    usedAtMs: t.u48,
+    lastAddedDateMs: t.u48,
     /** The version of the recipient's list of devices. */
     listVersion: optionalText,
     /** When the edge last confirmed that list. */
-    listedAtMs: t.u48,
+    listedDateMs: t.u48,
     /** The number of the last message that was added before that confirmation. */
     listedThrough: t.u64,
     devices: t.list(DEVICE_CURSOR, { count: t.u8 }),
@@ -154,7 +159,7 @@ const RECEIPT = t.record({
   order: t.u48,
   atMs: t.u48,
   id: messageIdCodec,
-  to: maybe(peerIdCodec),
+  to: sizedOptional(peerIdCodec),
   userId: optionalText,
   channel: text,
   state: t.oneOf('delivered', 'handled', 'failed', 'expired'),
@@ -188,8 +193,8 @@ export const IN_SEQUENCES = table(
     accessKey,
     ackKey: ackKeyCodec,
     /** The highest message number that has arrived. */
-    newestNumber: t.u64,
-    usedAtMs: t.u48,
+    highestSeenNumber: t.u64,
+    lastArrivalDateMs: t.u48,
     /** Counts the changes of the sequence. */
     revision: t.u48,
     /** True until the sender or its mailbox has the acknowledgement of this revision. */
@@ -207,7 +212,7 @@ const PEER = t.record({
   /** Changes if the device loses its mailbox. Undefined until a list of devices has named it. */
   mailboxTag: optionalText,
   /** When the device was first missing from its identity's list. */
-  unlistedAtMs: maybe(t.u48),
+  unlistedAtMs: sizedOptional(t.u48),
   /** Since when the same encryption session has been the most recently used one. */
   sameSessionSinceMs: t.u48,
   /** Our latest encrypted messages, which the device may report as unreadable. */

@@ -19,8 +19,8 @@ import {
   toEnvelopeId,
   utcDayNumber,
 } from '../../protocol/mail/crypto/put-proof.ts'
-import { encodePutRequest } from '../../protocol/mail/frames.ts'
 import { MAIL_TTL_MS } from '../../protocol/mail/limits.ts'
+import { encodePutRequest } from '../../protocol/mail/put-request.ts'
 import type { PrivateAddress } from '../../protocol/private/address.ts'
 import { type Payload, sealBoxes } from '../../protocol/private/crypto/boxes.ts'
 import {

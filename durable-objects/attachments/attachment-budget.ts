@@ -6,9 +6,10 @@
 // it twice. Those records also serve as the list of all attachments.
 
 import {
-  ATTACHMENT_BUDGET_SCALE,
   addStored,
   charge,
+  costFromChunk,
+  getBudgetScale,
   NO_UPLOADS,
   type UploadTotals,
   uploadCost,
@@ -18,6 +19,7 @@ import {
   type AttachmentEntry,
   type AttachmentPage,
   type AttachmentSearch,
+  type ChargeResult,
   type ChunkCharge,
   parseObjectName,
 } from '../../protocol/attachments/service.ts'
@@ -27,6 +29,7 @@ import { markStored } from '../core/storage-events.ts'
 
 const TOTALS_KEY = 'totals'
 
+/** Followed by the name of the attachment's object, which begins with `<network>/`. */
 const CHARGES_PREFIX = 'charged/'
 /** The records that one call of `list` reads. */
 const PAGE_ROWS = 1_000
@@ -35,6 +38,7 @@ interface ChargeRecord {
   /** Whoever began the upload pays for all of it, even from another address. */
   readonly payer: Payer
   readonly userId: string | undefined
+  /** The size of the whole file. */
   readonly size: number
   readonly uploadedAtMs: number
   /** The total for the chunks that have arrived so far. */
@@ -49,47 +53,46 @@ export class AttachmentBudget implements AttachmentBudgetService {
 
   constructor(ctx: DurableObjectState, env: { readonly ATTACHMENT_BUDGET_SCALE?: string }) {
     this.#storage = ctx.storage
-    this.#scale = ATTACHMENT_BUDGET_SCALE.read(
-      'ATTACHMENT_BUDGET_SCALE',
-      env.ATTACHMENT_BUDGET_SCALE,
-    )
+    this.#scale = getBudgetScale(env)
   }
 
-  /** Charges for one chunk. Returns the reason for a refusal, or undefined if it may be stored. */
-  chargeChunk(attachment: string, { index, size, userId, payer }: ChunkCharge): string | undefined {
+  chargeChunk(objectName: string, { index, fileBytes, userId, payer }: ChunkCharge): ChargeResult {
     const { kv } = this.#storage
     const nowMs = Date.now()
-    const newRecord = { payer, userId, size, uploadedAtMs: nowMs, charged: NOTHING }
-    const record = kv.get<ChargeRecord>(CHARGES_PREFIX + attachment) ?? newRecord
+    const newRecord = { payer, userId, size: fileBytes, uploadedAtMs: nowMs, charged: NOTHING }
+    const record = kv.get<ChargeRecord>(CHARGES_PREFIX + objectName) ?? newRecord
 
     // Chunks arrive from the last to the first, so the total grows as the index falls. If it has
     // not grown, this chunk is a repeat and has been charged already.
-    const charged = uploadCost(size, index)
-    if (charged.bytes <= record.charged.bytes) {
-      return undefined
+    const totalWithChunk = costFromChunk(fileBytes, index)
+    if (totalWithChunk.bytes <= record.charged.bytes) {
+      return { kind: 'granted' }
     }
 
-    const cost = minus(charged, record.charged)
-    const remaining = minus(uploadCost(size), record.charged)
-    const upload = { payer: record.payer, cost, remaining, nowMs }
+    const chunkCost = minus(totalWithChunk, record.charged)
+    const unpaidCostOfFile = minus(uploadCost(fileBytes), record.charged)
+    const upload = { payer: record.payer, cost: chunkCost, remaining: unpaidCostOfFile, nowMs }
     const result = charge(this.#totals, upload, this.#scale)
     if (result.kind === 'refused') {
-      return result.problem
+      return { kind: 'quota', problem: result.problem }
     }
 
     kv.put(TOTALS_KEY, result.totals)
-    kv.put(CHARGES_PREFIX + attachment, { ...record, charged })
+    kv.put(CHARGES_PREFIX + objectName, { ...record, charged: totalWithChunk })
+
+    // This registers the object for backups, which is needed only once. A charge always comes
+    // before a release.
     markStored(this.#storage)
 
-    return undefined
+    return { kind: 'granted' }
   }
 
-  release(attachment: string): void {
+  release(objectName: string): void {
     const { kv } = this.#storage
-    const record = kv.get<ChargeRecord>(CHARGES_PREFIX + attachment)
+    const record = kv.get<ChargeRecord>(CHARGES_PREFIX + objectName)
     if (record !== undefined) {
       kv.put(TOTALS_KEY, addStored(this.#totals, record.payer, -record.charged.bytes))
-      kv.delete(CHARGES_PREFIX + attachment)
+      kv.delete(CHARGES_PREFIX + objectName)
     }
   }
 
@@ -117,10 +120,9 @@ export class AttachmentBudget implements AttachmentBudgetService {
   }
 }
 
-/** A filter that is not set matches every attachment. */
 function matchesSearch({ room, userId }: AttachmentEntry, search: AttachmentSearch): boolean {
-  const isInRoom = (search.room ?? room) === room
-  const isFromUser = (search.userId ?? userId) === userId
+  const isInRoom = search.room === undefined || search.room === room
+  const isFromUser = search.userId === undefined || search.userId === userId
 
   return isInRoom && isFromUser
 }

@@ -3,7 +3,7 @@
 // chunk is charged to the budget in attachment-budget.ts before it is stored.
 //
 // Every attachment starts with an expiry, so an abandoned upload cleans itself up. When the file is
-// added to a shared document, that document calls `keep` to cancel the expiry, and becomes
+// added to a shared document, that document calls `cancelExpiry`, and becomes
 // responsible for deleting the file.
 
 import { chunkCount } from '../../protocol/attachments/layout.ts'
@@ -62,7 +62,7 @@ export class StoredAttachment implements AttachmentService {
     return isReadable ? this.#storage.kv.get(chunkKey(index)) : undefined
   }
 
-  keep(): boolean {
+  cancelExpiry(): boolean {
     const header = this.#header
     const isWhole = header?.state === 'complete' || header?.state === 'detached'
     if (!isWhole || hasExpired(header)) {
@@ -76,7 +76,7 @@ export class StoredAttachment implements AttachmentService {
     return true
   }
 
-  detach(ttlMs: number): void {
+  hideAndExpire(ttlMs: number): void {
     const header = this.#header
     if (header?.state === 'complete' && !hasExpired(header)) {
       this.#save({ ...header, state: 'detached', expiresAtMs: Date.now() + ttlMs })
@@ -121,14 +121,14 @@ export class StoredAttachment implements AttachmentService {
   }
 
   async #put(upload: ChunkUpload): Promise<PutResult> {
-    const { index, sealed, size, ttlMs, uploader, userId, payer } = upload
+    const { index, sealed, fileBytes: size, ttlMs, uploader, userId, payer } = upload
     const storedHeader = this.#header
     const expiresAtMs = Date.now() + UPLOAD_LIFETIME_MS
     const header: Header = storedHeader ?? { state: 'uploading', size, uploader, expiresAtMs }
 
     const isSameUpload = header.uploader === uploader && header.size === size
     if (!isSameUpload || header.state === 'deleting') {
-      return { kind: 'unexpected' }
+      return { kind: 'upload-lost' }
     }
 
     if (this.#hasChunk(index)) {
@@ -138,12 +138,13 @@ export class StoredAttachment implements AttachmentService {
     // Chunks must arrive in order, from the last to the first.
     const isFirstToArrive = index === chunkCount(size) - 1
     if (!isFirstToArrive && !this.#hasChunk(index + 1)) {
-      return { kind: 'unexpected' }
+      return { kind: 'upload-lost' }
     }
 
-    const problem = await this.#budget.chargeChunk(this.#name, { index, size, userId, payer })
-    if (problem !== undefined) {
-      return { kind: 'quota', problem }
+    const chunk = { index, fileBytes: size, userId, payer }
+    const charge = await this.#budget.chargeChunk(this.#name, chunk)
+    if (charge.kind === 'quota') {
+      return { kind: 'quota', problem: charge.problem }
     }
 
     this.#storage.kv.put(chunkKey(index), sealed)

@@ -42,7 +42,7 @@ export class AttachmentList {
         kv.put(PREFIX + id, true)
       }
 
-      const stillExists = await this.#attachment(id).keep()
+      const stillExists = await this.#attachment(id).cancelExpiry()
       if (!stillExists) {
         kv.delete(PREFIX + id)
       }
@@ -57,7 +57,7 @@ export class AttachmentList {
    */
   detach(id: string): Promise<void> {
     return this.#changes.run(async () => {
-      await this.#attachment(id).detach(UNDELETE_PERIOD_MS)
+      await this.#attachment(id).hideAndExpire(UNDELETE_PERIOD_MS)
       this.#ctx.storage.kv.delete(PREFIX + id)
     })
   }

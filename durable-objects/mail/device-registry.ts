@@ -1,12 +1,14 @@
-// Stores the list of an identity's devices. Each device has its own mailbox, and relay-mailbox.ts
-// keeps this list in the first of them. protocol/mail/mailbox/device-roster.ts has the rules.
+// Stores the list of an identity's devices, called its *roster*. Each device has its own mailbox,
+// and the first of those keeps this list. protocol/mail/mailbox/device-roster.ts has the rules.
 //
-// The list is called the *roster*. A device's index in it is its *slot*, which determines its
-// mailbox. Each removed device also has a *tombstone*, which keeps it from enrolling again.
-// Tombstones have rows of their own, because in a list of limited length, later removals would push
-// out an old tombstone and so let its device back in.
+// A device's index in the roster is its *slot*, which determines its mailbox. A removed device
+// stays in the roster, marked as removed, until a new device takes over its slot and its mailbox.
+//
+// Each removed device also has a *tombstone*, which keeps it from enrolling again. Tombstones have
+// rows of their own, because in a list of limited length, later removals would push out an old
+// tombstone and so let its device back in.
 
-import { MAIL_UNREADABLE_MAX } from '../../protocol/mail/limits.ts'
+import { MAIL_UNREADABLE_IDS_MAX } from '../../protocol/mail/limits.ts'
 import {
   type DeviceRemoval,
   type DeviceRequest,
@@ -14,11 +16,11 @@ import {
   EMPTY_ROSTER,
   type Enrolment,
   enrolDevice,
-  removableDevices,
+  markMailboxCleared,
   removeDevice,
-  unclearedExcept,
+  unremovedDevices,
 } from '../../protocol/mail/mailbox/device-roster.ts'
-import type { RosterListing } from '../../protocol/mail/mailbox/devices.ts'
+import type { RosterSummary } from '../../protocol/mail/mailbox/devices.ts'
 
 const ROSTER_KEY = 'roster'
 const UNREADABLE_KEY = 'unreadable'
@@ -26,15 +28,15 @@ const REMOVED_PREFIX = 'removed/'
 
 interface Tombstone {
   /**
-   * True if a logged-in user removed the device from another device. Only such a tombstone is kept
-   * when an abandoned mailbox is deleted.
+   * True if the tombstone is kept even when an abandoned mailbox is deleted. That is so if a user
+   * has deliberately locked this device out, which may mean that it was stolen.
    */
   readonly outlivesMailbox: boolean
   /** When the removed device had logged in. A later login lets the device enrol again. */
   readonly loggedInAtMs?: number | undefined
 }
 
-/** A roster's `removedAtMs` says when a device last left. This value makes that long ago. */
+/** Senders see a user as signed out if `removedAtMs` is set. With this value, it is not recent. */
 const LONG_AGO_MS = 0
 
 export class DeviceRegistry {
@@ -49,7 +51,7 @@ export class DeviceRegistry {
   }
 
   /** Everything that senders are told about the identity. */
-  get listing(): RosterListing {
+  get listing(): RosterSummary {
     const { devices, removedAtMs } = this.roster
     return { devices, removedAtMs, unreadable: this.#kv.get<string[]>(UNREADABLE_KEY) ?? [] }
   }
@@ -57,7 +59,7 @@ export class DeviceRegistry {
   /** Records the ids of envelopes that one of the devices could not decrypt. */
   addUnreadable(ids: readonly string[]): void {
     const all = [...this.listing.unreadable, ...ids]
-    this.#kv.put(UNREADABLE_KEY, all.slice(-MAIL_UNREADABLE_MAX))
+    this.#kv.put(UNREADABLE_KEY, all.slice(-MAIL_UNREADABLE_IDS_MAX))
   }
 
   /** Returns what `enrol` would do, without writing anything. */
@@ -97,29 +99,25 @@ export class DeviceRegistry {
 
   /** Records that a device's mailbox no longer holds the mail of the device that it replaced. */
   markCleared(id: string): void {
-    const { roster } = this
-    this.#kv.put(ROSTER_KEY, { ...roster, unclearedIds: unclearedExcept(roster, id) })
+    this.#kv.put(ROSTER_KEY, markMailboxCleared(this.roster, id))
   }
 
   /** Removes a device and stores its tombstone. Returns its slot, if it had one. */
   remove(removal: DeviceRemoval): number | undefined {
-    const { id, isUser, isSelf } = removal
+    const { id, removedBy } = removal
+    const { roster } = this
+    const slot = roster.devices.findIndex((device) => device.id === id)
     const key = REMOVED_PREFIX + id
 
     // A tombstone that outlives the mailbox must not be overwritten by one that does not, as would
     // happen if the removed device then signed itself out.
     const hasLastingTombstone = this.#kv.get<Tombstone>(key)?.outlivesMailbox
     if (!hasLastingTombstone) {
-      const isRemovedByUser = isUser && !isSelf
-      const devices = removableDevices(this.roster)
-      const loggedInAtMs = devices.find((device) => device.id === id)?.loggedInAtMs
-      this.#kv.put<Tombstone>(key, { outlivesMailbox: isRemovedByUser, loggedInAtMs })
+      const outlivesMailbox = removedBy === 'user-on-other-device'
+      this.#kv.put<Tombstone>(key, { outlivesMailbox, loggedInAtMs: findLoginTime(roster, id) })
     }
 
-    const roster = removeDevice(this.roster, removal, Date.now())
-    this.#kv.put(ROSTER_KEY, roster)
-
-    const slot = roster.devices.findIndex((device) => device.id === id)
+    this.#kv.put(ROSTER_KEY, removeDevice(roster, removal, Date.now()))
     return slot >= 0 ? slot : undefined
   }
 
@@ -135,6 +133,11 @@ export class DeviceRegistry {
       }
     }
   }
+}
+
+/** Also finds a device that has lost its slot to another, because the user can still remove it. */
+function findLoginTime(roster: DeviceRoster, id: string): number | undefined {
+  return unremovedDevices(roster).find((device) => device.id === id)?.loggedInAtMs
 }
 
 /**

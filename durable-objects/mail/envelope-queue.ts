@@ -4,32 +4,37 @@
 //
 // A *put* is a request to store one envelope. A *payer* is the address or user whose budget a write
 // is charged to.
+//
+// Each report of the metrics has a cost too. The price of an envelope includes the reports of its
+// storing and its deletion. Any other report, such as that of a refusal, names its payer.
 
 import type { Budget, Payer } from '../../protocol/core/edge/budget/budget.ts'
 import { findQuotaProblem } from '../../protocol/core/edge/budget/quota.ts'
 import type { Metrics } from '../../protocol/core/edge/metrics.ts'
 import { fixedLimits } from '../../protocol/core/edge/settings/fixed-limits.ts'
-import { envelopeCost, RELEASED_BYTES_MIN } from '../../protocol/mail/cost.ts'
-import { encodeMail, type MailRefusal } from '../../protocol/mail/frames.ts'
+import { envelopeCost, REFUND_BYTES_MIN } from '../../protocol/mail/cost.ts'
+import { encodeMail } from '../../protocol/mail/frames.ts'
 import { MAILBOX_LIMITS, mailboxConfig } from '../../protocol/mail/mailbox/config.ts'
 import { SEQ_LIMIT } from '../../protocol/mail/mailbox/cursor.ts'
 import { MailboxMachine } from '../../protocol/mail/mailbox/machine.ts'
 import type {
   Amount,
+  BatchOutcome,
   Confirmation,
+  MailboxEffect,
   MailboxInput,
   Page,
   Put,
-  PutOutcome,
-  PutResult,
   Refused,
   Window,
 } from '../../protocol/mail/mailbox/types.ts'
+import type { MailRefusal } from '../../protocol/mail/put-request.ts'
 import type { Alarm } from '../core/alarm.ts'
 import type { LeasedSockets } from '../core/leased-sockets.ts'
 import type { MetricsReporter } from '../core/metrics-reporter.ts'
 import type { Pusher } from './push.ts'
-import { type MailboxTables, SqliteEnvelopeStore } from './sqlite-store.ts'
+import { SqliteEnvelopeStore } from './sqlite-envelope-store.ts'
+import type { MailboxTables } from './tables.ts'
 
 /** The attachment of the owner's socket. */
 export interface OwnerState {
@@ -52,13 +57,31 @@ interface MailboxParts {
   sendToOwner(frames: readonly Uint8Array[]): void
 }
 
+/** The effects that answer an input, which the queue passes on instead of performing them. */
+type Answer = Extract<MailboxEffect, { kind: 'outcome' | 'deleted' | 'storeFailed' }>
+
+interface StoringResult {
+  readonly stored: readonly Confirmation[]
+  /** The stored puts that were not duplicates. */
+  readonly newPuts: readonly Put[]
+  /** Set if a put was refused. The puts after it were not tried. */
+  readonly refusal?: Refused
+  /** The storage error that has caused the refusal, if any. */
+  readonly storeError?: unknown
+}
+
+type DeletionResult =
+  | { readonly ok: true; readonly deletedCount: number }
+  | { readonly ok: false; readonly storeError: unknown }
+
+/** Stands in for the payer of a report that was paid for together with an envelope. */
+const PREPAID: Payer = undefined
+
 export class EnvelopeQueue {
   readonly #parts: MailboxParts
   /** Loaded on first use, because many calls do not need it, and its index is slow to load. */
   #machine: MailboxMachine | undefined
   #storeFailures = 0
-  /** The latest storage error. A put rethrows it if its cause was a Cloudflare quota. */
-  #storeError: unknown
   /** The machine's count of stored and deleted envelopes at our last report of the metrics. */
   #reportedChanges = 0
 
@@ -75,66 +98,70 @@ export class EnvelopeQueue {
 
   /**
    * Charges the budget for as many puts as it covers, stores them, and refunds those that stored
-   * nothing new. Nothing is awaited between the writes, so the platform commits them together.
+   * nothing new. The result confirms only the leading puts that were stored, and the sender repeats
+   * the rest. Nothing is awaited between the writes, so the platform commits them together.
    */
-  async payAndStore(puts: readonly Put[], payer: Payer): Promise<PutResult> {
+  async payAndStore(puts: readonly Put[], payer: Payer): Promise<BatchOutcome> {
     const { sockets, budget, pusher, reporter, isOwnerOffline } = this.#parts
     const pushRows = isOwnerOffline() ? pusher.rowsPerPush : 0
-    const putCost = (put: Put) =>
-      envelopeCost(put.envelope.length, put.ttlMs, wakesOwner(put) ? pushRows : 0)
-    const paidCount = await budget.payInOrder(payer, puts.map(putCost))
+    const costOf = (put: Put) =>
+      envelopeCost(put.envelope.length, put.ttlMs, notifiesOwner(put) ? pushRows : 0)
+    const paidCount = await budget.payInOrder(payer, puts.map(costOf))
     const paidPuts = puts.slice(0, paidCount)
 
     sockets.closeExpired()
-    this.#storeError = undefined
+    const { stored, refusal, storeError, newPuts } = this.#storeUntilRefused(paidPuts)
 
-    const { stored, refusal } = this.#storeUntilRefused(paidPuts)
-    let needsPush = false
-
-    for (const [index, put] of paidPuts.entries()) {
-      const isNewlyStored = stored[index]?.known === false
-      if (isNewlyStored) {
-        needsPush ||= wakesOwner(put)
-      } else {
-        budget.refund(payer, putCost(put))
-      }
+    // The others were duplicates, or were refused, or came after a refusal.
+    const wastedPuts = paidPuts.filter((put) => !newPuts.includes(put))
+    for (const put of wastedPuts) {
+      budget.refund(payer, costOf(put))
     }
 
-    // `#dispatch` reports the metrics only when an envelope was stored or deleted. Refusals and
-    // duplicates are counted too, so we report them here.
-    if (refusal !== undefined || stored.some(({ known }) => known)) {
+    if (wastedPuts.length > 0) {
       reporter.scheduleReport(payer)
     }
 
-    if (needsPush && isOwnerOffline()) {
+    if (newPuts.some(notifiesOwner) && isOwnerOffline()) {
       pusher.notify()
     }
 
-    // After a partial success, the sender repeats the rest and learns of the refusal then.
+    // After a partial success, the sender learns of the refusal when it repeats the rest.
     if (refusal === undefined || stored.length > 0) {
       return { ok: true, stored }
     }
 
-    if (findQuotaProblem(this.#storeError) !== undefined) {
-      throw this.#storeError
+    // The Worker turns an exhausted Cloudflare quota into an error that says so.
+    if (findQuotaProblem(storeError) !== undefined) {
+      throw storeError
     }
 
     return refusal
   }
 
-  #storeUntilRefused(puts: readonly Put[]): { stored: Confirmation[]; refusal?: Refused } {
+  #storeUntilRefused(puts: readonly Put[]): StoringResult {
     const stored: Confirmation[] = []
+    const newPuts: Put[] = []
 
     for (const put of puts) {
-      const outcome = this.#dispatch({ kind: 'put', put }).outcome as PutOutcome
-      if (!outcome.ok) {
-        return { stored, refusal: outcome }
+      const answers = this.#dispatch({ kind: 'put', put })
+      const outcome = answers.find((answer) => answer.kind === 'outcome')?.outcome
+      if (outcome === undefined) {
+        throw new Error('the mailbox machine has not answered a put')
       }
 
-      stored.push({ id: put.id, known: outcome.known, expiresAtMs: outcome.expiresAtMs })
+      if (!outcome.ok) {
+        return { stored, newPuts, refusal: outcome, storeError: findStoreError(answers) }
+      }
+
+      const { known: isDuplicate, expiresAtMs } = outcome
+      stored.push({ id: put.id, known: isDuplicate, expiresAtMs })
+      if (!isDuplicate) {
+        newPuts.push(put)
+      }
     }
 
-    return { stored }
+    return { stored, newPuts }
   }
 
   /** Counts a put that never reaches `payAndStore`, because its sender may not write here. */
@@ -145,24 +172,16 @@ export class EnvelopeQueue {
 
   /** Returns undefined if the cursor is malformed. */
   page(cursor: Uint8Array | undefined, limit: number): Page | undefined {
-    const page = this.#loadMachine().page(cursor, limit, Date.now())
-    this.#reportChanges()
+    const machine = this.#loadMachine()
+    const page = machine.page(cursor, limit, Date.now())
+    this.#reportChanges(machine)
     return page
   }
 
   /** Returns how many envelopes were deleted, or undefined if storage failed. */
   delete(ids: readonly Uint8Array[]): number | undefined {
-    const { ctx, budget } = this.#parts
-    const bytesBefore = this.stats().bytes
-    const { deleted } = this.#dispatch({ kind: 'ack', ids })
-    const freedBytes = bytesBefore - this.stats().bytes
-
-    // Only a large amount is worth the request that credits it to the budget.
-    if (freedBytes >= RELEASED_BYTES_MIN) {
-      ctx.waitUntil(budget.release(freedBytes))
-    }
-
-    return deleted
+    const result = this.#deleteAndRefund(ids)
+    return result.ok ? result.deletedCount : undefined
   }
 
   /** Throws if storage fails. */
@@ -172,11 +191,28 @@ export class EnvelopeQueue {
     const firstPage = () => machine.page(undefined, Infinity, Date.now())?.envelopes ?? []
 
     for (let page = firstPage(); page.length > 0; page = firstPage()) {
-      const deletedCount = this.delete(page.map(({ id }) => id)) ?? 0
-      if (deletedCount === 0) {
-        throw this.#storeError
+      const result = this.#deleteAndRefund(page.map(({ id }) => id))
+      if (!result.ok) {
+        throw result.storeError
       }
     }
+  }
+
+  #deleteAndRefund(ids: readonly Uint8Array[]): DeletionResult {
+    const { ctx, budget } = this.#parts
+    const bytesBefore = this.stats().bytes
+    const answers = this.#dispatch({ kind: 'ack', ids })
+    const freedBytes = bytesBefore - this.stats().bytes
+
+    // Only a large amount is worth the request that credits it to the budget.
+    if (freedBytes >= REFUND_BYTES_MIN) {
+      ctx.waitUntil(budget.release(freedBytes))
+    }
+
+    const deleted = answers.find((answer) => answer.kind === 'deleted')
+    return deleted === undefined
+      ? { ok: false, storeError: findStoreError(answers) }
+      : { ok: true, deletedCount: deleted.envelopes }
   }
 
   stats(): Amount {
@@ -190,7 +226,7 @@ export class EnvelopeQueue {
   // ---- the owner's socket and the alarm ---------------------------------------------------------
 
   attachOwner(window: Window, cursor: Uint8Array): void {
-    this.#dispatch({ kind: 'hello', window, cursor })
+    this.#dispatch({ kind: 'ownerConnected', window, cursor })
   }
 
   detachOwner(): void {
@@ -199,13 +235,18 @@ export class EnvelopeQueue {
     }
   }
 
-  wake(): void {
+  onAlarm(): void {
     this.#dispatch({ kind: 'wake' })
   }
 
   /** True if an envelope has yet to expire, or a failed deletion to be retried. */
   needsAlarm(): boolean {
     return this.#loadMachine().wakeAtMs !== undefined
+  }
+
+  /** Reads the stored envelopes, unless that has been done. Any open socket counts as restored. */
+  load(): void {
+    this.#loadMachine()
   }
 
   /** Call this when the tables are deleted. */
@@ -224,37 +265,29 @@ export class EnvelopeQueue {
     const { tables, env, sockets } = this.#parts
     const store = new SqliteEnvelopeStore(tables)
     const config = mailboxConfig(fixedLimits(MAILBOX_LIMITS, env))
-    this.#machine = new MailboxMachine(store, config, randomIncarnation())
+    const machine = new MailboxMachine(store, config, randomIncarnation())
+    this.#machine = machine
 
     for (const { state } of sockets.all.values()) {
-      this.#dispatch({ kind: 'resumed', state })
+      this.#run(machine, { kind: 'ownerRestored', state })
     }
 
-    return this.#machine
+    return machine
   }
 
-  /** Runs the machine and performs its effects. Returns the result of a `put` or an `ack`. */
-  #dispatch(input: MailboxInput) {
+  #dispatch(input: MailboxInput): Answer[] {
+    return this.#run(this.#loadMachine(), input)
+  }
+
+  /** Passes an input to the machine, and performs its effects. */
+  #run(machine: MailboxMachine, input: MailboxInput): Answer[] {
     const { sockets, alarm, sendToOwner } = this.#parts
-    const result: { outcome?: PutOutcome; deleted?: number } = {}
+    const answers: Answer[] = []
     const frames: Uint8Array[] = []
 
-    for (const effect of this.#loadMachine().receive(input, Date.now())) {
+    for (const effect of machine.receive(input, Date.now())) {
       switch (effect.kind) {
-        case 'deleted':
-          result.deleted = effect.envelopes
-          break
-
-        case 'outcome':
-          result.outcome = effect.outcome
-          break
-
-        case 'storeFailed':
-          this.#storeFailures++
-          this.#storeError = effect.error
-          break
-
-        case 'push':
+        case 'deliver':
           frames.push(encodeMail({ ...effect.stored, kind: 'envelope', cursor: effect.cursor }))
           break
 
@@ -263,38 +296,48 @@ export class EnvelopeQueue {
             owner.state = effect.state
             sockets.save(socket)
           }
+          break
+
+        case 'storeFailed':
+          this.#storeFailures++
+          answers.push(effect)
+          break
+
+        default:
+          answers.push(effect)
       }
     }
 
     sendToOwner(frames)
-    alarm.noLaterThan(this.#loadMachine().wakeAtMs)
+    alarm.noLaterThan(machine.wakeAtMs)
 
     // A connected owner will acknowledge the envelope shortly, so we wait and then report both
     // changes to the metrics service at once.
-    const awaitsAck = (input.kind === 'put' || input.kind === 'hello') && sockets.all.size > 0
+    const mayHaveDelivered = input.kind === 'put' || input.kind === 'ownerConnected'
+    const awaitsAck = mayHaveDelivered && sockets.all.size > 0
     if (!awaitsAck) {
-      this.#reportChanges()
+      this.#reportChanges(machine)
     }
 
-    return result
+    return answers
   }
 
-  /**
-   * Reports stored and deleted envelopes to the metrics service. The cost of these reports is
-   * included in the cost of each envelope.
-   */
-  #reportChanges(): void {
-    const { changes } = this.#loadMachine()
+  /** Schedules a report of the metrics, if an envelope was stored or deleted since the last. */
+  #reportChanges({ changes }: MailboxMachine): void {
     if (changes !== this.#reportedChanges) {
-      this.#parts.reporter.scheduleReport(undefined)
+      this.#parts.reporter.scheduleReport(PREPAID)
     }
 
     this.#reportedChanges = changes
   }
 }
 
+function findStoreError(answers: readonly Answer[]): unknown {
+  return answers.findLast((answer) => answer.kind === 'storeFailed')?.error
+}
+
 /** Messages of low priority, such as receipts, cause no push notification. */
-const wakesOwner = ({ priority }: Put) => priority !== 'low'
+const notifiesOwner = ({ priority }: Put) => priority !== 'low'
 
 /** Returns a random number that distinguishes this run of the machine from earlier ones. */
 function randomIncarnation(): number {

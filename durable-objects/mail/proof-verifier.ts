@@ -8,10 +8,16 @@
 import type { KeyRing } from '../../protocol/core/admission/keys.ts'
 import { keyRing, type PassSecrets } from '../../protocol/core/admission/pass-secret.ts'
 import { cachedHmacKeys, nativeHash } from '../../protocol/core/crypto/webcrypto.ts'
-import { senderSource, verifyProof } from '../../protocol/mail/crypto/put-proof.ts'
-import { isMailRefusal, type MailRefusal, type PutRequest } from '../../protocol/mail/frames.ts'
+import { verifyProof } from '../../protocol/mail/crypto/put-proof.ts'
+import { senderSource } from '../../protocol/mail/crypto/sender-source.ts'
 import { MAILBOX_ACCESS_KEYS_MAX } from '../../protocol/mail/mailbox/limits.ts'
-import type { AccessRules, Put, PutOrigin } from '../../protocol/mail/mailbox/types.ts'
+import type { AccessRules } from '../../protocol/mail/mailbox/owner-store.ts'
+import type { Put, PutContext } from '../../protocol/mail/mailbox/types.ts'
+import {
+  isMailRefusal,
+  type MailRefusal,
+  type PutRequest,
+} from '../../protocol/mail/put-request.ts'
 import { subtle } from '../core/native-suite.ts'
 
 /**
@@ -37,7 +43,7 @@ export class ProofVerifier {
    */
   async verify(
     requests: readonly (PutRequest | undefined)[],
-    { audience, address }: PutOrigin,
+    { audience, addressHash }: PutContext,
     rules: AccessRules,
   ): Promise<{ readonly puts: readonly Put[]; readonly refusal?: MailRefusal }> {
     this.#ring ??= await keyRing(this.#hash, this.#secrets)
@@ -59,7 +65,9 @@ export class ProofVerifier {
 
       // Strangers are also limited per network address, for which `source` stands.
       const source =
-        sender === 'stranger' ? await senderSource(this.#hash, this.#mailbox, address) : undefined
+        sender === 'stranger'
+          ? await senderSource(this.#hash, this.#mailbox, addressHash)
+          : undefined
       puts.push({ id, sender, source, priority, ttlMs: ttlS * 1_000, envelope })
 
       // One request must not make us verify many proofs of work.

@@ -7,6 +7,7 @@ import { MINUTE_MS } from '../../protocol/core/base/units.ts'
 import { type RawValuesOf, readSettings } from '../../protocol/core/edge/settings/setting-types.ts'
 import { type VapidSubtle, vapidKey } from '../../protocol/mail/crypto/vapid.ts'
 import { isPushService, PUSH_SETTINGS, type Subscription } from '../../protocol/mail/push.ts'
+import { logFailure } from '../core/log-failure.ts'
 
 /** An offline device gets at most one push per interval, however much mail arrives. */
 const PUSH_INTERVAL_MS = 10 * MINUTE_MS
@@ -51,10 +52,14 @@ export class Pusher {
     const quietUntilMs = kv.get<StoredSubscription>(SUBSCRIPTION_KEY)?.quietUntilMs ?? 0
     const isQuiet = quietUntilMs > Date.now()
 
+    const current = this.#subscription
+    const isChanged =
+      current?.endpoint !== subscription?.endpoint || current?.contact !== subscription?.contact
+
     // The row must outlast the quiet period, or subscribing again would allow another push at once.
     if (subscription === null && !isQuiet) {
       kv.delete(SUBSCRIPTION_KEY)
-    } else if (this.#subscription?.endpoint !== subscription?.endpoint) {
+    } else if (isChanged) {
       this.#store(subscription ?? UNSUBSCRIBED, quietUntilMs)
     }
   }
@@ -108,8 +113,11 @@ export class Pusher {
 
   /** Sends a push. If that fails, it deletes a dead subscription or shortens the quiet period. */
   async #push(subscription: Subscription): Promise<void> {
-    // An unreachable push service is treated like one that refuses: the next message tries again.
-    const status = await this.#send(subscription).catch(() => undefined)
+    // Any failure is treated like a refusal by the push service: the next message tries again.
+    const status = await this.#send(subscription).catch((error) => {
+      logFailure('a push notification could not be sent', error)
+      return undefined
+    })
 
     const isReplaced = this.#subscription?.endpoint !== subscription.endpoint
     const isAccepted = status !== undefined && status < 300

@@ -8,6 +8,8 @@
 //
 // A *payer* is the network address, or on an edge with logins the user, whom an upload is charged
 // to. It is identified by a number.
+//
+// A file is uploaded in chunks, beginning with its last one, so chunk 0 completes it.
 
 import { type Amount, covers, NOTHING, plus, utcDayNumber } from '../core/edge/budget/machine.ts'
 import { integer } from '../core/edge/settings/setting-types.ts'
@@ -21,6 +23,12 @@ export const ATTACHMENT_BUDGET_SCALE = /* @__PURE__ */ integer(
   { default: 1, min: 0, max: 1_000_000 },
 )
 
+export function getBudgetScale(env: {
+  readonly ATTACHMENT_BUDGET_SCALE?: string | number
+}): number {
+  return ATTACHMENT_BUDGET_SCALE.read('ATTACHMENT_BUDGET_SCALE', env.ATTACHMENT_BUDGET_SCALE)
+}
+
 /** What one address, or one user of an edge with logins, may upload in a day. */
 export const PAYER_UPLOADS: Amount = { rows: 1_500, bytes: 50 * MB }
 /** What all clients together may upload in a day. */
@@ -30,12 +38,10 @@ export const ATTACHMENTS_STORED_BYTES_MAX = 1_000 * MB
 /** The part of that storage which one address or user may take. */
 export const PAYER_STORED_BYTES_MAX = 250 * MB
 
-/**
- * The last fifth of the deployment's day and of its storage is kept for payers who have used at
- * most a tenth of their own allowance, so that a few heavy ones cannot block everyone.
- */
-const HEAVY_USERS_SHARE = 0.8
-const LIGHT_USE_SHARE = 0.1
+/** A payer is light until it has used this share of its own allowance, and heavy from then on. */
+const LIGHT_PAYER_ALLOWANCE_SHARE = 0.1
+/** Heavy payers may fill this share of the deployment's budget. The rest is for light ones. */
+const HEAVY_PAYERS_DEPLOYMENT_SHARE = 0.8
 
 /**
  * The cost of an attachment apart from its chunks: its object and alarm, and its entries in this
@@ -48,7 +54,7 @@ export interface UploadTotals {
   readonly day: number
   /** What all payers together have uploaded on that day. */
   readonly today: Amount
-  /** What each payer has uploaded on that day. */
+  /** What each payer has uploaded on that day. `storedByPayer` below covers all days. */
   readonly payers: ReadonlyMap<number, Amount>
   /** The bytes that are stored now, whenever they were uploaded. */
   readonly storedBytes: number
@@ -78,14 +84,19 @@ export interface Upload {
   readonly nowMs: number
 }
 
-/**
- * Returns the cost of a file whose chunks have arrived from the last one down to `index`. Each
- * chunk is written once and deleted once, and changes two rows of the ledger.
- */
-export function uploadCost(size: number, index = 0): Amount {
-  const chunks = chunkCount(size) - index
-  const bytes = size - index * CHUNK_BYTES + chunks * CHUNK_OVERHEAD_BYTES
-  return plus(OBJECT_COST, { rows: 4 * chunks, bytes })
+/** Each chunk is written once and deleted once, and changes two rows of the ledger. */
+const ROWS_PER_CHUNK = 4
+
+/** Returns the cost of a whole file. */
+export function uploadCost(fileBytes: number): Amount {
+  return costFromChunk(fileBytes, 0)
+}
+
+/** Returns the total cost of an upload so far, once the chunks from this index on have arrived. */
+export function costFromChunk(fileBytes: number, chunkIndex: number): Amount {
+  const chunks = chunkCount(fileBytes) - chunkIndex
+  const bytes = fileBytes - chunkIndex * CHUNK_BYTES + chunks * CHUNK_OVERHEAD_BYTES
+  return plus(OBJECT_COST, { rows: ROWS_PER_CHUNK * chunks, bytes })
 }
 
 /**
@@ -132,35 +143,37 @@ export function addStored(
   return { ...totals, storedBytes: totals.storedBytes + bytes, storedByPayer }
 }
 
-/** Says which budget cannot cover the cost. Returns undefined if all of them can. */
-function findShortfall(totals: UploadTotals, payer: number, cost: Amount, scale: number) {
+/** Says which budget cannot cover the rest of an upload. Returns undefined if all of them can. */
+function findShortfall(totals: UploadTotals, payer: number, remaining: Amount, scale: number) {
   const fits = (amount: Amount, { rows, bytes }: Amount, share = 1) =>
     covers({ rows: rows * scale * share, bytes: bytes * scale * share }, amount)
 
-  if (!fits(cost, PAYER_UPLOADS)) {
+  if (!fits(remaining, PAYER_UPLOADS)) {
     return 'the file is larger than the daily attachment budget of one address or user'
   }
 
-  const payerBytes = (totals.storedByPayer.get(payer) ?? 0) + cost.bytes
+  const payerBytes = (totals.storedByPayer.get(payer) ?? 0) + remaining.bytes
   const payerBytesMax = PAYER_STORED_BYTES_MAX * scale
   if (payerBytes > payerBytesMax) {
     return 'the storage for the attachments of this address or user is full'
   }
 
-  // A payer who stays within `LIGHT_USE_SHARE` of its own allowance may use all of the shared
-  // storage, and others only `HEAVY_USERS_SHARE` of it. The daily budget below works the same way.
-  const storageShare = payerBytes <= LIGHT_USE_SHARE * payerBytesMax ? 1 : HEAVY_USERS_SHARE
-  if (totals.storedBytes + cost.bytes > ATTACHMENTS_STORED_BYTES_MAX * scale * storageShare) {
+  // Only a light payer may use all of the shared storage. The daily budget below is alike.
+  const storageShare =
+    payerBytes <= LIGHT_PAYER_ALLOWANCE_SHARE * payerBytesMax ? 1 : HEAVY_PAYERS_DEPLOYMENT_SHARE
+  if (totals.storedBytes + remaining.bytes > ATTACHMENTS_STORED_BYTES_MAX * scale * storageShare) {
     return "the edge's storage for attachments is full"
   }
 
-  const spent = plus(totals.payers.get(payer) ?? NOTHING, cost)
+  const spent = plus(totals.payers.get(payer) ?? NOTHING, remaining)
   if (!fits(spent, PAYER_UPLOADS)) {
     return 'the daily attachment budget of this address or user is used up'
   }
 
-  const dayShare = fits(spent, PAYER_UPLOADS, LIGHT_USE_SHARE) ? 1 : HEAVY_USERS_SHARE
-  if (!fits(plus(totals.today, cost), DEPLOYMENT_UPLOADS, dayShare)) {
+  const dayShare = fits(spent, PAYER_UPLOADS, LIGHT_PAYER_ALLOWANCE_SHARE)
+    ? 1
+    : HEAVY_PAYERS_DEPLOYMENT_SHARE
+  if (!fits(plus(totals.today, remaining), DEPLOYMENT_UPLOADS, dayShare)) {
     return "the edge's daily attachment budget is used up"
   }
 

@@ -13,9 +13,8 @@ export interface ChunkUpload {
   readonly index: number
   /** The encrypted chunk. */
   readonly sealed: Uint8Array
-  /** The size of the whole file. */
-  readonly size: number
-  /** How long the finished attachment is kept, unless `keep` is called. */
+  readonly fileBytes: number
+  /** How long the finished attachment is kept, unless `cancelExpiry` is called. */
   readonly ttlMs: number
   /** The user id or peer id of the caller. */
   readonly uploader: string
@@ -24,7 +23,7 @@ export interface ChunkUpload {
   readonly payer: Payer
 }
 
-export type ChunkCharge = Pick<ChunkUpload, 'index' | 'size' | 'userId' | 'payer'>
+export type ChunkCharge = Pick<ChunkUpload, 'index' | 'fileBytes' | 'userId' | 'payer'>
 
 export interface AttachmentSearch {
   readonly room?: string | undefined
@@ -48,40 +47,56 @@ export interface AttachmentPage {
 export type PutResult =
   | { readonly kind: 'stored' }
   /** The chunk does not continue an upload of this caller, perhaps because that has expired. */
-  | { readonly kind: 'unexpected' }
+  | { readonly kind: 'upload-lost' }
   | { readonly kind: 'quota'; readonly problem: string }
 
 /** The service `attachment`, of which there is one object for each file. */
 export interface AttachmentService {
-  /** Takes the chunks from the last to the first. Repeating a chunk changes nothing. */
+  /**
+   * Stores one chunk. Each chunk contains the hash of the next, so a file is encrypted from its
+   * end, and its chunks must arrive in descending order. Repeating a chunk changes nothing.
+   */
   put(upload: ChunkUpload): Promise<PutResult>
   /** Returns undefined unless the attachment is complete. */
   read(index: number): Uint8Array | undefined
-  /** Cancels the expiry, and undoes `detach`. Returns false if there is no complete attachment. */
-  keep(): boolean
-  /** Hides a complete attachment, and deletes it after this time unless `keep` is called. */
-  detach(ttlMs: number): void
+  /**
+   * Keeps the file for good, and makes it readable again if it was hidden. A document calls this
+   * when the file is added to it. Returns false if there is no complete attachment.
+   */
+  cancelExpiry(): boolean
+  /** Hides a file that was removed from its document. It can be restored until this time is up. */
+  hideAndExpire(ttlMs: number): void
   /** Deletes the attachment. With `uploader`, resolves to false if someone else has uploaded it. */
   delete(uploader?: string): Promise<boolean>
 }
 
+export type ChargeResult =
+  | { readonly kind: 'granted' }
+  /** `problem` says which budget is too small. */
+  | { readonly kind: 'quota'; readonly problem: string }
+
 /** The service `attachment-budget`. Its calls can be repeated, so callers retry after a failure. */
 export interface AttachmentBudgetService {
-  /** Returns undefined if the chunk was granted, and otherwise says which budget is too small. */
-  chargeChunk(attachment: string, chunk: ChunkCharge): string | undefined
+  chargeChunk(objectName: string, chunk: ChunkCharge): ChargeResult
   /** Returns one page of a network's attachments. */
   list(network: string, search: AttachmentSearch): AttachmentPage
   /** Credits the attachment's storage back to its payer. */
-  release(attachment: string): void
+  release(objectName: string): void
   storedBytes(): number
 }
 
-/** `owner` is the network, or the name of the document's object, which starts with the network. */
-export function getAttachment(env: ServiceEnv, owner: string, id: string) {
-  return serviceClient<AttachmentService>(env, 'attachment', `${owner}/${id}`)
+/**
+ * An attachment's object is named `<scope>/<id>`, and there are three forms of scope:
+ *
+ * - `network`, for an attachment that expires.
+ * - `network/document`, for an attachment of a document.
+ * - `network/document/room`, if that document belongs to a room.
+ */
+export function getAttachment(env: ServiceEnv, scope: string, id: string) {
+  return serviceClient<AttachmentService>(env, 'attachment', `${scope}/${id}`)
 }
 
-/** Reads the name `network/id`, `network/document/id` or `network/document/room/id`. */
+/** Takes apart the name that `getAttachment` has given to an object. */
 export function parseObjectName(name: string): AttachmentAddress {
   const id = name.slice(name.lastIndexOf('/') + 1)
 

@@ -3,6 +3,8 @@
 // later, so reading, acknowledging and deleting mail are always free.
 //
 // Cloudflare bills each row that is written or deleted, so a cost counts rows as well as bytes.
+// The row counts are allowances for the worst case, and one step can take several rows.
+//
 // *Prekeys* are the public keys to which senders encrypt a first message, and an *envelope* is one
 // encrypted message.
 
@@ -35,35 +37,42 @@ export const NEW_DEVICE_COST = ownerCost(6)
 export const PREKEY_DRAW_COST = ownerCost(2)
 
 /**
- * Returns the cost of publishing prekeys: storing the new publication, deleting the old one,
- * clearing the record of who has taken prekeys, and recording what was paid.
- *
- * A mailbox retains two publications, so its owner never pays for the bytes of more than two.
- * `paidBytes` is what it has paid for so far.
+ * An allowance for storing the new publication, deleting the old one, clearing the record of who
+ * has taken prekeys, and recording what was paid.
+ */
+const PUBLICATION_ROWS = 6
+/** A mailbox keeps the newest publication of prekeys, and the one before it. */
+const PUBLICATIONS_RETAINED = 2
+
+/**
+ * Returns the cost of publishing prekeys. The owner pays only once for the space that its retained
+ * publications take, and `paidBytes` is how much of that it has paid for so far.
  */
 export function publicationCost(bytes: number, paidBytes: number): Cost {
-  const unpaidBytes = Math.max(0, 2 * bytes - paidBytes)
-  return ownerCost(6, Math.min(bytes, unpaidBytes))
+  const bytesToRetain = PUBLICATIONS_RETAINED * bytes
+  const unpaidBytes = Math.max(0, bytesToRetain - paidBytes)
+
+  // A single publication is never charged for more than its own size.
+  return ownerCost(PUBLICATION_ROWS, Math.min(bytes, unpaidBytes))
 }
 
-/**
- * Freed space is credited back to the budget only if it is at least this large, because each credit
- * costs a request and a row write.
- */
-export const RELEASED_BYTES_MIN = 64 * KIB
+/** Freed space is refunded only from this size on, because a refund costs a request and a row. */
+export const REFUND_BYTES_MIN = 64 * KIB
 
-/**
- * Returns the cost of an envelope: writing it, deleting it, reporting both changes to the metrics
- * service, and setting the alarm. An envelope that expires within a day may also cause the alarm to
- * fire and be set again. `extraRows` is the cost of a push notification, if one may be sent.
- */
-export function envelopeCost(bytes: number, ttlMs: number, extraRows: number): Cost {
-  const baseRows = ttlMs < DAY_MS ? 6 : 5
-  const creditRows = bytes < RELEASED_BYTES_MIN ? 0 : 1
+/** Writing and deleting the envelope (2), reporting both as metrics (2), and the alarm (1). */
+const ENVELOPE_ROWS = 5
+/** An allowance for the metadata that is stored with each envelope. */
+const ENVELOPE_OVERHEAD_BYTES = KIB
+
+/** `pushRows` is the cost of a push notification, or 0 if the envelope cannot cause one. */
+export function envelopeCost(bytes: number, ttlMs: number, pushRows: number): Cost {
+  // An envelope that expires within a day may make the alarm fire, which must then be set again.
+  const extraAlarmRows = ttlMs < DAY_MS ? 1 : 0
+  const refundRows = bytes >= REFUND_BYTES_MIN ? 1 : 0
 
   return {
-    rows: baseRows + creditRows + extraRows,
-    bytes: bytes + KIB,
+    rows: ENVELOPE_ROWS + extraAlarmRows + refundRows + pushRows,
+    bytes: bytes + ENVELOPE_OVERHEAD_BYTES,
     retentionDays: Math.ceil(Math.min(ttlMs, MAIL_TTL_MAX_MS) / DAY_MS),
   }
 }

@@ -1,8 +1,8 @@
-// Defines what an envelope contains once it is decrypted, and the frames that carry the same
-// content when a link lets mail bypass the mailbox. README.md shows the layouts.
+// Defines what an envelope contains once it is decrypted, and the frames on a *link* (a live
+// connection between two tabs). A link lets mail bypass the mailbox, and also carries the messages
+// that are meant for a single tab, which are never mailed. README.md shows the layouts.
 //
-// A *link* is a live connection between two tabs. A *sequence* is the numbered messages from one
-// sender to one recipient at one priority.
+// A *sequence* is the numbered messages from one sender to one recipient at one priority.
 
 import * as t from '../core/base/codec.ts'
 import { peerIdCodec } from '../core/identity/peer-id-codec.ts'
@@ -10,14 +10,14 @@ import { ACKNOWLEDGEMENT, messageNumberCodec, sequenceIdCodec } from './acknowle
 import { priorityCodec } from './frames.ts'
 import { ACCESS_KEY_BYTES, MAIL_PARTS_MAX, MAIL_PREDECESSORS_MAX } from './limits.ts'
 
-/** How a message has travelled: over a link, which is direct or relayed, or through a mailbox. */
-export type Path = 'direct' | 'relay' | 'mailbox'
-
 export const messageIdCodec = t.base64url(16)
 export const ackKeyCodec = t.base64url(32)
 
-/** An optional value of less than 256 bytes. */
-export function maybe<Value>(codec: t.Codec<Value>): t.Codec<Value | undefined> {
+/**
+ * An optional value of less than 256 bytes. A bare `t.optional` must be the last field, because it
+ * is absent if the input ends there. With a length in front, it can be anywhere.
+ */
+export function sizedOptional<Value>(codec: t.Codec<Value>): t.Codec<Value | undefined> {
   return t.sized(t.optional(codec), t.u8)
 }
 
@@ -56,19 +56,22 @@ export type Part = t.Infer<typeof PART>
 
 const CONTENT = t.record({
   /** The key to the sender's mailbox, with which the recipient can answer without proof of work. */
-  accessKey: maybe(t.bytes(ACCESS_KEY_BYTES)),
+  accessKey: sizedOptional(t.bytes(ACCESS_KEY_BYTES)),
   /**
-   * Two devices may each have begun an encrypted session with the other. This hash of both session
-   * ids shows that the same device is in both.
+   * Present if the two devices have several encrypted sessions, as when both began one at once. It
+   * lets the recipient verify that two of those sessions lead to the same sending device.
    */
-  deviceProof: maybe(t.bytes(32)),
+  deviceProof: sizedOptional(t.bytes(32)),
   /** Missing if the envelope is an empty reply, which only gives the session new keys. */
   part: t.optional(PART),
 })
 export type Content = t.Infer<typeof CONTENT>
 
 const LINK_FRAME = t.union({
-  /** Names the endpoint's device. A client without a persistent identity has none. */
+  /**
+   * Names the sending tab's device. A client without a persistent identity has none. `wantsReply`
+   * asks the other side for its own `hello`.
+   */
   hello: { wantsReply: t.flag, device: t.optional(peerIdCodec) },
   content: CONTENT,
   /**
@@ -78,10 +81,10 @@ const LINK_FRAME = t.union({
   acknowledgement: { ackKey: ackKeyCodec, acknowledgement: ACKNOWLEDGEMENT },
   /**
    * Tells the receiver of a sequence that its acknowledgement has been stored, so that it does not
-   * have to mail it as well.
+   * have to mail it as well. `revision` is the serial number of that acknowledgement.
    */
   ackConfirmed: { sequenceId: sequenceIdCodec, revision: t.u48 },
-  /** A listener has handled a message that was not mail, such as one to a single tab. */
+  /** A listener has handled a message that has bypassed the outbox, such as one to a single tab. */
   handled: { id: messageIdCodec },
 })
 export type LinkFrame = t.Infer<typeof LINK_FRAME>
@@ -89,6 +92,7 @@ export type LinkFrame = t.Infer<typeof LINK_FRAME>
 /** The data of mail to our own devices, which tells them what we have sent to somebody else. */
 export const OWN_COPY = t.record({
   to: peerIdCodec,
+  /** Like `sizedOptional`, but with a longer length prefix. */
   userId: t.sized(t.optional(t.text)),
   original: t.rest,
 })

@@ -7,6 +7,8 @@
 
 import { DAY_MS, KIB, MIB, MINUTE_MS } from '../core/base/units.ts'
 
+// ---- delivery -----------------------------------------------------------------------------------
+
 /**
  * If a link has delivered nothing for this long, the messages that are waiting on it are also sent
  * by mail. The peer may have crashed, and detecting a crash takes longer than the default timeout
@@ -47,12 +49,14 @@ export const MAIL_PEERS_MAX = 4_096
  */
 export const MAIL_ACK_DELAY_MS = 2_000
 
+// ---- envelopes ----------------------------------------------------------------------------------
+
 /**
  * Envelopes are padded to one of these sizes, so an observer learns little about a message's
  * length. A page of text fits the smallest. A first message needs at least 16 KiB, because it
  * includes the sender's key and signature.
  */
-export const MAIL_ENVELOPE_CLASSES = [4 * KIB, 16 * KIB, 64 * KIB, 256 * KIB] as const
+export const MAIL_ENVELOPE_SIZES = [4 * KIB, 16 * KIB, 64 * KIB, 256 * KIB] as const
 export const MAIL_ENVELOPE_BYTES_MAX = 256 * KIB
 /**
  * Maximum number of envelopes in one request. This many of the smallest envelopes take no more
@@ -69,14 +73,16 @@ export const MAIL_TTL_MS = 7 * DAY_MS
 export const MAIL_TTL_MIN_MS = MINUTE_MS
 export const MAIL_TTL_MAX_MS = 30 * DAY_MS
 
+// ---- prekeys ------------------------------------------------------------------------------------
+
 /**
- * The number of one-time prekeys in a publication. Together they take 89 KiB, and generating them
- * in JavaScript takes 0.2 s. They last for two months if one new peer writes each day.
+ * How many one-time prekeys an owner publishes at once. Together they take 89 KiB, and generating
+ * them in JavaScript takes 0.2 s. They last for two months if one new peer writes each day.
  */
-export const MAIL_ONE_TIME_MAX = 64
+export const MAIL_ONE_TIME_PREKEYS_MAX = 64
 /**
  * How long a signed prekey is valid, and so how long a peer can be offline and still be written to.
- * This does not delay erasure, because the owner replaces an old prekey as soon as it is online.
+ * An owner that is online replaces the key much sooner, and so can erase its secret half earlier.
  */
 export const MAIL_PREKEY_MS = 365 * DAY_MS
 /**
@@ -88,46 +94,50 @@ export const MAIL_PREKEY_ROTATION_MS = 7 * DAY_MS
  * How late a message may arrive. This equals an envelope's maximum TTL. Keys for skipped messages
  * are deleted after this time.
  */
-export const MAIL_LATE_MS = 30 * DAY_MS
+export const MAIL_LATE_ARRIVAL_MS = 30 * DAY_MS
 /**
  * How long a sender keeps including its introduction while the peer has not replied. After that,
- * the sender has to fetch a new prekey bundle.
+ * the sender has to fetch new prekeys.
  */
-export const MAIL_REPEAT_MS = 7 * DAY_MS
+export const MAIL_INTRODUCTION_REPEAT_MS = 7 * DAY_MS
 /**
  * The tolerated clock skew, which is large because a wrong time zone is a common mistake. Prekeys
  * with a timestamp further in the future are rejected as `too-early`.
  */
 export const MAIL_CLOCK_SKEW_MS = DAY_MS
 /**
- * Maximum number of signed prekeys that an owner retains. With weekly rotation, seven can be in use
- * at once, because first messages can be resent and can arrive late. A forged envelope costs one
- * decapsulation per retained key.
+ * Maximum number of signed prekeys that an owner retains. A replaced one is needed for 37 more
+ * days (7 for repeated introductions, and 30 for late arrival). With weekly rotation that makes six
+ * old keys and the current one. A forged envelope is tried with each of them.
  */
-export const MAIL_SIGNED_RETAINED_MAX = 8
+export const MAIL_SIGNED_PREKEYS_RETAINED_MAX = 8
 /**
  * Maximum number of one-time prekeys that an owner retains, at 44 bytes each. This allows one full
- * publication for each retained signed prekey.
+ * batch for each retained signed prekey.
  */
-export const MAIL_ONE_TIME_RETAINED_MAX = MAIL_SIGNED_RETAINED_MAX * MAIL_ONE_TIME_MAX
+export const MAIL_ONE_TIME_PREKEYS_RETAINED_MAX =
+  MAIL_SIGNED_PREKEYS_RETAINED_MAX * MAIL_ONE_TIME_PREKEYS_MAX
+
+// ---- sessions -----------------------------------------------------------------------------------
+
 /**
- * Maximum number of remembered sessions that began without a one-time prekey, at 20 bytes each.
- * They are needed to detect replays until their signed prekey is erased. At the limit, new sessions
- * without a one-time prekey are refused as `too-much-held`.
+ * A session that began without a one-time prekey is listed until its signed prekey is erased, so
+ * that a replay can be detected. This is the maximum length of that list, at 20 bytes per entry. At
+ * the limit, further such sessions are refused as `too-much-held`.
  */
-export const MAIL_REMEMBERED_MAX = 8_192
+export const MAIL_REPLAY_LIST_MAX = 8_192
 /**
- * Maximum number of remembered sessions per sender. A sender whose four devices each start a
- * session every week accumulates 40 of them.
+ * Maximum number of entries in that list for one sender. This leaves room for four devices that
+ * each start a new session every week.
  */
-export const MAIL_REMEMBERED_OF_PEER_MAX = 64
+export const MAIL_REPLAY_LIST_PER_SENDER_MAX = 64
 /**
  * Maximum number of sessions with one peer: two if both sides started a session at the same time,
  * and two more if one of them lost its state. The least recently used is deleted first.
  */
 export const MAIL_SESSIONS_MAX = 4
 /** Maximum number of keys retained for one peer's late messages (45 KB). */
-export const MAIL_SKIPPED_MAX = 1_000
+export const MAIL_SKIPPED_KEYS_MAX = 1_000
 /**
  * How many consecutive messages may be missing, which is as many as can expire in a full mailbox.
  * Each costs a hash. A message after a longer gap is dropped as `too-far`, and its sender repeats
@@ -135,10 +145,13 @@ export const MAIL_SKIPPED_MAX = 1_000
  */
 export const MAIL_GAP_MAX = 10_000
 /**
- * Maximum number of ratchet turns per session that can still receive late messages. Each costs one
- * HMAC for every incoming envelope.
+ * Each run of messages that a peer sends between two of our replies has its own chain of keys. A
+ * session keeps this many chains for late messages. Each costs one HMAC per incoming envelope.
  */
-export const MAIL_CHAINS_MAX = 6
+export const MAIL_RECEIVING_CHAINS_MAX = 6
+
+// ---- devices ------------------------------------------------------------------------------------
+
 /**
  * Maximum number of devices per identity. A sender has to encrypt one envelope for each device. At
  * the limit, a new device replaces one that is offline (mailbox/device-roster.ts).
@@ -152,10 +165,10 @@ export const MAIL_DEVICE_CACHE_MS = 60_000
 /** How long a message waits for the peer's device list before it is sent over the link anyway. */
 export const MAIL_DEVICES_WAIT_MS = 2_000
 /**
- * How many ids of undecryptable envelopes the edge lists for an identity, and how many ids of
- * unconfirmed envelopes a sender remembers for each device. Both keep the latest ones.
+ * How many ids of undecryptable envelopes the edge lists for an identity. A sender remembers as
+ * many of its own latest ids for each device, in order to recognise them in that list.
  */
-export const MAIL_UNREADABLE_MAX = 64
+export const MAIL_UNREADABLE_IDS_MAX = 64
 
 /** The size of an access key, which an owner gives to its contacts. */
 export const ACCESS_KEY_BYTES = 32

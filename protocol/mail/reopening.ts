@@ -3,9 +3,9 @@
 // A socket reconnects by itself until the edge refuses it. The application has no handle with which
 // to open a mailbox again, so the client then keeps trying with new sockets, at a slower pace.
 //
-// A new socket may need a token from the application's `token()` callback. If that callback has
-// refused the user, the client remembers it, and does not call it again. The user may sign in
-// later, so now and then we also emit `forgetRefusal`, which lets the client ask once more.
+// A new socket may need a token from the application's `token()` callback. Once that callback has
+// declined, the client stops calling it. The user may sign in later, so now and then we also emit
+// `allowTokenRetry`, which lets the client ask once more.
 
 import { backoffMs } from '../core/base/backoff.ts'
 import type { Machine } from '../core/base/machine-interface.ts'
@@ -15,9 +15,11 @@ import type { SocketEnd } from '../core/reconnecting-socket/types.ts'
 /** The delay before a refused mailbox is opened again. It doubles up to the maximum. */
 export const REOPEN_BASE_MS = 2_000
 export const REOPEN_MAX_MS = 15 * MINUTE_MS
+/** After this long without a refusal, the delay starts again from its base. */
+const BACKOFF_RESET_MS = 2 * REOPEN_MAX_MS
 
-/** The minimum time between two `forgetRefusal` effects. */
-export const REFUSAL_STANDS_MS = MINUTE_MS
+/** The minimum time between two `allowTokenRetry` effects. */
+export const TOKEN_RETRY_INTERVAL_MS = MINUTE_MS
 
 /** After these refusals the client closes, so there is nothing to retry. */
 const FINAL_REFUSALS: readonly SocketEnd[] = [
@@ -36,15 +38,15 @@ export type ReopeningInput<Mailbox> =
 
 export type ReopeningEffect<Mailbox> =
   | { readonly kind: 'reopen'; readonly mailbox: Mailbox }
-  | { readonly kind: 'forgetRefusal' }
+  | { readonly kind: 'allowTokenRetry' }
 
 interface MailboxBackoff {
   /** Why the last socket was refused. It is cleared once a socket is accepted. */
   reason?: SocketEnd | undefined
-  /** The number of recent refusals, which determines the backoff. */
-  refusalCount: number
+  /** How many refusals have closely followed an earlier one. Each doubles the delay. */
+  repeatCount: number
   lastRefusedAtMs?: number
-  /** Set while the mailbox waits for its next attempt. */
+  /** When the next attempt is due. Undefined while one is running, or if none will follow. */
   reopenAtMs?: number | undefined
 }
 
@@ -52,7 +54,7 @@ export class ReopeningMachine<Mailbox>
   implements Machine<ReopeningInput<Mailbox>, ReopeningEffect<Mailbox>>
 {
   readonly #mailboxes = new Map<Mailbox, MailboxBackoff>()
-  #nextForgetAtMs = 0
+  #nextTokenRetryAtMs = 0
 
   get wakeAtMs(): number | undefined {
     const times = [...this.#mailboxes.values()].flatMap(({ reopenAtMs }) => reopenAtMs ?? [])
@@ -84,23 +86,27 @@ export class ReopeningMachine<Mailbox>
   }
 
   #recordRefusal(backoff: MailboxBackoff, reason: SocketEnd, nowMs: number): void {
-    // Only the first of a series of refusals postpones `forgetRefusal`, or it might never come.
-    if (backoff.reason === undefined) {
-      this.#nextForgetAtMs = nowMs + REFUSAL_STANDS_MS
+    // The client has just tried to get a token, so it waits before it asks again. Further refusals
+    // do not restart that wait, or it might never end.
+    const isFirstRefusal = backoff.reason === undefined
+    if (isFirstRefusal) {
+      this.#nextTokenRetryAtMs = nowMs + TOKEN_RETRY_INTERVAL_MS
     }
 
     backoff.reason = reason
-    if (FINAL_REFUSALS.includes(reason)) {
-      return
+    if (!FINAL_REFUSALS.includes(reason)) {
+      this.#scheduleReopening(backoff, nowMs)
     }
+  }
 
+  #scheduleReopening(backoff: MailboxBackoff, nowMs: number): void {
     // Being accepted does not reset the backoff, because two copies of one device would then take
     // the mailbox from each other in a tight loop.
     const { lastRefusedAtMs } = backoff
-    const isRepeated = lastRefusedAtMs !== undefined && nowMs - lastRefusedAtMs < 2 * REOPEN_MAX_MS
-    backoff.refusalCount = isRepeated ? backoff.refusalCount + 1 : 0
+    const isRepeated = lastRefusedAtMs !== undefined && nowMs - lastRefusedAtMs < BACKOFF_RESET_MS
+    backoff.repeatCount = isRepeated ? backoff.repeatCount + 1 : 0
     backoff.lastRefusedAtMs = nowMs
-    backoff.reopenAtMs = nowMs + backoffMs(backoff.refusalCount, REOPEN_BASE_MS, REOPEN_MAX_MS)
+    backoff.reopenAtMs = nowMs + backoffMs(backoff.repeatCount, REOPEN_BASE_MS, REOPEN_MAX_MS)
   }
 
   #reopen(isDue: (backoff: MailboxBackoff) => boolean, nowMs: number): ReopeningEffect<Mailbox>[] {
@@ -111,9 +117,9 @@ export class ReopeningMachine<Mailbox>
         continue
       }
 
-      if (nowMs >= this.#nextForgetAtMs) {
-        this.#nextForgetAtMs = nowMs + REFUSAL_STANDS_MS
-        effects.push({ kind: 'forgetRefusal' })
+      if (nowMs >= this.#nextTokenRetryAtMs) {
+        this.#nextTokenRetryAtMs = nowMs + TOKEN_RETRY_INTERVAL_MS
+        effects.push({ kind: 'allowTokenRetry' })
       }
 
       backoff.reopenAtMs = undefined
@@ -124,7 +130,7 @@ export class ReopeningMachine<Mailbox>
   }
 
   #findOrAdd(mailbox: Mailbox): MailboxBackoff {
-    const backoff = this.#mailboxes.get(mailbox) ?? { refusalCount: 0 }
+    const backoff = this.#mailboxes.get(mailbox) ?? { repeatCount: 0 }
     this.#mailboxes.set(mailbox, backoff)
 
     return backoff

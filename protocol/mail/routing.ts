@@ -11,9 +11,9 @@
 import { WaypostError } from '../core/base/errors.ts'
 import type { Machine } from '../core/base/machine-interface.ts'
 import type { PeerId } from '../core/identity/peer-id.ts'
-import type { Path } from './envelope-content.ts'
 import { MAIL_MESSAGE_BYTES_MAX } from './limits.ts'
 import type { Failure, ReceiptState } from './outbox/types.ts'
+import type { Path } from './path.ts'
 
 /** What routing needs to know about a message. */
 export interface MessageSummary {
@@ -32,7 +32,7 @@ export interface ChannelReceipt {
   readonly userId: string | undefined
   readonly channel: string
   readonly state: ReceiptState
-  /** Identifies the receipt in the leader's storage. Absent if it was never stored. */
+  /** The serial number under which the leader has stored the receipt. Absent if it has not. */
   readonly order?: number
 }
 
@@ -46,18 +46,19 @@ export interface PeerView<Endpoint> {
   lacksMailbox(peer: PeerId): boolean
 }
 
-type Route = 'undecided' | 'outbox' | 'link'
-
 export type RoutingInput<Endpoint> =
   /** The application has called `send()`, and waits until the deadline. */
   | { readonly kind: 'begin'; readonly message: MessageSummary; readonly deadlineMs: number }
-  /** It is this message's turn. `namedTab` is set if it is for one tab, which is connected. */
-  | { readonly kind: 'route'; readonly id: string; readonly namedTab: Endpoint | undefined }
+  /**
+   * The messages that were sent before this one have been routed, so it can follow. `targetTab` is
+   * set if the application has addressed one particular tab, which is connected.
+   */
+  | { readonly kind: 'route'; readonly id: string; readonly targetTab: Endpoint | undefined }
   /** Mails a copy to our own devices. Nobody waits for it. */
   | { readonly kind: 'mailCopy'; readonly message: MessageSummary }
   /** The leader has found the user whom this tab could not look up. */
   | { readonly kind: 'recipientFound'; readonly id: string; readonly to: PeerId }
-  /** The message has reached a device or its mailbox. */
+  /** The message has reached a device or its mailbox. `via` tells the application which way. */
   | { readonly kind: 'sent'; readonly id: string; readonly via: Path }
   /** The outbox has not taken the message. */
   | { readonly kind: 'outboxRejected'; readonly id: string; readonly failure: Failure }
@@ -88,18 +89,19 @@ export type RoutingEffect<Endpoint> =
   /** Emit the receipt, or let the leader delete it without emitting it. */
   | { readonly kind: 'reportReceipt' | 'dismissReceipt'; readonly receipt: ChannelReceipt }
 
-interface Call {
+/** A message that has not reached a device or a mailbox yet. It can outlast its `send()`. */
+interface Pending {
   message: MessageSummary
-  route: Route
+  route: 'undecided' | 'outbox' | 'link'
 }
 
 export class RoutingMachine<Endpoint>
   implements Machine<RoutingInput<Endpoint>, RoutingEffect<Endpoint>>
 {
   readonly #peers: PeerView<Endpoint>
-  /** Routing moves a call to the end, so the routed calls are in the order of sending. */
-  readonly #calls = new Map<string, Call>()
-  /** The deadline of each call for which `send()` is still waiting. */
+  /** Keyed by id. The messages that have a route are in the order in which they got it. */
+  readonly #pending = new Map<string, Pending>()
+  /** The deadlines of the messages for which `send()` is still waiting. */
   readonly #deadlines = new Map<string, number>()
   /** No deadline is earlier than this. It is not updated when a call ends, which would be slow. */
   #nextCheckMs = Infinity
@@ -116,7 +118,7 @@ export class RoutingMachine<Endpoint>
 
   /** Counts the unsent messages, here and in the outbox, for which no `send()` is waiting. */
   countUnawaited(outboxIds: readonly string[]): number {
-    const ids = new Set([...outboxIds, ...this.#calls.keys()])
+    const ids = new Set([...outboxIds, ...this.#pending.keys()])
     return [...ids].filter((id) => !this.#isAwaited(id)).length
   }
 
@@ -131,22 +133,22 @@ export class RoutingMachine<Endpoint>
       case 'begin':
         return this.#begin(input.message, input.deadlineMs)
       case 'route':
-        return this.#route(input.id, input.namedTab)
+        return this.#route(input.id, input.targetTab)
       case 'mailCopy':
-        return this.#mail(this.#add(input.message))
+        return this.#mailOrFail(this.#add(input.message))
       case 'recipientFound':
         return this.#setRecipient(input.id, input.to)
       case 'sent':
         return this.#succeed(input.id, input.via)
       case 'outboxRejected':
-        return this.#failIfInOutbox(input.id, input.failure)
+        return this.#handleOutboxRejection(input.id, input.failure)
       case 'receipt':
         return this.#handleReceipt(input.receipt, input.failure)
       case 'linkFailed':
-        return this.#fail(input.id, input.error)
+        return this.#rejectOrMakeReceipt(input.id, input.error)
       case 'aborted':
         this.#effects.push({ kind: 'cancelMail', id: input.id })
-        return this.#fail(input.id, input.error)
+        return this.#rejectOrMakeReceipt(input.id, input.error)
       case 'peerIsEphemeral':
         return this.#divertToLink(input.peer)
       case 'storageFailed':
@@ -164,70 +166,72 @@ export class RoutingMachine<Endpoint>
 
   #begin(message: MessageSummary, deadlineMs: number): void {
     this.#add(message)
-    this.#nextCheckMs = Math.min(this.wakeAtMs ?? Infinity, deadlineMs)
+
+    const isOnlyDeadline = this.#deadlines.size === 0
+    this.#nextCheckMs = isOnlyDeadline ? deadlineMs : Math.min(this.#nextCheckMs, deadlineMs)
     this.#deadlines.set(message.id, deadlineMs)
   }
 
-  #add(message: MessageSummary): Call {
-    const call: Call = { message, route: 'undecided' }
-    this.#calls.set(message.id, call)
-    return call
+  #add(message: MessageSummary): Pending {
+    const pending: Pending = { message, route: 'undecided' }
+    this.#pending.set(message.id, pending)
+    return pending
   }
 
-  #route(id: string, namedTab: Endpoint | undefined): void {
-    const call = this.#calls.get(id)
-    if (call === undefined) {
+  #route(id: string, targetTab: Endpoint | undefined): void {
+    const pending = this.#pending.get(id)
+    if (pending === undefined) {
       return
     }
 
-    // Calls begin as their lookups finish, in any order. We move this one to the end, so that a new
+    // Messages begin as their lookups finish, in any order. We move this one to the end, so a new
     // leader gets the messages in the order in which the first one did.
-    this.#calls.delete(id)
-    this.#calls.set(id, call)
+    this.#pending.delete(id)
+    this.#pending.set(id, pending)
 
-    if (namedTab !== undefined) {
-      return this.#sendByLink(call, namedTab)
+    if (targetTab !== undefined) {
+      return this.#sendByLink(pending, targetTab)
     }
 
-    const endpoint = this.#peers.findEndpoint(call.message)
-    const canBeMailed = fitsMailbox(call.message) && this.#storageFailure === undefined
+    const endpoint = this.#peers.findEndpoint(pending.message)
+    const canBeMailed = fitsMailbox(pending.message) && this.#storageFailure === undefined
     if (endpoint !== undefined && (!canBeMailed || this.#peers.isEphemeral(endpoint))) {
-      this.#sendByLink(call, endpoint)
+      this.#sendByLink(pending, endpoint)
     } else {
-      this.#mail(call)
+      this.#mailOrFail(pending)
     }
   }
 
-  #mail(call: Call): void {
-    const { message } = call
-    call.route = 'outbox'
+  #mailOrFail(pending: Pending): void {
+    const { message } = pending
 
     if (!fitsMailbox(message)) {
       const problem = `a mailed message can have at most ${MAIL_MESSAGE_BYTES_MAX} bytes; use a stream for larger data`
-      this.#fail(message.id, new WaypostError('too-large', problem))
+      this.#rejectOrMakeReceipt(message.id, new WaypostError('too-large', problem))
     } else if (this.#storageFailure !== undefined) {
-      this.#fail(message.id, toError(this.#storageFailure, message))
+      this.#rejectOrMakeReceipt(message.id, toError(this.#storageFailure, message))
     } else {
+      pending.route = 'outbox'
       this.#effects.push({ kind: 'mail', id: message.id })
     }
   }
 
-  #sendByLink(call: Call, endpoint: Endpoint): void {
-    call.route = 'link'
-    this.#effects.push({ kind: 'sendByLink', id: call.message.id, endpoint })
+  #sendByLink(pending: Pending, endpoint: Endpoint): void {
+    pending.route = 'link'
+    this.#effects.push({ kind: 'sendByLink', id: pending.message.id, endpoint })
   }
 
   /** Takes the messages to a peer back from the outbox, if we have a link to that peer. */
   #divertToLink(peer: PeerId): void {
-    for (const call of this.#calls.values()) {
-      if (call.route !== 'outbox' || call.message.to !== peer) {
+    for (const pending of this.#pending.values()) {
+      if (pending.route !== 'outbox' || pending.message.to !== peer) {
         continue
       }
 
-      const endpoint = this.#peers.findEndpoint(call.message)
+      const endpoint = this.#peers.findEndpoint(pending.message)
       if (endpoint !== undefined) {
-        this.#effects.push({ kind: 'cancelMail', id: call.message.id })
-        this.#sendByLink(call, endpoint)
+        this.#effects.push({ kind: 'cancelMail', id: pending.message.id })
+        this.#sendByLink(pending, endpoint)
       }
     }
   }
@@ -235,24 +239,24 @@ export class RoutingMachine<Endpoint>
   // ---- reports from the leader ------------------------------------------------------------------
 
   #setRecipient(id: string, to: PeerId): void {
-    const call = this.#calls.get(id)
-    if (call !== undefined && call.message.to === undefined) {
-      call.message = { ...call.message, to }
+    const pending = this.#pending.get(id)
+    if (pending !== undefined && pending.message.to === undefined) {
+      pending.message = { ...pending.message, to }
     }
   }
 
-  /** The outbox's failure does not matter if the message has meanwhile taken a link. */
-  #failIfInOutbox(id: string, failure: Failure): void {
-    const call = this.#calls.get(id)
-    if (call?.route === 'outbox') {
-      this.#fail(id, toError(failure, call.message))
+  #handleOutboxRejection(id: string, failure: Failure): void {
+    // The rejection does not matter if the message has meanwhile taken a link.
+    const pending = this.#pending.get(id)
+    if (pending?.route === 'outbox') {
+      this.#rejectOrMakeReceipt(id, toError(failure, pending.message))
     }
   }
 
   #handleReceipt(receipt: ChannelReceipt, failure: Failure | undefined): void {
-    const call = this.#calls.get(receipt.id)
-    if (call !== undefined && failure !== undefined) {
-      return this.#handleOutboxFailure(call, receipt, failure)
+    const pending = this.#pending.get(receipt.id)
+    if (pending !== undefined && failure !== undefined) {
+      return this.#handleFailureReceipt(pending, receipt, failure)
     }
 
     // A suspended tab may have missed the leader's `sent`. The receipt then ends the call, or we
@@ -264,7 +268,7 @@ export class RoutingMachine<Endpoint>
     this.#effects.push({ kind: 'reportReceipt', receipt })
   }
 
-  #handleOutboxFailure(call: Call, receipt: ChannelReceipt, failure: Failure): void {
+  #handleFailureReceipt(pending: Pending, receipt: ChannelReceipt, failure: Failure): void {
     const { id, to } = receipt
 
     // A peer without a mailbox may be connected to this tab, and only have been slow to say so.
@@ -272,23 +276,31 @@ export class RoutingMachine<Endpoint>
       this.#divertToLink(to)
     }
 
-    // No `receipt` event is due if the message now takes a link, or if `send()` can still reject.
-    if (call.route === 'link' || this.#isAwaited(id)) {
+    // The message takes a link, perhaps since just now, so it has not failed after all.
+    if (pending.route === 'link') {
       this.#effects.push({ kind: 'dismissReceipt', receipt })
-      this.#failIfInOutbox(id, failure)
-    } else {
-      this.#endWithError(id, toError(failure, call.message))
-      this.#effects.push({ kind: 'reportReceipt', receipt })
+      return
     }
+
+    // `send()` can still reject, so the application needs no receipt.
+    if (this.#isAwaited(id)) {
+      this.#effects.push({ kind: 'dismissReceipt', receipt })
+      this.#handleOutboxRejection(id, failure)
+      return
+    }
+
+    // `send()` has timed out, so the outbox's receipt is what reports the failure.
+    this.#rejectAndForget(id, toError(failure, pending.message))
+    this.#effects.push({ kind: 'reportReceipt', receipt })
   }
 
   /** Gives a new leader the pending messages, which its predecessor may not have stored. */
   #mailAgain(): void {
     this.#storageFailure = undefined
 
-    for (const call of this.#calls.values()) {
-      if (call.route === 'outbox') {
-        this.#mail(call)
+    for (const pending of this.#pending.values()) {
+      if (pending.route === 'outbox') {
+        this.#mailOrFail(pending)
       }
     }
   }
@@ -300,9 +312,9 @@ export class RoutingMachine<Endpoint>
   #handleStorageFailure(failure: Failure): void {
     this.#storageFailure = failure
 
-    for (const id of this.#calls.keys()) {
+    for (const id of this.#pending.keys()) {
       if (this.#isAwaited(id)) {
-        this.#failIfInOutbox(id, failure)
+        this.#handleOutboxRejection(id, failure)
       }
     }
   }
@@ -330,39 +342,40 @@ export class RoutingMachine<Endpoint>
     const problem =
       'closed before the message was delivered; it may still be sent when this identity is used again'
 
-    for (const [id, call] of this.#calls) {
-      // The outbox keeps the message for the next time that this identity is used.
-      if (call.route === 'undecided') {
-        this.#mail(call)
+    for (const [id, pending] of this.#pending) {
+      // The outbox keeps the message for the next time that this identity is used. If it cannot be
+      // mailed, it fails with that error instead, and the step below does nothing.
+      if (pending.route === 'undecided') {
+        this.#mailOrFail(pending)
       }
 
-      this.#endWithError(id, new WaypostError('closed', problem))
+      this.#rejectAndForget(id, new WaypostError('closed', problem))
     }
   }
 
   #succeed(id: string, via: Path): void {
     this.#deadlines.delete(id)
-    if (this.#calls.delete(id)) {
+    if (this.#pending.delete(id)) {
       this.#effects.push({ kind: 'succeed', id, via })
     }
   }
 
-  /** Ends the call. If `send()` has already timed out, a receipt reports the failure. */
-  #fail(id: string, error: WaypostError): void {
-    const call = this.#calls.get(id)
+  /** Rejects `send()`. If that has already timed out, we make a receipt to report the failure. */
+  #rejectOrMakeReceipt(id: string, error: WaypostError): void {
+    const pending = this.#pending.get(id)
     const wasAwaited = this.#isAwaited(id)
-    this.#endWithError(id, error)
+    this.#rejectAndForget(id, error)
 
-    if (call !== undefined && !wasAwaited) {
-      const { to, userId, channel } = call.message
+    if (pending !== undefined && !wasAwaited) {
+      const { to, userId, channel } = pending.message
       const receipt = { id, to, userId, channel, state: 'failed' } as const
       this.#effects.push({ kind: 'reportReceipt', receipt })
     }
   }
 
-  #endWithError(id: string, error: WaypostError): void {
+  #rejectAndForget(id: string, error: WaypostError): void {
     this.#deadlines.delete(id)
-    if (this.#calls.delete(id)) {
+    if (this.#pending.delete(id)) {
       this.#effects.push({ kind: 'fail', id, error })
     }
   }

@@ -4,7 +4,7 @@
 import { PRIORITIES, type Priority } from '../core/base/priority-queue.ts'
 import { HOUR_MS } from '../core/base/units.ts'
 import type { Metrics } from '../core/edge/metrics.ts'
-import { MAIL_REFUSALS } from '../mail/frames.ts'
+import { MAIL_REFUSALS } from '../mail/put-request.ts'
 import { totalDepth } from './condition.ts'
 import { listLabels, readCount } from './metrics.ts'
 

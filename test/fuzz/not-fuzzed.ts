@@ -22,7 +22,7 @@ export const NOT_FUZZED: Readonly<Record<string, readonly string[]>> = {
     'protocol/mail/crypto/decryption.ts',
     'protocol/mail/crypto/introduction.ts',
     'protocol/mail/crypto/layout.ts',
-    'protocol/mail/frames.ts#tryDecodeHello',
+    'protocol/mail/upgrade.ts#tryDecodeHello',
     'protocol/mail/mailbox/machine.ts',
   ],
   'It reads fields of fixed length and then checks a MAC or a signature, which a fuzzer cannot forge.':
@@ -50,7 +50,7 @@ export const NOT_FUZZED: Readonly<Record<string, readonly string[]>> = {
     'client/private/inbox.ts',
     'protocol/topics/crypto/relay-keys.ts',
     'durable-objects/dht/sqlite-store.ts',
-    'durable-objects/mail/sqlite-store.ts',
+    'durable-objects/mail/sqlite-owner-store.ts',
     'protocol/attachments/service.ts#parseObjectName',
     'protocol/core/access/lease.ts',
     'protocol/core/edge/service-object.ts',
@@ -85,7 +85,7 @@ export const NOT_FUZZED: Readonly<Record<string, readonly string[]>> = {
     'protocol/core/base/cbor-encoder.ts',
     'protocol/dht/crypto/merkle-tree.ts',
     'protocol/documents/frames.ts#readFrame',
-    'protocol/mail/crypto/put-proof.ts',
+    'protocol/mail/crypto/sender-source.ts',
     'workers/core/budget.ts',
   ],
   'It picks a part of a value that has already been decoded.': [

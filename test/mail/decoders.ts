@@ -9,9 +9,10 @@ import {
   tryDecodeContent,
   tryDecodeLinkFrame,
 } from '../../protocol/mail/envelope-content.ts'
-import { tryDecodeMail, tryDecodePutRequest, trySplitPutBatch } from '../../protocol/mail/frames.ts'
-import { CURSOR } from '../../protocol/mail/mailbox/cursor.ts'
-import { parseMailboxName } from '../../protocol/mail/mailbox/devices.ts'
+import { tryDecodeMail } from '../../protocol/mail/frames.ts'
+import { CURSOR_CODEC } from '../../protocol/mail/mailbox/cursor.ts'
+import { parseMailboxName } from '../../protocol/mail/mailbox/object-name.ts'
+import { tryDecodePutRequest, trySplitPutBatch } from '../../protocol/mail/put-request.ts'
 import { type Decoders, ofCodec, ofText } from '../support/decoder.ts'
 
 export const decoders: Decoders = {
@@ -28,7 +29,8 @@ export const decoders: Decoders = {
     ownCopy: ofCodec(OWN_COPY),
   },
   'protocol/mail/acknowledgement.ts': { acknowledgement: ofCodec(ACKNOWLEDGEMENT) },
-  'protocol/mail/frames.ts': { tryDecodeMail, tryDecodePutRequest, trySplitPutBatch },
-  'protocol/mail/mailbox/cursor.ts': { cursor: ofCodec(CURSOR) },
-  'protocol/mail/mailbox/devices.ts': { parseMailboxName: ofText(parseMailboxName) },
+  'protocol/mail/frames.ts': { tryDecodeMail },
+  'protocol/mail/put-request.ts': { tryDecodePutRequest, trySplitPutBatch },
+  'protocol/mail/mailbox/cursor.ts': { cursor: ofCodec(CURSOR_CODEC) },
+  'protocol/mail/mailbox/object-name.ts': { parseMailboxName: ofText(parseMailboxName) },
 }

@@ -7,7 +7,7 @@ import { fromBase64url, toBase64url } from '../../protocol/core/base/encoding.ts
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
 import { accessMac, envelopeHash, utcDayNumber } from '../../protocol/mail/crypto/put-proof.ts'
-import { encodePutRequest } from '../../protocol/mail/frames.ts'
+import { encodePutRequest } from '../../protocol/mail/put-request.ts'
 import { HOP_RECORD_BYTES } from '../../protocol/private/crypto/hop-record.ts'
 import { privateMailboxId, storedId } from '../../protocol/private/crypto/mailbox-id.ts'
 import type { HopList } from '../../protocol/private/directory.ts'

@@ -7,6 +7,7 @@
 import {
   ATTACHMENT_BUDGET_SCALE,
   ATTACHMENTS_STORED_BYTES_MAX,
+  getBudgetScale,
 } from '../../protocol/attachments/budget.ts'
 import {
   CHUNK_OVERHEAD_BYTES,
@@ -23,7 +24,7 @@ import {
 import { getAttachment, getAttachmentBudget } from '../../protocol/attachments/service.ts'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { getPayer } from '../core/budget.ts'
-import type { EdgeContext, EdgeFeature, Env } from '../core/feature.ts'
+import type { EdgeContext, EdgeFeature, Env, PeerRule } from '../core/feature.ts'
 import type { MetricsPage } from '../core/metrics/prometheus.ts'
 import { refuse } from '../core/refusal.ts'
 import * as s from '../core/schema.ts'
@@ -43,9 +44,15 @@ const chunkPath = {
 }
 const NO_CONTENT_RESPONSE = { 204: { description: 'Done' } }
 
+/** These attachments accompany messages, so uploading takes the same right as sending mail. */
+const UPLOADER: PeerRule = { right: 'mail' }
+/** Any peer that the edge has admitted may download, because only the key reveals the content. */
+const ANY_PEER: PeerRule = {}
+
 /** The parts that the routes of both kinds of attachment have in common. */
 export const ATTACHMENT_ROUTES = {
   put: {
+    // Each chunk contains the hash of the next, so a client encrypts a file from its end.
     description: 'Chunks are uploaded from the last to the first, and may be repeated.',
     // An overloaded edge refuses low-priority requests first, so uploads make way for messages.
     priority: 'low',
@@ -83,7 +90,7 @@ export const attachments: EdgeFeature = {
     'PUT /v1/attachments/:attachment/:index': {
       ...ATTACHMENT_ROUTES.put,
       summary: 'Upload a chunk of an attachment that expires',
-      access: { right: 'mail' },
+      access: UPLOADER,
       query: {
         ...ATTACHMENT_ROUTES.put.query,
         ttlMs: s.described(
@@ -100,13 +107,13 @@ export const attachments: EdgeFeature = {
     'GET /v1/attachments/:attachment/:index': {
       ...ATTACHMENT_ROUTES.get,
       summary: 'Download a chunk of an attachment that expires',
-      access: {},
+      access: ANY_PEER,
       handler: (c) => readChunk(c, expiringAttachment(c)),
     },
     'DELETE /v1/attachments/:attachment': {
       ...ATTACHMENT_ROUTES.delete,
       summary: 'Delete an attachment before it expires, as its uploader',
-      access: { right: 'mail' },
+      access: UPLOADER,
       errors: { 403: ['not-allowed'] },
       handler: deleteExpiring,
     },
@@ -121,21 +128,29 @@ export async function putChunk(
 ): Promise<Response | undefined> {
   const index = Number(c.req.param('index'))
   const size = Number(c.req.query('size') ?? 0)
-  const sealed = c.get('bytes')
-  if (index >= chunkCount(size) || sealed.length !== sealedLength(size, index)) {
+  const encryptedChunk = c.get('bytes')
+  if (index >= chunkCount(size) || encryptedChunk.length !== sealedLength(size, index)) {
     return refuse(c, 400, 'malformed', 'a file of this size has no such chunk')
   }
 
+  // The payer is the caller's user or network address, whose upload budget is charged.
   const caller = { uploader: uploaderName(c), userId: c.get('userId'), payer: await getPayer(c) }
-  const result = await attachment.put({ index, sealed, size, ttlMs, ...caller })
+  const result = await attachment.put({
+    index,
+    sealed: encryptedChunk,
+    fileBytes: size,
+    ttlMs,
+    ...caller,
+  })
+
   switch (result.kind) {
     case 'stored':
       return undefined
-    case 'unexpected':
+    case 'upload-lost':
       return refuseLostUpload(c)
     case 'quota':
-      // Other quota errors have status 429, which a client takes as the reason why its other
-      // requests are late. This quota affects only attachments, so we use 409.
+      // Clients take a 429 to mean that the whole edge is over its quota. This quota is only for
+      // attachments, so we use 409.
       return refuse(c, 409, 'quota', `${result.problem}; raise ATTACHMENT_BUDGET_SCALE at the edge`)
   }
 }
@@ -146,13 +161,13 @@ export function refuseLostUpload(c: EdgeContext): Response {
 }
 
 export async function readChunk(c: EdgeContext, attachment: Attachment): Promise<Response> {
-  const sealed = await attachment.read(Number(c.req.param('index')))
-  if (sealed === undefined) {
+  const encryptedChunk = await attachment.read(Number(c.req.param('index')))
+  if (encryptedChunk === undefined) {
     const advice = 'ask its sender to attach the file again'
     return refuse(c, 404, 'not-found', `the attachment has expired or was deleted; ${advice}`)
   }
 
-  return c.body(sealed as Uint8Array<ArrayBuffer>, 200, { 'Content-Type': s.OCTETS })
+  return c.body(encryptedChunk as Uint8Array<ArrayBuffer>, 200, { 'Content-Type': s.OCTETS })
 }
 
 function expiringAttachment(c: EdgeContext): Attachment {
@@ -184,8 +199,7 @@ async function deleteExpiring(c: EdgeContext): Promise<Response> {
 }
 
 async function metrics(c: EdgeContext, page: MetricsPage): Promise<void> {
-  const { ATTACHMENT_BUDGET_SCALE: rawScale } = c.env as Bindings
-  const scale = ATTACHMENT_BUDGET_SCALE.read('ATTACHMENT_BUDGET_SCALE', rawScale)
+  const scale = getBudgetScale(c.env as Bindings)
   const storedBytes = await getAttachmentBudget(c.env).storedBytes()
 
   page.gauge('waypost_attachment_bytes', 'Storage that the attachments of all networks take.', [

@@ -3,6 +3,9 @@
 // A mailbox's id is the peer id of its owner. The owner authenticates with a *pass*, the credential
 // that proves that peer id. Senders need no pass, because each encrypted message carries either a
 // proof of work, or proof of an *access key* that the owner gives to its contacts.
+//
+// Each of the owner's devices has a mailbox of its own under that id. A request names the device in
+// its query, or else goes to the first device's mailbox.
 
 import { DEVICE_KEY_HEADER, presentedDeviceKey } from '../../protocol/core/access/device-key.ts'
 import { SERVER_USER_ID } from '../../protocol/core/access/server-user.ts'
@@ -13,7 +16,7 @@ import { hash } from '../core/admission-context.ts'
 import type { EdgeContext, PeerRule, Route } from '../core/feature.ts'
 import { refuse } from '../core/refusal.ts'
 import * as s from '../core/schema.ts'
-import { getMailbox, getOwner } from './find-mailbox.ts'
+import { getFirstMailbox, getOwner } from './find-mailbox.ts'
 
 export const mailboxQuery = {
   network: s.networkName,
@@ -54,30 +57,41 @@ export function withDeviceCheck(route: Route): Route {
   }
 
   const handler: Route['handler'] = async (c) => {
-    // Only the devices of a user who is logged in need their keys.
-    if (c.get('userId') === undefined) {
-      return route.handler(c)
-    }
+    // An owner without a login is just a key pair, and whoever holds that key has all its rights.
+    const isLoggedIn = c.get('userId') !== undefined
+    const problem = isLoggedIn ? await findDeviceProblem(c) : undefined
 
-    // A request that names no device goes to the first mailbox, so it needs that device's key.
-    const namedDevice = c.req.query('device')
-    const [defaultDevice] =
-      namedDevice === undefined ? await getMailbox(c, getOwner(c)).devices() : []
-
-    // After its device has been removed, the first mailbox may collect mail for the user's next
-    // device. The removed device could decrypt that mail, so it must not get in.
-    if (defaultDevice?.isRemoved) {
-      return refuse(c, 403, 'not-allowed', "this mailbox's device has been removed")
-    }
-
-    const device = namedDevice ?? defaultDevice?.id
-    const key = fromBase64url(presentedDeviceKey(c.req.raw.headers)) ?? new Uint8Array()
-    const hasDeviceKey = device === undefined || device === peerIdText(await hash.sha256(key))
-
-    return hasDeviceKey
-      ? route.handler(c)
-      : refuse(c, 403, 'not-allowed', "this needs the device's key")
+    return problem === undefined ? route.handler(c) : refuse(c, 403, 'not-allowed', problem)
   }
 
   return { ...route, headers: { ...route.headers, ...OWNER_HEADERS }, handler }
+}
+
+/** Resolves to the reason why the calling device may not use the mailbox, or else to undefined. */
+async function findDeviceProblem(c: EdgeContext): Promise<string | undefined> {
+  const namedDevice = c.req.query('device')
+  if (namedDevice !== undefined) {
+    return findKeyProblem(c, namedDevice)
+  }
+
+  // If no device has registered yet, there is none whose mail could be stolen, and no key to check.
+  const [firstDevice] = await getFirstMailbox(c, getOwner(c)).devices()
+  if (firstDevice === undefined) {
+    return undefined
+  }
+
+  // After its device has been removed, the first mailbox may collect mail for the user's next
+  // device. The removed device could decrypt that mail, so it must not get in.
+  if (firstDevice.isRemoved) {
+    return "this mailbox's device has been removed"
+  }
+
+  return findKeyProblem(c, firstDevice.id)
+}
+
+async function findKeyProblem(c: EdgeContext, deviceId: string): Promise<string | undefined> {
+  const key = fromBase64url(presentedDeviceKey(c.req.raw.headers))
+  const isDeviceKey = key !== undefined && peerIdText(await hash.sha256(key)) === deviceId
+
+  return isDeviceKey ? undefined : "this needs the device's key"
 }

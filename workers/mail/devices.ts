@@ -1,76 +1,99 @@
-// Adds devices to an identity's list, replaces them and removes them. The list is stored in the
-// identity's first mailbox, and the users feature serves it.
+// Adds devices to an identity's *roster* (the list of its devices), replaces them and removes them.
+// The users feature offers these operations to clients.
 //
-// A device's index in the list is its *slot*, and each slot has its own mailbox object. The list is
-// also called the *roster*.
+// A device's index in the roster is its *slot*, and each slot has its own mailbox. The first
+// mailbox also stores the roster.
 
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import { encodeMail } from '../../protocol/mail/frames.ts'
+import { deviceName } from '../../protocol/mail/mailbox/device-name.ts'
 import {
+  type DeviceRemoval,
   type Enrolment,
   type Replacement,
-  removableDevices,
   replacementsFor,
+  unremovedDevices,
 } from '../../protocol/mail/mailbox/device-roster.ts'
-import { deviceName, type ListedDevice } from '../../protocol/mail/mailbox/devices.ts'
+import type { StoredDevice } from '../../protocol/mail/mailbox/devices.ts'
 import { getPayer } from '../core/budget.ts'
 import type { EdgeContext } from '../core/feature.ts'
 import { refuseWith } from '../core/refusal.ts'
 import { type DeviceStore, issuedAtMs, userRefusal } from '../users/index.ts'
-import { getMailbox, getOwner } from './find-mailbox.ts'
+import { getFirstMailbox, getMailboxInSlot, getOwner } from './find-mailbox.ts'
 import type { MailboxStub } from './mailbox-stub.ts'
 
 const encodeAnnouncement = (replacement: Replacement) =>
   encodeMail({ kind: 'deviceReplaced', ...replacement })
 
-/** Finds a slot for a device, and cleans up after the device that had the slot before. */
+/**
+ * Finds a slot for a device, and cleans up after the device that had the slot before. The result
+ * says how the device got its slot:
+ *
+ * - `known`: it already had one.
+ * - `added`: it has got one that was never used.
+ * - `reused`: it has got that of a removed device.
+ * - `replaced`: the roster was full, and it has displaced a device that is offline.
+ */
 async function addDevice(c: EdgeContext, owner: PeerId, id: string): Promise<Enrolment> {
-  const payer = await getPayer(c)
-  const request = {
-    id,
-    name: deviceName(c.req.header('User-Agent') ?? ''),
-    loggedInAtMs: c.get('access')?.loggedInAt?.getTime(),
-    issuedAtMs: c.get('userId') === undefined ? undefined : issuedAtMs(c),
+  const enrolment = await requestSlot(c, owner, id)
+  if (enrolment.kind === 'refused') {
+    return enrolment
   }
 
-  // If the list is full, the new device may replace one that is offline. Finding those takes a call
-  // to every device's mailbox, so we first try without them.
-  let enrolment = await getMailbox(c, owner).addDevice({ ...request, offlineIds: [] }, payer)
-  if (enrolment.kind === 'refused' && enrolment.reason === 'too-many-devices') {
-    const offlineIds = await findOfflineDevices(c, owner)
-    enrolment = await getMailbox(c, owner).addDevice({ ...request, offlineIds }, payer)
-  }
+  const { roster, slot } = enrolment
 
   if (enrolment.kind === 'reused') {
-    // The slot belonged to a device that was removed, so we delete that device's prekeys, the
-    // public keys that senders encrypt to. Mail that has arrived since then stays, because it is
-    // meant for whichever device the user logs in with next.
-    await getMailbox(c, owner, enrolment.slot).deletePrekeys()
+    // We delete the removed device's prekeys, the public keys that senders encrypt to. Mail that
+    // has arrived since the removal stays, because it is meant for the user's next device.
+    await getMailboxInSlot(c, owner, slot).deletePrekeysAndPush()
   }
 
-  // A device that has replaced another must not find that one's mail in its mailbox. The device
-  // stays in `unclearedIds` until we have emptied the mailbox, so its next request repeats this
-  // step if it fails.
-  if (enrolment.kind !== 'refused' && enrolment.roster.unclearedIds?.includes(id)) {
-    const { enrolledAtMs } = enrolment.roster.devices[enrolment.slot] as ListedDevice
-    await getMailbox(c, owner, enrolment.slot).clearFor(enrolledAtMs)
-    await getMailbox(c, owner).markCleared(id)
+  // A device that has displaced another must not find that one's mail in its mailbox. The roster
+  // lists it as uncleared until we have emptied the mailbox. If that fails, we try again when the
+  // device comes back as `known`.
+  if (roster.unclearedIds?.includes(id)) {
+    const { enrolledAtMs } = roster.devices[slot] as StoredDevice
+    await getMailboxInSlot(c, owner, slot).clearFor(enrolledAtMs)
+    await getFirstMailbox(c, owner).markCleared(id)
   }
 
   // Tell the user's connected devices, so that they can show what has happened.
   if (enrolment.kind === 'replaced') {
     const frame = encodeAnnouncement(enrolment.replacement)
-    const slots = [...enrolment.roster.devices.keys()]
-    await Promise.all(slots.map((slot) => getMailbox(c, owner, slot).announce(frame)))
+    const mailboxes = roster.devices.map((_, index) => getMailboxInSlot(c, owner, index))
+    await Promise.all(mailboxes.map((mailbox) => mailbox.announce(frame)))
   }
 
   return enrolment
 }
 
+async function requestSlot(c: EdgeContext, owner: PeerId, id: string): Promise<Enrolment> {
+  const payer = await getPayer(c)
+  const isLoggedIn = c.get('userId') !== undefined
+  const request = {
+    id,
+    name: deviceName(c.req.header('User-Agent') ?? ''),
+    loggedInAtMs: c.get('access')?.loggedInAt?.getTime(),
+    // A user's new device needs a recent access token. Without a login, there is no such rule.
+    issuedAtMs: isLoggedIn ? issuedAtMs(c) : undefined,
+  }
+
+  // If the roster is full, the new device may replace one that is offline. Finding those takes a
+  // call to every device's mailbox, so we first try without them.
+  const enrolment = await getFirstMailbox(c, owner).addDevice({ ...request, offlineIds: [] }, payer)
+  const isFull = enrolment.kind === 'refused' && enrolment.reason === 'too-many-devices'
+  if (!isFull) {
+    return enrolment
+  }
+
+  const offlineIds = await findOfflineDevices(c, owner)
+  return getFirstMailbox(c, owner).addDevice({ ...request, offlineIds }, payer)
+}
+
 async function findOfflineDevices(c: EdgeContext, owner: PeerId): Promise<string[]> {
-  const all = await getMailbox(c, owner).devices()
+  const all = await getFirstMailbox(c, owner).devices()
   const isOffline = await Promise.all(
-    all.map((_, slot) => getMailbox(c, owner, slot).isOwnerOffline()),
+    all.map((_, slot) => getMailboxInSlot(c, owner, slot).isOwnerOffline()),
   )
 
   return all.filter((_, slot) => isOffline[slot]).map(({ id }) => id)
@@ -83,14 +106,14 @@ interface RegisteredDevice {
 }
 
 /**
- * Returns the mailbox of the device that the request names, and adds that device to the list if it
- * is new. Call this only for the authenticated owner.
+ * Returns the mailbox of the device that the request names, and adds that device to the roster if
+ * it is new. Call this only for the authenticated owner.
  */
 export async function registerDevice(c: EdgeContext): Promise<RegisteredDevice | Response> {
   const owner = getOwner(c)
   const device = c.req.query('device')
   if (device === undefined) {
-    return { stub: getMailbox(c, owner), announcements: [] }
+    return { stub: getFirstMailbox(c, owner), announcements: [] }
   }
 
   const enrolment = await addDevice(c, owner, device)
@@ -100,15 +123,27 @@ export async function registerDevice(c: EdgeContext): Promise<RegisteredDevice |
 
   const { roster, slot } = enrolment
   const announcements = replacementsFor(roster, slot).map(encodeAnnouncement)
-  return { stub: getMailbox(c, owner, slot), announcements }
+  return { stub: getMailboxInSlot(c, owner, slot), announcements }
+}
+
+/**
+ * The client itself says whether it is signing out. That gives it no further rights: it only means
+ * that the removal may be forgotten once the whole mailbox has been abandoned.
+ */
+function whoRemoves(c: EdgeContext): DeviceRemoval['removedBy'] {
+  if (c.req.query('isSelf') === '1') {
+    return 'itself'
+  }
+
+  return c.get('userId') === undefined ? 'peer-without-login' : 'user-on-other-device'
 }
 
 export const devices: DeviceStore = {
   async list(c, owner) {
-    const roster = await getMailbox(c, owner).roster()
+    const roster = await getFirstMailbox(c, owner).roster()
 
     // `isRegular` only helps the mailbox to choose a device to replace, so callers do not get it.
-    return removableDevices(roster).map(({ isRegular: _, ...device }) => device)
+    return unremovedDevices(roster).map(({ isRegular: _, ...device }) => device)
   },
 
   async add(c, owner, device) {
@@ -116,18 +151,18 @@ export const devices: DeviceStore = {
     return enrolment.kind === 'refused' ? enrolment.reason : undefined
   },
 
-  prepare: (c, owner) => getMailbox(c, owner).prepareForFirstDevice(),
+  prepare: (c, owner) => getFirstMailbox(c, owner).prepareForFirstDevice(),
 
   async remove(c, owner, device, reason) {
-    const slot = await getMailbox(c, owner).removeDevice({
+    const slot = await getFirstMailbox(c, owner).removeDevice({
       id: device,
+      // From now on, a new device needs a token as recent as the caller's. 0 sets no such bound.
       issuedAtMs: c.get('access')?.issuedAt?.getTime() ?? 0,
-      isSelf: c.req.query('isSelf') === '1',
-      isUser: c.get('userId') !== undefined,
+      removedBy: whoRemoves(c),
     })
 
     if (slot !== undefined) {
-      await getMailbox(c, owner, slot).vacate(reason)
+      await getMailboxInSlot(c, owner, slot).vacate(reason)
     }
   },
 
@@ -135,7 +170,7 @@ export const devices: DeviceStore = {
     // The identity has been replaced, so none of its mailboxes may accept mail. Requests that name
     // no device go to the first mailbox. We close that one explicitly, because the loop below
     // misses it if its device was removed earlier.
-    await getMailbox(c, owner).vacate('identity-replaced')
+    await getFirstMailbox(c, owner).vacate('identity-replaced')
 
     for (const { id } of await devices.list(c, owner)) {
       await devices.remove(c, owner, id, 'identity-replaced')

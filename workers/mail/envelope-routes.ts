@@ -3,12 +3,12 @@
 // Each of the owner's devices has its own mailbox.
 
 import { fromBase64url, toBase64url } from '../../protocol/core/base/encoding.ts'
-import type { MailRefusal } from '../../protocol/mail/frames.ts'
 import {
   MAILBOX_ACK_IDS_MAX,
   MAILBOX_FRAME_BYTES_MAX,
   MAILBOX_PAGE_ENVELOPES_MAX,
 } from '../../protocol/mail/mailbox/limits.ts'
+import type { MailRefusal } from '../../protocol/mail/put-request.ts'
 import { proofOfWorkAudience } from '../core/admission.ts'
 import { getPayer } from '../core/budget.ts'
 import type { EdgeContext, Routes } from '../core/feature.ts'
@@ -16,7 +16,12 @@ import { addressTag } from '../core/middleware/client-address.ts'
 import { type ErrorStatus, refuse } from '../core/refusal.ts'
 import * as s from '../core/schema.ts'
 import { isFromBackend, mailboxQuery, OWNER, SENDER } from './access.ts'
-import { findDeviceMailbox, getMailbox, getOwner, refuseUnknownDevice } from './find-mailbox.ts'
+import {
+  findDeviceMailbox,
+  getFirstMailbox,
+  getOwner,
+  refuseUnknownDevice,
+} from './find-mailbox.ts'
 import { tagListing } from './list-version.ts'
 import type { MailboxStub } from './mailbox-stub.ts'
 
@@ -162,7 +167,7 @@ async function findMailboxForPut(c: EdgeContext): Promise<MailboxStub | Response
     return (await findDeviceMailbox(c)) ?? refuseUnknownDevice(c)
   }
 
-  const listing = await getMailbox(c, getOwner(c)).listing()
+  const listing = await getFirstMailbox(c, getOwner(c)).listing()
   if (listing.devices.every(({ isRemoved }) => isRemoved)) {
     return refuseUnknownDevice(c)
   }
@@ -188,7 +193,7 @@ async function putEnvelopes(c: EdgeContext): Promise<Response> {
 
   const origin = {
     audience: await proofOfWorkAudience(c),
-    address: await addressTag(c.req.raw, c.env),
+    addressHash: await addressTag(c.req.raw, c.env),
     isBackend: isFromBackend(c),
   }
   const result = await stub.put(c.get('bytes'), origin, await getPayer(c))
@@ -255,7 +260,7 @@ async function deleteEnvelopes(c: EdgeContext): Promise<Response> {
   }
 
   if (c.req.query('unreadable')) {
-    await getMailbox(c, getOwner(c)).noteUnreadable(ids.map(toBase64url), await getPayer(c))
+    await getFirstMailbox(c, getOwner(c)).noteUnreadable(ids.map(toBase64url), await getPayer(c))
   }
 
   const deleted = await stub.deleteEnvelopes(ids)

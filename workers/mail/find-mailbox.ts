@@ -5,7 +5,8 @@
 // and handles the requests that name no device.
 
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
-import { type ListedDevice, mailboxObjectName } from '../../protocol/mail/mailbox/devices.ts'
+import type { StoredDevice } from '../../protocol/mail/mailbox/devices.ts'
+import { mailboxObjectName } from '../../protocol/mail/mailbox/object-name.ts'
 import type { EdgeContext, Env, Namespace } from '../core/feature.ts'
 import { refuse } from '../core/refusal.ts'
 import type { MailboxStub } from './mailbox-stub.ts'
@@ -19,8 +20,13 @@ export function getOwner(c: EdgeContext): PeerId {
   return c.req.param('id') as PeerId
 }
 
-/** Returns the mailbox in a slot, by default the first. It may not exist yet. */
-export function getMailbox(c: EdgeContext, owner: PeerId, slot = 0): MailboxStub {
+/** Returns the mailbox in slot 0, which also stores the list of devices. It may not exist yet. */
+export function getFirstMailbox(c: EdgeContext, owner: PeerId): MailboxStub {
+  return getMailboxInSlot(c, owner, 0)
+}
+
+/** The mailbox may not exist yet. */
+export function getMailboxInSlot(c: EdgeContext, owner: PeerId, slot: number): MailboxStub {
   const name = mailboxObjectName(c.get('network'), owner, slot)
   return (c.env as Bindings).MAILBOXES.getByName(name)
 }
@@ -31,17 +37,17 @@ export function getMailbox(c: EdgeContext, owner: PeerId, slot = 0): MailboxStub
  */
 export async function findDeviceMailbox(
   c: EdgeContext,
-  knownDevices?: readonly ListedDevice[],
+  knownDevices?: readonly StoredDevice[],
 ): Promise<MailboxStub | undefined> {
   const owner = getOwner(c)
   const device = c.req.query('device')
   if (device === undefined) {
-    return getMailbox(c, owner)
+    return getFirstMailbox(c, owner)
   }
 
-  const devices = knownDevices ?? (await getMailbox(c, owner).devices())
+  const devices = knownDevices ?? (await getFirstMailbox(c, owner).devices())
   const slot = devices.findIndex(({ id, isRemoved }) => id === device && !isRemoved)
-  return slot < 0 ? undefined : getMailbox(c, owner, slot)
+  return slot < 0 ? undefined : getMailboxInSlot(c, owner, slot)
 }
 
 export function refuseUnknownDevice(c: EdgeContext): Response {

@@ -3,13 +3,13 @@
 
 import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
-import { activeDevices, type RosterListing } from '../../protocol/mail/mailbox/devices.ts'
+import { activeDevices, type RosterSummary } from '../../protocol/mail/mailbox/devices.ts'
 import { hash } from '../core/admission-context.ts'
 
 const TAG_BYTES = 9
 
 /** Returns the list's version, and a tag for the mailbox of each active device. */
-export async function tagListing({ devices, removedAtMs, unreadable }: RosterListing) {
+export async function tagListing({ devices, removedAtMs, unreadable }: RosterSummary) {
   // A device that was replaced and has come back has the same id, but an empty mailbox.
   const tagMailbox = (id: string) => {
     const enrolledAtMs = devices.find((device) => device.id === id)?.enrolledAtMs

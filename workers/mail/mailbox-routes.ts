@@ -5,15 +5,11 @@
 import { fromBase64url, toBase64url } from '../../protocol/core/base/encoding.ts'
 import { KIB, MINUTE_MS } from '../../protocol/core/base/units.ts'
 import { WIRE_VERSION } from '../../protocol/core/wire/frame-registry.ts'
-import {
-  ANNOUNCEMENTS_HEADER,
-  encodeMail,
-  HELLO_HEADER,
-  offeredHello,
-} from '../../protocol/mail/frames.ts'
+import { encodeMail } from '../../protocol/mail/frames.ts'
 import { ACCESS_KEY_BYTES } from '../../protocol/mail/limits.ts'
 import { activeDevices } from '../../protocol/mail/mailbox/devices.ts'
 import { MAILBOX_ACCESS_KEYS_MAX } from '../../protocol/mail/mailbox/limits.ts'
+import { ANNOUNCEMENTS_HEADER, HELLO_HEADER, offeredHello } from '../../protocol/mail/upgrade.ts'
 import { getPayer } from '../core/budget.ts'
 import type { EdgeContext, Routes } from '../core/feature.ts'
 import { refuseUpgrade } from '../core/refusal.ts'
@@ -22,7 +18,7 @@ import * as s from '../core/schema.ts'
 import { getBody } from '../core/validation.ts'
 import { mailboxQuery, OWNER, SENDER } from './access.ts'
 import { registerDevice } from './devices.ts'
-import { findDeviceMailbox, getMailbox, getOwner } from './find-mailbox.ts'
+import { findDeviceMailbox, getFirstMailbox, getOwner } from './find-mailbox.ts'
 import { tagListing } from './list-version.ts'
 import { prekeyRoutes } from './prekey-routes.ts'
 
@@ -89,7 +85,7 @@ export const mailboxRoutes: Routes = {
     path,
     query: mailboxQuery,
     body: s.json('The complete access rules, which replace the previous ones', AccessRulesBody),
-    // This limit leaves room for four keys of 43 characters each, plus the JSON around them.
+    // This limit leaves room for the maximum number of keys, plus the JSON around them.
     bytesMax: KIB,
     responses: { 204: { description: 'The rules have been applied' } },
     errors: {
@@ -117,7 +113,7 @@ async function openMailbox(c: EdgeContext): Promise<Response> {
     return device
   }
 
-  // The announcements tell the device of any replacement that it missed while it was offline.
+  // The announcements say which of the owner's devices were displaced while this one was offline.
   const headers = {
     [HELLO_HEADER]: toBase64url(encodeMail(hello)),
     [ANNOUNCEMENTS_HEADER]: device.announcements.map(toBase64url).join(),
@@ -134,30 +130,31 @@ async function openMailbox(c: EdgeContext): Promise<Response> {
 const MAIL_ONLY_MS = MINUTE_MS
 
 async function listDevices(c: EdgeContext): Promise<Response> {
-  const listing = await getMailbox(c, getOwner(c)).listing()
-  const { devices, removedAtMs, unreadable } = listing
+  const listing = await getFirstMailbox(c, getOwner(c)).listing()
+  const { devices: allDevices, removedAtMs, unreadable } = listing
   const { mailboxTags, version } = await tagListing(listing)
-  const body: s.TypeOf<typeof DeviceList> = {
-    devices: activeDevices(devices),
-    mailboxTags,
-    version,
-    first: devices[0]?.id ?? null,
-    unreadable,
-  }
 
   const hasRemovals = removedAtMs !== undefined
   const isRemovalRecent = hasRemovals && Date.now() - removedAtMs < MAIL_ONLY_MS
 
-  // The edge can put a removed device out of its rooms only if it requires tokens.
-  const usesTokens = c.get('access') !== undefined
-  const isMailOnly = isRemovalRecent && usesTokens
+  // Only an edge that authorises its users can put a removed device out of its rooms. On an open
+  // edge the device can stay for ever, so avoiding links for a minute would gain nothing.
+  const authorisesUsers = c.get('access') !== undefined
+  const isMailOnly = isRemovalRecent && authorisesUsers
 
-  // JSON leaves out the flags that are undefined.
-  return c.json({
-    ...body,
-    hasRemovals: hasRemovals ? true : undefined,
-    isMailOnly: isMailOnly ? true : undefined,
-  })
+  const body: s.TypeOf<typeof DeviceList> = {
+    devices: activeDevices(allDevices),
+    mailboxTags,
+    version,
+    // This is the device in the first slot, even if it is inactive or has been removed.
+    first: allDevices[0]?.id ?? null,
+    unreadable,
+    // The two flags are present only if they are true.
+    ...(hasRemovals && { hasRemovals }),
+    ...(isMailOnly && { isMailOnly }),
+  }
+
+  return c.json(body)
 }
 
 async function setAccess(c: EdgeContext): Promise<Response> {
@@ -167,7 +164,9 @@ async function setAccess(c: EdgeContext): Promise<Response> {
     return device
   }
 
-  const rules = { keys: keys.flatMap((key) => fromBase64url(key) ?? []), strangers }
+  // The schema has checked that each key is base64url, so the filter only narrows the type.
+  const decodedKeys = keys.map((key) => fromBase64url(key)).filter((key) => key !== undefined)
+  const rules = { keys: decodedKeys, strangers }
   await device.stub.setAccess(rules, await getPayer(c))
 
   return c.body(null, 204)

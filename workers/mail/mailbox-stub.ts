@@ -11,15 +11,13 @@ import type {
   DeviceRoster,
   Enrolment,
 } from '../../protocol/mail/mailbox/device-roster.ts'
-import type { ListedDevice, RosterListing } from '../../protocol/mail/mailbox/devices.ts'
+import type { RosterSummary, StoredDevice } from '../../protocol/mail/mailbox/devices.ts'
 import type {
   AccessRules,
-  Page,
   PrekeyDraw,
   PrekeyDrawResult,
-  PutOrigin,
-  PutResult,
-} from '../../protocol/mail/mailbox/types.ts'
+} from '../../protocol/mail/mailbox/owner-store.ts'
+import type { BatchOutcome, Page, PutContext } from '../../protocol/mail/mailbox/types.ts'
 import type { Subscription } from '../../protocol/mail/push.ts'
 import type { LeaseStub } from '../core/feature.ts'
 
@@ -29,7 +27,7 @@ export interface MailboxStub extends LeaseStub {
 
   // ---- envelopes (encrypted messages)
   /** Verifies a batch of envelopes, and stores as many of them as it can, in order. */
-  put(batch: Uint8Array, origin: PutOrigin, payer: Payer): Promise<PutResult>
+  put(batch: Uint8Array, origin: PutContext, payer: Payer): Promise<BatchOutcome>
   /** Returns undefined if the cursor is invalid. */
   page(cursor: Uint8Array | undefined, limit: number, payer: Payer): Promise<Page | undefined>
   /** Returns how many envelopes were deleted, or undefined if storage failed. */
@@ -40,7 +38,7 @@ export interface MailboxStub extends LeaseStub {
   publish(publication: Uint8Array, payer: Payer): Promise<number>
   /** Hands out prekeys. Returns undefined if the mailbox does not exist. */
   draw(request: PrekeyDraw): Promise<PrekeyDrawResult | undefined>
-  deletePrekeys(): Promise<void>
+  deletePrekeysAndPush(): Promise<void>
   setAccess(rules: AccessRules, payer: Payer): Promise<void>
   /** True if the owner has opened the mailbox, and the identity has not been replaced since. */
   acceptsMail(): Promise<boolean>
@@ -62,9 +60,9 @@ export interface MailboxStub extends LeaseStub {
   // ---- the roster, which only the mailbox in slot 0 has
   roster(): Promise<DeviceRoster>
   /** Returns the roster's devices, by slot. */
-  devices(): Promise<readonly ListedDevice[]>
+  devices(): Promise<readonly StoredDevice[]>
   /** Returns the part of the roster that senders are told about. */
-  listing(): Promise<RosterListing>
+  listing(): Promise<RosterSummary>
   addDevice(request: DeviceRequest, payer: Payer): Promise<Enrolment>
   /** Returns the slot that the device had, if any. */
   removeDevice(removal: DeviceRemoval): Promise<number | undefined>

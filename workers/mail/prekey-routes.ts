@@ -3,27 +3,27 @@
 //
 // The owner uploads its prekeys as a signed *publication*. A sender gets a *bundle*: the signed
 // head of that publication, and perhaps a one-time prekey, which nobody else can draw.
+//
+// Each of the owner's devices has its own mailbox and prekeys, and the query names the device.
 
 import { makeChallenge } from '../../protocol/core/admission/challenge.ts'
 import { SCOPE } from '../../protocol/core/admission/limits.ts'
 import { fromBase64url, toBase64url } from '../../protocol/core/base/encoding.ts'
 import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
 import { PREKEY_DRAW_COST } from '../../protocol/mail/cost.ts'
-import type { PrekeyDrop } from '../../protocol/mail/crypto/drops.ts'
+import type { PrekeyProblem } from '../../protocol/mail/crypto/drops.ts'
 import {
   joinBundle,
   PUBLICATION_BYTES_MAX,
   verifyPublication,
 } from '../../protocol/mail/crypto/prekey-publication.ts'
 import {
+  isValidPrekeyProof,
   mailResource,
-  PREKEY_PROOF_CONTENT,
   type ProofContext,
-  senderSource,
-  verifyProofOfWork,
 } from '../../protocol/mail/crypto/put-proof.ts'
-import { isMailRefusal } from '../../protocol/mail/frames.ts'
-import type { PrekeyDraw, PrekeyDrawResult } from '../../protocol/mail/mailbox/types.ts'
+import { senderSource } from '../../protocol/mail/crypto/sender-source.ts'
+import type { PrekeyDraw, PrekeyDrawResult } from '../../protocol/mail/mailbox/owner-store.ts'
 import { proofOfWorkAudience } from '../core/admission.ts'
 import { admissionContext } from '../core/admission-context.ts'
 import { getPayer, paidWrite } from '../core/budget.ts'
@@ -91,7 +91,7 @@ export const prekeyRoutes: Routes = {
         s.only('only'),
       ),
       proofOfWork: s.described(
-        '`<challenge>.<proofOfWork>` in base64url, for an empty envelope',
+        '`<challenge>.<proofOfWork>` in base64url. The proof is computed over empty content',
         s.text({ pattern: '^[A-Za-z0-9_-]{43}[.][A-Za-z0-9_-]{86}$' }),
       ),
     },
@@ -106,7 +106,7 @@ export const prekeyRoutes: Routes = {
   },
 }
 
-const PUBLICATION_ERRORS: Readonly<Record<PrekeyDrop, RequestRefusal>> = {
+const PUBLICATION_ERRORS: Readonly<Record<PrekeyProblem, RequestRefusal>> = {
   malformed: {
     status: 400,
     code: 'malformed',
@@ -154,63 +154,71 @@ async function publishPrekeys(c: EdgeContext): Promise<Response> {
     return refuseWith(c, PUBLICATION_ERRORS[problem])
   }
 
-  const stub = await findDeviceMailbox(c)
-  if (stub === undefined) {
+  const mailbox = await findDeviceMailbox(c)
+  if (mailbox === undefined) {
     return refuseUnknownDevice(c)
   }
 
-  return c.json({ oneTime: await stub.publish(body, await getPayer(c)) })
+  return c.json({ oneTime: await mailbox.publish(body, await getPayer(c)) })
 }
 
 /** Answers with a prekey bundle, and with the challenge for a new sender's proof of work. */
 async function drawPrekeys(c: EdgeContext): Promise<Response> {
-  const network = c.get('network')
-  const id = parsePeerId(getOwner(c))
-  const stub = await findDeviceMailbox(c)
-  if (stub === undefined) {
+  const mailbox = await findDeviceMailbox(c)
+  if (mailbox === undefined) {
     return refuseUnknownDevice(c)
   }
 
-  const { hash, ring, random, difficultyForLoad } = await admissionContext(c.env)
+  // A proof of work is bound to the mailbox's id, which is its owner's peer id.
+  const { hash, ring } = await admissionContext(c.env)
   const audience = await proofOfWorkAudience(c)
+  const proofContext = { hash, ring, audience, mailbox: parsePeerId(getOwner(c)) }
 
-  const isChallengeOnly = c.req.query('challenge') === 'only'
-  const drawn = isChallengeOnly
-    ? await drawNothing(stub)
-    : await drawAndCharge(c, stub, { hash, ring, mailbox: id, audience })
+  const wantsOnlyChallenge = c.req.query('challenge') === 'only'
+  const drawn = wantsOnlyChallenge
+    ? await drawNothing(mailbox)
+    : await drawAndCharge(c, mailbox, proofContext)
 
   if (drawn === undefined) {
     const problem = 'this mailbox does not exist; its owner must open it first'
     return refuse(c, 404, 'no-such-mailbox', problem)
   }
 
-  // The challenge gets harder under load. The application's server does no work.
-  const nowMs = Date.now()
-  const loadBits = extraBitsForCaller(c.env, addressToLimit(c.req.raw, c.env), network, nowMs)
-  const difficulty = isFromBackend(c) ? 0 : difficultyForLoad(nowMs, loadBits)
-  const terms = { scope: SCOPE.mail, resource: await mailResource(hash, audience, id) }
-  const challenge = await makeChallenge(hash, ring.current, terms, difficulty, nowMs, random)
-
   const { head, oneTime, proofOfWorkNeeded = false } = drawn
-  const bundle = head === undefined ? null : toBase64url(joinBundle(head, oneTime))
   const body: s.TypeOf<typeof DrawnPrekeys> = {
-    bundle,
-    challenge: toBase64url(challenge),
-    difficulty,
+    bundle: head === undefined ? null : toBase64url(joinBundle(head, oneTime)),
+    ...(await createSenderChallenge(c, proofContext)),
     proofOfWorkNeeded,
   }
 
   return c.json(body)
 }
 
+/** The challenge gets harder under load. The application's server does no work. */
+async function createSenderChallenge(c: EdgeContext, proofContext: ProofContext) {
+  const { hash, ring, audience } = proofContext
+  const { random, difficultyForLoad } = await admissionContext(c.env)
+  const nowMs = Date.now()
+
+  const address = addressToLimit(c.req.raw, c.env)
+  const extraDifficulty = extraBitsForCaller(c.env, address, c.get('network'), nowMs)
+  const difficulty = isFromBackend(c) ? 0 : difficultyForLoad(nowMs, extraDifficulty)
+
+  const resource = await mailResource(hash, audience, proofContext.mailbox)
+  const terms = { scope: SCOPE.mail, resource }
+  const challenge = await makeChallenge(hash, ring.current, terms, difficulty, nowMs, random)
+
+  return { challenge: toBase64url(challenge), difficulty }
+}
+
 /** Resolves to a result without prekeys, or to undefined if the mailbox does not exist. */
-async function drawNothing(stub: MailboxStub): Promise<PrekeyDrawResult | undefined> {
-  return (await stub.acceptsMail()) ? {} : undefined
+async function drawNothing(mailbox: MailboxStub): Promise<PrekeyDrawResult | undefined> {
+  return (await mailbox.acceptsMail()) ? {} : undefined
 }
 
 /** The sender's storage budget is charged only if it gets a one-time prekey. */
-function drawAndCharge(c: EdgeContext, stub: MailboxStub, proofContext: ProofContext) {
-  const draw = async () => stub.draw(await readPrekeyDraw(c, proofContext))
+function drawAndCharge(c: EdgeContext, mailbox: MailboxStub, proofContext: ProofContext) {
+  const draw = async () => mailbox.draw(await readPrekeyDraw(c, proofContext))
   const usedOneTimePrekey = (result: PrekeyDrawResult | undefined) => result?.oneTime !== undefined
 
   return paidWrite(c, PREKEY_DRAW_COST, draw, usedOneTimePrekey)
@@ -234,8 +242,8 @@ async function readPrekeyDraw(c: EdgeContext, proofContext: ProofContext): Promi
   }
 
   const proof = { kind: 'proofOfWork', challenge, proofOfWork } as const
-  const result = await verifyProofOfWork(proofContext, proof, PREKEY_PROOF_CONTENT, Date.now())
-  const isValid = !isMailRefusal(result)
+  const isValid = await isValidPrekeyProof(proofContext, proof, Date.now())
+  const solvedChallenge = isValid ? toBase64url(challenge) : undefined
 
-  return { source, challenge: isValid ? toBase64url(challenge) : undefined }
+  return { source, challenge: solvedChallenge }
 }

@@ -1,7 +1,7 @@
 // The routes that report a network's health, and what waits in its clients and mailboxes.
 
 import { REGIONS } from '../../protocol/core/edge/regions.ts'
-import { MAIL_REFUSALS, type MailRefusal } from '../../protocol/mail/frames.ts'
+import { MAIL_REFUSALS, type MailRefusal } from '../../protocol/mail/put-request.ts'
 import { STATUSES } from '../../protocol/monitoring/health-status.ts'
 import type { EdgeContext, Routes } from '../core/feature.ts'
 import * as s from '../core/schema.ts'

@@ -7,10 +7,11 @@ import { fromBase64url, toBase64url } from '../../protocol/core/base/encoding.ts
 import { SIZES } from '../../protocol/core/crypto/suite.ts'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
-import { ENVELOPE_ID_BYTES, joinPutBatch } from '../../protocol/mail/frames.ts'
+import { ENVELOPE_ID_BYTES } from '../../protocol/mail/frames.ts'
 import { MAIL_TTL_MS } from '../../protocol/mail/limits.ts'
-import { mailboxObjectName } from '../../protocol/mail/mailbox/devices.ts'
 import { MAILBOX_PAGE_ENVELOPES_MAX } from '../../protocol/mail/mailbox/limits.ts'
+import { mailboxObjectName } from '../../protocol/mail/mailbox/object-name.ts'
+import { joinPutBatch } from '../../protocol/mail/put-request.ts'
 import { privateMailboxId, storedId } from '../../protocol/private/crypto/mailbox-id.ts'
 import {
   MAILBOX_SALT_BYTES,

@@ -7,6 +7,7 @@
 
 import { equalMacs } from '../../core/crypto/equal-macs.ts'
 import type { Suite } from '../../core/crypto/suite.ts'
+import { isDropReason } from './drops.ts'
 import {
   deriveSaltedKey,
   LOOKUP_TAG_BYTES,
@@ -27,10 +28,13 @@ export async function sealAcknowledgement(
   content: Uint8Array,
 ): Promise<Uint8Array> {
   const salt = suite.random(SALT_BYTES)
-  const tag = await expand(suite.hash, key, ACK_TAG, [salt], LOOKUP_TAG_BYTES)
+  const lookupTag = await deriveLookupTag(suite, key, salt)
   const bodyKey = await deriveSaltedKey(suite, key, ACK_BODY, salt)
 
-  return sealBody(bodyKey, writePreamble({ salt, tag }), content, sizeFor('later', content.length))
+  // We pad to the size that this content would have in an established session, where messages are
+  // of the kind `later` rather than `first`.
+  const paddedSize = sizeFor('later', content.length)
+  return sealBody(bodyKey, writePreamble({ salt, lookupTag }), content, paddedSize)
 }
 
 /** Resolves to undefined unless the envelope was sealed with this key and is intact. */
@@ -44,14 +48,17 @@ export async function openAcknowledgement(
     return undefined
   }
 
-  const tag = await expand(suite.hash, key, ACK_TAG, [preamble.salt], LOOKUP_TAG_BYTES)
-  if (!equalMacs(tag, preamble.tag)) {
+  const expectedTag = await deriveLookupTag(suite, key, preamble.salt)
+  if (!equalMacs(expectedTag, preamble.lookupTag)) {
     return undefined
   }
 
   const bodyKey = await deriveSaltedKey(suite, key, ACK_BODY, preamble.salt)
-  const content = await openBody(bodyKey, envelope, PREAMBLE_BYTES)
-  const isDamaged = content === 'unopened' || content === 'malformed'
+  const result = await openBody(bodyKey, envelope, PREAMBLE_BYTES)
+  return isDropReason(result) ? undefined : result
+}
 
-  return isDamaged ? undefined : content
+/** The lookup tag lets the recipient find the right key for an envelope without decrypting it. */
+function deriveLookupTag({ hash }: Suite, key: Uint8Array, salt: Uint8Array): Promise<Uint8Array> {
+  return expand(hash, key, ACK_TAG, [salt], LOOKUP_TAG_BYTES)
 }

@@ -1,12 +1,12 @@
 // Decrypts the envelopes that arrive in our mailbox. `openEnvelope` is the entry point, and
-// session-record.ts has the matching encryption.
+// seal.ts has the matching encryption.
 //
 // An envelope does not name its sender. To find its session, we compute one HMAC for each ratchet
 // turn that it could belong to, and compare it with the envelope's tag. If none matches, the
 // envelope may start a new session, so we try the prekeys that we have published for that purpose.
 //
 // Nothing here mutates state. The caller must commit the returned state before acknowledging the
-// envelope.
+// envelope. A helper that can fail returns either its result or a `DropReason`, which is a string.
 //
 // A *turn* is a run of messages that one side sends before it gets a reply, and has its own key
 // chain. Until we reply, each message is a `first` one, and carries the introduction that starts
@@ -16,7 +16,7 @@ import { equalBytes } from '../../core/base/bytes.ts'
 import * as t from '../../core/base/codec.ts'
 import { equalMacs } from '../../core/crypto/equal-macs.ts'
 import type { Suite } from '../../core/crypto/suite.ts'
-import { type Dropped, dropped, isMailDrop, type MailDrop } from './drops.ts'
+import { DROP, type Dropped, type DropReason, dropped, isDropReason } from './drops.ts'
 import {
   bodyOffset,
   deriveSaltedKey,
@@ -24,21 +24,16 @@ import {
   hasKemCiphertext,
   headerOffset,
   openBody,
+  openPart,
   type Preamble,
   readPreamble,
 } from './envelope.ts'
 import { findPrekey, openIntroduction, type PrekeyMatch } from './introduction.ts'
 import { SEAL_BODY, SEAL_HEADER } from './labels.ts'
 import { isZero } from './layout.ts'
-import {
-  canRememberSender,
-  eraseOneTimePrekey,
-  forgetOldPrekeys,
-  isRemembered,
-  type Prekeys,
-  rememberSession,
-} from './prekeys.ts'
+import { eraseOneTimePrekey, forgetOldPrekeys, type Prekeys } from './prekeys.ts'
 import { closeChain, computeTag, receivingKey, turnSecrets } from './ratchet.ts'
+import { addToReplayList, hasUsedReplayListShare, isInReplayList } from './replay-list.ts'
 import {
   clampCreationTime,
   type HeaderKeys,
@@ -51,6 +46,7 @@ import { newSessionRecord, withSession } from './session-record.ts'
 export interface Recipient {
   /** The 32 bytes of our PeerId. */
   readonly id: Uint8Array
+  /** Our secret prekeys, and the list of sessions whose first message must not be replayed. */
   readonly prekeys: Prekeys
   /** The records are tried in this order, so pass the most recently used one first. */
   readonly sessionRecords: readonly SessionRecord[]
@@ -75,7 +71,7 @@ export interface Opened {
   readonly introduced: boolean
 }
 
-type OpenResult = Opened | Dropped<MailDrop>
+type OpenResult = Opened | Dropped<DropReason>
 
 /** The envelope that is being decrypted. */
 interface IncomingEnvelope {
@@ -95,27 +91,31 @@ export async function openEnvelope(
 ): Promise<OpenResult> {
   const preamble = readPreamble(envelope)
   if (preamble === undefined) {
-    return dropped('malformed')
+    return dropped(DROP.malformed)
   }
 
   const candidate = await findTurn(suite, me.sessionRecords, preamble)
   if (candidate !== undefined) {
-    return openLater(suite, me, candidate, { envelope, salt: preamble.salt, nowMs })
+    return openLaterMessage(suite, me, candidate, { envelope, salt: preamble.salt, nowMs })
   }
 
   // An envelope of the smallest size has no room for the KEM ciphertext of a first message.
   if (!hasKemCiphertext(envelope.length)) {
-    return dropped('not-for-us')
+    return dropped(DROP.notForUs)
   }
 
-  const prekeys = forgetOldPrekeys(me.prekeys, nowMs)
-  const match = await findPrekey(suite, me.id, prekeys, envelope)
+  const unexpiredPrekeys = forgetOldPrekeys(me.prekeys, nowMs)
+  const match = await findPrekey(suite, me.id, unexpiredPrekeys, envelope)
   if (match === undefined) {
-    return dropped('not-for-us')
+    return dropped(DROP.notForUs)
   }
 
   const incoming = { envelope, salt: preamble.salt, nowMs }
-  return openFirst(suite, me, prekeys, match, incoming).finally(() => match.sharedSecret.fill(0))
+  try {
+    return await openFirstMessage(suite, me, unexpiredPrekeys, match, incoming)
+  } finally {
+    match.envelopeSecret.fill(0)
+  }
 }
 
 // ---- later messages -----------------------------------------------------------------------------
@@ -140,7 +140,7 @@ const TAG_BATCH_SIZE = 64
 async function findTurn(
   { hash }: Suite,
   sessionRecords: readonly SessionRecord[],
-  { salt, tag }: Preamble,
+  { salt, lookupTag }: Preamble,
 ): Promise<Candidate | undefined> {
   const candidates = sessionRecords.flatMap(listCandidates)
 
@@ -150,7 +150,7 @@ async function findTurn(
       batch.map(({ headerKeys }) => computeTag(hash, headerKeys.tagKey, salt)),
     )
 
-    const index = tags.findIndex((expected) => equalMacs(expected, tag))
+    const index = tags.findIndex((expected) => equalMacs(expected, lookupTag))
     if (index >= 0) {
       return batch[index]
     }
@@ -162,11 +162,11 @@ async function findTurn(
 /** Returns the turns that an envelope can belong to: the peer's next one, and its earlier ones. */
 function listCandidates(sessionRecord: SessionRecord): readonly Candidate[] {
   return sessionRecord.sessions.flatMap((session) => {
-    const { phase, receiving } = session
+    const { phase, receivingChains } = session
     // If we sent last, the peer's reply will begin a new turn, which has no chain yet.
     const reply =
       phase.kind === 'sending' ? [{ headerKeys: phase.replyKeys, chain: undefined }] : []
-    const received = receiving.flatMap((chain) =>
+    const received = receivingChains.flatMap((chain) =>
       chain.headerKeys === undefined ? [] : [{ headerKeys: chain.headerKeys, chain }],
     )
 
@@ -176,7 +176,7 @@ function listCandidates(sessionRecord: SessionRecord): readonly Candidate[] {
 
 type Header = t.Infer<typeof HEADER>
 
-async function openLater(
+async function openLaterMessage(
   suite: Suite,
   me: Recipient,
   candidate: Candidate,
@@ -186,24 +186,30 @@ async function openLater(
   const start = headerOffset(envelope.length)
   const end = bodyOffset('later', envelope.length)
 
-  const { encryptionKey } = candidate.headerKeys
-  const { key, nonce } = await deriveSaltedKey(suite, encryptionKey, SEAL_HEADER, salt)
-  const bytes = await key.open(nonce, envelope.slice(0, start), envelope.slice(start, end))
+  const headerKey = await deriveSaltedKey(
+    suite,
+    candidate.headerKeys.encryptionKey,
+    SEAL_HEADER,
+    salt,
+  )
+  const bytes = await openPart(headerKey, envelope, start, end)
   const header = bytes && t.tryDecode(HEADER, bytes)
   if (header === undefined) {
-    return dropped('unopened')
+    return dropped(DROP.undecryptable)
   }
 
-  const session =
-    candidate.chain === undefined
-      ? await nextTurn(suite, candidate, header, nowMs)
-      : candidate.session
-  if (isMailDrop(session)) {
-    return dropped(session)
+  const { number } = header
+  if (candidate.chain !== undefined) {
+    return openWithChain(suite, me, { ...candidate, turn: candidate.chain.turn, number }, incoming)
   }
 
-  const turn = candidate.chain?.turn ?? session.turn
-  return openWithChain(suite, me, { ...candidate, session, turn, number: header.number }, incoming)
+  const result = await nextTurn(suite, candidate, header, nowMs)
+  if (isDropReason(result)) {
+    return dropped(result)
+  }
+
+  const position = { ...candidate, session: result, turn: result.turn, number }
+  return openWithChain(suite, me, position, incoming)
 }
 
 /**
@@ -215,48 +221,63 @@ async function nextTurn(
   { session, headerKeys }: Candidate,
   header: Header,
   nowMs: number,
-): Promise<Session | MailDrop> {
-  const { phase, receiving } = session
+): Promise<Session | DropReason> {
+  const { phase } = session
   // The peer's next turn can only answer a turn of ours.
   if (phase.kind !== 'sending') {
-    return 'unopened'
+    return DROP.undecryptable
   }
 
-  const pair = await suite.kem.keyPair(phase.seed)
-  const sharedSecret = await pair.decapsulate(header.ciphertext)
+  const pair = await suite.kem.keyPair(phase.ratchetSeed)
+  const sharedSecret = await pair.decapsulate(header.turnCiphertext)
   if (sharedSecret === undefined) {
-    return 'not-a-key'
+    return DROP.invalidKeyOrCiphertext
   }
 
   // Our reply will encapsulate to the peer's new key, so an invalid one must be rejected now.
   const trial = await suite.kem.encapsulate(header.ratchetKey)
   if (trial === undefined) {
-    return 'not-a-key'
+    return DROP.invalidKeyOrCiphertext
   }
 
-  // The peer's previous turn is over. We keep the keys of its messages that have not arrived.
-  const [last, ...older] = receiving
-  const previous = last && (await closeChain(suite.hash, last, header.previousTurnLength, nowMs))
-  if (previous === 'too-far') {
-    return previous
+  const earlierChains = await closeNewestChain(suite, session, header.previousTurnLength, nowMs)
+  if (isDropReason(earlierChains)) {
+    return earlierChains
   }
 
   const turn = session.turn + 1
-  const { root, chain } = await turnSecrets(suite.hash, session, turn, sharedSecret, header)
-  const newChain: ReceivingChain = { turn, headerKeys, key: chain, next: 0, skipped: [] }
+  const { rootKey, chainKey } = await turnSecrets(suite.hash, session, turn, sharedSecret, header)
+  const newChain: ReceivingChain = { turn, headerKeys, chainKey, nextNumber: 0, skipped: [] }
 
   return {
     ...session,
     turn,
-    root,
-    peerCreatedAtMs: session.peerCreatedAtMs ?? clampCreationTime(header.createdAtMs, nowMs),
+    rootKey,
+    peerRecordCreatedAtMs:
+      session.peerRecordCreatedAtMs ?? clampCreationTime(header.recordCreatedAtMs, nowMs),
     phase: {
       kind: 'receiving',
       peerKey: header.ratchetKey.slice(),
-      previousTurnLength: phase.next,
+      previousTurnLength: phase.nextNumber,
     },
-    receiving: previous === undefined ? [newChain] : [newChain, previous, ...older],
+    receivingChains: [newChain, ...earlierChains],
   }
+}
+
+/** Ends the peer's previous turn, if there is one. We keep the keys of its missing messages. */
+async function closeNewestChain(
+  { hash }: Suite,
+  session: Session,
+  turnLength: number,
+  nowMs: number,
+): Promise<ReceivingChain[] | DropReason> {
+  const [newestChain, ...olderChains] = session.receivingChains
+  if (newestChain === undefined) {
+    return []
+  }
+
+  const result = await closeChain(hash, newestChain, turnLength, nowMs)
+  return isDropReason(result) ? result : [result, ...olderChains]
 }
 
 interface MessagePosition {
@@ -276,29 +297,32 @@ async function openWithChain(
   { sessionRecord, session, turn, number }: MessagePosition,
   { envelope, salt, nowMs }: IncomingEnvelope,
 ): Promise<OpenResult> {
-  const chain = session.receiving.find((candidate) => candidate.turn === turn)
+  const chain = session.receivingChains.find((candidate) => candidate.turn === turn)
   if (chain === undefined) {
-    return dropped('replayed')
+    return dropped(DROP.replayed)
   }
 
   const received = await receivingKey(suite.hash, chain, number, nowMs)
-  if (isMailDrop(received)) {
+  if (isDropReason(received)) {
     return dropped(received)
   }
 
+  // All messages of turn 0 are first messages, and no others are.
   const bodyStart = bodyOffset(turn === 0 ? 'first' : 'later', envelope.length)
   const bodyKey = await deriveSaltedKey(suite, received.messageKey, SEAL_BODY, salt)
   const content = await openBody(bodyKey, envelope, bodyStart)
-  if (isMailDrop(content)) {
+  if (isDropReason(content)) {
     return dropped(content)
   }
 
-  const receiving = session.receiving.map((other) => (other === chain ? received.chain : other))
+  const receivingChains = session.receivingChains.map((other) =>
+    other === chain ? received.chain : other,
+  )
   return {
     kind: 'opened',
     from: sessionRecord.peer,
     content,
-    sessionRecord: withSession(sessionRecord, { ...session, receiving }, nowMs),
+    sessionRecord: withSession(sessionRecord, { ...session, receivingChains }, nowMs),
     prekeys: me.prekeys,
     introduced: false,
   }
@@ -308,16 +332,15 @@ async function openWithChain(
 // A first message has three encrypted parts: the address names the session and the one-time prekey,
 // the introduction names the sender, and the body has the content.
 
-async function openFirst(
+async function openFirstMessage(
   suite: Suite,
   me: Recipient,
-  prekeys: Prekeys,
+  unexpiredPrekeys: Prekeys,
   match: PrekeyMatch,
   incoming: IncomingEnvelope,
 ): Promise<OpenResult> {
   const { envelope, nowMs } = incoming
-  const { number } = match.address
-  const sessionId = match.address.session
+  const { sessionId, oneTimeId, number } = match.address
 
   // A sender repeats its introduction until we reply, so the session may already exist.
   for (const sessionRecord of me.sessionRecords) {
@@ -327,30 +350,31 @@ async function openFirst(
     }
   }
 
-  // We have no such session. If we remember its id, it existed once and has been deleted, so this
-  // message is a replay. Only sessions that began without a one-time prekey are remembered.
-  if (isRemembered(prekeys, sessionId)) {
-    return dropped('replayed')
+  // We have no such session. If its id is in the replay list, it existed once and has been deleted.
+  // Only sessions that began without a one-time prekey are listed there.
+  if (isInReplayList(unexpiredPrekeys, sessionId)) {
+    return dropped(DROP.replayed)
   }
 
-  const accepted = await openIntroduction(suite, me.id, prekeys, match, envelope, nowMs)
-  if (isMailDrop(accepted)) {
+  const accepted = await openIntroduction(suite, me.id, unexpiredPrekeys, match, envelope, nowMs)
+  if (isDropReason(accepted)) {
     return dropped(accepted)
   }
 
   const { from, mailbox, session } = accepted
-  const { oneTimeId } = match.address
 
-  // Without a one-time prekey to erase, only remembering the session prevents a replay.
+  // Without a one-time prekey to erase, only the replay list prevents a replay.
   const usesOneTimePrekey = !isZero(oneTimeId)
-  if (!usesOneTimePrekey && !canRememberSender(prekeys, from)) {
-    return dropped('too-much-held')
+  if (!usesOneTimePrekey && hasUsedReplayListShare(unexpiredPrekeys, from)) {
+    return dropped(DROP.replayListFull)
   }
 
   // Each of the sender's devices has a different mailbox id, so we keep a separate session record
-  // for each.
+  // for each. A record that we created ourselves has no mailbox id until its first introduction.
   const known = me.sessionRecords.find(
-    (record) => equalBytes(record.peer, from) && equalBytes(record.mailbox ?? mailbox, mailbox),
+    (record) =>
+      equalBytes(record.peer, from) &&
+      (record.mailbox === undefined || equalBytes(record.mailbox, mailbox)),
   )
   const sessionRecord = { ...(known ?? newSessionRecord(from, nowMs)), mailbox }
 
@@ -361,7 +385,7 @@ async function openFirst(
   }
 
   const remainingPrekeys = usesOneTimePrekey
-    ? eraseOneTimePrekey(prekeys, oneTimeId)
-    : rememberSession(prekeys, match.signed, { sessionId, sender: from })
+    ? eraseOneTimePrekey(unexpiredPrekeys, oneTimeId)
+    : addToReplayList(unexpiredPrekeys, match.signedPrekey, { sessionId, sender: from })
   return { ...opened, prekeys: remainingPrekeys, introduced: true }
 }

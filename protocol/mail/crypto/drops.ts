@@ -2,7 +2,7 @@
 // and never change prekeys or sessions.
 
 /** Why the edge rejected a publication, or a sender rejected a bundle. */
-export type PrekeyDrop =
+export type PrekeyProblem =
   | 'malformed' // The layout or length is wrong.
   | 'wrong-owner' // The identity key does not belong to the mailbox's owner.
   | 'too-early' // The prekey is timestamped in the future.
@@ -12,23 +12,31 @@ export type PrekeyDrop =
   | 'path' // A one-time prekey has a wrong Merkle path, or is not covered by the signature.
   | 'not-a-key' // A prekey is correctly signed, but is not a valid key.
 
-/** Why the recipient dropped an envelope. */
-export type MailDrop =
-  | 'malformed' // The size or version is unknown, or the decrypted content has the wrong layout.
-  // No session or prekey matches. The envelope is misdirected, forged, or from a deleted session.
-  | 'not-for-us'
-  // A session or prekey matches, but the envelope was tampered with and cannot be decrypted.
-  | 'unopened'
-  | 'replayed' // The envelope has already been received.
-  | 'prekey-used' // The envelope's one-time prekey is already used, erased or unknown.
-  | 'misaddressed' // The introduction is addressed to another peer or to other keys.
-  | 'hour' // The introduction is too old.
-  | 'not-a-key' // The sender's new key or a ciphertext is invalid.
-  | 'signature' // The sender's signature is invalid.
-  | 'too-far' // Too many earlier messages are missing.
-  | 'too-much-held' // Too many sessions have been started without a one-time prekey.
+/** Why the recipient dropped an envelope. The values appear in the client's statistics. */
+export const DROP = {
+  /** The size or version is unknown, or the decrypted content has the wrong layout. */
+  malformed: 'malformed',
+  /** No session or prekey matches. It is misdirected, forged, or from a deleted session. */
+  notForUs: 'not-for-us',
+  /** A session or prekey matches, but the envelope was tampered with. */
+  undecryptable: 'unopened',
+  replayed: 'replayed',
+  /** The envelope's one-time prekey is already used, erased or unknown. */
+  prekeyUsed: 'prekey-used',
+  /** The introduction is addressed to another peer or to other keys. */
+  misaddressed: 'misaddressed',
+  introductionTooOld: 'hour',
+  invalidKeyOrCiphertext: 'not-a-key',
+  badSignature: 'signature',
+  /** Too many earlier messages are missing. */
+  gapTooLong: 'too-far',
+  /** Too many sessions have been started without a one-time prekey. */
+  replayListFull: 'too-much-held',
+} as const
 
-export function isMailDrop(result: object | MailDrop): result is MailDrop {
+export type DropReason = (typeof DROP)[keyof typeof DROP]
+
+export function isDropReason(result: object | DropReason): result is DropReason {
   return typeof result === 'string'
 }
 

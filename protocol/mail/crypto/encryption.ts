@@ -1,12 +1,16 @@
-// Writes the envelope of a message, once session-record.ts has chosen the session and advanced its
-// ratchet. A *first* message carries the *introduction* that starts the session, and every other
-// message is a *later* one. envelope.ts has both layouts, and decryption.ts reads them.
+// Writes the envelope of a message, once seal.ts has chosen the session and advanced its ratchet.
+// A *first* message carries the *introduction* that starts the session, and every other message is
+// a *later* one. decryption.ts reads both.
+//
+//   first  version ‖ salt ‖ lookup tag ‖ KEM ciphertext ‖ address ‖ introduction ‖ body
+//   later  version ‖ salt ‖ lookup tag ‖ decoy          ‖ ratchet header         ‖ body
 
 import { concat } from '../../core/base/bytes.ts'
 import * as t from '../../core/base/codec.ts'
 import type { Suite } from '../../core/crypto/suite.ts'
 import {
   ADDRESS,
+  appendPart,
   deriveSaltedKey,
   type EnvelopeSize,
   HEADER,
@@ -17,10 +21,11 @@ import {
   sealBody,
   writePreamble,
 } from './envelope.ts'
+import { deriveAddressKey, deriveIntroductionKey } from './first-message-keys.ts'
 import { SEAL_BODY, SEAL_HEADER } from './labels.ts'
 import { computeTag, type SendingStep } from './ratchet.ts'
 import type { PendingIntroduction } from './session.ts'
-import { deriveAddressKey, deriveIntroductionKey, encapsulateTo } from './session-start.ts'
+import { encapsulateTo } from './session-start.ts'
 
 /** Encrypts a message together with our introduction, for a peer that has not replied yet. */
 export async function sealFirst(
@@ -31,67 +36,62 @@ export async function sealFirst(
   content: Uint8Array,
   size: EnvelopeSize,
 ): Promise<Uint8Array> {
-  const { oneTimeId, ciphertext, psk, plaintext, signedPrekey } = introduction
+  const { oneTimeId, sessionCiphertext, psk, signedIntroduction, signedPrekey } = introduction
 
-  // The envelope starts with unencrypted fields. In a later message, the tag identifies the
-  // session. A first message has a random one, so that it looks the same.
+  // In a later message, the lookup tag identifies the session. A first message has a random one, so
+  // that it looks the same.
   const salt = suite.random(SALT_BYTES)
-  const preamble = writePreamble({ salt, tag: suite.random(LOOKUP_TAG_BYTES) })
-  const { ciphertext: encapsulation, sharedSecret } = await encapsulateTo(suite, signedPrekey)
-  const prefix = concat([preamble, encapsulation])
+  let envelope = writePreamble({ salt, lookupTag: suite.random(LOOKUP_TAG_BYTES) })
 
-  // Each of the next steps appends one encrypted part, and authenticates everything before it. The
-  // *address* tells the recipient which session and one-time prekey to use.
-  const addressKey = await deriveAddressKey(suite, sharedSecret, recipient)
-  const address = t.encode(ADDRESS, { oneTimeId, ciphertext, session: session.id, number })
-  const sealedAddress = await addressKey.key.seal(addressKey.nonce, prefix, address)
-  const withAddress = concat([prefix, sealedAddress])
+  // Each envelope carries a new secret to the recipient's published key, for the next two parts.
+  const { ciphertext, sharedSecret: envelopeSecret } = await encapsulateTo(suite, signedPrekey)
+  envelope = concat([envelope, ciphertext])
 
-  const introductionKey = await deriveIntroductionKey(suite, sharedSecret, recipient, {
-    id: oneTimeId,
-    key: psk,
-  })
-  sharedSecret.fill(0)
-  const sealedIntroduction = await introductionKey.key.seal(
-    introductionKey.nonce,
-    withAddress,
-    plaintext,
-  )
-  const withIntroduction = concat([withAddress, sealedIntroduction])
+  // The address tells the recipient which session and one-time prekey to use.
+  const address = { oneTimeId, sessionCiphertext, sessionId: session.id, number }
+  const addressKey = await deriveAddressKey(suite, envelopeSecret, recipient)
+  envelope = await appendPart(addressKey, envelope, t.encode(ADDRESS, address))
+
+  const sessionPsk = { id: oneTimeId, key: psk }
+  const introductionKey = await deriveIntroductionKey(suite, envelopeSecret, recipient, sessionPsk)
+  envelopeSecret.fill(0)
+  envelope = await appendPart(introductionKey, envelope, signedIntroduction)
 
   const bodyKey = await deriveSaltedKey(suite, messageKey, SEAL_BODY, salt)
-  return sealBody(bodyKey, withIntroduction, content, size)
+  return sealBody(bodyKey, envelope, content, size)
 }
 
-/** Encrypts a message together with the header that advances the peer's ratchet. */
+/**
+ * Encrypts a message together with the header that advances the peer's ratchet.
+ * `recordCreatedAtMs` is when we began to store sessions with this peer.
+ */
 export async function sealLater(
   suite: Suite,
-  createdAtMs: number,
-  { sending, messageKey, number }: SendingStep,
+  recordCreatedAtMs: number,
+  { session, messageKey, number }: SendingStep,
   content: Uint8Array,
   size: EnvelopeSize,
 ): Promise<Uint8Array> {
-  const { headerKeys, ciphertext, ratchetKey, previousTurnLength } = sending
+  const { headerKeys, turnCiphertext, ratchetKey, previousTurnLength } = session.phase
   if (headerKeys === undefined) {
-    throw new TypeError('the session has neither header keys nor an introduction')
+    throw new TypeError('a later message needs header keys, which the first turn does not have')
   }
 
   const salt = suite.random(SALT_BYTES)
-  const preamble = writePreamble({
-    salt,
-    tag: await computeTag(suite.hash, headerKeys.tagKey, salt),
-  })
+  const lookupTag = await computeTag(suite.hash, headerKeys.tagKey, salt)
+  let envelope = writePreamble({ salt, lookupTag })
 
   // A first message has a KEM ciphertext at this offset. If this envelope is large enough to be
   // mistaken for one, it gets a decoy there. All KEM ciphertexts look alike, so any key will do.
-  const decoy = hasKemCiphertext(size) ? await encapsulateTo(suite, ratchetKey) : undefined
-  const prefix = decoy === undefined ? preamble : concat([preamble, decoy.ciphertext])
+  if (hasKemCiphertext(size)) {
+    const decoy = await encapsulateTo(suite, ratchetKey)
+    envelope = concat([envelope, decoy.ciphertext])
+  }
 
-  const fields = { ciphertext, ratchetKey, createdAtMs, number, previousTurnLength }
-  const header = t.encode(HEADER, fields, HEADER_BYTES)
-  const { key, nonce } = await deriveSaltedKey(suite, headerKeys.encryptionKey, SEAL_HEADER, salt)
-  const withHeader = concat([prefix, await key.seal(nonce, prefix, header)])
+  const header = { turnCiphertext, ratchetKey, recordCreatedAtMs, number, previousTurnLength }
+  const headerKey = await deriveSaltedKey(suite, headerKeys.encryptionKey, SEAL_HEADER, salt)
+  envelope = await appendPart(headerKey, envelope, t.encode(HEADER, header, HEADER_BYTES))
 
   const bodyKey = await deriveSaltedKey(suite, messageKey, SEAL_BODY, salt)
-  return sealBody(bodyKey, withHeader, content, size)
+  return sealBody(bodyKey, envelope, content, size)
 }

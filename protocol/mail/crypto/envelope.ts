@@ -7,13 +7,16 @@
 //   first  preamble ‖ KEM ciphertext ‖ address ‖ introduction ‖ body
 //   later  preamble ‖ decoy          ‖ ratchet header         ‖ body
 //
-// The decoy keeps an observer from telling the two apart. The smallest size has none, because it
-// is too small for a first message anyway. The parts after it are encrypted separately.
+// Address, introduction, header and body are each encrypted separately. The KEM ciphertext carries
+// a secret to the recipient's published key, from which it derives the keys for the address and the
+// introduction. The decoy keeps an observer from telling the two kinds apart. The smallest size has
+// no decoy, because it is too small for a first message anyway.
 
 import { concat } from '../../core/base/bytes.ts'
 import * as t from '../../core/base/codec.ts'
 import { type AeadKey, type Hash, SIZES, type Suite } from '../../core/crypto/suite.ts'
-import { MAIL_ENVELOPE_CLASSES } from '../limits.ts'
+import { MAIL_ENVELOPE_SIZES } from '../limits.ts'
+import { DROP } from './drops.ts'
 import {
   encodedSize,
   expand,
@@ -32,10 +35,10 @@ export const PREAMBLE_BYTES = 1 + SALT_BYTES + LOOKUP_TAG_BYTES
 /** Advances the recipient's ratchet. A *turn* is what one side sends before it gets a reply. */
 export const HEADER = t.record({
   /** Encapsulates the secret of this turn to the recipient's latest ratchet key. */
-  ciphertext: t.bytes(SIZES.kemCiphertext),
+  turnCiphertext: t.bytes(SIZES.kemCiphertext),
   ratchetKey: t.bytes(SIZES.kemPublicKey),
-  /** When the sender began to store sessions with the recipient. */
-  createdAtMs: t.u48,
+  /** When the sender began to store sessions with the recipient. A later time shows a loss. */
+  recordCreatedAtMs: t.u48,
   /** The message's position in its turn. */
   number: t.u32,
   previousTurnLength: t.u32,
@@ -43,10 +46,12 @@ export const HEADER = t.record({
 
 /** Tells the recipient which session a first message starts, and with which of its keys. */
 export const ADDRESS = t.record({
+  /** The recipient's one-time prekey, or all zeros if none was used. */
   oneTimeId: t.bytes(ONE_TIME_ID_BYTES),
-  /** Encapsulates the session's secret. */
-  ciphertext: t.bytes(SIZES.kemCiphertext),
-  session: t.bytes(SESSION_ID_BYTES),
+  /** Encapsulates the session's secret to that prekey, or else to the signed one. */
+  sessionCiphertext: t.bytes(SIZES.kemCiphertext),
+  sessionId: t.bytes(SESSION_ID_BYTES),
+  /** The message's position in the session's first turn. */
   number: t.u32,
 })
 
@@ -55,8 +60,10 @@ export const INTRODUCTION = t.record({
   publicKey: t.bytes(SIZES.signaturePublicKey),
   signature: t.bytes(SIZES.signature),
   /** When the introduction was signed, in hours since 1970. */
-  hour: t.u32,
-  createdAtMs: t.u48,
+  signedAtHour: t.u32,
+  /** As in `HEADER`. */
+  recordCreatedAtMs: t.u48,
+  /** The id of the sender's mailbox. */
   mailbox: t.bytes(MAILBOX_BYTES),
   ratchetKey: t.bytes(SIZES.kemPublicKey),
 })
@@ -73,8 +80,8 @@ export const ADDRESS_OFFSET = PREAMBLE_BYTES + SIZES.kemCiphertext
 export const INTRODUCTION_OFFSET = ADDRESS_OFFSET + encryptedSize(encodedSize(ADDRESS))
 
 export type MessageKind = 'first' | 'later'
-export type EnvelopeSize = (typeof MAIL_ENVELOPE_CLASSES)[number]
-const [SMALLEST_SIZE] = MAIL_ENVELOPE_CLASSES
+export type EnvelopeSize = (typeof MAIL_ENVELOPE_SIZES)[number]
+const [SMALLEST_SIZE] = MAIL_ENVELOPE_SIZES
 
 /** Returns false for the smallest size, which has no room for the KEM ciphertext or its decoy. */
 export function hasKemCiphertext(size: number): boolean {
@@ -107,12 +114,12 @@ export function sizeFor(kind: MessageKind, contentBytes: number): EnvelopeSize {
     return capacity !== undefined && capacity >= contentBytes
   }
 
-  const size = MAIL_ENVELOPE_CLASSES.find(fits)
+  const size = MAIL_ENVELOPE_SIZES.find(fits)
   if (size !== undefined) {
     return size
   }
 
-  const max = contentMax(kind, MAIL_ENVELOPE_CLASSES.at(-1) ?? SMALLEST_SIZE)
+  const max = contentMax(kind, MAIL_ENVELOPE_SIZES.at(-1) ?? SMALLEST_SIZE)
   throw new RangeError(`a ${kind} message holds at most ${max} bytes, not ${contentBytes}`)
 }
 
@@ -120,24 +127,24 @@ export function sizeFor(kind: MessageKind, contentBytes: number): EnvelopeSize {
 export interface Preamble {
   readonly salt: Uint8Array
   /** Lets the recipient find the key for this envelope. */
-  readonly tag: Uint8Array
+  readonly lookupTag: Uint8Array
 }
 
 /** Returns undefined if the envelope's size or version is unknown. */
 export function readPreamble(envelope: Uint8Array): Preamble | undefined {
-  const hasValidSize = MAIL_ENVELOPE_CLASSES.some((size) => size === envelope.length)
+  const hasValidSize = MAIL_ENVELOPE_SIZES.some((size) => size === envelope.length)
   if (!hasValidSize || envelope[0] !== VERSION) {
     return undefined
   }
 
   return {
     salt: envelope.slice(1, 1 + SALT_BYTES),
-    tag: envelope.slice(1 + SALT_BYTES, PREAMBLE_BYTES),
+    lookupTag: envelope.slice(1 + SALT_BYTES, PREAMBLE_BYTES),
   }
 }
 
-export function writePreamble({ salt, tag }: Preamble): Uint8Array {
-  return concat([Uint8Array.of(VERSION), salt, tag])
+export function writePreamble({ salt, lookupTag }: Preamble): Uint8Array {
+  return concat([Uint8Array.of(VERSION), salt, lookupTag])
 }
 
 export interface SealingKey {
@@ -163,12 +170,31 @@ export async function deriveSaltedKey(
   return { key, nonce }
 }
 
+/** Encrypts one more part onto the end of an envelope, and authenticates everything before it. */
+export async function appendPart(
+  { key, nonce }: SealingKey,
+  envelopeSoFar: Uint8Array,
+  plaintext: Uint8Array,
+): Promise<Uint8Array> {
+  return concat([envelopeSoFar, await key.seal(nonce, envelopeSoFar, plaintext)])
+}
+
+/** Decrypts the part between two offsets. Resolves to undefined if that fails. */
+export function openPart(
+  { key, nonce }: SealingKey,
+  envelope: Uint8Array,
+  start: number,
+  end: number,
+): Promise<Uint8Array | undefined> {
+  return key.open(nonce, envelope.slice(0, start), envelope.slice(start, end))
+}
+
 /**
  * Returns the whole envelope, which consists of `prefix` followed by the encrypted content. The
  * content is padded to fill `size` bytes.
  */
 export async function sealBody(
-  { key, nonce }: SealingKey,
+  bodyKey: SealingKey,
   prefix: Uint8Array,
   content: Uint8Array,
   size: EnvelopeSize,
@@ -177,24 +203,27 @@ export async function sealBody(
   padded.set(u32(content.length))
   padded.set(content, LENGTH_BYTES)
 
-  return concat([prefix, await key.seal(nonce, prefix, padded)])
+  return appendPart(bodyKey, prefix, padded)
 }
 
-/** Decrypts the content that begins at `offset`, and removes its padding, which must be zeros. */
+/**
+ * Decrypts the content that begins at `offset`, and removes its padding, which must be zeros.
+ * Resolves to the content, or to the reason for dropping the envelope.
+ */
 export async function openBody(
-  { key, nonce }: SealingKey,
+  bodyKey: SealingKey,
   envelope: Uint8Array,
   offset: number,
-): Promise<Uint8Array | 'unopened' | 'malformed'> {
-  const padded = await key.open(nonce, envelope.slice(0, offset), envelope.slice(offset))
+): Promise<Uint8Array | typeof DROP.undecryptable | typeof DROP.malformed> {
+  const padded = await openPart(bodyKey, envelope, offset, envelope.length)
   if (padded === undefined) {
-    return 'unopened'
+    return DROP.undecryptable
   }
 
   const length = new DataView(padded.buffer, padded.byteOffset).getUint32(0)
   const end = LENGTH_BYTES + length
   if (end > padded.length || !isZero(padded.subarray(end))) {
-    return 'malformed'
+    return DROP.malformed
   }
 
   return padded.slice(LENGTH_BYTES, end)

@@ -1,48 +1,42 @@
-// Reads the two encrypted parts with which a *first* message starts a session, for decryption.ts.
-// The *address* is encrypted to our signed prekey, and names the session and the one-time prekey.
-// The *introduction* names the sender. *Prekeys* are the keys that we publish so that others can
-// start a session while we are offline.
+// Reads the parts with which a first message starts a session, for decryption.ts. They are
+// encrypted to our *prekeys*, the keys that we publish so that we get mail while we are offline.
+//
+//   preamble ‖ KEM ciphertext ‖ address ‖ introduction ‖ body
+//
+// 1. Our signed prekey opens the KEM ciphertext, which gives the envelope secret.
+// 2. The envelope secret decrypts the *address*, which names the session and a one-time prekey.
+// 3. That prekey opens a second ciphertext inside the address, which gives the session secret.
+// 4. Both secrets together decrypt the *introduction*, in which the sender proves who it is.
 
 import * as t from '../../core/base/codec.ts'
 import type { Suite } from '../../core/crypto/suite.ts'
-import type { MailDrop } from './drops.ts'
+import { DROP, type DropReason } from './drops.ts'
 import {
   ADDRESS,
   ADDRESS_OFFSET,
   bodyOffset,
   INTRODUCTION,
   INTRODUCTION_OFFSET,
+  openPart,
   PREAMBLE_BYTES,
 } from './envelope.ts'
+import { deriveAddressKey, deriveIntroductionKey, introductionPsk } from './first-message-keys.ts'
 import { isZero } from './layout.ts'
-import {
-  canRemember,
-  deriveKeyPair,
-  findOneTime,
-  type Prekeys,
-  type SignedPrekey,
-} from './prekeys.ts'
-import {
-  type AcceptedSession,
-  acceptSession,
-  deriveAddressKey,
-  deriveIntroductionKey,
-  introductionPsk,
-} from './session-start.ts'
+import { deriveKeyPair, findOneTime, type Prekeys, type SignedPrekey } from './prekeys.ts'
+import { isReplayListFull } from './replay-list.ts'
+import { type AcceptedSession, acceptSession } from './session-start.ts'
 
-type Address = t.Infer<typeof ADDRESS>
-
+/** The result of steps 1 and 2. */
 export interface PrekeyMatch {
-  readonly signed: SignedPrekey
+  readonly signedPrekey: SignedPrekey
   readonly signedPublicKey: Uint8Array
-  /** The secret that the envelope encapsulates to the signed prekey. */
-  readonly sharedSecret: Uint8Array
-  readonly address: Address
+  readonly envelopeSecret: Uint8Array
+  readonly address: t.Infer<typeof ADDRESS>
 }
 
 /**
- * Finds the signed prekey by trial decryption, newest first. The envelope does not name the prekey,
- * because observers could then recognise the envelope as a first message.
+ * Steps 1 and 2: finds the signed prekey by trial decryption, newest first. The envelope does not
+ * name the prekey, because observers could then recognise the envelope as a first message.
  */
 export async function findPrekey(
   suite: Suite,
@@ -50,77 +44,78 @@ export async function findPrekey(
   prekeys: Prekeys,
   envelope: Uint8Array,
 ): Promise<PrekeyMatch | undefined> {
-  for (const signed of prekeys.signed) {
-    const pair = await deriveKeyPair(suite, signed)
-    const sharedSecret = await pair.decapsulate(envelope.slice(PREAMBLE_BYTES, ADDRESS_OFFSET))
-    if (sharedSecret === undefined) {
+  const kemCiphertext = envelope.slice(PREAMBLE_BYTES, ADDRESS_OFFSET)
+
+  for (const signedPrekey of prekeys.signed) {
+    const keyPair = await deriveKeyPair(suite, signedPrekey)
+    const envelopeSecret = await keyPair.decapsulate(kemCiphertext)
+    if (envelopeSecret === undefined) {
       continue
     }
 
-    const { key, nonce } = await deriveAddressKey(suite, sharedSecret, ownId)
-    const sealed = envelope.slice(ADDRESS_OFFSET, INTRODUCTION_OFFSET)
-    const bytes = await key.open(nonce, envelope.slice(0, ADDRESS_OFFSET), sealed)
+    const addressKey = await deriveAddressKey(suite, envelopeSecret, ownId)
+    const bytes = await openPart(addressKey, envelope, ADDRESS_OFFSET, INTRODUCTION_OFFSET)
     const address = bytes && t.tryDecode(ADDRESS, bytes)
     if (address !== undefined) {
-      return { signed, signedPublicKey: pair.publicKey, sharedSecret, address }
+      return { signedPrekey, signedPublicKey: keyPair.publicKey, envelopeSecret, address }
     }
   }
 
   return undefined
 }
 
-/** Decrypts and verifies the introduction. Resolves to the new session, or to a reason to drop. */
+/** Steps 3 and 4. Resolves to the new session, or to the reason for dropping the envelope. */
 export async function openIntroduction(
   suite: Suite,
   ownId: Uint8Array,
   prekeys: Prekeys,
-  { signed, signedPublicKey, sharedSecret, address }: PrekeyMatch,
+  { signedPrekey, signedPublicKey, envelopeSecret, address }: PrekeyMatch,
   envelope: Uint8Array,
   nowMs: number,
-): Promise<AcceptedSession | MailDrop> {
-  const { oneTimeId, ciphertext, session: sessionId } = address
+): Promise<AcceptedSession | DropReason> {
+  const { oneTimeId, sessionCiphertext, sessionId } = address
   const usesOneTimePrekey = !isZero(oneTimeId)
 
   // Without a one-time prekey to use up, only a list of past sessions stops a replay.
-  if (!usesOneTimePrekey && !canRemember(prekeys)) {
-    return 'too-much-held'
+  if (!usesOneTimePrekey && isReplayListFull(prekeys)) {
+    return DROP.replayListFull
   }
 
-  const oneTime = usesOneTimePrekey ? findOneTime(prekeys, oneTimeId) : undefined
-  if (usesOneTimePrekey && oneTime === undefined) {
-    return 'prekey-used'
+  const oneTimePrekey = usesOneTimePrekey ? findOneTime(prekeys, oneTimeId) : undefined
+  if (usesOneTimePrekey && oneTimePrekey === undefined) {
+    return DROP.prekeyUsed
   }
 
-  // `sharedSecret` is new for each envelope, whereas this secret is the basis of the whole session.
-  // The introduction's key depends on both.
-  const oneTimePair = oneTime && (await suite.kem.keyPair(oneTime.seed))
-  const recipientPair = oneTimePair ?? (await deriveKeyPair(suite, signed))
-  const sessionSecret = await recipientPair.decapsulate(ciphertext)
+  // A sender that got no one-time prekey has used the signed prekey for this secret too.
+  const oneTimePair = oneTimePrekey && (await suite.kem.keyPair(oneTimePrekey.seed))
+  const keyPair = oneTimePair ?? (await deriveKeyPair(suite, signedPrekey))
+  const sessionSecret = await keyPair.decapsulate(sessionCiphertext)
   if (sessionSecret === undefined) {
-    return 'not-a-key'
+    return DROP.invalidKeyOrCiphertext
   }
 
+  // The session secret enters the introduction's key as a pre-shared key.
   const psk = { id: oneTimeId, key: await introductionPsk(suite, sessionSecret) }
-  const { key, nonce } = await deriveIntroductionKey(suite, sharedSecret, ownId, psk)
-  const end = bodyOffset('first', envelope.length)
-  const sealed = envelope.slice(INTRODUCTION_OFFSET, end)
-  const bytes = await key.open(nonce, envelope.slice(0, INTRODUCTION_OFFSET), sealed)
-  const introduction = bytes && t.tryDecode(INTRODUCTION, bytes)
 
-  const to = {
-    recipient: ownId,
-    signedPrekey: signedPublicKey,
-    oneTimeKey: oneTimePair?.publicKey,
-    oneTimeId,
-    ciphertext,
+  try {
+    const introductionKey = await deriveIntroductionKey(suite, envelopeSecret, ownId, psk)
+    const introductionEnd = bodyOffset('first', envelope.length)
+    const bytes = await openPart(introductionKey, envelope, INTRODUCTION_OFFSET, introductionEnd)
+    const introduction = bytes && t.tryDecode(INTRODUCTION, bytes)
+    if (introduction === undefined) {
+      return DROP.undecryptable
+    }
+
+    const ownKeys = {
+      recipient: ownId,
+      signedPrekey: signedPublicKey,
+      oneTimeKey: oneTimePair?.publicKey,
+      oneTimeId,
+      sessionCiphertext,
+    }
+    return await acceptSession(suite, ownKeys, { sessionId, sessionSecret, introduction }, nowMs)
+  } finally {
+    sessionSecret.fill(0)
+    psk.key.fill(0)
   }
-
-  const accepted =
-    introduction &&
-    (await acceptSession(suite, to, sessionId.slice(), sessionSecret, introduction, nowMs))
-
-  sessionSecret.fill(0)
-  psk.key.fill(0)
-
-  return accepted ?? 'unopened'
 }

@@ -21,7 +21,7 @@ export function toHour(timeMs: number): number {
  * Like `t.bytes`, but decodes to a copy, because a view would keep the whole buffer and its old
  * secrets in memory.
  */
-export function copied(length: number): t.Codec<Uint8Array> {
+export function copiedBytes(length: number): t.Codec<Uint8Array> {
   return { write: t.rest.write, read: (from) => from.bytes(length).slice() }
 }
 

@@ -6,9 +6,9 @@
 
 import { concat, equalBytes } from '../../core/base/bytes.ts'
 import { type Hash, SIZES } from '../../core/crypto/suite.ts'
-import { MAIL_ONE_TIME_MAX } from '../limits.ts'
+import { MAIL_ONE_TIME_PREKEYS_MAX } from '../limits.ts'
 
-const TREE_DEPTH = Math.log2(MAIL_ONE_TIME_MAX)
+const TREE_DEPTH = Math.log2(MAIL_ONE_TIME_PREKEYS_MAX)
 export const PATH_BYTES = TREE_DEPTH * SIZES.hash
 const LEAF_PREFIX = Uint8Array.of(0)
 const NODE_PREFIX = Uint8Array.of(1)
@@ -26,7 +26,10 @@ export interface Tree {
 
 /** Builds the tree over at most 64 leaves. */
 export async function buildTree(hash: Hash, leaves: readonly Uint8Array[]): Promise<Tree> {
-  let row = Array.from({ length: MAIL_ONE_TIME_MAX }, (_, index) => leaves[index] ?? EMPTY_HASH)
+  let row = Array.from(
+    { length: MAIL_ONE_TIME_PREKEYS_MAX },
+    (_, index) => leaves[index] ?? EMPTY_HASH,
+  )
   const levels = [row]
 
   while (row.length > 1) {

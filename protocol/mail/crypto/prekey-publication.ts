@@ -11,8 +11,8 @@ import * as t from '../../core/base/codec.ts'
 import { HOUR_MS } from '../../core/base/units.ts'
 import { type Hash, SIZES, type Signatures, type Suite } from '../../core/crypto/suite.ts'
 import { isKeyOf } from '../../core/identity/keys.ts'
-import { MAIL_CLOCK_SKEW_MS, MAIL_ONE_TIME_MAX, MAIL_PREKEY_MS } from '../limits.ts'
-import { type Dropped, dropped, type PrekeyDrop } from './drops.ts'
+import { MAIL_CLOCK_SKEW_MS, MAIL_ONE_TIME_PREKEYS_MAX, MAIL_PREKEY_MS } from '../limits.ts'
+import { type Dropped, dropped, type PrekeyProblem } from './drops.ts'
 import { SIGN_PREKEYS } from './labels.ts'
 import { encodedSize, ONE_TIME_ID_BYTES } from './layout.ts'
 import { buildTree, hashLeaf, isInTree, PATH_BYTES } from './merkle-tree.ts'
@@ -22,7 +22,7 @@ const MAGIC = utf8('WPP1')
 /** The fields that the owner signs. They come directly after the magic bytes. */
 const SIGNED_FIELDS = {
   /** The number of one-time prekeys that the signature covers. */
-  count: t.atMost(t.u8, MAIL_ONE_TIME_MAX),
+  count: t.atMost(t.u8, MAIL_ONE_TIME_PREKEYS_MAX),
   /** When the signed prekey was made and when it expires, in hours since 1970. */
   madeHour: t.u32,
   endHour: t.u32,
@@ -50,7 +50,7 @@ const ONE_TIME = t.record({
 const SIGNED_FIELDS_BYTES = MAGIC.length + encodedSize(t.record(SIGNED_FIELDS))
 export const HEAD_BYTES = SIGNED_FIELDS_BYTES + SIZES.signaturePublicKey + SIZES.signature
 export const ONE_TIME_BYTES = encodedSize(ONE_TIME)
-export const PUBLICATION_BYTES_MAX = HEAD_BYTES + MAIL_ONE_TIME_MAX * ONE_TIME_BYTES
+export const PUBLICATION_BYTES_MAX = HEAD_BYTES + MAIL_ONE_TIME_PREKEYS_MAX * ONE_TIME_BYTES
 
 export const readHead = (bytes: Uint8Array) => t.tryDecode(HEAD, bytes)
 const readOneTime = (bytes: Uint8Array) => t.tryDecode(ONE_TIME, bytes)
@@ -106,7 +106,7 @@ async function checkHead(
   head: Head,
   owner: Uint8Array,
   nowMs: number,
-): Promise<PrekeyDrop | undefined> {
+): Promise<PrekeyProblem | undefined> {
   if (!(await isKeyOf(hash, owner, head.ownerKey))) {
     return 'wrong-owner'
   }
@@ -137,7 +137,7 @@ export async function verifyPublication(
   bytes: Uint8Array,
   owner: Uint8Array,
   nowMs: number,
-): Promise<PrekeyDrop | undefined> {
+): Promise<PrekeyProblem | undefined> {
   const split = splitPublication(bytes)
   const head = split && readHead(split.head)
   const oneTime = split?.oneTime.map(readOneTime) ?? []
@@ -183,7 +183,7 @@ export async function readBundle(
   bytes: Uint8Array,
   owner: Uint8Array,
   nowMs: number,
-): Promise<Bundle | Dropped<PrekeyDrop>> {
+): Promise<Bundle | Dropped<PrekeyProblem>> {
   const hasOneTime = bytes.length === HEAD_BYTES + ONE_TIME_BYTES
   const head = readHead(bytes.slice(0, HEAD_BYTES))
   const oneTime = hasOneTime ? readOneTime(bytes.slice(HEAD_BYTES)) : undefined

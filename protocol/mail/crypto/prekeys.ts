@@ -3,8 +3,8 @@
 // whereas each *one-time prekey* is used for one session.
 //
 // Only the seeds of the keys are stored. A prekey is erased once no message for it can arrive any
-// more, and a one-time prekey is also erased as soon as it has been used. Sessions that began
-// without a one-time prekey are remembered, so that their first message cannot be replayed.
+// more, and a one-time prekey is also erased as soon as it has been used. Times are in hours
+// since 1970.
 
 import { concat, equalBytes } from '../../core/base/bytes.ts'
 import * as t from '../../core/base/codec.ts'
@@ -12,22 +12,43 @@ import { HOUR_MS } from '../../core/base/units.ts'
 import { type KemKeyPair, SIZES, type Suite } from '../../core/crypto/suite.ts'
 import type { Identity } from '../../core/identity/keys.ts'
 import {
-  MAIL_LATE_MS,
-  MAIL_ONE_TIME_MAX,
-  MAIL_ONE_TIME_RETAINED_MAX,
+  MAIL_INTRODUCTION_REPEAT_MS,
+  MAIL_LATE_ARRIVAL_MS,
+  MAIL_ONE_TIME_PREKEYS_MAX,
+  MAIL_ONE_TIME_PREKEYS_RETAINED_MAX,
   MAIL_PREKEY_MS,
-  MAIL_REMEMBERED_MAX,
-  MAIL_REMEMBERED_OF_PEER_MAX,
-  MAIL_REPEAT_MS,
-  MAIL_SIGNED_RETAINED_MAX,
+  MAIL_SIGNED_PREKEYS_RETAINED_MAX,
 } from '../limits.ts'
 import { SIGN_PREKEYS } from './labels.ts'
-import { copied, ONE_TIME_ID_BYTES, SESSION_ID_BYTES, shortList, toHour } from './layout.ts'
+import { copiedBytes, ONE_TIME_ID_BYTES, shortList, toHour } from './layout.ts'
 import { buildTree, hashLeaf } from './merkle-tree.ts'
 import { encodeSignedFields, toSignedMessage, writeOneTime } from './prekey-publication.ts'
 
 const VERSION = 1
-const seed = copied(SIZES.kemSeed)
+const SEED_CODEC = copiedBytes(SIZES.kemSeed)
+export const SESSION_PREFIX_BYTES = 10
+export const SENDER_PREFIX_BYTES = 6
+
+const SIGNED_PREKEY = t.record({
+  seed: SEED_CODEC,
+  madeHour: t.u32,
+  /** Senders may start sessions with the key until this hour. */
+  endHour: t.u32,
+  eraseHour: t.u32,
+})
+
+const ONE_TIME_PREKEY = t.record({
+  id: copiedBytes(ONE_TIME_ID_BYTES),
+  seed: SEED_CODEC,
+  eraseHour: t.u32,
+})
+
+/** The first bytes of a session's id, and of its sender's id. */
+const REPLAY_ENTRY = t.record({
+  sessionPrefix: copiedBytes(SESSION_PREFIX_BYTES),
+  senderPrefix: copiedBytes(SENDER_PREFIX_BYTES),
+  eraseHour: t.u32,
+})
 
 /**
  * An owner's secret prekeys, in the format in which the host stores them. An entry is erased at its
@@ -37,13 +58,10 @@ export const PREKEYS = t.prefixed(
   VERSION,
   t.record({
     /** The newest prekey comes first, here and in `oneTime`. */
-    signed: shortList(t.record({ seed, madeHour: t.u32, endHour: t.u32, eraseHour: t.u32 })),
-    oneTime: shortList(t.record({ id: copied(ONE_TIME_ID_BYTES), seed, eraseHour: t.u32 })),
-    /**
-     * Sessions that began without a one-time prekey. Each entry holds the first 10 bytes of the
-     * session id and the first 6 bytes of the sender's id.
-     */
-    remembered: shortList(t.record({ session: copied(SESSION_ID_BYTES), eraseHour: t.u32 })),
+    signed: shortList(SIGNED_PREKEY),
+    oneTime: shortList(ONE_TIME_PREKEY),
+    /** The sessions that began without a one-time prekey (see replay-list.ts). */
+    replayList: shortList(REPLAY_ENTRY),
   }),
 )
 export type Prekeys = t.Infer<typeof PREKEYS>
@@ -57,11 +75,9 @@ export interface Published {
   readonly prekeys: Prekeys
 }
 
-export const NO_PREKEYS: Prekeys = { signed: [], oneTime: [], remembered: [] }
-const SESSION_PREFIX_BYTES = 10
-const SENDER_PREFIX_BYTES = 6
+export const NO_PREKEYS: Prekeys = { signed: [], oneTime: [], replayList: [] }
 /** For how long after its last use a prekey may still be needed for a late first message. */
-const LINGER_HOURS = (MAIL_REPEAT_MS + MAIL_LATE_MS) / HOUR_MS
+const LINGER_HOURS = (MAIL_INTRODUCTION_REPEAT_MS + MAIL_LATE_ARRIVAL_MS) / HOUR_MS
 
 /**
  * Generates a new signed prekey with a batch of one-time prekeys. Earlier prekeys are retained
@@ -72,7 +88,7 @@ export async function makePrekeys(
   owner: Identity,
   nowMs: number,
   previous: Prekeys = NO_PREKEYS,
-  count: number = MAIL_ONE_TIME_MAX,
+  count: number = MAIL_ONE_TIME_PREKEYS_MAX,
 ): Promise<Published> {
   const madeHour = toHour(nowMs)
   const endHour = madeHour + MAIL_PREKEY_MS / HOUR_MS
@@ -82,12 +98,13 @@ export async function makePrekeys(
   const retained = forgetOldPrekeys(previous, nowMs)
   const allSigned = [signed, ...withEarlierErasure(retained.signed, madeHour)]
   const rotated = {
-    signed: allSigned.slice(0, MAIL_SIGNED_RETAINED_MAX),
+    signed: allSigned.slice(0, MAIL_SIGNED_PREKEYS_RETAINED_MAX),
     oneTime: withEarlierErasure(retained.oneTime, madeHour),
-    remembered: withEarlierErasure(retained.remembered, madeHour),
+    // An entry is needed only as long as its signed prekey, without which no replay can be read.
+    replayList: withEarlierErasure(retained.replayList, madeHour),
   }
 
-  return publish(suite, owner, rotated, count)
+  return buildPublication(suite, owner, rotated, count)
 }
 
 /**
@@ -99,7 +116,7 @@ export async function replenish(
   owner: Identity,
   nowMs: number,
   previous: Prekeys,
-  count: number = MAIL_ONE_TIME_MAX,
+  count: number = MAIL_ONE_TIME_PREKEYS_MAX,
 ): Promise<Published> {
   const retained = forgetOldPrekeys(previous, nowMs)
   const newest = retained.signed[0]
@@ -107,11 +124,11 @@ export async function replenish(
     throw new TypeError('cannot add one-time prekeys, because there is no valid signed prekey')
   }
 
-  return publish(suite, owner, retained, count)
+  return buildPublication(suite, owner, retained, count)
 }
 
 /** Generates `count` one-time prekeys, and signs them together with the newest signed prekey. */
-async function publish(
+async function buildPublication(
   suite: Suite,
   owner: Identity,
   retained: Prekeys,
@@ -122,8 +139,8 @@ async function publish(
     throw new TypeError('there is no signed prekey to publish')
   }
 
-  if (!Number.isInteger(count) || count < 0 || count > MAIL_ONE_TIME_MAX) {
-    throw new RangeError(`a publication has at most ${MAIL_ONE_TIME_MAX} one-time prekeys`)
+  if (!Number.isInteger(count) || count < 0 || count > MAIL_ONE_TIME_PREKEYS_MAX) {
+    throw new RangeError(`a publication has at most ${MAIL_ONE_TIME_PREKEYS_MAX} one-time prekeys`)
   }
 
   const { publicKey } = await deriveKeyPair(suite, signed)
@@ -154,12 +171,12 @@ async function publish(
 
   return {
     publication: concat([signedFields, owner.key.publicKey, signature, ...parts]),
-    prekeys: { ...retained, oneTime: oneTime.slice(0, MAIL_ONE_TIME_RETAINED_MAX) },
+    prekeys: { ...retained, oneTime: oneTime.slice(0, MAIL_ONE_TIME_PREKEYS_RETAINED_MAX) },
   }
 }
 
 /**
- * Once a prekey is replaced, it only has to be retained while introductions encrypted to it may
+ * Once a prekey is replaced, it only has to be retained while first messages encrypted to it may
  * still be resent or arrive late.
  */
 function withEarlierErasure<Key extends { readonly eraseHour: number }>(
@@ -175,15 +192,15 @@ function withEarlierErasure<Key extends { readonly eraseHour: number }>(
  */
 export function forgetOldPrekeys(prekeys: Prekeys, nowMs: number): Prekeys {
   const isLive = ({ eraseHour }: { readonly eraseHour: number }) => eraseHour > toHour(nowMs)
-  const { signed, oneTime, remembered } = prekeys
-  if ([...signed, ...oneTime, ...remembered].every(isLive)) {
+  const { signed, oneTime, replayList } = prekeys
+  if ([...signed, ...oneTime, ...replayList].every(isLive)) {
     return prekeys
   }
 
   return {
     signed: signed.filter(isLive),
     oneTime: oneTime.filter(isLive),
-    remembered: remembered.filter(isLive),
+    replayList: replayList.filter(isLive),
   }
 }
 
@@ -191,48 +208,8 @@ export function findOneTime({ oneTime }: Prekeys, id: Uint8Array): OneTimePrekey
   return oneTime.find((prekey) => equalBytes(prekey.id, id))
 }
 
-/** Returns true if this session has begun before, without a one-time prekey. */
-export function isRemembered({ remembered }: Prekeys, session: Uint8Array): boolean {
-  const prefix = session.subarray(0, SESSION_PREFIX_BYTES)
-  return remembered.some((entry) =>
-    equalBytes(entry.session.subarray(0, SESSION_PREFIX_BYTES), prefix),
-  )
-}
-
-export function canRemember({ remembered }: Prekeys): boolean {
-  return remembered.length < MAIL_REMEMBERED_MAX
-}
-
-/**
- * Returns false if we already remember the maximum number of sessions that this sender began
- * without a one-time prekey.
- */
-export function canRememberSender({ remembered }: Prekeys, sender: Uint8Array): boolean {
-  const prefix = sender.subarray(0, SENDER_PREFIX_BYTES)
-  const fromSender = remembered.filter((entry) =>
-    equalBytes(entry.session.subarray(SESSION_PREFIX_BYTES), prefix),
-  )
-
-  return fromSender.length < MAIL_REMEMBERED_OF_PEER_MAX
-}
-
 export function eraseOneTimePrekey(prekeys: Prekeys, oneTimeId: Uint8Array): Prekeys {
   return { ...prekeys, oneTime: prekeys.oneTime.filter(({ id }) => !equalBytes(id, oneTimeId)) }
-}
-
-/** Remembers a session that began without a one-time prekey, so that it cannot be replayed. */
-export function rememberSession(
-  prekeys: Prekeys,
-  signed: SignedPrekey,
-  { sessionId, sender }: { readonly sessionId: Uint8Array; readonly sender: Uint8Array },
-): Prekeys {
-  const session = concat([
-    sessionId.subarray(0, SESSION_PREFIX_BYTES),
-    sender.subarray(0, SENDER_PREFIX_BYTES),
-  ])
-  const remembered = [...prekeys.remembered, { session, eraseHour: signed.eraseHour }]
-
-  return { ...prekeys, remembered }
 }
 
 /**

@@ -15,13 +15,15 @@ import { checkChallenge, isAdmissionRefusal } from '../../core/admission/challen
 import { type KeyRing, mac } from '../../core/admission/keys.ts'
 import { SCOPE } from '../../core/admission/limits.ts'
 import { isValidProofOfWork, proofOfWorkBinding } from '../../core/admission/proof-of-work.ts'
-import { Reader, utf8, Writer } from '../../core/base/bytes.ts'
+import { Writer } from '../../core/base/bytes.ts'
 import { DAY_MS } from '../../core/base/units.ts'
 import { equalMacs } from '../../core/crypto/equal-macs.ts'
 import type { Hash } from '../../core/crypto/suite.ts'
-import { ENVELOPE_ID_BYTES, type MailRefusal, type Proof } from '../frames.ts'
-import { MAIL_ENVELOPE_BYTES_MAX, MAIL_ENVELOPE_CLASSES } from '../limits.ts'
-import type { AccessRules, SenderKind } from '../mailbox/types.ts'
+import { ENVELOPE_ID_BYTES } from '../frames.ts'
+import { MAIL_ENVELOPE_BYTES_MAX, MAIL_ENVELOPE_SIZES } from '../limits.ts'
+import type { AccessRules } from '../mailbox/owner-store.ts'
+import type { SenderKind } from '../mailbox/types.ts'
+import { isMailRefusal, type MailRefusal, type Proof } from '../put-request.ts'
 import { ACCESS, PROOF_OF_WORK } from './labels.ts'
 
 /**
@@ -59,18 +61,12 @@ function isDayNear(day: number, nowMs: number): boolean {
  * Returns true if the MAC was made with one of the keys. All keys are tried, so that timing does
  * not reveal which one matched.
  */
-export async function checkAccess(
-  hash: Hash,
+export async function isValidAccessMac(
+  { hash, mailbox }: Pick<ProofContext, 'hash' | 'mailbox'>,
   keys: readonly Uint8Array[],
-  mailbox: Uint8Array,
   proof: { readonly day: number; readonly mac: Uint8Array },
   digest: Uint8Array,
-  nowMs: number,
 ): Promise<boolean> {
-  if (!isDayNear(proof.day, nowMs)) {
-    return false
-  }
-
   let matches = false
   for (const key of keys) {
     const isMatch = equalMacs(await accessMac(hash, key, mailbox, proof.day, digest), proof.mac)
@@ -93,28 +89,8 @@ export function mailResource(
   return hash.sha256(PROOF_OF_WORK, audience, mailbox)
 }
 
-/**
- * A request for a one-time prekey has no envelope, so its proof of work is bound to these empty
- * bytes instead.
- */
+/** A request for a public key has no envelope, so its proof of work is bound to these bytes. */
 export const PREKEY_PROOF_CONTENT = new Uint8Array()
-
-/**
- * Converts the keyed hash of a network address to a number from 1 to 65,535. The same address gets
- * different numbers in different mailboxes.
- */
-export async function senderSource(
-  hash: Hash,
-  mailbox: Uint8Array,
-  address: string | undefined,
-): Promise<number | undefined> {
-  if (address === undefined) {
-    return undefined
-  }
-
-  const digest = await hash.sha256(mailbox, utf8(address))
-  return Math.max(1, new Reader(digest).u16())
-}
 
 export interface ProofContext {
   readonly hash: Hash
@@ -146,20 +122,21 @@ export async function verifyProof(
     return 'too-large'
   }
 
-  const sizes: readonly number[] = MAIL_ENVELOPE_CLASSES
-  if (!sizes.includes(envelope.length)) {
+  // Envelopes are padded to one of a few fixed sizes.
+  const hasPaddedSize = MAIL_ENVELOPE_SIZES.some((size) => size === envelope.length)
+  if (!hasPaddedSize) {
     return 'malformed'
   }
 
-  const { hash, mailbox } = context
   if (proof.kind === 'access') {
+    // We can reject these without hashing the envelope.
     if (rules.keys.length === 0 || !isDayNear(proof.day, nowMs)) {
       return 'bad-access'
     }
 
-    const digest = await envelopeHash(hash, envelope)
-    const matches = await checkAccess(hash, rules.keys, mailbox, proof, digest, nowMs)
-    return matches ? { sender: 'contact', id: toEnvelopeId(digest) } : 'bad-access'
+    const digest = await envelopeHash(context.hash, envelope)
+    const isValid = await isValidAccessMac(context, rules.keys, proof, digest)
+    return isValid ? { sender: 'contact', id: toEnvelopeId(digest) } : 'bad-access'
   }
 
   if (!rules.strangers) {
@@ -167,6 +144,15 @@ export async function verifyProof(
   }
 
   return verifyProofOfWork(context, proof, envelope, nowMs)
+}
+
+/** Verifies a proof of work that pays for a public key from the mailbox, and has no envelope. */
+export async function isValidPrekeyProof(
+  context: ProofContext,
+  proof: Extract<Proof, { kind: 'proofOfWork' }>,
+  nowMs: number,
+): Promise<boolean> {
+  return !isMailRefusal(await verifyProofOfWork(context, proof, PREKEY_PROOF_CONTENT, nowMs))
 }
 
 export async function verifyProofOfWork(

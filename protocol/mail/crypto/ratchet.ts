@@ -1,5 +1,5 @@
-// The double ratchet, which derives the key of each message in a session. session-record.ts uses it
-// to encrypt, and decryption.ts to decrypt.
+// The double ratchet, which derives the key of each message in a session. seal.ts uses it to
+// encrypt, and decryption.ts to decrypt.
 //
 // A *turn* is a run of messages that one side sends before it gets a reply. Each turn gets new
 // secrets from a key encapsulation, and each message gets a new key from a hash chain. An attacker
@@ -7,7 +7,9 @@
 // later ones are secret again once both sides have begun a new turn.
 
 import { type Hash, SIZES, type Suite } from '../../core/crypto/suite.ts'
-import { MAIL_GAP_MAX, MAIL_LATE_MS, MAIL_SKIPPED_MAX } from '../limits.ts'
+import { MAIL_GAP_MAX, MAIL_LATE_ARRIVAL_MS, MAIL_SKIPPED_KEYS_MAX } from '../limits.ts'
+import { DROP, type DropReason } from './drops.ts'
+import { LOOKUP_TAG_BYTES } from './envelope.ts'
 import {
   CHAIN_MESSAGE,
   CHAIN_STEP,
@@ -21,37 +23,81 @@ import {
 import { expand, u32 } from './layout.ts'
 import type { HeaderKeys, ReceivingChain, SendingPhase, Session } from './session.ts'
 
-/** Derives the root key and the chain key of turn 0 from the session's secret. */
-export async function firstTurn(hash: Hash, secret: Uint8Array, transcript: Uint8Array) {
+interface TurnKeys {
+  /** The next turn derives its keys from this one. */
+  readonly rootKey: Uint8Array
+  /** The start of the hash chain for this turn's messages. */
+  readonly chainKey: Uint8Array
+}
+
+/** Derives the keys of turn 0 from the session's secret. */
+export async function firstTurn(
+  hash: Hash,
+  secret: Uint8Array,
+  transcript: Uint8Array,
+): Promise<TurnKeys> {
   return {
-    root: await expand(hash, secret, FIRST_ROOT, [transcript]),
-    chain: await expand(hash, secret, FIRST_CHAIN, [transcript]),
+    rootKey: await expand(hash, secret, FIRST_ROOT, [transcript]),
+    chainKey: await expand(hash, secret, FIRST_CHAIN, [transcript]),
+  }
+}
+
+type Ratchet = Pick<Session, 'turn' | 'rootKey' | 'phase' | 'receivingChains'>
+
+/** Returns the initial state of the side that starts a session. */
+export async function senderRatchet(
+  hash: Hash,
+  { rootKey, chainKey }: TurnKeys,
+  own: Pick<SendingPhase, 'introduction' | 'ratchetKey' | 'ratchetSeed'>,
+): Promise<Ratchet> {
+  const phase: SendingPhase = {
+    ...own,
+    kind: 'sending',
+    chainKey,
+    nextNumber: 0,
+    previousTurnLength: 0,
+    // The messages of turn 0 carry our introduction in place of a header, so these two are unused.
+    headerKeys: undefined,
+    turnCiphertext: new Uint8Array(SIZES.kemCiphertext),
+    replyKeys: await deriveHeaderKeys(hash, rootKey, 1),
+  }
+
+  return { turn: 0, rootKey, phase, receivingChains: [] }
+}
+
+/** Returns the initial state of the other side. `peerKey` is the sender's ratchet key. */
+export function recipientRatchet({ rootKey, chainKey }: TurnKeys, peerKey: Uint8Array): Ratchet {
+  return {
+    turn: 0,
+    rootKey,
+    phase: { kind: 'receiving', peerKey, previousTurnLength: 0 },
+    receivingChains: [{ turn: 0, headerKeys: undefined, chainKey, nextNumber: 0, skipped: [] }],
   }
 }
 
 /**
- * Derives a turn's secrets from the previous root key and the secret that the turn's ciphertext
+ * Derives a turn's keys from the previous root key and the secret that the turn's ciphertext
  * encapsulates. Both sides get the same result. `sharedSecret` is erased.
  */
 export async function turnSecrets(
   hash: Hash,
-  { id, root }: Pick<Session, 'id' | 'root'>,
+  { id, rootKey }: Pick<Session, 'id' | 'rootKey'>,
   turn: number,
   sharedSecret: Uint8Array,
-  header: { readonly ciphertext: Uint8Array; readonly ratchetKey: Uint8Array },
-) {
-  const prk = await hash.extract(root, sharedSecret)
-  const headerHash = await hash.sha256(header.ciphertext, header.ratchetKey)
+  header: { readonly turnCiphertext: Uint8Array; readonly ratchetKey: Uint8Array },
+): Promise<TurnKeys> {
+  const prk = await hash.extract(rootKey, sharedSecret)
+  const headerHash = await hash.sha256(header.turnCiphertext, header.ratchetKey)
   const context = [id, u32(turn), headerHash]
-  const secrets = {
-    root: await expand(hash, prk, TURN_ROOT, context),
-    chain: await expand(hash, prk, TURN_CHAIN, context),
+  const keys = {
+    rootKey: await expand(hash, prk, TURN_ROOT, context),
+    chainKey: await expand(hash, prk, TURN_CHAIN, context),
   }
 
   sharedSecret.fill(0)
   prk.fill(0)
 
-  return secrets
+  return keys
 }
 
 /**
@@ -60,12 +106,12 @@ export async function turnSecrets(
  */
 export async function deriveHeaderKeys(
   hash: Hash,
-  root: Uint8Array,
+  rootKey: Uint8Array,
   turn: number,
 ): Promise<HeaderKeys> {
   return {
-    tagKey: await expand(hash, root, NEXT_TAGS, [u32(turn)]),
-    encryptionKey: await expand(hash, root, NEXT_HEADERS, [u32(turn)]),
+    tagKey: await expand(hash, rootKey, NEXT_TAGS, [u32(turn)]),
+    encryptionKey: await expand(hash, rootKey, NEXT_HEADERS, [u32(turn)]),
   }
 }
 
@@ -76,99 +122,108 @@ export async function computeTag(
   salt: Uint8Array,
 ): Promise<Uint8Array> {
   const mac = await hash.hmac(tagKey, salt)
-  return mac.subarray(0, salt.length)
+  return mac.subarray(0, LOOKUP_TAG_BYTES)
 }
 
+/** A session in which it is our turn. */
+type SendingSession = Session & { readonly phase: SendingPhase }
+
 export interface SendingStep {
-  readonly session: Session
-  readonly sending: SendingPhase
+  /** The updated session, which can no longer produce `messageKey`. */
+  readonly session: SendingSession
   readonly messageKey: Uint8Array
+  /** The message's position in its turn. */
   readonly number: number
 }
 
 /** Returns the key for our next message, starting a new turn if the last message was the peer's. */
-export async function nextSendingKey(suite: Suite, session: Session): Promise<SendingStep> {
-  const begun = await beginTurn(suite, session)
-  const phase = begun.phase as SendingPhase
-  const { messageKey, nextKey } = await stepChain(suite.hash, phase.key)
-  const sending = { ...phase, key: nextKey, next: phase.next + 1 }
+export async function nextSendingKey(suite: Suite, before: Session): Promise<SendingStep> {
+  const session = await beginTurn(suite, before)
+  const number = session.phase.nextNumber
+  const { messageKey, chainKey } = await stepChain(suite.hash, session.phase.chainKey)
+  const phase = { ...session.phase, chainKey, nextNumber: number + 1 }
 
-  return { session: { ...begun, phase: sending }, sending, messageKey, number: phase.next }
+  return { session: { ...session, phase }, messageKey, number }
 }
 
 /** Begins a turn of ours, unless one is already in progress. */
-async function beginTurn(suite: Suite, session: Session): Promise<Session> {
-  const { phase, root } = session
+async function beginTurn(suite: Suite, session: Session): Promise<SendingSession> {
+  const { phase } = session
   if (phase.kind === 'sending') {
-    return session
+    return { ...session, phase }
   }
 
-  const turn = session.turn + 1
-  const seed = suite.random(SIZES.kemSeed)
-  const { publicKey: ratchetKey } = await suite.kem.keyPair(seed)
+  // Each turn brings a new key pair, to which the peer will encapsulate its reply.
+  const ratchetSeed = suite.random(SIZES.kemSeed)
+  const { publicKey: ratchetKey } = await suite.kem.keyPair(ratchetSeed)
+
   const encapsulated = await suite.kem.encapsulate(phase.peerKey)
   if (encapsulated === undefined) {
     throw new TypeError('invalid ratchet key: it should have been rejected when it was received')
   }
 
-  const { ciphertext, sharedSecret } = encapsulated
-  const secrets = await turnSecrets(suite.hash, session, turn, sharedSecret, {
-    ciphertext,
-    ratchetKey,
-  })
+  const turn = session.turn + 1
+  const { ciphertext: turnCiphertext, sharedSecret } = encapsulated
+  const header = { turnCiphertext, ratchetKey }
+  const { rootKey, chainKey } = await turnSecrets(suite.hash, session, turn, sharedSecret, header)
+
   const sending: SendingPhase = {
+    ...header,
     kind: 'sending',
-    key: secrets.chain,
-    next: 0,
+    chainKey,
+    nextNumber: 0,
     previousTurnLength: phase.previousTurnLength,
-    headerKeys: await deriveHeaderKeys(suite.hash, root, turn),
+    ratchetSeed,
+    // Only turn 0 has an introduction.
     introduction: undefined,
-    ciphertext,
-    ratchetKey,
-    seed,
-    replyKeys: await deriveHeaderKeys(suite.hash, secrets.root, turn + 1),
+    // These are the header keys of our turn, and those by which we will recognise the peer's next.
+    headerKeys: await deriveHeaderKeys(suite.hash, session.rootKey, turn),
+    replyKeys: await deriveHeaderKeys(suite.hash, rootKey, turn + 1),
   }
 
-  return { ...session, turn, root: secrets.root, phase: sending }
+  return { ...session, turn, rootKey, phase: sending }
 }
 
-/** Derives a message key, and the chain key that replaces `key`. */
-async function stepChain(hash: Hash, key: Uint8Array) {
+/** Derives a message key, and the chain key that replaces the given one. */
+async function stepChain(hash: Hash, chainKey: Uint8Array) {
   return {
-    messageKey: await expand(hash, key, CHAIN_MESSAGE, []),
-    nextKey: await expand(hash, key, CHAIN_STEP, []),
+    messageKey: await expand(hash, chainKey, CHAIN_MESSAGE, []),
+    chainKey: await expand(hash, chainKey, CHAIN_STEP, []),
   }
 }
 
 /** The chain of a turn that has not ended. */
-type OpenChain = ReceivingChain & { readonly key: Uint8Array }
+type OngoingChain = ReceivingChain & { readonly chainKey: Uint8Array }
 
-const isOpen = (chain: ReceivingChain): chain is OpenChain => chain.key !== undefined
+const isOngoing = (chain: ReceivingChain): chain is OngoingChain => chain.chainKey !== undefined
 
-/** Advances the chain to a message number, retaining the keys of skipped messages. */
+/**
+ * Advances the chain to a message number, and adds the keys of the messages that this skips.
+ * skipped-keys.ts later erases those that have expired, or that exceed the limit for the peer.
+ */
 async function advanceTo(
   hash: Hash,
-  chain: OpenChain,
+  chain: OngoingChain,
   number: number,
   nowMs: number,
-): Promise<OpenChain> {
+): Promise<OngoingChain> {
   const skipped = [...chain.skipped]
-  let key: Uint8Array = chain.key
-  let next = chain.next
+  let chainKey: Uint8Array = chain.chainKey
+  let nextNumber = chain.nextNumber
 
-  // We keep at most `MAIL_SKIPPED_MAX` keys of skipped messages. If the gap is longer, we step over
-  // its first part without deriving message keys.
-  for (; next < number - MAIL_SKIPPED_MAX; next++) {
-    key = await expand(hash, key, CHAIN_STEP, [])
+  // If the gap alone exceeds that limit, we step over its first part without deriving message keys.
+  for (; nextNumber < number - MAIL_SKIPPED_KEYS_MAX; nextNumber++) {
+    chainKey = await expand(hash, chainKey, CHAIN_STEP, [])
   }
 
-  for (; next < number; next++) {
-    const { messageKey, nextKey } = await stepChain(hash, key)
-    skipped.push({ number: next, key: messageKey, untilMs: nowMs + MAIL_LATE_MS })
-    key = nextKey
+  const untilMs = nowMs + MAIL_LATE_ARRIVAL_MS
+  for (; nextNumber < number; nextNumber++) {
+    const step = await stepChain(hash, chainKey)
+    skipped.push({ number: nextNumber, messageKey: step.messageKey, untilMs })
+    chainKey = step.chainKey
   }
 
-  return { ...chain, key, next, skipped }
+  return { ...chain, chainKey, nextNumber, skipped }
 }
 
 /**
@@ -180,55 +235,53 @@ export async function closeChain(
   chain: ReceivingChain,
   length: number,
   nowMs: number,
-): Promise<ReceivingChain | 'too-far'> {
-  if (!isOpen(chain)) {
+): Promise<ReceivingChain | DropReason> {
+  if (!isOngoing(chain)) {
     return chain
   }
 
-  if (length - chain.next > MAIL_GAP_MAX) {
-    return 'too-far'
+  if (length - chain.nextNumber > MAIL_GAP_MAX) {
+    return DROP.gapTooLong
   }
 
   const advanced = await advanceTo(hash, chain, length, nowMs)
-  return { ...advanced, key: undefined }
+  return { ...advanced, chainKey: undefined }
 }
 
 export interface ReceivingStep {
+  /** The updated chain, which can no longer produce `messageKey`. */
   readonly chain: ReceivingChain
   readonly messageKey: Uint8Array
 }
 
-/**
- * Returns the key that decrypts one message, together with an updated chain that can no longer
- * produce that key.
- */
+/** Resolves to the key that decrypts one message, or to the reason for dropping that message. */
 export async function receivingKey(
   hash: Hash,
   chain: ReceivingChain,
   number: number,
   nowMs: number,
-): Promise<ReceivingStep | 'replayed' | 'too-far' | 'unopened'> {
+): Promise<ReceivingStep | DropReason> {
   // A message that we have skipped earlier still has its key, which works only once.
   const late = chain.skipped.find((entry) => entry.number === number && entry.untilMs > nowMs)
   if (late !== undefined) {
     const skipped = chain.skipped.filter((entry) => entry !== late)
-    return { chain: { ...chain, skipped }, messageKey: late.key }
+    return { chain: { ...chain, skipped }, messageKey: late.messageKey }
   }
 
-  if (number < chain.next) {
-    return 'replayed'
+  if (number < chain.nextNumber) {
+    return DROP.replayed
   }
 
   // The turn has ended, and had no message with this number.
-  if (!isOpen(chain)) {
-    return 'unopened'
+  if (!isOngoing(chain)) {
+    return DROP.undecryptable
   }
 
-  if (number - chain.next > MAIL_GAP_MAX) {
-    return 'too-far'
+  if (number - chain.nextNumber > MAIL_GAP_MAX) {
+    return DROP.gapTooLong
   }
 
   const advanced = await advanceTo(hash, chain, number, nowMs)
-  const { messageKey, nextKey } = await stepChain(hash, advanced.key)
-  return { chain: { ...advanced, key: nextKey, next: number + 1 }, messageKey }
+  const { messageKey, chainKey } = await stepChain(hash, advanced.chainKey)
+  return { chain: { ...advanced, chainKey, nextNumber: number + 1 }, messageKey }
 }

@@ -10,7 +10,13 @@ import { SIZES } from '../../core/crypto/suite.ts'
 import { PEER_ID_BYTES } from '../../core/identity/peer-id.ts'
 import { MAIL_CLOCK_SKEW_MS } from '../limits.ts'
 import { INTRODUCTION_BYTES } from './envelope.ts'
-import { copied, MAILBOX_BYTES, ONE_TIME_ID_BYTES, SESSION_ID_BYTES, shortList } from './layout.ts'
+import {
+  copiedBytes,
+  MAILBOX_BYTES,
+  ONE_TIME_ID_BYTES,
+  SESSION_ID_BYTES,
+  shortList,
+} from './layout.ts'
 
 const VERSION = 1
 
@@ -27,22 +33,24 @@ function optional<Value>(codec: t.Codec<Value>): t.Codec<Value | undefined> {
   }
 }
 
-/** An unknown time is stored as 0. */
-const timeIfKnown = t.mapped(
+/** A stored 0 means that the time is unknown, so a known time must be at least this. */
+export const EARLIEST_KNOWN_TIME_MS = 1
+
+const TIME_IF_KNOWN = t.mapped(
   t.u48,
   (stored): number | undefined => (stored === 0 ? undefined : stored),
   (timeMs) => timeMs ?? 0,
 )
 
-const key = copied(32)
-const publicKey = copied(SIZES.kemPublicKey)
-const ciphertext = copied(SIZES.kemCiphertext)
+const SECRET_KEY = copiedBytes(32)
+const PUBLIC_KEY = copiedBytes(SIZES.kemPublicKey)
+const KEM_CIPHERTEXT = copiedBytes(SIZES.kemCiphertext)
 
 const HEADER_KEYS = t.record({
   /** Makes the tags by which the recipient recognises a turn's messages. */
-  tagKey: key,
+  tagKey: SECRET_KEY,
   /** Encrypts their headers. */
-  encryptionKey: key,
+  encryptionKey: SECRET_KEY,
 })
 export type HeaderKeys = t.Infer<typeof HEADER_KEYS>
 
@@ -54,11 +62,11 @@ const RECEIVING_CHAIN = t.record({
    * prekeys.
    */
   headerKeys: optional(HEADER_KEYS),
-  /** The chain key for message number `next`. It is undefined once the turn has ended. */
-  key: optional(key),
-  next: t.u32,
+  /** The chain key for message number `nextNumber`. It is undefined once the turn has ended. */
+  chainKey: optional(SECRET_KEY),
+  nextNumber: t.u32,
   /** The keys of skipped messages, retained in case those messages arrive late. */
-  skipped: shortList(t.record({ number: t.u32, key, untilMs: t.u48 })),
+  skipped: shortList(t.record({ number: t.u32, messageKey: SECRET_KEY, untilMs: t.u48 })),
 })
 export type ReceivingChain = t.Infer<typeof RECEIVING_CHAIN>
 
@@ -67,18 +75,17 @@ export type ReceivingChain = t.Infer<typeof RECEIVING_CHAIN>
  * must not contain the session's secret, from which the keys of all those messages can be derived.
  */
 const PENDING_INTRODUCTION = t.record({
-  signedPrekey: publicKey,
+  signedPrekey: PUBLIC_KEY,
   /** If no one-time prekey was used, this field is all zeros. */
-  oneTimeId: copied(ONE_TIME_ID_BYTES),
+  oneTimeId: copiedBytes(ONE_TIME_ID_BYTES),
   /**
    * Encapsulates the session's secret to the one-time prekey, or to the signed prekey if there is
    * none.
    */
-  ciphertext,
-  /** HPKE's pre-shared key for encrypting `plaintext`. */
-  psk: key,
-  /** The signed introduction. */
-  plaintext: copied(INTRODUCTION_BYTES),
+  sessionCiphertext: KEM_CIPHERTEXT,
+  /** HPKE's pre-shared key for encrypting `signedIntroduction`. */
+  psk: SECRET_KEY,
+  signedIntroduction: copiedBytes(INTRODUCTION_BYTES),
   /** After this time, the introduction is no longer sent, and a new session is needed. */
   untilMs: t.u48,
 })
@@ -88,15 +95,15 @@ const PHASE = t.union({
   /** The peer sent the session's most recent message. */
   receiving: {
     /** Our next turn encapsulates its secret to this key. */
-    peerKey: publicKey,
+    peerKey: PUBLIC_KEY,
     /** The number of messages that we sent in our last turn. */
     previousTurnLength: t.u32,
   },
   /** We sent the session's most recent message. */
   sending: {
-    /** The chain key for message number `next` of our turn. */
-    key,
-    next: t.u32,
+    /** The chain key for message number `nextNumber` of our turn. */
+    chainKey: SECRET_KEY,
+    nextNumber: t.u32,
     /** The number of messages that we sent in our previous turn. */
     previousTurnLength: t.u32,
     /** Undefined for turn 0, which has an introduction instead. */
@@ -106,10 +113,10 @@ const PHASE = t.union({
      * A secret encapsulated to the peer's latest key. Every message of the turn includes it,
      * together with our new `ratchetKey`.
      */
-    ciphertext,
-    ratchetKey: publicKey,
-    /** The seed of our new ratchet key. It is deleted when the peer replies. */
-    seed: copied(SIZES.kemSeed),
+    turnCiphertext: KEM_CIPHERTEXT,
+    ratchetKey: PUBLIC_KEY,
+    /** The private half of `ratchetKey`. It is deleted when the peer replies. */
+    ratchetSeed: copiedBytes(SIZES.kemSeed),
     /** The keys with which we will recognise the peer's reply. */
     replyKeys: HEADER_KEYS,
   },
@@ -117,22 +124,22 @@ const PHASE = t.union({
 export type SendingPhase = Extract<t.Infer<typeof PHASE>, { kind: 'sending' }>
 
 const SESSION = t.record({
-  id: copied(SESSION_ID_BYTES),
+  id: copiedBytes(SESSION_ID_BYTES),
   /**
    * All devices of a user share one identity key, so that key does not prove which device we are
    * talking to. This is true if we know that it is the device which owns the mailbox: because we
    * began the session with that mailbox's prekeys, or because the peer has sent a `deviceProof`.
    */
-  isVerified: t.flag,
+  isDeviceVerified: t.flag,
   /** When the peer created its session record. Undefined until it has written in this session. */
-  peerCreatedAtMs: timeIfKnown,
+  peerRecordCreatedAtMs: TIME_IF_KNOWN,
   /** The number of the latest turn, whether it is ours or the peer's. */
   turn: t.u32,
   /** The root key, from which the next turn derives its secrets. */
-  root: key,
+  rootKey: SECRET_KEY,
   phase: PHASE,
   /** The peer's turns, newest first. Only the newest can still be open. */
-  receiving: shortList(RECEIVING_CHAIN),
+  receivingChains: shortList(RECEIVING_CHAIN),
 })
 export type Session = t.Infer<typeof SESSION>
 
@@ -141,16 +148,19 @@ export const SESSION_RECORD = t.prefixed(
   VERSION,
   t.record({
     /** The 32 bytes of the peer's PeerId. */
-    peer: copied(PEER_ID_BYTES),
+    peer: copiedBytes(PEER_ID_BYTES),
     /**
      * When this record was created, by our clock. A client that has lost its state creates a new
      * record with a later time.
      */
     createdAtMs: t.u48,
     /** The id of the peer's mailbox, from its latest introduction. */
-    mailbox: optional(copied(MAILBOX_BYTES)),
-    /** If true, we send only in verified sessions. We still receive in all of them. */
-    isStrict: t.flag,
+    mailbox: optional(copiedBytes(MAILBOX_BYTES)),
+    /**
+     * If true, we send only in sessions whose device is verified, but still receive in all. It is
+     * set once the peer has removed a device, or has failed to decrypt one of our messages.
+     */
+    sendsOnlyIfVerified: t.flag,
     /** The most recently used session comes first. */
     sessions: shortList(SESSION),
   }),
@@ -162,5 +172,5 @@ export type SessionRecord = t.Infer<typeof SESSION_RECORD>
  * newest record, so a time in the far future would outrank every later session.
  */
 export function clampCreationTime(claimedMs: number, nowMs: number): number {
-  return Math.max(1, Math.min(claimedMs, nowMs + MAIL_CLOCK_SKEW_MS))
+  return Math.max(EARLIEST_KNOWN_TIME_MS, Math.min(claimedMs, nowMs + MAIL_CLOCK_SKEW_MS))
 }

@@ -4,9 +4,11 @@
 import { concat } from '../../core/base/bytes.ts'
 import { MIB } from '../../core/base/units.ts'
 import type { PeerId } from '../../core/identity/peer-id.ts'
+import { lastNumber } from '../acknowledgement.ts'
+import type { MessageHeader, Predecessor } from '../envelope-content.ts'
 import { oldestOfHeaviestSender } from './capacity.ts'
 import { type MessagePosition, partKey, partKeyAt } from './record-keys.ts'
-import type { HeldPart, InboxMessage } from './types.ts'
+import type { HeldPart, InboxMessage, InboxSequence } from './types.ts'
 
 /** Beyond either limit, the sender with the most loses its oldest, and is asked to repeat it. */
 export const HELD_PARTS_MAX = 1_000
@@ -64,6 +66,12 @@ export class HeldParts {
       storedAtMs: areAllFromMailbox ? Math.max(...storedTimes) : undefined,
     }
   }
+}
+
+/** Returns the earlier messages that this one must wait for, until they arrive or expire. */
+export function missingPredecessors(header: MessageHeader, sequence: InboxSequence): Predecessor[] {
+  const lastReceived = lastNumber(sequence.ranges)
+  return header.predecessors.filter(({ number }) => number > lastReceived)
 }
 
 /** Returns the fraction of the available space that these parts take, by number or by size. */

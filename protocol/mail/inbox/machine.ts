@@ -1,33 +1,31 @@
-// The receiver's half of the mail protocol. It puts each sequence's messages in order, drops
-// duplicates, hands messages to the application, and decides when to acknowledge them. It treats
-// messages from a link exactly like those from the mailbox. The host decrypts what arrives, and
-// stores the machine's state. `nowMs` is the machine's own time, and `dateMs` is the date, which
-// expiry times refer to.
+// The receiver's half of the mail protocol. It puts messages in order, drops duplicates and hands
+// the messages to the application. It treats those from a live connection exactly like those from
+// the mailbox. The host decrypts what arrives, and stores the machine's state.
+//
+// A *sequence* is the numbered messages from one sender at one priority. Its `ranges` record the
+// status of each number so far: skipped, delivered to this device, handled or refused. A large
+// message arrives in parts, and a part is *held* while it waits for the others or for an earlier
+// message. The message is then *accepted*, and queued for the application.
+//
+// Names that end in `DateMs`, and `expiresAtMs`, are wall-clock times. Other times are monotonic.
 //
 // Invariants
 // 1. A sequence's messages are accepted at most once, and in the order of their numbers.
 // 2. A message is skipped only if it has expired, or its sender has given it up or is blocked.
 // 3. An accepted message stays stored until the application has handled or refused it.
 // 4. An acknowledgement stays pending, across restarts, until the sender or its mailbox stores it.
-//
-// A *sequence* is the numbered messages from one sender at one priority. A large message arrives in
-// several parts, and a part is *held* while it waits for the others, or for an earlier message. A
-// message is *unclaimed* while the application has no listener on its channel.
 
 import type { Machine, ToWallClock } from '../../core/base/machine-interface.ts'
 import { PRIORITIES } from '../../core/base/priority-queue.ts'
 import { HOUR_MS, MINUTE_MS, NEVER } from '../../core/base/units.ts'
 import type { PeerId } from '../../core/identity/peer-id.ts'
 import { findStatus, forgetBefore, lastNumber, withStatus } from '../acknowledgement.ts'
-import type { MessageHeader, Path, Predecessor } from '../envelope-content.ts'
-import { AckSchedule } from './ack-schedule.ts'
+import { Acknowledger, saveSequence } from './acknowledger.ts'
 import { inboxShare } from './capacity.ts'
-import { type AssembledMessage, HeldParts } from './held-parts.ts'
+import { type AssembledMessage, HeldParts, missingPredecessors } from './held-parts.ts'
 import { messageKey, partKey, sequenceKey } from './record-keys.ts'
 import { SequenceTable } from './sequence-table.ts'
 import type {
-  AckAttemptEnded,
-  AckConfirmed,
   Arrival,
   HeldPart,
   InboxEffect,
@@ -41,44 +39,50 @@ import { UnclaimedMessages } from './unclaimed-messages.ts'
 /** How many messages the application may be handling at once. */
 const HANDLING_MAX = 64
 
-/**
- * A mailbox rounds each expiry up to the hour, so it can deliver a message that the sender has
- * already reported as expired. We ignore a mailed message that is overdue by a time in this range.
- * Outside it, we trust the message rather than our clock: a little less may be a difference between
- * clocks, and after any longer the mailbox would have deleted the message.
- */
-const OVERDUE_MS = { min: MINUTE_MS, max: HOUR_MS + 2 * MINUTE_MS }
+/** How far the clocks of two devices and the edge may differ without either being wrong. */
+const CLOCK_TOLERANCE_MS = MINUTE_MS
+/** A mailbox rounds each expiry up to the hour, so it can keep a message this much too long. */
+const MAILBOX_OVERSTAY_MAX_MS = HOUR_MS + 2 * CLOCK_TOLERANCE_MS
+/** The sender's clock may be behind ours, so we wait at least this long for the missing parts. */
+const INCOMPLETE_WAIT_MS = HOUR_MS
+
+/** What to do with a held part. */
+type Verdict =
+  | {
+      readonly kind: 'accept'
+      readonly sequence: InboxSequence
+      readonly assembled: AssembledMessage
+    }
+  | { readonly kind: 'wait'; readonly untilDateMs: number }
+  | { readonly kind: 'drop' }
 
 export class InboxMachine implements Machine<InboxInput, InboxEffect> {
-  readonly #dateMs: ToWallClock
+  readonly #toDateMs: ToWallClock
   readonly #sequences: SequenceTable
   readonly #heldParts: HeldParts
   /** When a held part next stops waiting for an earlier message, or is dropped. */
   #reviewHeldAtMs = NEVER
-  /** An accepted message is in one of these three until the application has handled it. */
+  /**
+   * An accepted message is in one of these three until the application has handled it. It is
+   * unclaimed while the application has no listener on its channel.
+   */
   readonly #waiting: InboxMessage[]
   readonly #handling = new Set<InboxMessage>()
   readonly #unclaimed = new UnclaimedMessages()
-  /** The sequences that the current input has changed, and that need a new acknowledgement. */
-  readonly #changedSequences = new Set<InboxSequence>()
-  readonly #acks = new AckSchedule()
-  /** The effects of the current input. A `save…` effect without a value deletes the record. */
+  readonly #acks: Acknowledger
   #effects: InboxEffect[] = []
 
   /** The machine resumes the stored work at its first input. */
-  constructor(stored: StoredInbox, dateMs: ToWallClock) {
-    this.#dateMs = dateMs
+  constructor(stored: StoredInbox, toDateMs: ToWallClock) {
+    this.#toDateMs = toDateMs
     this.#waiting = stored.messages.toSorted((one, other) => one.number - other.number)
     this.#heldParts = new HeldParts(stored.parts)
     this.#sequences = new SequenceTable(stored.sequences, (sequence) =>
       this.#onSequenceForgotten(sequence),
     )
-
-    for (const sequence of this.#sequences.all) {
-      if (sequence.isAckOwed) {
-        this.#acks.restore(sequence)
-      }
-    }
+    this.#acks = new Acknowledger(this.#sequences, this.#heldParts, (effect) =>
+      this.#effects.push(effect),
+    )
   }
 
   /** The number of messages that the application has not handled. */
@@ -96,23 +100,24 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
   }
 
   owesAckTo(peer: PeerId): boolean {
-    return [...this.#acks.sequences()].some(({ from }) => from === peer)
+    return this.#acks.isOwedTo(peer)
   }
 
   receive(input: InboxInput, nowMs: number): readonly InboxEffect[] {
     this.#effects = []
+
     // The input only updates the state. Each later step works on the result of those before it:
-    // accept the held parts whose turn has come, deliver the messages, and acknowledge the changes.
+    // accept the held parts whose turn has come, hand the messages over, and acknowledge changes.
     this.#apply(input, nowMs)
 
     this.#reviewHeld(nowMs)
     this.#limitHeld()
 
-    this.#deliver()
+    this.#handToApplication()
     this.#evictUnclaimed(nowMs)
 
-    this.#acknowledge(nowMs, { isUrgent: input.kind === 'flush' })
-    this.#sequences.forgetIdle(this.#dateMs(nowMs))
+    this.#acks.sendDue(nowMs, { isUrgent: input.kind === 'flush' })
+    this.#sequences.forgetIdle(this.#toDateMs(nowMs))
 
     return this.#effects
   }
@@ -121,7 +126,7 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
     switch (input.kind) {
       case 'arrived':
         for (const arrival of input.arrivals) {
-          this.#receivePart(arrival, this.#dateMs(nowMs))
+          this.#receivePart(arrival, this.#toDateMs(nowMs))
         }
         break
 
@@ -136,20 +141,20 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
         break
 
       case 'ackConfirmed':
-        this.#onAckConfirmed(input, nowMs)
+        this.#acks.onConfirmed(input, nowMs)
         break
 
       case 'ackAttemptEnded':
-        this.#onAckAttemptEnded(input, nowMs)
+        this.#acks.onAttemptEnded(input, nowMs)
         break
 
       case 'linkOpened':
-        // A link to a sender has opened, and can carry the acknowledgements that we owe it.
-        for (const sequence of this.#acks.sequences()) {
-          if (sequence.from === input.from) {
-            this.#emitAck('sendAckByLink', sequence)
-          }
-        }
+        this.#acks.onLinkOpened(input.from)
+        break
+
+      case 'flush':
+      case 'wake':
+        // These change no state. They only make `receive` run its later steps.
         break
     }
   }
@@ -158,22 +163,21 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
 
   #receivePart(arrival: Arrival, dateMs: number): void {
     const { from, via, part, storedAtMs } = arrival
-    const { number, oldestNumber, expiresAtMs } = part.header
+    const { number, oldestNumber: oldestUnacknowledged, expiresAtMs } = part.header
     const known = this.#sequences.find(from, part.header.sequenceId)
-    const isNew = number > lastNumber(known?.ranges ?? [])
+    const isNew = known === undefined || !hasStatus(known, number)
 
-    const overdueMs = dateMs - expiresAtMs
-    const isOverdue = overdueMs >= OVERDUE_MS.min && overdueMs <= OVERDUE_MS.max
-    if (isNew && isOverdue && via === 'mailbox') {
+    // The sender has already reported such a message as expired, so it must not be delivered.
+    if (isNew && via === 'mailbox' && hasExpiredInMailbox(expiresAtMs, dateMs)) {
       return
     }
 
     const sequence = this.#sequences.recordArrival(arrival, dateMs)
 
-    // The sender wants no acknowledgement for the messages before `oldestNumber`, so we can forget
-    // them. Forgetting beyond the last accepted message would skip some still to come.
+    // We can forget the statuses that the sender no longer needs. Forgetting beyond the last
+    // accepted message would skip some that are still to come.
     const nextExpected = lastNumber(sequence.ranges) + 1
-    sequence.ranges = forgetBefore(sequence.ranges, Math.min(oldestNumber, nextExpected))
+    sequence.ranges = forgetBefore(sequence.ranges, Math.min(oldestUnacknowledged, nextExpected))
 
     // A blocked sender's message is skipped, so that it holds up no later one. It is not
     // acknowledged.
@@ -182,13 +186,14 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
         sequence.ranges = withStatus(sequence.ranges, number, 'skipped')
       }
 
-      this.#saveSequence(sequence)
+      this.#effects.push(saveSequence(sequence))
+      // The client's statistics count every unwanted sender as a stranger.
       this.#effects.push({ kind: 'dropped', reason: 'stranger' })
       return
     }
 
     // A duplicate is acknowledged too, because the sender has evidently missed the last answer.
-    this.#markChanged(sequence, via)
+    this.#acks.markChanged(sequence, via)
 
     if (isNew) {
       const held = { from, via, part, storedAtMs }
@@ -199,36 +204,51 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
 
   /** Accepts the messages whose turn has come, and drops the parts that are of no more use. */
   #reviewHeld(nowMs: number): void {
-    const dateMs = this.#dateMs(nowMs)
-    this.#reviewHeldAtMs = NEVER
+    const dateMs = this.#toDateMs(nowMs)
+    let nextReviewDateMs = NEVER
 
     for (const held of this.#heldParts.inOrder()) {
-      const { header } = held.part
-      const sequence = this.#sequences.find(held.from, header.sequenceId)
-
-      // The sequence has been forgotten, or has already accepted or skipped this message.
-      if (sequence === undefined || header.number <= lastNumber(sequence.ranges)) {
-        this.#dropPart(held)
+      const verdict = this.#judge(held, dateMs)
+      if (verdict.kind === 'wait') {
+        nextReviewDateMs = Math.min(nextReviewDateMs, verdict.untilDateMs)
         continue
       }
 
-      // A message is accepted once it is complete, and each earlier one has arrived or expired.
-      const missing = missingPredecessors(header, sequence)
-      const readyAtMs = Math.max(dateMs, ...missing.map(({ expiresAtMs }) => expiresAtMs))
-      const assembled = readyAtMs <= dateMs ? this.#heldParts.assemble(held) : undefined
-
-      // The sender's clock may be behind ours, so an incomplete message gets some extra time.
-      const dropAtMs = Math.max(header.expiresAtMs, sequence.usedAtMs + HOUR_MS)
-      if (assembled !== undefined) {
-        this.#accept(sequence, held, assembled)
-        this.#dropPart(held)
-      } else if (dropAtMs <= dateMs) {
-        this.#dropPart(held)
-      } else {
-        const nextDateMs = readyAtMs > dateMs ? Math.min(readyAtMs, dropAtMs) : dropAtMs
-        this.#reviewHeldAtMs = Math.min(this.#reviewHeldAtMs, nowMs + nextDateMs - dateMs)
+      if (verdict.kind === 'accept') {
+        this.#accept(verdict.sequence, held, verdict.assembled)
       }
+
+      this.#dropPart(held)
     }
+
+    this.#reviewHeldAtMs = nowMs + (nextReviewDateMs - dateMs)
+  }
+
+  /** A message is accepted once it is complete, and each earlier one has arrived or expired. */
+  #judge(held: HeldPart, dateMs: number): Verdict {
+    const { header } = held.part
+    const sequence = this.#sequences.find(held.from, header.sequenceId)
+    if (sequence === undefined || hasStatus(sequence, header.number)) {
+      return { kind: 'drop' }
+    }
+
+    const awaitedExpiries = missingPredecessors(header, sequence)
+      .map(({ expiresAtMs }) => expiresAtMs)
+      .filter((expiresAtMs) => expiresAtMs > dateMs)
+    const isItsTurn = awaitedExpiries.length === 0
+
+    const assembled = isItsTurn ? this.#heldParts.assemble(held) : undefined
+    if (assembled !== undefined) {
+      return { kind: 'accept', sequence, assembled }
+    }
+
+    const dropDateMs = Math.max(header.expiresAtMs, sequence.lastArrivalDateMs + INCOMPLETE_WAIT_MS)
+    if (dropDateMs <= dateMs) {
+      return { kind: 'drop' }
+    }
+
+    const turnDateMs = isItsTurn ? NEVER : Math.max(...awaitedExpiries)
+    return { kind: 'wait', untilDateMs: Math.min(turnDateMs, dropDateMs) }
   }
 
   #accept(
@@ -237,8 +257,10 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
     assembled: AssembledMessage,
   ): void {
     const { id, number, priority } = part.header
+
+    // For the sender, a message is delivered once this device has stored it.
     sequence.ranges = withStatus(sequence.ranges, number, 'delivered')
-    this.#markChanged(sequence, via)
+    this.#acks.markChanged(sequence, via)
 
     const message = { from, sequenceId: sequence.id, number, id, priority, via, ...assembled }
     this.#waiting.push(message)
@@ -256,20 +278,20 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
 
       const sequence = this.#sequences.find(held.from, held.part.header.sequenceId)
       if (sequence !== undefined) {
-        this.#changedSequences.add(sequence)
+        this.#acks.markChanged(sequence)
       }
     }
   }
 
   #dropPart(held: HeldPart): void {
     this.#heldParts.delete(held)
-    this.#effects.push({ kind: 'savePart', key: partKey(held) })
+    this.#effects.push({ kind: 'deletePart', key: partKey(held) })
   }
 
   // ---- the application --------------------------------------------------------------------------
 
   /** Hands waiting messages to the application, most urgent first. */
-  #deliver(): void {
+  #handToApplication(): void {
     this.#waiting.sort(
       (one, other) => PRIORITIES.indexOf(one.priority) - PRIORITIES.indexOf(other.priority),
     )
@@ -283,12 +305,12 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
   #finishMessage(message: InboxMessage, status: 'handled' | 'refused'): void {
     this.#handling.delete(message)
     this.#unclaimed.finish(message, status)
-    this.#effects.push({ kind: 'saveMessage', key: messageKey(message.from, message) })
+    this.#effects.push({ kind: 'deleteMessage', key: messageKey(message.from, message) })
 
     const sequence = this.#sequences.find(message.from, message.sequenceId)
     if (sequence !== undefined && findStatus(sequence.ranges, message.number) === 'delivered') {
       sequence.ranges = withStatus(sequence.ranges, message.number, status)
-      this.#markChanged(sequence, message.via)
+      this.#acks.markChanged(sequence, message.via)
     }
   }
 
@@ -304,101 +326,24 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
     }
   }
 
-  // ---- acknowledging ----------------------------------------------------------------------------
-
-  #markChanged(sequence: InboxSequence, via: Path): void {
-    this.#changedSequences.add(sequence)
-    if (via === 'mailbox') {
-      this.#acks.exemptFromRateLimit(sequence)
-    }
-  }
-
-  /**
-   * Acknowledges each change over the link at once, and mails the acknowledgements that are due.
-   */
-  #acknowledge(nowMs: number, { isUrgent }: { readonly isUrgent: boolean }): void {
-    for (const sequence of this.#changedSequences) {
-      sequence.revision += 1
-      sequence.isAckOwed = true
-      this.#saveSequence(sequence)
-      this.#emitAck('sendAckByLink', sequence)
-      this.#acks.schedule(sequence, nowMs)
-    }
-
-    this.#changedSequences.clear()
-
-    for (const sequence of this.#acks.startDue(nowMs, { isUrgent })) {
-      this.#emitAck('sendAckByMail', sequence)
-    }
-  }
-
-  #onAckAttemptEnded({ from, sequenceId }: AckAttemptEnded, nowMs: number): void {
-    const sequence = this.#sequences.find(from, sequenceId)
-    if (sequence !== undefined) {
-      this.#acks.retryLater(sequence, nowMs)
-    }
-  }
-
-  #onAckConfirmed({ from, sequenceId, revision }: AckConfirmed, nowMs: number): void {
-    const sequence = this.#sequences.find(from, sequenceId)
-    if (sequence === undefined || !this.#acks.has(sequence)) {
-      return
-    }
-
-    if (revision === sequence.revision) {
-      sequence.isAckOwed = false
-      this.#acks.delete(sequence)
-      this.#saveSequence(sequence)
-    } else {
-      // The sender has confirmed an older acknowledgement than our latest. It is evidently getting
-      // them, so we give it time to confirm the latest one before we mail that.
-      this.#acks.postpone(sequence, nowMs)
-    }
-  }
-
-  #emitAck(kind: 'sendAckByLink' | 'sendAckByMail', sequence: InboxSequence): void {
-    const { id, revision, ranges } = sequence
-    const acknowledgement = { sequenceId: id, revision, hasGap: this.#hasGap(sequence), ranges }
-
-    this.#effects.push({ kind, sequence: { ...sequence }, acknowledgement })
-  }
-
-  /** Returns true if the sender should repeat its messages, because one of them is missing. */
-  #hasGap(sequence: InboxSequence): boolean {
-    const { from, id, newestNumber, ranges } = sequence
-    if (newestNumber <= lastNumber(ranges)) {
-      return false
-    }
-
-    // We could not accept the newest message. That is fine if it only waits for its own parts.
-    const newest = { sequenceId: id, number: newestNumber }
-    const firstPart = this.#heldParts.find(from, newest, 0)
-    return (
-      firstPart === undefined || missingPredecessors(firstPart.part.header, sequence).length > 0
-    )
-  }
-
-  // ---- storage ----------------------------------------------------------------------------------
-
   #onSequenceForgotten(sequence: InboxSequence): void {
-    this.#acks.delete(sequence)
-    this.#changedSequences.delete(sequence)
-    this.#effects.push({ kind: 'saveSequence', key: sequenceKey(sequence.from, sequence.id) })
-  }
-
-  #saveSequence(sequence: InboxSequence): void {
-    this.#effects.push({
-      kind: 'saveSequence',
-      key: sequenceKey(sequence.from, sequence.id),
-      value: sequence,
-    })
+    this.#acks.forget(sequence)
+    this.#effects.push({ kind: 'deleteSequence', key: sequenceKey(sequence.from, sequence.id) })
   }
 }
 
-/** Returns the earlier messages that this one must wait for, until they arrive or expire. */
-function missingPredecessors(
-  { predecessors }: MessageHeader,
-  { ranges }: InboxSequence,
-): Predecessor[] {
-  return predecessors.filter(({ number }) => number > lastNumber(ranges))
+/** Returns true if the message has already been accepted or skipped. */
+function hasStatus({ ranges }: InboxSequence, messageNumber: number): boolean {
+  return messageNumber <= lastNumber(ranges)
+}
+
+function hasExpiredInMailbox(expiresAtMs: number, dateMs: number): boolean {
+  const overdueMs = dateMs - expiresAtMs
+
+  // No mailbox would have kept the message this long, so it must be our clock that is wrong.
+  if (overdueMs > MAILBOX_OVERSTAY_MAX_MS) {
+    return false
+  }
+
+  return overdueMs >= CLOCK_TOLERANCE_MS
 }

@@ -26,7 +26,9 @@ export class SequenceTable {
   constructor(stored: readonly InboxSequence[], onForgotten: (sequence: InboxSequence) => void) {
     this.#onForgotten = onForgotten
 
-    for (const sequence of stored.toSorted((one, other) => one.usedAtMs - other.usedAtMs)) {
+    for (const sequence of stored.toSorted(
+      (one, other) => one.lastArrivalDateMs - other.lastArrivalDateMs,
+    )) {
       this.#sequences.set(sequenceKey(sequence.from, sequence.id), sequence)
     }
   }
@@ -42,7 +44,7 @@ export class SequenceTable {
   /** Finds or creates the sequence of an arrival, and marks it as the most recently used. */
   recordArrival({ from, device, accessKey, part }: Arrival, dateMs: number): InboxSequence {
     const { sequenceId: id, ackKey, number } = part.header
-    const fromNewest = { device, accessKey, ackKey, newestNumber: number }
+    const fromNewest = { device, accessKey, ackKey, highestSeenNumber: number }
 
     let sequence = this.find(from, id)
     if (sequence === undefined) {
@@ -51,18 +53,18 @@ export class SequenceTable {
         from,
         id,
         ...fromNewest,
-        usedAtMs: dateMs,
+        lastArrivalDateMs: dateMs,
         revision: 0,
         isAckOwed: false,
         ranges: [],
       }
-    } else if (number >= sequence.newestNumber) {
+    } else if (number >= sequence.highestSeenNumber) {
       // Only the newest message decides where acknowledgements go, so that a late one cannot bring
       // back an old key.
       Object.assign(sequence, fromNewest)
     }
 
-    sequence.usedAtMs = dateMs
+    sequence.lastArrivalDateMs = dateMs
     this.#sequences.delete(sequenceKey(from, id))
     this.#sequences.set(sequenceKey(from, id), sequence)
 
@@ -71,7 +73,7 @@ export class SequenceTable {
 
   forgetIdle(dateMs: number): void {
     for (const sequence of this.#sequences.values()) {
-      if (dateMs < sequence.usedAtMs + SEQUENCE_IDLE_MS) {
+      if (dateMs < sequence.lastArrivalDateMs + SEQUENCE_IDLE_MS) {
         return
       }
 

@@ -1,24 +1,29 @@
 // The stored records, inputs and effects of the inbox machine.
 //
 // A *sequence* is the numbered messages from one sender at one priority. A large message travels in
-// several *parts*. A *link* is a live connection to the sender, which bypasses the mailbox.
+// several *parts*. A *link* is a live connection to the sender, which bypasses the mailbox. A
+// record's `via` says which of the two it came by.
 
 import type { Priority } from '../../core/base/priority-queue.ts'
 import type { PeerId } from '../../core/identity/peer-id.ts'
 import type { Acknowledgement, StatusRange } from '../acknowledgement.ts'
-import type { Part, Path } from '../envelope-content.ts'
+import type { Part } from '../envelope-content.ts'
+import type { Path } from '../path.ts'
 
 export interface InboxSequence {
+  /** The sender's identity. */
   readonly from: PeerId
   readonly id: string
-  /** The device that gets the acknowledgements, and the key to its mailbox. */
+  /** The sender's device, which gets the acknowledgements. */
   device: PeerId
+  /** Lets us write to that device's mailbox without a proof of work, if the sender included it. */
   accessKey: Uint8Array | undefined
   /** The key that encrypts mailed acknowledgements, which came with the sender's messages. */
   ackKey: string
-  /** The highest number that has arrived, whether or not it could be accepted. */
-  newestNumber: number
-  usedAtMs: number
+  /** The highest message number that has arrived, even if that message is still incomplete. */
+  highestSeenNumber: number
+  /** When a part last arrived, by the wall clock. An idle sequence is eventually forgotten. */
+  lastArrivalDateMs: number
   /** Counts the changes of the sequence, and so identifies an acknowledgement. */
   revision: number
   /** True until the sender or its mailbox has stored the acknowledgement of this revision. */
@@ -52,6 +57,7 @@ export interface InboxMessage {
 /** A part that has just been decrypted, or has come over a link. */
 export interface Arrival {
   readonly from: PeerId
+  /** The sender's device and the key to its mailbox, as in `InboxSequence`. */
   readonly device: PeerId
   readonly accessKey: Uint8Array | undefined
   readonly via: Path
@@ -94,12 +100,14 @@ export type InboxInput =
   | { readonly kind: 'flush' }
   | { readonly kind: 'wake' }
 
-/** The host must commit the changes of an input before any of its other effects becomes visible. */
-export type InboxEffect =
-  /** Each of these deletes its record if the value is missing. */
-  | { readonly kind: 'saveSequence'; readonly key: string; readonly value?: InboxSequence }
-  | { readonly kind: 'savePart'; readonly key: string; readonly value?: HeldPart }
-  | { readonly kind: 'saveMessage'; readonly key: string; readonly value?: InboxMessage }
+type StorageEffect =
+  | { readonly kind: 'saveSequence'; readonly key: string; readonly value: InboxSequence }
+  | { readonly kind: 'savePart'; readonly key: string; readonly value: HeldPart }
+  | { readonly kind: 'saveMessage'; readonly key: string; readonly value: InboxMessage }
+  | { readonly kind: 'deleteSequence' | 'deletePart' | 'deleteMessage'; readonly key: string }
+
+/** These may become visible only once the storage effects of the same input are committed. */
+type OutwardEffect =
   /** Pass the message to the application, and answer with `finished` or `unclaimed`. */
   | { readonly kind: 'deliver'; readonly message: InboxMessage }
   /** The inbox is full. Refuse this message, unless a listener has taken it by now. */
@@ -110,7 +118,13 @@ export type InboxEffect =
       readonly sequence: InboxSequence
       readonly acknowledgement: Acknowledgement
     }
+  /**
+   * Count a discarded part in the client's statistics. Either too many parts were waiting
+   * (`too-much-held`), or the application has blocked its sender (`stranger`).
+   */
   | { readonly kind: 'dropped'; readonly reason: 'too-much-held' | 'stranger' }
+
+export type InboxEffect = StorageEffect | OutwardEffect
 
 export interface StoredInbox {
   readonly sequences: readonly InboxSequence[]

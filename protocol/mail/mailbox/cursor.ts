@@ -1,13 +1,15 @@
-// A read position in a mailbox: the last envelope read at each priority, and the scheduler state
-// that decides which priority is next. The mailbox's Durable Object saves it with the owner's
-// socket, so that it survives hibernation. Clients receive it as a cursor, together with a random
-// number called the incarnation, which changes whenever the object restarts.
+// A read position in a mailbox: the last envelope read at each of the four priorities, and the
+// state that decides which priority is next.
 //
-//   cursor     incarnation 6 ‖ position 28
-//   position   4 × (seq 6 ‖ lead 1), most urgent priority first
+// Each priority has a *lead*. Reading an envelope adds 1, 2, 4 or 8 to it, from the most urgent
+// priority to the least, and the priority with the lowest lead goes next. The leads are part of the
+// position, or a client that reads one envelope at a time would get only the most urgent ones.
 //
-// The scheduler state (`lead`) is included to prevent starvation. Without it, a client that reads
-// one envelope at a time would always get critical envelopes first, and might never get the others.
+// Clients receive a position as a *cursor*, together with a random number that changes whenever the
+// mailbox restarts, its *incarnation*. A cursor with an old incarnation reads from the beginning.
+//
+//   cursor     incarnation (6 bytes) ‖ position (28 bytes)
+//   position   4 × (seq (6 bytes) ‖ lead (1 byte)), most urgent priority first
 
 import * as t from '../../core/base/codec.ts'
 import { costOf, PRIORITIES, type Priority } from '../../core/base/priority-queue.ts'
@@ -21,10 +23,6 @@ export const SEQ_LIMIT = 2 ** 48
 interface QueuePosition {
   /** The last sequence number that was read, or 0. */
   seq: number
-  /**
-   * How far this priority is ahead of the least served priority in the scheduler, from 0 to its
-   * `costOf`. The priority with the lowest value is served next.
-   */
   lead: number
 }
 
@@ -44,7 +42,7 @@ export class ReadPosition {
   /**
    * Returns the next envelope to deliver, or undefined if all have been read. `findFirst` finds the
    * first envelope of a priority after a sequence number. Of the priorities that have one, the
-   * least served wins, and on a tie the most urgent.
+   * lowest lead wins, and on a tie the most urgent.
    */
   next<T>(findFirst: (priority: Priority, afterSeq: number) => T | undefined): T | undefined {
     let next: T | undefined
@@ -66,12 +64,10 @@ export class ReadPosition {
     return next
   }
 
-  /**
-   * Advances past the envelope that `next` returned. A priority does not build up credit while it
-   * has no envelopes.
-   */
+  /** Advances past the envelope that `next` returned. */
   markRead({ priority, seq }: { readonly priority: Priority; readonly seq: number }): void {
-    // Leads are relative, so we measure them from the priority that is being served.
+    // Leads are relative, so we measure them from the priority that is being served. They never go
+    // below 0, or a priority that was empty for a while would afterwards crowd out the others.
     const servedLead = this.queues[priority].lead
     for (const queue of Object.values(this.queues)) {
       queue.lead = Math.max(0, queue.lead - servedLead)
@@ -99,12 +95,14 @@ function byPriority<Value>(create: (priority: Priority) => Value): Record<Priori
   }
 }
 
-export const POSITION = t.mapped(
-  t.record(
-    byPriority((priority) => t.record({ seq: t.u48, lead: t.atMost(t.u8, costOf(priority)) })),
-  ),
+function queuePositionCodec(priority: Priority) {
+  return t.record({ seq: t.u48, lead: t.atMost(t.u8, costOf(priority)) })
+}
+
+export const POSITION_CODEC = t.mapped(
+  t.record(byPriority(queuePositionCodec)),
   (queues) => new ReadPosition(queues),
   ({ queues }) => queues,
 )
 
-export const CURSOR = t.record({ incarnation: t.u48, position: POSITION })
+export const CURSOR_CODEC = t.record({ incarnation: t.u48, position: POSITION_CODEC })

@@ -1,20 +1,21 @@
 // Decides which devices of an identity have a mailbox. The list of these devices is the *roster*.
-// The functions here are pure: they return a new roster, which the caller stores. Decision 12
+// The functions here are pure: they return a new roster and store nothing. Decision 12
 // (in docs/decisions) explains the design.
 //
 // An identity has a few *slots*, each with one mailbox. A device can lose its slot in two ways. It
 // is *replaced* when a new device needs the slot, and may enrol again like any new device. It is
-// *removed* by the user, and is refused until the user logs in there again.
+// *removed* by the user, and is refused until the user logs in there again. The code that stores
+// the roster (durable-objects/mail/device-registry.ts) does that refusing.
 //
 // Invariants
 // 1. A device that is online is never replaced.
-// 2. A user's device gets a slot only with a fresh token from after the last removal.
+// 2. A user's new device needs a recent token, and one no older than that of the last remover.
 // 3. Replacements have strictly increasing times, so a client can tell which ones it has reported.
 
 import { DAY_MS, HOUR_MS } from '../../core/base/units.ts'
 import { isFresh } from '../../users/directory.ts'
 import { MAIL_DEVICES_MAX } from '../limits.ts'
-import type { ListedDevice } from './devices.ts'
+import type { StoredDevice } from './devices.ts'
 
 /** How many replacements are remembered. Older ones are no longer announced or listed. */
 export const REPLACEMENTS_MAX = 16
@@ -30,13 +31,13 @@ const REGULAR_ALLOWANCE_MS = 30 * DAY_MS
 
 export interface Replacement {
   readonly atMs: number
-  readonly device: ListedDevice
-  readonly by: Pick<ListedDevice, 'id' | 'name'>
+  readonly device: StoredDevice
+  readonly by: Pick<StoredDevice, 'id' | 'name'>
 }
 
 export interface DeviceRoster {
   /** A device's index is its slot. */
-  readonly devices: readonly ListedDevice[]
+  readonly devices: readonly StoredDevice[]
   /** The oldest comes first. */
   readonly replacements: readonly Replacement[]
   /**
@@ -56,8 +57,8 @@ export interface DeviceRoster {
 
 export const EMPTY_ROSTER: DeviceRoster = { devices: [], replacements: [], tokensFromMs: 0 }
 
-export interface DeviceRequest extends Pick<ListedDevice, 'id' | 'name' | 'loggedInAtMs'> {
-  /** When the caller's token was issued. Undefined unless the caller is a logged-in user. */
+export interface DeviceRequest extends Pick<StoredDevice, 'id' | 'name' | 'loggedInAtMs'> {
+  /** When the client's token was issued. Undefined if the client is not a logged-in user. */
   readonly issuedAtMs: number | undefined
   /** The devices that are known to be offline. Only these can be replaced. */
   readonly offlineIds: readonly string[]
@@ -65,14 +66,13 @@ export interface DeviceRequest extends Pick<ListedDevice, 'id' | 'name' | 'logge
 
 export interface DeviceRemoval {
   readonly id: string
-  /** When the caller's token was issued, or 0 if that is unknown. */
+  /** When the remover's token was issued, or 0 if that is unknown. */
   readonly issuedAtMs: number
-  /** True if the device is signing itself out. */
-  readonly isSelf: boolean
-  /** True if the caller is a logged-in user. */
-  readonly isUser: boolean
+  /** Only a removal by a logged-in user from another device is remembered for good. */
+  readonly removedBy: 'itself' | 'user-on-other-device' | 'peer-without-login'
 }
 
+/** `device-removed` comes from the code that stores the roster, and the other two from here. */
 export type DeviceRefusal = 'device-removed' | 'token-stale' | 'too-many-devices'
 
 interface Enrolled {
@@ -83,11 +83,13 @@ interface Enrolled {
 
 export type Enrolment =
   | { readonly kind: 'refused'; readonly reason: DeviceRefusal }
-  /** `reused` means that the slot used to belong to a device that has been removed. */
-  | (Enrolled & { readonly kind: 'known' | 'added' | 'reused' })
+  /** The device already had a slot, or has got one that was never used. */
+  | (Enrolled & { readonly kind: 'known' | 'added' })
+  /** The slot belonged to a removed device, whose mailbox was emptied at the removal. */
+  | (Enrolled & { readonly kind: 'reused' })
   | (Enrolled & { readonly kind: 'replaced'; readonly replacement: Replacement })
 
-/** Finds a slot for a device. The caller has checked that no removal keeps the device out. */
+/** Finds a slot for a device. Do not call this for one that is still barred by its removal. */
 export function enrolDevice(
   roster: DeviceRoster,
   request: DeviceRequest,
@@ -101,7 +103,8 @@ export function enrolDevice(
     return updateKnownDevice(roster, known, request, nowMs)
   }
 
-  // A user's new device needs a fresh token, so that a removed one cannot enrol under another id.
+  // A user's new device needs a token that was issued just now, and not before `tokensFromMs`.
+  // Otherwise a removed device could use its old token to enrol under another id.
   if (issuedAtMs !== undefined && !isFresh(issuedAtMs, nowMs, roster.tokensFromMs)) {
     return { kind: 'refused', reason: 'token-stale' }
   }
@@ -130,7 +133,7 @@ export function enrolDevice(
 /** A device that has a slot keeps it. We only update its login, and when it was last seen. */
 function updateKnownDevice(
   roster: DeviceRoster,
-  known: ListedDevice,
+  known: StoredDevice,
   { loggedInAtMs }: DeviceRequest,
   nowMs: number,
 ): Enrolment {
@@ -148,7 +151,7 @@ function updateKnownDevice(
 /** Makes room in a full list, by replacing the offline device that is least likely to come back. */
 function replaceOfflineDevice(
   roster: DeviceRoster,
-  newcomer: ListedDevice,
+  newcomer: StoredDevice,
   offlineIds: readonly string[],
   nowMs: number,
 ): Enrolment {
@@ -180,28 +183,33 @@ function replaceOfflineDevice(
   }
 }
 
+/** Records that a device's mailbox no longer holds the mail of the device that it replaced. */
+export function markMailboxCleared(roster: DeviceRoster, id: string): DeviceRoster {
+  return { ...roster, unclearedIds: unclearedExcept(roster, id) }
+}
+
 /** Returns the roster's `unclearedIds` without this device. */
-export function unclearedExcept({ unclearedIds = [] }: DeviceRoster, id: string): string[] {
+function unclearedExcept({ unclearedIds = [] }: DeviceRoster, id: string): string[] {
   return unclearedIds.filter((unclearedId) => unclearedId !== id)
 }
 
 /** Ranks a device for replacement. The one with the earliest time is replaced first. */
-function expectedUntilMs({ seenAtMs, isRegular }: ListedDevice): number {
+function expectedUntilMs({ seenAtMs, isRegular }: StoredDevice): number {
   return isRegular ? seenAtMs + REGULAR_ALLOWANCE_MS : seenAtMs
 }
 
-function withDevice(roster: DeviceRoster, slot: number, device: ListedDevice): DeviceRoster {
+function withDevice(roster: DeviceRoster, slot: number, device: StoredDevice): DeviceRoster {
   return { ...roster, devices: roster.devices.toSpliced(slot, 1, device) }
 }
 
 /**
  * Marks a device as removed, whether it has a slot or has been replaced. From then on, a new device
- * needs a token at least as recent as the caller's. That also applies if the device has already
+ * needs a token at least as recent as the remover's. That also applies if the device has already
  * signed itself out, because it may have kept its token.
  */
 export function removeDevice(
   roster: DeviceRoster,
-  { id, issuedAtMs }: DeviceRemoval,
+  { id, issuedAtMs }: Pick<DeviceRemoval, 'id' | 'issuedAtMs'>,
   nowMs: number,
 ): DeviceRoster {
   const known = [...roster.devices, ...roster.replacements.map(({ device }) => device)]
@@ -209,14 +217,14 @@ export function removeDevice(
     return roster
   }
 
-  const markIfRemoved = (device: ListedDevice) =>
+  const markIfTarget = (device: StoredDevice) =>
     device.id === id ? { ...device, isRemoved: true, seenAtMs: nowMs } : device
 
   return {
-    devices: roster.devices.map(markIfRemoved),
+    devices: roster.devices.map(markIfTarget),
     replacements: roster.replacements.map((replacement) => ({
       ...replacement,
-      device: markIfRemoved(replacement.device),
+      device: markIfTarget(replacement.device),
     })),
     tokensFromMs: Math.max(roster.tokensFromMs, issuedAtMs),
     removedAtMs: nowMs,
@@ -225,17 +233,17 @@ export function removeDevice(
 }
 
 /**
- * Returns the devices that the user can remove: those with a slot, followed by the replaced ones,
- * which could otherwise come back.
+ * Returns all devices that have not been removed: those with a slot, followed by the replaced ones,
+ * which can still come back.
  */
-export function removableDevices({ devices, replacements }: DeviceRoster) {
+export function unremovedDevices({ devices, replacements }: DeviceRoster) {
   const replaced = replacements
     .map(({ device, atMs }) => ({ ...device, replacedAtMs: atMs }))
     .reverse()
-  const all: (ListedDevice & { replacedAtMs?: number })[] = [...devices, ...replaced]
+  const all: (StoredDevice & { replacedAtMs?: number })[] = [...devices, ...replaced]
 
   // A device that was replaced and has come back occurs twice. Only its first entry counts.
-  const isFirstEntry = (device: ListedDevice) => device === all.find(({ id }) => id === device.id)
+  const isFirstEntry = (device: StoredDevice) => device === all.find(({ id }) => id === device.id)
   return all.filter((device) => !device.isRemoved && isFirstEntry(device))
 }
 

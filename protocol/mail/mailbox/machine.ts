@@ -3,8 +3,8 @@
 // verifies that a sender may write before the machine sees the request.
 //
 // A *put* is a sender's request to store an envelope. Only an envelope's metadata, its *entry*,
-// stays in memory. A *cursor* is a read position that the owner can pass back. It names the
-// machine's *incarnation*, a random number that changes with each restart.
+// stays in memory. A *cursor* lets the owner resume reading. It holds a read position and the
+// machine's incarnation, a random number that makes it invalid after a restart.
 //
 // Invariants
 // 1. A put succeeds only if its envelope is stored, or was stored earlier and has since been
@@ -14,12 +14,6 @@
 // 4. An expired envelope is never pushed, read or counted, even if the alarm is late.
 // 5. Memory is updated only after the store has succeeded, so a failed write changes nothing.
 // 6. For each priority, accepted = acknowledged + expired + stored, even across restarts.
-//
-// Invariant 3 needs care, because sequence numbers of deleted envelopes can be reused after a
-// restart. Cursors are not affected, since they are only valid until the next restart. But the
-// owner's socket survives hibernation and brings its read position with it. That position is
-// therefore capped at the highest sequence number stored at the restart, and new envelopes always
-// get higher numbers.
 
 import { BoundedMap } from '../../core/base/bounded-map.ts'
 import * as t from '../../core/base/codec.ts'
@@ -28,10 +22,10 @@ import type { Machine } from '../../core/base/machine-interface.ts'
 import { PRIORITIES, type Priority } from '../../core/base/priority-queue.ts'
 import { MIB, NEVER } from '../../core/base/units.ts'
 import { addMetric, type Metrics } from '../../core/edge/metrics.ts'
-import type { MailRefusal } from '../frames.ts'
-import { MAIL_SKIPPED_MAX } from '../limits.ts'
+import { MAIL_SKIPPED_KEYS_MAX } from '../limits.ts'
+import type { MailRefusal } from '../put-request.ts'
 import type { MailboxConfig } from './config.ts'
-import { CURSOR, ReadPosition, SEQ_LIMIT } from './cursor.ts'
+import { CURSOR_CODEC, ReadPosition, SEQ_LIMIT } from './cursor.ts'
 import { EnvelopeIndex } from './envelope-index.ts'
 import { mailboxGauges } from './gauges.ts'
 import { MAILBOX_FULL_RETRY_MS, MAILBOX_PAGE_ENVELOPES_MAX } from './limits.ts'
@@ -55,9 +49,9 @@ const MAILBOX_PAGE_BYTES_MAX = MIB
 /**
  * How many envelopes an urgent one can overtake. When a sender's messages arrive out of order, the
  * owner has to keep the decryption key of each one that was overtaken. It keeps at most
- * `MAIL_SKIPPED_MAX` such keys, and could not decrypt the messages beyond that.
+ * `MAIL_SKIPPED_KEYS_MAX` such keys, and could not decrypt the messages beyond that.
  */
-const OVERTAKEN_MAX = MAIL_SKIPPED_MAX / 2
+const OVERTAKEN_MAX = MAIL_SKIPPED_KEYS_MAX / 2
 /**
  * How many ids of deleted envelopes a mailbox remembers in order to recognise repeated puts. If a
  * put is repeated after its id has been forgotten, the envelope is stored again, and the owner's
@@ -77,17 +71,18 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
   readonly #incarnation: number
   readonly #config: MailboxConfig
   readonly #rateLimits: RateLimits
+  // An envelope is in `#index` while it can be delivered. Once it is acknowledged, it is deleted
+  // from the store. If it expires instead, it waits in `#awaitingDeletion` for the next alarm.
   readonly #index = new EnvelopeIndex()
-  /**
-   * The expiry times of recently deleted envelopes, so that a put that is retried is not stored
-   * twice.
-   */
-  readonly #deletedExpiries = new BoundedMap<string, number>(MAILBOX_DELETED_IDS_MAX)
-  /** Expired envelopes that are still in the store. */
-  readonly #expired = new Map<string, EnvelopeEntry>()
+  /** The ids and expiries of envelopes that have left the index, to recognise a repeated put. */
+  readonly #retiredIds = new BoundedMap<string, number>(MAILBOX_DELETED_IDS_MAX)
+  readonly #awaitingDeletion = new Map<string, EnvelopeEntry>()
   /** The envelopes that have been counted as delivered, so that a repeat is not counted again. */
   readonly #delivered = new WeakSet<EnvelopeEntry>()
-  /** The highest sequence number in the store when this machine started (see invariant 3). */
+  /**
+   * The highest sequence number in the store when this machine started. Higher ones may have been
+   * used before the restart and will be used again, so an older read position is capped at this.
+   */
   readonly #seqAtStart: number
   #lastSeq = 0
   #owner: OwnerConnection | undefined
@@ -96,7 +91,8 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
    * deleted.
    */
   #retryAtMs: number | undefined
-  #effects: MailboxEffect[] = []
+  /** `page` returns no effects, so a loss that it notices is reported with the next input. */
+  readonly #effects: MailboxEffect[] = []
   /** True if the current input may have moved the owner's read position, which is then saved. */
   #hasPositionMoved = false
 
@@ -116,7 +112,7 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
     this.#config = config
     this.#rateLimits = new RateLimits(config.rates)
 
-    for (const entry of store.entries()) {
+    for (const entry of store.load()) {
       this.#index.add(entry)
       this.#lastSeq = entry.seq
     }
@@ -136,7 +132,7 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
     }
 
     let atMs = this.#index.nextExpiryMs
-    for (const { expiresAtMs } of this.#expired.values()) {
+    for (const { expiresAtMs } of this.#awaitingDeletion.values()) {
       atMs = Math.min(atMs, expiresAtMs)
     }
 
@@ -144,27 +140,26 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
   }
 
   receive(input: MailboxInput, nowMs: number): readonly MailboxEffect[] {
-    this.#effects = []
     this.#hasPositionMoved = false
 
     if (this.#retryAtMs !== undefined && this.#retryAtMs <= nowMs) {
       this.#retryAtMs = undefined
     }
 
-    this.#hideExpired(nowMs)
+    this.#retireExpired(nowMs)
 
     switch (input.kind) {
       case 'put':
         this.#put(input.put, nowMs)
         break
 
-      case 'hello': {
+      case 'ownerConnected': {
         const position = this.#decodeCursor(input.cursor)
         this.#attachOwner(new OwnerConnection(input.window, position, this.#index), nowMs)
         break
       }
 
-      case 'resumed': {
+      case 'ownerRestored': {
         const owner = OwnerConnection.restore(input.state, this.#index, this.#seqAtStart)
         this.#attachOwner(owner, nowMs)
         break
@@ -180,7 +175,7 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
 
       case 'wake':
         this.#deleteExpired(nowMs)
-        this.#push(nowMs)
+        this.#deliver(nowMs)
         break
     }
 
@@ -188,14 +183,14 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
       this.#effects.push({ kind: 'save', state: this.#owner.state() })
     }
 
-    return this.#effects
+    return this.#effects.splice(0)
   }
 
   // ---- queries ----------------------------------------------------------------------------------
 
   /** Returns the number and total size of the stored envelopes that have not expired. */
   stats(nowMs: number): Amount {
-    this.#hideExpired(nowMs)
+    this.#retireExpired(nowMs)
     return this.#index.usage.total
   }
 
@@ -204,8 +199,8 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
    * which reveals nothing about an owner.
    */
   gauges(nowMs: number): Metrics {
-    this.#hideExpired(nowMs)
-    return mailboxGauges(this.#counts, this.#index, this.#expired.values())
+    this.#retireExpired(nowMs)
+    return mailboxGauges(this.#counts, this.#index, this.#awaitingDeletion.values())
   }
 
   /** The host calls this for puts with invalid proofs, which never reach the machine. */
@@ -219,11 +214,11 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
    * nothing counts as delivered.
    */
   page(cursor: Uint8Array | undefined, limit: number, nowMs: number): Page | undefined {
-    if (cursor !== undefined && t.tryDecode(CURSOR, cursor) === undefined) {
+    if (cursor !== undefined && t.tryDecode(CURSOR_CODEC, cursor) === undefined) {
       return undefined
     }
 
-    this.#hideExpired(nowMs)
+    this.#retireExpired(nowMs)
 
     const position = this.#decodeCursor(cursor)
     const envelopesMax = Math.min(Math.max(1, Math.floor(limit)), MAILBOX_PAGE_ENVELOPES_MAX)
@@ -240,7 +235,7 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
 
       const envelope = this.#store.envelope(entry)
       if (envelope === undefined) {
-        this.#unindex(entry)
+        this.#reportLost(entry)
       } else {
         pageEntries.push(entry)
         envelopes.push({ ...entry, envelope })
@@ -274,14 +269,14 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
     }
 
     this.#changes++
-    this.#push(nowMs, put)
+    this.#deliver(nowMs, put)
   }
 
   /** Confirms a repeated put, if its envelope is stored or was recently deleted. */
   #outcomeIfKnown({ id }: Put): PutOutcome | undefined {
     const key = toMapKey(id)
-    const entry = this.#index.get(id) ?? this.#expired.get(key)
-    const expiresAtMs = entry?.expiresAtMs ?? this.#deletedExpiries.get(key)
+    const entry = this.#index.get(id) ?? this.#awaitingDeletion.get(key)
+    const expiresAtMs = entry?.expiresAtMs ?? this.#retiredIds.get(key)
 
     return expiresAtMs === undefined ? undefined : { ok: true, known: true, expiresAtMs }
   }
@@ -330,7 +325,7 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
    * incarnation.
    */
   #decodeCursor(bytes: Uint8Array | undefined): ReadPosition {
-    const cursor = bytes && t.tryDecode(CURSOR, bytes)
+    const cursor = bytes && t.tryDecode(CURSOR_CODEC, bytes)
     if (cursor?.incarnation !== this.#incarnation) {
       return new ReadPosition()
     }
@@ -341,7 +336,7 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
   }
 
   #encodeCursor(position: ReadPosition): Uint8Array {
-    return t.encode(CURSOR, { incarnation: this.#incarnation, position })
+    return t.encode(CURSOR_CODEC, { incarnation: this.#incarnation, position })
   }
 
   #attachOwner(owner: OwnerConnection, nowMs: number): void {
@@ -355,63 +350,53 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
       }
     }
 
-    this.#push(nowMs)
+    this.#deliver(nowMs)
   }
 
   /**
    * Sends envelopes to the owner until its flow control window is full. The envelope of
    * `justStored` is still in memory, and so does not have to be read back from storage.
    */
-  #push(nowMs: number, justStored?: Put): void {
+  #deliver(nowMs: number, justStored?: Put): void {
     const owner = this.#owner
     if (owner === undefined) {
       return
     }
 
-    while (this.#retryAtMs === undefined) {
+    while (!this.#isPaused) {
       const entry = this.#nextToDeliver(owner.position)
       if (entry === undefined || !owner.hasRoomFor(entry)) {
         return
       }
 
       const isJustStored = justStored !== undefined && entry.seq === this.#lastSeq
-      const stored = isJustStored
-        ? { ...entry, envelope: justStored.envelope }
-        : this.#load(entry, nowMs)
-      if (stored === undefined) {
+      let envelope: Uint8Array | undefined
+      try {
+        envelope = isJustStored ? justStored.envelope : this.#store.envelope(entry)
+      } catch (error) {
+        this.#pauseAfterStoreFailure('read', error, nowMs)
+        return
+      }
+
+      if (envelope === undefined) {
+        this.#reportLost(entry)
         continue
       }
 
+      const stored = { ...entry, envelope }
       owner.recordPush(entry)
       this.#hasPositionMoved = true
       this.#countDelivery(entry)
-      this.#effects.push({ kind: 'push', stored, cursor: this.#encodeCursor(owner.position) })
+      this.#effects.push({ kind: 'deliver', stored, cursor: this.#encodeCursor(owner.position) })
     }
   }
 
-  /**
-   * Loads an envelope, or returns undefined if loading fails. A storage error pauses delivery, and
-   * a missing envelope is removed from the index.
-   */
-  #load(entry: EnvelopeEntry, nowMs: number): StoredEnvelope | undefined {
-    try {
-      const envelope = this.#store.envelope(entry)
-      if (envelope !== undefined) {
-        return { ...entry, envelope }
-      }
-    } catch (error) {
-      this.#pauseAfterStoreFailure('read', error, nowMs)
-      return undefined
-    }
+  /** The store lacks an envelope that it should have. We skip it, and its sender may repeat it. */
+  #reportLost(entry: EnvelopeEntry): void {
+    this.#removeFromIndex(entry)
 
-    this.#unindex(entry)
-    this.#effects.push({
-      kind: 'storeFailed',
-      doing: 'read',
-      error: new Error('a stored envelope is missing'),
-    })
-
-    return undefined
+    const error = new Error('a stored envelope is missing')
+    this.#effects.push({ kind: 'storeFailed', doing: 'read', error })
   }
 
   /** Returns the envelope to deliver next. An urgent one may overtake only so many others. */
@@ -438,8 +423,6 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
   }
 
   // ---- deleting ---------------------------------------------------------------------------------
-  // An acknowledged envelope is deleted at once. An expired one leaves the index at once, and the
-  // store at the next alarm.
 
   #ack(ids: readonly Uint8Array[], nowMs: number): void {
     const deleted = new Set(ids.flatMap((id) => this.#index.get(id) ?? []))
@@ -449,7 +432,7 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
       }
 
       this.#effects.push({ kind: 'deleted', envelopes: deleted.size })
-      return this.#push(nowMs)
+      return this.#deliver(nowMs)
     }
 
     // The deletion failed, but the owner has no way of knowing that. Push the envelopes again after
@@ -462,20 +445,20 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
    * Removes expired envelopes from the index, so that they are never pushed, read or counted. The
    * alarm deletes them from the store.
    */
-  #hideExpired(nowMs: number): void {
+  #retireExpired(nowMs: number): void {
     for (const entry of this.#index.expiredBy(nowMs)) {
       this.#retire(entry)
-      this.#expired.set(toMapKey(entry.id), entry)
+      this.#awaitingDeletion.set(toMapKey(entry.id), entry)
     }
   }
 
   #deleteExpired(nowMs: number): void {
-    if (this.#retryAtMs !== undefined) {
+    if (this.#isPaused) {
       return
     }
 
-    if (this.#deleteFromStore([...this.#expired.values()], 'expired', nowMs)) {
-      this.#expired.clear()
+    if (this.#deleteFromStore([...this.#awaitingDeletion.values()], 'expired', nowMs)) {
+      this.#awaitingDeletion.clear()
     }
   }
 
@@ -508,13 +491,17 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
 
   /** Removes an acknowledged or expired envelope from the index, and remembers its id. */
   #retire(entry: EnvelopeEntry): void {
-    this.#unindex(entry)
-    this.#deletedExpiries.set(toMapKey(entry.id), entry.expiresAtMs)
+    this.#removeFromIndex(entry)
+    this.#retiredIds.set(toMapKey(entry.id), entry.expiresAtMs)
   }
 
-  #unindex(entry: EnvelopeEntry): void {
+  #removeFromIndex(entry: EnvelopeEntry): void {
     this.#index.remove(entry)
     this.#owner?.forget(entry)
+  }
+
+  get #isPaused(): boolean {
+    return this.#retryAtMs !== undefined
   }
 
   #pauseAfterStoreFailure(doing: 'remove' | 'read', error: unknown, nowMs: number): void {

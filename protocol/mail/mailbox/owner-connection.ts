@@ -3,7 +3,7 @@
 
 import * as t from '../../core/base/codec.ts'
 import { PRIORITIES } from '../../core/base/priority-queue.ts'
-import { POSITION, ReadPosition } from './cursor.ts'
+import { POSITION_CODEC, ReadPosition } from './cursor.ts'
 import { DEFAULT_WINDOW, MAILBOX_WINDOW_BYTES_MAX, MAILBOX_WINDOW_ENVELOPES_MAX } from './limits.ts'
 import type { EnvelopeEntry, Window } from './types.ts'
 
@@ -13,7 +13,7 @@ import type { EnvelopeEntry, Window } from './types.ts'
  */
 const CONNECTION_STATE = t.record({
   window: t.record({ envelopes: t.u32, bytes: t.u32 }),
-  position: POSITION,
+  position: POSITION_CODEC,
 })
 
 export class OwnerConnection {

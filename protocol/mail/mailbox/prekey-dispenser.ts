@@ -13,7 +13,7 @@ import { equalBytes } from '../../core/base/bytes.ts'
 import { FULL, type Rate, take } from '../../core/base/token-bucket.ts'
 import { readHead, type SplitPublication } from '../crypto/prekey-publication.ts'
 import { MAILBOX_DRAWS_PER_ADDRESS_MAX, MAILBOX_FREE_DRAWS } from './limits.ts'
-import type { OwnerStore, PrekeyDraw, PrekeyDrawResult } from './types.ts'
+import type { OwnerStore, PrekeyDraw, PrekeyDrawResult } from './owner-store.ts'
 
 const DRAW_RATE: Rate = { perSecond: 1 / 10, burst: 32 }
 
@@ -27,7 +27,7 @@ export class PrekeyDispenser {
   }
 
   isNewest({ head }: SplitPublication): boolean {
-    const newest = this.#store.prekeyHead()
+    const newest = this.#store.newestSignedPart()
     return newest !== undefined && equalBytes(newest, head)
   }
 
@@ -41,7 +41,7 @@ export class PrekeyDispenser {
     }
 
     const { head, oneTime } = publication
-    const previousHead = this.#store.prekeyHead()
+    const previousHead = this.#store.newestSignedPart()
     const previousKey = previousHead && readHead(previousHead)?.publicKey
     const newKey = readHead(head)?.publicKey
 
@@ -55,7 +55,7 @@ export class PrekeyDispenser {
   /** The result has no `head` if the owner has not published prekeys. Throws if the store fails. */
   draw(request: PrekeyDraw, nowMs: number): PrekeyDrawResult {
     const { source, challenge } = request
-    const head = this.#store.prekeyHead()
+    const head = this.#store.newestSignedPart()
     const draws = this.#store.draws()
 
     // This network address has had its allowance.

@@ -6,14 +6,15 @@
 
 import { FULL, take } from '../../core/base/token-bucket.ts'
 import { DAY_MS, HOUR_MS } from '../../core/base/units.ts'
-import { ENVELOPE_ID_BYTES, type MailRefusal } from '../frames.ts'
+import { ENVELOPE_ID_BYTES } from '../frames.ts'
 import {
   MAIL_ENVELOPE_BYTES_MAX,
-  MAIL_ENVELOPE_CLASSES,
+  MAIL_ENVELOPE_SIZES,
   MAIL_TTL_MAX_MS,
   MAIL_TTL_MIN_MS,
   MAIL_TTL_MS,
 } from '../limits.ts'
+import type { MailRefusal } from '../put-request.ts'
 import type { MailboxConfig } from './config.ts'
 import { MAILBOX_SMALL_BYTES_MAX } from './quotas.ts'
 import type { Put, Refused, SenderKind } from './types.ts'
@@ -34,7 +35,7 @@ export function checkSizes({ id, envelope }: Pick<Put, 'id' | 'envelope'>): Refu
   }
 
   // Envelopes are padded to one of a few sizes, to hide the length of the message.
-  const sizes: readonly number[] = MAIL_ENVELOPE_CLASSES
+  const sizes: readonly number[] = MAIL_ENVELOPE_SIZES
   const isWellFormed = id.length === ENVELOPE_ID_BYTES && sizes.includes(envelope.length)
 
   return isWellFormed ? undefined : refused('malformed')

@@ -1,22 +1,37 @@
 // The keys with which a recipient's devices authenticate their acknowledgements of our messages.
 //
 // Each device gets its own random key along with the messages. A key can confirm only the messages
-// that were sent with it, so a device cannot confirm a message that it never got.
+// that were sent with it, so a device cannot confirm a message that it never got. Messages are
+// numbered, and a name that ends in `Through` is the number of the last one that it covers.
 
 import type { PeerId } from '../../core/identity/peer-id.ts'
-import type { DeviceProgress } from './device-progress.ts'
-import type { AckKey, OutboxOptions } from './types.ts'
 
 /** Each incoming acknowledgement is tried with every key, so the oldest beyond this are dropped. */
 const ACK_KEYS_MAX = 64
 const ACK_KEY_BYTES = 32
 
+export interface AckKey {
+  /** Random bytes, in base64url. */
+  readonly secret: string
+  readonly device: PeerId
+  confirmsThrough: number
+  /** A retired key is sent with no new messages. */
+  isRetired: boolean
+}
+
+interface KeyRequest {
+  /** The last of the messages that are about to be sent. */
+  readonly sendingThrough: number
+  /** The oldest message that is still in the outbox. */
+  readonly oldestNumber: number
+}
+
 export class AckKeys {
   /** The newest comes first. */
   #keys: readonly AckKey[]
-  readonly #newSecret: OutboxOptions['newSecret']
+  readonly #newSecret: (bytes: number) => string
 
-  constructor(stored: readonly AckKey[], newSecret: OutboxOptions['newSecret']) {
+  constructor(stored: readonly AckKey[], newSecret: (bytes: number) => string) {
     this.#keys = stored
     this.#newSecret = newSecret
   }
@@ -25,54 +40,41 @@ export class AckKeys {
     return this.#keys
   }
 
-  /** The number of the last message that has been sent to any device. */
-  get lastTransmitted(): number {
-    return Math.max(0, ...this.#keys.map(({ through }) => through))
+  /** The last message for which we would accept an acknowledgement from any device. */
+  get confirmableThrough(): number {
+    return Math.max(0, ...this.#keys.map(({ confirmsThrough }) => confirmsThrough))
   }
 
-  /**
-   * Returns the key to send to a device, and lets it confirm the messages up to the number
-   * `through`. `oldestNumber` is the oldest message that still waits for an acknowledgement.
-   */
-  issue(device: PeerId, { oldestNumber, through }: { oldestNumber: number; through: number }) {
+  /** Returns the secret to send to a device, and lets it confirm the messages that go with it. */
+  issue(device: PeerId, { sendingThrough, oldestNumber }: KeyRequest): string {
     const current = this.#keys.find((key) => key.device === device && !key.isRetired)
     if (current !== undefined) {
-      current.through = Math.max(current.through, through)
-      return current.key
+      current.confirmsThrough = Math.max(current.confirmsThrough, sendingThrough)
+      return current.secret
     }
 
-    const created = { key: this.#newSecret(ACK_KEY_BYTES), device, through, isRetired: false }
-    const stillUseful = this.#keys.filter((key) => !key.isRetired || key.through >= oldestNumber)
+    const secret = this.#newSecret(ACK_KEY_BYTES)
+    const created = { secret, device, confirmsThrough: sendingThrough, isRetired: false }
+    const stillUseful = this.#keys.filter(
+      (key) => !key.isRetired || key.confirmsThrough >= oldestNumber,
+    )
     this.#keys = [created, ...stillUseful].slice(0, ACK_KEYS_MAX)
 
-    return created.key
+    return secret
   }
 
   /**
-   * Retires all keys, so that new messages are sent with new ones. Call this when the recipient has
-   * removed a device. That device may have been stolen, and may know the keys of the others.
-   *
-   * A retired key can confirm no message after `lastBeforeRemoval`, except those that its device
-   * has already acknowledged. Returns the devices that can no longer confirm all that we have
-   * mailed to them, and so need those messages again.
+   * Retires all keys, so that new messages are sent with new ones. `trustedThrough` says how far
+   * each device's old key may still confirm. Returns the keys that were in use until now.
    */
-  retireAll(
-    devices: ReadonlyMap<PeerId, DeviceProgress>,
-    lastBeforeRemoval: number,
-  ): DeviceProgress[] {
-    const needResend: DeviceProgress[] = []
+  retireAll(trustedThrough: (device: PeerId) => number): readonly Readonly<AckKey>[] {
+    const inUse = this.#keys.filter(({ isRetired }) => !isRetired)
 
-    for (const key of this.#keys.filter(({ isRetired }) => !isRetired)) {
-      const device = devices.get(key.device)
-      const lastTrusted = Math.max(lastBeforeRemoval, device?.cursor.acknowledged ?? 0)
-      key.through = Math.min(key.through, lastTrusted)
+    for (const key of inUse) {
+      key.confirmsThrough = Math.min(key.confirmsThrough, trustedThrough(key.device))
       key.isRetired = true
-
-      if (device !== undefined && device.mailedThrough > key.through) {
-        needResend.push(device)
-      }
     }
 
-    return needResend
+    return inUse
   }
 }

@@ -1,14 +1,16 @@
 // Before the outbox can mail a recipient, it must ask the edge for the list of the recipient's
 // devices. This class knows how current our copy of that list is, and when to fetch it again.
 //
-// A list is *stale* if we have none, or suspect that the devices have changed. A stale list is
-// fetched at once, with backoff after a failure. Any other is refreshed at growing intervals.
+// If we suspect that the list is wrong, it is *stale*, and is fetched as soon as possible.
+// Otherwise it is refreshed at growing intervals.
+//
+// Our messages to the recipient are numbered. Names that end in `DateMs` are wall-clock times,
+// whereas `nowMs` and `AtMs` are monotonic.
 
 import { backoffMs } from '../../core/base/backoff.ts'
 import type { Random } from '../../core/base/machine-interface.ts'
-import { HOUR_MS } from '../../core/base/units.ts'
+import { HOUR_MS, NEVER } from '../../core/base/units.ts'
 import { MAIL_DEVICE_CACHE_MS, MAIL_RETRY_BASE_MS, MAIL_RETRY_MAX_MS } from '../limits.ts'
-import type { DeviceListRecord, Listing } from './types.ts'
 
 /** A recipient that has only just connected may have no mailbox yet, so we ask a few times. */
 const NEW_MAILBOX_POLLS_MAX = 6
@@ -17,81 +19,106 @@ const NEW_MAILBOX_POLL_MS = 1_000
 const REFRESH_PAUSE_FACTOR = 30
 const REFRESH_PAUSE_MAX_MS = 6 * HOUR_MS
 
+/** The part of the state that survives a restart. */
+export interface DeviceListRecord {
+  /** Undefined while the edge has listed no device. */
+  listVersion: string | undefined
+  /** When the edge last told us that our list is current. */
+  listedDateMs: number
+  /** The number of our newest message at that time. Later ones may need devices that we lack. */
+  listedThrough: number
+}
+
+interface FetchResult {
+  /** The version of the list, or undefined if it is empty. */
+  readonly version: string | undefined
+  readonly isEmpty: boolean
+  /** True if we have a device to send to. One that is connected to us counts, even if unlisted. */
+  readonly hasUsableDevice: boolean
+  /** The number of our newest message now, when the answer has arrived. */
+  readonly newestNumber: number
+}
+
 interface NewestMessage {
   readonly number: number
-  readonly addedAtMs: number
-  /** True if a device has acknowledged it. */
-  readonly isConfirmed: boolean
+  readonly addedDateMs: number
+  readonly isAcknowledged: boolean
 }
 
 export class DeviceListStatus {
   readonly #record: DeviceListRecord
   #isStale = false
-  /** The request in flight, with the number of the newest message when it began. */
-  #request: { readonly newestNumber: number } | undefined
+  /** The request in flight, with the number of our newest message when it began. */
+  #request: { readonly newestAtStart: number } | undefined
   #retryAtMs = 0
   #failedRequests = 0
   #answersWithoutDevices = 0
 
-  constructor({ listVersion, listedAtMs, listedThrough }: DeviceListRecord) {
-    this.#record = { listVersion, listedAtMs, listedThrough }
+  constructor({ listVersion, listedDateMs, listedThrough }: DeviceListRecord) {
+    this.#record = { listVersion, listedDateMs, listedThrough }
   }
 
   get record(): Readonly<DeviceListRecord> {
     return this.#record
   }
 
-  get isKnown(): boolean {
-    return this.#record.listVersion !== undefined
-  }
-
   get isStale(): boolean {
     return this.#isStale
   }
 
-  get isFetching(): boolean {
-    return this.#request !== undefined
-  }
-
-  /** No request may start before this time. */
-  get retryAtMs(): number {
-    return this.#retryAtMs
-  }
-
   /** True once we have asked so often in vain that the recipient must have no mailbox. */
-  get hasGivenUp(): boolean {
+  get hasNoMailbox(): boolean {
     return this.#answersWithoutDevices >= NEW_MAILBOX_POLLS_MAX
-  }
-
-  /** Returns the date on which a list that is not stale should be fetched again. */
-  refreshDateMs(newest: NewestMessage): number {
-    const { listedAtMs, listedThrough } = this.#record
-
-    // There is no hurry if every message has arrived, and our list is newer than all of them.
-    if (newest.isConfirmed && listedThrough >= newest.number) {
-      return listedAtMs + REFRESH_PAUSE_MAX_MS
-    }
-
-    const ageMs = listedAtMs - newest.addedAtMs
-    const pauseMs = Math.min(REFRESH_PAUSE_FACTOR * ageMs, REFRESH_PAUSE_MAX_MS)
-    return listedAtMs + Math.max(MAIL_DEVICE_CACHE_MS, pauseMs)
   }
 
   markStale(): void {
     this.#isStale = true
   }
 
-  /** Records that the list was current when the messages up to the number `through` existed. */
-  confirm(through: number, dateMs: number): void {
-    this.#record.listedThrough = Math.max(this.#record.listedThrough, through)
-    this.#record.listedAtMs = dateMs
+  /** A message needs a list. If we have none and none is on its way, one must be fetched. */
+  onMessageAdded(): void {
+    if (this.#record.listVersion === undefined && this.#request === undefined) {
+      this.markStale()
+    }
   }
 
-  beginRequest(newestNumber: number): void {
-    this.#request = { newestNumber }
+  /** The edge stores mail only if it names the current version, so our list is still right. */
+  onMailStored(newestAtStart: number, dateMs: number): void {
+    if (this.#record.listVersion !== undefined) {
+      this.#markCurrent(newestAtStart, dateMs)
+    }
   }
 
-  failRequest(nowMs: number, random: Random): void {
+  // ---- fetching ---------------------------------------------------------------------------------
+
+  /** Returns when to fetch the list. `refreshAtMs` applies if nothing suggests that it is wrong. */
+  nextFetchAtMs(refreshAtMs: number): number {
+    if (this.#request !== undefined) {
+      return NEVER
+    }
+
+    return this.#isStale ? this.#retryAtMs : Math.max(this.#retryAtMs, refreshAtMs)
+  }
+
+  /** Returns when a routine refresh is due. The older the newest message, the longer the pause. */
+  refreshDateMs(newest: NewestMessage): number {
+    const { listedDateMs, listedThrough } = this.#record
+
+    // There is no hurry if every message has arrived, and our list is newer than all of them.
+    if (newest.isAcknowledged && listedThrough >= newest.number) {
+      return listedDateMs + REFRESH_PAUSE_MAX_MS
+    }
+
+    const ageWhenListedMs = Math.max(0, listedDateMs - newest.addedDateMs)
+    const pauseMs = Math.min(REFRESH_PAUSE_FACTOR * ageWhenListedMs, REFRESH_PAUSE_MAX_MS)
+    return listedDateMs + Math.max(MAIL_DEVICE_CACHE_MS, pauseMs)
+  }
+
+  onFetchStarted(newestNumber: number): void {
+    this.#request = { newestAtStart: newestNumber }
+  }
+
+  onFetchFailed(nowMs: number, random: Random): void {
     const delayMs = backoffMs(this.#failedRequests, MAIL_RETRY_BASE_MS, MAIL_RETRY_MAX_MS, random)
     this.#request = undefined
     this.#failedRequests += 1
@@ -102,36 +129,42 @@ export class DeviceListStatus {
    * Records the edge's answer. Returns the number of the last message to which it applies, since it
    * may be out of date for those that were added while the request was in flight.
    */
-  completeRequest(listing: Listing, newestNumber: number, dateMs: number): number {
-    const through = this.#request?.newestNumber ?? 0
-    const isEmpty = listing.devices.length === 0
-
+  onFetched(result: FetchResult, nowMs: number, dateMs: number): number {
+    const newestAtStart = this.#request?.newestAtStart ?? 0
     this.#request = undefined
     this.#failedRequests = 0
-    this.#isStale = isEmpty && through < newestNumber
-    this.#record.listVersion = isEmpty ? undefined : listing.version
-    this.confirm(through, dateMs)
+    this.#record.listVersion = result.version
+    this.#markCurrent(newestAtStart, dateMs)
 
-    return through
+    // An empty list can make messages fail, so the newer ones need an answer of their own.
+    const hasNewerMessages = result.newestNumber > newestAtStart
+    this.#isStale = result.isEmpty && hasNewerMessages
+
+    if (result.hasUsableDevice) {
+      this.#answersWithoutDevices = 0
+    } else {
+      this.#pollForNewMailbox(nowMs)
+    }
+
+    return newestAtStart
   }
 
-  /** Call this when an answer has left us with a device to send to. */
-  stopPolling(): void {
-    this.#answersWithoutDevices = 0
+  endBackoff(): void {
+    this.#retryAtMs = 0
+    this.#failedRequests = 0
   }
 
-  /** Call this when an answer has left us without a device. We ask again until `hasGivenUp`. */
-  pollForNewMailbox(nowMs: number): void {
+  #pollForNewMailbox(nowMs: number): void {
     this.#answersWithoutDevices += 1
 
-    if (!this.hasGivenUp) {
-      this.#isStale = true
+    if (!this.hasNoMailbox) {
+      this.markStale()
       this.#retryAtMs = nowMs + NEW_MAILBOX_POLL_MS
     }
   }
 
-  retryNow(): void {
-    this.#retryAtMs = 0
-    this.#failedRequests = 0
+  #markCurrent(newestNumber: number, dateMs: number): void {
+    this.#record.listedThrough = Math.max(this.#record.listedThrough, newestNumber)
+    this.#record.listedDateMs = dateMs
   }
 }

@@ -6,22 +6,27 @@
 // manages what they share: the size limits, the limit on requests in flight, and the open links.
 // The host (client/mail/outbox.ts) stores the plaintext, encrypts it and makes the requests.
 //
+// A message is `queued` at first, `sent` once it is in the recipient's mailboxes, and `delivered`
+// once a device has acknowledged it. Names that end in `DateMs` are wall-clock times, whereas
+// `nowMs` and `AtMs` are monotonic.
+//
 // Invariants
 // 1. Unless it is cancelled, each message is reported as `delivered`, `failed` or `expired`.
 // 2. A message is `delivered` only if a device that was sent it has acknowledged it.
-// 3. A transmitted message expires only after our mailbox has been read since its deadline.
+// 3. A message that has left this device expires only after we have checked our mailbox for its
+//    acknowledgement.
 // 4. A message that a mailbox has accepted never goes to another identity.
 
 import type { Machine } from '../../core/base/machine-interface.ts'
 import { MIB, NEVER } from '../../core/base/units.ts'
 import type { PeerId } from '../../core/identity/peer-id.ts'
-import { AckFetcher } from './ack-fetcher.ts'
+import { AckFetchSchedule } from './ack-fetch-schedule.ts'
 import { storedBytes } from './pending-messages.ts'
-import { OutboxSequence, type SequenceContext } from './sequence.ts'
+import { newSequenceRecord, OutboxSequence, type SequenceContext } from './sequence.ts'
 import {
   type DeviceInput,
   type Failure,
-  isConfirmed,
+  hasBeenDelivered,
   type NewMessage,
   type OutboxEffect,
   type OutboxInput,
@@ -32,7 +37,7 @@ import {
 
 /**
  * The outbox can fill five mailboxes of the default size. At either limit it drops messages that
- * one device has already confirmed, and if there are none, `send()` fails with `queue-full`.
+ * have been delivered to one device, and if there are none, `send()` fails with `queue-full`.
  */
 export const OUTBOX_MESSAGES_MAX = 50_000
 export const OUTBOX_BYTES_MAX = 256 * MIB
@@ -40,9 +45,10 @@ export const OUTBOX_BYTES_MAX = 256 * MIB
 const OUTBOX_REQUESTS_MAX = 4
 /**
  * Message numbers start at the current time in milliseconds, multiplied by this factor (see
- * `#add`). It is more than a client can send in a millisecond, so no number is used twice.
+ * `#addAndSend`). It is more than a client can send in a millisecond, so no number is used twice.
  */
 const NUMBERS_PER_MS = 1_000
+const SEQUENCE_ID_BYTES = 16
 
 export const OUTBOX_FULL: Failure = {
   code: 'queue-full',
@@ -63,7 +69,7 @@ export class OutboxMachine implements Machine<OutboxInput, OutboxEffect> {
   #requestsInFlight = 0
   /** The lowest number that a message gets in this run of the client. */
   #firstNumber: number | undefined
-  readonly #ackFetcher = new AckFetcher()
+  readonly #ackFetches = new AckFetchSchedule()
   #effects: OutboxEffect[] = []
 
   /** The machine resumes the stored work at its first `networkChanged`. */
@@ -79,7 +85,7 @@ export class OutboxMachine implements Machine<OutboxInput, OutboxEffect> {
     }
 
     for (const message of stored.messages.toSorted((one, other) => one.number - other.number)) {
-      const sequence = this.#sequences.get(sequenceKey(message)) ?? this.#openSequence(message, 0)
+      const sequence = this.#sequences.get(sequenceKey(message)) ?? this.#createSequence(message)
       sequence.restore({ ...message })
     }
   }
@@ -90,8 +96,10 @@ export class OutboxMachine implements Machine<OutboxInput, OutboxEffect> {
 
   /** The keys for incoming acknowledgements, starting with the most recently used sequence's. */
   get ackKeys(): string[] {
-    const sequences = this.#allSequences.sort((one, other) => other.usedAtMs - one.usedAtMs)
-    return sequences.flatMap(({ ackKeys }) => ackKeys.all.map(({ key }) => key))
+    const sequences = this.#allSequences.sort(
+      (one, other) => other.lastAddedDateMs - one.lastAddedDateMs,
+    )
+    return sequences.flatMap(({ devices }) => devices.ackKeys.all.map(({ secret }) => secret))
   }
 
   get wakeAtMs(): number | undefined {
@@ -112,12 +120,12 @@ export class OutboxMachine implements Machine<OutboxInput, OutboxEffect> {
 
   receive(input: OutboxInput, nowMs: number): readonly OutboxEffect[] {
     this.#effects = []
-    const dateMs = this.#context.dateMs(nowMs)
+    const dateMs = this.#context.toDateMs(nowMs)
 
     // `review` reports the outcomes of a sequence's messages, and `advance` sends what is due.
-    const changed = this.#apply(input, nowMs)
-    for (const sequence of changed) {
-      sequence.review(nowMs, this.#ackFetcher.completeUntilMs)
+    const affected = this.#apply(input, nowMs)
+    for (const sequence of affected) {
+      sequence.review(nowMs, this.#ackFetches.completeUntilDateMs)
     }
 
     // Sequences that have been waiting for a request go first, so that a busy one cannot starve
@@ -131,40 +139,36 @@ export class OutboxMachine implements Machine<OutboxInput, OutboxEffect> {
       sequence.advance(nowMs)
     }
 
-    for (const sequence of changed) {
+    for (const sequence of affected) {
       sequence.advance(nowMs)
-      if (sequence.obsoleteAtMs <= dateMs) {
+      if (sequence.obsoleteDateMs <= dateMs) {
         this.#sequences.delete(sequenceKey(sequence))
         this.#effects.push({ kind: 'deleteSequence', id: sequence.id })
       }
     }
 
     if (this.#nextAckFetchAtMs <= nowMs) {
-      this.#ackFetcher.begin(dateMs)
+      this.#ackFetches.begin(dateMs)
       this.#effects.push({ kind: 'fetchAcks' })
     }
 
     return this.#effects
   }
 
-  /** Applies an input, and returns the sequences that it may have changed. */
+  /** Applies an input, and returns the sequences that must now be reviewed and advanced. */
   #apply(input: OutboxInput, nowMs: number): readonly OutboxSequence[] {
     switch (input.kind) {
       case 'add':
-        this.#add(input.message, nowMs)
+        // A review reads all of a sequence's messages, and a new message has no outcome yet. So
+        // `#addAndSend` advances the sequence by itself.
+        this.#addAndSend(input.message, nowMs)
         return []
 
       case 'cancel':
         return this.#cancel(input.id)
 
-      case 'identityReplaced': {
-        const sequences = this.#sequencesTo(input.former)
-        for (const message of sequences.flatMap((sequence) => sequence.takeUnsent(input.userId))) {
-          this.#add({ ...message, to: input.to }, nowMs)
-        }
-
-        return sequences
-      }
+      case 'identityReplaced':
+        return this.#moveToNewIdentity(input, nowMs)
 
       case 'failQueued': {
         const sequences = input.to === undefined ? this.#allSequences : this.#sequencesTo(input.to)
@@ -172,16 +176,16 @@ export class OutboxMachine implements Machine<OutboxInput, OutboxEffect> {
       }
 
       case 'acksFetched':
-        this.#ackFetcher.end(input, nowMs)
+        this.#ackFetches.end(input, nowMs)
         return this.#allSequences.filter(({ messages }) => messages.needsAckFetch)
 
       case 'mailboxEmptied':
         // Our own mailbox may have lost acknowledgements. Resending makes the devices repeat them.
-        return updateEach(this.#allSequences, (sequence) => sequence.repeatStored())
+        return updateEach(this.#allSequences, (sequence) => sequence.resendMailed())
 
       case 'networkChanged':
-        this.#ackFetcher.reset()
-        return updateEach(this.#allSequences, (sequence) => sequence.retryNow())
+        this.#ackFetches.reset(this.#context.toDateMs(nowMs))
+        return updateEach(this.#allSequences, (sequence) => sequence.endBackoffs())
 
       case 'wake':
         return this.#allSequences.filter((sequence) => sequence.wakeAtMs <= nowMs)
@@ -215,7 +219,20 @@ export class OutboxMachine implements Machine<OutboxInput, OutboxEffect> {
     return updateEach(this.#sequencesTo(input.to), (sequence) => sequence.receive(input, nowMs))
   }
 
-  #add(message: NewMessage, nowMs: number): void {
+  /** Moves the unsent messages that were addressed to the user, and not to the old identity. */
+  #moveToNewIdentity(
+    { userId, former, to }: Extract<OutboxInput, { kind: 'identityReplaced' }>,
+    nowMs: number,
+  ): readonly OutboxSequence[] {
+    const formerSequences = this.#sequencesTo(former)
+    for (const message of formerSequences.flatMap((sequence) => sequence.takeUnsent(userId))) {
+      this.#addAndSend({ ...message, to }, nowMs)
+    }
+
+    return formerSequences
+  }
+
+  #addAndSend(message: NewMessage, nowMs: number): void {
     if (!this.#makeRoom(message.bytes)) {
       this.#effects.push({ kind: 'erasePlaintext', id: message.id })
       this.#effects.push({ kind: 'receipt', message, state: 'failed', failure: OUTBOX_FULL })
@@ -224,7 +241,7 @@ export class OutboxMachine implements Machine<OutboxInput, OutboxEffect> {
 
     // Each run starts counting at the current time. A device that was restored from a backup would
     // otherwise reuse numbers, and its new messages would be acknowledged as duplicates.
-    this.#firstNumber ??= this.#context.dateMs(nowMs) * NUMBERS_PER_MS
+    this.#firstNumber ??= this.#context.toDateMs(nowMs) * NUMBERS_PER_MS
 
     const sequence = this.#sequences.get(sequenceKey(message)) ?? this.#openSequence(message, nowMs)
     sequence.add(message, this.#firstNumber, nowMs)
@@ -257,7 +274,12 @@ export class OutboxMachine implements Machine<OutboxInput, OutboxEffect> {
 
     for (const sequence of sequences) {
       for (const message of sequence.messages) {
-        if (fits() || !isConfirmed(message)) {
+        if (fits()) {
+          return true
+        }
+
+        // Messages are delivered in order, so we stop at a sequence's first undelivered one.
+        if (!hasBeenDelivered(message)) {
           break
         }
 
@@ -270,25 +292,20 @@ export class OutboxMachine implements Machine<OutboxInput, OutboxEffect> {
     return fits()
   }
 
-  #openSequence({ to, priority }: NewMessage, nowMs: number): OutboxSequence {
-    const record: SequenceRecord = {
-      id: this.#context.newSecret(16),
-      to,
-      priority,
-      lastNumber: 0,
-      usedAtMs: 0,
-      listVersion: undefined,
-      listedAtMs: 0,
-      listedThrough: 0,
-      keys: [],
-      devices: [],
-    }
-
+  #createSequence(message: NewMessage): OutboxSequence {
+    const record = newSequenceRecord(this.#context.newSecret(SEQUENCE_ID_BYTES), message)
     const sequence = new OutboxSequence(record, this.#context)
     this.#sequences.set(sequenceKey(record), sequence)
 
+    return sequence
+  }
+
+  /** Creates a sequence, and tells it about the links to its recipient that are already open. */
+  #openSequence(message: NewMessage, nowMs: number): OutboxSequence {
+    const sequence = this.#createSequence(message)
+
     for (const link of this.#links.values()) {
-      if (link.to === to) {
+      if (link.to === message.to) {
         sequence.receive(link, nowMs)
       }
     }
@@ -308,7 +325,7 @@ export class OutboxMachine implements Machine<OutboxInput, OutboxEffect> {
 
   get #nextAckFetchAtMs(): number {
     const isNeeded = this.#allSequences.some(({ messages }) => messages.needsAckFetch)
-    return isNeeded ? this.#ackFetcher.readyAtMs : NEVER
+    return isNeeded ? this.#ackFetches.readyAtMs : NEVER
   }
 
   get #allSequences(): OutboxSequence[] {

@@ -1,43 +1,46 @@
-// Holds the outbox's messages to one recipient at one priority, moves each through its states, and
-// reports those changes to the application as *receipts*.
+// Holds the outbox's numbered messages to one recipient at one priority, moves each through its
+// states, and reports those changes to the application as *receipts*.
 //
-//   queued ──► sent ──► delivered ──► finished
+//   queued      It is only in the outbox.
+//   sent        It is in the recipient's mailboxes. A live connection skips this state.
+//   delivered   One of the recipient's devices has acknowledged it.
+//   finished    The recipient's application has handled or refused it.
 //
-// A message can fail while it is queued, and can expire until it is delivered. Its plaintext is
-// erased once all of the recipient's devices have it, and the message is deleted once it is also
-// finished. A field that ends in `Through` covers all messages up to that number.
+// A message can expire until it is delivered. Its plaintext is erased once no device needs it, and
+// the message is deleted once it is also finished. A name that ends in `Through` is the number of
+// the last message that it covers. All times are wall-clock times.
 
 import { NEVER } from '../../core/base/units.ts'
 import { findStatus, type MessageStatus, type StatusRange } from '../acknowledgement.ts'
-import type { Path } from '../envelope-content.ts'
 import { MAIL_TTL_MS } from '../limits.ts'
+import type { Path } from '../path.ts'
 import { EXPIRED } from './failures.ts'
-import { type Failure, isConfirmed, type OutboxEffect, type OutboxMessage } from './types.ts'
+import { type Failure, hasBeenDelivered, type OutboxEffect, type OutboxMessage } from './types.ts'
 
 /** How long after its expiry a delivered message can still be reported as handled. */
 const HANDLED_WAIT_MS = MAIL_TTL_MS
 
 interface Progress {
   readonly dateMs: number
-  /** All of the recipient's devices have these messages. */
-  readonly completeThrough: number
-  /** These messages have been sent at least once. */
-  readonly transmittedThrough: number
+  /** All of the recipient's devices have acknowledged these messages. */
+  readonly onAllDevicesThrough: number
+  /** These messages have left this device, so an acknowledgement may come for them. */
+  readonly confirmableThrough: number
   /** We have seen all acknowledgements that reached our mailbox before this date. */
-  readonly acksCompleteUntilMs: number
-  /** Called for each queued message that has not expired. It may call `markSent` or `fail`. */
-  reviewQueued(message: OutboxMessage): void
+  readonly acksCompleteDateMs: number
 }
 
 export class PendingMessages {
   readonly #emit: (effect: OutboxEffect) => void
   /** Keyed by id, in the order of their numbers. */
   readonly #messages = new Map<string, OutboxMessage>()
+  #newestNumber: number
   #bytes = 0
-  #nextDeadlineMs = NEVER
+  #nextReviewDateMs = NEVER
   #needsAckFetch = false
 
-  constructor(emit: (effect: OutboxEffect) => void) {
+  constructor(newestNumber: number, emit: (effect: OutboxEffect) => void) {
+    this.#newestNumber = newestNumber
     this.#emit = emit
   }
 
@@ -50,9 +53,23 @@ export class PendingMessages {
     return this.#bytes
   }
 
-  /** The date on which `review` must next be called. */
-  get nextDeadlineMs(): number {
-    return this.#nextDeadlineMs
+  get hasContentToSend(): boolean {
+    return this.#bytes > 0
+  }
+
+  /** The highest number that was ever used, even if that message has been deleted. */
+  get newestNumber(): number {
+    return this.#newestNumber
+  }
+
+  /** The last message before the first undelivered one, or Infinity if all are delivered. */
+  get deliveredThrough(): number {
+    const undelivered = [...this].find((message) => !hasBeenDelivered(message))
+    return undelivered === undefined ? Infinity : undelivered.number - 1
+  }
+
+  get nextReviewDateMs(): number {
+    return this.#nextReviewDateMs
   }
 
   /** True if a message is due to expire, but its acknowledgement may be waiting in our mailbox. */
@@ -79,8 +96,9 @@ export class PendingMessages {
   /** Adds a message that is already in storage. */
   restore(message: OutboxMessage): void {
     this.#messages.set(message.id, message)
+    this.#newestNumber = Math.max(this.#newestNumber, message.number)
     this.#bytes += storedBytes(message)
-    this.#nextDeadlineMs = Math.min(this.#nextDeadlineMs, message.expiresAtMs)
+    this.#nextReviewDateMs = Math.min(this.#nextReviewDateMs, message.expiresAtMs)
   }
 
   add(message: OutboxMessage): void {
@@ -111,91 +129,112 @@ export class PendingMessages {
     this.delete(message)
   }
 
-  /** Applies what a device has reported about the messages up to the number `through`. */
-  acknowledge(ranges: readonly StatusRange[], through: number, via: Path): void {
+  // ---- acknowledgements -------------------------------------------------------------------------
+
+  /** Applies the statuses that a device has reported, for the messages up to `lastNumber`. */
+  acknowledge(ranges: readonly StatusRange[], lastNumber: number, via: Path): void {
     for (const message of this) {
-      if (message.number > through) {
+      if (message.number > lastNumber) {
         break
       }
 
-      if (message.state === 'finished') {
-        continue
-      }
-
-      // `skipped` confirms nothing. It only says that the device no longer waits for the message.
-      const status = findStatus(ranges, message.number) ?? 'skipped'
-      if (status !== 'skipped' && status !== message.state) {
-        this.#reportStatus(message, status, via)
+      if (message.state !== 'finished') {
+        this.#applyStatus(message, findStatus(ranges, message.number) ?? 'skipped', via)
       }
     }
   }
 
-  /** Releases what is no longer needed, and reports the messages that have expired. */
-  review(progress: Progress): void {
-    this.#nextDeadlineMs = NEVER
+  /** One acknowledgement can move a message through several states, and each is reported. */
+  #applyStatus(message: OutboxMessage, status: MessageStatus, via: Path): void {
+    // `skipped` only says that the device no longer waits for the message.
+    const isRepeat = status === 'delivered' && message.state === 'delivered'
+    if (status === 'skipped' || isRepeat) {
+      return
+    }
+
+    if (message.state === 'queued') {
+      this.#emit({ kind: 'resolveSend', id: message.id, via })
+    }
+
+    switch (status) {
+      case 'delivered':
+        this.#markDelivered(message)
+        break
+
+      case 'handled':
+        this.#markDelivered(message)
+        message.state = 'finished'
+        this.#emit({ kind: 'receipt', message, state: 'handled' })
+        break
+
+      case 'refused':
+        // `send()` has resolved by now, so this receipt needs no error to reject it with.
+        message.state = 'finished'
+        this.#emit({ kind: 'receipt', message, state: 'failed' })
+    }
+
+    this.#save(message)
+  }
+
+  #markDelivered(message: OutboxMessage): void {
+    if (message.state !== 'delivered') {
+      message.state = 'delivered'
+      this.#emit({ kind: 'receipt', message, state: 'delivered' })
+    }
+  }
+
+  // ---- deadlines --------------------------------------------------------------------------------
+
+  /**
+   * Releases what is no longer needed, expires the messages that are due, and updates
+   * `nextReviewDateMs` and `needsAckFetch`. Each message that stays queued is passed to `onQueued`,
+   * which may call `markSent` or `fail`.
+   */
+  review(progress: Progress, onQueued: (message: OutboxMessage) => void): void {
+    this.#nextReviewDateMs = NEVER
     this.#needsAckFetch = false
 
     for (const message of this) {
-      const isComplete = isConfirmed(message) && message.number <= progress.completeThrough
-      const needsPlaintext = !isComplete && progress.dateMs < message.expiresAtMs
-      if (!needsPlaintext && message.state === 'finished') {
+      if (isNeededByDevices(message, progress)) {
+        this.#nextReviewDateMs = Math.min(this.#nextReviewDateMs, message.expiresAtMs)
+        if (message.state === 'queued') {
+          onQueued(message)
+        }
+      } else if (message.state === 'finished') {
         this.delete(message)
-        continue
-      }
-
-      if (!needsPlaintext && message.hasPlaintext) {
-        this.#erasePlaintext(message)
-        this.#save(message)
-      }
-
-      // A delivered message stays for a while without its plaintext, to get its `handled` receipt.
-      const awaitsHandling = message.state === 'delivered' && !needsPlaintext
-      const deadlineMs = message.expiresAtMs + (awaitsHandling ? HANDLED_WAIT_MS : 0)
-      if (deadlineMs <= progress.dateMs) {
-        this.#handleDeadline(message, deadlineMs, progress)
-        continue
-      }
-
-      this.#nextDeadlineMs = Math.min(this.#nextDeadlineMs, deadlineMs)
-      if (message.state === 'queued') {
-        progress.reviewQueued(message)
+      } else {
+        this.#awaitLastReceipt(message, progress)
       }
     }
   }
 
-  #handleDeadline(message: OutboxMessage, deadlineMs: number, progress: Progress): void {
-    const wasTransmitted = message.number <= progress.transmittedThrough
-    if (wasTransmitted && progress.acksCompleteUntilMs < deadlineMs) {
+  /** The message will not be sent again. It stays only while an acknowledgement can still count. */
+  #awaitLastReceipt(message: OutboxMessage, progress: Progress): void {
+    if (message.hasPlaintext) {
+      this.#erasePlaintext(message)
+      this.#save(message)
+    }
+
+    const isDelivered = message.state === 'delivered'
+    const deadlineMs = message.expiresAtMs + (isDelivered ? HANDLED_WAIT_MS : 0)
+    if (progress.dateMs < deadlineMs) {
+      this.#nextReviewDateMs = Math.min(this.#nextReviewDateMs, deadlineMs)
+      return
+    }
+
+    const mayHaveUnreadAck =
+      message.number <= progress.confirmableThrough && progress.acksCompleteDateMs < deadlineMs
+    if (mayHaveUnreadAck) {
       this.#needsAckFetch = true
       return
     }
 
     // If the message was delivered, the lack of a `handled` receipt is not a failure.
-    if (!isConfirmed(message)) {
+    if (!isDelivered) {
       this.#emit({ kind: 'receipt', message, state: 'expired', failure: EXPIRED })
     }
 
     this.delete(message)
-  }
-
-  /** One acknowledgement can move a message through several states, and each is reported. */
-  #reportStatus(message: OutboxMessage, status: MessageStatus, via: Path): void {
-    if (message.state === 'queued') {
-      this.#emit({ kind: 'resolveSend', id: message.id, via })
-    }
-
-    if (message.state !== 'delivered' && status !== 'refused') {
-      this.#emit({ kind: 'receipt', message, state: 'delivered' })
-    }
-
-    if (status === 'delivered') {
-      message.state = 'delivered'
-    } else {
-      message.state = 'finished'
-      this.#emit({ kind: 'receipt', message, state: status === 'handled' ? 'handled' : 'failed' })
-    }
-
-    this.#save(message)
   }
 
   #erasePlaintext(message: OutboxMessage): void {
@@ -207,6 +246,12 @@ export class PendingMessages {
   #save(message: OutboxMessage): void {
     this.#emit({ kind: 'saveMessage', message })
   }
+}
+
+/** Returns true if the message has not expired, and some device may still lack it. */
+function isNeededByDevices(message: OutboxMessage, progress: Progress): boolean {
+  const isOnAllDevices = hasBeenDelivered(message) && message.number <= progress.onAllDevicesThrough
+  return !isOnAllDevices && progress.dateMs < message.expiresAtMs
 }
 
 /** Returns how much storage the message's plaintext takes now. */

@@ -5,7 +5,7 @@
 import { RateLimiter } from '../../core/base/rate-limiter.ts'
 import type { Rate, TakeResult } from '../../core/base/token-bucket.ts'
 import { HOUR_MS, KIB } from '../../core/base/units.ts'
-import { MAIL_DEVICES_MAX, MAIL_ENVELOPE_CLASSES } from '../limits.ts'
+import { MAIL_DEVICES_MAX, MAIL_ENVELOPE_SIZES } from '../limits.ts'
 import type { OutboxMessage } from './types.ts'
 
 const LINK_RATE: Rate = { burst: 4 * MAIL_DEVICES_MAX, perSecond: 0.1 }
@@ -25,7 +25,7 @@ export class ResendLimits {
   /** Asks for permission to put these messages into a mailbox again. */
   takeForMailbox(backlog: readonly OutboxMessage[], nowMs: number): TakeResult {
     // Even a tiny message is padded to the smallest size of envelope.
-    const [smallestSize] = MAIL_ENVELOPE_CLASSES
+    const [smallestSize] = MAIL_ENVELOPE_SIZES
     const backlogBytes = backlog.reduce((sum, { bytes }) => sum + Math.max(bytes, smallestSize), 0)
     const cost = Math.min(1, backlogBytes / FULL_COST_BYTES)
 

@@ -4,10 +4,10 @@
 // Each chosen message names its *predecessors*: the earlier messages that the device still lacks.
 // The receiver holds the message back until those have arrived or expired.
 
-import { KIB, MIB, NEVER } from '../../core/base/units.ts'
+import { KIB, MIB } from '../../core/base/units.ts'
 import type { Predecessor } from '../envelope-content.ts'
 import { MAIL_BATCH_ENVELOPES_MAX, MAIL_PREDECESSORS_MAX } from '../limits.ts'
-import { isConfirmed, type OutboxMessage } from './types.ts'
+import { hasBeenDelivered, type OutboxMessage } from './types.ts'
 
 /** A batch ends with the message that reaches either limit. */
 export interface BatchLimits {
@@ -25,12 +25,13 @@ interface SelectionRequest {
   readonly afterNumber: number
   /** The last message that the device has acknowledged. */
   readonly acknowledgedThrough: number
-  /** The last message that was added before the edge confirmed our list of devices. */
-  readonly listedThrough: number
+  /** The last message that was added before we last checked which devices the recipient has. */
+  readonly devicesCheckedThrough: number
   /** True if the user has no device, and the batch is for the one on which it logs in next. */
   readonly isForNextLogin: boolean
   readonly limits: BatchLimits
-  readonly dateMs: number
+  /** The current wall-clock time. */
+  readonly nowDateMs: number
 }
 
 export interface SelectedMessage {
@@ -69,7 +70,9 @@ export function selectMessages(
 
 function shouldReachDevice(message: OutboxMessage, request: SelectionRequest): boolean {
   const isAcknowledged = message.number <= request.acknowledgedThrough
-  const hasExpired = message.expiresAtMs <= request.dateMs
+  const hasExpired = message.expiresAtMs <= request.nowDateMs
+
+  // The plaintext is erased once the message has expired, or all known devices have it.
   if (isAcknowledged || hasExpired || !message.hasPlaintext) {
     return false
   }
@@ -80,8 +83,10 @@ function shouldReachDevice(message: OutboxMessage, request: SelectionRequest): b
 
   // Mail for the next login is encrypted to a long-term key, which is weaker. So the sender must
   // have opted in, and we must have checked since then that there really is no device.
-  const isListNewer = message.number <= request.listedThrough
-  return message.keepForNextLogin && !isConfirmed(message) && isListNewer
+  const wasCheckedSince = message.number <= request.devicesCheckedThrough
+
+  // A message that reached a device before the user signed out is not repeated at the next login.
+  return message.keepForNextLogin && wasCheckedSince && !hasBeenDelivered(message)
 }
 
 /**
@@ -89,9 +94,8 @@ function shouldReachDevice(message: OutboxMessage, request: SelectionRequest): b
  * only if it expires later. With equal lifetimes, the list therefore has a single entry.
  */
 function addPredecessor(predecessors: Predecessor[], added: Predecessor): void {
-  while ((predecessors.at(-1)?.expiresAtMs ?? NEVER) <= added.expiresAtMs) {
-    predecessors.pop()
-  }
+  const lastToKeep = predecessors.findLastIndex((other) => other.expiresAtMs > added.expiresAtMs)
+  predecessors.splice(lastToKeep + 1)
 
   // If the list is full, its last entry is merged with the new one, keeping the later expiry and
   // the higher number. The receiver may then wait longer than necessary, but never breaks the

@@ -4,18 +4,19 @@
 //
 // The outbox machine drives a sequence in three steps. First it reports a fact, such as the end of
 // a put. `review` then derives the outcomes of the messages, and `advance` starts the work that is
-// due. `nowMs` is the machine's own time, and `dateMs` the date by the edge's clock.
+// due.
+//
+// A name that ends in `Through` is the number of the last message that it covers. Names that end in
+// `DateMs` are wall-clock times, whereas `nowMs` and `AtMs` are monotonic.
 
 import { NEVER } from '../../core/base/units.ts'
 import type { PeerId } from '../../core/identity/peer-id.ts'
 import { lastNumber } from '../acknowledgement.ts'
-import { MAIL_DEVICES_MAX, MAIL_TTL_MAX_MS } from '../limits.ts'
-import { AckKeys } from './ack-keys.ts'
-import { DeviceListStatus } from './device-list.ts'
-import { DeviceProgress } from './device-progress.ts'
+import { MAIL_TTL_MAX_MS } from '../limits.ts'
+import type { DeviceProgress } from './device-progress.ts'
 import { noMailbox, signedOut } from './failures.ts'
 import { PendingMessages } from './pending-messages.ts'
-import { ResendLimits } from './resend-limits.ts'
+import { isSignedOut, RecipientDevices } from './recipient-devices.ts'
 import {
   type BatchLimits,
   LINK_BATCH,
@@ -24,21 +25,23 @@ import {
   type SelectedMessage,
   selectMessages,
 } from './selection.ts'
-import {
-  type AckReceived,
-  type Batch,
-  type DeviceInput,
-  type DevicesFetched,
-  type Failure,
-  isConfirmed,
-  type Listing,
-  type NewMessage,
-  type OutboxEffect,
-  type OutboxMessage,
-  type OutboxOptions,
-  type PutEnded,
-  type SequenceRecord,
+import type {
+  AckReceived,
+  Batch,
+  DeviceInput,
+  DevicesFetched,
+  Failure,
+  Listing,
+  NewMessage,
+  OutboxEffect,
+  OutboxMessage,
+  OutboxOptions,
+  PutEnded,
+  SequenceRecord,
 } from './types.ts'
+
+/** A message can wait in the recipient's mailbox, and its acknowledgement can then wait in ours. */
+const ROUND_TRIP_MAX_MS = 2 * MAIL_TTL_MAX_MS
 
 export interface SequenceContext extends OutboxOptions {
   emit(effect: OutboxEffect): void
@@ -51,36 +54,23 @@ export class OutboxSequence {
   readonly to: PeerId
   readonly priority: SequenceRecord['priority']
   readonly messages: PendingMessages
-  readonly ackKeys: AckKeys
+  readonly devices: RecipientDevices
   readonly #context: SequenceContext
-  readonly #devices = new Map<PeerId, DeviceProgress>()
-  readonly #deviceList: DeviceListStatus
-  readonly #resendLimits = new ResendLimits()
-  #lastNumber: number
-  #usedAtMs: number
+  #lastAddedDateMs: number
   #wakeAtMs = NEVER
 
   constructor(record: SequenceRecord, context: SequenceContext) {
     this.id = record.id
     this.to = record.to
     this.priority = record.priority
-    this.messages = new PendingMessages(context.emit)
-    this.ackKeys = new AckKeys(record.keys, context.newSecret)
+    this.messages = new PendingMessages(record.lastNumber, context.emit)
+    this.devices = new RecipientDevices(record, this.messages, context)
     this.#context = context
-    this.#deviceList = new DeviceListStatus(record)
-    this.#lastNumber = record.lastNumber
-    this.#usedAtMs = record.usedAtMs
-
-    // Whatever was in flight before the restart may have arrived.
-    const unansweredThrough = this.ackKeys.lastTransmitted
-    for (const cursor of record.devices) {
-      this.#devices.set(cursor.id, new DeviceProgress({ ...cursor }, { unansweredThrough }))
-    }
+    this.#lastAddedDateMs = record.lastAddedDateMs
   }
 
-  /** The date on which the newest message was added. */
-  get usedAtMs(): number {
-    return this.#usedAtMs
+  get lastAddedDateMs(): number {
+    return this.#lastAddedDateMs
   }
 
   get wakeAtMs(): number {
@@ -88,38 +78,31 @@ export class OutboxSequence {
   }
 
   /** When an empty sequence can be deleted, because no acknowledgement can arrive any more. */
-  get obsoleteAtMs(): number {
-    return this.messages.size > 0 ? NEVER : this.#usedAtMs + 2 * MAIL_TTL_MAX_MS
-  }
-
-  get #allDevices(): DeviceProgress[] {
-    return [...this.#devices.values()]
+  get obsoleteDateMs(): number {
+    return this.messages.size > 0 ? NEVER : this.#lastAddedDateMs + ROUND_TRIP_MAX_MS
   }
 
   // ---- messages ---------------------------------------------------------------------------------
 
   restore(message: OutboxMessage): void {
     this.messages.restore(message)
-    this.#lastNumber = Math.max(this.#lastNumber, message.number)
+    this.devices.list.onMessageAdded()
 
     // While we were not running, the devices may have changed or lost what their mailboxes had.
-    if (message.state === 'sent' || !this.#deviceList.isKnown) {
-      this.#deviceList.markStale()
+    if (message.state === 'sent') {
+      this.devices.list.markStale()
     }
   }
 
   /** Gives the message the next number, but none below `numberMin`. */
   add(message: NewMessage, numberMin: number, nowMs: number): void {
-    this.#lastNumber = Math.max(this.#lastNumber + 1, numberMin)
-    this.#usedAtMs = this.#context.dateMs(nowMs)
-    this.messages.add({ ...message, number: this.#lastNumber, state: 'queued', hasPlaintext: true })
+    const number = Math.max(this.messages.newestNumber + 1, numberMin)
+    this.messages.add({ ...message, number, state: 'queued', hasPlaintext: true })
+    this.#lastAddedDateMs = this.#context.toDateMs(nowMs)
 
-    if (!this.#deviceList.isKnown && !this.#deviceList.isFetching) {
-      this.#deviceList.markStale()
-    }
-
-    for (const device of this.#devices.values()) {
-      device.retryIfRefused()
+    this.devices.list.onMessageAdded()
+    for (const { mailbox } of this.devices.all) {
+      mailbox.retryIfRefused()
     }
 
     this.#save()
@@ -140,33 +123,33 @@ export class OutboxSequence {
 
   /** Fails the queued messages, except those that may already be on their way to a device. */
   failQueued(failure: Failure): void {
-    for (const device of this.#devices.values()) {
-      device.recordRefusal(failure, this.#lastNumber)
+    for (const { mailbox } of this.devices.all) {
+      mailbox.markRefused({ failure, refusedThrough: this.messages.newestNumber })
     }
 
-    this.#failQueuedIf((message) => this.#isRefusedByAll(message), failure)
+    this.#failQueuedIf((message) => this.#isUndeliverable(message), failure)
   }
 
-  /** Repeats the unacknowledged messages, which makes the devices acknowledge them again. */
-  repeatStored(): void {
-    for (const device of this.#devices.values()) {
-      if (device.cursor.stored > device.cursor.acknowledged) {
-        device.rewind()
+  /** Repeats what is in mailboxes but unacknowledged, so that the devices acknowledge it again. */
+  resendMailed(): void {
+    for (const device of this.devices.all) {
+      if (device.mailbox.storedThrough > device.acknowledgedThrough) {
+        device.resendUnacknowledged()
       }
     }
 
     this.#save()
   }
 
-  retryNow(): void {
-    this.#deviceList.retryNow()
+  endBackoffs(): void {
+    this.devices.list.endBackoff()
 
-    for (const device of this.#devices.values()) {
-      device.retryNow()
+    for (const { mailbox } of this.devices.all) {
+      mailbox.endBackoff()
     }
   }
 
-  // ---- answers and events -----------------------------------------------------------------------
+  // ---- step 1: facts ----------------------------------------------------------------------------
 
   receive(input: DevicesFetched | PutEnded | AckReceived | DeviceInput, nowMs: number): void {
     switch (input.kind) {
@@ -174,16 +157,13 @@ export class OutboxSequence {
         this.#onDevicesFetched(input.listing, nowMs)
         break
       case 'putEnded':
-        this.#onPutEnded(input, nowMs)
+        this.devices.onPutEnded(input, nowMs)
         break
       case 'ackReceived':
         this.#onAckReceived(input, nowMs)
         break
-      case 'linkOpened':
-        this.#onLinkOpened(input.device, nowMs)
-        break
       default:
-        this.#onDeviceEvent(input)
+        this.devices.onDeviceInput(input, nowMs)
     }
 
     this.#save()
@@ -191,176 +171,81 @@ export class OutboxSequence {
 
   #onDevicesFetched(listing: Listing | undefined, nowMs: number): void {
     if (listing === undefined) {
-      this.#deviceList.failRequest(nowMs, this.#context.random)
+      this.devices.list.onFetchFailed(nowMs, this.#context.random)
       return
     }
 
-    // Mail to a user who has signed out everywhere can wait for the next login. It is addressed to
-    // the identity itself, in place of a device.
-    const isSignedOut = listing.devices.length === 0 && listing.hadDevices
-    this.#setDevices(isSignedOut ? { ...listing, devices: [this.to] } : listing)
+    // A message that was added during the request must not fail because of this answer.
+    const lastNumberBeforeFetch = this.devices.onListFetched(listing, nowMs)
+    const isCovered = ({ number }: OutboxMessage) => number <= lastNumberBeforeFetch
 
-    const dateMs = this.#context.dateMs(nowMs)
-    const through = this.#deviceList.completeRequest(listing, this.#lastNumber, dateMs)
-    if (this.#devices.size > 0) {
-      this.#deviceList.stopPolling()
-    } else {
-      this.#deviceList.pollForNewMailbox(nowMs)
-    }
-
-    if (isSignedOut) {
-      const cannotWait = (message: OutboxMessage) =>
-        message.number <= through && !message.keepForNextLogin
+    if (isSignedOut(listing)) {
+      const cannotWait = (message: OutboxMessage) => isCovered(message) && !message.keepForNextLogin
       this.#failQueuedIf(cannotWait, signedOut(this.to))
-    } else if (this.#deviceList.hasGivenUp) {
-      this.#failQueuedIf((message) => message.number <= through, noMailbox(this.to))
+    } else if (this.devices.list.hasNoMailbox) {
+      this.#failQueuedIf(isCovered, noMailbox(this.to))
     }
   }
 
-  #onPutEnded({ device: id, outcome }: PutEnded, nowMs: number): void {
-    const device = this.#devices.get(id)
-    if (device?.putInFlight === undefined) {
-      return
-    }
-
-    // The edge stores a put only if it names the current version of the device list.
-    if (outcome.kind === 'stored' && this.#deviceList.isKnown) {
-      this.#deviceList.confirm(device.putInFlight.newestNumber, this.#context.dateMs(nowMs))
-    }
-
-    // Unless the refusal was for lack of space, the device may have been replaced by another.
-    const mayBeGone =
-      outcome.kind === 'refused' && !['quota', 'mailbox-full'].includes(outcome.failure.code)
-    if (mayBeGone || outcome.kind === 'devicesChanged') {
-      this.#deviceList.markStale()
-    }
-
-    device.endPut(outcome, this.#lastNumber, nowMs, this.#context.random)
-  }
-
+  /** Each device acknowledges with a key of its own, which we have sent along with the messages. */
   #onAckReceived({ ackKey, ranges, hasGap, via }: AckReceived, nowMs: number): void {
-    const key = this.ackKeys.all.find((candidate) => candidate.key === ackKey)
+    const key = this.devices.ackKeys.all.find(({ secret }) => secret === ackKey)
     if (key === undefined) {
       return
     }
 
-    // A key can only confirm the messages that were sent with it.
-    const through = Math.min(lastNumber(ranges), key.through)
-    const device = this.#devices.get(key.device)
-    device?.acknowledge(through, via, nowMs)
+    // A key counts only for the messages that were sent with it.
+    const acknowledgedThrough = Math.min(lastNumber(ranges), key.confirmsThrough)
+    const device = this.devices.get(key.device)
+    device?.onAcknowledged(acknowledgedThrough, via, nowMs)
 
     if (hasGap) {
-      device?.handleGap(nowMs)
+      device?.onGapReported(nowMs)
     }
 
-    this.messages.acknowledge(ranges, through, via)
+    this.messages.acknowledge(ranges, acknowledgedThrough, via)
   }
 
-  #onLinkOpened(id: PeerId, nowMs: number): void {
-    const device = this.#devices.get(id)
+  // ---- step 2: outcomes -------------------------------------------------------------------------
 
-    // A device that opens links too often gets what it has missed through its mailbox.
-    const isLimited = device?.link !== 'none' && this.messages.bytes > 0
-    if (isLimited && !this.#resendLimits.takeForLink(nowMs).ok) {
-      return
+  /** We have seen all acknowledgements that reached our mailbox before `acksCompleteDateMs`. */
+  review(nowMs: number, acksCompleteDateMs: number): void {
+    // A message that is newer than our device list may be needed by a device that we don't know.
+    const onAllDevicesThrough = Math.min(
+      this.devices.list.record.listedThrough,
+      ...this.devices.all.map((device) => device.acknowledgedThrough),
+    )
+
+    const progress = {
+      dateMs: this.#context.toDateMs(nowMs),
+      onAllDevicesThrough,
+      confirmableThrough: this.devices.ackKeys.confirmableThrough,
+      acksCompleteDateMs,
     }
-
-    if (device !== undefined) {
-      device.resetLink('working')
-      return
-    }
-
-    // Our list lacks this device. The link must work even if the edge cannot confirm it right now.
-    this.#deviceList.markStale()
-    if (this.#devices.size < 2 * MAIL_DEVICES_MAX) {
-      this.#addDevice(id).resetLink('working')
-    }
-  }
-
-  #onDeviceEvent({ kind, device: id }: DeviceInput): void {
-    const device = this.#devices.get(id)
-
-    if (kind === 'deviceDiscovered' && device === undefined) {
-      this.#deviceList.markStale()
-    } else if (kind === 'linkClosed') {
-      device?.resetLink('none')
-    } else if (kind === 'linkFailed' && device?.link !== 'none') {
-      device?.resetLink('stalled')
-    } else if (kind === 'resendNeeded') {
-      device?.rewind()
-    }
-  }
-
-  #setDevices({ devices: listed, hadDevices }: Listing): void {
-    for (const [id, device] of this.#devices) {
-      // A new identity's first device can have a link before the edge lists it.
-      const mayLackMailbox = device.link !== 'none' && !hadDevices
-      if (!listed.includes(id) && !mayLackMailbox) {
-        const { listedThrough } = this.#deviceList.record
-        for (const affected of this.ackKeys.retireAll(this.#devices, listedThrough)) {
-          affected.rewind()
-        }
-
-        this.#devices.delete(id)
-      }
-    }
-
-    for (const id of listed.filter((id) => !this.#devices.has(id))) {
-      this.#addDevice(id)
-    }
-  }
-
-  /**
-   * Starts tracking a device. It is sent the messages that no other device has confirmed, and those
-   * that were added since we last checked the device list. Earlier ones count as acknowledged.
-   */
-  #addDevice(id: PeerId): DeviceProgress {
-    const unconfirmed = [...this.messages].find((message) => !isConfirmed(message))
-    const confirmedThrough = unconfirmed === undefined ? Infinity : unconfirmed.number - 1
-    const acknowledged = Math.min(this.#deviceList.record.listedThrough, confirmedThrough)
-    const device = new DeviceProgress({ id, acknowledged, stored: 0, repeatAtMs: undefined })
-    this.#devices.set(id, device)
-
-    return device
-  }
-
-  // ---- outcomes ---------------------------------------------------------------------------------
-
-  /** We have seen all acknowledgements that reached our mailbox before `acksCompleteUntilMs`. */
-  review(nowMs: number, acksCompleteUntilMs: number): void {
-    const acknowledged = this.#allDevices.map(({ cursor }) => cursor.acknowledged)
-
-    this.messages.review({
-      dateMs: this.#context.dateMs(nowMs),
-      // A message that is newer than our list may be needed by a device that we have not heard of.
-      completeThrough: Math.min(this.#deviceList.record.listedThrough, ...acknowledged),
-      transmittedThrough: this.ackKeys.lastTransmitted,
-      acksCompleteUntilMs,
-      reviewQueued: (message) => this.#reviewQueued(message),
-    })
+    this.messages.review(progress, (message) => this.#reviewQueued(message))
   }
 
   /** A message is sent once all working mailboxes have it, and fails if all of them refuse it. */
   #reviewQueued(message: OutboxMessage): void {
-    const devices = this.#allDevices
-    const isAwaited = devices.some((device) => device.isAwaitedFor(message.number))
+    const { all: devices, list } = this.devices
+    const isAwaited = devices.some((device) => device.isWorthWaitingFor(message.number))
     if (this.#isInAnyMailbox(message) && !isAwaited) {
       this.messages.markSent(message)
       return
     }
 
-    const refusal = devices[0]?.refusal
-    if (refusal !== undefined && !this.#deviceList.isStale && this.#isRefusedByAll(message)) {
-      this.messages.fail(message, refusal)
+    const refusal = devices[0]?.mailbox.refusal
+    if (refusal !== undefined && !list.isStale && this.#isUndeliverable(message)) {
+      this.messages.fail(message, refusal.failure)
     }
   }
 
   #isInAnyMailbox({ number }: OutboxMessage): boolean {
-    return this.#allDevices.some(({ cursor }) => cursor.stored >= number)
+    return this.devices.all.some(({ mailbox }) => mailbox.storedThrough >= number)
   }
 
-  #isRefusedByAll({ number }: OutboxMessage): boolean {
-    return this.#allDevices.every((device) => device.refuses(number))
+  #isUndeliverable({ number }: OutboxMessage): boolean {
+    return this.devices.all.every((device) => device.isUndeliverable(number))
   }
 
   #failQueuedIf(isAffected: (message: OutboxMessage) => boolean, failure: Failure): void {
@@ -369,142 +254,157 @@ export class OutboxSequence {
     }
   }
 
-  // ---- sending ----------------------------------------------------------------------------------
+  // ---- step 3: sending --------------------------------------------------------------------------
 
   /** Starts the transmissions and requests that are due, and works out when to wake next. */
   advance(nowMs: number): void {
-    const dateMs = this.#context.dateMs(nowMs)
-    const toOwnTime = (date: number) => date - (dateMs - nowMs)
+    const dateMs = this.#context.toDateMs(nowMs)
+    const toMonotonic = (otherDateMs: number) => otherDateMs - (dateMs - nowMs)
 
-    for (const device of this.#devices.values()) {
+    for (const device of this.devices.all) {
       device.checkTimers(nowMs, dateMs)
 
-      if (device.link === 'working') {
+      if (device.link.state === 'working') {
         this.#sendByLink(device, nowMs)
-      } else if (device.isReadyForPut(nowMs) && !this.#deviceList.isStale) {
+      } else if (device.mailbox.isReadyForPut(nowMs) && !this.devices.list.isStale) {
         this.#put(device, nowMs)
       }
     }
 
-    const fetchAtMs = this.#nextDeviceFetchAtMs(toOwnTime)
+    const fetchAtMs = this.messages.hasContentToSend
+      ? this.devices.list.nextFetchAtMs(toMonotonic(this.#listRefreshDateMs()))
+      : NEVER
     if (fetchAtMs <= nowMs && this.#context.tryToStartRequest(this)) {
       const userId = findUserId(this.messages.queued)
-      this.#deviceList.beginRequest(this.#lastNumber)
+      this.devices.list.onFetchStarted(this.messages.newestNumber)
       this.#context.emit({ kind: 'fetchDevices', sequenceId: this.id, to: this.to, userId })
     }
 
     // A timer in the past belongs to work that waits for a request to end, and must not wake us.
-    const deviceTimers = this.#allDevices.flatMap((device) => device.listTimers(toOwnTime))
+    const deviceTimers = this.devices.all.flatMap((device) => device.listTimers(toMonotonic))
     const timers = [fetchAtMs, ...deviceTimers].filter((atMs) => atMs > nowMs)
-    const deadlineMs = toOwnTime(Math.min(this.messages.nextDeadlineMs, this.obsoleteAtMs))
-    this.#wakeAtMs = Math.min(deadlineMs, ...timers)
+    const deadlineDateMs = Math.min(this.messages.nextReviewDateMs, this.obsoleteDateMs)
+    this.#wakeAtMs = Math.min(toMonotonic(deadlineDateMs), ...timers)
   }
 
-  #nextDeviceFetchAtMs(toOwnTime: (dateMs: number) => number): number {
-    const hasNothingToSend = this.messages.bytes === 0
-    if (hasNothingToSend || this.#deviceList.isFetching) {
-      return NEVER
-    }
-
-    if (this.#deviceList.isStale) {
-      return this.#deviceList.retryAtMs
-    }
+  #listRefreshDateMs(): number {
+    const { all: devices, list } = this.devices
 
     // A put in flight checks our list too, because the edge refuses it if the list is outdated.
-    if (this.#allDevices.some((device) => device.putInFlight !== undefined)) {
+    if (devices.some(({ mailbox }) => mailbox.putInFlight !== undefined)) {
       return NEVER
     }
 
-    const refreshDateMs = this.#deviceList.refreshDateMs({
-      number: this.#lastNumber,
-      addedAtMs: this.#usedAtMs,
-      isConfirmed: this.#allDevices.some(({ cursor }) => cursor.acknowledged >= this.#lastNumber),
+    const { newestNumber } = this.messages
+    return list.refreshDateMs({
+      number: newestNumber,
+      addedDateMs: this.#lastAddedDateMs,
+      isAcknowledged: devices.some((device) => device.acknowledgedThrough >= newestNumber),
     })
-    return Math.max(this.#deviceList.retryAtMs, toOwnTime(refreshDateMs))
   }
 
   #sendByLink(device: DeviceProgress, nowMs: number): void {
     // The link's limits count from the last acknowledged message, so some may be on their way.
-    const selected = this.#select(device, device.cursor.acknowledged, LINK_BATCH, nowMs)
-    const unsent = selected.filter(({ message }) => message.number > device.sentByLinkThrough)
-
-    const through = unsent.at(-1)?.message.number
-    if (through !== undefined) {
-      device.recordLinkSend(through, nowMs)
-      this.#context.emit({ kind: 'sendByLink', batch: this.#prepareBatch(device, unsent, through) })
-    }
-  }
-
-  #put(device: DeviceProgress, nowMs: number): void {
-    const limits = device.hasLastPutFailed ? PROBE_BATCH : PUT_BATCH
-    const selected = this.#select(device, device.reachedThrough, limits, nowMs)
-    const through = selected.at(-1)?.message.number
-    if (through === undefined) {
+    const withinLimits = this.#select(device, device.acknowledgedThrough, LINK_BATCH, nowMs)
+    const selected = withinLimits.filter(({ message }) => message.number > device.link.sentThrough)
+    const lastInBatch = selected.at(-1)?.message.number
+    if (lastInBatch === undefined) {
       return
     }
 
-    if (device.mustStartOver) {
+    device.onSentByLink(lastInBatch, nowMs)
+    const batch = this.#prepareBatch(device, selected, lastInBatch)
+    this.#context.emit({ kind: 'sendByLink', batch })
+  }
+
+  #put(device: DeviceProgress, nowMs: number): void {
+    const { mailbox } = device
+    const limits = mailbox.hasLastPutFailed ? PROBE_BATCH : PUT_BATCH
+    const selected = this.#select(device, device.reachedThrough, limits, nowMs)
+    const lastInBatch = selected.at(-1)?.message.number
+    if (lastInBatch === undefined) {
+      return
+    }
+
+    // Mailing a device its whole backlog is costly, and is therefore rate limited.
+    if (mailbox.needsPermit) {
       const backlog = [...this.messages].filter(
-        ({ number, hasPlaintext }) => hasPlaintext && number > device.cursor.acknowledged,
+        ({ number, hasPlaintext }) => hasPlaintext && number > device.acknowledgedThrough,
       )
-      const permit = this.#resendLimits.takeForMailbox(backlog, nowMs)
+      const permit = this.devices.resendLimits.takeForMailbox(backlog, nowMs)
+      mailbox.onPermitAnswer(permit, nowMs)
       if (!permit.ok) {
-        device.pauseUntil(nowMs + permit.retryAfterMs)
         return
       }
-
-      device.startOver()
     }
 
     if (this.#context.tryToStartRequest(this)) {
-      device.beginPut({ through, newestNumber: this.#lastNumber })
-      this.#context.emit({ kind: 'put', batch: this.#prepareBatch(device, selected, through) })
+      const newestAtStart = this.messages.newestNumber
+      mailbox.onPutStarted({ carriesThrough: lastInBatch, newestAtStart })
+      this.#context.emit({ kind: 'put', batch: this.#prepareBatch(device, selected, lastInBatch) })
     }
   }
 
-  #select({ cursor }: DeviceProgress, afterNumber: number, limits: BatchLimits, nowMs: number) {
+  #select(device: DeviceProgress, afterNumber: number, limits: BatchLimits, nowMs: number) {
     return selectMessages(this.messages, {
-      acknowledgedThrough: cursor.acknowledged,
-      listedThrough: this.#deviceList.record.listedThrough,
-      isForNextLogin: cursor.id === this.to,
+      acknowledgedThrough: device.acknowledgedThrough,
+      devicesCheckedThrough: this.devices.list.record.listedThrough,
+      isForNextLogin: this.devices.isNextLoginPlaceholder(device),
       afterNumber,
       limits,
-      dateMs: this.#context.dateMs(nowMs),
+      nowDateMs: this.#context.toDateMs(nowMs),
     })
   }
 
   #prepareBatch(
-    { cursor }: DeviceProgress,
+    device: DeviceProgress,
     selected: readonly SelectedMessage[],
-    through: number,
+    lastInBatch: number,
   ): Batch {
     const { id: sequenceId, to, priority } = this
+    const { ackKeys, list } = this.devices
     const oldestNumber = this.messages.oldest?.number ?? 0
-    const ackKey = this.ackKeys.issue(cursor.id, { oldestNumber, through })
+    const ackKey = ackKeys.issue(device.id, { oldestNumber, sendingThrough: lastInBatch })
     this.#save()
 
     const headers = selected.map(({ message: { id, number, expiresAtMs }, predecessors }) => {
       return { id, sequenceId, priority, number, oldestNumber, expiresAtMs, predecessors, ackKey }
     })
     const userId = findUserId(selected.map(({ message }) => message))
-    const { listVersion } = this.#deviceList.record
+    const { listVersion } = list.record
 
-    return { to, device: cursor.id, sequenceId, listVersion, userId, headers }
+    return { to, device: device.id, sequenceId, listVersion, userId, headers }
   }
 
   #save(): void {
     const record: SequenceRecord = {
-      ...this.#deviceList.record,
+      ...this.devices.list.record,
       id: this.id,
       to: this.to,
       priority: this.priority,
-      lastNumber: this.#lastNumber,
-      usedAtMs: this.#usedAtMs,
-      keys: this.ackKeys.all,
-      devices: this.#allDevices.map(({ cursor }) => cursor),
+      lastNumber: this.messages.newestNumber,
+      lastAddedDateMs: this.#lastAddedDateMs,
+      keys: this.devices.ackKeys.all,
+      devices: this.devices.all.map((device) => device.toCursor()),
     }
 
     this.#context.emit({ kind: 'saveSequence', record })
+  }
+}
+
+/** Returns the record of a sequence that has no message yet, and knows no device. */
+export function newSequenceRecord(id: string, { to, priority }: NewMessage): SequenceRecord {
+  return {
+    id,
+    to,
+    priority,
+    lastNumber: 0,
+    lastAddedDateMs: 0,
+    listVersion: undefined,
+    listedDateMs: 0,
+    listedThrough: 0,
+    keys: [],
+    devices: [],
   }
 }
 

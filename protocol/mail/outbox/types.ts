@@ -3,14 +3,25 @@
 // The messages to one identity at one priority form a *sequence*, in which they are numbered. They
 // reach each of that identity's devices over a *link* (a live connection), or by a *put*, which is
 // a request that stores them in the device's mailbox.
+//
+// `to` is always the recipient's identity, and `device` one of its devices. Both have ids of the
+// type `PeerId`. Stored times are wall-clock times, by the edge's clock.
 
 import type { ErrorCode, ErrorReason } from '../../core/base/errors.ts'
 import type { Random, ToWallClock } from '../../core/base/machine-interface.ts'
 import type { Priority } from '../../core/base/priority-queue.ts'
 import type { PeerId } from '../../core/identity/peer-id.ts'
 import type { Acknowledgement } from '../acknowledgement.ts'
-import type { MessageHeader, Path } from '../envelope-content.ts'
+import type { MessageHeader } from '../envelope-content.ts'
+import type { Path } from '../path.ts'
+import type { AckKey } from './ack-keys.ts'
+import type { DeviceListRecord } from './device-list.ts'
 
+/**
+ * What the application is told about a message. `delivered` and `handled` report progress. A
+ * message has `failed` if it could not be sent or was refused, and has `expired` if it ran out of
+ * time before it was delivered.
+ */
 export type ReceiptState = 'delivered' | 'handled' | 'failed' | 'expired'
 
 export interface Failure {
@@ -22,7 +33,7 @@ export interface Failure {
 
 // ---- stored records -----------------------------------------------------------------------------
 
-/** Describes a message. Its content, the *plaintext*, is stored by the host. */
+/** Describes a message. Its content, the *plaintext*, is stored outside the machine. */
 export interface NewMessage {
   readonly id: string
   readonly to: PeerId
@@ -48,58 +59,35 @@ export type MessageState =
   | 'finished'
 
 export interface OutboxMessage extends NewMessage {
+  /** Its position in its sequence. */
   readonly number: number
   state: MessageState
   /** False once no device needs the message any more, and its plaintext has been erased. */
   hasPlaintext: boolean
 }
 
-/** Returns true if a device has acknowledged the message. */
-export function isConfirmed({ state }: OutboxMessage): boolean {
+export function hasBeenDelivered({ state }: OutboxMessage): boolean {
   return state === 'delivered' || state === 'finished'
 }
 
 /** How far a sequence has got at one device. */
 export interface DeviceCursor {
   readonly id: PeerId
-  /** The device's mailbox has accepted the messages up to this number. */
-  stored: number
-  /** The device itself has acknowledged the messages up to this number. */
-  acknowledged: number
-  /** When to put the messages again, if the mailbox will delete them before they expire. */
-  repeatAtMs: number | undefined
-}
-
-/** The secret with which one device encrypts its acknowledgements of a sequence. */
-export interface AckKey {
-  readonly key: string
-  readonly device: PeerId
-  /** The last message that was sent with this key. The key cannot acknowledge later ones. */
-  through: number
-  /** A retired key is sent with no new messages. */
-  isRetired: boolean
-}
-
-/** What we know about the edge's list of the recipient's devices. */
-export interface DeviceListRecord {
-  /** Undefined while the edge has listed no device. */
-  listVersion: string | undefined
-  /** When the edge last confirmed that our list is current. */
-  listedAtMs: number
-  /**
-   * The number of the newest message at that time. A later message keeps its plaintext even if all
-   * known devices have acknowledged it, because the recipient may have added a device since.
-   */
-  listedThrough: number
+  /** The number of the last message that the device's mailbox has accepted. */
+  readonly storedThrough: number
+  /** The number of the last message that the device itself has acknowledged. */
+  readonly acknowledgedThrough: number
+  /** A mailbox keeps mail for a limited time. If a message lives longer, we put it again then. */
+  readonly repeatDateMs: number | undefined
 }
 
 export interface SequenceRecord extends DeviceListRecord {
   readonly id: string
   readonly to: PeerId
   readonly priority: Priority
-  /** The number of the newest message, and when it was added. */
+  /** The number of the newest message. */
   readonly lastNumber: number
-  readonly usedAtMs: number
+  readonly lastAddedDateMs: number
   readonly keys: readonly AckKey[]
   readonly devices: readonly DeviceCursor[]
 }
@@ -116,7 +104,11 @@ export interface Listing {
 
 export type PutOutcome =
   /** The mailbox has the messages up to the number `through`. */
-  | { readonly kind: 'stored'; readonly through: number; readonly repeatAtMs?: number | undefined }
+  | {
+      readonly kind: 'stored'
+      readonly through: number
+      readonly repeatDateMs?: number | undefined
+    }
   /** Our list of devices may be out of date, and must be fetched again. */
   | { readonly kind: 'devicesChanged' }
   /** The mailbox has stored nothing, and asks us to wait. */
@@ -171,7 +163,7 @@ export type OutboxInput =
   | DeviceInput
   | { readonly kind: 'add'; readonly message: NewMessage }
   | { readonly kind: 'cancel'; readonly id: string }
-  /** A user has a new identity. Only mail that has not left yet follows the user there. */
+  /** A user has replaced the identity `former` with `to`. Only unsent mail follows the user. */
   | {
       readonly kind: 'identityReplaced'
       readonly userId: string
@@ -201,11 +193,13 @@ export interface Batch {
   readonly headers: readonly MessageHeader[]
 }
 
-/** The host must commit the changes of an input before any of its other effects becomes visible. */
-export type OutboxEffect =
+type StorageEffect =
   | { readonly kind: 'saveMessage'; readonly message: OutboxMessage }
   | { readonly kind: 'saveSequence'; readonly record: SequenceRecord }
   | { readonly kind: 'erasePlaintext' | 'deleteMessage' | 'deleteSequence'; readonly id: string }
+
+/** These may become visible only once the storage effects of the same input are committed. */
+type OutwardEffect =
   /** Ask the edge for the recipient's devices. */
   | {
       readonly kind: 'fetchDevices'
@@ -226,10 +220,12 @@ export type OutboxEffect =
       readonly failure?: Failure
     }
 
+export type OutboxEffect = StorageEffect | OutwardEffect
+
 export interface OutboxOptions {
   readonly random: Random
   /** Returns this many unpredictable bytes, in base64url. */
   readonly newSecret: (bytes: number) => string
-  /** Stored times are dates by the edge's clock, whereas retries run on the machine's own time. */
-  readonly dateMs: ToWallClock
+  /** Converts the machine's monotonic time to the time by the edge's clock. */
+  readonly toDateMs: ToWallClock
 }

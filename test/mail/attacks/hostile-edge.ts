@@ -24,11 +24,13 @@ import {
   CURSOR_BYTES,
   encodeMail,
   type MailFrame,
-  type PutRequest,
   tryDecodeMail,
+} from '../../../protocol/mail/frames.ts'
+import {
+  type PutRequest,
   tryDecodePutRequest,
   trySplitPutBatch,
-} from '../../../protocol/mail/frames.ts'
+} from '../../../protocol/mail/put-request.ts'
 import { passFor, subjectOfRequest } from '../../support/passes.ts'
 
 export interface HostileEnvelope {

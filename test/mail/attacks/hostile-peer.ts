@@ -5,7 +5,8 @@ import { encodeCbor } from '../../../protocol/core/base/cbor.ts'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { parsePeerId } from '../../../protocol/core/identity/peer-id-codec.ts'
 import { readBundle } from '../../../protocol/mail/crypto/prekey-publication.ts'
-import { newSessionRecord, seal } from '../../../protocol/mail/crypto/session-record.ts'
+import { seal } from '../../../protocol/mail/crypto/seal.ts'
+import { newSessionRecord } from '../../../protocol/mail/crypto/session-record.ts'
 import {
   type Content,
   encodeContent,

@@ -17,12 +17,9 @@ import {
   type Prekeys,
   type Published,
 } from '../../../protocol/mail/crypto/prekeys.ts'
-import {
-  needsBundle,
-  newSessionRecord,
-  type SessionRecord,
-  seal,
-} from '../../../protocol/mail/crypto/session-record.ts'
+import { needsBundle, seal } from '../../../protocol/mail/crypto/seal.ts'
+import type { SessionRecord } from '../../../protocol/mail/crypto/session.ts'
+import { newSessionRecord } from '../../../protocol/mail/crypto/session-record.ts'
 import {
   packPrekeys,
   packSessionRecord,

@@ -7,7 +7,7 @@ import { ADDRESS_OFFSET } from '../../../protocol/mail/crypto/envelope.ts'
 import { nextSendingKey } from '../../../protocol/mail/crypto/ratchet.ts'
 import { newSessionRecord } from '../../../protocol/mail/crypto/session-record.ts'
 import { encapsulateTo } from '../../../protocol/mail/crypto/session-start.ts'
-import { MAIL_REMEMBERED_OF_PEER_MAX } from '../../../protocol/mail/limits.ts'
+import { MAIL_REPLAY_LIST_PER_SENDER_MAX } from '../../../protocol/mail/limits.ts'
 import { suiteOf } from '../../core/crypto/suites.ts'
 import { NOW, pairOf } from './correspondents.ts'
 
@@ -45,7 +45,7 @@ it('a record copies its fields, so that it does not keep a decrypted introductio
 
 it("a record keeps the peer's finished turns only while their messages are missing", async () => {
   const { alice, bob } = await pairOf(suite)
-  const turns = () => bob.with(alice)!.sessions[0]!.receiving.map(({ turn }) => turn)
+  const turns = () => bob.with(alice)!.sessions[0]!.receivingChains.map(({ turn }) => turn)
   const late = await alice.writes(bob, 'late')
 
   for (const kept of [[0], [2, 0], [4, 0]]) {
@@ -69,8 +69,8 @@ it('a damaged first message yields a drop, without any new state', async () => {
 it('a sender whose share of the remembered sessions is full needs a one-time prekey', async () => {
   const { alice, bob } = await pairOf(suite)
   await bob.reads(await alice.writes(bob, 'hello', { oneTime: false }))
-  const remembered = Array(MAIL_REMEMBERED_OF_PEER_MAX).fill(bob.prekeys.remembered[0])
-  bob.prekeys = { ...bob.prekeys, remembered }
+  const replayList = Array(MAIL_REPLAY_LIST_PER_SENDER_MAX).fill(bob.prekeys.replayList[0])
+  bob.prekeys = { ...bob.prekeys, replayList }
   const results: string[] = []
 
   for (const oneTime of [false, true]) {
@@ -87,7 +87,7 @@ it('an invalid ciphertext from the peer is dropped, and an invalid key in our ow
   await bob.writes(alice, 'lost')
   const record = bob.with(alice)!
   const session = record.sessions[0]!
-  const phase = { ...session.phase, ciphertext: new Uint8Array(SIZES.kemCiphertext) }
+  const phase = { ...session.phase, turnCiphertext: new Uint8Array(SIZES.kemCiphertext) }
   bob.keeps({ ...record, sessions: [{ ...session, phase }] })
   expect(await alice.opens(await bob.writes(alice, 'invalid'), NOW)).toEqual(dropped('not-a-key'))
   const peerKey = new Uint8Array(SIZES.kemPublicKey)

@@ -6,14 +6,16 @@ import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
 import type { Identity } from '../../../protocol/core/identity/keys.ts'
 import { bodyOffset, HEADER_BYTES, headerOffset } from '../../../protocol/mail/crypto/envelope.ts'
+import { introductionPsk } from '../../../protocol/mail/crypto/first-message-keys.ts'
 import { makePrekeys, NO_PREKEYS } from '../../../protocol/mail/crypto/prekeys.ts'
+import { seal } from '../../../protocol/mail/crypto/seal.ts'
 import type { SendingPhase, Session } from '../../../protocol/mail/crypto/session.ts'
-import { newSessionRecord, seal } from '../../../protocol/mail/crypto/session-record.ts'
-import { encapsulateTo, introductionPsk } from '../../../protocol/mail/crypto/session-start.ts'
+import { newSessionRecord } from '../../../protocol/mail/crypto/session-record.ts'
+import { encapsulateTo } from '../../../protocol/mail/crypto/session-start.ts'
 import {
   MAIL_GAP_MAX,
-  MAIL_REMEMBERED_MAX,
-  MAIL_REMEMBERED_OF_PEER_MAX,
+  MAIL_REPLAY_LIST_MAX,
+  MAIL_REPLAY_LIST_PER_SENDER_MAX,
 } from '../../../protocol/mail/limits.ts'
 import { suiteOf } from '../../core/crypto/suites.ts'
 import { acquainted, Correspondent, DAY, HOUR, NOW, pairOf } from './correspondents.ts'
@@ -89,7 +91,7 @@ describe('an unknown sender', () => {
       ...phase.introduction!,
       signedPrekey: bundle.signedPrekey,
       oneTimeId: new Uint8Array(8),
-      ciphertext,
+      sessionCiphertext: ciphertext,
       psk: await introductionPsk(suite, sharedSecret),
     }
 
@@ -99,7 +101,7 @@ describe('an unknown sender', () => {
     expect(await bob.reads(envelope)).toBe('(misaddressed)')
 
     // Mallory does not have Alice's signature over the correct transcript.
-    const initialMessage = phase.introduction!.plaintext
+    const initialMessage = phase.introduction!.signedIntroduction
     const signature = initialMessage.slice(1_985, 1_985 + 3_309)
     const replaying = {
       id: alice.id,
@@ -150,7 +152,7 @@ describe('an unknown sender', () => {
     const ahead = newSessionRecord(bob.id, NOW + 2 * DAY)
     const { envelope } = await seal(suite, alice, ahead, utf8('x'), { nowMs: NOW, bundle })
     expect(await bob.opens(envelope, NOW)).toMatchObject({
-      sessionRecord: { sessions: [{ peerCreatedAtMs: NOW + DAY }] },
+      sessionRecord: { sessions: [{ peerRecordCreatedAtMs: NOW + DAY }] },
     })
   })
 
@@ -177,7 +179,9 @@ describe('an unknown sender', () => {
     await alice.writes(bob, 'begins', { oneTime: false })
     const { signedPrekey } = await alice.draws(bob, false)
     const { ciphertext, sharedSecret } = await encapsulateTo(suite, signedPrekey)
-    cheats(alice, ({ introduction }) => ({ introduction: { ...introduction, ciphertext } }))
+    cheats(alice, ({ introduction }) => ({
+      introduction: { ...introduction, sessionCiphertext: ciphertext },
+    }))
     expect(await bob.reads(await alice.writes(bob, 'x'))).toBe('(unopened)')
 
     // With the matching pre-shared key the introduction can be decrypted, but its transcript covers
@@ -186,7 +190,7 @@ describe('an unknown sender', () => {
     cheats(alice, ({ introduction }) => ({ introduction: { ...introduction, psk } }))
     expect(await bob.reads(await alice.writes(bob, 'x'))).toBe('(misaddressed)')
     cheats(alice, ({ introduction }) => ({
-      introduction: { ...introduction, ciphertext: new Uint8Array(1_120) },
+      introduction: { ...introduction, sessionCiphertext: new Uint8Array(1_120) },
     }))
     expect(await bob.reads(await alice.writes(bob, 'x'))).toBe('(not-a-key)')
   })
@@ -194,10 +198,14 @@ describe('an unknown sender', () => {
   it('needs a one-time prekey for its first message if the list of known sessions is full', async () => {
     const { alice, bob } = await pairOf(suite)
     const carol = await Correspondent.no(suite, 3)
-    const one = { session: new Uint8Array(16), eraseHour: 600_000 }
+    const one = {
+      sessionPrefix: new Uint8Array(10),
+      senderPrefix: new Uint8Array(6),
+      eraseHour: 600_000,
+    }
     bob.prekeys = {
       ...bob.prekeys,
-      remembered: Array.from({ length: MAIL_REMEMBERED_MAX }, () => one),
+      replayList: Array.from({ length: MAIL_REPLAY_LIST_MAX }, () => one),
     }
     expect(await bob.reads(await alice.writes(bob, 'hello', { oneTime: false }))).toBe(
       '(too-much-held)',
@@ -251,7 +259,7 @@ describe('a peer with an established session', () => {
     ] as const) {
       const { alice, bob } = await acquainted(suite)
       await alice.writes(bob, 'begins a turn')
-      cheats(alice, () => ({ next: ahead }))
+      cheats(alice, () => ({ nextNumber: ahead }))
       const before = bob.kept()
       expect(await bob.reads(await alice.writes(bob, 'far'))).toBe(answer)
       expect(bob.kept()).toEqual(before)
@@ -345,9 +353,13 @@ describe('a peer with an established session', () => {
 
 it('one identity cannot fill the list of known sessions, so ten new senders are still accepted', async () => {
   const { alice: mallory, bob } = await pairOf(suite)
-  const room = MAIL_REMEMBERED_OF_PEER_MAX + 10
-  const other = { session: new Uint8Array(16), eraseHour: 600_000 }
-  bob.prekeys = { ...bob.prekeys, remembered: Array(MAIL_REMEMBERED_MAX - room).fill(other) }
+  const room = MAIL_REPLAY_LIST_PER_SENDER_MAX + 10
+  const other = {
+    sessionPrefix: new Uint8Array(10),
+    senderPrefix: new Uint8Array(6),
+    eraseHour: 600_000,
+  }
+  bob.prekeys = { ...bob.prekeys, replayList: Array(MAIL_REPLAY_LIST_MAX - room).fill(other) }
 
   for (let n = 0; n < room; n++) {
     mallory.loses()

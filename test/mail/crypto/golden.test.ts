@@ -9,7 +9,7 @@ import { createDecipheriv, createHash, createHmac } from 'node:crypto'
 import { beforeAll, describe, expect, it } from 'vitest'
 import { contentMax } from '../../../protocol/mail/crypto/envelope.ts'
 import type { SendingPhase } from '../../../protocol/mail/crypto/session.ts'
-import { MAIL_ENVELOPE_CLASSES } from '../../../protocol/mail/limits.ts'
+import { MAIL_ENVELOPE_SIZES } from '../../../protocol/mail/limits.ts'
 import { digest, fixedSuite, hex } from '../../core/crypto/golden.ts'
 import { Correspondent } from './correspondents.ts'
 import { packPrekeys, packSessionRecord } from './stored-state.ts'
@@ -105,7 +105,7 @@ describe('mail encryption', () => {
 
 describe('an envelope', () => {
   it('holds the expected number of content bytes in each size class', () => {
-    const all = MAIL_ENVELOPE_CLASSES.map((size) => [
+    const all = MAIL_ENVELOPE_SIZES.map((size) => [
       contentMax('first', size),
       contentMax('later', size),
     ])
@@ -118,7 +118,7 @@ describe('an envelope', () => {
   })
 
   it('accepts content of the maximum size, but not one byte more', async () => {
-    for (const [i, size] of MAIL_ENVELOPE_CLASSES.entries()) {
+    for (const [i, size] of MAIL_ENVELOPE_SIZES.entries()) {
       const most = contentMax('later', size)!
       expect((await bob.writes(alice, new Uint8Array(most))).length).toBe(size)
       const next = bob.writes(alice, new Uint8Array(most + 1))
@@ -126,7 +126,7 @@ describe('an envelope', () => {
       if (i === 3) {
         await expect(next).rejects.toThrow(RangeError)
       } else {
-        expect((await next).length).toBe(MAIL_ENVELOPE_CLASSES[i + 1])
+        expect((await next).length).toBe(MAIL_ENVELOPE_SIZES[i + 1])
       }
     }
 
@@ -187,7 +187,13 @@ describe('a first message', () => {
       const envelope = await one.writes(other, 'hello')
       const [session] = one.with(other)!.sessions
       const { introduction } = session!.phase as SendingPhase
-      const { signedPrekey, oneTimeId, ciphertext, plaintext, psk } = introduction!
+      const {
+        signedPrekey,
+        oneTimeId,
+        sessionCiphertext: ciphertext,
+        signedIntroduction: plaintext,
+        psk,
+      } = introduction!
       const pair = await suite.kem.keyPair(
         (other.prekeys.oneTime[0] ?? other.prekeys.signed[0]!).seed,
       )
@@ -198,7 +204,7 @@ describe('a first message', () => {
         .update('waypost/1 mail transcript')
         .update(Buffer.concat([...parts, plaintext.subarray(1_985 + 3_309)]))
         .digest()
-      expect([psk, session!.root].map(hex)).toEqual(
+      expect([psk, session!.rootKey].map(hex)).toEqual(
         [expand(secret, 'first psk', []), expand(secret, 'first root', [transcript])].map(hex),
       )
       const messageKey = expand(expand(secret, 'first chain', [transcript]), 'message', [])
@@ -219,7 +225,7 @@ describe('a message in an established session', () => {
     const envelope = await other.writes(one, 'an answer')
     const [salt, tag] = [envelope.subarray(1, 17), envelope.subarray(17, 33)]
     const [tags, headers] = ['tags', 'headers'].map((label) =>
-      expand(before!.root, label, [u32(1)]),
+      expand(before!.rootKey, label, [u32(1)]),
     )
     expect(hex(hmac(tags!, salt).subarray(0, 16))).toBe(hex(tag))
     const header = unseal(
@@ -233,11 +239,11 @@ describe('a message in an established session', () => {
     const [ciphertext, ratchetKey] = [header.subarray(0, 1_120), header.subarray(1_120, 2_336)]
     expect(header.readUIntBE(2_336, 6)).toBe(other.with(one)!.createdAtMs)
     expect([header.readUInt32BE(2_342), header.readUInt32BE(2_346)]).toEqual([0, 0])
-    const pair = await suite.kem.keyPair((pending!.phase as SendingPhase).seed)
-    const prk = hmac(before!.root, (await pair.decapsulate(ciphertext))!)
+    const pair = await suite.kem.keyPair((pending!.phase as SendingPhase).ratchetSeed)
+    const prk = hmac(before!.rootKey, (await pair.decapsulate(ciphertext))!)
     const carried = createHash('sha256').update(ciphertext).update(ratchetKey).digest()
     const about = [before!.id, u32(1), carried]
-    expect(hex(expand(prk, 'turn root', about))).toBe(hex(other.with(one)!.sessions[0]!.root))
+    expect(hex(expand(prk, 'turn root', about))).toBe(hex(other.with(one)!.sessions[0]!.rootKey))
     const messageKey = expand(expand(prk, 'turn chain', about), 'message', [])
     const body = unseal(
       messageKey,

@@ -6,14 +6,9 @@ import { beforeAll, describe, expect, it } from 'vitest'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
 import type { Bundle } from '../../../protocol/mail/crypto/prekey-publication.ts'
-import {
-  needsBundle,
-  newSessionRecord,
-  nextKind,
-  seal,
-  sessionToSendOn,
-} from '../../../protocol/mail/crypto/session-record.ts'
-import { MAIL_REPEAT_MS, MAIL_SESSIONS_MAX } from '../../../protocol/mail/limits.ts'
+import { needsBundle, nextKind, seal } from '../../../protocol/mail/crypto/seal.ts'
+import { newSessionRecord, sessionToSendOn } from '../../../protocol/mail/crypto/session-record.ts'
+import { MAIL_INTRODUCTION_REPEAT_MS, MAIL_SESSIONS_MAX } from '../../../protocol/mail/limits.ts'
 import { hex } from '../../core/crypto/golden.ts'
 import { suiteOf } from '../../core/crypto/suites.ts'
 import { cases } from '../../support/cases.ts'
@@ -49,12 +44,12 @@ describe('a first message', () => {
     const { alice, bob } = await pairOf(suite)
     const before = bob.prekeys
     await bob.reads(await alice.writes(bob, 'hello'))
-    expect([bob.prekeys.oneTime.length, bob.prekeys.remembered.length]).toEqual([1, 0])
+    expect([bob.prekeys.oneTime.length, bob.prekeys.replayList.length]).toEqual([1, 0])
     bob.prekeys = before
     bob.book = []
     alice.book = []
     await bob.reads(await alice.writes(bob, 'hello', { oneTime: false }))
-    expect([bob.prekeys.oneTime.length, bob.prekeys.remembered.length]).toEqual([2, 1])
+    expect([bob.prekeys.oneTime.length, bob.prekeys.replayList.length]).toEqual([2, 1])
   })
 
   it("is followed by messages that repeat the sender's introduction until a reply arrives", async () => {
@@ -85,9 +80,9 @@ describe('a first message', () => {
     const { alice, bob } = await pairOf(suite)
     const first = await alice.writes(bob, 'first')
     const sessionRecord = alice.with(bob)!
-    expect(needsBundle(sessionRecord, NOW + MAIL_REPEAT_MS - 1)).toBe(false)
-    expect(needsBundle(sessionRecord, NOW + MAIL_REPEAT_MS)).toBe(true)
-    const nowMs = NOW + MAIL_REPEAT_MS
+    expect(needsBundle(sessionRecord, NOW + MAIL_INTRODUCTION_REPEAT_MS - 1)).toBe(false)
+    expect(needsBundle(sessionRecord, NOW + MAIL_INTRODUCTION_REPEAT_MS)).toBe(true)
+    const nowMs = NOW + MAIL_INTRODUCTION_REPEAT_MS
     const second = await alice.writes(bob, 'second', { nowMs })
     expect([await bob.reads(second, nowMs), await bob.reads(first, nowMs)]).toEqual([
       'second',
@@ -97,7 +92,7 @@ describe('a first message', () => {
 
   it('can still be answered after the sender has dropped its expired introduction', async () => {
     const { alice, bob } = await pairOf(suite)
-    const nowMs = NOW + MAIL_REPEAT_MS
+    const nowMs = NOW + MAIL_INTRODUCTION_REPEAT_MS
     const first = await alice.writes(bob, 'first')
     await alice.writes(bob, 'lost', { nowMs })
     expect(alice.with(bob)?.sessions[1]?.phase).toMatchObject({ introduction: undefined })

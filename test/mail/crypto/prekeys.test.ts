@@ -22,9 +22,9 @@ import {
   replenish,
 } from '../../../protocol/mail/crypto/prekeys.ts'
 import {
-  MAIL_ONE_TIME_RETAINED_MAX,
+  MAIL_ONE_TIME_PREKEYS_RETAINED_MAX,
   MAIL_PREKEY_MS,
-  MAIL_SIGNED_RETAINED_MAX,
+  MAIL_SIGNED_PREKEYS_RETAINED_MAX,
 } from '../../../protocol/mail/limits.ts'
 import { repositoryPath } from '../../../scripts/paths.ts'
 import { suiteOf } from '../../core/crypto/suites.ts'
@@ -320,22 +320,27 @@ describe('an owner of prekeys', () => {
 
   it('remembers a session for exactly as long as it retains the signed prekey', async () => {
     const eraseHour = bob.prekeys.signed[0]?.eraseHour ?? 0
-    const before = { ...bob.prekeys, remembered: [{ session: new Uint8Array(16), eraseHour }] }
+    const before = {
+      ...bob.prekeys,
+      replayList: [
+        { sessionPrefix: new Uint8Array(10), senderPrefix: new Uint8Array(6), eraseHour },
+      ],
+    }
 
     const { prekeys } = await makePrekeys(suite, bob.identity, NOW + 7 * DAY, before, 0)
 
-    expect(prekeys.remembered[0]?.eraseHour).toBe(prekeys.signed[1]?.eraseHour)
+    expect(prekeys.replayList[0]?.eraseHour).toBe(prekeys.signed[1]?.eraseHour)
   })
 
   it('retains only a limited number of prekeys if it publishes too often', async () => {
     let prekeys = NO_PREKEYS
-    for (let time = 0; time < MAIL_SIGNED_RETAINED_MAX + 2; time++) {
+    for (let time = 0; time < MAIL_SIGNED_PREKEYS_RETAINED_MAX + 2; time++) {
       ;({ prekeys } = await makePrekeys(suite, bob.identity, NOW + time * HOUR, prekeys))
     }
 
     expect([prekeys.signed.length, prekeys.oneTime.length]).toEqual([
-      MAIL_SIGNED_RETAINED_MAX,
-      MAIL_ONE_TIME_RETAINED_MAX,
+      MAIL_SIGNED_PREKEYS_RETAINED_MAX,
+      MAIL_ONE_TIME_PREKEYS_RETAINED_MAX,
     ])
   })
 
@@ -356,9 +361,15 @@ describe('an owner of prekeys', () => {
   })
 
   it('restores stored prekeys, and refuses invalid ones', () => {
-    const remembered = [{ session: new Uint8Array(16).fill(7), eraseHour: 500_000 }]
-    const packed = packPrekeys({ ...bob.prekeys, remembered })
-    expect(unpackPrekeys(packed)).toEqual({ ...bob.prekeys, remembered })
+    const replayList = [
+      {
+        sessionPrefix: new Uint8Array(10).fill(7),
+        senderPrefix: new Uint8Array(6).fill(7),
+        eraseHour: 500_000,
+      },
+    ]
+    const packed = packPrekeys({ ...bob.prekeys, replayList })
+    expect(unpackPrekeys(packed)).toEqual({ ...bob.prekeys, replayList })
     expect(unpackPrekeys(packed.slice(1))).toBeUndefined()
 
     for (const bytes of [

@@ -17,15 +17,15 @@ import {
 import type { Hash } from '../../../protocol/core/crypto/suite.ts'
 import {
   accessMac,
-  checkAccess,
   envelopeHash,
+  isValidAccessMac,
   mailResource,
   type ProofContext,
   toEnvelopeId,
   utcDayNumber,
   verifyProof,
 } from '../../../protocol/mail/crypto/put-proof.ts'
-import type { Proof } from '../../../protocol/mail/frames.ts'
+import type { Proof } from '../../../protocol/mail/put-request.ts'
 import { random, suiteOf } from '../../core/crypto/suites.ts'
 
 const NOW_MS = 1_764_000_000_000
@@ -137,7 +137,7 @@ describe('a contact', () => {
     for (const key of [...keys, random(32)]) {
       const shown = { day, mac: await accessMac(hash, key, mailbox, day, ofEnvelope) }
       macs = 0
-      await checkAccess(counting, keys, mailbox, shown, ofEnvelope, NOW_MS)
+      await isValidAccessMac({ hash: counting, mailbox }, keys, shown, ofEnvelope)
       expect(macs).toBe(keys.length)
     }
   })

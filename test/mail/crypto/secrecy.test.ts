@@ -6,10 +6,13 @@ import { beforeAll, describe, expect, it } from 'vitest'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
 import { forgetOldPrekeys } from '../../../protocol/mail/crypto/prekeys.ts'
 import { deriveHeaderKeys, nextSendingKey } from '../../../protocol/mail/crypto/ratchet.ts'
-import type { SendingPhase } from '../../../protocol/mail/crypto/session.ts'
-import type { SessionRecord } from '../../../protocol/mail/crypto/session-record.ts'
-import { forgetOldKeys } from '../../../protocol/mail/crypto/session-record.ts'
-import { MAIL_CHAINS_MAX, MAIL_LATE_MS, MAIL_SKIPPED_MAX } from '../../../protocol/mail/limits.ts'
+import type { SendingPhase, SessionRecord } from '../../../protocol/mail/crypto/session.ts'
+import { forgetOldKeys } from '../../../protocol/mail/crypto/skipped-keys.ts'
+import {
+  MAIL_LATE_ARRIVAL_MS,
+  MAIL_RECEIVING_CHAINS_MAX,
+  MAIL_SKIPPED_KEYS_MAX,
+} from '../../../protocol/mail/limits.ts'
 import { suiteOf } from '../../core/crypto/suites.ts'
 import { acquainted, type Correspondent, DAY, NOW, pairOf } from './correspondents.ts'
 import { Thief } from './thief.ts'
@@ -106,7 +109,7 @@ describe('earlier messages', () => {
     const thief = bob.stolen()
     expect(await canRead(thief, envelopes)).toEqual([])
     thief.book = []
-    thief.prekeys = { ...thief.prekeys, remembered: [] }
+    thief.prekeys = { ...thief.prekeys, replayList: [] }
     expect(await canRead(thief, envelopes)).toEqual([])
   })
 
@@ -128,7 +131,7 @@ describe('earlier messages', () => {
     await bob.reads(envelope)
     const thief = bob.stolen()
     thief.book = []
-    thief.prekeys = { ...thief.prekeys, remembered: [] }
+    thief.prekeys = { ...thief.prekeys, replayList: [] }
     expect(await canRead(thief, [envelope])).toEqual(['first'])
     bob.prekeys = forgetOldPrekeys(bob.prekeys, NOW + (365 + 37) * DAY)
     expect(bob.prekeys.signed).toEqual([])
@@ -140,14 +143,14 @@ describe('earlier messages', () => {
     const late = await alice.writes(bob, 'late')
     await bob.reads(await alice.writes(bob, 'on time'))
     expect(await canRead(bob.stolen(), [late])).toEqual(['late'])
-    expect((await bob.opens(late, NOW + MAIL_LATE_MS - 1)).kind).toBe('opened')
-    expect(await bob.opens(late, NOW + MAIL_LATE_MS)).toMatchObject({
+    expect((await bob.opens(late, NOW + MAIL_LATE_ARRIVAL_MS - 1)).kind).toBe('opened')
+    expect(await bob.opens(late, NOW + MAIL_LATE_ARRIVAL_MS)).toMatchObject({
       kind: 'drop',
       reason: 'replayed',
     })
-    const tidied = forgetOldKeys(bob.with(alice)!, NOW + MAIL_LATE_MS)
+    const tidied = forgetOldKeys(bob.with(alice)!, NOW + MAIL_LATE_ARRIVAL_MS)
     expect([skippedOf(bob.with(alice)!).length, skippedOf(tidied).length]).toEqual([1, 0])
-    expect(forgetOldKeys(tidied, NOW + MAIL_LATE_MS)).toBe(tidied)
+    expect(forgetOldKeys(tidied, NOW + MAIL_LATE_ARRIVAL_MS)).toBe(tidied)
   })
 
   it('that were skipped have at most a thousand keys stored, and the oldest keys are deleted first', async () => {
@@ -169,7 +172,7 @@ describe('earlier messages', () => {
 
     // Each turn skipped 601 messages. The oldest 202 keys were deleted, and two of them were for
     // messages in `late`.
-    expect(skippedOf(bob.with(alice)!).length).toBe(MAIL_SKIPPED_MAX)
+    expect(skippedOf(bob.with(alice)!).length).toBe(MAIL_SKIPPED_KEYS_MAX)
     expect(await Promise.all(late.map(async (one) => (await bob.opens(one)).kind))).toEqual([
       'drop',
       'drop',
@@ -194,17 +197,19 @@ describe('earlier messages', () => {
 
   it('have their keys stored for only a few past ratchet turns', async () => {
     const { alice, bob } = await acquainted(suite)
-    for (let turn = 0; turn < MAIL_CHAINS_MAX + 3; turn++) {
+    for (let turn = 0; turn < MAIL_RECEIVING_CHAINS_MAX + 3; turn++) {
       await alice.writes(bob, 'lost')
       await bob.reads(await alice.writes(bob, 'heard'))
       await alice.reads(await bob.writes(alice, 'next turn'))
     }
 
-    const receiving = bob.with(alice)!.sessions[0]!.receiving
-    expect(receiving.length).toBe(MAIL_CHAINS_MAX)
+    const receiving = bob.with(alice)!.sessions[0]!.receivingChains
+    expect(receiving.length).toBe(MAIL_RECEIVING_CHAINS_MAX)
 
     // Only the current turn has a chain key, since no new messages can arrive in the others.
-    expect(receiving.map(({ key }) => key !== undefined)).toEqual(receiving.map((_, i) => i === 0))
+    expect(receiving.map(({ chainKey }) => chainKey !== undefined)).toEqual(
+      receiving.map((_, i) => i === 0),
+    )
   })
 })
 
@@ -217,19 +222,19 @@ async function mirrored(thief: Correspondent): Promise<Correspondent> {
   const session = sessionRecord!.sessions[0]!
   const phase: SendingPhase = {
     kind: 'sending',
-    key: new Uint8Array(32),
-    next: 1,
+    chainKey: new Uint8Array(32),
+    nextNumber: 1,
     previousTurnLength: 0,
     headerKeys: undefined,
     introduction: undefined,
-    ciphertext: new Uint8Array(1_120),
+    turnCiphertext: new Uint8Array(1_120),
     ratchetKey: new Uint8Array(1_216),
-    seed: suite.random(32),
-    replyKeys: await deriveHeaderKeys(suite.hash, session.root, session.turn + 1),
+    ratchetSeed: suite.random(32),
+    replyKeys: await deriveHeaderKeys(suite.hash, session.rootKey, session.turn + 1),
   }
 
   const mirror = thief.stolen()
-  mirror.book = [{ ...sessionRecord!, sessions: [{ ...session, phase, receiving: [] }] }]
+  mirror.book = [{ ...sessionRecord!, sessions: [{ ...session, phase, receivingChains: [] }] }]
   return mirror
 }
 

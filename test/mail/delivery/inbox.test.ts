@@ -78,7 +78,7 @@ it('remembers a limited number of sequences for each peer', () => {
     Array.from({ length: 100 }, (_, index) => ({ sequenceId: String(index) })),
   )
 
-  const saved = effects.filter((effect) => effect.kind === 'saveSequence' && effect.value)
+  const saved = effects.filter((effect) => effect.kind === 'saveSequence')
   expect(saved).toHaveLength(SEQUENCES_PER_PEER_MAX)
 })
 
@@ -113,8 +113,8 @@ it("does not let many peers' sequences push out the record of what another has d
     device: from as PeerId,
     accessKey: undefined,
     ackKey: 'key',
-    newestNumber: 1,
-    usedAtMs: 0,
+    highestSeenNumber: 1,
+    lastArrivalDateMs: 0,
     revision: 1,
     isAckOwed: false,
     ranges: [{ through: 1, status: 'handled' }],

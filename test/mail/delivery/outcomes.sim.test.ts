@@ -3,7 +3,7 @@
 
 import { expect, it, vi } from 'vitest'
 import type { MailOptions, WaypostError } from '../../../client/index.ts'
-import { MAIL_SKIPPED_MAX } from '../../../protocol/mail/limits.ts'
+import { MAIL_SKIPPED_KEYS_MAX } from '../../../protocol/mail/limits.ts'
 import { FakeResponse } from '../../sim/clients/http.ts'
 import {
   DAY,
@@ -275,7 +275,7 @@ it('rejects mail while the disk is full, and goes on afterwards', async () => {
 
 it('delivers a large backlog that an urgent message overtakes, while its sender is offline', async () => {
   const { team, ada, bob } = await start({ BUDGET_SCALE: '20' })
-  const backlog = numbers(MAIL_SKIPPED_MAX + 10)
+  const backlog = numbers(MAIL_SKIPPED_KEYS_MAX + 10)
   await bob.tab.close()
   await ada.send(backlog)
   await ada.send(['urgent'], { priority: 'high' })

@@ -5,7 +5,6 @@ import { expect, it } from 'vitest'
 import { DAY_MS, HOUR_MS, MINUTE_MS } from '../../../protocol/core/base/units.ts'
 import type { PeerId } from '../../../protocol/core/identity/peer-id.ts'
 import type { Acknowledgement } from '../../../protocol/mail/acknowledgement.ts'
-import type { Path } from '../../../protocol/mail/envelope-content.ts'
 import { InboxMachine } from '../../../protocol/mail/inbox/machine.ts'
 import type {
   HeldPart,
@@ -22,6 +21,7 @@ import type {
   OutboxMessage,
   SequenceRecord,
 } from '../../../protocol/mail/outbox/types.ts'
+import type { Path } from '../../../protocol/mail/path.ts'
 import { cases } from '../../support/cases.ts'
 
 const ADA = 'ada' as PeerId
@@ -29,6 +29,12 @@ const BOB = 'bob' as PeerId
 const LAPTOP = 'laptop' as PeerId
 const PHONE = 'phone' as PeerId
 const dateMs = (nowMs: number) => nowMs
+
+const SAVED_BY = {
+  deleteSequence: 'saveSequence',
+  deletePart: 'savePart',
+  deleteMessage: 'saveMessage',
+} as const
 
 class Receiver {
   readonly received: string[] = []
@@ -80,7 +86,11 @@ class Conversation {
 
   restartSender(): void {
     const { sequences, messages } = structuredClone(this.disk)
-    const options = { random: this.random, newSecret: () => String(this.random()), dateMs }
+    const options = {
+      random: this.random,
+      newSecret: () => String(this.random()),
+      toDateMs: dateMs,
+    }
     this.#outbox = new OutboxMachine(
       { sequences: [...sequences.values()], messages: [...messages.values()] },
       options,
@@ -202,10 +212,10 @@ class Conversation {
     const answers: InboxInput[] = []
 
     for (const effect of receiver.machine.receive(input, this.nowMs)) {
-      if ('key' in effect && effect.value === undefined) {
-        receiver.disk[effect.kind].delete(effect.key)
-      } else if ('key' in effect) {
+      if ('value' in effect) {
         receiver.disk[effect.kind].set(effect.key, structuredClone(effect.value) as never)
+      } else if ('key' in effect) {
+        receiver.disk[SAVED_BY[effect.kind]].delete(effect.key)
       } else if (effect.kind === 'deliver') {
         receiver.received.push(effect.message.id)
         answers.push({ kind: 'finished', message: effect.message, status: 'handled' })

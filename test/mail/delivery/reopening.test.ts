@@ -4,10 +4,10 @@ import { expect, it } from 'vitest'
 import { DAY_MS } from '../../../protocol/core/base/units.ts'
 import type { SocketEnd } from '../../../protocol/core/reconnecting-socket/types.ts'
 import {
-  REFUSAL_STANDS_MS,
   REOPEN_BASE_MS,
   REOPEN_MAX_MS,
   ReopeningMachine,
+  TOKEN_RETRY_INTERVAL_MS,
 } from '../../../protocol/mail/reopening.ts'
 
 function createMachine() {
@@ -75,6 +75,6 @@ it('questions a refusal at most once a minute, for all mailboxes together', () =
   refuse('main', 'not-allowed')
   refuse('spare', 'not-allowed')
 
-  const effects = machine.receive({ kind: 'wake' }, DAY_MS + REFUSAL_STANDS_MS)
-  expect(effects.map(({ kind }) => kind)).toEqual(['forgetRefusal', 'reopen', 'reopen'])
+  const effects = machine.receive({ kind: 'wake' }, DAY_MS + TOKEN_RETRY_INTERVAL_MS)
+  expect(effects.map(({ kind }) => kind)).toEqual(['allowTokenRetry', 'reopen', 'reopen'])
 })

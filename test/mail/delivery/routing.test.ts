@@ -47,7 +47,7 @@ function begin(id: string, { bytes = 10, deadlineMs = DEADLINE_MS } = {}) {
   dispatch({ kind: 'begin', message: summary(id, bytes), deadlineMs })
 }
 
-const route = (id: string, namedTab?: string) => dispatch({ kind: 'route', id, namedTab })
+const route = (id: string, targetTab?: string) => dispatch({ kind: 'route', id, targetTab })
 
 function send(id: string, options?: { bytes?: number; deadlineMs?: number }) {
   begin(id, options)

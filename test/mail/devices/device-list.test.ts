@@ -3,16 +3,17 @@
 import { expect, it } from 'vitest'
 import { DAY_MS } from '../../../protocol/core/base/units.ts'
 import { MAIL_PREKEY_MS } from '../../../protocol/mail/limits.ts'
+import { deviceName } from '../../../protocol/mail/mailbox/device-name.ts'
 import {
   type DeviceRequest,
   EMPTY_ROSTER,
   enrolDevice,
   REPLACEMENTS_MAX,
-  removableDevices,
   removeDevice,
   replacementsFor,
+  unremovedDevices,
 } from '../../../protocol/mail/mailbox/device-roster.ts'
-import { activeDevices, deviceName } from '../../../protocol/mail/mailbox/devices.ts'
+import { activeDevices } from '../../../protocol/mail/mailbox/devices.ts'
 
 /** A user whose devices a, b, c and d enrolled in that order. They are offline by default. */
 class User {
@@ -42,7 +43,7 @@ class User {
   }
 
   remove(id: string): void {
-    const removal = { id, issuedAtMs: this.nowMs, isSelf: false, isUser: true }
+    const removal = { id, issuedAtMs: this.nowMs }
     this.roster = removeDevice(this.roster, removal, this.nowMs)
   }
 }
@@ -92,7 +93,7 @@ it('gives the slot of a removed device only to a token from after the removal', 
 
 it('lists a replaced device once, until it is removed', () => {
   const user = new User()
-  const listed = () => removableDevices(user.roster).map(({ id }) => id)
+  const listed = () => unremovedDevices(user.roster).map(({ id }) => id)
   user.connect('e')
   user.connect('a')
   expect(listed()).toEqual(['e', 'a', 'c', 'd', 'b'])

@@ -6,13 +6,9 @@ import { describe, expect, it } from 'vitest'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { SUBPROTOCOL } from '../../../protocol/core/wire/frame-registry.ts'
 import { encode } from '../../../protocol/core/wire/frames.ts'
-import {
-  encodeMail,
-  encodePutBatch,
-  MAIL_FRAME,
-  type MailFrame,
-} from '../../../protocol/mail/frames.ts'
+import { encodeMail, MAIL_FRAME, type MailFrame } from '../../../protocol/mail/frames.ts'
 import { MAILBOX_FRAME_BYTES_MAX } from '../../../protocol/mail/mailbox/limits.ts'
+import { encodePutBatch } from '../../../protocol/mail/put-request.ts'
 import { Random } from '../../sim/random.ts'
 import { mutatedFrame } from '../../support/edge/mutated-frame.ts'
 import { fetchEdge } from '../../support/edge/request.ts'

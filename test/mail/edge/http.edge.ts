@@ -1,7 +1,7 @@
 // Helpers for edge tests of mailboxes over HTTP.
 
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
-import { encodePutBatch, type PutRequest } from '../../../protocol/mail/frames.ts'
+import { encodePutBatch, type PutRequest } from '../../../protocol/mail/put-request.ts'
 import { type Answered, fetchEdge } from '../../support/edge/request.ts'
 import { passFor, type TestPass } from '../../support/passes.ts'
 import type { MailOwner } from '../support/participants.ts'

@@ -3,8 +3,8 @@
 
 import { evictDurableObject, runDurableObjectAlarm, runInDurableObject } from 'cloudflare:test'
 import { expect, it } from 'vitest'
-import { mailboxObjectName } from '../../../protocol/mail/mailbox/devices.ts'
 import { MAILBOX_ABANDONED_MS } from '../../../protocol/mail/mailbox/limits.ts'
+import { mailboxObjectName } from '../../../protocol/mail/mailbox/object-name.ts'
 import { contactPut, type MailOwner, newOwner } from '../support/participants.ts'
 import { allows, asOwner, put } from './http.edge.ts'
 import { letEnd, mailboxObject, metricsObject, onDisk } from './mailbox-objects.edge.ts'

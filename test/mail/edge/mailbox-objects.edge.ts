@@ -3,7 +3,7 @@
 import { runInDurableObject } from 'cloudflare:test'
 import { env } from 'cloudflare:workers'
 import type { PeerId } from '../../../protocol/core/identity/peer-id.ts'
-import { mailboxObjectName } from '../../../protocol/mail/mailbox/devices.ts'
+import { mailboxObjectName } from '../../../protocol/mail/mailbox/object-name.ts'
 import type { EnvelopeEntry } from '../../../protocol/mail/mailbox/types.ts'
 
 const bindings = env as unknown as Readonly<

@@ -5,11 +5,9 @@ import { toSnakeCase } from 'drizzle-orm/casing'
 import { getTableConfig } from 'drizzle-orm/sqlite-core'
 import { describe, expect, it } from 'vitest'
 import * as schema from '../../../durable-objects/mail/schema.ts'
-import {
-  mailboxTables,
-  SqliteEnvelopeStore,
-  SqliteOwnerStore,
-} from '../../../durable-objects/mail/sqlite-store.ts'
+import { SqliteEnvelopeStore } from '../../../durable-objects/mail/sqlite-envelope-store.ts'
+import { SqliteOwnerStore } from '../../../durable-objects/mail/sqlite-owner-store.ts'
+import { mailboxTables } from '../../../durable-objects/mail/tables.ts'
 import { equalBytes } from '../../../protocol/core/base/bytes.ts'
 import { PRIORITIES, type Priority } from '../../../protocol/core/base/priority-queue.ts'
 import type { StoredEnvelope } from '../../../protocol/mail/mailbox/types.ts'
@@ -29,7 +27,7 @@ import { mailboxObject } from './mailbox-objects.edge.ts'
 function storesOver(storage: DurableObjectStorage): Stores {
   const tables = mailboxTables(storage)
   const envelopes = new SqliteEnvelopeStore(tables)
-  envelopes.entries() // Loads the store, as the machine does.
+  envelopes.load() // Loads the store, as the machine does.
 
   return {
     envelopes,
@@ -202,8 +200,8 @@ describe('a mailbox store that restarts', () => {
           expect(isSame, `seed ${seed}, step ${step}, envelope ${item.seq}`).toBe(true)
         }
 
-        expect([...storesOver(storage).envelopes.entries()], `seed ${seed}`).toEqual([
-          ...memory.entries(),
+        expect([...storesOver(storage).envelopes.load()], `seed ${seed}`).toEqual([
+          ...memory.load(),
         ])
         expect(envelopes.counts(), `seed ${seed}`).toEqual(memory.counts())
       }
@@ -261,11 +259,11 @@ describe('an unused mailbox', () => {
       const size = storage.sql.databaseSize
       const { envelopes, owner } = storesOver(storage)
       const asked = [
-        [...envelopes.entries()],
+        [...envelopes.load()],
         envelopes.envelope(storedEnvelopeOf(1)),
         owner.opened,
         owner.access(),
-        owner.prekeyHead(),
+        owner.newestSignedPart(),
         owner.drawOneTime(DRAW),
         owner.oneTimeLeft,
       ]

@@ -171,7 +171,7 @@ export class World {
     }
 
     if (socketsSurvive) {
-      return this.#dispatchToMailbox({ kind: 'resumed', state: this.#owner.state })
+      return this.#dispatchToMailbox({ kind: 'ownerRestored', state: this.#owner.state })
     }
 
     const { socket } = this.#owner
@@ -284,7 +284,7 @@ export class World {
         }
         return
 
-      case 'push': {
+      case 'deliver': {
         const { id, priority, storedAtMs, envelope } = effect.stored
         const bytes = encodeMail({
           kind: 'envelope',
@@ -327,7 +327,7 @@ export class World {
 
       connection.toClient.push({ bytes: ready })
       return this.#dispatchToMailbox({
-        kind: 'hello',
+        kind: 'ownerConnected',
         window: { envelopes, bytes },
         cursor: cursor.length > 0 ? cursor : undefined,
       })

@@ -2,7 +2,7 @@
 // deletes.
 
 import { describe, expect, it } from 'vitest'
-import { MAIL_ENVELOPE_CLASSES } from '../../../protocol/mail/limits.ts'
+import { MAIL_ENVELOPE_SIZES } from '../../../protocol/mail/limits.ts'
 import { MAILBOX_DELETED_IDS_MAX, MailboxMachine } from '../../../protocol/mail/mailbox/machine.ts'
 import {
   DAY_MS,
@@ -86,7 +86,7 @@ describe('a mailbox that stores envelopes', () => {
     const box = new TestMailbox()
     expect(box.put(1, { bytes: 256 * KIB + 1 })).toMatchObject({ reason: 'too-large' })
 
-    for (const [at, bytes] of MAIL_ENVELOPE_CLASSES.entries()) {
+    for (const [at, bytes] of MAIL_ENVELOPE_SIZES.entries()) {
       expect(box.put(2 + at, { bytes })).toMatchObject({ ok: true })
     }
   })

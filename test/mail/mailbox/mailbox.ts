@@ -38,8 +38,8 @@ export class FailingStore implements EnvelopeStore {
   readonly failing = new Set<'insert' | 'remove' | 'envelope'>()
   readonly #store = new MemoryEnvelopeStore()
 
-  entries(): Iterable<EnvelopeEntry> {
-    return this.#store.entries()
+  load(): Iterable<EnvelopeEntry> {
+    return this.#store.load()
   }
 
   insert(envelope: StoredEnvelope): void {
@@ -63,7 +63,7 @@ export class FailingStore implements EnvelopeStore {
 
   /** Loses an envelope without notifying the mailbox, as a faulty disk might. */
   lose(id: Uint8Array): void {
-    const lost = [...this.entries()].filter((head) => toMapKey(head.id) === toMapKey(id))
+    const lost = [...this.load()].filter((head) => toMapKey(head.id) === toMapKey(id))
     this.#store.remove(lost, this.#store.counts() ?? {})
   }
 
@@ -124,7 +124,7 @@ export class TestMailbox {
   dispatch(input: MailboxInput): readonly MailboxEffect[] {
     const effects = this.machine.receive(input, this.nowMs)
     for (const effect of effects) {
-      if (effect.kind === 'push') {
+      if (effect.kind === 'deliver') {
         if (effect.stored.expiresAtMs <= this.nowMs) {
           throw new Error('the mailbox pushed an expired envelope')
         }
@@ -160,7 +160,7 @@ export class TestMailbox {
 
   owner(window: Window = WIDE, cursor?: Uint8Array): void {
     this.#pushed = []
-    this.dispatch({ kind: 'hello', window, cursor })
+    this.dispatch({ kind: 'ownerConnected', window, cursor })
   }
 
   ownerLost(): void {
@@ -189,7 +189,7 @@ export class TestMailbox {
   hibernate(): void {
     this.machine = this.#live()
     if (this.state !== undefined) {
-      this.dispatch({ kind: 'resumed', state: this.state })
+      this.dispatch({ kind: 'ownerRestored', state: this.state })
     }
   }
 
@@ -216,7 +216,7 @@ export class TestMailbox {
 
   /** Returns true if the envelope is stored and has not expired. */
   has(id: Uint8Array): boolean {
-    return [...this.store.entries()].some(
+    return [...this.store.load()].some(
       (head) => equalBytes(head.id, id) && head.expiresAtMs > this.nowMs,
     )
   }
@@ -226,6 +226,6 @@ export class TestMailbox {
   }
 
   stored(): number[] {
-    return [...this.store.entries()].map(({ id }) => numberOf(id))
+    return [...this.store.load()].map(({ id }) => numberOf(id))
   }
 }

@@ -5,10 +5,12 @@ import { toMapKey } from '../../../protocol/core/base/encoding.ts'
 import type { Metrics } from '../../../protocol/core/edge/metrics.ts'
 import type {
   AccessRules,
-  EnvelopeEntry,
-  EnvelopeStore,
   OwnerStore,
   PrekeyDraw,
+} from '../../../protocol/mail/mailbox/owner-store.ts'
+import type {
+  EnvelopeEntry,
+  EnvelopeStore,
   StoredEnvelope,
 } from '../../../protocol/mail/mailbox/types.ts'
 
@@ -17,7 +19,7 @@ export class MemoryEnvelopeStore implements EnvelopeStore {
   readonly #seqs = new Set<number>()
   #counts: Metrics | undefined
 
-  entries(): Iterable<EnvelopeEntry> {
+  load(): Iterable<EnvelopeEntry> {
     const heads = [...this.#envelopes.values()].map(({ envelope: _, ...head }) => head)
     return heads.sort((a, b) => a.seq - b.seq)
   }
@@ -84,7 +86,7 @@ export class MemoryOwnerStore implements OwnerStore {
     this.#access = { keys: keys.map((key) => key.slice()), strangers }
   }
 
-  prekeyHead(): Uint8Array | undefined {
+  newestSignedPart(): Uint8Array | undefined {
     return this.#newest?.head
   }
 

@@ -229,7 +229,7 @@ describe('a hibernating mailbox', () => {
     box.state = undefined
     box.hibernate()
     box.put(4)
-    box.dispatch({ kind: 'resumed', state: state as Uint8Array })
+    box.dispatch({ kind: 'ownerRestored', state: state as Uint8Array })
     expect(box.numbers()).toEqual([1, 2, 3, 4])
   })
 

@@ -213,7 +213,7 @@ class Scenario {
       return
     }
 
-    const stored = new Map([...this.box.store.entries()].map((head) => [numberOf(head.id), head]))
+    const stored = new Map([...this.box.store.load()].map((head) => [numberOf(head.id), head]))
     const inFlight = [...this.pushedHere].flatMap((n) => {
       const head = stored.get(n)
       return head !== undefined && head.expiresAtMs > this.box.nowMs ? [head] : []
@@ -251,7 +251,7 @@ class Scenario {
     const [accepted, acknowledged, expired] = ['accepted', 'acknowledged', 'expired'].map((event) =>
       Object.fromEntries(PRIORITIES.map((each) => [each, gauges[`${event} ${each}`] ?? 0])),
     ) as [Counts, Counts, Counts]
-    const heads = [...this.box.store.entries()]
+    const heads = [...this.box.store.load()]
 
     for (const each of PRIORITIES) {
       const there = heads.filter(({ priority }) => priority === each).length

@@ -4,11 +4,8 @@
 import { describe, expect, it } from 'vitest'
 import { equalBytes } from '../../../protocol/core/base/bytes.ts'
 import type { Metrics } from '../../../protocol/core/edge/metrics.ts'
-import type {
-  EnvelopeStore,
-  OwnerStore,
-  StoredEnvelope,
-} from '../../../protocol/mail/mailbox/types.ts'
+import type { OwnerStore } from '../../../protocol/mail/mailbox/owner-store.ts'
+import type { EnvelopeStore, StoredEnvelope } from '../../../protocol/mail/mailbox/types.ts'
 
 export interface Stores {
   readonly envelopes: EnvelopeStore
@@ -60,7 +57,7 @@ export function insertAll(store: EnvelopeStore, envelopes: readonly StoredEnvelo
 }
 
 const headOf = ({ envelope: _, ...head }: StoredEnvelope) => head
-const headsIn = ({ envelopes }: Stores) => [...envelopes.entries()]
+const headsIn = ({ envelopes }: Stores) => [...envelopes.load()]
 const prekeysOf = (from: number, count: number) =>
   Array.from({ length: count }, (_, at) => noise(from + at, 1_300))
 
@@ -225,7 +222,7 @@ const OWNER_TESTS: Tests = {
     const { owner } = stores
     expect(owner.opened).toBe(false)
     expect(owner.access()).toEqual({ keys: [], strangers: true })
-    expect(owner.prekeyHead()).toBeUndefined()
+    expect(owner.newestSignedPart()).toBeUndefined()
     expect(owner.drawOneTime(DRAW)).toBeUndefined()
     expect(owner.oneTimeLeft).toBe(0)
     expect(owner.opened || stores.again().owner.opened).toBe(false)
@@ -262,7 +259,7 @@ const OWNER_TESTS: Tests = {
     const { owner } = stores
     owner.open()
     owner.publish(noise(1, 6_000), prekeysOf(0, 3), true)
-    expect(owner.prekeyHead()).toEqual(noise(1, 6_000))
+    expect(owner.newestSignedPart()).toEqual(noise(1, 6_000))
 
     for (let left = 3; left > 0; left--) {
       const { owner } = stores.again() // a prekey must not be handed out again after a restart
@@ -275,7 +272,7 @@ const OWNER_TESTS: Tests = {
 
     expect(stores.again().owner.drawOneTime(DRAW)).toBeUndefined()
     expect(stores.again().owner.oneTimeLeft).toBe(0)
-    expect(stores.again().owner.prekeyHead()).toEqual(noise(1, 6_000))
+    expect(stores.again().owner.newestSignedPart()).toEqual(noise(1, 6_000))
   },
 
   'pairs leftover prekeys of the previous publication with the signed head of that publication': (
@@ -287,7 +284,7 @@ const OWNER_TESTS: Tests = {
     owner.drawOneTime(DRAW)
     owner.publish(noise(2, 700), prekeysOf(2, 2), true)
     expect(owner.oneTimeLeft).toBe(3)
-    expect(owner.prekeyHead()).toEqual(noise(2, 700))
+    expect(owner.newestSignedPart()).toEqual(noise(2, 700))
     expect(owner.drawOneTime(DRAW)).toEqual({ head: noise(1, 600), oneTime: noise(1, 1_300) })
     expect(stores.again().owner.drawOneTime(DRAW)).toEqual({
       head: noise(2, 700),

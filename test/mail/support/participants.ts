@@ -29,7 +29,7 @@ import {
   mailResource,
   utcDayNumber,
 } from '../../../protocol/mail/crypto/put-proof.ts'
-import type { Proof, PutRequest } from '../../../protocol/mail/frames.ts'
+import type { Proof, PutRequest } from '../../../protocol/mail/put-request.ts'
 
 export const KIB = 1024
 const HOUR_MS = 3_600_000

@@ -4,7 +4,7 @@
 
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { PRIORITIES, type Priority } from '../../../protocol/core/base/priority-queue.ts'
-import { encodePutBatch, type PutRequest } from '../../../protocol/mail/frames.ts'
+import { encodePutBatch, type PutRequest } from '../../../protocol/mail/put-request.ts'
 import { accessProof, idOf, KIB, type MailOwner, newEnvelope } from '../support/participants.ts'
 import type { Ledger, Tracked } from './ledger.ts'
 import { sleep, type Transport } from './transport.ts'

@@ -3,7 +3,8 @@
 
 import { expect, it } from 'vitest'
 import { FRAME } from '../../../protocol/core/wire/frame-registry.ts'
-import { MAIL_FRAME, MAIL_PROOF } from '../../../protocol/mail/frames.ts'
+import { MAIL_FRAME } from '../../../protocol/mail/frames.ts'
+import { MAIL_PROOF } from '../../../protocol/mail/put-request.ts'
 import { describeNumbers } from '../../core/wire/number-tables.ts'
 
 const FRAMES_EVER = {

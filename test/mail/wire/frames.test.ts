@@ -8,15 +8,17 @@ import { WireError } from '../../../protocol/core/base/bytes.ts'
 import { PRIORITIES } from '../../../protocol/core/base/priority-queue.ts'
 import {
   encodeMail,
-  encodePutRequest,
   MAIL_FRAME,
-  MAIL_PROOF,
   type MailFrame,
-  type Proof,
   tryDecodeMail,
-  tryDecodePutRequest,
 } from '../../../protocol/mail/frames.ts'
 import { MAILBOX_ACK_IDS_MAX } from '../../../protocol/mail/mailbox/limits.ts'
+import {
+  encodePutRequest,
+  MAIL_PROOF,
+  type Proof,
+  tryDecodePutRequest,
+} from '../../../protocol/mail/put-request.ts'
 import { annotated, type Block, blocksOf, toHex } from '../../core/wire/notation.ts'
 import { cases } from '../../support/cases.ts'
 import { decodeMail } from './decode.ts'

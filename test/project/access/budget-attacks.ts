@@ -12,7 +12,7 @@ import { parseYjsFrame, syncFrame } from '../../../protocol/compat/y-websocket/f
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { WIRE_VERSION } from '../../../protocol/core/wire/frame-registry.ts'
 import { signProviderList } from '../../../protocol/dht/crypto/provider-list.ts'
-import { encodePutBatch } from '../../../protocol/mail/frames.ts'
+import { encodePutBatch } from '../../../protocol/mail/put-request.ts'
 import {
   contactPut,
   type MailOwner,

@@ -1,21 +1,22 @@
 // Detects abandoned mailboxes, so that their storage and metrics can be deleted. A mailbox stores
 // the time at which it will count as abandoned. relay-mailbox.ts calls `noteOwnerSeen` to postpone
-// that time whenever the owning device uses the mailbox, and calls `check` from its alarm.
+// that time whenever the owning device uses the mailbox, and calls `eraseIfAbandoned` from its
+// alarm.
 
 import { DAY_MS } from '../../protocol/core/base/units.ts'
 import type { Budget, Payer } from '../../protocol/core/edge/budget/budget.ts'
 import { ownerCost } from '../../protocol/mail/cost.ts'
-import { mailboxObjectName, parseMailboxName } from '../../protocol/mail/mailbox/devices.ts'
 import { MAILBOX_ABANDONED_MS } from '../../protocol/mail/mailbox/limits.ts'
+import { mailboxObjectName, parseMailboxName } from '../../protocol/mail/mailbox/object-name.ts'
 import type { Alarm } from '../core/alarm.ts'
+import { logFailure } from '../core/log-failure.ts'
 import type { MetricsReporter } from '../core/metrics-reporter.ts'
 import { DeviceRegistry } from './device-registry.ts'
 
-/**
- * The time of the owner's last connection is stored only to this precision, because each update
- * costs a row write.
- */
-const EXPIRY_PRECISION_MS = 7 * DAY_MS
+/** Each update costs a row write, so we set the expiry this much later than necessary. */
+const EXPIRY_MARGIN_MS = 7 * DAY_MS
+/** How long to wait if an abandoned mailbox cannot be deleted yet. */
+const RECHECK_MS = 7 * DAY_MS
 
 export interface MailboxNamespace {
   getByName(name: string): { acceptsMail(): Promise<boolean> }
@@ -48,11 +49,13 @@ export class MailboxExpiry {
    */
   noteOwnerSeen(budget: Budget, payer: Payer): void {
     const storedMs = this.#ctx.storage.kv.get<number>(EXPIRY_KEY)
-    const needsRenewal = storedMs !== undefined && storedMs < Date.now() + MAILBOX_ABANDONED_MS
+    if (storedMs !== undefined && isFarEnough(storedMs)) {
+      return
+    }
 
-    // There is nothing to charge if the owner has no account to charge, if the stored time is still
-    // far enough away, or for the first write, which was paid for when the mailbox was created.
-    if (payer === undefined || !needsRenewal) {
+    // The first write was paid for when the mailbox was created, and some callers are not charged.
+    const isFree = storedMs === undefined || payer === undefined
+    if (isFree) {
       this.#postpone()
       return
     }
@@ -73,11 +76,11 @@ export class MailboxExpiry {
   #postpone(): number {
     const { kv } = this.#ctx.storage
     const storedMs = kv.get<number>(EXPIRY_KEY) ?? 0
-    if (storedMs >= Date.now() + MAILBOX_ABANDONED_MS) {
+    if (isFarEnough(storedMs)) {
       return storedMs
     }
 
-    const atMs = Date.now() + MAILBOX_ABANDONED_MS + EXPIRY_PRECISION_MS
+    const atMs = Date.now() + MAILBOX_ABANDONED_MS + EXPIRY_MARGIN_MS
     kv.put(EXPIRY_KEY, atMs)
     this.#alarm.noLaterThan(atMs)
 
@@ -86,10 +89,14 @@ export class MailboxExpiry {
 
   /**
    * Calls `erase` if the mailbox is abandoned. If the mailbox is still needed, this sets the next
-   * alarm. Call this only when the mailbox is empty.
+   * alarm. Call this only when the mailbox holds no mail. `hasActivity` says whether it has an open
+   * socket or a request in progress, which counts as use.
    */
-  async check(isInUse: boolean, erase: () => Promise<void>): Promise<void> {
-    const atMs = isInUse ? this.#postpone() : this.#readOrStartExpiry()
+  async eraseIfAbandoned(
+    { hasActivity }: { readonly hasActivity: boolean },
+    erase: () => Promise<void>,
+  ): Promise<void> {
+    const atMs = hasActivity ? this.#postpone() : this.#readOrStartExpiry()
     if (atMs > Date.now()) {
       return this.#alarm.noLaterThan(atMs)
     }
@@ -97,11 +104,15 @@ export class MailboxExpiry {
     // Block other requests, so that no mail is accepted between this decision and the deletion.
     await this.#ctx.blockConcurrencyWhile(async () => {
       // If another object cannot be reached, we keep the mailbox and check again later.
-      const isRetired = await this.#tryToRetire().catch(() => false)
+      const isRetired = await this.#tryToRetire().catch((error) => {
+        logFailure('an abandoned mailbox could not be deleted', error)
+        return false
+      })
+
       if (isRetired) {
         await erase()
       } else {
-        this.#alarm.noLaterThan(Date.now() + EXPIRY_PRECISION_MS)
+        this.#alarm.noLaterThan(Date.now() + RECHECK_MS)
       }
     })
   }
@@ -127,14 +138,18 @@ export class MailboxExpiry {
   async #isNeededByOtherDevices(): Promise<boolean> {
     const { name } = this.#ctx.id
     const mailbox = parseMailboxName(name)
-    const isFirst = mailbox !== undefined && name === mailboxObjectName(mailbox.network, mailbox.id)
-    if (!isFirst) {
+    if (mailbox === undefined) {
+      return false
+    }
+
+    const nameOfSlot = (slot: number) => mailboxObjectName(mailbox.network, mailbox.ownerId, slot)
+    if (name !== nameOfSlot(0)) {
       return false
     }
 
     const { devices } = new DeviceRegistry(this.#ctx.storage).roster
     for (let slot = 1; slot < devices.length; slot++) {
-      const other = this.#mailboxes.getByName(mailboxObjectName(mailbox.network, mailbox.id, slot))
+      const other = this.#mailboxes.getByName(nameOfSlot(slot))
       if (await other.acceptsMail()) {
         return true
       }
@@ -142,4 +157,8 @@ export class MailboxExpiry {
 
     return false
   }
+}
+
+function isFarEnough(expiryMs: number): boolean {
+  return expiryMs >= Date.now() + MAILBOX_ABANDONED_MS
 }

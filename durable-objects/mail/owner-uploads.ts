@@ -1,0 +1,67 @@
+// Stores what a mailbox's owner uploads, and charges it to a *payer* (an address or a user). That
+// is the rules for who may write, and *prekeys*, the public keys with which senders start sessions.
+//
+// Uploading the same thing again is free and changes nothing. So an owner can still connect and
+// read its mail when its budget is used up.
+
+import type { Budget, Payer } from '../../protocol/core/edge/budget/budget.ts'
+import { ownerCost, publicationCost } from '../../protocol/mail/cost.ts'
+import { splitPublication } from '../../protocol/mail/crypto/prekey-publication.ts'
+import type { AccessRules } from '../../protocol/mail/mailbox/owner-store.ts'
+import type { PrekeyDispenser } from '../../protocol/mail/mailbox/prekey-dispenser.ts'
+import type { SqliteOwnerStore } from './sqlite-owner-store.ts'
+
+/** How many bytes of prekeys have already been charged. */
+const PAID_PREKEY_BYTES_KEY = 'paidPrekeyBytes'
+
+export class OwnerUploads {
+  readonly #store: SqliteOwnerStore
+  readonly #prekeys: PrekeyDispenser
+  readonly #kv: SyncKvStorage
+  readonly #budget: Budget
+
+  constructor(
+    store: SqliteOwnerStore,
+    prekeys: PrekeyDispenser,
+    kv: SyncKvStorage,
+    budget: Budget,
+  ) {
+    this.#store = store
+    this.#prekeys = prekeys
+    this.#kv = kv
+    this.#budget = budget
+  }
+
+  /** Stores a batch of prekeys, whose signature the Worker has verified. */
+  async publish(publication: Uint8Array, payer: Payer): Promise<void> {
+    const parts = splitPublication(publication)
+    if (parts === undefined) {
+      throw new TypeError('the publication of prekeys is malformed')
+    }
+
+    if (this.#prekeys.isNewest(parts)) {
+      return
+    }
+
+    const paidBytes = this.#kv.get<number>(PAID_PREKEY_BYTES_KEY) ?? 0
+    const cost = publicationCost(publication.length, paidBytes)
+    await this.#budget.pay(payer, cost)
+
+    // Without a payer, nothing has been charged.
+    if (payer !== undefined && cost.bytes > 0) {
+      this.#kv.put(PAID_PREKEY_BYTES_KEY, paidBytes + cost.bytes)
+    }
+
+    this.#prekeys.publish(parts)
+  }
+
+  async setAccess(rules: AccessRules, payer: Payer): Promise<void> {
+    const serialize = ({ keys, strangers }: AccessRules) => `${strangers} ${keys}`
+    if (serialize(rules) === serialize(this.#store.access())) {
+      return
+    }
+
+    await this.#budget.pay(payer, ownerCost(1))
+    this.#store.setAccess(rules)
+  }
+}

@@ -1,0 +1,49 @@
+// Decides what it costs to add a device to an identity's list of devices, or to update its entry,
+// and what happens if the *payer* (an address or a user) cannot afford that.
+
+import type { Budget, Payer } from '../../protocol/core/edge/budget/budget.ts'
+import { NEW_DEVICE_COST, ownerCost } from '../../protocol/mail/cost.ts'
+import type { DeviceRequest, Enrolment } from '../../protocol/mail/mailbox/device-roster.ts'
+import type { DeviceRegistry } from './device-registry.ts'
+
+interface EnrolmentParts {
+  readonly registry: DeviceRegistry
+  readonly budget: Budget
+  /** Creates the mailbox that holds the list, if it does not exist yet. */
+  openMailbox(): Promise<void>
+}
+
+/** Enrols a device, or updates when it was last seen. Rejects if a new one cannot be paid for. */
+export async function payAndEnrol(
+  { registry, budget, openMailbox }: EnrolmentParts,
+  request: DeviceRequest,
+  payer: Payer,
+): Promise<Enrolment> {
+  // We work out the result first, without writing, so that a refusal creates and costs nothing.
+  const preview = registry.preview(request)
+  if (preview.kind === 'refused') {
+    return preview
+  }
+
+  await openMailbox()
+
+  if (preview.kind !== 'known') {
+    await budget.pay(payer, NEW_DEVICE_COST)
+    return registry.enrol(request)
+  }
+
+  const hasNewLogin = registry.roster.devices[preview.slot]?.loggedInAtMs !== request.loggedInAtMs
+
+  if (preview.needsWrite && (await budget.tryToPay(payer, ownerCost(1)))) {
+    return registry.enrol(request)
+  }
+
+  // We store a new login even unpaid, because removing the device must end its current login.
+  if (hasNewLogin) {
+    return registry.enrol(request)
+  }
+
+  // A known device must always be able to read its mail. So it keeps its slot, and if the budget is
+  // used up, we only skip the update of its last-seen time.
+  return preview
+}

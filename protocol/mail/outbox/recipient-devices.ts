@@ -1,0 +1,199 @@
+// The devices of one recipient, as the outbox sees them. This class keeps that set in line with the
+// edge's list and with the *links* (live connections) that open, and passes news on to each device.
+//
+// Our messages to the recipient are numbered, and a name that ends in `Through` is the number of
+// the last message that it covers.
+
+import type { PeerId } from '../../core/identity/peer-id.ts'
+import { MAIL_DEVICES_MAX } from '../limits.ts'
+import { AckKeys } from './ack-keys.ts'
+import { DeviceListStatus } from './device-list.ts'
+import { DeviceProgress } from './device-progress.ts'
+import type { PendingMessages } from './pending-messages.ts'
+import { ResendLimits } from './resend-limits.ts'
+import type { DeviceInput, Listing, OutboxOptions, PutEnded, SequenceRecord } from './types.ts'
+
+/** Anyone with the recipient's key can open links, so the unlisted devices need a bound too. */
+const TRACKED_DEVICES_MAX = 2 * MAIL_DEVICES_MAX
+
+type Messages = Pick<PendingMessages, 'newestNumber' | 'deliveredThrough' | 'hasContentToSend'>
+
+export class RecipientDevices {
+  readonly list: DeviceListStatus
+  /** The keys with which the devices authenticate their acknowledgements. */
+  readonly ackKeys: AckKeys
+  readonly resendLimits = new ResendLimits()
+  readonly #devices = new Map<PeerId, DeviceProgress>()
+  readonly #recipient: PeerId
+  readonly #messages: Messages
+  readonly #options: OutboxOptions
+
+  constructor(record: SequenceRecord, messages: Messages, options: OutboxOptions) {
+    this.list = new DeviceListStatus(record)
+    this.ackKeys = new AckKeys(record.keys, options.newSecret)
+    this.#recipient = record.to
+    this.#messages = messages
+    this.#options = options
+
+    // Whatever was in flight before the restart may have arrived.
+    const maybeReceivedThrough = this.ackKeys.confirmableThrough
+    for (const cursor of record.devices) {
+      this.#devices.set(cursor.id, new DeviceProgress(cursor, { maybeReceivedThrough }))
+    }
+  }
+
+  get all(): DeviceProgress[] {
+    return [...this.#devices.values()]
+  }
+
+  get(id: PeerId): DeviceProgress | undefined {
+    return this.#devices.get(id)
+  }
+
+  /**
+   * Mail to a user who has signed out everywhere can wait for the next login. We then track a
+   * placeholder for that future device, under the recipient's own id.
+   */
+  isNextLoginPlaceholder(device: DeviceProgress): boolean {
+    return device.id === this.#recipient
+  }
+
+  /** Returns the number of the last message to which the edge's answer applies. */
+  onListFetched(listing: Listing, nowMs: number): number {
+    const listedIds = isSignedOut(listing) ? [this.#recipient] : listing.devices
+
+    for (const device of this.all) {
+      // A new identity's first device can have a link before the edge lists it.
+      const isNotListedYet = device.link.state !== 'closed' && !listing.hadDevices
+      if (!listedIds.includes(device.id) && !isNotListedYet) {
+        this.#remove(device)
+      }
+    }
+
+    for (const id of listedIds.filter((id) => !this.#devices.has(id))) {
+      this.#add(id)
+    }
+
+    const isEmpty = listing.devices.length === 0
+    const result = {
+      version: isEmpty ? undefined : listing.version,
+      isEmpty,
+      hasUsableDevice: this.#devices.size > 0,
+      newestNumber: this.#messages.newestNumber,
+    }
+    return this.list.onFetched(result, nowMs, this.#options.toDateMs(nowMs))
+  }
+
+  /** Handles the end of a request to store messages in a device's mailbox. */
+  onPutEnded({ device: id, outcome }: PutEnded, nowMs: number): void {
+    const mailbox = this.#devices.get(id)?.mailbox
+    if (mailbox?.putInFlight === undefined) {
+      return
+    }
+
+    if (outcome.kind === 'stored') {
+      this.list.onMailStored(mailbox.putInFlight.newestAtStart, this.#options.toDateMs(nowMs))
+    }
+
+    // Unless the refusal was for lack of space, the device may have been replaced by another.
+    const mayBeGone =
+      outcome.kind === 'refused' && !['quota', 'mailbox-full'].includes(outcome.failure.code)
+    if (mayBeGone || outcome.kind === 'devicesChanged') {
+      this.list.markStale()
+    }
+
+    mailbox.onPutEnded(outcome, this.#messages.newestNumber, nowMs, this.#options.random)
+  }
+
+  onDeviceInput({ kind, device: id }: DeviceInput, nowMs: number): void {
+    const device = this.#devices.get(id)
+
+    switch (kind) {
+      case 'linkOpened':
+        this.#onLinkOpened(id, nowMs)
+        break
+      case 'linkClosed':
+        device?.link.onClosed()
+        break
+      case 'linkFailed':
+        device?.link.onSendFailed()
+        break
+      case 'resendNeeded':
+        device?.resendUnacknowledged()
+        break
+      case 'deviceDiscovered':
+        if (device === undefined) {
+          this.list.markStale()
+        }
+    }
+  }
+
+  #onLinkOpened(id: PeerId, nowMs: number): void {
+    const device = this.#devices.get(id)
+
+    // Each new link makes us send the backlog again, so we limit how often a peer can reopen one or
+    // claim to be a new device. Beyond the limit, it gets what it has missed through its mailbox.
+    const isReopenedOrUnknown = device === undefined || device.link.state !== 'closed'
+    const needsPermit = isReopenedOrUnknown && this.#messages.hasContentToSend
+    if (needsPermit && !this.resendLimits.takeForLink(nowMs).ok) {
+      return
+    }
+
+    if (device !== undefined) {
+      device.link.onOpened()
+      return
+    }
+
+    // Our list lacks this device. The link must work even if the edge cannot be asked right now.
+    this.list.markStale()
+    if (this.#devices.size < TRACKED_DEVICES_MAX) {
+      this.#add(id).link.onOpened()
+    }
+  }
+
+  /**
+   * Starts tracking a device. It is sent the messages that have reached no other device, and those
+   * that were added since we last checked the list. Earlier ones count as acknowledged.
+   */
+  #add(id: PeerId): DeviceProgress {
+    const { listedThrough } = this.list.record
+    const acknowledgedThrough = Math.min(listedThrough, this.#messages.deliveredThrough)
+    const cursor = { id, acknowledgedThrough, storedThrough: 0, repeatDateMs: undefined }
+
+    const device = new DeviceProgress(cursor)
+    this.#devices.set(id, device)
+    return device
+  }
+
+  /**
+   * A removed device may have been stolen, and may know the acknowledgement keys of the others. So
+   * we retire all keys. We learn of a removal late, and therefore trust them only for the messages
+   * from before our last check of the list, and for those that were already acknowledged.
+   */
+  #remove(removed: DeviceProgress): void {
+    const { listedThrough } = this.list.record
+    const retiredKeys = this.ackKeys.retireAll((id) =>
+      Math.max(listedThrough, this.#devices.get(id)?.acknowledgedThrough ?? 0),
+    )
+
+    this.#devices.delete(removed.id)
+
+    // A device whose key no longer covers what we have mailed needs that again, with a new key.
+    for (const key of retiredKeys) {
+      const device = this.#devices.get(key.device)
+      if (device !== undefined && mailedThrough(device) > key.confirmsThrough) {
+        device.resendUnacknowledged()
+      }
+    }
+  }
+}
+
+/** Returns true if the recipient has had devices, but has none now. */
+export function isSignedOut({ devices, hadDevices }: Listing): boolean {
+  return devices.length === 0 && hadDevices
+}
+
+/** Returns the last message that is in the device's mailbox, or on its way there. */
+function mailedThrough({ mailbox }: DeviceProgress): number {
+  return Math.max(mailbox.storedThrough, mailbox.putInFlight?.carriesThrough ?? 0)
+}

@@ -1,0 +1,49 @@
+// The upgrade request that opens a mailbox's WebSocket.
+//
+// The owner sends its `hello` frame and its *pass* (the token with which the edge has admitted it)
+// as subprotocols. The Worker checks that the pass belongs to the owner, and forwards the request
+// to the mailbox's Durable Object, with headers that clients cannot set.
+
+import { fromBase64url, toBase64url } from '../core/base/encoding.ts'
+import { PASS_SUBPROTOCOL_PREFIX, SUBPROTOCOL } from '../core/wire/frame-registry.ts'
+import { encodeMail, type HelloFrame, tryDecodeMail } from './frames.ts'
+
+/** Prefix of the subprotocol that carries the owner's `hello`. */
+const MAIL_SUBPROTOCOL_PREFIX = 'waypost.mail.'
+
+/** The header in which the Worker forwards the owner's hello after checking the pass. */
+export const HELLO_HEADER = 'x-waypost-hello'
+
+/**
+ * The header in which the Worker passes on news that the owner may have missed, namely
+ * `deviceReplaced` frames, as a list in base64url. The mailbox sends them to the owner on
+ * connecting.
+ */
+export const ANNOUNCEMENTS_HEADER = 'x-waypost-announcements'
+
+/** Returns the WebSocket subprotocols that an owner offers when it opens its mailbox's socket. */
+export function mailSubprotocols(hello: HelloFrame, pass: string): string[] {
+  return [
+    SUBPROTOCOL,
+    MAIL_SUBPROTOCOL_PREFIX + toBase64url(encodeMail(hello)),
+    PASS_SUBPROTOCOL_PREFIX + pass,
+  ]
+}
+
+/** Returns the hello among the offered subprotocols. Returns undefined if there is no valid one. */
+export function offeredHello(offered: string | null | undefined): HelloFrame | undefined {
+  for (const part of (offered ?? '').split(',')) {
+    const token = part.trim()
+    if (token.startsWith(MAIL_SUBPROTOCOL_PREFIX)) {
+      return tryDecodeHello(token.slice(MAIL_SUBPROTOCOL_PREFIX.length))
+    }
+  }
+
+  return undefined
+}
+
+export function tryDecodeHello(encoded: string): HelloFrame | undefined {
+  const bytes = fromBase64url(encoded)
+  const frame = bytes && tryDecodeMail(bytes)
+  return frame?.kind === 'hello' ? frame : undefined
+}
