@@ -23,7 +23,7 @@ beforeAll(async () => {
 })
 
 const skippedOf = (sessionRecord: SessionRecord) =>
-  sessionRecord.sessions.flatMap(({ receiving }) => receiving.flatMap(({ skipped }) => skipped))
+  sessionRecord.sessions.flatMap(({ receivingChains }) => receivingChains.flatMap(({ skipped }) => skipped))
 
 /** Returns the messages that the thief can decrypt. */
 async function canRead(thief: Correspondent, envelopes: readonly Uint8Array[]): Promise<string[]> {
@@ -285,7 +285,7 @@ describe('later messages', () => {
     const [sessionRecord] = thief.book
     const sessions = sessionRecord!.sessions.map((session) => ({
       ...session,
-      root: suite.random(32),
+      rootKey: suite.random(32),
     }))
     thief.book = [{ ...sessionRecord!, sessions }]
     const answer = await bob.writes(alice, 'to a key that was stolen')

@@ -33,7 +33,7 @@ it('erases expired prekeys and the keys of missing messages, even if the peer ne
     await state.eraseExpiredKeys()
     const { prekeys, sessionRecords } = await open()
     const chains = sessionRecords.flatMap(({ sessions }) =>
-      sessions.flatMap(({ receiving }) => receiving),
+      sessions.flatMap(({ receivingChains }) => receivingChains),
     )
 
     return {

@@ -52,8 +52,8 @@ class FlakyStore implements EnvelopeStore {
   readonly #inner = new MemoryEnvelopeStore()
   failing = false
 
-  entries(): Iterable<EnvelopeEntry> {
-    return this.#inner.entries()
+  load(): Iterable<EnvelopeEntry> {
+    return this.#inner.load()
   }
   insert(envelope: StoredEnvelope): void {
     this.#check()
