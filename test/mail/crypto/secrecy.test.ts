@@ -23,7 +23,9 @@ beforeAll(async () => {
 })
 
 const skippedOf = (sessionRecord: SessionRecord) =>
-  sessionRecord.sessions.flatMap(({ receivingChains }) => receivingChains.flatMap(({ skipped }) => skipped))
+  sessionRecord.sessions.flatMap(({ receivingChains }) =>
+    receivingChains.flatMap(({ skipped }) => skipped),
+  )
 
 /** Returns the messages that the thief can decrypt. */
 async function canRead(thief: Correspondent, envelopes: readonly Uint8Array[]): Promise<string[]> {
