@@ -13,11 +13,8 @@ import { identityError } from '../../protocol/core/base/identity-errors.ts'
 import { NO_BYTES } from '../../protocol/core/base/units.ts'
 import { isKeyOf } from '../../protocol/core/identity/keys.ts'
 import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
-import {
-  PUBLISHED_KEYS,
-  SEALING_KEY_CONTEXT,
-  type UserRecord,
-} from '../../protocol/users/directory.ts'
+import { PUBLISHED_KEYS, SEALING_KEY_CONTEXT } from '../../protocol/users/published-keys.ts'
+import { type UserRecord } from '../../protocol/users/directory.ts'
 import { type EdgeAccess, type FeatureHost, getFeatureHost } from '../core/index.ts'
 import { getReplacement, type Identity } from '../core/internals.ts'
 import { request } from './requests.ts'

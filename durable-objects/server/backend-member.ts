@@ -50,7 +50,7 @@ export class BackendMember extends EdgeObject<BackendHost['env'] & ServiceEnv> {
   #createSafeguard(): Safeguard {
     const shard = () => directoryShard(this.env, this.#network, SERVER_USER_ID)
     return {
-      keepSecret: (secret) => shard().keepServerSecret(secret),
+      keepSecret: (secret) => shard().getOrSetServerSecret(secret),
       addRoom: (room) => shard().addServerRoom(room),
       rooms: () => shard().serverRooms(),
     }

@@ -1,38 +1,33 @@
-// The service that stores one shard of a network's user directory, which maps the application's
-// user ids to their identities (key pairs) and back. It also tracks logins and revoked tokens.
-// protocol/users/directory.ts has the rules.
-//
-// A user's *entry* names its identity, and lies in the shard of the user id. The *claim* leads back
-// from the identity to the user, and lies in the shard of the peer id. A guest, whose token names
-// no user, has no entry. A *grant* describes the token with which a socket was admitted.
-// `DirectoryService` documents each method.
+// The service that stores one *shard* of a network's user directory, which maps the application's
+// user ids to their identities (key pairs) and back. Each user id and each peer id belongs to one
+// shard. A user's *entry* names its identity, and a *claim* leads back from there to the user.
 
 import type { Grant, GrantStatus, ObjectAddress } from '../../protocol/core/access/grant.ts'
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
-import {
-  type Applicant,
-  type DirectoryService,
-  type EnrolRequest,
-  enrol,
-  isEnrolRefusal,
-  isRevoked,
-  type UserEntry,
+import type {
+  Applicant,
+  EnrolRefusal,
+  EnrolRequest,
+  UserEntry,
 } from '../../protocol/users/directory.ts'
+import type { DirectoryService, UserState } from '../../protocol/users/directory-service.ts'
 import {
   admitVisit,
   describeVisit,
-  endAllLogins,
-  endLogin,
-  finishReplacement,
-  hasEnded,
   isVisitRefusal,
+  type LoginId,
+  type Logins,
   type Visit,
   type VisitOutcome,
+  withAllLoginsEnded,
+  withLoginEnded,
 } from '../../protocol/users/logins.ts'
 import { directoryShard } from '../../protocol/users/shards.ts'
+import { isRevoked } from '../../protocol/users/token-rules.ts'
 import { addVoucher } from '../../protocol/users/vouchers.ts'
 import type { ObjectFeature } from '../core/feature.ts'
 import { markStored } from '../core/storage-events.ts'
+import { readEntry, readUserState, storeEnrolment, storeRevocation } from './entries.ts'
 import { changeLogins, readLogins, writeLogins } from './logins.ts'
 import { type ObjectBindings, SocketIndex } from './socket-index.ts'
 
@@ -48,165 +43,103 @@ class DirectoryShard implements DirectoryService {
     this.#sockets = new SocketIndex(ctx.storage.kv, env)
   }
 
-  // ---- entries and claims -----------------------------------------------------------------------
+  // ---- users ------------------------------------------------------------------------------------
 
-  entry(userId: string) {
-    return this.#storage.kv.get<UserEntry>(userKey(userId))
+  entry(userId: string): UserEntry | undefined {
+    return readEntry(this.#storage, userId)
   }
 
-  claimant(id: PeerId) {
-    return this.#storage.kv.get<string>(`peer/${id}`)
+  /** Returns the user's entry, and which of the user's tokens have been revoked. */
+  userState(userId: string): UserState {
+    return readUserState(this.#storage, userId)
   }
 
-  keysOf(id: PeerId) {
-    return this.#storage.kv.get<string>(`keys/${id}`)
+  /** Creates the user's entry, or replaces the identity in it. */
+  enrol(applicant: Applicant, request: Omit<EnrolRequest, 'device'>): UserEntry | EnrolRefusal {
+    return storeEnrolment(this.#storage, applicant, request)
   }
 
-  isGuest(id: PeerId) {
-    return this.#storage.kv.get<boolean>(`guest/${id}`) === true
+  // ---- identities -------------------------------------------------------------------------------
+
+  /** Returns the id of the user who has claimed this identity. */
+  claimant(id: PeerId): string | undefined {
+    return this.#storage.kv.get(`peer/${id}`)
   }
 
-  addGuest(id: PeerId) {
-    this.#put(`guest/${id}`, true)
-  }
-
-  claim(id: PeerId, userId: string, keys?: string) {
+  /** The first claim wins. Returns the id of the user whose claim stands. */
+  claim(id: PeerId, userId: string, publishedKeys?: string): string {
     const claimant = this.claimant(id)
     if (claimant !== undefined) {
       return claimant
     }
 
-    if (keys !== undefined) {
-      this.#put(`keys/${id}`, keys)
+    if (publishedKeys !== undefined) {
+      this.#put(`keys/${id}`, publishedKeys)
     }
 
     this.#put(`peer/${id}`, userId)
     return userId
   }
 
-  enrol(applicant: Applicant, request: EnrolRequest) {
-    const { userId, loggedInAtMs } = applicant
-    if (loggedInAtMs !== undefined && hasEnded(this.logins(userId), loggedInAtMs)) {
-      return 'token-stale'
-    }
-
-    const before = this.entry(userId)
-    const after = enrol(before, applicant, request, Date.now())
-    if (isEnrolRefusal(after) || after === before) {
-      return after
-    }
-
-    // A login that replaces the user's identity derives the new one from the next version of the
-    // user's secret. We make that version current in the same transaction as the identity.
-    if (request.replaces === 'any') {
-      changeLogins(this.#storage, userId, (logins) => finishReplacement(logins, loggedInAtMs))
-    }
-
-    this.#put(userKey(userId), after)
-    return after
+  /** Returns the identity's signed public keys, in base64url. */
+  publishedKeys(id: PeerId): string | undefined {
+    return this.#storage.kv.get(`keys/${id}`)
   }
 
-  // ---- logins -----------------------------------------------------------------------------------
+  /** A guest is an identity whose token names no user. */
+  isGuest(id: PeerId): boolean {
+    return this.#storage.kv.get<boolean>(`guest/${id}`) === true
+  }
 
-  logins(userId: string) {
+  addGuest(id: PeerId): void {
+    this.#put(`guest/${id}`, true)
+  }
+
+  // ---- logins, which are a user's sessions in the application -----------------------------------
+
+  logins(userId: string): Logins {
     return readLogins(this.#storage, userId)
   }
 
-  visit(userId: string, visit: Visit): VisitOutcome {
-    const before = this.logins(userId)
-    const after = admitVisit(before, visit)
-    if (isVisitRefusal(after)) {
-      return { kind: 'refused', reason: after }
+  /** Decides whether a login that has asked the application for a token may have one. */
+  recordVisit(userId: string, visit: Visit): VisitOutcome {
+    const logins = this.logins(userId)
+    const outcome = admitVisit(logins, visit)
+    if (isVisitRefusal(outcome)) {
+      return { kind: 'refused', reason: outcome }
     }
 
-    if (after !== before) {
-      writeLogins(this.#storage, userId, after)
+    if (outcome !== logins) {
+      writeLogins(this.#storage, userId, outcome)
     }
 
-    return describeVisit(after, visit, this.entry(userId)?.id)
+    return describeVisit(outcome, visit, this.entry(userId)?.id)
   }
 
-  endLogin(userId: string, loggedInAtMs: number) {
-    changeLogins(this.#storage, userId, (logins) => endLogin(logins, loggedInAtMs))
+  endLogin(userId: string, login: LoginId): void {
+    changeLogins(this.#storage, userId, (logins) => withLoginEnded(logins, login))
   }
 
-  endAllLogins(userId: string, untilMs: number) {
+  /**
+   * Ends the logins that began up to this time. Returns false, and ends nothing, if they are
+   * untracked, which means that the application does not tell us when they began.
+   */
+  endAllLogins(userId: string, untilMs: number): boolean {
     if (this.logins(userId).isUntracked) {
       return false
     }
 
-    changeLogins(this.#storage, userId, (logins) => endAllLogins(logins, untilMs))
+    changeLogins(this.#storage, userId, (logins) => withAllLoginsEnded(logins, untilMs))
     return true
-  }
-
-  // ---- vouchers, and the records of the application's server ------------------------------------
-
-  /** Counts a voucher, with which a peer spares a newcomer the proof of work, against a quota. */
-  takeVoucher(accounts: string[], quota: number) {
-    const issued = addVoucher(this.#storage.kv.get('vouchers') ?? [], accounts, quota, Date.now())
-    if (issued === undefined) {
-      return false
-    }
-
-    this.#put('vouchers', issued)
-    return true
-  }
-
-  /** Stores the secret unless there is one already, and returns the stored one. */
-  keepServerSecret(secret: string) {
-    const stored = this.#storage.kv.get<string>(SERVER_SECRET_KEY)
-    if (stored !== undefined) {
-      return stored
-    }
-
-    this.#put(SERVER_SECRET_KEY, secret)
-    return secret
-  }
-
-  addServerRoom(room: string) {
-    this.#put(SERVER_ROOMS_PREFIX + room, room)
-  }
-
-  serverRooms() {
-    return Array.from(
-      this.#storage.kv.list<string>({ prefix: SERVER_ROOMS_PREFIX }),
-      ([, room]) => room,
-    )
   }
 
   // ---- revocation -------------------------------------------------------------------------------
 
-  /** Returns what decides whether a token is revoked. Tokens older than `tokensFromMs` are. */
-  standing(userId: string) {
-    const entry = this.entry(userId)
-    const unenrolledTokensFromMs = this.#storage.kv.get<number>(revokedKey(userId)) ?? 0
-    const tokensFromMs = Math.max(unenrolledTokensFromMs, entry?.tokensFromMs ?? 0)
-
-    return { entry, tokensFromMs, logins: this.logins(userId) }
+  revokeTokens(userId: string, beforeMs: number, options: { isKeyExposed: boolean }): void {
+    storeRevocation(this.#storage, userId, beforeMs, options)
   }
 
-  /** `isKeyExposed` means that someone else may also have the private key of the identity. */
-  revokeTokens(userId: string, beforeMs: number, options: { isKeyExposed: boolean }) {
-    const before = this.standing(userId)
-    const tokensFromMs = Math.max(before.tokensFromMs, beforeMs)
-    const { entry } = before
-
-    // A user who has not enrolled has no entry, so the time gets a row of its own.
-    if (entry === undefined) {
-      if (tokensFromMs > before.tokensFromMs) {
-        this.#put(revokedKey(userId), tokensFromMs)
-      }
-
-      return
-    }
-
-    const isNewlyExposed = options.isKeyExposed && !entry.isKeyExposed
-    if (tokensFromMs > entry.tokensFromMs || isNewlyExposed) {
-      const isKeyExposed = entry.isKeyExposed || options.isKeyExposed
-      this.#put(userKey(userId), { ...entry, tokensFromMs, isKeyExposed })
-    }
-  }
-
+  /** Checks the token (`grant`) with which a socket was admitted to another Durable Object. */
   async checkGrant(grant: Grant, object: ObjectAddress): Promise<GrantStatus> {
     const status = this.#checkGrantNow(grant, object)
     if (status !== 'busy') {
@@ -224,14 +157,15 @@ class DirectoryShard implements DirectoryService {
    * revocations reach it. This is synchronous, so that no revocation can come between the two.
    */
   #checkGrantNow(grant: Grant, object: ObjectAddress): GrantStatus {
-    if (isRevoked(grant, this.standing(grant.userId))) {
+    if (isRevoked(grant, this.userState(grant.userId))) {
       return 'revoked'
     }
 
     return this.#sockets.add(grant.userId, object) ? 'valid' : 'busy'
   }
 
-  recheckSockets(userId: string) {
+  /** Has the user's sockets checked again. Resolves to the number of unreachable objects. */
+  recheckSockets(userId: string): Promise<number> {
     const entry = this.entry(userId)
 
     // After a replacement, sockets of the previous identity may still be open too.
@@ -239,15 +173,48 @@ class DirectoryShard implements DirectoryService {
     return this.#sockets.recheck({ userId, peerIds })
   }
 
+  // ---- records that exist once in a network, each in one fixed shard ----------------------------
+
+  /**
+   * Counts a voucher, with which a peer spares a newcomer the proof of work, against the daily
+   * quota of each holder. Returns false, and counts nothing, if that would exceed a quota.
+   */
+  tryCountVoucher(quotaHolders: string[], quota: number): boolean {
+    const { kv } = this.#storage
+    const vouchers = addVoucher(kv.get('vouchers') ?? [], quotaHolders, quota, Date.now())
+    if (vouchers === undefined) {
+      return false
+    }
+
+    this.#put('vouchers', vouchers)
+    return true
+  }
+
+  /** Returns the secret of the client that acts for the application's server. */
+  getOrSetServerSecret(secret: string): string {
+    const stored = this.#storage.kv.get<string>(SERVER_SECRET_KEY)
+    if (stored !== undefined) {
+      return stored
+    }
+
+    this.#put(SERVER_SECRET_KEY, secret)
+    return secret
+  }
+
+  addServerRoom(room: string): void {
+    this.#put(SERVER_ROOMS_PREFIX + room, room)
+  }
+
+  serverRooms(): string[] {
+    const rows = this.#storage.kv.list<string>({ prefix: SERVER_ROOMS_PREFIX })
+    return Array.from(rows, ([, room]) => room)
+  }
+
   #put(key: string, value: unknown): void {
     this.#storage.kv.put(key, value)
     markStored(this.#storage)
   }
 }
-
-/** JSON escapes lone surrogates, which would otherwise give two different user ids the same key. */
-const userKey = (userId: string) => `user/${JSON.stringify(userId)}`
-const revokedKey = (userId: string) => `revoked/${JSON.stringify(userId)}`
 
 export const users: ObjectFeature = {
   name: 'users',

@@ -9,10 +9,11 @@
 // Invariant: once we have told an object that a socket's token is valid, that object stays on the
 // user's list for as long as it has the socket.
 
+import { logFailure } from '../core/log-failure.ts'
 import type { ObjectAddress, RevokedUser, SocketHolder } from '../../protocol/core/access/grant.ts'
 import { withDeadline } from '../../protocol/core/base/promises.ts'
 import type { Remote } from '../../protocol/core/edge/service-object.ts'
-import { OBJECTS_PER_USER_MAX } from '../../protocol/users/directory.ts'
+import { OBJECTS_PER_USER_MAX } from '../../protocol/users/limits.ts'
 import { retryOnce } from '../core/object-calls.ts'
 
 /** How many objects of a full list are asked whether they still belong on it. */
@@ -138,7 +139,8 @@ export class SocketIndex {
       const calling = retryOnce(() => call(namespace.getByName(name)))
       const answer = calling.then((hasSockets): SurveyAnswer => (hasSockets ? 'in-use' : 'unused'))
       return await withDeadline(answer, CALL_TIMEOUT_MS, () => 'unreachable' as const)
-    } catch {
+    } catch (error) {
+      logFailure(`could not ask ${binding} about a user's sockets`, error)
       return 'unreachable' // This makes a revocation fail, so that its caller repeats it.
     }
   }

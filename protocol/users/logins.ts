@@ -1,10 +1,10 @@
 // Decides which of a user's logins have ended, and which version of the identity secret a login may
 // have. The *identity secret* is what the application's server gives each of a user's devices, so
 // that they all derive the same keys. The functions here are pure, and the user directory stores
-// the `Logins` that they return. Decision 13 explains the design.
+// the `Logins` that they return.
 //
-// A login is a session of the application, and is identified by the time at which it began. A
-// *replacement* moves the user to the identity of a new version of the secret, as after a theft.
+// A *login* is a session of the application. A *replacement* moves the user to the identity of a
+// new version of the secret, as after a theft.
 //
 // Invariants
 // 1. A login that has ended never comes back.
@@ -35,14 +35,20 @@ export const ENDED_LOGINS_MAX = 256
  */
 export const ABANDONED_MAX = 16
 
+/** A login is identified by the time at which it began, in milliseconds. */
+export type LoginId = number
+
 export interface Logins {
-  /** Logins that began at or before this time have ended, except for `sparedMs`. */
+  /** Logins that began at or before this time have ended, except for the spared one. */
   readonly endedUntilMs: number
-  /** The login that ended all others by beginning a replacement. */
-  readonly sparedMs?: number | undefined
+  /** The spared login, which has ended all others by beginning a replacement. */
+  readonly sparedMs?: LoginId | undefined
   /** The later logins that have ended, oldest first. */
-  readonly endedMs: readonly number[]
-  /** True if the application did not say when the user's last seen login began. */
+  readonly endedMs: readonly LoginId[]
+  /**
+   * True if the application did not identify the login on the user's last visit. We could then not
+   * tell ended logins from new ones, so `LoginService.endAllLogins` refuses.
+   */
   readonly isUntracked: boolean
   /** The version of the secret from which the user's current identity is derived. */
   readonly version: number
@@ -52,45 +58,45 @@ export interface Logins {
 
 /** A replacement that the login `loggedInAtMs` has begun. `version` is that of the new secret. */
 export interface Replacement {
-  readonly loggedInAtMs: number
+  readonly loggedInAtMs: LoginId
   readonly beganAtMs: number
   readonly version: number
 }
 
 export const NO_LOGINS: Logins = { endedUntilMs: 0, endedMs: [], isUntracked: false, version: 1 }
 
-export function hasEnded(logins: Logins, loggedInAtMs: number): boolean {
-  const isTooOld = loggedInAtMs <= logins.endedUntilMs && loggedInAtMs !== logins.sparedMs
-  return isTooOld || logins.endedMs.includes(loggedInAtMs)
+export function hasEnded(logins: Logins, login: LoginId): boolean {
+  const { endedUntilMs, sparedMs: sparedLogin, endedMs: endedLogins } = logins
+  const isTooOld = login <= endedUntilMs && login !== sparedLogin
+
+  return isTooOld || endedLogins.includes(login)
 }
 
-/**
- * Ends one login. Returns the same object if it has already ended, so nothing needs to be stored.
- */
-export function endLogin(logins: Logins, loggedInAtMs: number): Logins {
-  if (hasEnded(logins, loggedInAtMs)) {
+/** Returns the same object if the login has already ended, so that nothing needs to be stored. */
+export function withLoginEnded(logins: Logins, login: LoginId): Logins {
+  if (hasEnded(logins, login)) {
     return logins
   }
 
   // This login was spared when a replacement ended all others. Once we withdraw that exception,
   // `endedUntilMs` may already cover it, so we check again.
-  if (loggedInAtMs === logins.sparedMs) {
-    return endLogin({ ...logins, sparedMs: undefined }, loggedInAtMs)
+  if (login === logins.sparedMs) {
+    return withLoginEnded({ ...logins, sparedMs: undefined }, login)
   }
 
-  const endedMs = [...logins.endedMs, loggedInAtMs].sort((one, other) => one - other)
-  const droppedMs = endedMs.length > ENDED_LOGINS_MAX ? endedMs.shift() : undefined
-  return { ...logins, endedMs, endedUntilMs: droppedMs ?? logins.endedUntilMs }
+  const endedLogins = [...logins.endedMs, login].sort((one, other) => one - other)
+  const droppedLogin = endedLogins.length > ENDED_LOGINS_MAX ? endedLogins.shift() : undefined
+  return { ...logins, endedMs: endedLogins, endedUntilMs: droppedLogin ?? logins.endedUntilMs }
 }
 
-export function endAllLogins(logins: Logins, untilMs: number): Logins {
+export function withAllLoginsEnded(logins: Logins, untilMs: number): Logins {
   const endedUntilMs = Math.max(logins.endedUntilMs, untilMs)
-  const endedMs = logins.endedMs.filter((loggedInAtMs) => loggedInAtMs > endedUntilMs)
-  return { ...logins, endedUntilMs, endedMs, sparedMs: undefined }
+  const laterLogins = logins.endedMs.filter((login) => login > endedUntilMs)
+  return { ...logins, endedUntilMs, endedMs: laterLogins, sparedMs: undefined }
 }
 
-function isRecent(loggedInAtMs: number, nowMs: number): boolean {
-  return nowMs - loggedInAtMs <= LOGIN_RECENT_MS
+function isRecent(login: LoginId, nowMs: number): boolean {
+  return nowMs - login <= LOGIN_RECENT_MS
 }
 
 /**
@@ -98,16 +104,19 @@ function isRecent(loggedInAtMs: number, nowMs: number): boolean {
  * recent one. Otherwise a thief with an old cookie could end each new login of the real user before
  * that has had time to lock the thief out.
  */
-export function mayEndLogin(loginTimes: { callerMs: number; targetMs: number }, nowMs: number) {
-  return isRecent(loginTimes.callerMs, nowMs) || !isRecent(loginTimes.targetMs, nowMs)
+export function mayEndLogin(
+  { caller, target }: { readonly caller: LoginId; readonly target: LoginId },
+  nowMs: number,
+): boolean {
+  return isRecent(caller, nowMs) || !isRecent(target, nowMs)
 }
 
 /** True if this login has begun a replacement, and may still finish it. */
-export function isReplacing(logins: Logins, loggedInAtMs: number | undefined, nowMs: number) {
+export function isReplacing(logins: Logins, login: LoginId | undefined, nowMs: number): boolean {
   const { replacement } = logins
   return (
     replacement !== undefined &&
-    replacement.loggedInAtMs === loggedInAtMs &&
+    replacement.loggedInAtMs === login &&
     nowMs - replacement.beganAtMs <= REPLACEMENT_MS
   )
 }
@@ -116,38 +125,42 @@ export function isReplacing(logins: Logins, loggedInAtMs: number | undefined, no
  * Ends all other logins, and reserves a version for this one. The version is one that no other
  * login has seen, because a thief with a recent login may have begun a replacement first.
  */
-function beginReplacement(logins: Logins, loggedInAtMs: number, nowMs: number): Logins {
+function beginReplacement(logins: Logins, login: LoginId, nowMs: number): Logins {
   const version = (logins.replacement ?? logins).version + 1
   return {
-    ...endAllLogins(logins, nowMs),
-    sparedMs: loggedInAtMs,
-    replacement: { loggedInAtMs, beganAtMs: nowMs, version },
+    ...withAllLoginsEnded(logins, nowMs),
+    sparedMs: login,
+    replacement: { loggedInAtMs: login, beganAtMs: nowMs, version },
   }
 }
 
 /** Called when the directory accepts a new identity from this login. */
-export function finishReplacement(logins: Logins, loggedInAtMs: number | undefined): Logins {
+export function finishReplacement(logins: Logins, login: LoginId | undefined): Logins {
   const { replacement } = logins
-  if (replacement === undefined || replacement.loggedInAtMs !== loggedInAtMs) {
+  if (replacement === undefined || replacement.loggedInAtMs !== login) {
     return logins
   }
 
   return { ...logins, version: replacement.version, replacement: undefined }
 }
 
-/** Returns the versions to which unfinished replacements may have moved documents. */
+/** Returns the versions to which unfinished replacements may have moved documents, oldest first. */
 export function abandonedVersions({ version, replacement }: Logins): number[] {
+  if (replacement === undefined) {
+    return []
+  }
+
   // Each attempt reserves the next version, so those between the current and the newest are the
   // abandoned ones.
-  const nextVersion = replacement?.version ?? version
-  const count = Math.min(nextVersion - version - 1, ABANDONED_MAX)
-  return Array.from({ length: Math.max(count, 0) }, (_, index) => version + 1 + index)
+  const firstAbandoned = version + 1
+  const count = Math.min(replacement.version - firstAbandoned, ABANDONED_MAX)
+  return Array.from({ length: count }, (_, index) => firstAbandoned + index)
 }
 
-/** A page has reached the login handler. */
+/** A page asks the application's login handler for a token and the identity secret. */
 export interface Visit {
   /** Undefined if the application does not say when its logins begin. */
-  readonly loggedInAtMs?: number | undefined
+  readonly loggedInAtMs?: LoginId | undefined
   readonly wantsReplacement: boolean
   /** The time by the application's clock, which also dates its logins and tokens. */
   readonly nowMs: number
@@ -200,17 +213,21 @@ export type VisitOutcome =
       readonly kind: 'admitted'
       /** The peer id of the user's current identity, if the user has enrolled. */
       readonly id?: string | undefined
-      /** The version of the secret for this visit, which is the next one during a replacement. */
+      /** The current version of the secret, or the reserved one if the visit wants to replace. */
       readonly version: number
       readonly abandonedVersions: readonly number[]
+      /**
+       * True if this login may finish a replacement that it has begun. That also holds on its
+       * ordinary visits, which renew its token meanwhile and still get the current version.
+       */
       readonly mayReplace: boolean
     }
 
 /** The part of a directory shard that stores logins. */
 export interface LoginService {
   logins(userId: string): Logins
-  visit(userId: string, visit: Visit): VisitOutcome
-  endLogin(userId: string, loggedInAtMs: number): void
+  recordVisit(userId: string, visit: Visit): VisitOutcome
+  endLogin(userId: string, login: LoginId): void
   /** Returns false, and ends nothing, if the application does not say when its logins begin. */
   endAllLogins(userId: string, untilMs: number): boolean
 }

@@ -4,8 +4,8 @@
 // accepted it.
 //
 // A *pin* records the key first seen for a user. A user is *verified* once the application has
-// confirmed the key by comparing safety numbers (fingerprints of both users' keys). Here a key is
-// named by its peer id.
+// confirmed the key by comparing safety numbers (fingerprints of both users' keys). The table
+// holds only the ids of keys, which are peer ids: `keyId` in a call, and `id` in a record.
 //
 // The table changes in two steps, so that the host can store a pin before it takes effect: a
 // `propose…` method computes the pin, and `set` enters it.
@@ -17,7 +17,8 @@
 // 4. The directory cannot lead a user back to a key that it has reported as replaced.
 
 import type { PeerId } from '../core/identity/peer-id.ts'
-import { PREVIOUS_IDS_MAX, type UserRecord } from './directory.ts'
+import type { UserRecord } from './directory.ts'
+import { PREVIOUS_IDS_MAX } from './limits.ts'
 
 /**
  * A client reads all pins when it starts. Beyond this number, it forgets the unverified user whom
@@ -27,10 +28,14 @@ export const UNVERIFIED_PINS_MAX = 4_096
 
 export interface Pin extends UserRecord {
   readonly isVerified: boolean
-  /** Another key that the directory has reported for a verified user. It awaits approval. */
+  /**
+   * The *pending key*, another one that the directory has reported, and that awaits the
+   * application's approval. Only a verified user can have one.
+   */
   readonly change?: UserRecord | undefined
 }
 
+/** Tells the application that a user has a new key. */
 export interface KeyChange {
   readonly userId: string
   readonly id: PeerId
@@ -49,12 +54,20 @@ export function newestRecord(pin: Pin): UserRecord {
   return pin.change ?? pin
 }
 
+export function hasPendingKey(pin: Pin): boolean {
+  return pin.change !== undefined
+}
+
 export class PinTable {
   readonly #ownId: PeerId
   #ownPin: Pin | undefined
+  /**
+   * The pins by user id. One from before we knew our own user may name that user, in which case
+   * `#ownPin` hides it.
+   */
   readonly #pins = new Map<string, Pin>()
-  /** The user of each key that is pinned or awaits approval. */
-  readonly #userByKey = new Map<string, string>()
+  /** The user of each pinned or pending key. */
+  readonly #userByKey = new Map<PeerId, string>()
   /** For each unverified user, the `#writeCount` when it was last set. The oldest is first. */
   readonly #unverifiedWrittenAt = new Map<string, number>()
   /** Counts the writes of unverified pins, and so measures their age. */
@@ -73,57 +86,55 @@ export class PinTable {
     return userId === this.#ownPin?.userId ? this.#ownPin : this.#pins.get(userId)
   }
 
-  /** Returns the pin that has this key, either as its own or as a change that awaits approval. */
-  withKey(id: string): Pin | undefined {
-    if (id === this.#ownId) {
+  /** Returns the pin that has this key, either as its pinned key or as its pending one. */
+  findByKey(keyId: PeerId): Pin | undefined {
+    if (keyId === this.#ownId) {
       return this.#ownPin
     }
 
-    const userId = this.#userByKey.get(id)
-    if (userId === undefined || userId === this.#ownPin?.userId) {
-      return undefined
-    }
-
-    return this.get(userId)
+    const userId = this.#userByKey.get(keyId)
+    const isHiddenByOwnPin = userId === this.#ownPin?.userId
+    return userId === undefined || isHiddenByOwnPin ? undefined : this.#pins.get(userId)
   }
 
-  /** Returns the user who is pinned to this key. A key that awaits approval has no user yet. */
-  findUser(id: string): string | undefined {
-    const pin = this.withKey(id)
-    return pin?.id === id ? pin.userId : undefined
+  /** Returns the user who is pinned to this key. A pending key has no user yet. */
+  findUser(keyId: PeerId): string | undefined {
+    const pin = this.findByKey(keyId)
+    return pin?.id === keyId ? pin.userId : undefined
+  }
+
+  isPendingKey(keyId: PeerId): boolean {
+    return this.findByKey(keyId)?.change?.id === keyId
   }
 
   /**
    * Returns the user who had this key until the directory reported it as replaced. Mail that was
    * sent with the key before then can still be attributed to that user.
-   *
-   * For a verified user, only the verified key counts, and only until the application approves its
-   * successor. Otherwise the edge could backdate mail from a key of its own, or from a stolen one.
    */
-  findFormerUser(id: PeerId): string | undefined {
-    const pin = this.withKey(id)
+  findOwnerOfReplacedKey(keyId: PeerId): string | undefined {
+    const pin = this.findByKey(keyId)
+
+    // A verified user stays pinned to the old key until the application approves its successor.
+    // Only that key counts, or the edge could backdate mail from a key of its own or a stolen one.
     if (pin !== undefined) {
-      const isReportedReplaced = pin.id === id && pin.change?.previousIds.includes(id)
+      const isReportedReplaced = pin.id === keyId && pin.change?.previousIds.includes(keyId)
       return isReportedReplaced ? pin.userId : undefined
     }
 
-    // No pin has this key now, so it can only be an earlier key of an unverified user.
-    return [...this.#unverifiedWrittenAt.keys()].find((userId) => {
-      const former = this.get(userId)
-      return former?.isVerified === false && former.previousIds.includes(id)
-    })
+    // An unverified user's pin has moved on to the new key, and lists the earlier ones.
+    return this.#listOthers().find(
+      ({ isVerified, previousIds }) => !isVerified && previousIds.includes(keyId),
+    )?.userId
   }
 
-  /**
-   * The pins of verified users whose new key awaits approval. Nothing may be sent to these users.
-   */
-  get changed(): Pin[] {
-    return [...this.#pins.values()].filter(({ change }) => change !== undefined)
+  /** Returns the pins that have a pending key. Nothing may be sent to their users. */
+  listAwaitingApproval(): Pin[] {
+    return [...this.#pins.values()].filter(hasPendingKey)
   }
 
   /** Returns the user's former keys, without any that turned out to be somebody else's. */
   listFormerKeys({ userId, previousIds }: UserRecord): PeerId[] {
-    return previousIds.filter((id) => !this.#belongsToAnother(id, userId))
+    return previousIds.filter((keyId) => !this.#belongsToAnother(userId, keyId))
   }
 
   /**
@@ -133,33 +144,33 @@ export class PinTable {
    * there with any new key. Demanding the pinned key would gain nothing, because the edge can
    * change an unverified pin anyway.
    */
-  contradicts(userId: string, id: string): boolean {
-    if (this.#belongsToAnother(id, userId)) {
+  contradicts(userId: string, keyId: PeerId): boolean {
+    if (this.#belongsToAnother(userId, keyId)) {
       return true
     }
 
     const pin = this.get(userId)
-    if (pin === undefined || pin.id === id) {
+    if (pin === undefined || pin.id === keyId) {
       return false
     }
 
-    return pin.isVerified || pin.previousIds.includes(id as PeerId)
+    return pin.isVerified || pin.previousIds.includes(keyId)
   }
 
   /** Returns the pin that follows from an answer of the directory, if any must be stored. */
-  proposeFromDirectory({ userId, id, previousIds }: UserRecord): Pin | undefined {
-    const concernsOwnUser = userId === this.#ownPin?.userId || id === this.#ownId
-    if (concernsOwnUser || this.#belongsToAnother(id, userId)) {
+  proposeFromDirectory({ userId, id: keyId, previousIds }: UserRecord): Pin | undefined {
+    const concernsOwnUser = userId === this.#ownPin?.userId || keyId === this.#ownId
+    if (concernsOwnUser || this.#belongsToAnother(userId, keyId)) {
       return undefined
     }
 
-    const record = { userId, id, previousIds: previousIds.slice(-PREVIOUS_IDS_MAX) }
+    const record = { userId, id: keyId, previousIds: previousIds.slice(-PREVIOUS_IDS_MAX) }
     const pin = this.get(userId)
     if (pin === undefined) {
       return { ...record, isVerified: false }
     }
 
-    if (pin.id === id) {
+    if (pin.id === keyId) {
       // The key is unchanged. We store the pin again only if that is needed to keep it from
       // eviction.
       return this.#isHalfwayToEviction(userId) ? pin : undefined
@@ -167,8 +178,8 @@ export class PinTable {
 
     // An edge that has missed a replacement must not lead us back to a key that may be stolen.
     const newest = newestRecord(pin)
-    const isAlreadyReported = newest.id === id
-    const isReplacedKey = [...pin.previousIds, ...newest.previousIds].includes(id)
+    const isAlreadyReported = newest.id === keyId
+    const isReplacedKey = [...pin.previousIds, ...newest.previousIds].includes(keyId)
     if (isAlreadyReported || isReplacedKey) {
       return undefined
     }
@@ -178,26 +189,28 @@ export class PinTable {
   }
 
   /**
-   * Returns the pin that trusts the key `id`, which must be the user's newest. The only exception
-   * is verifying the pinned key again, which dismisses a change that the directory has made up.
+   * Returns a verified pin for the user's pinned or pending key, or undefined for any other key.
+   * Verifying the pinned key again discards a pending one, which the directory has then made up.
    */
-  proposeApproval(
-    userId: string,
-    id: string,
-    { isVerified }: Pick<Pin, 'isVerified'>,
-  ): Pin | undefined {
+  proposeVerification(userId: string, keyId: PeerId): Pin | undefined {
     const pin = this.#pins.get(userId)
-    if (pin === undefined) {
+    const record = [pin, pin?.change].find((candidate) => candidate?.id === keyId)
+
+    return record && { userId, id: keyId, previousIds: record.previousIds, isVerified: true }
+  }
+
+  /**
+   * Returns an unverified pin for the user's newest key, even if the user was verified before.
+   * Returns undefined for any other key.
+   */
+  proposeAcceptance(userId: string, keyId: PeerId): Pin | undefined {
+    const pin = this.#pins.get(userId)
+    const newest = pin && newestRecord(pin)
+    if (newest?.id !== keyId) {
       return undefined
     }
 
-    const dismissesChange = isVerified && pin.id === id
-    const record = dismissesChange ? pin : newestRecord(pin)
-    if (record.id !== id) {
-      return undefined
-    }
-
-    return { userId, id: record.id, previousIds: record.previousIds, isVerified }
+    return { userId, id: keyId, previousIds: newest.previousIds, isVerified: false }
   }
 
   /** Enters a pin that this tab or another has made. */
@@ -241,8 +254,12 @@ export class PinTable {
     this.#unverifiedWrittenAt.delete(userId)
   }
 
-  #belongsToAnother(id: string, userId: string): boolean {
-    const owner = this.withKey(id)?.userId
+  #listOthers(): Pin[] {
+    return [...this.#pins.values()].filter(({ userId }) => userId !== this.#ownPin?.userId)
+  }
+
+  #belongsToAnother(userId: string, keyId: PeerId): boolean {
+    const owner = this.findByKey(keyId)?.userId
     return owner !== undefined && owner !== userId
   }
 
@@ -260,7 +277,7 @@ export class PinTable {
 function keyChangeBetween(before: Pin, after: Pin): KeyChange | undefined {
   const previousId = newestRecord(before).id
   const { userId, id } = newestRecord(after)
-  const needsApproval = after.change !== undefined
+  const needsApproval = hasPendingKey(after)
   const isKnown = id === previousId || id === before.id
 
   return isKnown ? undefined : { userId, id, previousId, needsApproval }

@@ -7,7 +7,7 @@ import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { type EpochKeys, memberRecord } from '../../protocol/documents/crypto/keys.ts'
 import { checkpointBody, encodeLogEntry, LOG_START } from '../../protocol/documents/entry.ts'
 import type { RosterSlot } from '../../protocol/documents/roster-slot.ts'
-import { SEALING_KEY_CONTEXT } from '../../protocol/users/directory.ts'
+import { SEALING_KEY_CONTEXT } from '../../protocol/users/published-keys.ts'
 import { digest } from '../core/crypto/golden.ts'
 import { Members } from './members.ts'
 

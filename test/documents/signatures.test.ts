@@ -17,7 +17,7 @@ import {
   ZERO_HASH,
 } from '../../protocol/documents/entry.ts'
 import { DocumentRoster } from '../../protocol/documents/roster.ts'
-import { SEALING_KEY_CONTEXT } from '../../protocol/users/directory.ts'
+import { SEALING_KEY_CONTEXT } from '../../protocol/users/published-keys.ts'
 import { suiteOf } from '../core/crypto/suites.ts'
 
 const suite = await suiteOf('native')

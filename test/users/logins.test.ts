@@ -8,8 +8,8 @@ import {
   abandonedVersions,
   admitVisit,
   ENDED_LOGINS_MAX,
-  endAllLogins,
-  endLogin,
+  withAllLoginsEnded,
+  withLoginEnded,
   finishReplacement,
   hasEnded,
   isReplacing,
@@ -25,7 +25,7 @@ const replace = (logins: Logins, loggedInAtMs: number, nowMs = loggedInAtMs) =>
 it('stays bounded during ten years of daily sign-outs, and lets no login come back', () => {
   const days = Array.from({ length: 3_650 }, (_, day) => (day + 1) * DAY_MS)
 
-  const logins = days.reduce((logins, dayMs) => endLogin(logins, dayMs), NO_LOGINS)
+  const logins = days.reduce((logins, dayMs) => withLoginEnded(logins, dayMs), NO_LOGINS)
 
   expect(logins.endedMs).toHaveLength(ENDED_LOGINS_MAX)
   expect(days.every((dayMs) => hasEnded(logins, dayMs))).toBe(true)
@@ -57,8 +57,8 @@ it('refuses a visit without a login time once any login has ended', () => {
   const visit = { wantsReplacement: false, nowMs: 5 }
 
   expect(admitVisit(NO_LOGINS, visit)).toMatchObject({ isUntracked: true })
-  expect(admitVisit(endLogin(NO_LOGINS, 1), visit)).toBe('untracked')
-  expect(admitVisit(endAllLogins(NO_LOGINS, 1), visit)).toBe('untracked')
+  expect(admitVisit(withLoginEnded(NO_LOGINS, 1), visit)).toBe('untracked')
+  expect(admitVisit(withAllLoginsEnded(NO_LOGINS, 1), visit)).toBe('untracked')
 })
 
 it('never revives a login, and never gives the next secret to two logins', () => {
@@ -83,10 +83,10 @@ it('never revives a login, and never gives the next secret to two logins', () =>
         if (kind === 'log in') {
           all.push(nowMs)
         } else if (kind === 'end') {
-          logins = endLogin(logins, login)
+          logins = withLoginEnded(logins, login)
           ended.add(login)
         } else if (kind === 'end all') {
-          logins = endAllLogins(logins, nowMs)
+          logins = withAllLoginsEnded(logins, nowMs)
           all.forEach(ended.add, ended)
         } else if (kind === 'finish' && isReplacing(logins, login, nowMs)) {
           logins = finishReplacement(logins, login)

@@ -92,7 +92,7 @@ export const loginRoutes: Routes = {
 
 async function decideVisit(c: EdgeContext): Promise<Response> {
   const { userId, ...visit } = getBody(c, VisitBody)
-  const outcome = await getUserShard(c, userId).visit(userId, visit)
+  const outcome = await getUserShard(c, userId).recordVisit(userId, visit)
 
   // The user wants to replace their identity key, usually because a device was stolen. We first
   // revoke the access of all other logins, so that the thief cannot disturb the replacement.
@@ -117,7 +117,7 @@ async function checkLogin(c: EdgeContext): Promise<Response> {
 
 async function signOut(c: EdgeContext): Promise<Response> {
   const { userId, loggedInAtMs, nowMs } = getBody(c, SignOutBody)
-  await revokeAccess(c, { userId, reason: 'signed-out', beforeMs: nowMs, loggedInAtMs })
+  await revokeAccess(c, { userId, reason: 'signed-out', beforeMs: nowMs, loginToEnd: loggedInAtMs })
 
   return c.json({})
 }

@@ -4,7 +4,7 @@
 // directory, so that others can write to them and share with them before their first login.
 
 import { USERS_PER_JOB_MAX } from '../../protocol/server/jobs.ts'
-import { KEYS_LENGTH } from '../../protocol/users/directory.ts'
+import { KEYS_LENGTH } from '../../protocol/users/published-keys.ts'
 import type { EdgeContext, Routes } from '../core/feature.ts'
 import * as s from '../core/schema.ts'
 import { getBody } from '../core/validation.ts'

@@ -1,73 +1,98 @@
-// Refuses replaced identities and revoked tokens. The core calls `admitUser` for every
-// authenticated peer on a *closed* edge, which is one that requires a token.
+// Refuses replaced identities and revoked tokens. The core calls `admitUser` for every peer that
+// has proved its *identity*, the key pair that all of a user's devices share.
 //
-// The token names the user, and the caller's *pass* proves its identity. The user directory says
-// which identity belongs to which user, and which tokens are revoked. After a theft, a user can
-// *replace* their identity with a new one, and the directory remembers the old peer id.
+// The caller's token names its user. The user directory says which identity belongs to which user,
+// and which tokens are revoked. After a theft, a user can *replace* their identity with a new one,
+// and the directory remembers the old peer id.
 
-import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
-import { isRevoked, SETTLING_MS } from '../../protocol/users/directory.ts'
+import { type PeerId, peerIdText } from '../../protocol/core/identity/peer-id.ts'
+import type { UserEntry } from '../../protocol/users/directory.ts'
+import { RESERVE_AFTER_REPLACEMENT_MS } from '../../protocol/users/limits.ts'
+import { isRevoked } from '../../protocol/users/token-rules.ts'
 import type { EdgeContext } from '../core/feature.ts'
-import type { RequestRefusal } from '../core/refusal.ts'
+import type { HttpRefusal } from '../core/refusal.ts'
 import { issuedAtMs } from './caller.ts'
-import { cachedOwnerEntry, cachedStanding, invalidateCachedUser } from './directory.ts'
+import { cachedOwnerEntry, cachedUserState, invalidateCachedUser } from './directory.ts'
 import { userRefusal } from './refusals.ts'
 
-/** Refuses a caller whose identity is not that of its user, or whose token has been revoked. */
+/**
+ * Resolves to a refusal, or to undefined if the caller is admitted. For an admitted user, it leaves
+ * two values in the context: `grant`, with which a socket can be checked against later revocations,
+ * and `mayUseReserve`, which the storage budget reads.
+ */
 export async function admitUser(
   c: EdgeContext,
   peer: Uint8Array,
-): Promise<RequestRefusal | undefined> {
+): Promise<HttpRefusal | undefined> {
+  // An edge without access control has neither tokens nor users.
   const access = c.get('access')
   if (access === undefined) {
     return undefined
   }
 
-  const { userId } = access
-  const id = peerIdText(peer)
+  const { userId, loggedInAt } = access
+  const callerId = peerIdText(peer)
 
-  // The cache may not show a recent revocation yet. A device that has just been removed must
-  // neither delete anything nor reopen its mailbox, so those requests bypass the cache.
-  const concernsOwnMailbox = c.req.param('id') === id
-  const needsFreshCheck = c.req.method === 'DELETE' || concernsOwnMailbox
-  if (userId !== undefined && needsFreshCheck) {
+  // A token without a user cannot be revoked. It only must not use the identity of some user.
+  if (userId === undefined) {
+    return checkOwner(await cachedOwnerEntry(c, callerId), { callerId, userId })
+  }
+
+  if (mustBypassCache(c, callerId)) {
     invalidateCachedUser(c, userId)
   }
 
-  const standing = userId === undefined ? undefined : await cachedStanding(c, userId)
-
-  // Find the user who has or had the caller's identity. That is usually the token's user, whose
-  // entry we already have, so the second lookup is rarely needed.
-  let owner = standing?.entry
-  if (owner?.id !== id) {
-    owner = await cachedOwnerEntry(c, id)
+  // The identity usually belongs to the token's user, so the second lookup is rarely needed.
+  const { entry, ...revocations } = await cachedUserState(c, userId)
+  const owner = entry?.id === callerId ? entry : await cachedOwnerEntry(c, callerId)
+  const refusal = checkOwner(owner, { callerId, userId })
+  if (refusal !== undefined) {
+    return refusal
   }
 
-  // An entry's `id` is the user's current identity.
-  if (owner !== undefined && owner.id !== id) {
-    return userRefusal('identity-replaced')
-  }
-
-  if (owner !== undefined && owner.userId !== userId) {
-    return userRefusal('identity-foreign')
-  }
-
-  // A guest, whose token names no user, has no tokens in the directory that could be revoked.
-  if (userId === undefined || standing === undefined) {
-    return undefined
-  }
-
-  const grant = { userId, issuedAtMs: issuedAtMs(c), loggedInAtMs: access.loggedInAt?.getTime() }
-  if (isRevoked(grant, standing)) {
+  // We report a revoked token as expired, because that makes the client fetch a new one.
+  const grant = { userId, issuedAtMs: issuedAtMs(c), loggedInAtMs: loggedInAt?.getTime() }
+  if (isRevoked(grant, revocations)) {
     return userRefusal('token-expired')
   }
 
   c.set('grant', grant)
-
-  // Whoever stole the old identity may have used up the user's storage budget. The new one must
-  // still be able to set itself up, so for a short time it may use a reserve.
-  const isJustReplaced = Date.now() < (owner?.replacedAtMs ?? 0) + SETTLING_MS
-  c.set('mayUseReserve', isJustReplaced)
+  c.set('mayUseReserve', mayUseReserve(owner))
 
   return undefined
+}
+
+/** `owner` is the entry of the user who has or had the caller's identity, if there is one. */
+function checkOwner(
+  owner: UserEntry | undefined,
+  { callerId, userId }: { readonly callerId: PeerId; readonly userId: string | undefined },
+): HttpRefusal | undefined {
+  if (owner === undefined) {
+    return undefined
+  }
+
+  const currentIdentity = owner.id
+  if (currentIdentity !== callerId) {
+    return userRefusal('identity-replaced')
+  }
+
+  return owner.userId === userId ? undefined : userRefusal('identity-foreign')
+}
+
+/**
+ * The cache may not show a recent revocation yet, and a device that has just been removed must
+ * neither delete anything nor reopen its mailbox. A mailbox's routes name its owner in `:id`.
+ */
+function mustBypassCache(c: EdgeContext, callerId: PeerId): boolean {
+  const concernsOwnMailbox = c.req.param('id') === callerId
+  return c.req.method === 'DELETE' || concernsOwnMailbox
+}
+
+/**
+ * Whoever stole the old identity may have used up the user's storage budget. The new one must still
+ * be able to set itself up, so for a short time it may use a reserve.
+ */
+function mayUseReserve(entry: UserEntry | undefined): boolean {
+  const replacedAtMs = entry?.replacedAtMs
+  return replacedAtMs !== undefined && Date.now() < replacedAtMs + RESERVE_AFTER_REPLACEMENT_MS
 }

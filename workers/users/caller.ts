@@ -2,7 +2,7 @@
 // id. Its `access` comes from its token, or from the application's `authorize` hook.
 
 import { type PeerId, peerIdText } from '../../protocol/core/identity/peer-id.ts'
-import { mayReplaceIdentity } from '../../protocol/users/directory.ts'
+import { mayReplaceIdentity } from '../../protocol/users/token-rules.ts'
 import { accessMode } from '../core/access/authorization.ts'
 import type { EdgeContext } from '../core/feature.ts'
 

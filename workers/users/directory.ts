@@ -3,15 +3,24 @@
 //
 // Every request needs these answers, so each isolate caches them briefly.
 
+import { KIB } from '../../protocol/core/base/units.ts'
+import { RETENTION_DAYS_MAX } from '../../protocol/core/edge/budget/limits.ts'
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
-import {
-  ENTRY_CACHE_MS,
-  type UserEntry,
-  type UserStanding,
-} from '../../protocol/users/directory.ts'
+import { ENTRY_CACHE_MS } from '../../protocol/users/limits.ts'
+import { type UserEntry } from '../../protocol/users/directory.ts'
+import { type UserState } from '../../protocol/users/directory-service.ts'
 import { directoryShard, findOwner } from '../../protocol/users/shards.ts'
 import type { EdgeContext } from '../core/feature.ts'
 import { SharedLoads } from '../core/shared-loads.ts'
+
+/**
+ * What we charge to a user's storage budget for an entry with this much data. The rows allow for
+ * the entry, for the record that leads from its identity back to the user, and for listing both of
+ * their shards for backups.
+ */
+export function entryCost(bytes: number) {
+  return { rows: 6, bytes: KIB + bytes, retentionDays: RETENTION_DAYS_MAX }
+}
 
 /** `key` is a user id or a peer id. */
 export function getUserShard(c: EdgeContext, key: string) {
@@ -26,12 +35,12 @@ export function findOwnerEntry(c: EdgeContext, id: PeerId): Promise<UserEntry | 
 /** An entry takes up to about 8 kB, so this bounds each of the isolate's caches to 8 MB. */
 const CACHED_MAX = 1_000
 /** Each user's entry and revocations, by user id. */
-const standingByUser = new SharedLoads<UserStanding>('the user directory', CACHED_MAX)
+const stateByUser = new SharedLoads<UserState>('the user directory', CACHED_MAX)
 /** The entry that has or had each identity, by peer id. */
 const entryByPeer = new SharedLoads<UserEntry | undefined>('the user directory', CACHED_MAX)
 
-export function cachedStanding(c: EdgeContext, userId: string): Promise<UserStanding> {
-  return readCached(c, standingByUser, userId, () => getUserShard(c, userId).standing(userId))
+export function cachedUserState(c: EdgeContext, userId: string): Promise<UserState> {
+  return readCached(c, stateByUser, userId, () => getUserShard(c, userId).userState(userId))
 }
 
 export function cachedOwnerEntry(c: EdgeContext, id: PeerId): Promise<UserEntry | undefined> {
@@ -57,7 +66,7 @@ export function invalidateCachedUser(
   userId: string,
   ids: readonly PeerId[] = [],
 ): void {
-  standingByUser.delete(`${c.get('network')}/${userId}`)
+  stateByUser.delete(`${c.get('network')}/${userId}`)
   for (const id of ids) {
     entryByPeer.delete(`${c.get('network')}/${id}`)
   }

@@ -6,28 +6,20 @@
 // says whose identity that is.
 //
 // A user replaces their identity if a device was stolen, because the thief then has its key. Part
-// of a user's storage budget is kept as a *reserve* for this. A *guest* is a caller whose token
-// names no user.
+// of a user's storage budget is kept as a *reserve* for this.
 
 import { presentedDeviceKey } from '../../protocol/core/access/device-key.ts'
 import { fromBase64url } from '../../protocol/core/base/encoding.ts'
 import { type PeerId, peerIdText } from '../../protocol/core/identity/peer-id.ts'
-import {
-  type Applicant,
-  type EnrolRequest,
-  enrol,
-  entryCost,
-  isEnrolRefusal,
-  isRevoked,
-  type UserEntry,
-} from '../../protocol/users/directory.ts'
+import { type Applicant, type EnrolRequest, applyEnrolment, isEnrolRefusal, type UserEntry } from '../../protocol/users/directory.ts'
+import { isRevoked } from '../../protocol/users/token-rules.ts'
 import { hash } from '../core/admission-context.ts'
 import { pay } from '../core/budget.ts'
 import type { EdgeContext } from '../core/feature.ts'
 import { refuse, refuseWith } from '../core/refusal.ts'
 import { callerId, callerMayReplace, issuedAtMs } from './caller.ts'
 import { findDeviceStore } from './devices.ts'
-import { getUserShard, invalidateCachedUser } from './directory.ts'
+import { entryCost, getUserShard, invalidateCachedUser } from './directory.ts'
 import { isUserRefusal, type UserRefusal, userRefusal } from './refusals.ts'
 import { revokeAccess } from './revocation.ts'
 
@@ -56,30 +48,31 @@ export async function enrolCaller(c: EdgeContext, request: EnrolRequest): Promis
 
   // The token was checked against a cache, which may not show a recent revocation. We check again
   // with fresh data, so that a stolen device that has just lost access cannot spend the reserve.
-  const standing = await getUserShard(c, userId).standing(userId)
-  if (isRevoked(applicant, standing)) {
+  const { entry: existingEntry, ...revocations } = await getUserShard(c, userId).userState(userId)
+  if (isRevoked(applicant, revocations)) {
     return refuseWith(c, userRefusal('token-expired'))
   }
 
-  const before = standing.entry
-
   // After a theft, the user must be able to enrol a new device and a new identity even if the thief
-  // has used up the storage budget. A user who is already enrolled may therefore use the reserve.
-  c.set('mayUseReserve', before !== undefined)
+  // has used up the storage budget. For a known user, all writes of this request may therefore be
+  // paid from the reserve. `pay` and the device store read that from the context.
+  c.set('mayUseReserve', existingEntry !== undefined)
 
-  const entry = await writeEntry(c, before, applicant, request)
+  const entry = await writeEntry(c, existingEntry, applicant, request)
   if (isUserRefusal(entry)) {
     return refuseWith(c, userRefusal(entry))
   }
 
-  const isNewIdentity = before?.id !== id
+  // A client sends `replaces: 'any'` until its replacement has succeeded. If the entry names the
+  // new identity already, an earlier request may have been interrupted after writing it.
+  const isNewIdentity = existingEntry?.id !== id
+  const asksForReplacement = request.replaces === 'any'
+
   if (isNewIdentity) {
     invalidateCachedUser(c, userId, [id, ...entry.previousIds])
-  }
-
-  // If the caller asks for a replacement that has already happened, it may have been interrupted.
-  if (isNewIdentity || request.replaces === 'any') {
-    await retirePreviousIdentity(c, entry, { isRepeated: !isNewIdentity })
+    await retirePreviousIdentity(c, entry)
+  } else if (asksForReplacement) {
+    await resumeRetirement(c, entry)
   }
 
   const refusal = await findDeviceStore(c)?.add(c, id, request.device)
@@ -93,7 +86,7 @@ export async function enrolCaller(c: EdgeContext, request: EnrolRequest): Promis
 /** Resolves to the user's entry after the enrolment, or to the reason why that is refused. */
 async function writeEntry(
   c: EdgeContext,
-  before: UserEntry | undefined,
+  existingEntry: UserEntry | undefined,
   applicant: Applicant,
   request: EnrolRequest,
 ): Promise<UserEntry | UserRefusal> {
@@ -101,13 +94,14 @@ async function writeEntry(
 
   // The user's shard makes the real decision. We first apply the same rules to our copy of the
   // entry, so that a refused enrolment writes nothing and leaves no claim on the identity.
-  const predicted = enrol(before, applicant, request, Date.now())
-  const isUnchanged = predicted === before
+  const predicted = applyEnrolment(existingEntry, applicant, request, Date.now())
+  const isUnchanged = predicted === existingEntry
   if (isEnrolRefusal(predicted) || isUnchanged) {
     return predicted
   }
 
-  await pay(c, entryCost(c.get('bytes').length))
+  const requestBody = c.get('bytes')
+  await pay(c, entryCost(requestBody.length))
 
   // The identity's shard records its user first, so that two users cannot enrol the same one.
   const claimant = await getUserShard(c, id).claim(id, userId, request.keys)
@@ -118,49 +112,60 @@ async function writeEntry(
   return getUserShard(c, userId).enrol(applicant, request)
 }
 
-/**
- * Ends a replacement by revoking the old identity's access and removing its devices. If that was
- * interrupted, a repeated request finds those devices still listed, and finishes the work.
- */
-async function retirePreviousIdentity(
-  c: EdgeContext,
-  { userId, previousIds, tokensFromMs }: UserEntry,
-  { isRepeated }: { readonly isRepeated: boolean },
-): Promise<void> {
+/** Revokes the access of the identity that the entry has replaced, and then removes its devices. */
+async function retirePreviousIdentity(c: EdgeContext, entry: UserEntry): Promise<void> {
+  const { userId, previousIds, tokensFromMs } = entry
   const previousId = previousIds.at(-1)
   if (previousId === undefined) {
     return
   }
 
-  const devices = findDeviceStore(c)
-  const isFinished = isRepeated && (await devices?.list(c, previousId))?.length === 0
-  if (!isFinished) {
-    await revokeAccess(c, { userId, reason: 'identity-replaced', beforeMs: tokensFromMs })
+  await revokeAccess(c, { userId, reason: 'identity-replaced', beforeMs: tokensFromMs })
+  await findDeviceStore(c)?.retire(c, previousId)
+}
+
+/** Repeats `retirePreviousIdentity`, but skips the revocation if we can tell that it is done. */
+async function resumeRetirement(c: EdgeContext, entry: UserEntry): Promise<void> {
+  const previousId = entry.previousIds.at(-1)
+
+  // An edge without mail has no device store, and so nothing by which we could tell.
+  const store = findDeviceStore(c)
+  if (previousId === undefined || store === undefined) {
+    return retirePreviousIdentity(c, entry)
   }
 
-  await devices?.retire(c, previousId)
+  // The devices are removed after the revocation, so an empty list shows that it has succeeded.
+  const remainingDevices = await store.list(c, previousId)
+  if (remainingDevices.length === 0) {
+    await store.retire(c, previousId)
+  } else {
+    await retirePreviousIdentity(c, entry)
+  }
 }
 
 /**
- * Enrols a user on behalf of the application's server. A user who has enrolled in the meantime
- * stays as it is. The entry is written last, so that an interrupted call can be repeated.
+ * Enrols a user who has never logged in, on behalf of the application's server. The entry is
+ * written last, so that an interrupted call can be repeated.
  */
 export async function enrolWithoutDevice(
   c: EdgeContext,
   { userId, id, keys }: { readonly userId: string; readonly id: PeerId; readonly keys: string },
 ): Promise<void> {
   await findDeviceStore(c)?.prepare(c, id)
+
+  // The server has derived this identity from the user id, so no other user can have claimed it.
   await getUserShard(c, id).claim(id, userId, keys)
 
+  // This is refused only if the user has enrolled in the meantime, and then has an entry already.
   const applicant = { userId, id, issuedAtMs: Date.now(), mayReplace: false }
-  await getUserShard(c, userId).enrol(applicant, { device: id, replaces: [] })
+  await getUserShard(c, userId).enrol(applicant, { replaces: [] })
   invalidateCachedUser(c, userId, [id])
 }
 
 /**
- * Records that a peer id belongs to a guest. The recipient of mail cannot see the sender's token,
- * and asks the directory who the sender is. Without this record, a user could pose as a guest by
- * sending mail with a key that they never enrol.
+ * Records that a peer id belongs to a *guest*, a caller whose token names no user. The recipient of
+ * mail cannot see the sender's token, and asks the directory who the sender is. Without this
+ * record, a user could pose as a guest by sending mail with a key that they never enrol.
  */
 async function enrolGuest(c: EdgeContext, id: PeerId): Promise<void> {
   // A token without a list of rights has all of them.
@@ -174,7 +179,7 @@ async function enrolGuest(c: EdgeContext, id: PeerId): Promise<void> {
   await getUserShard(c, id).addGuest(id)
 }
 
-/** A device's id is the hash of the secret key that it presents. */
+/** A device's id is the hash of the secret key that it presents, in the format of a peer id. */
 async function provenDeviceId(c: EdgeContext): Promise<PeerId> {
   const key = fromBase64url(presentedDeviceKey(c.req.raw.headers)) ?? new Uint8Array()
   return peerIdText(await hash.sha256(key))

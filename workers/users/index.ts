@@ -2,19 +2,23 @@
 // or vouches for a newcomer.
 //
 // The directory maps each user id to the peer id of that user's *identity*, which all of the user's
-// devices share. A device *enrols* to enter itself and its identity there.
+// devices share. A device *enrols* to enter itself and its identity there. After a theft, a user
+// replaces the identity by enrolling a new one.
 //
 // To *vouch* for a newcomer is to give it a voucher, with which it can get a pass (the credential
 // that proves its peer id) without doing a proof of work.
 
+import { KIB } from '../../protocol/core/base/units.ts'
 import { DEVICE_KEY_HEADER } from '../../protocol/core/access/device-key.ts'
-import { KEYS_LENGTH, NOTE_BYTES_MAX, PREVIOUS_IDS_MAX } from '../../protocol/users/directory.ts'
+import { KEYS_LENGTH } from '../../protocol/users/published-keys.ts'
+import { NOTE_BYTES_MAX, PREVIOUS_IDS_MAX } from '../../protocol/users/limits.ts'
 import { VOUCHER_SETTINGS } from '../../protocol/users/vouchers.ts'
 import type { EdgeFeature, Routes } from '../core/feature.ts'
 import * as s from '../core/schema.ts'
 import { getBody } from '../core/validation.ts'
 import { admitUser } from './admission.ts'
-import { Device, listDevices, removeDevice } from './devices.ts'
+import { removeDevice } from './device-removal.ts'
+import { Device, listDevices } from './devices.ts'
 import { enrolCaller } from './enrolment.ts'
 import { findUser } from './lookup.ts'
 import { vouch } from './vouchers.ts'
@@ -26,6 +30,14 @@ export { enrolWithoutDevice } from './enrolment.ts'
 export { isEnrolled } from './lookup.ts'
 export { userRefusal } from './refusals.ts'
 export { type Revocation, revokeAccess } from './revocation.ts'
+
+/** The caller needs a pass and, on an edge with access control, a token with any right. */
+const AUTHENTICATED = {}
+/** The same, but neither a ban nor the peer's rate limit applies, as a thief could cause both. */
+const AUTHENTICATED_EVEN_IF_BANNED = { isForRecovery: true }
+
+/** The keys, the longest note and the longest list of identities take about 16 KiB as JSON. */
+const ENROLMENT_BYTES_MAX = 24 * KIB
 
 const userFields = { userId: s.text(), id: s.peerId, previousIds: s.list(s.peerId) }
 /** Data that a replacement of the identity leaves for the user's other devices, in base64url. */
@@ -42,6 +54,7 @@ const query = { network: s.networkName }
 
 const Enrolment = s.object({
   device: s.checkedPeerId,
+  // The identities that the caller's may replace: whichever the user has, or one of those listed.
   replaces: s.anyOf(s.only('any'), s.list(s.checkedPeerId, { maxItems: PREVIOUS_IDS_MAX })),
   note,
   keys,
@@ -50,7 +63,7 @@ const Enrolment = s.object({
 const routes: Routes = {
   'GET /v1/users': {
     summary: 'Look up a user by user id, or by the peer id of a current or replaced identity',
-    access: {},
+    access: AUTHENTICATED,
     priority: 'normal',
     query: {
       ...query,
@@ -75,7 +88,7 @@ const routes: Routes = {
   },
   'PUT /v1/users/me': {
     summary: "Enrol the caller's identity and device for the user that its token names",
-    access: {},
+    access: AUTHENTICATED,
     query,
     headers: {
       [DEVICE_KEY_HEADER]: s.described(
@@ -84,7 +97,7 @@ const routes: Routes = {
       ),
     },
     body: s.json('The device, and what it may replace', Enrolment),
-    bytesMax: 6 * NOTE_BYTES_MAX,
+    bytesMax: ENROLMENT_BYTES_MAX,
     responses: {
       200: s.json(
         "The caller's entry, if it is a user",
@@ -100,7 +113,7 @@ const routes: Routes = {
   },
   'GET /v1/devices': {
     summary: "List the devices of the caller's identity",
-    access: { isForRecovery: true },
+    access: AUTHENTICATED_EVEN_IF_BANNED,
     priority: 'high',
     query,
     responses: {
@@ -110,7 +123,7 @@ const routes: Routes = {
   },
   'DELETE /v1/devices/:id': {
     summary: "Remove a device of the caller's identity, and revoke the user's earlier tokens",
-    access: { isForRecovery: true },
+    access: AUTHENTICATED_EVEN_IF_BANNED,
     priority: 'high',
     path: { id: s.peerId },
     query: {
@@ -123,7 +136,7 @@ const routes: Routes = {
   },
   'POST /v1/vouchers/:peer': {
     summary: 'Vouch for a newcomer, who can then get a pass without proof of work',
-    access: {},
+    access: AUTHENTICATED,
     path: { peer: s.peerId },
     query,
     responses: {

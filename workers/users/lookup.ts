@@ -1,18 +1,41 @@
-// Looks up a user in the directory, by user id or by peer id. The caller's token decides which of
-// the two lookups it may make.
+// Handles GET /v1/users, the lookups in the user directory. The directory maps each user id to the
+// peer id of the user's *identity*, which all of the user's devices share.
 //
-// This is the handler of GET /v1/users. The directory maps each user id to the peer id of the
-// user's *identity*, which all of the user's devices share.
+//   ?userId=…   answers with the `user`
+//   ?peer=…     answers with the `user` who has or had that identity, or else with `isGuest`
+//   ?keysOf=…   answers with the public `keys` of that identity
+//
+// With `withDevice`, the first two also name the user's most recently seen device. What is unknown
+// is left out of the answer.
 
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
-import { allowedLookups, type UserEntry, type UserRecord } from '../../protocol/users/directory.ts'
+import type { UserEntry, UserRecord } from '../../protocol/users/directory.ts'
+import { allowedLookups } from '../../protocol/users/token-rules.ts'
 import type { EdgeContext } from '../core/feature.ts'
 import { refuse } from '../core/refusal.ts'
 import { findDeviceStore } from './devices.ts'
 import { findOwnerEntry, getUserShard } from './directory.ts'
 
+interface Query {
+  readonly userId?: string
+  readonly peer?: PeerId
+  readonly keysOf?: PeerId
+  readonly withDevice?: '1'
+}
+
+interface Answer {
+  readonly user?: UserRecord | undefined
+  /** True if the peer has enrolled with a token that names no user. */
+  readonly isGuest?: boolean
+  /** When the user replaced this peer id. A recipient refuses later mail from it. */
+  readonly replacedAtMs?: number | undefined
+  readonly deviceId?: string | undefined
+}
+
 export async function findUser(c: EdgeContext): Promise<Response> {
-  const { userId = '', peer, keysOf } = c.req.query()
+  // The route's schema has validated these. Without any, we look up a user id that nobody has.
+  const { userId = '', peer, keysOf: identity, withDevice } = c.req.query() as Query
+  const wantsDevice = withDevice !== undefined
 
   // An edge without access control has no users, so every peer is a guest.
   const access = c.get('access')
@@ -20,12 +43,11 @@ export async function findUser(c: EdgeContext): Promise<Response> {
     return c.json({ isGuest: true })
   }
 
-  // A token that allows no lookups by user id allows none by peer id either.
-  const allowed = allowedLookups(access)
-  if (!allowed.byUser) {
+  const { mayLookUp, mayNameOwner } = allowedLookups(access)
+  if (!mayLookUp) {
     // A client automatically looks up the user of every peer that it deals with, so we answer that
     // the peer is unknown instead of returning an error.
-    if (peer) {
+    if (peer !== undefined) {
       return c.json({})
     }
 
@@ -33,57 +55,59 @@ export async function findUser(c: EdgeContext): Promise<Response> {
     return refuse(c, 403, 'not-allowed', message)
   }
 
-  // This form asks only for the public keys that an identity has published.
-  if (keysOf !== undefined) {
-    return c.json({ keys: await getUserShard(c, keysOf).keysOf(keysOf as PeerId) })
+  if (identity !== undefined) {
+    return c.json({ keys: await getUserShard(c, identity).publishedKeys(identity) })
   }
 
-  return peer === undefined
-    ? findByUserId(c, userId)
-    : findByPeer(c, peer as PeerId, { mayNameUser: allowed.byPeer })
+  if (peer !== undefined) {
+    return c.json(await findByPeer(c, peer, { wantsDevice, mayNameOwner }))
+  }
+
+  return c.json(await findByUserId(c, userId, { wantsDevice }))
 }
 
-async function findByUserId(c: EdgeContext, userId: string): Promise<Response> {
+async function findByUserId(
+  c: EdgeContext,
+  userId: string,
+  { wantsDevice }: { readonly wantsDevice: boolean },
+): Promise<Answer> {
   const entry = await getUserShard(c, userId).entry(userId)
-  const deviceId = await findDeviceIfAsked(c, entry)
+  if (entry === undefined) {
+    return {}
+  }
 
-  return c.json({ user: entry && toPublicRecord(entry), deviceId })
+  const deviceId = wantsDevice ? await findLastSeenDevice(c, entry) : undefined
+  return { user: toPublicRecord(entry), deviceId }
 }
 
 async function findByPeer(
   c: EdgeContext,
   peer: PeerId,
-  { mayNameUser }: { readonly mayNameUser: boolean },
-): Promise<Response> {
+  { wantsDevice, mayNameOwner }: { readonly wantsDevice: boolean; readonly mayNameOwner: boolean },
+): Promise<Answer> {
+  // A peer without a user is either a guest, or not in the directory yet.
   const entry = await findOwnerEntry(c, peer)
-  const deviceId = await findDeviceIfAsked(c, entry)
-  if (!mayNameUser) {
-    return c.json({ deviceId })
-  }
-
-  // A peer without a user is either a guest, whose token names none, or not in the directory yet.
   if (entry === undefined) {
-    return c.json({ isGuest: await getUserShard(c, peer).isGuest(peer) })
+    return mayNameOwner ? { isGuest: await getUserShard(c, peer).isGuest(peer) } : {}
   }
 
-  return c.json({ user: toPublicRecord(entry), replacedAtMs: entry.retiredAtMs?.[peer], deviceId })
+  const deviceId = wantsDevice ? await findLastSeenDevice(c, entry) : undefined
+  if (!mayNameOwner) {
+    return { deviceId }
+  }
+
+  const { retiredAtMs: replacedAtMsByPeer } = entry
+  return { user: toPublicRecord(entry), replacedAtMs: replacedAtMsByPeer?.[peer], deviceId }
 }
 
 function toPublicRecord({ userId, id, previousIds }: UserEntry): UserRecord {
   return { userId, id, previousIds }
 }
 
-/** Resolves to the user's most recently seen device, if the request has `withDevice`. */
-async function findDeviceIfAsked(
-  c: EdgeContext,
-  entry: UserEntry | undefined,
-): Promise<string | undefined> {
-  if (entry === undefined || !c.req.query('withDevice')) {
-    return undefined
-  }
-
+/** Leaves out the devices that have lost their mailbox to a newer one. */
+async function findLastSeenDevice(c: EdgeContext, entry: UserEntry): Promise<string | undefined> {
   const devices = (await findDeviceStore(c)?.list(c, entry.id)) ?? []
-  const active = devices.filter(({ replacedAtMs }) => replacedAtMs === undefined)
+  const active = devices.filter((device) => device.replacedAtMs === undefined)
   const [lastSeen] = active.sort((one, other) => other.seenAtMs - one.seenAtMs)
 
   return lastSeen?.id

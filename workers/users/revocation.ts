@@ -5,6 +5,7 @@
 // can act as that user. A *login* is a session of the application, identified by the time at which
 // it began, and it can fetch new tokens until it is ended.
 
+import type { LoginId } from '../../protocol/users/logins.ts'
 import { Budget } from '../../protocol/core/edge/budget/budget.ts'
 import type { Refill } from '../../protocol/core/edge/budget/machine.ts'
 import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
@@ -13,29 +14,32 @@ import { Unavailable } from '../core/errors.ts'
 import type { EdgeContext } from '../core/feature.ts'
 import { getUserShard, invalidateCachedUser } from './directory.ts'
 
-export interface Revocation {
+type RevocationReason =
+  /** One device has left by itself, or has been removed by another. */
+  | {
+      readonly reason: 'signed-out' | 'device-removed'
+      /** That device's login, if its tokens named one. */
+      readonly loginToEnd: LoginId | undefined
+    }
+  /** The user's logins have been ended already, and now their tokens must follow. */
+  | {
+      readonly reason: 'signed-out-everywhere'
+      /** Set if one login has stayed, because it is about to replace the identity. */
+      readonly sparedLoginMs?: LoginId | undefined
+      /** True if the application's server has decided this, and not one of the logins. */
+      readonly isByServer?: boolean
+    }
+  | { readonly reason: 'identity-replaced' }
+  /** The application's server has revoked the tokens, but lets the logins fetch new ones. */
+  | { readonly reason: 'user-revoked' }
+
+export type Revocation = RevocationReason & {
   readonly userId: string
-  /**
-   * `signed-out` is a device that left by itself, and `user-revoked` is a user whom the
-   * application's server no longer admits.
-   */
-  readonly reason:
-    | 'signed-out'
-    | 'signed-out-everywhere'
-    | 'device-removed'
-    | 'identity-replaced'
-    | 'user-revoked'
   /**
    * Tokens that were issued before this time are refused from now on. It is measured by the clock
    * that issues the tokens, so that clock skew cannot refuse new ones.
    */
   readonly beforeMs: number
-  /** The login of the device that was removed or signed out, if its tokens named one. */
-  readonly loggedInAtMs?: number | undefined
-  /** The login that has signed out all others, in order to replace the identity. */
-  readonly sparedLoginMs?: number | undefined
-  /** True if the application's server has ended the logins without being asked by one. */
-  readonly isByServer?: boolean | undefined
 }
 
 declare module '../core/feature.ts' {
@@ -55,12 +59,12 @@ const RETRY_MS = 1_000
  * resolved, the sockets of those tokens can change nothing, and they close within seconds.
  */
 export async function revokeAccess(c: EdgeContext, revocation: Revocation): Promise<void> {
-  const { userId, beforeMs, loggedInAtMs, sparedLoginMs, isByServer, reason } = revocation
+  const { userId, beforeMs, reason } = revocation
 
   // We end the login before we revoke its tokens. Otherwise it could fetch a newer token between
   // the two steps.
-  if (loggedInAtMs !== undefined) {
-    await getUserShard(c, userId).endLogin(userId, loggedInAtMs)
+  if ('loginToEnd' in revocation && revocation.loginToEnd !== undefined) {
+    await getUserShard(c, userId).endLogin(userId, revocation.loginToEnd)
   }
 
   // The directory records whether someone who has lost access may still hold the identity's current
@@ -70,24 +74,41 @@ export async function revokeAccess(c: EdgeContext, revocation: Revocation): Prom
   await getUserShard(c, userId).revokeTokens(userId, beforeMs, { isKeyExposed })
   invalidateCachedUser(c, userId)
 
-  const unreachedObjects = await getUserShard(c, userId).recheckSockets(userId)
+  // The Durable Objects in which the user has sockets now close those whose token is revoked.
+  const unreachedObjectCount = await getUserShard(c, userId).recheckSockets(userId)
   await Promise.all(c.get('features').map((feature) => feature.onAccessRevoked?.(c, revocation)))
 
-  // Someone with a stolen device could cause the other kinds of revocation again and again, and get
-  // a fresh budget each time. So only these two restore it here. After the removal of a device,
-  // devices.ts decides whether to do so.
-  if (reason === 'signed-out-everywhere') {
-    await restoreAllowances(c, userId, { cause: 'logins', sparedLoginMs, isByServer })
-  } else if (reason === 'user-revoked') {
-    await restoreAllowances(c, userId, { cause: 'tokens' })
+  const refill = findRefill(revocation)
+  if (refill !== undefined) {
+    await refillReserveAndUnban(c, userId, refill)
   }
 
-  // Some sockets may still be open, so the caller has to repeat the request.
-  if (unreachedObjects > 0) {
-    throw new Unavailable(
-      `${unreachedObjects} objects with the user's sockets did not answer`,
-      RETRY_MS,
-    )
+  // Some sockets may still be open, so the caller has to repeat the request. We throw only now, so
+  // that one unreachable object does not hold up the other steps.
+  if (unreachedObjectCount > 0) {
+    const problem = `${unreachedObjectCount} objects with the user's sockets did not answer`
+    throw new Unavailable(problem, RETRY_MS)
+  }
+}
+
+/**
+ * Says whether a revocation restores the user's storage budget. The budget limits refills per day,
+ * and counts separately those for which the `logins` have ended, and those for only the `tokens`.
+ */
+function findRefill(revocation: Revocation): Refill | undefined {
+  switch (revocation.reason) {
+    case 'signed-out-everywhere': {
+      const { sparedLoginMs, isByServer } = revocation
+      return { cause: 'logins', sparedLoginMs, isByServer }
+    }
+
+    case 'user-revoked':
+      return { cause: 'tokens' }
+
+    // Someone with a stolen device could cause the others again and again. device-removal.ts
+    // refills by itself, after a further check.
+    default:
+      return undefined
   }
 }
 
@@ -96,7 +117,7 @@ export async function revokeAccess(c: EdgeContext, revocation: Revocation): Prom
  * banned, which would keep the user from recovering. This refills the *reserve*, the part of that
  * budget that is kept for recovery, and lets the features lift an automatic ban.
  */
-export async function restoreAllowances(
+export async function refillReserveAndUnban(
   c: EdgeContext,
   userId: string,
   refill: Refill,

@@ -2,6 +2,7 @@
 // whose identity has existed for a while, the *sponsor*, can get a voucher that spares the newcomer
 // this work. protocol/users/vouchers.ts explains their quota.
 
+import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import { fixedLimits } from '../../protocol/core/edge/settings/fixed-limits.ts'
 import { readSettings } from '../../protocol/core/edge/settings/setting-types.ts'
 import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
@@ -20,10 +21,11 @@ export async function vouch(c: EdgeContext): Promise<Response> {
     return refuse(c, 403, 'not-allowed', 'vouching is off, because VOUCHERS_PER_DAY is 0')
   }
 
-  const sponsor = callerId(c)
-  const ageMinMs = fixedLimits({ VOUCH_AFTER_MS }, c.env).VOUCH_AFTER_MS
+  // Only an edge that was built for a test overrides this limit.
+  const { VOUCH_AFTER_MS: ageMinMs } = fixedLimits({ VOUCH_AFTER_MS }, c.env)
 
-  // An identity is as old as its oldest device, each of which has a mailbox.
+  // An identity is as old as its oldest device. A device gets its mailbox when it enrols.
+  const sponsor = callerId(c)
   const devices = (await findDeviceStore(c)?.list(c, sponsor)) ?? []
   const isEstablished = devices.some(({ enrolledAtMs }) => enrolledAtMs <= Date.now() - ageMinMs)
   if (!isEstablished) {
@@ -31,19 +33,24 @@ export async function vouch(c: EdgeContext): Promise<Response> {
     return refuse(c, 403, 'not-allowed', message)
   }
 
-  // The voucher counts against two quotas: the sponsor's, and that of its *payer*, which is its
-  // user or else its IP address.
-  const payer = await getPayer(c)
-  const accounts = [sponsor, `payer ${payer ?? sponsor}`]
-  const takeVoucher = () => getUserShard(c, 'vouchers').takeVoucher(accounts, quota)
-
-  // Recording the voucher is charged to the payer's storage budget, and refunded if none was taken.
-  const hasStored = (wasTaken: boolean) => wasTaken
-  const isWithinQuota = await paidWrite(c, VOUCHER_COST, takeVoucher, hasStored)
-  if (!isWithinQuota) {
+  const newcomer = parsePeerId(c.req.param('peer') ?? '')
+  if (!(await tryCountVoucher(c, sponsor, quota))) {
     return refuse(c, 429, 'quota', "today's vouchers are used up; there are new ones at 00:00 UTC")
   }
 
-  const newcomer = parsePeerId(c.req.param('peer') ?? '')
   return c.json({ voucher: await makeVoucher(c, newcomer) })
+}
+
+/**
+ * Counts a voucher against two quotas: the sponsor's, and that of its *payer*, which is its user or
+ * else its IP address. Resolves to false if either is used up.
+ */
+async function tryCountVoucher(c: EdgeContext, sponsor: PeerId, quota: number): Promise<boolean> {
+  // A local request, as in development, has no payer.
+  const payer = (await getPayer(c)) ?? sponsor
+  const quotaHolders = [sponsor, `payer ${payer}`]
+  const count = () => getUserShard(c, 'vouchers').tryCountVoucher(quotaHolders, quota)
+
+  // The write is charged to the payer's storage budget, and refunded unless it was counted.
+  return paidWrite(c, VOUCHER_COST, count, (wasCounted) => wasCounted)
 }

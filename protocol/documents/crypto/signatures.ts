@@ -12,7 +12,7 @@ import { NO_BYTES } from '../../core/base/units.ts'
 import type { PlatformSuite } from '../../core/crypto/platform-suite.ts'
 import type { Hash, SigningKey } from '../../core/crypto/suite.ts'
 import { isKeyOf } from '../../core/identity/keys.ts'
-import { SEALING_KEY_CONTEXT } from '../../users/directory.ts'
+import { SEALING_KEY_CONTEXT } from '../../users/published-keys.ts'
 import {
   type EntryFields,
   type EntryKind,

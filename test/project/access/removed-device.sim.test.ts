@@ -8,7 +8,7 @@ import { RENEWAL_GRACE_MS } from '../../../protocol/core/access/grant.ts'
 import type { ServiceEnv } from '../../../protocol/core/edge/service-object.ts'
 import { parsePeerId } from '../../../protocol/core/identity/peer-id-codec.ts'
 import { encodeLogEntry, type LogEntry } from '../../../protocol/documents/entry.ts'
-import { OBJECTS_PER_USER_MAX } from '../../../protocol/users/directory.ts'
+import { OBJECTS_PER_USER_MAX } from '../../../protocol/users/limits.ts'
 import { directoryShard } from '../../../protocol/users/shards.ts'
 import { listNames, openCopy, SETTLE_MS } from '../../sim/clients/document-copy.ts'
 import {

@@ -1,0 +1,94 @@
+// Stores the entries of the users in one shard of the user directory, and the revocations of their
+// tokens. A user's *entry* names the identity (a key pair) that all of their devices share.
+// protocol/users/directory.ts has the rules.
+
+import {
+  type Applicant,
+  applyEnrolment,
+  type EnrolRefusal,
+  type EnrolRequest,
+  isEnrolRefusal,
+  type UserEntry,
+} from '../../protocol/users/directory.ts'
+import type { UserState } from '../../protocol/users/directory-service.ts'
+import { finishReplacement, hasEnded } from '../../protocol/users/logins.ts'
+import { markStored } from '../core/storage-events.ts'
+import { changeLogins, readLogins } from './logins.ts'
+
+/** JSON escapes lone surrogates, which would otherwise give two different user ids the same key. */
+const entryKey = (userId: string) => `user/${JSON.stringify(userId)}`
+/** Holds the time of a revocation from before the user had an entry. */
+const earlyRevocationKey = (userId: string) => `revoked/${JSON.stringify(userId)}`
+
+export function readEntry(storage: DurableObjectStorage, userId: string): UserEntry | undefined {
+  return storage.kv.get(entryKey(userId))
+}
+
+function writeEntry(storage: DurableObjectStorage, entry: UserEntry): void {
+  storage.kv.put(entryKey(entry.userId), entry)
+  markStored(storage)
+}
+
+export function readUserState(storage: DurableObjectStorage, userId: string): UserState {
+  const entry = readEntry(storage, userId)
+  const earlyRevocationMs = storage.kv.get<number>(earlyRevocationKey(userId)) ?? 0
+  const tokensValidFromMs = Math.max(earlyRevocationMs, entry?.tokensFromMs ?? 0)
+
+  return { entry, tokensValidFromMs, logins: readLogins(storage, userId) }
+}
+
+/** Creates the user's entry, or replaces the identity in it. */
+export function storeEnrolment(
+  storage: DurableObjectStorage,
+  applicant: Applicant,
+  request: Omit<EnrolRequest, 'device'>,
+): UserEntry | EnrolRefusal {
+  const { userId, loggedInAtMs } = applicant
+  if (loggedInAtMs !== undefined && hasEnded(readLogins(storage, userId), loggedInAtMs)) {
+    return 'token-stale'
+  }
+
+  const existingEntry = readEntry(storage, userId)
+  const outcome = applyEnrolment(existingEntry, applicant, request, Date.now())
+  if (isEnrolRefusal(outcome) || outcome === existingEntry) {
+    return outcome
+  }
+
+  // The application's server may derive the user's identity from a versioned secret. A login that
+  // replaces the identity has reserved the next version, which must become current in the same
+  // transaction as the new identity.
+  const asksForReplacement = request.replaces === 'any'
+  if (asksForReplacement) {
+    changeLogins(storage, userId, (logins) => finishReplacement(logins, loggedInAtMs))
+  }
+
+  writeEntry(storage, outcome)
+  return outcome
+}
+
+/** `isKeyExposed` means that someone who is losing access still has the identity's private key. */
+export function storeRevocation(
+  storage: DurableObjectStorage,
+  userId: string,
+  beforeMs: number,
+  options: { readonly isKeyExposed: boolean },
+): void {
+  const { entry, tokensValidFromMs } = readUserState(storage, userId)
+
+  // A user without an entry has no identity that could be exposed, so only the time is stored.
+  if (entry === undefined) {
+    if (beforeMs > tokensValidFromMs) {
+      storage.kv.put(earlyRevocationKey(userId), beforeMs)
+      markStored(storage)
+    }
+
+    return
+  }
+
+  const tokensFromMs = Math.max(tokensValidFromMs, beforeMs)
+  const isNewlyExposed = options.isKeyExposed && !entry.isKeyExposed
+  if (tokensFromMs > entry.tokensFromMs || isNewlyExposed) {
+    const isKeyExposed = entry.isKeyExposed || options.isKeyExposed
+    writeEntry(storage, { ...entry, tokensFromMs, isKeyExposed })
+  }
+}

@@ -1,0 +1,130 @@
+// Removes a device of the caller's *identity*, the key pair that all of a user's devices share.
+//
+// This is how a device signs out, and how a user locks out a thief who has stolen one. The thief
+// can call the same route, which is the reason for the checks.
+
+import type { UserEntry } from '../../protocol/users/directory.ts'
+import { mayEndLogin } from '../../protocol/users/logins.ts'
+import { isFresh } from '../../protocol/users/token-rules.ts'
+import { pay } from '../core/budget.ts'
+import type { EdgeContext } from '../core/feature.ts'
+import { refuse, refuseWith } from '../core/refusal.ts'
+import { callerId, issuedAtMs } from './caller.ts'
+import { findDeviceStore } from './devices.ts'
+import { entryCost, getUserShard } from './directory.ts'
+import { userRefusal } from './refusals.ts'
+import { refillReserveAndUnban, revokeAccess } from './revocation.ts'
+
+interface CallingUser {
+  readonly userId: string
+  /** The user's entry in the directory, as it was before this request. */
+  readonly entry: UserEntry | undefined
+}
+
+interface ListedDevice {
+  /** When the device's login began, if the application says so. This identifies the login. */
+  readonly loggedInAtMs?: number | undefined
+}
+
+export async function removeDevice(c: EdgeContext): Promise<Response> {
+  const deviceId = c.req.param('id') ?? ''
+
+  // Only a token that is recent, and not older than the last revocation, may remove a device.
+  const user = await findCallingUser(c)
+  if (user !== undefined && !isFresh(issuedAtMs(c), Date.now(), user.entry?.tokensFromMs)) {
+    return refuseWith(c, userRefusal('token-stale'))
+  }
+
+  const devices = await findDeviceStore(c)?.list(c, callerId(c))
+  const device = devices?.find(({ id }) => id === deviceId)
+  if (device !== undefined && isLoginProtected(c, device)) {
+    const problem =
+      'only a login of the last ten minutes can remove a device that has just logged in'
+    return refuse(c, 403, 'not-allowed', `${problem}; log in again, or sign out everywhere`)
+  }
+
+  // Removing a listed device was paid for when it was added, so a thief cannot prevent it by using
+  // up the user's storage budget. A request for an unlisted one can write too, and pays now.
+  if (device === undefined) {
+    const recordWithoutData = entryCost(0)
+    await pay(c, recordWithoutData)
+  }
+
+  // We do not verify this claim. It skips none of the checks above, and only gives up the measures
+  // that protect the caller from a stolen device.
+  const claimsSignOut = c.req.query('isSelf') === '1'
+
+  if (user !== undefined && claimsSignOut) {
+    await signOut(c, user, deviceId, device)
+  } else if (user !== undefined && device !== undefined) {
+    await lockOut(c, user, deviceId, device)
+  } else {
+    await deleteFromList(c, deviceId) // There is no login to end.
+  }
+
+  return c.json({ wasListed: device !== undefined })
+}
+
+/** Resolves to undefined if the edge needs no tokens, or the caller's token names no user. */
+async function findCallingUser(c: EdgeContext): Promise<CallingUser | undefined> {
+  const userId = c.get('userId')
+  if (userId === undefined) {
+    return undefined
+  }
+
+  return { userId, entry: await getUserShard(c, userId).entry(userId) }
+}
+
+/**
+ * Removing a device ends its login. A thief with an old login could use that to end each new login
+ * of the owner, so a device that has just logged in can be removed only from a login that is recent
+ * too. Without the time of both logins, there is nothing to compare.
+ */
+function isLoginProtected(c: EdgeContext, device: ListedDevice): boolean {
+  const caller = callerLoginMs(c)
+  const target = device.loggedInAtMs
+  if (!caller || !target) {
+    return false
+  }
+
+  return !mayEndLogin({ caller, target }, Date.now())
+}
+
+/** Ends the login of a device that leaves by itself, even if it is no longer listed. */
+async function signOut(
+  c: EdgeContext,
+  { userId }: CallingUser,
+  deviceId: string,
+  device: ListedDevice | undefined,
+): Promise<void> {
+  const loginToEnd = device === undefined ? callerLoginMs(c) : device.loggedInAtMs
+
+  await revokeAccess(c, { userId, reason: 'signed-out', beforeMs: issuedAtMs(c), loginToEnd })
+  await deleteFromList(c, deviceId)
+}
+
+/** Ends the login of another device, which may have been stolen, and undoes what it has used up. */
+async function lockOut(
+  c: EdgeContext,
+  { userId, entry }: CallingUser,
+  deviceId: string,
+  { loggedInAtMs: loginToEnd }: ListedDevice,
+): Promise<void> {
+  await revokeAccess(c, { userId, reason: 'device-removed', beforeMs: issuedAtMs(c), loginToEnd })
+  await deleteFromList(c, deviceId)
+
+  // A revocation spares the token that made it, so that token can remove further devices. It gets
+  // no second refill, or a thief could refill the user's reserve repeatedly with one token.
+  const isNewerThanLastRevocation = entry !== undefined && issuedAtMs(c) > entry.tokensFromMs
+  if (isNewerThanLastRevocation) {
+    await refillReserveAndUnban(c, userId, { cause: 'tokens' })
+  }
+}
+
+async function deleteFromList(c: EdgeContext, deviceId: string): Promise<void> {
+  await findDeviceStore(c)?.remove(c, callerId(c), deviceId, 'device-removed')
+}
+
+function callerLoginMs(c: EdgeContext): number | undefined {
+  return c.get('access')?.loggedInAt?.getTime()
+}
