@@ -85,7 +85,7 @@ function findMemberIds(waypost: Waypost, members: MemberList): Promise<MemberIds
       return { id: member, previousIds: [] }
     }
 
-    const { id, previousIds } = await getUsers(waypost).find(member.userId)
+    const { id, previousIds } = await getUsers(waypost).requireRecord(member.userId)
     return { id, previousIds }
   }
 

@@ -5,7 +5,7 @@
 import type { Share } from '../../protocol/core/base/traffic.ts'
 import type { Fields, Room, To } from './api.ts'
 import type { Endpoint, PeerId } from './base/endpoint.ts'
-import type { SignOutHooks } from './identity/identity.ts'
+import type { SignOutHooks } from './identity/open-identity.ts'
 import type { MessageRouter } from './message-router.ts'
 import type { DirectExtensions } from './webrtc/direct-path.ts'
 

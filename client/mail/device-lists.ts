@@ -16,15 +16,24 @@ import type { DeviceList } from '../../protocol/mail/mailbox/devices.ts'
 import { leaseClockMs } from '../core/internals.ts'
 import type { ReachableEdges } from './mailboxes.ts'
 
+export interface ListOptions {
+  /** True if the list must show even a removal that has only just happened. */
+  readonly needsFreshList: boolean
+}
+
 interface Lookup {
   readonly beganAtMs: number
   /** Resolves when the edge has answered, or has had enough time to. */
   readonly answerOrTimeout: Promise<unknown>
-  isAnswered: boolean
+  state: 'pending' | 'answered' | 'failed'
 }
+
+/** A list must also grow old while the device sleeps, which this clock counts. */
+const clockMs = leaseClockMs
 
 export class DeviceLists {
   readonly #edges: () => ReachableEdges
+  /** Each peer's latest request, and the latest list that we have received. */
   readonly #lookups = new BoundedMap<PeerId, Lookup>(MAIL_PEERS_MAX)
   readonly #lists = new BoundedMap<PeerId, DeviceList>(MAIL_PEERS_MAX)
 
@@ -34,42 +43,50 @@ export class DeviceLists {
 
   /** Resolves to undefined if the edge does not answer. */
   fetch(peer: PeerId): Promise<DeviceList | undefined> {
-    const answer = this.#request(peer).then((list) => {
-      if (list !== undefined) {
-        lookup.isAnswered = true
-        this.#lists.set(peer, list)
-      }
-
-      return list
-    })
-
-    const answerOrTimeout = withDeadline(answer, MAIL_DEVICES_WAIT_MS, () => {})
-    const lookup: Lookup = { beganAtMs: leaseClockMs(), answerOrTimeout, isAnswered: false }
-    this.#lookups.set(peer, lookup)
+    const answer = this.#request(peer)
+    this.#recordLookup(peer, answer)
 
     return answer
   }
 
   /**
-   * Resolves to a list that is at most a minute old, or to the last known one if the edge does not
-   * answer in time.
-   *
-   * With `mustSeeRemovals`, a cached list of several devices is fetched again, because any of them
-   * may just have removed another. That is skipped while the last request is unanswered, so that an
-   * outage does not delay every message.
+   * Resolves to a list that is at most a minute old. If the edge does not answer in time, it
+   * resolves to the last known list, or to undefined if there is none.
    */
-  async getRecent(peer: PeerId, { mustSeeRemovals = false } = {}): Promise<DeviceList | undefined> {
-    const lastLookup = this.#lookups.get(peer)
-    const hasSeveralDevices = (this.#lists.get(peer)?.devices.length ?? 0) > 1
-    const isOld =
-      lastLookup === undefined || leaseClockMs() > lastLookup.beganAtMs + MAIL_DEVICE_CACHE_MS
-    const mayMissRemoval = mustSeeRemovals && hasSeveralDevices && lastLookup?.isAnswered
-    if (isOld || mayMissRemoval) {
-      void this.fetch(peer)
+  async getRecent(peer: PeerId, options: ListOptions): Promise<DeviceList | undefined> {
+    const lookup =
+      this.#findReusableLookup(peer, options) ?? this.#recordLookup(peer, this.#request(peer))
+
+    await lookup.answerOrTimeout
+    return this.#lists.get(peer)
+  }
+
+  #findReusableLookup(peer: PeerId, { needsFreshList }: ListOptions): Lookup | undefined {
+    const lookup = this.#lookups.get(peer)
+    if (lookup === undefined || clockMs() > lookup.beganAtMs + MAIL_DEVICE_CACHE_MS) {
+      return undefined
     }
 
-    await this.#lookups.get(peer)?.answerOrTimeout
-    return this.#lists.get(peer)
+    // Any of several devices may just have removed another. We ask again only if the edge has
+    // answered the last request, so that an outage does not delay every message.
+    const hasSeveralDevices = (this.#lists.get(peer)?.devices.length ?? 0) > 1
+    const isEdgeResponsive = lookup.state === 'answered'
+    return needsFreshList && hasSeveralDevices && isEdgeResponsive ? undefined : lookup
+  }
+
+  #recordLookup(peer: PeerId, answer: Promise<DeviceList | undefined>): Lookup {
+    const answerOrTimeout = withDeadline(answer, MAIL_DEVICES_WAIT_MS, () => {})
+    const lookup: Lookup = { beganAtMs: clockMs(), answerOrTimeout, state: 'pending' }
+    this.#lookups.set(peer, lookup)
+
+    void answer.then((list) => {
+      lookup.state = list === undefined ? 'failed' : 'answered'
+      if (list !== undefined) {
+        this.#lists.set(peer, list)
+      }
+    })
+
+    return lookup
   }
 
   /** Returns true if the last list showed that the peer has never had a device. */
@@ -85,11 +102,13 @@ export class DeviceLists {
 
     for (const api of apis) {
       const list = await api.getDevices(peer)
-      const hasFailed = list === undefined
-      if (hasFailed || list.devices.length > 0) {
+
+      // An edge that has failed may know the peer, and we would prefer its list to a later one.
+      if (list === undefined || list.devices.length > 0) {
         return list
       }
 
+      // Callers need to know if the list is empty because all devices have been removed.
       if (list.hasRemovals) {
         emptyList = list
       }

@@ -24,7 +24,7 @@ export class Journal {
     this.#storage = storage
   }
 
-  /** Calls the listener each time that a commit fails. */
+  /** Calls the listener each time that a commit fails and will be retried. */
   watchFailures(listener: (problem: unknown) => void): void {
     this.#failureListeners.push(listener)
   }
@@ -51,7 +51,10 @@ export class Journal {
     return new Promise((resolve) => this.afterCommit(resolve))
   }
 
-  /** Makes a last attempt to commit. */
+  /**
+   * Makes a last attempt to commit. That is expected to fail if another tab has taken over the
+   * storage, so we tell no listener. The storage's owner (leadership.ts) sees every failure.
+   */
   async close(): Promise<void> {
     this.#closing.abort()
     await this.#commits.run(() => this.#commit())

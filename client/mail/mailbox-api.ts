@@ -1,24 +1,14 @@
-// Makes the HTTP requests to the mailboxes at one edge. Requests to other peers' mailboxes return
-// network failures as values rather than throwing, because callers retry a failed request instead
-// of reporting an error.
+// Makes the HTTP requests to other peers' mailboxes at one edge. Network failures are returned as
+// values rather than thrown, because callers retry a failed request instead of reporting an error.
 //
-// Each of a peer's devices has a mailbox. A request names its device in `?device=`, and one that
-// names none goes to the peer's first device.
-//
-// To store an encrypted message (an *envelope*), a sender must either know the mailbox's *access
-// key*, or answer the edge's challenge with a proof of work. For its first message it also fetches
-// the device's public prekeys.
+// Each of a peer's devices has a mailbox. To store an encrypted message (an *envelope*) there, a
+// sender must either know the mailbox's *access key*, or answer the edge's challenge with a proof
+// of work. For its first message it also fetches the device's public *prekeys*.
 
-import { type DeviceCredentials, deviceHeaders } from '../../protocol/core/access/device-key.ts'
 import { type Challenge, readChallenge } from '../../protocol/core/admission/challenge.ts'
 import { BoundedMap } from '../../protocol/core/base/bounded-map.ts'
 import { fromBase64url, toBase64url } from '../../protocol/core/base/encoding.ts'
-import { WaypostError } from '../../protocol/core/base/errors.ts'
-import type { Priority } from '../../protocol/core/base/priority-queue.ts'
-import { readStream } from '../../protocol/core/base/read-stream.ts'
-import { KIB, MIB } from '../../protocol/core/base/units.ts'
 import { isPeerId, type PeerId } from '../../protocol/core/identity/peer-id.ts'
-import { isDenial } from '../../protocol/core/wire/frame-registry.ts'
 import { toEnvelopeId } from '../../protocol/mail/crypto/put-proof.ts'
 import {
   encodePutBatch,
@@ -36,24 +26,17 @@ import {
   type DeviceList,
   splitAddress,
 } from '../../protocol/mail/mailbox/devices.ts'
-import { type EdgeAccess, type EdgeRequest, refusalError } from '../core/index.ts'
 import { parseEdgeError } from '../core/internals.ts'
-
-/**
- * Maximum size of an HTTP response. The largest valid one, a prekey bundle, is 11 KiB. A larger
- * response is treated as a failed request.
- */
-const MAIL_RESPONSE_BYTES_MAX = 64 * KIB
-/** A page of a mailbox's contents has up to 1 MiB of envelopes, which base64url makes larger. */
-const PAGE_BYTES_MAX = 2 * MIB
-/** Even the largest mailbox has fewer pages than this. */
-const SCAN_PAGES_MAX = 4_096
+import { type Answer, type MailboxHttp, mailboxPath, readOpaqueToken } from './mailbox-http.ts'
 
 /** A put request, and the hash of its envelope. */
 export type HashedPut = PutRequest & { readonly digest: Uint8Array }
 
 export type PutAnswer =
-  /** The first `count` envelopes were stored. The others have no outcome yet. */
+  /**
+   * The first `count` envelopes were stored, and the others have no outcome yet. The mailbox will
+   * delete the very first one at `firstExpiresAtMs`.
+   */
   | { readonly kind: 'stored'; readonly count: number; readonly firstExpiresAtMs: number }
   | PutRefusal
 
@@ -76,58 +59,22 @@ export type PrekeysAnswer =
       readonly retryAfterMs: number
     }
 
-interface MailboxRequest extends EdgeRequest {
-  /** True for a request to this device's own mailbox. */
-  readonly isOwn?: boolean
-  readonly bytesMax?: number
-}
-
-interface Answer {
-  readonly status: number
-  readonly body: Readonly<Record<string, unknown>>
-}
-
 export class MailboxApi {
-  readonly #edge: EdgeAccess
-  readonly #onUserDenied: (error: WaypostError) => void
-  readonly #ownDevice: DeviceCredentials
-  readonly #closing = new AbortController()
-  /** Each peer's first device. Requests for it omit its id, which saves the edge a lookup. */
+  readonly #http: MailboxHttp
+  /** Each peer's first device, from the last list that we have fetched. See `#pathTo`. */
   readonly #firstDevices = new BoundedMap<PeerId, PeerId | undefined>(MAIL_PEERS_MAX)
-  /** Aborts only the requests that are in flight now, whereas `#closing` also aborts later ones. */
-  #inFlight = new AbortController()
 
-  /** `onUserDenied` is called when the edge or the application's `token()` refuses the user. */
-  constructor(
-    edge: EdgeAccess,
-    onUserDenied: (error: WaypostError) => void,
-    ownDevice: DeviceCredentials,
-  ) {
-    this.#ownDevice = ownDevice
-    this.#onUserDenied = onUserDenied
-    this.#edge = edge
+  constructor(http: MailboxHttp) {
+    this.#http = http
   }
 
   get origin(): string {
-    return this.#edge.url.origin
-  }
-
-  /** Aborts the requests in flight, so that they can be retried at another edge. */
-  abort(): void {
-    this.#inFlight.abort()
-    this.#inFlight = new AbortController()
-  }
-
-  close(): void {
-    this.#closing.abort()
+    return this.#http.origin
   }
 
   /**
-   * Puts envelopes into a mailbox. The request does not identify its sender, and has no content
-   * type so that browsers skip the CORS preflight. The response must echo each envelope's id, which
-   * shows that it came from a server that received the envelope. A refusal applies to the first
-   * envelope. With `listVersion`, the edge refuses the request if the recipient's list of devices
-   * no longer has that version.
+   * Puts envelopes into a mailbox. A refusal applies to the first of them. With `listVersion`, the
+   * edge refuses the request if the recipient's list of devices no longer has that version.
    */
   async put(
     mailbox: DeviceAddress,
@@ -136,13 +83,13 @@ export class MailboxApi {
   ): Promise<PutAnswer> {
     const body = encodePutBatch(puts)
     const path = listVersion === undefined ? 'messages' : `messages?listVersion=${listVersion}`
-    const answer = await this.#request(mailbox, path, {
-      method: 'POST',
-      body,
-      withPass: false,
-    })
 
-    // The edge lists the envelopes that it has stored, from the start of the batch.
+    // The request carries no credential (pass), so that it does not identify its sender. It has no
+    // content type either, so that browsers skip the CORS preflight.
+    const init = { method: 'POST', body, withPass: false }
+    const answer = await this.#http.request(this.#pathTo(mailbox, path), init)
+
+    // The edge echoes the ids of the envelopes that it has stored, from the start of the batch.
     const isSuccess = answer !== undefined && answer.status < 300
     const stored = isSuccess && Array.isArray(answer.body.stored) ? answer.body.stored : []
     const firstMissing = puts.findIndex(
@@ -151,6 +98,7 @@ export class MailboxApi {
 
     const count = firstMissing < 0 ? puts.length : firstMissing
     if (count > 0) {
+      // If the edge names no time, we assume that it keeps the envelope for as long as we asked.
       const { expiresAt } = stored[0]
       const firstExpiresAtMs = Number.isSafeInteger(expiresAt) ? expiresAt : Infinity
 
@@ -160,8 +108,7 @@ export class MailboxApi {
     // A success that echoes no id cannot have come from the mailbox.
     const reason = isSuccess ? 'unreachable' : readRefusalReason(answer)
     if (reason === 'bad-access') {
-      // We may have omitted the device's id although another device has since become the first.
-      // Forget which one is first, so that the next attempt includes the id.
+      // Another device may have become the first, so the next attempt must name its device.
       this.#firstDevices.delete(splitAddress(mailbox).peer)
     }
 
@@ -179,7 +126,7 @@ export class MailboxApi {
   ): Promise<PrekeysAnswer> {
     const bundleQuery = proofOfWork === undefined ? '' : `?proofOfWork=${proofOfWork}`
     const query = what === 'bundle' ? bundleQuery : '?challenge=only'
-    const answer = await this.#request(mailbox, `prekeys${query}`)
+    const answer = await this.#http.request(this.#pathTo(mailbox, `prekeys${query}`))
 
     const challengeBytes = readBase64url(answer?.body.challenge)
     const challenge = challengeBytes && readChallenge(challengeBytes)
@@ -197,170 +144,51 @@ export class MailboxApi {
     return { kind: 'refused', reason, retryAfterMs }
   }
 
-  /** Returns undefined if the edge does not answer. */
+  /** Resolves to undefined if the edge does not answer. Also remembers which device is first. */
   async getDevices(peer: PeerId): Promise<DeviceList | undefined> {
-    const answer = await this.#request(peer, 'devices')
-    const { devices, first, unreadable, version, mailboxTags, isMailOnly, hasRemovals } =
-      answer?.body ?? {}
-    if (!Array.isArray(devices)) {
+    const answer = await this.#http.request(mailboxPath(peer, 'devices'))
+    if (answer === undefined || !Array.isArray(answer.body.devices)) {
       return undefined
     }
 
-    const deviceIds = [...new Set<unknown>(devices)].filter(
-      (id): id is PeerId => typeof id === 'string' && isPeerId(id),
-    )
-    const firstDevice = deviceIds.find((id) => id === first)
+    const devices = [...new Set(readStrings(answer.body.devices))].filter(isPeerId) as PeerId[]
+    const firstDevice = devices.find((id) => id === answer.body.first)
     this.#firstDevices.set(peer, firstDevice)
 
-    const unreadableIds = Array.isArray(unreadable) ? unreadable.slice(-MAIL_UNREADABLE_MAX) : []
-    return {
-      isMailOnly: Boolean(isMailOnly),
-      hasRemovals: Boolean(hasRemovals),
-      devices: deviceIds.slice(0, MAIL_DEVICES_MAX),
-      unreadable: unreadableIds,
-      version: readTag(version),
-      mailboxTags: Array.isArray(mailboxTags) ? mailboxTags.map(readTag) : [],
-    }
+    return toDeviceList(devices, answer.body)
   }
 
   /**
-   * Visits the envelopes of one priority in our own mailbox, without deleting them. Resolves to
-   * false if it could not read them all.
+   * A request that names no device goes to the peer's first one, and saves the edge a lookup. So we
+   * leave out a device that we know to be the first.
    */
-  async scan(
-    owner: DeviceAddress,
-    priority: Priority,
-    visit: (envelope: Uint8Array) => Promise<unknown>,
-  ): Promise<boolean> {
-    let path = 'messages'
-
-    for (let page = 0; page < SCAN_PAGES_MAX; page++) {
-      const answer = await this.#request(owner, path, { isOwn: true, bytesMax: PAGE_BYTES_MAX })
-      const { messages, cursor, more } = answer?.body ?? {}
-      if (!Array.isArray(messages)) {
-        // A mailbox that does not exist has nothing that we could have missed.
-        return parseEdgeError(answer?.body).code === 'no-such-mailbox'
-      }
-
-      for (const message of messages.filter((entry) => entry?.priority === priority)) {
-        await visit(fromBase64url(String(message.envelope)) ?? new Uint8Array())
-      }
-
-      if (more !== true) {
-        return true
-      }
-
-      path = `messages?cursor=${readTag(cursor) ?? ''}`
-    }
-
-    return false
-  }
-
-  /**
-   * Lets the senders of these envelopes find out that we could not decrypt them. A failed request
-   * is not repeated, because we report their next unreadable envelope too.
-   */
-  reportUnreadable(owner: DeviceAddress, ids: readonly Uint8Array[]): void {
-    const path = `messages/${ids.map(toBase64url).join()}?unreadable=1`
-    void this.#request(owner, path, { method: 'DELETE', isOwn: true })
-  }
-
-  /** Publishes this client's prekeys, and rejects if that fails. */
-  publishPrekeys(owner: DeviceAddress, publication: Uint8Array): Promise<void> {
-    const headers = { 'Content-Type': 'application/octet-stream' }
-    return this.#uploadToOwnMailbox(owner, 'prekeys', {
-      headers,
-      body: publication as Uint8Array<ArrayBuffer>,
-    })
-  }
-
-  /** Sets the access key of this client's mailbox, and rejects if that fails. */
-  setAccessKey(owner: DeviceAddress, key: Uint8Array): Promise<void> {
-    const headers = { 'Content-Type': 'application/json' }
-    const body = JSON.stringify({ keys: [toBase64url(key)], strangers: true })
-    return this.#uploadToOwnMailbox(owner, 'access', { headers, body })
-  }
-
-  async #uploadToOwnMailbox(
-    owner: DeviceAddress,
-    path: 'prekeys' | 'access',
-    init: EdgeRequest,
-  ): Promise<void> {
-    const answer = await this.#request(owner, path, { ...init, method: 'PUT', isOwn: true })
-    const what = path === 'access' ? 'access keys' : path
-    const failure = `could not publish the ${what}: ${this.origin}`
-
-    if (answer === undefined) {
-      throw new Error(`${failure} did not answer`)
-    }
-
-    if (answer.status >= 300) {
-      const reason = parseEdgeError(answer.body).message ?? 'no reason given'
-      throw new Error(`${failure} answered with status ${answer.status}: ${reason}`)
-    }
-  }
-
-  /** Returns undefined if the edge does not send a valid response. */
-  async #request(
-    mailbox: DeviceAddress,
-    path: string,
-    { isOwn = false, bytesMax = MAIL_RESPONSE_BYTES_MAX, ...init }: MailboxRequest = {},
-  ): Promise<Answer | undefined> {
-    const signal = AbortSignal.any([this.#closing.signal, this.#inFlight.signal])
-    const credentials = isOwn ? this.#ownDevice : undefined
-    const url = this.#url(mailbox, path, credentials)
-    const headers = { ...init.headers, ...(credentials && deviceHeaders(credentials)) }
-
-    try {
-      const response = await this.#edge.fetch(url, { ...init, headers, signal })
-
-      const bytes = await readStream(response.body, bytesMax)
-      if (bytes === undefined) {
-        return undefined
-      }
-
-      const text = new TextDecoder().decode(bytes)
-
-      // This throws if a captive portal responds with HTML.
-      const body = text === '' ? {} : ((JSON.parse(text) ?? {}) as Answer['body'])
-      const { code, message } = parseEdgeError(body)
-      if (isDenial(code) || code?.endsWith('-denied')) {
-        this.#onUserDenied(refusalError('not-allowed', String(message)))
-      }
-
-      return { status: response.status, body }
-    } catch (error) {
-      if (error instanceof WaypostError && error.code === 'not-allowed') {
-        this.#onUserDenied(error)
-      }
-
-      return undefined // Callers retry, and `status().online` shows the outage.
-    }
-  }
-
-  #url(mailbox: DeviceAddress, path: string, credentials: DeviceCredentials | undefined): string {
+  #pathTo(mailbox: DeviceAddress, path: string): string {
+    // For an address without a device, `splitAddress` returns the peer's id in its place.
     const { peer, device } = splitAddress(mailbox)
-    const url = `v1/mailboxes/${peer}/${path}`
+    const needsDeviceId = device !== peer && device !== this.#firstDevices.get(peer)
 
-    // A request to our own mailbox always names the device, because it carries its credentials.
-    const namesNoDevice = device === peer
-    const isFirstDevice = device === this.#firstDevices.get(peer)
-    if (credentials === undefined && (namesNoDevice || isFirstDevice)) {
-      return url
-    }
-
-    const separator = path.includes('?') ? '&' : '?'
-    return `${url}${separator}device=${credentials?.id ?? device}`
+    return mailboxPath(peer, path, needsDeviceId ? device : undefined)
   }
+}
+
+/** Checks and limits the fields of the edge's answer. `DeviceList` documents what they mean. */
+function toDeviceList(devices: readonly PeerId[], body: Answer['body']): DeviceList {
+  return {
+    devices: devices.slice(0, MAIL_DEVICES_MAX),
+    version: readOpaqueToken(body.version),
+    mailboxTags: Array.isArray(body.mailboxTags) ? body.mailboxTags.map(readOpaqueToken) : [],
+    unreadable: readStrings(body.unreadable).slice(-MAIL_UNREADABLE_MAX),
+    isMailOnly: Boolean(body.isMailOnly),
+    hasRemovals: Boolean(body.hasRemovals),
+  }
+}
+
+function readStrings(value: unknown): string[] {
+  return Array.isArray(value) ? value.filter((item) => typeof item === 'string') : []
 }
 
 function readBase64url(value: unknown): Uint8Array | undefined {
   return typeof value === 'string' ? fromBase64url(value) : undefined
-}
-
-/** Returns a short opaque value from a response, if it is safe to store and to send back. */
-function readTag(value: unknown): string | undefined {
-  return typeof value === 'string' && /^[\w-]{1,64}$/.test(value) ? value : undefined
 }
 
 function readRefusalReason(answer: Answer | undefined): PutRefusal['reason'] {

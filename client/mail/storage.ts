@@ -2,12 +2,12 @@
 //
 //   out/<message>        a message in the outbox
 //   plaintext/<message>  its data, until all devices have acknowledged it
-//   toUser/<message>     a message whose recipient has not been looked up yet, with its data
-//   outStream/<id>       how far each of a recipient's devices has got
+//   toUser/<message>     an unaddressed message, whose user's peer id we do not know yet
+//   outStream/<id>       an outgoing sequence: how far each of its devices has got
 //   receipt/<number>     a receipt that no listener has had yet
 //   in/<message>         a received message that the application has not handled
 //   part/<message>/<i>   a part that waits for other parts, or for an earlier message
-//   inStream/<id>        what became of a sender's messages
+//   inStream/<id>        an incoming sequence: what became of its messages
 //   peer/<address>       the session record and access key for one device of a peer
 //   prekeys, accessKey   this client's own keys
 //
@@ -36,7 +36,7 @@ export type Changes = Map<string, Uint8Array | undefined>
 
 const VERSION = 1
 
-/** A `Changes` map, or the journal. */
+/** Collects writes for a later commit. A `Changes` map does, and so does a `Journal`. */
 interface ChangeSink {
   set(key: string, bytes: Uint8Array | undefined): unknown
 }
@@ -63,13 +63,14 @@ function table<Value>(folder: string, codec: t.Codec<Value>) {
 }
 
 const text = t.sized(t.text)
+/** `maybe` makes the other fields optional, but fits only values of less than 256 bytes. */
 const optionalText = t.sized(t.optional(t.text))
 const accessKey = maybe(t.bytes(ACCESS_KEY_BYTES))
 const via = t.oneOf('direct', 'relay', 'mailbox')
 /** When the mailbox stored the data, by the edge's clock. Absent if it came over a link. */
 const storedAtMs = maybe(t.u48)
 
-const OUT_MESSAGE = t.record({
+const outMessageCodec = t.record({
   id: messageIdCodec,
   to: peerIdCodec,
   userId: optionalText,
@@ -82,19 +83,24 @@ const OUT_MESSAGE = t.record({
   bytes: t.u32,
   /** Its position in its sequence. */
   number: t.u64,
+  /**
+   * A message is `queued` until it is in the recipient's mailboxes, and then `sent`. It is
+   * `delivered` once a device has acknowledged it, and `finished` once the application there has
+   * handled or refused it.
+   */
   state: t.oneOf('queued', 'sent', 'delivered', 'finished'),
 })
 
 export const OUT_MESSAGES = table(
   'out/',
   t.mapped(
-    OUT_MESSAGE,
+    outMessageCodec,
     (stored): OutboxMessage => ({ ...stored, hasPlaintext: stored.bytes > 0 }),
     (message) => ({ ...message, bytes: message.hasPlaintext ? message.bytes : 0 }),
   ),
 )
 
-const UNADDRESSED_MESSAGE = t.record({
+const unaddressedCodec = t.record({
   /** Restores the order of sending after a restart. */
   order: t.u48,
   id: messageIdCodec,
@@ -106,11 +112,11 @@ const UNADDRESSED_MESSAGE = t.record({
   copyToSelf: t.flag,
   data: t.rest,
 })
-export type StoredUnaddressed = t.Infer<typeof UNADDRESSED_MESSAGE>
-export const UNADDRESSED = table('toUser/', UNADDRESSED_MESSAGE)
+export type StoredUnaddressed = t.Infer<typeof unaddressedCodec>
+export const UNADDRESSED = table('toUser/', unaddressedCodec)
 
 /** How far a sequence has got at one of the recipient's devices. */
-const DEVICE_CURSOR = t.record({
+const deviceCursorCodec = t.record({
   id: peerIdCodec,
   /** The number of the last message that the device's mailbox has accepted. */
   stored: t.u64,
@@ -121,12 +127,12 @@ const DEVICE_CURSOR = t.record({
 })
 
 /** The secret with which one device encrypts its acknowledgements of a sequence. */
-const ACK_KEY = t.record({
+const ackKeyRecordCodec = t.record({
   key: ackKeyCodec,
   device: peerIdCodec,
   /** The number of the last message that was sent with this key. */
   through: t.u64,
-  /** True if the key is sent with no new messages. */
+  /** True once we no longer attach the key to new messages. */
   isRetired: t.flag,
 })
 
@@ -136,20 +142,24 @@ export const OUT_SEQUENCES = table(
     id: sequenceIdCodec,
     to: peerIdCodec,
     priority: priorityCodec,
+    /** The number of the newest message, and when it was added. */
     lastNumber: t.u64,
     usedAtMs: t.u48,
     /** The version of the recipient's list of devices. */
     listVersion: optionalText,
     /** When the edge last confirmed that list. */
     listedAtMs: t.u48,
-    /** The number of the last message that was added before that confirmation. */
+    /**
+     * The number of the newest message at that time. Later ones keep their plaintext, because the
+     * recipient may have added a device that needs them.
+     */
     listedThrough: t.u64,
-    devices: t.list(DEVICE_CURSOR, { count: t.u8 }),
-    keys: t.list(ACK_KEY),
+    devices: t.list(deviceCursorCodec, { count: t.u8 }),
+    keys: t.list(ackKeyRecordCodec),
   }),
 )
 
-const RECEIPT = t.record({
+const receiptCodec = t.record({
   /** Identifies the receipt, and grows with each new one. */
   order: t.u48,
   atMs: t.u48,
@@ -159,8 +169,8 @@ const RECEIPT = t.record({
   channel: text,
   state: t.oneOf('delivered', 'handled', 'failed', 'expired'),
 })
-export type StoredReceipt = t.Infer<typeof RECEIPT>
-export const RECEIPTS = table('receipt/', RECEIPT)
+export type StoredReceipt = t.Infer<typeof receiptCodec>
+export const RECEIPTS = table('receipt/', receiptCodec)
 
 export const IN_MESSAGES = table(
   'in/',
@@ -199,7 +209,7 @@ export const IN_SEQUENCES = table(
   }),
 )
 
-const PEER = t.record({
+const remoteDeviceCodec = t.record({
   address: text,
   accessKey,
   /** True once we have written to the device. Such a record is never evicted to make room. */
@@ -214,8 +224,8 @@ const PEER = t.record({
   envelopeIds: t.list(t.base64url(ENVELOPE_ID_BYTES), { count: t.u8 }),
   sessionRecord: SESSION_RECORD,
 })
-export type PeerState = t.Infer<typeof PEER>
-export const PEERS = table('peer/', PEER)
+export type RemoteDevice = t.Infer<typeof remoteDeviceCodec>
+export const REMOTE_DEVICES = table('peer/', remoteDeviceCodec)
 
 /** Describes the stored messages that have reached no device or mailbox, if there are any. */
 export async function describeUnsentMail(storage: Storage): Promise<string | undefined> {

@@ -10,7 +10,7 @@ import type { UserLookups } from './user-lookups.ts'
 export interface TabContext {
   readonly host: FeatureHost
   /** Gives access to the application's channels in this tab. */
-  readonly port: RouterPort
+  readonly channels: RouterPort
   readonly userLookups: UserLookups
   /** Reaches the other tabs of this device. */
   readonly tabs: MailTabs

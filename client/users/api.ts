@@ -10,7 +10,7 @@ import { type ConnectOptions, getFeatureHost, type PeerId, type Waypost } from '
 import { getAccount } from '../core/internals.ts'
 import { signOutWithoutClient } from '../sign-out-everywhere.ts'
 import { type DeviceReplacement, getUsers } from './index.ts'
-import { request } from './requests.ts'
+import { requestDirectory } from './requests.ts'
 
 export { type PasskeyOptions, passkeySecret } from './passkey.ts'
 export { createRecoveryPhrase, recoveryPhraseSecret } from './recovery-phrase.ts'
@@ -80,7 +80,7 @@ interface ListedDevice extends Pick<Device, 'id' | 'name'> {
  * const { safetyNumber } = await findUser(waypost, 'bob')
  */
 export async function findUser(waypost: Waypost, userId: string): Promise<User> {
-  const pin = await getUsers(waypost).findPin(userId)
+  const pin = await getUsers(waypost).requirePin(userId)
   const { id } = newestRecord(pin)
   const user = { userId, id, safetyNumber: safetyNumber(waypost.id, id) }
 
@@ -139,7 +139,7 @@ async function approve(
   }
 
   const users = getUsers(waypost)
-  const pin = await users.findPin(userId)
+  const pin = await users.requirePin(userId)
 
   const withoutSpaces = (number: string) => number.replace(/\s/g, '')
   const hasComparedNumber = (key: PeerId) =>
@@ -165,7 +165,7 @@ async function approve(
  */
 export async function listDevices(waypost: Waypost): Promise<Device[]> {
   const { edge } = requirePersistentHost(waypost, 'listDevices')
-  const { devices } = await request<{ devices: ListedDevice[] }>(edge, 'v1/devices')
+  const { devices } = await requestDirectory<{ devices: ListedDevice[] }>(edge, 'v1/devices')
   const currentId = await getUsers(waypost).deviceId()
 
   return devices.map(({ enrolledAtMs, seenAtMs, replacedAtMs, loggedInAtMs, ...device }) => ({
@@ -271,7 +271,7 @@ export async function vouchFor(waypost: Waypost, peer: string): Promise<string> 
   const { edge } = requirePersistentHost(waypost, 'vouchFor')
 
   const path = `v1/vouchers/${peer}`
-  const { voucher } = await request<{ voucher: string }>(edge, path, { method: 'POST' })
+  const { voucher } = await requestDirectory<{ voucher: string }>(edge, path, { method: 'POST' })
   return voucher
 }
 

@@ -19,7 +19,7 @@ import {
   roomConfig,
 } from '../../protocol/core/room/server/config.ts'
 import type {
-  JoinSource,
+  IpAllowance,
   RoomEffect,
   RoomInput,
 } from '../../protocol/core/room/server/host-interface.ts'
@@ -111,14 +111,14 @@ export class SignalingRoom extends SocketObject<Settings> {
   }
 
   /** Returns how many more sockets the client's IP address may open, if that is limited. */
-  #getIpLimit({ caller }: Upgrade): JoinSource | undefined {
+  #getIpLimit({ caller }: Upgrade): IpAllowance | undefined {
     const ipHash = caller.address
     const limit = getSocketsPerAddressMax(this.env)
     if (ipHash === undefined || limit === 0) {
       return undefined
     }
 
-    return { hash: ipHash, freePlaces: limit - this.sockets.find('address', ipHash).length }
+    return { hash: ipHash, remainingMembers: limit - this.sockets.find('address', ipHash).length }
   }
 
   protected override onRefused({ code }: Refusal): void {
@@ -143,10 +143,10 @@ export class SignalingRoom extends SocketObject<Settings> {
   /** A closure has a `refusal` if the room ended the socket, and none if the client did. */
   #beforeClose({ member }: Connection, closure: Closure): void {
     if (closure.refusal === undefined) {
-      this.#dispatch({ kind: 'disconnect', member, code: closure.code })
+      this.#dispatch({ kind: 'socketClosed', member, code: closure.code })
     } else {
       const { refusal, retryAfterMs } = closure
-      this.#dispatch({ kind: 'close', member, code: refusal, retryAfterMs })
+      this.#dispatch({ kind: 'evict', member, code: refusal, retryAfterMs })
     }
   }
 
@@ -155,7 +155,7 @@ export class SignalingRoom extends SocketObject<Settings> {
   /** Ends the membership of a tab that tried to reconnect, and that the Worker has refused. */
   revoke(endpoint: Endpoint): void {
     this.sockets.closeExpired()
-    this.#dispatch({ kind: 'refused', endpoint })
+    this.#dispatch({ kind: 'reconnectRefused', endpoint })
   }
 
   /** Lists the members that have a live socket, oldest first, each with its user as JSON. */

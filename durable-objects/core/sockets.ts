@@ -8,7 +8,7 @@ import { RateLimiter } from '../../protocol/core/base/rate-limiter.ts'
 import type { Rate } from '../../protocol/core/base/token-bucket.ts'
 import {
   getSocketsPerAddressMax,
-  type ProtectionSettings,
+  type SocketLimitSettings,
 } from '../../protocol/core/edge/rate-limit/limits.ts'
 import { HibernatingSockets, type HibernationOptions } from './hibernating-sockets.ts'
 import { SocketBans } from './socket-bans.ts'
@@ -18,7 +18,7 @@ import { sendTo } from './websocket.ts'
 
 export type { Closure } from './hibernating-sockets.ts'
 
-export interface SocketSettings extends ProtectionSettings, TraceSettings {}
+export interface SocketSettings extends SocketLimitSettings, TraceSettings {}
 
 export interface SocketOptions<State> extends HibernationOptions<State> {
   /** By default, the network is taken from the prefix of the object's name. */

@@ -4,7 +4,7 @@
 // Every request needs these answers, so each isolate caches them briefly.
 
 import { KIB } from '../../protocol/core/base/units.ts'
-import { RETENTION_DAYS_MAX } from '../../protocol/core/edge/budget/limits.ts'
+import { ASSUMED_LIFETIME_DAYS } from '../../protocol/core/edge/budget/limits.ts'
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import { ENTRY_CACHE_MS } from '../../protocol/users/limits.ts'
 import { type UserEntry } from '../../protocol/users/directory.ts'
@@ -19,7 +19,7 @@ import { SharedLoads } from '../core/shared-loads.ts'
  * their shards for backups.
  */
 export function entryCost(bytes: number) {
-  return { rows: 6, bytes: KIB + bytes, retentionDays: RETENTION_DAYS_MAX }
+  return { rows: 6, bytes: KIB + bytes, retentionDays: ASSUMED_LIFETIME_DAYS }
 }
 
 /** `key` is a user id or a peer id. */

@@ -11,7 +11,8 @@ import { allowsOfflineStart, awaitAnswer } from '../edge/login-handler.ts'
 import type { FirstRequest } from '../edge/login-request.ts'
 import type { PendingClient } from '../edge/pending-client.ts'
 import { toIdentityName } from '../identity/identity-name.ts'
-import { isOutdated, storageOfKey } from '../identity/key-storage.ts'
+import { storageOfKey } from '../identity/key-storage.ts'
+import { isOutdated } from '../identity/root-history.ts'
 import { DEVICE_REMOVED_KEY, type Storage, storageOfFeature } from '../identity/storage.ts'
 
 /**

@@ -79,18 +79,19 @@ export const getLinks = /* @__PURE__ */ oncePer((host: FeatureHost): LinkControl
       return [...links.all.values()].map((link) => toLinkView(link, client))
     },
     find: (target) => {
-      const link = typeof target === 'string' ? links.of(target) : links.to(target)
+      const link =
+        typeof target === 'string' ? links.findByPeer(target) : links.findByEndpoint(target)
       return link && toLinkView(link, client)
     },
     onChange: (handler) => getRegistry(client).watchLinks(handler),
-    connect: (endpoint) => links.to(endpoint)?.connect(),
-    reveal: (endpoint) => links.to(endpoint)?.reveal(),
+    connect: (endpoint) => links.findByEndpoint(endpoint)?.connect(),
+    reveal: (endpoint) => links.findByEndpoint(endpoint)?.reveal(),
     holdWhile: (needs) => {
       links.holders.add(needs)
       return () => links.holders.delete(needs)
     },
     close: (endpoint) => {
-      const link = links.to(endpoint)
+      const link = links.findByEndpoint(endpoint)
       if (link !== undefined && !toLinkView(link, client).isUsed) {
         links.end(link)
       }
@@ -129,7 +130,7 @@ function mayOpenCircuit(
 }
 
 function toLinkView(link: PeerLink, { links, rooms, streams }: WaypostClient): LinkView {
-  const { isReachable, isConnecting, roundTripMs, connectionId } = link
+  const { isReachable, hasDirectConnection, roundTripMs, connectionId } = link
   const isUsedByRoom = [...rooms.all].some(
     (room) => room.keepsLinksInUse && room.connection.machine.roster.get(connectionId),
   )
@@ -138,7 +139,7 @@ function toLinkView(link: PeerLink, { links, rooms, streams }: WaypostClient): L
   return {
     endpoint: link,
     isReachable,
-    hasOrAwaitsDirect: isConnecting,
+    hasOrAwaitsDirect: hasDirectConnection,
     roundTripMs,
     directAliveAtMs: links.direct?.receivedAtMs(link),
     isUsed: link.isVisible || isUsedByRoom || hasStreams,

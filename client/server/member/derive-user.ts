@@ -3,15 +3,15 @@
 
 import type { PeerId } from '../../../protocol/core/identity/peer-id.ts'
 import { deriveIdentity } from '../../derive-identity.ts'
-import { SEALING_SEED_USE, signSealingKey } from '../../users/index.ts'
+import { SEALING_SEED_LABEL, encodeKeyRecord } from '../../users/index.ts'
 
 /** Resolves to the peer id and the signed public keys that belong to an identity secret. */
 export async function derivePublicIdentity(
   secret: string,
   network: string,
 ): Promise<{ id: PeerId; keys: string }> {
-  const purpose = { feature: 'users', network, use: SEALING_SEED_USE }
+  const purpose = { feature: 'users', network, use: SEALING_SEED_LABEL }
   const { id, key, kemKeys } = await deriveIdentity(secret, purpose)
 
-  return { id, keys: await signSealingKey(key, kemKeys.publicKey) }
+  return { id, keys: await encodeKeyRecord(key, kemKeys.publicKey) }
 }

@@ -2,8 +2,8 @@
 // most once, and the client must limit its retries and its memory use.
 
 import { afterEach, describe, expect, it } from 'vitest'
-import { openSuite } from '../../../client/core/identity/identity.ts'
 import { memoryStorage } from '../../../client/core/identity/memory-storage.ts'
+import { openSuite } from '../../../client/core/identity/open-suite.ts'
 import { MailState } from '../../../client/mail/state.ts'
 import type { Changes } from '../../../client/mail/storage.ts'
 import { KIB } from '../../../protocol/core/base/units.ts'
@@ -330,15 +330,15 @@ describe('a client with ten thousand unknown senders', () => {
     const state = await MailState.open(suite, { id, key }, storage, suite.random(32))
     const friend = peerIdText(suite.random(32))
     const changes: Changes = new Map()
-    state.setPeer(friend, { ...state.peer(friend), isContact: true }, changes)
+    state.updateDevice(friend, { ...state.getDevice(friend), isContact: true }, changes)
 
     for (let n = 0; n < MAIL_PEERS_MAX + 10; n++) {
       const stranger = peerIdText(suite.random(32))
       expect(state.makeRoom(changes)).toBe(true)
-      state.setPeer(stranger, state.peer(stranger), changes)
+      state.updateDevice(stranger, state.getDevice(stranger), changes)
     }
 
-    expect([state.sessionRecords.length, state.has(friend)]).toEqual([MAIL_PEERS_MAX, true])
+    expect([state.sessionRecords.length, state.knowsDevice(friend)]).toEqual([MAIL_PEERS_MAX, true])
   })
 })
 

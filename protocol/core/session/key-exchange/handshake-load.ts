@@ -24,7 +24,7 @@ const QUEUED_MAX_MS = 60_000
 
 interface RoomSize {
   /** The number of members that are in the room now. */
-  readonly present: number
+  readonly presentCount: number
 }
 
 export class HandshakeLoad {
@@ -37,7 +37,7 @@ export class HandshakeLoad {
   }
 
   /** Records that one of our handshakes has advanced by a step. Retransmissions do not count. */
-  onStep(nowMs: number): void {
+  recordProgress(nowMs: number): void {
     const stepEndsAtMs = Math.max(this.#busyUntilMs, nowMs) + STEP_MS
     this.#busyUntilMs = Math.min(stepEndsAtMs, nowMs + BUSY_MAX_MS)
   }
@@ -47,13 +47,13 @@ export class HandshakeLoad {
    * is never true in a small room.
    */
   mayBeQueued(sentAtMs: number, nowMs: number): boolean {
-    const extraMembers = this.#roster.present - SMALL_ROOM_PEERS_MAX
+    const extraMembers = this.#roster.presentCount - SMALL_ROOM_PEERS_MAX
     const queueMs = Math.min(2 * STEP_MS * extraMembers, QUEUED_MAX_MS)
     return nowMs - sentAtMs < queueMs
   }
 
   /** True if a message, or the answer to it, is probably queued behind our own handshakes. */
-  isQueuedHere(sentAtMs: number, nowMs: number): boolean {
+  isBehindOurOwn(sentAtMs: number, nowMs: number): boolean {
     return nowMs < this.#busyUntilMs && this.mayBeQueued(sentAtMs, nowMs)
   }
 }
