@@ -55,7 +55,9 @@ export class AckReader {
     try {
       const { ownApis: mailboxes } = this.#context.edges()
       const reachedEnd = await Promise.all(
-        mailboxes.map((mailbox) => mailbox.scan(ACK_PRIORITY, (envelope) => this.tryRead(envelope))),
+        mailboxes.map((mailbox) =>
+          mailbox.scan(ACK_PRIORITY, (envelope) => this.tryRead(envelope)),
+        ),
       )
       isComplete = mailboxes.length > 0 && !reachedEnd.includes(false)
     } finally {

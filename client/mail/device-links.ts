@@ -6,11 +6,11 @@
 // A link proves only that key. Where users log in, we therefore get the edge's list of the user's
 // devices before we trust a link.
 
-import type { DeviceList } from '../../protocol/mail/mailbox/devices.ts'
 import { BoundedMap } from '../../protocol/core/base/bounded-map.ts'
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import type { LinkFrame } from '../../protocol/mail/envelope-content.ts'
 import { MAIL_PEERS_MAX } from '../../protocol/mail/limits.ts'
+import type { DeviceList } from '../../protocol/mail/mailbox/devices.ts'
 import type { FeatureHost } from '../core/index.ts'
 import type { DeviceLists, ListOptions } from './device-lists.ts'
 import { OrderedTasks } from './ordered-tasks.ts'

@@ -141,7 +141,13 @@ export class EnvelopeSealer {
       let envelope = this.#envelopesForRetry.get(envelopeKey(address, part))
       if (envelope === undefined) {
         const fields = { accessKey: ownAccessKey, deviceProof: sameDeviceProof, part }
-        const sealed = await seal(suite, this.#sender, sessionRecord, encodeContent(fields), options)
+        const sealed = await seal(
+          suite,
+          this.#sender,
+          sessionRecord,
+          encodeContent(fields),
+          options,
+        )
         sessionRecord = sealed.sessionRecord
         envelope = await this.#withMetadata(sealed.envelope, part)
       }

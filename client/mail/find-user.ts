@@ -4,17 +4,17 @@
 // If neither gives an answer in time, the message is stored under the user's id alone. The one tab
 // of this device that sends stored mail then repeats the lookup.
 
-import { hasPendingKey } from '../../protocol/users/pins.ts'
 import { withDeadline } from '../../protocol/core/base/promises.ts'
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
+import { hasPendingKey } from '../../protocol/users/pins.ts'
 import { nowMs, within } from '../core/index.ts'
 import type { TabContext } from './tab-context.ts'
 import type { OutgoingMail } from './tab-messages.ts'
 import { isTemporary } from './user-lookups.ts'
 
 /**
- * How long `send` waits for the lookup. For a user with a pin, `userLookups.find` gives up on a slow
- * directory sooner than this, and answers from the pin.
+ * How long `send` waits for the lookup. For a user with a pin, `userLookups.find` gives up on a
+ * slow directory sooner than this, and answers from the pin.
  */
 const LOOKUP_WAIT_MS = 3_000
 

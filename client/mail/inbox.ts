@@ -76,7 +76,7 @@ export class Inbox {
     return this.#machine.owesAckTo(peer)
   }
 
-  /** Sends the acknowledgements that are due, instead of waiting to combine them with later ones. */
+  /** Sends the pending acknowledgements, without waiting to combine them with later ones. */
   sendAcksNow(): void {
     this.dispatch({ kind: 'flush' })
   }

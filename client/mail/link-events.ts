@@ -11,7 +11,7 @@ import type { LeaderContext } from './leader-context.ts'
 import type { Outbox } from './outbox.ts'
 import type { MailLink } from './tab-messages.ts'
 
-interface LinkUsers {
+interface LinkTargets {
   readonly outbox: Outbox
   readonly inbox: Inbox
   readonly reader: EnvelopeReader
@@ -31,7 +31,7 @@ export class LinkEvents {
   readonly #inbox: Inbox
   readonly #reader: EnvelopeReader
 
-  constructor(context: LeaderContext, { outbox, inbox, reader }: LinkUsers) {
+  constructor(context: LeaderContext, { outbox, inbox, reader }: LinkTargets) {
     this.#context = context
     this.#outbox = outbox
     this.#inbox = inbox

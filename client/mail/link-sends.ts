@@ -37,22 +37,28 @@ export class LinkSends {
     this.#onResult = onResult
   }
 
-  send(endpoint: Endpoint, mail: OutgoingMail | UnaddressedMail, options: RoutedMessage['options']) {
+  send(
+    endpoint: Endpoint,
+    mail: OutgoingMail | UnaddressedMail,
+    options: RoutedMessage['options'],
+  ) {
     const { id, to, channel, data, ttlMs } = mail
     const userId = endpoint.access?.userId
     const delivered = { id, to, userId, channel, state: 'delivered' } as const
 
     // The link keeps trying for the message's whole lifetime, even after `send()` has timed out.
-    const sending = this.#channels.sendByLink(endpoint, data, { ...options, timeoutMs: ttlMs }).then(
-      (via) => {
-        this.#onResult({ kind: 'sent', id, via })
-        this.#receiptEvents.enqueue(delivered)
-      },
-      (error: WaypostError) => {
-        this.#awaitedReceipts.delete(id)
-        this.#onResult({ kind: 'linkFailed', id, error })
-      },
-    )
+    const sending = this.#channels
+      .sendByLink(endpoint, data, { ...options, timeoutMs: ttlMs })
+      .then(
+        (via) => {
+          this.#onResult({ kind: 'sent', id, via })
+          this.#receiptEvents.enqueue(delivered)
+        },
+        (error: WaypostError) => {
+          this.#awaitedReceipts.delete(id)
+          this.#onResult({ kind: 'linkFailed', id, error })
+        },
+      )
 
     this.#awaitedReceipts.set(id, { delivered, sending })
   }

@@ -199,7 +199,10 @@ export class MailboxAccess {
     return { kind: areAllReachable ? 'no-mailbox' : 'unavailable' }
   }
 
-  async #verifyBundle(mailbox: DeviceAddress, bytes: Uint8Array | undefined): Promise<BundleResult> {
+  async #verifyBundle(
+    mailbox: DeviceAddress,
+    bytes: Uint8Array | undefined,
+  ): Promise<BundleResult> {
     if (bytes === undefined) {
       return { kind: 'no-prekeys' }
     }
@@ -217,7 +220,10 @@ export class MailboxAccess {
    * Requests a bundle, and repeats the request with a proof of work if the mailbox wants one.
    * Resolves to undefined if we cannot do that proof, for example because it is too difficult.
    */
-  async #requestPrekeys(edge: MailboxApi, mailbox: DeviceAddress): Promise<PrekeysAnswer | undefined> {
+  async #requestPrekeys(
+    edge: MailboxApi,
+    mailbox: DeviceAddress,
+  ): Promise<PrekeysAnswer | undefined> {
     const answer = await edge.getPrekeys(mailbox, 'bundle')
     if (answer.kind === 'refused' || !answer.proofOfWorkNeeded) {
       return answer

@@ -8,7 +8,6 @@
 //
 // protocol/mail/reopening.ts decides when a mailbox that its edge has refused connects again.
 
-import type { OwnMailboxApi } from './own-mailbox-api.ts'
 import type { DeviceCredentials } from '../../protocol/core/access/device-key.ts'
 import { utf8 } from '../../protocol/core/base/bytes.ts'
 import * as t from '../../protocol/core/base/codec.ts'
@@ -29,6 +28,7 @@ import { getEdges, leaseClockMs, setLeaseAlarm, watchNetwork } from '../core/int
 import type { DeviceReplacement } from '../users/index.ts'
 import type { MailboxApi } from './mailbox-api.ts'
 import { OwnMailbox } from './own-mailbox.ts'
+import type { OwnMailboxApi } from './own-mailbox-api.ts'
 import type { MailState } from './state.ts'
 
 /**
@@ -199,7 +199,7 @@ export class Mailboxes {
 
   /**
    * Erases our expired keys, and renews those that each mailbox hands out to senders. Runs at the
-   * start and then daily. We use the clock of leases, because it also counts while the device sleeps.
+   * start and then daily. Unlike an ordinary timer, a lease alarm also counts the time asleep.
    */
   #refreshKeys(): void {
     this.#nextRefresh = setLeaseAlarm(leaseClockMs() + DAY_MS, () => this.#refreshKeys())
@@ -226,7 +226,7 @@ export class Mailboxes {
     }
   }
 
-  /** Edges can appear at any time, so a new mailbox is brought into the same phase as the others. */
+  /** Edges can appear at any time, so a new mailbox is brought into our current phase. */
   #ensureMailbox(edge: EdgeAccess): OwnMailbox {
     const known = this.#mailboxes.get(edge)
     if (known !== undefined) {

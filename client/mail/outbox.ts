@@ -7,8 +7,6 @@
 // and split into *parts* for each attempt to send it, over a link or through a mailbox. A
 // *put* writes messages into a device's mailbox at the edge, where they are encrypted *envelopes*.
 
-import { AckReader } from './ack-reader.ts'
-import { fetchRecipientDevices } from './recipient-devices.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { SerialQueue } from '../../protocol/core/base/promises.ts'
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
@@ -25,9 +23,11 @@ import type {
   PutOutcome,
 } from '../../protocol/mail/outbox/types.ts'
 import { MachineRunner } from '../core/index.ts'
+import { AckReader } from './ack-reader.ts'
 import type { LeaderContext } from './leader-context.ts'
 import { TRY_LATER } from './put-outcomes.ts'
 import type { Receipts } from './receipts.ts'
+import { fetchRecipientDevices } from './recipient-devices.ts'
 import { OUT_MESSAGES, OUT_SEQUENCES, PLAINTEXT } from './storage.ts'
 import type { OutgoingMail } from './tab-messages.ts'
 
@@ -98,7 +98,7 @@ export class Outbox {
 
   /**
    * Stores a message and queues it, unless we have it already. If the commit fails, a reload would
-   * lose the message, so we reject it. Pass `rejectIfCommitFails: false` if it is on disk elsewhere.
+   * lose the message, so we reject it. Turn that off if the message is on disk elsewhere.
    */
   add(mail: OutgoingMail, { rejectIfCommitFails = true } = {}): void {
     const { data, ttlMs, formerIds, ...fields } = mail

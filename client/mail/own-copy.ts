@@ -1,10 +1,10 @@
 // Makes the copy of a message that goes to our own tabs and devices (`copyToSelf`).
 
-import type { TabContext } from './tab-context.ts'
 import * as t from '../../protocol/core/base/codec.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { OWN_COPY } from '../../protocol/mail/envelope-content.ts'
 import type { FeatureHost } from '../core/index.ts'
+import type { TabContext } from './tab-context.ts'
 import type { OutgoingMail } from './tab-messages.ts'
 
 /** The copy is addressed to our own identity. Its data is the original and its recipient. */

@@ -2,9 +2,6 @@
 // arrive, and publishes *prekeys* (the public keys that a new sender needs) each time that the
 // socket connects. mailboxes.ts has one of these for each edge.
 
-import { MailboxHttp } from './mailbox-http.ts'
-import { MailboxRestorer } from './mailbox-restorer.ts'
-import { OwnMailboxApi } from './own-mailbox-api.ts'
 import {
   type DeviceCredentials,
   deviceHeaders,
@@ -26,6 +23,9 @@ import {
   setAlarm,
 } from '../core/index.ts'
 import { MailboxApi } from './mailbox-api.ts'
+import { MailboxHttp } from './mailbox-http.ts'
+import { MailboxRestorer } from './mailbox-restorer.ts'
+import { OwnMailboxApi } from './own-mailbox-api.ts'
 import { PrekeyPublisher } from './prekeys.ts'
 import { restoreSubscription } from './push-subscription.ts'
 import type { MailState } from './state.ts'

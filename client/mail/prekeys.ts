@@ -10,8 +10,8 @@ import { SerialQueue } from '../../protocol/core/base/promises.ts'
 import { HOUR_MS } from '../../protocol/core/base/units.ts'
 import {
   deriveKeyPair,
-  makePrekeys,
   type Published as GeneratedPrekeys,
+  makePrekeys,
   replenish,
   type SignedPrekey,
 } from '../../protocol/mail/crypto/prekeys.ts'

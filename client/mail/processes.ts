@@ -7,11 +7,11 @@
 // which it reads and empties. If a member's lock is free, its process has crashed, and whoever
 // notices deletes its queue. A process that is alone writes no messages.
 
-import type { Changes } from './storage.ts'
 import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { SerialQueue } from '../../protocol/core/base/promises.ts'
 import { type Storage, storageBelow } from '../core/index.ts'
 import type { Processes } from '../core/internals.ts'
+import type { Changes } from './storage.ts'
 
 /** Maps each member's number to the id of its process. */
 const MEMBERS = 'members/'

@@ -1,11 +1,11 @@
 // Asks the edge to wake this device by Web Push when mail arrives while none of the application's
 // pages is open. index.ts documents the two calls.
 
-import { parseEdgeError, parseJsonBody } from '../../protocol/core/edge/error-response.ts'
 import { deviceHeaders } from '../../protocol/core/access/device-key.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { sleep } from '../../protocol/core/base/promises.ts'
+import { parseEdgeError, parseJsonBody } from '../../protocol/core/edge/error-response.ts'
 import {
   type EdgeAccess,
   type EdgeRequest,
@@ -134,7 +134,11 @@ async function locateMailbox(waypost: Waypost, caller: string) {
 }
 
 /** Rejects for any other refusal, and if the mailbox does not appear in time. */
-async function requestUntilMailboxExists(edge: EdgeAccess, path: string, init?: EdgeRequest): Promise<Response> {
+async function requestUntilMailboxExists(
+  edge: EdgeAccess,
+  path: string,
+  init?: EdgeRequest,
+): Promise<Response> {
   for (let attempt = 1; ; attempt++) {
     const response = await edge.fetch(path, init)
     if (response.ok) {

@@ -64,7 +64,7 @@ export class ReceiptEvents {
     })
   }
 
-  /** Makes sure that this tab does not emit the receipt from now on, and has the leader delete it. */
+  /** Keeps this tab from emitting the receipt from now on, and has the leader delete it. */
   settle({ id, state, order: receiptNumber }: ChannelReceipt): void {
     this.#settled.set(receiptKey(id, state), true)
 

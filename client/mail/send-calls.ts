@@ -28,9 +28,9 @@ import {
 } from '../core/internals.ts'
 import { findUser } from './find-user.ts'
 import { LinkSends } from './link-sends.ts'
-import { type RecipientName, SendOrder } from './send-order.ts'
 import { createOwnCopy, showInOtherTabs } from './own-copy.ts'
 import type { ReceiptEvents } from './receipt-events.ts'
+import { type RecipientName, SendOrder } from './send-order.ts'
 import type { TabContext } from './tab-context.ts'
 import type { OutgoingMail, UnaddressedMail } from './tab-messages.ts'
 

@@ -203,7 +203,7 @@ function isAdmitted(sender: Verdict, { storedAtMs }: InboxMessage): boolean {
   }
 
   // The key may have been replaced because it was stolen, and the thief can go on sending with it.
-  // Only a mailbox records when it stored a message, so one that came over a link is never admitted.
+  // Only a mailbox records when it stored a message, so we refuse one that came over a link.
   return storedAtMs !== undefined && storedAtMs < sender.replacedAtMs
 }
 

@@ -27,13 +27,16 @@ import {
   type SessionRecord,
 } from '../../protocol/mail/crypto/session-record.ts'
 import { ACCESS_KEY_BYTES, MAIL_LATE_MS, MAIL_PEERS_MAX } from '../../protocol/mail/limits.ts'
-import {
-  type DeviceAddress,
-  splitAddress,
-} from '../../protocol/mail/mailbox/devices.ts'
+import { type DeviceAddress, splitAddress } from '../../protocol/mail/mailbox/devices.ts'
 import { type Storage, wallClockMs } from '../core/index.ts'
 import { Journal } from './journal.ts'
-import { ACCESS_KEY, type Changes, OWN_PREKEYS, REMOTE_DEVICES, type RemoteDevice } from './storage.ts'
+import {
+  ACCESS_KEY,
+  type Changes,
+  OWN_PREKEYS,
+  REMOTE_DEVICES,
+  type RemoteDevice,
+} from './storage.ts'
 
 export class MailState {
   readonly suite: Suite

@@ -146,7 +146,7 @@ export class Unaddressed {
     }
   }
 
-  /** With a `failure`, the machine fails the user's messages. Without one, it looks up again later. */
+  /** With a `failure`, the machine fails the user's messages. Without one, it retries later. */
   #onLookupError(userId: string, error: unknown): void {
     const { host } = this.#context
     const mayPass = this.#isClosed || host.signal.aborted || isTemporary(error)

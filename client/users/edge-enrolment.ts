@@ -50,7 +50,7 @@ export class EdgeEnrolment {
     const attempt = this.#options.enrol(options)
     this.#attempt = attempt
 
-    // The callers handle the error. An attempt that was discarded must not take its successor along.
+    // The callers handle the error. If this attempt was discarded, its successor must stay.
     attempt.catch(() => {
       if (this.#attempt === attempt) {
         this.discardAttempt()
@@ -60,7 +60,7 @@ export class EdgeEnrolment {
     return attempt
   }
 
-  /** Follows the current attempt or starts one, and retries with backoff for as long as that helps. */
+  /** Follows the current attempt or starts one, and retries with backoff while that can help. */
   enrolInBackground(failures = 0): void {
     const { signal, onBackgroundFailure } = this.#options
 

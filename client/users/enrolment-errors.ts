@@ -23,7 +23,7 @@ export function mustFailConnect(error: WaypostError): boolean {
   return mustCloseClient(error) || hasEdgeCode(error, 'token-stale')
 }
 
-/** False if the token is at fault, which a timer cannot fix. We try again on the next connection. */
+/** False if the token is at fault, which waiting cannot fix. The next connection tries again. */
 export function isWorthRetrying(error: WaypostError): boolean {
   return error.code !== 'not-allowed'
 }

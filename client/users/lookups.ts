@@ -14,8 +14,8 @@ import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import type { Pin } from '../../protocol/users/pins.ts'
 import type { FeatureHost } from '../core/index.ts'
 import { leaseClockMs } from '../core/internals.ts'
-import type { Pins } from './pins.ts'
 import { type DirectoryAnswer, type Query, queryDirectory } from './directory-query.ts'
+import type { Pins } from './pins.ts'
 
 /** How long an answer is reused. */
 const FOUND_CACHE_MS = 60_000

@@ -14,7 +14,7 @@ const ENROLMENT_KEY = 'enrolment'
 
 export type OwnEntry = Omit<UserEntry, 'tokensFromMs'>
 
-/** The edge's answer when a device enters the directory. It has no `user` if our token names none. */
+/** The edge's answer when a device enters the directory. It lacks `user` for a guest. */
 export interface Enrolment {
   readonly user?: OwnEntry
 }

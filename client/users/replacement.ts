@@ -155,7 +155,7 @@ async function requireRightToReplace(edge: EdgeAccess): Promise<void> {
   // The edge states that right together with the list of devices. We ask with a new token, because
   // the application may grant it only for the replacement.
   const init = { withNewToken: true }
-  const { mayReplace } = await request<{ mayReplace: boolean }>(edge, 'v1/devices', init)
+  const { mayReplace } = await requestDirectory<{ mayReplace: boolean }>(edge, 'v1/devices', init)
 
   if (!mayReplace) {
     const message = 'replacing an identity needs a token with `mayReplaceIdentity: true`'

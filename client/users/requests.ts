@@ -3,7 +3,11 @@
 
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { identityError } from '../../protocol/core/base/identity-errors.ts'
-import { parseEdgeError, parseJsonBody, type RouteErrors } from '../../protocol/core/edge/error-response.ts'
+import {
+  parseEdgeError,
+  parseJsonBody,
+  type RouteErrors,
+} from '../../protocol/core/edge/error-response.ts'
 import { type EdgeAccess, type EdgeRequest, responseError } from '../core/index.ts'
 
 /** The application's error for each of the edge's error codes. */

@@ -6,16 +6,16 @@
 // expires, so it gives no forward secrecy. Shared documents use it, and so does mail that is kept
 // for a user's next login.
 
-import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import * as t from '../../protocol/core/base/codec.ts'
 import { fromBase64url, toBase64url } from '../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { identityError } from '../../protocol/core/base/identity-errors.ts'
 import { NO_BYTES } from '../../protocol/core/base/units.ts'
 import { isKeyOf } from '../../protocol/core/identity/keys.ts'
+import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
+import type { UserRecord } from '../../protocol/users/directory.ts'
 import { PUBLISHED_KEYS, SEALING_KEY_CONTEXT } from '../../protocol/users/published-keys.ts'
-import { type UserRecord } from '../../protocol/users/directory.ts'
 import { type EdgeAccess, type FeatureHost, getFeatureHost, type Waypost } from '../core/index.ts'
 import { getReplacement, type Identity } from '../core/internals.ts'
 import { requestDirectory } from './requests.ts'

@@ -16,8 +16,8 @@ import { type FeatureHost, Listeners, type To, withLock } from '../core/index.ts
 import { extendCore, getAccount, getEdges } from '../core/internals.ts'
 import { Enroller } from './enrolment.ts'
 import { mustCloseClient } from './enrolment-errors.ts'
-import { OwnEntryStore } from './own-entry.ts'
 import { Lookups, type Sender } from './lookups.ts'
+import { OwnEntryStore } from './own-entry.ts'
 import { keyChangedError, Pins } from './pins.ts'
 import { requestDirectory } from './requests.ts'
 
@@ -289,8 +289,8 @@ export class Users {
   }
 
   /** Resolves to the user whose pinned key this is, or to undefined if there is none. */
-  async findUserId(keyId: PeerId): Promise<string | undefined> {
-    const holder = await this.#lookups.findByKey(keyId)
+  async findUserId(keyId: string): Promise<string | undefined> {
+    const holder = await this.#lookups.findByKey(keyId as PeerId)
     return holder.kind === 'user' ? holder.userId : undefined
   }
 

@@ -9,11 +9,11 @@
 // Invariant: once we have told an object that a socket's token is valid, that object stays on the
 // user's list for as long as it has the socket.
 
-import { logFailure } from '../core/log-failure.ts'
 import type { ObjectAddress, RevokedUser, SocketHolder } from '../../protocol/core/access/grant.ts'
 import { withDeadline } from '../../protocol/core/base/promises.ts'
 import type { Remote } from '../../protocol/core/edge/service-object.ts'
 import { OBJECTS_PER_USER_MAX } from '../../protocol/users/limits.ts'
+import { logFailure } from '../core/log-failure.ts'
 import { retryOnce } from '../core/object-calls.ts'
 
 /** How many objects of a full list are asked whether they still belong on it. */

@@ -4,8 +4,8 @@
 
 import { type ServiceEnv, serviceClient } from '../core/edge/service-object.ts'
 import type { PeerId } from '../core/identity/peer-id.ts'
-import type { DirectoryService } from './directory-service.ts'
 import type { UserEntry } from './directory.ts'
+import type { DirectoryService } from './directory-service.ts'
 
 /** The number of shards in each network. Changing it would hide the existing entries. */
 const SHARDS = 64

@@ -69,7 +69,12 @@ async function drainReserve(thief: Waypost): Promise<void> {
       const device = peerIdText(hash('sha256', key, 'buffer'))
       const body = JSON.stringify({ device, replaces: [] })
       const headers = deviceHeaders({ id: device, key: key.toString('base64url') })
-      await requestDirectory(host.edge, 'v1/users/me', { method: 'PUT', headers, body, withNewToken })
+      await requestDirectory(host.edge, 'v1/users/me', {
+        method: 'PUT',
+        headers,
+        body,
+        withNewToken,
+      })
       withNewToken = false
     }
   }).rejects.toMatchObject({ code: 'quota' })

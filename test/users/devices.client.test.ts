@@ -216,7 +216,7 @@ it('enrols at every edge, and repeats a replacement at an edge that has missed i
       const token = await createToken(TOKEN_SECRET, { userId: bobId })
       const visitor = await openClient(second.url, { token: () => token })
       return getUsers(visitor)
-        .find(adaId)
+        .requireRecord(adaId)
         .then(
           ({ id }) => id,
           () => undefined,

@@ -8,8 +8,6 @@ import {
   abandonedVersions,
   admitVisit,
   ENDED_LOGINS_MAX,
-  withAllLoginsEnded,
-  withLoginEnded,
   finishReplacement,
   hasEnded,
   isReplacing,
@@ -17,6 +15,8 @@ import {
   type Logins,
   NO_LOGINS,
   REPLACEMENT_MS,
+  withAllLoginsEnded,
+  withLoginEnded,
 } from '../../protocol/users/logins.ts'
 
 const replace = (logins: Logins, loggedInAtMs: number, nowMs = loggedInAtMs) =>

@@ -49,10 +49,10 @@ it("reports a verified user's change once, and uses the new key only once it is 
   expect(observe(table, 'bob', 'second')?.keyChange?.needsApproval).toBe(true)
   expect(observe(table, 'bob', 'second')).toBeUndefined()
   expect(table.proposeAcceptance('bob', key('first'))).toBeUndefined()
-  expect(table.findUser('second')).toBeUndefined()
+  expect(table.findUser(key('second'))).toBeUndefined()
 
   expect(verify(table, 'bob', 'second')?.keyChange).toBeUndefined()
-  expect(table.findUser('second')).toBe('bob')
+  expect(table.findUser(key('second'))).toBe('bob')
   expect(table.listAwaitingApproval()).toEqual([])
 })
 
@@ -70,7 +70,7 @@ it('evicts neither a verified user nor one who is still being looked up', () => 
     observe(table, 'in use', 'key of in use')
   }
 
-  expect(table.findUser('key of verified')).toBe('verified')
+  expect(table.findUser(key('key of verified'))).toBe('verified')
   expect(table.findByKey(key('key of idle'))).toBeUndefined()
 })
 
@@ -100,7 +100,7 @@ it('keeps its own and verified keys, and gives no key to two users, whatever it 
         expect(new Set(pinned).size).toBe(pinned.length)
 
         for (const [user, verifiedKey] of verified) {
-          expect(table.findUser(verifiedKey)).toBe(user)
+          expect(table.findUser(key(verifiedKey))).toBe(user)
           expect(table.contradicts(user, key(id))).toBe(id !== verifiedKey)
         }
       }

@@ -10,7 +10,7 @@ import type { UserEntry } from '../../protocol/users/directory.ts'
 import { RESERVE_AFTER_REPLACEMENT_MS } from '../../protocol/users/limits.ts'
 import { isRevoked } from '../../protocol/users/token-rules.ts'
 import type { EdgeContext } from '../core/feature.ts'
-import type { HttpRefusal } from '../core/refusal.ts'
+import type { RequestRefusal } from '../core/refusal.ts'
 import { issuedAtMs } from './caller.ts'
 import { cachedOwnerEntry, cachedUserState, invalidateCachedUser } from './directory.ts'
 import { userRefusal } from './refusals.ts'
@@ -23,7 +23,7 @@ import { userRefusal } from './refusals.ts'
 export async function admitUser(
   c: EdgeContext,
   peer: Uint8Array,
-): Promise<HttpRefusal | undefined> {
+): Promise<RequestRefusal | undefined> {
   // An edge without access control has neither tokens nor users.
   const access = c.get('access')
   if (access === undefined) {
@@ -66,7 +66,7 @@ export async function admitUser(
 function checkOwner(
   owner: UserEntry | undefined,
   { callerId, userId }: { readonly callerId: PeerId; readonly userId: string | undefined },
-): HttpRefusal | undefined {
+): RequestRefusal | undefined {
   if (owner === undefined) {
     return undefined
   }

@@ -11,7 +11,13 @@
 import { presentedDeviceKey } from '../../protocol/core/access/device-key.ts'
 import { fromBase64url } from '../../protocol/core/base/encoding.ts'
 import { type PeerId, peerIdText } from '../../protocol/core/identity/peer-id.ts'
-import { type Applicant, type EnrolRequest, applyEnrolment, isEnrolRefusal, type UserEntry } from '../../protocol/users/directory.ts'
+import {
+  type Applicant,
+  applyEnrolment,
+  type EnrolRequest,
+  isEnrolRefusal,
+  type UserEntry,
+} from '../../protocol/users/directory.ts'
 import { isRevoked } from '../../protocol/users/token-rules.ts'
 import { hash } from '../core/admission-context.ts'
 import { pay } from '../core/budget.ts'

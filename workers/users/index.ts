@@ -8,10 +8,10 @@
 // To *vouch* for a newcomer is to give it a voucher, with which it can get a pass (the credential
 // that proves its peer id) without doing a proof of work.
 
-import { KIB } from '../../protocol/core/base/units.ts'
 import { DEVICE_KEY_HEADER } from '../../protocol/core/access/device-key.ts'
-import { KEYS_LENGTH } from '../../protocol/users/published-keys.ts'
+import { KIB } from '../../protocol/core/base/units.ts'
 import { NOTE_BYTES_MAX, PREVIOUS_IDS_MAX } from '../../protocol/users/limits.ts'
+import { KEYS_LENGTH } from '../../protocol/users/published-keys.ts'
 import { VOUCHER_SETTINGS } from '../../protocol/users/vouchers.ts'
 import type { EdgeFeature, Routes } from '../core/feature.ts'
 import * as s from '../core/schema.ts'

@@ -5,10 +5,10 @@
 // can act as that user. A *login* is a session of the application, identified by the time at which
 // it began, and it can fetch new tokens until it is ended.
 
-import type { LoginId } from '../../protocol/users/logins.ts'
 import { Budget } from '../../protocol/core/edge/budget/budget.ts'
 import type { Refill } from '../../protocol/core/edge/budget/machine.ts'
 import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
+import type { LoginId } from '../../protocol/users/logins.ts'
 import { payerOfUser } from '../core/budget.ts'
 import { Unavailable } from '../core/errors.ts'
 import type { EdgeContext } from '../core/feature.ts'

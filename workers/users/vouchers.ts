@@ -2,9 +2,9 @@
 // whose identity has existed for a while, the *sponsor*, can get a voucher that spares the newcomer
 // this work. protocol/users/vouchers.ts explains their quota.
 
-import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import { fixedLimits } from '../../protocol/core/edge/settings/fixed-limits.ts'
 import { readSettings } from '../../protocol/core/edge/settings/setting-types.ts'
+import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
 import { VOUCH_AFTER_MS, VOUCHER_COST, VOUCHER_SETTINGS } from '../../protocol/users/vouchers.ts'
 import { makeVoucher } from '../core/admission.ts'

@@ -3,7 +3,7 @@
 
 import type { PeerId } from '../../../protocol/core/identity/peer-id.ts'
 import { deriveIdentity } from '../../derive-identity.ts'
-import { SEALING_SEED_LABEL, encodeKeyRecord } from '../../users/index.ts'
+import { encodeKeyRecord, SEALING_SEED_LABEL } from '../../users/index.ts'
 
 /** Resolves to the peer id and the signed public keys that belong to an identity secret. */
 export async function derivePublicIdentity(

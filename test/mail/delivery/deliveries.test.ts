@@ -1,10 +1,10 @@
 // Tests how a tab recognises the messages that the leader offers again, and cancels its own.
 
+import { expect, it, vi } from 'vitest'
 import type { FeatureHost } from '../../../client/core/index.ts'
 import { ChannelRouter } from '../../../client/mail/channel-router.ts'
-import type { Mail } from '../../../client/mail/mail.ts'
-import { expect, it, vi } from 'vitest'
 import { Deliveries } from '../../../client/mail/deliveries.ts'
+import type { Mail } from '../../../client/mail/mail.ts'
 import { ReceiptEvents } from '../../../client/mail/receipt-events.ts'
 import type { TabContext } from '../../../client/mail/tab-context.ts'
 import type { PeerId } from '../../../protocol/core/identity/peer-id.ts'

@@ -1,18 +1,18 @@
 // Tests how the client keeps mail's secret keys: it uses none twice, and erases the expired ones.
 
+import { afterEach, expect, it, vi } from 'vitest'
+import { memoryStorage } from '../../../client/core/identity/memory-storage.ts'
+import { openSuite } from '../../../client/core/identity/open-suite.ts'
 import { applyDeviceList } from '../../../client/mail/device-list-changes.ts'
 import { EnvelopeSealer } from '../../../client/mail/envelope-sealer.ts'
 import type { MailboxRestorer } from '../../../client/mail/mailbox-restorer.ts'
 import type { OwnMailboxApi } from '../../../client/mail/own-mailbox-api.ts'
 import { PrekeyPublisher } from '../../../client/mail/prekeys.ts'
-import { toBase64url } from '../../../protocol/core/base/encoding.ts'
-import type { Part } from '../../../protocol/mail/envelope-content.ts'
-import { afterEach, expect, it, vi } from 'vitest'
-import { memoryStorage } from '../../../client/core/identity/memory-storage.ts'
-import { openSuite } from '../../../client/core/identity/open-suite.ts'
 import { MailState } from '../../../client/mail/state.ts'
+import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import type { SessionRecord } from '../../../protocol/mail/crypto/session.ts'
+import type { Part } from '../../../protocol/mail/envelope-content.ts'
 import { acquainted, DAY, NOW } from '../crypto/correspondents.ts'
 
 afterEach(() => vi.useRealTimers())
