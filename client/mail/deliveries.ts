@@ -48,8 +48,9 @@ export class Deliveries {
     const delivery = earlier ?? { from, id, outcome: Promise.withResolvers() }
 
     if (isStored) {
-      this.#unfinished.set(key, delivery)
-      void delivery.outcome.promise.then((outcome) => this.#finish(delivery, outcome))
+      void this.#keepUntilFinished(key, delivery).then((status) =>
+        this.#context.toLeader({ kind: 'messageFinished', from, id, status }),
+      )
     } else {
       this.#recent.set(key, delivery)
     }
@@ -84,13 +85,14 @@ export class Deliveries {
     this.#unfinished.get(messageKey(message))?.refuseUnclaimed?.()
   }
 
-  #finish(delivery: Delivery, outcome: Outcome): void {
-    const { from, id } = delivery
-    const key = messageKey(delivery)
+  async #keepUntilFinished(key: string, delivery: Delivery): Promise<Outcome> {
+    this.#unfinished.set(key, delivery)
+    const outcome = await delivery.outcome.promise
 
     this.#unfinished.delete(key)
     this.#recent.set(key, delivery)
-    this.#context.toLeader({ kind: 'messageFinished', from, id, status: outcome })
+
+    return outcome
   }
 
   async #passToChannel(message: ReceivedMail, delivery: Delivery): Promise<void> {

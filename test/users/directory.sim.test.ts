@@ -155,17 +155,15 @@ it('has no users on an open edge', async () => {
   expect(await errorCode(open('ada', 'laptop', { ...options, ...REPLACE }))).toBe('not-allowed')
 })
 
-it('keeps a client open that has removed itself, even if another removal then fails', async () => {
+it('keeps a client open that removes itself, even if another removal fails meanwhile', async () => {
   const laptop = await open('ada', 'laptop')
-  const removeOwnDeviceThenAnother = async (waypost: Tab['waypost']) => {
-    const users = team.sdk.getUsers(waypost)
-    await users.removeDevice(await users.deviceId())
-    await users.removeDevice('malformed').catch(() => {})
-  }
 
   const close = await laptop.run(async (waypost) => {
-    const spy = vi.spyOn(team.sdk.getUsers(waypost), 'close')
-    await removeOwnDeviceThenAnother(waypost)
+    const users = team.sdk.getUsers(waypost)
+    const spy = vi.spyOn(users, 'close')
+    const deviceId = await users.deviceId()
+    await Promise.allSettled([users.removeDevice('malformed'), users.removeDevice(deviceId)])
+
     return spy
   })
   await team.advance(MINUTE)

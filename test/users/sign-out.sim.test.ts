@@ -131,7 +131,7 @@ it('says that the user is still logged in offline, before it mentions unsent wor
     const grant = { userId: 'ada', token, secret, issuesSecrets: true, loggedInAtMs: 1 }
 
     // The body of a real Response would be read outside virtual time.
-    return Object.assign(new Response(), { json: async () => grant })
+    return Object.assign(new Response(), { text: async () => JSON.stringify(grant) })
   }
 
   const tab = await laptop.open({ auth, identity: undefined, token: undefined })
