@@ -61,7 +61,6 @@ export { type Handling, UNACKNOWLEDGED } from './link/handling.ts'
 export type { EdgeClock } from './edge/edge-clock.ts'
 export { parseEdgeError } from '../../protocol/core/edge/error-response.ts'
 export { edgeUrl } from './edge/discovered-edges.ts'
-export { readEdgeError } from './edge/plain-request.ts'
 export type { FeatureSocketOptions } from './edge/feature-socket.ts'
 export { solve, solveChallenge } from './edge/proof-of-work.ts'
 

@@ -24,6 +24,9 @@ import {
   setAlarm,
 } from '../core/index.ts'
 import { MailboxApi } from './mailbox-api.ts'
+import { MailboxHttp } from './mailbox-http.ts'
+import { MailboxRestorer } from './mailbox-restorer.ts'
+import { OwnMailboxApi } from './own-mailbox-api.ts'
 import { PrekeyPublisher } from './prekeys.ts'
 import { restoreSubscription } from './push-subscription.ts'
 import type { MailState } from './state.ts'
@@ -51,12 +54,16 @@ type Status =
   | { readonly kind: 'closed'; readonly problem?: undefined }
 
 export class OwnMailbox {
+  /** The requests to other peers' mailboxes at this edge. */
   readonly api: MailboxApi
+  /** The requests to this mailbox. */
+  readonly ownApi: OwnMailboxApi
+  readonly #http: MailboxHttp
   readonly #host: FeatureHost
   readonly #edge: EdgeAccess
-  readonly #state: MailState
   readonly #device: DeviceCredentials
   readonly #listener: OwnMailboxListener
+  readonly #restorer: MailboxRestorer
   readonly #prekeys: PrekeyPublisher
   #connection: { readonly socket: FeatureSocket; readonly client: MailboxClient } | undefined
   #nextPublication: Alarm | undefined
@@ -71,18 +78,21 @@ export class OwnMailbox {
   ) {
     this.#host = host
     this.#edge = edge
-    this.#state = state
     this.#device = device
     this.#listener = listener
 
-    this.api = new MailboxApi(edge, listener.onUserDenied, device)
-    this.#prekeys = new PrekeyPublisher(state, this.api, {
+    this.#http = new MailboxHttp(edge, listener.onUserDenied)
+    this.api = new MailboxApi(this.#http)
+    this.ownApi = new OwnMailboxApi(this.#http, host.self.id, device)
+
+    this.#restorer = new MailboxRestorer(this.ownApi, state.ownAccessKey, {
       restoreSettings: () =>
         restoreSubscription(host, edge, device).catch(
           host.report.failure('restoring the push subscription'),
         ),
       onEmptied: listener.onEmptied,
     })
+    this.#prekeys = new PrekeyPublisher(state, this.ownApi, this.#restorer)
   }
 
   get isReady(): boolean {
@@ -121,6 +131,11 @@ export class OwnMailbox {
     socket.start()
   }
 
+  /** Aborts the HTTP requests in flight, so that they can be retried at another edge. */
+  abortRequests(): void {
+    this.#http.abort()
+  }
+
   onNetworkChange(): void {
     this.#connection?.socket.networkChanged()
   }
@@ -128,7 +143,7 @@ export class OwnMailbox {
   /** Acknowledges the envelopes that came from this mailbox, and reports the unreadable ones. */
   delete(ids: readonly Uint8Array[], unreadable: readonly Uint8Array[]): void {
     if (unreadable.length > 0) {
-      this.api.reportUnreadable(this.#state.address, unreadable)
+      this.ownApi.reportUnreadable(unreadable)
     }
 
     if (this.#connection !== undefined) {
@@ -144,7 +159,7 @@ export class OwnMailbox {
    * recognizes our contacts) again, which tells the edge that this device is still in use.
    */
   refreshKeys(): void {
-    this.#prekeys.markAccessKeyDue()
+    this.#restorer.markAccessKeyDue()
     if (this.#isConnected) {
       void this.#publish()
     }
@@ -154,7 +169,7 @@ export class OwnMailbox {
     this.#status = { kind: 'closed' }
     this.#nextPublication?.cancel()
     this.#connection?.socket.close()
-    this.api.close()
+    this.#http.close()
   }
 
   #createClient(socket: FeatureSocket): MailboxClient {

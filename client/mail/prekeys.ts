@@ -1,8 +1,6 @@
-// Keeps this device's mailbox at one edge supplied with the keys that others need to write to it.
-//
-// *Prekeys* are the public keys with which a sender starts an encrypted session while we are
-// offline: one *signed* prekey, which we replace every week, and a batch of *one-time* prekeys. The
-// *access key* lets our contacts write to the mailbox without a proof of work.
+// Keeps this device's mailbox at one edge supplied with *prekeys*, the public keys with which a
+// sender starts an encrypted session while we are offline. There is one *signed* prekey, which we
+// replace every week, and a batch of *one-time* prekeys.
 //
 // On each connection, the mailbox reports which prekeys it has. `publish` compares them with ours,
 // and uploads whatever is missing or out of date.
@@ -12,8 +10,8 @@ import { SerialQueue } from '../../protocol/core/base/promises.ts'
 import { HOUR_MS } from '../../protocol/core/base/units.ts'
 import {
   deriveKeyPair,
+  type Published as GeneratedPrekeys,
   makePrekeys,
-  type Published,
   replenish,
   type SignedPrekey,
 } from '../../protocol/mail/crypto/prekeys.ts'
@@ -24,7 +22,8 @@ import {
 } from '../../protocol/mail/limits.ts'
 import { MAILBOX_PREKEYS_LOW } from '../../protocol/mail/mailbox/limits.ts'
 import { nowMs } from '../core/index.ts'
-import type { MailboxApi } from './mailbox-api.ts'
+import type { MailboxCondition, MailboxRestorer } from './mailbox-restorer.ts'
+import type { OwnMailboxApi } from './own-mailbox-api.ts'
 import type { MailState } from './state.ts'
 
 /**
@@ -35,7 +34,8 @@ import type { MailState } from './state.ts'
  */
 const REPLENISH_INTERVAL_MS = 120_000
 
-interface Publication {
+/** The public halves of some prekeys, ready to be sent to the mailbox. */
+interface Upload {
   readonly bytes: Uint8Array
   readonly signedPrekey: Uint8Array
   readonly oneTimeCount: number
@@ -43,40 +43,35 @@ interface Publication {
 
 /** The prekeys that the mailbox has. */
 interface MailboxStock {
+  /** Undefined if the mailbox is new, or has lost its contents. */
   signedPrekey: Uint8Array | undefined
   oneTimeLeft: number
 }
 
-interface PublisherListener {
-  /** Called if the mailbox may have lost what this device had stored there. */
-  restoreSettings(): Promise<void>
-  /** Called if the mailbox is new or was emptied. By then, it has our access key again. */
-  onEmptied(): void
-}
-
 export class PrekeyPublisher {
   readonly #state: MailState
-  readonly #api: MailboxApi
-  readonly #listener: PublisherListener
+  readonly #api: OwnMailboxApi
+  readonly #restorer: MailboxRestorer
   readonly #queue = new SerialQueue()
   /** The attempt that has not started yet. All callers share it, which bounds the queue. */
   #nextAttempt: Promise<void> | undefined
-  /** Each connection has its own, so that an attempt which began earlier cannot overwrite it. */
+  /**
+   * Replaced on each connection. An attempt updates only the object that it began with, so it
+   * cannot overwrite what a later connection has reported.
+   */
   #stock: MailboxStock = { signedPrekey: undefined, oneTimeLeft: 0 }
-  /** True at the start, because someone with a stolen pass may have replaced the access key. */
-  #isAccessKeyDue = true
-  /** Keeps the retries of a failed upload from reporting the same empty mailbox again. */
-  #isEmptyReported = false
-  /** The publication whose upload is in progress, or has failed. */
-  #pendingUpload: Publication | undefined
-  #nextReplenishAtMs = 0
+  /** The upload that is in progress, or has failed. */
+  #unconfirmedUpload: Upload | undefined
+  /** By the monotonic clock, whereas prekeys are dated by the calendar (`dateMs`). */
+  #nextBatchAtMs = 0
 
-  constructor(state: MailState, api: MailboxApi, listener: PublisherListener) {
+  constructor(state: MailState, api: OwnMailboxApi, restorer: MailboxRestorer) {
     this.#state = state
     this.#api = api
-    this.#listener = listener
+    this.#restorer = restorer
   }
 
+  /** If the mailbox has a signed prekey, `recordSignedPrekey` follows in the same turn. */
   beginConnection(oneTimeLeft: number): void {
     this.#stock = { signedPrekey: undefined, oneTimeLeft }
   }
@@ -89,90 +84,93 @@ export class PrekeyPublisher {
     this.#stock.oneTimeLeft = oneTimeLeft
   }
 
-  /** Makes the next `publish` send the access key again. */
-  markAccessKeyDue(): void {
-    this.#isAccessKeyDue = true
-  }
-
   publish(): Promise<void> {
     this.#nextAttempt ??= this.#queue.run(async () => {
       this.#nextAttempt = undefined
 
+      // A mailbox that has lost our prekeys has lost the rest of what we stored there too.
       const stock = this.#stock
-      await this.#restoreMailbox(stock)
-      await this.#restockPrekeys(stock)
+      await this.#restorer.restore(await this.#assess(stock))
+      await this.#restock(stock)
     })
 
     return this.#nextAttempt
   }
 
-  /** A mailbox without our current prekey may have lost our access key and our settings as well. */
-  async #restoreMailbox(stock: MailboxStock): Promise<void> {
-    const { address, accessKey } = this.#state
-    const isOutdated = !(await this.#isCurrentPrekey(stock.signedPrekey))
-
-    if (isOutdated || this.#isAccessKeyDue) {
-      await this.#api.setAccessKey(address, accessKey)
-      this.#isAccessKeyDue = false
+  async #assess(stock: MailboxStock): Promise<MailboxCondition> {
+    if (await this.#isCurrentPrekey(stock.signedPrekey)) {
+      return 'current'
     }
 
-    if (stock.signedPrekey === undefined && !this.#isEmptyReported) {
-      this.#isEmptyReported = true
-      this.#listener.onEmptied()
-    }
-
-    if (isOutdated) {
-      await this.#listener.restoreSettings()
-    }
+    return stock.signedPrekey === undefined ? 'empty' : 'outdated'
   }
 
-  async #restockPrekeys(stock: MailboxStock): Promise<void> {
-    const publication = await this.#state.exclusively(() => this.#preparePublication(stock))
-    if (publication === undefined) {
+  async #restock(stock: MailboxStock): Promise<void> {
+    const upload = await this.#state.exclusively(() => this.#prepareUpload(stock))
+    if (upload === undefined) {
       return
     }
 
-    this.#pendingUpload = publication
-    await this.#api.publishPrekeys(this.#state.address, publication.bytes)
-    this.#pendingUpload = undefined
-    this.#isEmptyReported = false
+    this.#unconfirmedUpload = upload
+    await this.#api.publishPrekeys(upload.bytes)
+    this.#unconfirmedUpload = undefined
 
-    stock.signedPrekey = publication.signedPrekey
-    stock.oneTimeLeft = publication.oneTimeCount
+    this.#restorer.markRestocked()
+    stock.signedPrekey = upload.signedPrekey
+    stock.oneTimeLeft = upload.oneTimeCount
   }
 
   /** Returns what to upload, or undefined if the mailbox has enough fresh prekeys. */
-  async #preparePublication(stock: MailboxStock): Promise<Publication | undefined> {
-    const { suite, me, prekeys, dateMs } = this.#state
+  async #prepareUpload(stock: MailboxStock): Promise<Upload | undefined> {
+    const { prekeys, dateMs } = this.#state
     if (isRotationDue(prekeys.signed[0], dateMs())) {
-      return this.#store(await makePrekeys(suite, me, dateMs(), prekeys), MAIL_ONE_TIME_PREKEYS_MAX)
+      return this.#withNewSignedPrekey()
     }
 
     // We repeat a failed upload, because generating more prekeys would push older ones out.
-    const failedUpload = this.#pendingUpload
+    const failedUpload = this.#unconfirmedUpload
     if (failedUpload !== undefined && (await this.#isCurrentPrekey(failedUpload.signedPrekey))) {
       return failedUpload
     }
 
-    const mayReplenish = nowMs() >= this.#nextReplenishAtMs
+    const mayMakeBatch = nowMs() >= this.#nextBatchAtMs
     const needsSignedPrekey = !(await this.#isCurrentPrekey(stock.signedPrekey))
-    const needsOneTimePrekeys = mayReplenish && stock.oneTimeLeft <= MAILBOX_PREKEYS_LOW
-    if (!needsSignedPrekey && !needsOneTimePrekeys) {
+    const needsBatch = mayMakeBatch && stock.oneTimeLeft <= MAILBOX_PREKEYS_LOW
+    if (!needsSignedPrekey && !needsBatch) {
       return undefined
     }
 
     // If it is too early for another batch, the mailbox gets the signed prekey alone.
-    const oneTimeCount = mayReplenish ? MAIL_ONE_TIME_PREKEYS_MAX : 0
-    return this.#store(await replenish(suite, me, dateMs(), prekeys, oneTimeCount), oneTimeCount)
+    return this.#withCurrentSignedPrekey(mayMakeBatch ? MAIL_ONE_TIME_PREKEYS_MAX : 0)
   }
 
-  /** Stores the secrets of new prekeys, which must happen before they are uploaded. */
-  async #store({ prekeys, publication }: Published, oneTimeCount: number): Promise<Publication> {
-    await this.#state.commitPrekeys(prekeys)
-    this.#nextReplenishAtMs = nowMs() + REPLENISH_INTERVAL_MS
+  /** Generates a signed prekey and a full batch of one-time prekeys. */
+  async #withNewSignedPrekey(): Promise<Upload> {
+    const { suite, me, prekeys, dateMs } = this.#state
+    const generated = await makePrekeys(suite, me, dateMs(), prekeys)
 
-    const { publicKey } = await deriveKeyPair(this.#state.suite, prekeys.signed[0] as SignedPrekey)
-    return { bytes: publication, signedPrekey: publicKey, oneTimeCount }
+    return this.#storeSecrets(generated, MAIL_ONE_TIME_PREKEYS_MAX)
+  }
+
+  /** Generates this many one-time prekeys, and adds the signed prekey that we have. */
+  async #withCurrentSignedPrekey(oneTimeCount: number): Promise<Upload> {
+    const { suite, me, prekeys, dateMs } = this.#state
+    const generated = await replenish(suite, me, dateMs(), prekeys, oneTimeCount)
+
+    return this.#storeSecrets(generated, oneTimeCount)
+  }
+
+  /** The secrets must be on disk before their public halves are uploaded. */
+  async #storeSecrets(generated: GeneratedPrekeys, oneTimeCount: number): Promise<Upload> {
+    const { prekeys: secrets, publication: bytes } = generated
+    await this.#state.commitPrekeys(secrets)
+
+    if (oneTimeCount > 0) {
+      this.#nextBatchAtMs = nowMs() + REPLENISH_INTERVAL_MS
+    }
+
+    const { publicKey } = await deriveKeyPair(this.#state.suite, secrets.signed[0] as SignedPrekey)
+    return { bytes, signedPrekey: publicKey, oneTimeCount }
   }
 
   /** Returns true if this is the public key of our newest signed prekey. */

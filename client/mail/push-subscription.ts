@@ -8,9 +8,12 @@ import { getEdges } from '../core/internals.ts'
 
 const PUSH_ENDPOINT = 'push endpoint'
 
-export function rememberSubscription(host: FeatureHost, endpoint: string | undefined) {
-  const value = endpoint === undefined ? undefined : utf8(endpoint)
-  return host.storage.commit(new Map([[PUSH_ENDPOINT, value]]))
+export function rememberSubscription(host: FeatureHost, endpoint: string): Promise<void> {
+  return host.storage.commit(new Map([[PUSH_ENDPOINT, utf8(endpoint)]]))
+}
+
+export function forgetSubscription(host: FeatureHost): Promise<void> {
+  return host.storage.commit(new Map([[PUSH_ENDPOINT, undefined]]))
 }
 
 /** Subscribes again at an edge, if the application has enabled push there. */

@@ -1,7 +1,6 @@
-// Connects the tabs of one identity. One of them is the leader (election.ts), which owns the
-// mailbox connection, the outbox and the encryption keys. It sends messages on behalf of the other
-// tabs, and forwards received messages to them. In Node, the "tabs" are the clients that share a
-// directory, in any number of processes (processes.ts).
+// Carries messages between the tabs that have opened the same identity, so that they can share the
+// work of mail. In Node, the "tabs" are the clients that share a directory, in any number of
+// processes.
 
 import { type FeatureHost, loadCode } from '../core/index.ts'
 import { openTabChannel } from '../core/internals.ts'
@@ -30,17 +29,29 @@ export function connectTabs(
 ): MailTabs {
   const { self, storage } = host
   const name = `${self.id} ${self.network}`
-  if (storage.processes === undefined) {
-    return connectByBroadcast(name, device, receive)
-  }
 
+  // Only a storage in Node can be shared by processes.
+  const isSharedByProcesses = storage.processes !== undefined
+  return isSharedByProcesses
+    ? connectAcrossProcesses(host, name, device, receive)
+    : connectByBroadcast(name, device, receive)
+}
+
+function connectAcrossProcesses(
+  host: FeatureHost,
+  name: string,
+  device: string,
+  receive: (message: TabMessage) => void,
+): MailTabs {
   let isClosed = false
 
-  // A broadcast reaches only the clients in this process. `remote` reaches the other processes, and
-  // resolves to undefined if it could not be opened.
+  // A broadcast would also reach worker threads, which count as other processes, and would get each
+  // message twice. The id in the channel's name prevents that.
   const local = connectByBroadcast(`${name} ${PROCESS_ID}`, device, receive)
+
+  // `remote` reaches the other processes. It resolves to undefined if it could not be opened.
   const onFailure = host.report.failure('reaching other processes')
-  const options = { storage, processId: PROCESS_ID, receive, onFailure }
+  const options = { storage: host.storage, processId: PROCESS_ID, receive, onFailure }
   const remote = loadCode(() => import('./processes.ts'))
     .then(({ ProcessChannel }) => new ProcessChannel(options))
     .catch(onFailure)
@@ -91,7 +102,8 @@ function connectByBroadcast(
     }
   }
 
-  markerChannel.onmessage = () => {} // Node would otherwise keep them for a later listener.
+  // Node queues a channel's messages until it has a listener, so we discard them.
+  markerChannel.onmessage = () => {}
 
   // In Node, these channels must not keep the process alive.
   unref(channel)

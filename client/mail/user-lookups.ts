@@ -47,9 +47,9 @@ export class UserLookups {
    * Rejects if the user is unknown or has a key that awaits approval, or if this device has never
    * seen the user and cannot reach the directory.
    */
-  find(userId: string, { isFresh = false } = {}): Promise<UserRecord> {
-    const pending = isFresh ? this.#pendingFreshRecords : this.#pendingRecords
-    return sharePending(pending, userId, () => this.#users.find(userId, { isFresh }))
+  find(userId: string, { bypassCache = false } = {}): Promise<UserRecord> {
+    const pending = bypassCache ? this.#pendingFreshRecords : this.#pendingRecords
+    return sharePending(pending, userId, () => this.#users.requireRecord(userId, { bypassCache }))
   }
 
   /**

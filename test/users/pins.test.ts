@@ -25,7 +25,7 @@ function observe(table: PinTable, userId: string, id: string, previousIds: strin
 }
 
 function verify(table: PinTable, userId: string, id: string) {
-  return enter(table, table.proposeApproval(userId, id, { isVerified: true }))
+  return enter(table, table.proposeVerification(userId, key(id)))
 }
 
 it('follows an unverified user to a new key, but never back', () => {
@@ -37,8 +37,8 @@ it('follows an unverified user to a new key, but never back', () => {
 
   observe(table, 'bob', 'first')
   expect(table.get('bob')?.id).toBe('second')
-  expect(table.contradicts('bob', 'first')).toBe(true)
-  expect(table.contradicts('bob', 'ephemeral')).toBe(false)
+  expect(table.contradicts('bob', key('first'))).toBe(true)
+  expect(table.contradicts('bob', key('ephemeral'))).toBe(false)
 })
 
 it("reports a verified user's change once, and uses the new key only once it is approved", () => {
@@ -48,12 +48,12 @@ it("reports a verified user's change once, and uses the new key only once it is 
 
   expect(observe(table, 'bob', 'second')?.keyChange?.needsApproval).toBe(true)
   expect(observe(table, 'bob', 'second')).toBeUndefined()
-  expect(table.proposeApproval('bob', 'first', { isVerified: false })).toBeUndefined()
-  expect(table.findUser('second')).toBeUndefined()
+  expect(table.proposeAcceptance('bob', key('first'))).toBeUndefined()
+  expect(table.findUser(key('second'))).toBeUndefined()
 
   expect(verify(table, 'bob', 'second')?.keyChange).toBeUndefined()
-  expect(table.findUser('second')).toBe('bob')
-  expect(table.changed).toEqual([])
+  expect(table.findUser(key('second'))).toBe('bob')
+  expect(table.listAwaitingApproval()).toEqual([])
 })
 
 it('evicts neither a verified user nor one who is still being looked up', () => {
@@ -70,8 +70,8 @@ it('evicts neither a verified user nor one who is still being looked up', () => 
     observe(table, 'in use', 'key of in use')
   }
 
-  expect(table.findUser('key of verified')).toBe('verified')
-  expect(table.withKey('key of idle')).toBeUndefined()
+  expect(table.findUser(key('key of verified'))).toBe('verified')
+  expect(table.findByKey(key('key of idle'))).toBeUndefined()
 })
 
 it('keeps its own and verified keys, and gives no key to two users, whatever it is told', () => {
@@ -100,8 +100,8 @@ it('keeps its own and verified keys, and gives no key to two users, whatever it 
         expect(new Set(pinned).size).toBe(pinned.length)
 
         for (const [user, verifiedKey] of verified) {
-          expect(table.findUser(verifiedKey)).toBe(user)
-          expect(table.contradicts(user, id)).toBe(id !== verifiedKey)
+          expect(table.findUser(key(verifiedKey))).toBe(user)
+          expect(table.contradicts(user, key(id))).toBe(id !== verifiedKey)
         }
       }
     }),
