@@ -17,6 +17,7 @@ import { EnvelopeReader, type ReaderPort } from './envelope-reader.ts'
 import { EnvelopeWriter } from './envelope-writer.ts'
 import { Inbox } from './inbox.ts'
 import type { LeaderContext } from './leader-context.ts'
+import { LinkEvents } from './link-events.ts'
 import { MailboxAccess } from './mailbox-access.ts'
 import { Mailboxes } from './mailboxes.ts'
 import { Outbox } from './outbox.ts'
@@ -31,7 +32,7 @@ import {
   RECEIPTS,
   UNADDRESSED,
 } from './storage.ts'
-import type { MailLink, OutgoingMessage, ToLeader, UnaddressedMessage } from './tab-messages.ts'
+import type { OutgoingMail, ToLeader, UnaddressedMail } from './tab-messages.ts'
 import { Unaddressed } from './unaddressed.ts'
 
 export interface LeaderOptions
@@ -41,6 +42,8 @@ export interface LeaderOptions
   /** Refuses our commits once another tab leads. */
   readonly storage: Storage
 }
+
+type StoredState = Awaited<ReturnType<typeof loadStoredState>>
 
 async function loadStoredState({ host, users, device, storage }: LeaderOptions) {
   const me = { id: host.self.bytes, key: host.self.key }
@@ -65,15 +68,15 @@ async function loadStoredState({ host, users, device, storage }: LeaderOptions) 
 
 export class Leader {
   readonly mailboxes: Mailboxes
-  readonly deviceLists: DeviceLists
-  readonly outbox: Outbox
-  readonly unaddressed: Unaddressed
   readonly inbox: Inbox
   readonly #context: LeaderContext
   readonly #access: MailboxAccess
-  readonly #reader: EnvelopeReader
   readonly #receipts: Receipts
-  /** The requests in flight, for which `flush` waits. */
+  readonly #outbox: Outbox
+  readonly #unaddressed: Unaddressed
+  readonly #reader: EnvelopeReader
+  readonly #linkEvents: LinkEvents
+  /** The requests in flight, for which `flushAcks` waits. */
   readonly #requestsInFlight = new Set<Promise<unknown>>()
 
   static async open(options: LeaderOptions): Promise<Leader> {
@@ -81,24 +84,52 @@ export class Leader {
     return new Leader(options, stored)
   }
 
-  private constructor(options: LeaderOptions, stored: Awaited<ReturnType<typeof loadStoredState>>) {
-    const { host, userLookups, users, announce, isBlocked, onFatalError } = options
+  /** The parts refer to each other through callbacks. None runs before the constructor is done. */
+  private constructor(options: LeaderOptions, stored: StoredState) {
+    const { host, isBlocked, onFatalError } = options
     const { state } = stored
-    this.mailboxes = new Mailboxes(host, state, stored.deviceCredentials, {
+
+    this.mailboxes = this.#createMailboxes(options, stored)
+    this.#access = new MailboxAccess(host, state, () => this.mailboxes.edges)
+    const context = this.#createContext(options, state)
+    this.#context = context
+
+    const receipts = new Receipts(context, stored.receipts)
+    const outbox = new Outbox(context, stored.outbox, receipts)
+    this.#receipts = receipts
+    this.#outbox = outbox
+    this.#unaddressed = new Unaddressed(context, stored.unaddressed, outbox, receipts)
+
+    const inbox = new Inbox(context, stored.inbox, () => this.#reader.resume())
+    this.inbox = inbox
+    this.#reader = new EnvelopeReader(context, {
+      inbox,
+      outbox,
+      isBlocked,
+      onFatalError,
+      deleteEnvelopes: (ids, unreadable) => this.mailboxes.delete(ids, unreadable),
+    })
+    this.#linkEvents = new LinkEvents(context, { outbox, inbox, reader: this.#reader })
+  }
+
+  #createMailboxes({ host, users, announce }: LeaderOptions, stored: StoredState): Mailboxes {
+    return new Mailboxes(host, stored.state, stored.deviceCredentials, {
       onUserDenied: ({ code, reason, message, hint }) =>
-        this.outbox.dispatch({ kind: 'failQueued', failure: { code, reason, message, hint } }),
+        this.#outbox.dispatch({ kind: 'failQueued', failure: { code, reason, message, hint } }),
       onSocketRefused: (error) => users.closeIfFatal(error),
       onDeviceReplaced: (replacement) => announce({ kind: 'deviceReplaced', replacement }),
       onConnected: () => this.retryNow(),
-      onEmptied: () => this.outbox.dispatch({ kind: 'mailboxEmptied' }),
+      onEmptied: () => this.#outbox.dispatch({ kind: 'mailboxEmptied' }),
       onEnvelopes: (envelopes) => this.#reader.read(envelopes),
     })
+  }
 
+  #createContext(options: LeaderOptions, state: MailState): LeaderContext {
+    const { host, users, userLookups, announce } = options
     const edges = () => this.mailboxes.edges
     const deviceLists = new DeviceLists(edges)
-    this.deviceLists = deviceLists
-    this.#access = new MailboxAccess(host, state, edges)
-    this.#context = {
+
+    return {
       host,
       users,
       userLookups,
@@ -108,39 +139,37 @@ export class Leader {
       announce,
       writer: new EnvelopeWriter(host, state, this.#access),
       links: new DeviceLinks({ host, userLookups, deviceLists, announce }),
+      startInBackground: (work) => this.#track(work),
       startAfterCommit: (work) => state.journal.afterCommit(() => this.#track(work())),
     }
+  }
 
-    this.#receipts = new Receipts(this.#context, stored.receipts)
-    this.outbox = new Outbox(this.#context, stored.outbox, this.#receipts)
-    this.unaddressed = new Unaddressed(
-      this.#context,
-      stored.unaddressed,
-      this.outbox,
-      this.#receipts,
-    )
+  /** The ids of the messages that have not yet reached a device or a mailbox. */
+  get queuedIds(): string[] {
+    return [...this.#outbox.listIds('queued'), ...this.#unaddressed.ids]
+  }
 
-    this.inbox = new Inbox(this.#context, stored.inbox, () => this.#reader.resume())
-    this.#reader = new EnvelopeReader(this.#context, {
-      inbox: this.inbox,
-      outbox: this.outbox,
-      isBlocked,
-      onFatalError,
-      deleteEnvelopes: (ids, unreadable) => this.mailboxes.delete(ids, unreadable),
-    })
+  /** The number of messages that are in a mailbox, and that no device has acknowledged yet. */
+  get unconfirmedCount(): number {
+    return this.#outbox.listIds('sent').length
+  }
+
+  /** Returns true if the edge has told us that the peer has never had a device. */
+  lacksMailbox(peer: PeerId): boolean {
+    return this.#context.deviceLists.lacksMailbox(peer)
   }
 
   start(): void {
     this.mailboxes.start()
-    this.outbox.start()
+    this.#outbox.start()
     this.retryNow()
   }
 
   /** Ends all backoffs, because the network or the edge may be back. */
   retryNow(): void {
-    this.unaddressed.retry()
-    this.outbox.dispatch({ kind: 'networkChanged' })
-    this.inbox.dispatch({ kind: 'flush' })
+    this.#unaddressed.retry()
+    this.#outbox.dispatch({ kind: 'networkChanged' })
+    this.inbox.sendAcksNow()
   }
 
   receive(message: ToLeader): void {
@@ -148,11 +177,11 @@ export class Leader {
 
     switch (message.kind) {
       case 'send':
-        return this.#send(message.message)
+        return this.#send(message.mail)
 
       case 'cancel':
-        this.unaddressed.delete(message.id)
-        return this.outbox.dispatch(message)
+        this.#unaddressed.delete(message.id)
+        return this.#outbox.dispatch(message)
 
       case 'messageFinished':
         this.inbox.finishMessage(message)
@@ -168,31 +197,31 @@ export class Leader {
         return this.#receipts.replay(message.channel)
 
       case 'deleteReceipt':
-        return this.#receipts.delete(message.order)
+        return this.#receipts.delete(message.receiptNumber)
 
       case 'peerConnected':
-        return this.#onPeerConnected(message.peer)
+        return this.#linkEvents.onPeerConnected(message.peer)
 
       case 'linkOpened':
-        return this.#onLinkOpened(message.link)
+        return this.#linkEvents.onOpened(message.link)
 
       case 'linkClosed':
-        return this.#onLinkClosed(message.link)
+        return this.#linkEvents.onClosed(message.link)
 
       case 'frameReceived':
-        return this.#onLinkFrame(message)
+        return this.#linkEvents.onFrame(message)
 
-      case 'flush':
-        void this.flush().then(() => announce({ kind: 'flushed' }))
+      case 'flushAcks':
+        void this.flushAcks().then(() => announce({ kind: 'acksFlushed' }))
     }
   }
 
   /** Mails the pending acknowledgements, and waits for the requests that are in flight. */
-  async flush(): Promise<void> {
+  async flushAcks(): Promise<void> {
     // Messages may arrive or be handled while an acknowledgement is in flight, which makes another
     // one due. The second round sends those.
     for (let round = 0; round < 2; round++) {
-      this.inbox.dispatch({ kind: 'flush' })
+      this.inbox.sendAcksNow()
       await this.#context.state.journal.committed()
       await Promise.all(this.#requestsInFlight)
     }
@@ -208,8 +237,8 @@ export class Leader {
     this.stopReading()
     this.mailboxes.close()
     this.#access.close()
-    this.unaddressed.close()
-    this.outbox.close()
+    this.#unaddressed.close()
+    this.#outbox.close()
     this.inbox.close()
 
     return this.#context.state.journal.close()
@@ -222,96 +251,18 @@ export class Leader {
     this.#requestsInFlight.add(tracked)
   }
 
-  #send(message: OutgoingMessage | UnaddressedMessage): void {
-    this.mailboxes.retryRefused()
+  #send(mail: OutgoingMail | UnaddressedMail): void {
+    // If the edge has refused our mailbox, the user may have signed in again since.
+    this.mailboxes.retryIfRefused()
 
-    if (message.to === undefined) {
-      this.unaddressed.add(message)
+    if (mail.to === undefined) {
+      this.#unaddressed.add(mail)
       return
     }
 
-    const isQueued = this.unaddressed.queueBehindEarlier(message)
+    const isQueued = this.#unaddressed.queueBehindEarlier(mail)
     if (!isQueued) {
-      this.outbox.add(message)
-    }
-  }
-
-  // ---- links ------------------------------------------------------------------------------------
-
-  /**
-   * Called when a peer has connected to one of our tabs. If we have mail or an acknowledgement for
-   * it, we ask the tabs to *greet* it: they exchange device ids, which lets the link carry mail.
-   */
-  #onPeerConnected(peer: PeerId): void {
-    const needsLink = this.outbox.machine.hasMailFor(peer) || this.inbox.machine.owesAckTo(peer)
-    if (needsLink) {
-      this.#context.announce({ kind: 'greet', peer })
-    }
-  }
-
-  #onLinkOpened(link: MailLink): void {
-    const { links, userLookups, announce } = this.#context
-    const { peer, device } = link
-
-    // A link without a device id claims that the peer has no persistent identity, and thus no
-    // mailbox. Once that is confirmed, we tell the tabs, whose messages to that peer bypass mail.
-    if (device === undefined) {
-      const checking = links.isEphemeral(link).then((isConfirmed) => {
-        if (isConfirmed) {
-          announce({ kind: 'peerIsEphemeral', link })
-        }
-      })
-
-      this.#track(checking)
-      return
-    }
-
-    // The room has told us the peer's user id, but only a directory lookup stores it on this
-    // device. We look it up now, so that we can reply to that user later while offline.
-    if (link.userId !== undefined) {
-      void userLookups.tryFindUserId(peer)
-    }
-
-    links.add(link)
-    this.outbox.dispatch({ kind: 'linkOpened', to: peer, device })
-    this.inbox.dispatch({ kind: 'linkOpened', from: peer })
-  }
-
-  #onLinkClosed(link: MailLink): void {
-    const { links } = this.#context
-    const { peer, device } = link
-    links.delete(link)
-
-    if (device !== undefined) {
-      // Another tab may still have a link to the same device.
-      const kind = links.find(peer, device) ? 'linkOpened' : 'linkClosed'
-      this.outbox.dispatch({ kind, to: peer, device })
-    }
-  }
-
-  #onLinkFrame({ link, via, frame }: Extract<ToLeader, { kind: 'frameReceived' }>): void {
-    const { state, announce } = this.#context
-    const { peer, device } = link
-
-    if (frame.kind === 'content' && frame.part !== undefined && device !== undefined) {
-      const accessKey = frame.accessKey?.slice()
-      this.#reader.readFromLink({ from: peer, device, via, accessKey, part: frame.part })
-    } else if (frame.kind === 'ackConfirmed') {
-      this.inbox.dispatch({ ...frame, from: peer })
-    } else if (frame.kind === 'acknowledgement') {
-      const { ackKey, acknowledgement } = frame
-      const { sequenceId, revision } = acknowledgement
-      this.outbox.dispatch({ kind: 'ackReceived', ...acknowledgement, ackKey, via })
-
-      // Unless we confirm an acknowledgement with `ackConfirmed`, the peer also sends it through
-      // our mailbox. We confirm it once it is on disk.
-      state.journal.afterCommit(() =>
-        announce({
-          kind: 'sendOnLink',
-          link,
-          frames: [{ kind: 'ackConfirmed', sequenceId, revision }],
-        }),
-      )
+      this.#outbox.add(mail)
     }
   }
 }

@@ -11,9 +11,10 @@ import { backoffMs } from '../../protocol/core/base/backoff.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import type { WaypostError } from '../../protocol/core/base/errors.ts'
 import type { SocketEnd } from '../../protocol/core/reconnecting-socket/types.ts'
-import { type DeviceReplacedFrame, mailSubprotocols } from '../../protocol/mail/frames.ts'
+import type { DeviceReplacedFrame } from '../../protocol/mail/frames.ts'
 import { MAIL_RETRY_BASE_MS, MAIL_RETRY_MAX_MS } from '../../protocol/mail/limits.ts'
 import { MailboxClient, type ReceivedEnvelope } from '../../protocol/mail/mailbox-client.ts'
+import { mailSubprotocols } from '../../protocol/mail/upgrade.ts'
 import {
   type Alarm,
   type EdgeAccess,
@@ -23,6 +24,9 @@ import {
   setAlarm,
 } from '../core/index.ts'
 import { MailboxApi } from './mailbox-api.ts'
+import { MailboxHttp } from './mailbox-http.ts'
+import { MailboxRestorer } from './mailbox-restorer.ts'
+import { OwnMailboxApi } from './own-mailbox-api.ts'
 import { PrekeyPublisher } from './prekeys.ts'
 import { restoreSubscription } from './push-subscription.ts'
 import type { MailState } from './state.ts'
@@ -50,12 +54,16 @@ type Status =
   | { readonly kind: 'closed'; readonly problem?: undefined }
 
 export class OwnMailbox {
+  /** The requests to other peers' mailboxes at this edge. */
   readonly api: MailboxApi
+  /** The requests to this mailbox. */
+  readonly ownApi: OwnMailboxApi
+  readonly #http: MailboxHttp
   readonly #host: FeatureHost
   readonly #edge: EdgeAccess
-  readonly #state: MailState
   readonly #device: DeviceCredentials
   readonly #listener: OwnMailboxListener
+  readonly #restorer: MailboxRestorer
   readonly #prekeys: PrekeyPublisher
   #connection: { readonly socket: FeatureSocket; readonly client: MailboxClient } | undefined
   #nextPublication: Alarm | undefined
@@ -70,18 +78,21 @@ export class OwnMailbox {
   ) {
     this.#host = host
     this.#edge = edge
-    this.#state = state
     this.#device = device
     this.#listener = listener
 
-    this.api = new MailboxApi(edge, listener.onUserDenied, device)
-    this.#prekeys = new PrekeyPublisher(state, this.api, {
+    this.#http = new MailboxHttp(edge, listener.onUserDenied)
+    this.api = new MailboxApi(this.#http)
+    this.ownApi = new OwnMailboxApi(this.#http, host.self.id, device)
+
+    this.#restorer = new MailboxRestorer(this.ownApi, state.ownAccessKey, {
       restoreSettings: () =>
         restoreSubscription(host, edge, device).catch(
           host.report.failure('restoring the push subscription'),
         ),
       onEmptied: listener.onEmptied,
     })
+    this.#prekeys = new PrekeyPublisher(state, this.ownApi, this.#restorer)
   }
 
   get isReady(): boolean {
@@ -120,6 +131,11 @@ export class OwnMailbox {
     socket.start()
   }
 
+  /** Aborts the HTTP requests in flight, so that they can be retried at another edge. */
+  abortRequests(): void {
+    this.#http.abort()
+  }
+
   onNetworkChange(): void {
     this.#connection?.socket.networkChanged()
   }
@@ -127,7 +143,7 @@ export class OwnMailbox {
   /** Acknowledges the envelopes that came from this mailbox, and reports the unreadable ones. */
   delete(ids: readonly Uint8Array[], unreadable: readonly Uint8Array[]): void {
     if (unreadable.length > 0) {
-      this.api.reportUnreadable(this.#state.address, unreadable)
+      this.ownApi.reportUnreadable(unreadable)
     }
 
     if (this.#connection !== undefined) {
@@ -143,7 +159,7 @@ export class OwnMailbox {
    * recognizes our contacts) again, which tells the edge that this device is still in use.
    */
   refreshKeys(): void {
-    this.#prekeys.markAccessKeyDue()
+    this.#restorer.markAccessKeyDue()
     if (this.#isConnected) {
       void this.#publish()
     }
@@ -153,7 +169,7 @@ export class OwnMailbox {
     this.#status = { kind: 'closed' }
     this.#nextPublication?.cancel()
     this.#connection?.socket.close()
-    this.api.close()
+    this.#http.close()
   }
 
   #createClient(socket: FeatureSocket): MailboxClient {

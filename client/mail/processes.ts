@@ -11,6 +11,7 @@ import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { SerialQueue } from '../../protocol/core/base/promises.ts'
 import { type Storage, storageBelow } from '../core/index.ts'
 import type { Processes } from '../core/internals.ts'
+import type { Changes } from './storage.ts'
 
 /** Maps each member's number to the id of its process. */
 const MEMBERS = 'members/'
@@ -47,7 +48,8 @@ export interface ProcessChannelOptions<Message> {
 export class ProcessChannel<Message> {
   readonly #options: ProcessChannelOptions<Message>
   readonly #storage: Storage
-  readonly #processes: Processes
+  /** Locks that all processes share, and a way to notice their commits. */
+  readonly #coordination: Processes
   readonly #serializer = process.getBuiltinModule('node:v8')
   readonly #tasks = new SerialQueue()
   readonly #senderId = crypto.randomUUID()
@@ -59,11 +61,16 @@ export class ProcessChannel<Message> {
   #nextBatch = 0
   #isClosed = false
 
+  /** The client becomes a member with its first `post`, which mail makes as soon as it starts. */
   constructor(options: ProcessChannelOptions<Message>) {
     this.#options = options
     this.#storage = storageBelow(options.storage, 'processes/')
-    this.#processes = this.#storage.processes as Processes
-    this.#stopWatching = this.#processes.watch(() => this.#scheduleRead())
+
+    // Every storage in Node has this, and tabs.ts loads us nowhere else.
+    this.#coordination = this.#storage.processes as Processes
+
+    // Any commit by another client may have added to our queue.
+    this.#stopWatching = this.#coordination.watch(() => this.#scheduleRead())
   }
 
   post(message: Message): void {
@@ -90,7 +97,7 @@ export class ProcessChannel<Message> {
 
     if (this.#membership !== undefined) {
       const { member, unlock } = this.#membership
-      await this.#resetMember(member).catch(this.#options.onFailure)
+      await this.#deleteMember(member).catch(this.#options.onFailure)
       unlock()
     }
   }
@@ -103,13 +110,13 @@ export class ProcessChannel<Message> {
   async #join(): Promise<string> {
     for (let candidate = 0; this.#membership === undefined; candidate++) {
       const member = String(candidate)
-      const unlock = this.#processes.tryLock(memberLock(member))
+      const unlock = this.#coordination.tryLock(memberLock(member))
       if (unlock === undefined) {
         continue
       }
 
       try {
-        await this.#resetMember(member, this.#options.processId)
+        await this.#claimMember(member)
         await this.#findRemoteMembers()
         this.#membership = { member, unlock }
       } catch (problem) {
@@ -133,14 +140,17 @@ export class ProcessChannel<Message> {
     }
   }
 
-  /** Empties a member's queue, and assigns the member to a process or deletes it. */
-  async #resetMember(member: string, processId?: string): Promise<void> {
-    const owner = processId === undefined ? undefined : utf8(processId)
-    const changes = new Map([[MEMBERS + member, owner]])
+  /** Records that our process has this member. Its queue may be left from a crashed process. */
+  async #claimMember(member: string): Promise<void> {
+    const changes = deletionOf(await this.#storage.list(queueFolder(member)))
+    changes.set(MEMBERS + member, utf8(this.#options.processId))
 
-    for (const [key] of await this.#storage.list(queueFolder(member))) {
-      changes.set(key, undefined)
-    }
+    await this.#storage.commit(changes)
+  }
+
+  async #deleteMember(member: string): Promise<void> {
+    const changes = deletionOf(await this.#storage.list(queueFolder(member)))
+    changes.set(MEMBERS + member, undefined)
 
     await this.#storage.commit(changes)
   }
@@ -157,7 +167,7 @@ export class ProcessChannel<Message> {
       return
     }
 
-    await this.#storage.commit(new Map(batches.map(([key]) => [key, undefined])))
+    await this.#storage.commit(deletionOf(batches))
 
     if (this.#isClosed) {
       return
@@ -181,8 +191,9 @@ export class ProcessChannel<Message> {
 
     const batch = this.#nextBatch++
     const bytes = this.#serializer.serialize(messages)
-    const changes = new Map<string, Uint8Array | undefined>()
+    const changes: Changes = new Map()
 
+    // Storage sorts the numbers in keys numerically, so each sender's batches are read in order.
     for (const member of this.#remoteMembers) {
       const folder = `${queueFolder(member)}${this.#senderId}/`
       changes.set(folder + batch, bytes)
@@ -198,11 +209,16 @@ export class ProcessChannel<Message> {
   /** Removes the members whose lock is free, which means that their process has ended. */
   async #forgetEndedMembers(): Promise<void> {
     for (const member of this.#remoteMembers) {
-      const unlock = this.#processes.tryLock(memberLock(member))
+      const unlock = this.#coordination.tryLock(memberLock(member))
       if (unlock !== undefined) {
-        await this.#resetMember(member).finally(unlock)
+        await this.#deleteMember(member).finally(unlock)
         this.#remoteMembers.delete(member)
       }
     }
   }
+}
+
+/** In a commit, a key without a value is deleted. */
+function deletionOf(entries: readonly (readonly [key: string, value: Uint8Array])[]): Changes {
+  return new Map(entries.map(([key]) => [key, undefined]))
 }

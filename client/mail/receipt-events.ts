@@ -1,8 +1,9 @@
 // Emits this tab's `receipt` events, which tell the application what became of the messages that it
 // has sent. Each is emitted once, and those for one recipient stay in order.
 //
-// The *leader* is the one tab of this device that stores mail. It keeps each receipt until some tab
-// *dismisses* it, and announces it again when a listener is added.
+// The *leader* is the one tab of this device that stores mail. It keeps each receipt until a tab
+// has *settled* it, by emitting it or by finding that the application should not get it. Until
+// then, it announces the receipt again whenever a listener is added.
 
 import { BoundedMap } from '../../protocol/core/base/bounded-map.ts'
 import { sleep } from '../../protocol/core/base/promises.ts'
@@ -10,12 +11,12 @@ import type { ChannelReceipt } from '../../protocol/mail/routing.ts'
 import { OrderedTasks } from './ordered-tasks.ts'
 import type { TabContext } from './tab-context.ts'
 
-/** How many dismissed receipts a tab remembers, because a new leader repeats the latest ones. */
-const DISMISSED_MAX = 4_096
+/** How many settled receipts a tab remembers, because a new leader repeats the latest ones. */
+const SETTLED_MAX = 4_096
 
 export class ReceiptEvents {
   readonly #context: TabContext
-  readonly #dismissed = new BoundedMap<string, true>(DISMISSED_MAX)
+  readonly #settled = new BoundedMap<string, true>(SETTLED_MAX)
   readonly #queuesByRecipient = new OrderedTasks()
   /** The receipts that are waiting for their turn in those queues. */
   readonly #queued = new Set<string>()
@@ -26,20 +27,20 @@ export class ReceiptEvents {
 
   /** Asks the leader for the stored receipts of the channels that have a listener. */
   requestStored(): void {
-    for (const channel of this.#context.port.channelsWithListener('receipt')) {
+    for (const channel of this.#context.channels.channelsWithListener('receipt')) {
       this.#context.toLeader({ kind: 'replayReceipts', channel })
     }
   }
 
-  /** Emits a receipt. Without a listener, it stays with the leader until there is one. */
-  report(receipt: ChannelReceipt): void {
-    const { host, port, userLookups } = this.#context
+  /** Emits a receipt when its turn comes. Without a listener, it stays with the leader. */
+  enqueue(receipt: ChannelReceipt): void {
     const { id, to, state, channel } = receipt
     const key = receiptKey(id, state)
 
     // The application is not told about the copies that `copyToSelf` sends to our other devices.
-    if (to === host.self.id || this.#dismissed.has(key)) {
-      this.dismiss(receipt)
+    const isForOwnCopy = to === this.#context.host.self.id
+    if (isForOwnCopy || this.#settled.has(key)) {
+      this.settle(receipt)
       return
     }
 
@@ -47,39 +48,60 @@ export class ReceiptEvents {
       return
     }
 
-    // The application may take the message's id from the result of `send()`, so let the code that
-    // awaits that call run first.
-    const userLookup = receipt.userId ?? (to && userLookups.tryFindUserId(to))
-    const ready = Promise.all([userLookup, sleep(0)])
+    // The application may take the message's id from the result of `send()`, so we let the code
+    // that awaits that call run first.
+    const afterSendResolves = sleep(0)
+    const findingUser = this.#findUserId(receipt)
+
+    // A message to a user who was never found has no recipient, and so gets a queue of its own.
+    const queueKey = to ?? id
 
     this.#queued.add(key)
-    void this.#queuesByRecipient.run(to ?? id, async () => {
-      const [userId] = await ready
+    void this.#queuesByRecipient.run(queueKey, async () => {
+      const [userId] = await Promise.all([findingUser, afterSendResolves])
       this.#queued.delete(key)
-
-      // `handled` is a message's last receipt, so a `delivered` that is replayed later is dropped.
-      if (this.#dismissed.has(receiptKey(id, 'handled'))) {
-        this.dismiss(receipt)
-      } else if (this.#hasListener(channel)) {
-        this.dismiss(receipt)
-        port.emitReceipt({ id, to, userId, state }, channel)
-      }
+      this.#emitIfStillWanted(receipt, userId)
     })
   }
 
-  /** Makes sure that a receipt is not emitted again, and lets the leader delete it. */
-  dismiss({ id, state, order }: ChannelReceipt): void {
-    this.#dismissed.set(receiptKey(id, state), true)
+  /** Keeps this tab from emitting the receipt from now on, and has the leader delete it. */
+  settle({ id, state, order: receiptNumber }: ChannelReceipt): void {
+    this.#settled.set(receiptKey(id, state), true)
 
-    const isStored = order !== undefined
-    if (isStored) {
-      this.#context.toLeader({ kind: 'deleteReceipt', order })
+    // Only the receipts that the leader has stored have a number.
+    if (receiptNumber !== undefined) {
+      this.#context.toLeader({ kind: 'deleteReceipt', receiptNumber })
     }
   }
 
+  #emitIfStillWanted(receipt: ChannelReceipt, userId: string | undefined): void {
+    const { id, to, state, channel } = receipt
+
+    // `handled` is a message's last receipt, so a `delivered` that is replayed later is obsolete.
+    const isObsolete = this.#settled.has(receiptKey(id, 'handled'))
+    if (isObsolete) {
+      this.settle(receipt)
+      return
+    }
+
+    // The listener may have been removed while we waited.
+    if (this.#hasListener(channel)) {
+      this.settle(receipt)
+      this.#context.channels.emitReceipt({ id, to, userId, state }, channel)
+    }
+  }
+
+  async #findUserId({ to, userId }: ChannelReceipt): Promise<string | undefined> {
+    if (userId !== undefined || to === undefined) {
+      return userId
+    }
+
+    return this.#context.userLookups.tryFindUserId(to)
+  }
+
   #hasListener(channel: string): boolean {
-    const { host, port } = this.#context
-    return !host.signal.aborted && port.channelsWithListener('receipt').includes(channel)
+    const { host, channels } = this.#context
+    return !host.signal.aborted && channels.channelsWithListener('receipt').includes(channel)
   }
 }
 

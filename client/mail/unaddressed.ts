@@ -4,13 +4,11 @@
 // up in the directory, and then moves the messages to the outbox.
 
 import { WaypostError } from '../../protocol/core/base/errors.ts'
-import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import {
   OUTBOX_BYTES_MAX,
   OUTBOX_FULL,
   OUTBOX_MESSAGES_MAX,
 } from '../../protocol/mail/outbox/machine.ts'
-import type { Failure } from '../../protocol/mail/outbox/types.ts'
 import {
   type FoundUser,
   type UnaddressedEffect,
@@ -23,17 +21,18 @@ import type { Outbox } from './outbox.ts'
 import { createOwnCopy } from './own-copy.ts'
 import type { Receipts } from './receipts.ts'
 import { type StoredUnaddressed, UNADDRESSED } from './storage.ts'
-import type { OutgoingMessage, UnaddressedMessage } from './tab-messages.ts'
+import type { OutgoingMail, UnaddressedMail } from './tab-messages.ts'
 import { isTemporary } from './user-lookups.ts'
 
-type Message = Omit<StoredUnaddressed, 'order'>
+/** A message in the queue, which numbers it (`order`) when it stores it. */
+type QueuedMessage = Omit<StoredUnaddressed, 'order'>
 
 export class Unaddressed {
   readonly #context: LeaderContext
   readonly #outbox: Outbox
   readonly #receipts: Receipts
-  readonly #machine: UnaddressedMachine<Message>
-  readonly #runner: MachineRunner<UnaddressedInput<Message>, UnaddressedEffect<Message>>
+  readonly #machine: UnaddressedMachine<QueuedMessage>
+  readonly #runner: MachineRunner<UnaddressedInput<QueuedMessage>, UnaddressedEffect<QueuedMessage>>
   #isClosed = false
 
   constructor(
@@ -46,7 +45,7 @@ export class Unaddressed {
     this.#outbox = outbox
     this.#receipts = receipts
 
-    this.#machine = new UnaddressedMachine<Message>({
+    this.#machine = new UnaddressedMachine<QueuedMessage>({
       stored,
       dateMs: context.host.edge.clock.dateMs,
       messagesMax: OUTBOX_MESSAGES_MAX,
@@ -59,7 +58,9 @@ export class Unaddressed {
     return this.#machine.ids
   }
 
-  add({ ttlMs, ...fields }: UnaddressedMessage): void {
+  add({ ttlMs, ...fields }: UnaddressedMail): void {
+    // The clock may lag after the device has slept. Its upper bound keeps the message from expiring
+    // early once the clock is corrected.
     const expiresAtMs = Math.ceil(this.#context.host.edge.clock.latestDateMs() + ttlMs)
     this.#runner.dispatch({ kind: 'add', message: { ...fields, expiresAtMs } })
   }
@@ -72,15 +73,19 @@ export class Unaddressed {
    * The peer id that the tab has found is discarded. It may have come from a room rather than from
    * the directory, so it must not decide where the waiting messages go.
    */
-  queueBehindEarlier({ to: _to, formerIds: _formerIds, ...fields }: OutgoingMessage): boolean {
-    const { id, userId } = fields
-    const isInOutbox = this.#outbox.machine.find(id) !== undefined
-    if (userId === undefined || !this.#machine.hasMessagesFor(userId) || isInOutbox) {
+  queueBehindEarlier(mail: OutgoingMail): boolean {
+    const { id, userId, channel, data, priority, ttlMs, keepForNextLogin } = mail
+    if (userId === undefined || !this.#machine.hasMessagesFor(userId)) {
+      return false
+    }
+
+    // A tab repeats its messages to a new leader, whose outbox may have them already.
+    if (this.#outbox.has(id)) {
       return false
     }
 
     // A tab that has found the recipient makes the `copyToSelf` copy itself.
-    this.add({ ...fields, userId, copyToSelf: false })
+    this.add({ id, userId, channel, data, priority, ttlMs, keepForNextLogin, copyToSelf: false })
     return true
   }
 
@@ -98,7 +103,7 @@ export class Unaddressed {
     this.#runner.dispatch({ kind: 'close' })
   }
 
-  #perform(effect: UnaddressedEffect<Message>): void {
+  #perform(effect: UnaddressedEffect<QueuedMessage>): void {
     const { journal } = this.#context.state
 
     switch (effect.kind) {
@@ -135,40 +140,49 @@ export class Unaddressed {
   async #lookUp(userId: string): Promise<void> {
     try {
       const { id, previousIds } = await this.#context.userLookups.find(userId)
-      const user = { to: id as PeerId, formerIds: previousIds as PeerId[] }
-      this.#runner.dispatch({ kind: 'found', userId, user })
+      this.#runner.dispatch({ kind: 'found', userId, user: { to: id, formerIds: previousIds } })
     } catch (error) {
-      this.#runner.dispatch({ kind: 'lookupFailed', userId, failure: this.#toFailure(error) })
+      this.#onLookupError(userId, error)
     }
   }
 
-  /** Returns undefined if the user's messages should wait for another lookup. */
-  #toFailure(error: unknown): Failure | undefined {
+  /** With a `failure`, the machine fails the user's messages. Without one, it retries later. */
+  #onLookupError(userId: string, error: unknown): void {
     const { host } = this.#context
-    if (this.#isClosed || host.signal.aborted || isTemporary(error)) {
-      return undefined
-    }
+    const mayPass = this.#isClosed || host.signal.aborted || isTemporary(error)
 
-    if (error instanceof WaypostError) {
+    if (!mayPass && error instanceof WaypostError) {
       const { code, reason, message, hint } = error
-      return { code, reason, message, hint }
+      const failure = { code, reason, message, hint }
+      this.#runner.dispatch({ kind: 'lookupFailed', userId, failure })
+      return
     }
 
-    host.report.failure('looking up a user')(error)
-    return undefined
+    if (!mayPass) {
+      host.report.failure('looking up a user')(error)
+    }
+
+    this.#runner.dispatch({ kind: 'lookupFailed', userId, failure: undefined })
   }
 
   #moveToOutbox(stored: StoredUnaddressed, user: FoundUser): void {
     const { host, announce } = this.#context
-    const { order: _, expiresAtMs, copyToSelf, ...fields } = stored
-    const message = { ...fields, ...user, ttlMs: expiresAtMs - host.edge.clock.dateMs() }
-    const isInOutbox = this.#outbox.machine.find(message.id) !== undefined
+    const { id, userId, channel, data, priority, keepForNextLogin } = stored
+    const ttlMs = stored.expiresAtMs - host.edge.clock.dateMs()
+    const mail = { ...user, id, userId, channel, data, priority, ttlMs, keepForNextLogin }
 
-    announce({ kind: 'recipientFound', id: message.id, to: user.to })
-    this.#outbox.add(message, { wasStored: true })
+    // A tab may have repeated a message that an earlier leader had moved already. The outbox then
+    // ignores it, but would take a second copy, which has a new id.
+    const needsCopy = stored.copyToSelf && !this.#outbox.has(id)
 
-    if (copyToSelf && !isInOutbox) {
-      this.#outbox.add(createOwnCopy(host, message), { wasStored: true })
+    // The record in our queue stays on disk until the same commit succeeds, so nothing can be lost.
+    const options = { rejectIfCommitFails: false }
+
+    announce({ kind: 'recipientFound', id, to: user.to })
+    this.#outbox.add(mail, options)
+
+    if (needsCopy) {
+      this.#outbox.add(createOwnCopy(host, mail), options)
     }
   }
 }
