@@ -3,6 +3,7 @@
 import { readFileSync } from 'node:fs'
 import { basename, join, win32 } from 'node:path'
 import { type OutputChunk, type Plugin, rolldown } from 'rolldown'
+import { type ESTree, parseSync, Visitor } from 'rolldown/utils'
 import manifest from '../package.json' with { type: 'json' }
 import { root } from './paths.ts'
 
@@ -115,6 +116,24 @@ const keyScheduleCopy: Plugin = {
     id.endsWith(COPY_SUFFIX) ? readFileSync(id.replace(COPY_SUFFIX, ''), 'utf8') : null,
 }
 
+/**
+ * A public field such as `readonly name: string` is there for its type, but would reach the page as
+ * `name;`. This removes those, as if each had been written with `declare`.
+ */
+const omitFieldDeclarations: Plugin = {
+  name: 'omit-field-declarations',
+  renderChunk(code, { fileName }) {
+    const fields: ESTree.PropertyDefinition[] = []
+    const visitor = new Visitor({ PropertyDefinition: (field) => fields.push(field) })
+    visitor.visit(parseSync(fileName, code).program)
+
+    // Removing the last one first keeps the offsets of the others valid.
+    return fields
+      .filter(({ key, value, computed }) => key.type === 'Identifier' && !value && !computed)
+      .reduceRight((text, { start, end }) => text.slice(0, start) + text.slice(end), code)
+  },
+}
+
 /** Rolldown keeps its helpers in a file that a page would discover only when the core arrives. */
 const runtimePreload: Plugin = {
   name: 'runtime-preload',
@@ -208,7 +227,7 @@ export async function bundleClient({
     external: isPage ? /^node:/ : isLeftToApplication,
     preserveEntrySignatures: isPage ? 'allow-extension' : 'strict',
     ...(!isPage && { optimization: INLINE_CONSTANTS, experimental: KEEP_IMPORT_TARGETS }),
-    plugins: [...plugins, pageEntry, ...(isPage ? [keyScheduleCopy, runtimePreload] : [])],
+    plugins: [...plugins, pageEntry, ...(isPage ? [keyScheduleCopy, runtimePreload] : [omitFieldDeclarations])],
   })
 
   const { output } = await bundle.generate({

@@ -7,9 +7,11 @@ import {
   DISCOVERED_EDGES_MAX,
   EDGE_URL_LENGTH_MAX,
 } from '../../../protocol/core/failover/limits.ts'
-import { memoryStorage } from '../identity/memory-storage.ts'
 import type { EdgeClient } from './edge-client.ts'
 import type { RequestTarget } from './plain-request.ts'
+
+/** Holds the lists of clients with an ephemeral identity, which have no storage. */
+const listsInMemory = new WeakMap<RequestTarget, readonly string[]>()
 
 const storageKeyOf = ({ url, client }: RequestTarget) => `other edges ${url.href} ${client.network}`
 
@@ -29,12 +31,14 @@ export async function storeAdvertisedEdges(
   edge: RequestTarget,
   urls: readonly string[],
 ): Promise<void> {
-  const { client } = edge
-  const changes = new Map([[storageKeyOf(edge), utf8(JSON.stringify(urls))]])
+  const { storage, failures } = edge.client
+  if (storage === undefined) {
+    listsInMemory.set(edge, urls)
+    return
+  }
 
-  // A client without a persistent identity keeps the list in memory.
-  client.storage ??= memoryStorage()
-  await client.storage.commit(changes).catch(client.failures.reporter('storing the list of edges'))
+  const changes = new Map([[storageKeyOf(edge), utf8(JSON.stringify(urls))]])
+  await storage.commit(changes).catch(failures.reporter('storing the list of edges'))
 }
 
 export async function loadAdvertisedEdges(edge: RequestTarget): Promise<readonly string[]> {
@@ -43,7 +47,7 @@ export async function loadAdvertisedEdges(edge: RequestTarget): Promise<readonly
     ?.get(storageKeyOf(edge))
     .catch(failures.reporter('reading the list of edges'))
   if (bytes === undefined) {
-    return []
+    return listsInMemory.get(edge) ?? []
   }
 
   return parseAdvertisedEdges(parseJsonBody(new TextDecoder().decode(bytes)), edge.url)

@@ -18,7 +18,7 @@ export interface EdgeClient {
   readonly directDisabledReason?: DeclineReason | undefined
   readonly identity: Identity
   readonly suite: Suite
-  /** An ephemeral identity has none until discovered-edges.ts creates one in memory. */
+  /** An ephemeral identity has none until a feature creates one in memory. */
   storage?: Storage
   readonly failures: Failures
   readonly tokens?: TokenProvider | undefined

@@ -5,5 +5,5 @@
 export { diagnose } from './diagnosis.ts'
 export { readEdgeInfo } from './edge-info.ts'
 export { scheduleRenewal } from './lease-renewal.ts'
-export { redeemVoucher, requestPass } from './pass-request.ts'
+export { requestPass } from './pass-request.ts'
 export { answerChallenge } from './proof-of-work.ts'

@@ -5,7 +5,7 @@
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import type { ClientEvents, Waypost } from '../api.ts'
 import { getClient } from '../client.ts'
-import { redeemVoucher } from '../edge/pass-request.ts'
+import { redeemVoucher } from '../edge/voucher.ts'
 import type { Identity } from '../identity/identity.ts'
 import type { Login } from '../identity/login.ts'
 import type { IdentityLifecycle, OpenIdentity } from '../identity/open-identity.ts'

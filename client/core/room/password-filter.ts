@@ -22,7 +22,7 @@ import {
   deriveAudience,
   linkProof,
   passwordProof,
-} from '../../../protocol/core/room/key/crypto/schedule.ts'
+} from '../../../protocol/core/room/key/crypto/password-proofs.ts'
 import {
   PASSWORD_SIGNAL,
   type PasswordEffect,

@@ -6,7 +6,7 @@ import {
   deriveAudience,
   linkProof,
   passwordProof,
-} from '../../../protocol/core/room/key/crypto/schedule.ts'
+} from '../../../protocol/core/room/key/crypto/password-proofs.ts'
 import { hex } from '../crypto/golden.ts'
 import { party } from './parties.ts'
 

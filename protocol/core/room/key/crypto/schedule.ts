@@ -19,7 +19,7 @@ import { type EndpointCredentials, membershipBytes } from '../credentials.ts'
 export const ID_BYTES = 16
 export const SECRET_BYTES = 32
 
-const label = (name: string) => utf8(`waypost/1 room ${name}\0`)
+export const label = (name: string) => utf8(`waypost/1 room ${name}\0`)
 /** Each use of the hash or the MAC has a label of its own, so that no two can be confused. */
 const LABELS = {
   tag: label('tag'),
@@ -32,9 +32,6 @@ const LABELS = {
   presence: label('presence'),
   presenceId: label('presence id'),
   frames: label('frames'),
-  password: label('password proof'),
-  link: label('link proof'),
-  audience: label('audience'),
 }
 
 /** A secret under which frames are sealed. */
@@ -49,7 +46,7 @@ export interface RoomKey extends FrameKey {
 }
 
 const hash = (...parts: Uint8Array[]) => sha256(concat(parts))
-const mac = (key: Uint8Array, ...parts: Uint8Array[]) => hmac(sha256, key, concat(parts))
+export const mac = (key: Uint8Array, ...parts: Uint8Array[]) => hmac(sha256, key, concat(parts))
 const toId = (digest: Uint8Array) => toBase64url(digest.subarray(0, ID_BYTES))
 
 /** Identifies a room in everything that is hashed or signed for it. */
@@ -60,34 +57,6 @@ export function roomTag(network: string, room: string): Uint8Array {
 /** Identifies one membership of an endpoint. It changes each time that the endpoint joins. */
 export function memberHash(member: EndpointCredentials): string {
   return toId(hash(LABELS.member, membershipBytes(member)))
-}
-
-/** Proves that a member knows the password. The password's key is already specific to the room. */
-export function passwordProof(passwordKey: Uint8Array, member: EndpointCredentials): Uint8Array {
-  return mac(passwordKey, LABELS.password, membershipBytes(member))
-}
-
-/**
- * Proves the password to one member. Unlike the proof in the credentials, it covers that member's
- * nonce, so it cannot have been recorded before the member joined.
- */
-export function linkProof(
-  passwordKey: Uint8Array,
-  from: EndpointCredentials,
-  to: EndpointCredentials,
-): Uint8Array {
-  return mac(passwordKey, LABELS.link, membershipBytes(from), membershipBytes(to))
-}
-
-const AUDIENCE_BYTES = 6
-
-/**
- * Derives the *audience* number, by which the edge groups the members that share a password. The
- * edge never reveals it, so other members cannot use it to test guesses of the password offline.
- */
-export function deriveAudience(passwordKey: Uint8Array): number {
-  const bytes = mac(passwordKey, LABELS.audience).subarray(0, AUDIENCE_BYTES)
-  return bytes.reduce((number, byte) => 256 * number + byte, 0)
 }
 
 /** Hashes the sorted member hashes of an epoch's first holders. */
