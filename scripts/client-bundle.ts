@@ -227,7 +227,11 @@ export async function bundleClient({
     external: isPage ? /^node:/ : isLeftToApplication,
     preserveEntrySignatures: isPage ? 'allow-extension' : 'strict',
     ...(!isPage && { optimization: INLINE_CONSTANTS, experimental: KEEP_IMPORT_TARGETS }),
-    plugins: [...plugins, pageEntry, ...(isPage ? [keyScheduleCopy, runtimePreload] : [omitFieldDeclarations])],
+    plugins: [
+      ...plugins,
+      pageEntry,
+      ...(isPage ? [keyScheduleCopy, runtimePreload] : [omitFieldDeclarations]),
+    ],
   })
 
   const { output } = await bundle.generate({

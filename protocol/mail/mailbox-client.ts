@@ -22,8 +22,8 @@ import * as t from '../core/base/codec.ts'
 import type { DropReason } from '../core/base/drops.ts'
 import { fromBase64url, toBase64url } from '../core/base/encoding.ts'
 import { splitFrames } from '../core/wire/batch.ts'
+import { type ClientFrame, encode, tryDecode } from '../core/wire/client-frames.ts'
 import { WIRE_VERSION } from '../core/wire/frame-registry.ts'
-import { encode, type Frame, tryDecode } from '../core/wire/frames.ts'
 import {
   type DeviceReplacedFrame,
   type EnvelopeFrame,
@@ -179,7 +179,7 @@ export class MailboxClient {
   }
 
   /** Handles one frame, and adds an envelope that the host has not seen yet to `newEnvelopes`. */
-  #receiveFrame(frame: MailFrame | Frame, newEnvelopes: ReceivedEnvelope[]): void {
+  #receiveFrame(frame: MailFrame | ClientFrame, newEnvelopes: ReceivedEnvelope[]): void {
     if (frame.kind === 'refusal') {
       // We can ignore this frame. If the refusal is fatal, the mailbox also closes the socket, and
       // the close code gives the same reason.

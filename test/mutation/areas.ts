@@ -108,7 +108,12 @@ export const AREAS: Readonly<Record<string, Area>> = {
   'room-key': {
     mutate: [
       ...within('protocol/core/room/key', 'chain.ts', 'key-server.ts', 'key-store.ts'),
-      ...within('protocol/core/room/key/crypto', 'frame-cipher.ts', 'schedule.ts'),
+      ...within(
+        'protocol/core/room/key/crypto',
+        'frame-cipher.ts',
+        'password-proofs.ts',
+        'schedule.ts',
+      ),
     ],
     tests: ['test/core/room-key/{golden,frames,machine,attacks}.test.ts'],
   },

@@ -21,7 +21,7 @@ import type {
   KeyExchangeInput,
 } from '../../../protocol/core/session/key-exchange/types.ts'
 import type { RekeyResult } from '../../../protocol/core/session/records/key-update.ts'
-import { RECORD_FRONT_BYTES } from '../../../protocol/core/session/records/layout.ts'
+import { concatWithHeadroom } from '../../../protocol/core/session/records/layout.ts'
 import type { OpenedRecord } from '../../../protocol/core/session/records/receiver.ts'
 import type { RecordLayer } from '../../../protocol/core/session/records/record-layer.ts'
 import { trySplitFrames } from '../../../protocol/core/wire/batch.ts'
@@ -218,7 +218,8 @@ export class SecureLink {
         return this.#tasks.begin(effect, state.path)
 
       case 'transmit':
-        return state.path.send('control', copyWithHeadroom(effect.bytes))
+        // The path takes ownership of the bytes, and the message may have to be resent.
+        return state.path.send('control', concatWithHeadroom(effect.bytes))
 
       case 'attach': {
         const session = this.#tasks.getSession(effect.sessionId)
@@ -433,14 +434,4 @@ export class SecureLink {
       this.receive(path, channel, bytes)
     }
   }
-}
-
-/**
- * Copies a handshake message, because the path takes ownership of the bytes and the message may
- * have to be resent. The copy has free space in front, for the path's own header.
- */
-function copyWithHeadroom(bytes: Uint8Array): Uint8Array {
-  const copy = new Uint8Array(RECORD_FRONT_BYTES + bytes.length)
-  copy.set(bytes, RECORD_FRONT_BYTES)
-  return copy.subarray(RECORD_FRONT_BYTES)
 }

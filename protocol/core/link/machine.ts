@@ -25,14 +25,8 @@ import { earliest } from '../base/deadlines.ts'
 import type { Machine } from '../base/machine-interface.ts'
 import type { Priority, PrioritySettings } from '../base/priority-queue.ts'
 import type { PathName } from '../base/traffic.ts'
-import {
-  encodeInPieces,
-  type FrameOf,
-  type Lane,
-  type LinkDataFrame,
-  type LinkFrame,
-  tryDecode,
-} from '../wire/frames.ts'
+import { encodeInPieces, tryDecode } from '../wire/client-frames.ts'
+import type { FrameOf, Lane, LinkDataFrame, LinkFrame } from '../wire/frames.ts'
 import type {
   LinkEffect,
   LinkInput,

@@ -4,15 +4,9 @@
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { concat, WireError } from '../../../protocol/core/base/bytes.ts'
+import { encodeInPieces, relayInPlace } from '../../../protocol/core/wire/client-frames.ts'
 import { FRAME, type FrameKind, PAYLOAD_AT } from '../../../protocol/core/wire/frame-registry.ts'
-import {
-  decode,
-  encode,
-  encodeInPieces,
-  type Frame,
-  relayInPlace,
-  tryDecode,
-} from '../../../protocol/core/wire/frames.ts'
+import { decode, encode, type Frame, tryDecode } from '../../../protocol/core/wire/frames.ts'
 import { cases } from '../../support/cases.ts'
 import { anyFrame, bytes, FRAMES, frameLike, KINDS, u32 } from './arbitrary.ts'
 import { toHex } from './notation.ts'
@@ -230,6 +224,10 @@ describe('zero-copy encoding', () => {
   it('encodeInPieces produces the same bytes as encode, without copying the fragment of a linkData frame', () => {
     fc.assert(
       fc.property(anyFrame, (frame) => {
+        if (frame.kind === 'join') {
+          return // Only a link sends frames in pieces.
+        }
+
         const pieces = encodeInPieces(frame)
         expect(toHex(concat(pieces))).toBe(toHex(encode(frame)))
 

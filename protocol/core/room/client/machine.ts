@@ -20,19 +20,14 @@ import { NEVER } from '../../base/units.ts'
 import { ReconnectingSocket } from '../../reconnecting-socket/reconnecting-socket.ts'
 import type { SocketState } from '../../reconnecting-socket/types.ts'
 import { trySplitFrames } from '../../wire/batch.ts'
+import { type ClientFrame, encode, relayInPlace, tryDecode } from '../../wire/client-frames.ts'
 import {
   CLOSE_CODE_BASE,
   KEEP_ALIVE_PING,
   KEEP_ALIVE_PONG,
   REFUSAL,
 } from '../../wire/frame-registry.ts'
-import {
-  encode,
-  type Frame,
-  relayInPlace,
-  tryDecode,
-  type WelcomeFrame,
-} from '../../wire/frames.ts'
+import type { WelcomeFrame } from '../../wire/frames.ts'
 import { AWAITED_MAX, READ_REPORT_BYTES } from '../server/limits.ts'
 import { EdgeClock } from './edge-clock.ts'
 import { GracePeriods } from './grace-periods.ts'
@@ -88,7 +83,7 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
   readonly #gracePeriods = new GracePeriods()
   #lastWelcome: WelcomeFrame | undefined
   /** What a new socket has received so far. It is applied when the roster is complete. */
-  #framesBeforeEntering: Frame[] = []
+  #framesBeforeEntering: ClientFrame[] = []
   /** True if our clock may have stopped during a sleep. The answer to a sweep corrects it. */
   #needsClockSync = false
   #nowMs = 0
@@ -389,7 +384,7 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
     this.#flush(nowMs)
   }
 
-  #receiveFrame(frame: Frame, nowMs: number): void {
+  #receiveFrame(frame: ClientFrame, nowMs: number): void {
     const isAboutSocket = frame.kind === 'pass' || frame.kind === 'refusal'
     if (this.state === 'connecting' && !isAboutSocket) {
       return this.#receiveWhileEntering(frame, nowMs)
@@ -487,7 +482,7 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
   }
 
   /** Collects the frames of a new socket, until the last part of the roster has arrived. */
-  #receiveWhileEntering(frame: Frame, nowMs: number): void {
+  #receiveWhileEntering(frame: ClientFrame, nowMs: number): void {
     this.#framesBeforeEntering.push(frame)
 
     if (frame.kind === 'welcome') {
@@ -577,7 +572,7 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
     )
   }
 
-  #sendUrgently(frame: Frame): void {
+  #sendUrgently(frame: ClientFrame): void {
     this.outgoing.pushUrgent(encode(frame))
   }
 

@@ -8,7 +8,7 @@
 // exists only until the object hibernates.
 
 import * as t from '../../base/codec.ts'
-import { type RosterMember, rosterMember } from '../../wire/frames.ts'
+import { type RosterMember, rosterMember } from '../../wire/client-frames.ts'
 import { SHARE_BYTES_MAX } from './limits.ts'
 import type { ConnectedMember } from './member.ts'
 import { entryBytes, ROOM_ITSELF, STORED_ENTRY_FIELDS, type StoredEntry } from './room-log.ts'

@@ -2,6 +2,7 @@
 // bytes are authenticated but not encrypted.
 
 import * as t from '../../base/basic-codecs.ts'
+import { concat } from '../../base/bytes.ts'
 import { SIZES } from '../../crypto/suite.ts'
 import { PAYLOAD_AT } from '../../wire/frame-registry.ts'
 
@@ -53,4 +54,9 @@ export function recordNonce(iv: Uint8Array, header: Uint8Array): Uint8Array {
   }
 
   return nonce
+}
+
+/** Copies the bytes into a new buffer, which has `RECORD_FRONT_BYTES` of free space before them. */
+export function concatWithHeadroom(...parts: Uint8Array[]): Uint8Array {
+  return concat([new Uint8Array(RECORD_FRONT_BYTES), ...parts]).subarray(RECORD_FRONT_BYTES)
 }

@@ -4,7 +4,7 @@
 import type { Suite } from '../../crypto/suite.ts'
 import { EpochKeys } from './epoch.ts'
 import {
-  RECORD_FRONT_BYTES,
+  concatWithHeadroom,
   type RecordType,
   recordNonce,
   SEQUENCE_MAX,
@@ -54,7 +54,7 @@ export class RecordSender {
     const { key, iv } = await this.#keys.channel(this.#suite, channel)
     const header = writeHeader({ type, epoch: this.#keys.byte, sequence })
     const sealed = await key.seal(recordNonce(iv, header), header, body)
-    return assembleRecord(header, sealed)
+    return concatWithHeadroom(header, sealed)
   }
 
   /** Takes ownership of a new secret, and uses it for all following records. */
@@ -86,13 +86,4 @@ export class RecordSender {
     this.#recordsInEpoch = 0
     this.#epochStartMs = undefined
   }
-}
-
-/** Leaves free space in front of the record, where a relay header can be added without a copy. */
-function assembleRecord(header: Uint8Array, sealed: Uint8Array): Uint8Array {
-  const bytes = new Uint8Array(RECORD_FRONT_BYTES + header.length + sealed.length)
-  bytes.set(header, RECORD_FRONT_BYTES)
-  bytes.set(sealed, RECORD_FRONT_BYTES + header.length)
-
-  return bytes.subarray(RECORD_FRONT_BYTES)
 }

@@ -19,20 +19,19 @@ import { type EndpointCredentials, membershipBytes } from '../credentials.ts'
 export const ID_BYTES = 16
 export const SECRET_BYTES = 32
 
-export const label = (name: string) => utf8(`waypost/1 room ${name}\0`)
 /** Each use of the hash or the MAC has a label of its own, so that no two can be confused. */
-const LABELS = {
-  tag: label('tag'),
-  member: label('member'),
-  list: label('holder list'),
-  epoch: label('epoch'),
-  holder: label('added holder'),
-  join: label('join'),
-  keyId: label('key id'),
-  presence: label('presence'),
-  presenceId: label('presence id'),
-  frames: label('frames'),
-}
+export const label = (name: string) => utf8(`waypost/1 room ${name}\0`)
+
+const TAG_LABEL = label('tag')
+const MEMBER_LABEL = label('member')
+const LIST_LABEL = label('holder list')
+const EPOCH_LABEL = label('epoch')
+const HOLDER_LABEL = label('added holder')
+const JOIN_LABEL = label('join')
+const KEY_ID_LABEL = label('key id')
+const PRESENCE_LABEL = label('presence')
+const PRESENCE_ID_LABEL = label('presence id')
+const FRAMES_LABEL = label('frames')
 
 /** A secret under which frames are sealed. */
 export interface FrameKey {
@@ -51,17 +50,17 @@ const toId = (digest: Uint8Array) => toBase64url(digest.subarray(0, ID_BYTES))
 
 /** Identifies a room in everything that is hashed or signed for it. */
 export function roomTag(network: string, room: string): Uint8Array {
-  return hash(LABELS.tag, utf8(JSON.stringify([network, room])))
+  return hash(TAG_LABEL, utf8(JSON.stringify([network, room])))
 }
 
 /** Identifies one membership of an endpoint. It changes each time that the endpoint joins. */
 export function memberHash(member: EndpointCredentials): string {
-  return toId(hash(LABELS.member, membershipBytes(member)))
+  return toId(hash(MEMBER_LABEL, membershipBytes(member)))
 }
 
 /** Hashes the sorted member hashes of an epoch's first holders. */
 export function listHash(founders: readonly string[]): string {
-  return toBase64url(hash(LABELS.list, utf8(founders.join(''))))
+  return toBase64url(hash(LIST_LABEL, utf8(founders.join(''))))
 }
 
 /** The `holdersHash` of an epoch's first key. `foundersHash` comes from `listHash`. */
@@ -70,31 +69,31 @@ export function firstHoldersHash(
   presenceId: string,
   foundersHash: string,
 ): Uint8Array {
-  return hash(LABELS.epoch, tag, utf8(presenceId + foundersHash))
+  return hash(EPOCH_LABEL, tag, utf8(presenceId + foundersHash))
 }
 
 export function nextHoldersHash(holdersHash: Uint8Array, member: string): Uint8Array {
-  return hash(LABELS.holder, holdersHash, utf8(member))
+  return hash(HOLDER_LABEL, holdersHash, utf8(member))
 }
 
 /** The id depends on the holders, so members that disagree about them get different ids. */
 export function roomKey(secret: Uint8Array, holdersHash: Uint8Array): RoomKey {
-  return { id: toId(mac(secret, LABELS.keyId, holdersHash)), secret, holdersHash }
+  return { id: toId(mac(secret, KEY_ID_LABEL, holdersHash)), secret, holdersHash }
 }
 
 /** Advances a key for a member that has joined. The result does not reveal the earlier key. */
 export function nextRoomKey(key: RoomKey, member: string): RoomKey {
   const holdersHash = nextHoldersHash(key.holdersHash, member)
-  return roomKey(mac(key.secret, LABELS.join, holdersHash), holdersHash)
+  return roomKey(mac(key.secret, JOIN_LABEL, holdersHash), holdersHash)
 }
 
 /** Presence has one key for the whole epoch, so that newcomers can read what was set earlier. */
 export function presenceSecret(epochSecret: Uint8Array): Uint8Array {
-  return mac(epochSecret, LABELS.presence)
+  return mac(epochSecret, PRESENCE_LABEL)
 }
 
 export function presenceKey(secret: Uint8Array): FrameKey {
-  return { id: toId(mac(secret, LABELS.presenceId)), secret }
+  return { id: toId(mac(secret, PRESENCE_ID_LABEL)), secret }
 }
 
 /**
@@ -103,5 +102,5 @@ export function presenceKey(secret: Uint8Array): FrameKey {
  * the password itself.
  */
 export function cipherKey(key: FrameKey, passwordKey: Uint8Array = NO_BYTES): Uint8Array {
-  return mac(key.secret, LABELS.frames, utf8(key.id), passwordKey)
+  return mac(key.secret, FRAMES_LABEL, utf8(key.id), passwordKey)
 }
