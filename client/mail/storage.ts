@@ -68,7 +68,7 @@ function table<Value>(folder: string, codec: t.Codec<Value>) {
 }
 
 const text = t.sized(t.text)
-/** `maybe` makes the other fields optional, but fits only values of less than 256 bytes. */
+/** The other fields use `sizedOptional`, which fits only values of less than 256 bytes. */
 const optionalText = t.sized(t.optional(t.text))
 const accessKey = sizedOptional(t.bytes(ACCESS_KEY_BYTES))
 const via = t.oneOf('direct', 'relay', 'mailbox')
