@@ -1,6 +1,6 @@
 // Tests the client's persistent stores for content blocks and for sequence numbers.
 
-import { describe, expect, it } from 'vitest'
+import { describe, expect, it, vi } from 'vitest'
 import { memoryStorage } from '../../client/core/identity/memory-storage.ts'
 import type { Storage } from '../../client/core/identity/storage.ts'
 import { BLOCK_STORE_BYTES_MAX, BlockStore, COMMIT_BYTES } from '../../client/dht/block-store.ts'
@@ -176,6 +176,16 @@ describe('sequence store', () => {
     expect(await again.getSequence('seen', key(1))).toBe(9n)
     expect(await again.getSequence('own', key(1))).toBe(2n ** 64n - 1n)
     expect(await again.getSequence('seen', key(2))).toBeUndefined()
+  })
+
+  it('saves a number again if its first save has failed', async () => {
+    const storage = memoryStorage()
+    const seen = new SequenceStore(storage)
+    vi.spyOn(storage, 'commit').mockRejectedValueOnce(new Error('the disk is full'))
+
+    await expect(seen.remember('seen', key(1), 5n)).rejects.toThrow('the disk is full')
+    await seen.remember('seen', key(1), 5n)
+    expect(await new SequenceStore(storage).getSequence('seen', key(1))).toBe(5n)
   })
 
   it('evicts the least recently used entry when it is full', async () => {

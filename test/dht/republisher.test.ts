@@ -2,6 +2,7 @@
 // advance by days without running other timers.
 
 import { afterEach, describe, expect, it, vi } from 'vitest'
+import { ContentProvider } from '../../client/dht/content-provider.ts'
 import { Republisher, renewAtMs } from '../../client/dht/republisher.ts'
 import { deviceClock } from '../support/device-clock.ts'
 
@@ -41,6 +42,40 @@ describe('republisher', () => {
     renewals.close()
     await vi.advanceTimersByTimeAsync(2 * day)
     expect(said).toHaveLength(4)
+  })
+
+  it('ignores a renewal that is scheduled after it has closed', async () => {
+    vi.useFakeTimers()
+    const publish = vi.fn(async () => undefined)
+    const renewals = new Republisher(deviceClock(), () => {})
+    renewals.close()
+
+    renewals.set('a', Date.now() + 1_000, publish)
+    await vi.advanceTimersByTimeAsync(2_000)
+    expect(publish).not.toHaveBeenCalled()
+  })
+
+  it('retries a failed renewal of stored content even if more content is added meanwhile', async () => {
+    vi.useFakeTimers()
+    const day = 24 * 3_600_000
+    const clock = deviceClock()
+    const store = { contents: [{ root: 'old', untilMs: Date.now() + day }], add: async () => {} }
+    const provider = new ContentProvider({
+      host: { edge: { clock }, peers: { onStream() {} }, report: {} },
+      republisher: new Republisher(clock, () => {}),
+      openStore: async () => store,
+    } as never)
+    const provide = vi
+      .spyOn(provider, 'provide')
+      .mockRejectedValueOnce(new Error('no network'))
+      .mockResolvedValue(Date.now() + day)
+
+    await provider.start()
+    await vi.advanceTimersByTimeAsync(1_000)
+    await provider.storeAndProvide({ root: 'new' } as never, day, new AbortController().signal)
+    await vi.advanceTimersByTimeAsync(60_000)
+
+    expect(provide.mock.calls.map(([roots]) => roots)).toEqual([['old'], ['new'], ['old']])
   })
 
   it('promptly renews entries that fell due while the device slept', async () => {

@@ -2,7 +2,7 @@
 // topology.
 
 import { describe, expect, it } from 'vitest'
-import { MESH_PATH_TIMEOUT_MS } from '../../../protocol/dht/mesh/limits.ts'
+import { MESH_PATH_TIMEOUT_MS, MESH_VERIFYING_MAX } from '../../../protocol/dht/mesh/limits.ts'
 import { MESH_REQUEST_RATE } from '../../../protocol/dht/mesh/routing-entry.ts'
 import { fakeRecord, forgedRecord } from './simulation/records.ts'
 import {
@@ -285,6 +285,31 @@ describe('a mesh with dishonest neighbours', () => {
 })
 
 describe('a flooded mesh node', () => {
+  it('does not deny that a record exists when it is too busy to verify it', () => {
+    const net = new SmallMesh()
+    const node = net.addNode('node', nodeIdFromBits('1'))
+    const asker = net.addNode('asker', nodeIdFromBits('0'), true)
+    const holder = net.addNode('holder', nodeIdFromBits('11'), true)
+    net.chain(asker, node, holder)
+    const request = { token: 0, lookup: 0n, hops: 3, detours: 0, withinMs: 2_000, key: KEY }
+    const { bytes } = fakeRecord(KEY, 1, true, FOREVER_MS)
+
+    net.send(asker, node, { ...request, kind: 'findValue', bytes: new Uint8Array() })
+    net.advance(2 * LINK_MS)
+
+    for (let token = 1; token <= MESH_VERIFYING_MAX; token++) {
+      net.send(asker, node, { ...request, kind: 'store', token, lookup: BigInt(token), bytes })
+    }
+
+    answerLastRequest(net, holder, (token) => ({ kind: 'record', token, hops: 0, bytes }))
+    net.advance(2 * LINK_MS)
+    expect(asker.received.map(({ message }) => message)).toContainEqual({
+      kind: 'refused',
+      token: 0,
+      reason: 'busy',
+    })
+  })
+
   it('refuses excess requests as busy, and accepts them again later', () => {
     const net = new SmallMesh()
     const node = net.addNode('node', nodeIdFromBits('1'))
