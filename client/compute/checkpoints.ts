@@ -24,7 +24,7 @@ import {
   type Transfer,
   within,
 } from '../core/index.ts'
-import { type DhtCalls, getLazyDht } from '../dht/index.ts'
+import { type DhtCalls, requireDht } from '../dht/index.ts'
 import { readVector } from './calls.ts'
 import { CheckpointStore } from './checkpoint-store.ts'
 import type { Peers } from './peers.ts'
@@ -66,7 +66,7 @@ export class Checkpoints {
   constructor(host: FeatureHost, peers: Peers) {
     this.#host = host
     this.#peers = peers
-    this.#dht = getLazyDht(host.waypost)
+    this.#dht = requireDht(host.waypost)
     this.#store = new CheckpointStore(host.storage, this.#dht)
 
     peers.onFrame((from, frame) => {

@@ -2,7 +2,7 @@
 // store checkpoints.
 
 import { WORKERS_MAX } from '../../protocol/compute/limits.ts'
-import { yieldToChat } from '../connections/index.ts'
+import { yieldToReliableMessages } from '../connections/index.ts'
 import {
   checkOptions,
   getApplicationRoom,
@@ -53,7 +53,7 @@ export async function openCompute<Presence extends object>(
     const peers = new Peers(host, access, worker === undefined ? 0 : workers)
     resource.onEnd = () => peers.close()
     // While compute is open, its large transfers must not delay the application's messages.
-    yieldToChat(access.waypost, peers.closed)
+    yieldToReliableMessages(access.waypost, peers.closed)
 
     const averages = new Averages(host, peers, resource, clusters)
     const jobs = new Jobs(host, peers, resource)

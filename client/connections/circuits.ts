@@ -1,73 +1,42 @@
-// Circuits connect two peers while the edge is unreachable. A third peer, the *forwarder*, which
-// has direct links to both, passes on their encrypted records (forwarder.ts). This file manages our
-// ends of circuits.
+// A *circuit* connects two peers while the edge is unreachable. A third peer, the *forwarder*, has
+// direct links to both, and passes on their encrypted packets. This file receives all frames that
+// concern circuits, and passes each to the part that handles it.
 //
-// There are two kinds of circuit. Two members of a room (`roomRequest`) use the forwarder that the
-// relay table (protocol/connections/relay-table.ts) chooses on each tick. Two peers in an
-// *overlay*, which is a mesh of direct links (`overlayRequest`), use the neighbour that introduced
-// them to each other. The forwarder is never trusted: a circuit opens only for a request that the
-// other end has signed, and WebRTC signals travel inside the encrypted link.
-//
-// Peers are identified by their endpoint keys, which combine a peer id and a connection id. A
-// *neighbour* is a peer to which we hold a direct link, and a *record* is an encrypted packet of a
-// link.
+// The forwarder is never trusted: a circuit opens only for a request that the other end has signed,
+// and WebRTC signals travel inside the encrypted link. Peers are identified by their endpoint keys,
+// which combine a peer id and a connection id.
 
 import {
   type CircuitFrame,
-  encodeFrame,
-  type Frame,
-  parseEndpointKey,
   type RelayFrame,
   type RequestKind,
   toEndpointKey,
 } from '../../protocol/connections/frames.ts'
-import {
-  CIRCUIT_TICK_MS,
-  type CircuitRoute,
-  isChooser,
-  RelayTable,
-  type RoomMember,
-} from '../../protocol/connections/relay-table.ts'
+import { RelayTable } from '../../protocol/connections/relay-table.ts'
 import type { ConnectionSettings } from '../../protocol/connections/settings.ts'
 import { NO_BYTES } from '../../protocol/core/base/units.ts'
-import { REGIONS } from '../../protocol/core/edge/regions.ts'
 import { type Endpoint, type FeatureHost, nowMs } from '../core/index.ts'
-import { type CircuitEnd, getLinks } from '../core/internals.ts'
-import { signRequest, verifyRequest } from './circuit-requests.ts'
+import { CircuitEnds, isDirect } from './circuit-ends.ts'
+import { verifyRequest } from './circuit-requests.ts'
 import { Forwarder } from './forwarder.ts'
-import { describeRoomMembers } from './room-members.ts'
+import { IntroducedCircuits } from './introduced-circuits.ts'
+import { RoomCircuits } from './room-circuits.ts'
 import type { Traffic } from './traffic.ts'
-import { trySend } from './try-send.ts'
-
-/** Maximum number of circuits that one neighbour can introduce to us at a time. */
-const CIRCUITS_PER_NEIGHBOUR_MAX = 4
-
-interface OpenCircuit {
-  readonly kind: RequestKind
-  /** The forwarder, and the number of the request that opened the circuit. */
-  readonly route: CircuitRoute
-  /** The path that the circuit adds to our link with the other peer. */
-  readonly end: CircuitEnd
-}
 
 export class Circuits {
+  /** The circuits between members of a room. Their requests are of the kind `roomRequest`. */
+  readonly inRooms: RoomCircuits
+  /** The circuits to peers that a neighbour has introduced, with the kind `overlayRequest`. */
+  readonly introduced: IntroducedCircuits
   readonly #host: FeatureHost
-  readonly #settings: ConnectionSettings
-  readonly #traffic: Traffic
   /** Returns true if a feature has asked the connection pool to keep this link open. */
   readonly #isHeld: (peer: string) => boolean
   readonly #table: RelayTable
+  readonly #ends: CircuitEnds
   /** Forwards for other peers, when we are the middle of their circuit. */
   readonly #ownForwarder: Forwarder
-  /** The open circuits, keyed by the peer at the other end. */
-  readonly #circuits = new Map<string, OpenCircuit>()
-  /** The requests that are being signed. Our records must not overtake them. */
-  readonly #signing = new WeakMap<CircuitRoute, Promise<void>>()
-  /** The requests that are being verified, by forwarder and peer. Later frames wait for them. */
+  /** The requests that are being verified, by forwarder and peer. */
   readonly #verifying = new Map<string, Promise<void>>()
-  /** The neighbour that introduced each link. The entry remains after the circuit has closed. */
-  readonly #introducers = new WeakMap<Endpoint, string>()
-  #timer: ReturnType<typeof setInterval> | undefined
 
   constructor(
     host: FeatureHost,
@@ -75,86 +44,26 @@ export class Circuits {
     traffic: Traffic,
     isHeld: (peer: string) => boolean,
   ) {
-    this.#host = host
-    this.#settings = settings
-    this.#traffic = traffic
-    this.#isHeld = isHeld
-    this.#table = new RelayTable(toEndpointKey(host.self), settings)
-    this.#ownForwarder = new Forwarder(host, settings, traffic, (peer) => this.#isNeighbour(peer))
+    const table = new RelayTable(toEndpointKey(host.self), settings)
+    const ends = new CircuitEnds(host, traffic)
+    const ownForwarder = new Forwarder(host, settings, traffic, (peer) => this.#isNeighbour(peer))
 
-    getLinks(host).onChange((endpoint) =>
-      queueMicrotask(() => this.#onLinkChanged(toEndpointKey(endpoint))),
-    )
-    host.signal.addEventListener('abort', () => clearInterval(this.#timer))
+    this.#host = host
+    this.#isHeld = isHeld
+    this.#table = table
+    this.#ends = ends
+    this.#ownForwarder = ownForwarder
+    this.introduced = new IntroducedCircuits(host, ends, table)
+    this.inRooms = new RoomCircuits({ host, settings, ends, table, ownForwarder })
   }
 
   get size(): number {
-    return this.#circuits.size
+    return this.#ends.byPeer.size
   }
 
   has(peer: string): boolean {
-    return this.#circuits.has(peer)
+    return this.#ends.byPeer.has(peer)
   }
-
-  // ---- opening and sending ----------------------------------------------------------------------
-
-  /**
-   * Opens our end of a circuit by adding a path to the link with the peer. Returns undefined if the
-   * peer is blocked, or if the circuit is for an overlay and the peer is already reachable.
-   */
-  #openEnd(peer: string, route: CircuitRoute, kind: RequestKind): OpenCircuit | undefined {
-    const send = async (as: 'relay' | 'signal', bytes: Uint8Array) => {
-      if (as === 'signal') {
-        // If the signal is lost, the negotiation times out.
-        await this.#sendOverLink(peer, { kind: 'signal', bytes })
-      } else {
-        await this.#signing.get(route)
-        this.#sendThrough(route.forwarder, peer, 'record', bytes)
-      }
-    }
-
-    const links = getLinks(this.#host)
-    // Room members use a circuit only after all their other paths have failed.
-    const isCutOff = kind === 'roomRequest'
-    const end = links.openCircuit(parseEndpointKey(peer), send, isCutOff)
-    const link = links.find(parseEndpointKey(peer))
-    if (end === undefined || link === undefined) {
-      return undefined
-    }
-
-    if (kind === 'overlayRequest') {
-      this.#introducers.set(link.endpoint, route.forwarder)
-    }
-
-    const circuit = { kind, route, end }
-    this.#circuits.set(peer, circuit)
-    return circuit
-  }
-
-  /** `isCutOff` means that the edge cannot reach the peer either. */
-  #close(peer: string, { isCutOff = false }: { isCutOff?: boolean | undefined } = {}): void {
-    const circuit = this.#circuits.get(peer)
-    this.#circuits.delete(peer)
-    circuit?.end.close(isCutOff)
-  }
-
-  #request(peer: string, { route, kind }: OpenCircuit): void {
-    const signing = signRequest(this.#host, kind, peer, route)
-      .then((request) => this.#sendThrough(route.forwarder, peer, kind, request))
-      .catch(this.#host.report.failure('requesting a circuit'))
-    this.#signing.set(route, signing)
-  }
-
-  #sendThrough(forwarder: string, peer: string, as: CircuitFrame['as'], bytes: Uint8Array): void {
-    void this.#traffic.sendNow(parseEndpointKey(forwarder), { kind: 'forward', as, peer, bytes })
-  }
-
-  /** Sends a frame encrypted end to end. Resolves to true if the peer has acknowledged it. */
-  #sendOverLink(peer: string, frame: Frame): Promise<boolean> {
-    return trySend(this.#host, parseEndpointKey(peer), encodeFrame(frame), { mayHandshake: true })
-  }
-
-  // ---- receiving --------------------------------------------------------------------------------
 
   receive(from: Endpoint, frame: RelayFrame): void {
     const sender = toEndpointKey(from)
@@ -166,44 +75,44 @@ export class Circuits {
       case 'forwarded':
         return this.#receiveThrough(sender, frame)
       case 'signal':
-        return this.#circuits.get(sender)?.end.receive('signal', frame.bytes)
+        return this.#ends.byPeer.get(sender)?.end.receive('signal', frame.bytes)
     }
   }
 
   /** Handles a frame that a forwarder has passed to us from the other end of a circuit. */
   #receiveThrough(forwarder: string, frame: CircuitFrame): void {
-    const { as, peer, bytes } = frame
+    const { as: payloadKind, peer } = frame
 
-    // Records may follow a request at once. They wait until it is verified and has opened the
-    // circuit.
-    const earlier = this.#verifying.get(forwarder + peer)
-    if (earlier !== undefined) {
-      void earlier.then(() => this.#receiveThrough(forwarder, frame))
-      return
+    // Packets may follow a request at once. They wait until it has been verified and accepted.
+    const earlierRequest = this.#verifying.get(forwarder + peer)
+    if (earlierRequest !== undefined) {
+      void earlierRequest.then(() => this.#receiveThrough(forwarder, frame))
+    } else if (payloadKind === 'roomRequest' || payloadKind === 'overlayRequest') {
+      this.#receiveRequest(payloadKind, forwarder, frame)
+    } else {
+      this.#deliver(forwarder, frame)
     }
+  }
 
-    if (as === 'roomRequest' || as === 'overlayRequest') {
-      this.#receiveRequest(as, forwarder, frame)
-      return
-    }
+  /** Hands an encrypted packet (`record`) or the notice `closed` to our end of its circuit. */
+  #deliver(forwarder: string, { as: payloadKind, peer, bytes }: CircuitFrame): void {
+    const isPacket = payloadKind === 'record'
+    const circuit = this.#ends.byPeer.get(peer)
 
-    const circuit = this.#circuits.get(peer)
-
-    // We have no circuit to the peer, or ours leads through another forwarder.
+    // We have no circuit to the peer, or ours leads through another forwarder. Introduced circuits
+    // are not probed, so their other end finds that out only if we tell it.
     if (circuit?.route.forwarder !== forwarder) {
-      // The other end still believes that this circuit is open. Only room circuits are tested with
-      // probes, so an overlay's would never find out unless we answer with `closed`.
-      if (as === 'record' && this.#isNeighbour(forwarder)) {
-        this.#sendThrough(forwarder, peer, 'closed', NO_BYTES)
+      if (isPacket && this.#isNeighbour(forwarder)) {
+        this.#ends.sendThrough(forwarder, peer, 'closed', NO_BYTES)
       }
 
       return this.#host.report.dropped('stale')
     }
 
-    if (as === 'record') {
+    if (isPacket) {
       circuit.end.receive('relay', bytes)
-    } else if (as === 'closed') {
-      this.closeIntroduced(peer)
+    } else {
+      this.introduced.close(peer)
     }
   }
 
@@ -217,7 +126,7 @@ export class Circuits {
     }
 
     const pair = forwarder + peer
-    const verifying = this.#verify(kind, forwarder, peer, bytes)
+    const verifying = this.#verifyAndAccept(kind, forwarder, peer, bytes)
       .catch(this.#host.report.failure('accepting a circuit'))
       .finally(() => this.#verifying.delete(pair))
     this.#verifying.set(pair, verifying)
@@ -228,14 +137,10 @@ export class Circuits {
       return this.#table.mayRequest(forwarder, peer)
     }
 
-    const existing = [...this.#circuits.values()].filter(
-      (circuit) => circuit.kind === kind && circuit.route.forwarder === forwarder,
-    )
-    return this.#isNeighbour(forwarder) && existing.length < CIRCUITS_PER_NEIGHBOUR_MAX
+    return this.#isNeighbour(forwarder) && this.introduced.hasRoomFor(forwarder)
   }
 
-  /** Checks a request's signature, and then accepts the circuit. */
-  async #verify(
+  async #verifyAndAccept(
     kind: RequestKind,
     forwarder: string,
     peer: string,
@@ -252,56 +157,9 @@ export class Circuits {
     }
 
     if (kind === 'roomRequest') {
-      // The next tick opens the circuit.
-      this.#table.recordRequest(forwarder, peer, sequence)
-    } else if (!this.#table.acceptIntroduction(peer, sequence)) {
-      this.#host.report.dropped('replayed')
-    } else if (!this.#circuits.has(peer)) {
-      this.#openEnd(peer, { forwarder, sequence }, kind)
-    }
-  }
-
-  // ---- peers that a neighbour in an overlay has introduced --------------------------------------
-
-  /** Opens a circuit through the introducer, unless there is already another path to the peer. */
-  openIntroduced(peer: string, introducer: string): void {
-    const circuit = this.#openEnd(peer, this.#table.newRoute(introducer), 'overlayRequest')
-    if (circuit !== undefined) {
-      this.#request(peer, circuit)
-    }
-  }
-
-  findIntroducer(endpoint: Endpoint): string | undefined {
-    return this.#introducers.get(getLinks(this.#host).find(endpoint)?.endpoint ?? endpoint)
-  }
-
-  closeIntroduced(peer: string): void {
-    if (this.#circuits.get(peer)?.kind === 'overlayRequest') {
-      this.#close(peer)
-    }
-  }
-
-  /**
-   * Called when the edge is reachable again, because it carries traffic better than a neighbour
-   * does.
-   */
-  closeAllIntroduced(): void {
-    for (const peer of [...this.#circuits.keys()]) {
-      this.closeIntroduced(peer)
-    }
-  }
-
-  /** Closes a circuit when its ends connect directly, or when the peer or the forwarder is gone. */
-  #onLinkChanged(changedPeer: string): void {
-    for (const [peer, { route }] of [...this.#circuits]) {
-      if (peer !== changedPeer && route.forwarder !== changedPeer) {
-        continue
-      }
-
-      const hasLinkEnded = getLinks(this.#host).find(parseEndpointKey(peer)) === undefined
-      if (hasLinkEnded || this.#isDirect(peer) || !this.#isDirect(route.forwarder)) {
-        this.closeIntroduced(peer)
-      }
+      this.#table.recordRequest(forwarder, peer, sequence) // The next tick opens the circuit.
+    } else {
+      this.introduced.accept(peer, { forwarder, sequence })
     }
   }
 
@@ -310,95 +168,6 @@ export class Circuits {
    * be direct, because a circuit may pass through only one forwarder.
    */
   #isNeighbour(peer: string): boolean {
-    return this.#isHeld(peer) && this.#isDirect(peer)
-  }
-
-  /** Only a link with a direct path has `directAliveAtMs`. */
-  #isDirect(peer: string): boolean {
-    return getLinks(this.#host).find(parseEndpointKey(peer))?.directAliveAtMs !== undefined
-  }
-
-  // ---- the members of the application's rooms ---------------------------------------------------
-
-  get roomRelays() {
-    return [...this.#table.circuits].map(([peer, { forwarder }]) => {
-      const reputation = this.#table.getReputation(forwarder)
-      return { peer: parseEndpointKey(peer).id, relay: parseEndpointKey(forwarder).id, reputation }
-    })
-  }
-
-  /** Starts the ticks once the application has turned on `roomRelays`. */
-  async onSettingsChanged(): Promise<void> {
-    if (this.#settings.roomRelays === 'off' || this.#host.signal.aborted) {
-      return
-    }
-
-    this.#timer ??= setInterval(() => this.#tick(), CIRCUIT_TICK_MS)
-    const info = await this.#host.edge.info()
-    this.#table.setRegion(REGIONS.find((region) => region === info?.region))
-  }
-
-  /** Lets the relay table choose the circuits, and then closes and opens ours to match. */
-  #tick(): void {
-    const members = describeRoomMembers(this.#host, this.#settings)
-    this.#table.tick(members, nowMs(), Math.random)
-    this.#ownForwarder.offer(members.keys(), this.#table)
-    this.#closeUnchosen(members)
-    this.#openAndProbeChosen()
-  }
-
-  /**
-   * Closes the room circuits that the table no longer wants. If the table has chosen a forwarder
-   * for a peer, we also close an overlay's circuit to that peer. Otherwise a neighbour could force
-   * itself on us as the forwarder by introducing the peer.
-   */
-  #closeUnchosen(members: ReadonlyMap<string, RoomMember>): void {
-    for (const [peer, { kind, route }] of this.#circuits) {
-      const chosen = this.#table.circuits.get(peer)
-      const isGovernedByTable = kind === 'roomRequest' || chosen !== undefined
-      if (isGovernedByTable && chosen !== route) {
-        this.#close(peer, { isCutOff: members.get(peer)?.isCutOff })
-      }
-    }
-  }
-
-  #openAndProbeChosen(): void {
-    for (const [peer, route] of this.#table.circuits) {
-      const alreadyOpen = this.#circuits.get(peer)
-      const circuit = alreadyOpen ?? this.#openEnd(peer, route, 'roomRequest')
-      if (circuit === undefined) {
-        continue
-      }
-
-      // The end that has chosen the forwarder repeats its request for as long as a probe is
-      // unanswered.
-      const isProbing = route.probedAtMs !== undefined
-      const needsRequest = alreadyOpen === undefined || isProbing
-      if (needsRequest && isChooser(toEndpointKey(this.#host.self), peer)) {
-        this.#request(peer, circuit)
-      }
-
-      if (!isProbing) {
-        void this.#probe(peer, circuit)
-      }
-    }
-  }
-
-  /**
-   * Sends a probe to the other end, to check that the circuit works. A failure needs no handling
-   * here, because the relay table notices that the probe stays unanswered.
-   */
-  async #probe(peer: string, circuit: OpenCircuit): Promise<void> {
-    const { route, end } = circuit
-    this.#table.recordProbeSent(route, nowMs())
-
-    const isAnswered = await this.#sendOverLink(peer, { kind: 'probe' })
-
-    // If the circuit was replaced while we waited, the answer may have come through its
-    // replacement, and says nothing about this one.
-    if (isAnswered && this.#circuits.get(peer) === circuit) {
-      this.#table.recordProbeAnswer(route)
-      end.confirm(() => this.#table.recordStall(route))
-    }
+    return this.#isHeld(peer) && isDirect(this.#host, peer)
   }
 }

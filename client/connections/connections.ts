@@ -54,12 +54,12 @@ export class Connections {
       this.pool.isHeld(peer),
     )
     this.pool = new Pool(host, this.settings, this.traffic, this.circuits)
-    extendCore(host, { streamShaper: this.traffic })
+    extendCore(host, { streamShaper: this.traffic.shaper })
     host.report.status(() => ({
       held: this.#countHeldLinks(),
       circuits: this.circuits.size,
-      relays: this.circuits.roomRelays,
-      isLive: this.traffic.isLive,
+      relays: this.circuits.inRooms.status,
+      isLive: this.traffic.shouldBulkYield,
       supernodes: this.settings.supernodes,
       overlays: [...this.#overlays.values()].map(({ status }) => status),
     }))
@@ -79,7 +79,7 @@ export class Connections {
     }
 
     this.pool.onSettingsChanged()
-    void this.circuits.onSettingsChanged()
+    void this.circuits.inRooms.onSettingsChanged()
 
     for (const overlay of this.#overlays.values()) {
       overlay.onSettingsChanged()
@@ -99,7 +99,7 @@ export class Connections {
       ...this.settings,
       redundancy: isSlow ? 'off' : redundancy,
       repeater: errorCorrection === 'on' && !isSlow ? createRepeater : undefined,
-      shaper: this.traffic,
+      shaper: this.traffic.shaper,
     })
   }
 

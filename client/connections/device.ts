@@ -14,7 +14,7 @@ interface Device {
  * in data saver mode and hidden tabs do not. Neither do Web Workers and native apps, which cannot
  * tell whether the user is present.
  */
-export function shouldForward({ mode }: ConnectionSettings): boolean {
+export function deviceCanForward({ mode }: ConnectionSettings): boolean {
   if (mode !== 'auto' || isServer()) {
     return mode !== 'light'
   }

@@ -1,9 +1,10 @@
-// The middle of a circuit. While this client is the forwarder of two others, it forwards their
-// requests and encrypted records, and shares its bandwidth equally among the senders.
+// The middle of a *circuit*, which connects two peers that have no other path to each other. While
+// this client is their forwarder, it passes on their requests and encrypted records, and shares its
+// bandwidth equally among the senders. Peers are identified by their endpoint keys.
 //
-// A *circuit* connects two peers that have no other path to each other. circuits.ts manages our own
-// ends of circuits, and calls this file for those of others. Peers are identified by their endpoint
-// keys (peer id and connection id), and a *neighbour* is a peer to which we hold a direct link.
+// We forward in two cases: between members of our rooms, along the routes that we have offered
+// them, and between two *neighbours* (peers to which we hold direct links) that we have introduced
+// to each other.
 
 import { ForwardingQueue } from '../../protocol/connections/bandwidth/forwarding-queue.ts'
 import { type CircuitFrame, parseEndpointKey } from '../../protocol/connections/frames.ts'
@@ -12,7 +13,7 @@ import type { ConnectionSettings } from '../../protocol/connections/settings.ts'
 import { BoundedMap } from '../../protocol/core/base/bounded-map.ts'
 import { KIB, NO_BYTES } from '../../protocol/core/base/units.ts'
 import type { FeatureHost } from '../core/index.ts'
-import { shouldForward } from './device.ts'
+import { deviceCanForward } from './device.ts'
 import type { Traffic } from './traffic.ts'
 
 /**
@@ -28,8 +29,10 @@ const DRAIN_MS = 20
 const INTRODUCTION_BYTES = 64 * KIB
 const INTRODUCED_PAIRS_MAX = 100
 
-/** `as` says what the bytes are: a record, a request for a circuit, or the notice `closed`. */
-interface WaitingFrame extends Pick<CircuitFrame, 'as' | 'bytes'> {
+interface WaitingFrame {
+  /** A record, a request for a circuit, or the notice `closed`. */
+  readonly payloadKind: CircuitFrame['as']
+  readonly bytes: Uint8Array
   readonly from: string
   readonly to: string
 }
@@ -43,7 +46,7 @@ export class Forwarder {
   readonly #offered = new Map<string, readonly { readonly peer: string }[]>()
   readonly #queue = new ForwardingQueue<WaitingFrame>()
   /** For each pair that we have introduced, what remains of its `INTRODUCTION_BYTES`. */
-  readonly #urgentBytesLeft = new BoundedMap<string, number>(INTRODUCED_PAIRS_MAX)
+  readonly #introductionBytesLeft = new BoundedMap<string, number>(INTRODUCED_PAIRS_MAX)
   #drainTimer: ReturnType<typeof setTimeout> | undefined
   /** The bytes forwarded since the last offer, from which we compute our load. */
   #forwardedBytes = 0
@@ -83,14 +86,14 @@ export class Forwarder {
 
   /** Forwards a frame along a route that we have offered, or between two of our neighbours. */
   forward(from: string, frame: CircuitFrame): void {
-    const { as, bytes } = frame
+    const { as: payloadKind, bytes } = frame
     const to = frame.peer
     const isOffered = this.#offered.get(from)?.some(({ peer }) => peer === to)
     const hasRoute = isOffered || (this.#isNeighbour(from) && this.#isNeighbour(to))
 
     if (!hasRoute || !this.#isWillingToForward) {
       // Tell the sender that its circuit leads nowhere, unless it is closing that circuit anyway.
-      if (as !== 'closed' && this.#isNeighbour(from)) {
+      if (payloadKind !== 'closed' && this.#isNeighbour(from)) {
         const refusal = { kind: 'forwarded', as: 'closed', peer: to, bytes: NO_BYTES } as const
         void this.#traffic.sendNow(parseEndpointKey(from), refusal)
       }
@@ -98,7 +101,7 @@ export class Forwarder {
       return this.#host.report.dropped('unknown-peer')
     }
 
-    if (!this.#queue.push({ from, to, as, bytes })) {
+    if (!this.#queue.push({ from, to, payloadKind, bytes })) {
       this.#host.report.dropped('over-window')
     }
 
@@ -110,12 +113,13 @@ export class Forwarder {
   }
 
   get #isWillingToForward(): boolean {
-    return this.#settings.relay === 'on' && shouldForward(this.#settings)
+    const isEnabled = this.#settings.relay === 'on'
+    return isEnabled && deviceCanForward(this.#settings)
   }
 
   /** Sends the records that the limits allow now, and tries again later if any remain. */
   #drain(): void {
-    const shift = () => this.#queue.shift((to) => this.#traffic.mayForward(to))
+    const shift = () => this.#queue.shift((to) => !this.#traffic.mustDelayForwarding(to))
     for (let next = shift(); next !== undefined; next = shift()) {
       void this.#send(next)
     }
@@ -124,27 +128,29 @@ export class Forwarder {
   }
 
   async #send(waiting: WaitingFrame): Promise<void> {
-    const { from, to, as, bytes } = waiting
-    const frame = { kind: 'forwarded', as, peer: from, bytes } as const
+    const { from, to, payloadKind, bytes } = waiting
+    const frame = { kind: 'forwarded', as: payloadKind, peer: from, bytes } as const
     this.#forwardedBytes += bytes.length
 
+    // The queue limits the unacknowledged bytes per receiver. This frame counts towards them until
+    // it has been delivered or lost. `send` never rejects.
     const priority = this.#takePriority(waiting)
     await this.#traffic.send(parseEndpointKey(to), frame, { forOthers: true, priority })
     this.#queue.settle(waiting)
   }
 
   /** Returns `high` while the pair's allowance lasts, and deducts the frame from it. */
-  #takePriority({ from, to, as, bytes }: WaitingFrame): 'high' | 'normal' {
+  #takePriority({ from, to, payloadKind, bytes }: WaitingFrame): 'high' | 'normal' {
     const pair = [from, to].sort().join()
 
-    // Two peers that we have introduced begin with this request, which fills their allowance.
-    const isIntroduction = as === 'overlayRequest'
-    const bytesLeft = isIntroduction ? INTRODUCTION_BYTES : this.#urgentBytesLeft.get(pair)
+    // Each attempt of two introduced peers begins with this request, which refills their allowance.
+    const isIntroduction = payloadKind === 'overlayRequest'
+    const bytesLeft = isIntroduction ? INTRODUCTION_BYTES : this.#introductionBytesLeft.get(pair)
     if (bytesLeft === undefined || bytesLeft < bytes.length) {
       return 'normal'
     }
 
-    this.#urgentBytesLeft.set(pair, bytesLeft - bytes.length)
+    this.#introductionBytesLeft.set(pair, bytesLeft - bytes.length)
     return 'high'
   }
 }

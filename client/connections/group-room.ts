@@ -23,6 +23,7 @@ import {
 /** What a peer says about itself in the roster. */
 export type Traits = Pick<OverlayMember, 'isForwarder' | 'isReachable' | 'isServer' | 'placement'>
 
+type Origin = NonNullable<ReturnType<typeof readOrigin>>
 type GroupState = 'joining' | 'joined' | 'interrupted' | 'closed'
 
 interface GroupOptions {
@@ -48,8 +49,8 @@ export class GroupRoom {
   readonly name: string
   readonly #host: FeatureHost
   readonly #isTemporary: boolean
-  readonly #room: SelectiveMeeting
-  /** All members, including this client, keyed by peer. Join times use the edge's clock. */
+  readonly #meeting: SelectiveMeeting
+  /** All members, including this client, by endpoint key. Join times use the edge's clock. */
   readonly #members = new Map<string, OverlayMember & { readonly isTemporary: boolean }>()
   readonly #notifyChange: () => void
   #state: GroupState = 'joining'
@@ -63,10 +64,11 @@ export class GroupRoom {
     this.#isTemporary = isTemporary
     this.#traits = traits
     this.#notifyChange = oncePerMicrotask(() => onChange(this))
-    this.#room = meet(host, name, {
+    this.#meeting = meet(host, name, {
       metadata: this.#encodeMetadata(),
       joinTimeoutMs: JOIN_TIMEOUT_MS,
-      accept: async (member) => this.#recordMember(member),
+      // This runs for each new roster entry, and again whenever an entry changes.
+      accept: async (entry) => this.#onRosterEntry(entry),
       joined: () => this.#setState('joined'),
       interrupted: (isInterrupted) => this.#setState(isInterrupted ? 'interrupted' : 'joined'),
       memberLeft: (member) => {
@@ -90,8 +92,8 @@ export class GroupRoom {
   }
 
   /** Returns a member, with its join time converted to this client's clock. */
-  member(peer: string): OverlayMember | undefined {
-    const member = this.#members.get(peer)
+  member(endpointKey: string): OverlayMember | undefined {
+    const member = this.#members.get(endpointKey)
     return member && this.#toLocalView(member)
   }
 
@@ -112,16 +114,16 @@ export class GroupRoom {
       return
     }
 
-    this.#room.setMetadata(after)
+    this.#meeting.setMetadata(after)
     this.#notifyChange()
   }
 
   connect(endpoint: Endpoint): void {
-    this.#room.connect(endpoint)
+    this.#meeting.connect(endpoint)
   }
 
   leave(): void {
-    this.#room.leave()
+    this.#meeting.leave()
   }
 
   #setState(state: GroupState): void {
@@ -129,43 +131,50 @@ export class GroupRoom {
     this.#notifyChange()
   }
 
-  /** Records a roster entry. Returns true if it is a valid entry of another peer. */
-  #recordMember(entry: KnownMember): boolean {
+  /** Records the entry, and returns true if its member may connect to us. */
+  #onRosterEntry(entry: KnownMember): boolean {
     const origin = readOrigin(entry.metadata)
     if (origin === undefined) {
       return false
     }
 
+    // A group's roster also has a copy of our own entry. That copy has a placeholder instead of our
+    // connection id, so we file it under our real key.
     const { self } = this.#host
-    const isOwn = isOwnEntry(entry) && entry.id === self.id
-    const joinedAtMs = origin.joinedAtSeconds * 1_000
-
-    // Join times use the edge's clock. Our own entry tells us how that clock relates to ours,
-    // because it first arrives just after we joined. Any delay makes the difference look larger, so
-    // we keep the smallest one.
-    if (isOwn) {
-      this.#clockOffsetMs = Math.min(
-        this.#clockOffsetMs ?? Number.POSITIVE_INFINITY,
-        nowMs() - joinedAtMs,
-      )
+    if (isOwnEntry(entry) && entry.id === self.id) {
+      this.#calibrateClock(origin.joinedAtSeconds * 1_000)
+      this.#recordMember(toEndpointKey(self), origin, entry.metadata)
+      return false
     }
 
-    const hasFlag = (flag: number) => ((entry.metadata[ORIGIN_BYTES] ?? 0) & flag) !== 0
-    const peer = toEndpointKey(isOwn ? self : entry)
-    this.#members.set(peer, {
-      peer,
+    this.#recordMember(toEndpointKey(entry), origin, entry.metadata)
+    return true
+  }
+
+  /**
+   * Our own entry first arrives just after we joined, which tells us how the edge's clock relates
+   * to ours. Any delay makes the difference look larger, so we keep the smallest one.
+   */
+  #calibrateClock(ownJoinedAtMs: number): void {
+    const offsetMs = nowMs() - ownJoinedAtMs
+    this.#clockOffsetMs = Math.min(this.#clockOffsetMs ?? offsetMs, offsetMs)
+  }
+
+  #recordMember(endpointKey: string, origin: Origin, metadata: Uint8Array): void {
+    const hasFlag = (flag: number) => ((metadata[ORIGIN_BYTES] ?? 0) & flag) !== 0
+    this.#members.set(endpointKey, {
+      peer: endpointKey,
       cell: origin.cell,
       network: origin.network,
-      joinedAtMs,
+      joinedAtMs: origin.joinedAtSeconds * 1_000,
       isForwarder: hasFlag(FLAG.forwarder),
       isReachable: hasFlag(FLAG.reachable),
       isServer: hasFlag(FLAG.server),
       isTemporary: hasFlag(FLAG.temporary),
-      placement: tryDecode(placementCodec, entry.metadata.subarray(ORIGIN_BYTES + 1)),
+      placement: tryDecode(placementCodec, metadata.subarray(ORIGIN_BYTES + 1)),
     })
 
     this.#notifyChange()
-    return !isOwn
   }
 
   #encodeMetadata(): Uint8Array {

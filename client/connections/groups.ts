@@ -13,7 +13,7 @@ import { encode, tryDecode } from '../../protocol/core/base/codec.ts'
 import { GROUP_PREFIX } from '../../protocol/core/room/origin.ts'
 import { type Alarm, type Endpoint, type FeatureHost, nowMs, setAlarm } from '../core/index.ts'
 import { getConnectivity, isServer } from '../core/internals.ts'
-import { shouldForward } from './device.ts'
+import { deviceCanForward } from './device.ts'
 import { GroupRoom, type Traits } from './group-room.ts'
 
 export class Groups {
@@ -42,7 +42,7 @@ export class Groups {
   /** What we tell the other members of a group about this client. */
   get traits(): Traits {
     return {
-      isForwarder: shouldForward(this.#settings),
+      isForwarder: deviceCanForward(this.#settings),
       isReachable: getConnectivity(this.#host).hasTraversableNat,
       isServer: isServer(),
       placement: this.#placement,

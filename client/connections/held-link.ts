@@ -1,6 +1,6 @@
 // Implements `hold()`, with which the application keeps a direct link to one peer open. The
-// connection pool (pool.ts) opens the link, but stops holding it once it fails, so this file
-// requests it again after each failure.
+// connection pool (pool.ts) opens the link, and keeps it while a *holder* asks for it. A
+// failure ends that request, so this file repeats it each time.
 
 import { type Endpoint, type FeatureHost, nowMs, setAlarm } from '../core/index.ts'
 import { getLinks } from '../core/internals.ts'
@@ -17,44 +17,50 @@ export function holdLink(
   pool: Pool,
   traffic: Traffic,
 ): HeldLink {
-  const peer = { id, connectionId }
+  // The caller's object may be the core's whole link, which the application must not get.
+  const endpoint = { id, connectionId }
   let state: HeldLink['state'] = 'connecting'
+
   const release = () => {
     state = 'released'
     holder.close()
   }
+
+  const onFailed = () => {
+    const isPeerGone = getLinks(host).find(endpoint) === undefined
+    if (isPeerGone) {
+      return release()
+    }
+
+    // Ask again in a later task, once the pool has finished handling the failure. The pool applies
+    // a backoff, and ignores the request if the link has been released by then.
+    state = 'connecting'
+    setAlarm(nowMs(), () => holder.hold(endpoint))
+  }
+
   const holder = pool.createHolder({
     changed: (_, linkState) => {
-      state = linkState === 'failed' ? 'connecting' : linkState
-
-      if (linkState !== 'failed') {
-        return
-      }
-
-      // The pool applies a backoff before the next attempt. If the client has forgotten the
-      // endpoint, we release the link instead of retrying.
-      if (getLinks(host).find(peer) === undefined) {
-        release()
+      if (linkState === 'failed') {
+        onFailed()
       } else {
-        // The retry is deferred, so that other events are handled first.
-        setAlarm(nowMs(), () => holder.hold(peer))
+        state = linkState
       }
     },
-    // The pool must not evict this link.
+    // When the pool is full, we offer it no link to close.
     leastUseful: () => undefined,
   })
 
-  holder.hold(peer)
+  holder.hold(endpoint)
   return {
-    peer,
+    peer: endpoint,
     get state() {
       return host.signal.aborted ? 'released' : state
     },
     get roundTripMs() {
-      return getLinks(host).find(peer)?.roundTripMs
+      return getLinks(host).find(endpoint)?.roundTripMs
     },
     get rateKbps() {
-      return traffic.measuredKbps(peer)
+      return traffic.measuredKbps(endpoint)
     },
     release,
     [Symbol.dispose]: release,

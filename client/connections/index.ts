@@ -1,26 +1,21 @@
 // The entry point of the connections feature, which manages a client's direct links and divides its
 // bandwidth. The functions here forward to the implementation in connections.ts, which loader.ts
 // loads on first use.
+//
+// Applications use `connections`, `configure` and `hold`. The rest is for other features.
 
 import type { ConnectionSettings } from '../../protocol/connections/settings.ts'
 import { type Contact, type Feature, loadCode, type PeerId, type Waypost } from '../core/index.ts'
+import type { Holder, HolderListener } from './holder.ts'
 import { getLoader } from './loader.ts'
-import type {
-  ConnectionsStatus,
-  HeldLink,
-  Holder,
-  HolderListener,
-  Overlay,
-  OverlayListener,
-} from './types.ts'
+import type { ConnectionsStatus, HeldLink, Overlay, OverlayListener } from './types.ts'
 
 export type { ConnectionSettings } from '../../protocol/connections/settings.ts'
 export type { Share } from '../../protocol/core/base/traffic.ts'
+export type { Holder, HolderListener } from './holder.ts'
 export { type RankedEdge, rankEdges } from './rank-edges.ts'
 export type {
   HeldLink,
-  Holder,
-  HolderListener,
   Overlay,
   OverlayListener,
   OverlaySendOptions,
@@ -28,9 +23,21 @@ export type {
 
 declare module '../core/index.ts' {
   interface FeatureStatus {
-    /** Undefined until the application or a feature has used the connection manager. */
+    /** Undefined until the application or a feature has used this feature. */
     readonly connections?: ConnectionsStatus
   }
+}
+
+/**
+ * Makes this client's streams and files yield to its unreliable messages, as a game needs, and lets
+ * it cooperate with peers that manage their links. The other functions here also turn that on.
+ *
+ * @example
+ * const waypost = await connect('/edge', { features: [connections] })
+ */
+export const connections: Feature = {
+  name: 'connections',
+  load: async () => ({ open: enableConnections }),
 }
 
 /**
@@ -46,8 +53,8 @@ export async function configure(
   waypost: Waypost,
   settings: Partial<ConnectionSettings>,
 ): Promise<void> {
-  const manager = await getLoader(waypost).load()
-  manager.configure(settings)
+  const implementation = await getLoader(waypost).load()
+  implementation.configure(settings)
 }
 
 /**
@@ -61,32 +68,35 @@ export async function configure(
  * link.release()
  */
 export async function hold(waypost: Waypost, peer: Contact | PeerId): Promise<HeldLink> {
-  const manager = await getLoader(waypost).load()
-  return manager.hold(peer)
+  const implementation = await getLoader(waypost).load()
+  return implementation.hold(peer)
 }
 
+// ---- for other features
+
 /**
- * Joins an overlay, which is a mesh of direct links among all peers that pass the same name.
+ * Joins an overlay, which is a mesh of direct links among all peers that pass the same name. It
+ * opens links once you have set the hidden room in which to find those peers, and their number.
  *
  * @example
  * const overlay = await joinOverlay(waypost, 'news', {
  *   neighbour() {},
  *   message: (from, bytes) => console.log(bytes),
  * })
- * overlay.setGroups('waypost/group/news')
- * overlay.setSize(20)
+ * overlay.setGroups('waypost/group/news') // The name must begin with `waypost/group/`.
+ * overlay.setSize(20) // Our estimate of the number of peers, which determines the shape.
  */
 export async function joinOverlay(
   waypost: Waypost,
   name: string,
   listener: OverlayListener,
 ): Promise<Overlay> {
-  const [manager, { ManagedOverlay }] = await Promise.all([
+  const [implementation, { ManagedOverlay }] = await Promise.all([
     getLoader(waypost).load(),
     loadCode(() => import('./overlay.ts')),
   ])
 
-  return new ManagedOverlay(name, listener, manager)
+  return new ManagedOverlay(name, listener, implementation)
 }
 
 /**
@@ -94,32 +104,19 @@ export async function joinOverlay(
  * monitors them and limits their number.
  */
 export async function openHolder(waypost: Waypost, listener: HolderListener): Promise<Holder> {
-  const manager = await getLoader(waypost).load()
-  return manager.pool.createHolder(listener)
+  const implementation = await getLoader(waypost).load()
+  return implementation.pool.createHolder(listener)
 }
 
 /**
- * Makes bulk streams also yield to the application's reliable messages, until the signal is
- * aborted. Features that stream continuously call this.
+ * Makes bulk streams yield to the application's reliable messages as well as to its unreliable
+ * ones, until the signal is aborted. Features that stream continuously call this.
  */
-export function yieldToChat(waypost: Waypost, signal: AbortSignal): void {
-  getLoader(waypost).yieldToChat(signal)
+export function yieldToReliableMessages(waypost: Waypost, signal: AbortSignal): void {
+  getLoader(waypost).interactivity.countReliableMessages(signal)
 }
 
-/** Makes the client listen for this feature's frames, and shape its streams when necessary. */
-export function openConnections(waypost: Waypost): void {
-  // Creating the loader registers it with the client.
-  getLoader(waypost)
-}
-
-/**
- * Makes this client's streams and files yield to its unreliable messages, as a game needs, and lets
- * it cooperate with peers that manage their links. The other functions here also turn that on.
- *
- * @example
- * const waypost = await connect('/edge', { features: [connections] })
- */
-export const connections: Feature = {
-  name: 'connections',
-  load: async () => ({ open: openConnections }),
+/** Does what listing `connections` among the client's features does. */
+export function enableConnections(waypost: Waypost): void {
+  getLoader(waypost) // The first call installs the feature.
 }

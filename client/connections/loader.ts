@@ -2,23 +2,10 @@
 // the application calls it, when a peer sends us one of its frames, or when a stream transfers data
 // during a call or a game.
 
-import { LIVE_MS } from '../../protocol/connections/limits.ts'
 import { lazy } from '../../protocol/core/base/promises.ts'
-import {
-  type FeatureHost,
-  getFeatureHost,
-  loadCode,
-  nowMs,
-  oncePer,
-  type Waypost,
-} from '../core/index.ts'
-import { extendCore, getLinkTuning, type StreamShaper } from '../core/internals.ts'
-
-/**
- * While `yieldToChat` is active, bulk streams keep yielding for this long after each reliable
- * message, because people pause while they chat.
- */
-const CHAT_MS = 60_000
+import { type FeatureHost, getFeatureHost, loadCode, oncePer, type Waypost } from '../core/index.ts'
+import { extendCore, type StreamShaper } from '../core/internals.ts'
+import { Interactivity } from './interactivity.ts'
 
 /** Returns the client's loader. The first call creates it, which installs the feature. */
 export const getLoader = oncePer(
@@ -27,11 +14,11 @@ export const getLoader = oncePer(
 
 export class Loader {
   readonly #host: FeatureHost
-  /** The number of `yieldToChat` requests that have not been aborted. */
-  #chatRequests = 0
+  readonly interactivity: Interactivity
+  /** Loads the implementation once. After a failure, the next call tries again. */
   readonly load = lazy(() =>
     loadCode(() => import('./connections.ts')).then(
-      ({ Connections }) => new Connections(this.#host, () => this.#isLive()),
+      ({ Connections }) => new Connections(this.#host, () => this.interactivity.isActive),
       (error) => {
         this.#host.report.failure('loading')(error)
         throw error
@@ -41,15 +28,11 @@ export class Loader {
 
   constructor(host: FeatureHost) {
     this.#host = host
+    this.interactivity = new Interactivity(host)
     host.peers.onMessage((from, bytes) => {
       this.load().then((connections) => connections.receive(from, bytes), ignoreLoadFailure)
     })
     extendCore(host, { streamShaper: this.#createStandInShaper() })
-  }
-
-  yieldToChat(signal: AbortSignal): void {
-    this.#chatRequests++
-    signal.addEventListener('abort', () => this.#chatRequests--, { once: true })
   }
 
   /**
@@ -59,20 +42,21 @@ export class Loader {
    */
   #createStandInShaper(): StreamShaper {
     return {
+      // This resolves to the number of bytes that may be sent. Undefined means all of them, at once.
       waitForTurn: (to, share, bytes) => {
         if (!this.#isShapingNeeded()) {
           return undefined
         }
 
         return this.load().then(
-          ({ traffic }) => traffic.waitForTurn(to, share, bytes) ?? bytes,
+          ({ traffic }) => traffic.shaper.waitForTurn(to, share, bytes) ?? bytes,
           () => bytes,
         )
       },
       countStreamData: (peer, direction, bytes) => {
         if (this.#isShapingNeeded()) {
           this.load().then(
-            ({ traffic }) => traffic.countStreamData(peer, direction, bytes),
+            ({ traffic }) => traffic.shaper.countStreamData(peer, direction, bytes),
             ignoreLoadFailure,
           )
         }
@@ -81,17 +65,9 @@ export class Loader {
   }
 
   #isShapingNeeded(): boolean {
+    // Whoever has started the download may be about to set limits, which streams must not escape.
     const hasStartedLoading = this.load.promise !== undefined
-    return hasStartedLoading || this.#isLive()
-  }
-
-  /** Returns true during a call, a game or a chat, which bulk streams must not delay. */
-  #isLive(): boolean {
-    const { messageAtMs, datagramAtMs, isRealtime } = getLinkTuning(this.#host).activity
-    const isChatting = this.#chatRequests > 0 && nowMs() < messageAtMs + CHAT_MS
-    const hasRecentDatagrams = nowMs() < datagramAtMs + LIVE_MS
-
-    return isChatting || isRealtime || hasRecentDatagrams
+    return hasStartedLoading || this.interactivity.isActive
   }
 }
 

@@ -1,11 +1,10 @@
 // Implements `joinOverlay`. An *overlay* is a mesh of direct links among the peers that joined the
-// same name. The topology machine (protocol/connections/topology) decides which peers to link to.
-// This file runs it, and connects it to the client's rooms, connection pool and bandwidth shaping.
+// same name. The topology machine (protocol/connections/topology) decides which few of them become
+// our neighbours. This file runs it, and connects it to the client's rooms and connection pool. The
+// machine identifies peers by their endpoint keys. types.ts documents the public members.
 //
-// Our *neighbours* are the few peers of the overlay to which we are linked. Candidates come from
-// *groups* (groups.ts), which are rooms that the application does not see. Each member publishes
-// its *traits* there, such as whether it forwards messages for others. The message `prune` tells a
-// peer that we are no longer its neighbour.
+// Candidates normally come from *groups* (groups.ts), which are hidden rooms at the edge. While the
+// edge is down, a neighbour can *introduce* a peer instead, and forwards our packets to it.
 
 import {
   type OverlayFrame,
@@ -22,20 +21,15 @@ import type {
   TopologyEffect,
   TopologyInput,
 } from '../../protocol/connections/topology/types.ts'
-import { RateLimiter } from '../../protocol/core/base/rate-limiter.ts'
 import { hash } from '../../protocol/core/base/rendezvous-hash.ts'
 import { DATAGRAM_BYTES_MAX } from '../../protocol/core/webrtc/negotiation/limits.ts'
 import { type Endpoint, MachineRunner, nowMs } from '../core/index.ts'
 import { getLinks } from '../core/internals.ts'
 import type { Connections, JoinedOverlay } from './connections.ts'
 import { Groups } from './groups.ts'
-import type {
-  Holder,
-  Overlay,
-  OverlayListener,
-  OverlaySendOptions,
-  OverlayStatus,
-} from './types.ts'
+import type { Holder } from './holder.ts'
+import { OverlayNeighbours } from './overlay-neighbours.ts'
+import type { Overlay, OverlayListener, OverlaySendOptions, OverlayStatus } from './types.ts'
 
 /**
  * Minimum size of a message that is worth compressing. The lower threshold applies if our upload or
@@ -44,14 +38,6 @@ import type {
 const COMPRESS_MIN_BYTES = 512
 const SLOW_COMPRESS_MIN_BYTES = 128
 
-interface Neighbour {
-  readonly endpoint: Endpoint
-  /** Limits the neighbour's incoming messages. */
-  readonly limiter: RateLimiter
-  /** True while the link is silent, but has not yet failed. */
-  isSuspected: boolean
-}
-
 export class ManagedOverlay implements Overlay, JoinedOverlay {
   readonly #name: string
   /**
@@ -59,19 +45,18 @@ export class ManagedOverlay implements Overlay, JoinedOverlay {
    * client, so a weak hash is enough.
    */
   readonly #id: number
-  readonly #listener: OverlayListener
   readonly #connections: Connections
   readonly #groups: Groups
   /** Keeps the links to our neighbours open in the connection pool. */
   readonly #holder: Holder
   readonly #machine: Topology
   readonly #runner: MachineRunner<TopologyInput, TopologyEffect>
-  readonly #neighbours = new Map<string, Neighbour>()
+  readonly #neighbours: OverlayNeighbours
   /** Aborted once we have left the overlay. */
   readonly #leaving = new AbortController()
 
   constructor(name: string, listener: OverlayListener, connections: Connections) {
-    const { host, settings, pool, circuits } = connections
+    const { host, settings, pool } = connections
     host.signal.throwIfAborted()
     this.#name = name
     this.#id = hash(name)
@@ -80,88 +65,81 @@ export class ManagedOverlay implements Overlay, JoinedOverlay {
       throw new RangeError(`joinOverlay: '${name}' has already been joined`)
     }
 
-    connections.addOverlay(this.#id, this, this.#leaving.signal)
-    this.#listener = listener
+    // None of these parts calls back before the constructor has returned.
     this.#connections = connections
-    this.#groups = new Groups(host, settings, (input) => {
-      // While the edge is down, each neighbour forwards between us and the peers that it
-      // introduces. Those paths (circuits) are no longer needed once the edge is back.
-      if (input.kind === 'edge' && !input.isOffline) {
-        circuits.closeAllIntroduced()
-      }
-
-      this.#runner.dispatch(input)
-    })
-
-    // Our location (`cell`) and network are placeholders until the member list reports them.
-    this.#machine = new Topology({
-      self: {
-        peer: toEndpointKey(host.self),
-        cell: 0,
-        network: 0,
-        joinedAtMs: nowMs(),
-        ...this.#groups.traits,
-      },
-      random: Math.random,
-      settings,
-      getRoundTripMs: (peer) => getLinks(host).find(parseEndpointKey(peer))?.roundTripMs,
-    })
-
+    this.#neighbours = new OverlayNeighbours(listener, settings)
+    this.#groups = new Groups(host, settings, (input) => this.#onGroupInput(input))
+    this.#machine = this.#createMachine()
     this.#runner = new MachineRunner(this.#machine, (effect) => this.#perform(effect))
     this.#holder = pool.createHolder({
       changed: (endpoint, state) => this.#onLinkChanged(endpoint, state),
-      leastUseful: (endpoints) => {
-        const peer = this.#machine.leastUseful(endpoints.map(toEndpointKey))
-        return peer === undefined ? undefined : parseEndpointKey(peer)
-      },
+      leastUseful: (endpoints) => this.#chooseLinkToClose(endpoints),
     })
 
+    this.#listenUntilLeft()
+  }
+
+  #createMachine(): Topology {
+    const { host, settings } = this.#connections
+
+    // Our location (`cell`) and network are placeholders until the member list reports them.
+    const self = { peer: toEndpointKey(host.self), cell: 0, network: 0, joinedAtMs: nowMs() }
+    return new Topology({
+      self: { ...self, ...this.#groups.traits },
+      random: Math.random,
+      settings,
+      getRoundTripMs: (key) => getLinks(host).find(parseEndpointKey(key))?.roundTripMs,
+    })
+  }
+
+  #listenUntilLeft(): void {
     const { signal } = this.#leaving
-    host.signal.addEventListener('abort', () => this.leave(), { signal })
+    this.#connections.addOverlay(this.#id, this, signal)
+    this.#connections.host.signal.addEventListener('abort', () => this.leave(), { signal })
 
     // A hidden tab stops forwarding for others, which its group needs to know.
-    globalThis.document?.addEventListener('visibilitychange', () => this.#groups.publishTraits(), {
-      signal,
-    })
+    const publishTraits = () => this.#groups.publishTraits()
+    globalThis.document?.addEventListener('visibilitychange', publishTraits, { signal })
   }
 
   // ---- the public API ---------------------------------------------------------------------------
 
-  /** We stay in the group `home`, and join `temporary` only while the machine asks for it. */
+  /** We stay in `home`, and visit `temporary` whenever the machine needs random neighbours. */
   setGroups(home: string, temporary?: string): void {
     if (!this.#leaving.signal.aborted) {
       this.#groups.set(home, temporary)
     }
   }
 
-  setSize(size: number): void {
-    this.#runner.dispatch({ kind: 'size', size })
+  setSize(peerCount: number): void {
+    this.#runner.dispatch({ kind: 'size', size: peerCount })
   }
 
   get shape(): Shape {
     return this.#machine.shape
   }
 
+  /** True if this device forwards messages for others. */
   get isRelayPeer(): boolean {
     return this.#groups.traits.isForwarder
   }
 
   get neighbours(): readonly Endpoint[] {
-    return [...this.#neighbours.values()].map(({ endpoint }) => endpoint)
+    return this.#neighbours.endpoints
   }
 
   get compressFromBytes(): number {
     const { traffic, settings } = this.#connections
     const isSlow =
       settings.uploadKbps < SLOW_KBPS ||
-      this.neighbours.some((endpoint) => traffic.policy(endpoint).isSlow)
+      this.neighbours.some((endpoint) => traffic.getSendPolicy(endpoint).isSlow)
 
     return isSlow ? SLOW_COMPRESS_MIN_BYTES : COMPRESS_MIN_BYTES
   }
 
   get status(): OverlayStatus {
     const { shape, role, cluster } = this.#machine
-    const toPeerId = ({ peer }: { readonly peer: string }) => parseEndpointKey(peer).id
+    const toPeerId = (member: { readonly peer: string }) => parseEndpointKey(member.peer).id
     const clusterStatus = cluster && {
       members: cluster.members.map(toPeerId),
       hubs: cluster.hubs.map(toPeerId),
@@ -173,7 +151,7 @@ export class ManagedOverlay implements Overlay, JoinedOverlay {
       shape,
       role,
       isRelayPeer: this.isRelayPeer,
-      neighbours: this.#neighbours.size,
+      neighbours: this.neighbours.length,
       cluster: clusterStatus,
     }
   }
@@ -189,8 +167,8 @@ export class ManagedOverlay implements Overlay, JoinedOverlay {
     return this.#connections.traffic.send(to, frame, { ...options, reliable })
   }
 
-  report(peer: Endpoint, conduct: Conduct): void {
-    this.#runner.dispatch({ kind: 'conduct', peer: toEndpointKey(peer), conduct })
+  report(neighbour: Endpoint, conduct: Conduct): void {
+    this.#runner.dispatch({ kind: 'conduct', peer: toEndpointKey(neighbour), conduct })
   }
 
   leave(): void {
@@ -201,8 +179,9 @@ export class ManagedOverlay implements Overlay, JoinedOverlay {
     this.#leaving.abort()
     this.#runner.stop()
 
-    for (const peer of this.#neighbours.keys()) {
-      this.#sendTopologyMessage(peer, { kind: 'prune' })
+    // `prune` tells a peer that we are no longer its neighbour.
+    for (const endpoint of this.neighbours) {
+      this.#sendTopologyMessage(toEndpointKey(endpoint), { kind: 'prune' })
     }
 
     this.#neighbours.clear()
@@ -218,53 +197,47 @@ export class ManagedOverlay implements Overlay, JoinedOverlay {
 
   receive(from: Endpoint, frame: OverlayFrame): void {
     const { host, circuits } = this.#connections
-    const peer = toEndpointKey(from)
-    const neighbour = this.#neighbours.get(peer)
-    if (neighbour !== undefined && !this.#takeToken(neighbour)) {
+    const endpointKey = toEndpointKey(from)
+    if (!this.#neighbours.admitFrame(endpointKey)) {
       return host.report.dropped('rate-limited')
     }
 
     // Topology messages may come from peers that are not neighbours yet. The machine needs the
     // sender's roster entry, or the neighbour that introduced it.
     if (frame.kind === 'topology') {
-      const sender = { member: this.#groups.member(peer), through: circuits.findIntroducer(from) }
-      return this.#runner.dispatch({ kind: 'message', peer, message: frame.message, ...sender })
+      return this.#runner.dispatch({
+        kind: 'message',
+        peer: endpointKey,
+        message: frame.message,
+        member: this.#groups.member(endpointKey),
+        through: circuits.introduced.findIntroducer(from),
+      })
     }
 
-    if (neighbour === undefined) {
-      return host.report.dropped('unknown-peer')
+    const isFromNeighbour = this.#neighbours.deliver(endpointKey, frame.bytes)
+    if (!isFromNeighbour) {
+      host.report.dropped('unknown-peer')
     }
-
-    // A message proves that the neighbour is alive.
-    this.#setSuspected(neighbour, { isSuspected: false })
-    this.#listener.message(neighbour.endpoint, frame.bytes)
   }
 
-  /** Counts one message against the neighbour's rate limit. Returns false if it is exceeded. */
-  #takeToken(neighbour: Neighbour): boolean {
-    const { messagesPerSecond: perSecond, messagesBurst: burst } = this.#connections.settings
-    return neighbour.limiter.take({ perSecond, burst }, 1, nowMs()).ok
+  #onGroupInput(input: TopologyInput): void {
+    // Once the edge is back, it carries our packets better than an introducer does.
+    if (input.kind === 'edge' && !input.isOffline) {
+      this.#connections.circuits.introduced.closeAll()
+    }
+
+    this.#runner.dispatch(input)
   }
 
-  #setSuspected(neighbour: Neighbour, { isSuspected }: { isSuspected: boolean }): void {
-    if (isSuspected === neighbour.isSuspected) {
-      return
-    }
-
-    neighbour.isSuspected = isSuspected
-
-    if (isSuspected) {
-      this.#listener.suspected?.(neighbour.endpoint)
-    } else {
-      this.#listener.recovered?.(neighbour.endpoint)
-    }
+  #chooseLinkToClose(endpoints: readonly Endpoint[]): Endpoint | undefined {
+    const endpointKey = this.#machine.leastUseful(endpoints.map(toEndpointKey))
+    return endpointKey === undefined ? undefined : parseEndpointKey(endpointKey)
   }
 
   #onLinkChanged(endpoint: Endpoint, state: LinkState): void {
-    const peer = toEndpointKey(endpoint)
-    const neighbour = this.#neighbours.get(peer)
-    if (neighbour !== undefined && state !== 'failed') {
-      this.#setSuspected(neighbour, { isSuspected: state === 'suspected' })
+    const endpointKey = toEndpointKey(endpoint)
+    if (state !== 'failed') {
+      this.#neighbours.setSuspected(endpointKey, state === 'suspected')
     }
 
     // Only the listener hears of a suspicion. The machine keeps the neighbour until its link fails.
@@ -276,7 +249,7 @@ export class ManagedOverlay implements Overlay, JoinedOverlay {
     this.#groups.publishTraits()
     this.#runner.dispatch({
       kind: 'link',
-      peer,
+      peer: endpointKey,
       state,
       roundTripMs: getLinks(this.#connections.host).find(endpoint)?.roundTripMs,
     })
@@ -305,40 +278,29 @@ export class ManagedOverlay implements Overlay, JoinedOverlay {
         return this.#sendTopologyMessage(effect.peer, effect.message)
 
       case 'neighbour':
-        return this.#onNeighbourChanged(effect)
+        // The listener may have left the overlay while handling an earlier effect.
+        if (!this.#leaving.signal.aborted) {
+          this.#neighbours.update(effect.peer, effect.isNeighbour)
+        }
+        return
     }
   }
 
   /** A peer is reached through the neighbour that introduced it, or else through our group. */
-  #hold(peer: string, introducer: string | undefined): void {
-    const endpoint = parseEndpointKey(peer)
+  #hold(endpointKey: string, introducer: string | undefined): void {
+    const endpoint = parseEndpointKey(endpointKey)
 
     this.#holder.hold(endpoint, () => {
       if (introducer === undefined) {
         this.#groups.connect(endpoint)
       } else {
-        this.#connections.circuits.openIntroduced(peer, introducer)
+        this.#connections.circuits.introduced.open(endpointKey, introducer)
       }
     })
   }
 
-  #sendTopologyMessage(peer: string, message: TopologyMessage): void {
+  #sendTopologyMessage(endpointKey: string, message: TopologyMessage): void {
     const frame = { kind: 'topology', overlay: this.#id, message } as const
-    void this.#connections.traffic.sendNow(parseEndpointKey(peer), frame)
-  }
-
-  #onNeighbourChanged({ peer, isNeighbour }: Extract<TopologyEffect, { kind: 'neighbour' }>): void {
-    if (this.#leaving.signal.aborted) {
-      return
-    }
-
-    const endpoint = parseEndpointKey(peer)
-    if (isNeighbour) {
-      this.#neighbours.set(peer, { endpoint, limiter: new RateLimiter(), isSuspected: false })
-    } else {
-      this.#neighbours.delete(peer)
-    }
-
-    this.#listener.neighbour(endpoint, isNeighbour)
+    void this.#connections.traffic.sendNow(parseEndpointKey(endpointKey), frame)
   }
 }

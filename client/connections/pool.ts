@@ -23,15 +23,13 @@ import {
 } from '../core/index.ts'
 import { extendCore, getLinks, isServer } from '../core/internals.ts'
 import type { Circuits } from './circuits.ts'
+import type { Holder, HolderListener } from './holder.ts'
 import type { Traffic } from './traffic.ts'
-import type { Holder, HolderListener } from './types.ts'
 
 interface HolderState {
   readonly listener: HolderListener
-  /**
-   * The peers whose links are held open, each with an optional function that starts the connection.
-   */
-  readonly peers: Map<string, (() => void) | undefined>
+  /** The held links, by endpoint key. In some rooms, a connection has to be requested first. */
+  readonly links: Map<string, { readonly requestConnection: (() => void) | undefined }>
 }
 
 export class Pool {
@@ -56,14 +54,16 @@ export class Pool {
       settings,
       isServer: isServer(),
       links: () => this.#reportLinks(),
-      leastUseful: (holder, peers) => {
-        const listener = this.#holders.get(holder)?.listener
-        const endpoint = listener?.leastUseful(peers.map(parseEndpointKey))
+      leastUseful: (holderId, endpointKeys) => {
+        const listener = this.#holders.get(holderId)?.listener
+        const endpoint = listener?.leastUseful(endpointKeys.map(parseEndpointKey))
         return endpoint && toEndpointKey(endpoint)
       },
     })
 
     this.#runner = new MachineRunner(this.#machine, (effect) => this.#perform(effect))
+
+    // The core would end a link once we share no room with its peer. The manager may retain it.
     getLinks(host).holdWhile((endpoint) => this.#machine.isRetained(toEndpointKey(endpoint)))
     getLinks(host).onChange(oncePerMicrotask(() => this.#runner.dispatch({ kind: 'wake' })))
     host.signal.addEventListener('abort', () => this.#runner.stop(), { once: true })
@@ -86,42 +86,45 @@ export class Pool {
 
   /** Creates a holder. The machine knows it by an id, and its listener is told of each change. */
   createHolder(listener: HolderListener): Holder {
-    const holder = String(++this.#lastHolderId)
-    const peers: HolderState['peers'] = new Map()
+    const holderId = String(++this.#lastHolderId)
+    const links: HolderState['links'] = new Map()
     const machine = this.#machine
-    const release = (peer: string, avoid = false) => {
-      peers.delete(peer)
-      this.#runner.dispatch({ kind: 'release', holder, peer, avoid })
+    this.#holders.set(holderId, { listener, links })
+
+    // With `avoid`, the link closes at once, and its peer is not tried again for a while.
+    const release = (endpointKey: string, avoid = false) => {
+      links.delete(endpointKey)
+      this.#runner.dispatch({ kind: 'release', holder: holderId, peer: endpointKey, avoid })
     }
-    this.#holders.set(holder, { listener, peers })
 
     return {
-      hold: (endpoint, connect) => {
-        const peer = toEndpointKey(endpoint)
-        const isClosed = !this.#holders.has(holder)
-        if (peers.has(peer) || isClosed) {
+      hold: (endpoint, requestConnection) => {
+        const endpointKey = toEndpointKey(endpoint)
+        const isClosed = !this.#holders.has(holderId)
+        if (links.has(endpointKey) || isClosed) {
           return
         }
 
-        peers.set(peer, connect)
-        this.#runner.dispatch({ kind: 'hold', holder, peer })
+        links.set(endpointKey, { requestConnection })
+        this.#runner.dispatch({ kind: 'hold', holder: holderId, peer: endpointKey })
       },
       release: (endpoint, options) => release(toEndpointKey(endpoint), options?.avoid),
       get hasCapacity() {
-        return machine.hasCapacity(holder)
+        return machine.hasCapacity(holderId)
       },
       isBackingOff: (endpoint) => machine.isBackingOff(toEndpointKey(endpoint), nowMs()),
       close: () => {
-        this.#holders.delete(holder)
-        for (const peer of [...peers.keys()]) {
-          release(peer)
+        this.#holders.delete(holderId)
+        for (const endpointKey of [...links.keys()]) {
+          release(endpointKey)
         }
       },
     }
   }
 
-  isHeld(peer: string): boolean {
-    return this.#machine.isHeld(peer)
+  /** Returns true if one of our own holders holds the link. */
+  isHeld(endpointKey: string): boolean {
+    return this.#machine.isHeld(endpointKey)
   }
 
   /** Records that the peer has started or stopped holding its end of the link. */
@@ -129,45 +132,40 @@ export class Pool {
     this.#runner.dispatch({ kind: 'heldByPeer', peer: toEndpointKey(endpoint), isHeld })
   }
 
-  /**
-   * Reports the state of each link to the manager. A link that a third peer forwards (a *circuit*)
-   * is never pinged. We report it as if data had just arrived, because the circuit is closed anyway
-   * when the other end is lost.
-   */
+  /** Describes the links that are direct, are trying to be, or are forwarded by a third peer. */
   *#reportLinks(): Iterable<LinkReport> {
-    const links = getLinks(this.#host).all
-    for (const { endpoint, isReachable, hasOrAwaitsDirect, isUsed, directAliveAtMs } of links) {
-      const peer = toEndpointKey(endpoint)
-      const isCircuit = this.#circuits.has(peer)
+    for (const link of getLinks(this.#host).all) {
+      const { isUsed, directAliveAtMs } = link
+      const peer = toEndpointKey(link.endpoint)
+      const isForwarded = this.#circuits.has(peer)
 
-      // `hasOrAwaitsDirect` stays true once the direct connection is open, so this skips only the links
-      // that have neither a circuit nor any attempt at a direct connection.
-      if (!hasOrAwaitsDirect && !isCircuit) {
+      if (!link.hasOrAwaitsDirect && !isForwarded) {
         continue
       }
 
-      const hasDirectPath = directAliveAtMs !== undefined
-      const isUp = hasDirectPath || (isCircuit && isReachable)
-      yield { peer, isUp, isUsed, receivedAtMs: directAliveAtMs ?? nowMs() }
+      // Only a direct connection is pinged. For any other link, we report that data has just
+      // arrived, so that the manager does not take it for silent.
+      const receivedAtMs = directAliveAtMs ?? nowMs()
+      const isDirectOpen = directAliveAtMs !== undefined
+      const isUp = isDirectOpen || (isForwarded && link.isReachable)
+      yield { peer, isUp, isUsed, receivedAtMs }
     }
   }
 
   #perform(effect: ManagerEffect): void {
-    const { peer } = effect
-    const endpoint = parseEndpointKey(peer)
+    const endpointKey = effect.peer
+    const endpoint = parseEndpointKey(endpointKey)
 
     switch (effect.kind) {
       case 'connect':
-        // In some rooms, members are connected only on request. A holder of such a peer has passed
-        // a function that makes the request.
-        for (const { peers } of this.#holders.values()) {
-          const requestConnection = peers.get(peer)
-          requestConnection?.()
+        for (const { links } of this.#holders.values()) {
+          links.get(endpointKey)?.requestConnection?.()
         }
         return getLinks(this.#host).connect(endpoint)
 
       case 'close':
-        this.#circuits.closeIntroduced(peer)
+        // A neighbour that introduced the peer to us may still be forwarding this link.
+        this.#circuits.introduced.close(endpointKey)
         getLinks(this.#host).close(endpoint)
         return
 
@@ -179,12 +177,12 @@ export class Pool {
         const holderState = this.#holders.get(effect.holder)
 
         // The holder may have released the link since the machine produced this effect.
-        if (holderState?.peers.has(peer) !== true) {
+        if (holderState?.links.has(endpointKey) !== true) {
           return
         }
 
         if (effect.state === 'failed') {
-          holderState.peers.delete(peer)
+          holderState.links.delete(endpointKey)
         }
 
         return holderState.listener.changed(endpoint, effect.state)

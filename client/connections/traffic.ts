@@ -1,76 +1,45 @@
-// Enforces a client's bandwidth limits. The core's links and streams, and this feature's own
-// frames, ask this class before they send. It passes each request to the bandwidth machine
-// (protocol/connections/bandwidth), and makes the sender wait until the machine allows it.
-//
-// Each request to send gets a *ticket*, which the machine answers by granting some bytes from the
-// *share* for that kind of traffic, such as `live` or `bulk`. `exempt` traffic has no limit.
-//
-// A link splits each message into fragments, queues them in one of its lanes, and encrypts them in
-// packets called *records*.
+// Sends the frames of the connections feature within the client's bandwidth limits, and exchanges
+// those limits with peers. The bandwidth machine (protocol/connections/bandwidth) decides when each
+// frame may go. The core's own messages and streams ask the same machine, through shaper.ts.
 
 import { Bandwidth } from '../../protocol/connections/bandwidth/machine.ts'
-import type {
-  BandwidthEffect,
-  BandwidthInput,
-  Limit,
-  SendPolicy,
-} from '../../protocol/connections/bandwidth/types.ts'
+import type { Limit, SendPolicy } from '../../protocol/connections/bandwidth/types.ts'
 import {
   encodeFrame,
   type Frame,
   parseEndpointKey,
   toEndpointKey,
 } from '../../protocol/connections/frames.ts'
-import { LIVE_MS } from '../../protocol/connections/limits.ts'
 import type { ConnectionSettings } from '../../protocol/connections/settings.ts'
-import type { Share } from '../../protocol/core/base/traffic.ts'
-import { type Endpoint, type FeatureHost, MachineRunner, nowMs } from '../core/index.ts'
-import { getLinks, type StreamShaper } from '../core/internals.ts'
+import { type Endpoint, type FeatureHost, nowMs } from '../core/index.ts'
+import { getLinks } from '../core/internals.ts'
+import { BandwidthRunner, type FrameEffect } from './bandwidth-runner.ts'
+import { Shaper } from './shaper.ts'
 import { trySend } from './try-send.ts'
 import type { OverlaySendOptions } from './types.ts'
 
-/**
- * A broadcast through the edge has no single receiver. It is sent to this pseudo-peer, so that the
- * limits per peer apply to it too.
- */
-const EDGE_PEER = 'edge/'
-/** The size of the largest record, together with the frame in which it is forwarded. */
+/** The size of a link's largest encrypted packet, together with the frame that forwards it. */
 const FORWARDED_BYTES_MAX = 66_000
 
-interface LaneCredit {
-  bytes: number
-  /** True while a request for more bytes is waiting for its grant. */
-  isRequested: boolean
-}
-
-export class Traffic implements StreamShaper {
+export class Traffic {
+  readonly shaper: Shaper
   readonly #host: FeatureHost
-  /** Returns true during a call, a game or a chat. Live streams are tracked here instead. */
+  /** Returns true during a call, a game or a chat. */
   readonly #isInteractive: () => boolean
   readonly #machine: Bandwidth
-  readonly #runner: MachineRunner<BandwidthInput, BandwidthEffect>
-  /** The callback of each request that has not been granted yet, by ticket. */
-  readonly #waiting = new Map<number, (bytes: number) => void>()
-  /**
-   * The bytes that each lane of a link has been granted but has not sent. They belong to the lane
-   * rather than to a message, so that a message that times out while it waits does not waste its
-   * grant.
-   */
-  readonly #credits = new WeakMap<Endpoint, Record<string, LaneCredit>>()
-  #lastTicket = 0
-  /** When a stream with the share `live` last asked to send. */
-  #liveStreamAtMs = 0
+  readonly #runner: BandwidthRunner
 
   constructor(host: FeatureHost, settings: ConnectionSettings, isInteractive: () => boolean) {
     this.#host = host
     this.#isInteractive = isInteractive
     this.#machine = new Bandwidth({
       settings,
-      isLive: () => this.isLive,
+      isLive: () => this.shouldBulkYield,
       getRoundTripMs: (peer) => getLinks(host).find(parseEndpointKey(peer))?.roundTripMs,
     })
+    this.#runner = new BandwidthRunner(this.#machine, (effect) => this.#sendForMachine(effect))
+    this.shaper = new Shaper(this.#runner, host.signal)
 
-    this.#runner = new MachineRunner(this.#machine, (effect) => this.#perform(effect))
     getLinks(host).onChange((endpoint) => {
       const hasEnded = getLinks(host).find(endpoint) === undefined
       const kind = hasEnded ? 'linkEnded' : 'pathChanged'
@@ -78,16 +47,16 @@ export class Traffic implements StreamShaper {
       this.announceLimit(endpoint)
     })
 
-    host.signal.addEventListener('abort', () => this.#close(), { once: true })
+    host.signal.addEventListener('abort', () => this.#runner.close(), { once: true })
 
     if (host.signal.aborted) {
-      this.#close()
+      this.#runner.close()
     }
   }
 
-  /** True during a call, a game or a live stream. Bulk streams then yield. */
-  get isLive(): boolean {
-    return this.#isInteractive() || nowMs() < this.#liveStreamAtMs + LIVE_MS
+  /** True while we have traffic that is sensitive to latency, for which bulk streams make way. */
+  get shouldBulkYield(): boolean {
+    return this.#isInteractive() || this.shaper.hasLiveStream
   }
 
   // ---- this feature's own frames ----------------------------------------------------------------
@@ -104,39 +73,35 @@ export class Traffic implements StreamShaper {
       return Promise.resolve(false)
     }
 
+    const peer = toEndpointKey(to)
+    const request = {
+      kind: 'message',
+      peer,
+      bytes: bytes.length,
+      share,
+      priority,
+      forOthers,
+    } as const
+
     return new Promise((resolve) => {
       // Messages that are granted bandwidth at the same time are sent in the same task, so the link
-      // can pack them into one record.
-      const ticket = this.#newTicket((grantedBytes) => {
+      // can put them in one packet.
+      this.#runner.request(request, (grantedBytes) => {
         const isRefused = grantedBytes === 0
         resolve(isRefused ? false : this.#transmit(to, bytes, { priority, reliable }))
-      })
-
-      this.#runner.dispatch({
-        kind: 'message',
-        ticket,
-        peer: toEndpointKey(to),
-        bytes: bytes.length,
-        share,
-        priority,
-        forOthers,
       })
     })
   }
 
   /**
-   * Returns true if the forwarding limits allow us to forward an encrypted record to this peer now.
-   * We always check for a record of the largest size, so that senders of small records get no
-   * advantage.
+   * Returns true if a packet that we forward to this peer has to wait for bandwidth. We always check
+   * for one of the largest size, so that senders of small packets get no advantage.
    */
-  mayForward(peer: string): boolean {
-    // If the link has ended, asking the machine would recreate its state for that peer. We let the
-    // record through instead, and `send` then refuses it.
-    if (getLinks(this.#host).find(parseEndpointKey(peer)) === undefined) {
-      return true
-    }
-
-    return this.#machine.mayForward(peer, FORWARDED_BYTES_MAX, nowMs())
+  mustDelayForwarding(endpointKey: string): boolean {
+    // If the link has ended, there is nothing to wait for, and `send` refuses the packet. Asking
+    // the machine would recreate its state for that peer.
+    const hasLink = getLinks(this.#host).find(parseEndpointKey(endpointKey)) !== undefined
+    return hasLink && !this.#machine.mayForward(endpointKey, FORWARDED_BYTES_MAX, nowMs())
   }
 
   /** Sends a small control frame with the highest priority, bypassing all bandwidth limits. */
@@ -144,130 +109,21 @@ export class Traffic implements StreamShaper {
     return this.#transmit(to, encodeFrame(frame), { priority: 'critical' })
   }
 
-  // ---- the core's messages and streams ----------------------------------------------------------
-
   /**
-   * Returns a gate for one reliable message, or undefined if no limit applies to it. The link calls
-   * the gate before each fragment, and sends the fragment only if the result is true.
+   * Hands a frame to the link. The share `exempt` keeps the link from applying the bandwidth limits
+   * to it a second time.
    */
-  gateOf(
-    link: Endpoint & { wake(): void },
-    lane: string,
-    options: Parameters<FeatureHost['peers']['send']>[2] = {},
-  ): ((bytes: number) => boolean) | undefined {
-    // The application's messages use the lane `messages`, and its replies and presence `replies`.
-    // By default, the other lanes are not limited here.
-    const isApplicationLane = lane === 'messages' || lane === 'replies'
-    const { priority = 'normal', share = isApplicationLane ? 'live' : 'exempt' } = options
-    const peer = toEndpointKey(link)
-
-    // An application's message also counts towards `sendsPerSecond`, but only once.
-    let isCounted = lane === 'messages'
-    if (share === 'exempt' || !this.#machine.limitsMessage(peer, { isCounted })) {
-      return undefined
-    }
-
-    const request = { kind: 'fragment', peer, share, priority } as const
-    const credit = this.#getCredit(link, lane)
-
-    return (bytes: number) => {
-      // The lane lacks credit for this fragment. It asks for more, and the grant wakes the link,
-      // which then calls the gate again.
-      if (credit.bytes < bytes && !credit.isRequested && !this.#host.signal.aborted) {
-        credit.isRequested = true
-        const ticket = this.#newTicket((grantedBytes) => {
-          credit.bytes += grantedBytes
-          credit.isRequested = false
-          link.wake()
-        })
-
-        this.#runner.dispatch({ ...request, ticket, bytes, isCounted })
-        isCounted = false
-      }
-
-      // The grant may have come at once, so we look at the credit again.
-      if (credit.bytes >= bytes) {
-        credit.bytes -= bytes
-        return true
-      }
-
-      // A closing client has only a second to send its last messages, so it needs no credit.
-      const isClosing = this.#host.signal.aborted
-      return isClosing
-    }
+  #transmit(to: Endpoint, bytes: Uint8Array, options: OverlaySendOptions): Promise<boolean> {
+    return trySend(this.#host, to, bytes, { ...options, share: 'exempt' })
   }
 
-  #getCredit(link: Endpoint, lane: string): LaneCredit {
-    const credits = this.#credits.get(link) ?? {}
-    this.#credits.set(link, credits)
-    credits[lane] ??= { bytes: 0, isRequested: false }
+  /** Sends one of the machine's own frames: a probe that measures the link, or our limit. */
+  #sendForMachine(frame: FrameEffect): void {
+    const { peer } = frame
+    const sending = this.sendNow(parseEndpointKey(peer), frame)
 
-    return credits[lane]
-  }
-
-  /** Resolves when a frame may be sent to the edge. Returns undefined if no limit applies. */
-  broadcastTurn(bytes: number): Promise<unknown> | undefined {
-    if (
-      this.#host.signal.aborted ||
-      !this.#machine.limitsMessage(EDGE_PEER, { isCounted: false })
-    ) {
-      return undefined
-    }
-
-    // All frames use one priority, so that they stay in order. If the machine's queue is full, it
-    // grants no bytes, but that resolves the promise too, and the frame is sent anyway.
-    const request = {
-      peer: EDGE_PEER,
-      bytes,
-      share: 'live',
-      priority: 'normal',
-      forOthers: false,
-    } as const
-
-    return new Promise((resolve) =>
-      this.#runner.dispatch({ kind: 'message', ticket: this.#newTicket(resolve), ...request }),
-    )
-  }
-
-  /**
-   * Resolves to the number of bytes that a stream may send. Returns undefined if no limit applies.
-   */
-  waitForTurn(to: Endpoint, share: Share, bytes: number): Promise<number> | undefined {
-    if (share === 'live') {
-      this.#liveStreamAtMs = nowMs()
-    }
-
-    const peer = toEndpointKey(to)
-    if (this.#host.signal.aborted || !this.#machine.limitsStream(peer, share, nowMs())) {
-      return undefined
-    }
-
-    return new Promise((resolve) => {
-      this.#runner.dispatch({
-        kind: 'stream',
-        ticket: this.#newTicket(resolve),
-        peer,
-        bytes,
-        share,
-        priority: 'normal',
-      })
-    })
-  }
-
-  /** Counts stream data of ours that the peer has acknowledged, or data that it has sent us. */
-  countStreamData(endpoint: Endpoint, direction: 'sent' | 'received', bytes: number): void {
-    const peer = toEndpointKey(endpoint)
-    if (direction === 'sent') {
-      this.#runner.dispatch({ kind: 'streamDataAcknowledged', peer, bytes })
-    } else {
-      this.#runner.dispatch({ kind: 'streamDataReceived', peer })
-    }
-  }
-
-  /** Counts a message from the peer towards our download limit. */
-  received(from: Endpoint, bytes: number): void {
-    if (this.#machine.limitsDownload()) {
-      this.#runner.dispatch({ kind: 'messageReceived', peer: toEndpointKey(from), bytes })
+    if (frame.kind === 'probe') {
+      void sending.then(() => this.#runner.dispatch({ kind: 'probeSettled', peer }))
     }
   }
 
@@ -279,70 +135,21 @@ export class Traffic implements StreamShaper {
    */
   announceLimit(to: Endpoint): void {
     if (this.#machine.limitsDownload() && getLinks(this.#host).find(to)?.isReachable) {
+      // The machine answers this input by sending the peer our limit.
       this.#runner.dispatch({ kind: 'reachable', peer: toEndpointKey(to) })
     }
   }
 
-  /** Records the limit that a peer has asked us to observe. */
+  /** Records the rate that a peer asks for. With `isLive`, our bulk streams to it must yield. */
   setPeerLimit(from: Endpoint, { isLive, kbps }: Limit): void {
     this.#runner.dispatch({ kind: 'limit', peer: toEndpointKey(from), isLive, kbps })
   }
 
-  policy(endpoint: Endpoint): SendPolicy {
+  getSendPolicy(endpoint: Endpoint): SendPolicy {
     return this.#machine.policy(toEndpointKey(endpoint), nowMs())
   }
 
   measuredKbps(endpoint: Endpoint): number | undefined {
     return this.#machine.measuredKbps(toEndpointKey(endpoint))
-  }
-
-  // ---- running the machine ----------------------------------------------------------------------
-
-  #newTicket(onGrant: (bytes: number) => void): number {
-    this.#lastTicket++
-    this.#waiting.set(this.#lastTicket, onGrant)
-    return this.#lastTicket
-  }
-
-  /**
-   * Hands a frame to the link. The share `exempt` keeps the link from applying the bandwidth limits
-   * to it a second time.
-   */
-  #transmit(to: Endpoint, bytes: Uint8Array, options: OverlaySendOptions): Promise<boolean> {
-    return trySend(this.#host, to, bytes, { ...options, share: 'exempt' })
-  }
-
-  #perform(effect: BandwidthEffect): void {
-    switch (effect.kind) {
-      case 'grant': {
-        const onGrant = this.#waiting.get(effect.ticket)
-        this.#waiting.delete(effect.ticket)
-        return onGrant?.(effect.bytes)
-      }
-
-      // The effects `probe` and `limit` are also the frames that we send to the peer.
-      case 'probe': {
-        const { peer } = effect
-        this.sendNow(parseEndpointKey(peer), effect).then(() =>
-          this.#runner.dispatch({ kind: 'probeSettled', peer }),
-        )
-        return
-      }
-
-      case 'limit':
-        this.sendNow(parseEndpointKey(effect.peer), effect)
-        return
-    }
-  }
-
-  /** Stops the machine, and answers each waiting request with a grant of no bytes. */
-  #close(): void {
-    this.#runner.stop()
-
-    for (const onGrant of this.#waiting.values()) {
-      onGrant(0)
-    }
-
-    this.#waiting.clear()
   }
 }

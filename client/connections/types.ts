@@ -1,6 +1,8 @@
-// The public types of `waypost/experimental/network`.
+// The types of the connections feature, which manages a client's direct links and its bandwidth.
+//
+// An *overlay* is a mesh of direct links among many peers, and our *neighbours* are the few of them
+// to which we are linked. Peers find each other in *groups*, which are hidden rooms at the edge.
 
-import type { LinkState } from '../../protocol/connections/manager/types.ts'
 import type { Conduct, Role, Shape } from '../../protocol/connections/topology/types.ts'
 import type { Priority } from '../../protocol/core/base/priority-queue.ts'
 import type { Share } from '../../protocol/core/base/traffic.ts'
@@ -21,46 +23,6 @@ export interface HeldLink extends Disposable {
   release(): void
 }
 
-/**
- * Receives the events of the links that one feature holds in the connection pool.
- * @hidden
- */
-export interface HolderListener {
-  /**
-   * Called when a link changes state. Once a link has failed, the pool no longer holds it for this
-   * feature.
-   */
-  changed(peer: Endpoint, state: LinkState): void
-  /**
-   * Called when the pool is full. Returns the peer whose link may be closed, or undefined if the
-   * feature needs all of these links.
-   */
-  leastUseful(peers: readonly Endpoint[]): Endpoint | undefined
-}
-
-/**
- * The links that one feature holds in the pool.
- * @hidden
- */
-export interface Holder {
-  /**
-   * Opens a link as soon as the pool has room. If the peer is in a room whose members connect only
-   * on request (see `MemberSelection`), pass a `connect` function that makes that request.
-   */
-  hold(peer: Endpoint, connect?: () => void): void
-  /**
-   * Stops holding a link. With `avoid`, the link closes immediately and the peer is not tried again
-   * for a while.
-   */
-  release(peer: Endpoint, options?: { readonly avoid?: boolean }): void
-  /** False if a new link would have to wait for room in the pool. */
-  readonly hasCapacity: boolean
-  /** Returns true if a link to the peer recently failed, or was released with `avoid`. */
-  isBackingOff(peer: Endpoint): boolean
-  /** Releases all links. */
-  close(): void
-}
-
 /** Receives the events of an overlay. */
 export interface OverlayListener {
   /** Called when a peer becomes a neighbour, or stops being one. */
@@ -75,8 +37,9 @@ export interface OverlayListener {
 
 /** The options of `overlay.send()`. */
 export interface OverlaySendOptions {
+  /** Messages with a higher priority are sent first. Default: `normal`. */
   readonly priority?: Priority
-  /** Default: `live`. */
+  /** The class of traffic whose bandwidth the message uses, such as `bulk`. Default: `live`. */
   readonly share?: Share
   /**
    * Marks a message that is forwarded on behalf of another peer. Such a message is dropped if it
@@ -90,7 +53,7 @@ export interface OverlaySendOptions {
 /** A mesh of direct links among many peers, as returned by `joinOverlay()`. */
 export interface Overlay {
   /**
-   * Sets the home group, and optionally a second group to join temporarily for links to random
+   * Sets the group that we stay in, and optionally a second one that we visit to find random
    * peers. Both names must begin with `waypost/group/`.
    */
   setGroups(home: string, temporary?: string): void
@@ -99,8 +62,9 @@ export interface Overlay {
    * first call.
    */
   setSize(size: number): void
+  /** How the peers are linked. It depends on their number, from `complete` to `star` or `random`. */
   readonly shape: Shape
-  /** False for a light peer, which should not forward messages for others. */
+  /** False if this device should not forward messages for others, for example on a phone. */
   readonly isRelayPeer: boolean
   readonly neighbours: readonly Endpoint[]
   /**
@@ -125,13 +89,15 @@ export interface Overlay {
 /** The state of one overlay, for status reports. */
 export interface OverlayStatus {
   readonly name: string
+  /** See `Overlay` for this and `isRelayPeer`. */
   readonly shape: Shape
+  /** A `super` node serves the whole overlay, a `hub` the peers near it, and a `leaf` nobody. */
   readonly role: Role
   readonly isRelayPeer: boolean
   readonly neighbours: number
   /**
-   * The peer ids in this client's latency cluster, and the mean load of its hubs. Undefined if the
-   * client is in no cluster.
+   * The ids of the peers that are near this client by latency, the hubs among them, and the mean
+   * load of those hubs. Undefined if the client is in no such cluster.
    */
   readonly cluster: Readonly<{ members: string[]; hubs: string[]; loadPercent: number }> | undefined
 }
@@ -140,11 +106,11 @@ export interface OverlayStatus {
 export interface ConnectionsStatus {
   /** The number of links held by features or by `hold()`. */
   readonly held: number
-  /** The number of links that go through a relay peer. */
+  /** The number of our links that a third peer forwards, both in overlays and in rooms. */
   readonly circuits: number
   /**
-   * The room members that we reach through another member. A reputation starts at 0.5, grows
-   * towards 1, and is halved by each failure.
+   * The circuits in rooms: each member that we reach through another one, the `relay`. A relay's
+   * reputation starts at 0.5, grows towards 1, and is halved by each failure.
    */
   readonly relays: readonly {
     readonly peer: string
@@ -154,8 +120,8 @@ export interface ConnectionsStatus {
   /** True during a call, a game or a live stream. Bulk streams yield to that traffic. */
   readonly isLive: boolean
   /**
-   * The ids of the preferred supernodes, as set by `configure()` or chosen through the agreement
-   * feature.
+   * The ids of the peers that are preferred for the role `super`, as set by `configure()` or chosen
+   * through the agreement feature.
    */
   readonly supernodes: readonly string[]
   readonly overlays: readonly OverlayStatus[]

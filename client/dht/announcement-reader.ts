@@ -10,8 +10,8 @@ import { tryDecodeAnnouncement } from '../../protocol/dht/records/announcement.t
 import type { Key } from '../../protocol/dht/types.ts'
 import type { KnownPeer, Provider } from './api.ts'
 import { skipMissingOrInvalid } from './errors.ts'
-import type { Names } from './names.ts'
 import type { DhtQueries, QueryOptions } from './queries.ts'
+import type { SignedRecords } from './signed-records.ts'
 
 interface CapabilitySearch {
   readonly capability: string
@@ -22,18 +22,18 @@ interface CapabilitySearch {
 
 export class AnnouncementReader {
   readonly #ownId: PeerId
-  readonly #names: Names
+  readonly #records: SignedRecords
   readonly #queries: DhtQueries
 
-  constructor(ownId: PeerId, names: Names, queries: DhtQueries) {
+  constructor(ownId: PeerId, records: SignedRecords, queries: DhtQueries) {
     this.#ownId = ownId
-    this.#names = names
+    this.#records = records
     this.#queries = queries
   }
 
   /** Rejects with `not-found` if the peer has no announcement, or `unverified` if it is invalid. */
   async find(peer: Uint8Array, options: QueryOptions): Promise<Omit<KnownPeer, 'peer'>> {
-    const found = await this.#names.find('announcement', peer, NO_BYTES, options)
+    const found = await this.#records.find('announcement', peer, NO_BYTES, options)
     const announcement = tryDecodeAnnouncement(found.value)
     if (announcement === undefined) {
       throw new WaypostError('unverified', 'the announcement is malformed')

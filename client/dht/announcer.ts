@@ -5,21 +5,21 @@
 
 import { equalBytes, utf8 } from '../../protocol/core/base/bytes.ts'
 import { NEVER, NO_BYTES } from '../../protocol/core/base/units.ts'
-import type { SignedRecord, Verified } from '../../protocol/dht/types.ts'
+import { SHA2_256, type SignedRecord, type Verified } from '../../protocol/dht/types.ts'
 import type { FeatureHost } from '../core/index.ts'
 import type { AboutPeer, Published } from './api.ts'
-import { type ContentAddress, createCid, parseContentAddress, RAW } from './cids.ts'
+import { type ContentAddress, createCid, RAW } from './cids.ts'
 import type { ContentProvider } from './content-provider.ts'
 import type { Mesh } from './mesh/mesh.ts'
-import { type Names, toPublished } from './names.ts'
 import { completeFields, encodeOwnAnnouncement } from './own-announcement.ts'
 import { ownEdges } from './own-edges.ts'
 import { type Republisher, renewAtMs } from './republisher.ts'
+import { type SignedRecords, toPublished } from './signed-records.ts'
 
 interface AnnouncerParts {
   readonly host: FeatureHost
   readonly mesh: Mesh
-  readonly names: Names
+  readonly records: SignedRecords
   readonly provider: ContentProvider
   readonly republisher: Republisher
 }
@@ -30,8 +30,8 @@ interface NewAnnouncement {
 }
 
 interface LocalAnnouncement extends Published {
-  /** The application's part of the record. */
-  readonly encodedFields: Uint8Array
+  /** Tells whether a later call announces the same. See `fingerprintOf`. */
+  readonly fingerprint: Uint8Array
   /** When we began to publish it, which is where its lifetime is measured from. */
   readonly startMs: number
   readonly ttlMs: number
@@ -56,13 +56,11 @@ export class Announcer {
   async announce(announcement: NewAnnouncement, signal: AbortSignal): Promise<Published> {
     const { about, ttlMs } = announcement
     const { host } = this.#parts
-    const encodedFields = encodeOwnAnnouncement(completeFields(about, await this.#detectRegion()))
+    const fingerprint = fingerprintOf(about, await this.#detectRegion())
 
     const latest = this.#latest
     const isSame =
-      latest !== undefined &&
-      equalBytes(latest.encodedFields, encodedFields) &&
-      latest.ttlMs === ttlMs
+      latest !== undefined && equalBytes(latest.fingerprint, fingerprint) && latest.ttlMs === ttlMs
     if (isSame && host.edge.clock.dateMs() < renewAtMs(latest.startMs, latest.expiresAt)) {
       return toPublished(latest)
     }
@@ -77,7 +75,7 @@ export class Announcer {
    */
   async #publish(announcement: NewAnnouncement, signal: AbortSignal): Promise<LocalAnnouncement> {
     const { about, ttlMs } = announcement
-    const { host, mesh, names, provider, republisher } = this.#parts
+    const { host, mesh, records, provider, republisher } = this.#parts
 
     const capabilityAddresses = await Promise.all(
       [...new Set(about.capabilities)].map((name) => capabilityAddress(host, name)),
@@ -85,30 +83,31 @@ export class Announcer {
 
     // The region, the edges and the node id may have changed since the last renewal.
     const clientFields = { node: await mesh.waitForNodeClaim(), edges: ownEdges(host) }
-    const fields = completeFields(about, await this.#detectRegion())
-    const encodedFields = encodeOwnAnnouncement(fields)
-    const value = encodeOwnAnnouncement(fields, clientFields)
+    const region = await this.#detectRegion()
+    const fingerprint = fingerprintOf(about, region)
+    const value = encodeOwnAnnouncement(completeFields(about, region), clientFields)
 
     const startMs = host.edge.clock.dateMs()
-    const listedUntilMs =
+    const listingExpiresAtMs =
       capabilityAddresses.length > 0
         ? await provider.provide(capabilityAddresses, ttlMs, signal)
         : NEVER
-    const published = await names.publish(
+    const published = await records.publish(
       { kind: 'announcement', salt: NO_BYTES, value, ttlMs },
       signal,
     )
 
-    const latest = { encodedFields, startMs, ttlMs, ...published }
+    const latest = { fingerprint, startMs, ttlMs, ...published }
     this.#latest = latest
 
     // Our entries under the capabilities can expire before the announcement does, because the edge
     // does not extend an entry that is renewed early. We renew in time for whichever expires first.
-    const expiresAt = Math.min(published.expiresAt, listedUntilMs)
-    republisher.set('announcement', renewAtMs(startMs, expiresAt), async () => {
+    const expiresAt = Math.min(published.expiresAt, listingExpiresAtMs)
+    const renew = async () => {
       await this.#publish(announcement, host.signal)
-      return undefined // The call above has already scheduled the next renewal.
-    })
+      return undefined // This renewal need not repeat, because `#publish` has scheduled the next.
+    }
+    republisher.set('announcement', renewAtMs(startMs, expiresAt), renew)
 
     return latest
   }
@@ -121,6 +120,14 @@ export class Announcer {
 }
 
 /**
+ * Encodes an announcement without the fields that the client adds (its edges and node id). A change
+ * in those does not cause a new publication, and is picked up by the next renewal.
+ */
+function fingerprintOf(about: AboutPeer, region: string): Uint8Array {
+  return encodeOwnAnnouncement(completeFields(about, region))
+}
+
+/**
  * Maps a capability to the address under which the peers that announce it list themselves as
  * providers.
  */
@@ -129,5 +136,5 @@ export async function capabilityAddress(
   capability: string,
 ): Promise<ContentAddress> {
   const digest = await host.suite.hash.sha256(utf8(`waypost/1 capability ${capability}`))
-  return parseContentAddress('announce', createCid(RAW, digest))
+  return { cid: createCid(RAW, digest), codec: RAW, block: { code: SHA2_256, digest } }
 }

@@ -31,7 +31,7 @@ import { skipMissingOrInvalid } from './errors.ts'
 
 /** A request renews the list of capable members once it is this old. */
 const REFRESH_MS = 30_000
-/** After a join, or while no member is capable, the list is renewed this much sooner. */
+/** After a join or a failed lookup, or while no member is capable, this age applies instead. */
 const REFRESH_MIN_MS = 1_000
 /**
  * In a room with at most this many members, we read each member's announcement, which misses
@@ -60,6 +60,8 @@ export class RoomBalancer {
   #ownRegion: Region | undefined
   #refreshing: Promise<void> | undefined
   #refreshedAtMs = Number.NEGATIVE_INFINITY
+  /** Set if the last refresh has failed. */
+  #refreshFailure: { readonly error: unknown } | undefined
   /** True if someone has joined the room since the last refresh began. */
   #hasNewMembers = false
 
@@ -87,10 +89,15 @@ export class RoomBalancer {
 
   /** Looks up which members have the capability. Concurrent calls share one lookup. */
   refresh(): Promise<void> {
-    this.#refreshing ??= this.#findCapable().finally(() => {
-      this.#refreshing = undefined
-      this.#refreshedAtMs = nowMs()
-    })
+    this.#refreshing ??= this.#findCapable()
+      .catch((error: unknown) => {
+        this.#refreshFailure = { error }
+        throw error
+      })
+      .finally(() => {
+        this.#refreshing = undefined
+        this.#refreshedAtMs = nowMs()
+      })
 
     return this.#refreshing
   }
@@ -142,7 +149,7 @@ export class RoomBalancer {
 
       const attempt = this.#machine.begin(request, this.#candidates(), nowMs())
       if (attempt === undefined) {
-        throw lastError ?? noCapablePeerError(this.#setup.capability)
+        throw lastError ?? this.#refreshFailure?.error ?? noCapablePeerError(this.#setup.capability)
       }
 
       try {
@@ -167,7 +174,8 @@ export class RoomBalancer {
    */
   async #refreshIfStale(): Promise<void> {
     const isEmpty = this.#candidates().length === 0
-    const ageMaxMs = isEmpty || this.#hasNewMembers ? REFRESH_MIN_MS : REFRESH_MS
+    const isIncomplete = isEmpty || this.#hasNewMembers || this.#refreshFailure !== undefined
+    const ageMaxMs = isIncomplete ? REFRESH_MIN_MS : REFRESH_MS
     if (nowMs() < this.#refreshedAtMs + ageMaxMs) {
       return
     }
@@ -192,6 +200,7 @@ export class RoomBalancer {
     const edgeInfo = await host.edge.info()
     this.#ownRegion = parseRegion(edgeInfo?.region)
 
+    this.#refreshFailure = undefined
     this.#regionByCapablePeer = new Map()
     for (const announcement of announcements) {
       if (announcement?.capabilities.includes(capability)) {

@@ -52,8 +52,8 @@ export class BlockServer {
     const state = { peer: stream.peer, isIdle: true }
     this.#streams.set(stream, state)
 
-    // The peer broke off or sent a malformed frame, or a block could not be read. The reset makes
-    // the peer retry or turn to another provider.
+    // The peer broke off or sent a malformed frame, or `findBlock` failed and has reported why.
+    // The reset makes the peer retry or turn to another provider.
     void this.#serve(stream, state)
       .catch(() => stream.reset())
       .finally(() => this.#streams.delete(stream))

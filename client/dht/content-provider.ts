@@ -2,7 +2,6 @@
 // content that is stored on this device (block-store.ts), it serves the blocks to other peers, and
 // renews our entries in the DHT until the content expires.
 
-import { NEVER } from '../../protocol/core/base/units.ts'
 import type { Identity } from '../../protocol/core/identity/keys.ts'
 import type { BlockName } from '../../protocol/dht/block-exchange/frames.ts'
 import { signProviderList } from '../../protocol/dht/crypto/provider-list.ts'
@@ -15,6 +14,8 @@ import type { DhtQueries } from './queries.ts'
 import { type Republisher, renewAtMs } from './republisher.ts'
 import type { FileTree } from './unixfs.ts'
 
+/** A provider list's entry in the table of maximum lifetimes, `DHT_TTL_SECONDS_MAX`. */
+const TTL_KIND = 'provided'
 /** A renewal time that has already passed. */
 const IMMEDIATELY = 0
 
@@ -29,8 +30,6 @@ interface ProviderParts {
 
 export class ContentProvider {
   readonly #parts: ProviderParts
-  /** The entries of all stored content are renewed together, at this time. */
-  #renewalAtMs = NEVER
 
   constructor(parts: ProviderParts) {
     this.#parts = parts
@@ -59,7 +58,7 @@ export class ContentProvider {
 
     const keys = addresses.map(({ block }) => block.digest)
     const list = await signProviderList(identity, keys, {
-      ttlSeconds: toTtlSeconds('provided', ttlMs),
+      ttlSeconds: toTtlSeconds(TTL_KIND, ttlMs),
       region: edgeInfo?.region ?? '',
       createdMs: host.edge.clock.dateMs(),
     })
@@ -70,14 +69,14 @@ export class ContentProvider {
   /** Stores the content on this device, and provides it for `ttlMs`. */
   async storeAndProvide(tree: FileTree, ttlMs: number, signal: AbortSignal): Promise<void> {
     const { host, openStore } = this.#parts
-    const untilMs = host.edge.clock.dateMs() + ttlMs
+    const keepUntilMs = host.edge.clock.dateMs() + ttlMs
 
     const store = await openStore()
-    await store.add(tree, untilMs, signal)
+    await store.add(tree, keepUntilMs, signal)
 
     const startMs = host.edge.clock.dateMs()
-    const expiresAt = await this.provide([tree.root], untilMs - startMs, signal)
-    this.#scheduleRenewal(Math.min(untilMs, renewAtMs(startMs, expiresAt)))
+    const entryExpiresAtMs = await this.provide([tree.root], keepUntilMs - startMs, signal)
+    this.#scheduleRenewal(Math.min(keepUntilMs, renewAtMs(startMs, entryExpiresAtMs)))
   }
 
   async #readBlock(name: BlockName): Promise<Uint8Array | undefined> {
@@ -92,9 +91,9 @@ export class ContentProvider {
     }
   }
 
+  /** The entries of all stored content are renewed together, when the first of them is due. */
   #scheduleRenewal(atMs: number): void {
-    this.#renewalAtMs = Math.min(this.#renewalAtMs, atMs)
-    this.#parts.republisher.set('contents', this.#renewalAtMs, () => this.#renewAll())
+    this.#parts.republisher.setNoLaterThan('contents', atMs, () => this.#renewAll())
   }
 
   /**
@@ -112,18 +111,16 @@ export class ContentProvider {
       }
     }
 
-    this.#renewalAtMs = NEVER
-
-    const expiryTimes = store.contents.map((content) => content.untilMs)
-    if (expiryTimes.length === 0) {
+    const keepUntilTimes = store.contents.map(({ untilMs }) => untilMs)
+    if (keepUntilTimes.length === 0) {
       return undefined
     }
 
     const roots = store.contents.map(({ root }) => root)
-    const ttlMs = Math.max(...expiryTimes) - startMs
-    const expiresAt = await this.provide(roots, ttlMs, host.signal)
+    const ttlMs = Math.max(...keepUntilTimes) - startMs
+    const entriesExpireAtMs = await this.provide(roots, ttlMs, host.signal)
 
-    this.#renewalAtMs = Math.min(renewAtMs(startMs, expiresAt), ...expiryTimes)
-    return this.#renewalAtMs
+    // We also run at the end of each content's time, in order to delete it.
+    return Math.min(renewAtMs(startMs, entriesExpireAtMs), ...keepUntilTimes)
   }
 }

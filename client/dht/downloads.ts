@@ -26,15 +26,13 @@ interface DownloadParts {
 export interface Download {
   /** Resolves to the verified block. The first call starts the download. */
   fetchBlock(name: BlockName): Promise<Uint8Array>
-  /** Rejects the outstanding blocks with the reason, and lets the next download start. */
+  /** Rejects the outstanding blocks with the reason, as well as later ones, and frees the slot. */
   end(reason: unknown): void
 }
 
 export class Downloads {
   readonly #parts: DownloadParts
-  /** Number of downloads that are running or queued. */
-  #unfinishedCount = 0
-  readonly #queued = new Queue<() => void>()
+  readonly #slots = new Semaphore(PARALLEL_DOWNLOADS_MAX)
 
   constructor(parts: DownloadParts) {
     this.#parts = parts
@@ -43,32 +41,40 @@ export class Downloads {
   /** Prepares a download, which costs nothing until a block is requested. It must be ended. */
   prepare(root: ContentAddress, signal: AbortSignal): Download {
     let openingFetcher: Promise<BlockFetcher> | undefined
+    let ended: { readonly reason: unknown } | undefined
 
     return {
       fetchBlock: (name) => {
-        openingFetcher ??= this.#openFetcher(root, signal)
+        if (ended !== undefined) {
+          return Promise.reject(ended.reason)
+        }
+
+        openingFetcher ??= this.#slots.acquire().then(() => this.#openFetcher(root, signal))
         const downloading = openingFetcher.then((fetcher) => fetcher.fetchBlock(name))
         return orAborted(downloading, signal)
       },
       end: (reason) => {
-        // The fetcher may still be opening, and the caller does not wait for that.
-        void openingFetcher
-          ?.then(
-            (fetcher) => fetcher.close(reason),
-            () => {}, // `fetchBlock` has already rejected with this error.
-          )
-          .finally(() => this.#startNext())
+        // A download that never fetched a block has no slot to release.
+        if (ended === undefined && openingFetcher !== undefined) {
+          void this.#closeAndReleaseSlot(openingFetcher, reason)
+        }
+
+        ended ??= { reason }
       },
     }
   }
 
-  /** Waits for a free slot, and then looks up the providers of the content. */
-  async #openFetcher(root: ContentAddress, signal: AbortSignal): Promise<BlockFetcher> {
-    this.#unfinishedCount++
-    if (this.#unfinishedCount > PARALLEL_DOWNLOADS_MAX) {
-      await new Promise<void>((resolve) => this.#queued.push(resolve))
-    }
+  async #closeAndReleaseSlot(opening: Promise<BlockFetcher>, reason: unknown): Promise<void> {
+    await opening
+      .then(
+        (fetcher) => fetcher.close(reason),
+        () => {}, // `fetchBlock` has already rejected with this error.
+      )
+      .finally(() => this.#slots.release())
+  }
 
+  /** Looks up the providers of the content, and returns a fetcher that downloads from them. */
+  async #openFetcher(root: ContentAddress, signal: AbortSignal): Promise<BlockFetcher> {
     signal.throwIfAborted()
 
     const { host, queries, findRooms, onProgress } = this.#parts
@@ -80,20 +86,42 @@ export class Downloads {
     }
 
     // Start with the providers that we already have a link to. Only if blocks are still missing do
-    // we reach the others, by joining the rooms that they have announced.
+    // we reach the others, for which the rendezvous joins the rooms that they have announced.
     const rendezvous = new Rendezvous(host, findRooms)
     const reachable = others.filter((peer) => rendezvous.isReachable(peer))
     const findMoreProviders = () => {
       const unreachable = others.filter((peer) => !rendezvous.isReachable(peer))
-      return rendezvous.meet(unreachable, signal)
+      return rendezvous.joinRoomsOf(unreachable, signal)
     }
 
-    const options = { host, findMoreProviders, onProgress, onClose: () => rendezvous.end() }
+    const options = { host, findMoreProviders, onProgress, onClose: () => rendezvous.leaveRooms() }
     return new BlockFetcher(options, reachable)
   }
+}
 
-  #startNext(): void {
-    this.#unfinishedCount--
-    this.#queued.shift()?.()
+/** Lets a limited number of callers proceed at a time, in the order of their arrival. */
+class Semaphore {
+  readonly #waiting = new Queue<() => void>()
+  #freeCount: number
+
+  constructor(count: number) {
+    this.#freeCount = count
+  }
+
+  async acquire(): Promise<void> {
+    if (this.#freeCount > 0) {
+      this.#freeCount--
+    } else {
+      await new Promise<void>((resolve) => this.#waiting.push(resolve))
+    }
+  }
+
+  release(): void {
+    const wakeNext = this.#waiting.shift()
+    if (wakeNext === undefined) {
+      this.#freeCount++
+    } else {
+      wakeNext()
+    }
   }
 }

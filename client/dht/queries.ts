@@ -1,14 +1,17 @@
 // All reads and writes of DHT records pass through this file. It queries two sources in parallel:
 // the edge, and the *mesh* of peers that store records for each other. Neither is trusted, so each
-// answer is verified, which yields a *verdict*, and verdicts.ts picks the better of the two. If one
-// source's answer is invalid, we count it as a dropped message and use the other's.
+// answer is verified, which yields a *verdict*: `ok`, `nothing`, `refused`, `invalid` or
+// `unreachable`.
+//
+// An `ok` from either source wins, and the edge's wins a tie. Otherwise the edge's verdict counts,
+// or the mesh's if the edge is unreachable. If that verdict is not `nothing`, the call throws.
 
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { sleep } from '../../protocol/core/base/promises.ts'
 import { KIB } from '../../protocol/core/base/units.ts'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
-import { isProvided, verifyProvidedHead } from '../../protocol/dht/crypto/provider-list.ts'
+import { isProvided, verifyProviderListHead } from '../../protocol/dht/crypto/provider-list.ts'
 import { verifyRecord } from '../../protocol/dht/crypto/record-signature.ts'
 import { compareRecords } from '../../protocol/dht/records/precedence.ts'
 import {
@@ -30,8 +33,8 @@ import {
   chooseVerdict,
   NOTHING_FOUND,
   UNREACHABLE,
-  unwrapVerdict,
   type Verdict,
+  valueOrThrow,
 } from './verdicts.ts'
 
 /**
@@ -105,29 +108,38 @@ export class DhtQueries {
   ): Promise<FoundRecord | undefined> {
     const check = (answer: DhtAnswer) => this.#checkRecord(answer, key)
     const request = { kind: 'get', key, of: type } as const
-    const { edge, mesh } = this.#queryBoth(request, check, options)
-    void this.#reportDisagreement(edge, mesh)
+    const { edgeVerdict, meshVerdict } = this.#queryBoth(request, check, options)
+    void this.#reportDisagreement(edgeVerdict, meshVerdict)
 
-    const found = unwrapVerdict(await awaitBestVerdict(edge, mesh))
+    const found = valueOrThrow(await awaitBestVerdict(edgeVerdict, meshVerdict))
     if (found !== undefined) {
       return found
     }
 
-    const edgeVerdict = await edge
-    return edgeVerdict.kind === 'unreachable' ? fallback : undefined
+    const { kind } = await edgeVerdict
+    return kind === 'unreachable' ? fallback : undefined
   }
 
   /** Stores a record. Resolves to its expiry time, or to `stale` if the DHT has a newer version. */
   async put(key: Key, record: Uint8Array, signal: AbortSignal): Promise<number | 'stale'> {
     const stored = await this.#write({ kind: 'put', key, record }, signal)
     const isStale = stored.kind === 'refused' && stored.reason === 'stale'
-    return isStale ? 'stale' : (unwrapVerdict(stored) as number)
+    return isStale ? 'stale' : this.#expiryOrThrow(stored)
   }
 
   /** Stores a provider list, and resolves to its expiry time. */
   async provide(list: Uint8Array, signal: AbortSignal): Promise<number> {
     const stored = await this.#write({ kind: 'provide', list }, signal)
-    return unwrapVerdict(stored) as number
+    return this.#expiryOrThrow(stored)
+  }
+
+  #expiryOrThrow(stored: Verdict<number>): number {
+    const expiresAtMs = valueOrThrow(stored)
+    if (expiresAtMs === undefined) {
+      throw new WaypostError('unverified', 'the answer does not match the request')
+    }
+
+    return expiresAtMs
   }
 
   /**
@@ -141,9 +153,9 @@ export class DhtQueries {
   ): Promise<readonly Provider[]> {
     const check = (answer: DhtAnswer) => this.#checkProviders(answer, key, limit)
     const request = { kind: 'providers', key, limit, near: ANY_REGION } as const
-    const { edge, mesh } = this.#queryBoth(request, check, options)
+    const { edgeVerdict, meshVerdict } = this.#queryBoth(request, check, options)
 
-    return unwrapVerdict(await awaitBestVerdict(edge, mesh)) ?? []
+    return valueOrThrow(await awaitBestVerdict(edgeVerdict, meshVerdict)) ?? []
   }
 
   async #checkRecord(answer: DhtAnswer, key: Key): Promise<Verdict<FoundRecord>> {
@@ -159,7 +171,7 @@ export class DhtQueries {
     }
 
     const expiresAtMs = Math.min(answer.expiresAtMs, signedExpiryMs(record))
-    return { kind: 'found', value: { record, expiresAtMs } }
+    return { kind: 'ok', value: { record, expiresAtMs } }
   }
 
   /**
@@ -180,19 +192,19 @@ export class DhtQueries {
     const heads = await Promise.all(
       answer.heads
         .slice(0, limit)
-        .map((bytes) => verifyProvidedHead(this.#host.suite, bytes, nowMs)),
+        .map((bytes) => verifyProviderListHead(this.#host.suite, bytes, nowMs)),
     )
 
     const found = new Map<string, Provider>()
-    let failure: Verdict<never> = NOTHING_FOUND
+    let verdictIfNoneValid: Verdict<never> = NOTHING_FOUND
 
     for (const entry of answer.providers.slice(0, limit)) {
       const { peer, index, path, expiresAtMs } = entry
-      const head = heads[entry.head] ?? 'malformed'
-      if (isDhtRefusal(head)) {
-        failure = this.#dropInvalid(head)
+      const head = heads[entry.headIndex]
+      if (head === undefined || isDhtRefusal(head)) {
+        verdictIfNoneValid = this.#dropInvalid(head ?? 'malformed')
       } else if (!equalBytes(head.peer, peer) || !isProvided(head, { key, index, path })) {
-        failure = this.#dropInvalid('wrong-key')
+        verdictIfNoneValid = this.#dropInvalid('wrong-key')
       } else {
         const id = peerIdText(peer)
         const expiresAt = Math.min(expiresAtMs, recordExpiryMs(head))
@@ -200,13 +212,13 @@ export class DhtQueries {
       }
     }
 
-    return found.size > 0 ? { kind: 'found', value: [...found.values()] } : failure
+    return found.size > 0 ? { kind: 'ok', value: [...found.values()] } : verdictIfNoneValid
   }
 
   #queryBoth<Value>(request: SourceRequest, check: Check<Value>, options: QueryOptions) {
-    const edge = this.#verify(this.#queryEdge(request, options.signal), check)
-    const mesh = this.#verify(this.#queryMesh(request, edge, options), check)
-    return { edge, mesh }
+    const edgeVerdict = this.#verify(this.#queryEdge(request, options.signal), check)
+    const meshVerdict = this.#verify(this.#queryMesh(request, edgeVerdict, options), check)
+    return { edgeVerdict, meshVerdict }
   }
 
   /**
@@ -215,20 +227,18 @@ export class DhtQueries {
    */
   async #write(request: SourceRequest, signal: AbortSignal): Promise<Verdict<number>> {
     const check: Check<number> = (answer) =>
-      answer.kind === 'stored'
-        ? { kind: 'found', value: answer.expiresAtMs }
-        : this.#dropUnexpected()
+      answer.kind === 'stored' ? { kind: 'ok', value: answer.expiresAtMs } : this.#dropUnexpected()
 
-    const edge = this.#verify(this.#queryEdge(request, signal), check)
-    const writeToMesh = () => this.#verify(this.#queryMesh(request, edge, { signal }), check)
+    const edgeVerdict = this.#verify(this.#queryEdge(request, signal), check)
+    const writeToMesh = () => this.#verify(this.#queryMesh(request, edgeVerdict, { signal }), check)
 
     const isSmall = request.kind !== 'put' || request.record.length <= MESH_EAGER_WRITE_BYTES_MAX
     const eagerWrite = isSmall ? writeToMesh() : undefined
 
-    const verdict = await edge
+    const verdict = await edgeVerdict
     // Success and permanent refusals settle the write. Otherwise the mesh may still store it.
     const isPermanentRefusal = verdict.kind === 'refused' && !isTemporary(verdict.reason)
-    if (verdict.kind === 'found' || isPermanentRefusal) {
+    if (verdict.kind === 'ok' || isPermanentRefusal) {
       return verdict
     }
 
@@ -259,7 +269,7 @@ export class DhtQueries {
    */
   async #queryMesh(
     request: SourceRequest,
-    edge: Promise<Verdict<unknown>>,
+    edgeVerdict: Promise<Verdict<unknown>>,
     options: QueryOptions,
   ): Promise<DhtAnswer | undefined> {
     const answer = await this.#mesh.query(request, options)
@@ -267,12 +277,15 @@ export class DhtQueries {
       return answer
     }
 
-    const { kind } = await edge
+    const { kind } = await edgeVerdict
     const hasEdgeFailed = kind === 'unreachable' || kind === 'refused'
     return hasEdgeFailed ? this.#mesh.query(request, { ...options, isThorough: true }) : answer
   }
 
-  /** Turns a source's answer into a verdict. It never rejects. */
+  /**
+   * Turns a source's answer into a verdict. Any error, even an abort or one of our own, becomes an
+   * `unreachable` verdict that carries it, so that the other source's answer can still be used.
+   */
   async #verify<Value>(
     pending: Promise<DhtAnswer | undefined>,
     check: Check<Value>,
@@ -302,12 +315,12 @@ export class DhtQueries {
    * newer record at the edge is normal, since the mesh can lag by minutes.
    */
   async #reportDisagreement(
-    edge: Promise<Verdict<FoundRecord>>,
-    mesh: Promise<Verdict<FoundRecord>>,
+    edgeVerdict: Promise<Verdict<FoundRecord>>,
+    meshVerdict: Promise<Verdict<FoundRecord>>,
   ): Promise<void> {
-    const fromEdge = await edge
-    const fromMesh = await mesh
-    if (fromEdge.kind !== 'found' || fromMesh.kind !== 'found') {
+    const fromEdge = await edgeVerdict
+    const fromMesh = await meshVerdict
+    if (fromEdge.kind !== 'ok' || fromMesh.kind !== 'ok') {
       return
     }
 

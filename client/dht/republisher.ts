@@ -34,8 +34,18 @@ export class Republisher {
 
   /** Schedules a renewal, replacing any earlier one with the same name. */
   set(name: string, atMs: number, publish: () => Promise<number | undefined>): void {
+    if (this.#isClosed) {
+      return
+    }
+
     this.#renewals.set(name, { atMs, publish })
     this.#resetAlarm()
+  }
+
+  /** Like `set`, but never postpones a renewal, or the retry of one that is running. */
+  setNoLaterThan(name: string, atMs: number, publish: () => Promise<number | undefined>): void {
+    const scheduledAtMs = this.#renewals.get(name)?.atMs ?? atMs
+    this.set(name, Math.min(scheduledAtMs, atMs), publish)
   }
 
   close(): void {

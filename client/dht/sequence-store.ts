@@ -1,5 +1,5 @@
 // Each version of a signed DHT record has a sequence number. This file stores the highest one that
-// this identity has seen for each key, so that names.ts can reject a rollback to an older version.
+// this identity has seen for each key, so that signed-records.ts can reject a rollback to an older version.
 // The numbers of our own records are stored separately, so that reading many other records cannot
 // evict them.
 //
@@ -31,6 +31,8 @@ export type SequenceOrigin = 'own' | 'seen'
 export class SequenceStore {
   readonly #storage: Storage
   readonly #pages = new Map<string, Promise<Page>>()
+  /** The pages whose last save has failed, so that memory is ahead of storage. */
+  readonly #unsavedPages = new Set<Page>()
   readonly #saving = new SerialQueue()
 
   constructor(storage: Storage) {
@@ -54,11 +56,15 @@ export class SequenceStore {
 
     // Setting an unchanged entry still marks it as recently used.
     page.set(keyText, { key: key.slice(), sequence: isNewer ? sequence : known.sequence })
-    if (!isNewer) {
-      return
-    }
 
-    await this.#saving.run(() => this.#save(storageKey(origin, key), page))
+    // Even a known number waits its turn, because its own save may be pending or may have failed.
+    await this.#saving.run(async () => {
+      if (isNewer || this.#unsavedPages.has(page)) {
+        this.#unsavedPages.add(page)
+        await this.#save(storageKey(origin, key), page)
+        this.#unsavedPages.delete(page)
+      }
+    })
   }
 
   /** Reads a page only once. A failed read is not cached. */

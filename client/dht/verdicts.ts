@@ -7,11 +7,11 @@ import { withDeadline } from '../../protocol/core/base/promises.ts'
 import type { DhtRefusal } from '../../protocol/dht/types.ts'
 
 /**
- * The outcome of verifying one source's answer. For any outcome other than `found`, the other
+ * The outcome of verifying one source's answer. For any outcome other than `ok`, the other
  * source's answer may be used instead.
  */
 export type Verdict<Value> =
-  | { readonly kind: 'found'; readonly value: Value }
+  | { readonly kind: 'ok'; readonly value: Value }
   | { readonly kind: 'nothing' }
   | { readonly kind: 'refused'; readonly reason: DhtRefusal; readonly error: WaypostError }
   /** The answer failed verification. */
@@ -41,14 +41,14 @@ export async function awaitBestVerdict<Value>(
 
   // Once either source has found something, an edge that stays silent counts as unreachable.
   const fromEdge =
-    first.kind === 'found' ? await withDeadline(edge, EDGE_GRACE_MS, () => UNREACHABLE) : await edge
+    first.kind === 'ok' ? await withDeadline(edge, EDGE_GRACE_MS, () => UNREACHABLE) : await edge
 
-  return fromEdge.kind === 'found' ? fromEdge : chooseVerdict(fromEdge, await mesh)
+  return fromEdge.kind === 'ok' ? fromEdge : chooseVerdict(fromEdge, await mesh)
 }
 
 /** Uses the mesh's answer only if the mesh found something or the edge was unreachable. */
 export function chooseVerdict<Value>(edge: Verdict<Value>, mesh: Verdict<Value>): Verdict<Value> {
-  if (mesh.kind === 'found') {
+  if (mesh.kind === 'ok') {
     return mesh
   }
 
@@ -57,8 +57,8 @@ export function chooseVerdict<Value>(edge: Verdict<Value>, mesh: Verdict<Value>)
 }
 
 /** Returns the value that was found, or undefined if there is none. Throws if the query failed. */
-export function unwrapVerdict<Value>(verdict: Verdict<Value>): Value | undefined {
-  if (verdict.kind === 'found') {
+export function valueOrThrow<Value>(verdict: Verdict<Value>): Value | undefined {
+  if (verdict.kind === 'ok') {
     return verdict.value
   }
 

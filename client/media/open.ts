@@ -4,7 +4,7 @@
 
 import { encodeCbor } from '../../protocol/core/base/cbor.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
-import { openConnections } from '../connections/index.ts'
+import { enableConnections } from '../connections/index.ts'
 import { checkOptions, getApplicationRoom, getFeatureHost, type Waypost } from '../core/index.ts'
 import { distinctRecipients, extendCore, getRooms } from '../core/internals.ts'
 import { Calls } from './calls.ts'
@@ -42,7 +42,7 @@ export function open(waypost: Waypost): void {
   }
 
   // That feature slows down bulk transfers, such as files, so that they do not delay a call.
-  openConnections(waypost)
+  enableConnections(waypost)
 
   getRooms(host).onMembersChange(() => calls?.updateCalls())
   host.peers.onMessage((from, bytes) => getCalls().receive(from, bytes))

@@ -1,5 +1,5 @@
-// Counts a client's offline time, its errors, and how long its links stay on each path, from one
-// periodic report to the next.
+// Counts what happens in a client from one periodic report to the next: its offline time, errors,
+// traffic and votes in agreements, and how long its links stay on each path.
 
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import {
@@ -19,6 +19,17 @@ const PATH_SECONDS_MIN = 5
 /** Error counts for all clients on this page, accumulated since the last report by any of them. */
 let errorCounts: Record<string, number> = {}
 
+/** For each path, the names of the counts for the number of stays on it and for their length. */
+const PATH_COUNT_NAMES = {
+  direct: { stays: 'directEnded', seconds: 'directSeconds' },
+  relay: { stays: 'relayEnded', seconds: 'relaySeconds' },
+} as const
+
+/** Called whenever a `WaypostError` is constructed, whether or not it is thrown. */
+function countError(code: string): void {
+  errorCounts[code] = (errorCounts[code] ?? 0) + 1
+}
+
 export class ClientCounters {
   readonly #source: ReportSource
   /** The current path of each link, keyed by connection id. */
@@ -33,27 +44,34 @@ export class ClientCounters {
 
   constructor(source: ReportSource) {
     this.#source = source
-    WaypostError.onError = (code) => {
-      errorCounts[code] = (errorCounts[code] ?? 0) + 1
-    }
-    source.onEdge('online', (isOnline, hadFailed) => this.#trackOfflineTime(isOnline, hadFailed))
+    WaypostError.onError = countError
+    source.onEdge('online', (isOnline, hadFailedToConnect) => {
+      if (isOnline) {
+        this.#onOnline(hadFailedToConnect)
+      } else {
+        this.#onOffline()
+      }
+    })
   }
 
   /** Returns the counts and resets them. */
   take(): ClientCounts {
+    // This is the length of the period that the counts cover.
     this.#add('watchedMs', performance.now() - this.#lastReportAtMs)
 
     for (const code of COUNTED_ERRORS) {
       this.#add(code, errorCounts[code] ?? 0)
     }
 
-    const traffic = this.#source.counts
+    const traffic = this.#source.counts // This is a snapshot of the totals.
     for (const name of TRAFFIC_COUNTS) {
       this.#add(name, traffic[name] - (this.#trafficAtLastReport[name] ?? 0))
     }
 
     this.#trafficAtLastReport = traffic
-    const counts = { ...this.#counts, ...this.#source.extensions?.takeConsensusCounts?.() }
+
+    const consensusCounts = this.#source.extensions?.takeConsensusCounts?.()
+    const counts = { ...this.#counts, ...consensusCounts }
     errorCounts = {}
     this.#counts = {}
     this.#lastReportAtMs = performance.now()
@@ -61,20 +79,17 @@ export class ClientCounters {
     return counts
   }
 
-  /**
-   * Offline time is counted only if a connection to the edge failed while the device believed that
-   * it had a network.
-   */
-  #trackOfflineTime(isOnline: boolean, hadFailed: boolean): void {
-    if (!isOnline && globalThis.navigator?.onLine !== false) {
+  /** Time without any network is not the edge's fault, so it is not counted. */
+  #onOffline(): void {
+    const hasNetwork = globalThis.navigator?.onLine ?? true
+    if (hasNetwork) {
       this.#offlineSinceMs = performance.now()
     }
+  }
 
-    if (!isOnline || this.#offlineSinceMs === undefined) {
-      return
-    }
-
-    if (hadFailed) {
+  /** The time offline counts only if an attempt to connect to the edge has failed during it. */
+  #onOnline(hadFailedToConnect: boolean): void {
+    if (hadFailedToConnect && this.#offlineSinceMs !== undefined) {
       this.#add('offlineMs', performance.now() - this.#offlineSinceMs)
     }
 
@@ -103,8 +118,9 @@ export class ClientCounters {
       return
     }
 
-    this.#add(`${previous.path}Ended`, 1)
-    this.#add(`${previous.path}Seconds`, seconds)
+    const names = PATH_COUNT_NAMES[previous.path]
+    this.#add(names.stays, 1)
+    this.#add(names.seconds, seconds)
   }
 
   #add(name: ClientCountName, amount: number): void {

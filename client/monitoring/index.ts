@@ -1,13 +1,8 @@
-// Sends the edge periodic reports, which provide the data for the dashboard and the health API. In
-// each room, the client reports its links to that room's members. In each period, one of these
-// reports also carries the client's message counts, offline time and errors.
-//
-// `startReports` schedules the reports at the period that the edge sets, `Reports` builds them, and
-// `ClientCounters` counts in between. telemetry.ts is loaded only when needed. It adds traces, and
-// reports a change in the client's health or backlog without waiting for the next period.
+// Schedules the client's periodic reports, which provide the data for the edge's dashboard and
+// health API. The edge sets the period, and reports.ts builds and sends each report.
 
 import type { Waypost } from '../core/index.ts'
-import { createReportSource } from '../core/internals.ts'
+import { createReportSource, type ReportSource } from '../core/internals.ts'
 import { Reports } from './reports.ts'
 import type { ReportSettings } from './telemetry.ts'
 
@@ -27,54 +22,88 @@ const START_WHEN_ALONE_MS = 5_000
  * reported too.
  */
 const FIRST_REPORT_MS_MAX = 60_000
+/** How long to wait before asking again, if the edge has not told us the period. */
+const RETRY_MS = 60_000
+/** The name of the code in a room's Durable Object that receives the reports. */
+const EDGE_HANDLER = 'network'
 
 export function startReports(waypost: Waypost): void {
-  const source = createReportSource(waypost, 'network')
+  const source = createReportSource(waypost, EDGE_HANDLER)
   const reports = new Reports(source)
-  let timer: ReturnType<typeof setTimeout> | undefined
-  const setTimer = (ms: number, next: () => void) => {
-    clearTimeout(timer)
-    timer = setTimeout(next, ms)
-    // Reports must not keep a Node process alive.
-    ;(timer as { unref?: () => void }).unref?.()
-  }
+  const firstConnection = Promise.withResolvers<void>()
 
-  // Schedules the next report after this many periods. The edge may change the period at any time,
-  // so we look it up for each report.
-  const schedule = async (periods: number, periodMsMax = Number.POSITIVE_INFINITY) => {
-    const settings: ReportSettings = (await source.edgeInfo()) ?? {}
-    const { reportEveryMs = 0 } = settings
-    if (reportEveryMs === 0 || source.signal.aborted) {
-      return
-    }
-
-    reports.configure(settings)
-    setTimer(Math.min(reportEveryMs, periodMsMax) * periods, () => {
-      reports.send()
-      void schedule(1 + REPORT_SPREAD * (2 * Math.random() - 1))
-    })
-  }
-
-  // The first period is random, so that clients that started together do not report together.
-  let isStarted = false
-  const start = () => {
-    if (!isStarted) {
-      void schedule(REPORT_SPREAD + (1 - REPORT_SPREAD) * Math.random(), FIRST_REPORT_MS_MAX)
-    }
-
-    isStarted = true
-  }
-
-  setTimer(START_WHEN_ALONE_MS, start)
   source.setWatcher({
-    sampleLink: reports.observe,
+    sampleLink: reports.telemetry.loadIfTroubled,
     pathChanged(connectionId, path) {
       reports.counters.recordPath(connectionId, path)
-      if (path !== undefined) {
-        start()
+
+      const isConnected = path !== undefined
+      if (isConnected) {
+        firstConnection.resolve()
       }
     },
   })
 
-  source.signal.addEventListener('abort', () => clearTimeout(timer), { once: true })
+  const aloneForAWhile = pause(START_WHEN_ALONE_MS, source.signal)
+  void Promise.race([firstConnection.promise, aloneForAWhile]).then(() =>
+    reportPeriodically(source, reports),
+  )
+}
+
+/** Sends reports until the client closes, or the edge wants no more. */
+async function reportPeriodically(source: ReportSource, reports: Reports): Promise<void> {
+  const { signal } = source
+  let isFirst = true
+
+  while (!signal.aborted) {
+    // The edge may change the period at any time, so we look it up for each report.
+    const settings: ReportSettings | undefined = await source.edgeInfo()
+    if (settings === undefined) {
+      await pause(RETRY_MS, signal)
+      continue
+    }
+
+    // A period of 0 turns reports off.
+    const { reportEveryMs = 0 } = settings
+    if (reportEveryMs === 0 || signal.aborted) {
+      return
+    }
+
+    reports.telemetry.configure(settings)
+    await pause(isFirst ? firstDelayMs(reportEveryMs) : nextDelayMs(reportEveryMs), signal)
+    isFirst = false
+
+    if (!signal.aborted) {
+      reports.send()
+    }
+  }
+}
+
+/** The first report comes at a random time, so that clients that started together spread out. */
+function firstDelayMs(periodMs: number): number {
+  const fraction = REPORT_SPREAD + (1 - REPORT_SPREAD) * Math.random()
+  return Math.min(periodMs, FIRST_REPORT_MS_MAX) * fraction
+}
+
+function nextDelayMs(periodMs: number): number {
+  const jitter = REPORT_SPREAD * (2 * Math.random() - 1)
+  return periodMs * (1 + jitter)
+}
+
+/** Resolves after the delay, or as soon as the signal is aborted. */
+function pause(ms: number, signal: AbortSignal): Promise<void> {
+  return new Promise((resolve) => {
+    const end = () => {
+      clearTimeout(timer)
+      signal.removeEventListener('abort', end)
+      resolve()
+    }
+
+    const timer = setTimeout(end, signal.aborted ? 0 : ms)
+    signal.addEventListener('abort', end)
+
+    // Reports must not keep a Node process alive.
+    const nodeTimer = timer as { unref?: () => void }
+    nodeTimer.unref?.()
+  })
 }

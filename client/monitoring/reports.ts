@@ -1,8 +1,6 @@
-// Builds and sends the reports of one period. In each room, the client reports its links to that
-// room's members. One of these reports also carries the client's message counts and its counters.
-//
-// telemetry.ts is loaded only when needed. It adds traces, and reports a change in the client's
-// health or backlog without waiting for the next period.
+// Builds and sends the reports of one period, when index.ts says that they are due. In each room,
+// the client reports its links to that room's members. What concerns the client as a whole goes
+// only into the first report that is sent.
 
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
@@ -12,140 +10,87 @@ import {
   pairRank,
   type ReportedLink,
 } from '../../protocol/monitoring/client-report.ts'
-import {
-  BACKLOG_MIN,
-  LOSS_HEALTHY,
-  REPORT_LINKS_MAX,
-  REPORT_SILENT_PERIODS,
-  ROUND_TRIP_HEALTHY_MS,
-} from '../../protocol/monitoring/limits.ts'
-import { loadCode } from '../core/index.ts'
+import { REPORT_LINKS_MAX, REPORT_SILENT_PERIODS } from '../../protocol/monitoring/limits.ts'
 import type { ReportSource, RoomLink } from '../core/internals.ts'
 import { ClientCounters } from './client-counters.ts'
-import type { ReportSettings, TelemetryCollector } from './telemetry.ts'
+import { LazyTelemetry, type MessageCounts } from './lazy-telemetry.ts'
 
-/** The measurements of a link that can reveal trouble. */
-interface LinkMeasurements {
-  readonly roundTripMs?: number | undefined
-  readonly loss?: number | undefined
-  readonly waitingMessages?: number | undefined
-}
+const NO_MESSAGES: MessageCounts = { delivered: 0, failed: 0 }
 
 export class Reports {
-  readonly #source: ReportSource
   readonly counters: ClientCounters
-  #telemetry: TelemetryCollector | undefined
-  #telemetryLoading: Promise<void> | undefined
-  /** Undefined unless the edge wants reports. */
-  #settings: ReportSettings | undefined
-  #hasSeenTrouble = false
+  /** Adds traces and the client's health to the reports, if it has been needed. */
+  readonly telemetry: LazyTelemetry
+  readonly #source: ReportSource
   #periodNumber = 0
-  /** The client's message totals at the last report. */
-  #countsAtLastReport = { delivered: 0, failed: 0 }
+  #reportedMessageTotals = NO_MESSAGES
 
   constructor(source: ReportSource) {
     this.#source = source
     this.counters = new ClientCounters(source)
+    this.telemetry = new LazyTelemetry(source, () => this.#reportedMessageTotals)
   }
 
-  configure(settings: ReportSettings): void {
-    this.#settings = settings
-    this.#telemetry?.configure(settings)
-
-    // The links of topics are reported by telemetry.ts too.
-    const usesTopics = this.#source.extensions?.topicLinks !== undefined
-    if (this.#hasSeenTrouble || settings.traceSample || usesTopics) {
-      this.#loadTelemetry()
-    }
-  }
-
-  /**
-   * Called for each link that is used or reported. A client whose links are all healthy has nothing
-   * to report between periods, so we load telemetry.ts at the first sign of trouble.
-   */
-  readonly observe = (link: LinkMeasurements, hasFailed = false): void => {
-    const { roundTripMs = 0, loss = 0, waitingMessages = 0 } = link
-    const isPoor = roundTripMs > ROUND_TRIP_HEALTHY_MS || loss > LOSS_HEALTHY
-    this.#hasSeenTrouble ||= hasFailed || isPoor || waitingMessages >= BACKLOG_MIN
-
-    if (this.#hasSeenTrouble && this.#settings) {
-      this.#loadTelemetry()
-    }
-
-    this.#telemetry?.conditions.checkSoon()
-  }
-
-  #loadTelemetry(): void {
-    const retryWhile = () => !this.#source.signal.aborted
-    this.#telemetryLoading ??= loadCode(() => import('./telemetry.ts'), { retryWhile }).then(
-      (code) => {
-        this.#telemetry = new code.TelemetryCollector(this.#source, this.#countsAtLastReport)
-        this.#telemetry.configure(this.#settings)
-      },
-      () => {}, // The download is given up only when the client has closed.
-    )
-  }
-
-  /**
-   * Sends one report to each room. Only the first report includes the message counts and the
-   * client's own counters.
-   */
+  /** Sends one report to each room that has something to report. */
   send(): void {
-    const { counts, suite } = this.#source
-
-    // Each link is reported only in the first room that has it. The hidden rooms in which a topic's
-    // subscribers meet (groups) are sorted last, so that the application's rooms get all their
-    // links.
-    const sortKey = ({ name }: { name: string }) =>
-      (name.startsWith(GROUP_PREFIX) ? '1' : '0') + name
-    const rooms = [...this.#source.rooms].sort((a, b) => (sortKey(a) < sortKey(b) ? -1 : 1))
+    const rooms = this.#assignLinksToRooms()
     if (rooms.length === 0) {
       return
     }
 
-    const { delivered, failed } = counts
-    let messages = {
-      delivered: delivered - this.#countsAtLastReport.delivered,
-      failed: failed - this.#countsAtLastReport.failed,
-    }
-    this.#countsAtLastReport = { delivered, failed }
+    const messages = this.#takeMessageCounts()
+    const hasMessages = messages.delivered + messages.failed > 0
 
     // An empty report would wake the room for nothing, so it is sent only every few periods.
-    const maySkipEmpty = this.#periodNumber % REPORT_SILENT_PERIODS !== 0
+    const isEmptyReportDue = this.#periodNumber % REPORT_SILENT_PERIODS === 0
     this.#periodNumber++
 
     // True if the platform provides all of our cryptographic algorithms itself.
-    const native = Object.values(suite.status).every((backend) => backend === 'native')
-
-    // Both ends of a link report it in the same room, which is their first shared room in this
-    // order.
-    const peersInEarlierRooms = new Set<PeerId>()
+    const native = Object.values(this.#source.suite.status).every((backend) => backend === 'native')
     let isFirst = true
 
-    for (const room of rooms) {
-      const newLinks = room.links.filter(({ peer }) => !peersInEarlierRooms.has(peer))
-      const reportedLinks = this.#chooseLinks(newLinks)
-      for (const link of room.links) {
-        peersInEarlierRooms.add(link.peer)
-        this.observe(link)
+    for (const { room, links } of rooms) {
+      const telemetry = this.telemetry.collector?.take(room.name)
+      const hasNews = links.length > 0 || telemetry !== undefined || (isFirst && hasMessages)
+      if (hasNews || isEmptyReportDue) {
+        const aboutClient = isFirst ? { ...messages, counts: this.counters.take() } : NO_MESSAGES
+        room.sendToEdge(encodeReport({ native, ...aboutClient, telemetry, links }))
+        isFirst = false
       }
-
-      const telemetry = this.#telemetry?.take(room.name)
-      const isEmpty = reportedLinks.length === 0 && messages.delivered + messages.failed === 0
-      if (isEmpty && telemetry === undefined && maySkipEmpty) {
-        continue
-      }
-
-      const counters = isFirst ? { counts: this.counters.take() } : {}
-      room.sendToEdge(
-        encodeReport({ native, ...messages, ...counters, telemetry, links: reportedLinks }),
-      )
-
-      isFirst = false
-      messages = { delivered: 0, failed: 0 }
     }
 
-    this.#telemetry?.conditions.endPeriod()
+    this.telemetry.collector?.conditions.endPeriod()
+  }
+
+  /** Returns the number of messages that were delivered or failed since the last call. */
+  #takeMessageCounts(): MessageCounts {
+    const { delivered, failed } = this.#source.counts
+    const before = this.#reportedMessageTotals
+    this.#reportedMessageTotals = { delivered, failed }
+
+    return { delivered: delivered - before.delivered, failed: failed - before.failed }
+  }
+
+  /**
+   * Each link is reported only in the first room that has it. Rooms are sorted by name, so that both
+   * ends choose the same one. The hidden rooms of topics (groups) come last, so that the
+   * application's rooms get all their links.
+   */
+  #assignLinksToRooms() {
+    const isGroup = ({ name }: { name: string }) => name.startsWith(GROUP_PREFIX)
+    const byName = [...this.#source.rooms].sort((a, b) => (a.name < b.name ? -1 : 1))
+    const rooms = [...byName.filter((room) => !isGroup(room)), ...byName.filter(isGroup)]
+    const peersInEarlierRooms = new Set<PeerId>()
+
+    return rooms.map((room) => {
+      const newLinks = room.links.filter(({ peer }) => !peersInEarlierRooms.has(peer))
+      for (const link of room.links) {
+        peersInEarlierRooms.add(link.peer)
+        this.telemetry.loadIfTroubled(link)
+      }
+
+      return { room, links: this.#chooseLinks(newLinks) }
+    })
   }
 
   /**

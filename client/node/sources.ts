@@ -4,7 +4,7 @@ import dns from 'node:dns/promises'
 import { addressText, parseAddress } from '../../protocol/node/addresses.ts'
 import type { Waypost } from '../core/index.ts'
 import { leaseClockMs } from '../core/internals.ts'
-import { getLazyDht } from '../dht/index.ts'
+import { requireDht } from '../dht/index.ts'
 import type { PeerSource } from './api.ts'
 import type { NodeConnector } from './connector.ts'
 import { mayDial } from './local-addresses.ts'
@@ -46,7 +46,7 @@ export function dnsSource(domain: string): PeerSource {
  * Each peer registers under that tag, and publishes its addresses in a signed record.
  */
 export function dhtSource(waypost: Waypost, connector: NodeConnector, tag: string): PeerSource {
-  const dht = getLazyDht(waypost)
+  const dht = requireDht(waypost)
   const name = `waypost/node/${tag}`
   let published = { text: '', renewAtMs: 0 }
 

@@ -19,7 +19,7 @@ export function open(waypost: Waypost): void {
   host.peers.requireRight('dht')
 
   // If the configured edge is down from the start, the edges from earlier sessions are the only
-  // ones that the client can fail over to.
+  // ones that the client can fail over to. `readReferredEdges` reports its own failures.
   if (host.self.isPersistent) {
     void readReferredEdges(host).then((edges) => {
       getEdges(host).recommend(rankReferredEdges(edges, host.self.network))

@@ -44,65 +44,69 @@ interface Settings extends MetricsEnv {
   readonly SHARDS: { getByName(name: string): ParentShard }
 }
 
-type AnswerCallback = (answers: readonly ShardAnswer[]) => void
-type ChildCallback = (answer: ParentAnswer | undefined) => void
+/**
+ * The machine identifies each caller by the function that replies to it. `quotaError` is set if a
+ * Cloudflare quota has blocked the write, so that the Worker can report the real cause.
+ */
+type ReplyToWorker = (answers: readonly ShardAnswer[], quotaError: unknown) => void
+type ReplyToChild = (answer: ParentAnswer | undefined) => void
+
+/** Stands in for the address of the object that the health check probes, which is not a shard. */
+const NO_ADDRESS: ShardAddress = { network: '', region: '', prefix: '' }
 
 interface LoadedShard {
-  readonly machine: ShardMachine<AnswerCallback, ChildCallback>
+  readonly machine: ShardMachine<ReplyToWorker, ReplyToChild>
+  /** Counts requests, and decides when a metrics report is due. */
   readonly monitor: ShardMonitor
 }
 
 export class DhtShard extends EdgeObject<Settings> {
   readonly #config: ShardConfig
-  /** The shard's place in the DHT. It is undefined for the object that the health check probes. */
-  readonly #address: ShardAddress | undefined
+  readonly #address: ShardAddress
   readonly #store: SqliteShardStore
   readonly #alarm: Alarm
   #loaded: LoadedShard | undefined
   /** Counts refused writes against the peers that sent them. */
   readonly #guards: PeerGuards
+  /** Sends the monitor's reports to the metrics service. */
   readonly #reporter: MetricsReporter
   #requestCount = 0
   #storeFailures = 0
-  /**
-   * Set if a Cloudflare quota blocked a write in the current call, so that the Worker can report
-   * the real cause.
-   */
-  #quotaError: unknown
 
   constructor(ctx: DurableObjectState, env: Settings) {
     super(ctx, env)
     this.#config = fixedLimits(SHARD_LIMITS, env)
-    this.#address = parseShardName(ctx.id.name)
+    this.#address = parseShardName(ctx.id.name) ?? NO_ADDRESS
     this.#store = new SqliteShardStore(ctx.storage)
-    this.#alarm = new Alarm(ctx, { mayBePending: this.#store.exists })
+    this.#alarm = new Alarm(ctx, { mayBePending: this.#store.hasBeenWritten })
 
-    const { network = '', region = '', prefix = '' } = this.#address ?? {}
+    const { network, region, prefix } = this.#address
     const isReplica = region !== '' // Shards in the first region have no region in their names.
     const source = { kind: 'shard', network, name: `${region}/${prefix}` } as const
     this.#reporter = new MetricsReporter(env, source, () => {
       const { machine, monitor } = this.#loadOnce()
       return monitor.report(machine.gauges(), isReplica)
     })
+
+    // A shard has no sockets, so there is nothing to close when a peer is banned.
     this.#guards = new PeerGuards({ ctx, env, network, close: () => {} })
   }
 
   /** Executes verified requests in order, in one transaction. */
   execute(requests: readonly ShardRequest[], payer?: Payer): Promise<readonly ShardAnswer[]> {
     this.#requestCount += requests.length
-    this.#quotaError = undefined
 
     return new Promise((resolve, reject) => {
-      const onAnswers = (answers: readonly ShardAnswer[]) => {
+      const reply: ReplyToWorker = (answers, quotaError) => {
         this.#recordAnswers(requests, answers)
-        if (this.#quotaError === undefined) {
+        if (quotaError === undefined) {
           resolve(answers)
         } else {
-          reject(this.#quotaError)
+          reject(quotaError)
         }
       }
 
-      this.#dispatch({ kind: 'requests', origin: onAnswers, requests }, payer)
+      this.#dispatch({ kind: 'requests', origin: reply, requests }, payer)
     })
   }
 
@@ -144,7 +148,7 @@ export class DhtShard extends EdgeObject<Settings> {
    */
   probe() {
     const counts = { requests: this.#requestCount, storeFailures: this.#storeFailures }
-    if (this.#address === undefined) {
+    if (this.#address === NO_ADDRESS) {
       return counts
     }
 
@@ -154,12 +158,12 @@ export class DhtShard extends EdgeObject<Settings> {
 
   /** Reads the shard's state from storage on first use. */
   #loadOnce(): LoadedShard {
-    if (this.#address === undefined) {
+    if (this.#address === NO_ADDRESS) {
       throw new TypeError('the name of this object is not a shard name')
     }
 
     if (this.#loaded === undefined) {
-      const machine = new ShardMachine<AnswerCallback, ChildCallback>(
+      const machine = new ShardMachine<ReplyToWorker, ReplyToChild>(
         this.#address.prefix,
         this.#store,
         this.#config,
@@ -177,15 +181,13 @@ export class DhtShard extends EdgeObject<Settings> {
    * charged for the resulting metrics report. A sweep of expired rows has no payer, because its
    * report was paid for when the records were stored.
    */
-  #dispatch(input: ShardInput<AnswerCallback, ChildCallback>, payer?: Payer): void {
+  #dispatch(input: ShardInput<ReplyToWorker, ReplyToChild>, payer?: Payer): void {
     const { machine, monitor } = this.#loadOnce()
-    for (const effect of machine.receive(input, Date.now())) {
-      this.#perform(effect)
-    }
+    this.#perform(machine.receive(input, Date.now()))
 
     this.#alarm.noLaterThan(machine.wakeAtMs)
 
-    if (monitor.takeDue(machine, Date.now())) {
+    if (monitor.claimDueReport(machine, Date.now())) {
       this.#reporter.scheduleReport(payer)
     }
   }
@@ -206,30 +208,38 @@ export class DhtShard extends EdgeObject<Settings> {
     }
   }
 
-  #perform(effect: ShardEffect<AnswerCallback, ChildCallback>): void {
-    switch (effect.kind) {
-      case 'answer':
-        return effect.to(effect.answers)
+  /** Performs the effects of one input. A failed write comes before the answer that it affects. */
+  #perform(effects: readonly ShardEffect<ReplyToWorker, ReplyToChild>[]): void {
+    let quotaError: unknown
 
-      case 'answerChild':
-        return effect.to(effect.answer)
+    for (const effect of effects) {
+      switch (effect.kind) {
+        case 'answer':
+          effect.to(effect.answers, quotaError)
+          break
 
-      case 'queryParent':
-        this.#queryParent(effect.token, effect.parent, effect.lookups)
-        return
+        case 'answerChild':
+          effect.to(effect.answer)
+          break
 
-      case 'reportSplit':
-        this.#reportSplit(effect.parent, effect.prefixes)
-        return
+        case 'queryParent':
+          void this.#queryParent(effect.token, effect.parent, effect.lookups)
+          break
 
-      case 'storeFailed':
-        this.#storeFailures++
+        case 'reportSplit':
+          void this.#reportSplit(effect.parent, effect.prefixes)
+          break
 
-        if (findQuotaProblem(effect.error) !== undefined) {
-          this.#quotaError = effect.error
-        }
+        case 'storeFailed':
+          this.#storeFailures++
 
-        return
+          if (findQuotaProblem(effect.error) === undefined) {
+            logFailure('could not use its storage', effect.error)
+          } else {
+            quotaError = effect.error
+          }
+          break
+      }
     }
   }
 
@@ -258,7 +268,7 @@ export class DhtShard extends EdgeObject<Settings> {
   }
 
   #getShard(prefix: string): ParentShard {
-    const { network = '', region = '' } = this.#address ?? {}
+    const { network, region } = this.#address
     return this.env.SHARDS.getByName(shardObjectName(network, prefix, region))
   }
 }
@@ -276,7 +286,11 @@ function findWriter(request: ShardRequest | undefined): Uint8Array | undefined {
 }
 
 function logParentFailure(error: unknown): undefined {
-  // biome-ignore lint/suspicious/noConsole: callers only learn that they should retry, so only the platform's log can show the cause
-  console.warn(`a shard of the DHT could not reach its parent: ${error}`)
+  logFailure('could not reach its parent', error)
   return undefined
+}
+
+function logFailure(problem: string, error: unknown): void {
+  // biome-ignore lint/suspicious/noConsole: callers only learn that they should retry, so only the platform's log can show the cause
+  console.warn(`a shard of the DHT ${problem}: ${error}`)
 }

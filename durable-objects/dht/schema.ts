@@ -2,44 +2,45 @@
 // and a test checks that they match.
 //
 // A *shard* stores the keys that begin with one prefix. When it grows too large, it *splits* into
-// child shards, and it is *drained* once it has no rows left. A *provider list* is a peer's signed
-// list of the keys whose content it can supply.
+// two children, which take the new writes and fall back to their parent for older records.
 //
-// Cloudflare charges per row written, so the tables have neither secondary indexes nor row ids,
-// either of which would double the writes per record. The drawbacks are a larger file (8.8 KB
-// instead of 5.5 KB for a 5.3 KB row) and slower inserts (107 µs instead of 36 µs, measured with
-// 60,000 rows in Node's SQLite). Avoiding the extra writes is still much cheaper: for a million
-// announcements, the extra writes would cost a dollar, while the extra storage during their
-// two-hour lifetime costs a fifth of a cent.
+// Cloudflare charges per row written, and a secondary index or a row id would double the writes per
+// record. So there are no such indexes, and scripts/migrations.ts adds WITHOUT ROWID to the SQL.
+// That makes the file larger (8.8 KB for a 5.3 KB row), which costs far less than the writes would.
 
 import { integer, primaryKey, sqliteTable, text } from 'drizzle-orm/sqlite-core'
 import { bytes } from '../core/tables.ts'
 
-/** Values, names, announcements and IPNS records. See `RecordRow` for the columns. */
+/** Values, names, announcements and IPNS records. */
 export const records = sqliteTable(
   'records',
   {
-    /** The record's kind, as a number. A key can have one record in each slot. */
+    /** A key can hold one record of each of those kinds, each in its own numbered slot. */
     slot: integer().notNull(),
     key: bytes().notNull(),
     /** The peer or client address whose quota this row counts against. */
     owner: bytes().notNull(),
-    /** Stored as eight bytes, because JavaScript numbers have only 53 bits of precision. */
+    /** The record's version, as eight bytes, because JavaScript numbers have only 53 bits. */
     sequence: bytes().notNull(),
+    /** SHA-256 of the record, which decides between equal versions. */
     digest: bytes().notNull(),
     /** When we stop serving the record. */
     expiresAtMs: integer().notNull(),
-    /** When the row may be deleted. That is later if it hides an older record in the parent. */
-    endsAtMs: integer().notNull(),
     /**
-     * This column comes last, so that scanning for expired rows does not read its overflow pages.
+     * When the row may be deleted. An expired row stays while the parent has an older record for
+     * its key, because we would otherwise fall back to that.
      */
+    deleteAtMs: integer('ends_at_ms').notNull(),
+    /** The encoded record. It comes last, so that a sweep does not read its overflow pages. */
     bytes: bytes().notNull(),
   },
   (table) => [primaryKey({ columns: [table.slot, table.key] })],
 )
 
-/** One row for each peer that provides a key. See `ProviderRow` for the columns. */
+/**
+ * One row for each peer that can supply the content of a key. A peer signs many such keys at once,
+ * in a provider list.
+ */
 export const providers = sqliteTable(
   'providers',
   {
@@ -49,10 +50,12 @@ export const providers = sqliteTable(
     head: bytes().notNull(),
     /** The key's index in its provider list. */
     index: integer('leaf_index').notNull(),
+    /** Where the peer is, so that readers can prefer providers near them. */
     region: text().notNull(),
     createdMs: integer().notNull(),
     expiresAtMs: integer().notNull(),
-    endsAtMs: integer().notNull(),
+    /** As in `records`. */
+    deleteAtMs: integer('ends_at_ms').notNull(),
     /** The Merkle path which proves that the key is in the list. */
     path: bytes().notNull(),
   },
@@ -68,17 +71,18 @@ export const heads = sqliteTable('heads', {
   bytes: bytes().notNull(),
 })
 
-/** How much of its quota each peer or client address has used. */
+/** The number of rows and the size that each peer or client address is charged for. */
 export const usages = sqliteTable('usages', {
   owner: bytes().primaryKey(),
   records: integer().notNull(),
   bytes: integer().notNull(),
 })
 
-/** A single row, which holds the `ShardState`. */
+/** A single row. A shard is drained once it has split and all its rows have expired. */
 export const states = sqliteTable('states', {
   /** A constant key, so that each write replaces the row. */
   one: integer().primaryKey(),
+  /** Approximate number of rows in `records` and `providers`. */
   records: integer().notNull(),
   isParentDrained: integer({ mode: 'boolean' }).notNull(),
   isDrained: integer({ mode: 'boolean' }).notNull(),

@@ -1,7 +1,6 @@
 // The storage of a DHT shard in SQLite. The shard's state machine uses it through the `ShardStore`
 // interface, which documents the methods. The tables are in schema.ts and the SQL in statements.ts.
-// The first write creates the tables. Until then, `#tables.read()` returns undefined and the shard
-// is empty.
+// The first write creates the tables, and until then the shard is empty.
 //
 // A record's *slot* is its kind, such as a value or an announcement, and is stored as an index into
 // `SLOTS`. A *provider* is a peer that offers the content for a key, and a *head* is the signed
@@ -38,19 +37,19 @@ const SINGLE_ROW_ID = 1
 const NO_STATE: ShardState = { records: 0, isParentDrained: false, isDrained: false }
 const NO_USAGE: ShardUsage = { records: 0, bytes: 0 }
 const BEFORE_FIRST_SLOT = -1
-/** Sorts after every key, and also after every slot, because SQLite orders blobs after integers. */
-const LAST_BYTES = new Uint8Array(64).fill(0xff)
+/** An upper bound for any column of a primary key. SQLite sorts blobs after all integers. */
+const END_OF_TABLE = new Uint8Array(64).fill(0xff)
 
 /** The two columns of a primary key: (slot, key) for a record, and (key, peer) for a provider. */
-interface PrimaryKey<First> {
-  readonly first: First
-  readonly second: Uint8Array
+interface PrimaryKey<Major> {
+  readonly major: Major
+  readonly minor: Uint8Array
 }
 
-interface SweptPage<First> {
+interface SweptPage<Major> {
   readonly outcome: Omit<SweptRows, 'next'>
   /** Undefined if the page extends to the end of the table. */
-  readonly lastRow: PrimaryKey<First> | undefined
+  readonly lastRow: PrimaryKey<Major> | undefined
 }
 
 export class SqliteShardStore implements ShardStore {
@@ -62,12 +61,22 @@ export class SqliteShardStore implements ShardStore {
     this.#tables = new PreparedTables(storage, migrations, prepareStatements)
   }
 
-  get exists(): boolean {
-    return this.#tables.read() !== undefined
+  /** The statements, or undefined if the tables have not been created. */
+  get #existingTables() {
+    return this.#tables.read()
+  }
+
+  /** Returns the statements, after creating the tables if necessary. */
+  #ensureTables() {
+    return this.#tables.write()
+  }
+
+  get hasBeenWritten(): boolean {
+    return this.#existingTables !== undefined
   }
 
   get bytes(): number {
-    return this.exists ? this.#storage.sql.databaseSize : 0
+    return this.hasBeenWritten ? this.#storage.sql.databaseSize : 0
   }
 
   atomically<T>(work: () => T): T {
@@ -75,7 +84,7 @@ export class SqliteShardStore implements ShardStore {
   }
 
   record(slot: Slot, key: Key): RecordRow | undefined {
-    const row = this.#tables.read()?.record.get({ slot: SLOTS.indexOf(slot), key })
+    const row = this.#existingTables?.record.get({ slot: SLOTS.indexOf(slot), key })
     return row && { ...row, slot, sequence: t.decode(bigU64, row.sequence) }
   }
 
@@ -84,13 +93,13 @@ export class SqliteShardStore implements ShardStore {
     kind: LookupKind,
     nowMs: number,
   ): Pick<RecordRow, 'bytes' | 'expiresAtMs'> | undefined {
-    const rows = this.#tables.read()?.lookups[kind].all({ key })
+    const rows = this.#existingTables?.lookups[kind].all({ key })
     return rows?.find(({ expiresAtMs }) => expiresAtMs > nowMs)
   }
 
   putRecord(row: RecordRow): void {
     const { slot, sequence, ...rest } = row
-    this.#tables.write().putRecord.run({
+    this.#ensureTables().putRecord.run({
       ...rest,
       slot: SLOTS.indexOf(slot),
       sequence: t.encode(bigU64, sequence, 8),
@@ -98,7 +107,7 @@ export class SqliteShardStore implements ShardStore {
   }
 
   announcedKeys(from: Key, to: Key, direction: 'up' | 'down', limit: number, nowMs: number): Key[] {
-    const statements = this.#tables.read()
+    const statements = this.#existingTables
     if (statements === undefined) {
       return []
     }
@@ -113,61 +122,62 @@ export class SqliteShardStore implements ShardStore {
   }
 
   provider(key: Key, peer: Uint8Array): ProviderRow | undefined {
-    return this.#tables.read()?.provider.get({ key, peer })
+    return this.#existingTables?.provider.get({ key, peer })
   }
 
   providers(key: Key): ProviderRow[] {
-    return this.#tables.read()?.providers.all({ key }) ?? []
+    return this.#existingTables?.providers.all({ key }) ?? []
   }
 
   putProvider(row: ProviderRow): void {
-    this.#tables.write().putProvider.run({ ...row })
+    this.#ensureTables().putProvider.run({ ...row })
   }
 
   removeProvider(key: Key, peer: Uint8Array): void {
-    this.#tables.read()?.removeProvider.run({ key, peer })
+    this.#existingTables?.removeProvider.run({ key, peer })
   }
 
   head(id: Uint8Array): (HeadRow & { readonly uses: number }) | undefined {
-    return this.#tables.read()?.head.get({ id })
+    return this.#existingTables?.head.get({ id })
   }
 
   putHead(head: HeadRow, uses: number): void {
-    this.#tables.write().putHead.run({ ...head, uses })
+    this.#ensureTables().putHead.run({ ...head, uses })
   }
 
-  setUses(id: Uint8Array, uses: number): void {
+  /** A head is deleted once no provider row uses it. */
+  setHeadUses(id: Uint8Array, uses: number): void {
     if (uses === 0) {
-      this.#tables.read()?.removeHead.run({ id })
+      this.#existingTables?.removeHead.run({ id })
     } else {
-      this.#tables.read()?.setUses.run({ id, uses })
+      this.#existingTables?.setHeadUses.run({ id, uses })
     }
   }
 
   usage(owner: Uint8Array): ShardUsage {
-    return this.#tables.read()?.usage.get({ owner }) ?? NO_USAGE
+    return this.#existingTables?.usage.get({ owner }) ?? NO_USAGE
   }
 
   setUsage(owner: Uint8Array, usage: ShardUsage): void {
     if (usage.records === 0 && usage.bytes === 0) {
-      this.#tables.read()?.removeUsage.run({ owner })
+      this.#existingTables?.removeUsage.run({ owner })
     } else {
-      this.#tables.write().setUsage.run({ owner, ...usage })
+      this.#ensureTables().setUsage.run({ owner, ...usage })
     }
   }
 
+  /** Each row is charged to one owner, so this sum is exact, unlike the count in `state()`. */
   countRows(): number {
-    const total = this.#tables
-      .read()
-      ?.db.select({ records: sum(usages.records) })
+    const db = this.#existingTables?.db
+    const total = db
+      ?.select({ records: sum(usages.records) })
       .from(usages)
       .get()
-
     return Number(total?.records ?? 0)
   }
 
   state(): ShardState {
-    const row = this.#tables.read()?.state.get()
+    const row = this.#existingTables?.state.get()
     if (row === undefined) {
       return NO_STATE
     }
@@ -177,22 +187,21 @@ export class SqliteShardStore implements ShardStore {
   }
 
   setState(state: ShardState): void {
-    this.#tables.write().setState.run({ one: SINGLE_ROW_ID, ...state })
+    this.#ensureTables().setState.run({ one: SINGLE_ROW_ID, ...state })
   }
 
   splits(): Split[] {
-    return this.#tables.read()?.db.select().from(splits).orderBy(asc(splits.prefix)).all() ?? []
+    return this.#existingTables?.db.select().from(splits).orderBy(asc(splits.prefix)).all() ?? []
   }
 
   putSplit(split: Split): void {
-    const { db } = this.#tables.write()
+    const { db } = this.#ensureTables()
     db.insert(splits).values(split).onConflictDoUpdate({ target: splits.prefix, set: split }).run()
   }
 
   /**
-   * Looks at up to `rowsMax` rows after the cursor, and deletes those whose `endsAtMs` has passed.
-   * That can be later than a row's expiry. A whole sweep goes through the records, and then through
-   * the providers.
+   * Looks at up to `rowsMax` rows after the cursor, and deletes those whose `deleteAtMs` has passed.
+   * A whole sweep goes through the records, and then through the providers.
    */
   sweep({ table, after }: SweepCursor, rowsMax: number, nowMs: number): SweptRows {
     return table === 'records'
@@ -202,48 +211,49 @@ export class SqliteShardStore implements ShardStore {
 
   #sweepRecords(after: RecordId | undefined, rowsMax: number, nowMs: number): SweptRows {
     const from = {
-      first: after === undefined ? BEFORE_FIRST_SLOT : SLOTS.indexOf(after.slot),
-      second: after?.key ?? NO_BYTES,
+      major: after === undefined ? BEFORE_FIRST_SLOT : SLOTS.indexOf(after.slot),
+      minor: after?.key ?? NO_BYTES,
     }
     const { outcome, lastRow } = this.#sweepPage('records', from, rowsMax, nowMs)
     if (lastRow === undefined) {
       return { ...outcome, next: { table: 'providers', after: undefined } }
     }
 
-    const lastRecord = { slot: SLOTS[lastRow.first] as Slot, key: lastRow.second }
+    const lastRecord = { slot: SLOTS[lastRow.major] as Slot, key: lastRow.minor }
     return { ...outcome, next: { table: 'records', after: lastRecord } }
   }
 
   #sweepProviders(after: ProviderId | undefined, rowsMax: number, nowMs: number): SweptRows {
-    const from = { first: after?.key ?? NO_BYTES, second: after?.peer ?? NO_BYTES }
+    const from = { major: after?.key ?? NO_BYTES, minor: after?.peer ?? NO_BYTES }
     const { outcome, lastRow } = this.#sweepPage('providers', from, rowsMax, nowMs)
     if (lastRow === undefined) {
       return { ...outcome, next: undefined }
     }
 
-    const lastProvider = { key: lastRow.first, peer: lastRow.second }
+    const lastProvider = { key: lastRow.major, peer: lastRow.minor }
     return { ...outcome, next: { table: 'providers', after: lastProvider } }
   }
 
   /** Sweeps the `rowsMax` rows that follow the primary key `from`. */
-  #sweepPage<First>(
+  #sweepPage<Major>(
     table: SweepCursor['table'],
-    from: PrimaryKey<First>,
+    from: PrimaryKey<Major>,
     rowsMax: number,
     nowMs: number,
-  ): SweptPage<First> {
-    const statements = this.#tables.read()?.sweep[table]
+  ): SweptPage<Major> {
+    const statements = this.#existingTables?.sweep[table]
     if (statements === undefined) {
-      return { outcome: { deleted: [], keptCount: 0, earliestEndMs: NEVER }, lastRow: undefined }
+      return { outcome: { deleted: [], keptCount: 0, nextDeleteAtMs: NEVER }, lastRow: undefined }
     }
 
     // Both tables share the code of their statements, so the rows come back without column types.
-    const pageEnd = statements.lastRowOfPage.get({ ...from, skipped: rowsMax - 1 })
-    const lastRow = pageEnd as PrimaryKey<First> | undefined
+    const start = { afterMajor: from.major, afterMinor: from.minor }
+    const pageEnd = statements.lastRowOfPage.get({ ...start, lastRowOffset: rowsMax - 1 })
+    const lastRow = pageEnd as PrimaryKey<Major> | undefined
     const range = {
-      ...from,
-      lastFirst: lastRow?.first ?? LAST_BYTES,
-      lastSecond: lastRow?.second ?? LAST_BYTES,
+      ...start,
+      untilMajor: lastRow?.major ?? END_OF_TABLE,
+      untilMinor: lastRow?.minor ?? END_OF_TABLE,
       nowMs,
     }
 
@@ -253,7 +263,11 @@ export class SqliteShardStore implements ShardStore {
       statements.deleteDue.run(range)
     }
 
-    const outcome = { deleted, keptCount: kept?.count ?? 0, earliestEndMs: kept?.endMs ?? NEVER }
+    const outcome = {
+      deleted,
+      keptCount: kept?.count ?? 0,
+      nextDeleteAtMs: kept?.nextDeleteAtMs ?? NEVER,
+    }
     return { outcome, lastRow }
   }
 }

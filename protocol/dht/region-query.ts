@@ -9,17 +9,17 @@
 // `takeCalls()`, reports each with `recordOutcome()`, and repeats until `answers()` has a result.
 
 import { type ShardCall, ShardQuery } from './shard-query.ts'
-import type { ShardTreeCache } from './shard-tree.ts'
+import type { ShardTree } from './shard-tree.ts'
 import type { ShardAnswer, ShardRequest } from './types.ts'
 import { hasResult, isWrite } from './types.ts'
 
 export interface PendingCopies {
-  readonly site: number
+  readonly siteIndex: number
   readonly requests: readonly ShardRequest[]
 }
 
 export class RegionQuery {
-  readonly #trees: readonly ShardTreeCache[]
+  readonly #trees: readonly ShardTree[]
   readonly #requests: readonly ShardRequest[]
   readonly #answers: ShardAnswer[] = []
   /** The site that stored each write. */
@@ -30,10 +30,7 @@ export class RegionQuery {
   #unsettled: readonly number[]
 
   /** `trees` holds each site's cached shard tree, nearest site first. */
-  constructor(
-    trees: readonly [ShardTreeCache, ...ShardTreeCache[]],
-    requests: readonly ShardRequest[],
-  ) {
+  constructor(trees: readonly [ShardTree, ...ShardTree[]], requests: readonly ShardRequest[]) {
     this.#trees = trees
     this.#requests = requests
     this.#query = new ShardQuery(trees[0], requests)
@@ -42,7 +39,7 @@ export class RegionQuery {
   }
 
   /** Index of the site to call now. */
-  get site(): number {
+  get siteIndex(): number {
     return this.#site
   }
 
@@ -65,14 +62,14 @@ export class RegionQuery {
    * Returns the writes that still have to be copied to other sites. Call this once `answers()`
    * has returned a result.
    */
-  pendingCopies(): readonly PendingCopies[] {
+  pendingReplications(): readonly PendingCopies[] {
     const writes = [...this.#siteByWrite.keys()]
     const copies: PendingCopies[] = []
 
     for (const site of this.#trees.keys()) {
       const requests = writes.filter((write) => this.#siteByWrite.get(write) !== site)
       if (requests.length > 0) {
-        copies.push({ site, requests })
+        copies.push({ siteIndex: site, requests })
       }
     }
 

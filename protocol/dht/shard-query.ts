@@ -1,19 +1,19 @@
 // Routes a batch of DHT requests to the right shards until all are answered. A *shard* is the
-// Durable Object that stores the keys with one prefix, and it splits in two when it grows. This
-// class picks each request's shard, follows redirects after splits, retries failed calls, and
-// merges answers from several shards. The caller makes the calls from `takeCalls()`, reports each
-// with `recordOutcome()`, and repeats that until `answers()` returns a result.
+// Durable Object that stores the keys with one prefix. It splits in two when it grows, and is a
+// *leaf* until then. This class picks each request's shard, follows redirects after splits, retries
+// failed calls, and merges answers from several shards. The caller makes the calls from
+// `takeCalls()`, reports each with `recordOutcome()`, and repeats that until `answers()` returns.
 //
-// A "leaf" is a shard that has not split. A `closest` request, which asks for the announcements
-// nearest to a key, spreads over more and more leaves until it has enough.
+// Most requests go to one shard. A `provide` has many keys, and is divided among their shards. A
+// `closest` asks more and more leaves, until it has enough of the records nearest to its target.
 
-import { compareDistance } from './key-space.ts'
-import type { ShardTreeCache } from './shard-tree.ts'
-import type { ClosestEntry, Moved, ShardAnswer, ShardRequest } from './types.ts'
+import { ClosestSearch } from './closest-search.ts'
+import type { ShardTree } from './shard-tree.ts'
+import type { Moved, ShardAnswer, ShardRequest } from './types.ts'
 import { refusal } from './types.ts'
 
 /**
- * Maximum number of attempts per request. Four attempts allow for one failed call, and for two
+ * Maximum number of attempts per request. Four allow for a first call that fails, followed by two
  * redirects caused by splits that the caller did not know about.
  */
 const DHT_SHARD_ATTEMPTS_MAX = 4
@@ -25,49 +25,44 @@ export interface ShardCall {
 }
 
 const RETRY_AFTER_MS = 1_000
-/**
- * Number of additional leaf shards that a `closest` request queries in each round, until it has
- * enough records.
- */
-const LEAVES_PER_ROUND = [1, 3, 12, 48] as const
+const FAILED: ShardAnswer = refusal('internal', RETRY_AFTER_MS)
+
+/** One of the caller's requests. */
+interface PendingRequest {
+  readonly original: ShardRequest
+  readonly answers: ShardAnswer[]
+  /** Only a `closest` request has one. */
+  readonly search: ClosestSearch | undefined
+  unansweredParts: number
+}
 
 /** The share of a request that goes to one shard. */
 interface RequestPart {
   readonly pending: PendingRequest
+  /** The original request, except that a `provide` has only this shard's keys. */
   readonly request: ShardRequest
   readonly shard: string
   /** Counts the attempts that failed or were redirected. */
-  earlierAttempts: number
-}
-
-interface PendingRequest {
-  readonly request: ShardRequest
-  readonly answers: ShardAnswer[]
-  unansweredParts: number
-  /** For `closest`, the leaves that have been asked or are about to be. */
-  readonly queriedLeaves: Set<string>
-  /** For `closest`, the index of the next entry in `LEAVES_PER_ROUND`. */
-  round: number
+  readonly earlierAttempts: number
 }
 
 export class ShardQuery {
-  readonly #tree: ShardTreeCache
+  readonly #tree: ShardTree
   readonly #pending: readonly PendingRequest[]
   readonly #callsInFlight = new Map<ShardCall, readonly RequestPart[]>()
   #unsent: RequestPart[] = []
 
-  constructor(tree: ShardTreeCache, requests: readonly ShardRequest[]) {
+  constructor(tree: ShardTree, requests: readonly ShardRequest[]) {
     this.#tree = tree
-    this.#pending = requests.map((request) => ({
-      request,
+    this.#pending = requests.map((original) => ({
+      original,
       answers: [],
+      search: original.kind === 'closest' ? new ClosestSearch(tree, original) : undefined,
       unansweredParts: 0,
-      queriedLeaves: new Set(),
-      round: 0,
     }))
 
     for (const pending of this.#pending) {
-      this.#route(pending, pending.request, 0)
+      this.#route(pending, pending.original, 0)
     }
   }
 
@@ -101,13 +96,13 @@ export class ShardQuery {
       return undefined
     }
 
-    return this.#pending.map(({ request, answers }) => mergeAnswers(request, answers))
+    return this.#pending.map(mergeAnswers)
   }
 
   /** Sends a request to the shards that hold its keys, according to the cached shard tree. */
   #route(pending: PendingRequest, request: ShardRequest, earlierAttempts: number): void {
     if (request.kind === 'closest') {
-      return this.#queryNearest(pending)
+      return this.#enqueueAll(pending, pending.search?.takeNextRound() ?? [], earlierAttempts)
     }
 
     if (request.kind === 'provide') {
@@ -121,23 +116,9 @@ export class ShardQuery {
     }
   }
 
-  /** Starts the next round of a `closest` request, with the nearest leaves not yet asked. */
-  #queryNearest(pending: PendingRequest): void {
-    const { request, queriedLeaves, round } = pending
-    if (request.kind !== 'closest') {
-      return
-    }
-
-    const leafCount = LEAVES_PER_ROUND[round]
-    if (leafCount === undefined) {
-      return
-    }
-
-    pending.round++
-
-    const leaves = this.#tree.nearest(request.target).filter((leaf) => !queriedLeaves.has(leaf))
-    for (const leaf of leaves.slice(0, leafCount)) {
-      this.#enqueue(pending, request, leaf)
+  #enqueueAll(pending: PendingRequest, shards: readonly string[], earlierAttempts: number): void {
+    for (const shard of shards) {
+      this.#enqueue(pending, pending.original, shard, earlierAttempts)
     }
   }
 
@@ -145,16 +126,15 @@ export class ShardQuery {
     pending: PendingRequest,
     request: ShardRequest,
     shard: string,
-    earlierAttempts = 0,
+    earlierAttempts: number,
   ): void {
     pending.unansweredParts++
-    pending.queriedLeaves.add(shard)
     this.#unsent.push({ pending, request, shard, earlierAttempts })
   }
 
   /** Handles one shard's answer, which is undefined if the call failed. */
   #onPartAnswered(part: RequestPart, answer: ShardAnswer | undefined): void {
-    const { pending, request } = part
+    const { pending } = part
     pending.unansweredParts--
 
     if (answer === undefined) {
@@ -165,8 +145,9 @@ export class ShardQuery {
       pending.answers.push(answer)
     }
 
-    if (request.kind === 'closest' && pending.unansweredParts === 0 && needsMoreRecords(pending)) {
-      this.#queryNearest(pending)
+    const { search, answers, unansweredParts } = pending
+    if (unansweredParts === 0 && search?.needsMore(answers)) {
+      this.#enqueueAll(pending, search.takeNextRound(), 0)
     }
   }
 
@@ -181,65 +162,37 @@ export class ShardQuery {
 
   /** Follows a redirect, unless the part has used up its attempts. */
   #onPartMoved({ pending, request, earlierAttempts }: RequestPart, moved: Moved): void {
-    this.#tree.learn(moved)
+    this.#tree.applyRedirect(moved)
 
     if (earlierAttempts + 1 >= DHT_SHARD_ATTEMPTS_MAX) {
       pending.answers.push(refusal('busy', RETRY_AFTER_MS))
       return
     }
 
-    if (request.kind !== 'closest') {
-      return this.#route(pending, request, earlierAttempts + 1)
-    }
-
-    for (const leaf of moved.leaves) {
-      if (!pending.queriedLeaves.has(leaf)) {
-        this.#enqueue(pending, request, leaf, earlierAttempts + 1)
-      }
+    if (pending.search === undefined) {
+      this.#route(pending, request, earlierAttempts + 1)
+    } else {
+      this.#enqueueAll(pending, pending.search.takeUnasked(moved.leaves), earlierAttempts + 1)
     }
   }
-}
-
-const FAILED: ShardAnswer = refusal('internal', RETRY_AFTER_MS)
-
-function needsMoreRecords({ request, answers }: PendingRequest): boolean {
-  if (request.kind !== 'closest') {
-    return false
-  }
-
-  const found = answers.reduce((sum, answer) => sum + closestRecords(answer).length, 0)
-  return found < request.limit
-}
-
-function closestRecords(answer: ShardAnswer): readonly ClosestEntry[] {
-  return answer.kind === 'closest' ? answer.records : []
 }
 
 /**
- * Combines the answers from several shards. If any shard refused its part, the whole request is
- * refused, and the caller can safely retry it. The exception is a `closest` request, for which a
- * refusal is ignored if any shard found a record.
+ * Combines the answers from several shards. If any shard refused its part of a write, the whole
+ * request is refused, and the caller can safely retry it.
  */
-function mergeAnswers(request: ShardRequest, answers: readonly ShardAnswer[]): ShardAnswer {
-  const refused = answers.find(({ kind }) => kind === 'refused')
-  const [first = FAILED] = answers
-
-  if (request.kind === 'closest') {
-    const found = answers.flatMap(closestRecords)
-    if (found.length === 0 && refused !== undefined) {
-      return refused
-    }
-
-    const nearest = found.sort((a, b) => compareDistance(a.key, b.key, request.target))
-    return { kind: 'closest', records: nearest.slice(0, request.limit) }
+function mergeAnswers({ original, answers, search }: PendingRequest): ShardAnswer {
+  if (search !== undefined) {
+    return search.merge(answers)
   }
 
+  const refused = answers.find(({ kind }) => kind === 'refused')
   if (refused !== undefined) {
     return refused
   }
 
-  if (request.kind !== 'provide') {
-    return first
+  if (original.kind !== 'provide') {
+    return answers[0] ?? FAILED
   }
 
   // A provider list is stored only for as long as its shortest-lived part.

@@ -1,11 +1,11 @@
 // Tracks how the DHT's shards have split. A *shard* is the Durable Object that stores the keys with
-// one prefix. It splits into two children when it grows, so the shards form a tree, whose leaves
-// accept writes. Each shard knows the splits below it, and callers cache the splits that they learn
-// from redirects. Shards never merge, so a view with more splits is always the newer one.
+// one prefix, written as a string of '0' and '1'. The DHT starts with sixteen shards, the `ROOTS`.
+// A shard that grows splits into two children, and only those that have not split, the *leaves*,
+// accept writes. Each shard knows the splits below it, and callers learn them from its redirects.
 
 import { BoundedMap } from '../core/base/bounded-map.ts'
-import type { Region } from '../core/edge/regions.ts'
 import { bitAt, leadingBits, ROOTS, rootPrefix } from './key-space.ts'
+import type { ShardSite } from './sites.ts'
 import type { Key, Moved } from './types.ts'
 
 /**
@@ -13,20 +13,6 @@ import type { Key, Moved } from './types.ts'
  * records. When the limit is reached, the cache is cleared and then refilled from redirects.
  */
 const DHT_SPLITS_KNOWN_MAX = 4_096
-
-/** A region that holds a copy of the DHT. */
-export interface ShardSite {
-  /**
-   * The region's name as it appears in the names of its shards. It is an empty string for the first
-   * region, so that adding regions does not rename existing shards.
-   */
-  readonly region: Region | ''
-  /**
-   * Location hint for the site's Durable Objects. Without one, each object is created near its
-   * first caller.
-   */
-  readonly hint: Region | undefined
-}
 
 /** Returns the shards at or below `prefix` that have not split. */
 export function leavesBelow(prefix: string, splits: ReadonlySet<string>): string[] {
@@ -51,39 +37,10 @@ export function createRedirect(prefix: string, splits: ReadonlySet<string>): Mov
 }
 
 /**
- * Maximum number of shard trees that an isolate caches, one per network and region. Beyond this,
- * the least recently used is evicted.
- */
-const TREES_CACHED_MAX = 256
-
-/**
- * An isolate's cached shard trees for each network and region. They may be out of date, in which
- * case redirects correct them.
- */
-export class ShardTreeCaches {
-  readonly #trees = new BoundedMap<string, ShardTreeCache>(TREES_CACHED_MAX)
-
-  /** Returns the cached tree of each site, in the order of the sites. */
-  forSites(
-    network: string,
-    sites: readonly ShardSite[],
-  ): readonly [ShardTreeCache, ...ShardTreeCache[]] {
-    const trees = sites.map(({ region }) => {
-      const key = `${network}/${region}`
-      const tree = this.#trees.get(key) ?? new ShardTreeCache()
-      this.#trees.set(key, tree)
-      return tree
-    })
-
-    return trees as [ShardTreeCache, ...ShardTreeCache[]]
-  }
-}
-
-/**
  * The known splits of one network in one region. Initially, every root shard is assumed to be a
  * leaf.
  */
-export class ShardTreeCache {
+export class ShardTree {
   readonly #splits = new Set<string>()
 
   /** Returns the prefix of the shard that holds the key, as far as this cache knows. */
@@ -96,8 +53,8 @@ export class ShardTreeCache {
     return prefix
   }
 
-  /** Learns the splits that a redirect reveals. Returns false if all of them were already known. */
-  learn({ prefix, leaves }: Moved): boolean {
+  /** Updates the tree from a shard's redirect. Returns true if that added or corrected a split. */
+  applyRedirect({ prefix, leaves }: Moved): boolean {
     let hasChanged = false
     if (this.#splits.size >= DHT_SPLITS_KNOWN_MAX) {
       this.#splits.clear()
@@ -116,8 +73,9 @@ export class ShardTreeCache {
       }
     }
 
-    // The shard says that this prefix is a leaf, which contradicts our cached splits. Discard them;
-    // later redirects will restore any that exist.
+    // Shards never merge, but a redirect may still call a prefix a leaf that we believe to be split:
+    // a shard that gets another's key redirects to that key's root, whose splits it does not know.
+    // We start again from there, and later redirects restore the splits.
     const isLeaf = leaves.length === 1 && leaves[0] === prefix
     if (isLeaf && this.#splits.has(prefix)) {
       this.#forgetSplitsFrom(prefix)
@@ -151,5 +109,21 @@ export class ShardTreeCache {
       .map((leaf) => ({ leaf, distance: distance(leaf) }))
       .sort((a, b) => (a.distance < b.distance ? -1 : 1))
       .map(({ leaf }) => leaf)
+  }
+}
+
+/** Maximum number of trees that an isolate caches. Beyond it, the least recently used is evicted. */
+const TREES_CACHED_MAX = 256
+
+/** An isolate's tree for each network and region. If one is out of date, redirects correct it. */
+export class CachedShardTrees {
+  readonly #trees = new BoundedMap<string, ShardTree>(TREES_CACHED_MAX)
+
+  get(network: string, site: ShardSite): ShardTree {
+    const key = `${network}/${site.regionInNames}`
+    const tree = this.#trees.get(key) ?? new ShardTree()
+    this.#trees.set(key, tree) // This also marks the tree as recently used.
+
+    return tree
   }
 }

@@ -4,9 +4,19 @@
 
 import { isRegion, milesBetween, REGIONS, type Region } from '../core/edge/regions.ts'
 import { type RawValuesOf, text } from '../core/edge/settings/setting-types.ts'
-import type { ShardSite } from './shard-tree.ts'
 
-export const ONE_SITE: readonly ShardSite[] = [{ region: '', hint: undefined }]
+export interface ShardSite {
+  /** Where the shards are placed. If undefined, Cloudflare creates each near its first caller. */
+  readonly location: Region | undefined
+  /**
+   * The region as it appears in the names of the site's shards. It is empty for the first site, so
+   * that adding sites does not rename existing shards.
+   */
+  readonly regionInNames: Region | ''
+}
+
+/** The default, without replication. It is the only site that has no location. */
+export const ONE_SITE: readonly ShardSite[] = [{ location: undefined, regionInNames: '' }]
 
 export const SITE_SETTINGS = {
   DHT_REGIONS: text<readonly ShardSite[]>(
@@ -26,15 +36,13 @@ export function readSites(settings: SiteSettings): readonly ShardSite[] {
   return SITE_SETTINGS.DHT_REGIONS.read('DHT_REGIONS', settings.DHT_REGIONS)
 }
 
-/**
- * Sorts sites by their distance from a region. If the region is unknown, the order is unchanged.
- */
+/** Sorts sites by their distance from a region. An empty `from` means that it is unknown. */
 export function nearestFirst(sites: readonly ShardSite[], from: Region | ''): readonly ShardSite[] {
   if (from === '' || sites.length === 1) {
     return sites
   }
 
-  return sites.toSorted((a, b) => milesBetween(from, a.hint) - milesBetween(from, b.hint))
+  return sites.toSorted((a, b) => milesBetween(from, a.location) - milesBetween(from, b.location))
 }
 
 function parseSites(raw: string): readonly ShardSite[] | undefined {
@@ -50,6 +58,5 @@ function parseSites(raw: string): readonly ShardSite[] | undefined {
     return undefined
   }
 
-  // The first site's shards have no region in their names, so adding sites does not rename them.
-  return known.map((hint, index) => ({ region: index === 0 ? '' : hint, hint }))
+  return known.map((location, index) => ({ location, regionInNames: index === 0 ? '' : location }))
 }

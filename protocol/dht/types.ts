@@ -1,7 +1,8 @@
 // Records, requests and answers of the DHT, which README.md describes.
 //
 // A record is a value (stored under its hash), a name or an announcement (signed by a peer), or an
-// IPNS record. A "provider" is a peer that has signed a list of the keys whose content it serves.
+// IPNS record. A "provider" is a peer that lists the keys whose content it serves. It signs only the
+// list's "head", which holds the Merkle root of the keys, so that each key can be proved alone.
 // At the edge, a "shard" stores the keys that begin with one prefix, and splits when it grows.
 
 import type { DropReason } from '../core/base/drops.ts'
@@ -17,11 +18,11 @@ export const DHT_REFUSALS = [
   // The record has expired, is timestamped in the future, or has a TTL that is out of range.
   'expired',
   'stale', // A newer record exists.
-  'over-quota', // The peer has used up its storage quota in this shard.
+  'over-quota', // This one peer has used up its share of the shard's storage.
   'rate-limited', // Too many requests. `retryAfterMs` says when to retry.
   'busy', // The shard is overloaded.
   'internal', // The edge failed, and the request can be retried.
-  'quota', // The edge has exhausted a storage budget or reached a Cloudflare plan limit.
+  'quota', // The whole edge has exhausted a storage budget or reached a Cloudflare plan limit.
 ] as const
 
 export type DhtRefusal = (typeof DHT_REFUSALS)[number]
@@ -38,15 +39,39 @@ export type DhtDrop =
   | 'expired'
   | 'disagreement' // The edge and the mesh returned different valid records for the same key.
 
+interface GetRequest {
+  readonly kind: 'get'
+  readonly key: Key
+  /**
+   * The kind of record to get, because a key can hold both a value and a signed record. By default,
+   * the signed record is preferred.
+   */
+  readonly of?: 'signed' | 'value'
+}
+
+interface ProvidersRequest {
+  readonly kind: 'providers'
+  readonly key: Key
+  readonly limit: number
+  /** The region to prefer, or an empty string for none. */
+  readonly near: string
+}
+
+/** Asks for the announcements whose keys are nearest to the target. */
+export interface ClosestRequest {
+  readonly kind: 'closest'
+  readonly target: Key
+  readonly limit: number
+}
+
+type ReadRequest = GetRequest | ProvidersRequest | ClosestRequest
+
 /** A request that has not been verified yet. */
 export type DhtRequest =
-  | { readonly kind: 'get'; readonly key: Key; readonly of?: 'signed' | 'value' }
+  | ReadRequest
   | { readonly kind: 'put'; readonly key: Key; readonly record: Uint8Array }
   /** `list` is an encoded provider list. */
   | { readonly kind: 'provide'; readonly list: Uint8Array }
-  /** `near` is the region to prefer, or an empty string for none. */
-  | { readonly kind: 'providers'; readonly key: Key; readonly limit: number; readonly near: string }
-  | { readonly kind: 'closest'; readonly target: Key; readonly limit: number }
 
 export type HashCode = typeof SHA2_256 | typeof BLAKE3
 /** Multihash codes. */
@@ -54,7 +79,7 @@ export const SHA2_256 = 0x12
 export const BLAKE3 = 0x1e
 
 /**
- * Brands a record that has been verified against its key, by digest or by its owner's signature.
+ * Brands a record that has been verified against its key, by its digest or its signature.
  */
 declare const verified: unique symbol
 export type Verified<T> = T & { readonly [verified]: true }
@@ -98,9 +123,9 @@ export interface IpnsRecord {
 }
 
 /** The signed head of a provider list, which holds everything except the keys themselves. */
-export interface ProvidedHead {
+export interface ProviderListHead {
   readonly peer: Uint8Array
-  /** SHA-256 of the bytes. */
+  /** Identifies the head in a shard's storage. It is the SHA-256 of the bytes. */
   readonly id: Uint8Array
   readonly createdMs: number
   readonly ttlSeconds: number
@@ -111,37 +136,28 @@ export interface ProvidedHead {
 /** One key of a provider list, with the proof that the list's head covers it. */
 export interface ProvidedKey {
   readonly key: Key
+  /** The key's position in the list. */
   readonly index: number
-  /** The Merkle path: the sibling hashes from the leaf to the root, 32 bytes each. */
+  /** The Merkle path: the sibling hashes from the key up to the root, 32 bytes each. */
   readonly path: Uint8Array
 }
 
 /** A verified request to a shard. A single call can carry many requests. */
 export type ShardRequest =
-  /**
-   * A key can hold both a value and a signed record, and `of` selects one of them. By default, the
-   * signed record is preferred.
-   */
-  | { readonly kind: 'get'; readonly key: Key; readonly of?: 'signed' | 'value' }
-  /**
-   * `owner` is the authenticated peer that sent the record, or undefined for IPNS. The record
-   * counts against the quota of `addressTag`, which stands for the client's IP address. Without a
-   * tag, it counts against the owner's quota.
-   */
+  | ReadRequest
   | {
       readonly kind: 'put'
       readonly record: Verified<StoredRecord>
+      /** The peer that sent the record and pays for it, who need not be its signer. IPNS has none. */
       readonly owner: Uint8Array | undefined
+      /** Stands for the sender's IP address. If present, that address pays instead of `owner`. */
       readonly addressTag?: Uint8Array | undefined
     }
   | {
       readonly kind: 'provide'
-      readonly head: Verified<ProvidedHead>
+      readonly head: Verified<ProviderListHead>
       readonly keys: readonly ProvidedKey[]
     }
-  | { readonly kind: 'providers'; readonly key: Key; readonly limit: number; readonly near: string }
-  /** The announcements whose keys are nearest to the target. */
-  | { readonly kind: 'closest'; readonly target: Key; readonly limit: number }
 
 export type DhtAnswer =
   | { readonly kind: 'record'; readonly expiresAtMs: number; readonly bytes: Uint8Array }
@@ -192,12 +208,11 @@ export interface ClosestEntry {
   readonly bytes: Uint8Array
 }
 
-export interface ProviderEntry {
+/** One provider in an answer, with the proof that its list contains the requested key. */
+export interface ProviderEntry extends Pick<ProvidedKey, 'index' | 'path'> {
   readonly peer: Uint8Array
-  /** Index of the provider's signed head in the answer's `heads`. */
-  readonly head: number
-  readonly index: number
-  readonly path: Uint8Array
+  /** The position of the provider's signed head in the answer's `heads`. */
+  readonly headIndex: number
   readonly expiresAtMs: number
 }
 

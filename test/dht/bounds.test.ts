@@ -9,13 +9,13 @@ import {
   DHT_VALUE_BYTES_MAX,
 } from '../../protocol/dht/limits.ts'
 import {
-  encodeList,
   encodeProvidedKey,
-  PROVIDED_HEAD_BYTES_MAX,
-  PROVIDED_LIST_BYTES_MAX,
-  readProvidedHead,
+  encodeProviderList,
+  PROVIDER_HEAD_BYTES_MAX,
+  PROVIDER_LIST_BYTES_MAX,
   readProvidedKey,
-  readProvidedList,
+  readProviderList,
+  readProviderListHead,
 } from '../../protocol/dht/records/provider-list.ts'
 import {
   encodeIpns,
@@ -50,7 +50,7 @@ describe('record limits', () => {
     expect(() =>
       encodeValue({ code: SHA2_256, ttlSeconds: 60, value: filled(DHT_VALUE_BYTES_MAX + 1, 0) }),
     ).toThrow(RangeError)
-    expect(MESSAGE_BYTES_MAX - PROVIDED_LIST_BYTES_MAX).toBeGreaterThan(1_000)
+    expect(MESSAGE_BYTES_MAX - PROVIDER_LIST_BYTES_MAX).toBeGreaterThan(1_000)
     expect(RECORD_BYTES_MAX).toBe(VALUE_RECORD_BYTES_MAX)
   })
 
@@ -158,24 +158,27 @@ describe('limits of provider lists', () => {
 
   it('equal the size of the largest list', () => {
     const head = withTerms({ region: 'abcdefghijklmnop', count: DHT_PROVIDED_KEYS_MAX })
-    expect(head.length).toBe(PROVIDED_HEAD_BYTES_MAX)
+    expect(head.length).toBe(PROVIDER_HEAD_BYTES_MAX)
     const keys = Array.from({ length: DHT_PROVIDED_KEYS_MAX }, (_, i) =>
       Uint8Array.from([i >> 8, i & 255, ...filled(30, 0)]),
     )
-    const list = encodeList(head, keys)
-    expect(list.length).toBe(PROVIDED_LIST_BYTES_MAX)
-    expect(readProvidedList(list)?.keys.length).toBe(DHT_PROVIDED_KEYS_MAX)
+    const list = encodeProviderList(head, keys)
+    expect(list.length).toBe(PROVIDER_LIST_BYTES_MAX)
+    expect(readProviderList(list)?.keys.length).toBe(DHT_PROVIDED_KEYS_MAX)
   })
 
   it('require keys to be sorted and unique', () => {
-    expect(readProvidedList(encodeList(withTerms({}), [low, high]))?.keys.map(hex)).toEqual([
-      hex(low),
-      hex(high),
-    ])
-    expect(readProvidedList(encodeList(withTerms({}), [high, low]))).toBeUndefined()
-    expect(readProvidedList(encodeList(withTerms({}), [low, low]))).toBeUndefined()
-    expect(readProvidedList(encodeList(withTerms({ count: 1 }), [low, high]))).toBeUndefined()
-    expect(readProvidedList(encodeList(withTerms({ count: 3 }), [low, high]))).toBeUndefined()
+    expect(readProviderList(encodeProviderList(withTerms({}), [low, high]))?.keys.map(hex)).toEqual(
+      [hex(low), hex(high)],
+    )
+    expect(readProviderList(encodeProviderList(withTerms({}), [high, low]))).toBeUndefined()
+    expect(readProviderList(encodeProviderList(withTerms({}), [low, low]))).toBeUndefined()
+    expect(
+      readProviderList(encodeProviderList(withTerms({ count: 1 }), [low, high])),
+    ).toBeUndefined()
+    expect(
+      readProviderList(encodeProviderList(withTerms({ count: 3 }), [low, high])),
+    ).toBeUndefined()
   })
 
   it.each<readonly [string, Partial<typeof terms>]>([
@@ -200,16 +203,16 @@ describe('limits of provider lists', () => {
     ['1,025 keys', 19, [4, 1]],
   ])('make the decoder reject a head with %s', (_, at, patch) => {
     const bytes = withTerms({})
-    expect(readProvidedHead(bytes)).toBeDefined()
+    expect(readProviderListHead(bytes)).toBeDefined()
     bytes.set(patch, at)
-    expect(readProvidedHead(bytes)).toBeUndefined()
+    expect(readProviderListHead(bytes)).toBeUndefined()
   })
 
   it('reject a region that contains anything but letters', () => {
     const bytes = withTerms({ region: 'weur' })
     for (const letter of [0x20, 0x2d, 0x31, 0x5b, 0x60, 0x7b, 0xc3, 0xff]) {
       bytes[20] = letter
-      expect(readProvidedHead(bytes)).toBeUndefined()
+      expect(readProviderListHead(bytes)).toBeUndefined()
     }
   })
 

@@ -1,19 +1,19 @@
 // The decoders of this folder's code that read bytes from a peer or the network.
 // `npm run test:long -- fuzz` fuzzes them.
 
-import { HELLO, PRESENCE } from '../../client/dht/mesh/node-id.ts'
+import { HELLO, MEMBER_METADATA } from '../../client/dht/mesh/node-id.ts'
 import { readNode } from '../../client/dht/unixfs.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { createAnswerReader, createWantReader } from '../../protocol/dht/block-exchange/frames.ts'
 import { tryDecodeMesh } from '../../protocol/dht/mesh/messages.ts'
 import { tryDecodeAnnouncement } from '../../protocol/dht/records/announcement.ts'
 import {
-  readProvidedHead,
   readProvidedKey,
-  readProvidedList,
+  readProviderList,
+  readProviderListHead,
 } from '../../protocol/dht/records/provider-list.ts'
 import { readIpns, readRecord, readValue } from '../../protocol/dht/records/record.ts'
-import { readSigned } from '../../protocol/dht/records/signed-record.ts'
+import { readSignedRecord } from '../../protocol/dht/records/signed-record.ts'
 import { chunksOf, type Decoders, ofCodec, rejectingWith, unlessEmpty } from '../support/decoder.ts'
 
 function framesIn(bytes: Uint8Array, read: (chunk: Uint8Array) => readonly unknown[] | string) {
@@ -37,10 +37,14 @@ export const decoders: Decoders = {
   },
   'protocol/dht/mesh/messages.ts': { tryDecodeMesh },
   'protocol/dht/records/announcement.ts': { tryDecodeAnnouncement },
-  'protocol/dht/records/provider-list.ts': { readProvidedHead, readProvidedList, readProvidedKey },
+  'protocol/dht/records/provider-list.ts': {
+    readProviderListHead,
+    readProviderList,
+    readProvidedKey,
+  },
   'protocol/dht/records/record.ts': { readValue, readIpns, readRecord },
-  'protocol/dht/records/signed-record.ts': { readSigned },
-  'client/dht/mesh/node-id.ts': { hello: ofCodec(HELLO), presence: ofCodec(PRESENCE) },
+  'protocol/dht/records/signed-record.ts': { readSignedRecord },
+  'client/dht/mesh/node-id.ts': { hello: ofCodec(HELLO), presence: ofCodec(MEMBER_METADATA) },
   'client/dht/unixfs.ts': {
     readNode: rejectingWith((error) => error instanceof WaypostError, readNode),
   },

@@ -4,7 +4,7 @@
 
 import { join } from 'node:path'
 import { ROOTS } from '../../protocol/dht/key-space.ts'
-import { ShardTreeCache } from '../../protocol/dht/shard-tree.ts'
+import { ShardTree } from '../../protocol/dht/shard-tree.ts'
 import { LocalEdge } from '../support/local-edge.ts'
 import { keyOf } from './sample-records.ts'
 import type { Order, Outcome } from './shard-edge/commands.ts'
@@ -22,7 +22,7 @@ const SPLIT_RECORDS = 20_000
 const TURNS_MAX = 50
 
 class Filling {
-  readonly leaves = new ShardTreeCache()
+  readonly leaves = new ShardTree()
   readonly faults: string[] = []
   calls = 0
   moved = 0
@@ -79,7 +79,7 @@ class Filling {
       }
 
       if (outcome?.kind === 'moved') {
-        if (this.leaves.learn(outcome)) {
+        if (this.leaves.applyRedirect(outcome)) {
           this.moved++
         }
       } else if (outcome?.kind !== 'refused' || outcome.reason !== 'busy') {

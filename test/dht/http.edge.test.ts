@@ -11,7 +11,7 @@ import { verifyRecord } from '../../protocol/dht/crypto/record-signature.ts'
 import { compareDistance, rootPrefix } from '../../protocol/dht/key-space.ts'
 import { DHT_VALUE_BYTES_MAX } from '../../protocol/dht/limits.ts'
 import { tryDecodeAnnouncement } from '../../protocol/dht/records/announcement.ts'
-import { readSigned } from '../../protocol/dht/records/signed-record.ts'
+import { readSignedRecord } from '../../protocol/dht/records/signed-record.ts'
 import {
   cidOf,
   cidText,
@@ -195,9 +195,9 @@ describe('DHT peers over HTTP', () => {
     const nearest = peers.map(({ id }) => id).sort((a, b) => compareDistance(a, b, target))
     expect(found.map(({ id }) => id)).toEqual(nearest.slice(0, 20).map(peerIdText))
     const record = fromBase64url(found[0]?.record ?? '') as Uint8Array
-    expect(tryDecodeAnnouncement(readSigned(record)?.value ?? new Uint8Array())?.addresses).toEqual(
-      ['wss://peer.example'],
-    )
+    expect(
+      tryDecodeAnnouncement(readSignedRecord(record)?.value ?? new Uint8Array())?.addresses,
+    ).toEqual(['wss://peer.example'])
     const three = await fetchEdge(`/v1/dht/peers/${peerIdText(target)}?limit=3`, { network })
     expect(((await three.json()) as { peers: unknown[] }).peers.length).toBe(3)
     expect(

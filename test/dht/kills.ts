@@ -4,7 +4,7 @@
 // `npm run test:long -- dht --kills 100` kills it as often as you specify.
 
 import { join } from 'node:path'
-import { ShardTreeCache } from '../../protocol/dht/shard-tree.ts'
+import { ShardTree } from '../../protocol/dht/shard-tree.ts'
 import { sleep } from '../mail/traffic/transport.ts'
 import { LocalEdge } from '../support/local-edge.ts'
 import { seeded } from '../support/seeded-random.ts'
@@ -76,7 +76,7 @@ class Shards {
    * Returns undefined if the edge did not respond, in which case the shard may still have executed
    * the request.
    */
-  async ask(leaves: ShardTreeCache, order: Order): Promise<Outcome | undefined> {
+  async ask(leaves: ShardTree, order: Order): Promise<Outcome | undefined> {
     const key = keyOf(order.seed, order.prefix)
     for (let moves = 0; moves < MOVES_MAX; moves++) {
       const [outcome] = (await this.post(leaves.findLeaf(key), [order])) ?? []
@@ -85,7 +85,7 @@ class Shards {
       }
 
       this.counts.moved++
-      leaves.learn(outcome)
+      leaves.applyRedirect(outcome)
     }
 
     this.faults.push(`${order.seed} was redirected too many times`)
@@ -108,7 +108,7 @@ class Shards {
   }
 
   async write(random: () => number): Promise<void> {
-    const leaves = new ShardTreeCache()
+    const leaves = new ShardTree()
     const mine: Name[] = []
 
     while (!this.isOver) {
@@ -141,10 +141,10 @@ class Shards {
   }
 
   async read(random: () => number): Promise<void> {
-    let leaves = new ShardTreeCache()
+    let leaves = new ShardTree()
     while (!this.isOver) {
       if (random() < 0.05) {
-        leaves = new ShardTreeCache()
+        leaves = new ShardTree()
       }
 
       const name = this.names[Math.floor(random() * this.names.length)]
@@ -163,7 +163,7 @@ class Shards {
 
   /** Reads every acknowledged name, beginning with an empty shard cache. */
   async checkAll(): Promise<void> {
-    const leaves = new ShardTreeCache()
+    const leaves = new ShardTree()
     let left = this.names
       .map((name) => ({ name, least: name.acknowledged }))
       .filter(({ least }) => least > 0)
@@ -191,7 +191,7 @@ class Shards {
           for (const [i, each] of some.entries()) {
             const outcome = outcomes?.[i]
             if (outcome?.kind === 'moved') {
-              leaves.learn(outcome)
+              leaves.applyRedirect(outcome)
             }
 
             if (outcome === undefined || outcome.kind === 'moved') {

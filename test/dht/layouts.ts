@@ -3,14 +3,14 @@
 import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { PUBLIC_KEY_BYTES, SIGNATURE_BYTES } from '../../protocol/dht/records/layout.ts'
 import {
-  encodeHead,
+  encodeProviderListHead,
   type HeadFields,
-  signedBytesOfList,
+  headBytesToSign,
 } from '../../protocol/dht/records/provider-list.ts'
 import {
-  encodeSigned,
+  encodeSignedRecord,
+  recordBytesToSign,
   type SignedFields,
-  signedBytesOfRecord,
 } from '../../protocol/dht/records/signed-record.ts'
 
 export const filled = (length: number, byte: number) => new Uint8Array(length).fill(byte)
@@ -22,7 +22,7 @@ export function signedOf(
   publicKey: Uint8Array = PUBLIC_KEY,
   signature: Uint8Array = SIGNATURE,
 ) {
-  return encodeSigned(signedBytesOfRecord(terms, publicKey), signature)
+  return encodeSignedRecord(recordBytesToSign(terms, publicKey), signature)
 }
 
 export function headOf(
@@ -30,7 +30,7 @@ export function headOf(
   publicKey: Uint8Array = PUBLIC_KEY,
   signature: Uint8Array = SIGNATURE,
 ) {
-  return encodeHead(signedBytesOfList(terms, publicKey), signature)
+  return encodeProviderListHead(headBytesToSign(terms, publicKey), signature)
 }
 
 export const TERMS = {

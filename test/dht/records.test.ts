@@ -6,12 +6,12 @@ import { describe, expect, it } from 'vitest'
 import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { PUBLIC_KEY_BYTES, SIGNATURE_BYTES } from '../../protocol/dht/records/layout.ts'
 import {
-  encodeList,
   encodeProvidedKey,
+  encodeProviderList,
   type HeadFields,
-  readProvidedHead,
   readProvidedKey,
-  readProvidedList,
+  readProviderList,
+  readProviderListHead,
 } from '../../protocol/dht/records/provider-list.ts'
 import {
   encodeIpns,
@@ -71,7 +71,7 @@ describe('record encoding', () => {
     expect(digest(head)).toMatchInlineSnapshot(
       `"5351 4dc4c8315e0c33dc26fb328c70c6e76120b13e2a3d539c94a48bb5e19f72ec89 57504b310001000001a3185c50000001..bbbbbbbbbbbbbbbb"`,
     )
-    const list = encodeList(head, [filled(32, 1), filled(32, 2)])
+    const list = encodeProviderList(head, [filled(32, 1), filled(32, 2)])
     expect(hex(list)).toBe(`${hex(head)}${'01'.repeat(32)}${'02'.repeat(32)}`)
     const one = encodeProvidedKey(head, { key: filled(32, 2), index: 1, path: filled(32, 3) })
     expect(hex(one)).toBe(`${hex(head)}${'02'.repeat(32)}0001${'03'.repeat(32)}`)
@@ -133,15 +133,15 @@ const FORMS: Readonly<
     again: againOfRecord,
   },
   ipns: { bytes: IPNS.map(encodeIpns), again: againOfRecord },
-  head: { bytes: HEADS.map(written), again: (bytes) => againOfHead(readProvidedHead(bytes)) },
+  head: { bytes: HEADS.map(written), again: (bytes) => againOfHead(readProviderListHead(bytes)) },
   list: {
     bytes: fc
       .tuple(HEADS, fc.nat({ max: 255 }))
-      .map(([head, seed]) => encodeList(written(head), keysFrom(seed, head.count))),
+      .map(([head, seed]) => encodeProviderList(written(head), keysFrom(seed, head.count))),
     again: (bytes) => {
-      const list = readProvidedList(bytes)
+      const list = readProviderList(bytes)
       const head = againOfHead(list?.head)
-      return list && head && encodeList(head, list.keys)
+      return list && head && encodeProviderList(head, list.keys)
     },
   },
   key: {
@@ -175,7 +175,7 @@ function againOfRecord(bytes: Uint8Array): Uint8Array | undefined {
   return read && signedOf(read, read.publicKey, read.signature)
 }
 
-function againOfHead(read: ReturnType<typeof readProvidedHead>): Uint8Array | undefined {
+function againOfHead(read: ReturnType<typeof readProviderListHead>): Uint8Array | undefined {
   return read && headOf(read, read.publicKey, read.signature)
 }
 

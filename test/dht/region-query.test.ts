@@ -5,7 +5,7 @@ import { describe, expect, it } from 'vitest'
 import { REGIONS } from '../../protocol/core/edge/regions.ts'
 import { parseShardName, ROOTS, shardObjectName } from '../../protocol/dht/key-space.ts'
 import { RegionQuery } from '../../protocol/dht/region-query.ts'
-import { ShardTreeCache } from '../../protocol/dht/shard-tree.ts'
+import { ShardTree } from '../../protocol/dht/shard-tree.ts'
 import { nearestFirst, ONE_SITE, readSites } from '../../protocol/dht/sites.ts'
 import type { ShardAnswer, ShardRequest } from '../../protocol/dht/types.ts'
 import { keyOf, peerOf, valueRecord } from './sample-records.ts'
@@ -15,8 +15,8 @@ describe('DHT regions', () => {
     expect(readSites({})).toBe(ONE_SITE)
     expect(readSites({ DHT_REGIONS: ' ' })).toBe(ONE_SITE)
     expect(readSites({ DHT_REGIONS: 'weur, apac' })).toEqual([
-      { region: '', hint: 'weur' },
-      { region: 'apac', hint: 'apac' },
+      { regionInNames: '', location: 'weur' },
+      { regionInNames: 'apac', location: 'apac' },
     ])
 
     for (const DHT_REGIONS of ['mars', 'weur,weur', 'weur,', ',']) {
@@ -28,7 +28,7 @@ describe('DHT regions', () => {
     const sites = readSites({ DHT_REGIONS: 'weur,enam,apac' })
     const from = (asker: Parameters<typeof nearestFirst>[1]) =>
       nearestFirst(sites, asker)
-        .map(({ hint }) => hint)
+        .map(({ location }) => location)
         .join(' ')
     expect(from('')).toBe('weur enam apac')
     expect(from('wnam')).toBe('enam weur apac')
@@ -78,7 +78,7 @@ describe('requests to several regions', () => {
    */
   function asked(request: ShardRequest, ...says: readonly (ShardAnswer | undefined)[]) {
     const inquiry = new RegionQuery(
-      [new ShardTreeCache(), ...says.slice(1).map(() => new ShardTreeCache())],
+      [new ShardTree(), ...says.slice(1).map(() => new ShardTree())],
       [request],
     )
     const sites = new Set<number>()
@@ -88,12 +88,12 @@ describe('requests to several regions', () => {
         return {
           answer: answers[0],
           sites: [...sites],
-          behind: inquiry.pendingCopies().map(({ site }) => site),
+          behind: inquiry.pendingReplications().map(({ siteIndex }) => siteIndex),
         }
       }
 
-      sites.add(inquiry.site)
-      const answer = says[inquiry.site]
+      sites.add(inquiry.siteIndex)
+      const answer = says[inquiry.siteIndex]
 
       for (const call of inquiry.takeCalls()) {
         inquiry.recordOutcome(

@@ -6,7 +6,7 @@ import { describe, expect, it } from 'vitest'
 import type { Identity } from '../../protocol/core/identity/keys.ts'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { parseShardName, rootPrefix, shardObjectName } from '../../protocol/dht/key-space.ts'
-import { readSigned } from '../../protocol/dht/records/signed-record.ts'
+import { readSignedRecord } from '../../protocol/dht/records/signed-record.ts'
 import type { Key, ShardRequest } from '../../protocol/dht/types.ts'
 import type { ShardNamespace } from '../../workers/dht/shard-client.ts'
 import { askWith } from '../core/signaling-room/rooms.edge.ts'
@@ -92,7 +92,7 @@ async function keptIn(site: Site, network: string, key: Key): Promise<Uint8Array
 
 async function sequenceOf(response: Response): Promise<bigint | undefined> {
   expect(response.status).toBe(200)
-  return readSigned(new Uint8Array(await response.arrayBuffer()))?.sequence
+  return readSignedRecord(new Uint8Array(await response.arrayBuffer()))?.sequence
 }
 
 describe('DHT in three regions', () => {

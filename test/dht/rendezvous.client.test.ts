@@ -9,7 +9,7 @@ import { nativeHash } from '../../protocol/core/crypto/webcrypto.ts'
 import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
 import { verifyNodeClaim } from '../../protocol/dht/mesh/crypto/node-id.ts'
 import { tryDecodeAnnouncement } from '../../protocol/dht/records/announcement.ts'
-import { readSigned } from '../../protocol/dht/records/signed-record.ts'
+import { readSignedRecord } from '../../protocol/dht/records/signed-record.ts'
 import { codeOf, newRoom } from '../support/clients.ts'
 import { LocalEdge } from '../support/local-edge.ts'
 import { reportOf } from '../support/report.ts'
@@ -135,7 +135,7 @@ describe('announcement', () => {
 
 async function recordOf(url: string, peer: string) {
   const response = await fetch(`${url}/v1/dht/records/${peer}`)
-  const signed = readSigned(new Uint8Array(await response.arrayBuffer()))
+  const signed = readSignedRecord(new Uint8Array(await response.arrayBuffer()))
   if (signed === undefined) {
     throw new Error(`the edge returned no valid record (status ${response.status})`)
   }

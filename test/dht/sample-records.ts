@@ -5,8 +5,8 @@ import { KEY_BYTES } from '../../protocol/dht/key-space.ts'
 import type {
   IpnsRecord,
   Key,
-  ProvidedHead,
   ProvidedKey,
+  ProviderListHead,
   SignedRecord,
   StoredRecord,
   ValueRecord,
@@ -134,7 +134,7 @@ export function headOf(peer: Uint8Array, terms: HeadTerms) {
   const { createdMs, ttlSeconds = 86_400, region = 'weur', seed = '' } = terms
   const bytes = noise(`head ${peer} ${createdMs} ${ttlSeconds} ${region} ${seed}`, 5_312)
   const id = noise(`id of ${peer} ${createdMs} ${ttlSeconds} ${region} ${seed}`, 32)
-  const head: ProvidedHead = { peer, id, createdMs, ttlSeconds, region, bytes }
+  const head: ProviderListHead = { peer, id, createdMs, ttlSeconds, region, bytes }
 
   return verified(head)
 }

@@ -10,10 +10,10 @@ import {
   ROOTS,
 } from '../../protocol/dht/key-space.ts'
 import { type ShardCall, ShardQuery } from '../../protocol/dht/shard-query.ts'
-import { ShardTreeCache } from '../../protocol/dht/shard-tree.ts'
+import { ShardTree } from '../../protocol/dht/shard-tree.ts'
 import type {
   Key,
-  ProvidedHead,
+  ProviderListHead,
   ShardAnswer,
   ShardRequest,
   Verified,
@@ -83,7 +83,7 @@ class Trie {
 
 function askAll(
   trie: Trie,
-  leaves: ShardTreeCache,
+  leaves: ShardTree,
   requests: readonly ShardRequest[],
 ): readonly ShardAnswer[] {
   const inquiry = new ShardQuery(leaves, requests)
@@ -122,7 +122,7 @@ describe('shard query', () => {
         anySplits,
         fc.array(anyKey, { minLength: 1 }),
         (before, after, keys) => {
-          const [trie, leaves] = [new Trie(), new ShardTreeCache()]
+          const [trie, leaves] = [new Trie(), new ShardTree()]
           grow(trie, before)
           askAll(trie, leaves, keys.map(get))
           grow(trie, after)
@@ -135,7 +135,7 @@ describe('shard query', () => {
   })
 
   it('corrects an outdated cache with a single redirect', () => {
-    const [trie, leaves] = [new Trie(), new ShardTreeCache()]
+    const [trie, leaves] = [new Trie(), new ShardTree()]
     for (const prefix of ['0000', '00000', '000000']) {
       trie.split(prefix)
     }
@@ -150,7 +150,7 @@ describe('shard query', () => {
     const trie = new Trie()
     askAll(
       trie,
-      new ShardTreeCache(),
+      new ShardTree(),
       Array.from({ length: 64 }, (_, i) => get(key(i))),
     )
 
@@ -160,7 +160,7 @@ describe('shard query', () => {
   it('retries a failed call once, and then returns an error', () => {
     const fails = (times: number) => {
       let left = times
-      const inquiry = new ShardQuery(new ShardTreeCache(), [get(key(1))])
+      const inquiry = new ShardQuery(new ShardTree(), [get(key(1))])
       const trie = new Trie()
 
       for (let calls = inquiry.takeCalls(); calls.length > 0; calls = inquiry.takeCalls()) {
@@ -177,7 +177,7 @@ describe('shard query', () => {
   })
 
   it('terminates even if a shard always answers `moved`', () => {
-    const inquiry = new ShardQuery(new ShardTreeCache(), [get(key(0))])
+    const inquiry = new ShardQuery(new ShardTree(), [get(key(0))])
     let version = 0
 
     for (let calls = inquiry.takeCalls(); calls.length > 0; calls = inquiry.takeCalls()) {
@@ -203,7 +203,7 @@ describe('shard query', () => {
           const trie = new Trie()
           grow(trie, splits)
           trie.peers.push(...peers)
-          const [answer] = askAll(trie, new ShardTreeCache(), [{ kind: 'closest', target, limit }])
+          const [answer] = askAll(trie, new ShardTree(), [{ kind: 'closest', target, limit }])
           const sorted = [...peers].sort((a, b) => compareDistance(a, b, target))
           expect(answer?.kind === 'closest' && answer.records.map(({ key }) => key)).toEqual(
             sorted.slice(0, limit),
@@ -222,8 +222,8 @@ describe('shard query', () => {
       path: new Uint8Array(),
     }))
 
-    const head = {} as Verified<ProvidedHead>
-    const [answer] = askAll(trie, new ShardTreeCache(), [{ kind: 'provide', head, keys }])
+    const head = {} as Verified<ProviderListHead>
+    const [answer] = askAll(trie, new ShardTree(), [{ kind: 'provide', head, keys }])
     expect(answer?.kind).toBe('stored')
   })
 })

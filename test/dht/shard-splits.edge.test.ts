@@ -4,7 +4,7 @@
 import { evictDurableObject, runInDurableObject } from 'cloudflare:test'
 import { env } from 'cloudflare:workers'
 import { beforeAll, describe, expect, it } from 'vitest'
-import { ShardTreeCache } from '../../protocol/dht/shard-tree.ts'
+import { ShardTree } from '../../protocol/dht/shard-tree.ts'
 import type { ShardAnswer, ShardRequest } from '../../protocol/dht/types.ts'
 import { seeded } from '../support/seeded-random.ts'
 import { headOf, keyOf, peerOf, providedOf, signedOf } from './sample-records.ts'
@@ -17,7 +17,7 @@ beforeAll(() => {
 })
 
 class EdgeCaller {
-  readonly leaves = new ShardTreeCache()
+  readonly leaves = new ShardTree()
   readonly asked = new Set<string>()
   mostMoves = 0
   readonly #network: string
@@ -40,7 +40,7 @@ class EdgeCaller {
       }
 
       this.mostMoves = Math.max(this.mostMoves, moves + 1)
-      this.leaves.learn(answer)
+      this.leaves.applyRedirect(answer)
     }
 
     throw new Error('the request was redirected too many times')
@@ -161,7 +161,7 @@ describe('shards that split under load', () => {
     for (const key of keys) {
       expect(await caller.execute({ kind: 'providers', key, limit: 9, near: '' })).toMatchObject({
         heads: [head.bytes],
-        providers: [{ peer: peerOf(1), head: 0 }],
+        providers: [{ peer: peerOf(1), headIndex: 0 }],
       })
     }
 

@@ -53,7 +53,7 @@ describe('shard', () => {
     expect(found).toMatchObject({
       kind: 'providers',
       heads: [head.bytes],
-      providers: [{ peer: peerOf(1), head: 0, index: 1 }],
+      providers: [{ peer: peerOf(1), headIndex: 0, index: 1 }],
     })
   })
 

@@ -4,7 +4,7 @@
 import { describe, expect, it } from 'vitest'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { encodeValue } from '../../protocol/dht/records/record.ts'
-import { cacheValue, valueCacheUrl } from '../../workers/dht/value-cache.ts'
+import { cacheIfValue, valueCacheUrl } from '../../workers/dht/value-cache.ts'
 import {
   fetchEdge,
   newPeer,
@@ -84,7 +84,7 @@ it('the value cache never stores signed records', async () => {
   }
 
   expect((await fetchEdge(`/v1/dht/records/${peerIdText(name.key)}?of=value`)).status).toBe(404)
-  cacheValue(
+  cacheIfValue(
     'default',
     name.key,
     { kind: 'record', bytes: name.bytes, expiresAtMs: Date.now() + 9e5 },

@@ -3,7 +3,7 @@
 // because check.ts evaluates the history afterwards. The same code runs in Node and in a page.
 
 import { type Agreement, openAgreement, verifyDecision } from '../../client/agreement/index.ts'
-import { getLazyDht } from '../../client/dht/index.ts'
+import { requireDht } from '../../client/dht/index.ts'
 import { openDocument, type SharedDocument } from '../../client/documents/index.ts'
 import {
   type ByteStream,
@@ -556,7 +556,7 @@ export class Workload {
   }
 
   #publishOrResolve(): Promise<boolean> {
-    const dht = getLazyDht(this.#waypost)
+    const dht = requireDht(this.#waypost)
     if (this.#random.next() < 0.5) {
       return this.#call('publish', {}, async (key) => ({
         sequence: `${(await dht.publish('latest', key)).sequence}`,

@@ -22,18 +22,18 @@ const moved: ShardAnswer = { kind: 'moved', prefix: '0101', version: 1, leaves: 
 describe('a shard', () => {
   it('reports each change of its contents once', () => {
     const watch = new ShardMonitor(EVERY_MS, { records: 5, isSplit: false }, 0)
-    expect(watch.takeDue({ records: 5, isSplit: false }, 0)).toBe(false)
-    expect(watch.takeDue({ records: 6, isSplit: false }, 1)).toBe(true)
-    expect(watch.takeDue({ records: 6, isSplit: false }, 2)).toBe(false)
-    expect(watch.takeDue({ records: 6, isSplit: true }, 3)).toBe(true)
+    expect(watch.claimDueReport({ records: 5, isSplit: false }, 0)).toBe(false)
+    expect(watch.claimDueReport({ records: 6, isSplit: false }, 1)).toBe(true)
+    expect(watch.claimDueReport({ records: 6, isSplit: false }, 2)).toBe(false)
+    expect(watch.claimDueReport({ records: 6, isSplit: true }, 3)).toBe(true)
   })
 
   it('reports reads after it has been awake for a while', () => {
     const watch = new ShardMonitor(EVERY_MS, { records: 0, isSplit: false }, 0)
     watch.recordAnswers([get], [nothing])
     const asItWas = { records: 0, isSplit: false }
-    expect(watch.takeDue(asItWas, READS_REPORTED_AFTER_MS - 1)).toBe(false)
-    expect(watch.takeDue(asItWas, READS_REPORTED_AFTER_MS)).toBe(true)
+    expect(watch.claimDueReport(asItWas, READS_REPORTED_AFTER_MS - 1)).toBe(false)
+    expect(watch.claimDueReport(asItWas, READS_REPORTED_AFTER_MS)).toBe(true)
   })
 
   it('counts the requests that it answered, but not those that it redirected to another shard', () => {
@@ -46,7 +46,7 @@ describe('a shard', () => {
       keys: providedOf([key]),
     }
 
-    const one = { peer: peerOf(1), head: 0, index: 0, path: new Uint8Array(), expiresAtMs: 1 }
+    const one = { peer: peerOf(1), headIndex: 0, index: 0, path: new Uint8Array(), expiresAtMs: 1 }
     watch.recordAnswers(
       [get, get, get, providers, closest, put, put, provide, get],
       [

@@ -16,7 +16,7 @@ import {
   DHT_CLOSEST_MAX,
 } from '../../protocol/dht/limits.ts'
 import { tryDecodeAnnouncement } from '../../protocol/dht/records/announcement.ts'
-import { readSigned } from '../../protocol/dht/records/signed-record.ts'
+import { readSignedRecord } from '../../protocol/dht/records/signed-record.ts'
 import type { ClosestEntry } from '../../protocol/dht/types.ts'
 import { accessMode } from '../core/access/authorization.ts'
 import type { EdgeContext, EdgeFeature } from '../core/feature.ts'
@@ -78,24 +78,28 @@ async function getSample(c: EdgeContext): Promise<readonly SampledPeer[]> {
     samples.set(network, { ...cached, atMs: nowMs })
   }
 
-  const peers = await drawSample(c)
+  // If the shards fail, the old sample serves for another period.
+  const peers = (await drawSample(c)) ?? cached?.peers ?? []
   samples.set(network, { atMs: nowMs, peers })
   return peers
 }
 
-/** Peer ids are hashes, so the peers closest to a random key are a random sample. */
-async function drawSample(c: EdgeContext): Promise<readonly SampledPeer[]> {
+/**
+ * Peer ids are hashes, so the peers closest to a random key are a random sample. Resolves to
+ * undefined if the shards are busy, or have failed (which shard-client.ts logs).
+ */
+async function drawSample(c: EdgeContext): Promise<readonly SampledPeer[] | undefined> {
   const target = crypto.getRandomValues(new Uint8Array(KEY_BYTES))
   const answer = await queryShard(c, { kind: 'closest', target, limit: DHT_CLOSEST_MAX })
   if (answer.kind !== 'closest') {
-    return []
+    return undefined
   }
 
   return answer.records.map(toSampledPeer).filter((peer) => peer !== undefined)
 }
 
 function toSampledPeer({ key, bytes, region }: ClosestEntry): SampledPeer | undefined {
-  const record = readSigned(bytes)
+  const record = readSignedRecord(bytes)
   const announcement = record && tryDecodeAnnouncement(record.value)
   if (announcement === undefined) {
     return undefined

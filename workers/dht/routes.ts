@@ -16,8 +16,8 @@ import {
   DHT_VALUE_BYTES_MAX,
 } from '../../protocol/dht/limits.ts'
 import {
-  PROVIDED_LIST_BYTES_MAX,
-  readProvidedList,
+  PROVIDER_LIST_BYTES_MAX,
+  readProviderList,
 } from '../../protocol/dht/records/provider-list.ts'
 import { encodeValue, RECORD_BYTES_MAX, readValue } from '../../protocol/dht/records/record.ts'
 import type { DhtAnswer, DhtRefusal } from '../../protocol/dht/types.ts'
@@ -145,7 +145,7 @@ export const dhtRoutes: Routes = {
     summary: 'List the peer as a provider of up to 1,024 keys',
     query: { network },
     body: s.bytes('A signed provider list'),
-    bytesMax: PROVIDED_LIST_BYTES_MAX,
+    bytesMax: PROVIDER_LIST_BYTES_MAX,
     handler: provide,
   },
   'POST /v1/dht/providers/:key': {
@@ -154,7 +154,7 @@ export const dhtRoutes: Routes = {
     path: { key },
     query: { network },
     body: s.bytes('A signed provider list that includes this key'),
-    bytesMax: PROVIDED_LIST_BYTES_MAX,
+    bytesMax: PROVIDER_LIST_BYTES_MAX,
     handler: withKey(provideKey),
   },
   'GET /v1/dht/providers/:key': {
@@ -331,7 +331,7 @@ function provide(c: EdgeContext): Promise<Response> {
 /** Stores a provider list, which must contain the key in the path. */
 async function provideKey(c: EdgeContext, { key }: ParsedKey): Promise<Response> {
   // A malformed list is refused later, when it is verified.
-  const list = readProvidedList(c.get('bytes'))
+  const list = readProviderList(c.get('bytes'))
   if (list !== undefined && !list.keys.some((listed) => equalBytes(listed, key))) {
     return refuse(c, 403, 'wrong-key', 'the provider list does not contain the key in the path')
   }
@@ -349,9 +349,9 @@ async function findProviders(c: EdgeContext, { key }: ParsedKey): Promise<Respon
 
   const body: s.TypeOf<typeof Providers> = {
     heads: answer.heads.map(toBase64url),
-    providers: answer.providers.map(({ peer, head, index, path, expiresAtMs }) => ({
+    providers: answer.providers.map(({ peer, headIndex, index, path, expiresAtMs }) => ({
       peer: peerIdText(peer),
-      head,
+      head: headIndex,
       index,
       path: toBase64url(path),
       expiresAt: expiresAtMs,

@@ -15,13 +15,9 @@ import { shardObjectName } from '../../protocol/dht/key-space.ts'
 import { DHT_CLOSEST_MAX } from '../../protocol/dht/limits.ts'
 import { RegionQuery } from '../../protocol/dht/region-query.ts'
 import { type ShardCall, ShardQuery } from '../../protocol/dht/shard-query.ts'
-import {
-  type ShardSite,
-  type ShardTreeCache,
-  ShardTreeCaches,
-} from '../../protocol/dht/shard-tree.ts'
-import { nearestFirst, readSites } from '../../protocol/dht/sites.ts'
-import type { ShardAnswer, ShardRequest } from '../../protocol/dht/types.ts'
+import { CachedShardTrees } from '../../protocol/dht/shard-tree.ts'
+import { nearestFirst, readSites, type ShardSite } from '../../protocol/dht/sites.ts'
+import type { ClosestRequest, ShardAnswer, ShardRequest } from '../../protocol/dht/types.ts'
 import { getPayer, paidWrite } from '../core/budget.ts'
 import type { EdgeContext, Env, Namespace } from '../core/feature.ts'
 import { logFailure } from '../core/metrics/log.ts'
@@ -40,15 +36,23 @@ interface Bindings extends Env {
   readonly DHT_REGIONS?: string
 }
 
-const trees = new ShardTreeCaches()
+const trees = new CachedShardTrees()
 
 /**
  * Maximum delay before a peer that announced itself through another isolate appears in the result
  * of `closest`.
  */
 const PEER_LIST_CACHE_MS = 60_000
-/** Each shard's last response to `closest`, keyed by the shard's object name. */
-const peerLists = new SharedLoads<ShardAnswer | undefined>('a shard of the DHT', 64)
+const PEER_LISTS_CACHED_MAX = 64
+
+interface PeerList {
+  /** The request that the shard was asked. */
+  readonly request: ClosestRequest
+  readonly answer: ShardAnswer | undefined
+}
+
+/** Caches each shard's last answer to `closest`, by the shard's object name. */
+const peerLists = new SharedLoads<PeerList>('a shard of the DHT', PEER_LISTS_CACHED_MAX)
 
 /**
  * Resolves to one answer per request, in order. An unreachable shard produces a refusal rather than
@@ -61,22 +65,22 @@ export function queryShards(
 ): Promise<readonly ShardAnswer[]> {
   const sites = nearestFirst(readSites(c.env as Bindings), getRequestRegion(c.req.raw))
   const cost = costOfRequests(requests, sites.length)
-  const execute = () => querySites(c, sites, requests)
+  const run = () => querySites(c, sites, requests)
 
   const isReadOnly = cost.rows === 0
   if (isReadOnly) {
-    return execute()
+    return run()
   }
 
-  // The budget refunds a write that stored nothing, with two exceptions. A provider list goes to
-  // many shards, some of which may have stored it. And in a deployment with several regions, the
-  // other regions may lack a record that the nearest one already had.
-  const mayHaveWritten = (answer: ShardAnswer, index: number) =>
-    sites.length > 1 ||
-    requests[index]?.kind === 'provide' ||
-    (answer.kind === 'stored' && answer.isNew)
+  // The budget refunds a write that certainly stored nothing. With several sites we cannot tell,
+  // because the others may lack a record that the nearest one already had.
+  const isReplicated = sites.length > 1
+  // Nor can we for a `provide`, whose keys go to many shards, of which some may have stored theirs.
+  const hasProvide = requests.some(({ kind }) => kind === 'provide')
+  const mayHaveWritten = (answers: readonly ShardAnswer[]) =>
+    isReplicated || hasProvide || answers.some((answer) => answer.kind === 'stored' && answer.isNew)
 
-  return paidWrite(c, cost, execute, (answers) => answers.some(mayHaveWritten))
+  return paidWrite(c, cost, run, mayHaveWritten)
 }
 
 /** Asks one site after another until all requests are settled. */
@@ -85,18 +89,19 @@ async function querySites(
   sites: readonly ShardSite[],
   requests: readonly ShardRequest[],
 ): Promise<readonly ShardAnswer[]> {
-  const siteTrees = trees.forSites(c.get('network'), sites)
-  const query = new RegionQuery(siteTrees, requests)
+  const siteAt = (index: number) => sites[index] as ShardSite
+  const treeOf = (site: ShardSite) => trees.get(c.get('network'), site)
+  const query = new RegionQuery([treeOf(siteAt(0)), ...sites.slice(1).map(treeOf)], requests)
 
   let answers = query.answers()
   while (answers === undefined) {
-    await runRound(c, sites[query.site] as ShardSite, query)
+    await runRound(c, siteAt(query.siteIndex), query)
     answers = query.answers()
   }
 
-  for (const copies of query.pendingCopies()) {
-    const copying = new ShardQuery(siteTrees[copies.site] as ShardTreeCache, copies.requests)
-    c.executionCtx.waitUntil(replicate(c, sites[copies.site] as ShardSite, copying))
+  for (const replication of query.pendingReplications()) {
+    const site = siteAt(replication.siteIndex)
+    c.executionCtx.waitUntil(replicate(c, site, new ShardQuery(treeOf(site), replication.requests)))
   }
 
   return answers
@@ -134,21 +139,22 @@ async function runRound(
  */
 async function callShard(
   c: EdgeContext,
-  { region, hint }: ShardSite,
+  { location, regionInNames }: ShardSite,
   { shard, requests }: ShardCall,
 ): Promise<readonly ShardAnswer[] | undefined> {
-  const options: { locationHint?: Region } = hint === undefined ? {} : { locationHint: hint }
-  const name = shardObjectName(c.get('network'), shard, region)
-  const execute = async (batch: readonly ShardRequest[]) =>
+  const options: { locationHint?: Region } =
+    location === undefined ? {} : { locationHint: location }
+  const name = shardObjectName(c.get('network'), shard, regionInNames)
+  const send = async (batch: readonly ShardRequest[]) =>
     (c.env as Bindings).SHARDS.getByName(name, options).execute(batch, await getPayer(c))
 
   try {
     const [request] = requests
     if (request?.kind === 'closest' && requests.length === 1) {
-      return await queryClosest(name, request, execute)
+      return await queryClosest(name, request, send)
     }
 
-    const answers = await execute(requests)
+    const answers = await send(requests)
     // The write may be a new announcement, which the cached list of peers would lack.
     if (requests.some(({ kind }) => kind === 'put')) {
       peerLists.delete(name)
@@ -169,17 +175,16 @@ async function callShard(
  * Asks a shard for the peers closest to a key, through a cache. In a small network, such a search
  * has to query every shard to find enough peers, so one anonymous request would cost 16 object
  * requests. However, a shard with fewer peers than the limit returns all of them for any target, so
- * the isolate can reuse that answer.
+ * the isolate can reuse that answer. `ShardQuery` sorts the peers, and applies the request's limit.
  */
 async function queryClosest(
   name: string,
-  request: Extract<ShardRequest, { kind: 'closest' }>,
-  execute: (requests: readonly ShardRequest[]) => Promise<readonly ShardAnswer[]>,
+  request: ClosestRequest,
+  send: (requests: readonly ShardRequest[]) => Promise<readonly ShardAnswer[]>,
 ): Promise<readonly ShardAnswer[]> {
-  let freshAnswers: readonly ShardAnswer[] | undefined
   const load = async () => {
-    freshAnswers = await execute([{ ...request, limit: DHT_CLOSEST_MAX }])
-    return { atMs: Date.now(), value: freshAnswers[0] }
+    const [answer] = await send([{ ...request, limit: DHT_CLOSEST_MAX }])
+    return { atMs: Date.now(), value: { request, answer } }
   }
 
   const cached = await peerLists.get(name, PEER_LIST_CACHE_MS, load).catch((error: unknown) => {
@@ -187,12 +192,8 @@ async function queryClosest(
     throw error
   })
 
-  // If this request did the loading, the answer is for its own target. An answer that another
-  // request loaded is valid here only if it lists all peers of the shard.
-  if (freshAnswers !== undefined) {
-    return freshAnswers
-  }
-
-  const isComplete = cached?.kind === 'closest' && cached.records.length < DHT_CLOSEST_MAX
-  return isComplete ? [cached] : execute([request])
+  const { answer } = cached
+  const isOwnAnswer = cached.request === request
+  const listsAllPeers = answer?.kind === 'closest' && answer.records.length < DHT_CLOSEST_MAX
+  return answer !== undefined && (isOwnAnswer || listsAllPeers) ? [answer] : send([request])
 }

@@ -6,6 +6,7 @@ import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import type { CacheableRecord } from '../../protocol/dht/record-cache.ts'
 import { VALUE_RECORD_BYTES_MAX, VALUE_TAG } from '../../protocol/dht/records/record.ts'
 import type { Key } from '../../protocol/dht/types.ts'
+import { logFailure } from '../core/metrics/log.ts'
 
 /**
  * After an error, the data centre's cache is bypassed for this long. Some deployments have no
@@ -48,8 +49,8 @@ export async function readCachedValue(
     const isUsable = isValue && expiresAtMs > nowMs
 
     return isUsable ? { kind: 'record', expiresAtMs, bytes } : undefined
-  } catch {
-    bypassUntilMs = nowMs + BYPASS_MS
+  } catch (error) {
+    bypassAfterError(error, nowMs)
     return undefined
   }
 }
@@ -58,7 +59,7 @@ export async function readCachedValue(
  * Stores a value in the cache. Returns undefined without doing anything for signed records and for
  * values that are about to expire.
  */
-export function cacheValue(
+export function cacheIfValue(
   network: string,
   key: Key,
   record: CacheableRecord,
@@ -78,7 +79,12 @@ export function cacheValue(
   }
   const response = new Response(record.bytes.slice(), { headers })
 
-  return caches.default.put(valueCacheUrl(network, key), response).catch(() => {
-    bypassUntilMs = nowMs + BYPASS_MS
-  })
+  return caches.default
+    .put(valueCacheUrl(network, key), response)
+    .catch((error) => bypassAfterError(error, nowMs))
+}
+
+function bypassAfterError(error: unknown, nowMs: number): void {
+  bypassUntilMs = nowMs + BYPASS_MS
+  logFailure("using the data centre's cache for the DHT")(error)
 }

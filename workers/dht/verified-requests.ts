@@ -21,7 +21,7 @@ import type { EdgeContext } from '../core/feature.ts'
 import { hashAddress } from '../core/middleware/client-address.ts'
 import { getRequestRegion } from '../core/region.ts'
 import { queryShards } from './shard-client.ts'
-import { cacheValue, readCachedValue } from './value-cache.ts'
+import { cacheIfValue, readCachedValue } from './value-cache.ts'
 
 /**
  * Size of each isolate's cache of recently read records. This is a sixteenth of the isolate's
@@ -33,7 +33,7 @@ const RECENT_SIGNED_TTL_MS = 5_000
 /** Shared by all requests of this isolate. */
 const recentRecords = new RecordCache(RECENT_BYTES_MAX, RECENT_SIGNED_TTL_MS)
 
-const FAILED: DhtAnswer = refusal('internal', 1_000)
+const RETRY_AFTER_MS = 1_000
 
 type GetRequest = Extract<DhtRequest, { kind: 'get' }>
 export type WriteRequest = Extract<DhtRequest, { kind: 'put' | 'provide' }>
@@ -66,7 +66,7 @@ export async function handleGet(c: EdgeContext, request: GetRequest): Promise<Dh
 
   recentRecords.set(cacheKey, answer, Date.now())
 
-  const caching = cacheValue(network, request.key, answer, Date.now())
+  const caching = cacheIfValue(network, request.key, answer, Date.now())
   if (caching !== undefined) {
     c.executionCtx.waitUntil(caching)
   }
@@ -81,12 +81,13 @@ export async function handleWrite(
   sender: Uint8Array,
 ): Promise<DhtAnswer> {
   const context = await admissionContext(c.env)
-  const shardRequest = await verifyWrite(context, request, sender, Date.now())
-  if (isDhtRefusal(shardRequest)) {
-    return refusal(shardRequest)
+  const verified = await verifyWrite(context, request, sender, Date.now())
+  if (isDhtRefusal(verified)) {
+    return refusal(verified)
   }
 
-  const answer = await queryShard(c, await withClientAddress(c, shardRequest))
+  const shardRequest = await withAddressTag(c, withObservedRegion(c, verified))
+  const answer = await queryShard(c, shardRequest)
   if (request.kind === 'put') {
     recentRecords.forget(c.get('network'), request.key)
   }
@@ -94,36 +95,45 @@ export async function handleWrite(
   return answer
 }
 
-/**
- * Attaches the writer's hashed address and region, as observed by the edge. The address is used for
- * the quota, and the region overrides the region that the writer claims.
- */
-export async function withClientAddress(
-  c: EdgeContext,
-  shardRequest: ShardRequest,
-): Promise<ShardRequest> {
+/** Replaces the region that a provider claims with the one that the edge sees, if it sees one. */
+function withObservedRegion(c: EdgeContext, request: ShardRequest): ShardRequest {
   const region = getRequestRegion(c.req.raw)
-  if (shardRequest.kind === 'provide' && region !== '') {
-    return { ...shardRequest, head: { ...shardRequest.head, region } }
+  if (request.kind !== 'provide' || region === '') {
+    return request
   }
 
-  if (shardRequest.kind !== 'put') {
-    return shardRequest
+  return { ...request, head: { ...request.head, region } }
+}
+
+/**
+ * Announcements and IPNS records count against the quota of the writer's IP address, and other
+ * writes against that of its peer. This adds the tag that stands for the address. It includes the
+ * region, so that the shard can later tell readers where an announced peer is.
+ */
+export async function withAddressTag(c: EdgeContext, request: ShardRequest): Promise<ShardRequest> {
+  if (request.kind !== 'put') {
+    return request
   }
 
-  // Only these two kinds count against the writer's address. The others count against its peer.
-  const { kind } = shardRequest.record
+  const { kind } = request.record
   if (kind !== 'announcement' && kind !== 'ipns') {
-    return shardRequest
+    return request
   }
 
+  // There is no hash for a request that is exempt from the limits per address.
   const addressHash = await hashAddress(c.req.raw, c.env, `${kind} in ${c.get('network')}`)
-  return { ...shardRequest, addressTag: addressHash && createAddressTag(addressHash, region) }
+  if (addressHash === undefined) {
+    return request
+  }
+
+  return { ...request, addressTag: createAddressTag(addressHash, getRequestRegion(c.req.raw)) }
 }
 
 /** Sends one request to the shards, past all caches. */
 export async function queryShard(c: EdgeContext, shardRequest: ShardRequest): Promise<DhtAnswer> {
   const [answer] = await queryShards(c, [shardRequest])
-  // Redirects are followed by `queryShards`, so `moved` never reaches a route.
-  return answer === undefined || answer.kind === 'moved' ? FAILED : answer
+
+  // `queryShards` answers every request and follows redirects, which its type does not express.
+  const isFinal = answer !== undefined && answer.kind !== 'moved'
+  return isFinal ? answer : refusal('internal', RETRY_AFTER_MS)
 }

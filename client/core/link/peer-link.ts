@@ -325,7 +325,7 @@ export class PeerLink implements Endpoint, ConnectableLink {
 
     const deadlineMs = nowMs() + timeoutMs
     // If the application has limited its bandwidth, the gate holds the message back as needed.
-    const gate = this.settings.shaper?.gateOf(this, lane, options)
+    const gate = this.settings.shaper?.createGate(this, lane, options)
 
     // `Deliveries` gives the message a token, by which the machine later reports its outcome.
     const start = (token: number) =>
@@ -533,7 +533,7 @@ export class PeerLink implements Endpoint, ConnectableLink {
       return this.#listener.receiveService(this, lane, data, finish)
     }
 
-    this.settings.shaper?.received(this, bytes)
+    this.settings.shaper?.countMessage(this, bytes)
 
     // The acknowledgement waits until the application has accepted or rejected the message.
     const onVerdict = (rejection?: Rejection) =>

@@ -23,13 +23,17 @@ export interface LinkSendOptions {
 /** Applies bandwidth limits to reliable messages. A result of undefined means that none applies. */
 export interface MessageShaper {
   /** Counts a channel message or a reply towards the download limit. */
-  received(from: Endpoint, bytes: number): void
+  countMessage(from: Endpoint, bytes: number): void
   /** Returns the gate that holds a message back until the upload limit allows it. */
-  gateOf(link: Endpoint & { wake(): void }, lane: Lane, options: LinkSendOptions): Gate | undefined
+  createGate(
+    link: Endpoint & { wake(): void },
+    lane: Lane,
+    options: LinkSendOptions,
+  ): Gate | undefined
   /**
    * Resolves when a frame of this size may be sent to the edge, which forwards it to a whole room.
    */
-  broadcastTurn(bytes: number): Promise<unknown> | undefined
+  waitToBroadcast(bytes: number): Promise<unknown> | undefined
 }
 
 export interface PeerLinkSettings extends LinkSettings {

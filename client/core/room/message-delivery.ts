@@ -216,7 +216,7 @@ export class MessageDelivery {
     const { signal } = this.#sealAborter
     const plaintext = encodeLogged(request)
 
-    await this.#links.settings.shaper?.broadcastTurn(plaintext.length)
+    await this.#links.settings.shaper?.waitToBroadcast(plaintext.length)
 
     const content = { kind: 'reliable', stream, counter, plaintext } as const
     const frame = await this.#frames.keys.seal(content, { withoutFormerMembers, signal })

@@ -15,9 +15,9 @@ import {
   type DhtAnswer,
   isDhtRefusal,
   type Key,
-  type ProvidedHead,
   type ProvidedKey,
   type ProviderEntry,
+  type ProviderListHead,
   recordExpiryMs,
   type StoredRecord,
   type Verified,
@@ -67,7 +67,7 @@ export function recordToItem(record: Verified<StoredRecord>, nowMs: number): Ver
 
 /** Converts one key of a provider list, together with the signed head that vouches for it. */
 export function providedKeyToItem(
-  head: Verified<ProvidedHead>,
+  head: Verified<ProviderListHead>,
   provided: ProvidedKey,
 ): VerifiedItem {
   return {
@@ -104,7 +104,7 @@ export function toProvidersAnswer({ items }: LookupResult, limit: number): DhtAn
     }
 
     const { index, path } = entry.provided
-    providers.push({ peer, head: heads.length, index, path, expiresAtMs })
+    providers.push({ peer, headIndex: heads.length, index, path, expiresAtMs })
     heads.push(entry.head.bytes)
   }
 

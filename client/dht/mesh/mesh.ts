@@ -44,12 +44,12 @@ export interface MeshStatus {
   readonly neighbours: number
   /** Number of records and providers that this client stores for others. */
   readonly held: number
-  /** The node id prefix of this client's neighbourhood, or undefined if it has not joined one. */
+  /** The node id prefix of the room in which this client finds nearby nodes, if it has joined one. */
   readonly neighbourhood: string | undefined
 }
 
 /** The parts of the mesh that need our node id. */
-interface RunningNode {
+interface RunningMesh {
   readonly claim: NodeClaim
   readonly machine: MeshNode
   readonly runner: MachineRunner<MeshInput, MeshEffect>
@@ -68,7 +68,7 @@ function secureRandom(): number {
 
 /**
  * Joins the mesh. The mesh has its own feature host, so that its messages and status are separate
- * from those of the block exchange.
+ * from those of the rest of the DHT.
  */
 export function openMesh(waypost: Waypost): Mesh {
   const host = getFeatureHost(waypost, 'mesh')
@@ -85,18 +85,18 @@ export class Mesh implements DhtSource {
   readonly #openHolder: (listener: HolderListener) => Promise<Holder>
   readonly #connectedPeers = new Set<PeerId>()
   /** The machine identifies each neighbour by a number, which is never reused. */
-  readonly #neighbourByPeer = new Map<PeerId, number>()
-  readonly #peerByNeighbour = new Map<number, PeerId>()
-  #lastNeighbour = 0
+  readonly #neighbourIdByPeer = new Map<PeerId, number>()
+  readonly #peerByNeighbourId = new Map<number, PeerId>()
+  #lastNeighbourId = 0
   readonly #queries: MeshQueries
   #starting = Promise.resolve()
   /** Undefined until `begin` has our node id. */
-  #node: RunningNode | undefined
+  #running: RunningMesh | undefined
 
   constructor(host: FeatureHost, openHolder: (listener: HolderListener) => Promise<Holder>) {
     this.#host = host
     this.#openHolder = openHolder
-    this.#queries = new MeshQueries(host, (input) => this.#node?.runner.dispatch(input))
+    this.#queries = new MeshQueries(host, (input) => this.#running?.runner.dispatch(input))
 
     host.peers.onChange(perPeer((peer, isConnected) => this.onPeerChange(peer, isConnected)))
     host.peers.onMessage((from, bytes) => this.onMessage(from.id, bytes))
@@ -118,24 +118,26 @@ export class Mesh implements DhtSource {
     const { clock } = this.#host.edge
     const onStorageError = report.failure('caching our node id')
     const owner = { hash: suite.hash, peer: self.bytes, storage, onStorageError }
-    const node = await loadLocalNode(owner, clock.dateMs(), signal)
+    const localNode = await loadLocalNode(owner, clock.dateMs(), signal)
 
     const { canConnect } = getConnectivity(this.#host)
-    const discovery = canConnect ? new PeerDiscovery(this.#host, node) : undefined
-    const holder = discovery === undefined ? undefined : await this.#openHolder(discovery)
+    const discovery = canConnect
+      ? await PeerDiscovery.open(this.#host, localNode, this.#openHolder)
+      : undefined
     if (signal.aborted) {
       return
     }
 
-    const machine = new MeshNode({ self: node.id, random: secureRandom, dateOf: clock.dateMs })
+    const machine = new MeshNode({
+      self: localNode.id,
+      random: secureRandom,
+      toWallClockMs: clock.dateMs,
+    })
     const runner = new MachineRunner<MeshInput, MeshEffect>(machine, (effect) =>
       this.#perform(effect),
     )
-    this.#node = { claim: node.claim, machine, runner, discovery }
-
-    if (holder !== undefined) {
-      discovery?.begin(holder)
-    }
+    this.#running = { claim: localNode.claim, machine, runner, discovery }
+    discovery?.begin()
 
     // These peers connected before we had a node id to put in a hello.
     for (const peer of this.#connectedPeers) {
@@ -149,17 +151,17 @@ export class Mesh implements DhtSource {
    */
   async waitForNodeClaim(): Promise<NodeClaim | undefined> {
     await withDeadline(this.#starting, MESH_NODE_ID_WAIT_MS, () => undefined)
-    return this.#node?.claim
+    return this.#running?.claim
   }
 
   get status(): MeshStatus {
-    const { neighbours = 0, held = 0 } = this.#node?.machine ?? {}
-    return { neighbours, held, neighbourhood: this.#node?.discovery?.neighbourhood }
+    const { neighbours = 0, held = 0 } = this.#running?.machine ?? {}
+    return { neighbours, held, neighbourhood: this.#running?.discovery?.neighbourhood }
   }
 
   #close(): void {
-    this.#node?.runner.stop()
-    this.#node?.discovery?.close()
+    this.#running?.runner.stop()
+    this.#running?.discovery?.close()
     this.#queries.close()
   }
 
@@ -168,7 +170,7 @@ export class Mesh implements DhtSource {
   onPeerChange(peer: PeerId, isConnected: boolean): void {
     if (isConnected) {
       this.#connectedPeers.add(peer)
-      if (!this.#neighbourByPeer.has(peer)) {
+      if (!this.#neighbourIdByPeer.has(peer)) {
         this.#sendHello(peer, { wantsAnswer: true })
       }
     } else {
@@ -179,33 +181,33 @@ export class Mesh implements DhtSource {
 
   onMessage(peer: PeerId, bytes: Uint8Array): void {
     if (bytes[0] === MESH_HELLO) {
-      this.#onHello(peer, bytes)
+      this.#onHello(peer, bytes).catch(this.#host.report.failure('checking a node id'))
       return
     }
 
-    const neighbour = this.#neighbourByPeer.get(peer)
-    if (neighbour === undefined) {
+    const neighbourId = this.#neighbourIdByPeer.get(peer)
+    if (neighbourId === undefined) {
       return this.#host.report.dropped('unknown-peer')
     }
 
-    this.#node?.runner.dispatch({ kind: 'message', neighbour, bytes })
+    this.#running?.runner.dispatch({ kind: 'message', neighbour: neighbourId, bytes })
   }
 
   #removeNeighbour(peer: PeerId): void {
-    const neighbour = this.#neighbourByPeer.get(peer)
-    if (neighbour === undefined) {
+    const neighbourId = this.#neighbourIdByPeer.get(peer)
+    if (neighbourId === undefined) {
       return
     }
 
-    this.#neighbourByPeer.delete(peer)
-    this.#peerByNeighbour.delete(neighbour)
-    this.#node?.runner.dispatch({ kind: 'unlinked', neighbour })
-    this.#node?.discovery?.onUnlinked(peer)
+    this.#neighbourIdByPeer.delete(peer)
+    this.#peerByNeighbourId.delete(neighbourId)
+    this.#running?.runner.dispatch({ kind: 'unlinked', neighbour: neighbourId })
+    this.#running?.discovery?.onNeighbourRemoved(peer)
   }
 
   #sendHello(peer: PeerId, { wantsAnswer }: { readonly wantsAnswer: boolean }): void {
-    if (this.#node !== undefined) {
-      this.#send(peer, t.encode(HELLO, { wantsAnswer, claim: this.#node.claim }))
+    if (this.#running !== undefined) {
+      this.#send(peer, t.encode(HELLO, { wantsAnswer, claim: this.#running.claim }))
     }
   }
 
@@ -231,12 +233,12 @@ export class Mesh implements DhtSource {
 
     const { suite, signal } = this.#host
     const dateMs = this.#host.edge.clock.dateMs()
-    const node = await verifyNodeClaim(suite.hash, parsePeerId(peer), hello.claim, dateMs)
-    if (node === undefined) {
+    const peerNodeId = await verifyNodeClaim(suite.hash, parsePeerId(peer), hello.claim, dateMs)
+    if (peerNodeId === undefined) {
       return this.#host.report.dropped('unverified')
     }
 
-    if (this.#node === undefined || signal.aborted) {
+    if (this.#running === undefined || signal.aborted) {
       return
     }
 
@@ -253,12 +255,17 @@ export class Mesh implements DhtSource {
     // A second hello means that the peer restarted, or has a new node id.
     this.#removeNeighbour(peer)
 
-    const neighbour = ++this.#lastNeighbour
-    this.#neighbourByPeer.set(peer, neighbour)
-    this.#peerByNeighbour.set(neighbour, peer)
+    const neighbourId = ++this.#lastNeighbourId
+    this.#neighbourIdByPeer.set(peer, neighbourId)
+    this.#peerByNeighbourId.set(neighbourId, peer)
 
-    this.#node.runner.dispatch({ kind: 'linked', neighbour, node, roundTripMs: undefined })
-    this.#node.discovery?.onLinked(peer, node)
+    this.#running.runner.dispatch({
+      kind: 'linked',
+      neighbour: neighbourId,
+      node: peerNodeId,
+      roundTripMs: undefined,
+    })
+    this.#running.discovery?.onNeighbourAdded(peer, peerNodeId)
   }
 
   // ---- queries ----------------------------------------------------------------------------------
@@ -277,7 +284,7 @@ export class Mesh implements DhtSource {
   #perform(effect: MeshEffect): void {
     switch (effect.kind) {
       case 'send': {
-        const peer = this.#peerByNeighbour.get(effect.neighbour)
+        const peer = this.#peerByNeighbourId.get(effect.neighbour)
         if (peer !== undefined) {
           this.#send(peer, effect.bytes)
         }
@@ -285,7 +292,7 @@ export class Mesh implements DhtSource {
       }
 
       case 'verify':
-        this.#verify(effect)
+        void this.#verify(effect)
         return
 
       case 'done':
@@ -295,12 +302,12 @@ export class Mesh implements DhtSource {
         return this.#host.report.dropped(effect.reason)
 
       case 'needsNeighbours':
-        return this.#node?.discovery?.fillBuckets(effect.buckets)
+        return this.#running?.discovery?.fillBuckets(effect.buckets)
 
       case 'releaseLink': {
-        const peer = this.#peerByNeighbour.get(effect.neighbour)
+        const peer = this.#peerByNeighbourId.get(effect.neighbour)
         if (peer !== undefined) {
-          this.#node?.discovery?.release(peer)
+          this.#running?.discovery?.release(peer)
         }
         return
       }
@@ -313,8 +320,11 @@ export class Mesh implements DhtSource {
   async #verify(effect: Extract<MeshEffect, { kind: 'verify' }>): Promise<void> {
     const { task, itemKind, key, bytes } = effect
     const dateMs = this.#host.edge.clock.dateMs()
-    const item = await verifyItem(this.#host.suite, itemKind, key, bytes, dateMs)
 
-    this.#node?.runner.dispatch({ kind: 'verified', task, item })
+    // The machine needs an answer, so an item that we fail to verify counts as invalid.
+    const verifying = verifyItem(this.#host.suite, itemKind, key, bytes, dateMs)
+    const item = await verifying.catch(this.#host.report.failure('verifying a record'))
+
+    this.#running?.runner.dispatch({ kind: 'verified', task, item })
   }
 }

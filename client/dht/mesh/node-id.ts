@@ -76,4 +76,4 @@ export const HELLO = t.prefixed(MESH_HELLO, t.record({ wantsAnswer: t.flag, clai
  * The metadata that a node publishes in a room at the edge, where nodes discover each other. A
  * *marker* is a node that stays in a room after it has split, so that newcomers notice the split.
  */
-export const PRESENCE = t.record({ isMarker: t.flag, claim: CLAIM })
+export const MEMBER_METADATA = t.record({ isMarker: t.flag, claim: CLAIM })

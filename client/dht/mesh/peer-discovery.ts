@@ -2,10 +2,10 @@
 // rooms. The discovery machine (protocol/dht/mesh/discovery) decides which rooms to join, and which
 // of their members to stay connected to. This file carries that out.
 //
-// Each room is identified by `bits`, the prefix that the node ids of its members share. A crowded
-// room splits in two, and a few members stay behind as *markers* to tell new arrivals so.
+// Each room is identified by the prefix that the node ids of its members share. A crowded room
+// splits in two, and a few members stay behind as *markers* to tell new arrivals so.
 //
-// Our `Holder` asks the client's connection pool to keep those links open. A linked peer becomes a
+// Our `Holder` asks the client's connection pool to keep links open. A connected peer becomes a
 // *neighbour* once it has sent its `hello`.
 
 import * as t from '../../../protocol/core/base/codec.ts'
@@ -13,7 +13,7 @@ import type { PeerId } from '../../../protocol/core/identity/peer-id.ts'
 import type { KnownMember } from '../../../protocol/core/room/client/roster.ts'
 import { verifyNodeClaim } from '../../../protocol/dht/mesh/crypto/node-id.ts'
 import { DiscoveryMachine } from '../../../protocol/dht/mesh/discovery/machine.ts'
-import { neighbourhoodRoom } from '../../../protocol/dht/mesh/discovery/room-names.ts'
+import { toRoomName } from '../../../protocol/dht/mesh/discovery/room-names.ts'
 import type { Bits } from '../../../protocol/dht/mesh/discovery/room-view.ts'
 import type { DiscoveryEffect, DiscoveryInput } from '../../../protocol/dht/mesh/discovery/types.ts'
 import type { Holder, HolderListener } from '../../connections/index.ts'
@@ -27,28 +27,33 @@ import {
   setAlarm,
 } from '../../core/index.ts'
 import { getLinks } from '../../core/internals.ts'
-import { type LocalNode, PRESENCE } from './node-id.ts'
+import { type LocalNode, MEMBER_METADATA } from './node-id.ts'
 
 /** A new link is released if the peer has not sent its mesh hello within this time. */
 const HELLO_TIMEOUT_MS = 5_000
 /** Timeout for joining a room, after which the join is treated as if the edge were unreachable. */
 const JOIN_TIMEOUT_MS = 15_000
 
+interface HeldLink {
+  /** The one tab of the peer to which the link leads. */
+  readonly endpoint: Endpoint
+  readonly isNeighbour: boolean
+}
+
 export class PeerDiscovery implements HolderListener {
   readonly #host: FeatureHost
-  readonly #node: LocalNode
+  readonly #localNode: LocalNode
   readonly #machine: DiscoveryMachine
   readonly #runner: MachineRunner<DiscoveryInput, DiscoveryEffect>
-  readonly #rooms = new Map<Bits, SelectiveMeeting>()
-  /** The links that we hold. An endpoint is the one tab of the peer to which a link leads. */
-  readonly #heldLinks = new Map<PeerId, { readonly endpoint: Endpoint; hasSentHello: boolean }>()
+  readonly #meetings = new Map<Bits, SelectiveMeeting>()
+  readonly #heldLinks = new Map<PeerId, HeldLink>()
   #holder: Holder | undefined
 
-  constructor(host: FeatureHost, node: LocalNode) {
+  private constructor(host: FeatureHost, localNode: LocalNode) {
     this.#host = host
-    this.#node = node
+    this.#localNode = localNode
     this.#machine = new DiscoveryMachine({
-      self: node.id,
+      self: localNode.id,
       random: Math.random,
       hasCapacity: () => this.#holder?.hasCapacity === true,
       isBackingOff: (peer) =>
@@ -60,8 +65,17 @@ export class PeerDiscovery implements HolderListener {
     this.#runner = new MachineRunner(this.#machine, (effect) => this.#perform(effect))
   }
 
-  begin(holder: Holder): void {
-    this.#holder = holder
+  static async open(
+    host: FeatureHost,
+    localNode: LocalNode,
+    openHolder: (listener: HolderListener) => Promise<Holder>,
+  ): Promise<PeerDiscovery> {
+    const discovery = new PeerDiscovery(host, localNode)
+    discovery.#holder = await openHolder(discovery)
+    return discovery
+  }
+
+  begin(): void {
     this.#runner.dispatch({ kind: 'begin' })
   }
 
@@ -75,21 +89,18 @@ export class PeerDiscovery implements HolderListener {
     this.#runner.dispatch({ kind: 'needsNeighbours', buckets })
   }
 
-  /**
-   * Called when a peer becomes a neighbour. The mesh keeps the link open if that link has a direct
-   * connection or is establishing one.
-   */
-  onLinked(peer: PeerId, node: Uint8Array): void {
+  /** Keeps the link to the new neighbour open, unless that link is only relayed. */
+  onNeighbourAdded(peer: PeerId, nodeId: Uint8Array): void {
     const link = getLinks(this.#host).find(this.#heldLinks.get(peer)?.endpoint ?? peer)
     if (link?.hasOrAwaitsDirect === true) {
-      this.#heldLinks.set(peer, { endpoint: link.endpoint, hasSentHello: true })
+      this.#heldLinks.set(peer, { endpoint: link.endpoint, isNeighbour: true })
       this.#holder?.hold(link.endpoint)
     }
 
-    this.#runner.dispatch({ kind: 'linked', peer, node })
+    this.#runner.dispatch({ kind: 'linked', peer, node: nodeId })
   }
 
-  onUnlinked(peer: PeerId): void {
+  onNeighbourRemoved(peer: PeerId): void {
     this.#runner.dispatch({ kind: 'unlinked', peer })
   }
 
@@ -111,16 +122,18 @@ export class PeerDiscovery implements HolderListener {
     if (state === 'failed') {
       this.#heldLinks.delete(id)
       this.#runner.dispatch({ kind: 'failed', peer: id })
-    } else if (heldLink?.hasSentHello === false) {
-      // The link works, but the peer has yet to send its hello. When it does, `onLinked` replaces
-      // the entry.
-      setAlarm(nowMs() + HELLO_TIMEOUT_MS, () => {
-        const isStillWaiting = this.#heldLinks.get(id) === heldLink
-        if (isStillWaiting) {
-          this.release(id)
-        }
-      })
+    } else if (heldLink?.isNeighbour === false) {
+      this.#releaseUnlessHelloArrives(id, heldLink)
     }
+  }
+
+  #releaseUnlessHelloArrives(peer: PeerId, heldLink: HeldLink): void {
+    setAlarm(nowMs() + HELLO_TIMEOUT_MS, () => {
+      // A hello, a failure or a new attempt would have replaced or removed the entry.
+      if (this.#heldLinks.get(peer) === heldLink) {
+        this.release(peer)
+      }
+    })
   }
 
   /** Called by the pool when it is full, to choose the link to close. */
@@ -133,8 +146,8 @@ export class PeerDiscovery implements HolderListener {
     this.#runner.stop()
     this.#holder?.close()
 
-    for (const bits of [...this.#rooms.keys()]) {
-      this.#leave(bits)
+    for (const prefix of [...this.#meetings.keys()]) {
+      this.#leave(prefix)
     }
   }
 
@@ -145,80 +158,84 @@ export class PeerDiscovery implements HolderListener {
       case 'leave':
         return this.#leave(effect.room)
       case 'setMarker':
-        return this.#rooms.get(effect.room)?.setMetadata(this.#encodePresence(effect.isMarker))
+        return this.#meetings.get(effect.room)?.setMetadata(this.#encodeMetadata(effect.isMarker))
       case 'connect':
         return this.#connect(effect.room, effect.peer as PeerId)
     }
   }
 
-  #connect(bits: Bits, peer: PeerId): void {
-    const endpoint = this.#rooms.get(bits)?.findEndpoint(peer)
+  #connect(prefix: Bits, peer: PeerId): void {
+    const endpoint = this.#meetings.get(prefix)?.findEndpoint(peer)
     if (endpoint === undefined) {
       return this.#runner.dispatch({ kind: 'failed', peer })
     }
 
-    this.#heldLinks.set(peer, { endpoint, hasSentHello: false })
-    this.#holder?.hold(endpoint, () => this.#rooms.get(bits)?.connect(endpoint))
+    this.#heldLinks.set(peer, { endpoint, isNeighbour: false })
+
+    // The members of these rooms are connected only on request, which the pool makes when it is
+    // ready.
+    const requestConnection = () => this.#meetings.get(prefix)?.connect(endpoint)
+    this.#holder?.hold(endpoint, requestConnection)
   }
 
   #findEndpoints(peer: PeerId): readonly Endpoint[] {
-    return [...this.#rooms.values()].flatMap((room) => room.findEndpoint(peer) ?? [])
+    return [...this.#meetings.values()].flatMap((meeting) => meeting.findEndpoint(peer) ?? [])
   }
 
-  #encodePresence(isMarker: boolean): Uint8Array {
-    return t.encode(PRESENCE, { isMarker, claim: this.#node.claim })
+  #encodeMetadata(isMarker: boolean): Uint8Array {
+    return t.encode(MEMBER_METADATA, { isMarker, claim: this.#localNode.claim })
   }
 
-  #join(bits: Bits): void {
-    const room: SelectiveMeeting = meet(this.#host, neighbourhoodRoom(bits), {
-      metadata: this.#encodePresence(false),
+  #join(prefix: Bits): void {
+    const meeting: SelectiveMeeting = meet(this.#host, toRoomName(prefix), {
+      metadata: this.#encodeMetadata(false),
       joinTimeoutMs: JOIN_TIMEOUT_MS,
-      accept: (member) => this.#accept(bits, room, member),
-      joined: () => this.#runner.dispatch({ kind: 'joined', room: bits }),
+      accept: (member) => this.#accept(prefix, meeting, member),
+      joined: () => this.#runner.dispatch({ kind: 'joined', room: prefix }),
       memberLeft: ({ id }) => {
         // A peer with several tabs is gone only when its last tab has left.
-        if (room.findEndpoint(id) === undefined) {
-          this.#runner.dispatch({ kind: 'memberLeft', room: bits, peer: id })
+        if (meeting.findEndpoint(id) === undefined) {
+          this.#runner.dispatch({ kind: 'memberLeft', room: prefix, peer: id })
         }
       },
       closed: (reason) => {
-        this.#rooms.delete(bits)
-        this.#runner.dispatch({ kind: 'roomLost', room: bits, isFull: reason === 'room-full' })
+        this.#meetings.delete(prefix)
+        this.#runner.dispatch({ kind: 'roomLost', room: prefix, isFull: reason === 'room-full' })
       },
     })
 
-    this.#rooms.set(bits, room)
+    this.#meetings.set(prefix, meeting)
   }
 
-  #leave(bits: Bits): void {
-    this.#rooms.get(bits)?.leave()
-    this.#rooms.delete(bits)
+  #leave(prefix: Bits): void {
+    this.#meetings.get(prefix)?.leave()
+    this.#meetings.delete(prefix)
   }
 
   /**
    * Accepts a member only if its node id has a valid proof of work, since any client can join the
    * room.
    */
-  async #accept(bits: Bits, room: SelectiveMeeting, member: KnownMember): Promise<boolean> {
+  async #accept(prefix: Bits, meeting: SelectiveMeeting, member: KnownMember): Promise<boolean> {
     const { suite, edge, report } = this.#host
 
-    const presence = t.tryDecode(PRESENCE, member.metadata)
-    if (presence === undefined) {
+    const metadata = t.tryDecode(MEMBER_METADATA, member.metadata)
+    if (metadata === undefined) {
       report.dropped('unverified')
       return false
     }
 
-    const checking = verifyNodeClaim(suite.hash, member.peer, presence.claim, edge.clock.dateMs())
-    const node = await checking.catch(report.failure('checking a node id'))
-    if (node === undefined) {
+    const checking = verifyNodeClaim(suite.hash, member.peer, metadata.claim, edge.clock.dateMs())
+    const nodeId = await checking.catch(report.failure('checking a node id'))
+    if (nodeId === undefined) {
       report.dropped('unverified')
       return false
     }
 
     // The member may have left during the check.
-    if (room.has(member)) {
-      const verified = { peer: member.id, node, isMarker: presence.isMarker }
-      this.#runner.dispatch({ kind: 'memberUpdated', room: bits, member: verified })
+    if (meeting.has(member)) {
+      const verified = { peer: member.id, node: nodeId, isMarker: metadata.isMarker }
+      this.#runner.dispatch({ kind: 'memberUpdated', room: prefix, member: verified })
     }
 
     return true

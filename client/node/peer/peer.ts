@@ -9,7 +9,7 @@ import { isPeerId } from '../../../protocol/core/identity/peer-id.ts'
 import { LAYERS } from '../../../protocol/private/directory.ts'
 import { configure } from '../../connections/index.ts'
 import { checkChoice, getFeatureHost, meet, type Waypost } from '../../core/index.ts'
-import { getLazyDht } from '../../dht/index.ts'
+import { requireDht } from '../../dht/index.ts'
 import { openPrivateRoutes } from '../../private/index.ts'
 import { openTopic } from '../../topics/index.ts'
 import { connect } from '../index.ts'
@@ -187,7 +187,7 @@ function downloadRoomTask(waypost: Waypost): Task {
   const start = async () => {
     const room = meet(getFeatureHost(waypost, 'peer'), name)
     await room.wait()
-    await getLazyDht(waypost).announce({ rooms: [name], mailbox: true })
+    await requireDht(waypost).announce({ rooms: [name], mailbox: true })
 
     return { check: () => checkState(room), stop: async () => room.leave() }
   }

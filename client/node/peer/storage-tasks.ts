@@ -10,7 +10,7 @@ import { SerialQueue } from '../../../protocol/core/base/promises.ts'
 import { DAY_MS, HOUR_MS } from '../../../protocol/core/base/units.ts'
 import { type FeatureHost, getFeatureHost, type Waypost } from '../../core/index.ts'
 import { leaseClockMs } from '../../core/internals.ts'
-import { extendDht, getLazyDht } from '../../dht/index.ts'
+import { extendDht, requireDht } from '../../dht/index.ts'
 import { openDocument } from '../../documents/index.ts'
 import type { KeepRequest } from './api.ts'
 import { MB } from './limits.ts'
@@ -172,7 +172,7 @@ export class StorageTasks {
 
   /** Downloads content and provides it to others. The task ends when it is time to renew it. */
   async #keepContent(cid: string): Promise<RunningTask> {
-    const dht = getLazyDht(this.#waypost)
+    const dht = requireDht(this.#waypost)
     const tooLarge = new AbortController()
     const limits = { signal: tooLarge.signal, timeoutMs: CONTENT_TIMEOUT_MS }
 

@@ -9,28 +9,31 @@ import { derivePeerId, type Identity } from '../../core/identity/keys.ts'
 import { compareBytes } from '../key-space.ts'
 import { DHT_PROVIDED_KEYS_MAX } from '../limits.ts'
 import {
-  encodeHead,
-  encodeList,
+  encodeProviderList,
+  encodeProviderListHead,
+  headBytesToSign,
   type ParsedHead,
-  PROVIDED_HEAD_BYTES_MAX,
-  PROVIDED_LIST_BYTES_MAX,
-  readProvidedHead,
-  readProvidedList,
-  signedBytesOfList,
+  PROVIDER_HEAD_BYTES_MAX,
+  PROVIDER_LIST_BYTES_MAX,
+  readProviderList,
+  readProviderListHead,
 } from '../records/provider-list.ts'
 import {
   type DhtRefusal,
   isDhtRefusal,
-  type ProvidedHead,
   type ProvidedKey,
+  type ProviderListHead,
   type Verified,
 } from '../types.ts'
 import { SIGN_LIST } from './labels.ts'
 import { buildMerkleTree, isInTree } from './merkle-tree.ts'
 import { isCurrent, isValidTtl, type VerifyingSuite } from './record-signature.ts'
 
+/** A provider list's entry in the table of maximum lifetimes, `DHT_TTL_SECONDS_MAX`. */
+const TTL_KIND = 'provided'
+
 /** A list's head, including the fields needed to check that a key belongs to the list. */
-export interface ProvidedTree extends ProvidedHead {
+export interface HeadWithRoot extends ProviderListHead {
   readonly count: number
   readonly root: Uint8Array
 }
@@ -47,14 +50,14 @@ export interface ProviderListOptions {
  * out of range.
  */
 export async function signProviderList(
-  { key }: Identity,
-  keys: readonly Uint8Array[],
+  { key: signingKey }: Identity,
+  contentKeys: readonly Uint8Array[],
   options: ProviderListOptions,
 ): Promise<Uint8Array> {
-  const sorted = [...keys].sort(compareBytes)
+  const sorted = [...contentKeys].sort(compareBytes)
   if (sorted.length === 0 || sorted.length > DHT_PROVIDED_KEYS_MAX) {
     throw new RangeError(
-      `a provider list must have 1 to ${DHT_PROVIDED_KEYS_MAX} keys, not ${keys.length}`,
+      `a provider list must have 1 to ${DHT_PROVIDED_KEYS_MAX} keys, not ${contentKeys.length}`,
     )
   }
 
@@ -69,20 +72,22 @@ export async function signProviderList(
     throw new RangeError('the provided keys must be distinct')
   }
 
-  if (!isValidTtl('provided', options.ttlSeconds)) {
+  if (!isValidTtl(TTL_KIND, options.ttlSeconds)) {
     throw new RangeError('the lifetime of the provider list is out of range')
   }
 
   const { root } = buildMerkleTree(sorted)
-  const signedBytes = signedBytesOfList({ ...options, count: sorted.length, root }, key.publicKey)
-  const signature = await key.sign(SIGN_LIST, signedBytes)
-  const head = encodeHead(signedBytes, signature)
+  const signedBytes = headBytesToSign(
+    { ...options, count: sorted.length, root },
+    signingKey.publicKey,
+  )
+  const signature = await signingKey.sign(SIGN_LIST, signedBytes)
 
-  return encodeList(head, sorted)
+  return encodeProviderList(encodeProviderListHead(signedBytes, signature), sorted)
 }
 
 export interface VerifiedList {
-  readonly head: Verified<ProvidedTree>
+  readonly head: Verified<HeadWithRoot>
   /** Each key has its own buffer, because the keys may be sent to different shards. */
   readonly keys: readonly ProvidedKey[]
 }
@@ -96,11 +101,11 @@ export async function verifyProviderList(
   bytes: Uint8Array,
   nowMs: number,
 ): Promise<VerifiedList | DhtRefusal> {
-  if (bytes.length > PROVIDED_LIST_BYTES_MAX) {
+  if (bytes.length > PROVIDER_LIST_BYTES_MAX) {
     return 'too-large'
   }
 
-  const list = readProvidedList(bytes)
+  const list = readProviderList(bytes)
   if (list === undefined) {
     return 'malformed'
   }
@@ -110,6 +115,7 @@ export async function verifyProviderList(
     return head
   }
 
+  // The content keys must be those whose root the head signs.
   const tree = buildMerkleTree(list.keys)
   if (!equalBytes(tree.root, head.root)) {
     return 'wrong-key'
@@ -122,22 +128,22 @@ export async function verifyProviderList(
 }
 
 /** Verifies a list's head. A reader only has to do this once for all keys that share the head. */
-export async function verifyProvidedHead(
+export async function verifyProviderListHead(
   suite: VerifyingSuite,
   bytes: Uint8Array,
   nowMs: number,
-): Promise<Verified<ProvidedTree> | DhtRefusal> {
-  if (bytes.length > PROVIDED_HEAD_BYTES_MAX) {
+): Promise<Verified<HeadWithRoot> | DhtRefusal> {
+  if (bytes.length > PROVIDER_HEAD_BYTES_MAX) {
     return 'too-large'
   }
 
-  const head = readProvidedHead(bytes)
-  return head === undefined ? 'malformed' : verifyParsedHead(suite, head, nowMs)
+  const parsed = readProviderListHead(bytes)
+  return parsed === undefined ? 'malformed' : verifyParsedHead(suite, parsed, nowMs)
 }
 
 /** Returns true if the key's Merkle path leads to the root that the head signs. */
 export function isProvided(
-  head: Verified<ProvidedTree>,
+  head: Verified<HeadWithRoot>,
   { key, index, path }: ProvidedKey,
 ): boolean {
   return isInTree(head, key, index, path)
@@ -146,11 +152,11 @@ export function isProvided(
 /** Verifies a head, and that its list contains the key. */
 export async function verifyProvidedKey(
   suite: VerifyingSuite,
-  head: Uint8Array,
+  headBytes: Uint8Array,
   provided: ProvidedKey,
   nowMs: number,
-): Promise<Verified<ProvidedTree> | DhtRefusal> {
-  const verified = await verifyProvidedHead(suite, head, nowMs)
+): Promise<Verified<HeadWithRoot> | DhtRefusal> {
+  const verified = await verifyProviderListHead(suite, headBytes, nowMs)
   if (isDhtRefusal(verified)) {
     return verified
   }
@@ -163,11 +169,11 @@ async function verifyParsedHead(
   { hash, signatures }: VerifyingSuite,
   parsed: ParsedHead,
   nowMs: number,
-): Promise<Verified<ProvidedTree> | DhtRefusal> {
+): Promise<Verified<HeadWithRoot> | DhtRefusal> {
   const { publicKey, signedBytes, signature, bytes } = parsed
   const { createdMs, ttlSeconds, region, count, root } = parsed
 
-  if (!isCurrent('provided', parsed, nowMs)) {
+  if (!isCurrent(TTL_KIND, parsed, nowMs)) {
     return 'expired'
   }
 
@@ -190,5 +196,5 @@ async function verifyParsedHead(
     bytes: bytes.slice(),
   }
 
-  return head as Verified<ProvidedTree>
+  return head as Verified<HeadWithRoot>
 }

@@ -1,6 +1,6 @@
 // Signs and verifies DHT records, and derives their keys. A *value* is immutable and unsigned. A
 // *name* is a value that its owner signs and can update. An *announcement* is a peer's signed
-// description of itself.
+// description of itself. The DHT also stores the names of IPFS (IPNS), which are verified elsewhere.
 //
 // Checks run cheapest first: length, layout, time, key and finally the signature.
 
@@ -12,10 +12,10 @@ import { DHT_CLOCK_SKEW_MS, DHT_TTL_SECONDS_MAX, DHT_TTL_SECONDS_MIN } from '../
 import { tryDecodeAnnouncement } from '../records/announcement.ts'
 import { type ParsedValue, readRecord, recordBytesMax } from '../records/record.ts'
 import {
-  encodeSigned,
+  encodeSignedRecord,
   type ParsedSignedRecord,
+  recordBytesToSign,
   type SignedFields,
-  signedBytesOfRecord,
 } from '../records/signed-record.ts'
 import type { DhtRefusal, SignedRecord, StoredRecord, Verified } from '../types.ts'
 import { computeDigest } from './digest.ts'
@@ -33,9 +33,9 @@ export function nameKey(hash: Hash, peer: Uint8Array, salt: Uint8Array): Promise
   return hash.sha256(NAME_LABEL, peer, salt)
 }
 
-/** Returns the key of an IPNS name, given as its multihash. */
-export function ipnsKey(hash: Hash, name: Uint8Array): Promise<Uint8Array> {
-  return hash.sha256(IPNS, name)
+/** Returns the DHT key of an IPNS record, from the multihash that identifies it in IPFS. */
+export function ipnsKey(hash: Hash, multihash: Uint8Array): Promise<Uint8Array> {
+  return hash.sha256(IPNS, multihash)
 }
 
 // ---- lifetimes
@@ -75,7 +75,7 @@ export type NewRecord = Omit<SignedFields, 'salt'> & { readonly salt?: Uint8Arra
 /** Signs a name or an announcement. Throws a RangeError if the record could never be accepted. */
 export async function signRecord(
   { hash }: Pick<VerifyingSuite, 'hash'>,
-  { key, id }: Identity,
+  identity: Identity,
   record: NewRecord,
 ): Promise<Verified<SignedRecord>> {
   const fields = { ...record, salt: record.salt ?? NO_BYTES }
@@ -87,43 +87,47 @@ export async function signRecord(
     throw new RangeError('invalid announcement; make it with encodeAnnouncement()')
   }
 
-  const signedBytes = signedBytesOfRecord(fields, key.publicKey)
-  const signature = await key.sign(SIGN_RECORD, signedBytes)
-  const bytes = encodeSigned(signedBytes, signature)
+  const signedBytes = recordBytesToSign(fields, identity.key.publicKey)
+  const signature = await identity.key.sign(SIGN_RECORD, signedBytes)
+  const bytes = encodeSignedRecord(signedBytes, signature)
 
-  return (await toSignedRecord(hash, id, fields, bytes)) as Verified<SignedRecord>
+  return (await toSignedRecord(hash, identity.id, fields, bytes)) as Verified<SignedRecord>
 }
 
-/** Fully verifies a record that is claimed to belong to `key`. */
+/**
+ * Fully verifies a record that is claimed to belong to `dhtKey`. The refusal `expired` covers every
+ * bad lifetime, including a TTL that is out of range and a creation time in the future.
+ */
 export async function verifyRecord(
   suite: VerifyingSuite,
   bytes: Uint8Array,
-  key: Uint8Array,
+  dhtKey: Uint8Array,
   nowMs: number,
 ): Promise<Verified<StoredRecord> | DhtRefusal> {
+  // A record of an unknown kind has no size limit, and is refused as malformed below.
   const bytesMax = recordBytesMax(bytes)
   if (bytesMax !== undefined && bytes.length > bytesMax) {
     return 'too-large'
   }
 
-  const parsed = key.length === SIZES.hash ? readRecord(bytes) : undefined
+  const parsed = dhtKey.length === SIZES.hash ? readRecord(bytes) : undefined
   if (parsed === undefined) {
     return 'malformed'
   }
 
   switch (parsed.kind) {
     case 'value':
-      return verifyValue(suite.hash, parsed, bytes, key)
+      return verifyValue(suite.hash, parsed, bytes, dhtKey)
 
     case 'name':
     case 'announcement':
-      return verifySigned(suite, parsed, bytes, key, nowMs)
+      return verifySigned(suite, parsed, bytes, dhtKey, nowMs)
 
-    // An IPNS record (a name from IPFS) is always refused here, because we cannot verify its kind
-    // of signature. The edge accepts such records only at /routing/v1/ipns.
+    // No signature of IPNS is valid here, because only the edge's route /routing/v1/ipns can verify
+    // one. As for the other kinds, a wrong key takes precedence as the reason.
     case 'ipns': {
       const expectedKey = await ipnsKey(suite.hash, parsed.name)
-      return equalBytes(expectedKey, key) ? 'wrong-signature' : 'wrong-key'
+      return equalBytes(expectedKey, dhtKey) ? 'wrong-signature' : 'wrong-key'
     }
   }
 }
@@ -133,18 +137,18 @@ async function verifyValue(
   hash: Hash,
   { code, ttlSeconds, value }: ParsedValue,
   bytes: Uint8Array,
-  key: Uint8Array,
+  dhtKey: Uint8Array,
 ): Promise<Verified<StoredRecord> | DhtRefusal> {
   if (!isValidTtl('value', ttlSeconds)) {
     return 'expired'
   }
 
   const digest = await computeDigest(hash, code, value)
-  if (!equalBytes(digest, key)) {
+  if (!equalBytes(digest, dhtKey)) {
     return 'wrong-key'
   }
 
-  return { kind: 'value', key, ttlSeconds, bytes } as Verified<StoredRecord>
+  return { kind: 'value', key: dhtKey, ttlSeconds, bytes } as Verified<StoredRecord>
 }
 
 /** The key of a name or an announcement is derived from its signer. */
@@ -152,7 +156,7 @@ async function verifySigned(
   { hash, signatures }: VerifyingSuite,
   parsed: ParsedSignedRecord,
   bytes: Uint8Array,
-  key: Uint8Array,
+  dhtKey: Uint8Array,
   nowMs: number,
 ): Promise<Verified<StoredRecord> | DhtRefusal> {
   if (parsed.kind === 'announcement' && tryDecodeAnnouncement(parsed.value) === undefined) {
@@ -165,7 +169,7 @@ async function verifySigned(
 
   const signer = await derivePeerId(hash, parsed.publicKey)
   const record = await toSignedRecord(hash, signer, parsed, bytes)
-  if (!equalBytes(record.key, key)) {
+  if (!equalBytes(record.key, dhtKey)) {
     return 'wrong-key'
   }
 

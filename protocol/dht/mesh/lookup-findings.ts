@@ -1,4 +1,4 @@
-// Collects what the paths of one mesh lookup (lookup.ts) have found. Depending on what the lookup
+// Collects what the paths of one mesh search (search.ts) have found. Depending on what it
 // searches for, that is the newest version of a record, the providers of some content, or nodes.
 // An *item* is a record or a provider's entry, and has already been verified.
 

@@ -1,155 +1,157 @@
-// One lookup that this node has started in the mesh, the peer-to-peer half of the DHT. A lookup is
-// either a search for a key or a write. It runs several *paths* (chains of hops towards the key) in
-// parallel, each starting at a different neighbour, so that a malicious node on one path cannot
-// hide a record. This class decides when another path should start, and when the lookup is over.
-// lookups.ts sends the paths, and reports their outcomes here.
-//
-// - A search is over when three paths have a result, or shortly after the first has one.
-// - A write is over when enough nodes claim to have a copy. They may be lying, so one more path,
-//   the *read-back*, then searches for the record. If it fails, the write goes on.
+// What the two kinds of lookup that a mesh node starts have in common. A search (search.ts) and a
+// write (write.ts) both send their request along several *paths*, which are chains of hops towards
+// the key. Each path starts at a different neighbour, so that a malicious node on one path cannot
+// hide a record.
 
-import { NEVER } from '../../core/base/units.ts'
+import { randomU32 } from '../../core/base/machine-interface.ts'
+import { NEVER, NO_BYTES } from '../../core/base/units.ts'
 import type { Key } from '../types.ts'
-import { LookupFindings } from './lookup-findings.ts'
-import type { RequestKind } from './messages.ts'
-import { isPut } from './request-kinds.ts'
-import type { OwnLookup } from './routed-request.ts'
+import { MESH_DETOURS, MESH_HOPS_MAX, MESH_PATH_TIMEOUT_MS } from './limits.ts'
+import type { MeshRequest, RequestKind } from './messages.ts'
+import type { NodeState } from './node-state.ts'
+import type { PathTimeout } from './path-timeout.ts'
+import { incrementHops } from './request-kinds.ts'
+import type { OwnLookup, OwnPath, PathAnswer } from './routed-request.ts'
+import type { RequestRouter } from './router.ts'
+import type { RoutingEntry } from './routing-entry.ts'
 import type { LookupResult, Neighbour } from './types.ts'
 
-/**
- * Each path that finds nothing lets this many more paths run in parallel, so that a lookup of a
- * missing record does not try its paths one by one.
- */
-const MESH_PATHS_AFTER_NOTHING = 2
-/** A write starts no further paths once this many copies exist (Kademlia's k). */
-const MESH_COPIES_WANTED = 20
-/**
- * After a failed read-back, we believe in only this many of the reported copies. Making up the
- * difference takes about two more paths.
- */
-const MESH_COPIES_BELIEVED = 10
-/**
- * A lookup of a versioned record ends early once this many paths have a result. Two results would
- * not be enough, because both paths could have missed the latest version.
- */
-const MESH_QUORUM = 3
 /** Timeout for a whole lookup. */
 export const MESH_LOOKUP_TIMEOUT_MS = 10_000
 
+export interface Lookup {
+  /** The next time at which the lookup may have to advance without an input. */
+  readonly wakeAtMs: number
+  readonly result: LookupResult
+  /** Starts the paths that are due, and says whether the lookup has more to do. */
+  advance(): 'running' | 'finished'
+  /** Stops waiting for answers. */
+  close(): void
+}
+
 export interface LookupPlan {
-  /**
-   * The host's id for the lookup. It is undefined if the lookup republishes a record, because such
-   * lookups are not reported to the host.
-   */
-  readonly hostId: number | undefined
-  /** The random id that the lookup's requests carry through the mesh. */
-  readonly wireId: bigint
   readonly kind: RequestKind
   readonly key: Key
-  /** The record to store, or empty for a search. */
+  /** The item to store, or empty for a search. */
   readonly bytes: Uint8Array
   /** How many times each path may take a hop that does not bring it closer to the key. */
   readonly detours: number
-  /** Number of paths that run in parallel at first. */
-  readonly parallelPaths: number
-  /** Maximum number of paths in total. */
-  readonly pathsMax: number
+  readonly initialParallelPaths: number
+  readonly totalPathsMax: number
 }
 
-export class Lookup implements OwnLookup {
-  readonly plan: LookupPlan
-  readonly findings = new LookupFindings()
-  readonly deadlineMs: number
-  /** Returns the time within which a path normally answers. */
-  readonly #expectedPathMs: () => number
+type PathRequest = Pick<MeshRequest, 'kind' | 'lookup' | 'bytes' | 'detours'>
+type PathListener = Pick<OwnPath, 'onAnswer' | 'onUnanswered'>
 
-  // Paths
+/** Sends the paths of one lookup, and limits how many run in parallel and in total. */
+export class LookupPaths implements OwnLookup {
+  readonly plan: LookupPlan
+  readonly deadlineMs: number
+  readonly #state: NodeState
+  readonly #router: RequestRouter
+  readonly #pathTimeout: PathTimeout
+  /** The random id that all paths carry, so that a node forwards only one of them. */
+  readonly #wireId: bigint
   readonly #firstHops = new Set<Neighbour>()
-  #startedPaths = 0
-  #runningPaths = 0
-  #longestPathHops = 0
+  #startedCount = 0
+  #runningCount = 0
+  #longestHops = 0
   #isOutOfNeighbours = false
-  #parallelPathsMax: number
+  #parallelMax: number
   /** When to allow one more parallel path, in case the running ones are stuck. */
   #widenAtMs: number
 
-  // Searches
-  /** Number of received items that are still being verified. */
-  #verifyingCount = 0
-  /** Number of paths that have returned a verified result. */
-  #resultCount = 0
-  #firstResult: { readonly hops: number; readonly othersDueAtMs: number } | undefined
-
-  // Writes
-  #copies = 0
-  #readBack: 'pending' | 'running' | 'done' = 'pending'
-
-  constructor(plan: LookupPlan, nowMs: number, expectedPathMs: () => number) {
+  constructor(plan: LookupPlan, state: NodeState, router: RequestRouter, pathTimeout: PathTimeout) {
     this.plan = plan
-    this.deadlineMs = nowMs + MESH_LOOKUP_TIMEOUT_MS
-    this.#expectedPathMs = expectedPathMs
-    this.#parallelPathsMax = plan.parallelPaths
-    this.#widenAtMs = nowMs + expectedPathMs()
+    this.deadlineMs = state.nowMs + MESH_LOOKUP_TIMEOUT_MS
+    this.#state = state
+    this.#router = router
+    this.#pathTimeout = pathTimeout
+    this.#wireId = this.#newWireId()
+    this.#parallelMax = plan.initialParallelPaths
+    this.#widenAtMs = state.nowMs + this.expectedPathMs
   }
 
-  /** The next time at which the lookup may have to act without an input. */
   get wakeAtMs(): number {
-    return Math.min(this.#endsAtMs, this.#canStartPath ? this.#widenAtMs : NEVER)
+    return Math.min(this.deadlineMs, this.hasPathsLeft ? this.#widenAtMs : NEVER)
   }
 
-  get result(): LookupResult {
-    return {
-      items: this.findings.items,
-      nodes: this.findings.nodesNear(this.plan.key),
-      copies: this.#copies,
-      hops: this.#firstResult?.hops ?? this.#longestPathHops,
-      paths: this.#startedPaths,
+  get startedCount(): number {
+    return this.#startedCount
+  }
+
+  get runningCount(): number {
+    return this.#runningCount
+  }
+
+  /** The number of hops of the longest path that has answered. */
+  get longestHops(): number {
+    return this.#longestHops
+  }
+
+  /** The time within which a path normally answers. */
+  get expectedPathMs(): number {
+    return this.#pathTimeout.estimateMs(this.#state.links.neighbours.medianRoundTripMs)
+  }
+
+  get hasPathsLeft(): boolean {
+    return !this.#isOutOfNeighbours && this.#startedCount < this.plan.totalPathsMax
+  }
+
+  get mayStartPath(): boolean {
+    return this.hasPathsLeft && this.#runningCount < this.#parallelMax
+  }
+
+  /** Lets this many more paths run in parallel. */
+  widen(count: number): void {
+    this.#parallelMax += count
+  }
+
+  /** Allows one more parallel path each time the running ones have taken longer than expected. */
+  widenIfSlow(): void {
+    const { nowMs } = this.#state
+    if (nowMs >= this.#widenAtMs) {
+      this.widen(1)
+      this.#widenAtMs = nowMs + this.expectedPathMs
     }
   }
 
-  isOver(nowMs: number): boolean {
-    if (nowMs >= this.#endsAtMs) {
-      return true
+  /** Starts a path. If there is no unused neighbour for it, `hasPathsLeft` becomes false instead. */
+  start(onAnswer: (answer: PathAnswer, answeredBy: RoutingEntry, hops: number) => void): void {
+    const startedAtMs = this.#state.nowMs
+    const listener: PathListener = {
+      onAnswer: (answer, answeredBy) => {
+        const hops = incrementHops(answer.hops)
+        this.#runningCount--
+        this.#longestHops = Math.max(this.#longestHops, hops)
+        this.#pathTimeout.recordDuration(this.#state.nowMs - startedAtMs)
+        onAnswer(answer, answeredBy, hops)
+      },
+      onUnanswered: () => {
+        this.#runningCount--
+      },
     }
 
-    if (this.#readBack === 'running') {
-      return false
+    const wasSent = this.#send({ ...this.plan, lookup: this.#wireId }, listener)
+    if (wasSent) {
+      this.#startedCount++
+      this.#runningCount++
+    } else {
+      this.#isOutOfNeighbours = true
     }
-
-    const hasNothingLeftToDo =
-      this.#runningPaths === 0 && this.#verifyingCount === 0 && !this.wantsPath
-    if (hasNothingLeftToDo) {
-      return true
-    }
-
-    if (isPut(this.plan.kind)) {
-      return this.#copies >= MESH_COPIES_WANTED
-    }
-
-    // An immutable record cannot have a newer version, so one result is enough.
-    return this.findings.hasImmutableRecord || this.#resultCount >= MESH_QUORUM
   }
 
-  get #endsAtMs(): number {
-    return Math.min(this.deadlineMs, this.#firstResult?.othersDueAtMs ?? NEVER)
+  /**
+   * Sends an independent search for the same key through an unused neighbour. It is not counted as
+   * one of the paths. Returns false if it cannot be sent.
+   */
+  startExtraSearch(kind: RequestKind, listener: PathListener): boolean {
+    const search = { kind, lookup: this.#newWireId(), bytes: NO_BYTES, detours: MESH_DETOURS }
+    return this.#send(search, listener)
   }
 
-  // ---- paths ------------------------------------------------------------------------------------
-
-  /** True if another path should start now. */
-  get wantsPath(): boolean {
-    const isAtParallelLimit = this.#runningPaths >= this.#parallelPathsMax
-    if (!this.#canStartPath || isAtParallelLimit || this.#readBack === 'running') {
-      return false
-    }
-
-    // Once there is a result, run only as many paths as the quorum still needs.
-    const possibleResults = this.#resultCount + this.#runningPaths + this.#verifyingCount
-    return this.#resultCount === 0 || possibleResults < MESH_QUORUM
-  }
-
-  get #canStartPath(): boolean {
-    return !this.#isOutOfNeighbours && this.#startedPaths < this.plan.pathsMax
+  abandon(): void {
+    this.#router.abandonPaths(this)
   }
 
   hasUsedFirstHop(neighbour: Neighbour): boolean {
@@ -160,70 +162,36 @@ export class Lookup implements OwnLookup {
     this.#firstHops.add(neighbour)
   }
 
-  onPathStarted(): void {
-    this.#startedPaths++
-    this.#runningPaths++
-  }
-
-  onPathEnded(hops: number): void {
-    this.#runningPaths--
-    this.#longestPathHops = Math.max(this.#longestPathHops, hops)
-  }
-
-  onOutOfNeighbours(): void {
-    this.#isOutOfNeighbours = true
-  }
-
-  /** Allows one more parallel path each time the running ones have taken longer than expected. */
-  widenIfSlow(nowMs: number): void {
-    if (nowMs >= this.#widenAtMs) {
-      this.#parallelPathsMax++
-      this.#widenAtMs = nowMs + this.#expectedPathMs()
+  #send({ kind, lookup, bytes, detours }: PathRequest, listener: PathListener): boolean {
+    const message = {
+      kind,
+      token: 0, // The router assigns the real token when it sends the request.
+      lookup,
+      hops: MESH_HOPS_MAX,
+      detours,
+      withinMs: Math.min(MESH_PATH_TIMEOUT_MS, this.deadlineMs - this.#state.nowMs),
+      key: this.plan.key,
+      bytes,
     }
+
+    return this.#router.startPath(message, { kind: 'own', lookup: this, ...listener })
   }
 
-  // ---- searches ---------------------------------------------------------------------------------
+  /** The router learns the id, so that it refuses the request if that loops back to this node. */
+  #newWireId(): bigint {
+    const { random } = this.#state
+    const wireId = (BigInt(randomU32(random)) << 32n) | BigInt(randomU32(random))
+    this.#router.registerOwnLookup(wireId)
 
-  onNothingFound(): void {
-    this.#parallelPathsMax += MESH_PATHS_AFTER_NOTHING
+    return wireId
+  }
+}
+
+/** Returns the records or provider entries in an answer. */
+export function itemsIn(answer: PathAnswer): readonly Uint8Array[] {
+  if (answer.kind === 'record') {
+    return [answer.bytes]
   }
 
-  onVerificationStarted(): void {
-    this.#verifyingCount++
-  }
-
-  onVerificationEnded(): void {
-    this.#verifyingCount--
-  }
-
-  /** Counts a path with a valid result. After the first, we do not wait for unusually slow ones. */
-  countResult(hops: number, nowMs: number): void {
-    this.#resultCount++
-    this.#firstResult ??= { hops, othersDueAtMs: nowMs + this.#expectedPathMs() }
-  }
-
-  // ---- writes -----------------------------------------------------------------------------------
-
-  addCopies(count: number): void {
-    this.#copies += count
-  }
-
-  /** True if a write that looks finished should be read back first. */
-  get wantsReadBack(): boolean {
-    return isPut(this.plan.kind) && this.#readBack === 'pending' && this.#canStartPath
-  }
-
-  onReadBackStarted(): void {
-    this.#readBack = 'running'
-  }
-
-  /** Called when the record was found, or when no neighbour is left to ask for it. */
-  onReadBackDone(): void {
-    this.#readBack = 'done'
-  }
-
-  onReadBackFailed(): void {
-    this.#readBack = 'pending'
-    this.#copies = MESH_COPIES_BELIEVED
-  }
+  return answer.kind === 'providers' ? answer.provided : []
 }

@@ -44,7 +44,7 @@ export class MeshNode implements MeshMachine {
       throw new RangeError(`self has ${self.length} bytes, not ${NODE_BYTES}`)
     }
 
-    this.#toWallClock = config.dateOf
+    this.#toWallClock = config.toWallClockMs
     this.#state = new NodeState(self, random)
     this.#router = new RequestRouter(this.#state)
     this.#lookups = new Lookups(this.#state, this.#router, config)
@@ -68,7 +68,7 @@ export class MeshNode implements MeshMachine {
     this.#state.beginInput(nowMs, this.#toWallClock?.(nowMs) ?? nowMs)
 
     this.#applyInput(input)
-    this.#lookups.settle() // Any input may have finished a lookup, or let it go on.
+    this.#lookups.advance() // Any input may have finished a lookup, or let it go on.
 
     return this.#state.effects
   }
@@ -101,7 +101,7 @@ export class MeshNode implements MeshMachine {
         return this.#lookups.cancel(input.lookup)
 
       case 'publish':
-        return this.#lookups.publish(input.itemKind, input.key, input.item)
+        return this.#lookups.scheduleRepublishing(input.itemKind, input.key, input.item)
 
       case 'verified':
         return this.#state.finishVerification(input.task, input.item)
@@ -127,7 +127,7 @@ export class MeshNode implements MeshMachine {
 
     const message = tryDecodeMesh(bytes)
     if (message === undefined) {
-      return this.#state.reject(entry, 'malformed')
+      return this.#state.penalize(entry, 'malformed')
     }
 
     if (isRequest(message)) {

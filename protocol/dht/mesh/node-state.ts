@@ -1,4 +1,4 @@
-// The state that the parts of a mesh node (machine.ts, router.ts and lookups.ts) share: its id, its
+// The state that the parts of a mesh node (its router and its own lookups) share: its id, its
 // links, the records that it stores, and the effects of the current input. The *host* is the code
 // that runs the machine. It verifies records asynchronously, and this class routes each result back
 // to the part that asked.
@@ -75,7 +75,7 @@ export class NodeState {
   /**
    * Drops a message that no honest node would send, and counts it as a fault against the neighbour.
    */
-  reject(entry: RoutingEntry, reason: MeshDrop): void {
+  penalize(entry: RoutingEntry, reason: MeshDrop): void {
     entry.addFault()
     this.drop(reason, entry.neighbour)
   }

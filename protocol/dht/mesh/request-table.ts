@@ -3,30 +3,26 @@
 // Because the table knows where each answer has to go, requests need no sender address and answers
 // need no route.
 //
-// To "hedge" is to send a request to a second neighbour because the first is slow.
+// To *hedge* is to send a request to a second neighbour because the first is slow. One request can
+// therefore have several *transmissions*. A `Neighbour` is just the number of a link, and its
+// `RoutingEntry` adds what we know about that node.
 
 import { BoundedMap } from '../../core/base/bounded-map.ts'
 import { NEVER } from '../../core/base/units.ts'
+import { findRequester, type RoutedRequest } from './routed-request.ts'
 import type { RoutingEntry } from './routing-entry.ts'
 import type { Neighbour } from './types.ts'
 
 /**
- * Maximum number of forwarded requests that may await an answer; further ones are refused as
- * `busy`. A waiting request takes about 100 bytes of memory, plus the record if it is a write.
+ * While this many transmissions await an answer, including our own, we refuse to forward further
+ * requests. Each takes about 100 bytes of memory, plus the record if it is a write.
  */
-const MESH_FORWARDED_MAX = 512
+const TRANSMISSIONS_MAX = 512
 /** Maximum number of forwarded requests from a single neighbour that may await an answer. */
 const MESH_FORWARDED_PER_NEIGHBOUR_MAX = 64
 
-interface TrackedRequest {
-  /** The neighbour for which we forward the request, or undefined if the request is our own. */
-  readonly from: RoutingEntry | undefined
-  readonly deadlineMs: number
-}
-
-/** One transmission of a request. A request can be sent to several neighbours. */
-interface SentRequest<Request> {
-  readonly request: Request
+interface Transmission {
+  readonly request: RoutedRequest
   readonly to: RoutingEntry
   /**
    * When to send the request to a second neighbour too. Undefined if that has already happened, or
@@ -39,9 +35,9 @@ interface SentRequest<Request> {
  * `hedge` means that the neighbour is slow and another should be tried too. `expired` means that
  * the deadline has passed.
  */
-export interface RequestTimer<Request> {
+export interface RequestTimer {
   readonly kind: 'hedge' | 'expired'
-  readonly request: Request
+  readonly request: RoutedRequest
   readonly to: RoutingEntry
 }
 
@@ -51,13 +47,13 @@ export interface RequestTimer<Request> {
  */
 const FINISHED_MAX = 256
 
-export class RequestTable<Request extends TrackedRequest> {
-  /** Requests that await an answer, by *token*: the number that the answer must repeat. */
-  readonly #sent = new Map<number, SentRequest<Request>>()
+export class RequestTable {
+  /** The transmissions that await an answer, by the token that the answer must repeat. */
+  readonly #transmissions = new Map<number, Transmission>()
   /** The neighbours that may still send a late answer, by token. */
   readonly #finished = new BoundedMap<number, Neighbour>(FINISHED_MAX)
   /** For each request, the number of neighbours that may still answer it. */
-  readonly #awaitedAnswers = new Map<Request, number>()
+  readonly #awaitedAnswers = new Map<RoutedRequest, number>()
   /** For each neighbour, the number of its requests that we are forwarding. */
   readonly #forwardedCounts = new Map<RoutingEntry, number>()
   #wakeAtMs = NEVER
@@ -69,40 +65,49 @@ export class RequestTable<Request extends TrackedRequest> {
 
   canForward(from: RoutingEntry): boolean {
     const forwardedCount = this.#forwardedCounts.get(from) ?? 0
-    return this.#sent.size < MESH_FORWARDED_MAX && forwardedCount < MESH_FORWARDED_PER_NEIGHBOUR_MAX
+    return (
+      this.#transmissions.size < TRANSMISSIONS_MAX &&
+      forwardedCount < MESH_FORWARDED_PER_NEIGHBOUR_MAX
+    )
   }
 
-  isAwaitingAnswer(request: Request): boolean {
+  isAwaitingAnswer(request: RoutedRequest): boolean {
     return this.#awaitedAnswers.has(request)
   }
 
   isTokenFree(token: number): boolean {
-    return !this.#sent.has(token) && !this.#finished.has(token)
+    return !this.#transmissions.has(token) && !this.#finished.has(token)
   }
 
   /** Registers a request that is being sent to a neighbour under this token. */
-  add(token: number, request: Request, to: RoutingEntry, hedgeAtMs: number | undefined): void {
-    const sent = { request, to, hedgeAtMs }
-    this.#sent.set(token, sent)
+  add(
+    token: number,
+    request: RoutedRequest,
+    to: RoutingEntry,
+    hedgeAtMs: number | undefined,
+  ): void {
+    const transmission = { request, to, hedgeAtMs }
+    this.#transmissions.set(token, transmission)
 
     // A request counts once against its sender's limit, even if it goes to several neighbours.
-    if (request.from !== undefined && !this.isAwaitingAnswer(request)) {
-      addToCount(this.#forwardedCounts, request.from, 1)
+    const requester = findRequester(request)
+    if (requester !== undefined && !this.isAwaitingAnswer(request)) {
+      addToCount(this.#forwardedCounts, requester, 1)
     }
 
     addToCount(this.#awaitedAnswers, request, 1)
-    this.#schedule(sent)
+    this.#schedule(transmission)
   }
 
   /**
    * Removes and returns the request that a neighbour is answering. Returns `late` if the request
    * has already finished, and `unexpected` if it was never sent to that neighbour.
    */
-  take(token: number, neighbour: Neighbour): Request | 'late' | 'unexpected' {
-    const sent = this.#sent.get(token)
-    if (sent?.to.neighbour === neighbour) {
-      this.#remove(token, sent)
-      return sent.request
+  take(token: number, neighbour: Neighbour): RoutedRequest | 'late' | 'unexpected' {
+    const transmission = this.#transmissions.get(token)
+    if (transmission?.to.neighbour === neighbour) {
+      this.#remove(token, transmission)
+      return transmission.request
     }
 
     if (this.#finished.get(token) !== neighbour) {
@@ -113,79 +118,80 @@ export class RequestTable<Request extends TrackedRequest> {
     return 'late'
   }
 
-  /** Removes and returns the requests whose answers are no longer needed. */
-  takeMatching(matches: (request: Request) => boolean): Request[] {
-    const requests: Request[] = []
-    for (const [token, sent] of this.#sent) {
-      if (!matches(sent.request)) {
+  /** Stops waiting for the matching requests. Returns each of them once per transmission. */
+  takeMatching(matches: (request: RoutedRequest) => boolean): RoutedRequest[] {
+    const requests: RoutedRequest[] = []
+    for (const [token, transmission] of this.#transmissions) {
+      if (!matches(transmission.request)) {
         continue
       }
 
-      this.#remove(token, sent)
-      this.#finished.set(token, sent.to.neighbour)
-      requests.push(sent.request)
+      this.#remove(token, transmission)
+      this.#finished.set(token, transmission.to.neighbour)
+      requests.push(transmission.request)
     }
 
     return requests
   }
 
   /** Removes and returns the requests that were sent to a disconnected neighbour. */
-  takeSentTo(neighbour: Neighbour): Request[] {
-    const requests: Request[] = []
-    for (const [token, sent] of this.#sent) {
-      if (sent.to.neighbour !== neighbour) {
+  takeSentTo(neighbour: Neighbour): RoutedRequest[] {
+    const requests: RoutedRequest[] = []
+    for (const [token, transmission] of this.#transmissions) {
+      if (transmission.to.neighbour !== neighbour) {
         continue
       }
 
-      this.#remove(token, sent)
-      requests.push(sent.request)
+      this.#remove(token, transmission)
+      requests.push(transmission.request)
     }
 
     return requests
   }
 
-  /** Returns the timers that are due, and removes the requests that have expired. */
-  takeDue(nowMs: number): RequestTimer<Request>[] {
-    const due: RequestTimer<Request>[] = []
+  /** Returns a timer for each transmission that is due, and removes those that have expired. */
+  takeDue(nowMs: number): RequestTimer[] {
+    const due: RequestTimer[] = []
     if (this.#wakeAtMs > nowMs) {
       return due
     }
 
     this.#wakeAtMs = NEVER
 
-    for (const [token, sent] of this.#sent) {
-      const { request, to } = sent
+    for (const [token, transmission] of this.#transmissions) {
+      const { request, to } = transmission
       if (request.deadlineMs <= nowMs) {
-        this.#remove(token, sent)
+        this.#remove(token, transmission)
         this.#finished.set(token, to.neighbour)
         due.push({ kind: 'expired', request, to })
         continue
       }
 
-      if (sent.hedgeAtMs !== undefined && sent.hedgeAtMs <= nowMs) {
-        sent.hedgeAtMs = undefined
+      if (transmission.hedgeAtMs !== undefined && transmission.hedgeAtMs <= nowMs) {
+        transmission.hedgeAtMs = undefined
         due.push({ kind: 'hedge', request, to })
       }
 
-      this.#schedule(sent)
+      this.#schedule(transmission)
     }
 
     return due
   }
 
-  #schedule({ request, hedgeAtMs }: SentRequest<Request>): void {
+  #schedule({ request, hedgeAtMs }: Transmission): void {
     this.#wakeAtMs = Math.min(this.#wakeAtMs, request.deadlineMs, hedgeAtMs ?? NEVER)
   }
 
-  #remove(token: number, { request }: SentRequest<Request>): void {
-    this.#sent.delete(token)
+  #remove(token: number, { request }: Transmission): void {
+    this.#transmissions.delete(token)
     addToCount(this.#awaitedAnswers, request, -1)
 
-    if (request.from !== undefined && !this.isAwaitingAnswer(request)) {
-      addToCount(this.#forwardedCounts, request.from, -1)
+    const requester = findRequester(request)
+    if (requester !== undefined && !this.isAwaitingAnswer(request)) {
+      addToCount(this.#forwardedCounts, requester, -1)
     }
 
-    if (this.#sent.size === 0) {
+    if (this.#transmissions.size === 0) {
       this.#wakeAtMs = NEVER
     }
   }

@@ -1,6 +1,8 @@
-// A request that the router (router.ts) is sending through the mesh. It has one of two origins: a
-// neighbour sent it to us and waits for the answer, or it starts a *path* of one of our own
-// lookups. A lookup follows several paths in parallel, each through a different *first hop*.
+// A request that the router (router.ts) is sending through the mesh. Either a neighbour sent it to
+// us and waits for the answer, or it starts a *path* of one of our own lookups. A lookup follows
+// several paths in parallel, each through a different *first hop*.
+//
+// A `Neighbour` is just the number of a link. Its `RoutingEntry` adds what we know about that node.
 
 import type { MeshAnswer, MeshRequest } from './messages.ts'
 import type { RoutingEntry } from './routing-entry.ts'
@@ -14,11 +16,11 @@ export interface OwnLookup {
   addFirstHop(neighbour: Neighbour): void
 }
 
-/** Once the path has been sent, exactly one method is called, unless the lookup ends first. */
+/** The router calls either `onAnswer` or `onUnanswered`, unless the lookup ends first. */
 export interface OwnPath {
   readonly kind: 'own'
   readonly lookup: OwnLookup
-  onAnswer(answer: PathAnswer, from: RoutingEntry): void
+  onAnswer(answer: PathAnswer, answeredBy: RoutingEntry): void
   onUnanswered(): void
 }
 
@@ -34,20 +36,17 @@ export interface RoutedRequest {
   /** The request as it was received, or as it was built for one of our own paths. */
   readonly message: MeshRequest
   readonly origin: Requester | OwnPath
-  /** The neighbour that sent the request, or undefined if the request is our own. */
-  readonly from: RoutingEntry | undefined
   readonly deadlineMs: number
   /** The neighbours that the request has been sent to. */
   readonly tried: Neighbour[]
-  /**
-   * How often the request was rerouted because a neighbour did not answer, sent a forged record, or
-   * found nothing.
-   */
-  reroutes: number
-  /** For a write, the number of copies of the record that this node has stored itself. */
-  copies: 0 | 1
-  /** Number of answers whose signatures are being verified. */
-  verifyingCount: number
+  /** Number of retries that have each cost one of the request's detours. */
+  paidRetries: number
+  /** For a write, true if this node has stored a copy itself. */
+  isStoredHere: boolean
+  /** Number of records that neighbours have answered with, and that are still being verified. */
+  unverifiedAnswers: number
+  /** True if we have discarded such a record because we were too busy to verify it. */
+  hasDiscardedAnswer: boolean
   /** True once the request has been answered or abandoned. */
   isOver: boolean
 }
@@ -60,24 +59,31 @@ export function createRequest(
   return {
     message,
     origin,
-    from: origin.kind === 'neighbour' ? origin.entry : undefined,
     deadlineMs: nowMs + message.withinMs,
     tried: [],
-    reroutes: 0,
-    copies: 0,
-    verifyingCount: 0,
+    paidRetries: 0,
+    isStoredHere: false,
+    unverifiedAnswers: 0,
+    hasDiscardedAnswer: false,
     isOver: false,
   }
 }
 
+/** Returns the neighbour that sent us the request, or undefined if the request is our own. */
+export function findRequester({ origin }: RoutedRequest): RoutingEntry | undefined {
+  return origin.kind === 'neighbour' ? origin.entry : undefined
+}
+
 /**
- * A request never returns to its sender, and goes to each neighbour only once. A path of our own
+ * A request goes to each neighbour only once, and never returns to its sender. A path of our own
  * also avoids the first hops of its lookup's other paths.
  */
 export function isExcludedHop({ origin, tried }: RoutedRequest, neighbour: Neighbour): boolean {
-  if (origin.kind === 'own') {
-    return origin.lookup.hasUsedFirstHop(neighbour)
+  if (tried.includes(neighbour)) {
+    return true
   }
 
-  return neighbour === origin.entry.neighbour || tried.includes(neighbour)
+  return origin.kind === 'own'
+    ? origin.lookup.hasUsedFirstHop(neighbour)
+    : neighbour === origin.entry.neighbour
 }

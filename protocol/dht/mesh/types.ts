@@ -33,12 +33,12 @@ export type Neighbour = number
 export interface MeshConfig {
   readonly self: NodeId
   /**
-   * Generates lookup ids. It must be unpredictable, because an attacker who guesses an id can make
-   * other nodes refuse that lookup.
+   * Generates the ids that requests carry through the mesh. It must be unpredictable, because an
+   * attacker who guesses an id can make other nodes refuse that request.
    */
   readonly random: Random
-  /** Converts the machine's time to wall-clock time, which is used to expire records. */
-  readonly dateOf?: ToWallClock
+  /** Converts the machine's time to the wall clock that expires records. By default they are equal. */
+  readonly toWallClockMs?: ToWallClock
   /**
    * Initial and maximum number of paths per lookup. The defaults are MESH_PATHS and MESH_PATHS_MAX.
    */
@@ -46,11 +46,21 @@ export interface MeshConfig {
   readonly pathsMax?: number
 }
 
-/** A verified record or provided key. */
+/**
+ * The mesh stores two kinds of *item* under a key: a `record`, and an entry which says that the
+ * key's content is `provided` by a certain peer.
+ */
+export type ItemKind = 'record' | 'provided'
+
+/** The host's own number for a lookup. It is never sent to other nodes. */
+export type LookupId = number
+/** The number that pairs a `verify` effect with its `verified` input. */
+export type TaskId = number
+
 export interface VerifiedItem {
   readonly bytes: Uint8Array
   readonly expiresAtMs: number
-  /** True for values, which are immutable because their key is their hash. */
+  /** True for a record whose key is the hash of its content. */
   readonly isImmutable: boolean
   /**
    * The higher sequence number wins, and the greater digest breaks ties. Both fields are irrelevant
@@ -58,13 +68,12 @@ export interface VerifiedItem {
    */
   readonly sequence: bigint
   readonly digest: Uint8Array
-  /** The PeerId of the provider, for a provided key. */
+  /** For a `provided` entry, the PeerId of the provider. */
   readonly peer: Uint8Array | undefined
 }
 
+/** As in Kademlia's FIND_VALUE, `value` asks for the key's record, whatever its kind. */
 export type LookupTarget = 'nodes' | 'value' | 'providers'
-/** `provided` is one key of a peer's provider list, which says that the peer has that content. */
-export type ItemKind = 'record' | 'provided'
 
 export type MeshInput =
   /**
@@ -79,13 +88,10 @@ export type MeshInput =
     }
   | { readonly kind: 'unlinked'; readonly neighbour: Neighbour }
   | { readonly kind: 'message'; readonly neighbour: Neighbour; readonly bytes: Uint8Array }
-  /**
-   * Starts a search, which the host identifies by a number of its choice. With `thorough`, nodes
-   * try further neighbours after an empty answer.
-   */
+  /** Starts a search. With `thorough`, nodes try further neighbours after an empty answer. */
   | {
       readonly kind: 'find'
-      readonly lookup: number
+      readonly lookup: LookupId
       readonly wanted: LookupTarget
       readonly key: Key
       readonly thorough?: boolean
@@ -96,13 +102,13 @@ export type MeshInput =
    */
   | {
       readonly kind: 'put'
-      readonly lookup: number
+      readonly lookup: LookupId
       readonly itemKind: ItemKind
       readonly key: Key
       readonly item: VerifiedItem
     }
   /** Ends a lookup without a `done` effect. */
-  | { readonly kind: 'cancel'; readonly lookup: number }
+  | { readonly kind: 'cancel'; readonly lookup: LookupId }
   /**
    * Republishes the item periodically until it expires. This produces no `found` or `done` effects.
    */
@@ -113,7 +119,8 @@ export type MeshInput =
       readonly item: VerifiedItem
     }
   /** The reply to a `verify` effect. `item` is undefined if the bytes are invalid. */
-  | { readonly kind: 'verified'; readonly task: number; readonly item: VerifiedItem | undefined }
+  | { readonly kind: 'verified'; readonly task: TaskId; readonly item: VerifiedItem | undefined }
+  /** The host sends this when the machine's `wakeAtMs` has come. */
   | { readonly kind: 'wake' }
 
 export type MeshEffect =
@@ -124,15 +131,15 @@ export type MeshEffect =
    */
   | {
       readonly kind: 'verify'
-      readonly task: number
+      readonly task: TaskId
       readonly itemKind: ItemKind
       readonly key: Key
       readonly bytes: Uint8Array
     }
   /** A lookup found a record or a provider. Further records are reported only if they are newer. */
-  | { readonly kind: 'found'; readonly lookup: number; readonly item: VerifiedItem }
+  | { readonly kind: 'found'; readonly lookup: LookupId; readonly item: VerifiedItem }
   /** A lookup that the host started has ended. */
-  | { readonly kind: 'done'; readonly lookup: number; readonly result: LookupResult }
+  | { readonly kind: 'done'; readonly lookup: LookupId; readonly result: LookupResult }
   /** The mesh needs links to nodes in these Kademlia buckets (ranges of distance from us). */
   | { readonly kind: 'needsNeighbours'; readonly buckets: readonly number[] }
   /**
@@ -143,8 +150,7 @@ export type MeshEffect =
 
 export interface LookupResult {
   /**
-   * The best record, if a value lookup found any, or all the providers that a provider lookup
-   * found.
+   * The best record, if the search found any, or all the providers that it found.
    */
   readonly items: readonly VerifiedItem[]
   /** The nearest nodes that the paths reported, nearest first. Their ids are not verified. */

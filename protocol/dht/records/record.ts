@@ -8,7 +8,7 @@ import { BLAKE3, type HashCode, SHA2_256 } from '../types.ts'
 import { checkArgument, isTtl } from './layout.ts'
 import {
   type ParsedSignedRecord,
-  readSigned,
+  readSignedRecord,
   SIGNED_KIND,
   SIGNED_KIND_OFFSET,
   SIGNED_RECORD_BYTES_MAX,
@@ -139,7 +139,7 @@ export function readRecord(bytes: Uint8Array): ParsedRecord | undefined {
     case VALUE_TAG:
       return readValue(bytes)
     case SIGNED_TAG:
-      return readSigned(bytes)
+      return readSignedRecord(bytes)
     case IPNS_TAG:
       return readIpns(bytes)
     default:

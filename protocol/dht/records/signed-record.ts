@@ -2,9 +2,19 @@
 // and an *announcement* is a peer's description of itself. Both are a value with a sequence number.
 // The signature covers the kind, so a name cannot be passed off as an announcement.
 //
-//   1 tag (2) ‖ "WPM1" ‖ 1 kind ‖ 1 flags (0) ‖ 1 suite (1) ‖ 8 sequence ‖ 8 created in ms
-//   ‖ 4 TTL in seconds ‖ 1 length ‖ salt ‖ 2 length ‖ value
-//   ‖ 1985 public key ‖ 3309 signature over all before it but the tag
+//   field        bytes     value
+//   tag          1         2
+//   magic        4         "WPM1"
+//   kind         1         see `SIGNED_KIND`
+//   flags        1         0
+//   suite        1         1
+//   sequence     8
+//   created      8         in milliseconds
+//   TTL          4         in seconds
+//   salt         1 + n     its length, then its bytes
+//   value        2 + n     its length, then its bytes
+//   public key   1985      the signer's
+//   signature    3309      over everything above, except the tag
 
 import { concat } from '../../core/base/bytes.ts'
 import * as t from '../../core/base/codec.ts'
@@ -18,8 +28,8 @@ import {
   PUBLIC_KEY_BYTES,
   SIGNATURE_BYTES,
   timestamp,
+  withFlagsAndSuite,
   withMagic,
-  withSuite,
 } from './layout.ts'
 
 export const SIGNED_TAG = 2
@@ -30,8 +40,8 @@ export type SignedKind = keyof typeof SIGNED_KIND
 const MAGIC = 'WPM1'
 /** Offset of the kind in a record. `recordBytesMax` reads it before the record is parsed. */
 export const SIGNED_KIND_OFFSET = 1 + MAGIC.length
-/** The size of the fields from the kind to the TTL, and of the two lengths. */
-const NUMBER_FIELDS_BYTES = 26
+/** The kind, the flags, the suite, the sequence, the creation time, the TTL and the two lengths. */
+const NUMBER_FIELDS_BYTES = 1 + 1 + 1 + 8 + 8 + 4 + 1 + 2
 /** The size of a record without its salt and value, which is 5,325 bytes. */
 const FIXED_BYTES = SIGNED_KIND_OFFSET + NUMBER_FIELDS_BYTES + PUBLIC_KEY_BYTES + SIGNATURE_BYTES
 const VALUE_BYTES_MAX = {
@@ -57,18 +67,19 @@ export interface SignedFields {
 
 export interface ParsedSignedRecord extends SignedFields {
   readonly publicKey: Uint8Array
+  /** The part that the signature covers. */
   readonly signedBytes: Uint8Array
   readonly signature: Uint8Array
 }
 
 /** The part of a record that its signature covers. */
-const SIGNED_PART = withMagic(
+const COVERED_PART = withMagic(
   MAGIC,
   t.checked(
     t.record({
       kind: t.code(SIGNED_KIND),
       // The flags and the suite are constant, so they are just a prefix of the next field.
-      sequence: withSuite(bigU64),
+      sequence: withFlagsAndSuite(bigU64),
       createdMs: timestamp,
       ttlSeconds: t.u32,
       salt: t.sized(t.rest, t.u8),
@@ -80,8 +91,7 @@ const SIGNED_PART = withMagic(
   ),
 )
 
-/** Returns the bytes to sign. */
-export function signedBytesOfRecord(
+export function recordBytesToSign(
   fields: SignedFields,
   publicKey: Uint8Array,
 ): Uint8Array<ArrayBuffer> {
@@ -102,10 +112,11 @@ export function signedBytesOfRecord(
     `the public key must be ${PUBLIC_KEY_BYTES} bytes`,
   )
 
-  return t.encode(SIGNED_PART, { ...fields, publicKey }, FIXED_BYTES + salt.length + value.length)
+  const capacityHint = FIXED_BYTES + salt.length + value.length
+  return t.encode(COVERED_PART, { ...fields, publicKey }, capacityHint)
 }
 
-export function encodeSigned(
+export function encodeSignedRecord(
   signedBytes: Uint8Array,
   signature: Uint8Array,
 ): Uint8Array<ArrayBuffer> {
@@ -118,14 +129,14 @@ export function encodeSigned(
 }
 
 /** Parses a record without verifying its signature. Returns undefined if it is malformed. */
-export function readSigned(bytes: Uint8Array): ParsedSignedRecord | undefined {
+export function readSignedRecord(bytes: Uint8Array): ParsedSignedRecord | undefined {
   if (bytes[0] !== SIGNED_TAG) {
     return undefined
   }
 
   const signedBytes = bytes.subarray(1, -SIGNATURE_BYTES)
   const signature = bytes.subarray(-SIGNATURE_BYTES)
-  const fields = t.tryDecode(SIGNED_PART, signedBytes)
+  const fields = t.tryDecode(COVERED_PART, signedBytes)
 
   return fields && { ...fields, signedBytes, signature }
 }

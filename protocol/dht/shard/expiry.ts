@@ -32,83 +32,75 @@ export interface SweepResult {
 export class ExpirySweeper {
   readonly #store: ShardStore
   readonly #config: ShardConfig
-  /** The position of the next page, or undefined if no sweep is in progress. */
-  #cursor: SweepCursor | undefined
+  /** The next page of a sweep that is running or has been ordered. Undefined while idle. */
+  #nextPage: SweepCursor | undefined
   /** Number of rows that the current sweep has left in place so far. */
   #keptRows = 0
   /** The earliest time at which a known row may be deleted. */
-  #earliestEndMs = NEVER
+  #nextDeleteAtMs = NEVER
   /** No page is swept before this time. It is undefined until a row is added or a sweep runs. */
   #notBeforeMs: number | undefined
-  /**
-   * True until the first page has been swept. After a restart, an alarm set by the previous
-   * instance may fire for rows that this instance knows nothing about.
-   */
-  #hasNeverSwept = true
+  #hasSweptSinceLoading = false
 
   constructor(store: ShardStore, config: ShardConfig) {
     this.#store = store
     this.#config = config
   }
 
-  /** When the next page should be swept. */
+  /** When the next page should be swept. An idle sweeper waits until a row may be deleted. */
   get dueAtMs(): number {
-    const isSweeping = this.#cursor !== undefined
+    const isIdle = this.#nextPage === undefined
     const notBeforeMs = this.#notBeforeMs ?? 0
-    return isSweeping ? notBeforeMs : Math.max(this.#earliestEndMs, notBeforeMs)
+    return isIdle ? Math.max(this.#nextDeleteAtMs, notBeforeMs) : notBeforeMs
   }
 
-  /** Records that a new row may be deleted at `endsAtMs`. */
-  onRowAdded(endsAtMs: number, nowMs: number): void {
+  /** Records that a new row may be deleted at `deleteAtMs`. */
+  onRowAdded(deleteAtMs: number, nowMs: number): void {
     this.#notBeforeMs ??= nowMs + SHARD_SWEEP_PAUSE_MS
-    this.#earliestEndMs = Math.min(this.#earliestEndMs, endsAtMs)
+    this.#nextDeleteAtMs = Math.min(this.#nextDeleteAtMs, deleteAtMs)
   }
 
-  isDue(nowMs: number): boolean {
-    return this.#hasNeverSwept || this.dueAtMs <= nowMs
+  /**
+   * The first wake after the shard was loaded always sweeps. Its alarm may have been set by an
+   * earlier instance, for rows that `dueAtMs` knows nothing about.
+   */
+  shouldSweepOnWake(nowMs: number): boolean {
+    return !this.#hasSweptSinceLoading || this.dueAtMs <= nowMs
   }
 
   /** Sweeps one page. Throws if the store throws. */
   sweepPage(nowMs: number): SweepResult {
-    const cursor = this.#cursor ?? FIRST_PAGE
+    const cursor = this.#nextPage ?? FIRST_PAGE
     if (cursor === FIRST_PAGE) {
       this.#keptRows = 0
-      this.#earliestEndMs = NEVER
+      this.#nextDeleteAtMs = NEVER
     }
 
     const swept = this.#store.atomically(() => {
       const page = this.#store.sweep(cursor, SHARD_SWEEP_ROWS, nowMs)
       const quota = new Quota(this.#store, this.#config)
 
-      // Give the space of each deleted row back to its owner's quota.
-      for (const { owner, bytes, head } of page.deleted) {
-        quota.addUsage(owner, -1, -bytes)
-
-        // The rows of one provider list share its signed header, which the last of them frees.
-        if (head !== undefined) {
-          quota.releaseHead(head, 1)
-        }
+      for (const row of page.deleted) {
+        quota.releaseRow(row)
       }
 
       quota.flush()
       return page
     })
 
-    this.#hasNeverSwept = false
+    this.#hasSweptSinceLoading = true
     this.#keptRows += swept.keptCount
-    this.#earliestEndMs = Math.min(this.#earliestEndMs, swept.earliestEndMs)
-    this.#cursor = swept.next
+    this.#nextDeleteAtMs = Math.min(this.#nextDeleteAtMs, swept.nextDeleteAtMs)
+    this.#nextPage = swept.next
 
     const isComplete = swept.next === undefined
     this.#notBeforeMs = isComplete ? nowMs + SHARD_SWEEP_PAUSE_MS : nowMs
     return { deleted: swept.deleted.length, kept: this.#keptRows, isComplete }
   }
 
-  /**
-   * Abandons any sweep in progress, and schedules a new one to start after `SHARD_SWEEP_PAUSE_MS`.
-   */
-  restart(nowMs: number): void {
-    this.#cursor = FIRST_PAGE
+  /** Orders a whole new sweep after the pause, even if no row is known to be due by then. */
+  startOverAfterPause(nowMs: number): void {
+    this.#nextPage = FIRST_PAGE
     this.#notBeforeMs = nowMs + SHARD_SWEEP_PAUSE_MS
   }
 }

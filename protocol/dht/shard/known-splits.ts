@@ -1,39 +1,41 @@
-// The splits of a DHT shard and of its descendants, each identified by the prefix of the shard that
-// split. The shard's machine (machine.ts) uses them to redirect callers straight to the right
-// descendant. Each split is also reported to the parent, so that the root learns of all of them.
+// A DHT shard stores the keys that begin with its prefix. When it is full, it *splits*, and its two
+// children take over the new writes. This class remembers the splits of one shard and of its
+// descendants, so that the shard can redirect callers straight to the right descendant. Each split
+// is also reported to the parent, so that the root learns of all of them.
 
 import { NEVER } from '../../core/base/units.ts'
 import { isRoot } from '../key-space.ts'
 import { DHT_TTL_MS_MAX } from '../limits.ts'
 import { createRedirect } from '../shard-tree.ts'
 import type { Moved } from '../types.ts'
+import type { ShardSummary } from './shard-summary.ts'
 import { SplitNotifier } from './split-notifier.ts'
-import type { TrackedState } from './tracked-state.ts'
 import type { ShardStore, Split } from './types.ts'
 
 /** Every method propagates the store's errors. */
 export class KnownSplits {
-  /** Schedules the reports of the splits that the parent has not confirmed. */
-  readonly notifier = new SplitNotifier()
-  readonly #prefix: string
+  readonly #ownPrefix: string
   readonly #store: ShardStore
-  readonly #state: TrackedState
-  readonly #prefixes = new Set<string>()
+  readonly #summary: ShardSummary
+  /** The prefixes of the shards that have split. */
+  readonly #splitPrefixes = new Set<string>()
+  /** Schedules the reports of the splits that the parent has not confirmed. */
+  readonly #notifier = new SplitNotifier()
   /** When this shard itself split. */
   #splitAtMs = NEVER
 
-  constructor(prefix: string, store: ShardStore, state: TrackedState) {
-    this.#prefix = prefix
+  constructor(ownPrefix: string, store: ShardStore, summary: ShardSummary) {
+    this.#ownPrefix = ownPrefix
     this.#store = store
-    this.#state = state
+    this.#summary = summary
 
     for (const split of store.splits()) {
       this.#remember(split)
     }
   }
 
-  get hasShardSplit(): boolean {
-    return this.#prefixes.has(this.#prefix)
+  get isOwnShardSplit(): boolean {
+    return this.#splitPrefixes.has(this.#ownPrefix)
   }
 
   /** The time by which every row from before this shard's split has expired. */
@@ -42,16 +44,16 @@ export class KnownSplits {
   }
 
   /** Returns the redirect to the shards that now accept writes for this shard's keys. */
-  redirect(): Moved {
-    return createRedirect(this.#prefix, this.#prefixes)
+  createRedirect(): Moved {
+    return createRedirect(this.#ownPrefix, this.#splitPrefixes)
   }
 
   /** Stores the splits that are new to us. If the store throws, nothing changes. */
   add(prefixes: readonly string[], nowMs: number): void {
-    const reported = isRoot(this.#prefix) // A root has no parent to report to.
-    const newSplits = prefixes
-      .filter((prefix) => prefix.startsWith(this.#prefix) && !this.#prefixes.has(prefix))
-      .map((prefix) => ({ prefix, atMs: nowMs, reported }))
+    const isNew = (prefix: string) =>
+      prefix.startsWith(this.#ownPrefix) && !this.#splitPrefixes.has(prefix)
+    const reported = !this.#hasParent // Without a parent, there is nothing left to report.
+    const newSplits = prefixes.filter(isNew).map((prefix) => ({ prefix, atMs: nowMs, reported }))
     if (newSplits.length === 0) {
       return
     }
@@ -61,7 +63,8 @@ export class KnownSplits {
         this.#store.putSplit(split)
       }
 
-      this.#state.save()
+      // The writes that would trigger the next save end with a split, so save the row count now.
+      this.#summary.save()
     })
 
     for (const split of newSplits) {
@@ -69,9 +72,22 @@ export class KnownSplits {
     }
   }
 
+  get reportDueAtMs(): number {
+    return this.#notifier.dueAtMs
+  }
+
+  /** Returns the splits to report to the parent now. They come up again until it confirms them. */
+  takeDueReport(nowMs: number): readonly string[] {
+    return this.#notifier.takeDue(nowMs)
+  }
+
+  onReportFailed(nowMs: number): void {
+    this.#notifier.postpone(nowMs)
+  }
+
   /** Records the parent's confirmation. If the store throws, a restart repeats the report. */
   markReported(prefixes: readonly string[]): void {
-    this.notifier.recordConfirmation(prefixes)
+    this.#notifier.recordConfirmation(prefixes)
 
     this.#store.atomically(() => {
       for (const split of this.#store.splits()) {
@@ -82,15 +98,19 @@ export class KnownSplits {
     })
   }
 
-  #remember({ prefix, atMs, reported }: Split): void {
-    this.#prefixes.add(prefix)
+  get #hasParent(): boolean {
+    return !isRoot(this.#ownPrefix)
+  }
 
-    if (prefix === this.#prefix) {
+  #remember({ prefix, atMs, reported }: Split): void {
+    this.#splitPrefixes.add(prefix)
+
+    if (prefix === this.#ownPrefix) {
       this.#splitAtMs = atMs
     }
 
-    if (!reported && !isRoot(this.#prefix)) {
-      this.notifier.add(prefix)
+    if (!reported && this.#hasParent) {
+      this.#notifier.add(prefix)
     }
   }
 }

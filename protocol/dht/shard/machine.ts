@@ -3,10 +3,8 @@
 // A shard that grows too large or too busy splits into two children. No data is copied: the parent
 // keeps its rows until they expire, redirects callers to its children, and answers the children's
 // lookups for older records. Once the parent has no rows left it is "drained", and the children
-// stop asking it.
-//
-// A Worker chooses the shard that it calls, and may reach a child whose parent has not split yet.
-// So a new child first asks its parent. Until then, `#state.parent` is `unknown`.
+// stop asking it. Each split is also reported upwards, so that every ancestor can redirect callers
+// to the right shard in one step.
 //
 // Invariants
 // 1. A record that was acknowledged with `stored` can be found until it expires, either in this
@@ -21,7 +19,7 @@
 
 import type { Machine, Random } from '../../core/base/machine-interface.ts'
 import { NEVER } from '../../core/base/units.ts'
-import { parentPrefix, SHARD_BITS_MAX } from '../key-space.ts'
+import { parentPrefix } from '../key-space.ts'
 import { ProviderSelection } from '../provider-selection.ts'
 import type { Moved, ShardAnswer, ShardRequest } from '../types.ts'
 import { isWrite, refusal } from '../types.ts'
@@ -41,7 +39,8 @@ import {
 import { Quota } from './quota.ts'
 import { RecordView } from './record-view.ts'
 import { executeRequest } from './request-handler.ts'
-import { TrackedState } from './tracked-state.ts'
+import { ShardSummary } from './shard-summary.ts'
+import { SplitPolicy } from './split-policy.ts'
 import type {
   ParentAnswer,
   ShardEffect,
@@ -59,6 +58,17 @@ export const SHARD_CALL_REQUESTS_MAX = 256
 /** The `retryAfterMs` of requests that fail because of the parent or the store. */
 export const SHARD_RETRY_MS = 250
 
+type Phase =
+  /**
+   * A Worker chooses the shard that it calls, and may reach a child whose parent has not split. So
+   * a child serves nothing until its parent has confirmed the split.
+   */
+  | 'unconfirmed'
+  /** The shard is in charge of its keys. A root starts here. */
+  | 'active'
+  /** The shard's children are in charge, and it only answers their lookups. */
+  | 'split'
+
 /** `Origin` and `Child` are the handles with which the host identifies a Worker and a child. */
 export class ShardMachine<Origin, Child>
   implements Machine<ShardInput<Origin, Child>, ShardEffect<Origin, Child>>
@@ -69,11 +79,10 @@ export class ShardMachine<Origin, Child>
   readonly #selection: ProviderSelection
   readonly #load: ShardLoad
   readonly #sweeper: ExpirySweeper
-  readonly #state: TrackedState
+  readonly #summary: ShardSummary
   readonly #splits: KnownSplits
   readonly #heldCalls = new HeldCalls<Origin, Child>()
-  /** Set by every write, and cleared once the shard is found to be within its size limits. */
-  #needsSizeCheck = true
+  readonly #splitPolicy: SplitPolicy
   #effects: ShardEffect<Origin, Child>[] = []
 
   /** Loads the shard's state from the store, and propagates the store's errors. */
@@ -84,39 +93,41 @@ export class ShardMachine<Origin, Child>
     this.#selection = new ProviderSelection(random)
     this.#load = new ShardLoad(config.DHT_REQUESTS_PER_SECOND)
     this.#sweeper = new ExpirySweeper(store, config)
-    this.#state = new TrackedState(prefix, store, config)
-    this.#splits = new KnownSplits(prefix, store, this.#state)
+    this.#summary = new ShardSummary(prefix, store, config)
+    this.#splits = new KnownSplits(prefix, store, this.#summary)
+    this.#splitPolicy = new SplitPolicy(prefix, store, config)
   }
 
   get wakeAtMs(): number | undefined {
-    const atMs = Math.min(this.#sweeper.dueAtMs, this.#splits.notifier.dueAtMs)
+    const atMs = Math.min(this.#sweeper.dueAtMs, this.#splits.reportDueAtMs)
     return atMs === NEVER ? undefined : atMs
   }
 
+  /** The approximate number of rows. */
   get records(): number {
-    return this.#state.rowCount
+    return this.#summary.rowCount
   }
 
   get isSplit(): boolean {
-    return this.#splits.hasShardSplit
+    return this.#splits.isOwnShardSplit
   }
 
   /**
-   * Returns the shard's gauges for monitoring. This reads from storage, and propagates the store's
-   * errors.
+   * Measures the shard for monitoring, which may correct its approximate row count. This reads from
+   * storage, and propagates the store's errors.
    */
   gauges(): ShardGauges {
-    this.#state.recountOnceIfSmall()
-    return { records: this.#state.rowCount, bytes: this.#store.bytes, isSplit: this.isSplit }
+    this.#summary.correctLoadedCount()
+    return { records: this.#summary.rowCount, bytes: this.#store.bytes, isSplit: this.isSplit }
   }
 
   stats(nowMs: number): ShardStats {
-    const { version, leaves } = this.#splits.redirect()
+    const { version, leaves } = this.#splits.createRedirect()
     return {
       isLeaf: !this.isSplit,
       leaves: leaves.length,
       version,
-      records: this.#state.rowCount,
+      records: this.#summary.rowCount,
       bytes: this.#store.bytes,
       held: this.#heldCalls.requestCount,
       perSecond: this.#load.perSecond(nowMs),
@@ -139,18 +150,31 @@ export class ShardMachine<Origin, Child>
         this.#onParentAnswer(input.token, input.answer, nowMs)
         break
       case 'childSplit':
-        this.#recordSplits(input.prefixes, nowMs)
+        this.#addSplits(input.prefixes, nowMs)
         break
       case 'splitReported':
-        this.#onSplitReported(input.prefixes, input.ok, nowMs)
+        this.#onParentNotified(input.prefixes, input.ok, nowMs)
         break
       case 'wake':
         this.#sweep(nowMs)
         break
     }
 
-    this.#reportSplits(nowMs)
+    this.#notifyParentOfSplits(nowMs)
     return this.#effects
+  }
+
+  get #phase(): Phase {
+    if (this.isSplit) {
+      return 'split'
+    }
+
+    return this.#summary.parent === 'unknown' ? 'unconfirmed' : 'active'
+  }
+
+  /** A root counts as having a drained parent. */
+  get #isParentDrained(): boolean {
+    return this.#summary.parent === 'drained'
   }
 
   get #parentPrefix(): string {
@@ -166,8 +190,8 @@ export class ShardMachine<Origin, Child>
       )
     }
 
-    if (this.isSplit) {
-      return this.#answerAll(origin, requests, this.#splits.redirect())
+    if (this.#phase === 'split') {
+      return this.#answerAll(origin, requests, this.#splits.createRedirect())
     }
 
     const admission = this.#load.admit(requests, nowMs)
@@ -183,9 +207,9 @@ export class ShardMachine<Origin, Child>
 
   /** Answers the call, or holds it while the parent is asked for the rows that it needs. */
   #answerOrHold(pending: PendingCall<Origin, Child>, nowMs: number): void {
-    const { call, findings } = pending
-    const mayParentHaveRows = this.#state.parent !== 'drained'
-    const view = new RecordView(this.#store, this.#prefix, findings, mayParentHaveRows, nowMs)
+    const { call, inherited } = pending
+    const mayParentHaveRows = !this.#isParentDrained
+    const view = new RecordView(this.#store, this.#prefix, inherited, mayParentHaveRows, nowMs)
 
     if (call.kind === 'worker') {
       this.#serveWorker(call, pending, view, nowMs)
@@ -201,14 +225,12 @@ export class ShardMachine<Origin, Child>
     nowMs: number,
   ): void {
     // We may have split while the call was waiting for the parent.
-    if (this.isSplit) {
-      return this.#redirect(call, this.#splits.redirect())
+    if (this.#phase === 'split') {
+      return this.#redirect(call, this.#splits.createRedirect())
     }
 
-    // A shard may answer only once its parent has split, but a caller can reach it before that. So
-    // we ask the parent once, even if we need no rows from it.
     const missing = view.listMissingLookups(call.requests)
-    if (missing.length > 0 || this.#state.parent === 'unknown') {
+    if (this.#phase === 'unconfirmed' || missing.length > 0) {
       return this.#queryParent(pending, missing)
     }
 
@@ -222,25 +244,24 @@ export class ShardMachine<Origin, Child>
     view: RecordView,
     nowMs: number,
   ): void {
-    // A child can be called before we have split. If our own parent has split (or we have none),
-    // the child's keys are still ours, so we tell it to send its caller to us.
-    const isInCharge = !this.isSplit && this.#state.parent !== 'unknown'
-    if (isInCharge) {
-      return this.#redirect(call, this.#splits.redirect())
+    // The child's keys are still ours. Since we have not split, this redirect points to us.
+    if (this.#phase === 'active') {
+      return this.#redirect(call, this.#splits.createRedirect())
     }
 
-    // If we have not split, only the parent can say whether those keys are ours or still its own.
     const missing = call.lookups.filter((lookup) => view.isMissing(lookup))
-    if (missing.length > 0 || !this.isSplit) {
+    if (this.#phase === 'unconfirmed' || missing.length > 0) {
       return this.#queryParent(pending, missing)
     }
 
-    const findings = call.lookups.map((lookup) => view.find(lookup))
-
-    // The child may stop asking once neither we nor our ancestors have any rows left.
-    const hasNoRowsLeft = this.#state.isDrained || this.#splits.rowsExpireAtMs <= nowMs
-    const isDrained = this.#state.parent === 'drained' && hasNoRowsLeft
-    const answer = { kind: 'split', isDrained, findings } as const
+    // The child reads our ancestors' rows through us, so it must keep asking until those are gone
+    // too.
+    const areOwnRowsGone = this.#summary.isDrained || this.#splits.rowsExpireAtMs <= nowMs
+    const answer = {
+      kind: 'split',
+      isDrained: areOwnRowsGone && this.#isParentDrained,
+      results: call.lookups.map((lookup) => view.find(lookup)),
+    } as const
     this.#effects.push({ kind: 'answerChild', to: call.child, answer })
   }
 
@@ -252,7 +273,7 @@ export class ShardMachine<Origin, Child>
     const prefix = this.#prefix
     const store = this.#store
     const quota = new Quota(store, this.#config)
-    const isFull = this.#isAtMaxDepth && this.#isTooBig
+    const isFull = this.#splitPolicy.isFull(this.#summary.rowCount)
 
     // Reads are synchronous and cannot be interleaved, so they skip the transaction, which would
     // cost more than the read itself.
@@ -261,15 +282,18 @@ export class ShardMachine<Origin, Child>
       const context = { store, quota, view, selection: this.#selection, prefix, isFull, nowMs }
       const answers = requests.map((request) => executeRequest(context, request))
       quota.flush()
-      this.#state.saveIfDrifted(this.#state.rowCount + quota.addedRows)
+      this.#summary.saveIfCountIsStale(quota.addedRows)
 
       return answers
     }
 
     try {
       const answers = hasWrites ? store.atomically(executeAll) : executeAll()
-      this.#state.onRowsAdded(quota.addedRows)
-      this.#needsSizeCheck ||= hasWrites
+      this.#summary.onRowsAdded(quota.addedRows)
+
+      if (hasWrites) {
+        this.#splitPolicy.onWritten()
+      }
 
       for (const answer of answers) {
         if (answer.kind === 'stored' && answer.isNew) {
@@ -332,12 +356,12 @@ export class ShardMachine<Origin, Child>
       return this.#redirect(pending.call, answer)
     }
 
-    this.#state.onParentSplit()
-    pending.findings.add(pending.lookups, answer.findings)
+    this.#summary.onParentSplit()
+    pending.inherited.add(pending.askedLookups, answer.results)
 
     // Marking the parent as drained is safe even while other requests are waiting for it, because
     // it has no rows for them either.
-    if (answer.isDrained && this.#state.parent === 'split') {
+    if (answer.isDrained && this.#summary.parent === 'split') {
       this.#markParentDrained()
     }
 
@@ -346,22 +370,22 @@ export class ShardMachine<Origin, Child>
   }
 
   #markParentDrained(): void {
-    this.#state.onParentDrained()
-    if (this.#store.exists) {
-      this.#tryWrite(() => this.#state.save())
+    this.#summary.onParentDrained()
+    if (this.#store.hasBeenWritten) {
+      this.#tryWrite(() => this.#summary.save())
     }
   }
 
-  #reportSplits(nowMs: number): void {
-    const prefixes = this.#splits.notifier.takeDue(nowMs)
+  #notifyParentOfSplits(nowMs: number): void {
+    const prefixes = this.#splits.takeDueReport(nowMs)
     if (prefixes.length > 0) {
       this.#effects.push({ kind: 'reportSplit', parent: this.#parentPrefix, prefixes })
     }
   }
 
-  #onSplitReported(prefixes: readonly string[], ok: boolean, nowMs: number): void {
+  #onParentNotified(prefixes: readonly string[], ok: boolean, nowMs: number): void {
     if (!ok) {
-      return this.#splits.notifier.postpone(nowMs)
+      return this.#splits.onReportFailed(nowMs)
     }
 
     this.#tryWrite(() => this.#splits.markReported(prefixes))
@@ -369,32 +393,13 @@ export class ShardMachine<Origin, Child>
 
   // ---- splits -----------------------------------------------------------------------------------
 
-  get #isTooBig(): boolean {
-    return (
-      this.#state.rowCount > this.#config.DHT_SPLIT_RECORDS ||
-      this.#store.bytes > this.#config.DHT_SPLIT_BYTES
-    )
-  }
-
-  get #isAtMaxDepth(): boolean {
-    return this.#prefix.length >= SHARD_BITS_MAX
-  }
-
   #splitIfDue(nowMs: number): void {
-    if (this.isSplit || this.#isAtMaxDepth || this.#state.parent === 'unknown') {
+    if (this.#phase !== 'active') {
       return
     }
 
-    // Reading the database's size costs as much as a `get`, so the size is checked only after
-    // writes. The flag stays set while the shard is too big, in case the split below fails.
-    const isTooBig = this.#needsSizeCheck && this.#isTooBig
-    if (!isTooBig) {
-      this.#needsSizeCheck = false
-    }
-
-    const isTooBusy = this.#load.perSecond(nowMs) > this.#config.DHT_SPLIT_PER_SECOND
-    if (isTooBig || isTooBusy) {
-      this.#tryWrite(() => this.#recordSplits([this.#prefix], nowMs))
+    if (this.#splitPolicy.shouldSplit(this.#summary.rowCount, this.#load.perSecond(nowMs))) {
+      this.#tryWrite(() => this.#addSplits([this.#prefix], nowMs))
     }
   }
 
@@ -402,34 +407,34 @@ export class ShardMachine<Origin, Child>
    * Records splits of this shard or its descendants. If the store throws, the error propagates and
    * the child will report the split again.
    */
-  #recordSplits(prefixes: readonly string[], nowMs: number): void {
+  #addSplits(prefixes: readonly string[], nowMs: number): void {
     const wasSplit = this.isSplit
     this.#splits.add(prefixes, nowMs)
 
     // A sweep in progress may have missed rows written before our split. Restart it, so that its
     // row count is accurate.
     if (this.isSplit && !wasSplit) {
-      this.#sweeper.restart(nowMs)
+      this.#sweeper.startOverAfterPause(nowMs)
     }
   }
 
   // ---- sweeps -----------------------------------------------------------------------------------
 
   #sweep(nowMs: number): void {
-    if (!this.#store.exists || !this.#sweeper.isDue(nowMs)) {
+    if (!this.#store.hasBeenWritten || !this.#sweeper.shouldSweepOnWake(nowMs)) {
       return
     }
 
     try {
       const swept = this.#sweeper.sweepPage(nowMs)
-      this.#state.onRowsDeleted(swept.deleted)
+      this.#summary.onRowsDeleted(swept.deleted)
 
       if (swept.isComplete) {
-        this.#state.onRowsCounted(swept.kept, { hasSplit: this.isSplit })
-        this.#tryWrite(() => this.#state.save())
+        this.#summary.onRowsCounted(swept.kept, { hasSplit: this.isSplit })
+        this.#tryWrite(() => this.#summary.save())
       }
     } catch (error) {
-      this.#sweeper.restart(nowMs)
+      this.#sweeper.startOverAfterPause(nowMs)
       this.#effects.push({ kind: 'storeFailed', error })
     }
   }

@@ -67,7 +67,7 @@ export class ShardMonitor {
    * Returns true once each time a report becomes due. This runs after every event, so it has to
    * stay cheap.
    */
-  takeDue({ records, isSplit }: Contents, nowMs: number): boolean {
+  claimDueReport({ records, isSplit }: Contents, nowMs: number): boolean {
     const hasChanged =
       records !== this.#reportedContents.records || isSplit !== this.#reportedContents.isSplit
     const areCountsDue = this.#counts !== undefined && nowMs >= this.#countsDueAtMs

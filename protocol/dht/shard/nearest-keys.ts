@@ -1,45 +1,51 @@
 // Finds the keys that are nearest to a target by XOR distance, using only range scans of a table
 // that is sorted by key.
+//
+// Sort order and XOR distance differ. Of the keys 1000 and 1111, a scan up from the target 0111
+// meets 1000 first, although 1111 is nearer. So we flip the first bit in which those keys differ
+// from the target, and scan again from 1111.
 
 import { compareDistance, KEY_BITS, keyWithPrefix, lowestKey, sharedBits } from '../key-space.ts'
 import type { Key } from '../types.ts'
 
 /**
- * Returns up to `limit` keys in a range, in the given direction. `from` is excluded when scanning
- * down.
+ * Returns up to `limit` keys, starting at `from`. The range is `from <= key <= to` going up, and
+ * `to <= key < from` going down.
  */
 export type Scan = (from: Key, to: Key, direction: 'up' | 'down', limit: number) => Key[]
 
 /**
  * Returns the keys with the given prefix that are closest to the target by XOR distance, closest
- * first. The target does not need to have that prefix.
+ * first. The prefix is a string of '0' and '1', and the target does not need to have it.
  */
 export function nearestKeys(prefix: string, target: Key, limit: number, scan: Scan): Key[] {
   const found: Key[] = []
   let depth = prefix.length
   // The scans start at `pivot`, and stay among the keys that share its first `depth` bits. It
   // begins as the target, with its first bits replaced by the prefix.
-  let pivot = keyWithPrefix(lowestKey(prefix), depth, target)
+  let pivot = replacePrefix(target, prefix)
   let missingCount = limit
 
   while (missingCount > 0) {
     // We scan in both directions from the pivot. That finds the keys that share the longest
     // prefixes with it, but among keys that share equally many bits, the sort order is not the
     // order of distance. One round may therefore not find all of the nearest keys.
-    const highest = keyWithPrefix(pivot, depth, 1)
-    const lowest = keyWithPrefix(pivot, depth, 0)
+    const { lowest, highest } = rangeSharingBits(pivot, depth)
     const above = scan(pivot, highest, 'up', missingCount)
     const below = scan(pivot, lowest, 'down', missingCount)
     const candidates = [...above, ...below].sort((a, b) => compareDistance(a, b, pivot))
+    const best = candidates.slice(0, missingCount)
 
     const hasScannedAll = above.length < missingCount && below.length < missingCount
-    const farthestWanted = candidates[missingCount - 1]
-    const sharedBitCount =
-      farthestWanted === undefined ? KEY_BITS : sharedBits(farthestWanted, pivot)
-    const needsOnlyExactMatch = sharedBitCount === KEY_BITS
-    if (hasScannedAll || needsOnlyExactMatch) {
-      found.push(...candidates.slice(0, missingCount))
-      break
+    if (hasScannedAll) {
+      return [...found, ...best]
+    }
+
+    // One of the scans was full, so `best` is not empty.
+    const sharedBitCount = sharedBits(best.at(-1) as Key, pivot)
+    const isExactMatch = sharedBitCount === KEY_BITS
+    if (isExactMatch) {
+      return [...found, ...best]
     }
 
     // Keys that share more than `sharedBitCount` bits with `pivot` are all in this scan, and are
@@ -55,6 +61,15 @@ export function nearestKeys(prefix: string, target: Key, limit: number, scan: Sc
   }
 
   return found
+}
+
+function replacePrefix(key: Key, prefix: string): Key {
+  return keyWithPrefix(lowestKey(prefix), prefix.length, key)
+}
+
+/** Returns the bounds of the keys that share their first `bitCount` bits with this one. */
+function rangeSharingBits(key: Key, bitCount: number): { lowest: Key; highest: Key } {
+  return { lowest: keyWithPrefix(key, bitCount, 0), highest: keyWithPrefix(key, bitCount, 1) }
 }
 
 /** Returns a copy of the key with one bit inverted. Bit 0 is the most significant one. */

@@ -3,7 +3,7 @@
 // child may therefore have to *hold* a call while it asks its parent for those records.
 
 import type { ShardRequest } from '../types.ts'
-import { Findings } from './record-view.ts'
+import { InheritedRows } from './record-view.ts'
 import type { ShardLookup } from './types.ts'
 
 /**
@@ -36,10 +36,9 @@ export type Call<Origin, Child> = WorkerCall<Origin> | ChildCall<Child>
 /** A call that has not been answered yet, with what the parent has contributed to it so far. */
 export interface PendingCall<Origin, Child> {
   readonly call: Call<Origin, Child>
-  /** The parent's answers. */
-  readonly findings: Findings
+  readonly inherited: InheritedRows
   /** What the latest query asked the parent for. */
-  readonly lookups: readonly ShardLookup[]
+  readonly askedLookups: readonly ShardLookup[]
   /** Number of queries that have been sent to the parent. */
   readonly rounds: number
 }
@@ -47,7 +46,7 @@ export interface PendingCall<Origin, Child> {
 export function createPendingCall<Origin, Child>(
   call: Call<Origin, Child>,
 ): PendingCall<Origin, Child> {
-  return { call, findings: new Findings(), lookups: [], rounds: 0 }
+  return { call, inherited: new InheritedRows(), askedLookups: [], rounds: 0 }
 }
 
 export class HeldCalls<Origin, Child> {
@@ -71,7 +70,7 @@ export class HeldCalls<Origin, Child> {
     }
 
     const token = this.#nextToken++
-    this.#callByToken.set(token, { ...pending, lookups, rounds: pending.rounds + 1 })
+    this.#callByToken.set(token, { ...pending, askedLookups: lookups, rounds: pending.rounds + 1 })
     this.#requestCount = requestCount
 
     return token

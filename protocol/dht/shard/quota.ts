@@ -11,7 +11,7 @@
 import { isAddressTag } from '../address-tag.ts'
 import { keyText } from '../key-space.ts'
 import type { ShardConfig } from './config.ts'
-import type { HeadRow, ShardStore, ShardUsage } from './types.ts'
+import type { DeletedRow, HeadRow, ShardStore, ShardUsage } from './types.ts'
 
 /**
  * IPNS records are charged to the client's address. A local edge sees no addresses, so there they
@@ -82,6 +82,15 @@ export class Quota {
     this.#addToAccount(owner, records, bytes)
   }
 
+  /** Gives back what a deleted row was charged for, including its reference to a head. */
+  releaseRow({ owner, chargedBytes, head }: DeletedRow): void {
+    this.addUsage(owner, -1, -chargedBytes)
+
+    if (head !== undefined) {
+      this.releaseHead(head, 1)
+    }
+  }
+
   hasHead(id: Uint8Array): boolean {
     return (this.#findReferences(id)?.current ?? 0) > 0
   }
@@ -125,7 +134,7 @@ export class Quota {
       if (isNewHead) {
         this.#store.putHead(head, current)
       } else if (stored !== current) {
-        this.#store.setUses(head.id, current)
+        this.#store.setHeadUses(head.id, current)
       }
     }
   }

@@ -1,13 +1,13 @@
 // Gives one call to a DHT shard a single view of the shard's own rows and its parent's. When a
 // shard splits, it keeps its rows until they expire, and new writes go to its two children. A child
 // must therefore overlay its own rows on the parent's. Even an expired row of its own hides the
-// parent's row, because it was written to replace that row.
+// parent's row, so a row's `deleteAtMs` can be later than its `expiresAtMs`.
 //
-// The shard's machine (machine.ts) first calls `listMissingLookups`, and sends those to the parent,
-// which replies with "findings". After that, the view can answer every read synchronously.
+// The shard's machine (machine.ts) first calls `listMissingLookups`, asks the parent for those, and
+// puts the results in `InheritedRows`. After that, the view can answer every read synchronously.
 //
-// A key has one *slot* for each kind of record. A *provider* is a peer that offers a key's content,
-// and a *head* is the signed part of a provider's list of keys. A row is *live* until it expires.
+// A key has one *slot* for each kind of record (see `SLOTS`). A *provider* is a peer that offers a
+// key's content, and a *head* is the signed part of a provider's list of keys.
 
 import { NO_BYTES } from '../../core/base/units.ts'
 import { compareDistance, keyText } from '../key-space.ts'
@@ -15,7 +15,7 @@ import { DHT_CLOSEST_MAX } from '../limits.ts'
 import type { Key, ShardRequest } from '../types.ts'
 import { nearestKeys } from './nearest-keys.ts'
 import {
-  type Finding,
+  type FoundRows,
   type HeadRow,
   type ProviderRow,
   type RecordRow,
@@ -25,21 +25,24 @@ import {
   type Slot,
 } from './types.ts'
 
-/** The parent's answers to this call's lookups. */
-export class Findings {
-  readonly #findings = new Map<string, Finding>()
+type RecordLookup = Extract<ShardLookup, { kind: 'record' }>
 
-  add(lookups: readonly ShardLookup[], findings: readonly Finding[]): void {
+/** The rows that the parent has returned for this call's lookups. */
+export class InheritedRows {
+  readonly #byLookup = new Map<string, FoundRows>()
+
+  /** `results` has one entry for each lookup. */
+  add(lookups: readonly ShardLookup[], results: readonly FoundRows[]): void {
     for (const [index, lookup] of lookups.entries()) {
-      const finding = findings[index]
-      if (finding !== undefined) {
-        this.#findings.set(lookupId(lookup), finding)
+      const rows = results[index]
+      if (rows !== undefined) {
+        this.#byLookup.set(lookupId(lookup), rows)
       }
     }
   }
 
-  get(lookup: ShardLookup): Finding | undefined {
-    return this.#findings.get(lookupId(lookup))
+  get(lookup: ShardLookup): FoundRows | undefined {
+    return this.#byLookup.get(lookupId(lookup))
   }
 }
 
@@ -58,8 +61,9 @@ function lookupId(lookup: ShardLookup): string {
 
 export class RecordView {
   readonly #store: ShardStore
+  /** The bits with which all keys of this shard begin. */
   readonly #prefix: string
-  readonly #findings: Findings
+  readonly #inherited: InheritedRows
   readonly #mayParentHaveRows: boolean
   readonly #nowMs: number
   /** The shard's own rows that this call has read or written. */
@@ -69,13 +73,13 @@ export class RecordView {
   constructor(
     store: ShardStore,
     prefix: string,
-    findings: Findings,
+    inherited: InheritedRows,
     mayParentHaveRows: boolean,
     nowMs: number,
   ) {
     this.#store = store
     this.#prefix = prefix
-    this.#findings = findings
+    this.#inherited = inherited
     this.#mayParentHaveRows = mayParentHaveRows
     this.#nowMs = nowMs
   }
@@ -102,7 +106,7 @@ export class RecordView {
 
   /** Returns true if the parent still has to be asked for this lookup. */
   isMissing(lookup: ShardLookup): boolean {
-    if (!this.#mayParentHaveRows || this.#findings.get(lookup) !== undefined) {
+    if (!this.#mayParentHaveRows || this.#inherited.get(lookup) !== undefined) {
       return false
     }
 
@@ -128,13 +132,13 @@ export class RecordView {
             return
           }
 
-          yield { kind: 'record', slot, key: request.key, withBytes: true }
+          yield lookupForGet(slot, request.key)
         }
 
         return
 
       case 'put':
-        yield recordLookup(request.record.kind, request.record.key)
+        yield lookupForPut(request.record.kind, request.record.key)
         return
 
       case 'provide':
@@ -192,7 +196,7 @@ export class RecordView {
   // ---- our rows and the parent's together -------------------------------------------------------
 
   /** Answers a lookup, either for a request to this shard or for a child. */
-  find(lookup: ShardLookup): Finding {
+  find(lookup: ShardLookup): FoundRows {
     switch (lookup.kind) {
       case 'record': {
         const row = this.#findRecord(lookup)
@@ -220,7 +224,7 @@ export class RecordView {
    * Returns the record from this shard or its parent, or undefined if it is missing or has expired.
    */
   record(slot: Slot, key: Key): RecordRow | undefined {
-    return this.#findRecord({ kind: 'record', slot, key, withBytes: true })
+    return this.#findRecord(lookupForGet(slot, key))
   }
 
   /** Returns the first record in the wanted slots that has not expired. */
@@ -246,21 +250,21 @@ export class RecordView {
   }
 
   /** Returns the record that a `put` is compared with. */
-  recordToReplace(slot: Slot, key: Key): RecordRow | undefined {
-    return this.#findRecord(recordLookup(slot, key))
+  recordForPut(slot: Slot, key: Key): RecordRow | undefined {
+    return this.#findRecord(lookupForPut(slot, key))
   }
 
   /**
-   * Returns the time until which a new row must be retained. Deleting it earlier would expose an
+   * Returns the earliest time at which a new row may be deleted. Deleting it sooner would expose an
    * older record in the parent.
    */
-  retainRecordUntilMs(slot: Slot, key: Key): number {
+  minRecordDeleteAtMs(slot: Slot, key: Key): number {
     const localRow = this.localRecord(slot, key)
     if (localRow !== undefined) {
-      return localRow.endsAtMs // When the row may be deleted, which can be after it expires.
+      return localRow.deleteAtMs // This already allows for the parent's record.
     }
 
-    const inherited = this.#findings.get(recordLookup(slot, key))?.records[0]
+    const inherited = this.#inherited.get(lookupForPut(slot, key))?.records[0]
     return inherited?.expiresAtMs ?? 0
   }
 
@@ -270,55 +274,58 @@ export class RecordView {
       return isLive(localRow, this.#nowMs) ? localRow : undefined
     }
 
-    const inherited = this.#findings.get({ kind: 'provider', key, peer })?.providers[0]
+    const inherited = this.#inherited.get({ kind: 'provider', key, peer })?.providers[0]
     return isLive(inherited, this.#nowMs) ? inherited : undefined
   }
 
-  /** Like `retainRecordUntilMs`, for a provider. */
-  retainProviderUntilMs(key: Key, peer: Uint8Array): number {
+  /** Like `minRecordDeleteAtMs`, for a provider. */
+  minProviderDeleteAtMs(key: Key, peer: Uint8Array): number {
     const localRow = this.localProvider(key, peer)
     if (localRow !== undefined) {
-      return localRow.endsAtMs
+      return localRow.deleteAtMs
     }
 
-    const inherited = this.#findings.get({ kind: 'provider', key, peer })?.providers[0]
+    const inherited = this.#inherited.get({ kind: 'provider', key, peer })?.providers[0]
     return inherited?.expiresAtMs ?? 0
   }
 
-  #findRecord(lookup: ShardLookup & { readonly kind: 'record' }): RecordRow | undefined {
+  #findRecord(lookup: RecordLookup): RecordRow | undefined {
     const localRow = this.localRecord(lookup.slot, lookup.key)
     if (localRow !== undefined) {
       return isLive(localRow, this.#nowMs) ? localRow : undefined
     }
 
-    const inherited = this.#findings.get(lookup)?.records[0]
+    const inherited = this.#inherited.get(lookup)?.records[0]
     return isLive(inherited, this.#nowMs) ? inherited : undefined
   }
 
-  #findProviders(lookup: ShardLookup & { readonly kind: 'providers' }): Finding {
+  #findProviders(lookup: ShardLookup & { readonly kind: 'providers' }): FoundRows {
     const localRows = this.#store.providers(lookup.key)
     const peers = new Set(localRows.map(({ peer }) => keyText(peer)))
-    const inherited = this.#findings.get(lookup) ?? NOTHING
+    const inherited = this.#inherited.get(lookup) ?? NOTHING
     const notOverridden = inherited.providers.filter(({ peer }) => !peers.has(keyText(peer)))
     const providers = [...localRows, ...notOverridden].filter((row) => isLive(row, this.#nowMs))
 
-    // Collect the signed heads of these providers, from the parent's answer or from our own store.
-    const heads = new Map<string, HeadRow>(inherited.heads.map((head) => [keyText(head.id), head]))
-    for (const { head } of localRows) {
-      const stored = heads.has(keyText(head)) ? undefined : this.#store.head(head)
-      if (stored !== undefined) {
-        heads.set(keyText(head), { id: stored.id, peer: stored.peer, bytes: stored.bytes })
+    return { ...NOTHING, providers, heads: this.#findHeads(providers, inherited.heads) }
+  }
+
+  /** Returns the heads that these providers refer to, from the parent's answer or our own store. */
+  #findHeads(providers: readonly ProviderRow[], inheritedHeads: readonly HeadRow[]): HeadRow[] {
+    const inheritedById = new Map(inheritedHeads.map((head) => [keyText(head.id), head]))
+    const neededIds = new Map(providers.map(({ head: id }) => [keyText(id), id]))
+    const heads: HeadRow[] = []
+
+    for (const [idText, id] of neededIds) {
+      const head = inheritedById.get(idText) ?? this.#store.head(id)
+      if (head !== undefined) {
+        heads.push({ id: head.id, peer: head.peer, bytes: head.bytes })
       }
     }
 
-    const neededHeadIds = new Set(providers.map(({ head }) => keyText(head)))
-    return {
-      ...NOTHING,
-      providers,
-      heads: [...heads].filter(([id]) => neededHeadIds.has(id)).map(([, head]) => head),
-    }
+    return heads
   }
 
+  /** Finds the peers nearest to a key. Each peer's announcement is stored under its id. */
   #findNearest(lookup: ShardLookup & { readonly kind: 'nearest' }): RecordRow[] {
     const { target, prefix } = lookup
     const scan = (from: Key, to: Key, direction: 'up' | 'down', limit: number) =>
@@ -333,7 +340,7 @@ export class RecordView {
     }
 
     // Add the parent's announcements, except those that a row of our own has replaced.
-    for (const row of this.#findings.get(lookup)?.records ?? []) {
+    for (const row of this.#inherited.get(lookup)?.records ?? []) {
       if (isLive(row, this.#nowMs) && this.#store.record('announcement', row.key) === undefined) {
         rows.push(row)
       }
@@ -344,14 +351,18 @@ export class RecordView {
   }
 }
 
-const NOTHING: Finding = { records: [], providers: [], heads: [] }
+const NOTHING: FoundRows = { records: [], providers: [], heads: [] }
+
+function lookupForGet(slot: Slot, key: Key): RecordLookup {
+  return { kind: 'record', slot, key, withBytes: true }
+}
 
 /**
  * Builds the lookup for the record that a `put` would replace. A value's bytes are determined by
  * its key, so only its timestamps are fetched. For a signed record, the bytes are fetched too, in
  * order to tell a renewal from a change.
  */
-function recordLookup(slot: Slot, key: Key): ShardLookup & { readonly kind: 'record' } {
+function lookupForPut(slot: Slot, key: Key): RecordLookup {
   return { kind: 'record', slot, key, withBytes: slot !== 'value' }
 }
 

@@ -5,7 +5,7 @@
 // left.
 //
 // A *value* is immutable. Every other record has a sequence number, and the higher one wins. An
-// *IPNS* record is a name in the format of IPFS. A row's `slot` is the kind of its record.
+// *IPNS* record is a name in the format of IPFS. Each kind of record is stored in its own *slot*.
 
 import { NO_BYTES, SECOND_MS } from '../../core/base/units.ts'
 import { compareBytes } from '../key-space.ts'
@@ -19,7 +19,10 @@ import type { RecordRow } from './types.ts'
 const TIMES_START = 16
 const TIMES_END = 28
 
-/** Returns the row of a new record. It is served until `expiresAtMs`, and kept until `endsAtMs`. */
+/**
+ * Returns the row of a new record, which may be deleted as soon as it expires. The caller postpones
+ * `deleteAtMs` if the row has to hide an older record in the parent shard.
+ */
 export function toRecordRow(
   record: StoredRecord,
   owner: Uint8Array | undefined,
@@ -34,7 +37,7 @@ export function toRecordRow(
     sequence: isValue ? 0n : record.sequence,
     digest: isValue ? NO_BYTES : record.digest,
     expiresAtMs,
-    endsAtMs: expiresAtMs,
+    deleteAtMs: expiresAtMs,
     bytes: record.bytes,
   }
 }
@@ -44,8 +47,10 @@ function cappedExpiryMs(record: StoredRecord, nowMs: number): number {
     case 'value':
       return nowMs + Math.min(record.ttlSeconds * SECOND_MS, DHT_TTL_MS_MAX.value)
     case 'ipns':
+      // IPNS records share the limit of our own names.
       return Math.min(record.expiresAtMs, nowMs + DHT_TTL_MS_MAX.name)
-    default:
+    case 'name':
+    case 'announcement':
       return Math.min(recordExpiryMs(record), nowMs + DHT_TTL_MS_MAX[record.kind])
   }
 }
@@ -62,39 +67,43 @@ export function compareRows(incoming: RecordRow, existing: RecordRow, nowMs: num
     return incoming.sequence > existing.sequence ? 'write' : 'stale'
   }
 
-  if (isRefreshOf(incoming, existing)) {
-    return isWorthWriting(incoming.expiresAtMs, existing.expiresAtMs, nowMs) ? 'write' : 'unchanged'
+  if (incoming.slot === 'ipns') {
+    return compareIpnsRows(incoming, existing, nowMs)
   }
 
-  const digestOrder = compareBytes(incoming.digest, existing.digest)
-  if (digestOrder === 0) {
+  // A value's key is its hash, so its content is always the same.
+  const isRefresh = incoming.slot === 'value' || hasSameContent(incoming.bytes, existing.bytes)
+  return isRefresh
+    ? judgeRefresh(incoming, existing, nowMs)
+    : preferGreaterDigest(incoming, existing)
+}
+
+/**
+ * IPNS refreshes a record by signing it again with a later expiry, so the later expiry wins. The
+ * very same record is no refresh, even if our cap on its lifetime would now be later.
+ */
+function compareIpnsRows(incoming: RecordRow, existing: RecordRow, nowMs: number): WriteVerdict {
+  const isSameRecord = compareBytes(incoming.digest, existing.digest) === 0
+  if (isSameRecord || incoming.expiresAtMs === existing.expiresAtMs) {
+    return preferGreaterDigest(incoming, existing)
+  }
+
+  const expiresLater = incoming.expiresAtMs > existing.expiresAtMs
+  return expiresLater ? judgeRefresh(incoming, existing, nowMs) : 'stale'
+}
+
+function judgeRefresh(incoming: RecordRow, existing: RecordRow, nowMs: number): WriteVerdict {
+  return isWorthWriting(incoming.expiresAtMs, existing.expiresAtMs, nowMs) ? 'write' : 'unchanged'
+}
+
+/** Breaks a tie between two records in the same way as every other node does. */
+function preferGreaterDigest(incoming: RecordRow, existing: RecordRow): WriteVerdict {
+  const order = compareBytes(incoming.digest, existing.digest)
+  if (order === 0) {
     return 'unchanged'
   }
 
-  if (incoming.slot === 'ipns' && incoming.expiresAtMs < existing.expiresAtMs) {
-    return 'stale'
-  }
-
-  // Two different records have the same sequence number. Everyone prefers the greater digest.
-  return digestOrder > 0 ? 'write' : 'stale'
-}
-
-/** Given equal sequence numbers, returns true if the new row only renews the stored one. */
-function isRefreshOf(incoming: RecordRow, existing: RecordRow): boolean {
-  switch (incoming.slot) {
-    case 'value':
-      // A value's key is its hash, so the content is always the same.
-      return true
-
-    case 'ipns': {
-      // IPNS republishes a record by signing it again with a later expiry.
-      const isSignedAgain = compareBytes(incoming.digest, existing.digest) !== 0
-      return isSignedAgain && incoming.expiresAtMs > existing.expiresAtMs
-    }
-
-    default:
-      return hasSameContent(incoming.bytes, existing.bytes)
-  }
+  return order > 0 ? 'write' : 'stale'
 }
 
 /**

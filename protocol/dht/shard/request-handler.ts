@@ -12,11 +12,12 @@ import { isAddressTag, regionOfAddressTag } from '../address-tag.ts'
 import { hasPrefix, keyText, rootPrefix } from '../key-space.ts'
 import { DHT_CLOSEST_MAX, DHT_TTL_MS_MAX } from '../limits.ts'
 import type { ProviderSelection } from '../provider-selection.ts'
+import { createRedirect } from '../shard-tree.ts'
 import type {
   ClosestEntry,
-  ProvidedHead,
   ProvidedKey,
   ProviderEntry,
+  ProviderListHead,
   ShardAnswer,
   ShardRequest,
 } from '../types.ts'
@@ -85,8 +86,8 @@ function toClosestEntry({ key, bytes, owner }: RecordRow): ClosestEntry {
 }
 
 /**
- * Returns a redirect to the key's root shard if any key in the request does not belong to this
- * shard.
+ * If a key in the request does not belong to this shard, returns a redirect to the key's root, the
+ * shard that held the key before any split.
  */
 function redirectIfMisplaced(prefix: string, request: ShardRequest): ShardAnswer | undefined {
   for (const key of requestKeys(request)) {
@@ -94,8 +95,8 @@ function redirectIfMisplaced(prefix: string, request: ShardRequest): ShardAnswer
       continue
     }
 
-    const root = rootPrefix(key)
-    return { kind: 'moved', prefix: root, version: 0, leaves: [root] }
+    // We know of no splits under that root. If there are any, the root redirects the caller again.
+    return createRedirect(rootPrefix(key), new Set())
   }
 
   return undefined
@@ -128,45 +129,49 @@ function put(
   { record, owner, addressTag }: ShardRequest & { readonly kind: 'put' },
 ): ShardAnswer {
   const { quota, view, nowMs } = context
-  const newRow = toRecordRow(record, addressTag ?? owner, nowMs)
+
+  // Some records count against the quota of the sender's IP address, for which the tag stands.
+  const chargedTo = addressTag ?? owner
+  const newRow = toRecordRow(record, chargedTo, nowMs)
   if (newRow.expiresAtMs <= nowMs) {
     return refusal('expired')
   }
 
-  const existing = view.recordToReplace(newRow.slot, newRow.key)
-  const verdict = existing === undefined ? 'write' : compareRows(newRow, existing, nowMs)
+  const visibleRow = view.recordForPut(newRow.slot, newRow.key)
+  const verdict = visibleRow === undefined ? 'write' : compareRows(newRow, visibleRow, nowMs)
   if (verdict === 'stale') {
     return refusal('stale')
   }
 
-  if (verdict === 'unchanged' && existing !== undefined) {
-    return { kind: 'stored', expiresAtMs: existing.expiresAtMs, isNew: false }
+  if (verdict === 'unchanged' && visibleRow !== undefined) {
+    return { kind: 'stored', expiresAtMs: visibleRow.expiresAtMs, isNew: false }
   }
 
-  // `existing` may be the parent's row. Only a row of our own, even an expired one, is overwritten
+  // The visible row may be the parent's. Only a row of our own, even an expired one, is overwritten
   // and frees its space.
-  const replaced = view.localRecord(newRow.slot, newRow.key)
-  if (replaced === undefined && context.isFull) {
+  const ownRow = view.localRecord(newRow.slot, newRow.key)
+  if (ownRow === undefined && context.isFull) {
     return refusal('busy', SHARD_FULL_RETRY_MS)
   }
 
-  // Replacing one's own row costs only the difference in size.
-  const isSameOwner = replaced !== undefined && equalBytes(replaced.owner, newRow.owner)
+  // For the same owner, a replacement costs only the difference in size.
+  const isSameOwner = ownRow !== undefined && equalBytes(ownRow.owner, newRow.owner)
   const addedRows = isSameOwner ? 0 : 1
-  const addedBytes = chargedRecordBytes(newRow) - (isSameOwner ? chargedRecordBytes(replaced) : 0)
+  const addedBytes = chargedRecordBytes(newRow) - (isSameOwner ? chargedRecordBytes(ownRow) : 0)
   if (!quota.canStore(newRow.owner, addedRows, addedBytes)) {
     return refusal('over-quota')
   }
 
-  if (replaced !== undefined) {
-    quota.addUsage(replaced.owner, -1, -chargedRecordBytes(replaced))
+  if (ownRow !== undefined) {
+    quota.addUsage(ownRow.owner, -1, -chargedRecordBytes(ownRow))
   }
 
   quota.addUsage(newRow.owner, 1, chargedRecordBytes(newRow))
 
-  // The row must outlive any older record in the parent, which would otherwise reappear.
-  const endsAtMs = Math.max(newRow.expiresAtMs, view.retainRecordUntilMs(newRow.slot, newRow.key))
-  view.putRecord({ ...newRow, endsAtMs })
+  // Even after it has expired, the row must stay to hide any older record in the parent.
+  const hidesParentUntilMs = view.minRecordDeleteAtMs(newRow.slot, newRow.key)
+  const deleteAtMs = Math.max(newRow.expiresAtMs, hidesParentUntilMs)
+  view.putRecord({ ...newRow, deleteAtMs })
 
   return { kind: 'stored', expiresAtMs: newRow.expiresAtMs, isNew: true }
 }
@@ -184,8 +189,8 @@ function findProviders(
   const headIndexes = new Map<string, number>()
   const entries: ProviderEntry[] = []
 
-  for (const { head, peer, index, path, expiresAtMs } of chosen) {
-    const headId = keyText(head)
+  for (const provider of chosen) {
+    const headId = keyText(provider.head)
     let headIndex = headIndexes.get(headId)
 
     if (headIndex === undefined) {
@@ -199,7 +204,9 @@ function findProviders(
       headIndexes.set(headId, headIndex)
     }
 
-    entries.push({ peer, head: headIndex, index, path, expiresAtMs })
+    // The index and the Merkle path prove to the reader that the head covers the key.
+    const { peer, index, path, expiresAtMs } = provider
+    entries.push({ peer, headIndex, index, path, expiresAtMs })
   }
 
   return { kind: 'providers', heads, providers: entries }
@@ -275,7 +282,7 @@ function provide(
 /** Works out the row for one key and what it displaces, without writing anything yet. */
 function planWrite(
   { store, view, selection, nowMs }: ShardContext,
-  head: ProvidedHead,
+  head: ProviderListHead,
   { key, index, path }: ProvidedKey,
   expiresAtMs: number,
 ): PlannedWrite {
@@ -292,16 +299,16 @@ function planWrite(
   }
 
   const { peer, id, region, createdMs } = head
-  const endsAtMs = Math.max(expiresAtMs, view.retainProviderUntilMs(key, peer))
+  const deleteAtMs = Math.max(expiresAtMs, view.minProviderDeleteAtMs(key, peer))
   return {
-    row: { key, peer, head: id, index, path, region, createdMs, expiresAtMs, endsAtMs },
+    row: { key, peer, head: id, index, path, region, createdMs, expiresAtMs, deleteAtMs },
     replaced,
     evicted,
   }
 }
 
 /** Returns how many rows and bytes the planned writes would add to the provider's usage. */
-function measureGrowth(quota: Quota, head: ProvidedHead, planned: readonly PlannedWrite[]) {
+function measureGrowth(quota: Quota, head: ProviderListHead, planned: readonly PlannedWrite[]) {
   let rows = 0
   let bytes = quota.hasHead(head.id) ? 0 : chargedRecordBytes(head)
 
@@ -319,7 +326,7 @@ function measureGrowth(quota: Quota, head: ProvidedHead, planned: readonly Plann
 
 function writeProviders(
   { view, quota }: ShardContext,
-  head: ProvidedHead,
+  head: ProviderListHead,
   planned: readonly PlannedWrite[],
 ): void {
   quota.chargeHead({ id: head.id, peer: head.peer, bytes: head.bytes }, planned.length)

@@ -1,16 +1,21 @@
-// Types of a DHT shard: its rows and store, its messages to its parent, and the inputs and effects
-// of its machine.
+// Types of a DHT shard, which stores the keys that begin with one prefix: its rows and store, its
+// messages to its parent, and the inputs and effects of its machine.
 //
-// When a shard splits, it becomes the parent of two children. It keeps its rows until they expire,
-// and the children look them up there. A parent with no rows left is "drained".
+// When a shard *splits*, it becomes the parent of two children. It keeps its rows until they
+// expire, and the children look them up there. A parent with no rows left is *drained*.
 
 import type { Key, Moved, ShardAnswer, ShardRequest } from '../types.ts'
 
 /**
- * A key can hold one record per slot. A name's key is a hash, so anyone could store the hash's
- * preimage as a value under the same key. Separate slots keep that value from displacing the name.
+ * A key can hold one record of each kind, each in its own slot. Without slots, anyone could
+ * displace a name by storing a value that hashes to the same key.
  */
-export const SLOTS = ['announcement', 'name', 'ipns', 'value'] as const
+export const SLOTS = [
+  'announcement', // A peer's signed description of itself.
+  'name', // A value that its signer can update.
+  'ipns', // A name in the format of IPFS.
+  'value', // Immutable content, stored under its hash.
+] as const
 export type Slot = (typeof SLOTS)[number]
 
 /** Which records a `get` looks for. `any` prefers a signed record and falls back to a value. */
@@ -30,23 +35,26 @@ export interface RecordRow {
    * empty for an IPNS record from an unknown address.
    */
   readonly owner: Uint8Array
+  /** The record's version. The higher one wins. It is 0 for a value. */
   readonly sequence: bigint
-  /** Empty for a value. */
+  /** SHA-256 of the record, which decides between equal versions. It is empty for a value. */
   readonly digest: Uint8Array
   /** The time after which the record is no longer served. */
   readonly expiresAtMs: number
   /**
-   * When the row may be deleted. This is later than `expiresAtMs` if the row hides an older record
-   * in the parent.
+   * When the row may be deleted. An expired row stays for as long as the parent has an older record
+   * for its key, which would otherwise reappear.
    */
-  readonly endsAtMs: number
+  readonly deleteAtMs: number
+  /** The encoded record. */
   readonly bytes: Uint8Array
 }
 
+/** Says that a peer can supply the content of a key. A peer signs a list of such keys at once. */
 export interface ProviderRow {
   readonly key: Key
   readonly peer: Uint8Array
-  /** The id of the signed head of the provider list that contains this key. */
+  /** The id of the list's `HeadRow`. */
   readonly head: Uint8Array
   /**
    * The key's position in that list. Together with the Merkle `path`, it proves the key is in it.
@@ -56,17 +64,19 @@ export interface ProviderRow {
   readonly region: string
   readonly createdMs: number
   readonly expiresAtMs: number
-  /** When the row may be deleted (see `RecordRow.endsAtMs`). */
-  readonly endsAtMs: number
+  /** When the row may be deleted (see `RecordRow.deleteAtMs`). */
+  readonly deleteAtMs: number
 }
 
 /** The signed part of a provider list, which is stored once for all of the list's keys. */
 export interface HeadRow {
   readonly id: Uint8Array
   readonly peer: Uint8Array
+  /** The encoded head. */
   readonly bytes: Uint8Array
 }
 
+/** How much of its quota one owner has used, in rows (records and providers) and in size. */
 export interface ShardUsage {
   readonly records: number
   readonly bytes: number
@@ -74,7 +84,7 @@ export interface ShardUsage {
 
 /** The stored state of a shard, except its splits. */
 export interface ShardState {
-  /** Approximate number of records and providers. Each sweep resets it to the exact count. */
+  /** Approximate number of rows, counting both records and providers. */
   readonly records: number
   /** The parent has no rows left. */
   readonly isParentDrained: boolean
@@ -89,6 +99,8 @@ export interface Split {
   readonly reported: boolean
 }
 
+// ---- sweeps, which delete old rows one page at a time -------------------------------------------
+
 /** The primary keys of the two tables that a sweep goes through. */
 export type RecordId = Pick<RecordRow, 'slot' | 'key'>
 export type ProviderId = Pick<ProviderRow, 'key' | 'peer'>
@@ -102,7 +114,7 @@ export type SweepCursor =
 export interface DeletedRow {
   /** The peer or client address whose quota the row counted against. */
   readonly owner: Uint8Array
-  readonly bytes: number
+  readonly chargedBytes: number
   /** For a provider, the id of the head that the row referred to. */
   readonly head?: Uint8Array
 }
@@ -113,10 +125,12 @@ export interface SweptRows {
   /** Number of the page's rows that stay. */
   readonly keptCount: number
   /** The earliest time at which one of the remaining rows may be deleted. */
-  readonly earliestEndMs: number
+  readonly nextDeleteAtMs: number
   /** Undefined after the last page. */
   readonly next: SweepCursor | undefined
 }
+
+// ---- the store ----------------------------------------------------------------------------------
 
 /**
  * A shard's storage. It is synchronous, so nothing can run between a decision and its writes. A
@@ -135,8 +149,8 @@ export interface ShardStore {
   ): Pick<RecordRow, 'bytes' | 'expiresAtMs'> | undefined
   putRecord(row: RecordRow): void
   /**
-   * Returns up to `limit` keys of unexpired announcements in a range. `from` is included only if
-   * `direction` is `up`.
+   * Returns up to `limit` keys of unexpired announcements, starting at `from`. The range is
+   * `from <= key <= to` going up, and `to <= key < from` going down.
    */
   announcedKeys(from: Key, to: Key, direction: 'up' | 'down', limit: number, nowMs: number): Key[]
 
@@ -153,7 +167,7 @@ export interface ShardStore {
    * Sets the number of provider rows that refer to a head, and deletes the head if that number
    * is 0.
    */
-  setUses(id: Uint8Array, uses: number): void
+  setHeadUses(id: Uint8Array, uses: number): void
 
   usage(owner: Uint8Array): ShardUsage
   /** Stores an owner's usage, or deletes its row if the owner has no records or bytes left. */
@@ -172,31 +186,31 @@ export interface ShardStore {
   putSplit(split: Split): void
   /** The size of the database. */
   readonly bytes: number
-  /**
-   * True if the shard has ever been written to. Reading this property does not create the tables.
-   */
-  readonly exists: boolean
+  /** False until the first write, which creates the tables. */
+  readonly hasBeenWritten: boolean
 }
 
 // ---- between a shard and its parent -------------------------------------------------------------
 
 /** A lookup of rows that the parent had before its split. */
 export type ShardLookup =
+  /** Without `withBytes`, the row comes back with empty `bytes`. */
   | { readonly kind: 'record'; readonly slot: Slot; readonly key: Key; readonly withBytes: boolean }
   | { readonly kind: 'providers'; readonly key: Key }
   | { readonly kind: 'provider'; readonly key: Key; readonly peer: Uint8Array }
+  /** The announcements under `prefix` whose keys are nearest to the target. */
   | { readonly kind: 'nearest'; readonly target: Key; readonly prefix: string }
 
 /** The unexpired rows that a lookup found. */
-export interface Finding {
+export interface FoundRows {
   readonly records: readonly RecordRow[]
   readonly providers: readonly ProviderRow[]
   readonly heads: readonly HeadRow[]
 }
 
 export type ParentAnswer =
-  /** The parent has split, so the child is in use. `findings` has one entry for each lookup. */
-  | { readonly kind: 'split'; readonly isDrained: boolean; readonly findings: readonly Finding[] }
+  /** The parent has split, so the child is in use. `results` has one entry for each lookup. */
+  | { readonly kind: 'split'; readonly isDrained: boolean; readonly results: readonly FoundRows[] }
   /** The parent has not split, so the child is not in use yet and must redirect its callers. */
   | Moved
 
@@ -205,6 +219,7 @@ export type ParentAnswer =
 export interface ShardStats {
   /** True until the shard splits. */
   readonly isLeaf: boolean
+  /** Number of shards at or below this one that have not split. */
   readonly leaves: number
   /** Number of known splits of this shard and its descendants. */
   readonly version: number

@@ -14,16 +14,16 @@ import {
   type ProviderListOptions,
   signProviderList,
   type VerifiedList,
-  verifyProvidedHead,
   verifyProvidedKey,
   verifyProviderList,
+  verifyProviderListHead,
 } from '../../../protocol/dht/crypto/provider-list.ts'
 import { compareBytes } from '../../../protocol/dht/key-space.ts'
 import { DHT_CLOCK_SKEW_MS } from '../../../protocol/dht/limits.ts'
 import {
-  encodeHead,
-  encodeList,
-  signedBytesOfList,
+  encodeProviderList,
+  encodeProviderListHead,
+  headBytesToSign,
 } from '../../../protocol/dht/records/provider-list.ts'
 import { digest, fixedSuite, hex } from '../../core/crypto/golden.ts'
 import { BACKENDS, suiteOf } from '../../core/crypto/suites.ts'
@@ -67,12 +67,15 @@ const verdictFor = async (bytes: Uint8Array, nowMs = NOW) => {
 async function forged(terms: object, list = keys.slice(0, 2), by = ann, context = SIGN_LIST) {
   const sorted = list.toSorted(compareBytes)
   const { root } = buildMerkleTree(sorted)
-  const covered = signedBytesOfList(
+  const covered = headBytesToSign(
     { ...HOW, count: sorted.length, root, ...terms },
     by.key.publicKey,
   )
 
-  return encodeList(encodeHead(covered, await by.key.sign(context, covered)), sorted)
+  return encodeProviderList(
+    encodeProviderListHead(covered, await by.key.sign(context, covered)),
+    sorted,
+  )
 }
 
 describe.each([1, 2, 3, 5, 1_023, 1_024])('provider list of %i keys', (count) => {
@@ -169,7 +172,7 @@ describe('provider list', () => {
     )
     expect(await verdictFor(await forged({ count: 3 }))).toBe('malformed')
     const unsorted = two.toSorted(compareBytes).toReversed()
-    expect(await verdictFor(encodeList((await forged({})).slice(0, -64), unsorted))).toBe(
+    expect(await verdictFor(encodeProviderList((await forged({})).slice(0, -64), unsorted))).toBe(
       'malformed',
     )
   })
@@ -197,7 +200,7 @@ describe('provider list', () => {
 
   it('has a head that readers validate by the same rules as the edge', async () => {
     const { head } = await verified(await signed(2))
-    const of = (bytes: Uint8Array, nowMs = NOW) => verifyProvidedHead(suite, bytes, nowMs)
+    const of = (bytes: Uint8Array, nowMs = NOW) => verifyProviderListHead(suite, bytes, nowMs)
     expect(await of(head.bytes)).toEqual(head)
     expect(await of(head.bytes, NOW + 86_400_000)).toBe('expired')
     expect(await of(flipped(head.bytes, 8 * 25))).toBe('wrong-signature')

@@ -20,9 +20,9 @@ import { encodeAnnouncement } from '../../../protocol/dht/records/announcement.t
 import { PUBLIC_KEY_BYTES, SIGNATURE_BYTES } from '../../../protocol/dht/records/layout.ts'
 import { encodeIpns, encodeValue, RECORD_BYTES_MAX } from '../../../protocol/dht/records/record.ts'
 import {
-  encodeSigned,
+  encodeSignedRecord,
+  recordBytesToSign,
   type SignedFields,
-  signedBytesOfRecord,
 } from '../../../protocol/dht/records/signed-record.ts'
 import { BLAKE3, SHA2_256, type SignedRecord } from '../../../protocol/dht/types.ts'
 import { digest, fixedSuite, hex } from '../../core/crypto/golden.ts'
@@ -46,7 +46,7 @@ const HERE = encodeAnnouncement({
   mailbox: true,
   region: 'weur',
 })
-const PRESENCE: NewRecord = {
+const MEMBER_METADATA: NewRecord = {
   kind: 'announcement',
   sequence: 1n,
   createdMs: NOW,
@@ -64,7 +64,7 @@ beforeAll(async () => {
   ann = await identityNo(suite, 1)
   bob = await identityNo(suite, 2)
   name = await signRecord(suite, ann, NAME)
-  presence = await signRecord(suite, ann, PRESENCE)
+  presence = await signRecord(suite, ann, MEMBER_METADATA)
 })
 
 const verdictFor = async (bytes: Uint8Array, key: Uint8Array, nowMs = NOW) => {
@@ -78,8 +78,8 @@ async function forged(
   context = SIGN_RECORD,
   by = ann,
 ): Promise<Uint8Array> {
-  const covered = signedBytesOfRecord({ ...NAME, salt: SALT, ...terms }, by.key.publicKey)
-  return encodeSigned(covered, await by.key.sign(context, covered))
+  const covered = recordBytesToSign({ ...NAME, salt: SALT, ...terms }, by.key.publicKey)
+  return encodeSignedRecord(covered, await by.key.sign(context, covered))
 }
 
 describe('signed record', () => {
@@ -185,8 +185,8 @@ describe('signed record', () => {
   })
 
   it("is refused if another peer signed it, even if it contains the owner's public key", async () => {
-    const covered = signedBytesOfRecord({ ...NAME, salt: SALT }, ann.key.publicKey)
-    const bytes = encodeSigned(covered, await bob.key.sign(SIGN_RECORD, covered))
+    const covered = recordBytesToSign({ ...NAME, salt: SALT }, ann.key.publicKey)
+    const bytes = encodeSignedRecord(covered, await bob.key.sign(SIGN_RECORD, covered))
     expect(await verdictFor(bytes, name.key)).toBe('wrong-signature')
     expect(await verdictFor(await forged({}, SIGN_RECORD, bob), name.key)).toBe('wrong-key')
   })
@@ -194,8 +194,8 @@ describe('signed record', () => {
   it('has a signature that is not valid for another kind, salt or sequence number', async () => {
     const signature = name.bytes.subarray(-SIGNATURE_BYTES)
     const moved = (terms: Partial<SignedFields>) =>
-      encodeSigned(
-        signedBytesOfRecord({ ...NAME, salt: SALT, ...terms }, ann.key.publicKey),
+      encodeSignedRecord(
+        recordBytesToSign({ ...NAME, salt: SALT, ...terms }, ann.key.publicKey),
         signature,
       )
 
@@ -210,7 +210,7 @@ describe('signed record', () => {
   it('is refused if its announcement cannot be decoded', async () => {
     const other = await forged({ kind: 'announcement', salt: new Uint8Array(), value: utf8('{}') })
     expect(await verdictFor(other, ann.id)).toBe('malformed')
-    await expect(signRecord(suite, ann, { ...PRESENCE, value: utf8('{}') })).rejects.toThrow(
+    await expect(signRecord(suite, ann, { ...MEMBER_METADATA, value: utf8('{}') })).rejects.toThrow(
       RangeError,
     )
   })
@@ -220,7 +220,9 @@ describe('signed record', () => {
       await expect(signRecord(suite, ann, { ...NAME, ttlSeconds })).rejects.toThrow(RangeError)
     }
 
-    await expect(signRecord(suite, ann, { ...PRESENCE, salt: SALT })).rejects.toThrow(RangeError)
+    await expect(signRecord(suite, ann, { ...MEMBER_METADATA, salt: SALT })).rejects.toThrow(
+      RangeError,
+    )
   })
 
   it('is checked in the documented order, starting with the cheapest check', async () => {

@@ -53,10 +53,10 @@ const PENDING_WORK: Resources = [
   {
     '#router': [
       '#verifyingCount',
-      { '#pending': ['#sent', '#awaitedAnswers', '#forwardedCounts'] },
+      { '#pending': ['#transmissions', '#awaitedAnswers', '#forwardedCounts'] },
     ],
   },
-  { '#lookups': ['#lookups', '#republishingCount'] },
+  { '#lookups': ['#originByLookup'] },
 ]
 
 export class SmallMesh {

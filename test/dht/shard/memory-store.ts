@@ -120,7 +120,7 @@ export class MemoryShardStore implements ShardStore {
     this.#tables.heads.set(keyText(head.id), copy({ ...head, uses }))
   }
 
-  setUses(id: Uint8Array, uses: number): void {
+  setHeadUses(id: Uint8Array, uses: number): void {
     const head = this.head(id)
     if (head === undefined) {
       return
@@ -157,11 +157,11 @@ export class MemoryShardStore implements ShardStore {
       : after && keyText(after.key) + keyText(after.peer)
     const page = (isRecords ? records : providers).page(from, rows)
     const deleted: DeletedRow[] = []
-    let earliestEndMs = Number.POSITIVE_INFINITY
+    let nextDeleteAtMs = Number.POSITIVE_INFINITY
 
     for (const [text, row] of page) {
-      if (row.endsAtMs > nowMs) {
-        earliestEndMs = Math.min(earliestEndMs, row.endsAtMs)
+      if (row.deleteAtMs > nowMs) {
+        nextDeleteAtMs = Math.min(nextDeleteAtMs, row.deleteAtMs)
         continue
       }
 
@@ -180,13 +180,13 @@ export class MemoryShardStore implements ShardStore {
       : undefined
 
     if (last === undefined || page.length < rows) {
-      return { deleted, keptCount: page.length - deleted.length, earliestEndMs, next: end }
+      return { deleted, keptCount: page.length - deleted.length, nextDeleteAtMs, next: end }
     }
 
     const next: SweepCursor =
       'slot' in last ? { table: 'records', after: last } : { table: 'providers', after: last }
 
-    return { deleted, keptCount: page.length - deleted.length, earliestEndMs, next }
+    return { deleted, keptCount: page.length - deleted.length, nextDeleteAtMs, next }
   }
 
   state(): ShardState {
@@ -213,7 +213,7 @@ export class MemoryShardStore implements ShardStore {
     return records.rows().reduce(sum, 0) + heads.rows().reduce(sum, 0) + paths
   }
 
-  get exists(): boolean {
+  get hasBeenWritten(): boolean {
     return this.#tables.all.some(({ size }) => size > 0)
   }
 }

@@ -3,8 +3,8 @@
 
 import type {
   ClosestEntry,
-  ProvidedHead,
   ProvidedKey,
+  ProviderListHead,
   ShardAnswer,
   StoredRecord,
 } from '../../../protocol/dht/types.ts'
@@ -15,7 +15,7 @@ interface ModelRecord {
 }
 
 interface Provider {
-  readonly head: ProvidedHead
+  readonly head: ProviderListHead
   readonly expiresAtMs: number
 }
 
@@ -69,7 +69,7 @@ export class Model {
     return { kind: 'stored', expiresAtMs: end, isNew: true }
   }
 
-  provide(head: ProvidedHead, keys: readonly ProvidedKey[], nowMs: number): ShardAnswer {
+  provide(head: ProviderListHead, keys: readonly ProvidedKey[], nowMs: number): ShardAnswer {
     const end = Math.min(head.createdMs + head.ttlSeconds * 1_000, nowMs + 24 * HOUR_MS)
     if (end <= nowMs) {
       return { kind: 'refused', reason: 'expired', retryAfterMs: 0 }

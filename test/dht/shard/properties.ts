@@ -252,8 +252,8 @@ function providersIn(answer: ShardAnswer): string[] | string {
   const { heads, providers } = answer
   return providers
     .map(
-      ({ peer, head, expiresAtMs }) =>
-        `${keyText(peer)} ${keyText(heads[head] ?? peer)} ${expiresAtMs}`,
+      ({ peer, headIndex, expiresAtMs }) =>
+        `${keyText(peer)} ${keyText(heads[headIndex] ?? peer)} ${expiresAtMs}`,
     )
     .sort()
 }
@@ -398,7 +398,7 @@ class Asked {
 
     const answer = call.answers?.[0]
     if (answer?.kind === 'moved') {
-      this.#leaves.learn(answer)
+      this.#leaves.applyRedirect(answer)
       request.call = this.#call(key, sequence)
       this.#open.push(request)
     } else if (sequence === undefined) {

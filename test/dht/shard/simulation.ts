@@ -13,7 +13,7 @@ import type {
   ShardInput,
   ShardStore,
 } from '../../../protocol/dht/shard/types.ts'
-import { ShardTreeCache } from '../../../protocol/dht/shard-tree.ts'
+import { ShardTree } from '../../../protocol/dht/shard-tree.ts'
 import type { ShardAnswer, ShardRequest } from '../../../protocol/dht/types.ts'
 import { seeded } from '../../support/seeded-random.ts'
 import { MemoryShardStore, ShardTables } from './memory-store.ts'
@@ -230,7 +230,7 @@ export function requestKey(request: ShardRequest): Uint8Array {
 
 /** Sends requests to shards, and caches the leaves that they return. */
 export class Caller {
-  readonly leaves = new ShardTreeCache()
+  readonly leaves = new ShardTree()
   readonly #world: World
   /** The highest number of `moved` redirects that any single request has received. */
   mostMoves = 0
@@ -252,7 +252,7 @@ export class Caller {
         return answer
       }
 
-      this.leaves.learn(answer)
+      this.leaves.applyRedirect(answer)
     }
 
     throw new Error('the request was redirected too many times')

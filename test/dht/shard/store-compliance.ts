@@ -32,7 +32,7 @@ function record(fields: Partial<RecordRow> = {}): RecordRow {
     sequence: 7n,
     digest: noise('digest', 32),
     expiresAtMs,
-    endsAtMs: expiresAtMs,
+    deleteAtMs: expiresAtMs,
     bytes: noise('bytes', 5_300),
     ...fields,
   }
@@ -49,7 +49,7 @@ function provider(fields: Partial<ProviderRow> = {}): ProviderRow {
     region: 'weur',
     createdMs: NOW_MS,
     expiresAtMs,
-    endsAtMs: expiresAtMs,
+    deleteAtMs: expiresAtMs,
     ...fields,
   }
 }
@@ -62,7 +62,7 @@ function round(store: ShardStore, rows: number, nowMs: number) {
     bytes: 0,
     heads: 0,
     left: 0,
-    earliestEndMs: Number.POSITIVE_INFINITY,
+    nextDeleteAtMs: Number.POSITIVE_INFINITY,
     pages: 0,
   }
 
@@ -79,7 +79,7 @@ function round(store: ShardStore, rows: number, nowMs: number) {
     }
 
     all.left += page.keptCount
-    all.earliestEndMs = Math.min(all.earliestEndMs, page.earliestEndMs)
+    all.nextDeleteAtMs = Math.min(all.nextDeleteAtMs, page.nextDeleteAtMs)
     cursor = page.next
   }
 
@@ -102,15 +102,15 @@ const TESTS: Tests = {
     expect(store.splits()).toEqual([])
     expect(round(store, 10, NOW_MS)).toMatchObject({ gone: 0, left: 0 })
     store.removeProvider(keyOf(1), peerOf(1))
-    store.setUses(noise('head', 32), 0)
-    expect([store.exists, again().exists]).toEqual([false, false])
+    store.setHeadUses(noise('head', 32), 0)
+    expect([store.hasBeenWritten, again().hasBeenWritten]).toEqual([false, false])
   },
 
   'returns every field of a record, even after a restart': ({ store, again }) => {
     const rows = [
       record(),
       record({ slot: 'value', owner: new Uint8Array(), sequence: 0n, digest: new Uint8Array() }),
-      record({ slot: 'ipns', sequence: 2n ** 64n - 1n, endsAtMs: NOW_MS + 2 ** 40 }),
+      record({ slot: 'ipns', sequence: 2n ** 64n - 1n, deleteAtMs: NOW_MS + 2 ** 40 }),
       record({ slot: 'announcement', key: keyOf(2), bytes: noise('large', 65_536) }),
     ]
 
@@ -181,7 +181,7 @@ const TESTS: Tests = {
       head: noise('next', 32),
       index: 9,
       path: noise('p', 32),
-      endsAtMs: NOW_MS + 9,
+      deleteAtMs: NOW_MS + 9,
     })
 
     store.putProvider(moved)
@@ -200,9 +200,9 @@ const TESTS: Tests = {
     const head = { id: noise('head', 32), peer: peerOf(1), bytes: noise('bytes', 5_312) }
     store.putHead(head, 3)
     expect(again().head(head.id)).toEqual({ ...head, uses: 3 })
-    store.setUses(head.id, 2)
+    store.setHeadUses(head.id, 2)
     expect(again().head(head.id)).toEqual({ ...head, uses: 2 })
-    store.setUses(head.id, 0)
+    store.setHeadUses(head.id, 0)
     expect(again().head(head.id)).toBeUndefined()
   },
 
@@ -244,7 +244,7 @@ const TESTS: Tests = {
         bytes: noise(at, at),
       })
 
-      store.putRecord(at === 3 ? { ...row, endsAtMs: NOW_MS + 500 } : row)
+      store.putRecord(at === 3 ? { ...row, deleteAtMs: NOW_MS + 500 } : row)
 
       if (at <= 10 && at !== 3) {
         bytes += at + 160
@@ -262,7 +262,7 @@ const TESTS: Tests = {
     }
 
     const swept = round(store, 7, NOW_MS)
-    expect(swept).toMatchObject({ gone: 16, bytes, heads: 6, left: 44, earliestEndMs: NOW_MS + 1 })
+    expect(swept).toMatchObject({ gone: 16, bytes, heads: 6, left: 44, nextDeleteAtMs: NOW_MS + 1 })
     expect(swept.pages).toBeGreaterThan(8)
     expect(round(again(), 1_000, NOW_MS)).toMatchObject({ gone: 0, left: 44, pages: 2 })
     expect(store.record('value', keyOf(3))).toBeDefined()

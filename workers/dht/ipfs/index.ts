@@ -6,7 +6,7 @@
 // the DHT. A peer's addresses come from its *announcement*, the signed record under its peer id.
 
 import { base58btc } from 'multiformats/bases/base58'
-import { decode } from 'multiformats/hashes/digest'
+import { decode as decodeMultihash } from 'multiformats/hashes/digest'
 import { unlessThrown } from '../../../protocol/core/base/unless-thrown.ts'
 import { ipnsKey } from '../../../protocol/dht/crypto/record-signature.ts'
 import {
@@ -24,7 +24,7 @@ import { getRequestRegion } from '../../core/region.ts'
 import * as s from '../../core/schema.ts'
 import { parseCid, parseKey } from '../record-keys.ts'
 import { queryShards } from '../shard-client.ts'
-import { queryShard, withClientAddress } from '../verified-requests.ts'
+import { queryShard, withAddressTag } from '../verified-requests.ts'
 import type { PeerEntry } from './peer-lists.ts'
 import { answerPeers, NDJSON, RoutedPeer, toPeerEntry } from './peer-lists.ts'
 
@@ -43,9 +43,9 @@ const REFUSAL_STATUS: Readonly<Record<string, 409 | 429 | 500 | 503 | 507>> = {
   'over-quota': 507,
 }
 
-const query = { network: s.networkName }
+const networkQuery = { network: s.networkName }
 const filters = {
-  ...query,
+  ...networkQuery,
   'filter-addrs': s.described(
     'Comma-separated protocols to filter addresses by. Prefix a protocol with `!` to exclude it',
     s.text(),
@@ -59,8 +59,8 @@ const peerListBody = (field: string): s.Body => ({
   description: 'Peers with their addresses',
   content: { [s.JSON_TYPE]: s.object({ [field]: s.list(RoutedPeer) }), [NDJSON]: RoutedPeer },
 })
-const key = s.described('A CID or a PeerId', s.text())
-const name = s.described('The name of an IPNS record: the CID of a libp2p key', s.text())
+const keyParam = s.described('A CID or a PeerId', s.text())
+const ipnsNameParam = s.described('The name of an IPNS record: the CID of a libp2p key', s.text())
 
 export const ipfs: EdgeFeature = {
   name: 'ipfs',
@@ -86,7 +86,7 @@ export const ipfs: EdgeFeature = {
     'GET /routing/v1/dht/closest/peers/:key': {
       summary: 'Find the announced peers that are closest to a key',
       access: { right: 'dht', anonymous: true },
-      path: { key },
+      path: { key: keyParam },
       query: filters,
       responses: { 200: peerListBody('Peers') },
       errors: { 422: ['unprocessable'] },
@@ -95,8 +95,8 @@ export const ipfs: EdgeFeature = {
     'GET /routing/v1/ipns/:name': {
       summary: 'Resolve an IPNS name',
       access: { right: 'dht', anonymous: true },
-      path: { name },
-      query,
+      path: { name: ipnsNameParam },
+      query: networkQuery,
       responses: { 200: s.bytes('The record', IPNS_TYPE) },
       errors: { 404: ['no-such-record'], 422: ['unprocessable'] },
       handler: getIpns,
@@ -104,8 +104,8 @@ export const ipfs: EdgeFeature = {
     'PUT /routing/v1/ipns/:name': {
       summary: 'Publish an IPNS name',
       access: { right: 'dht', anonymous: true },
-      path: { name },
-      query,
+      path: { name: ipnsNameParam },
+      query: networkQuery,
       body: s.bytes('The record', IPNS_TYPE),
       bytesMax: DHT_IPNS_BYTES_MAX,
       responses: { 200: { description: 'The record was stored' } },
@@ -125,6 +125,11 @@ const refuseBadKey = (c: EdgeContext) =>
   refuse(c, 422, 'unprocessable', 'the path must end with a CID that this DHT can store')
 const refuseUnanswered = (c: EdgeContext) =>
   refuse(c, 500, 'internal', 'the DHT did not answer; try again')
+
+/** Asks for the announcement or IPNS record under a key, and ignores any immutable value there. */
+function signedRecordRequest(key: Uint8Array): ShardRequest {
+  return { kind: 'get', key, of: 'signed' }
+}
 
 // ---- providers and peers
 
@@ -154,7 +159,7 @@ async function describePeers(
   c: EdgeContext,
   peers: readonly Uint8Array[],
 ): Promise<readonly PeerEntry[]> {
-  const requests = peers.map((key): ShardRequest => ({ kind: 'get', key, of: 'signed' }))
+  const requests = peers.map(signedRecordRequest)
   const answers = await queryShards(c, requests)
   return peers.map((peer, i) => {
     const answer = answers[i]
@@ -172,7 +177,7 @@ async function findPeer(c: EdgeContext): Promise<Response> {
     return isIpfsPeerId(text) ? answerPeers(c, 'Peers', []) : refuseBadKey(c)
   }
 
-  const answer = await queryShard(c, { kind: 'get', key, of: 'signed' })
+  const answer = await queryShard(c, signedRecordRequest(key))
   if (answer.kind === 'nothing') {
     return answerPeers(c, 'Peers', [])
   }
@@ -198,7 +203,7 @@ function parseIpnsName(text: string): Uint8Array | undefined {
 function isIpfsPeerId(text: string): boolean {
   return (
     parseIpnsName(text) !== undefined ||
-    unlessThrown(() => decode(base58btc.baseDecode(text))) !== undefined
+    unlessThrown(() => decodeMultihash(base58btc.baseDecode(text))) !== undefined
   )
 }
 
@@ -226,14 +231,18 @@ async function getIpns(c: EdgeContext): Promise<Response> {
   }
 
   const key = await ipnsKey(hash, name)
-  const answer = await queryShard(c, { kind: 'get', key, of: 'signed' })
+  const answer = await queryShard(c, signedRecordRequest(key))
   if (answer.kind === 'nothing') {
     return refuse(c, 404, 'no-such-record', 'nothing is published under this name')
   }
 
-  const found = answer.kind === 'record' ? readIpns(answer.bytes) : undefined
-  if (answer.kind !== 'record' || found === undefined) {
+  if (answer.kind !== 'record') {
     return refuseUnanswered(c)
+  }
+
+  const found = readIpns(answer.bytes)
+  if (found === undefined) {
+    return refuse(c, 500, 'internal', 'the stored record is not an IPNS record')
   }
 
   const secondsLeft = Math.floor((answer.expiresAtMs - Date.now()) / 1_000)
@@ -257,14 +266,13 @@ async function putIpns(c: EdgeContext): Promise<Response> {
     return refuseBadKey(c)
   }
 
-  const body = c.get('bytes')
-  const record = await verifyIpns(name, body)
+  const record = await verifyIpns(name, c.get('bytes'))
   if (record === undefined) {
     const message = 'the record is malformed, expired, or not signed by the key of the name'
     return refuse(c, 422, 'unprocessable', message)
   }
 
-  const request = await withClientAddress(c, { kind: 'put', record, owner: undefined })
+  const request = await withAddressTag(c, { kind: 'put', record, owner: undefined })
   const answer = await queryShard(c, request)
   if (answer.kind === 'stored') {
     return c.body(null, 200)
@@ -286,16 +294,18 @@ async function putIpns(c: EdgeContext): Promise<Response> {
  */
 async function verifyIpns(
   name: Uint8Array,
-  record: Uint8Array,
+  recordBytes: Uint8Array,
 ): Promise<Verified<IpnsRecord> | undefined> {
   const [{ ipnsValidator }, { multihashToIPNSRoutingKey, unmarshalIPNSRecord }] = await Promise.all(
     [import('ipns/validator'), import('ipns')],
   )
 
   try {
-    await ipnsValidator(multihashToIPNSRoutingKey(decode(name) as never), record)
-    const { sequence, validity } = unmarshalIPNSRecord(record)
-    const bytes = encodeIpns({ name, record })
+    // The library's type admits only the hash functions of libp2p keys, hence the cast.
+    const routingKey = multihashToIPNSRoutingKey(decodeMultihash(name) as never)
+    await ipnsValidator(routingKey, recordBytes)
+    const { sequence, validity } = unmarshalIPNSRecord(recordBytes)
+    const bytes = encodeIpns({ name, record: recordBytes })
 
     return {
       kind: 'ipns',

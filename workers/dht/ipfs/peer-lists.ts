@@ -3,7 +3,7 @@
 
 import { base58btc } from 'multiformats/bases/base58'
 import { tryDecodeAnnouncement } from '../../../protocol/dht/records/announcement.ts'
-import { readSigned } from '../../../protocol/dht/records/signed-record.ts'
+import { readSignedRecord } from '../../../protocol/dht/records/signed-record.ts'
 import { cacheScope } from '../../core/access/authorization.ts'
 import type { EdgeContext } from '../../core/feature.ts'
 import * as s from '../../core/schema.ts'
@@ -26,7 +26,7 @@ const UNKNOWN = 'unknown'
 
 /** Describes a peer. `record` is its announcement, or undefined if only its id is known. */
 export function toPeerEntry(peer: Uint8Array, record: Uint8Array | undefined): PeerEntry {
-  const signed = record && readSigned(record)
+  const signed = record && readSignedRecord(record)
   const announcement = signed && tryDecodeAnnouncement(signed.value)
   return {
     Schema: 'peer',

@@ -9,7 +9,7 @@
 //
 // Invariants
 // 1. A node is in at most three rooms: its neighbourhood, a split room in which it has stayed
-//    behind to direct new arrivals, and a room that it has joined temporarily.
+//    behind as a marker to direct new arrivals, and a room that it has joined temporarily.
 // 2. Every `connect` ends with `linked` or `failed`. The pool in the `connections` feature creates
 //    the links and limits their number.
 // 3. `failed` never causes a `connect` to the same peer, so a host may report it synchronously.
@@ -26,7 +26,7 @@ import {
 import type { LinkedNode } from './link-eviction.ts'
 import { leastUsefulPeer } from './link-eviction.ts'
 import { Residence } from './residence.ts'
-import { bucketRoom } from './room-names.ts'
+import { randomPrefixInBucket, shorterPrefixInBucket } from './room-names.ts'
 import type { Bits } from './room-view.ts'
 import { RoomView } from './room-view.ts'
 import type { DiscoveryConfig, DiscoveryEffect, DiscoveryInput } from './types.ts'
@@ -41,8 +41,8 @@ interface BucketSearch {
 export class DiscoveryMachine implements Machine<DiscoveryInput, DiscoveryEffect> {
   readonly #config: DiscoveryConfig
   readonly #linkedPeers = new Map<string, LinkedNode<string>>()
-  /** Peers that we are connecting to, each with the room in which we found it. */
-  readonly #roomByConnectingPeer = new Map<string, Bits>()
+  /** Peers that we are connecting to, each with the prefix of the room in which we found it. */
+  readonly #prefixByConnectingPeer = new Map<string, Bits>()
   /** When each peer that has just failed may be tried again. */
   readonly #pausedUntilMs = new Map<string, number>()
   readonly #residence: Residence
@@ -62,6 +62,8 @@ export class DiscoveryMachine implements Machine<DiscoveryInput, DiscoveryEffect
       return undefined
     }
 
+    // We wait for a member that has just joined to connect to us, and wake sooner in case it does
+    // not.
     const isBusy = this.#search !== undefined || isAboutToMove
     const hasRecentJoins = neighbourhood?.hasRecentJoins(this.#nowMs) === true
     return (
@@ -124,7 +126,7 @@ export class DiscoveryMachine implements Machine<DiscoveryInput, DiscoveryEffect
         // A link that we already know keeps its direction.
         let isInbound = this.#linkedPeers.get(peer)?.isInbound
         if (isInbound === undefined) {
-          const wasConnecting = this.#roomByConnectingPeer.delete(peer)
+          const wasConnecting = this.#prefixByConnectingPeer.delete(peer)
           isInbound = !wasConnecting
         }
 
@@ -137,13 +139,16 @@ export class DiscoveryMachine implements Machine<DiscoveryInput, DiscoveryEffect
         return
 
       case 'failed':
-        this.#roomByConnectingPeer.delete(input.peer)
+        this.#prefixByConnectingPeer.delete(input.peer)
         this.#pausedUntilMs.set(input.peer, this.#nowMs + FAILURE_PAUSE_MS)
         return
 
       case 'needsNeighbours':
         this.#wantedBuckets = input.buckets
         return
+
+      case 'wake':
+        return // Only time has passed, and `#advance` runs after every input.
     }
   }
 
@@ -158,11 +163,11 @@ export class DiscoveryMachine implements Machine<DiscoveryInput, DiscoveryEffect
     }
   }
 
-  #onRoomLost(bits: Bits, isFull: boolean): void {
-    if (this.#search?.room.bits === bits) {
+  #onRoomLost(prefix: Bits, isFull: boolean): void {
+    if (this.#search?.room.bits === prefix) {
       this.#search = undefined
     } else {
-      this.#residence.onRoomLost(bits, isFull, this.#nowMs)
+      this.#residence.onRoomLost(prefix, isFull, this.#nowMs)
     }
   }
 
@@ -178,6 +183,7 @@ export class DiscoveryMachine implements Machine<DiscoveryInput, DiscoveryEffect
         continue
       }
 
+      // Of two members, the one that joined later connects. The other first waits for it.
       if (neighbourhood.shouldConnect(peer, this.#nowMs)) {
         this.#connect(neighbourhood, peer)
       }
@@ -196,27 +202,27 @@ export class DiscoveryMachine implements Machine<DiscoveryInput, DiscoveryEffect
   #fillBuckets(neighbourhood: RoomView): void {
     this.#continueSearch()
 
+    const isWithinNeighbourhood = (bucket: number) => bucket >= neighbourhood.bits.length
+
     for (const bucket of this.#wantedBuckets) {
       if (this.#isFilled(bucket)) {
         continue
       }
 
-      const isWithinNeighbourhood = bucket >= neighbourhood.bits.length
-      if (isWithinNeighbourhood) {
+      if (isWithinNeighbourhood(bucket)) {
         this.#connectToBucket(neighbourhood, bucket)
       } else if (this.#search === undefined && this.#config.hasCapacity()) {
         const { self, random } = this.#config
-        const bits = bucketRoom(self, bucket, neighbourhood.bits.length, random)
-        this.#beginSearch(bucket, bits)
+        const prefix = randomPrefixInBucket(self, bucket, neighbourhood.bits.length, random)
+        this.#beginSearch(bucket, prefix)
       }
     }
 
-    // We make one attempt to fill each bucket, and the mesh reports it again later if it stays
-    // empty. Only one search can run at a time, so we keep the distant buckets that have not had
-    // theirs yet.
-    this.#wantedBuckets = this.#wantedBuckets.filter(
-      (bucket) => bucket < neighbourhood.bits.length && bucket !== this.#search?.bucket,
-    )
+    // Each bucket gets one attempt, and the mesh reports it again later if it stays empty. Only one
+    // search runs at a time, so the other distant buckets keep waiting.
+    const hasHadAttempt = (bucket: number) =>
+      isWithinNeighbourhood(bucket) || bucket === this.#search?.bucket
+    this.#wantedBuckets = this.#wantedBuckets.filter((bucket) => !hasHadAttempt(bucket))
   }
 
   /**
@@ -235,7 +241,7 @@ export class DiscoveryMachine implements Machine<DiscoveryInput, DiscoveryEffect
       return this.#endSearch(search)
     }
 
-    const isConnecting = [...this.#roomByConnectingPeer.values()].includes(room.bits)
+    const isConnecting = [...this.#prefixByConnectingPeer.values()].includes(room.bits)
     if (isConnecting) {
       return
     }
@@ -248,17 +254,11 @@ export class DiscoveryMachine implements Machine<DiscoveryInput, DiscoveryEffect
 
     this.#endSearch(search)
 
-    // If the room had nobody to try, that part of the key space may not have split so deeply. Try a
-    // larger room, by halving the part of the prefix that goes beyond the bucket's own.
-    const bucketBits = bucket + 1
-    const extraBits = room.bits.length - bucketBits
-    const shorterLength = bucketBits + (extraBits >>> 1)
-    const isLargestRoom = shorterLength === room.bits.length
-    if (isLargestRoom || search.hasTriedMember || !this.#config.hasCapacity()) {
-      return
+    // If the room had nobody to try, that part of the key space may not have split so deeply.
+    const largerRoomPrefix = shorterPrefixInBucket(room.bits, bucket)
+    if (largerRoomPrefix !== undefined && !search.hasTriedMember && this.#config.hasCapacity()) {
+      this.#beginSearch(bucket, largerRoomPrefix)
     }
-
-    this.#beginSearch(bucket, room.bits.slice(0, shorterLength))
   }
 
   /** Connects to a random member that belongs in the bucket. Returns true if an attempt began. */
@@ -275,13 +275,13 @@ export class DiscoveryMachine implements Machine<DiscoveryInput, DiscoveryEffect
   #connect(room: RoomView, peer: string): boolean {
     if (
       this.#linkedPeers.has(peer) ||
-      this.#roomByConnectingPeer.has(peer) ||
+      this.#prefixByConnectingPeer.has(peer) ||
       !this.#config.hasCapacity()
     ) {
       return false
     }
 
-    this.#roomByConnectingPeer.set(peer, room.bits)
+    this.#prefixByConnectingPeer.set(peer, room.bits)
     this.#emit({ kind: 'connect', room: room.bits, peer })
 
     return true
@@ -299,14 +299,14 @@ export class DiscoveryMachine implements Machine<DiscoveryInput, DiscoveryEffect
 
   // ---- rooms ------------------------------------------------------------------------------------
 
-  #findRoom(bits: Bits): RoomView | undefined {
+  #findRoom(prefix: Bits): RoomView | undefined {
     const { neighbourhood, markedRoom } = this.#residence
-    return [neighbourhood, markedRoom, this.#search?.room].find((room) => room?.bits === bits)
+    return [neighbourhood, markedRoom, this.#search?.room].find((room) => room?.bits === prefix)
   }
 
-  #beginSearch(bucket: number, bits: Bits): void {
-    this.#search = { bucket, room: new RoomView(bits, this.#config.self), hasTriedMember: false }
-    this.#emit({ kind: 'join', room: bits })
+  #beginSearch(bucket: number, prefix: Bits): void {
+    this.#search = { bucket, room: new RoomView(prefix, this.#config.self), hasTriedMember: false }
+    this.#emit({ kind: 'join', room: prefix })
   }
 
   #endSearch({ room }: BucketSearch): void {

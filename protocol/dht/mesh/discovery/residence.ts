@@ -16,7 +16,7 @@ import {
   DISCOVERY_RETRY_MS,
   DISCOVERY_SPREAD_MS,
 } from './limits.ts'
-import { childRoom, ROOT_ROOM } from './room-names.ts'
+import { childPrefix, ROOT_PREFIX } from './room-names.ts'
 import { type Bits, RoomView } from './room-view.ts'
 import type { DiscoveryConfig, DiscoveryEffect } from './types.ts'
 
@@ -65,7 +65,7 @@ export class Residence {
   moveIfDue(nowMs: number): void {
     if (this.#neighbourhood === undefined) {
       if (this.#joinAtMs !== undefined && nowMs >= this.#joinAtMs) {
-        this.#moveTo(ROOT_ROOM)
+        this.#moveTo(ROOT_PREFIX)
       }
 
       return
@@ -94,7 +94,7 @@ export class Residence {
 
     // Treat a full room as if it had split, since the child neighbourhood will have space.
     if (isFull && bits.length < DISCOVERY_BITS_MAX) {
-      return this.#moveTo(childRoom(bits, this.#config.self))
+      return this.#moveTo(childPrefix(bits, this.#config.self))
     }
 
     this.#neighbourhood = undefined
@@ -166,7 +166,7 @@ export class Residence {
       this.#emit({ kind: 'leave', room: neighbourhood.bits })
     }
 
-    this.#moveTo(childRoom(neighbourhood.bits, this.#config.self))
+    this.#moveTo(childPrefix(neighbourhood.bits, this.#config.self))
   }
 
   /**

@@ -1,42 +1,54 @@
-// Names the rooms in which mesh nodes find each other. Each room belongs to one prefix of node ids,
-// and is the "neighbourhood" of the nodes that have this prefix.
+// Names the rooms in which mesh nodes find each other. Each room belongs to one prefix of node ids.
+// A prefix (`Bits`) is a string of zeros and ones, such as '0110'.
 
 import { bitAt, leadingBits } from '../../key-space.ts'
 import type { Bits } from './room-view.ts'
 
 /** Every node starts in the room of the empty prefix. */
-export const ROOT_ROOM: Bits = ''
+export const ROOT_PREFIX: Bits = ''
 
-const PREFIX = 'waypost/mesh'
+/** Applications cannot join rooms with such names (protocol/core/base/names.ts). */
+const ROOM_NAME_BASE = 'waypost/mesh'
 
-/**
- * Returns the name of a neighbourhood's room. Applications cannot join rooms with such names
- * (protocol/core/base/names.ts).
- */
-export function neighbourhoodRoom(bits: Bits): string {
-  return bits === ROOT_ROOM ? PREFIX : `${PREFIX}/${bits}`
+export function toRoomName(prefix: Bits): string {
+  return prefix === ROOT_PREFIX ? ROOM_NAME_BASE : `${ROOM_NAME_BASE}/${prefix}`
 }
 
-/** Returns the child neighbourhood that contains the node id. */
-export function childRoom(bits: Bits, node: Uint8Array): Bits {
-  return bits + bitAt(node, bits.length)
+/** Extends a prefix of the node id by that id's next bit. */
+export function childPrefix(prefix: Bits, nodeId: Uint8Array): Bits {
+  return `${prefix}${bitAt(nodeId, prefix.length)}`
 }
 
 /**
- * Returns a random neighbourhood within the bucket. Its prefix has `depth` bits, or `bucket + 1`
- * bits if that is more.
+ * Returns a random prefix within a Kademlia bucket. The nodes of bucket n share their first n bits
+ * with us, and differ in the next one. The prefix has those n + 1 bits, or `length` if that is more.
  */
-export function bucketRoom(
-  self: Uint8Array,
+export function randomPrefixInBucket(
+  ownNodeId: Uint8Array,
   bucket: number,
-  depth: number,
+  length: number,
   random: () => number,
 ): Bits {
-  // The nodes of a bucket share its first `bucket` bits with us, and differ in the next one.
-  let bits = `${leadingBits(self, bucket)}${1 - bitAt(self, bucket)}`
-  while (bits.length < depth) {
-    bits += random() < 0.5 ? '0' : '1'
+  const differingBit = bitAt(ownNodeId, bucket) === 0 ? '1' : '0'
+
+  let prefix = `${leadingBits(ownNodeId, bucket)}${differingBit}`
+  while (prefix.length < length) {
+    prefix += random() < 0.5 ? '0' : '1'
   }
 
-  return bits
+  return prefix
+}
+
+/**
+ * Returns the prefix of a larger room in the same bucket, by halving the part that goes beyond the
+ * bucket's own bits. Returns undefined if the prefix already covers the whole bucket.
+ */
+export function shorterPrefixInBucket(prefix: Bits, bucket: number): Bits | undefined {
+  const bucketLength = bucket + 1
+  const extraLength = prefix.length - bucketLength
+  if (extraLength === 0) {
+    return undefined
+  }
+
+  return prefix.slice(0, bucketLength + Math.floor(extraLength / 2))
 }

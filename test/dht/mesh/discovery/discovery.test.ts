@@ -15,8 +15,8 @@ import {
   DISCOVERY_SPREAD_MS,
 } from '../../../../protocol/dht/mesh/discovery/limits.ts'
 import {
-  bucketRoom,
-  neighbourhoodRoom,
+  randomPrefixInBucket,
+  toRoomName,
 } from '../../../../protocol/dht/mesh/discovery/room-names.ts'
 import { DiscoveryWorld, emptyBuckets, MESH, type Node } from './simulation.ts'
 
@@ -36,17 +36,17 @@ const placed = (first: number, second = 0) => {
 describe('mesh rooms', () => {
   it('have names that applications cannot use, and that the edge accepts', () => {
     for (const bits of ['', '0', '1'.repeat(16)]) {
-      expect(isReservedName(neighbourhoodRoom(bits))).toBe(true)
-      expect(isRoomName(neighbourhoodRoom(bits))).toBe(true)
+      expect(isReservedName(toRoomName(bits))).toBe(true)
+      expect(isRoomName(toRoomName(bits))).toBe(true)
     }
 
-    expect(new Set(['', '0', '00', '1'].map(neighbourhoodRoom)).size).toBe(4)
+    expect(new Set(['', '0', '00', '1'].map(toRoomName)).size).toBe(4)
     expect(['mesh', 'lobby', 'waypost'].some(isReservedName)).toBe(false)
   })
 
   it('are named after a prefix of the local node id with its last bit flipped, when they are used to fill a bucket', () => {
-    expect(bucketRoom(placed(0b1010_0000), 0, 1, () => 0)).toBe('0')
-    expect(bucketRoom(placed(0b1010_0000), 2, 5, () => 0.9)).toBe('10011')
+    expect(randomPrefixInBucket(placed(0b1010_0000), 0, 1, () => 0)).toBe('0')
+    expect(randomPrefixInBucket(placed(0b1010_0000), 2, 5, () => 0.9)).toBe('10011')
   })
 })
 

@@ -9,7 +9,11 @@ import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { SerialQueue } from '../../protocol/core/base/promises.ts'
 import type { Identity } from '../../protocol/core/identity/keys.ts'
 import { nameKey, signRecord } from '../../protocol/dht/crypto/record-signature.ts'
-import { readSigned, type SignedKind } from '../../protocol/dht/records/signed-record.ts'
+import {
+  type ParsedSignedRecord,
+  readSignedRecord,
+  type SignedKind,
+} from '../../protocol/dht/records/signed-record.ts'
 import {
   type Key,
   recordExpiryMs,
@@ -22,22 +26,22 @@ import { RecentRecords } from './recent-records.ts'
 import type { SequenceStore } from './sequence-store.ts'
 
 /**
- * Maximum number of attempts to publish a name while another device with the same identity is
+ * Maximum number of attempts to publish a record while another device with the same identity is
  * publishing it too.
  */
 const PUBLISH_TRIES_MAX = 3
 
-export interface NewName {
+export interface RecordToPublish {
   readonly kind: SignedKind
   /**
-   * Tells one peer's names apart. It is empty for an announcement, of which a peer has only one.
+   * The bytes of a name's label. It is empty for an announcement, of which a peer has only one.
    */
   readonly salt: Uint8Array
   readonly value: Uint8Array
   readonly ttlMs: number
 }
 
-export interface FoundName extends Published {
+export interface ResolvedRecord extends Published {
   readonly value: Uint8Array
 }
 
@@ -45,7 +49,7 @@ export interface PublishedRecord extends Published {
   readonly record: Verified<SignedRecord>
 }
 
-export class Names {
+export class SignedRecords {
   readonly #host: DhtHost
   readonly #identity: Identity
   readonly #queries: DhtQueries
@@ -67,15 +71,15 @@ export class Names {
     return kind === 'name' ? nameKey(this.#host.suite.hash, peer, salt) : Promise.resolve(peer)
   }
 
-  async publish(name: NewName, signal: AbortSignal): Promise<PublishedRecord> {
-    const key = await this.#deriveKey(name.kind, this.#identity.id, name.salt)
+  async publish(draft: RecordToPublish, signal: AbortSignal): Promise<PublishedRecord> {
+    const key = await this.#deriveKey(draft.kind, this.#identity.id, draft.salt)
 
     const queueName = toBase64url(key)
     const queue = this.#queues.get(queueName) ?? new SerialQueue()
     this.#queues.set(queueName, queue)
 
     try {
-      return await queue.run(() => this.#publish(name, key, signal))
+      return await queue.run(() => this.#publish(draft, key, signal))
     } finally {
       if (queue.size === 0) {
         this.#queues.delete(queueName)
@@ -84,42 +88,41 @@ export class Names {
   }
 
   /** Signs and stores the next version, and tries again if another device got there first. */
-  async #publish(name: NewName, key: Key, signal: AbortSignal): Promise<PublishedRecord> {
+  async #publish(draft: RecordToPublish, key: Key, signal: AbortSignal): Promise<PublishedRecord> {
     signal.throwIfAborted()
 
-    // If this device has never published the name, another device with the same identity may have.
-    let lastSequence = await this.#sequences.getSequence('own', key)
-    if (lastSequence === undefined) {
-      const existing = await this.#findRecord(key, name.kind, { signal })
-      lastSequence = existing?.record.sequence ?? 0n
+    // If this device has never published the record, another with the same identity may have.
+    const findSequence = async () => {
+      const found = await this.#findRecord(key, draft.kind, { signal })
+      return found?.record.sequence ?? 0n
     }
+    let lastSequence = (await this.#sequences.getSequence('own', key)) ?? (await findSequence())
 
-    for (let attempt = 1; ; attempt++) {
+    for (let attempt = 1; attempt <= PUBLISH_TRIES_MAX; attempt++) {
       const sequence: bigint = lastSequence + 1n
 
       // Persist the sequence number before using it, so that it is never reused even after a crash.
       await this.#sequences.remember('own', key, sequence)
 
-      const record = await this.#sign(name, sequence)
-      const storedUntilMs = await this.#queries.put(key, record.bytes, signal)
-      if (storedUntilMs !== 'stale') {
+      const record = await this.#sign(draft, sequence)
+      const outcome = await this.#queries.put(key, record.bytes, signal)
+      if (outcome !== 'stale') {
+        const storedUntilMs = outcome
         this.#recent.keepNewest(record, this.#host.edge.clock.dateMs())
         return { sequence, expiresAt: Math.min(storedUntilMs, recordExpiryMs(record)), record }
       }
 
       // Another device has published a newer version, so we continue from its sequence number.
-      const newer = await this.#findRecord(key, name.kind, { signal })
-      if (attempt >= PUBLISH_TRIES_MAX) {
-        const message = 'another device of this identity keeps publishing this name'
-        throw new WaypostError('not-allowed', message, { cause: 'stale' })
+      if (attempt < PUBLISH_TRIES_MAX) {
+        lastSequence = maxBigInt(sequence, await findSequence())
       }
-
-      const newerSequence: bigint = newer?.record.sequence ?? sequence
-      lastSequence = newerSequence > sequence ? newerSequence : sequence
     }
+
+    const message = 'another device of this identity keeps publishing this name'
+    throw new WaypostError('not-allowed', message, { cause: 'stale' })
   }
 
-  #sign({ ttlMs, ...fields }: NewName, sequence: bigint): Promise<Verified<SignedRecord>> {
+  #sign({ ttlMs, ...fields }: RecordToPublish, sequence: bigint): Promise<Verified<SignedRecord>> {
     return signRecord(this.#host.suite, this.#identity, {
       ...fields,
       sequence,
@@ -134,7 +137,7 @@ export class Names {
     peer: Uint8Array,
     salt: Uint8Array,
     options: QueryOptions,
-  ): Promise<FoundName> {
+  ): Promise<ResolvedRecord> {
     const key = await this.#deriveKey(kind, peer, salt)
     const found = await this.#findRecord(key, kind, options)
     if (found === undefined) {
@@ -143,27 +146,35 @@ export class Names {
     }
 
     // If we have a newer version in memory than the one that was found, we return that one.
-    const record = this.#recent.keepNewest(found.record, this.#host.edge.clock.dateMs())
-    if (record !== found.record && !equalBytes(record.bytes, found.record.bytes)) {
+    const newest = this.#recent.keepNewest(found.record, this.#host.edge.clock.dateMs())
+    const isFromMemory = newest !== found.record
+    if (isFromMemory && !equalBytes(newest.bytes, found.record.bytes)) {
       this.#host.report.dropped('stale')
     }
 
-    // We store the highest sequence number that we have seen, but keep the record itself only in
-    // memory. If an earlier session saw a newer version, we therefore know that this one is
-    // outdated, but have nothing better to return, so the lookup fails.
+    await this.#rejectRollback(key, newest.sequence)
+
+    // The record has been verified, so it can be parsed.
+    const { value } = readSignedRecord(newest.bytes) as ParsedSignedRecord
+    const expiresAt = isFromMemory ? recordExpiryMs(newest) : found.expiresAtMs
+    return { value, sequence: newest.sequence, expiresAt }
+  }
+
+  /**
+   * We store the highest sequence number that we have seen, but keep the record itself only in
+   * memory. If an earlier session saw a newer version, we therefore know that this one is outdated,
+   * but have nothing better to return, so the lookup fails.
+   */
+  async #rejectRollback(key: Key, sequence: bigint): Promise<void> {
     const highestSeen = await this.#sequences.getSequence('seen', key)
-    if (highestSeen !== undefined && highestSeen > record.sequence) {
+    if (highestSeen !== undefined && highestSeen > sequence) {
       this.#host.report.dropped('stale')
       throw new WaypostError('unverified', 'the record is older than one seen before', {
         cause: 'stale',
       })
     }
 
-    await this.#sequences.remember('seen', key, record.sequence)
-
-    const value = readSigned(record.bytes)?.value as Uint8Array
-    const expiresAt = record === found.record ? found.expiresAtMs : recordExpiryMs(record)
-    return { value, sequence: record.sequence, expiresAt }
+    await this.#sequences.remember('seen', key, sequence)
   }
 
   /**
@@ -195,6 +206,10 @@ export class Names {
       `expected a record of kind '${kind}' under this key, but found '${record.kind}'`,
     )
   }
+}
+
+function maxBigInt(a: bigint, b: bigint): bigint {
+  return a > b ? a : b
 }
 
 export function toPublished({ sequence, expiresAt }: Published): Published {

@@ -1,0 +1,130 @@
+// With the setting `roomRelays`, two members of a room that have lost every other path to each other
+// talk through a third member, the *forwarder*. Such a path is a *circuit*. On each tick, the relay
+// table (protocol/connections/relay-table.ts) chooses the routes, and this file opens, probes and
+// closes our ends of the circuits to match. Peers are identified by their endpoint keys.
+
+import { parseEndpointKey, toEndpointKey } from '../../protocol/connections/frames.ts'
+import {
+  CIRCUIT_TICK_MS,
+  isChooser,
+  type RelayTable,
+  type RoomMember,
+} from '../../protocol/connections/relay-table.ts'
+import type { ConnectionSettings } from '../../protocol/connections/settings.ts'
+import { REGIONS } from '../../protocol/core/edge/regions.ts'
+import { type FeatureHost, nowMs } from '../core/index.ts'
+import type { CircuitEnds, OpenCircuit } from './circuit-ends.ts'
+import type { Forwarder } from './forwarder.ts'
+import { describeRoomMembers } from './room-members.ts'
+
+interface RoomCircuitParts {
+  readonly host: FeatureHost
+  readonly settings: ConnectionSettings
+  readonly ends: CircuitEnds
+  readonly table: RelayTable
+  /** Forwards for other members, and offers them that service on each tick. */
+  readonly ownForwarder: Forwarder
+}
+
+export class RoomCircuits {
+  readonly #parts: RoomCircuitParts
+  #timer: ReturnType<typeof setInterval> | undefined
+
+  constructor(parts: RoomCircuitParts) {
+    this.#parts = parts
+    parts.host.signal.addEventListener('abort', () => clearInterval(this.#timer))
+  }
+
+  /** The chosen routes, as they appear in the client's status. */
+  get status() {
+    const { table } = this.#parts
+    return [...table.circuits].map(([peer, { forwarder }]) => {
+      const reputation = table.getReputation(forwarder)
+      return { peer: parseEndpointKey(peer).id, relay: parseEndpointKey(forwarder).id, reputation }
+    })
+  }
+
+  /** Starts the ticks once the application has turned on `roomRelays`. */
+  async onSettingsChanged(): Promise<void> {
+    const { host, settings, table } = this.#parts
+    if (settings.roomRelays === 'off' || host.signal.aborted) {
+      return
+    }
+
+    this.#timer ??= setInterval(() => this.#tick(), CIRCUIT_TICK_MS)
+    const info = await host.edge.info()
+    table.setRegion(REGIONS.find((region) => region === info?.region))
+  }
+
+  #tick(): void {
+    const { host, settings, table, ownForwarder } = this.#parts
+    const members = describeRoomMembers(host, settings)
+
+    table.tick(members, nowMs(), Math.random)
+    ownForwarder.offer(members.keys(), table)
+    this.#closeUnchosen(members)
+    this.#openAndProbeChosen()
+  }
+
+  /**
+   * Closes the room circuits that the table no longer wants. If the table has chosen a route to a
+   * peer, that also replaces an introduced circuit (introduced-circuits.ts). Otherwise a neighbour
+   * could force itself on us as the forwarder by introducing the peer.
+   */
+  #closeUnchosen(members: ReadonlyMap<string, RoomMember>): void {
+    const { ends, table } = this.#parts
+    for (const [peer, { kind, route }] of ends.byPeer) {
+      // The table keeps the same route object for as long as it stands by that choice.
+      const chosenRoute = table.circuits.get(peer)
+      const isGovernedByTable = kind === 'room' || chosenRoute !== undefined
+      if (isGovernedByTable && chosenRoute !== route) {
+        ends.close(peer, { isCutOff: members.get(peer)?.isCutOff })
+      }
+    }
+  }
+
+  #openAndProbeChosen(): void {
+    const { host, ends, table } = this.#parts
+    for (const [peer, route] of table.circuits) {
+      const alreadyOpen = ends.byPeer.get(peer)
+      const circuit = alreadyOpen ?? ends.open(peer, route, 'room')
+      if (circuit === undefined) {
+        continue
+      }
+
+      // Only one of the two ends chooses the forwarder. It asks the other to open the circuit, and
+      // repeats that for as long as a probe is unanswered.
+      const isProbeUnanswered = route.probedAtMs !== undefined
+      const needsRequest = alreadyOpen === undefined || isProbeUnanswered
+      if (needsRequest && isChooser(toEndpointKey(host.self), peer)) {
+        ends.sendRequest(peer, circuit)
+      }
+
+      if (!isProbeUnanswered) {
+        void this.#probe(peer, circuit)
+      }
+    }
+  }
+
+  /**
+   * Sends a probe to the other end, to check that the circuit works. A failure needs no handling
+   * here, because the relay table notices that the probe stays unanswered.
+   */
+  async #probe(peer: string, circuit: OpenCircuit): Promise<void> {
+    const { ends, table } = this.#parts
+    const { route, end } = circuit
+    table.recordProbeSent(route, nowMs())
+
+    const isAnswered = await ends.sendOverLink(peer, { kind: 'probe' })
+
+    // If the circuit was replaced while we waited, the answer may have come through its
+    // replacement, and says nothing about this one.
+    if (isAnswered && ends.byPeer.get(peer) === circuit) {
+      table.recordProbeAnswer(route)
+
+      // If messages stop getting through later on, the next tick replaces the circuit.
+      const onStall = () => table.recordStall(route)
+      end.confirm(onStall)
+    }
+  }
+}

@@ -1,0 +1,83 @@
+// Chooses the neighbour to which the mesh's router (router.ts) sends a request next, and works out
+// what remains of the request's budget of time, hops and detours.
+//
+// A *detour* is a hop to a node that is no nearer to the key than we are, or a retry after a
+// neighbour has let us down. To *hedge* is to ask a second neighbour while waiting for the first.
+
+import { compareDistance } from '../key-space.ts'
+import {
+  MESH_DETOURS,
+  MESH_HOP_MARGIN_MS,
+  MESH_SILENCE_MS,
+  MESH_TIME_LEFT_MIN_MS,
+  MESH_TRIES_MAX,
+} from './limits.ts'
+import type { MeshRequest } from './messages.ts'
+import type { NodeState } from './node-state.ts'
+import { isPut } from './request-kinds.ts'
+import { isExcludedHop, type RoutedRequest } from './routed-request.ts'
+import type { RoutingEntry } from './routing-entry.ts'
+
+/** Why a request can go no further. */
+export type PathEnd = 'dead-end' | 'out-of-time'
+
+export interface NextHop {
+  readonly to: RoutingEntry
+  /** The budget that the neighbour gets. */
+  readonly budget: Pick<MeshRequest, 'hops' | 'detours' | 'withinMs'>
+  /** When to hedge if the neighbour stays silent, or undefined if the request may not. */
+  readonly hedgeAtMs: number | undefined
+}
+
+export function chooseNextHop(
+  request: RoutedRequest,
+  { self, links, nowMs }: Pick<NodeState, 'self' | 'links' | 'nowMs'>,
+): NextHop | PathEnd {
+  const { message, origin, tried } = request
+
+  const withinMs = Math.floor(request.deadlineMs - nowMs - MESH_HOP_MARGIN_MS)
+  if (withinMs < MESH_TIME_LEFT_MIN_MS) {
+    return 'out-of-time'
+  }
+
+  if (message.hops === 0 || tried.length >= MESH_TRIES_MAX) {
+    return 'dead-end'
+  }
+
+  const to = links.neighbours.next(message.key, (entry) => isExcludedHop(request, entry.neighbour))
+  if (to === undefined) {
+    return 'dead-end'
+  }
+
+  // Our own paths may begin anywhere for free, because each needs a different first hop.
+  const isForwarded = origin.kind === 'neighbour'
+  const isDetour = isForwarded && compareDistance(to.node, self, message.key) >= 0
+
+  // A hop that is both a retry and a step away from the key is paid for only once.
+  const detoursSpent = Math.max(request.paidRetries, isDetour ? 1 : 0)
+  const detours = message.detours - detoursSpent
+  if (detours < 0) {
+    return 'dead-end'
+  }
+
+  // We have tried a neighbour already, and the next one leads away from the key, so we are near the
+  // key. A neighbour there usually refuses because another path of this lookup has reached it, and
+  // a search would find nothing new farther away.
+  const isSearch = !isPut(message.kind)
+  if (isSearch && isDetour && tried.length > 0) {
+    return 'dead-end'
+  }
+
+  // Our own lookups start another path instead of hedging.
+  const mayHedge = isSearch && isForwarded && detours > 0
+  return {
+    to,
+    budget: { hops: message.hops - 1, detours, withinMs },
+    hedgeAtMs: mayHedge ? nowMs + message.hops * MESH_SILENCE_MS : undefined,
+  }
+}
+
+/** Returns true if a search has more detours left than a normal one starts with. */
+export function isThorough({ message, paidRetries }: RoutedRequest): boolean {
+  return message.detours - paidRetries > MESH_DETOURS
+}
