@@ -48,7 +48,8 @@ export class CircuitEnds {
    * peer is blocked, or if it was introduced and is already reachable.
    */
   open(peer: string, route: CircuitRoute, kind: OpenCircuit['kind']): OpenCircuit | undefined {
-    // The link hands us its packets, and the WebRTC signals with which it tries to connect directly.
+    // The link hands us its packets, and the WebRTC signals with which it tries to connect
+    // directly.
     const send = async (payloadKind: 'relay' | 'signal', bytes: Uint8Array) => {
       if (payloadKind === 'signal') {
         // If the signal is lost, the negotiation times out.

@@ -45,7 +45,9 @@ export class IntroducedCircuits {
     return existing.length < CIRCUITS_PER_NEIGHBOUR_MAX
   }
 
-  /** Opens our end of the circuit that a peer has asked for, in a request that has been verified. */
+  /**
+   * Opens our end of the circuit that a peer has asked for, in a request that has been verified.
+   */
   accept(peer: string, route: CircuitRoute): void {
     if (!this.#table.acceptIntroduction(peer, route.sequence)) {
       this.#host.report.dropped('replayed')
@@ -81,7 +83,9 @@ export class IntroducedCircuits {
     return circuit
   }
 
-  /** Closes a circuit when its ends connect directly, or when the peer or the introducer is gone. */
+  /**
+   * Closes a circuit when its ends connect directly, or when the peer or the introducer is gone.
+   */
   #onLinkChanged(changedPeer: string): void {
     for (const [peer, { kind, route }] of [...this.#ends.byPeer]) {
       const isAffected = peer === changedPeer || route.forwarder === changedPeer

@@ -42,7 +42,8 @@ export class Loader {
    */
   #createStandInShaper(): StreamShaper {
     return {
-      // This resolves to the number of bytes that may be sent. Undefined means all of them, at once.
+      // This resolves to the number of bytes that may be sent. Undefined means all of them, at
+      // once.
       waitForTurn: (to, share, bytes) => {
         if (!this.#isShapingNeeded()) {
           return undefined

@@ -1,7 +1,7 @@
-// With the setting `roomRelays`, two members of a room that have lost every other path to each other
-// talk through a third member, the *forwarder*. Such a path is a *circuit*. On each tick, the relay
-// table (protocol/connections/relay-table.ts) chooses the routes, and this file opens, probes and
-// closes our ends of the circuits to match. Peers are identified by their endpoint keys.
+// With the setting `roomRelays`, two members of a room that have lost every other path to each
+// other talk through a third member, the *forwarder*. Such a path is a *circuit*. On each tick, the
+// relay table (protocol/connections/relay-table.ts) chooses the routes, and this file opens, probes
+// and closes our ends of the circuits to match. Peers are identified by their endpoint keys.
 
 import { parseEndpointKey, toEndpointKey } from '../../protocol/connections/frames.ts'
 import {

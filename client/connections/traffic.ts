@@ -94,8 +94,8 @@ export class Traffic {
   }
 
   /**
-   * Returns true if a packet that we forward to this peer has to wait for bandwidth. We always check
-   * for one of the largest size, so that senders of small packets get no advantage.
+   * Returns true if a packet that we forward to this peer has to wait for bandwidth. We always
+   * check for one of the largest size, so that senders of small packets get no advantage.
    */
   mustDelayForwarding(endpointKey: string): boolean {
     // If the link has ended, there is nothing to wait for, and `send` refuses the packet. Asking

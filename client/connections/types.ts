@@ -62,7 +62,9 @@ export interface Overlay {
    * first call.
    */
   setSize(size: number): void
-  /** How the peers are linked. It depends on their number, from `complete` to `star` or `random`. */
+  /**
+   * How the peers are linked. It depends on their number, from `complete` to `star` or `random`.
+   */
   readonly shape: Shape
   /** False if this device should not forward messages for others, for example on a phone. */
   readonly isRelayPeer: boolean

@@ -1,5 +1,6 @@
 // Keeps the newest version of each signed record that this client has recently published or looked
-// up. The DHT may answer with an older version or with none, and signed-records.ts then uses this one.
+// up. The DHT may answer with an older version or with none, and signed-records.ts then uses this
+// one.
 
 import { BoundedMap } from '../../protocol/core/base/bounded-map.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'

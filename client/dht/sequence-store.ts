@@ -1,7 +1,7 @@
 // Each version of a signed DHT record has a sequence number. This file stores the highest one that
-// this identity has seen for each key, so that signed-records.ts can reject a rollback to an older version.
-// The numbers of our own records are stored separately, so that reading many other records cannot
-// evict them.
+// this identity has seen for each key, so that signed-records.ts can reject a rollback to an older
+// version. The numbers of our own records are stored separately, so that reading many other records
+// cannot evict them.
 //
 // The numbers are stored in pages with this layout, with sizes in bytes:
 //

@@ -72,8 +72,8 @@ export class Reports {
   }
 
   /**
-   * Each link is reported only in the first room that has it. Rooms are sorted by name, so that both
-   * ends choose the same one. The hidden rooms of topics (groups) come last, so that the
+   * Each link is reported only in the first room that has it. Rooms are sorted by name, so that
+   * both ends choose the same one. The hidden rooms of topics (groups) come last, so that the
    * application's rooms get all their links.
    */
   #assignLinksToRooms() {

@@ -200,8 +200,8 @@ export class SqliteShardStore implements ShardStore {
   }
 
   /**
-   * Looks at up to `rowsMax` rows after the cursor, and deletes those whose `deleteAtMs` has passed.
-   * A whole sweep goes through the records, and then through the providers.
+   * Looks at up to `rowsMax` rows after the cursor, and deletes those whose `deleteAtMs` has
+   * passed. A whole sweep goes through the records, and then through the providers.
    */
   sweep({ table, after }: SweepCursor, rowsMax: number, nowMs: number): SweptRows {
     return table === 'records'

@@ -2,7 +2,8 @@
 // shard. schema.ts describes those tables, and sweep-statements.ts deletes their old rows.
 //
 // A record's *slot* is its kind, as an index into `SLOTS`. A *provider* row says that a peer has
-// the content of a key. A peer signs many such keys at once, and their rows share one signed *head*.
+// the content of a key. A peer signs many such keys at once, and their rows share one signed
+// *head*.
 
 import { and, asc, desc, eq, gt, gte, lt, lte, sql } from 'drizzle-orm'
 import { type LookupKind, SLOTS, SLOTS_BY_KIND, type Slot } from '../../protocol/dht/shard/types.ts'

@@ -7,8 +7,8 @@
 // lower key (the *chooser*) picks an offer, and requests a *circuit* through that forwarder. The
 // circuit is just another path of their existing link, which encrypts, acknowledges and resends as
 // usual. Both ends probe each other over the link, so only the peer itself can prove that a circuit
-// works. The host (client/connections/room-circuits.ts) calls `tick` every second, and opens and closes
-// paths to match `circuits`.
+// works. The host (client/connections/room-circuits.ts) calls `tick` every second, and opens and
+// closes paths to match `circuits`.
 //
 // A member's key combines its peer id with the id of one connection.
 //

@@ -73,9 +73,9 @@ export class ShardTree {
       }
     }
 
-    // Shards never merge, but a redirect may still call a prefix a leaf that we believe to be split:
-    // a shard that gets another's key redirects to that key's root, whose splits it does not know.
-    // We start again from there, and later redirects restore the splits.
+    // Shards never merge, but a redirect may still call a prefix a leaf that we believe to be
+    // split: a shard that gets another's key redirects to that key's root, whose splits it does not
+    // know. We start again from there, and later redirects restore the splits.
     const isLeaf = leaves.length === 1 && leaves[0] === prefix
     if (isLeaf && this.#splits.has(prefix)) {
       this.#forgetSplitsFrom(prefix)
@@ -112,7 +112,9 @@ export class ShardTree {
   }
 }
 
-/** Maximum number of trees that an isolate caches. Beyond it, the least recently used is evicted. */
+/**
+ * Maximum number of trees that an isolate caches. Beyond it, the least recently used is evicted.
+ */
 const TREES_CACHED_MAX = 256
 
 /** An isolate's tree for each network and region. If one is out of date, redirects correct it. */

@@ -44,7 +44,9 @@ export interface MeshStatus {
   readonly neighbours: number
   /** Number of records and providers that this client stores for others. */
   readonly held: number
-  /** The node id prefix of the room in which this client finds nearby nodes, if it has joined one. */
+  /**
+   * The node id prefix of the room in which this client finds nearby nodes, if it has joined one.
+   */
   readonly neighbourhood: string | undefined
 }
 

@@ -1,6 +1,7 @@
 // Signs and verifies DHT records, and derives their keys. A *value* is immutable and unsigned. A
 // *name* is a value that its owner signs and can update. An *announcement* is a peer's signed
-// description of itself. The DHT also stores the names of IPFS (IPNS), which are verified elsewhere.
+// description of itself. The DHT also stores the names of IPFS (IPNS), which are verified
+// elsewhere.
 //
 // Checks run cheapest first: length, layout, time, key and finally the signature.
 

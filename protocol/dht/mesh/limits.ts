@@ -29,7 +29,9 @@ export const MESH_STORE_DETOURS = 4
 
 // ---- lookups that this node starts
 
-/** Maximum number of concurrent lookups, not counting republishing. One more throws a RangeError. */
+/**
+ * Maximum number of concurrent lookups, not counting republishing. One more throws a RangeError.
+ */
 export const MESH_LOOKUPS_MAX = 64
 /**
  * Maximum number of records that are republished at the same time, so that the node has capacity

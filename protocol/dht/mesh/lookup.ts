@@ -116,7 +116,9 @@ export class LookupPaths implements OwnLookup {
     }
   }
 
-  /** Starts a path. If there is no unused neighbour for it, `hasPathsLeft` becomes false instead. */
+  /**
+   * Starts a path. If there is no unused neighbour for it, `hasPathsLeft` becomes false instead.
+   */
   start(onAnswer: (answer: PathAnswer, answeredBy: RoutingEntry, hops: number) => void): void {
     const startedAtMs = this.#state.nowMs
     const listener: PathListener = {

@@ -2,8 +2,8 @@
 // request is forwarded to the neighbour closest to its key, and the answer is relayed back.
 //
 // If that neighbour fails, the router tries another. This is free if the failure is quick: a
-// refusal, an answer of the wrong kind, or a lost link. After silence, a forged record or a doubtful
-// "not found", it costs one of the request's few *detours*. next-hop.ts keeps that budget.
+// refusal, an answer of the wrong kind, or a lost link. After silence, a forged record or a
+// doubtful "not found", it costs one of the request's few *detours*. next-hop.ts keeps that budget.
 
 import { BoundedMap } from '../../core/base/bounded-map.ts'
 import { randomU32 } from '../../core/base/machine-interface.ts'

@@ -37,7 +37,9 @@ export interface MeshConfig {
    * attacker who guesses an id can make other nodes refuse that request.
    */
   readonly random: Random
-  /** Converts the machine's time to the wall clock that expires records. By default they are equal. */
+  /**
+   * Converts the machine's time to the wall clock that expires records. By default they are equal.
+   */
   readonly toWallClockMs?: ToWallClock
   /**
    * Initial and maximum number of paths per lookup. The defaults are MESH_PATHS and MESH_PATHS_MAX.

@@ -1,5 +1,5 @@
-// The summary of a DHT shard: its row count, and what it knows about its parent. The shard's machine
-// (machine.ts) keeps it in memory, and saves it as a single row from time to time.
+// The summary of a DHT shard: its row count, and what it knows about its parent. The shard's
+// machine (machine.ts) keeps it in memory, and saves it as a single row from time to time.
 //
 // A shard that has split keeps its rows until they expire, and is *drained* once it has none left.
 

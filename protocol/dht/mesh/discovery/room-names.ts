@@ -21,7 +21,8 @@ export function childPrefix(prefix: Bits, nodeId: Uint8Array): Bits {
 
 /**
  * Returns a random prefix within a Kademlia bucket. The nodes of bucket n share their first n bits
- * with us, and differ in the next one. The prefix has those n + 1 bits, or `length` if that is more.
+ * with us, and differ in the next one. The prefix has those n + 1 bits, or `length` if that is
+ * more.
  */
 export function randomPrefixInBucket(
   ownNodeId: Uint8Array,
