@@ -1,7 +1,7 @@
 // Tests which devices become light peers by themselves.
 
 import { expect, it, onTestFinished, vi } from 'vitest'
-import { shouldForward } from '../../client/connections/device.ts'
+import { deviceCanForward } from '../../client/connections/device.ts'
 import { DEFAULTS } from '../../protocol/connections/settings.ts'
 
 const DESKTOP = { userAgent: 'Mozilla/5.0 (X11; Linux x86_64)' }
@@ -16,15 +16,15 @@ it.each([
   vi.stubGlobal('navigator', navigator)
   vi.stubGlobal('document', { hidden })
   const roles = (['auto', 'full', 'light'] as const).map((mode) =>
-    shouldForward({ ...DEFAULTS, mode }),
+    deviceCanForward({ ...DEFAULTS, mode }),
   )
   expect(roles).toEqual([forwards, true, false])
 })
 
 it('does not take a Web Worker or a native app for a server', () => {
-  expect(shouldForward({ ...DEFAULTS, mode: 'auto' })).toBe(true)
+  expect(deviceCanForward({ ...DEFAULTS, mode: 'auto' })).toBe(true)
   vi.stubGlobal('process', { env: {} })
-  const forwards = shouldForward({ ...DEFAULTS, mode: 'auto' })
+  const forwards = deviceCanForward({ ...DEFAULTS, mode: 'auto' })
   vi.unstubAllGlobals()
   expect(forwards).toBe(false)
 })

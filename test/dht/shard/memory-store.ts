@@ -166,9 +166,9 @@ export class MemoryShardStore implements ShardStore {
       }
 
       if ('slot' in row) {
-        deleted.push({ owner: row.owner, bytes: chargedRecordBytes(row) })
+        deleted.push({ owner: row.owner, chargedBytes: chargedRecordBytes(row) })
       } else {
-        deleted.push({ owner: row.peer, bytes: chargedProviderBytes(row), head: row.head })
+        deleted.push({ owner: row.peer, chargedBytes: chargedProviderBytes(row), head: row.head })
       }
 
       ;(isRecords ? records : providers).delete(text)

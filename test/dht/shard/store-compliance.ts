@@ -71,8 +71,8 @@ function round(store: ShardStore, rows: number, nowMs: number) {
     all.pages++
     all.gone += page.deleted.length
 
-    for (const { bytes, head } of page.deleted) {
-      all.bytes += bytes
+    for (const { chargedBytes, head } of page.deleted) {
+      all.bytes += chargedBytes
       if (head !== undefined) {
         all.heads++
       }
