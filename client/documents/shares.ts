@@ -18,7 +18,7 @@ import {
   shareContext,
   shareKey,
 } from '../../protocol/documents/shares.ts'
-import { deriveUserSealingKeys, request, type UserKeys } from '../users/index.ts'
+import { deriveSealingKeyPair, requestDirectory, type UserKeys } from '../users/index.ts'
 import type { OpenDocuments } from './open-documents.ts'
 import { SHARES_KEY } from './storage-keys.ts'
 import type { SocketListener } from './sync-types.ts'
@@ -43,7 +43,7 @@ export async function putShare(
   }
 
   const init = { method: 'PUT', body: body.slice(), room: DOCUMENT_SCOPE + document }
-  await request(edge, `v1/documents/${document}/shares/${to.id}`, init)
+  await requestDirectory(edge, `v1/documents/${document}/shares/${to.id}`, init)
 }
 
 /**
@@ -55,7 +55,7 @@ export async function deleteShare(
   document: string,
   peer = host.self.id,
 ) {
-  await request(edge, `v1/documents/${document}/shares/${peer}`, { method: 'DELETE' })
+  await requestDirectory(edge, `v1/documents/${document}/shares/${peer}`, { method: 'DELETE' })
 }
 
 /**
@@ -114,7 +114,7 @@ export class ShareInbox {
       return stored
     }
 
-    const keys = lazy(() => deriveUserSealingKeys(this.#host))
+    const keys = lazy(() => deriveSealingKeyPair(this.#host))
     const shares: ReceivedShare[] = []
 
     for (const { document, sender, atMs, sealed } of received) {

@@ -8,12 +8,12 @@
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
-import type { PrekeyDrop } from '../../protocol/mail/crypto/drops.ts'
+import type { PrekeyProblem } from '../../protocol/mail/crypto/drops.ts'
 import { type Bundle, readBundle } from '../../protocol/mail/crypto/prekey-publication.ts'
 import { envelopeHash, PREKEY_PROOF_CONTENT } from '../../protocol/mail/crypto/put-proof.ts'
-import { needsBundle } from '../../protocol/mail/crypto/session-record.ts'
+import { needsBundle } from '../../protocol/mail/crypto/seal.ts'
+import { type DeviceAddress, splitAddress } from '../../protocol/mail/device-address.ts'
 import { MAIL_BATCH_ENVELOPES_MAX, MAIL_ENVELOPE_BYTES_MAX } from '../../protocol/mail/limits.ts'
-import { type DeviceAddress, splitAddress } from '../../protocol/mail/mailbox/devices.ts'
 import type { FeatureHost } from '../core/index.ts'
 import type { HashedPut, MailboxApi, PrekeysAnswer, PutAnswer, PutRefusal } from './mailbox-api.ts'
 import type { ReachableEdges } from './mailboxes.ts'
@@ -31,8 +31,11 @@ interface PutOptions {
   readonly accessKey: Uint8Array | undefined
   /** If set, the edge refuses the put unless the peer's list of devices still has this version. */
   readonly listVersion: string | undefined
-  /** Whether to do a proof of work if the mailbox refuses the access key. */
-  readonly allowsProofOfWork: boolean
+  /**
+   * Whether to try again with a new proof of work if the mailbox refuses our proof. An access key
+   * that was refused is forgotten only then.
+   */
+  readonly retriesRefusedProof: boolean
 }
 
 export type BundleResult =
@@ -42,7 +45,7 @@ export type BundleResult =
   | { readonly kind: 'no-mailbox' }
   /** The mailbox has no prekeys: its device has been removed, or has not published any yet. */
   | { readonly kind: 'no-prekeys' }
-  /** An edge is unreachable. Try again later. */
+  /** An edge is unreachable, or we could not do its proof of work. Try again later. */
   | { readonly kind: 'unavailable' }
   /** The prekeys cannot be used, and the error tells the application why. */
   | { readonly kind: 'failed'; readonly error: WaypostError }
@@ -55,14 +58,14 @@ interface ProvedPuts {
 export class MailboxAccess {
   readonly #host: FeatureHost
   readonly #state: MailState
-  readonly #edges: () => ReachableEdges
+  readonly #findEdges: () => ReachableEdges
   readonly #prover: Prover
 
-  constructor(host: FeatureHost, state: MailState, edges: () => ReachableEdges) {
+  constructor(host: FeatureHost, state: MailState, findEdges: () => ReachableEdges) {
     this.#host = host
     this.#state = state
     this.#prover = new Prover(state, host.self.network)
-    this.#edges = edges
+    this.#findEdges = findEdges
   }
 
   close(): void {
@@ -75,13 +78,13 @@ export class MailboxAccess {
     envelopes: readonly SealedEnvelope[],
     options: PutOptions,
   ): Promise<PutAnswer> {
-    const { apis, areAllReachable } = this.#edges()
+    const { apis: edges, areAllReachable } = this.#findEdges()
 
-    for (const api of apis) {
+    for (const edge of edges) {
       // Each edge has its own list of the peer's devices, and the version of one list means nothing
       // to another edge. So only the preferred edge is asked to check `listVersion`.
-      const listVersion = api === apis[0] ? options.listVersion : undefined
-      const answer = await this.#putAtEdge(api, mailbox, envelopes, { ...options, listVersion })
+      const listVersion = edge === edges[0] ? options.listVersion : undefined
+      const answer = await this.#putAtEdge(edge, mailbox, envelopes, { ...options, listVersion })
       if (answer.kind === 'stored' || answer.reason !== 'no-such-mailbox') {
         return answer
       }
@@ -96,7 +99,7 @@ export class MailboxAccess {
 
   /** Puts the envelopes at one edge, and tries again with a new proof if the proof was refused. */
   async #putAtEdge(
-    api: MailboxApi,
+    edge: MailboxApi,
     mailbox: DeviceAddress,
     envelopes: readonly SealedEnvelope[],
     options: PutOptions,
@@ -104,13 +107,13 @@ export class MailboxAccess {
     let { accessKey } = options
 
     for (let attempt = 1; ; attempt++) {
-      const proved = await this.#addProofs(api, mailbox, envelopes, accessKey)
+      const proved = await this.#addProofs(edge, mailbox, envelopes, accessKey)
       const answer =
         proved.kind === 'refused'
           ? proved
-          : await api.put(mailbox, proved.puts, options.listVersion)
+          : await edge.put(mailbox, proved.puts, options.listVersion)
 
-      const mayRetry = options.allowsProofOfWork && attempt < PROOF_ATTEMPTS_MAX
+      const mayRetry = options.retriesRefusedProof && attempt < PROOF_ATTEMPTS_MAX
       if (answer.kind === 'stored' || !mayRetry) {
         return answer
       }
@@ -118,18 +121,23 @@ export class MailboxAccess {
       // Discard whatever the mailbox has rejected, so that the next attempt makes a new proof.
       if (answer.reason === 'bad-access') {
         accessKey = undefined
-        await this.#state.update((changes) => this.#state.setPeer(mailbox, { accessKey }, changes))
-      } else if (answer.reason.endsWith('proof-of-work')) {
-        this.#prover.forgetChallenge(api, mailbox)
+        await this.#forgetAccessKey(mailbox)
+      } else if (answer.reason === 'bad-proof-of-work' || answer.reason === 'stale-proof-of-work') {
+        this.#prover.forgetChallenge(edge, mailbox)
       } else {
         return answer
       }
     }
   }
 
+  #forgetAccessKey(mailbox: DeviceAddress): Promise<void> {
+    const state = this.#state
+    return state.update((changes) => state.updateDevice(mailbox, { accessKey: undefined }, changes))
+  }
+
   /** Adds a proof to as many envelopes as fit into one request. A proof of work covers only one. */
   async #addProofs(
-    api: MailboxApi,
+    edge: MailboxApi,
     mailbox: DeviceAddress,
     envelopes: readonly SealedEnvelope[],
     accessKey: Uint8Array | undefined,
@@ -139,14 +147,14 @@ export class MailboxAccess {
     let bytes = 0
 
     for (const { expiresAtMs, ...sealed } of envelopes.slice(0, countMax)) {
-      // A request may be only a little larger than the largest envelope. Envelopes are padded to
-      // multiples of 4 KiB, so a total below that size leaves at least 4 KiB for the other fields.
+      // A request may be only a little larger than `MAIL_ENVELOPE_BYTES_MAX`. Envelopes are padded
+      // to multiples of 4 KiB, so any total below that limit leaves 4 KiB for the other fields.
       bytes += sealed.envelope.length
       if (puts.length > 0 && bytes >= MAIL_ENVELOPE_BYTES_MAX) {
         break
       }
 
-      const proof = await this.#prover.prove(api, mailbox, accessKey, sealed.digest)
+      const proof = await this.#prover.prove(edge, mailbox, accessKey, sealed.digest)
       if (proof.kind === 'refused') {
         return proof
       }
@@ -159,15 +167,19 @@ export class MailboxAccess {
   }
 
   /** Fetches and verifies a device's prekeys, if a new session needs them. */
-  async fetchBundle(to: DeviceAddress): Promise<BundleResult> {
-    const { sessionRecord } = this.#state.peer(to)
+  async fetchBundle(mailbox: DeviceAddress): Promise<BundleResult> {
+    const { sessionRecord } = this.#state.getDevice(mailbox)
     if (!needsBundle(sessionRecord, this.#state.dateMs())) {
       return { kind: 'ready', bundle: undefined }
     }
 
-    const { apis, areAllReachable } = this.#edges()
-    for (const api of apis) {
-      const answer = await this.#requestPrekeys(api, to)
+    const { apis: edges, areAllReachable } = this.#findEdges()
+    for (const edge of edges) {
+      const answer = await this.#requestPrekeys(edge, mailbox)
+      if (answer === undefined) {
+        return { kind: 'unavailable' }
+      }
+
       if (answer.kind === 'refused' && answer.reason === 'no-such-mailbox') {
         continue
       }
@@ -179,21 +191,24 @@ export class MailboxAccess {
           : { kind: 'unavailable' }
       }
 
-      this.#prover.rememberChallenge(api, to, answer.challenge)
-      return this.#verifyBundle(to, answer.bundle)
+      this.#prover.rememberChallenge(edge, mailbox, answer.challenge)
+      return this.#verifyBundle(mailbox, answer.bundle)
     }
 
     // The mailbox may be at an edge that we cannot reach.
     return { kind: areAllReachable ? 'no-mailbox' : 'unavailable' }
   }
 
-  async #verifyBundle(to: DeviceAddress, bytes: Uint8Array | undefined): Promise<BundleResult> {
+  async #verifyBundle(
+    mailbox: DeviceAddress,
+    bytes: Uint8Array | undefined,
+  ): Promise<BundleResult> {
     if (bytes === undefined) {
       return { kind: 'no-prekeys' }
     }
 
     const { suite, dateMs } = this.#state
-    const { peer } = splitAddress(to)
+    const { peer } = splitAddress(mailbox)
     const bundle = await readBundle(suite, bytes, parsePeerId(peer), dateMs())
 
     return bundle.kind === 'bundle'
@@ -201,28 +216,32 @@ export class MailboxAccess {
       : { kind: 'failed', error: invalidPrekeysError(peer, bundle.reason, dateMs()) }
   }
 
-  /** Requests a bundle, and repeats the request with a proof of work if the mailbox wants one. */
-  async #requestPrekeys(api: MailboxApi, to: DeviceAddress): Promise<PrekeysAnswer> {
-    const answer = await api.getPrekeys(to, 'bundle')
+  /**
+   * Requests a bundle, and repeats the request with a proof of work if the mailbox wants one.
+   * Resolves to undefined if we cannot do that proof, for example because it is too difficult.
+   */
+  async #requestPrekeys(
+    edge: MailboxApi,
+    mailbox: DeviceAddress,
+  ): Promise<PrekeysAnswer | undefined> {
+    const answer = await edge.getPrekeys(mailbox, 'bundle')
     if (answer.kind === 'refused' || !answer.proofOfWorkNeeded) {
       return answer
     }
 
     const digest = await envelopeHash(this.#state.suite.hash, PREKEY_PROOF_CONTENT)
-
-    // If this fails, for example because the difficulty is too high, the outbox retries later.
-    const solving = this.#prover.solve(api, to, answer.challenge, digest)
+    const solving = this.#prover.solve(edge, mailbox, answer.challenge, digest)
     const proofOfWork = await solving.catch(this.#host.report.failure('computing a proof of work'))
     if (proofOfWork === undefined) {
-      return { kind: 'refused', reason: 'unreachable', retryAfterMs: 0 }
+      return undefined
     }
 
     const solution = `${toBase64url(answer.challenge.bytes)}.${toBase64url(proofOfWork)}`
-    return api.getPrekeys(to, 'bundle', solution)
+    return edge.getPrekeys(mailbox, 'bundle', solution)
   }
 }
 
-function invalidPrekeysError(peer: string, reason: PrekeyDrop, dateMs: number): WaypostError {
+function invalidPrekeysError(peer: string, reason: PrekeyProblem, dateMs: number): WaypostError {
   const problem = `the prekeys of ${peer}`
   const clock = `this device's clock, which says ${new Date(dateMs).toISOString()}`
 

@@ -1,5 +1,5 @@
-// This client's view of the *user directory*, the edge's record of which identity key and which
-// devices belong to each user. `Users` combines three parts:
+// This client's view of the *user directory*, the edge's record of which identity and which devices
+// belong to each user. A user's key is that identity's key pair, and its id is their peer id.
 //
 // `Enroller` *enrols* this device, which means entering it and its identity in the directory.
 // `Lookups` asks the directory about other users. `Pins` stores the answers: a *pin* is the key
@@ -11,13 +11,15 @@ import type { WaypostError } from '../../protocol/core/base/errors.ts'
 import { identityError } from '../../protocol/core/base/identity-errors.ts'
 import { PEER_ID_BYTES, type PeerId, peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import type { UserRecord } from '../../protocol/users/directory.ts'
-import type { Pin } from '../../protocol/users/pins.ts'
+import { hasPendingKey, type Pin } from '../../protocol/users/pins.ts'
 import { type FeatureHost, Listeners, type To, withLock } from '../core/index.ts'
 import { extendCore, getAccount, getEdges } from '../core/internals.ts'
-import { Enroller, isFatal } from './enrolment.ts'
+import { Enroller } from './enrolment.ts'
+import { mustCloseClient } from './enrolment-errors.ts'
 import { Lookups, type Sender } from './lookups.ts'
+import { OwnEntryStore } from './own-entry.ts'
 import { keyChangedError, Pins } from './pins.ts'
-import { request } from './requests.ts'
+import { requestDirectory } from './requests.ts'
 
 /** A device has taken over the mailbox of another, as reported by `onDeviceReplaced()`. */
 export interface DeviceReplacement {
@@ -32,7 +34,19 @@ interface UsersEvents {
   deviceReplaced(replacement: DeviceReplacement): void
 }
 
+/** The directory's entry for this client's own user. */
+interface OwnUser extends UserRecord {
+  /** What the device that last replaced the identity has left for the user's other devices. */
+  readonly note: Uint8Array | undefined
+}
+
+interface LookupOptions {
+  /** If true, the edge must answer, and we rely neither on a recent answer nor on the pin. */
+  readonly bypassCache?: boolean
+}
+
 export class Users {
+  /** The feature `mail` emits these, because the edge reports them on the mailbox's socket. */
   readonly events = new Listeners<UsersEvents>('users', ['deviceReplaced'])
   /**
    * `connect()` waits for this promise, and fails if it rejects. It is the result of starting this
@@ -42,6 +56,7 @@ export class Users {
   readonly pins: Pins
   readonly #host: FeatureHost
   readonly #lookups: Lookups
+  readonly #own: OwnEntryStore
   readonly #enroller: Enroller
   /**
    * True once this device has begun to remove itself from the directory. The edge then refuses it,
@@ -53,68 +68,88 @@ export class Users {
     this.#host = host
     this.pins = new Pins(host)
     this.#lookups = new Lookups(host, this.pins)
-    this.#enroller = new Enroller(host, this)
+    this.#own = new OwnEntryStore(host, this.pins)
+    this.#enroller = new Enroller({
+      host,
+      own: this.#own,
+      deviceId: () => this.deviceId(),
+      deviceCredentials: () => this.deviceCredentials(),
+      onBackgroundFailure: (error) => {
+        this.closeIfFatal(error)
+        host.report.failure('enrolling')(error)
+      },
+    })
+
     this.ready = host.self.isPersistent ? this.#enroller.start() : Promise.resolve()
     this.ready.catch(() => {}) // `connect()` reports the error.
 
-    extendCore(host, {
-      ready: this.ready,
-      hasPredecessor: () => Boolean(this.#enroller.user?.previousIds.length),
-      isImpostor: (userId, id) => {
-        this.#lookups.checkUnknownKey(userId, id)
-        return this.pins.table.contradicts(userId, id)
-      },
-      checkKey: (to) => to && this.checkKey(to),
-      userOfKey: (id) => this.pins.table.findUser(id),
-      leave: async () => this.#enroller.user && this.removeDevice(await this.deviceId()),
-    })
+    this.#answerForCore()
+  }
 
-    host.signal.addEventListener('abort', () => this.#enroller.cancelRetries())
+  /** The core knows nothing about users, and asks us through these hooks. */
+  #answerForCore(): void {
+    extendCore(this.#host, {
+      ready: this.ready,
+      hasPredecessor: () => this.#hasReplacedAnIdentity(),
+      isImpostor: (userId, keyId) => this.#checkRoomMember(userId, keyId as PeerId),
+      userOfKey: (keyId) => this.pins.table.findUser(keyId as PeerId),
+      checkKey: (to) => {
+        if (to !== undefined) {
+          this.checkKey(to)
+        }
+      },
+      leave: () => this.#signOutThisDevice(),
+    })
   }
 
   get userId(): string | undefined {
-    return this.#enroller.user?.userId
+    return this.#own.entry?.userId
   }
 
-  /** Resolves to this client's own entry, or to undefined if it has none yet. */
-  async enrolment() {
+  /** Resolves to undefined if the directory has no entry for us yet. */
+  async getOwnEntry(): Promise<OwnUser | undefined> {
     await this.ready
-    const user = this.#enroller.user
-    if (user === undefined) {
+    const { entry } = this.#own
+    if (entry === undefined) {
       return undefined
     }
 
-    const note = user.note === undefined ? undefined : fromBase64url(user.note)
-    return { ...user, note }
+    const note = entry.note === undefined ? undefined : fromBase64url(entry.note)
+    return { ...entry, note }
   }
 
-  /** Enrols now if that has not succeeded yet, and rejects with the edge's refusal. */
-  async requireEnrolment(): Promise<void> {
+  /** Enrols now unless we have an entry, and rejects with the edge's refusal. */
+  async enrolUnlessListed(): Promise<void> {
     await this.ready
-    await this.#enroller.requireEnrolment()
+    await this.#enroller.enrolUnlessListed()
+  }
+
+  #hasReplacedAnIdentity(): boolean {
+    const { entry } = this.#own
+    return entry !== undefined && entry.previousIds.length > 0
   }
 
   // ---- this device ------------------------------------------------------------------------------
 
   /**
-   * Resolves to the id of this device, which is the hash of its key. All tabs of the identity share
-   * it.
+   * Resolves to the id of this device, which all tabs of the identity share. It is the hash of the
+   * device's secret, in the format of a peer id.
    */
   async deviceId(): Promise<PeerId> {
-    const key = await this.#getOrCreateDeviceKey()
-    return peerIdText(await this.#host.suite.hash.sha256(key))
+    const secret = await this.#getOrCreateDeviceSecret()
+    return peerIdText(await this.#host.suite.hash.sha256(secret))
   }
 
   /** Resolves to what this device shows the edge to prove that a mailbox is its own. */
   async deviceCredentials(): Promise<DeviceCredentials> {
-    return { id: await this.deviceId(), key: toBase64url(await this.#getOrCreateDeviceKey()) }
+    return { id: await this.deviceId(), key: toBase64url(await this.#getOrCreateDeviceSecret()) }
   }
 
   /**
    * Resolves to this device's random secret, and creates it on first use. It is not included in
    * backups, and the user's other devices never learn it.
    */
-  async #getOrCreateDeviceKey(): Promise<Uint8Array> {
+  async #getOrCreateDeviceSecret(): Promise<Uint8Array> {
     const { storage, suite } = this.#host
     const known = await storage.get('device')
     if (known !== undefined) {
@@ -122,9 +157,9 @@ export class Users {
     }
 
     return withLock(storage, 'device', async () => {
-      const key = (await storage.get('device')) ?? suite.random(PEER_ID_BYTES)
-      await storage.commit(new Map([['device', key]]))
-      return key
+      const secret = (await storage.get('device')) ?? suite.random(PEER_ID_BYTES)
+      await storage.commit(new Map([['device', secret]]))
+      return secret
     })
   }
 
@@ -132,22 +167,36 @@ export class Users {
    * Removes a device at all edges, and resolves to whether any of them had listed it. This client
    * stays open, even if it is that device.
    */
-  async removeDevice(id: string): Promise<boolean> {
-    const isSelf = id === (await this.deviceId())
-    this.#isRemovingSelf ||= isSelf
+  async removeDevice(deviceId: string): Promise<boolean> {
+    const path = `v1/devices/${deviceId}`
+    if (deviceId !== (await this.deviceId())) {
+      return this.#deleteAtAllEdges(path)
+    }
 
-    const path = isSelf ? `v1/devices/${id}?isSelf=1` : `v1/devices/${id}`
+    this.#isRemovingSelf = true
+    try {
+      return await this.#deleteAtAllEdges(`${path}?isSelf=1`)
+    } catch (error) {
+      this.#isRemovingSelf = false
+      throw error
+    }
+  }
+
+  async #signOutThisDevice(): Promise<void> {
+    if (this.#own.entry !== undefined) {
+      await this.removeDevice(await this.deviceId())
+    }
+  }
+
+  async #deleteAtAllEdges(path: string): Promise<boolean> {
     const init = { method: 'DELETE', withNewToken: true }
-    const { configured } = getEdges(this.#host)
-    const removals = configured.map((edge) => request<{ wasListed: boolean }>(edge, path, init))
+    const removals = getEdges(this.#host).configured.map((edge) =>
+      requestDirectory<{ wasListed: boolean }>(edge, path, init),
+    )
 
     // A failure is reported only after all edges have answered.
     await Promise.allSettled(removals)
-
-    const answers = await Promise.all(removals).catch((error) => {
-      this.#isRemovingSelf = false
-      throw error
-    })
+    const answers = await Promise.all(removals)
 
     return answers.some(({ wasListed }) => wasListed)
   }
@@ -157,19 +206,15 @@ export class Users {
    * device.
    */
   closeIfFatal(error: unknown): void {
-    if (isFatal(error) && !this.#isRemovingSelf) {
+    if (mustCloseClient(error) && !this.#isRemovingSelf) {
       void this.close(error)
     }
   }
 
-  /**
-   * Closes the client. If the reason is that this device has been removed, we store that, so that
-   * it does not open the user's data again when it starts offline. A client with `auth` goes by its
-   * login instead, because a new login admits the device again.
-   */
+  /** Closes the client. If this device has been removed, we store that for its next start. */
   close(error: WaypostError): Promise<void> {
     if (error.reason === 'device-removed') {
-      this.#enroller.storeRemoval().catch(this.#host.report.failure('storing the removal'))
+      this.#own.storeRemoval().catch(this.#host.report.failure('storing the removal'))
     }
 
     return getAccount(this.#host).close(error)
@@ -178,12 +223,12 @@ export class Users {
   // ---- other users ------------------------------------------------------------------------------
 
   /**
-   * Resolves to the key to which a user's messages and documents go, and rejects with `key-changed`
-   * if the user's new key awaits approval. With `isFresh`, the edge must answer.
+   * Resolves to the identity to which a user's messages and documents go. Rejects as `requirePin`
+   * does, and with `key-changed` if the user's new key awaits approval.
    */
-  async find(userId: string, options?: { isFresh?: boolean }): Promise<UserRecord> {
-    const pin = await this.findPin(userId, options)
-    if (pin.change !== undefined) {
+  async requireRecord(userId: string, options?: LookupOptions): Promise<UserRecord> {
+    const pin = await this.requirePin(userId, options)
+    if (hasPendingKey(pin)) {
       throw keyChangedError(userId)
     }
 
@@ -191,10 +236,10 @@ export class Users {
   }
 
   /**
-   * Like `find`, but does not reject if the user's new key awaits approval. Use it for purposes
-   * that give the user no messages or access.
+   * Resolves to the user's pin, even if a new key awaits approval. Use it for purposes that give
+   * the user no messages or access. Rejects if the user is unknown, and cannot be added.
    */
-  async findPin(userId: string, options?: { isFresh?: boolean }): Promise<Pin> {
+  async requirePin(userId: string, options?: LookupOptions): Promise<Pin> {
     if (typeof userId !== 'string') {
       throw new TypeError('userId must be a string')
     }
@@ -218,7 +263,7 @@ export class Users {
     }
 
     await login.addUser(userId)
-    return this.#lookups.findByUser(userId, { isFresh: true })
+    return this.#lookups.findByUser(userId, { bypassCache: true })
   }
 
   /** Throws `key-changed` if this is a user, or a key of a user, whose new key awaits approval. */
@@ -229,20 +274,30 @@ export class Users {
     }
   }
 
-  findSender(peer: PeerId): Promise<Sender> {
-    return this.#lookups.findSender(peer)
+  /**
+   * Returns true if the pins show that a member of a room cannot be this user. If its key is new to
+   * us, we also ask the directory, and the core checks again once that has changed a pin.
+   */
+  #checkRoomMember(userId: string, keyId: PeerId): boolean {
+    this.#lookups.checkUnknownKey(userId, keyId)
+    return this.pins.table.contradicts(userId, keyId)
+  }
+
+  /** Says whether mail from this key comes from a user or a guest, or why it cannot be trusted. */
+  findSender(keyId: PeerId): Promise<Sender> {
+    return this.#lookups.findSender(keyId)
   }
 
   /** Resolves to the user whose pinned key this is, or to undefined if there is none. */
-  async findUserId(peer: string): Promise<string | undefined> {
-    const holder = await this.#lookups.findByKey(peer)
+  async findUserId(keyId: string): Promise<string | undefined> {
+    const holder = await this.#lookups.findByKey(keyId as PeerId)
     return holder.kind === 'user' ? holder.userId : undefined
   }
 
-  /** Resolves to the most recently seen device of a user's identity, according to the edge. */
-  async findLastDevice(peer: string): Promise<string | undefined> {
-    const path = `v1/users?peer=${peer}&withDevice=1`
-    const { deviceId } = await request<{ deviceId?: string }>(this.#host.edge, path)
+  /** Resolves to the most recently seen device of the user with this key, if the edge knows one. */
+  async findLastDevice(keyId: string): Promise<string | undefined> {
+    const path = `v1/users?peer=${keyId}&withDevice=1`
+    const { deviceId } = await requestDirectory<{ deviceId?: string }>(this.#host.edge, path)
     return deviceId
   }
 }

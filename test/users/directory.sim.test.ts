@@ -1,6 +1,6 @@
 // Tests the user directory of a closed edge: enrolment, lookups and replaced identities.
 
-import { beforeEach, expect, it } from 'vitest'
+import { beforeEach, expect, it, vi } from 'vitest'
 import {
   errorCode,
   MINUTE,
@@ -129,7 +129,7 @@ it('lets a user who has only a login replace the identity, and then refuses the 
   expect(await old.closeCode()).toBe('identity-replaced')
 
   const phone = await open('ada', 'phone', { version: 2 })
-  const enrolment = await phone.run((waypost) => team.sdk.getUsers(waypost).enrolment())
+  const enrolment = await phone.run((waypost) => team.sdk.getUsers(waypost).getOwnEntry())
   expect(enrolment).toMatchObject({ previousIds: [previousId], note })
 
   expect(await errorCode(open('ada', 'tablet', { ...REPLACE, version: 1 }))).toBe(
@@ -153,4 +153,20 @@ it('has no users on an open edge', async () => {
 
   await ada.close()
   expect(await errorCode(open('ada', 'laptop', { ...options, ...REPLACE }))).toBe('not-allowed')
+})
+
+it('keeps a client open that removes itself, even if another removal fails meanwhile', async () => {
+  const laptop = await open('ada', 'laptop')
+
+  const close = await laptop.run(async (waypost) => {
+    const users = team.sdk.getUsers(waypost)
+    const spy = vi.spyOn(users, 'close')
+    const deviceId = await users.deviceId()
+    await Promise.allSettled([users.removeDevice('malformed'), users.removeDevice(deviceId)])
+
+    return spy
+  })
+  await team.advance(MINUTE)
+
+  expect(close).not.toHaveBeenCalled()
 })

@@ -330,15 +330,15 @@ describe('a client with ten thousand unknown senders', () => {
     const state = await MailState.open(suite, { id, key }, storage, suite.random(32))
     const friend = peerIdText(suite.random(32))
     const changes: Changes = new Map()
-    state.setPeer(friend, { ...state.peer(friend), isContact: true }, changes)
+    state.updateDevice(friend, { ...state.getDevice(friend), isContact: true }, changes)
 
     for (let n = 0; n < MAIL_PEERS_MAX + 10; n++) {
       const stranger = peerIdText(suite.random(32))
       expect(state.makeRoom(changes)).toBe(true)
-      state.setPeer(stranger, state.peer(stranger), changes)
+      state.updateDevice(stranger, state.getDevice(stranger), changes)
     }
 
-    expect([state.sessionRecords.length, state.has(friend)]).toEqual([MAIL_PEERS_MAX, true])
+    expect([state.sessionRecords.length, state.knowsDevice(friend)]).toEqual([MAIL_PEERS_MAX, true])
   })
 })
 
