@@ -7,12 +7,12 @@
 // `from`, `to` and `forwarder` are endpoint keys, which each identify one connection of a peer.
 // Each request has a sequence number, so that the forwarder cannot replay an old one.
 
+import type { Circuit } from '../../protocol/connections/forwarder-table.ts'
 import {
   parseEndpointKey,
   type RequestKind,
   toEndpointKey,
 } from '../../protocol/connections/frames.ts'
-import type { CircuitRoute } from '../../protocol/connections/relay-table.ts'
 import { utf8 } from '../../protocol/core/base/bytes.ts'
 import * as t from '../../protocol/core/base/codec.ts'
 import { SIZES } from '../../protocol/core/crypto/suite.ts'
@@ -34,7 +34,7 @@ export async function signRequest(
   { self }: FeatureHost,
   kind: RequestKind,
   to: string,
-  { forwarder, sequence }: CircuitRoute,
+  { forwarder, sequence }: Circuit,
 ): Promise<Uint8Array> {
   const signed = signedBytes(kind, toEndpointKey(self), to, { forwarder, sequence })
   const signature = await self.key.sign(CONTEXT, signed)
@@ -71,6 +71,6 @@ export async function verifyRequest(
   return isValid ? sequence : undefined
 }
 
-function signedBytes(kind: RequestKind, from: string, to: string, route: CircuitRoute): Uint8Array {
+function signedBytes(kind: RequestKind, from: string, to: string, route: Circuit): Uint8Array {
   return utf8(`${kind} ${from} ${route.forwarder} ${to} ${route.sequence}`)
 }

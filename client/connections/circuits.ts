@@ -3,7 +3,7 @@
 // ends of circuits.
 //
 // There are two kinds of circuit. Two members of a room (`roomRequest`) use the forwarder that the
-// relay table (protocol/connections/relay-table.ts) chooses on each tick. Two peers in an
+// forwarder table (protocol/connections/forwarder-table.ts) chooses each tick. Two peers in an
 // *overlay*, which is a mesh of direct links (`overlayRequest`), use the neighbour that introduced
 // them to each other. The forwarder is never trusted: a circuit opens only for a request that the
 // other end has signed, and WebRTC signals travel inside the encrypted link.
@@ -13,6 +13,13 @@
 // link.
 
 import {
+  CIRCUIT_TICK_MS,
+  type Circuit,
+  ForwarderTable,
+  isChooser,
+  type RoomMember,
+} from '../../protocol/connections/forwarder-table.ts'
+import {
   type CircuitFrame,
   encodeFrame,
   type Frame,
@@ -21,13 +28,7 @@ import {
   type RequestKind,
   toEndpointKey,
 } from '../../protocol/connections/frames.ts'
-import {
-  CIRCUIT_TICK_MS,
-  type CircuitRoute,
-  isChooser,
-  RelayTable,
-  type RoomMember,
-} from '../../protocol/connections/relay-table.ts'
+import { RequestGuard } from '../../protocol/connections/request-guard.ts'
 import type { ConnectionSettings } from '../../protocol/connections/settings.ts'
 import { NO_BYTES } from '../../protocol/core/base/units.ts'
 import { REGIONS } from '../../protocol/core/edge/regions.ts'
@@ -45,7 +46,7 @@ const CIRCUITS_PER_NEIGHBOUR_MAX = 4
 interface OpenCircuit {
   readonly kind: RequestKind
   /** The forwarder, and the number of the request that opened the circuit. */
-  readonly route: CircuitRoute
+  readonly route: Circuit
   /** The path that the circuit adds to our link with the other peer. */
   readonly end: CircuitEnd
 }
@@ -56,17 +57,20 @@ export class Circuits {
   readonly #traffic: Traffic
   /** Returns true if a feature has asked the connection pool to keep this link open. */
   readonly #isHeld: (peer: string) => boolean
-  readonly #table: RelayTable
+  readonly #table: ForwarderTable
+  readonly #guard = new RequestGuard()
   /** Forwards for other peers, when we are the middle of their circuit. */
   readonly #ownForwarder: Forwarder
   /** The open circuits, keyed by the peer at the other end. */
   readonly #circuits = new Map<string, OpenCircuit>()
   /** The requests that are being signed. Our records must not overtake them. */
-  readonly #signing = new WeakMap<CircuitRoute, Promise<void>>()
+  readonly #signing = new WeakMap<Circuit, Promise<void>>()
   /** The requests that are being verified, by forwarder and peer. Later frames wait for them. */
   readonly #verifying = new Map<string, Promise<void>>()
   /** The neighbour that introduced each link. The entry remains after the circuit has closed. */
   readonly #introducers = new WeakMap<Endpoint, string>()
+  /** The number of our last request for a circuit in an overlay. */
+  #lastOverlaySequence = 0
   #timer: ReturnType<typeof setInterval> | undefined
 
   constructor(
@@ -79,7 +83,7 @@ export class Circuits {
     this.#settings = settings
     this.#traffic = traffic
     this.#isHeld = isHeld
-    this.#table = new RelayTable(toEndpointKey(host.self), settings)
+    this.#table = new ForwarderTable(toEndpointKey(host.self), settings)
     this.#ownForwarder = new Forwarder(host, settings, traffic, (peer) => this.#isNeighbour(peer))
 
     getLinks(host).onChange((endpoint) =>
@@ -102,7 +106,7 @@ export class Circuits {
    * Opens our end of a circuit by adding a path to the link with the peer. Returns undefined if the
    * peer is blocked, or if the circuit is for an overlay and the peer is already reachable.
    */
-  #openEnd(peer: string, route: CircuitRoute, kind: RequestKind): OpenCircuit | undefined {
+  #openEnd(peer: string, route: Circuit, kind: RequestKind): OpenCircuit | undefined {
     const send = async (as: 'relay' | 'signal', bytes: Uint8Array) => {
       if (as === 'signal') {
         // If the signal is lost, the negotiation times out.
@@ -145,8 +149,18 @@ export class Circuits {
     this.#signing.set(route, signing)
   }
 
-  #sendThrough(forwarder: string, peer: string, as: CircuitFrame['as'], bytes: Uint8Array): void {
-    void this.#traffic.sendNow(parseEndpointKey(forwarder), { kind: 'forward', as, peer, bytes })
+  #sendThrough(
+    forwarder: string,
+    peer: string,
+    content: CircuitFrame['content'],
+    bytes: Uint8Array,
+  ): void {
+    void this.#traffic.sendNow(parseEndpointKey(forwarder), {
+      kind: 'forward',
+      content,
+      peer,
+      bytes,
+    })
   }
 
   /** Sends a frame encrypted end to end. Resolves to true if the peer has acknowledged it. */
@@ -172,7 +186,7 @@ export class Circuits {
 
   /** Handles a frame that a forwarder has passed to us from the other end of a circuit. */
   #receiveThrough(forwarder: string, frame: CircuitFrame): void {
-    const { as, peer, bytes } = frame
+    const { content, peer, bytes } = frame
 
     // Records may follow a request at once. They wait until it is verified and has opened the
     // circuit.
@@ -182,8 +196,8 @@ export class Circuits {
       return
     }
 
-    if (as === 'roomRequest' || as === 'overlayRequest') {
-      this.#receiveRequest(as, forwarder, frame)
+    if (content === 'roomRequest' || content === 'overlayRequest') {
+      this.#receiveRequest(content, forwarder, frame)
       return
     }
 
@@ -193,16 +207,16 @@ export class Circuits {
     if (circuit?.route.forwarder !== forwarder) {
       // The other end still believes that this circuit is open. Only room circuits are tested with
       // probes, so an overlay's would never find out unless we answer with `closed`.
-      if (as === 'record' && this.#isNeighbour(forwarder)) {
+      if (content === 'record' && this.#isNeighbour(forwarder)) {
         this.#sendThrough(forwarder, peer, 'closed', NO_BYTES)
       }
 
       return this.#host.report.dropped('stale')
     }
 
-    if (as === 'record') {
+    if (content === 'record') {
       circuit.end.receive('relay', bytes)
-    } else if (as === 'closed') {
+    } else if (content === 'closed') {
       this.closeIntroduced(peer)
     }
   }
@@ -212,7 +226,7 @@ export class Circuits {
       return this.#host.report.dropped('unexpected')
     }
 
-    if (!this.#table.chargeRequest(kind, forwarder, peer, nowMs())) {
+    if (!this.#guard.chargeRequest(kind, forwarder, peer, nowMs())) {
       return this.#host.report.dropped('rate-limited')
     }
 
@@ -254,7 +268,7 @@ export class Circuits {
     if (kind === 'roomRequest') {
       // The next tick opens the circuit.
       this.#table.recordRequest(forwarder, peer, sequence)
-    } else if (!this.#table.acceptIntroduction(peer, sequence)) {
+    } else if (!this.#guard.acceptOverlayRequest(peer, sequence)) {
       this.#host.report.dropped('replayed')
     } else if (!this.#circuits.has(peer)) {
       this.#openEnd(peer, { forwarder, sequence }, kind)
@@ -265,7 +279,9 @@ export class Circuits {
 
   /** Opens a circuit through the introducer, unless there is already another path to the peer. */
   openIntroduced(peer: string, introducer: string): void {
-    const circuit = this.#openEnd(peer, this.#table.newRoute(introducer), 'overlayRequest')
+    this.#lastOverlaySequence++
+    const route = { forwarder: introducer, sequence: this.#lastOverlaySequence }
+    const circuit = this.#openEnd(peer, route, 'overlayRequest')
     if (circuit !== undefined) {
       this.#request(peer, circuit)
     }
@@ -338,7 +354,7 @@ export class Circuits {
     this.#table.setRegion(REGIONS.find((region) => region === info?.region))
   }
 
-  /** Lets the relay table choose the circuits, and then closes and opens ours to match. */
+  /** Lets the forwarder table choose the circuits, and then closes and opens ours to match. */
   #tick(): void {
     const members = describeRoomMembers(this.#host, this.#settings)
     this.#table.tick(members, nowMs(), Math.random)
@@ -386,7 +402,7 @@ export class Circuits {
 
   /**
    * Sends a probe to the other end, to check that the circuit works. A failure needs no handling
-   * here, because the relay table notices that the probe stays unanswered.
+   * here, because the forwarder table notices that the probe stays unanswered.
    */
   async #probe(peer: string, circuit: OpenCircuit): Promise<void> {
     const { route, end } = circuit

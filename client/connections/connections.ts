@@ -156,8 +156,8 @@ export class Connections {
         }
         return this.traffic.setPeerLimit(from, frame)
 
-      case 'held':
-        return this.pool.setHeldByPeer(from, frame.isHeld)
+      case 'keepOpen':
+        return this.pool.setHeldByPeer(from, frame.isNeeded)
 
       case 'forward':
       case 'forwarded':

@@ -6,8 +6,8 @@
 // keys (peer id and connection id), and a *neighbour* is a peer to which we hold a direct link.
 
 import { ForwardingQueue } from '../../protocol/connections/bandwidth/forwarding-queue.ts'
+import { CIRCUIT_TICK_MS, type ForwarderTable } from '../../protocol/connections/forwarder-table.ts'
 import { type CircuitFrame, parseEndpointKey } from '../../protocol/connections/frames.ts'
-import { CIRCUIT_TICK_MS, type RelayTable } from '../../protocol/connections/relay-table.ts'
 import type { ConnectionSettings } from '../../protocol/connections/settings.ts'
 import { BoundedMap } from '../../protocol/core/base/bounded-map.ts'
 import { KIB, NO_BYTES } from '../../protocol/core/base/units.ts'
@@ -28,8 +28,8 @@ const DRAIN_MS = 20
 const INTRODUCTION_BYTES = 64 * KIB
 const INTRODUCED_PAIRS_MAX = 100
 
-/** `as` says what the bytes are: a record, a request for a circuit, or the notice `closed`. */
-interface WaitingFrame extends Pick<CircuitFrame, 'as' | 'bytes'> {
+/** `content` says what the bytes are: a record, a request for a circuit, or the notice `closed`. */
+interface WaitingFrame extends Pick<CircuitFrame, 'content' | 'bytes'> {
   readonly from: string
   readonly to: string
 }
@@ -61,7 +61,7 @@ export class Forwarder {
   }
 
   /** Sends each member the list of peers that we can reach for it. Call this once per tick. */
-  offer(members: Iterable<string>, table: RelayTable): void {
+  offer(members: Iterable<string>, table: ForwarderTable): void {
     const usedKbps = (8 * this.#forwardedBytes) / CIRCUIT_TICK_MS
     const load = Math.min(1, usedKbps / this.#settings.forwardKbps)
     this.#forwardedBytes = 0
@@ -83,22 +83,22 @@ export class Forwarder {
 
   /** Forwards a frame along a route that we have offered, or between two of our neighbours. */
   forward(from: string, frame: CircuitFrame): void {
-    const { as, bytes } = frame
+    const { content, bytes } = frame
     const to = frame.peer
     const isOffered = this.#offered.get(from)?.some(({ peer }) => peer === to)
     const hasRoute = isOffered || (this.#isNeighbour(from) && this.#isNeighbour(to))
 
     if (!hasRoute || !this.#isWillingToForward) {
       // Tell the sender that its circuit leads nowhere, unless it is closing that circuit anyway.
-      if (as !== 'closed' && this.#isNeighbour(from)) {
-        const refusal = { kind: 'forwarded', as: 'closed', peer: to, bytes: NO_BYTES } as const
+      if (content !== 'closed' && this.#isNeighbour(from)) {
+        const refusal = { kind: 'forwarded', content: 'closed', peer: to, bytes: NO_BYTES } as const
         void this.#traffic.sendNow(parseEndpointKey(from), refusal)
       }
 
       return this.#host.report.dropped('unknown-peer')
     }
 
-    if (!this.#queue.push({ from, to, as, bytes })) {
+    if (!this.#queue.push({ from, to, content, bytes })) {
       this.#host.report.dropped('over-window')
     }
 
@@ -124,8 +124,8 @@ export class Forwarder {
   }
 
   async #send(waiting: WaitingFrame): Promise<void> {
-    const { from, to, as, bytes } = waiting
-    const frame = { kind: 'forwarded', as, peer: from, bytes } as const
+    const { from, to, content, bytes } = waiting
+    const frame = { kind: 'forwarded', content, peer: from, bytes } as const
     this.#forwardedBytes += bytes.length
 
     const priority = this.#takePriority(waiting)
@@ -134,11 +134,11 @@ export class Forwarder {
   }
 
   /** Returns `high` while the pair's allowance lasts, and deducts the frame from it. */
-  #takePriority({ from, to, as, bytes }: WaitingFrame): 'high' | 'normal' {
+  #takePriority({ from, to, content, bytes }: WaitingFrame): 'high' | 'normal' {
     const pair = [from, to].sort().join()
 
     // Two peers that we have introduced begin with this request, which fills their allowance.
-    const isIntroduction = as === 'overlayRequest'
+    const isIntroduction = content === 'overlayRequest'
     const bytesLeft = isIntroduction ? INTRODUCTION_BYTES : this.#urgentBytesLeft.get(pair)
     if (bytesLeft === undefined || bytesLeft < bytes.length) {
       return 'normal'

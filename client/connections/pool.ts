@@ -64,7 +64,9 @@ export class Pool {
     })
 
     this.#runner = new MachineRunner(this.#machine, (effect) => this.#perform(effect))
-    getLinks(host).holdWhile((endpoint) => this.#machine.isRetained(toEndpointKey(endpoint)))
+    getLinks(host).holdWhile((endpoint) =>
+      this.#machine.keepsOpenWithoutRoom(toEndpointKey(endpoint)),
+    )
     getLinks(host).onChange(oncePerMicrotask(() => this.#runner.dispatch({ kind: 'wake' })))
     host.signal.addEventListener('abort', () => this.#runner.stop(), { once: true })
 
@@ -172,7 +174,7 @@ export class Pool {
         return
 
       case 'announce':
-        this.#traffic.sendNow(endpoint, { kind: 'held', isHeld: effect.isHeld })
+        this.#traffic.sendNow(endpoint, { kind: 'keepOpen', isNeeded: effect.isHeld })
         return
 
       case 'state': {

@@ -1,8 +1,8 @@
 // Describes the members of the application's rooms for the relay table, which decides who needs a
 // forwarder and who can be one.
 
+import type { RoomMember } from '../../protocol/connections/forwarder-table.ts'
 import { toEndpointKey } from '../../protocol/connections/frames.ts'
-import type { RoomMember } from '../../protocol/connections/relay-table.ts'
 import type { ConnectionSettings } from '../../protocol/connections/settings.ts'
 import { type FeatureHost, nowMs } from '../core/index.ts'
 import { getLinks, getLinkTuning, getRooms } from '../core/internals.ts'

@@ -113,7 +113,7 @@ export class Traffic implements StreamShaper {
       })
 
       this.#runner.dispatch({
-        kind: 'message',
+        kind: 'wholeMessage',
         ticket,
         peer: toEndpointKey(to),
         bytes: bytes.length,
@@ -162,8 +162,8 @@ export class Traffic implements StreamShaper {
     const peer = toEndpointKey(link)
 
     // An application's message also counts towards `sendsPerSecond`, but only once.
-    let isCounted = lane === 'messages'
-    if (share === 'exempt' || !this.#machine.limitsMessage(peer, { isCounted })) {
+    let startsAppMessage = lane === 'messages'
+    if (share === 'exempt' || !this.#machine.isMessageLimited(peer, { startsAppMessage })) {
       return undefined
     }
 
@@ -181,8 +181,8 @@ export class Traffic implements StreamShaper {
           link.wake()
         })
 
-        this.#runner.dispatch({ ...request, ticket, bytes, isCounted })
-        isCounted = false
+        this.#runner.dispatch({ ...request, ticket, bytes, startsAppMessage })
+        startsAppMessage = false
       }
 
       // The grant may have come at once, so we look at the credit again.
@@ -209,13 +209,13 @@ export class Traffic implements StreamShaper {
   broadcastTurn(bytes: number): Promise<unknown> | undefined {
     if (
       this.#host.signal.aborted ||
-      !this.#machine.limitsMessage(EDGE_PEER, { isCounted: false })
+      !this.#machine.isMessageLimited(EDGE_PEER, { startsAppMessage: false })
     ) {
       return undefined
     }
 
     // All frames use one priority, so that they stay in order. If the machine's queue is full, it
-    // grants no bytes, but that resolves the promise too, and the frame is sent anyway.
+    // refuses the frame, but that resolves the promise too, and the frame is sent anyway.
     const request = {
       peer: EDGE_PEER,
       bytes,
@@ -225,7 +225,7 @@ export class Traffic implements StreamShaper {
     } as const
 
     return new Promise((resolve) =>
-      this.#runner.dispatch({ kind: 'message', ticket: this.#newTicket(resolve), ...request }),
+      this.#runner.dispatch({ kind: 'wholeMessage', ticket: this.#newTicket(resolve), ...request }),
     )
   }
 
@@ -238,7 +238,7 @@ export class Traffic implements StreamShaper {
     }
 
     const peer = toEndpointKey(to)
-    if (this.#host.signal.aborted || !this.#machine.limitsStream(peer, share, nowMs())) {
+    if (this.#host.signal.aborted || !this.#machine.isStreamLimited(peer, share, nowMs())) {
       return undefined
     }
 
@@ -266,7 +266,7 @@ export class Traffic implements StreamShaper {
 
   /** Counts a message from the peer towards our download limit. */
   received(from: Endpoint, bytes: number): void {
-    if (this.#machine.limitsDownload()) {
+    if (this.#machine.isDownloadLimited) {
       this.#runner.dispatch({ kind: 'messageReceived', peer: toEndpointKey(from), bytes })
     }
   }
@@ -278,14 +278,14 @@ export class Traffic implements StreamShaper {
    * so that the announcement does not start a handshake.
    */
   announceLimit(to: Endpoint): void {
-    if (this.#machine.limitsDownload() && getLinks(this.#host).find(to)?.isReachable) {
-      this.#runner.dispatch({ kind: 'reachable', peer: toEndpointKey(to) })
+    if (this.#machine.isDownloadLimited && getLinks(this.#host).find(to)?.isReachable) {
+      this.#runner.dispatch({ kind: 'announceLimit', peer: toEndpointKey(to) })
     }
   }
 
   /** Records the limit that a peer has asked us to observe. */
   setPeerLimit(from: Endpoint, { isLive, kbps }: Limit): void {
-    this.#runner.dispatch({ kind: 'limit', peer: toEndpointKey(from), isLive, kbps })
+    this.#runner.dispatch({ kind: 'limitReceived', peer: toEndpointKey(from), isLive, kbps })
   }
 
   policy(endpoint: Endpoint): SendPolicy {
@@ -314,25 +314,30 @@ export class Traffic implements StreamShaper {
 
   #perform(effect: BandwidthEffect): void {
     switch (effect.kind) {
-      case 'grant': {
-        const onGrant = this.#waiting.get(effect.ticket)
-        this.#waiting.delete(effect.ticket)
-        return onGrant?.(effect.bytes)
-      }
+      case 'grant':
+        return this.#answer(effect.ticket, effect.bytes)
 
-      // The effects `probe` and `limit` are also the frames that we send to the peer.
-      case 'probe': {
+      case 'refuse':
+        return this.#answer(effect.ticket, 0)
+
+      case 'sendProbe': {
         const { peer } = effect
-        this.sendNow(parseEndpointKey(peer), effect).then(() =>
+        this.sendNow(parseEndpointKey(peer), { kind: 'probe' }).then(() =>
           this.#runner.dispatch({ kind: 'probeSettled', peer }),
         )
         return
       }
 
-      case 'limit':
-        this.sendNow(parseEndpointKey(effect.peer), effect)
+      case 'sendLimit':
+        this.sendNow(parseEndpointKey(effect.peer), { ...effect, kind: 'limit' })
         return
     }
+  }
+
+  #answer(ticket: number, grantedBytes: number): void {
+    const onGrant = this.#waiting.get(ticket)
+    this.#waiting.delete(ticket)
+    onGrant?.(grantedBytes)
   }
 
   /** Stops the machine, and answers each waiting request with a grant of no bytes. */

@@ -1,11 +1,11 @@
 // The part of the metrics service that raises alerts. `check` compares the recent metrics with
 // their thresholds, and the object's alarm calls `sendDue`, which posts notices about the alerts to
-// the webhook ALERT_URL. The alerts are stored in the backlog (backlog.ts), a single row whose
+// the webhook ALERT_URL. The alerts are stored in the service's state row (state-row.ts), whose
 // writes are rate-limited.
 
-import { type Rate, take } from '../../protocol/core/base/token-bucket.ts'
+import { FULL, overdraw, type Rate, take } from '../../protocol/core/base/token-bucket.ts'
 import { HOUR_MS, MINUTE_MS } from '../../protocol/core/base/units.ts'
-import { sumMetrics } from '../../protocol/core/edge/metrics.ts'
+import { type Metrics, sumMetrics } from '../../protocol/core/edge/metrics.ts'
 import {
   type Alert,
   Alerts,
@@ -16,8 +16,8 @@ import { isOutage, thresholdAlerts } from '../../protocol/monitoring/goals.ts'
 import type { AlertsView } from '../../protocol/monitoring/view.ts'
 import { Alarm } from '../core/alarm.ts'
 import { postJson } from '../core/post-json.ts'
-import type { Backlog } from './backlog.ts'
 import type { HistoryTable } from './history-table.ts'
+import type { StateRow } from './state-row.ts'
 
 /** Evaluation window for alerts. Availability is evaluated over an hour. */
 const ALERT_WINDOW_MS = 5 * MINUTE_MS
@@ -32,27 +32,50 @@ const WEBHOOK_TIMEOUT_MS = 5_000
  */
 const ALARM_RATE: Rate = { perSecond: 1 / 600, burst: 60 }
 
+/** A token bucket for `ALARM_RATE`. It is stored as the time at which it is full again. */
+class AlarmBudget {
+  readonly #saved: { alarmsPaidUntilMs: number }
+
+  constructor(stateRow: StateRow) {
+    this.#saved = stateRow.restore({ alarmsPaidUntilMs: FULL })
+  }
+
+  /** Returns the earliest time for the next alarm, or 0 if it may fire at any time. */
+  nextAllowedAtMs(nowMs: number): number {
+    // `take` is a pure function, so this spends nothing.
+    const attempt = take(this.#saved.alarmsPaidUntilMs, ALARM_RATE, 1, nowMs)
+    return attempt.ok ? 0 : nowMs + attempt.retryAfterMs
+  }
+
+  /** Counts an alarm that has fired, even if the bucket is empty. */
+  spend(nowMs: number): void {
+    this.#saved.alarmsPaidUntilMs = overdraw(this.#saved.alarmsPaidUntilMs, ALARM_RATE, 1, nowMs)
+  }
+}
+
 export class Alerting {
-  readonly #backlog: Backlog
+  readonly #stateRow: StateRow
   readonly #history: HistoryTable
   readonly #webhookUrl: string | undefined
   readonly #alerts: Alerts
   readonly #alarm: Alarm
-  /** The token bucket of `ALARM_RATE`, stored as the time at which it is full again. */
-  readonly #bucket: { alarmsPaidUntilMs: number }
+  readonly #alarmBudget: AlarmBudget
 
   constructor(
     ctx: DurableObjectState,
-    backlog: Backlog,
+    stateRow: StateRow,
     history: HistoryTable,
     webhookUrl: string | undefined,
   ) {
-    this.#backlog = backlog
+    this.#stateRow = stateRow
     this.#history = history
-    this.#webhookUrl = webhookUrl || undefined
-    this.#alerts = new Alerts(backlog.addPart<{ alerts: Alert[] }>({ alerts: [] }).alerts)
-    this.#bucket = backlog.addPart({ alarmsPaidUntilMs: 0 })
+    this.#webhookUrl = webhookUrl === '' ? undefined : webhookUrl
+    this.#alarmBudget = new AlarmBudget(stateRow)
     this.#alarm = new Alarm(ctx, { mayBePending: false })
+
+    // `Alerts` changes the restored list in place, and each save of the row stores that list.
+    const saved = stateRow.restore<{ alerts: Alert[] }>({ alerts: [] })
+    this.#alerts = new Alerts(saved.alerts)
   }
 
   raise(alerts: readonly RaisedAlert[], nowMs: number): void {
@@ -64,24 +87,21 @@ export class Alerting {
       this.#alerts.raise(alert, nowMs)
     }
 
-    this.#backlog.saveSoon()
+    this.#stateRow.saveSoon()
     this.#setAlarm()
   }
 
   /** Raises an alert for each threshold that the recent metrics exceed. */
   check(nowMs: number): void {
-    // Returns the totals of each minute in the last `ms`.
-    const lastMinutes = (ms: number) => [
-      ...this.#history.totals(MINUTE_MS, nowMs - ms + 1, nowMs + 1).values(),
-    ]
-    const recent = lastMinutes(ALERT_WINDOW_MS)
+    const recent = this.#minuteTotalsWithin(ALERT_WINDOW_MS, nowMs)
 
     // Only the availability alert needs a whole hour of history. Reading a whole hour for every
     // report would use a fifth of the Free plan's row read quota.
     const hadAvailabilityAlert = this.#alerts.all.some(
       ({ name, untilMs }) => name === 'availability' && untilMs > nowMs - HOUR_MS,
     )
-    const lastHour = hadAvailabilityAlert || recent.some(isOutage) ? lastMinutes(HOUR_MS) : []
+    const needsLastHour = hadAvailabilityAlert || recent.some(isOutage)
+    const lastHour = needsLastHour ? this.#minuteTotalsWithin(HOUR_MS, nowMs) : []
 
     const exceeded = thresholdAlerts(sumMetrics(recent), lastHour)
     const alerts = exceeded.map((alert) => ({ ...alert, forMs: ALERT_HOLD_MS }))
@@ -103,11 +123,7 @@ export class Alerting {
   /** Handles the object's alarm: sends the notices that are due, and sets the next alarm. */
   async sendDue(): Promise<void> {
     this.#alarm.onFired()
-
-    // The alarm has fired already, so it takes a token even if the bucket is empty.
-    const bucket = this.#bucket
-    const tokenRefillMs = 1_000 / ALARM_RATE.perSecond
-    bucket.alarmsPaidUntilMs = Math.max(bucket.alarmsPaidUntilMs, Date.now()) + tokenRefillMs
+    this.#alarmBudget.spend(Date.now())
 
     // Check the thresholds again, so that an alert does not end merely because no report has
     // arrived.
@@ -122,7 +138,7 @@ export class Alerting {
       })
     await Promise.all(deliveries)
 
-    this.#backlog.save()
+    this.#stateRow.save()
     this.#setAlarm()
   }
 
@@ -132,14 +148,24 @@ export class Alerting {
       return
     }
 
-    // This only asks when a token will be available. `sendDue` takes it when the alarm fires.
-    const token = take(this.#bucket.alarmsPaidUntilMs, ALARM_RATE, 1, Date.now())
-    const earliestMs = token.ok ? 0 : Date.now() + token.retryAfterMs
-    this.#alarm.noLaterThan(Math.max(earliestMs, this.#alerts.wakeAtMs(Date.now())))
+    const nowMs = Date.now()
+    const allowedAtMs = this.#alarmBudget.nextAllowedAtMs(nowMs)
+    this.#alarm.noLaterThan(Math.max(allowedAtMs, this.#alerts.wakeAtMs(nowMs)))
   }
 
   /** Resolves to true if the webhook accepted the notice. */
-  #send(notice: Notice): Promise<boolean> {
-    return postJson(this.#webhookUrl ?? '', notice, WEBHOOK_TIMEOUT_MS)
+  async #send(notice: Notice): Promise<boolean> {
+    // A deployment may have removed the webhook while the alarm was pending.
+    if (this.#webhookUrl === undefined) {
+      return false
+    }
+
+    return postJson(this.#webhookUrl, notice, WEBHOOK_TIMEOUT_MS)
+  }
+
+  /** Returns the counts of each minute that began in the last `windowMs`. */
+  #minuteTotalsWithin(windowMs: number, nowMs: number): Metrics[] {
+    const untilMs = nowMs + 1 // The end is exclusive, and a minute may have begun just now.
+    return [...this.#history.totals(MINUTE_MS, untilMs - windowMs, untilMs).values()]
   }
 }

@@ -10,7 +10,7 @@ import {
   UNATTRIBUTED_PAYER,
 } from '../../protocol/core/edge/budget/limits.ts'
 import { utcDayNumber } from '../../protocol/core/edge/budget/machine.ts'
-import type { Backlog } from './backlog.ts'
+import type { StateRow } from './state-row.ts'
 
 const ROWS_PER_SAMPLE = 16
 
@@ -22,21 +22,31 @@ interface Usage {
 }
 
 export class Allowances {
-  readonly #backlog: Backlog
+  readonly #stateRow: StateRow
+  /** Restored from the state row, which stores it again whenever the row is saved. */
   readonly #usage: Usage
   readonly #dailyRowsPerPayer: number
 
-  constructor(backlog: Backlog, budgetScale: number) {
-    this.#backlog = backlog
-    this.#usage = backlog.addPart<Usage>({ day: 0, spent: new Map() })
+  /** `budgetScale` is the setting BUDGET_SCALE, with which operators scale all storage budgets. */
+  constructor(stateRow: StateRow, budgetScale: number) {
+    this.#stateRow = stateRow
+    this.#usage = stateRow.restore<Usage>({ day: 0, spent: new Map() })
     this.#dailyRowsPerPayer = METRICS_ALLOWANCE_ROWS * budgetScale
   }
 
-  /** Charges these rows to the payer. Returns false if its allowance is already used up. */
+  /**
+   * Charges the rows of one report to the payer. Returns false if it has no allowance left. `rows`
+   * must not exceed `ROWS_PER_SAMPLE`. A report writes at most three.
+   */
   tryCharge(payer: Payer, rows: number, nowMs: number): boolean {
-    // Reports without a payer are local or already paid for, and are not limited.
+    // The rows were paid for elsewhere, or the edge runs locally, where nothing is limited.
     if (payer === undefined) {
       return true
+    }
+
+    // No particular client caused the report, so there is no allowance to take its rows from.
+    if (payer === UNATTRIBUTED_PAYER) {
+      return false
     }
 
     const usage = this.#usage
@@ -46,8 +56,7 @@ export class Allowances {
     }
 
     const spent = usage.spent.get(payer) ?? 0
-    const hasNoAllowance = payer === UNATTRIBUTED_PAYER // No particular client caused the report.
-    if (hasNoAllowance || spent >= this.#dailyRowsPerPayer) {
+    if (spent >= this.#dailyRowsPerPayer) {
       return false
     }
 
@@ -55,7 +64,7 @@ export class Allowances {
     // rows, plus the one that is written to record it.
     if (Math.random() * ROWS_PER_SAMPLE < rows) {
       usage.spent.set(payer, spent + ROWS_PER_SAMPLE + 1)
-      this.#backlog.save()
+      this.#stateRow.save()
     }
 
     return true

@@ -7,6 +7,7 @@ import { desc, eq, gt, notInArray } from 'drizzle-orm'
 import {
   type Attempt,
   attemptPairKey,
+  type PairKey,
   rarelyWorkingUntilMs,
   withVote,
 } from '../../protocol/monitoring/attempts.ts'
@@ -19,15 +20,8 @@ import { attempts } from './schema.ts'
  */
 const ATTEMPT_PAIRS_MAX = 2_000
 
-/**
- * Stores the reported attempts, and returns all pairs for which direct connections are currently
- * expected to fail.
- */
-export function recordAttempts(
-  tables: Tables,
-  reported: readonly Attempt[],
-  nowMs: number,
-): string[] {
+/** Adds each attempt to the votes of its pair. */
+export function recordAttempts(tables: Tables, reported: readonly Attempt[], nowMs: number): void {
   const db = tables.write()
   for (const [pair, pairAttempts] of Map.groupBy(reported, attemptPairKey)) {
     let votes = db.select().from(attempts).where(eq(attempts.pair, pair)).get()?.votes ?? []
@@ -48,8 +42,12 @@ export function recordAttempts(
       .onConflictDoUpdate({ target: attempts.pair, set: columns })
       .run()
   }
+}
 
-  const rarelyWorking = db
+/** Returns the pairs for which direct connections are currently expected to fail. */
+export function listRarelyWorking(tables: Tables, nowMs: number): PairKey[] {
+  const rarelyWorking = tables
+    .write()
     .select({ pair: attempts.pair })
     .from(attempts)
     .where(gt(attempts.rarelyWorkingUntilMs, nowMs))

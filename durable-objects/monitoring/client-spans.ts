@@ -3,13 +3,29 @@
 import { toHex } from '../../protocol/core/base/encoding.ts'
 import type { Span } from '../../protocol/core/edge/trace/otlp.ts'
 import type { ReportedSpan } from '../../protocol/monitoring/telemetry.ts'
+import type { ObservedRoom } from '../core/feature.ts'
+import { exportSpans, type TraceSettings } from '../core/tracing.ts'
+
+/** Sends the spans to the collector in the background, unless tracing is off. */
+export function exportClientSpans(
+  room: Pick<ObservedRoom, 'ctx' | 'env'>,
+  reported: readonly ReportedSpan[],
+  region: string,
+  nowMs: number,
+): void {
+  const settings = room.env as TraceSettings
+  if (reported.length > 0 && Number(settings.TRACE_SAMPLE) > 0) {
+    const spans = reported.map((span) => toTraceSpan(span, region, nowMs))
+    room.ctx.waitUntil(exportSpans(settings, 'waypost-client', spans))
+  }
+}
 
 /**
  * Converts a span that a client has reported for one message into a trace span. The sender's span
  * takes its id from the message's id, so that the receivers can name it as their parent. For
  * privacy, spans contain no peer ids.
  */
-export function toTraceSpan(span: ReportedSpan, region: string, nowMs: number): Span {
+function toTraceSpan(span: ReportedSpan, region: string, nowMs: number): Span {
   const { id, type, isSender, outcome, agoMs } = span
   const receiving = type === 'task' ? 'run' : 'receive'
   const senderSpanId = toHex(id.subarray(0, 8))

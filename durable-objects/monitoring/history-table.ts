@@ -5,6 +5,9 @@
 // A report writes only the row for the current minute. The first report of a new hour *rolls up*
 // the finished minutes, which adds them to the rows for their hour and their day, and deletes old
 // rows. The history therefore needs no alarm, and an idle deployment costs nothing.
+//
+// The table is created by the first write. Until then, `#tables.read()` returns undefined. A time
+// range includes `fromMs` and excludes `untilMs`.
 
 import { and, eq, gte, lt, max } from 'drizzle-orm'
 import { DAY_MS, HOUR_MS, MINUTE_MS } from '../../protocol/core/base/units.ts'
@@ -14,7 +17,7 @@ import { type Database, placeholders, type Tables, upsert } from '../core/tables
 import { history } from './schema.ts'
 
 /** The network name of the rows for hours and days, which cover the whole deployment. */
-const ALL_NETWORKS = ''
+const WHOLE_DEPLOYMENT = ''
 
 export const startOfStep = (atMs: number, stepMs: number) => atMs - (atMs % stepMs)
 
@@ -24,37 +27,25 @@ export class HistoryTable {
   readonly #tables: Tables
   #select: ReturnType<typeof selectRow> | undefined
   #upsert: ReturnType<typeof upsert> | undefined
-  /**
-   * The start of the latest hour in which `rollUp` has run. No more minutes can finish until the
-   * next hour.
-   */
+  /** The start of the hour in which `rollUp` last succeeded. It has no work until the next one. */
   #checkedHourMs = 0
 
   constructor(tables: Tables) {
     this.#tables = tables
   }
 
-  /**
-   * Adds counts to a row. `updateGauges` receives the gauges that the row has so far, and returns
-   * those to store.
-   */
-  add(
-    { stepMs, network }: Pick<HistoryRow, 'stepMs' | 'network'>,
-    nowMs: number,
-    counts: Metrics,
-    updateGauges = (gauges: Metrics | null) => gauges,
-  ): void {
-    const atMs = startOfStep(nowMs, stepMs)
-    const db = this.#tables.write()
-    this.#select ??= selectRow(db)
+  /** Returns the row of the step that contains `atMs`, or an empty one if there is none yet. */
+  readForUpdate(stepMs: StepMs, atMs: number, network: string): HistoryRow {
+    const key = { stepMs, atMs: startOfStep(atMs, stepMs), network }
+    this.#select ??= selectRow(this.#tables.write())
 
-    const existing = this.#select.get({ stepMs, atMs, network })
-    const columns = {
-      counts: addMetrics(existing?.counts ?? {}, counts),
-      gauges: updateGauges(existing?.gauges ?? null),
-    }
+    return this.#select.get(key) ?? { ...key, counts: {}, gauges: null }
+  }
+
+  save(row: HistoryRow): void {
+    const db = this.#tables.write()
     this.#upsert ??= upsert(db, history, history.stepMs, history.atMs, history.network)
-    this.#upsert.run({ stepMs, atMs, network, ...columns })
+    this.#upsert.run(row)
   }
 
   /**
@@ -68,19 +59,22 @@ export class HistoryTable {
     }
 
     const finished = this.rows(MINUTE_MS, this.#rolledUpUntilMs(), currentHourMs)
-    if (finished.length === 0) {
-      // The hour is marked only now, so that a failed roll-up is retried.
-      this.#checkedHourMs = currentHourMs
-      return false
+    const hasFinishedMinutes = finished.length > 0
+    if (hasFinishedMinutes) {
+      this.#rollUpMinutes(finished, nowMs)
     }
 
+    this.#checkedHourMs = currentHourMs
+    return hasFinishedMinutes
+  }
+
+  #rollUpMinutes(minutes: readonly HistoryRow[], nowMs: number): void {
     // An hour's row marks its minutes as rolled up, so it must not be stored unless the rest
     // succeeds too.
     this.#tables.write().transaction(() => {
-      for (const [hourMs, counts] of sumByStep(finished, HOUR_MS)) {
-        for (const stepMs of [HOUR_MS, DAY_MS]) {
-          this.add({ stepMs, network: ALL_NETWORKS }, hourMs, counts)
-        }
+      for (const [hourMs, counts] of sumByStep(minutes, HOUR_MS)) {
+        this.#addToDeployment(HOUR_MS, hourMs, counts)
+        this.#addToDeployment(DAY_MS, hourMs, counts)
       }
 
       for (const [stepMs, retentionMs] of Object.entries(RETENTION_MS)) {
@@ -88,8 +82,11 @@ export class HistoryTable {
         this.#tables.write().delete(history).where(isOld).run()
       }
     })
+  }
 
-    return true
+  #addToDeployment(stepMs: StepMs, atMs: number, counts: Metrics): void {
+    const row = this.readForUpdate(stepMs, atMs, WHOLE_DEPLOYMENT)
+    this.save({ ...row, counts: addMetrics(row.counts, counts) })
   }
 
   /**
@@ -106,7 +103,7 @@ export class HistoryTable {
     return sumByStep([...this.rows(stepMs, fromMs, untilMs), ...notRolledUp], stepMs)
   }
 
-  /** Returns the rows of one network, or of all networks, oldest first. */
+  /** Returns the rows in a time range, oldest first. If `network` is given, only its rows. */
   rows(stepMs: StepMs, fromMs: number, untilMs: number, network?: string): HistoryRow[] {
     const isInRange = and(
       eq(history.stepMs, stepMs),

@@ -1,13 +1,11 @@
 // The metrics service. There is one for the whole deployment: rooms, mailboxes, shards, topics and
-// isolates report to it, and the routes below /network/ read from it. No report is lost to
-// hibernation. Either the report is stored before it is confirmed, or a timer keeps the object
-// awake until the report is stored (backlog.ts). The service never calls another object.
-// docs/decisions/0023-metrics-and-backups.md describes the costs.
+// isolates report to it, and the routes below /network/ read from it. It never calls another
+// object. docs/decisions/0023-metrics-and-backups.md describes the costs.
 //
 // A report has *gauges*, which describe its source's current state, and may have *counts* of events
 // since the last one. The database rows that it writes are charged to a *payer*, the client that
-// caused it. If that payer has no allowance left, the report waits in the *backlog* instead of
-// going into the tables. The *history* holds the counts and gauges of past minutes and hours.
+// caused it. If that payer has no allowance left, the report is not lost. It waits in a single
+// shared row (state-row.ts), which is saved within a minute.
 
 import { HOUR_MS, MINUTE_MS } from '../../protocol/core/base/units.ts'
 import type { Payer } from '../../protocol/core/edge/budget/budget.ts'
@@ -21,11 +19,13 @@ import type {
 } from '../../protocol/core/edge/metrics.ts'
 import { type ReportSettings, reportEveryMs } from '../../protocol/core/edge/report-period.ts'
 import type { RaisedAlert } from '../../protocol/monitoring/alerts.ts'
-import type { Attempt } from '../../protocol/monitoring/attempts.ts'
+import type { Attempt, PairKey } from '../../protocol/monitoring/attempts.ts'
 import { computeHealth } from '../../protocol/monitoring/health.ts'
 import { RANGES, type RangeName } from '../../protocol/monitoring/limits.ts'
-import { distinctPeers, findPeer, findPeerRooms } from '../../protocol/monitoring/peers.ts'
-import { computeBacklog, computeMailStats } from '../../protocol/monitoring/queue-stats.ts'
+import { countMembers, countSources } from '../../protocol/monitoring/metrics.ts'
+import { findPeer } from '../../protocol/monitoring/peer-detail.ts'
+import { distinctPeers, findPeerRooms } from '../../protocol/monitoring/peers.ts'
+import { computeClientQueues, computeMailStats } from '../../protocol/monitoring/queue-stats.ts'
 import type { ReportedRoom } from '../../protocol/monitoring/room-detail.ts'
 import type { MetricsApi } from '../../protocol/monitoring/service.ts'
 import { buildTopology } from '../../protocol/monitoring/topology.ts'
@@ -33,21 +33,18 @@ import { rangeView } from '../../protocol/monitoring/view.ts'
 import { Tables } from '../core/tables.ts'
 import { Alerting } from './alerting.ts'
 import { Allowances } from './allowances.ts'
-import { pruneAttempts, recordAttempts } from './attempt-table.ts'
-import { Backlog } from './backlog.ts'
+import { listRarelyWorking, recordAttempts } from './attempt-table.ts'
+import { BufferedRows } from './buffered-rows.ts'
 import { HistoryTable, startOfStep } from './history-table.ts'
+import { HistoryWriter } from './history-writer.ts'
 import { migrations } from './migrations/index.ts'
-import { SourceTable, sumCacheLifetimeMs } from './source-table.ts'
-import { NO_NETWORK, WaitingCounts, type WriteCounts } from './waiting-counts.ts'
+import { SourceTable } from './source-table.ts'
+import { StateRow } from './state-row.ts'
+import { SumCache, sumCacheLifetimeMs } from './sum-cache.ts'
+import { type NetworkCounts, NO_NETWORK, WaitingCounts } from './waiting-counts.ts'
 
-/** Minimum interval between two checks of the alert thresholds. */
-const ALERT_CHECK_MS = 5_000
-
-/**
- * A network's gauges in the history are normally recomputed whenever one of its rooms sends counts.
- * In a network with at least this many rooms, the gauges are computed only once a minute.
- */
-const MANY_ROOMS = 50
+/** The rows charged for storing a source's gauges. */
+const ROWS_PER_SOURCE = 1
 /**
  * The rows charged for a batch of counts or an attempt: one to insert it, and one to delete it
  * later.
@@ -62,57 +59,88 @@ interface Settings extends ReportSettings {
 export class MetricsService implements SourceService, MetricsApi {
   readonly #env: Settings
   readonly #tables: Tables
-  readonly #backlog: Backlog
+  readonly #stateRow: StateRow
   readonly #allowances: Allowances
   readonly #waitingCounts: WaitingCounts
   readonly #sources: SourceTable
   readonly #history: HistoryTable
   readonly #alerting: Alerting
-  #alertsCheckedAtMs = 0
+  readonly #sumCache: SumCache
+  readonly #historyWriter: HistoryWriter
 
   constructor(ctx: DurableObjectState, env: Settings) {
-    this.#env = env
-    this.#tables = new Tables(ctx.storage, migrations)
+    const tables = new Tables(ctx.storage, migrations)
     const budgetScale = BUDGET_SCALE_SETTING.read('BUDGET_SCALE', env.BUDGET_SCALE)
-    this.#backlog = new Backlog(ctx.storage.kv)
-    this.#allowances = new Allowances(this.#backlog, budgetScale)
-    this.#waitingCounts = new WaitingCounts(this.#backlog)
-    this.#sources = new SourceTable(this.#tables, this.#backlog)
-    this.#history = new HistoryTable(this.#tables)
-    this.#alerting = new Alerting(ctx, this.#backlog, this.#history, env.ALERT_URL)
+    const stateRow = new StateRow(ctx.storage.kv)
+    const bufferedRows = new BufferedRows(stateRow)
+
+    this.#env = env
+    this.#tables = tables
+    this.#stateRow = stateRow
+    this.#allowances = new Allowances(stateRow, budgetScale)
+    this.#waitingCounts = new WaitingCounts(stateRow)
+    this.#sources = new SourceTable(tables, bufferedRows, stateRow)
+    this.#sumCache = new SumCache(this.#sources, bufferedRows, stateRow)
+    this.#history = new HistoryTable(tables)
+    this.#alerting = new Alerting(ctx, stateRow, this.#history, env.ALERT_URL)
+    this.#historyWriter = new HistoryWriter(tables, this.#history, this.#sources, this.#alerting)
   }
+
+  // ---- reports ----------------------------------------------------------------------------------
 
   report(source: SourceId, state: SourceState, payer?: Payer): void {
     const nowMs = Date.now()
-    const rows = 1 + (state.counts ? ROWS_PER_ENTRY : 0)
-    const isPaid = this.#allowances.tryCharge(payer, rows, nowMs)
-    if (isPaid) {
+    const rows = ROWS_PER_SOURCE + (state.counts ? ROWS_PER_ENTRY : 0)
+
+    if (this.#allowances.tryCharge(payer, rows, nowMs)) {
       this.#sources.put(source, state, nowMs)
-    } else {
-      this.#sources.defer(source, state, nowMs)
+      if (state.counts !== undefined) {
+        this.#writeCounts(source, this.#waitingCounts.addPaid(source.network, state.counts, nowMs))
+      }
+      return
     }
 
+    this.#sources.defer(source, state, nowMs)
     if (state.counts !== undefined) {
-      const isFromRoom = source.kind === 'room'
-      this.#addCounts(source.network, state.counts, { isPaid, isFromRoom })
-    } else if (!isPaid) {
-      this.#backlog.saveSoon()
+      this.#writeCounts(source, this.#waitingCounts.addUnpaid(source.network, state.counts, nowMs))
+    }
+
+    this.#stateRow.saveSoon()
+  }
+
+  /** `dueCounts` may include the counts of other networks, which have been waiting. */
+  #writeCounts(reporter: SourceId, dueCounts: readonly NetworkCounts[]): void {
+    for (const due of dueCounts) {
+      const shouldSampleRooms = reporter.kind === 'room' && due.network === reporter.network
+      this.#historyWriter.write(due, { shouldSampleRooms })
     }
   }
 
   /**
-   * Stores an isolate's counts, and clients' attempts to connect directly. Returns the pairs of
-   * providers and NAT types for which such attempts should be skipped.
+   * Stores an isolate's counts, and clients' attempts to connect directly. Returns the combinations
+   * of internet providers and NAT types for which such attempts rarely work.
    */
-  reportIsolate(counts: Metrics, attempts: readonly Attempt[], payer?: Payer): string[] {
+  reportIsolate(counts: Metrics, attempts: readonly Attempt[], payer?: Payer): PairKey[] {
     const nowMs = Date.now()
     const isPaid = this.#allowances.tryCharge(payer, ROWS_PER_ENTRY, nowMs)
-    this.#addCounts(NO_NETWORK, counts, { isPaid, isFromRoom: false })
+    const dueCounts = isPaid
+      ? this.#waitingCounts.addPaid(NO_NETWORK, counts, nowMs)
+      : this.#waitingCounts.addUnpaid(NO_NETWORK, counts, nowMs)
+
+    for (const due of dueCounts) {
+      this.#historyWriter.write(due)
+    }
+
+    if (!isPaid) {
+      this.#stateRow.saveSoon()
+    }
 
     const paidAttempts = attempts.filter((attempt) =>
       this.#allowances.tryCharge(attempt.payer, ROWS_PER_ENTRY, nowMs),
     )
-    return recordAttempts(this.#tables, paidAttempts, nowMs)
+    recordAttempts(this.#tables, paidAttempts, nowMs)
+
+    return listRarelyWorking(this.#tables, nowMs)
   }
 
   raiseAlert(alert: RaisedAlert): void {
@@ -123,32 +151,37 @@ export class MetricsService implements SourceService, MetricsApi {
     return this.#alerting.sendDue()
   }
 
+  // ---- queries ----------------------------------------------------------------------------------
+
   status(network: string) {
     const nowMs = Date.now()
-    const mailboxSum = this.#sources.cachedSum('mailbox', network, nowMs)
-    const metrics = {
+    const untilMs = nowMs + 1 // The end is exclusive, and a minute may have begun just now.
+    const mailboxSum = this.#sumCache.getSum('mailbox', network, nowMs)
+    const roomSum = this.#sources.sum('room', network, nowMs)
+    const healthInputs = {
       rooms: this.#readRooms(network, nowMs),
-      roomSum: this.#sources.sum('room', network, nowMs),
+      roomSum,
       mailboxSum,
-      shardSum: this.#sources.cachedSum('shard', network, nowMs),
-      minutes: this.#history.rows(MINUTE_MS, nowMs - HOUR_MS, nowMs + 1, network),
+      shardSum: this.#sumCache.getSum('shard', network, nowMs),
+      minutes: this.#history.rows(MINUTE_MS, nowMs - HOUR_MS, untilMs, network),
     }
 
-    const mail = {
-      ...computeMailStats(mailboxSum, nowMs),
-      staleMsMax: sumCacheLifetimeMs(mailboxSum),
+    const staleMsMax = sumCacheLifetimeMs(countSources(mailboxSum))
+    const mail = { ...computeMailStats(mailboxSum, nowMs), staleMsMax }
+
+    return {
+      health: computeHealth(healthInputs, reportEveryMs(this.#env), nowMs),
+      queues: { ...computeClientQueues(roomSum), mail },
     }
-    const queues = { ...computeBacklog(metrics.roomSum), mail }
-    return { health: computeHealth(metrics, reportEveryMs(this.#env), nowMs), queues }
   }
 
-  connections(network: string): number {
-    return this.#sources.sum('room', network, Date.now()).size ?? 0
+  countRoomMembers(network: string): number {
+    return countMembers(this.#sources.sum('room', network, Date.now()))
   }
 
-  topology(network: string, limit: number) {
+  topology(network: string, peersMax: number) {
     const nowMs = Date.now()
-    return buildTopology(() => this.#readRooms(network, nowMs), limit)
+    return buildTopology(() => this.#readRooms(network, nowMs), peersMax)
   }
 
   peer(network: string, id: string) {
@@ -177,7 +210,7 @@ export class MetricsService implements SourceService, MetricsApi {
 
     let peers = 0
     for (const network of this.#sources.networks('room')) {
-      peers += distinctPeers(this.#readRooms(network, nowMs)).count
+      peers += distinctPeers(this.#readRooms(network, nowMs), nowMs).count
     }
 
     return {
@@ -188,51 +221,5 @@ export class MetricsService implements SourceService, MetricsApi {
 
   #readRooms(network: string, nowMs: number) {
     return this.#sources.all('room', network, nowMs) as Iterable<ReportedRoom>
-  }
-
-  #addCounts(
-    network: string,
-    counts: Metrics,
-    { isPaid, isFromRoom }: { readonly isPaid: boolean; readonly isFromRoom: boolean },
-  ): void {
-    // The overdue counts of other networks may be written along with these.
-    const write: WriteCounts = (dueNetwork, sum) =>
-      this.#addToHistory(dueNetwork, sum, isFromRoom && dueNetwork === network)
-
-    if (isPaid) {
-      this.#waitingCounts.addPaid(network, counts, write)
-    } else {
-      this.#waitingCounts.addUnpaid(network, counts, write)
-    }
-  }
-
-  /** Adds counts to the current minute. A room's counts also refresh that minute's gauges. */
-  #addToHistory(network: string, counts: Metrics, isFromRoom: boolean): void {
-    const nowMs = Date.now()
-    const updateGauges = (gauges: Metrics | null) => {
-      const roomCount = gauges?.sources ?? 0
-      const shouldRecompute = isFromRoom && roomCount < MANY_ROOMS
-      return shouldRecompute ? this.#sources.sum('room', network, nowMs) : gauges
-    }
-
-    // Once an hour, the history rolls its minutes up into hours. We then clean up other tables too.
-    if (this.#history.rollUp(nowMs)) {
-      this.#sources.deleteExpired(nowMs)
-      pruneAttempts(this.#tables)
-    }
-
-    this.#history.add({ stepMs: MINUTE_MS, network }, nowMs, counts, updateGauges)
-    this.#checkAlertsIfDue(counts, nowMs)
-  }
-
-  /** A report with errors always triggers a check, because the next one may be hours away. */
-  #checkAlertsIfDue(counts: Metrics, nowMs: number): void {
-    const hasErrors = Object.keys(counts).some((name) => name.startsWith('errors '))
-    if (!hasErrors && nowMs - this.#alertsCheckedAtMs < ALERT_CHECK_MS) {
-      return
-    }
-
-    this.#alertsCheckedAtMs = nowMs
-    this.#alerting.check(nowMs)
   }
 }

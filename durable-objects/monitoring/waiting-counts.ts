@@ -1,92 +1,88 @@
 // Decides when reported counts of events are written to the history. A client may cause only so
-// many row writes a day. Counts beyond that allowance wait in the backlog (backlog.ts), summed by
-// network, until a later report pays for their row or they have waited long enough.
+// many row writes a day, and a report within that allowance is *paid*. The counts of unpaid reports
+// wait here, summed by network, until the network's next paid report or the next flush.
 
 import { MINUTE_MS } from '../../protocol/core/base/units.ts'
 import { addMetrics, type Metrics } from '../../protocol/core/edge/metrics.ts'
-import type { Backlog } from './backlog.ts'
+import type { StateRow } from './state-row.ts'
 
 /**
- * Counts in the backlog are normally written when the network's next report arrives from a client
- * that has allowance left. After this delay, any report causes the waiting counts to be written.
+ * Minimum interval between two flushes of all waiting counts. There is no timer: a flush happens
+ * only when a report adds to the counts that are waiting.
  */
-const COUNTS_WAIT_MS = 10 * MINUTE_MS
+const FLUSH_INTERVAL_MS = 10 * MINUTE_MS
 /**
- * Maximum number of networks with separate counts in the backlog. Counts from further networks only
- * go into the deployment's totals.
+ * Maximum number of networks whose counts wait separately. Counts from further networks only go
+ * into the deployment's totals.
  */
 const WAITING_NETWORKS_MAX = 8
 /** Counts under this name go only into the deployment's totals. */
 export const NO_NETWORK = ''
 
-/** Writes one network's counts to the history. */
-export type WriteCounts = (network: string, counts: Metrics) => void
+export interface NetworkCounts {
+  readonly network: string
+  readonly counts: Metrics
+}
 
-interface Waiting {
-  /** The counts that have not been added to the history yet, by network. */
+interface Saved {
+  /** The waiting counts, by network. */
   readonly counts: Map<string, Metrics>
-  /** When all of them were last added to it. */
+  /** The time of the last flush. */
   countsTakenAtMs: number
 }
 
 export class WaitingCounts {
-  readonly #backlog: Backlog
-  readonly #waiting: Waiting
+  readonly #stateRow: StateRow
+  /** Restored from the state row, which stores it again whenever the row is saved. */
+  readonly #saved: Saved
 
-  constructor(backlog: Backlog) {
-    this.#backlog = backlog
-    this.#waiting = backlog.addPart<Waiting>({ counts: new Map(), countsTakenAtMs: 0 })
+  constructor(stateRow: StateRow) {
+    this.#stateRow = stateRow
+    this.#saved = stateRow.restore<Saved>({ counts: new Map(), countsTakenAtMs: 0 })
   }
 
-  /** Writes counts whose row is paid for, together with any that wait for the same network. */
-  addPaid(network: string, counts: Metrics, write: WriteCounts): void {
-    const hasWaitingCounts = this.#waiting.counts.has(network)
-    if (!hasWaitingCounts) {
-      write(network, addMetrics({}, counts))
-      return
+  /** Returns the counts to write now, which include these and all that wait for their network. */
+  addPaid(network: string, counts: Metrics, nowMs: number): NetworkCounts[] {
+    if (!this.#saved.counts.has(network)) {
+      return [{ network, counts }]
     }
 
-    const sum = this.#add(network, counts)
-    if (this.#isOverdue()) {
-      this.#writeAll(write)
-    } else {
-      this.#waiting.counts.delete(network)
-      write(network, sum)
-    }
+    this.#add(network, counts)
 
-    this.#backlog.saveSoon()
+    const due = this.#isFlushDue(nowMs) ? this.#flush(nowMs) : [this.#take(network)]
+    this.#stateRow.saveSoon()
+    return due
   }
 
-  /** Adds counts to the backlog, because their client has no allowance left. */
-  addUnpaid(network: string, counts: Metrics, write: WriteCounts): void {
-    const waiting = this.#waiting.counts
+  /**
+   * Returns the counts to write now, which are none unless a flush is due. The caller saves the
+   * state row, once for everything that the unpaid report has changed.
+   */
+  addUnpaid(network: string, counts: Metrics, nowMs: number): NetworkCounts[] {
+    const waiting = this.#saved.counts
     const hasOwnEntry = waiting.has(network) || waiting.size < WAITING_NETWORKS_MAX
     this.#add(hasOwnEntry ? network : NO_NETWORK, counts)
 
-    if (this.#isOverdue()) {
-      this.#writeAll(write)
-    }
-
-    this.#backlog.saveSoon()
+    return this.#isFlushDue(nowMs) ? this.#flush(nowMs) : []
   }
 
-  #add(network: string, counts: Metrics): Metrics {
-    const waiting = this.#waiting.counts
-    const sum = addMetrics(waiting.get(network) ?? {}, counts)
-    waiting.set(network, sum)
-    return sum
+  #add(network: string, counts: Metrics): void {
+    const waiting = this.#saved.counts
+    waiting.set(network, addMetrics(waiting.get(network) ?? {}, counts))
   }
 
-  #isOverdue(): boolean {
-    return Date.now() - this.#waiting.countsTakenAtMs >= COUNTS_WAIT_MS
+  #take(network: string): NetworkCounts {
+    const counts = this.#saved.counts.get(network) ?? {}
+    this.#saved.counts.delete(network)
+    return { network, counts }
   }
 
-  #writeAll(write: WriteCounts): void {
-    this.#waiting.countsTakenAtMs = Date.now()
+  #isFlushDue(nowMs: number): boolean {
+    return nowMs - this.#saved.countsTakenAtMs >= FLUSH_INTERVAL_MS
+  }
 
-    for (const [network, sum] of this.#waiting.counts) {
-      this.#waiting.counts.delete(network)
-      write(network, sum)
-    }
+  #flush(nowMs: number): NetworkCounts[] {
+    this.#saved.countsTakenAtMs = nowMs
+    return [...this.#saved.counts.keys()].map((network) => this.#take(network))
   }
 }

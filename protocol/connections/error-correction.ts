@@ -2,7 +2,7 @@
 // because it runs over TCP. It is off by default, because WebRTC retransmits a lost datagram twice,
 // and we have measured no gain on top of that (docs/measurements.md).
 //
-// Datagrams have sequence numbers. From the gaps in those numbers, the receiver measures the loss
+// Datagrams are numbered from 1. From the gaps in those numbers, the receiver measures the loss
 // rate, and asks for as many copies of each datagram as it takes to make loss rare. Pings cannot
 // measure this, because they use a reliable channel and pause while data arrives. As in RFC 2198,
 // copies travel with later datagrams, so they add bytes to packets that are sent anyway. The
@@ -46,6 +46,8 @@ const AGE_MAX_MS = 500
  * others may be dropped.
  */
 const DUPLICATE_WINDOW = 256
+/** Only this many datagrams are repeated, so that their copies stay well within that window. */
+const RECENT_MAX = DUPLICATE_WINDOW / 2
 
 /**
  * Creates the error correction of one link. A `report` datagram says how many copies the peer
@@ -56,7 +58,13 @@ export function createRepeater(): Repeater {
   const receiver = new DatagramReceiver()
 
   return {
-    copiesWith: (sequence, data, nowMs) => sender.copiesWith(sequence, data, nowMs),
+    // Called for each new datagram. Returns copies of earlier ones, to send in the same packet.
+    copiesWith(sequence, data, nowMs) {
+      const dueCopies = sender.takeDueCopies(PACKET_BYTES - data.length, nowMs)
+      sender.remember(sequence, data, nowMs)
+      return dueCopies
+    },
+
     receive(datagram) {
       if (datagram.kind !== 'report') {
         return receiver.receive(datagram)
@@ -87,16 +95,15 @@ class DatagramSender {
     this.#wantedCopies = copies
   }
 
-  /** Returns the copies that are due, and remembers the new datagram for later ones. */
-  copiesWith(sequence: number, data: Uint8Array, nowMs: number): Uint8Array[] {
-    const copies = this.#wantedCopies
+  /** Returns as many due copies as fit into the space, and counts them as sent. */
+  takeDueCopies(spaceBytes: number, nowMs: number): Uint8Array[] {
     this.#recent = this.#recent
       .filter(({ copiesLeft, untilMs }) => copiesLeft > 0 && nowMs < untilMs)
-      .slice(-DUPLICATE_WINDOW / 2)
+      .slice(-RECENT_MAX)
 
     // The newest datagrams get the free space in the packet first.
-    const datagrams: Uint8Array[] = []
-    let freeBytes = PACKET_BYTES - data.length
+    const dueCopies: Uint8Array[] = []
+    let freeBytes = spaceBytes
     for (const recent of this.#recent.toReversed()) {
       const neededBytes = recent.copy.length + HEADER_BYTES
       const isTooSoon = nowMs < recent.sentAtMs + SPACING_MS
@@ -107,20 +114,24 @@ class DatagramSender {
       freeBytes -= neededBytes
       recent.sentAtMs = nowMs
       recent.copiesLeft--
-      datagrams.unshift(recent.copy)
+      dueCopies.unshift(recent.copy)
     }
 
-    if (copies > 0 && data.length < PACKET_BYTES) {
+    return dueCopies
+  }
+
+  /** Keeps a datagram that has just been sent, so that it is repeated with later ones. */
+  remember(sequence: number, data: Uint8Array, nowMs: number): void {
+    const copiesLeft = this.#wantedCopies
+    if (copiesLeft > 0 && data.length < PACKET_BYTES) {
       const copy = t.encode(DATAGRAM, { kind: 'copy', number: sequence, data })
-      this.#recent.push({ copy, untilMs: nowMs + AGE_MAX_MS, sentAtMs: nowMs, copiesLeft: copies })
+      this.#recent.push({ copy, untilMs: nowMs + AGE_MAX_MS, sentAtMs: nowMs, copiesLeft })
     }
-
-    return datagrams
   }
 }
 
 class DatagramReceiver {
-  /** The highest number received so far, for each remainder modulo `DUPLICATE_WINDOW`. */
+  /** The highest number received so far, for each remainder modulo `DUPLICATE_WINDOW`, or 0. */
   readonly #highestSequences = new Uint32Array(DUPLICATE_WINDOW)
   /** The current measurement, which covers the datagrams with numbers above `after`. */
   #sample: { readonly after: number; received: number } | undefined
@@ -139,19 +150,27 @@ class DatagramReceiver {
       this.#firstSequence = Math.min(this.#firstSequence, sequence)
     }
 
-    // A datagram that is older than the first original we saw may have been delivered before error
-    // correction was turned on. We have no record of those, so we treat it as a duplicate.
-    const predatesCorrection = sequence < this.#firstSequence
-    const isDuplicate = sequence <= (this.#highestSequences[sequence % DUPLICATE_WINDOW] as number)
-    const isNew = !predatesCorrection && !isDuplicate
-    if (isNew) {
-      this.#highestSequences[sequence % DUPLICATE_WINDOW] = sequence
-    }
-
     return {
-      data: isNew ? data : undefined,
+      data: this.#markIfNew(sequence) ? data : undefined,
       report: kind === 'original' ? this.#measure(sequence) : undefined,
     }
+  }
+
+  /** Records the number as received. Returns false if it has been received before. */
+  #markIfNew(sequence: number): boolean {
+    // A datagram that is older than the first original we saw may have been delivered before error
+    // correction was turned on. We have no record of those, so we treat it as a duplicate.
+    if (sequence < this.#firstSequence) {
+      return false
+    }
+
+    const index = sequence % DUPLICATE_WINDOW
+    if (sequence <= (this.#highestSequences[index] ?? 0)) {
+      return false
+    }
+
+    this.#highestSequences[index] = sequence
+    return true
   }
 
   /**
@@ -174,9 +193,7 @@ class DatagramReceiver {
     this.#sample = { after: sequence, received: 0 }
     this.#loss = Math.max(1 - received / sent, this.#loss * LOSS_DECAY)
 
-    // A datagram is lost only if the original and all of its copies are.
-    const isEnough = (copies: number) => this.#loss ** (copies + 1) <= RESIDUAL_LOSS
-    const copies = ([0, 1, 2] as const).find(isEnough) ?? COPIES_MAX
+    const copies = copiesNeededFor(this.#loss)
     if (copies === 0 && this.#reportedCopies === 0) {
       return undefined
     }
@@ -184,4 +201,14 @@ class DatagramReceiver {
     this.#reportedCopies = copies
     return t.encode(DATAGRAM, { kind: 'report', copies })
   }
+}
+
+function copiesNeededFor(loss: number): number {
+  // A datagram is lost only if the original and all of its copies are.
+  let copies = 0
+  while (copies < COPIES_MAX && loss ** (copies + 1) > RESIDUAL_LOSS) {
+    copies++
+  }
+
+  return copies
 }

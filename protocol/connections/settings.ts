@@ -3,10 +3,14 @@
 // An *overlay* is a mesh in which each peer is linked to a few neighbours. Large overlays give
 // long-lived, reachable peers a role: a *supernode* serves the whole overlay, and a *hub* the peers
 // near it.
+//
+// A peer *forwards* whatever it passes on for others. *Relaying* is one case of that: it carries
+// the whole link between two peers that have no other path to each other.
 
 import { LINK_QUEUE_MESSAGES_MAX, LINK_TTL_MS } from '../core/link/limits.ts'
 import { PATH_PING_MS } from '../core/link/ping-schedule.ts'
 
+/** The settings that have a fixed set of values. The first one is the default. */
 export const CHOICES = {
   /**
    * A `full` peer forwards messages for others, and a `light` peer does not. `auto` selects `light`
@@ -24,8 +28,9 @@ export const CHOICES = {
    */
   roomRelays: ['off', 'on'],
   /**
-   * How that member is chosen: by the relay score, by its load, from a region that our other relays
-   * are not in, or at random.
+   * How a room member is chosen as a relay: by a score that weighs its latency, bandwidth,
+   * distance, load and reliability, by its load alone, from a region without another of our relays,
+   * or at random.
    */
   relayStrategy: ['score', 'least-loaded', 'diverse', 'random'],
   /**
@@ -38,7 +43,7 @@ export const CHOICES = {
    * peers should use the same cluster settings.
    */
   clusters: ['off', 'on'],
-  /** Whether critical messages take two paths. A slow upload turns this off too. */
+  /** With `auto`, critical messages take two paths, unless the upload is slow. */
   redundancy: ['auto', 'off'],
   /**
    * Whether unreliable messages are repeated on a lossy direct path. Both peers must turn it on,
@@ -75,12 +80,10 @@ export const RATES = {
   sendsPerSecond: Number.POSITIVE_INFINITY,
 }
 
+/** The settings that must be finite numbers. */
 export const NUMBERS = {
-  /**
-   * The burst size, expressed as a duration. After an idle period, a sender may send at once as
-   * much data as its rate allows in this time.
-   */
-  burstMs: 1_000,
+  // ---- the connection pool ----------------------------------------------------------------------
+
   /**
    * Number of links that each feature is guaranteed even in a full pool. It is also the number of
    * links that a light peer opens in each overlay.
@@ -95,12 +98,29 @@ export const NUMBERS = {
   connectTimeoutMs: 18_000,
   /** A link that neither side holds or uses is closed after this time. */
   idleMs: 60_000,
+
+  // ---- detecting dead links ---------------------------------------------------------------------
+
   /**
    * A direct link that is in use or held is pinged after this much silence. A longer interval saves
    * battery, but a dead peer is noticed later. Idle links are pinged at most every 25 seconds.
    * Default: 2,000. Range: 500 to 30,000. `suspectMs` must be at least 1,500 more.
    */
   pingIntervalMs: PATH_PING_MS,
+  /**
+   * A link is suspected of having failed after `suspectMs` of silence from the peer, and counts as
+   * failed after `failMs`.
+   */
+  suspectMs: 5_000,
+  failMs: 15_000,
+
+  // ---- queues -----------------------------------------------------------------------------------
+
+  /**
+   * The burst size, expressed as a duration. After an idle period, a sender may send at once as
+   * much data as its rate allows in this time.
+   */
+  burstMs: 1_000,
   /**
    * Once this many messages are waiting for one peer, further messages of the application fail with
    * `queue-full`. Default: 10,000. Range: 100 to 10,000.
@@ -116,12 +136,9 @@ export const NUMBERS = {
    * With 1, all get equal turns. Range: 1 to 4.
    */
   priorityRatio: 2,
-  /**
-   * A link is suspected of having failed after `suspectMs` of silence from the peer, and counts as
-   * failed after `failMs`.
-   */
-  suspectMs: 5_000,
-  failMs: 15_000,
+
+  // ---- overlays ---------------------------------------------------------------------------------
+
   /**
    * The target number of neighbours in an overlay. Half of them are chosen for low latency, and the
    * other half at random.
@@ -140,6 +157,15 @@ export const NUMBERS = {
   superLinks: 2,
   hubLinks: 2,
   /**
+   * The rate limit for one neighbour's messages in one overlay. An honest peer in a busy topic
+   * sends at about half of this rate.
+   */
+  messagesPerSecond: 400,
+  messagesBurst: 800,
+
+  // ---- latency clusters -------------------------------------------------------------------------
+
+  /**
    * A latency cluster has at least `clusterSizeMin` members, and no estimated round trip between
    * two of them exceeds `clusterDiameterMs`.
    */
@@ -156,22 +182,15 @@ export const NUMBERS = {
    */
   hubPromotePercent: 80,
   hubReleasePercent: 50,
-  /**
-   * The rate limit for one neighbour's messages in one overlay. An honest peer in a busy topic
-   * sends at about half of this rate.
-   */
-  messagesPerSecond: 400,
-  messagesBurst: 800,
 }
 
-/**
- * The ranges within which docs/guarantees.md holds. The queue can only shrink, because memory
- * bounds and the lifetime of unused links are derived from the defaults. It also counts stream data
- * and internal messages, so a tiny queue would refuse sends on a healthy link.
- */
+/** The ranges within which docs/guarantees.md holds. */
 export const SETTING_RANGES = {
   pingIntervalMs: [500, 30_000],
+  // Stream data and internal messages count too, so a tiny queue would refuse sends on a healthy
+  // link. The bounds on memory are derived from the default, so it cannot be raised.
   queueMessagesMax: [100, LINK_QUEUE_MESSAGES_MAX],
+  // The lifetime of unused links is derived from the default, so it cannot be raised.
   messageTtlMs: [1_000, LINK_TTL_MS],
   priorityRatio: [1, 4],
 } as const
@@ -190,16 +209,13 @@ export interface ConnectionSettings extends Readonly<typeof RATES & typeof NUMBE
   readonly supernodes: readonly string[]
 }
 
+const DEFAULT_CHOICES = Object.fromEntries(
+  Object.entries(CHOICES).map(([name, [first]]) => [name, first]),
+) as Choices
+
 export const DEFAULTS: ConnectionSettings = {
   ...RATES,
   ...NUMBERS,
-  mode: 'auto',
-  relay: 'on',
-  roomRelays: 'off',
-  relayStrategy: 'score',
-  bulkYields: 'auto',
-  clusters: 'off',
-  redundancy: 'auto',
-  errorCorrection: 'off',
+  ...DEFAULT_CHOICES,
   supernodes: [],
 }

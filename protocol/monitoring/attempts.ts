@@ -19,6 +19,14 @@ export const ATTEMPT_HALF_LIFE_MS = 3_600_000
  */
 export const ATTEMPT_VOTES_MAX = 128
 
+/**
+ * The internet provider and the NAT type at each end of an attempt, in the form
+ * `<provider> <nat> <provider> <nat>`.
+ */
+export type PairKey = string
+/** An attempt as one end sees it, in the form `<own nat> <peer's provider> <peer's nat>`. */
+export type AttemptKind = string
+
 export interface AttemptEnd {
   /** The autonomous system number (ASN). */
   readonly provider: number
@@ -45,7 +53,7 @@ export interface Vote {
  * Returns the key of the attempt's row in the table. The key is the same whichever end reports the
  * attempt.
  */
-export function attemptPairKey({ ends }: Attempt): string {
+export function attemptPairKey({ ends }: Attempt): PairKey {
   return ends
     .map(({ provider, nat }) => `${provider} ${nat}`)
     .sort()
@@ -57,8 +65,8 @@ export function attemptPairKey({ ends }: Attempt): string {
  * client's own NAT type, and the peer's provider and NAT type, as in `attemptKind`.
  */
 export function kindsByProvider(
-  pairs: readonly string[],
-): ReadonlyMap<number, ReadonlySet<string>> {
+  pairs: readonly PairKey[],
+): ReadonlyMap<number, ReadonlySet<AttemptKind>> {
   const kinds = new Map<number, Set<string>>()
   const add = (asn: number, kind: string) => {
     const known = kinds.get(asn) ?? new Set()

@@ -3,10 +3,10 @@
 
 import { addMetric, type Metrics } from '../core/edge/metrics.ts'
 import {
+  type ClientCountName,
   type ClientCounts,
   type ClientReport,
   COUNTED_ERRORS,
-  cappedCount,
 } from './client-report.ts'
 
 /**
@@ -19,6 +19,9 @@ const REPORT_DECISIONS_MAX = 200
 const DECISION_MS_MAX = 60_000
 /** The time that a link spent on one path is capped at a day. */
 const PATH_SECONDS_MAX = 86_400
+/** A report contributes at most this much online or offline time, and events of each kind. */
+const REPORT_TIME_MAX_MS = 900_000
+const REPORT_EVENTS_MAX = 20
 
 export function addClientCounts(sum: Metrics, report: ClientReport, region: string): void {
   const { delivered, failed, counts = {} } = report
@@ -32,25 +35,29 @@ export function addClientCounts(sum: Metrics, report: ClientReport, region: stri
   addMetric(sum, `lossy ${region}`, failed > 0 ? 1 : 0)
 
   // `watchedMs` is the time that the report covers.
-  const watchedMs = cappedCount(counts, 'watchedMs')
-  const offlineMs = Math.min(watchedMs, cappedCount(counts, 'offlineMs'))
+  const watchedMs = cappedCount(counts, 'watchedMs', REPORT_TIME_MAX_MS)
+  const offlineMs = Math.min(watchedMs, counts.offlineMs ?? 0)
   addMetric(sum, `watchedMs ${region}`, watchedMs)
   addMetric(sum, `offlineMs ${region}`, offlineMs)
   addMetric(sum, `interrupted ${region}`, offlineMs > 0 ? 1 : 0)
 
   // How often a link left each path, and how long those links had been on it.
   for (const path of ['direct', 'relay'] as const) {
-    const ended = cappedCount(counts, `${path}Ended`)
+    const ended = cappedCount(counts, `${path}Ended`, REPORT_EVENTS_MAX)
     const seconds = Math.min(ended * PATH_SECONDS_MAX, counts[`${path}Seconds`] ?? 0)
     addMetric(sum, `ended ${path}`, ended)
     addMetric(sum, `lastedS ${path}`, seconds)
   }
 
   for (const code of COUNTED_ERRORS) {
-    addMetric(sum, `clientError ${code}`, cappedCount(counts, code))
+    addMetric(sum, `clientError ${code}`, cappedCount(counts, code, REPORT_EVENTS_MAX))
   }
 
   addConsensusCounts(sum, counts)
+}
+
+function cappedCount(counts: ClientCounts, name: ClientCountName, max: number): number {
+  return Math.min(counts[name] ?? 0, max)
 }
 
 /**

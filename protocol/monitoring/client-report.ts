@@ -10,14 +10,11 @@ import { REPORT_LINKS_MAX } from './limits.ts'
 
 /** Reported round-trip times are capped at this value. The next value, 0xffff, means unknown. */
 export const REPORT_RTT_MAX_MS = 65_534
-/**
- * Maximum online or offline time that one report can add to the totals, in seconds. A report also
- * counts at most `CLIENT_EVENTS_MAX` events of each kind.
- */
-const CLIENT_SECONDS_MAX = 900
-const CLIENT_EVENTS_MAX = 20
 
-/** Errors that the application causes itself, such as `aborted`, are not counted. */
+/**
+ * Errors that the application causes itself, such as `aborted`, are not counted. This list and the
+ * next two are part of the wire format, so see `CLIENT_COUNTS` before you change them.
+ */
 export const COUNTED_ERRORS = [
   'timeout',
   'version-mismatch',
@@ -36,10 +33,7 @@ export const COUNTED_ERRORS = [
   'quota',
 ] as const
 
-/**
- * What a client has sent and received over its links, besides the messages that it counts as
- * delivered or failed.
- */
+/** The number of messages that a client has `received` from peers, and the bytes each way. */
 export const TRAFFIC_COUNTS = ['received', 'sentBytes', 'receivedBytes'] as const
 
 /**
@@ -49,13 +43,15 @@ export const TRAFFIC_COUNTS = ['received', 'sentBytes', 'receivedBytes'] as cons
 export const CONSENSUS_COUNTS = ['ballots', 'votes', 'decisions', 'decisionMs'] as const
 
 /**
- * The counters that a client reports about itself. They are identified by their index, so add new
- * names at the end. `watchedMs` is the time that the report covers. `directEnded` counts the links
- * that left a direct path, and `directSeconds` their time on it. The same goes for the relay.
+ * The counters that a client reports about itself. On the wire, a counter is identified by its
+ * index here. A new name must go at the very end, because extending one of the lists in the middle
+ * would renumber all that follow.
  */
 const CLIENT_COUNTS = [
+  // The time that the report covers, and how much of it the client was offline.
   'watchedMs',
   'offlineMs',
+  // How many links left each path, and how long they had been on it in total.
   'directEnded',
   'directSeconds',
   'relayEnded',
@@ -67,13 +63,6 @@ const CLIENT_COUNTS = [
 
 export type ClientCountName = (typeof CLIENT_COUNTS)[number]
 export type ClientCounts = Partial<Record<ClientCountName, number>>
-
-/** Returns a counter, capped so that one dishonest client cannot distort the totals. */
-export function cappedCount(counts: ClientCounts, name: ClientCountName): number {
-  const isMilliseconds = name.endsWith('Ms')
-  const max = isMilliseconds ? CLIENT_SECONDS_MAX * 1_000 : CLIENT_EVENTS_MAX
-  return Math.min(counts[name] ?? 0, max)
-}
 
 /** A link as one end sees it. */
 export interface ReportedLink extends LinkQuality {
@@ -104,41 +93,40 @@ const HAS_COUNTS = 2
 const HAS_TELEMETRY = 4
 
 /** A counter saturates instead of overflowing. */
-export const counter = t.mapped(t.u32, Number, (count) => Math.min(Math.round(count), t.u32.max))
+export const counterCodec = t.mapped(t.u32, Number, (count) =>
+  Math.min(Math.round(count), t.u32.max),
+)
 
-/**
- * Encodes a measurement in steps of 1 / `scale`, up to `max` steps. Any higher value on the wire
- * means unknown.
- */
-const measurementCodec = (codec: t.Codec<number>, max: number, scale = 1) =>
+/** Encodes a measurement as a whole number of steps. More than `maxSteps` means unknown. */
+const measurementCodec = (codec: t.Codec<number>, maxSteps: number, stepsPerUnit = 1) =>
   t.mapped(
     codec,
-    (raw) => (raw > max ? undefined : raw / scale),
+    (raw) => (raw > maxSteps ? undefined : raw / stepsPerUnit),
     (value) => {
       if (value === undefined) {
-        return max + 1
+        return maxSteps + 1
       }
 
-      const steps = Math.round(value * scale)
-      return Math.min(Math.max(0, steps), max)
+      const steps = Math.round(value * stepsPerUnit)
+      return Math.min(Math.max(0, steps), maxSteps)
     },
   )
 
-export const milliseconds = measurementCodec(t.u16, REPORT_RTT_MAX_MS)
+export const millisecondsCodec = measurementCodec(t.u16, REPORT_RTT_MAX_MS)
 /** A fraction from 0 to 1, in steps of half a percent. */
-const fractionCodec = measurementCodec(t.u8, 200, 200)
+const fractionCodec = measurementCodec(t.u8, /* maxSteps */ 200, /* stepsPerUnit */ 200)
 
 const headCodec = t.record({
   flags: t.atMost(t.u8, NATIVE | HAS_COUNTS | HAS_TELEMETRY),
-  delivered: counter,
-  failed: counter,
+  delivered: counterCodec,
+  failed: counterCodec,
 })
 
 const linkCodec: t.Codec<ReportedLink> = t.record({
   address: t.u32,
   direct: t.flag,
-  roundTripMs: milliseconds,
-  jitterMs: milliseconds,
+  roundTripMs: millisecondsCodec,
+  jitterMs: millisecondsCodec,
   loss: fractionCodec,
   bandwidthKbps: measurementCodec(t.u32, t.u32.max - 1),
   reliability: fractionCodec,
@@ -148,7 +136,7 @@ const telemetryCodec = t.sized(t.rest)
 
 /** Unknown counters come from newer clients, and are skipped. */
 const countsCodec = t.mapped(
-  t.list(t.record({ index: t.u8, count: counter }), { count: t.u8 }),
+  t.list(t.record({ index: t.u8, count: counterCodec }), { count: t.u8 }),
   (entries): ClientCounts =>
     Object.fromEntries(
       entries

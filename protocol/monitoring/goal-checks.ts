@@ -1,14 +1,14 @@
-// The goals of a deployment. Each has a check that measures it, a threshold beyond which missing it
-// raises an alert, and advice for the operator. goals.ts runs the checks.
+// The goals of a deployment. Each has a check that measures it, and advice for the operator. Most
+// also have a threshold beyond which missing the goal raises an alert. goals.ts runs the checks.
 
 import type { Metrics } from '../core/edge/metrics.ts'
 import {
   computeRates,
   fractionOrNull,
-  listCounts,
   listLabels,
+  listLargestFirst,
   listRegions,
-  readCount,
+  readMetric,
   readPercentile,
 } from './metrics.ts'
 
@@ -28,6 +28,9 @@ const ALERT_THRESHOLDS = {
 export const ALERT_EVENTS_MIN = 10
 /** Minimum number of samples from a region before a latency alert is raised. */
 const ALERT_SAMPLES_MIN = 100
+
+/** The metrics that count errors by region, by route, and by the Durable Object that failed. */
+const ERRORS_BY = { region: 'errors', route: 'failedRoute', objectClass: 'failedClass' }
 
 /** The result of comparing the metrics with one goal. */
 export interface Finding {
@@ -93,15 +96,9 @@ function checkErrors(metrics: Metrics): Finding | undefined {
     return undefined
   }
 
-  const mostFrequent = (kind: string) => {
-    const [label] = listCounts(metrics, kind)[0] ?? []
-    return label
-  }
-
-  // Errors are counted by route, by region, and by the class of the Durable Object that failed.
-  const route = mostFrequent('failedRoute')
-  const region = mostFrequent('errors')
-  const objectClass = mostFrequent('failedClass')
+  const region = mostFrequentLabel(metrics, ERRORS_BY.region)
+  const route = mostFrequentLabel(metrics, ERRORS_BY.route)
+  const objectClass = mostFrequentLabel(metrics, ERRORS_BY.objectClass)
 
   let value = `${percent(share)} of requests failed`
   if (route) {
@@ -120,8 +117,13 @@ function checkErrors(metrics: Metrics): Finding | undefined {
     value,
     isMet: share < GOALS.errors,
     isAlarming:
-      share >= ALERT_THRESHOLDS.errors && readCount(metrics, 'errors') >= ALERT_EVENTS_MIN,
+      share >= ALERT_THRESHOLDS.errors && readMetric(metrics, 'errors') >= ALERT_EVENTS_MIN,
   }
+}
+
+function mostFrequentLabel(metrics: Metrics, kind: string): string | undefined {
+  const [label] = listLargestFirst(metrics, kind)[0] ?? []
+  return label
 }
 
 /**
@@ -151,6 +153,7 @@ function checkEdgeLatency(metrics: Metrics): Finding | undefined {
   }
 }
 
+/** This goal has no threshold. The dashboard shows whether it is met, but it raises no alert. */
 function checkLinkLatency(metrics: Metrics): Finding | undefined {
   // A link's label names the regions of its two ends.
   const isWithinOneRegion = (label: string) => new Set(label.split('/')).size === 1
@@ -188,10 +191,13 @@ function checkAvailability(metrics: Metrics): Finding | undefined {
 function checkLoss(metrics: Metrics): Finding | undefined {
   const regions = listRegions(metrics).flatMap((region) => {
     const share = computeRates(metrics, region).loss
-    const hasEnoughSamples = readCount(metrics, 'lossy', region) >= ALERT_EVENTS_MIN
-    return share === null
-      ? []
-      : [{ region, share, isAlarming: hasEnoughSamples && share >= ALERT_THRESHOLDS.loss }]
+    if (share === null) {
+      return []
+    }
+
+    const reportsWithLoss = readMetric(metrics, 'lossy', region)
+    const isAlarming = reportsWithLoss >= ALERT_EVENTS_MIN && share >= ALERT_THRESHOLDS.loss
+    return [{ region, share, isAlarming }]
   })
 
   const [worst] = regions.sort((a, b) => trueFirst(a.isAlarming, b.isAlarming) || b.share - a.share)
@@ -199,25 +205,29 @@ function checkLoss(metrics: Metrics): Finding | undefined {
     return undefined
   }
 
-  const failed = readCount(metrics, 'undelivered', worst.region)
-  const total = failed + readCount(metrics, 'delivered', worst.region)
-  const hasRegions = regions.length > 1 || worst.region !== 'unknown'
-  const where = hasRegions ? describeRegion('worst', worst.region) : ''
+  const lostMessages = readMetric(metrics, 'undelivered', worst.region)
+  const total = lostMessages + readMetric(metrics, 'delivered', worst.region)
+
+  // If no client's region is known, there is no point in naming the worst one.
+  const isAnyRegionKnown = regions.some(({ region }) => region !== 'unknown')
+  const where = isAnyRegionKnown ? describeRegion('worst', worst.region) : ''
 
   return {
-    value: `${failed} of ${total} reported messages (${percent(worst.share)}) were not acknowledged by their recipient${where}`,
+    value: `${lostMessages} of ${total} reported messages (${percent(worst.share)}) were not acknowledged by their recipient${where}`,
     isMet: worst.share < GOALS.loss,
     isAlarming: worst.isAlarming,
   }
 }
 
+/** The goal is that every room's links connect all of its members. */
 function checkPartitions(metrics: Metrics): Finding | undefined {
-  const partitionedRooms = readCount(metrics, 'rooms', 'split')
-  const share = fractionOrNull(partitionedRooms, readCount(metrics, 'rooms'))
+  const partitionedRooms = readMetric(metrics, 'rooms', 'split')
+  const share = fractionOrNull(partitionedRooms, readMetric(metrics, 'rooms'))
   if (share === null) {
     return undefined
   }
 
+  // A room's diameter is the number of hops between its two most distant members.
   const diameter = Math.max(0, ...listLabels(metrics, 'diameter').map(Number))
   return {
     value: `${percent(share)} of rooms were partitioned. The largest diameter is ${diameter}`,

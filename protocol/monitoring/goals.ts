@@ -3,7 +3,7 @@
 
 import { type Metrics, sumMetrics } from '../core/edge/metrics.ts'
 import { ALERT_EVENTS_MIN, CHECKS, type Finding } from './goal-checks.ts'
-import { readCount } from './metrics.ts'
+import { readMetric } from './metrics.ts'
 
 export const GOAL_STATES = ['met', 'missed', 'unknown'] as const
 
@@ -43,7 +43,7 @@ function goalState(finding: Finding | undefined): Goal['state'] {
  * A minute counts as an outage only if many clients lost their connection during it, because
  * individual clients lose their network all the time.
  */
-export const isOutage = (minute: Metrics) => readCount(minute, 'interrupted') >= ALERT_EVENTS_MIN
+export const isOutage = (minute: Metrics) => readMetric(minute, 'interrupted') >= ALERT_EVENTS_MIN
 
 /**
  * Returns the alerts to raise. Availability is evaluated over `minutes` (the last hour), and

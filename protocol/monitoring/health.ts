@@ -7,10 +7,17 @@ import { VERSION } from '../core/base/version.ts'
 import { addMetric, type Metrics, sumMetrics } from '../core/edge/metrics.ts'
 import { evaluateHealth, successRate } from './health-status.ts'
 import { periodInWholeMinutesMs, roomLifetimeMs } from './limits.ts'
-import { fractionOrNull, listCounts, readCount, readPercentile } from './metrics.ts'
+import {
+  countMembers,
+  countSources,
+  fractionOrNull,
+  listLargestFirst,
+  readMetric,
+  readPercentile,
+} from './metrics.ts'
 import { distinctPeers } from './peers.ts'
-import { computeBacklog } from './queue-stats.ts'
-import type { ReportedRoom } from './room-detail.ts'
+import { type ClientQueues, computeClientQueues } from './queue-stats.ts'
+import type { PeerStatus, ReportedRoom } from './room-detail.ts'
 
 /**
  * Number of reporting periods over which health is evaluated. The window is at least two minutes
@@ -29,10 +36,7 @@ export interface Minute {
   readonly gauges: Metrics | null
 }
 
-/**
- * The data that the metrics service has stored about a network. In each sum, the `sources` metric
- * is the number of sources that contributed.
- */
+/** What the metrics service has stored about a network. Each sum adds up gauges. */
 export interface NetworkMetrics {
   readonly rooms: Iterable<ReportedRoom>
   readonly roomSum: Metrics
@@ -57,39 +61,67 @@ export interface HistoryPoint {
   readonly medianRttMs: number | null
 }
 
-export type NetworkHealth = ReturnType<typeof computeHealth>
+/** The overall status and the reasons for it. */
+type Verdict = ReturnType<typeof evaluateHealth>
+
+export interface NetworkHealth extends Verdict {
+  readonly atMs: number
+  /** True if some rooms are too large to list all of their members. */
+  readonly partial: boolean
+  readonly version: typeof VERSION
+  readonly peers: number
+  readonly peerStatus: Record<PeerStatus, number>
+  readonly rooms: number
+  /** A topic's mesh is made up of hidden rooms called groups. These are their totals. */
+  readonly meshes: { readonly groups: number; readonly members: number }
+  readonly links: ReturnType<typeof summarizeLinks> & {
+    /** The links that only one of their two ends has reported. */
+    readonly oneSided: number
+    readonly p95RttMs: number | null
+  }
+  readonly traffic: ReturnType<typeof summarizeTraffic> & {
+    readonly windowMs: number
+    readonly dropped: number
+    readonly successRate: number | null
+  }
+  /** The number of peers in each region. */
+  readonly regions: Metrics
+  readonly refusals: Metrics
+  readonly dht: ReturnType<typeof summarizeDht>
+  readonly backlog: ClientQueues
+  readonly consensus: ReturnType<typeof summarizeConsensus>
+  readonly mail: ReturnType<typeof summarizeMail>
+  readonly history: HistoryPoint[]
+}
 
 export const healthWindowMs = (everyMs: number) =>
   Math.min(HOUR_MS, Math.max(2 * MINUTE_MS, WINDOW_PERIODS * everyMs))
 
-export function computeHealth(network: NetworkMetrics, everyMs: number, nowMs: number) {
+export function computeHealth(
+  network: NetworkMetrics,
+  everyMs: number,
+  nowMs: number,
+): NetworkHealth {
   const { roomSum, mailboxSum, shardSum, minutes } = network
   const windowMs = healthWindowMs(everyMs)
   const recent = minutes.filter(({ atMs }) => atMs > nowMs - windowMs)
   const counts = sumMetrics(recent.map((minute) => minute.counts))
   const { peers, peerStatus, peersByRegion, unlisted } = countPeers(network.rooms, nowMs)
 
-  const rooms = roomSum.sources ?? 0
-  const members = roomSum.size ?? 0
+  const rooms = countSources(roomSum)
+  const members = countMembers(roomSum)
   const peersPerMember = members === 0 ? 1 : peers / members
   const links = {
     ...summarizeLinks(roomSum),
-    // The links that only one of their two ends has reported.
-    oneSided: roomSum.oneSided ?? 0,
+    oneSided: readMetric(roomSum, 'oneSided'),
     p95RttMs: readPercentile(roomSum, 'linkRtt', 0.95).ms,
   }
 
   const deliveries = {
-    delivered: readCount(counts, 'delivered'),
-    failed: readCount(counts, 'undelivered'),
+    delivered: readMetric(counts, 'delivered'),
+    failed: readMetric(counts, 'undelivered'),
   }
   const hasReports = rooms > 0 || recent.some(({ gauges }) => gauges !== null)
-
-  const { shards = 0, splits = 0, records = 0, bytes = 0 } = shardSum
-  const { dropped = 0, dhtGets = 0, dhtFound = 0, dhtPuts = 0 } = counts
-  const dhtRequests = { gets: dhtGets, found: dhtFound, puts: dhtPuts }
-  const mostFrequent = (kind: string) =>
-    Object.fromEntries(listCounts(counts, kind).slice(0, REFUSALS_SHOWN))
 
   return {
     atMs: nowMs,
@@ -99,24 +131,20 @@ export function computeHealth(network: NetworkMetrics, everyMs: number, nowMs: n
     peers,
     peerStatus,
     rooms,
-    meshes: { groups: readCount(roomSum, 'groups'), members: readCount(roomSum, 'groupMembers') },
+    meshes: { groups: readMetric(roomSum, 'groups'), members: readMetric(roomSum, 'groupMembers') },
     links,
     traffic: {
       windowMs,
       ...summarizeTraffic(counts),
-      dropped,
+      dropped: readMetric(counts, 'dropped'),
       successRate: successRate(deliveries),
     },
     regions: peersByRegion,
-    refusals: mostFrequent('refused'),
-    dht: { shards, splits, records, bytes, ...dhtRequests, refusals: mostFrequent('dhtRefused') },
-    backlog: computeBacklog(roomSum),
+    refusals: mostFrequent(counts, 'refused'),
+    dht: summarizeDht(shardSum, counts),
+    backlog: computeClientQueues(roomSum),
     consensus: summarizeConsensus(counts),
-    mail: {
-      mailboxes: readCount(mailboxSum, 'sources'),
-      messages: readCount(mailboxSum, 'depth'),
-      bytes: readCount(mailboxSum, 'bytes'),
-    },
+    mail: summarizeMail(mailboxSum),
     history: buildHistory(network, peersPerMember, everyMs, nowMs),
   }
 }
@@ -126,15 +154,15 @@ export function computeHealth(network: NetworkMetrics, everyMs: number, nowMs: n
  * that large rooms have counted without listing their ids.
  */
 function countPeers(rooms: Iterable<ReportedRoom>, nowMs: number) {
-  const { count, regions, statuses, unlisted } = distinctPeers(rooms, nowMs)
+  const { count, regionById, statusById, unlistedCount: unlisted } = distinctPeers(rooms, nowMs)
 
   const peerStatus = { healthy: 0, degraded: 0, unhealthy: 0, disconnected: 0, unknown: unlisted }
-  for (const status of statuses.values()) {
+  for (const status of statusById.values()) {
     peerStatus[status]++
   }
 
   const peersByRegion: Metrics = {}
-  for (const region of regions.values()) {
+  for (const region of regionById.values()) {
     addMetric(peersByRegion, region)
   }
 
@@ -143,22 +171,52 @@ function countPeers(rooms: Iterable<ReportedRoom>, nowMs: number) {
   return { peers: count, peerStatus, peersByRegion, unlisted }
 }
 
-function summarizeConsensus({ ballots = 0, votes = 0, decisions = 0, decisionMs = 0 }: Metrics) {
+function mostFrequent(counts: Metrics, kind: string): Metrics {
+  return Object.fromEntries(listLargestFirst(counts, kind).slice(0, REFUSALS_SHOWN))
+}
+
+function summarizeDht(shardSum: Metrics, counts: Metrics) {
+  return {
+    shards: readMetric(shardSum, 'shards'),
+    splits: readMetric(shardSum, 'splits'),
+    records: readMetric(shardSum, 'records'),
+    bytes: readMetric(shardSum, 'bytes'),
+    gets: readMetric(counts, 'dhtGets'),
+    found: readMetric(counts, 'dhtFound'),
+    puts: readMetric(counts, 'dhtPuts'),
+    refusals: mostFrequent(counts, 'dhtRefused'),
+  }
+}
+
+function summarizeMail(mailboxSum: Metrics) {
+  return {
+    mailboxes: countSources(mailboxSum),
+    messages: readMetric(mailboxSum, 'depth'), // A mailbox's depth is the messages that wait in it.
+    bytes: readMetric(mailboxSum, 'bytes'),
+  }
+}
+
+function summarizeConsensus(counts: Metrics) {
+  const decisions = readMetric(counts, 'decisions')
+  const decisionMs = readMetric(counts, 'decisionMs')
+  const votesCast = readMetric(counts, 'votes')
+  const votesRequested = readMetric(counts, 'ballots')
+
   return {
     decisions,
     meanDecisionMs: decisions === 0 ? null : Math.round(decisionMs / decisions),
-    participation: fractionOrNull(votes, ballots),
+    participation: fractionOrNull(votesCast, votesRequested),
   }
 }
 
 const summarizeLinks = (gauges: Metrics) => ({
-  direct: readCount(gauges, 'links', 'direct'),
-  relay: readCount(gauges, 'links', 'relay'),
+  direct: readMetric(gauges, 'links', 'direct'),
+  relay: readMetric(gauges, 'links', 'relay'),
   medianRttMs: readPercentile(gauges, 'linkRtt', 0.5).ms,
 })
 
 function summarizeTraffic(counts: Metrics, minuteCount = 1) {
-  const count = (kind: string) => Math.round(readCount(counts, kind) / minuteCount)
+  const count = (kind: string) => Math.round(readMetric(counts, kind) / minuteCount)
   return { messages: count('messages'), bytes: count('bytes'), refused: count('refused') }
 }
 
@@ -196,12 +254,10 @@ function buildHistory(
     const averaged = minutesInWindow(minutes, atMs, averagingMs)
     const counts = sumMetrics(averaged.map((minute) => minute.counts))
 
-    const { size: members = 0, sources: rooms = 0 } = gauges
-    const peers = Math.round(members * peersPerMember)
     points.push({
       atMs,
-      peers,
-      rooms,
+      peers: Math.round(countMembers(gauges) * peersPerMember),
+      rooms: countSources(gauges),
       ...summarizeTraffic(counts, averagingMs / MINUTE_MS),
       ...summarizeLinks(gauges),
     })

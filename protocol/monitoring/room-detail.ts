@@ -95,6 +95,8 @@ export function toMemberFields([id, region, sinceMs, native, facts]: ReportedMem
   return { id, region, sinceMs, native, facts }
 }
 
+export type MemberFields = ReturnType<typeof toMemberFields>
+
 export function toLinkFields([a, b, path, rttMs, oneSided, quality]: Link) {
   return { a, b, path, rttMs, oneSided, quality }
 }

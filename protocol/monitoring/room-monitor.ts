@@ -1,103 +1,77 @@
-// Decides what a room reports to the metrics service: its members, the links that they reported,
-// and its counts.
+// Collects a room's metrics, and decides when the room sends them to the metrics service.
 //
-// A room reports whenever its members change. If they do not change, it reports at its first event
-// after a reporting period has passed. Counts are attached only once per period and when the room
-// empties, because they make the service write a second row. room-state.ts describes what is
-// remembered in between.
+// Each member sends the room a periodic *report* of its traffic and links. The room combines these
+// with the counts of its own events into a *summary*. It sends one whenever its members change, and
+// otherwise at its first event after a reporting period has passed.
 //
-// A member's *condition* is its own view of its health and its backlog. A *group* is a hidden room
-// in which some peers of a topic meet, and an *outside link* leads from there to another group.
-// An *address* is the number that identifies a member within the room.
+// A room that hibernates keeps only a small *note* on each member's socket (room-state.ts). The
+// room's own state has no other place, so it is saved in one of those notes.
 
-import { PRIORITIES } from '../core/base/priority-queue.ts'
-import { FULL, take } from '../core/base/token-bucket.ts'
 import { addMetric, addMetrics, type Metrics, type SourceState } from '../core/edge/metrics.ts'
 import { peerIdText } from '../core/identity/peer-id.ts'
 import { addClientCounts } from './client-counts.ts'
-import { type ClientReport, CONSENSUS_COUNTS, TRAFFIC_COUNTS } from './client-report.ts'
-import { type Condition, conditionRate, EMPTY_QUEUES, NORMAL, totalDepth } from './condition.ts'
+import type { ClientReport } from './client-report.ts'
+import type { Condition } from './condition.ts'
 import { healthWindowMs } from './health.ts'
 import { roomLifetimeMs } from './limits.ts'
 import { groupLinkMetrics, linkMetrics } from './link-metrics.ts'
-import { mergeLinks } from './merge-links.ts'
-import type { OutsideLink, PeerFacts, RegionName, RoomDetail } from './room-detail.ts'
-import type { MemberCondition, MemberState, Note, RoomState } from './room-state.ts'
+import {
+  listLinks,
+  listMembers,
+  listOutsideLinks,
+  type MonitoredMember,
+  sumQueues,
+} from './member-lists.ts'
+import { type ConditionOutcome, MemberReports } from './member-reports.ts'
+import type { RegionName, RoomDetail } from './room-detail.ts'
+import type { Note, RoomState } from './room-state.ts'
 import type { ReportedOutsideLink } from './telemetry.ts'
 
-/**
- * A client's report is dropped if less than this fraction of the reporting period has passed since
- * its previous report. Honest clients wait at least 0.75 periods.
- */
-const REPORT_INTERVAL_MIN_PERIODS = 0.5
-/** A client's links and condition are dropped if it has not repeated them for this many periods. */
-const STALE_AFTER_PERIODS = 3
-/** A client's queue counts as at most this long, which is the limit of ten links. */
-const QUEUE_DEPTH_MAX = 100_000
-/** Maximum number of links to other groups that a group lists. */
-const OUTSIDE_LINKS_MAX = 2_000
-/**
- * Maximum number of members that a room's report lists by id. Further members are only counted.
- */
+/** Maximum number of members that a summary lists by id. Further members are only counted. */
 export const LISTED_MEMBERS_MAX = 2_000
-/**
- * The total length of the user ids in a report, as JSON. It is enough for 2,000 UUIDs. Further
- * members are listed without their user ids.
- */
-const USER_IDS_LENGTH_MAX = 80_000
 /** Maximum number of disconnected peers that a room remembers. It forgets the oldest first. */
 const LOST_PEERS_MAX = 32
 
-export interface MonitoredMember {
-  readonly address: number
-  readonly peer: Uint8Array
-  readonly joinedAtMs: number
-  readonly region: RegionName
-  readonly userId?: string | undefined
-}
-
 export class RoomMonitor {
-  readonly #everyMs: number
+  readonly #periodMs: number
+  /** True for the hidden rooms in which a topic's peers meet. Their links also lead outside. */
   readonly #isGroup: boolean
+  readonly #reports: MemberReports
   #state: RoomState = { reportedAtMs: 0, countsSentAtMs: 0, wasComplete: false, counts: {} }
   /** Increases with each note that contains `#state`. */
   #stateVersion = 0
-  /** The latest report and the latest condition of each member, keyed by address. */
-  readonly #reports = new Map<number, MemberState>()
-  readonly #conditions = new Map<number, MemberCondition>()
 
-  constructor(everyMs: number, { isGroup = false } = {}) {
-    this.#everyMs = everyMs
+  constructor(periodMs: number, { isGroup = false } = {}) {
+    this.#periodMs = periodMs
     this.#isGroup = isGroup
+    this.#reports = new MemberReports(periodMs)
   }
 
-  /** Returns what must be remembered about one member while the room hibernates. */
+  // ---- hibernation ------------------------------------------------------------------------------
+
+  /** `address` is the number that identifies a member within the room. */
   createNote(address: number): Note {
-    return { own: this.#reports.get(address), condition: this.#conditions.get(address) }
+    return this.#reports.toNote(address)
   }
 
   /** Like `createNote`, but the note also holds a new version of the room's own state. */
-  createNoteWithRoomState(address: number): Required<Note> {
-    const { own, condition } = this.createNote(address)
+  createNoteWithRoomState(address: number): Note & { readonly room: RoomState } {
     this.#stateVersion++
-    return { own, condition, room: this.#state, version: this.#stateVersion }
+    return { ...this.createNote(address), room: this.#state, version: this.#stateVersion }
   }
 
   /** Takes back a member's note. Of all copies of the room's state, only the newest counts. */
-  restoreNote(address: number, { own, condition, room, version = 0 }: Note): void {
-    if (own !== undefined) {
-      this.#reports.set(address, own)
-    }
+  restoreNote(address: number, note: Note): void {
+    this.#reports.restore(address, note)
 
-    if (condition !== undefined) {
-      this.#conditions.set(address, condition)
-    }
-
+    const { room, version = 0 } = note
     if (version > this.#stateVersion) {
       this.#stateVersion = version
       this.#state = { ...this.#state, ...room }
     }
   }
+
+  // ---- collecting -------------------------------------------------------------------------------
 
   /** Counts an event in the room, such as a relayed message. */
   count(name: string, amount = 1): void {
@@ -112,65 +86,18 @@ export class RoomMonitor {
     nowMs: number,
     outsideLinks: readonly ReportedOutsideLink[] = [],
   ): boolean {
-    const previous = this.#reports.get(address)
-    const intervalMinMs = this.#everyMs * REPORT_INTERVAL_MIN_PERIODS
-    if (previous !== undefined && nowMs - previous.atMs < intervalMinMs) {
-      return false
+    const keptOutsideLinks = this.#isGroup ? outsideLinks : undefined
+    const isAccepted = this.#reports.recordReport(address, report, keptOutsideLinks, nowMs)
+    if (isAccepted) {
+      addClientCounts(this.#state.counts, report, region)
     }
 
-    const links = report.links.map(
-      ({ address: otherEnd, direct, roundTripMs = null, ...quality }) =>
-        [otherEnd, direct, roundTripMs, quality] as const,
-    )
-    const { native, delivered, failed, counts } = report
-    const traffic = addMetrics({ ...previous?.traffic }, { delivered, failed })
-
-    for (const name of [...TRAFFIC_COUNTS, ...CONSENSUS_COUNTS]) {
-      addMetric(traffic, name, counts?.[name] ?? 0)
-    }
-
-    const lastReport = { atMs: nowMs, native, traffic, links }
-    this.#reports.set(address, this.#isGroup ? { ...lastReport, outsideLinks } : lastReport)
-
-    addClientCounts(this.#state.counts, report, region)
-    return true
+    return isAccepted
   }
 
-  /** Records a member's condition. If it has changed, the room should report at once. */
-  receiveCondition(
-    address: number,
-    condition: Condition,
-    nowMs: number,
-  ): 'changed' | 'unchanged' | 'rate-limited' {
-    const previous = this.#conditions.get(address)
-
-    // We allow twice the burst that clients allow themselves, because messages that were sent apart
-    // can arrive together.
-    const { perSecond, burst } = conditionRate(this.#everyMs)
-    const token = take(previous?.paidUntilMs ?? FULL, { perSecond, burst: 2 * burst }, 1, nowMs)
-    if (!token.ok) {
-      return 'rate-limited'
-    }
-
-    const { status } = condition
-    const queueDepth = { ...EMPTY_QUEUES }
-
-    for (const priority of PRIORITIES) {
-      queueDepth[priority] = Math.min(condition.queueDepth[priority], QUEUE_DEPTH_MAX)
-    }
-
-    this.#conditions.set(address, {
-      status,
-      queueDepth,
-      atMs: nowMs,
-      paidUntilMs: token.paidUntilMs,
-    })
-
-    const previousOrNormal = previous ?? NORMAL
-    const hasChanged =
-      status !== previousOrNormal.status ||
-      totalDepth(queueDepth) !== totalDepth(previousOrNormal.queueDepth)
-    return hasChanged ? 'changed' : 'unchanged'
+  /** Records a member's own view of its health. A change calls for a summary at once. */
+  receiveCondition(address: number, condition: Condition, nowMs: number): ConditionOutcome {
+    return this.#reports.recordCondition(address, condition, nowMs)
   }
 
   /**
@@ -182,63 +109,68 @@ export class RoomMonitor {
     departure: 'left' | 'lost',
     nowMs: number,
   ): void {
-    this.#reports.delete(member.address)
-    this.#conditions.delete(member.address)
+    this.#reports.forget(member.address)
 
     const id = peerIdText(member.peer)
     const lost = (this.#state.lost ?? []).filter(
-      ([other, untilMs]) => other !== id && nowMs < untilMs,
+      ([otherId, listedUntilMs]) => otherId !== id && nowMs < listedUntilMs,
     )
 
     if (departure === 'lost') {
-      lost.push([id, nowMs + healthWindowMs(this.#everyMs)])
+      const listedUntilMs = nowMs + healthWindowMs(this.#periodMs)
+      lost.push([id, listedUntilMs])
     }
 
     this.#state.lost = lost.slice(-LOST_PEERS_MAX)
   }
 
+  // ---- summaries --------------------------------------------------------------------------------
+
   /**
-   * Returns true if a report is due even without a change of members: after a period, or once all
-   * members of a new room have reported. The caller must then report, because it is due only once.
+   * Returns true if a summary is due even without a change of members. That restarts the period, so
+   * the caller must then send one.
    */
-  claimDueReport(memberCount: number, nowMs: number): boolean {
-    const state = this.#state
-    const isComplete = memberCount > 1 && this.#reports.size === memberCount
-    const haveAllJustReported = isComplete && !state.wasComplete
-    const isPeriodOver = memberCount > 0 && nowMs - state.reportedAtMs >= this.#everyMs
-    if (!haveAllJustReported && !isPeriodOver) {
-      return false
+  claimDueSummary(memberCount: number, nowMs: number): boolean {
+    const { reportedAtMs: lastSummaryAtMs, wasComplete: haveAllReportedBefore } = this.#state
+    const isPeriodOver = memberCount > 0 && nowMs - lastSummaryAtMs >= this.#periodMs
+
+    // A new room's links are known once all members have reported. We show them without delay.
+    const haveAllReported = memberCount > 1 && this.#reports.reporterCount === memberCount
+    const isFirstFullSummary = haveAllReported && !haveAllReportedBefore
+    if (isFirstFullSummary) {
+      this.#state.wasComplete = true
     }
 
-    state.wasComplete ||= haveAllJustReported
-    state.reportedAtMs = nowMs
-    return true
+    const isDue = isPeriodOver || isFirstFullSummary
+    if (isDue) {
+      this.#state.reportedAtMs = nowMs
+    }
+
+    return isDue
   }
 
-  /** Returns the room's report, and resets the counts that it contains. */
-  report(members: readonly MonitoredMember[], nowMs: number): SourceState {
-    const state = this.#state
+  /** Returns the room's summary, resets the counts that it contains, and restarts the period. */
+  takeSummary(members: readonly MonitoredMember[], nowMs: number): SourceState {
+    const size = members.length
     const detail = this.#buildDetail(members, nowMs)
-
     const linkGauges = this.#isGroup ? groupLinkMetrics(detail) : linkMetrics(detail)
+    const groupGauges = this.#isGroup ? { groups: 1, groupMembers: size } : {}
+    const queueGauges = sumQueues(members, this.#reports, nowMs)
+    const gauges = size === 0 ? undefined : { ...linkGauges, ...groupGauges, ...queueGauges, size }
 
-    // An empty room has no socket in which to keep its counts, so it must send them now.
-    const areCountsDue = members.length === 0 || nowMs - state.countsSentAtMs >= this.#everyMs
+    // Counts make the service write a second row, so they are sent only once per period. An empty
+    // room has no note in which to keep them, so it must send them now.
+    const areCountsDue = size === 0 || nowMs - this.#state.countsSentAtMs >= this.#periodMs
     const counts = areCountsDue ? addMetrics(this.#takeCounts(nowMs), linkGauges) : undefined
 
-    state.reportedAtMs = nowMs
+    this.#state.reportedAtMs = nowMs
 
-    // A room that has shrunk this far counts as new again in `claimDueReport`.
-    if (members.length < 2) {
-      state.wasComplete = false
+    // A room that has shrunk this far counts as new again in `claimDueSummary`.
+    if (size < 2) {
+      this.#state.wasComplete = false
     }
 
-    const size = members.length
-    const group = this.#isGroup ? { groups: 1, groupMembers: size } : {}
-    const backlog = this.#backlogGauges(members, nowMs)
-    const gauges = size === 0 ? undefined : { ...linkGauges, ...group, ...backlog, size }
-
-    return { gauges, detail, counts, lifetimeMs: roomLifetimeMs(this.#everyMs) }
+    return { gauges, detail, counts, lifetimeMs: roomLifetimeMs(this.#periodMs) }
   }
 
   #takeCounts(nowMs: number): Metrics {
@@ -252,97 +184,15 @@ export class RoomMonitor {
     const listed = members.slice(0, LISTED_MEMBERS_MAX)
     const detail = {
       size: members.length,
-      members: this.#listMembers(listed, nowMs),
-      links: mergeLinks(
-        listed.map(({ address }) => ({
-          address,
-          links: this.#currentReport(address, nowMs)?.links ?? [],
-        })),
-      ),
+      members: listMembers(listed, this.#reports, nowMs),
+      links: listLinks(listed, this.#reports, nowMs),
       lost: this.#state.lost ?? [],
     }
 
-    return this.#isGroup
-      ? { ...detail, outsideLinks: this.#listOutsideLinks(listed, nowMs) }
-      : detail
-  }
-
-  #listMembers(listed: readonly MonitoredMember[], nowMs: number): RoomDetail['members'] {
-    let userIdsLength = 0
-
-    return listed.map(({ address, peer, region, joinedAtMs, userId }) => {
-      const { native = null, traffic } = this.#reports.get(address) ?? {}
-      const condition = this.#currentCondition(address, joinedAtMs, nowMs)
-      const facts: PeerFacts = traffic === undefined ? condition : { traffic, ...condition }
-
-      userIdsLength += JSON.stringify(userId ?? '').length
-      if (userId !== undefined && userIdsLength <= USER_IDS_LENGTH_MAX) {
-        facts.userId = userId
-      }
-
-      return [peerIdText(peer), region, joinedAtMs, native, facts] as const
-    })
-  }
-
-  /** Returns true if something that a member sent at this time should have been repeated by now. */
-  #isStale(atMs: number, nowMs: number): boolean {
-    return nowMs - atMs > this.#everyMs * STALE_AFTER_PERIODS
-  }
-
-  /**
-   * Returns a member's status and backlog. Clients send a condition only if something is wrong or
-   * has changed, so a member without a current one counts as healthy. Its status is unknown only if
-   * it has neither joined nor reported for a long time.
-   */
-  #currentCondition(address: number, joinedAtMs: number, nowMs: number): PeerFacts {
-    const condition = this.#conditions.get(address)
-    if (condition !== undefined && !this.#isStale(condition.atMs, nowMs)) {
-      const { status, queueDepth } = condition
-      return totalDepth(queueDepth) > 0 ? { status, queueDepth } : { status }
+    if (!this.#isGroup) {
+      return detail
     }
 
-    const reportedAtMs = this.#reports.get(address)?.atMs ?? joinedAtMs
-    const silentForMs = nowMs - Math.max(joinedAtMs, reportedAtMs)
-    const isAlive = silentForMs < roomLifetimeMs(this.#everyMs)
-    return isAlive ? { status: 'healthy' } : {}
-  }
-
-  #backlogGauges(members: readonly MonitoredMember[], nowMs: number): Metrics {
-    const gauges: Metrics = {}
-    for (const { address, joinedAtMs } of members) {
-      const { queueDepth } = this.#currentCondition(address, joinedAtMs, nowMs)
-      if (queueDepth === undefined) {
-        continue
-      }
-
-      addMetric(gauges, 'backlogged')
-
-      for (const priority of PRIORITIES) {
-        addMetric(gauges, `queued ${priority}`, queueDepth[priority])
-      }
-    }
-
-    return gauges
-  }
-
-  /** Returns a member's last report, unless it is stale. */
-  #currentReport(address: number, nowMs: number): MemberState | undefined {
-    const report = this.#reports.get(address)
-    return report === undefined || this.#isStale(report.atMs, nowMs) ? undefined : report
-  }
-
-  /**
-   * Lists the members' links to peers in other groups. We see only one end of each, so the metrics
-   * service has to match it with the other group's report.
-   */
-  #listOutsideLinks(listed: readonly MonitoredMember[], nowMs: number): OutsideLink[] {
-    const links = listed.flatMap(({ address }, member) => {
-      const outsideLinks = this.#currentReport(address, nowMs)?.outsideLinks ?? []
-      return outsideLinks.map(({ peer, direct, roundTripMs = null }): OutsideLink => {
-        return { member, peer, path: direct ? 'direct' : 'relay', rttMs: roundTripMs }
-      })
-    })
-
-    return links.slice(0, OUTSIDE_LINKS_MAX)
+    return { ...detail, outsideLinks: listOutsideLinks(listed, this.#reports, nowMs) }
   }
 }

@@ -5,10 +5,10 @@ import type { Payer } from '../core/edge/budget/budget.ts'
 import { METRICS_SERVICE, type Metrics } from '../core/edge/metrics.ts'
 import { type ServiceEnv, serviceClient } from '../core/edge/service-object.ts'
 import type { RaisedAlert } from './alerts.ts'
-import type { Attempt } from './attempts.ts'
+import type { Attempt, PairKey } from './attempts.ts'
 import type { NetworkHealth } from './health.ts'
 import type { RangeName } from './limits.ts'
-import type { findPeer } from './peers.ts'
+import type { PeerDetail } from './peer-detail.ts'
 import type { QueueStats } from './queue-stats.ts'
 import type { Topology } from './topology.ts'
 import type { DeploymentView } from './view.ts'
@@ -20,21 +20,27 @@ export interface NetworkStatus {
 
 export interface MetricsApi {
   /**
-   * Stores what an isolate has collected since its last report. Returns the pairs of providers and
-   * NAT types for which direct attempts should be skipped.
+   * Stores what an isolate of the Worker has collected since its last report: counts of requests,
+   * and whether clients' attempts to connect directly have worked. The writes are charged to the
+   * storage allowance of `payer`, the client that caused the report.
+   *
+   * To save the isolate a second call, the answer lists the combinations of internet providers and
+   * NAT types between which direct connections rarely work.
    */
-  reportIsolate(counts: Metrics, attempts: readonly Attempt[], payer?: Payer): string[]
+  reportIsolate(counts: Metrics, directAttempts: readonly Attempt[], payer?: Payer): PairKey[]
   raiseAlert(alert: RaisedAlert): void
   status(network: string): NetworkStatus
-  /** Returns the total number of room members. A peer counts once for each room that it is in. */
-  connections(network: string): number
-  topology(network: string, limit: number): Topology
-  peer(network: string, id: string): ReturnType<typeof findPeer>
+  /** A peer counts once for each room that it is in. */
+  countRoomMembers(network: string): number
+  /** Returns up to `peersMax` peers, with their rooms and the links between them. */
+  topology(network: string, peersMax: number): Topology
+  /** Returns the status, rooms and links of a peer. For an unknown peer, `seenAtMs` is null. */
+  peer(network: string, id: string): PeerDetail
   /** Returns the names of the rooms that a peer is in, or is reconnecting to. */
   roomsOf(network: string, id: string): string[]
   /**
-   * Returns the combined metrics and alerts of all networks. The time range ends with the step that
-   * contains `untilMs`.
+   * Returns the combined metrics and alerts of all networks. A range is divided into equal steps,
+   * such as the minutes of an hour. The last step contains `untilMs`, which defaults to now.
    */
   deployment(range: RangeName, untilMs?: number): DeploymentView
 }

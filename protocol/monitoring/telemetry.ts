@@ -4,7 +4,7 @@
 
 import * as t from '../core/base/codec.ts'
 import { peerIdCodec } from '../core/identity/peer-id-codec.ts'
-import { counter, milliseconds } from './client-report.ts'
+import { counterCodec, millisecondsCodec } from './client-report.ts'
 import { REPORT_LINKS_MAX, REPORT_SPANS_MAX } from './limits.ts'
 
 /**
@@ -18,17 +18,21 @@ const spanCodec = t.record({
   isSender: t.flag,
   /** The path that a message took. A task is just `done`. */
   outcome: t.oneOf('failed', 'done', 'direct', 'relay'),
-  bytes: counter,
+  bytes: counterCodec,
   /**
    * How long before the report the span began. We send no timestamp, because the clocks of devices
    * are often wrong.
    */
-  agoMs: counter,
-  durationMs: counter,
+  agoMs: counterCodec,
+  durationMs: counterCodec,
 })
 
 /** A link to a topic's neighbour that shares no room with the client, and so has no address. */
-const outsideLinkCodec = t.record({ peer: peerIdCodec, direct: t.flag, roundTripMs: milliseconds })
+const outsideLinkCodec = t.record({
+  peer: peerIdCodec,
+  direct: t.flag,
+  roundTripMs: millisecondsCodec,
+})
 
 const telemetryCodec = t.record({
   spans: t.list(spanCodec, { count: t.u8, max: REPORT_SPANS_MAX }),

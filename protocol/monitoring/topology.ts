@@ -2,94 +2,113 @@
 // that is too large to show is sampled by taking the peers with the smallest ids. Ids are hashes,
 // so that sample is fair, and it is the same in every response.
 
+import { NEVER } from '../core/base/units.ts'
 import type { LinkQuality } from '../core/link/link-meter.ts'
-import { type GroupLink, LinksBetweenGroups } from './group-links.ts'
+import { LinksBetweenGroups } from './group-links.ts'
 import { addFacts, distinctPeers } from './peers.ts'
 import {
+  type Link,
+  type MemberFields,
   type Path,
   type PeerFacts,
   type RegionName,
-  type ReportedMember,
   type ReportedRoom,
+  toLinkFields,
   toMemberFields,
 } from './room-detail.ts'
 
 /** Maximum number of links in a topology. Further links are omitted, and `truncated` is set. */
 export const TOPOLOGY_LINKS_MAX = 20_000
 
-type TopologyPeer = {
+interface TopologyPeer extends PeerFacts {
   id: string
   region: RegionName
   /** Indexes into the topology's `rooms`. */
   rooms: number[]
   sinceMs: number
+  /** True if all of the peer's cryptography is native. Absent until the peer has reported it. */
   native?: boolean
 }
-/** `a` and `b` are indexes into the topology's `peers`. */
-type TopologyLink = { a: number; b: number; path: Path; rttMs: number | null; oneSided?: true }
+
+interface TopologyRoom {
+  id: number
+  name: string
+  members: number
+  region: RegionName
+}
+
+interface TopologyLink extends LinkQuality {
+  /** The indexes of the two ends in the topology's `peers`, the lower one first. */
+  a: number
+  b: number
+  path: Path
+  rttMs: number | null
+  /** Present if only one end has reported the link. */
+  oneSided?: true
+}
+
+type LinkReport = LinkQuality & { path: Path; rttMs: number | null; oneSided: boolean }
 
 export interface Topology {
   /** True if some peers or links are left out. */
   readonly truncated: boolean
-  readonly peers: (TopologyPeer & PeerFacts)[]
-  readonly rooms: { id: number; name: string; members: number; region: RegionName }[]
-  readonly links: (TopologyLink & LinkQuality)[]
+  readonly peers: TopologyPeer[]
+  readonly rooms: TopologyRoom[]
+  readonly links: TopologyLink[]
 }
 
 /**
- * Returns at most `limit` peers, sorted by id. It reads the rooms twice, so that they never have to
- * be in memory all at once.
+ * Returns at most `peersMax` peers, sorted by id. It reads the rooms twice, so that they never have
+ * to be in memory all at once.
  */
-export function buildTopology(readRooms: () => Iterable<ReportedRoom>, limit: number): Topology {
-  const { regions, unlisted } = distinctPeers(readRooms())
-  const ids = [...regions.keys()].sort().slice(0, limit)
-  const indexById = new Map(ids.map((id, index) => [id, index]))
-  const peers: Topology['peers'] = ids.map((id) => ({
-    id,
-    region: regions.get(id) ?? 'unknown',
-    rooms: [],
-    sinceMs: Number.POSITIVE_INFINITY,
-  }))
+export function buildTopology(readRooms: () => Iterable<ReportedRoom>, peersMax: number): Topology {
+  // The time only decides which peers count as disconnected, and a topology shows none of those.
+  const { regionById, unlistedCount } = distinctPeers(readRooms(), NEVER)
+  const sampledIds = [...regionById.keys()].sort().slice(0, peersMax)
 
-  const rooms: Topology['rooms'] = []
-  const links = new TopologyLinks(limit)
+  const peers = new Map<string, TopologyPeer>()
+  for (const id of sampledIds) {
+    const region = regionById.get(id) ?? 'unknown'
+    peers.set(id, { id, region, rooms: [], sinceMs: Number.POSITIVE_INFINITY })
+  }
+
+  const rooms: TopologyRoom[] = []
+  const links = new TopologyLinks(sampledIds)
+
+  // A topic's peers are divided among hidden rooms called groups. The two ends of a link between
+  // groups report it to different rooms, so it is complete only once all rooms have been read.
   const betweenGroups = new LinksBetweenGroups()
 
   for (const { name, detail } of readRooms()) {
-    // For each member of the room, its index in `peers`.
-    const peerIndexes = detail.members.map(([id]) => indexById.get(id))
-    if (peerIndexes.every((index) => index === undefined)) {
+    const members = detail.members.map(toMemberFields)
+    if (!members.some(({ id }) => peers.has(id))) {
       continue
     }
 
     const roomId = rooms.length
-    rooms.push({ id: roomId, name, members: detail.size, region: commonRegion(detail.members) })
+    rooms.push({ id: roomId, name, members: detail.size, region: commonRegion(members) })
 
-    for (const [memberIndex, member] of detail.members.entries()) {
-      const peerIndex = peerIndexes[memberIndex]
-      const peer = peerIndex === undefined ? undefined : peers[peerIndex]
+    for (const member of members) {
+      const peer = peers.get(member.id)
       if (peer !== undefined) {
         addMembership(peer, roomId, member)
       }
     }
 
-    for (const [from, to, path, rttMs, oneSided, quality] of detail.links) {
-      links.add(peerIndexes[from], peerIndexes[to], { path, rttMs, ...quality, oneSided })
-    }
-
-    betweenGroups.add(detail, (from, to) => indexById.has(from) && indexById.has(to))
+    links.addRoom(members, detail.links)
+    betweenGroups.add(detail, (fromId, toId) => peers.has(fromId) && peers.has(toId))
   }
 
-  for (const { from, to, ...link } of betweenGroups) {
-    links.add(indexById.get(from), indexById.get(to), link)
+  for (const { from, to, ...report } of betweenGroups) {
+    links.add(from, to, report)
   }
 
-  const truncated = unlisted > 0 || regions.size > limit || links.isTruncated
-  return { truncated, peers, rooms, links: links.sorted() }
+  const truncated = unlistedCount > 0 || regionById.size > peersMax || links.isTruncated
+  return { truncated, peers: [...peers.values()], rooms, links: links.sorted() }
 }
 
-function addMembership(peer: Topology['peers'][number], roomId: number, member: ReportedMember) {
-  const { sinceMs, native, facts } = toMemberFields(member)
+function addMembership(peer: TopologyPeer, roomId: number, member: MemberFields): void {
+  const { sinceMs, native, facts } = member
 
   // A peer can be in a room with several endpoints.
   if (peer.rooms.at(-1) !== roomId) {
@@ -106,8 +125,8 @@ function addMembership(peer: Topology['peers'][number], roomId: number, member: 
 }
 
 /** Returns the most frequent known region of a room's members. */
-function commonRegion(members: readonly ReportedMember[]): RegionName {
-  const membersByRegion = Map.groupBy(members, ([, region]) => region)
+function commonRegion(members: readonly MemberFields[]): RegionName {
+  const membersByRegion = Map.groupBy(members, ({ region }) => region)
   membersByRegion.delete('unknown')
 
   const [largest] = [...membersByRegion].sort(([, a], [, b]) => b.length - a.length)
@@ -118,26 +137,35 @@ function commonRegion(members: readonly ReportedMember[]): RegionName {
 class TopologyLinks {
   /** True if links were left out because there were too many. */
   isTruncated = false
-  readonly #links = new Map<number, Topology['links'][number]>()
-  readonly #peersMax: number
+  readonly #links = new Map<string, TopologyLink>()
+  readonly #indexById: ReadonlyMap<string, number>
 
-  constructor(peersMax: number) {
-    this.#peersMax = peersMax
+  constructor(sampledIds: readonly string[]) {
+    this.#indexById = new Map(sampledIds.map((id, index) => [id, index]))
   }
 
-  /** Takes the indexes of the two peers. An index is undefined if the peer is not in the sample. */
-  add(
-    one: number | undefined,
-    other: number | undefined,
-    { oneSided, ...link }: Pick<GroupLink, 'path' | 'rttMs' | 'oneSided'> & LinkQuality,
-  ): void {
-    if (one === undefined || other === undefined || one === other) {
+  /** Adds the links of a room, which name their ends by their positions in `members`. */
+  addRoom(members: readonly MemberFields[], links: readonly Link[]): void {
+    for (const { a, b, quality, ...report } of links.map(toLinkFields)) {
+      const from = members[a]
+      const to = members[b]
+      if (from !== undefined && to !== undefined) {
+        this.add(from.id, to.id, { ...report, ...quality })
+      }
+    }
+  }
+
+  /** Ignores the link unless it connects two different peers of the sample. */
+  add(fromId: string, toId: string, { oneSided, ...link }: LinkReport): void {
+    const fromIndex = this.#indexById.get(fromId)
+    const toIndex = this.#indexById.get(toId)
+    if (fromIndex === undefined || toIndex === undefined || fromIndex === toIndex) {
       return
     }
 
-    const a = Math.min(one, other)
-    const b = Math.max(one, other)
-    const key = a * this.#peersMax + b
+    const a = Math.min(fromIndex, toIndex)
+    const b = Math.max(fromIndex, toIndex)
+    const key = `${a} ${b}`
 
     const existing = this.#links.get(key)
     if (existing === undefined && this.#links.size === TOPOLOGY_LINKS_MAX) {
@@ -152,7 +180,7 @@ class TopologyLinks {
     }
   }
 
-  sorted(): Topology['links'] {
+  sorted(): TopologyLink[] {
     return [...this.#links.values()].sort((x, y) => x.a - y.a || x.b - y.b)
   }
 }

@@ -7,10 +7,10 @@ import { periodInWholeMinutesMs, RANGES, type RangeName } from './limits.ts'
 import {
   computeRates,
   fractionOrNull,
-  listCounts,
   listLabels,
+  listLargestFirst,
   listRegions,
-  readCount,
+  readMetric,
   readPercentile,
 } from './metrics.ts'
 
@@ -71,7 +71,7 @@ export function rangeView(
  */
 function computeAverageClients(stepCounts: readonly Metrics[], stepMs: number, everyMs: number) {
   const windowSteps = Math.ceil(periodInWholeMinutesMs(everyMs) / stepMs)
-  const watchedMsByStep = stepCounts.map((counts) => readCount(counts, 'watchedMs'))
+  const watchedMsByStep = stepCounts.map((counts) => readMetric(counts, 'watchedMs'))
 
   return watchedMsByStep.map((_, step) => {
     const inWindow = watchedMsByStep.slice(Math.max(0, step + 1 - windowSteps), step + 1)
@@ -81,7 +81,7 @@ function computeAverageClients(stepCounts: readonly Metrics[], stepMs: number, e
 }
 
 function summarizeStep(metrics: Metrics) {
-  const count = (kind: string, label?: string) => readCount(metrics, kind, label)
+  const count = (kind: string, label?: string) => readMetric(metrics, kind, label)
   return {
     ...computeRates(metrics),
     refused: count('refused'),
@@ -93,7 +93,7 @@ function summarizeStep(metrics: Metrics) {
 
 export function summarizeDetails(metrics: Metrics) {
   const listCauses = (kind: string) =>
-    listCounts(metrics, kind).map(([name, count]) => ({ name, count }))
+    listLargestFirst(metrics, kind).map(([name, count]) => ({ name, count }))
   return {
     regions: listRegions(metrics).map((region) => ({ region, ...computeRates(metrics, region) })),
     pairs: listLabels(metrics, 'linkRtt').map((pair) => {
@@ -102,11 +102,11 @@ export function summarizeDetails(metrics: Metrics) {
     }),
     paths: ['direct', 'relay'].map((path) => {
       // `ended` counts the links that have closed, and `lastedS` adds up their lifetimes.
-      const ended = readCount(metrics, 'ended', path)
+      const ended = readMetric(metrics, 'ended', path)
       return {
         path,
-        share: fractionOrNull(readCount(metrics, 'links', path), readCount(metrics, 'links')),
-        meanSeconds: ended === 0 ? null : readCount(metrics, 'lastedS', path) / ended,
+        share: fractionOrNull(readMetric(metrics, 'links', path), readMetric(metrics, 'links')),
+        meanSeconds: ended === 0 ? null : readMetric(metrics, 'lastedS', path) / ended,
       }
     }),
     failedRoutes: listCauses('failedRoute'),

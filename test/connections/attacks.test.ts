@@ -4,8 +4,11 @@
 import { describe, expect, it } from 'vitest'
 import { AVOID_MS } from '../../protocol/connections/backoff.ts'
 import { DEGREE_MAX } from '../../protocol/connections/limits.ts'
-import { FAILING_MS_MAX } from '../../protocol/connections/topology/neighbour.ts'
-import { CHOSEN_LINKS, PER_NETWORK_MAX } from '../../protocol/connections/topology/slots.ts'
+import {
+  OWN_RANDOM_LINKS,
+  PER_NETWORK_LIMIT_MIN,
+} from '../../protocol/connections/topology/link-limits.ts'
+import { FAILING_MS_MAX } from '../../protocol/connections/topology/occupant.ts'
 import { OverlayWorld } from './overlay-world.ts'
 
 const MINUTE_MS = 60_000
@@ -49,7 +52,7 @@ describe('an overlay under a Sybil attack', () => {
     }
 
     for (const peer of honest) {
-      expect(world.machine(peer).neighbours.filter(isHostile).length).toBe(PER_NETWORK_MAX)
+      expect(world.machine(peer).neighbours.filter(isHostile).length).toBe(PER_NETWORK_LIMIT_MIN)
     }
 
     expect(world.reach()).toBe(1)
@@ -91,7 +94,7 @@ describe('an overlay under an eclipse attack', () => {
     world.dispatch(victim, { kind: 'size', size: members.length })
     const honest = () => world.machine(victim).neighbours.filter((peer) => !isHostile(peer))
     const chosen = honest()
-    expect(chosen.length).toBe(CHOSEN_LINKS)
+    expect(chosen.length).toBe(OWN_RANDOM_LINKS)
     world.run(10 * MINUTE_MS, () => flood(world, hostile, [victim]))
     expect(honest()).toEqual(expect.arrayContaining(chosen))
   })
@@ -108,7 +111,7 @@ describe('an overlay under an eclipse attack', () => {
     world.dispatch(late, { kind: 'size', size: 200 })
     expect(
       world.machine(late).neighbours.filter((peer) => [victim, ...honest].includes(peer)).length,
-    ).toBeGreaterThanOrEqual(CHOSEN_LINKS)
+    ).toBeGreaterThanOrEqual(OWN_RANDOM_LINKS)
   })
 
   it('limits a neighbour and the peers that it introduces to two slots in total while the edge is down', () => {

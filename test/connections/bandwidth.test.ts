@@ -3,8 +3,7 @@
 
 import { describe, expect, it } from 'vitest'
 import { Bandwidth, WAITING_MESSAGES_MAX } from '../../protocol/connections/bandwidth/machine.ts'
-import type { SendRequest } from '../../protocol/connections/bandwidth/shares.ts'
-import type { BandwidthInput } from '../../protocol/connections/bandwidth/types.ts'
+import type { BandwidthInput, SendRequest } from '../../protocol/connections/bandwidth/types.ts'
 import { type ConnectionSettings, DEFAULTS } from '../../protocol/connections/settings.ts'
 import { SHARES } from '../../protocol/core/base/traffic.ts'
 import { sendThrough } from './bottleneck.ts'
@@ -39,20 +38,16 @@ class Sender {
 
       const request = { ...usual, ticket: this.#requests.length, ...message }
       this.#requests.push(request)
-      this.dispatch({ kind: 'message', ...request })
+      this.dispatch({ kind: 'wholeMessage', ...request })
     }
   }
 
   dispatch(input: BandwidthInput) {
     const effects = this.machine.receive(input, this.nowMs)
     for (const effect of effects) {
-      if (effect.kind !== 'grant') {
-        continue
-      }
-
-      if (effect.bytes === 0) {
+      if (effect.kind === 'refuse') {
         this.refused++
-      } else {
+      } else if (effect.kind === 'grant') {
         this.granted.push({ ...(this.#requests[effect.ticket] as SendRequest), atMs: this.nowMs })
       }
     }
@@ -190,7 +185,7 @@ describe('the bandwidth scheduler', () => {
       const sender = new Sender({ sendsPerSecond: 100, burstMs: 2_000 })
       const fragment = {
         kind: 'fragment',
-        isCounted: true,
+        startsAppMessage: true,
         peer: 'a',
         bytes: 10,
         share: 'live',
@@ -243,10 +238,15 @@ describe('bandwidth control for streams', () => {
     const sender = new Sender()
     const limits = () =>
       (['bulk', 'live'] as const).map((share) =>
-        sender.machine.limitsStream('a', share, sender.nowMs),
+        sender.machine.isStreamLimited('a', share, sender.nowMs),
       )
     expect(limits()).toEqual([false, false])
-    sender.dispatch({ kind: 'limit', peer: 'a', isLive: true, kbps: Number.POSITIVE_INFINITY })
+    sender.dispatch({
+      kind: 'limitReceived',
+      peer: 'a',
+      isLive: true,
+      kbps: Number.POSITIVE_INFINITY,
+    })
     sender.dispatch({ kind: 'pathChanged', peer: 'a' })
     expect(limits()).toEqual([true, false])
     sender.run(5_000)

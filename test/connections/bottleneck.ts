@@ -65,7 +65,7 @@ export function sendThrough({ kbps, roundTripMs, noiseMs, peers = 1 }: Bottlenec
       if (effect.kind === 'grant') {
         queuedBits += effect.bytes * 8
         at(nowMs + 1, write(effect.ticket))
-      } else if (effect.kind === 'probe') {
+      } else if (effect.kind === 'sendProbe') {
         const noise = -Math.log(1 - random.below(1_000) / 1_000) * noiseMs
         at(Math.ceil(nowMs + roundTripMs + queueMs + noise), {
           kind: 'probeSettled',

@@ -31,10 +31,10 @@ describe('the connection frame codec', () => {
     { kind: 'probe' },
     { kind: 'limit', isLive: true, kbps: Number.POSITIVE_INFINITY },
     { kind: 'limit', isLive: false, kbps: 500 },
-    { kind: 'held', isHeld: true },
-    { kind: 'forward', as: 'record', peer, bytes },
+    { kind: 'keepOpen', isNeeded: true },
+    { kind: 'forward', content: 'record', peer, bytes },
     { kind: 'signal', bytes },
-    { kind: 'forwarded', as: 'closed', peer, bytes },
+    { kind: 'forwarded', content: 'closed', peer, bytes },
     {
       kind: 'topology',
       overlay: 7,

@@ -165,7 +165,7 @@ it("relays between a user's two devices on a closed edge, and bounds what it hol
   const flood = encodeFrame({
     kind: 'forward',
     peer: toEndpointKey(getFeatureHost(phone.waypost, 'test').self),
-    as: 'record',
+    content: 'record',
     bytes: new Uint8Array(60_000),
   })
 
@@ -240,10 +240,10 @@ it('lets a neighbour introduce a peer only with a new request that this peer has
   const relay = getFeatureHost(mallory.waypost, 'connections')
   const receiver = getFeatureHost(bob.waypost, 'connections').self
   const route = { forwarder: toEndpointKey(relay.self), sequence: 1 }
-  const forward = (as: CircuitFrame['as'], bytes: Uint8Array = new Uint8Array()) =>
+  const forward = (content: CircuitFrame['content'], bytes: Uint8Array = new Uint8Array()) =>
     relay.peers.send(
       receiver,
-      encodeFrame({ kind: 'forwarded', as, peer: toEndpointKey(ada.self), bytes }),
+      encodeFrame({ kind: 'forwarded', content, peer: toEndpointKey(ada.self), bytes }),
     )
   const expectAtBob = (circuits: number, drops = {}) =>
     expect

@@ -3,13 +3,14 @@
 
 import { expect, it, vi } from 'vitest'
 import { ForwardingQueue } from '../../protocol/connections/bandwidth/forwarding-queue.ts'
-import { encodeFrame, type RelayOffer, tryDecodeFrame } from '../../protocol/connections/frames.ts'
 import {
   CIRCUIT_PROBE_TIMEOUT_MS,
   CIRCUIT_TICK_MS,
-  RelayTable,
+  ForwarderTable,
   type RoomMember,
-} from '../../protocol/connections/relay-table.ts'
+} from '../../protocol/connections/forwarder-table.ts'
+import { encodeFrame, type RelayOffer, tryDecodeFrame } from '../../protocol/connections/frames.ts'
+import { RequestGuard } from '../../protocol/connections/request-guard.ts'
 import { type ConnectionSettings, DEFAULTS } from '../../protocol/connections/settings.ts'
 import { expectReleased } from '../support/released.ts'
 import { seeded } from '../support/seeded-random.ts'
@@ -27,7 +28,7 @@ function scene(changes: Partial<ConnectionSettings> = {}, random = seeded(1)) {
   const settings = { ...DEFAULTS, roomRelays: 'on' as const, ...changes }
   const members = new Map(Object.entries({ a: CUT_OFF, z: CUT_OFF, one: DIRECT, two: DIRECT }))
   const claims: Record<string, Claims> = { one: {}, two: {} }
-  const table = new RelayTable('m', settings)
+  const table = new ForwarderTable('m', settings)
   table.setRegion('weur')
   let nowMs = 0
 
@@ -300,11 +301,11 @@ it.each(['oc', undefined] as const)('encodes an offer from the region %s', (regi
 })
 
 it('limits the signature checks for introductions by relay, without starving the members', () => {
-  const { table } = scene()
+  const guard = new RequestGuard()
   const strangers = Array.from({ length: 100 }, (_, number) => `stranger ${number}`)
-  const checked = strangers.filter((peer) => table.chargeRequest('overlayRequest', 'one', peer, 0))
+  const checked = strangers.filter((peer) => guard.chargeRequest('overlayRequest', 'one', peer, 0))
 
   expect(checked).toHaveLength(8)
-  expect(table.chargeRequest('overlayRequest', 'two', 'stranger', 0)).toBe(true)
-  expect(table.chargeRequest('roomRequest', 'one', 'a', 0)).toBe(true)
+  expect(guard.chargeRequest('overlayRequest', 'two', 'stranger', 0)).toBe(true)
+  expect(guard.chargeRequest('roomRequest', 'one', 'a', 0)).toBe(true)
 })

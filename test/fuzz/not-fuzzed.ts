@@ -94,7 +94,7 @@ export const NOT_FUZZED: Readonly<Record<string, readonly string[]>> = {
     'protocol/core/edge/error-response.ts#parseEdgeError',
     'protocol/core/room/key/credentials.ts#readPasswordProof',
     'protocol/core/room/key/credentials.ts#readPreimage',
-    'protocol/monitoring/metrics.ts#readCount',
+    'protocol/monitoring/metrics.ts#readMetric',
     'protocol/monitoring/metrics.ts#readPercentile',
     'protocol/topics/message.ts#readOriginalId',
     'protocol/topics/message.ts#readPreviousId',

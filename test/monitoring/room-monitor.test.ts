@@ -6,14 +6,12 @@ import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { REPORT_MESSAGES_MAX } from '../../protocol/monitoring/client-counts.ts'
 import type { ReportedLink } from '../../protocol/monitoring/client-report.ts'
 import { NORMAL } from '../../protocol/monitoring/condition.ts'
-import { distinctPeers, findPeer, findPeerRooms } from '../../protocol/monitoring/peers.ts'
-import { computeBacklog } from '../../protocol/monitoring/queue-stats.ts'
-import type { RoomDetail } from '../../protocol/monitoring/room-detail.ts'
-import {
-  LISTED_MEMBERS_MAX,
-  type MonitoredMember,
-  RoomMonitor,
-} from '../../protocol/monitoring/room-monitor.ts'
+import type { MonitoredMember } from '../../protocol/monitoring/member-lists.ts'
+import { findPeer } from '../../protocol/monitoring/peer-detail.ts'
+import { distinctPeers, findPeerRooms } from '../../protocol/monitoring/peers.ts'
+import { computeClientQueues } from '../../protocol/monitoring/queue-stats.ts'
+import { type RoomDetail, toLinkFields } from '../../protocol/monitoring/room-detail.ts'
+import { LISTED_MEMBERS_MAX, RoomMonitor } from '../../protocol/monitoring/room-monitor.ts'
 import { buildTopology } from '../../protocol/monitoring/topology.ts'
 import { idOf } from './summaries.ts'
 
@@ -39,7 +37,7 @@ function room(count: number) {
   const says = (number: number, links: readonly ReportedLink[], nowMs = 1_000) =>
     watch.receive(100 + number, 'weur', { ...SILENT, links }, nowMs)
   const links = (nowMs = 2_000) =>
-    (watch.report(members, nowMs).detail as RoomDetail).links.map(
+    (watch.takeSummary(members, nowMs).detail as RoomDetail).links.map(
       ([a, b, path, rttMs, oneSided]) => ({
         a,
         b,
@@ -55,17 +53,17 @@ function room(count: number) {
 describe('reports to the metrics service', () => {
   it('sends a report once per interval, and also as soon as all members have reported', () => {
     const { watch, members, says } = room(2)
-    watch.report(members, EVERY_MS)
+    watch.takeSummary(members, EVERY_MS)
     says(0, [link(1, true)])
-    expect(watch.claimDueReport(2, EVERY_MS + 1)).toBe(false)
+    expect(watch.claimDueSummary(2, EVERY_MS + 1)).toBe(false)
     says(1, [link(0, true)])
     expect([
-      watch.claimDueReport(2, EVERY_MS + 2),
-      watch.claimDueReport(2, 2 * EVERY_MS + 1),
+      watch.claimDueSummary(2, EVERY_MS + 2),
+      watch.claimDueSummary(2, 2 * EVERY_MS + 1),
     ]).toEqual([true, false])
     expect([
-      watch.claimDueReport(2, 2 * EVERY_MS + 2),
-      watch.claimDueReport(0, 9 * EVERY_MS),
+      watch.claimDueSummary(2, 2 * EVERY_MS + 2),
+      watch.claimDueSummary(0, 9 * EVERY_MS),
     ]).toEqual([true, false])
   })
 
@@ -73,7 +71,7 @@ describe('reports to the metrics service', () => {
     const { watch, members } = room(3)
     const countsAt = (nowMs: number, present = members) => {
       watch.receive(nowMs, 'weur', { ...SILENT, delivered: 1 }, nowMs)
-      return watch.report(present, nowMs).counts?.['delivered weur']
+      return watch.takeSummary(present, nowMs).counts?.['delivered weur']
     }
     expect([countsAt(EVERY_MS), countsAt(EVERY_MS + 1), countsAt(2 * EVERY_MS)]).toEqual([
       1,
@@ -82,7 +80,7 @@ describe('reports to the metrics service', () => {
     ])
 
     expect(countsAt(2 * EVERY_MS + 1, [])).toBe(1)
-    expect(watch.report([], 3 * EVERY_MS).gauges).toBeUndefined()
+    expect(watch.takeSummary([], 3 * EVERY_MS).gauges).toBeUndefined()
   })
 
   it('restores the newest copy of its state after hibernation, whichever note comes first', () => {
@@ -99,13 +97,13 @@ describe('reports to the metrics service', () => {
         woken.restoreNote(100, JSON.parse(note))
       }
 
-      expect(woken.report(members, EVERY_MS).counts?.messages).toBe(2)
+      expect(woken.takeSummary(members, EVERY_MS).counts?.messages).toBe(2)
     }
   })
 
   it('reports the size of a very large room, but lists only some of its members', () => {
     const { watch, members } = room(LISTED_MEMBERS_MAX + 5)
-    const { gauges, detail } = watch.report(members, 1)
+    const { gauges, detail } = watch.takeSummary(members, 1)
     expect(gauges).toEqual({ size: LISTED_MEMBERS_MAX + 5 })
     expect((detail as RoomDetail).members).toHaveLength(LISTED_MEMBERS_MAX)
   })
@@ -152,8 +150,10 @@ describe('links', () => {
 
 describe('the status of peers', () => {
   const statusesOf = ({ watch, members }: ReturnType<typeof room>, nowMs: number) => {
-    const detail = watch.report(members, nowMs).detail as RoomDetail
-    return [...distinctPeers([{ name: 'lobby', reportedAtMs: 0, detail }], nowMs).statuses.values()]
+    const detail = watch.takeSummary(members, nowMs).detail as RoomDetail
+    return [
+      ...distinctPeers([{ name: 'lobby', reportedAtMs: 0, detail }], nowMs).statusById.values(),
+    ]
   }
 
   const DEGRADED = { ...NORMAL, status: 'degraded' } as const
@@ -179,14 +179,16 @@ describe('the status of peers', () => {
     const { watch, members } = room(2)
     const queueDepth = { critical: 0, high: 5, normal: 2 ** 32 - 1, low: 0 }
     watch.receiveCondition(100, { status: 'healthy', queueDepth }, 1_000)
-    expect(computeBacklog(watch.report(members, 1_000).gauges ?? {})).toEqual({
+    expect(computeClientQueues(watch.takeSummary(members, 1_000).gauges ?? {})).toEqual({
       depth: 100_005,
       queueDepth: { ...queueDepth, normal: 100_000 },
       backloggedPeers: 1,
     })
 
     watch.removeMember(member(0), 'left', 2_000)
-    expect(computeBacklog(watch.report(members.slice(1), 2_000).gauges ?? {}).depth).toBe(0)
+    expect(computeClientQueues(watch.takeSummary(members.slice(1), 2_000).gauges ?? {}).depth).toBe(
+      0,
+    )
     expect(watch.createNote(100).condition).toBeUndefined()
   })
 
@@ -214,7 +216,7 @@ it('shows the worse direction of a link, and omits what neither end has measured
   const { watch, members, says } = room(2)
   says(0, [{ ...link(1, true), jitterMs: 2, loss: 0.1, reliability: 1 }])
   says(1, [{ ...link(0, true), jitterMs: 7, reliability: 0.9 }])
-  const { links } = watch.report(members, 2_000).detail as RoomDetail
+  const { links } = watch.takeSummary(members, 2_000).detail as RoomDetail
   expect(links[0]?.[5]).toStrictEqual({ jitterMs: 7, loss: 0.1, reliability: 0.9 })
 })
 
@@ -224,7 +226,7 @@ it('joins the two ends of a link between groups, and marks one that only one end
     const monitor = new RoomMonitor(EVERY_MS, { isGroup: true })
     const outside = neighbours.map((each) => ({ peer: idText(each), direct: true, roundTripMs }))
     monitor.receive(100 + number, 'weur', SILENT, 1_000, outside)
-    const detail = monitor.report([member(number)], 1_000).detail as RoomDetail
+    const detail = monitor.takeSummary([member(number)], 1_000).detail as RoomDetail
 
     return { name: `group ${number}`, reportedAtMs: 1_000, detail }
   }
@@ -232,7 +234,7 @@ it('joins the two ends of a link between groups, and marks one that only one end
   const groups = [groupOf(0, [1], 30), groupOf(1, [0], 20), groupOf(2, [0, 0, 2], 10)]
 
   expect(buildTopology(() => groups, 10).links).toHaveLength(2)
-  expect(findPeer(groups, idText(0)).links).toEqual([
+  expect(findPeer(groups, idText(0), 0).links).toEqual([
     { peer: idText(1), path: 'direct', rttMs: 20, oneSided: false },
     { peer: idText(2), path: 'direct', rttMs: 10, oneSided: true },
   ])
@@ -257,7 +259,7 @@ describe('reports from a member', () => {
       1,
     )
 
-    const { counts } = watch.report(members, EVERY_MS)
+    const { counts } = watch.takeSummary(members, EVERY_MS)
     expect(counts?.['undelivered weur']).toBeCloseTo(1.25 * REPORT_MESSAGES_MAX)
     expect(counts?.['delivered weur']).toBeCloseTo(0.75 * REPORT_MESSAGES_MAX)
   })
@@ -266,7 +268,7 @@ describe('reports from a member', () => {
 it('lists a UUID as the user id of every member, but bounds the size that long user ids add to a report', () => {
   const { watch, members } = room(LISTED_MEMBERS_MAX)
   const detailWith = (userId?: string) =>
-    watch.report(
+    watch.takeSummary(
       members.map((each) => ({ ...each, userId })),
       0,
     ).detail as RoomDetail
@@ -281,9 +283,23 @@ it('lists a UUID as the user id of every member, but bounds the size that long u
 it('a ban can find the room of a member that is reconnecting', () => {
   const { watch, members } = room(2)
   watch.removeMember(member(0), 'lost', 1_000)
-  const detail = watch.report(members.slice(1), 1_000).detail as RoomDetail
+  const detail = watch.takeSummary(members.slice(1), 1_000).detail as RoomDetail
 
   expect(findPeerRooms([{ name: 'lobby', detail } as never], peerIdText(idOf(0)))).toEqual([
     'lobby',
   ])
+})
+
+it('lists the quality of the first 2,000 links of a room that has more', () => {
+  const { watch, members, says } = room(100)
+  for (const number of members.keys()) {
+    const others = [...members.keys()].filter((other) => other !== number)
+    says(
+      number,
+      others.map((other) => ({ ...link(other, true), jitterMs: 3 })),
+    )
+  }
+
+  const { links } = watch.takeSummary(members, 2_000).detail as RoomDetail
+  expect(links.map(toLinkFields).filter(({ quality }) => quality?.jitterMs)).toHaveLength(2_000)
 })

@@ -3,7 +3,7 @@
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
-import { findPeer } from '../../protocol/monitoring/peers.ts'
+import { findPeer } from '../../protocol/monitoring/peer-detail.ts'
 import { buildTopology, TOPOLOGY_LINKS_MAX } from '../../protocol/monitoring/topology.ts'
 import { idOf, summaryOf, type TestLink, type TestRoom } from './summaries.ts'
 
@@ -79,13 +79,18 @@ describe('topology', () => {
   })
 
   it('finds the rooms and links of one peer', () => {
-    const found = findPeer(ROOMS.map(summaryOf), id(3))
+    const found = findPeer(ROOMS.map(summaryOf), id(3), 0)
     expect(found).toMatchObject({
       seenAtMs: 9,
       rooms: [{ name: 'b' }, { name: 'c' }],
       links: [{ peer: id(1) }],
     })
 
-    expect(findPeer(ROOMS.map(summaryOf), id(4)).seenAtMs).toBeNull()
+    expect(findPeer(ROOMS.map(summaryOf), id(4), 0).seenAtMs).toBeNull()
   })
+})
+
+it("lists the links of all of a peer's tabs in a room", () => {
+  const room = summaryOf({ members: [1, 1, 2], links: [[1, 2]] })
+  expect(findPeer([room], id(1), 0).links).toMatchObject([{ peer: id(2) }])
 })

@@ -1,16 +1,16 @@
-// What this isolate knows about clients' attempts to connect directly to each other. It collects
-// their outcomes for its next report to the metrics service. In return, the service names the pairs
-// of internet providers and NAT types between which such attempts rarely work.
+// Collects the outcomes of clients' attempts to connect directly to each other, until this isolate
+// sends its next report to the metrics service.
 
 import { ATTEMPT_REPORTS_MAX } from '../../protocol/core/webrtc/paths/limits.ts'
-import { type Attempt, kindsByProvider } from '../../protocol/monitoring/attempts.ts'
+import type { Attempt } from '../../protocol/monitoring/attempts.ts'
 
 /** Maximum number of attempts that wait for the next report. */
 const BUFFERED_ATTEMPTS_MAX = 256
+/** One address prefix gets as many of those places as one honest client would use. */
+const ATTEMPTS_PER_PREFIX_MAX = ATTEMPT_REPORTS_MAX
 
-export class AttemptBuffer {
+class AttemptBuffer {
   readonly #unreported: Attempt[] = []
-  #kindsToSkipByProvider = kindsByProvider([])
 
   /** Drops the attempt if the buffer is full, or has too many from the same address prefix. */
   add(attempt: Attempt): void {
@@ -18,7 +18,7 @@ export class AttemptBuffer {
     const fromSamePrefix = this.#unreported.filter((other) => reporterPrefix(other) === prefix)
 
     const isFull = this.#unreported.length >= BUFFERED_ATTEMPTS_MAX
-    if (!isFull && fromSamePrefix.length < ATTEMPT_REPORTS_MAX) {
+    if (!isFull && fromSamePrefix.length < ATTEMPTS_PER_PREFIX_MAX) {
       this.#unreported.push(attempt)
     }
   }
@@ -26,16 +26,6 @@ export class AttemptBuffer {
   /** Removes and returns the attempts that have not been reported yet. */
   take(): Attempt[] {
     return this.#unreported.splice(0)
-  }
-
-  /** Replaces the pairs that rarely work with those of the service's latest answer. */
-  setPairsToSkip(pairs: readonly string[]): void {
-    this.#kindsToSkipByProvider = kindsByProvider(pairs)
-  }
-
-  /** Returns the kinds of attempt that a client of this provider should not make. */
-  kindsToSkip(provider: number): string[] {
-    return [...(this.#kindsToSkipByProvider.get(provider) ?? [])]
   }
 }
 

@@ -1,6 +1,6 @@
 // Collects reports of whether direct WebRTC connections opened, and tells clients which attempts to
-// skip because they rarely work between two internet providers and types of NAT. As part of its
-// regular report (isolate-report.ts), an isolate sends the attempts to the metrics service and
+// skip because they rarely work between two internet providers and types of NAT. Together with
+// its other metrics (isolate-report.ts), an isolate sends the attempts to the metrics service and
 // receives the list of attempts to skip. No request therefore waits for the service.
 //
 // A client could lie about its peer's provider. So the edge gives each client a signed *ticket*
@@ -15,14 +15,15 @@ import { refuse } from '../core/refusal.ts'
 import * as s from '../core/schema.ts'
 import { getBody } from '../core/validation.ts'
 import { attemptBuffer } from './attempt-buffer.ts'
-import { reportPeriodMs } from './isolate-report.ts'
-import { getOrigin, makeTicket, verifyTicket } from './tickets.ts'
+import { isMonitoringEnabled } from './isolate-report.ts'
+import { listAttemptsToSkip } from './skip-list.ts'
+import { getProviderInfo, makeTicket, verifyTicket } from './tickets.ts'
 
 /** Maximum size of the request body. Real reports are about 150 bytes. */
 const ATTEMPT_REPORT_BYTES_MAX = 512
 
 const nat = s.oneOf(NAT_TYPES)
-const Report = s.object({
+const AttemptReport = s.object({
   nat,
   peer: s.object({ tab: s.text(), nat, ticket: s.text() }),
   opened: s.flag,
@@ -34,7 +35,7 @@ export const attemptRoutes: Routes = {
     priority: 'low',
     access: { right: 'join' },
     query: { network: s.networkName },
-    body: s.json("The caller's NAT, the peer, and whether the connection opened", Report),
+    body: s.json("The caller's NAT, the peer, and whether the connection opened", AttemptReport),
     bytesMax: ATTEMPT_REPORT_BYTES_MAX,
     responses: {
       204: {
@@ -46,6 +47,7 @@ export const attemptRoutes: Routes = {
   },
 }
 
+/** The schema of `attempts` in the bootstrap response, which a client fetches when it starts. */
 export const attemptsField = s.optional(
   s.described(
     "Present if the request has `tab` and the edge knows the caller's provider",
@@ -62,25 +64,26 @@ export const attemptsField = s.optional(
   ),
 )
 
+/** Resolves to that field: the caller's ticket, and the attempts that it should skip. */
 export async function attemptInfo(c: EdgeContext): Promise<{ readonly attempts?: AttemptInfo }> {
   const tab = c.req.query('tab')
-  if (tab === undefined || reportPeriodMs(c.env) === 0) {
+  if (tab === undefined || !isMonitoringEnabled(c.env)) {
     return {}
   }
 
-  const origin = await getOrigin(c)
-  if (origin === undefined) {
+  const providerInfo = await getProviderInfo(c)
+  if (providerInfo === undefined) {
     return {}
   }
 
-  const ticket = await makeTicket(c, origin, tab)
-  return { attempts: { ticket, rarelyWorking: attemptBuffer.kindsToSkip(origin.provider) } }
+  const ticket = await makeTicket(c, providerInfo, tab)
+  return { attempts: { ticket, rarelyWorking: listAttemptsToSkip(providerInfo.provider) } }
 }
 
 async function reportAttempt(c: EdgeContext): Promise<Response> {
-  const { nat, opened, peer } = getBody(c, Report)
-  const peerOrigin = await verifyTicket(c, peer.ticket, peer.tab)
-  if (!peerOrigin) {
+  const { nat, opened, peer } = getBody(c, AttemptReport)
+  const peerProvider = await verifyTicket(c, peer.ticket, peer.tab)
+  if (!peerProvider) {
     return refuse(
       c,
       400,
@@ -89,11 +92,12 @@ async function reportAttempt(c: EdgeContext): Promise<Response> {
     )
   }
 
-  const ownOrigin = await getOrigin(c)
-  if (ownOrigin !== undefined && reportPeriodMs(c.env) > 0) {
+  const ownProvider = await getProviderInfo(c)
+  if (ownProvider !== undefined && isMonitoringEnabled(c.env)) {
+    // The metrics service limits the rows that each client makes it write. `payer` is the client.
     const payer = await getPayer(c)
-    const ownEnd = { ...ownOrigin, nat }
-    const peerEnd = { ...peerOrigin, nat: peer.nat }
+    const ownEnd = { ...ownProvider, nat }
+    const peerEnd = { ...peerProvider, nat: peer.nat }
     attemptBuffer.add({ ends: [ownEnd, peerEnd], opened, payer })
   }
 

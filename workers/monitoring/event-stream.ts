@@ -97,10 +97,15 @@ function createEventStream(
         }
 
         if (Date.now() >= endAtMs) {
+          release()
           return controller.close()
         }
 
-        const current = await takeSnapshot(watched)
+        const current = await takeSnapshot(watched).catch((error: unknown) => {
+          // A stream that fails is never cancelled.
+          release()
+          throw error
+        })
         if (cancelled.signal.aborted) {
           return
         }

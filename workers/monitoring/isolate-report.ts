@@ -22,21 +22,23 @@ import { getFailedRoute } from '../core/metrics/middleware.ts'
 import { wasRefused } from '../core/refusal.ts'
 import { getCfProperties, getRequestRegion } from '../core/region.ts'
 import { attemptBuffer } from './attempt-buffer.ts'
+import { replaceSkipList } from './skip-list.ts'
 
 /**
  * Maximum delay before a report is sent. Cloudflare ends `waitUntil` 30 s after the response, so
- * this delay leaves 10 s for the call to the metrics service. The delay is shorter if the reporting
- * period is short.
+ * this delay leaves 10 s for the call to the metrics service.
  */
 export const FLUSH_AFTER_MS = 20_000
+/** If the reporting period is short, a report waits less, so that this many fit into it. */
+const FLUSHES_PER_PERIOD = 3
 /**
- * Requests to these paths are counted, but do not trigger a report. If they did, merely monitoring
- * an idle edge would write rows.
+ * Matches /network/*, /health and /metrics. Requests to these paths are counted, but do not trigger
+ * a report. If they did, merely monitoring an idle edge would write rows.
  */
 const MONITORING_URL = /^\w+:\/\/[^/]+\/(?:network\/|(?:health|metrics)(?:\?|$))/
 
-/** When the next report is due. Undefined if there is nothing to report. */
-let flushAtMs: number | undefined
+/** The report that waits to be sent, if a request has triggered one. */
+let pendingReport: { dueAtMs: number } | undefined
 
 /**
  * Raises an alert on behalf of another feature. The alert is lost if the metrics service does not
@@ -79,29 +81,25 @@ function countResponse({ request, response }: Exchange): void {
 }
 
 function scheduleFlush({ request, env, context }: Exchange): void {
-  // A report that is overdue will never be sent, because the platform has ended its request.
-  const isFlushPending = flushAtMs !== undefined && Date.now() <= flushAtMs
-  if (isFlushPending || MONITORING_URL.test(request.url)) {
+  // If a report is overdue, the platform may have ended the request that was to send it. This
+  // request then starts a second timer for the same report, and the first timer to fire sends it.
+  const isOnSchedule = pendingReport !== undefined && Date.now() <= pendingReport.dueAtMs
+  if (isOnSchedule || MONITORING_URL.test(request.url) || !isMonitoringEnabled(env)) {
     return
   }
 
-  const waitMs = Math.min(FLUSH_AFTER_MS, reportPeriodMs(env) / 3)
-  // A period of 0 disables reporting.
-  if (waitMs === 0) {
-    return
-  }
-
-  const atMs = Date.now() + waitMs
-  flushAtMs = atMs
+  const waitMs = Math.min(FLUSH_AFTER_MS, reportPeriodMs(env) / FLUSHES_PER_PERIOD)
+  const report = pendingReport ?? { dueAtMs: 0 }
+  report.dueAtMs = Date.now() + waitMs
+  pendingReport = report
 
   const flush = async () => {
     // The report is charged to the storage budget of whoever made this request (its *payer*).
     // Looking that up fails only if the edge's settings are invalid.
     const payer = await getPayerWithoutReserve(request, env).catch(() => UNATTRIBUTED_PAYER)
 
-    // Meanwhile, an operator's request may have called `flushMetrics` and sent the report early.
-    const isStillScheduled = flushAtMs === atMs
-    if (isStillScheduled) {
+    // Meanwhile, another timer or an operator's request may have sent the report.
+    if (pendingReport === report) {
       await flushMetrics(env, payer)
     }
   }
@@ -110,26 +108,31 @@ function scheduleFlush({ request, env, context }: Exchange): void {
 }
 
 /**
- * Sends the report immediately. A failed report is not retried, because the service may already
- * have stored its counts.
+ * Sends the pending report immediately, if there is one. A failed report is not retried, because
+ * the service may already have stored its counts.
  */
 export async function flushMetrics(env: Env, payer?: Payer): Promise<void> {
-  if (flushAtMs === undefined) {
+  if (pendingReport === undefined) {
     return
   }
 
-  flushAtMs = undefined
+  pendingReport = undefined
   const counts = takeUnreportedCounts()
 
   // The service answers with the pairs of providers and NAT types that rarely connect directly.
+  // Without an answer we cannot tell whether that still holds, so clients try every attempt.
   const pairsToSkip = await metricsService(env)
     .reportIsolate(counts, attemptBuffer.take(), payer)
     .catch(logFailure('reporting metrics'))
-  attemptBuffer.setPairsToSkip(pairsToSkip ?? [])
+  replaceSkipList(pairsToSkip ?? [])
+}
+
+export function isMonitoringEnabled(env: Env): boolean {
+  return reportPeriodMs(env) > 0
 }
 
 /** Returns the interval at which clients and rooms send reports, or 0 if reporting is disabled. */
 export function reportPeriodMs(env: Env): number {
-  // If the setting is invalid, every response already says so.
+  // An invalid setting counts as 0 here, because every response already reports that error.
   return unlessThrown(() => reportEveryMs(env as ReportSettings)) ?? 0
 }

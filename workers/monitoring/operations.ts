@@ -15,7 +15,7 @@ export const ALERT_URL = secret(
   (name, raw) => {
     const url = URL.canParse(raw) ? new URL(raw) : undefined
     const isHttp = url?.protocol === 'http:' || url?.protocol === 'https:'
-    const isValid = isHttp && url.username === ''
+    const isValid = isHttp && url.username === '' && url.password === ''
     if (raw === '' || isValid) {
       return raw
     }

@@ -17,7 +17,7 @@ interface OpenStream {
 const streams = new Set<OpenStream>()
 
 export type StreamAdmission =
-  /** Call `release` when the client cancels the stream. */
+  /** Call `release` when the stream ends, fails or is cancelled. */
   | { readonly kind: 'admitted'; release(): void }
   | { readonly kind: 'refused'; readonly retryAfterMs: number }
 

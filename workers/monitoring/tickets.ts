@@ -22,13 +22,13 @@ import { getCfProperties } from '../core/region.ts'
 const TICKET_VALID_HOURS = 24
 
 /** Where on the internet an endpoint is: its provider, and a hash of its address prefix. */
-export type Origin = Omit<AttemptEnd, 'nat'>
+export type ProviderInfo = Omit<AttemptEnd, 'nat'>
 
 const PREFIX_BYTES = 3
 const MAC_BYTES = 12
 
 /** Returns undefined if the platform provides no location for the request. */
-export async function getOrigin(c: EdgeContext): Promise<Origin | undefined> {
+export async function getProviderInfo(c: EdgeContext): Promise<ProviderInfo | undefined> {
   const provider = getCfProperties(c.req.raw).asn
   const address = getAddressOrPrefix(c.req.raw)
   if (typeof provider !== 'number' || address === undefined) {
@@ -43,7 +43,7 @@ export async function getOrigin(c: EdgeContext): Promise<Origin | undefined> {
 /** A ticket has the form `provider.prefix.hour.mac`, where `hour` is when it was issued. */
 export async function makeTicket(
   c: EdgeContext,
-  { provider, prefix }: Origin,
+  { provider, prefix }: ProviderInfo,
   tab: string,
   hour = Math.floor(Date.now() / HOUR_MS),
 ): Promise<string> {
@@ -57,7 +57,7 @@ export async function verifyTicket(
   c: EdgeContext,
   ticket: string,
   tab: string,
-): Promise<Origin | undefined> {
+): Promise<ProviderInfo | undefined> {
   const match = /^(\d+)\.([\w-]+)\.(\d+)\./.exec(ticket)
   if (match === null) {
     return undefined
@@ -69,7 +69,7 @@ export async function verifyTicket(
     return undefined
   }
 
-  const origin = { provider: Number(provider), prefix }
-  const expected = await makeTicket(c, origin, tab, Number(hour))
-  return equalMacs(utf8(expected), utf8(ticket)) ? origin : undefined
+  const providerInfo = { provider: Number(provider), prefix }
+  const expected = await makeTicket(c, providerInfo, tab, Number(hour))
+  return equalMacs(utf8(expected), utf8(ticket)) ? providerInfo : undefined
 }

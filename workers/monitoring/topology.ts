@@ -10,7 +10,7 @@ import { refuse } from '../core/refusal.ts'
 import * as s from '../core/schema.ts'
 import { region, rttMs } from './health.ts'
 import { getCached } from './shared-reads.ts'
-import { findVisibility, maySeeUserIds, WHO_SEES } from './visibility.ts'
+import { authorizeUserIds, findVisibility, WHO_SEES } from './visibility.ts'
 
 /**
  * Maximum `limit` of a topology request. That many peers and their links take 1.2 MB of JSON. A
@@ -163,7 +163,7 @@ async function networkTopology(c: EdgeContext): Promise<Response> {
   const body: s.TypeOf<typeof Topology> = { network, atMs, ...topology }
 
   const hasUserIds = body.peers.some(({ userId }) => userId !== undefined)
-  if (!hasUserIds || (await maySeeUserIds(c))) {
+  if (!hasUserIds || (await authorizeUserIds(c))) {
     return c.json(body)
   }
 
@@ -194,5 +194,5 @@ async function networkPeer(c: EdgeContext): Promise<Response> {
   }
 
   const body: s.TypeOf<typeof Peer> = { network, id, ...reported, blacklisted }
-  return c.json((await maySeeUserIds(c)) ? body : withoutUserId(body))
+  return c.json((await authorizeUserIds(c)) ? body : withoutUserId(body))
 }

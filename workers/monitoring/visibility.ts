@@ -1,12 +1,20 @@
-// Decides how much of a network a caller may see: only its totals, its peers, or also their users.
+// Answers two questions about a caller of the monitoring routes: whether it may see a network's
+// individual peers or only its totals, and whether it may also see the peers' user ids.
+//
+// An edge that requires access tokens from its users is *closed*. There, the routes' access check
+// refuses callers that may not see the peers before these functions run.
 
 import { isAdminToken, isViewOpen, refuseUnlessAdmin } from '../core/admin-token.ts'
 import { recordAdminRequest } from '../core/audit.ts'
 import { readBearer } from '../core/bearer.ts'
 import type { EdgeContext } from '../core/feature.ts'
 
-export const WHO_SEES = `Callers with the ADMIN_TOKEN see everything. If NETWORK_VIEW is \`open\`, others see everything except user ids.
-Otherwise they see only totals, and on a closed edge nothing, and a request with a wrong token is refused.`
+export const WHO_SEES = [
+  'Callers with the ADMIN_TOKEN see everything.',
+  'If NETWORK_VIEW is `open`, others see everything except user ids.',
+  'Otherwise, callers without a token see only totals, or nothing on a closed edge.',
+  'A request with a wrong token is then refused.',
+].join('\n')
 
 /** `peers` includes the individual peers, their rooms and the blacklist. */
 export type Visibility = 'peers' | 'totals'
@@ -26,10 +34,11 @@ export async function findVisibility(c: EdgeContext): Promise<Visibility | Respo
 }
 
 /**
- * User ids are often names or email addresses, so they need the admin token even if NETWORK_VIEW is
- * `open`.
+ * Resolves to true if the caller may see user ids, and makes sure that this is in the audit log, so
+ * call it once per request. User ids are often names or email addresses, so they need the admin
+ * token even if NETWORK_VIEW is `open`.
  */
-export async function maySeeUserIds(c: EdgeContext): Promise<boolean> {
+export async function authorizeUserIds(c: EdgeContext): Promise<boolean> {
   const token = readBearer(c.req.raw)
   if (token === undefined || !(await isAdminToken(c, token))) {
     return false

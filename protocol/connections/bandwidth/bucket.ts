@@ -17,6 +17,11 @@ export class Bucket {
     return this.#paidUntilMs + neededMs - burstMs - ROUNDING_MS
   }
 
+  /** Returns when the bucket has any tokens at all. */
+  hasTokensAtMs(kbps: number, burstMs: number): number {
+    return this.readyAtMs(0, kbps, burstMs)
+  }
+
   take(bytes: number, kbps: number, atMs: number): void {
     this.#paidUntilMs = Math.max(this.#paidUntilMs, atMs) + durationMs(bytes, kbps)
   }

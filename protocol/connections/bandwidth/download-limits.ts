@@ -1,7 +1,7 @@
 // Enforces this client's download limits. Only a sender can control its rate, so we tell each peer
 // its part of the limit. That rate holds until it is replaced, so that it also covers a burst after
 // a long silence. The same `limit` message says whether we have *live* traffic, such as a call, to
-// which the peer's bulk streams should give way.
+// which the peer's bulk streams should give way. A rate of `Infinity` means no limit.
 
 import { LIVE_MS } from '../limits.ts'
 import type { ConnectionSettings } from '../settings.ts'
@@ -11,7 +11,12 @@ import type { Limit } from './types.ts'
  * A sender yields to a receiver's live traffic only for `LIVE_MS` after the receiver's last `limit`
  * message. While data arrives, the receiver therefore repeats that message at this interval.
  */
-const RESEND_LIMIT_MS = LIVE_MS / 3
+const REPEAT_INTERVAL_MS = LIVE_MS / 3
+/**
+ * A sender's rate is measured over this time, and it counts as busy for this long afterwards. It
+ * covers the time until the limits are next divided.
+ */
+const ACTIVITY_WINDOW_MS = REPEAT_INTERVAL_MS
 /**
  * The download limit is divided only among peers that stream, or whose messages use more than this
  * fraction of it. Otherwise each line of a chat would halve the speed of a file.
@@ -36,49 +41,47 @@ interface Sender {
 export class DownloadLimits {
   readonly #ports: Ports
   readonly #senders = new Map<string, Sender>()
-  #hasBeenLimited = false
+  /** True once we have asked any peer to keep to a finite rate. */
+  #hasLimitedAnyPeer = false
 
   constructor(ports: Ports) {
     this.#ports = ports
   }
 
   /**
-   * Returns true if there is a download limit now, or was at any earlier call. A peer that was
-   * unreachable when the limit was lifted may still observe it, so we must keep telling senders the
-   * current value.
+   * True if we have a download limit, or have ever sent one. A peer that was unreachable when the
+   * limit was lifted may still observe it, so we must keep telling senders the current value.
    */
-  hasEverBeenLimited(): boolean {
-    const { downloadKbps, peerDownloadKbps } = this.#ports.settings
-    this.#hasBeenLimited ||= Number.isFinite(Math.min(downloadKbps, peerDownloadKbps))
-    return this.#hasBeenLimited
+  get hasLimitToAnnounce(): boolean {
+    const { downloadKbps: totalKbps, peerDownloadKbps: perPeerKbps } = this.#ports.settings
+    return this.#hasLimitedAnyPeer || Number.isFinite(totalKbps) || Number.isFinite(perPeerKbps)
   }
 
   recordStreamData(peer: string, nowMs: number): void {
-    this.#getSender(peer).busyAtMs = nowMs
-    this.#repeatLimit(peer, nowMs)
+    this.#getOrAddSender(peer).busyAtMs = nowMs
+    this.#sendLimitIfDue(peer, nowMs)
   }
 
   /** Counts a message. A peer that sends enough of them gets a part of the download limit. */
   recordMessage(peer: string, bytes: number, nowMs: number): void {
-    const sender = this.#getSender(peer)
-    if (nowMs >= sender.received.sinceMs + RESEND_LIMIT_MS) {
+    const sender = this.#getOrAddSender(peer)
+    if (nowMs >= sender.received.sinceMs + ACTIVITY_WINDOW_MS) {
       sender.received = { sinceMs: nowMs, bytes: 0 }
     }
 
     sender.received.bytes += bytes
 
-    const kbps = (sender.received.bytes * 8) / RESEND_LIMIT_MS
+    const kbps = (sender.received.bytes * 8) / ACTIVITY_WINDOW_MS
     if (kbps > BUSY_SENDER_FRACTION * this.#ports.settings.downloadKbps) {
       sender.busyAtMs = nowMs
     }
 
-    this.#repeatLimit(peer, nowMs)
+    this.#sendLimitIfDue(peer, nowMs)
   }
 
-  /** Sends our limit to a peer, unless it already has this rate. */
-  announce(peer: string, nowMs: number): void {
+  sendLimitIfChanged(peer: string, nowMs: number): void {
     const kbps = this.#kbpsFor(peer, nowMs)
-    if (kbps !== this.#getSender(peer).sentLimit?.kbps) {
+    if (kbps !== this.#getOrAddSender(peer).sentLimit?.kbps) {
       this.#sendLimit(peer, kbps, nowMs)
     }
   }
@@ -87,34 +90,35 @@ export class DownloadLimits {
     this.#senders.delete(peer)
   }
 
-  /** Repeats our limit to a peer that is sending to us, at most once per `RESEND_LIMIT_MS`. */
-  #repeatLimit(peer: string, nowMs: number): void {
-    const { sentLimit } = this.#getSender(peer)
-    if (sentLimit !== undefined && nowMs < sentLimit.atMs + RESEND_LIMIT_MS) {
+  /** Repeats our limit to a peer that is sending to us, at most once per `REPEAT_INTERVAL_MS`. */
+  #sendLimitIfDue(peer: string, nowMs: number): void {
+    const { sentLimit } = this.#getOrAddSender(peer)
+    if (sentLimit !== undefined && nowMs < sentLimit.atMs + REPEAT_INTERVAL_MS) {
       return
     }
 
-    if (this.#ports.isLive() || this.hasEverBeenLimited()) {
+    if (this.#ports.isLive() || this.hasLimitToAnnounce) {
       this.#sendLimit(peer, this.#kbpsFor(peer, nowMs), nowMs)
     }
   }
 
   #sendLimit(peer: string, kbps: number, nowMs: number): void {
-    this.#getSender(peer).sentLimit = { kbps, atMs: nowMs }
+    this.#hasLimitedAnyPeer ||= Number.isFinite(kbps)
+    this.#getOrAddSender(peer).sentLimit = { kbps, atMs: nowMs }
     this.#ports.send(peer, { isLive: this.#ports.isLive(), kbps })
   }
 
   /** Divides our download limit equally between this peer and the other busy senders. */
   #kbpsFor(peer: string, nowMs: number): number {
-    const { downloadKbps, peerDownloadKbps } = this.#ports.settings
+    const { downloadKbps: totalKbps, peerDownloadKbps: perPeerKbps } = this.#ports.settings
     const otherSenders = [...this.#senders].filter(
-      ([other, { busyAtMs }]) => other !== peer && nowMs < busyAtMs + RESEND_LIMIT_MS,
+      ([other, { busyAtMs }]) => other !== peer && nowMs < busyAtMs + ACTIVITY_WINDOW_MS,
     )
 
-    return Math.min(peerDownloadKbps, downloadKbps / (otherSenders.length + 1))
+    return Math.min(perPeerKbps, totalKbps / (otherSenders.length + 1))
   }
 
-  #getSender(peer: string): Sender {
+  #getOrAddSender(peer: string): Sender {
     const sender = this.#senders.get(peer) ?? {
       busyAtMs: Number.NEGATIVE_INFINITY,
       received: { sinceMs: Number.NEGATIVE_INFINITY, bytes: 0 },

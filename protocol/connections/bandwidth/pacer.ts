@@ -4,9 +4,10 @@
 // when the queue overflows.
 //
 // The bandwidth machine (machine.ts) creates a pacer for each peer whose bulk streams must make way
-// for such traffic. It calls `reserve` for each chunk, sends a *probe* if `tryStartProbe` says so,
-// and reports the answer with `recordProbeAnswer`. A probe is a tiny message whose acknowledgement
-// measures the round trip. Only one is in flight at a time.
+// for such traffic. The pacer has no timer. For each chunk, the machine calls `checkOverdueProbe`,
+// sends a *probe* if `tryStartProbe` says so, and calls `reserve`. A probe is a tiny message whose
+// acknowledgement measures the round trip. Only one is in flight at a time, and the machine reports
+// its answer with `recordProbeAnswer`.
 
 import { Bucket } from './bucket.ts'
 
@@ -20,12 +21,14 @@ const PROBE_INTERVAL_MS = 50
 const FILTER_PROBES = 4
 /** Jitter is a moving average over about this many probes. */
 const JITTER_PROBES = 16
+/** Caps each sample of the jitter, which limits the effect of outliers. */
+const JITTER_SAMPLE_MAX_MS = 150
 /**
  * Margins for a noisy link, as multiples of its jitter. The first is added to the delay that counts
  * as congestion, and the second to the time after which a probe is overdue.
  */
-const CONGESTED_JITTERS = 1.5
-const OVERDUE_JITTERS = 4
+const CONGESTION_JITTER_FACTOR = 1.5
+const OVERDUE_JITTER_FACTOR = 4
 const START_KBPS = 200
 /** The minimum rate, so that a file still makes progress while a call saturates the link. */
 const FLOOR_KBPS = 32
@@ -33,27 +36,31 @@ const FLOOR_KBPS = 32
  * The fraction by which the rate grows after each probe. Growth is slower near the rate at which
  * the link was last congested.
  */
-const GROWTH = { near: 0.007, far: 0.05 }
+const FAST_GROWTH = 0.05
+const SLOW_GROWTH = 0.007
 /**
  * The minimum increase per probe while the rate is growing slowly. A busy page can be mistaken for
- * congestion, and with smaller steps the rate would take seconds to recover.
+ * congestion, and with smaller steps the rate would take seconds to recover. At low rates even a
+ * fast step is smaller than this, and is used instead.
  */
 const STEP_KBPS_MIN = 10
 /**
  * A rate counts as near the congested rate if the ratio of the two is in this range. The range
  * extends further upwards, because the congested rate is underestimated by about 10%.
  */
-const NEAR = { from: 0.85, to: 1.3 }
+const NEAR_CONGESTION_RATIO = { min: 0.85, max: 1.3 }
 /**
  * After congestion, the rate is set far enough below the link's capacity that the queued packets
  * drain within this time.
  */
 const DRAIN_MS = 500
 /**
- * While the response to a probe is overdue, the rate is halved at this interval. Probes become
- * overdue, for example, when a call starts on a congested link.
+ * A probe is overdue if its answer is this much later than usual. That happens, for example, when a
+ * call starts on a congested link.
  */
-const OVERDUE_MS = 150
+const OVERDUE_AFTER_MS = 150
+/** While a probe is overdue, the rate is halved at this interval. */
+const HALVING_INTERVAL_MS = 150
 /**
  * Timers can fire late, so a sender may catch up with a burst. This is the size of that burst,
  * expressed as a duration.
@@ -70,7 +77,7 @@ interface Probe {
   readonly roundTripMs: number
 }
 
-interface Congestion {
+export interface Congestion {
   /** The rate at which the link was congested. */
   readonly kbps: number
   readonly atMs: number
@@ -122,7 +129,7 @@ export class Pacer {
   checkOverdueProbe(nowMs: number): void {
     if (this.#isProbeInFlight && nowMs >= this.#overdueAtMs) {
       this.#kbps = Math.max(FLOOR_KBPS, this.#kbps / 2)
-      this.#overdueAtMs = nowMs + OVERDUE_MS
+      this.#overdueAtMs = nowMs + HALVING_INTERVAL_MS
     }
   }
 
@@ -135,7 +142,7 @@ export class Pacer {
     this.#isProbeInFlight = true
     this.#probeSentAtMs = nowMs
     this.#overdueAtMs =
-      nowMs + this.#baseRoundTripMs + OVERDUE_MS + OVERDUE_JITTERS * this.#jitterMs
+      nowMs + this.#baseRoundTripMs + OVERDUE_AFTER_MS + OVERDUE_JITTER_FACTOR * this.#jitterMs
 
     return true
   }
@@ -152,7 +159,10 @@ export class Pacer {
     this.#isProbeInFlight = false
     this.#recordRoundTrip(nowMs - this.#probeSentAtMs, nowMs)
 
-    const targetMs = ALLOWED_DELAY_MS + CONGESTED_JITTERS * this.#jitterMs
+    // While the delay is between these two thresholds, the rate stays as it is.
+    const slowDownAboveMs = ALLOWED_DELAY_MS + CONGESTION_JITTER_FACTOR * this.#jitterMs
+    const speedUpBelowMs = Math.max(ALLOWED_DELAY_MS, this.#jitterMs)
+
     const queueDelaysMs = this.#recentProbes.map(
       ({ roundTripMs }) => roundTripMs - this.#baseRoundTripMs,
     )
@@ -160,9 +170,9 @@ export class Pacer {
 
     // We slow down only if a full set of probes was delayed, and speed up only if the last one was
     // not.
-    const isCongested = queueDelaysMs.length === FILTER_PROBES && queueMs > targetMs
+    const isCongested = queueDelaysMs.length === FILTER_PROBES && queueMs > slowDownAboveMs
     const lastDelayMs = queueDelaysMs.at(-1) as number
-    const isQueueShort = lastDelayMs < Math.max(ALLOWED_DELAY_MS, this.#jitterMs)
+    const isQueueShort = lastDelayMs < speedUpBelowMs
 
     if (isCongested) {
       this.#slowDown(this.#bottleneckKbps(), queueMs, nowMs)
@@ -183,9 +193,9 @@ export class Pacer {
 
     this.#shortestMs = Math.min(this.#shortestMs, roundTripMs)
 
-    // Jitter is the average change from one probe to the next. A cap limits the effect of outliers.
+    // Jitter is the average change from one probe to the next.
     const previousMs = this.#recentProbes.at(-1)?.roundTripMs ?? roundTripMs
-    const changeMs = Math.min(Math.abs(roundTripMs - previousMs), OVERDUE_MS)
+    const changeMs = Math.min(Math.abs(roundTripMs - previousMs), JITTER_SAMPLE_MAX_MS)
     this.#jitterMs += (changeMs - this.#jitterMs) / JITTER_PROBES
 
     const probe = { sentAtMs: this.#probeSentAtMs, roundTripMs }
@@ -209,11 +219,11 @@ export class Pacer {
 
   #speedUp(): void {
     const ratio = this.#kbps / (this.#lastCongestion?.kbps ?? Number.POSITIVE_INFINITY)
-    const isNearCongestion = ratio > NEAR.from && ratio < NEAR.to
+    const isNearCongestion = ratio > NEAR_CONGESTION_RATIO.min && ratio < NEAR_CONGESTION_RATIO.max
 
-    const fastStepKbps = this.#kbps * GROWTH.far
-    const slowStepKbps = Math.max(STEP_KBPS_MIN, this.#kbps * GROWTH.near)
-    this.#kbps += isNearCongestion ? Math.min(fastStepKbps, slowStepKbps) : fastStepKbps
+    const fastStepKbps = this.#kbps * FAST_GROWTH
+    const slowStepKbps = Math.max(STEP_KBPS_MIN, this.#kbps * SLOW_GROWTH)
+    this.#kbps += isNearCongestion ? Math.min(slowStepKbps, fastStepKbps) : fastStepKbps
   }
 
   /** Drops below the link's rate, by up to half, so that the queue can drain. */

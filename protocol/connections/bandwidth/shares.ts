@@ -2,22 +2,11 @@
 // weighted fair queueing. A sender pushes a request for each chunk, and may send that chunk once
 // `takeReady` has returned the request.
 
-import { type Priority, PriorityQueue } from '../../core/base/priority-queue.ts'
+import { PriorityQueue } from '../../core/base/priority-queue.ts'
 import { SHARES, type Share } from '../../core/base/traffic.ts'
 import type { ConnectionSettings } from '../settings.ts'
 import { Bucket } from './bucket.ts'
-
-/**
- * A request for permission to send. The machine responds with exactly one `grant` that has the same
- * ticket.
- */
-export interface SendRequest {
-  readonly ticket: number
-  readonly peer: string
-  readonly bytes: number
-  readonly share: Share
-  readonly priority: Priority
-}
+import type { SendRequest } from './types.ts'
 
 /**
  * The upload bandwidth is divided by weight among the shares that have data waiting. A share below
@@ -33,6 +22,7 @@ const SHARE_LIMITS: Readonly<Record<Share, Record<'weight' | 'minKbps' | 'maxKbp
 
 interface ShareQueue {
   readonly share: Share
+  /** Serves the four priorities in turns, weighted by the setting `priorityRatio`. */
   readonly requests: PriorityQueue<SendRequest>
   /** Refills at the share's minimum rate. While it has tokens, the share is below that rate. */
   readonly floor: Bucket
@@ -45,7 +35,6 @@ interface ShareQueue {
   weightedBytes: number
 }
 
-/** Within a share, the four priorities are weighted by the setting `priorityRatio`. */
 export class Shares {
   readonly #settings: ConnectionSettings
   readonly #upload = new Bucket()
@@ -74,10 +63,10 @@ export class Shares {
   /** When the next request can be sent. Infinite if nothing is waiting. */
   get readyAtMs(): number {
     const { uploadKbps, burstMs } = this.#settings
-    const earliestMs = Math.min(...this.#queues.map((queue) => this.#readyAtMs(queue)))
+    const earliestMs = Math.min(...this.#queues.map((queue) => this.#shareReadyAtMs(queue)))
     // A request of any size may be sent as soon as the upload bucket has some tokens. If each
     // request had to wait for all of its tokens, small requests would always overtake large ones.
-    return Math.max(earliestMs, this.#upload.readyAtMs(0, uploadKbps, burstMs))
+    return Math.max(earliestMs, this.#upload.hasTokensAtMs(uploadKbps, burstMs))
   }
 
   push(request: SendRequest): void {
@@ -90,13 +79,8 @@ export class Shares {
   }
 
   /**
-   * Removes and returns the requests that may be sent now.
-   *
-   * With an upload limit, we stop as soon as a share's queue is empty. The reason is that a sender
-   * asks for its next chunk only after the previous one is granted, so each share usually has just
-   * one request waiting. If a late timer has let tokens pile up and we spent them all at once,
-   * every share would get one chunk, whatever its weight. The remaining tokens are spent at the
-   * next call, which the next request (usually from the same share) or a timer causes.
+   * Removes and returns requests that may be sent now. With an upload limit, it may return only
+   * some of them. The rest follow at the next call.
    */
   takeReady(nowMs: number): SendRequest[] {
     const isLimited = Number.isFinite(this.#settings.uploadKbps)
@@ -104,7 +88,11 @@ export class Shares {
 
     for (let next = this.#shift(nowMs); next !== undefined; next = this.#shift(nowMs)) {
       granted.push(next)
-      if (isLimited && this.#queueFor(next).requests.length === 0) {
+
+      // A sender asks for its next chunk only after a grant, so we stop to let it. If we spent all
+      // tokens at once, every share would get one chunk, whatever its weight.
+      const hasDrainedShare = this.#queueFor(next).requests.length === 0
+      if (isLimited && hasDrainedShare) {
         break
       }
     }
@@ -122,13 +110,11 @@ export class Shares {
       return undefined
     }
 
-    const { uploadKbps, burstMs } = this.#settings
+    const { uploadKbps } = this.#settings
 
     // Shares below their minimum rate come first. Among equals, the least served one wins.
-    const ready = this.#queues.filter((queue) => this.#readyAtMs(queue) <= nowMs)
-    const starving = ready.filter(
-      ({ share, floor }) => floor.readyAtMs(0, SHARE_LIMITS[share].minKbps, burstMs) <= nowMs,
-    )
+    const ready = this.#queues.filter((queue) => this.#shareReadyAtMs(queue) <= nowMs)
+    const starving = ready.filter((queue) => this.#isBelowMinimumRate(queue, nowMs))
     const eligible = starving.length > 0 ? starving : ready
     const queue = eligible.reduce((a, b) => (b.weightedBytes < a.weightedBytes ? b : a))
 
@@ -147,11 +133,16 @@ export class Shares {
     return request
   }
 
-  #readyAtMs({ share, requests, ceiling }: ShareQueue): number {
+  #isBelowMinimumRate({ share, floor }: ShareQueue, nowMs: number): boolean {
+    return floor.hasTokensAtMs(SHARE_LIMITS[share].minKbps, this.#settings.burstMs) <= nowMs
+  }
+
+  /** Returns when the share's maximum rate allows its next request. Infinite if it has none. */
+  #shareReadyAtMs({ share, requests, ceiling }: ShareQueue): number {
     if (requests.length === 0) {
       return Number.POSITIVE_INFINITY
     }
 
-    return ceiling.readyAtMs(0, SHARE_LIMITS[share].maxKbps, this.#settings.burstMs)
+    return ceiling.hasTokensAtMs(SHARE_LIMITS[share].maxKbps, this.#settings.burstMs)
   }
 }

@@ -1,11 +1,12 @@
 // The configuration, inputs and effects of the bandwidth machine, which decides when this client
 // may send how many bytes to each peer.
 //
-// Each request to send has a *ticket*, and is answered by one `grant` with the same ticket. *Live*
-// traffic is that of a call, a game or a live stream.
+// *Live* traffic is that of a call, a game or a live stream. Bulk streams slow down for it. To find
+// out how much, the machine sends *probes*: tiny messages whose round trips reveal queueing delay.
 
+import type { Priority } from '../../core/base/priority-queue.ts'
+import type { Share } from '../../core/base/traffic.ts'
 import type { ConnectionSettings } from '../settings.ts'
-import type { SendRequest } from './shares.ts'
 
 export interface BandwidthConfig {
   readonly settings: ConnectionSettings
@@ -22,39 +23,62 @@ export interface Limit {
   readonly kbps: number
 }
 
+/** Asks for permission to send some bytes to a peer. */
+export interface SendRequest {
+  /** Identifies the request. It is answered by one `grant` or `refuse` with the same ticket. */
+  readonly ticket: number
+  readonly peer: string
+  readonly bytes: number
+  /** The kind of traffic, such as `live` or `bulk`. Each kind has a share of the upload. */
+  readonly share: Share
+  readonly priority: Priority
+}
+
+/** A message that is sent in one piece. It may be batched with others, or refused. */
+export interface WholeMessageRequest extends SendRequest {
+  readonly kind: 'wholeMessage'
+  /** True if we are forwarding the message for another peer. */
+  readonly forOthers: boolean
+}
+
+/** The next piece of a reliable message that waits in a link's queue. It is never refused. */
+export interface FragmentRequest extends SendRequest {
+  readonly kind: 'fragment'
+  /** True for the first piece of an application's message. `sendsPerSecond` limits those. */
+  readonly startsAppMessage: boolean
+}
+
+/** The next chunk of a stream. It may be granted fewer bytes than it asks for. */
+export interface StreamRequest extends SendRequest {
+  readonly kind: 'stream'
+}
+
 export type BandwidthInput =
-  /** A whole message. `forOthers` means that we are forwarding it, so it may be refused. */
-  | ({ readonly kind: 'message'; readonly forOthers: boolean } & SendRequest)
-  /**
-   * A piece of a reliable message that is waiting in a link's queue. It is neither batched nor
-   * refused, because each lane (an ordered queue within the link) asks for only one at a time.
-   * `isCounted` marks the beginning of a channel message, which counts towards `sendsPerSecond`.
-   */
-  | ({ readonly kind: 'fragment'; readonly isCounted: boolean } & SendRequest)
-  /** A stream may be granted fewer bytes than it requested. */
-  | ({ readonly kind: 'stream' } & SendRequest)
+  | WholeMessageRequest
+  | FragmentRequest
+  | StreamRequest
   | { readonly kind: 'streamDataAcknowledged'; readonly peer: string; readonly bytes: number }
   | { readonly kind: 'streamDataReceived'; readonly peer: string }
-  /** The peer sent us a reliable channel message. */
+  /** The peer sent us one of its application's reliable messages. */
   | { readonly kind: 'messageReceived'; readonly peer: string; readonly bytes: number }
-  /** The peer can reach us, and should know our download limit before it sends anything. */
-  | { readonly kind: 'reachable'; readonly peer: string }
-  /** The peer acknowledged the probe, or the probe was lost. */
+  /** The peer is connected, and should know our download limit before it sends anything. */
+  | { readonly kind: 'announceLimit'; readonly peer: string }
+  /** The peer acknowledged our probe, or the probe was lost. */
   | { readonly kind: 'probeSettled'; readonly peer: string }
   /** The peer has asked us to observe this limit. */
-  | ({ readonly kind: 'limit'; readonly peer: string } & Limit)
+  | ({ readonly kind: 'limitReceived'; readonly peer: string } & Limit)
   /** The link has switched to another path, so earlier measurements no longer apply. */
   | { readonly kind: 'pathChanged'; readonly peer: string }
   | { readonly kind: 'linkEnded'; readonly peer: string }
   | { readonly kind: 'wake' }
 
 export type BandwidthEffect =
-  /** A grant of zero bytes means that the message is refused. */
   | { readonly kind: 'grant'; readonly ticket: number; readonly bytes: number }
-  /** Send a tiny message to the peer, and dispatch `probeSettled` afterwards. */
-  | { readonly kind: 'probe'; readonly peer: string }
+  | { readonly kind: 'refuse'; readonly ticket: number }
+  /** Send a probe to the peer, and dispatch `probeSettled` afterwards. */
+  | { readonly kind: 'sendProbe'; readonly peer: string }
   /** Ask the peer to observe this limit. */
-  | ({ readonly kind: 'limit'; readonly peer: string } & Limit)
+  | ({ readonly kind: 'sendLimit'; readonly peer: string } & Limit)
 
 /** How to send to one peer, depending on the quality of the link. */
 export interface SendPolicy {

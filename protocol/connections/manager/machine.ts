@@ -17,12 +17,13 @@
 import type { Machine } from '../../core/base/machine-interface.ts'
 import { NEVER } from '../../core/base/units.ts'
 import { Backoff } from '../backoff.ts'
-import { CONNECTING_MAX } from '../limits.ts'
+import { PoolLimits } from './pool-limits.ts'
 import { PooledLink } from './pooled-link.ts'
 import type { LinkReport, LinkState, ManagerConfig, ManagerEffect, ManagerInput } from './types.ts'
 
 export class ConnectionManager implements Machine<ManagerInput, ManagerEffect> {
   readonly #config: ManagerConfig
+  readonly #limits: PoolLimits
   readonly #backoff = new Backoff()
   /** The links in the pool, oldest first. */
   readonly #links = new Map<string, PooledLink>()
@@ -31,11 +32,11 @@ export class ConnectionManager implements Machine<ManagerInput, ManagerEffect> {
 
   constructor(config: ManagerConfig) {
     this.#config = config
+    this.#limits = new PoolLimits(config)
   }
 
   get linksMax(): number {
-    const { linksMax, serverLinksMax } = this.#config.settings
-    return this.#config.isServer ? serverLinksMax : linksMax
+    return this.#limits.linksMax
   }
 
   get wakeAtMs(): number | undefined {
@@ -43,10 +44,9 @@ export class ConnectionManager implements Machine<ManagerInput, ManagerEffect> {
     return atMs === NEVER ? undefined : atMs
   }
 
-  /** Returns true if this holder can open another link without waiting for room in the pool. */
+  /** Returns true if this holder can open another link without waiting for space in the pool. */
   hasCapacity(holder: string): boolean {
-    const needed = this.#allLinks.filter(({ isNeeded }) => isNeeded)
-    return needed.length < this.linksMax || this.#heldBy(holder).length < this.#linksMin
+    return this.#limits.hasSpaceFor(holder, this.#allLinks)
   }
 
   /** Returns true if a link to the peer recently failed, or was released with `avoid`. */
@@ -59,18 +59,18 @@ export class ConnectionManager implements Machine<ManagerInput, ManagerEffect> {
   }
 
   /**
-   * Returns true if the pool wants the link kept open even though we share no room with the peer. A
-   * link that is used but not held does not need to be retained, because it stays open for as long
-   * as it is used.
+   * The client closes a link once it shares no room with the peer and has stopped using it. This
+   * returns true for the links that it must leave to the pool instead.
    */
-  isRetained(peer: string): boolean {
+  keepsOpenWithoutRoom(peer: string): boolean {
     const link = this.#links.get(peer)
     if (link === undefined) {
       return false
     }
 
-    // An unused link is retained too, because the pool itself closes it once `idleMs` has passed.
-    return link.isHeld || link.isHeldByPeer || !link.isUsed
+    const isHeldByEitherEnd = link.isHeld || link.isHeldByPeer
+    const awaitsIdleTimeout = !link.isUsed
+    return isHeldByEitherEnd || awaitsIdleTimeout
   }
 
   receive(input: ManagerInput, nowMs: number): readonly ManagerEffect[] {
@@ -85,7 +85,13 @@ export class ConnectionManager implements Machine<ManagerInput, ManagerEffect> {
     this.#connectWaitingLinks()
 
     for (const link of this.#allLinks) {
-      this.#keepOrClose(link)
+      if (link.isOpen) {
+        this.#announceHold(link)
+        this.#removeIfIdle(link)
+      } else if (link.state === 'waiting' && !link.isHeld) {
+        // Its holders have released it before it could start to connect.
+        this.#links.delete(link.peer)
+      }
     }
 
     return this.#effects
@@ -124,7 +130,7 @@ export class ConnectionManager implements Machine<ManagerInput, ManagerEffect> {
     this.#backoff.avoid(peer, this.#nowMs)
 
     if (link !== undefined && !link.isNeeded) {
-      this.#close(link)
+      this.#removeFromPool(link)
     }
   }
 
@@ -136,137 +142,79 @@ export class ConnectionManager implements Machine<ManagerInput, ManagerEffect> {
     for (const report of this.#config.links()) {
       reports.set(report.peer, report)
       if (!this.#links.has(report.peer)) {
-        this.#add(report.peer).startConnecting(this.#nowMs)
+        this.#adopt(report.peer)
       }
     }
 
     for (const link of this.#allLinks) {
       const newState = link.update(reports.get(link.peer), this.#nowMs)
       if (newState === 'failed') {
-        this.#fail(link)
+        this.#backOffAndRemove(link)
       } else if (newState !== undefined) {
         this.#notify(link, newState)
       }
     }
   }
 
-  #fail(link: PooledLink): void {
+  /** The link has no need to wait for space. It counts as connecting until it is seen to be up. */
+  #adopt(peer: string): void {
+    this.#add(peer).startConnecting(this.#nowMs)
+  }
+
+  #backOffAndRemove(link: PooledLink): void {
     if (link.isHeld) {
       this.#backoff.recordFailure(link.peer, this.#nowMs)
     }
 
-    this.#close(link)
+    this.#removeFromPool(link)
   }
 
   // ---- the pool ---------------------------------------------------------------------------------
 
   /**
-   * Evicts links until the pool is within its limit again. A full pool accepts an incoming link and
-   * makes room for it afterwards. If honest peers refused links whenever their pool was full, new
-   * peers would end up connected only to attackers, who never refuse a link. Connection attempts do
-   * not count towards the limit, because they may fail.
+   * A full pool accepts an incoming link and makes space for it afterwards. If honest peers refused
+   * links whenever their pool was full, new peers would end up connected only to attackers, who
+   * never refuse a link.
    */
   #evictSurplus(): void {
-    while (this.#countedLinks.length > this.linksMax) {
-      const unused = this.#countedLinks.filter(({ isUsed }) => !isUsed)
-      const link = this.#leastUseful(unused)
-      if (link === undefined) {
-        return
-      }
-
-      this.#fail(link)
+    let surplus = this.#limits.findSurplus(this.#allLinks, this.#nowMs)
+    while (surplus !== undefined) {
+      // An eviction counts as a failure, so that the holder cannot reopen the link at once.
+      this.#backOffAndRemove(surplus)
+      surplus = this.#limits.findSurplus(this.#allLinks, this.#nowMs)
     }
-  }
-
-  /**
-   * Links that nobody holds are evicted first. If all links are held, the feature that holds the
-   * most links has to release one.
-   */
-  #leastUseful(links: readonly PooledLink[]): PooledLink | undefined {
-    const unheld = links.filter(({ isHeld }) => !isHeld)
-    if (unheld.length > 0) {
-      return unheld.find(({ isHeldByPeer }) => !isHeldByPeer) ?? unheld[0]
-    }
-
-    const allHolders = new Set(links.flatMap(({ holders }) => [...holders]))
-    const largestFirst = [...allHolders]
-      .map((holder) => ({ holder, count: this.#heldBy(holder).length }))
-      .sort((a, b) => b.count - a.count)
-
-    for (const { holder, count } of largestFirst) {
-      if (count <= this.#linksMin) {
-        break
-      }
-
-      // A link that another feature also holds would not be freed, so it is not offered.
-      const exclusivePeers = links
-        .filter(({ holders }) => holders.size === 1 && holders.has(holder))
-        .map((link) => link.peer)
-      const peer = this.#config.leastUseful(holder, exclusivePeers)
-      if (peer !== undefined) {
-        return this.#links.get(peer)
-      }
-    }
-
-    return undefined
   }
 
   /** Starts connection attempts, oldest request first, as far as the limits allow. */
   #connectWaitingLinks(): void {
     for (const link of this.#allLinks) {
-      if (link.state !== 'waiting' || this.isBackingOff(link.peer, this.#nowMs)) {
-        continue
+      const isDue =
+        link.state === 'waiting' && link.isHeld && !this.isBackingOff(link.peer, this.#nowMs)
+      if (isDue && this.#limits.mayConnect(link, this.#allLinks)) {
+        link.startConnecting(this.#nowMs)
+        this.#effects.push({ kind: 'connect', peer: link.peer })
       }
-
-      const started = this.#allLinks.filter(
-        ({ state, isNeeded }) => state !== 'waiting' && isNeeded,
-      )
-      const connecting = started.filter(({ state, isHeld }) => state === 'connecting' && isHeld)
-      if (connecting.length >= CONNECTING_MAX) {
-        return
-      }
-
-      // Even in a full pool, each holder is guaranteed a minimum number of links.
-      const isBelowMinimum = (holder: string) =>
-        started.filter(({ holders }) => holders.has(holder)).length < this.#linksMin
-      const mayConnect = started.length < this.linksMax || [...link.holders].some(isBelowMinimum)
-      if (!link.isHeld || !mayConnect) {
-        continue
-      }
-
-      link.startConnecting(this.#nowMs)
-      this.#effects.push({ kind: 'connect', peer: link.peer })
     }
   }
 
-  /**
-   * Tells the peer whether we hold the link, and closes it if neither side has needed it for
-   * `idleMs`.
-   */
-  #keepOrClose(link: PooledLink): void {
-    const { peer, state, isHeld } = link
-    if (state === 'waiting' && !isHeld) {
-      this.#links.delete(peer)
-    }
-
-    if (!link.isOpen) {
-      return
-    }
-
+  /** Tells the peer if we have started or stopped holding the link. */
+  #announceHold(link: PooledLink): void {
     if (link.needsAnnouncement) {
       link.markAnnounced()
-      this.#effects.push({ kind: 'announce', peer, isHeld })
+      this.#effects.push({ kind: 'announce', peer: link.peer, isHeld: link.isHeld })
     }
+  }
 
+  #removeIfIdle(link: PooledLink): void {
     link.updateIdleTimeout(this.#nowMs)
 
     if (this.#nowMs >= link.idleDeadlineMs) {
-      this.#close(link)
+      this.#removeFromPool(link)
     }
   }
 
-  /** Removes a link from the pool. If it is still used, the connection itself stays open. */
-  #close(link: PooledLink): void {
+  /** Closes the connection too, unless it is still used. Any holders lose the link. */
+  #removeFromPool(link: PooledLink): void {
     this.#links.delete(link.peer)
 
     if (!link.isUsed) {
@@ -299,20 +247,7 @@ export class ConnectionManager implements Machine<ManagerInput, ManagerEffect> {
     }
   }
 
-  #heldBy(holder: string): readonly PooledLink[] {
-    return this.#allLinks.filter(({ holders }) => holders.has(holder))
-  }
-
   get #allLinks(): readonly PooledLink[] {
     return [...this.#links.values()]
-  }
-
-  get #countedLinks(): readonly PooledLink[] {
-    return this.#allLinks.filter((link) => link.countsTowardsLimit(this.#nowMs))
-  }
-
-  get #linksMin(): number {
-    const { linksMin, serverLinksMin } = this.#config.settings
-    return this.#config.isServer ? serverLinksMin : linksMin
   }
 }

@@ -6,6 +6,7 @@
 
 import { distanceKm, toGridCell } from '../../core/room/origin.ts'
 import { COORDINATE_MS_MAX, type Coordinate } from '../frames.ts'
+import type { OverlayMember } from './types.ts'
 
 /**
  * The distance that adds 1 ms to a round trip. Light in fibre would cover 100 km, but cables are
@@ -47,10 +48,19 @@ export function estimateMs(a: Coordinate, b: Coordinate): number {
   return Math.sqrt((a.x - b.x) ** 2 + (a.y - b.y) ** 2 + (a.z - b.z) ** 2) + a.height + b.height
 }
 
+/** Estimates a round trip from coordinates if both members have them, or else from locations. */
+export function estimateMemberMs(a: OverlayMember, b: OverlayMember): number {
+  if (a.placement !== undefined && b.placement !== undefined) {
+    return estimateMs(a.placement.coordinate, b.placement.coordinate)
+  }
+
+  return distanceKm(a.cell, b.cell) / KM_PER_MS
+}
+
 /**
  * Returns how much an estimate can change at most when a peer moves from one coordinate to another.
  */
-export function movedMs(from: Coordinate, to: Coordinate): number {
+export function displacementMs(from: Coordinate, to: Coordinate): number {
   // `estimateMs` includes the sum of both heights, and this leaves only their difference.
   return estimateMs(from, to) - 2 * Math.min(from.height, to.height)
 }

@@ -1,8 +1,10 @@
 // A *group* is a hidden room in which the peers of a mesh find each other. Every member derives the
 // same roles from the room's member list, without coordination.
 //
-// A *supernode* serves the whole mesh, and a *hub* serves the peers near it. Both roles go only to
-// forwarders, the peers that pass on the messages of others. Everyone else is a leaf.
+// A *supernode* serves the whole mesh, and a *hub* serves the peers near it. Both roles go to the
+// best-ranked of the reachable peers that forward messages for others. Everyone else is a leaf.
+// Hubs are normally chosen by rank in the whole group (`getRole`). With the setting `clusters`, the
+// group is divided into clusters of nearby peers, and each has its own hubs instead (`clusters`).
 
 import { MINUTE_MS } from '../../core/base/units.ts'
 import { parseEndpointKey } from '../frames.ts'
@@ -29,6 +31,19 @@ const STABLE_AGE_MS = 10 * MINUTE_MS
  */
 const groupCache = new WeakMap<readonly OverlayMember[], Group>()
 
+/** Remembers the result of an expensive computation until its key changes. */
+class LastResult<Value> {
+  #last: { readonly key: unknown; readonly value: Value } | undefined
+
+  get(key: unknown, compute: () => Value): Value {
+    if (this.#last === undefined || this.#last.key !== key) {
+      this.#last = { key, value: compute() }
+    }
+
+    return this.#last.value
+  }
+}
+
 /** Derives the roles, number of networks and stability of a group from its roster. */
 export class Group {
   readonly members: readonly OverlayMember[]
@@ -36,11 +51,8 @@ export class Group {
   readonly networkCount: number
   /** The members that can become supernodes or hubs, oldest first. */
   readonly #eligible: readonly OverlayMember[]
-  /** The last results of `#ranks` and `clusters`, each with the settings that it depends on. */
-  #ranking:
-    | { readonly supernodes: readonly string[]; readonly ranks: ReadonlyMap<string, number> }
-    | undefined
-  #clustering: { readonly key: string; readonly clusters: ReadonlyMap<string, Cluster> } | undefined
+  readonly #lastRanks = new LastResult<ReadonlyMap<string, number>>()
+  readonly #lastClusters = new LastResult<ReadonlyMap<string, Cluster>>()
 
   private constructor(members: readonly OverlayMember[]) {
     this.members = members
@@ -57,8 +69,8 @@ export class Group {
     return group
   }
 
-  getRole(peer: string, { supernodes }: ConnectionSettings): Role {
-    const rank = this.#ranks(supernodes).get(peer) ?? Number.POSITIVE_INFINITY
+  getRole(peer: string, settings: ConnectionSettings): Role {
+    const rank = this.#ranks(settings).get(peer) ?? Number.POSITIVE_INFINITY
     const fraction = rank / this.members.length
     if (fraction < SUPER_FRACTION) {
       return 'super'
@@ -68,40 +80,42 @@ export class Group {
   }
 
   /**
-   * Returns the latency cluster of each member. In a star, supernodes serve the whole overlay, so
-   * they are not eligible as hubs.
+   * Returns the cluster of each member. Only a star has supernodes. They already serve the whole
+   * mesh, so they cannot also be hubs.
    */
   clusters(settings: ConnectionSettings, shape: Shape): ReadonlyMap<string, Cluster> {
     const isStar = shape === 'star'
     const { clusterDiameterMs, clusterSizeMin, hubsMin, hubsMax, supernodes } = settings
     const key = [isStar, clusterDiameterMs, clusterSizeMin, hubsMin, hubsMax, supernodes].join()
-    if (this.#clustering?.key !== key) {
-      const ranked = [...this.#ranks(supernodes).keys()]
-      const hubCandidates = isStar
-        ? ranked.filter((peer) => this.getRole(peer, settings) !== 'super')
-        : ranked
-      this.#clustering = { key, clusters: findClusters(this.members, hubCandidates, settings) }
-    }
 
-    return this.#clustering.clusters
+    return this.#lastClusters.get(key, () => {
+      const ranked = [...this.#ranks(settings).keys()]
+      const isSupernode = (peer: string) => isStar && this.getRole(peer, settings) === 'super'
+      const hubCandidates = ranked.filter((peer) => !isSupernode(peer))
+
+      return findClusters(this.members, hubCandidates, settings)
+    })
   }
 
   /** Returns true if enough eligible members have stayed long enough to serve as supernodes. */
   isStable(nowMs: number): boolean {
     const requiredCount = Math.max(1, Math.ceil(this.members.length * STABLE_FRACTION))
-    const youngest = this.#eligible[requiredCount - 1]
-    return youngest !== undefined && nowMs - youngest.joinedAtMs >= STABLE_AGE_MS
+    const lastRequired = this.#eligible[requiredCount - 1]
+    return lastRequired !== undefined && nowMs - lastRequired.joinedAtMs >= STABLE_AGE_MS
   }
 
-  /** Ranks the eligible members: first those whose ids are in `supernodes`, then the oldest. */
-  #ranks(supernodes: readonly string[]): ReadonlyMap<string, number> {
-    if (this.#ranking?.supernodes !== supernodes) {
-      const listed = new Set(supernodes)
-      const order = ({ peer }: OverlayMember) => (listed.has(parseEndpointKey(peer).id) ? 0 : 1)
-      const ranked = this.#eligible.toSorted((a, b) => order(a) - order(b))
-      this.#ranking = { supernodes, ranks: new Map(ranked.map(({ peer }, rank) => [peer, rank])) }
-    }
+  /**
+   * Ranks the eligible members, starting at 0. The peers that the application prefers as supernodes
+   * come first, and then the oldest.
+   */
+  #ranks({ supernodes: preferredIds }: ConnectionSettings): ReadonlyMap<string, number> {
+    return this.#lastRanks.get(preferredIds, () => {
+      const isPreferred = ({ peer }: OverlayMember) =>
+        preferredIds.includes(parseEndpointKey(peer).id)
+      const preferred = this.#eligible.filter(isPreferred)
+      const others = this.#eligible.filter((member) => !isPreferred(member))
 
-    return this.#ranking.ranks
+      return new Map([...preferred, ...others].map(({ peer }, rank) => [peer, rank]))
+    })
   }
 }

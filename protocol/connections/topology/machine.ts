@@ -1,14 +1,16 @@
 // Chooses the neighbours of one peer in one *overlay*, a mesh of direct links. The peer has *slots*
-// (slots.ts) for links to nearby peers, to random peers, and to supernodes. How many it has depends
-// on the overlay's shape, such as complete or star.
+// for links to nearby peers, to random peers, and to supernodes, which serve the whole overlay.
 //
-// To fill a slot, the peer picks a candidate (candidates.ts), opens a link to it, and sends `graft`
-// ("be my neighbour"). The answer is `accept` or `prune`, which also ends an existing link.
-// Periodic rounds retry empty slots and replace neighbours (rounds.ts). See ../README.md.
+// To fill a slot, the peer finds a candidate (candidate-search.ts). That peer becomes the slot's
+// *occupant*, and goes through three states:
 //
-// Candidates come from *groups*, which are hidden rooms. The peer stays in its home group, and
-// joins a temporary one only while it opens links to random peers. client/connections/overlay.ts
-// sends the messages, and keeps a link open from a `hold` effect until its `release`.
+//   connecting  the link is being opened
+//   grafting    we have sent `graft` ("be my neighbour"), to which it answers `accept` or `prune`
+//   accepted    it is our neighbour, until either side sends `prune`
+//
+// Periodic rounds retry empty slots and replace neighbours (rounds.ts). The host,
+// client/connections/overlay.ts, sends the messages, and keeps a link open from a `hold` effect
+// until its `release`.
 //
 // Invariants
 // 1. Two peers remain neighbours only as long as neither has pruned the other.
@@ -17,18 +19,21 @@
 
 import type { Machine } from '../../core/base/machine-interface.ts'
 import { NEVER } from '../../core/base/units.ts'
-import { Backoff } from '../backoff.ts'
+import { AVOID_MS, Backoff } from '../backoff.ts'
 import type { TopologyMessage } from '../frames.ts'
-import { ANSWER_WAIT_MS, INTRODUCTIONS_MAX, RETRY_MS } from '../limits.ts'
-import { Candidates } from './candidates.ts'
+import { INTRODUCTIONS_MAX, RETRY_MS } from '../limits.ts'
+import { CandidateSearch } from './candidate-search.ts'
+import { Candidates, type Vacancy } from './candidates.ts'
 import type { Cluster } from './clusters.ts'
-import { type Candidate, type LinkPurpose, Neighbour } from './neighbour.ts'
+import { Introductions } from './introductions.ts'
+import { type Candidate, type LinkPurpose, Occupant } from './occupant.ts'
 import { Rounds } from './rounds.ts'
 import { ShapeChoice } from './shape-choice.ts'
+import { findLeastUseful, shouldAccept, wantsLink } from './slot-rules.ts'
 import { Slots } from './slots.ts'
-import { TemporaryGroup } from './temporary-group.ts'
 import type {
   Conduct,
+  OverlayMember,
   Role,
   Shape,
   Slot,
@@ -45,39 +50,48 @@ const REFUSALS_MAX = 3
 
 type MessageInput = Extract<TopologyInput, { kind: 'message' }>
 type Graft = Extract<TopologyMessage, { kind: 'graft' }>
-/** How long a dropped peer is left alone: for the usual backoff, or for much longer. */
-type Penalty = 'retry' | 'avoid'
+/** What happens to a peer that loses its slot. */
+type Penalty =
+  /** We wait before we try it again, but it may ask us at any time. */
+  | 'retryLater'
+  /** For a short or a long time, we neither try it nor accept its requests. */
+  | 'shortBan'
+  | 'longBan'
 
 const SLOTS: readonly Slot[] = ['random', 'near', 'super']
 
 export class Topology implements Machine<TopologyInput, TopologyEffect> {
   readonly #slots: Slots
-  readonly #candidates: Candidates
+  readonly #introductions: Introductions
+  readonly #search: CandidateSearch
   readonly #rounds: Rounds
   readonly #shapeChoice = new ShapeChoice()
-  readonly #temporary = new TemporaryGroup()
   readonly #backoff = new Backoff()
-  #isEdgeOffline = false
   /** The number of peers in the overlay. No link is opened until it is known. */
   #overlaySize: number | undefined
   /** The number of candidates that have refused us or failed to connect since the last round. */
   #refusals = 0
-  #nextPeerRequestAtMs = 0
+  /** The random neighbour that a round has marked for replacement. */
+  #rotating: Occupant | undefined
   #nowMs = 0
   #effects: TopologyEffect[] = []
 
   constructor(config: TopologyConfig) {
-    this.#slots = new Slots(config.self, config.settings)
-    this.#candidates = new Candidates(config, {
-      slots: this.#slots,
-      temporary: this.#temporary,
-      backoff: this.#backoff,
-    })
-    this.#rounds = new Rounds(config, this.#slots, this.#candidates, {
-      emit: (effect) => this.#effects.push(effect),
-      prune: (neighbour) => this.#prune(neighbour, 'retry'),
+    const slots = new Slots(config.self, config.settings)
+    const candidates = new Candidates(slots, this.#backoff, config.random)
+    const emit = (effect: TopologyEffect) => this.#effects.push(effect)
+
+    this.#slots = slots
+    this.#introductions = new Introductions(slots, config.random)
+    this.#search = new CandidateSearch(slots, candidates, this.#introductions, emit)
+    this.#rounds = new Rounds(config, slots, candidates, {
+      emit,
+      prune: (neighbour) => this.#prune(neighbour, 'retryLater'),
       replace: ({ slot, member }, candidate) =>
-        this.#hold(candidate, { slot, isChosen: true, replaces: member.peer }),
+        this.#hold(candidate, { slot, isOpenedByUs: true, replaces: member.peer }),
+      rotate: (neighbour) => {
+        this.#rotating = neighbour
+      },
     })
   }
 
@@ -89,31 +103,31 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
     return this.#slots.role
   }
 
+  /** The cluster of nearby peers that we belong to, if the setting `clusters` is on. */
   get cluster(): Cluster | undefined {
-    return this.#slots.cluster
+    return this.#slots.ownCluster
   }
 
   get neighbours(): readonly string[] {
-    return this.#slots.joined.map(({ member }) => member.peer)
+    return this.#slots.neighbours.map(({ member }) => member.peer)
   }
 
   get wakeAtMs(): number | undefined {
-    let atMs = Math.min(this.#rounds.wakeAtMs, this.#shapeChoice.wakeAtMs ?? NEVER)
-    if (this.#awaitsRoster) {
-      atMs = Math.min(atMs, this.#temporary.rosterDeadlineMs)
-    }
-
-    for (const neighbour of this.#slots.occupants.values()) {
-      atMs = Math.min(atMs, neighbour.deadlineMs)
-    }
+    const deadlinesMs = Array.from(this.#slots.occupants.values(), ({ deadlineMs }) => deadlineMs)
+    const atMs = Math.min(
+      this.#rounds.wakeAtMs,
+      this.#shapeChoice.wakeAtMs ?? NEVER,
+      this.#search.wakeAtMs(this.#nowMs),
+      ...deadlinesMs,
+    )
 
     return atMs === NEVER ? undefined : atMs
   }
 
   /** Out of the given peers, returns the neighbour whose link the connection pool should evict. */
   leastUseful(peers: readonly string[]): string | undefined {
-    const neighbours = peers.flatMap((peer) => this.#slots.occupants.get(peer) ?? [])
-    return this.#slots.leastUseful(neighbours, this.#nowMs)?.member.peer
+    const occupants = peers.flatMap((peer) => this.#slots.occupants.get(peer) ?? [])
+    return findLeastUseful(occupants, this.#nowMs)?.member.peer
   }
 
   receive(input: TopologyInput, nowMs: number): readonly TopologyEffect[] {
@@ -125,7 +139,7 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
     // on a neighbour's conduct, because those are frequent and rarely free a slot. When one does,
     // `#recordConduct` refills the slot itself.
     if (input.kind !== 'conduct') {
-      this.#fillSlots()
+      this.#maintainLinks()
     }
 
     return this.#effects
@@ -147,7 +161,7 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
       case 'group':
         return input.group === 'home'
           ? this.#slots.setHomeRoster(input.members)
-          : this.#temporary.setRoster(input.members)
+          : this.#search.setTemporaryRoster(input.members)
 
       case 'link':
         return this.#onLinkChanged(input.peer, input.state, input.roundTripMs)
@@ -159,7 +173,7 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
         return this.#recordConduct(input.peer, input.conduct)
 
       case 'edge':
-        this.#isEdgeOffline = input.isOffline
+        this.#search.setEdgeOffline(input.isOffline)
         this.#refusals = 0
         return
 
@@ -169,57 +183,57 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
   }
 
   #wake(): void {
-    // A joined neighbour is overdue because it has stopped delivering messages. Any other has
+    // A neighbour is overdue because it has stopped delivering messages. Any other occupant has
     // merely failed to connect or answer, and may be tried again soon.
-    for (const neighbour of [...this.#slots.occupants.values()]) {
-      if (this.#nowMs >= neighbour.deadlineMs) {
-        this.#prune(neighbour, neighbour.state === 'joined' ? 'avoid' : 'retry')
+    for (const occupant of [...this.#slots.occupants.values()]) {
+      if (this.#nowMs >= occupant.deadlineMs) {
+        this.#prune(occupant, occupant.state === 'accepted' ? 'longBan' : 'retryLater')
       }
     }
 
     if (this.#nowMs >= this.#rounds.wakeAtMs) {
       this.#refusals = 0
-      this.#temporary.onRoundStarted()
-      this.#rounds.run({ isEdgeOffline: this.#isEdgeOffline }, this.#nowMs)
+      this.#search.allowNextJoin()
+      this.#rounds.run({ isEdgeOffline: this.#search.isEdgeOffline }, this.#nowMs)
     }
   }
 
   /** Frees the slot of a failed link, and sends `graft` over one that has just opened. */
   #onLinkChanged(peer: string, state: 'up' | 'failed', roundTripMs: number | undefined): void {
-    const neighbour = this.#slots.occupants.get(peer)
-    if (neighbour === undefined) {
+    const occupant = this.#slots.occupants.get(peer)
+    if (occupant === undefined) {
       return
     }
 
     if (state === 'failed') {
-      return this.#freeSlot(neighbour, 'retry')
+      return this.#freeSlot(occupant, 'retryLater')
     }
 
-    neighbour.recordRoundTrip(roundTripMs)
+    occupant.recordRoundTrip(roundTripMs)
 
-    if (neighbour.state !== 'connecting') {
+    if (occupant.state !== 'connecting') {
       return
     }
 
-    neighbour.enterState('grafting', this.#nowMs)
+    occupant.enterState('grafting', this.#nowMs)
     this.#send(peer, {
       kind: 'graft',
-      slot: neighbour.slot,
+      slot: occupant.slot,
       isUnderconnected: this.#slots.isUnderconnected,
     })
   }
 
   #recordConduct(peer: string, conduct: Conduct): void {
-    const neighbour = this.#slots.occupants.get(peer)
-    if (neighbour?.state !== 'joined') {
+    const occupant = this.#slots.occupants.get(peer)
+    if (occupant?.state !== 'accepted') {
       return
     }
 
-    neighbour.recordConduct(conduct, this.#nowMs)
+    occupant.recordConduct(conduct, this.#nowMs)
 
-    if (neighbour.hasForgedTooOften) {
-      this.#prune(neighbour, 'avoid')
-      this.#fillSlots()
+    if (occupant.hasForgedTooOften) {
+      this.#prune(occupant, 'longBan')
+      this.#maintainLinks()
     }
   }
 
@@ -227,37 +241,36 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
 
   #onMessage(input: MessageInput): void {
     const { peer, message } = input
-    const neighbour = this.#slots.occupants.get(peer)
+    const occupant = this.#slots.occupants.get(peer)
 
     switch (message.kind) {
       case 'graft':
-        // A sender that already has a slot keeps it. This happens if both sides graft at once.
-        return this.#answerGraft(peer, neighbour ?? this.#admit(input, message))
+        return this.#onGraft(input, message)
 
       case 'accept':
         // If we have given up on the peer in the meantime, it must not count us as a neighbour.
-        return neighbour === undefined
+        return occupant === undefined
           ? this.#send(peer, { kind: 'prune' })
-          : this.#markJoined(neighbour)
+          : this.#markAccepted(occupant)
 
       case 'prune':
-        if (neighbour !== undefined) {
-          this.#onPrune(neighbour)
+        if (occupant !== undefined) {
+          this.#onPrune(occupant)
         }
         return
 
       case 'requestPeers':
-        if (neighbour?.state === 'joined' && this.#slots.self.isForwarder) {
-          this.#introduceNeighbours(neighbour)
+        if (occupant?.state === 'accepted' && this.#slots.self.isForwarder) {
+          this.#introduceNeighbours(occupant)
         }
         return
 
       case 'coordinate':
-        return neighbour?.recordCoordinate(message.coordinate)
+        return occupant?.recordCoordinate(message.coordinate)
 
       case 'introduce':
-        if (neighbour?.state === 'joined') {
-          this.#candidates.recordIntroductions(neighbour, message.peers)
+        if (occupant?.state === 'accepted') {
+          this.#introductions.record(occupant, message.peers)
         }
     }
   }
@@ -266,110 +279,128 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
    * Handles a `prune` message. A neighbour that misbehaved or left quickly is refused for a while,
    * so that it cannot reset its score or rate limit by rejoining.
    */
-  #onPrune(neighbour: Neighbour): void {
-    if (neighbour.hasMisbehaved) {
-      return this.#freeSlot(neighbour, 'avoid')
-    }
-
-    this.#freeSlot(neighbour, 'retry')
-
+  #onPrune(occupant: Occupant): void {
     const hasLeftQuickly =
-      neighbour.state === 'joined' && neighbour.timeInStateMs(this.#nowMs) < RETRY_MS
-    if (hasLeftQuickly) {
-      this.#backoff.avoid(neighbour.member.peer, this.#nowMs, RETRY_MS)
+      occupant.state === 'accepted' && occupant.timeInStateMs(this.#nowMs) < RETRY_MS
+
+    if (occupant.hasMisbehaved) {
+      this.#freeSlot(occupant, 'longBan')
+    } else {
+      this.#freeSlot(occupant, hasLeftQuickly ? 'shortBan' : 'retryLater')
     }
   }
 
-  /** Gives the sender of a `graft` a slot. Returns undefined if the sender is refused. */
-  #admit(sender: MessageInput, { slot, isUnderconnected }: Graft): Neighbour | undefined {
-    const member =
-      sender.member ?? this.#candidates.describeIntroduced(sender.through, sender.peer, this.#nowMs)
-    if (member === undefined || this.#backoff.isAvoided(member.peer, this.#nowMs)) {
-      return undefined
+  #onGraft(input: MessageInput, graft: Graft): void {
+    // A sender that already has a slot keeps it. This happens if both sides graft at once.
+    const existing = this.#slots.occupants.get(input.peer)
+    if (existing !== undefined) {
+      return this.#accept(existing)
     }
 
-    if (!this.#slots.admits(member, slot, isUnderconnected)) {
-      return undefined
+    const member = this.#identifySender(input)
+    const isWelcome =
+      member !== undefined &&
+      !this.#backoff.isAvoided(member.peer, this.#nowMs) &&
+      shouldAccept(this.#slots, member, graft)
+    if (!isWelcome) {
+      return this.#send(input.peer, { kind: 'prune' })
     }
 
     const role = this.#slots.roleIn(this.#slots.home, member.peer)
-    return this.#hold({ member, role }, { slot, isChosen: false })
+    const occupant = this.#hold({ member, role }, { slot: graft.slot, isOpenedByUs: false })
+    this.#accept(occupant)
   }
 
-  #answerGraft(peer: string, admitted: Neighbour | undefined): void {
-    if (admitted === undefined) {
-      return this.#send(peer, { kind: 'prune' })
+  /**
+   * We know a sender from a member list, or because one of our neighbours has introduced it. That
+   * is how peers find each other while the edge is unreachable.
+   */
+  #identifySender({ peer, member, through }: MessageInput): OverlayMember | undefined {
+    if (member !== undefined) {
+      return member
     }
 
-    this.#send(peer, { kind: 'accept' })
-    this.#markJoined(admitted)
+    const introducer = this.#slots.neighbours.find((other) => other.member.peer === through)
+    return introducer && this.#introductions.toMember(peer, introducer, this.#nowMs)
   }
 
-  #introduceNeighbours(to: Neighbour): void {
-    const others = this.#slots.joined.filter((other) => other !== to && other.member.isForwarder)
+  #accept(occupant: Occupant): void {
+    this.#send(occupant.member.peer, { kind: 'accept' })
+    this.#markAccepted(occupant)
+  }
+
+  #introduceNeighbours(to: Occupant): void {
+    const others = this.#slots.neighbours.filter(
+      (other) => other !== to && other.member.isForwarder,
+    )
     const peers = others.slice(-INTRODUCTIONS_MAX).map((other) => other.member.peer)
     this.#send(to.member.peer, { kind: 'introduce', peers })
   }
 
   /** Makes the peer a neighbour, and drops the one that it replaces (invariant 3). */
-  #markJoined(neighbour: Neighbour): void {
-    if (neighbour.state === 'joined') {
+  #markAccepted(occupant: Occupant): void {
+    if (occupant.state === 'accepted') {
       return
     }
 
-    neighbour.enterState('joined', this.#nowMs)
-    this.#effects.push({ kind: 'neighbour', peer: neighbour.member.peer, isNeighbour: true })
+    occupant.enterState('accepted', this.#nowMs)
+    this.#effects.push({ kind: 'neighbour', peer: occupant.member.peer, isNeighbour: true })
 
     const replaced =
-      neighbour.replaces === undefined ? undefined : this.#slots.occupants.get(neighbour.replaces)
+      occupant.replaces === undefined ? undefined : this.#slots.occupants.get(occupant.replaces)
     if (replaced !== undefined) {
-      this.#prune(replaced, 'retry')
+      this.#prune(replaced, 'retryLater')
     }
   }
 
   // ---- filling slots ----------------------------------------------------------------------------
 
-  /** Updates the shape and the clusters, and then opens a link for each slot that is empty. */
-  #fillSlots(): void {
-    if (this.#overlaySize === undefined) {
+  #maintainLinks(): void {
+    const overlaySize = this.#overlaySize
+    const { home } = this.#slots
+
+    // The first shape depends on the size, and on the members of our home room.
+    const awaitsMembers = this.#shapeChoice.shape === undefined && home.members.length === 0
+    if (overlaySize === undefined || awaitsMembers) {
       return
     }
 
-    const slots = this.#slots
+    const isStable = home.isStable(this.#nowMs)
+    this.#slots.reshape(this.#shapeChoice.update(overlaySize, isStable, this.#nowMs))
 
-    // The initial shape of a large overlay depends on the roster, so wait for the roster.
-    if (this.#shapeChoice.shape === undefined && slots.home.members.length === 0) {
-      return
-    }
+    this.#fillEmptySlots(overlaySize)
+    this.#advanceRotation(overlaySize)
+    this.#leaveTemporaryGroupIfDone()
+  }
 
-    const isStable = slots.home.isStable(this.#nowMs)
-    slots.reshape(this.#shapeChoice.update(this.#overlaySize, isStable, this.#nowMs))
-
+  #fillEmptySlots(overlaySize: number): void {
     for (const slot of SLOTS) {
-      while (this.#mayGraft && slots.lacks(slot)) {
-        if (!this.#tryFill(slot)) {
+      while (this.#mayGraft && wantsLink(this.#slots, slot)) {
+        if (!this.#tryFill({ slot }, overlaySize)) {
           break
         }
       }
     }
+  }
 
-    // From time to time, a round marks one random neighbour for replacement. That is a *rotation*.
-    if (this.#rounds.rotating !== undefined) {
-      this.#tryFill('random', this.#rounds.rotating)
-    }
-
-    // A rotation gets one attempt to find a replacement. If that attempt is still waiting for the
-    // second group's roster, we keep the rotation and try again at the next input.
-    if (this.#awaitsRoster) {
+  /** A rotation gets one attempt, unless that attempt is still waiting for a member list. */
+  #advanceRotation(overlaySize: number): void {
+    if (this.#rotating === undefined) {
       return
     }
 
-    this.#rounds.endRotation()
+    this.#tryFill({ slot: 'random', replaced: this.#rotating }, overlaySize)
 
-    // New links connect through the second group, so we stay in it until all have been answered.
-    const pendingLinks = slots.count(({ state }) => state !== 'joined')
-    if (pendingLinks === 0) {
-      this.#leaveTemporary()
+    if (!this.#search.awaitsRoster(this.#nowMs)) {
+      this.#rotating = undefined
+    }
+  }
+
+  /** We meet random peers in a temporary room, and must stay there until they have all answered. */
+  #leaveTemporaryGroupIfDone(): void {
+    const pendingLinks = this.#slots.count(({ state }) => state !== 'accepted')
+    if (pendingLinks === 0 && !this.#search.awaitsRoster(this.#nowMs)) {
+      this.#search.leaveTemporaryGroup()
     }
   }
 
@@ -382,122 +413,49 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
     return this.#refusals < REFUSALS_MAX || slots.isUnderconnected || slots.shape === 'complete'
   }
 
-  /**
-   * Holds a link to a candidate, who takes the slot of `replaced` if given. Returns false if there
-   * is none yet.
-   */
-  #tryFill(slot: Slot, replaced?: Neighbour): boolean {
-    const candidate = this.#isEdgeOffline
-      ? this.#findIntroduced(slot)
-      : this.#findInGroups(slot, replaced)
+  /** Opens a link to a candidate. Returns false if there is none yet. */
+  #tryFill(vacancy: Vacancy, overlaySize: number): boolean {
+    const candidate = this.#search.search(vacancy, overlaySize, this.#nowMs)
     if (candidate === undefined) {
       return false
     }
 
-    this.#hold(candidate, { slot, isChosen: true, replaces: replaced?.member.peer })
+    const { slot, replaced } = vacancy
+    this.#hold(candidate, { slot, isOpenedByUs: true, replaces: replaced?.member.peer })
     return true
-  }
-
-  /** A slot that is filled at random first waits for the roster of the second group. */
-  #findInGroups(slot: Slot, replaced?: Neighbour): Candidate | undefined {
-    if (!this.#candidates.isFilledByProximity(slot)) {
-      this.#joinTemporary()
-      if (this.#awaitsRoster) {
-        return undefined
-      }
-    }
-
-    return this.#candidates.pickMember(slot, this.#nowMs, replaced)
-  }
-
-  /** Introductions do not say who is a supernode, so they fill only the other slots. */
-  #findIntroduced(slot: Slot): Candidate | undefined {
-    if (slot === 'super') {
-      return undefined
-    }
-
-    const candidate = this.#candidates.pickIntroduced(this.#nowMs)
-    if (candidate === undefined) {
-      this.#requestPeers()
-    }
-
-    return candidate
-  }
-
-  /** Asks our neighbours to introduce us to theirs. */
-  #requestPeers(): void {
-    if (this.#nowMs < this.#nextPeerRequestAtMs) {
-      return
-    }
-
-    const isLinkedToEveryone = this.#slots.occupants.size + 1 >= (this.#overlaySize ?? 0)
-    if (this.#slots.shape === 'complete' && isLinkedToEveryone) {
-      return
-    }
-
-    this.#nextPeerRequestAtMs = this.#nowMs + ANSWER_WAIT_MS
-
-    for (const peer of this.neighbours) {
-      this.#send(peer, { kind: 'requestPeers' })
-    }
-  }
-
-  /** True if we have asked to join the second group, and its roster may still arrive. */
-  get #awaitsRoster(): boolean {
-    return !this.#isEdgeOffline && this.#temporary.awaitsRoster(this.#nowMs)
-  }
-
-  /** Joins the second group, if it may have candidates that the home group lacks. */
-  #joinTemporary(): void {
-    const isOnlyGroup =
-      this.#slots.shape === 'complete' ||
-      this.#slots.home.members.length >= (this.#overlaySize ?? 0)
-    if (isOnlyGroup || !this.#temporary.mayJoin) {
-      return
-    }
-
-    this.#temporary.join(this.#nowMs)
-    this.#effects.push({ kind: 'joinTemporaryGroup' })
-  }
-
-  #leaveTemporary(): void {
-    if (this.#temporary.isJoined) {
-      this.#temporary.leave()
-      this.#effects.push({ kind: 'leaveTemporaryGroup' })
-    }
   }
 
   // ---- effects ----------------------------------------------------------------------------------
 
-  #hold(candidate: Candidate, purpose: LinkPurpose): Neighbour {
-    const neighbour = new Neighbour(candidate, purpose, this.#nowMs)
-    this.#slots.fill(neighbour)
+  #hold(candidate: Candidate, purpose: LinkPurpose): Occupant {
+    const occupant = new Occupant(candidate, purpose, this.#nowMs)
+    this.#slots.fill(occupant)
     this.#effects.push({ kind: 'hold', peer: candidate.member.peer, through: candidate.through })
 
-    return neighbour
+    return occupant
   }
 
   /** Drops a peer, and tells it so. */
-  #prune(neighbour: Neighbour, penalty: Penalty): void {
+  #prune(occupant: Occupant, penalty: Penalty): void {
     // A peer that is still connecting has not been sent `graft`, so there is nothing to withdraw.
-    if (neighbour.state !== 'connecting') {
-      this.#send(neighbour.member.peer, { kind: 'prune' })
+    if (occupant.state !== 'connecting') {
+      this.#send(occupant.member.peer, { kind: 'prune' })
     }
 
-    this.#freeSlot(neighbour, penalty)
+    this.#freeSlot(occupant, penalty)
   }
 
-  #freeSlot({ member, state }: Neighbour, penalty: Penalty): void {
+  #freeSlot({ member, state }: Occupant, penalty: Penalty): void {
     const { peer } = member
     this.#slots.free(peer)
 
-    if (penalty === 'avoid') {
-      this.#backoff.avoid(peer, this.#nowMs)
-    } else {
+    if (penalty === 'retryLater') {
       this.#backoff.recordFailure(peer, this.#nowMs)
+    } else {
+      this.#backoff.avoid(peer, this.#nowMs, penalty === 'shortBan' ? RETRY_MS : AVOID_MS)
     }
 
-    if (state === 'joined') {
+    if (state === 'accepted') {
       this.#effects.push({ kind: 'neighbour', peer, isNeighbour: false })
     } else {
       this.#refusals++

@@ -1,11 +1,11 @@
-// Maintains this peer's *placement*: its network coordinate (coordinates.ts), whether it is a hub
-// for the peers near it, and its load. Peers form latency clusters from each other's placements
-// (clusters.ts). The topology machine calls `update` once per round, which also decides whether the
-// placement has changed enough to be published again.
+// Maintains this peer's *placement*: its network coordinate, whether it is a hub for the peers near
+// it, and its load. The distance between two coordinates predicts the round trip between their
+// peers, so it is measured in milliseconds. Peers form clusters from each other's placements
+// (clusters.ts). The topology machine calls `update` periodically.
 
-import type { Coordinate } from '../frames.ts'
+import type { Coordinate, Placement } from '../frames.ts'
 import { shouldBeHub } from './clusters.ts'
-import { coordinateAt, movedMs, refine } from './coordinates.ts'
+import { coordinateAt, displacementMs, refine } from './coordinates.ts'
 import type { Slots } from './slots.ts'
 import type { TopologyConfig, TopologyEffect } from './types.ts'
 
@@ -17,6 +17,7 @@ const REPUBLISH_DISTANCE_MS = 10
 
 export class OwnPlacement {
   readonly #config: TopologyConfig
+  /** Our view of the overlay: our own entry among its members, our neighbours and our cluster. */
   readonly #slots: Slots
   /** Our latest coordinate, which may be newer than the published one. */
   #coordinate: Coordinate | undefined
@@ -31,47 +32,68 @@ export class OwnPlacement {
    * coordinate to our neighbours, and publish the placement if it has changed noticeably.
    */
   update(): TopologyEffect[] {
-    const { settings, random } = this.#config
-    const { self, joined, cluster } = this.#slots
-    const published = self.placement
+    const { self, neighbours } = this.#slots
 
     // If clusters have been turned off, we withdraw the placement that we published.
-    if (settings.clusters === 'off') {
-      return published === undefined ? [] : [{ kind: 'publishPlacement', placement: undefined }]
+    if (this.#config.settings.clusters === 'off') {
+      const isPublished = self.placement !== undefined
+      return isPublished ? [{ kind: 'publishPlacement', placement: undefined }] : []
     }
 
-    const samples = joined.flatMap(({ coordinate, member, roundTripMs }) => {
-      const other = coordinate ?? coordinateAt(member.cell)
-      return roundTripMs === undefined ? [] : [{ other, roundTripMs }]
-    })
-    if (samples.length === 0) {
+    const coordinate = this.#refineCoordinate()
+    if (coordinate === undefined) {
       return []
     }
 
-    const coordinate = refine(this.#coordinate ?? coordinateAt(self.cell), samples, random)
-    this.#coordinate = coordinate
+    const effects: TopologyEffect[] = neighbours.map(({ member }) => ({
+      kind: 'send',
+      peer: member.peer,
+      message: { kind: 'coordinate', coordinate },
+    }))
 
-    const toNeighbours = joined.map(
-      ({ member }): TopologyEffect => ({
-        kind: 'send',
-        peer: member.peer,
-        message: { kind: 'coordinate', coordinate },
-      }),
-    )
+    const placement = this.#placementToPublish(coordinate)
+    if (placement !== undefined) {
+      effects.push({ kind: 'publishPlacement', placement })
+    }
 
-    const isHub = cluster !== undefined && shouldBeHub(self.peer, cluster, settings)
+    return effects
+  }
+
+  /** Fits our coordinate to the measured round trips. Returns undefined if there are none. */
+  #refineCoordinate(): Coordinate | undefined {
+    const { self, neighbours } = this.#slots
+
+    // A peer without a coordinate starts at its `cell`, the rough location that the edge reports.
+    const samples = neighbours.flatMap((neighbour) => {
+      const { roundTripMs } = neighbour
+      const other = neighbour.coordinate ?? coordinateAt(neighbour.member.cell)
+      return roundTripMs === undefined ? [] : [{ other, roundTripMs }]
+    })
+    if (samples.length === 0) {
+      return undefined
+    }
+
+    const start = this.#coordinate ?? coordinateAt(self.cell)
+    this.#coordinate = refine(start, samples, this.#config.random)
+    return this.#coordinate
+  }
+
+  /** Returns undefined if the published placement is still good enough. */
+  #placementToPublish(coordinate: Coordinate): Placement | undefined {
+    const { self, ownCluster: cluster } = this.#slots
+    const isHub = cluster !== undefined && shouldBeHub(self.peer, cluster, this.#config.settings)
     const loadPercent = isHub ? this.#slots.loadPercent : 0
-    const hasMoved =
-      published === undefined || movedMs(published.coordinate, coordinate) >= REPUBLISH_DISTANCE_MS
-    if (!hasMoved && isHub === published.isHub && loadPercent === published.loadPercent) {
-      return toNeighbours
+
+    const published = self.placement
+    if (published === undefined) {
+      return { coordinate, isHub, loadPercent }
     }
 
-    const placement = {
-      coordinate: hasMoved ? coordinate : published.coordinate,
-      isHub,
-      loadPercent,
+    if (displacementMs(published.coordinate, coordinate) >= REPUBLISH_DISTANCE_MS) {
+      return { coordinate, isHub, loadPercent }
     }
-    return [...toNeighbours, { kind: 'publishPlacement', placement }]
+
+    const isUnchanged = isHub === published.isHub && loadPercent === published.loadPercent
+    return isUnchanged ? undefined : { coordinate: published.coordinate, isHub, loadPercent }
   }
 }

@@ -1,12 +1,16 @@
-// The periodic upkeep of one peer's neighbours in an overlay. A *round* refreshes their round-trip
-// times. Some rounds also prune surplus neighbours, replace the worst of those that were chosen for
-// low latency (the *near* links), or rotate one of those that were chosen at random. The topology
-// machine (machine.ts) runs the rounds, and opens and closes the links.
+// The periodic upkeep of one peer's neighbours in a mesh. Every *round* refreshes their round-trip
+// times, and from those our own estimated position (own-placement.ts). Some rounds also prune
+// surplus neighbours, replace the worst of those that were picked for low latency (the *near*
+// links), or *rotate* one that was picked at random, which exchanges it for a new random peer.
+//
+// The topology machine (machine.ts) runs the rounds, and opens and closes the links.
 
 import { HOUR_MS, MINUTE_MS, NEVER } from '../../core/base/units.ts'
 import type { Candidates } from './candidates.ts'
-import { type Candidate, minBy, type Neighbour } from './neighbour.ts'
+import { isClusterLink } from './hubs.ts'
+import { type Candidate, minBy, type Occupant } from './occupant.ts'
 import { OwnPlacement } from './own-placement.ts'
+import { findSurplus } from './slot-rules.ts'
 import type { Slots } from './slots.ts'
 import type { TopologyConfig, TopologyEffect } from './types.ts'
 
@@ -19,13 +23,16 @@ const ROTATE_AGE_MS = HOUR_MS
 
 interface Actions {
   emit(effect: TopologyEffect): void
-  prune(neighbour: Neighbour): void
+  prune(neighbour: Occupant): void
   /** Links to the candidate, and prunes the neighbour once the candidate has accepted. */
-  replace(neighbour: Neighbour, candidate: Candidate): void
+  replace(neighbour: Occupant, candidate: Candidate): void
+  /** Looks for a random peer to replace the neighbour. */
+  rotate(neighbour: Occupant): void
 }
 
 export class Rounds {
   readonly #config: TopologyConfig
+  /** Our view of the mesh: its shape, our neighbours, and the members of our home room. */
   readonly #slots: Slots
   readonly #candidates: Candidates
   readonly #actions: Actions
@@ -34,8 +41,7 @@ export class Rounds {
   #optimiseAtMs = NEVER
   #rotateAtMs = NEVER
   /** The near neighbour for which the last optimisation found a better replacement. */
-  #outscored: Neighbour | undefined
-  #rotating: Neighbour | undefined
+  #outscored: Occupant | undefined
 
   constructor(config: TopologyConfig, slots: Slots, candidates: Candidates, actions: Actions) {
     this.#config = config
@@ -47,15 +53,6 @@ export class Rounds {
 
   get wakeAtMs(): number {
     return this.#nextRoundAtMs
-  }
-
-  /** The random neighbour that is due to be replaced, until `endRotation` is called. */
-  get rotating(): Neighbour | undefined {
-    return this.#rotating
-  }
-
-  endRotation(): void {
-    this.#rotating = undefined
   }
 
   /**
@@ -73,7 +70,7 @@ export class Rounds {
   run({ isEdgeOffline }: { isEdgeOffline: boolean }, nowMs: number): void {
     this.#nextRoundAtMs = nowMs + ROUND_MS
 
-    for (const neighbour of this.#slots.joined) {
+    for (const neighbour of this.#slots.neighbours) {
       neighbour.recordRoundTrip(this.#config.getRoundTripMs?.(neighbour.member.peer))
     }
 
@@ -85,7 +82,8 @@ export class Rounds {
 
     if (nowMs >= this.#optimiseAtMs) {
       this.#optimiseAtMs = nowMs + OPTIMISE_INTERVAL_MS
-      this.#refreshNeighbours()
+      this.#updateMemberEntries()
+      this.#decayDeliveryScores()
       this.#pruneSurplus(nowMs)
 
       if (!isEdgeOffline) {
@@ -93,43 +91,46 @@ export class Rounds {
       }
     }
 
-    if (nowMs >= this.#rotateAtMs && this.#slots.shape !== 'complete') {
+    const isLinkedToEveryone = this.#slots.shape === 'complete'
+    if (nowMs >= this.#rotateAtMs && !isLinkedToEveryone) {
       this.#rotateAtMs = nowMs + ROTATE_INTERVAL_MS
-      this.#rotating = this.#slots.joined.find((neighbour) => mayRotate(neighbour, nowMs))
+      this.#rotateOneLink(nowMs)
     }
   }
 
-  #refreshNeighbours(): void {
+  #rotateOneLink(nowMs: number): void {
+    const neighbour = this.#slots.neighbours.find((other) => mayRotate(other, nowMs))
+    if (neighbour !== undefined) {
+      this.#actions.rotate(neighbour)
+    }
+  }
+
+  /** Gives each peer that we link to its latest entry from the member list. */
+  #updateMemberEntries(): void {
     for (const member of this.#slots.home.members) {
       this.#slots.occupants.get(member.peer)?.updateMember(member)
     }
+  }
 
-    for (const neighbour of this.#slots.joined) {
+  #decayDeliveryScores(): void {
+    for (const neighbour of this.#slots.neighbours) {
       neighbour.decayDeliveries()
     }
   }
 
   #pruneSurplus(nowMs: number): void {
-    let surplus = this.#slots.findSurplus(nowMs)
+    let surplus = findSurplus(this.#slots, nowMs)
     while (surplus !== undefined) {
       this.#actions.prune(surplus)
-      surplus = this.#slots.findSurplus(nowMs)
+      surplus = findSurplus(this.#slots, nowMs)
     }
   }
 
   /** Replaces the worst near neighbour once two optimisations in a row have found a better one. */
   #replaceWorstNearLink(nowMs: number): void {
-    const { self, joined } = this.#slots
     const candidates = this.#candidates
-
-    // We never replace a link to a peer that does not forward messages. Nor do we replace one that
-    // holds a cluster of nearby peers together, by leading to its hub or from one hub to another.
-    const isReplaceable = ({ slot, member, roundTripMs }: Neighbour) =>
-      slot === 'near' &&
-      member.isForwarder &&
-      !candidates.isClusterLink(self, member, roundTripMs) &&
-      !candidates.isClusterLink(member, self, roundTripMs)
-    const worst = minBy(joined.filter(isReplaceable), (neighbour) => neighbour.score(nowMs))
+    const replaceable = this.#slots.neighbours.filter((other) => this.#isReplaceable(other))
+    const worst = minBy(replaceable, (neighbour) => neighbour.score(nowMs))
 
     const outscoredLastTime = this.#outscored
     this.#outscored = undefined
@@ -137,8 +138,9 @@ export class Rounds {
       return
     }
 
+    // A hub, which serves the peers near it, is preferred over a peer that merely scores higher.
     const better =
-      candidates.findHubToReplace(worst, nowMs) ?? candidates.findBetterThan(worst, nowMs)
+      candidates.findReplacementHub(worst, nowMs) ?? candidates.findBetterThan(worst, nowMs)
     if (better === undefined) {
       return
     }
@@ -149,10 +151,25 @@ export class Rounds {
       this.#outscored = worst
     }
   }
+
+  /**
+   * We never replace a link to a peer that does not forward messages. Nor do we replace one that
+   * either end needs to hold its cluster of nearby peers together.
+   */
+  #isReplaceable({ slot, member, roundTripMs }: Occupant): boolean {
+    if (slot !== 'near' || !member.isForwarder) {
+      return false
+    }
+
+    const { self } = this.#slots
+    const isNeededByUs = isClusterLink(this.#slots, { from: self, to: member }, roundTripMs)
+    const isNeededByPeer = isClusterLink(this.#slots, { from: member, to: self }, roundTripMs)
+    return !isNeededByUs && !isNeededByPeer
+  }
 }
 
 /** We rotate only old random links that we asked for ourselves. */
-function mayRotate(neighbour: Neighbour, nowMs: number): boolean {
+function mayRotate(neighbour: Occupant, nowMs: number): boolean {
   const isOld = neighbour.timeInStateMs(nowMs) >= ROTATE_AGE_MS
-  return neighbour.slot === 'random' && neighbour.isChosen && isOld
+  return neighbour.slot === 'random' && neighbour.isOpenedByUs && isOld
 }

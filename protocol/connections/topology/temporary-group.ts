@@ -1,6 +1,7 @@
-// The second group of a peer in an overlay. A *group* is a hidden room in which peers meet, and its
-// *roster* is its member list. A peer joins a second group only for as long as it needs to open
-// links to random peers, and at most once per round, because each join costs a request to the edge.
+// The temporary group of a peer in an overlay. A *group* is a hidden room in which peers meet, and
+// its *roster* is its member list. Besides its home group, a peer joins this one only for as long
+// as it needs to open links to random peers. It does so at most once per round, because each join
+// costs a request to the edge.
 
 import { NEVER } from '../../core/base/units.ts'
 import { ANSWER_WAIT_MS } from '../limits.ts'

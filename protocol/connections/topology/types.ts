@@ -1,19 +1,23 @@
 // The configuration, inputs and effects of the topology machine.
 //
-// That machine chooses a peer's neighbours in an overlay. Candidates come from *groups*, which are
-// hidden rooms: the peer's home group, and a second one that it joins temporarily. A group's
-// *roster* is its member list.
+// That machine chooses a peer's neighbours in an overlay, which is a mesh of direct links.
+// Candidates come from *groups*, which are hidden rooms: the peer's home group, and a temporary
+// one. A group's *roster* is its member list.
 
 import type { Random } from '../../core/base/machine-interface.ts'
 import type { Placement, TopologyMessage } from '../frames.ts'
 import type { ConnectionSettings } from '../settings.ts'
 
-/**
- * In a `complete` overlay everyone links to everyone, and in a `regular` one to a few near and
- * random peers. A large overlay is a `star` around supernodes if it has enough stable peers, and
- * otherwise `random`.
- */
-export type Shape = 'complete' | 'regular' | 'star' | 'random'
+export type Shape =
+  /** A small overlay. Everyone links to everyone. */
+  | 'complete'
+  /** A medium one. Each peer links to a few nearby peers, and to a few at random. */
+  | 'regular'
+  /** A large one with enough long-lived peers. As `regular`, plus links to supernodes. */
+  | 'star'
+  /** A large one without them. It has the links of `regular`, but may become a `star`. */
+  | 'random'
+
 /**
  * A supernode serves the whole overlay, a hub serves the peers near it, and the rest are leaves.
  */
@@ -24,12 +28,14 @@ export type Slot = 'near' | 'random' | 'super'
 export type Conduct = 'delivered' | 'undelivered' | 'forged'
 
 /**
- * An entry in a group's roster. The edge supplies the location (`cell`), network and join time
- * (core/room/origin.ts), so peers cannot fake them.
+ * An entry in a group's roster. The edge supplies `cell`, `network` and `joinedAtMs`, so peers
+ * cannot fake them.
  */
 export interface OverlayMember {
   readonly peer: string
+  /** The peer's location: the number of a grid cell about 600 km wide, or 0 if it is unknown. */
   readonly cell: number
+  /** A hash that identifies the peer's internet provider, or 0 if that is unknown. */
   readonly network: number
   readonly joinedAtMs: number
   /** False for light peers, which do not forward messages for others. */
@@ -37,7 +43,10 @@ export interface OverlayMember {
   /** False behind a NAT that most peers cannot traverse. */
   readonly isReachable: boolean
   readonly isServer: boolean
-  /** Written by the member itself, and only while it has latency clusters enabled. */
+  /**
+   * What the member says about itself: a coordinate from which round trips are estimated, whether
+   * it is a hub, and its load. Present only if it has the setting `clusters` turned on.
+   */
   readonly placement?: Placement | undefined
 }
 
@@ -77,8 +86,9 @@ export type TopologyInput =
       readonly roundTripMs?: number | undefined
     }
   /**
-   * A `graft` is accepted only if the host supplies the sender's roster entry (`member`), or the
-   * neighbour that introduced the sender (`through`).
+   * A message from a peer. A `graft`, which asks to become neighbours, is accepted only if this
+   * input also has the sender's roster entry (`member`), or names the neighbour that introduced
+   * the sender (`through`).
    */
   | {
       readonly kind: 'message'
@@ -105,6 +115,6 @@ export type TopologyEffect =
   | { readonly kind: 'neighbour'; readonly peer: string; readonly isNeighbour: boolean }
   /** Publish this placement in the home group's roster. */
   | { readonly kind: 'publishPlacement'; readonly placement: Placement | undefined }
-  /** Join a second group, and report its roster with a `group` input. */
+  /** Join a temporary group, and report its roster with a `group` input. */
   | { readonly kind: 'joinTemporaryGroup' }
   | { readonly kind: 'leaveTemporaryGroup' }

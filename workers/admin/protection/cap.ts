@@ -93,7 +93,7 @@ async function countConnections(c: EdgeContext, cap: number): Promise<number | u
     cached.requestedAtMs = Date.now()
   }
 
-  const fetchCount = async () => metricsService(c.env).connections(network)
+  const fetchCount = async () => metricsService(c.env).countRoomMembers(network)
   const connections = await withDeadline(fetchCount(), COUNT_TIMEOUT_MS).catch(
     logFailure('counting connections'),
   )

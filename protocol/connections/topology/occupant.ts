@@ -1,10 +1,11 @@
-// What we know about one neighbour in an *overlay*, a mesh where each peer links to a few others.
-// The topology machine (machine.ts) uses the score to decide which neighbour to drop first.
+// What we know about a peer that occupies one of our slots for links in an *overlay*, a mesh where
+// each peer links to a few others. Once it has accepted, it is our *neighbour*. The topology
+// machine (machine.ts) uses the score to decide which neighbour to drop first.
 //
 // States
 //   connecting  the link to the peer is being opened
 //   grafting    we have sent `graft` ("be my neighbour"), and wait for the answer
-//   joined      both sides have accepted
+//   accepted    both sides have accepted
 
 import { HOUR_MS, NEVER } from '../../core/base/units.ts'
 import type { Coordinate } from '../frames.ts'
@@ -17,7 +18,7 @@ const AGE_POINTS = 30
 const DELIVERY_POINTS = 20
 /** A peer of this age or older gets the maximum age score. */
 const SCORE_AGE_MS = HOUR_MS
-/** How long a candidate's link may take to open, including its wait for room in the pool. */
+/** How long a candidate's link may take to open, including its wait for space in the pool. */
 const CONNECTING_MS_MAX = 30_000
 /** A neighbour is failing while it delivers less than this fraction of what it advertises. */
 const DELIVERY_RATIO_MIN = 0.5
@@ -38,17 +39,17 @@ export interface LinkPurpose {
   /** Low latency, random connectivity, or reaching a supernode. */
   readonly slot: Slot
   /** True if we asked for the link, and false if the peer did. */
-  readonly isChosen: boolean
-  /** The peer to prune once this one has joined. */
+  readonly isOpenedByUs: boolean
+  /** The peer to prune once this one has accepted. */
   readonly replaces?: string | undefined
 }
 
-type State = 'connecting' | 'grafting' | 'joined'
+type State = 'connecting' | 'grafting' | 'accepted'
 
-export class Neighbour {
+export class Occupant {
   readonly role: Role
   readonly slot: Slot
-  readonly isChosen: boolean
+  readonly isOpenedByUs: boolean
   readonly replaces: string | undefined
   #member: OverlayMember
   #state: State = 'connecting'
@@ -64,7 +65,7 @@ export class Neighbour {
     this.#member = member
     this.role = role
     this.slot = purpose.slot
-    this.isChosen = purpose.isChosen
+    this.isOpenedByUs = purpose.isOpenedByUs
     this.replaces = purpose.replaces
     this.#stateSinceMs = nowMs
   }
@@ -88,7 +89,7 @@ export class Neighbour {
 
   /** When we give up on the peer, unless it connects, answers or resumes delivering. */
   get deadlineMs(): number {
-    if (this.#state === 'joined') {
+    if (this.#state === 'accepted') {
       return this.#failingSinceMs === undefined ? NEVER : this.#failingSinceMs + FAILING_MS_MAX
     }
 
@@ -111,7 +112,7 @@ export class Neighbour {
     return nowMs - this.#stateSinceMs
   }
 
-  enterState(state: 'grafting' | 'joined', nowMs: number): void {
+  enterState(state: 'grafting' | 'accepted', nowMs: number): void {
     this.#state = state
     this.#stateSinceMs = nowMs
   }

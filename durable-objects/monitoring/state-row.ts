@@ -1,14 +1,15 @@
-// A single database row for whatever anonymous clients can make the metrics service store: deferred
-// reports, waiting counts and alerts. Cloudflare bills each row that is written, so this one is
-// normally written at most once a minute (docs/decisions/0023-metrics-and-backups.md). Until it is,
-// a timer keeps the object awake, so nothing is lost.
+// The *state row* is a single database row for whatever anonymous clients can make the metrics
+// service store: deferred reports, waiting counts and alerts. Cloudflare bills each row that is
+// written, so this one is normally written at most once a minute
+// (docs/decisions/0023-metrics-and-backups.md). Until it is, a timer keeps the object awake, so
+// nothing is lost.
 //
-// The row consists of *parts*. Each class adds its own part, is the only one to change it, and then
-// asks for a save.
+// The row consists of *parts*. Each class restores its own part, changes it in place, and then asks
+// for a save.
 
 const ROW_KEY = 'backlog'
 /**
- * Interval at which the backlog is saved. The interval cannot be longer, because Cloudflare may
+ * Interval at which the row is saved. The interval cannot be longer, because Cloudflare may
  * evict an object after 70 s without a request, even if a timer is pending.
  */
 const SAVE_EVERY_MS = 60_000
@@ -18,7 +19,7 @@ interface Part {
   readonly beforeSave: (() => void) | undefined
 }
 
-export class Backlog {
+export class StateRow {
   readonly #kv: SyncKvStorage
   /** The row as it was when the object woke up. */
   readonly #loaded: Record<string, unknown>
@@ -29,14 +30,17 @@ export class Backlog {
   constructor(kv: SyncKvStorage) {
     this.#kv = kv
     this.#loaded = kv.get<Record<string, unknown>>(ROW_KEY) ?? {}
-    this.#own = this.addPart({ nextSaveAtMs: 0 })
+    this.#own = this.restore({ nextSaveAtMs: 0 })
   }
 
   /**
    * Returns an object with the stored values of these fields, or else their defaults. Every save
    * stores what that object then holds. No two parts may have a field of the same name.
    */
-  addPart<Fields extends object>(defaults: Fields, beforeSave?: () => void): Fields {
+  restore<Fields extends object>(
+    defaults: Fields,
+    { beforeSave }: { beforeSave?: () => void } = {},
+  ): Fields {
     const stored = Object.entries(this.#loaded).filter(([name]) => name in defaults)
     const fields: Fields = { ...defaults, ...Object.fromEntries(stored) }
 

@@ -1,0 +1,137 @@
+// Finds a peer for an empty slot of a mesh, and asks for more peers to choose from if necessary.
+//
+// Candidates are the members of hidden rooms called *groups*. We always know the members of our
+// home group. To find a random peer we first join a temporary group, and wait for its member list
+// (its *roster*). While the edge is unreachable, we ask our neighbours to introduce theirs instead.
+
+import { NEVER } from '../../core/base/units.ts'
+import { ANSWER_WAIT_MS } from '../limits.ts'
+import type { Candidates, Vacancy } from './candidates.ts'
+import type { Introductions } from './introductions.ts'
+import type { Candidate } from './occupant.ts'
+import type { Slots } from './slots.ts'
+import { TemporaryGroup } from './temporary-group.ts'
+import type { OverlayMember, Slot, TopologyEffect } from './types.ts'
+
+export class CandidateSearch {
+  readonly #slots: Slots
+  readonly #candidates: Candidates
+  readonly #introductions: Introductions
+  readonly #emit: (effect: TopologyEffect) => void
+  readonly #temporary = new TemporaryGroup()
+  #isEdgeOffline = false
+  #nextPeerRequestAtMs = 0
+
+  constructor(
+    slots: Slots,
+    candidates: Candidates,
+    introductions: Introductions,
+    emit: (effect: TopologyEffect) => void,
+  ) {
+    this.#slots = slots
+    this.#candidates = candidates
+    this.#introductions = introductions
+    this.#emit = emit
+  }
+
+  get isEdgeOffline(): boolean {
+    return this.#isEdgeOffline
+  }
+
+  setEdgeOffline(isOffline: boolean): void {
+    this.#isEdgeOffline = isOffline
+  }
+
+  setTemporaryRoster(members: readonly OverlayMember[]): void {
+    this.#temporary.setRoster(members)
+  }
+
+  /** Each join costs a request to the edge, so we join only once until this is called. */
+  allowNextJoin(): void {
+    this.#temporary.onRoundStarted()
+  }
+
+  /** True if we have asked to join the temporary group, and its roster may still arrive. */
+  awaitsRoster(nowMs: number): boolean {
+    return !this.#isEdgeOffline && this.#temporary.awaitsRoster(nowMs)
+  }
+
+  wakeAtMs(nowMs: number): number {
+    return this.awaitsRoster(nowMs) ? this.#temporary.rosterDeadlineMs : NEVER
+  }
+
+  /**
+   * Returns undefined if there is no candidate yet. It may then have asked for more, so call it
+   * again after the next input. `meshSize` is the number of peers in the whole mesh.
+   */
+  search(vacancy: Vacancy, meshSize: number, nowMs: number): Candidate | undefined {
+    if (this.#isEdgeOffline) {
+      return this.#searchIntroduced(vacancy.slot, meshSize, nowMs)
+    }
+
+    if (this.#wantsNearbyPeer(vacancy.slot)) {
+      return this.#candidates.pickNearest(vacancy, nowMs)
+    }
+
+    this.#joinTemporaryGroup(meshSize, nowMs)
+    if (this.awaitsRoster(nowMs)) {
+      return undefined
+    }
+
+    return this.#candidates.pickRandom(vacancy, this.#temporary.group, nowMs)
+  }
+
+  leaveTemporaryGroup(): void {
+    if (this.#temporary.isJoined) {
+      this.#temporary.leave()
+      this.#emit({ kind: 'leaveTemporaryGroup' })
+    }
+  }
+
+  /** Our first link to a supernode goes to a nearby one, and further links to random ones. */
+  #wantsNearbyPeer(slot: Slot): boolean {
+    const isFirstSupernode = slot === 'super' && this.#slots.countOpenedByUs('super') === 0
+    return slot === 'near' || isFirstSupernode
+  }
+
+  /** Joins the temporary group, if it may have candidates that the home group lacks. */
+  #joinTemporaryGroup(meshSize: number, nowMs: number): void {
+    const { shape, home } = this.#slots
+    const isOnlyGroup = shape === 'complete' || home.members.length >= meshSize
+    if (isOnlyGroup || !this.#temporary.mayJoin) {
+      return
+    }
+
+    this.#temporary.join(nowMs)
+    this.#emit({ kind: 'joinTemporaryGroup' })
+  }
+
+  #searchIntroduced(slot: Slot, meshSize: number, nowMs: number): Candidate | undefined {
+    // Introductions do not say who is a supernode, so they fill only the other slots.
+    if (slot === 'super') {
+      return undefined
+    }
+
+    const isAvailable = (member: OverlayMember) => this.#candidates.isAvailable(member, nowMs)
+    const candidate = this.#introductions.pick(isAvailable, nowMs)
+    if (candidate === undefined) {
+      this.#requestIntroductions(meshSize, nowMs)
+    }
+
+    return candidate
+  }
+
+  #requestIntroductions(meshSize: number, nowMs: number): void {
+    const { shape, occupants, neighbours } = this.#slots
+    const isLinkedToEveryone = shape === 'complete' && occupants.size >= meshSize - 1
+    if (isLinkedToEveryone || nowMs < this.#nextPeerRequestAtMs) {
+      return
+    }
+
+    this.#nextPeerRequestAtMs = nowMs + ANSWER_WAIT_MS
+
+    for (const { member } of neighbours) {
+      this.#emit({ kind: 'send', peer: member.peer, message: { kind: 'requestPeers' } })
+    }
+  }
+}
