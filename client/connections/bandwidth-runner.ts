@@ -12,7 +12,7 @@ type WithoutTicket<Input> = Input extends { ticket: number } ? Omit<Input, 'tick
 export type BandwidthRequest = WithoutTicket<BandwidthInput>
 
 /** The effects that are frames for a peer. */
-export type FrameEffect = Exclude<BandwidthEffect, { kind: 'grant' }>
+export type FrameEffect = Exclude<BandwidthEffect, { kind: 'grant' | 'refuse' }>
 
 export class BandwidthRunner {
   /** Callers may query the machine, but send all inputs through this class. */
@@ -27,6 +27,8 @@ export class BandwidthRunner {
     this.#runner = new MachineRunner(machine, (effect) => {
       if (effect.kind === 'grant') {
         this.#grant(effect.ticket, effect.bytes)
+      } else if (effect.kind === 'refuse') {
+        this.#grant(effect.ticket, 0)
       } else {
         sendFrame(effect)
       }

@@ -5,13 +5,13 @@
 //
 // Peers are identified by their endpoint keys, which combine a peer id and a connection id.
 
+import type { Circuit } from '../../protocol/connections/forwarder-table.ts'
 import {
   type CircuitFrame,
   encodeFrame,
   type Frame,
   parseEndpointKey,
 } from '../../protocol/connections/frames.ts'
-import type { CircuitRoute } from '../../protocol/connections/relay-table.ts'
 import type { FeatureHost } from '../core/index.ts'
 import { type CircuitEnd, getLinks } from '../core/internals.ts'
 import { signRequest } from './circuit-requests.ts'
@@ -21,7 +21,7 @@ import { trySend } from './try-send.ts'
 export interface OpenCircuit {
   readonly kind: 'room' | 'introduced'
   /** The forwarder, and the number of the request that opened the circuit. */
-  readonly route: CircuitRoute
+  readonly route: Circuit
   /** The path that the circuit adds to our link with the other peer. */
   readonly end: CircuitEnd
 }
@@ -31,7 +31,7 @@ export class CircuitEnds {
   readonly #traffic: Traffic
   readonly #byPeer = new Map<string, OpenCircuit>()
   /** The requests that are being signed. Our packets must not overtake them. */
-  readonly #signing = new WeakMap<CircuitRoute, Promise<void>>()
+  readonly #signing = new WeakMap<Circuit, Promise<void>>()
 
   constructor(host: FeatureHost, traffic: Traffic) {
     this.#host = host
@@ -47,11 +47,11 @@ export class CircuitEnds {
    * Opens our end of a circuit by adding a path to the link with the peer. Returns undefined if the
    * peer is blocked, or if it was introduced and is already reachable.
    */
-  open(peer: string, route: CircuitRoute, kind: OpenCircuit['kind']): OpenCircuit | undefined {
+  open(peer: string, route: Circuit, kind: OpenCircuit['kind']): OpenCircuit | undefined {
     // The link hands us its packets, and the WebRTC signals with which it tries to connect
     // directly.
-    const send = async (payloadKind: 'relay' | 'signal', bytes: Uint8Array) => {
-      if (payloadKind === 'signal') {
+    const send = async (content: 'relay' | 'signal', bytes: Uint8Array) => {
+      if (content === 'signal') {
         // If the signal is lost, the negotiation times out.
         await this.sendOverLink(peer, { kind: 'signal', bytes })
       } else {
@@ -96,10 +96,10 @@ export class CircuitEnds {
   sendThrough(
     forwarder: string,
     peer: string,
-    payloadKind: CircuitFrame['as'],
+    content: CircuitFrame['content'],
     bytes: Uint8Array,
   ): void {
-    const frame = { kind: 'forward', as: payloadKind, peer, bytes } as const
+    const frame = { kind: 'forward', content, peer, bytes } as const
     void this.#traffic.sendNow(parseEndpointKey(forwarder), frame)
   }
 

@@ -6,13 +6,14 @@
 // and WebRTC signals travel inside the encrypted link. Peers are identified by their endpoint keys,
 // which combine a peer id and a connection id.
 
+import { ForwarderTable } from '../../protocol/connections/forwarder-table.ts'
 import {
   type CircuitFrame,
   type RelayFrame,
   type RequestKind,
   toEndpointKey,
 } from '../../protocol/connections/frames.ts'
-import { RelayTable } from '../../protocol/connections/relay-table.ts'
+import { RequestGuard } from '../../protocol/connections/request-guard.ts'
 import type { ConnectionSettings } from '../../protocol/connections/settings.ts'
 import { NO_BYTES } from '../../protocol/core/base/units.ts'
 import { type Endpoint, type FeatureHost, nowMs } from '../core/index.ts'
@@ -31,7 +32,9 @@ export class Circuits {
   readonly #host: FeatureHost
   /** Returns true if a feature has asked the connection pool to keep this link open. */
   readonly #isHeld: (peer: string) => boolean
-  readonly #table: RelayTable
+  readonly #table: ForwarderTable
+  /** Limits the rate of requests, and detects replayed ones. */
+  readonly #guard = new RequestGuard()
   readonly #ends: CircuitEnds
   /** Forwards for other peers, when we are the middle of their circuit. */
   readonly #ownForwarder: Forwarder
@@ -44,7 +47,7 @@ export class Circuits {
     traffic: Traffic,
     isHeld: (peer: string) => boolean,
   ) {
-    const table = new RelayTable(toEndpointKey(host.self), settings)
+    const table = new ForwarderTable(toEndpointKey(host.self), settings)
     const ends = new CircuitEnds(host, traffic)
     const ownForwarder = new Forwarder(host, settings, traffic, (peer) => this.#isNeighbour(peer))
 
@@ -53,7 +56,7 @@ export class Circuits {
     this.#table = table
     this.#ends = ends
     this.#ownForwarder = ownForwarder
-    this.introduced = new IntroducedCircuits(host, ends, table)
+    this.introduced = new IntroducedCircuits(host, ends)
     this.inRooms = new RoomCircuits({ host, settings, ends, table, ownForwarder })
   }
 
@@ -81,22 +84,22 @@ export class Circuits {
 
   /** Handles a frame that a forwarder has passed to us from the other end of a circuit. */
   #receiveThrough(forwarder: string, frame: CircuitFrame): void {
-    const { as: payloadKind, peer } = frame
+    const { content, peer } = frame
 
     // Packets may follow a request at once. They wait until it has been verified and accepted.
     const earlierRequest = this.#verifying.get(forwarder + peer)
     if (earlierRequest !== undefined) {
       void earlierRequest.then(() => this.#receiveThrough(forwarder, frame))
-    } else if (payloadKind === 'roomRequest' || payloadKind === 'overlayRequest') {
-      this.#receiveRequest(payloadKind, forwarder, frame)
+    } else if (content === 'roomRequest' || content === 'overlayRequest') {
+      this.#receiveRequest(content, forwarder, frame)
     } else {
       this.#deliver(forwarder, frame)
     }
   }
 
   /** Hands an encrypted packet (`record`) or the notice `closed` to our end of its circuit. */
-  #deliver(forwarder: string, { as: payloadKind, peer, bytes }: CircuitFrame): void {
-    const isPacket = payloadKind === 'record'
+  #deliver(forwarder: string, { content, peer, bytes }: CircuitFrame): void {
+    const isPacket = content === 'record'
     const circuit = this.#ends.byPeer.get(peer)
 
     // We have no circuit to the peer, or ours leads through another forwarder. Introduced circuits
@@ -121,7 +124,7 @@ export class Circuits {
       return this.#host.report.dropped('unexpected')
     }
 
-    if (!this.#table.chargeRequest(kind, forwarder, peer, nowMs())) {
+    if (!this.#guard.chargeRequest(kind, forwarder, peer, nowMs())) {
       return this.#host.report.dropped('rate-limited')
     }
 
@@ -158,8 +161,10 @@ export class Circuits {
 
     if (kind === 'roomRequest') {
       this.#table.recordRequest(forwarder, peer, sequence) // The next tick opens the circuit.
-    } else {
+    } else if (this.#guard.acceptOverlayRequest(peer, sequence)) {
       this.introduced.accept(peer, { forwarder, sequence })
+    } else {
+      this.#host.report.dropped('replayed')
     }
   }
 

@@ -7,8 +7,8 @@
 // to each other.
 
 import { ForwardingQueue } from '../../protocol/connections/bandwidth/forwarding-queue.ts'
+import { CIRCUIT_TICK_MS, type ForwarderTable } from '../../protocol/connections/forwarder-table.ts'
 import { type CircuitFrame, parseEndpointKey } from '../../protocol/connections/frames.ts'
-import { CIRCUIT_TICK_MS, type RelayTable } from '../../protocol/connections/relay-table.ts'
 import type { ConnectionSettings } from '../../protocol/connections/settings.ts'
 import { BoundedMap } from '../../protocol/core/base/bounded-map.ts'
 import { KIB, NO_BYTES } from '../../protocol/core/base/units.ts'
@@ -31,7 +31,7 @@ const INTRODUCED_PAIRS_MAX = 100
 
 interface WaitingFrame {
   /** A record, a request for a circuit, or the notice `closed`. */
-  readonly payloadKind: CircuitFrame['as']
+  readonly content: CircuitFrame['content']
   readonly bytes: Uint8Array
   readonly from: string
   readonly to: string
@@ -64,7 +64,7 @@ export class Forwarder {
   }
 
   /** Sends each member the list of peers that we can reach for it. Call this once per tick. */
-  offer(members: Iterable<string>, table: RelayTable): void {
+  offer(members: Iterable<string>, table: ForwarderTable): void {
     const usedKbps = (8 * this.#forwardedBytes) / CIRCUIT_TICK_MS
     const load = Math.min(1, usedKbps / this.#settings.forwardKbps)
     this.#forwardedBytes = 0
@@ -86,22 +86,22 @@ export class Forwarder {
 
   /** Forwards a frame along a route that we have offered, or between two of our neighbours. */
   forward(from: string, frame: CircuitFrame): void {
-    const { as: payloadKind, bytes } = frame
+    const { content, bytes } = frame
     const to = frame.peer
     const isOffered = this.#offered.get(from)?.some(({ peer }) => peer === to)
     const hasRoute = isOffered || (this.#isNeighbour(from) && this.#isNeighbour(to))
 
     if (!hasRoute || !this.#isWillingToForward) {
       // Tell the sender that its circuit leads nowhere, unless it is closing that circuit anyway.
-      if (payloadKind !== 'closed' && this.#isNeighbour(from)) {
-        const refusal = { kind: 'forwarded', as: 'closed', peer: to, bytes: NO_BYTES } as const
+      if (content !== 'closed' && this.#isNeighbour(from)) {
+        const refusal = { kind: 'forwarded', content: 'closed', peer: to, bytes: NO_BYTES } as const
         void this.#traffic.sendNow(parseEndpointKey(from), refusal)
       }
 
       return this.#host.report.dropped('unknown-peer')
     }
 
-    if (!this.#queue.push({ from, to, payloadKind, bytes })) {
+    if (!this.#queue.push({ from, to, content, bytes })) {
       this.#host.report.dropped('over-window')
     }
 
@@ -128,8 +128,8 @@ export class Forwarder {
   }
 
   async #send(waiting: WaitingFrame): Promise<void> {
-    const { from, to, payloadKind, bytes } = waiting
-    const frame = { kind: 'forwarded', as: payloadKind, peer: from, bytes } as const
+    const { from, to, content, bytes } = waiting
+    const frame = { kind: 'forwarded', content, peer: from, bytes } as const
     this.#forwardedBytes += bytes.length
 
     // The queue limits the unacknowledged bytes per receiver. This frame counts towards them until
@@ -140,11 +140,11 @@ export class Forwarder {
   }
 
   /** Returns `high` while the pair's allowance lasts, and deducts the frame from it. */
-  #takePriority({ from, to, payloadKind, bytes }: WaitingFrame): 'high' | 'normal' {
+  #takePriority({ from, to, content, bytes }: WaitingFrame): 'high' | 'normal' {
     const pair = [from, to].sort().join()
 
     // Each attempt of two introduced peers begins with this request, which refills their allowance.
-    const isIntroduction = payloadKind === 'overlayRequest'
+    const isIntroduction = content === 'overlayRequest'
     const bytesLeft = isIntroduction ? INTRODUCTION_BYTES : this.#introductionBytesLeft.get(pair)
     if (bytesLeft === undefined || bytesLeft < bytes.length) {
       return 'normal'

@@ -3,8 +3,8 @@
 // forward their packets until they have connected directly. This file opens and closes our ends of
 // those paths, which are called *circuits*. Peers are identified by their endpoint keys.
 
+import type { Circuit } from '../../protocol/connections/forwarder-table.ts'
 import { parseEndpointKey, toEndpointKey } from '../../protocol/connections/frames.ts'
-import type { CircuitRoute, RelayTable } from '../../protocol/connections/relay-table.ts'
 import type { Endpoint, FeatureHost } from '../core/index.ts'
 import { getLinks } from '../core/internals.ts'
 import { type CircuitEnds, isDirect, type OpenCircuit } from './circuit-ends.ts'
@@ -15,15 +15,14 @@ const CIRCUITS_PER_NEIGHBOUR_MAX = 4
 export class IntroducedCircuits {
   readonly #host: FeatureHost
   readonly #ends: CircuitEnds
-  /** Numbers our requests, and detects replays among those that we receive. */
-  readonly #table: RelayTable
   /** The neighbour that introduced each link. The entry remains after the circuit has closed. */
   readonly #introducers = new WeakMap<Endpoint, string>()
+  /** Our requests are numbered, so that a forwarder cannot replay one. */
+  #lastSequence = 0
 
-  constructor(host: FeatureHost, ends: CircuitEnds, table: RelayTable) {
+  constructor(host: FeatureHost, ends: CircuitEnds) {
     this.#host = host
     this.#ends = ends
-    this.#table = table
 
     getLinks(host).onChange((endpoint) =>
       queueMicrotask(() => this.#onLinkChanged(toEndpointKey(endpoint))),
@@ -32,7 +31,8 @@ export class IntroducedCircuits {
 
   /** Opens a circuit through the introducer, unless there is already another path to the peer. */
   open(peer: string, introducer: string): void {
-    const circuit = this.#openEnd(peer, this.#table.newRoute(introducer))
+    this.#lastSequence++
+    const circuit = this.#openEnd(peer, { forwarder: introducer, sequence: this.#lastSequence })
     if (circuit !== undefined) {
       this.#ends.sendRequest(peer, circuit)
     }
@@ -48,10 +48,8 @@ export class IntroducedCircuits {
   /**
    * Opens our end of the circuit that a peer has asked for, in a request that has been verified.
    */
-  accept(peer: string, route: CircuitRoute): void {
-    if (!this.#table.acceptIntroduction(peer, route.sequence)) {
-      this.#host.report.dropped('replayed')
-    } else if (!this.#ends.byPeer.has(peer)) {
+  accept(peer: string, route: Circuit): void {
+    if (!this.#ends.byPeer.has(peer)) {
       this.#openEnd(peer, route)
     }
   }
@@ -73,7 +71,7 @@ export class IntroducedCircuits {
     }
   }
 
-  #openEnd(peer: string, route: CircuitRoute): OpenCircuit | undefined {
+  #openEnd(peer: string, route: Circuit): OpenCircuit | undefined {
     const circuit = this.#ends.open(peer, route, 'introduced')
     const link = getLinks(this.#host).find(parseEndpointKey(peer))
     if (circuit !== undefined && link !== undefined) {

@@ -63,8 +63,10 @@ export class Pool {
 
     this.#runner = new MachineRunner(this.#machine, (effect) => this.#perform(effect))
 
-    // The core would end a link once we share no room with its peer. The manager may retain it.
-    getLinks(host).holdWhile((endpoint) => this.#machine.isRetained(toEndpointKey(endpoint)))
+    // The core would end a link once we share no room with its peer, unless the manager needs it.
+    getLinks(host).holdWhile((endpoint) =>
+      this.#machine.keepsOpenWithoutRoom(toEndpointKey(endpoint)),
+    )
     getLinks(host).onChange(oncePerMicrotask(() => this.#runner.dispatch({ kind: 'wake' })))
     host.signal.addEventListener('abort', () => this.#runner.stop(), { once: true })
 
@@ -170,7 +172,7 @@ export class Pool {
         return
 
       case 'announce':
-        this.#traffic.sendNow(endpoint, { kind: 'held', isHeld: effect.isHeld })
+        this.#traffic.sendNow(endpoint, { kind: 'keepOpen', isNeeded: effect.isHeld })
         return
 
       case 'state': {

@@ -1,15 +1,15 @@
 // With the setting `roomRelays`, two members of a room that have lost every other path to each
 // other talk through a third member, the *forwarder*. Such a path is a *circuit*. On each tick, the
-// relay table (protocol/connections/relay-table.ts) chooses the routes, and this file opens, probes
+// table in protocol/connections/forwarder-table.ts chooses the routes, and this file opens, probes
 // and closes our ends of the circuits to match. Peers are identified by their endpoint keys.
 
-import { parseEndpointKey, toEndpointKey } from '../../protocol/connections/frames.ts'
 import {
   CIRCUIT_TICK_MS,
+  type ForwarderTable,
   isChooser,
-  type RelayTable,
   type RoomMember,
-} from '../../protocol/connections/relay-table.ts'
+} from '../../protocol/connections/forwarder-table.ts'
+import { parseEndpointKey, toEndpointKey } from '../../protocol/connections/frames.ts'
 import type { ConnectionSettings } from '../../protocol/connections/settings.ts'
 import { REGIONS } from '../../protocol/core/edge/regions.ts'
 import { type FeatureHost, nowMs } from '../core/index.ts'
@@ -21,7 +21,7 @@ interface RoomCircuitParts {
   readonly host: FeatureHost
   readonly settings: ConnectionSettings
   readonly ends: CircuitEnds
-  readonly table: RelayTable
+  readonly table: ForwarderTable
   /** Forwards for other members, and offers them that service on each tick. */
   readonly ownForwarder: Forwarder
 }
@@ -108,7 +108,7 @@ export class RoomCircuits {
 
   /**
    * Sends a probe to the other end, to check that the circuit works. A failure needs no handling
-   * here, because the relay table notices that the probe stays unanswered.
+   * here, because the forwarder table notices that the probe stays unanswered.
    */
   async #probe(peer: string, circuit: OpenCircuit): Promise<void> {
     const { ends, table } = this.#parts

@@ -74,7 +74,10 @@ export class Shaper implements StreamShaper {
     // bytes pays for that.
     let owesMessageCharge = lane === MESSAGE_LANE
     const { machine } = this.#bandwidth
-    if (share === 'exempt' || !machine.limitsMessage(peer, { isCounted: owesMessageCharge })) {
+    if (
+      share === 'exempt' ||
+      !machine.isMessageLimited(peer, { startsAppMessage: owesMessageCharge })
+    ) {
       return undefined
     }
 
@@ -83,7 +86,7 @@ export class Shaper implements StreamShaper {
 
     return (bytes) => {
       if (credit.bytes < bytes && !credit.isAwaitingGrant && !this.#closing.aborted) {
-        this.#topUp(credit, link, { ...request, bytes, isCounted: owesMessageCharge })
+        this.#topUp(credit, link, { ...request, bytes, startsAppMessage: owesMessageCharge })
         owesMessageCharge = false
       }
 
@@ -118,13 +121,16 @@ export class Shaper implements StreamShaper {
   /** Resolves when a frame may be sent to the edge. A broadcast is only delayed, never refused. */
   waitToBroadcast(bytes: number): Promise<unknown> | undefined {
     const { machine } = this.#bandwidth
-    if (this.#closing.aborted || !machine.limitsMessage(EDGE_PEER, { isCounted: false })) {
+    if (
+      this.#closing.aborted ||
+      !machine.isMessageLimited(EDGE_PEER, { startsAppMessage: false })
+    ) {
       return undefined
     }
 
     // All frames use one priority, so that they stay in order.
     const request = {
-      kind: 'message',
+      kind: 'wholeMessage',
       peer: EDGE_PEER,
       bytes,
       share: 'live',
@@ -137,7 +143,7 @@ export class Shaper implements StreamShaper {
 
   /** Counts a message from the peer towards our download limit. */
   countMessage(from: Endpoint, bytes: number): void {
-    if (this.#bandwidth.machine.limitsDownload()) {
+    if (this.#bandwidth.machine.isDownloadLimited) {
       this.#bandwidth.dispatch({ kind: 'messageReceived', peer: toEndpointKey(from), bytes })
     }
   }
@@ -151,7 +157,7 @@ export class Shaper implements StreamShaper {
     }
 
     const peer = toEndpointKey(to)
-    if (this.#closing.aborted || !this.#bandwidth.machine.limitsStream(peer, share, nowMs())) {
+    if (this.#closing.aborted || !this.#bandwidth.machine.isStreamLimited(peer, share, nowMs())) {
       return undefined
     }
 

@@ -75,7 +75,7 @@ export class Traffic {
 
     const peer = toEndpointKey(to)
     const request = {
-      kind: 'message',
+      kind: 'wholeMessage',
       peer,
       bytes: bytes.length,
       share,
@@ -118,12 +118,15 @@ export class Traffic {
   }
 
   /** Sends one of the machine's own frames: a probe that measures the link, or our limit. */
-  #sendForMachine(frame: FrameEffect): void {
-    const { peer } = frame
-    const sending = this.sendNow(parseEndpointKey(peer), frame)
+  #sendForMachine(effect: FrameEffect): void {
+    const { peer } = effect
+    const to = parseEndpointKey(peer)
 
-    if (frame.kind === 'probe') {
-      void sending.then(() => this.#runner.dispatch({ kind: 'probeSettled', peer }))
+    if (effect.kind === 'sendLimit') {
+      void this.sendNow(to, { ...effect, kind: 'limit' })
+    } else {
+      const probing = this.sendNow(to, { kind: 'probe' })
+      void probing.then(() => this.#runner.dispatch({ kind: 'probeSettled', peer }))
     }
   }
 
@@ -134,15 +137,14 @@ export class Traffic {
    * so that the announcement does not start a handshake.
    */
   announceLimit(to: Endpoint): void {
-    if (this.#machine.limitsDownload() && getLinks(this.#host).find(to)?.isReachable) {
-      // The machine answers this input by sending the peer our limit.
-      this.#runner.dispatch({ kind: 'reachable', peer: toEndpointKey(to) })
+    if (this.#machine.isDownloadLimited && getLinks(this.#host).find(to)?.isReachable) {
+      this.#runner.dispatch({ kind: 'announceLimit', peer: toEndpointKey(to) })
     }
   }
 
   /** Records the rate that a peer asks for. With `isLive`, our bulk streams to it must yield. */
   setPeerLimit(from: Endpoint, { isLive, kbps }: Limit): void {
-    this.#runner.dispatch({ kind: 'limit', peer: toEndpointKey(from), isLive, kbps })
+    this.#runner.dispatch({ kind: 'limitReceived', peer: toEndpointKey(from), isLive, kbps })
   }
 
   getSendPolicy(endpoint: Endpoint): SendPolicy {
