@@ -1,5 +1,5 @@
-// Describes the members of the application's rooms for the forwarder table, which decides who needs a
-// forwarder and who can be one.
+// Describes the members of the application's rooms for the forwarder table, which decides who needs
+// a forwarder and who can be one.
 
 import type { RoomMember } from '../../protocol/connections/forwarder-table.ts'
 import { toEndpointKey } from '../../protocol/connections/frames.ts'

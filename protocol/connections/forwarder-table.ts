@@ -7,8 +7,8 @@
 // ends then probe each other through their encrypted link, so only the peer itself can prove that a
 // circuit works.
 //
-// The host (client/connections/room-circuits.ts) calls `tick` every second, and opens and closes paths
-// to match `circuits`. All members are identified by their endpoint keys (`toEndpointKey`).
+// The host (client/connections/room-circuits.ts) calls `tick` every second, and opens and closes
+// paths to match `circuits`. All members are identified by their endpoint keys (`toEndpointKey`).
 //
 // Invariants
 // 1. There is at most one circuit per peer, and only to a member that we cannot reach in any other
