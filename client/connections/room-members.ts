@@ -1,4 +1,4 @@
-// Describes the members of the application's rooms for the relay table, which decides who needs a
+// Describes the members of the application's rooms for forwarder-table.ts, which finds who needs a
 // forwarder and who can be one.
 
 import type { RoomMember } from '../../protocol/connections/forwarder-table.ts'

@@ -22,6 +22,8 @@ import {
  */
 const RESIDUAL_LOSS = 0.005
 const COPIES_MAX = 3
+/** The numbers of copies that a report can ask for. */
+const COPY_COUNTS = [0, 1, 2, COPIES_MAX] as const
 /**
  * The number of datagrams in one measurement. The loss rate follows a higher measurement at once,
  * and a lower one gradually.
@@ -203,12 +205,8 @@ class DatagramReceiver {
   }
 }
 
-function copiesNeededFor(loss: number): number {
+function copiesNeededFor(loss: number): (typeof COPY_COUNTS)[number] {
   // A datagram is lost only if the original and all of its copies are.
-  let copies = 0
-  while (copies < COPIES_MAX && loss ** (copies + 1) > RESIDUAL_LOSS) {
-    copies++
-  }
-
-  return copies
+  const isEnough = (copies: number) => loss ** (copies + 1) <= RESIDUAL_LOSS
+  return COPY_COUNTS.find(isEnough) ?? COPIES_MAX
 }

@@ -145,13 +145,18 @@ it.each([
       getFeatureHost(each, 'connections').peers.onMessage((_, bytes) => {
         const frame = tryDecodeFrame(bytes)
         if (frame?.kind === 'forwarded') {
-          outcomes.push(frame.as)
+          outcomes.push(frame.content)
         }
       })
     }
 
     const to = toEndpointKey(getFeatureHost(bob, 'connections').self)
-    const frame = encodeFrame({ kind: 'forward', as: 'record', peer: to, bytes: Uint8Array.of(1) })
+    const frame = encodeFrame({
+      kind: 'forward',
+      content: 'record',
+      peer: to,
+      bytes: Uint8Array.of(1),
+    })
     await getFeatureHost(alice, 'connections').peers.send(
       getFeatureHost(peer.waypost, 'connections').self,
       frame,
