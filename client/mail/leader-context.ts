@@ -27,6 +27,8 @@ export interface LeaderContext {
   edges(): ReachableEdges
   /** Notifies all tabs, including this one. */
   announce(message: FromLeader): void
-  /** Starts background work once all changes so far are on disk, and reports it if it fails. */
+  /** Reports the work if it fails, and lets a closing client wait for it. */
+  startInBackground(work: Promise<unknown>): void
+  /** Does the same, but starts the work only once all changes so far are on disk. */
   startAfterCommit(work: () => Promise<unknown>): void
 }

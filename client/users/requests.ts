@@ -3,9 +3,12 @@
 
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { identityError } from '../../protocol/core/base/identity-errors.ts'
-import type { RouteErrors } from '../../protocol/core/edge/error-response.ts'
+import {
+  parseEdgeError,
+  parseJsonBody,
+  type RouteErrors,
+} from '../../protocol/core/edge/error-response.ts'
 import { type EdgeAccess, type EdgeRequest, responseError } from '../core/index.ts'
-import { readEdgeError } from '../core/internals.ts'
 
 /** The application's error for each of the edge's error codes. */
 const REFUSALS: RouteErrors = {
@@ -25,39 +28,48 @@ const REFUSALS: RouteErrors = {
     code: 'not-allowed',
     hint: "Return a new token from each call of `token()`, and check your server's clock.",
   },
+  // Too many documents have been shared with the recipient, and wait to be opened.
   'mailbox-full': {
     code: 'mailbox-full',
     hint: 'Try again after the user has opened or dismissed some of them.',
   },
 }
 
-/** Resolves to the body of the response. The `cause` of a refusal is the edge's own error code. */
-export async function request<Body>(
+/**
+ * Sends a request with this client's *pass*, the credential that proves its peer id, and resolves
+ * to the body of the response. The `cause` of a refusal is the edge's own error code.
+ */
+export async function requestDirectory<Body>(
   edge: EdgeAccess,
   path: string,
   init: EdgeRequest = {},
 ): Promise<Body> {
-  try {
-    const response = await edge.fetch(path, { ...init, withPass: true })
-    if (response.ok) {
-      return (await response.json()) as Body
-    }
-
-    throw await refusalToError(edge, response)
-  } catch (cause) {
-    if (cause instanceof WaypostError) {
-      throw cause
-    }
-
-    throw new WaypostError('edge-unreachable', `no answer from ${edge.url.origin}`, { cause })
+  const throwUnreachable = (cause: unknown): never => {
+    throw toUnreachableError(edge, cause)
   }
+
+  const response = await edge.fetch(path, { ...init, withPass: true }).catch(throwUnreachable)
+  if (response.ok) {
+    return response.json().catch(throwUnreachable)
+  }
+
+  throw toRefusalError(edge, response.status, await response.text().catch(throwUnreachable))
 }
 
-async function refusalToError(edge: EdgeAccess, response: Response): Promise<WaypostError> {
-  const { code, message = `status ${response.status}` } = await readEdgeError(response)
+/** An error of our own, such as a failure to get a token, already names the real cause. */
+function toUnreachableError(edge: EdgeAccess, cause: unknown): WaypostError {
+  return cause instanceof WaypostError
+    ? cause
+    : new WaypostError('edge-unreachable', `no answer from ${edge.url.origin}`, { cause })
+}
+
+function toRefusalError(edge: EdgeAccess, status: number, text: string): WaypostError {
+  const { code, message = `status ${status}` } = parseEdgeError(parseJsonBody(text))
+
+  // These two errors also need a `reason`, which the table cannot give them.
   if (code === 'identity-replaced' || code === 'device-removed') {
     return identityError(code, message, { cause: code })
   }
 
-  return responseError(edge.url, response.status, await response.text(), REFUSALS)
+  return responseError(edge.url, status, text, REFUSALS)
 }

@@ -122,7 +122,7 @@ it('shows a token only as much of the directory as it needs', async () => {
     const userId = await users.findUserId(bob.id)
     return [
       userId,
-      await users.find(bobId).then(
+      await users.requireRecord(bobId).then(
         ({ id }) => id,
         ({ code }) => code,
       ),

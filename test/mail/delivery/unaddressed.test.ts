@@ -5,7 +5,7 @@ import type { LeaderContext } from '../../../client/mail/leader-context.ts'
 import type { Outbox } from '../../../client/mail/outbox.ts'
 import type { Receipts } from '../../../client/mail/receipts.ts'
 import { UNADDRESSED } from '../../../client/mail/storage.ts'
-import type { OutgoingMessage, UnaddressedMessage } from '../../../client/mail/tab-messages.ts'
+import type { OutgoingMail, UnaddressedMail } from '../../../client/mail/tab-messages.ts'
 import { Unaddressed } from '../../../client/mail/unaddressed.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { OUTBOX_BYTES_MAX } from '../../../protocol/mail/outbox/machine.ts'
@@ -28,7 +28,7 @@ function openDuringOutage() {
   const clock = { dateMs: Date.now, latestDateMs: Date.now }
   const host = { edge: { clock }, signal: new AbortController().signal }
   const context = { host, state: {}, userLookups: { find } } as unknown as LeaderContext
-  const outbox = { add: vi.fn(), machine: { find: () => undefined } }
+  const outbox = { add: vi.fn(), has: () => false }
   const receipts = { add: vi.fn() }
 
   const unaddressed = new Unaddressed(
@@ -42,7 +42,7 @@ function openDuringOutage() {
 
   async function send(id: string, userId: string, bytes = 1): Promise<void> {
     const message = { id, userId, data: new Uint8Array(bytes), ttlMs: 3_600_000 }
-    unaddressed.add(message as UnaddressedMessage)
+    unaddressed.add(message as UnaddressedMail)
     await vi.advanceTimersByTimeAsync(0)
   }
 
@@ -80,7 +80,7 @@ it("a tab's key for a later message does not decide where earlier ones go", asyn
   await send('first', 'bob')
 
   const second = { id: 'second', userId: 'bob', to: 'a guess', data: new Uint8Array(1), ttlMs: 9 }
-  expect(unaddressed.queueBehindEarlier(second as unknown as OutgoingMessage)).toBe(true)
+  expect(unaddressed.queueBehindEarlier(second as unknown as OutgoingMail)).toBe(true)
   expect(unaddressed.ids).toEqual(['first', 'second'])
   expect(outbox.add).not.toHaveBeenCalled()
 })
