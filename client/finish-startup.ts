@@ -46,7 +46,7 @@ function refreshEdgeInfoWhenOnline(edges: Edges): void {
   const fetchIfOnline = () => {
     // A running failover fetches the info itself, to check the edges' health.
     if (edges.isOnline && !edges.failover?.isRunning) {
-      edges.current.fetchInfo().catch(() => {}) // The edge's `problem` records the error.
+      edges.current.fetchInfo().catch(() => {}) // The edge's `infoError` records the error.
     }
   }
 

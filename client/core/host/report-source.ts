@@ -72,7 +72,7 @@ export function createReportSource(waypost: Waypost, edgeHandler: string): Repor
       return client.features?.extensions
     },
     onEdge: (event, listener) => edges.events.add(event, listener),
-    // `fetchInfo` has recorded the error as the edge's `problem`.
+    // `fetchInfo` has recorded the error as the edge's `infoError`.
     edgeInfo: () => edges.current.fetchInfo().catch(() => undefined),
     setTracer(tracer) {
       client.roomTracer = tracer

@@ -23,7 +23,7 @@ import type { Identity } from '../identity/identity.ts'
 import type { RoomRelay } from '../link/relay.ts'
 import { RoomPath } from '../link/room-path.ts'
 
-/** password-filter.ts and ../host/meeting.ts each have one. */
+/** password-filter.ts and ../host/selective-meeting.ts each have one. */
 export interface EventFilter {
   /** Receives every event, and calls the connection's `listener` with those that may pass. */
   onEvent(event: RoomEvent): void
