@@ -44,7 +44,7 @@ export const roomRoutes: Routes = socketRoute('/v1/rooms/:room', {
  */
 function revokeMembership(c: EdgeContext): void {
   const { peer, session, membership } = c.get('join')
-  // `membership.position` is how far the client has read the room's log, which is 0 on a first join.
+  // `membership.position` is how far the client has read the room's log. It is 0 on a first join.
   const hasBeenInRoom = membership !== undefined && membership.position > 0
   if (hasBeenInRoom) {
     c.executionCtx.waitUntil(getRoom(c).revoke({ peer, session }))

@@ -44,8 +44,8 @@ export interface IpAllowance {
 
 export type RoomInput =
   /**
-   * A socket requests to join. The Worker has already verified who it is. On a closed edge, `access`
-   * is the frame with its rights.
+   * A socket requests to join. The Worker has already verified who it is. On a closed edge,
+   * `access` is the frame with its rights.
    */
   | {
       readonly kind: 'join'

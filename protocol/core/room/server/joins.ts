@@ -2,9 +2,9 @@
 // `Joins` for each join that it handles. leaves.ts is the other half.
 //
 // A member is one running client, such as a tab, and is named by its peer id and its `session`. One
-// that loses its socket keeps its place for a *grace period*, and resumes its membership if it joins
-// again in that time. Only a new membership enters the room's log, which is replayed to members that
-// return. They read everything else from the *roster*, the list of current members.
+// that loses its socket keeps its place for a *grace period*, and resumes its membership if it
+// joins again in that time. Only a new membership enters the room's log, which is replayed to
+// members that return. They read everything else from the *roster*, the list of current members.
 
 import { equalBytes } from '../../base/bytes.ts'
 import { NO_BYTES } from '../../base/units.ts'

@@ -155,8 +155,8 @@ export class Shares {
   }
 
   /**
-   * Encodes each changed share into the `encodedShare` field of its holder. Returns those members, whose
-   * attachments the caller must then write.
+   * Encodes each changed share into the `encodedShare` field of its holder. Returns those
+   * members, whose attachments the caller must then write.
    */
   commit(): ConnectedMember[] {
     const changed = [...this.#changed]
