@@ -4,7 +4,8 @@
 import type { Agreement, AgreementOptions, openAgreement } from '../agreement/index.ts'
 import { loadCode, type Waypost } from '../core/index.ts'
 import type { HandleStatus, Pending } from './types.ts'
-import { type HandleKind, useHandle } from './use-handle.ts'
+import type { HandleKind } from './handle-kind.ts'
+import { useHandle } from './use-handle.ts'
 
 /**
  * What `useAgreement` accepts: a room for that room's agreement, or the client for the network-wide

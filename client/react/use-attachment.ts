@@ -19,17 +19,17 @@ export interface AttachmentStatus {
   retry(): void
 }
 
-/**
- * The state of one download. It is shown only while its client and its key are the current ones.
- */
-interface Download {
-  readonly waypost: Waypost
-  readonly key: string
-  readonly address: string
-  readonly url?: string
-  readonly progress?: number
-  readonly error?: HookError
-}
+type DownloadState =
+  | { readonly kind: 'loading'; readonly progress: number }
+  | { readonly kind: 'done'; readonly url: string }
+  /** `location` is the fingerprint of the place from which we tried to download the file. */
+  | { readonly kind: 'failed'; readonly error: HookError; readonly location: string }
+
+const STARTING: DownloadState = { kind: 'loading', progress: 0 }
+
+/** The fields of an attachment that say which file it is, and those that say where it is stored. */
+const CONTENT_FIELDS = ['key', 'hash', 'size', 'type'] as const
+const LOCATION_FIELDS = ['id', 'document', 'room'] as const
 
 /**
  * Downloads an attachment, and returns an object URL for it. The URL is undefined until the whole
@@ -46,84 +46,87 @@ export function useAttachment(
   { maxBytes }: { readonly maxBytes?: number } = {},
 ): [string | undefined, AttachmentStatus] {
   const [waypost, clientError] = useResolved(client)
-  const [download, setDownload] = useState<Download>()
-  const isOffline = useSelected(
-    waypost,
-    (source, onChange) => [source.on('status', onChange)],
-    (source) => !source.status().online,
-  )
-
   const [attempt, setAttempt] = useState(0)
   const retry = useCallback(() => setAttempt((count) => count + 1), [])
+  const download = useDownload(waypost, attachment, { attempt, maxBytes })
+  const isOffline = useSelected(waypost, {
+    watch: (source, onChange) => [source.on('status', onChange)],
+    select: (source) => !source.status().online,
+  })
 
-  // A new key starts a new download. It changes with the attachment's content, and with `retry`.
-  const content = toDependencyKey(attachment, ['key', 'hash', 'size', 'type'])
-  const address = toDependencyKey(attachment, ['id', 'document', 'room'])
-  const key = attachment ? `${attempt} ${maxBytes} ${content}` : undefined
+  const failure = download.kind === 'failed' ? download : undefined
+  const isUnfinished = download.kind === 'loading' || failure?.error.code === 'timeout'
+  const isWaitingForEdge = Boolean(attachment && isOffline && isUnfinished)
 
-  // biome-ignore lint/correctness/useExhaustiveDependencies: `key` stands for the attachment, which may be a new object in each render
+  // A failed download starts again if an outage has caused it, or if the same file has since been
+  // passed with a new location. That puts it back into `loading`.
+  const location = fingerprint(attachment, LOCATION_FIELDS)
+  const mustRetry = failure !== undefined && (isWaitingForEdge || failure.location !== location)
   useEffect(() => {
-    if (waypost === undefined || key === undefined || !attachment) {
+    if (mustRetry) {
+      retry()
+    }
+  }, [mustRetry, retry])
+
+  const error = isWaitingForEdge ? undefined : (failure?.error ?? clientError)
+  const status = { isWaitingForEdge, error, retry }
+  if (download.kind === 'done') {
+    return [download.url, { ...status, progress: 1 }]
+  }
+
+  return [undefined, { ...status, progress: download.kind === 'loading' ? download.progress : 0 }]
+}
+
+/** Starts a new download whenever the client, the file's content or one of the options changes. */
+function useDownload(
+  waypost: Waypost | undefined,
+  attachment: Attachment | null | undefined,
+  { attempt, maxBytes }: { attempt: number; maxBytes: number | undefined },
+): DownloadState {
+  const downloadId = attachment && `${attempt} ${maxBytes} ${fingerprint(attachment, CONTENT_FIELDS)}`
+  const [latest, setLatest] = useState<{ waypost: Waypost; id: string; state: DownloadState }>()
+
+  // biome-ignore lint/correctness/useExhaustiveDependencies: `downloadId` stands for the attachment, which may be a new object in each render
+  useEffect(() => {
+    if (waypost === undefined || !downloadId || !attachment) {
       return
     }
 
-    const unmounted = new AbortController()
-    const { signal } = unmounted
-    const show = (fields: Partial<Download>) => {
+    const controller = new AbortController()
+    const { signal } = controller
+    const show = (state: DownloadState) => {
       if (!signal.aborted) {
-        setDownload({ waypost, key, address, ...fields })
+        setLatest({ waypost, id: downloadId, state })
       }
     }
 
     let url: string | undefined
-    const onProgress = (progress: number) => show({ progress })
+    const location = fingerprint(attachment, LOCATION_FIELDS)
+    const onProgress = (progress: number) => show({ kind: 'loading', progress })
     const options = { signal, onProgress, cache: true, ...(maxBytes !== undefined && { maxBytes }) }
     attachments.download(waypost, attachment, options).then(
       (file) => {
         if (!signal.aborted) {
           url = URL.createObjectURL(file)
-          show({ url, progress: 1 })
+          show({ kind: 'done', url })
         }
       },
-      (error) => show({ error }),
+      (error) => show({ kind: 'failed', error, location }),
     )
 
     return () => {
-      unmounted.abort()
-      setDownload(undefined)
+      controller.abort()
+      setLatest(undefined)
 
       if (url !== undefined) {
         URL.revokeObjectURL(url)
       }
     }
-  }, [waypost, key])
+  }, [waypost, downloadId])
 
-  const isCurrent = download?.waypost === waypost && download?.key === key
-  const current = isCurrent ? download : undefined
-  const { url, progress = 0, error = clientError } = current ?? {}
-
-  const hasTimedOut = error?.code === 'timeout'
-  const mayStillSucceed = !error || hasTimedOut
-  const isUnfinished = key !== undefined && !url && mayStillSucceed
-  const isWaitingForEdge = isUnfinished && isOffline === true
-
-  // A download that has timed out during an outage starts again, because an outage is no failure.
-  useEffect(() => {
-    if (isWaitingForEdge && hasTimedOut) {
-      retry()
-    }
-  }, [isWaitingForEdge, hasTimedOut, retry])
-
-  // A mail history replaces a reference when it has copied the file to a new address. The content
-  // is the same, so we download it again only if the old address has failed.
-  const hasFailedElsewhere = current?.error !== undefined && current.address !== address
-  useEffect(() => {
-    if (hasFailedElsewhere) {
-      retry()
-    }
-  }, [hasFailedElsewhere, retry])
-
-  return [url, { progress, isWaitingForEdge, error: isWaitingForEdge ? undefined : error, retry }]
+  // Until the effect has run, `latest` may still belong to the previous download.
+  const isCurrent = latest !== undefined && latest.waypost === waypost && latest.id === downloadId
+  return isCurrent ? latest.state : STARTING
 }
 
 /**
@@ -131,7 +134,7 @@ export function useAttachment(
  * malicious peer, so we skip values such as a bigint, on which `JSON.stringify` would throw during
  * the render.
  */
-function toDependencyKey(
+function fingerprint(
   attachment: Attachment | null | undefined,
   fields: readonly (keyof Attachment)[],
 ): string {

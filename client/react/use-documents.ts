@@ -10,7 +10,8 @@ import type {
   SharedDocument,
 } from '../documents/index.ts'
 import type { HandleStatus, ListStatus, Pending } from './types.ts'
-import { type HandleKind, useHandle } from './use-handle.ts'
+import type { HandleKind } from './handle-kind.ts'
+import { useHandle } from './use-handle.ts'
 import { type FollowList, useList } from './use-list.ts'
 import { useResolved, useSelected } from './values.ts'
 
@@ -148,7 +149,7 @@ export function useContent<Value>(
     return [() => doc.off('update', onChange)]
   }
 
-  return useSelected(document?.doc, watch, select)
+  return useSelected(document?.doc, { watch, select })
 }
 
 const followDocuments: FollowList<Waypost, ListedDocument> = async (waypost, show, signal) => {

@@ -5,60 +5,67 @@ import { keepTrying } from './keep-trying.ts'
 import type { HookError, ListStatus, Pending } from './types.ts'
 import { useResolved } from './values.ts'
 
-/** Calls `show` with each version of a list, until the signal is aborted. */
-export type FollowList<Parent, Item> = (
-  parent: Parent,
+/**
+ * Calls `show` with each version of a list, until the signal is aborted. `source` is what the list
+ * belongs to, such as a client.
+ */
+export type FollowList<Source, Item> = (
+  source: Source,
   show: (list: readonly Item[]) => void,
   signal: AbortSignal,
 ) => Promise<unknown>
 
-interface ListResult<Parent, Item> {
-  /** A result is shown only while its parent is the current one. */
-  readonly parent: Parent
+interface ListResult<Source, Item> {
+  /** A result is shown only while its source is the current one. */
+  readonly source: Source
   readonly list?: readonly Item[]
   readonly error?: HookError | undefined
 }
 
 /**
  * Returns the latest list that `follow` has shown, and calls `follow` again after a temporary
- * failure. If `isOnline` is passed, a failed list is reloaded as soon as it becomes true.
+ * failure. Define `follow` outside the component, because a new function loads the list again. If
+ * `isOnline` is passed, a failed list is reloaded as soon as it becomes true.
  */
-export function useList<Parent, Item>(
-  pending: Pending<Parent>,
-  follow: FollowList<Parent, Item>,
+export function useList<Source, Item>(
+  pendingSource: Pending<Source>,
+  follow: FollowList<Source, Item>,
   isOnline?: boolean,
 ): [readonly Item[] | undefined, ListStatus] {
-  const [parent, parentError] = useResolved(pending)
+  const [source, sourceError] = useResolved(pendingSource)
   const [attempt, setAttempt] = useState(0)
   const refresh = useCallback(() => setAttempt((count) => count + 1), [])
-  const [result, setResult] = useState<ListResult<Parent, Item>>()
+  const [result, setResult] = useState<ListResult<Source, Item>>()
 
   // biome-ignore lint/correctness/useExhaustiveDependencies: a new `attempt` loads the list again
   useEffect(() => {
-    if (parent === undefined) {
+    if (source === undefined) {
       return
     }
 
-    const unmounted = new AbortController()
-    const { signal } = unmounted
-    const update = (fields: Partial<ListResult<Parent, Item>>) => {
+    const controller = new AbortController()
+    const { signal } = controller
+    const update = (fields: Partial<ListResult<Source, Item>>) => {
       if (!signal.aborted) {
         setResult((last) => {
-          const previous = last?.parent === parent ? last : undefined
-          return { ...previous, parent, ...fields }
+          const previous = last?.source === source ? last : undefined
+          return { ...previous, source, ...fields }
         })
       }
     }
 
     const showList = (list: readonly Item[]) => update({ list, error: undefined })
     const showError = (error: HookError) => update({ error })
-    keepTrying(() => follow(parent, showList, signal), signal, showError).catch(showError)
 
-    return () => unmounted.abort()
-  }, [parent, follow, attempt])
+    // `keepTrying` reports each temporary failure, and rejects with a permanent one.
+    const following = keepTrying(() => follow(source, showList, signal), signal, showError)
+    following.catch(showError)
 
-  const current = result?.parent === parent ? result : undefined
-  const { list, error = parentError } = current ?? {}
+    return () => controller.abort()
+  }, [source, follow, attempt])
+
+  const current = result?.source === source ? result : undefined
+  const error = current?.error ?? sourceError
 
   // biome-ignore lint/correctness/useExhaustiveDependencies: only the end of an outage cuts the backoff short
   useEffect(() => {
@@ -67,5 +74,5 @@ export function useList<Parent, Item>(
     }
   }, [isOnline])
 
-  return [list, { error, refresh }]
+  return [current?.list, { error, refresh }]
 }

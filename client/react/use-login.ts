@@ -1,18 +1,19 @@
-// The part of `useWaypost` that follows the login of a client with the option `auth`.
+// The part of `useWaypost` that opens a new client when the login changes, in this tab or in
+// another. It applies only to a client with the option `auth`.
 
-import { useEffect, useRef } from 'react'
+import { useEffect } from 'react'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import type { Waypost } from '../core/index.ts'
 import type { HandleStatus, HookError } from './types.ts'
 
-/** True if a client has closed although someone may still be logged in. */
-function mayReconnect(error: HookError | undefined): boolean {
-  // Only a client with `auth` reports the end of its login with another error as the cause.
-  const followsLogin = error?.code === 'signed-out' && error.cause instanceof WaypostError
+function wasClosedByIdentityChange(error: HookError | undefined): boolean {
+  // A client with `auth` wraps whatever has ended it in a `signed-out` error, as the `cause`. A
+  // client without `auth` never has such a cause, and cannot get the new identity by itself.
+  const isFromClientWithAuth = error?.code === 'signed-out' && error.cause instanceof WaypostError
   const hasIdentityChanged =
     error?.reason === 'identity-replaced' || error?.reason === 'identity-conflict'
 
-  return followsLogin && hasIdentityChanged
+  return isFromClientWithAuth && hasIdentityChanged
 }
 
 /**
@@ -22,7 +23,7 @@ function mayReconnect(error: HookError | undefined): boolean {
  */
 export function useReconnection(status: HandleStatus): HandleStatus {
   const { error, retry } = status
-  const isReconnecting = mayReconnect(error)
+  const isReconnecting = wasClosedByIdentityChange(error)
 
   useEffect(() => {
     if (isReconnecting) {
@@ -42,32 +43,27 @@ export function useLoginOfOtherTabs(
   waypost: Waypost | undefined,
   { error, retry }: HandleStatus,
 ): void {
-  const isLoggedIn = hasAuth && waypost !== undefined
-  const isSignedOut = hasAuth && error?.code === 'signed-out' && !isLoggedIn
+  const isEnabled = hasAuth && typeof BroadcastChannel !== 'undefined'
+  const mustAnnounce = isEnabled && waypost !== undefined
+  const mustListen = isEnabled && waypost === undefined && error?.code === 'signed-out'
 
   useEffect(() => {
-    if (typeof BroadcastChannel === 'undefined' || !(isLoggedIn || isSignedOut)) {
+    if (!mustAnnounce) {
       return
     }
 
     const channel = new BroadcastChannel(LOGIN_CHANNEL)
-    if (isLoggedIn) {
-      channel.postMessage(null)
-    } else {
-      channel.onmessage = retry
-    }
-
+    channel.postMessage(null)
     return () => channel.close()
-  }, [isLoggedIn, isSignedOut, retry])
-}
-
-/** Returns the open client, or else the one that was open last. */
-export function useLastClient(waypost: Waypost | undefined): Waypost | undefined {
-  const last = useRef(waypost)
+  }, [mustAnnounce])
 
   useEffect(() => {
-    last.current = waypost ?? last.current
-  }, [waypost])
+    if (!mustListen) {
+      return
+    }
 
-  return waypost ?? last.current
+    const channel = new BroadcastChannel(LOGIN_CHANNEL)
+    channel.onmessage = retry
+    return () => channel.close()
+  }, [mustListen, retry])
 }

@@ -4,7 +4,8 @@ import type { ChannelName, DeclaredMessage, NameArgument, Waypost } from '../cor
 import type { MailHistory, MailHistoryOptions } from '../documents/index.ts'
 import type { HandleStatus, Pending } from './types.ts'
 import { loadDocuments } from './use-documents.ts'
-import { type HandleKind, useHandle } from './use-handle.ts'
+import type { HandleKind } from './handle-kind.ts'
+import { useHandle } from './use-handle.ts'
 
 /** The fields of a history that the hook returns beside its status. */
 type HistoryDetails = Pick<MailHistory, 'messages' | 'unread'>

@@ -3,7 +3,8 @@
 import { loadCode, type Waypost } from '../core/index.ts'
 import type { Topic, TopicOptions } from '../topics/index.ts'
 import type { HandleStatus, Pending } from './types.ts'
-import { type HandleKind, useHandle } from './use-handle.ts'
+import type { HandleKind } from './handle-kind.ts'
+import { useHandle } from './use-handle.ts'
 
 /** Tells `useHandle` how to open a topic, when to render again, and what its status is. */
 const topicKind: HandleKind<Waypost, string, TopicOptions<unknown>, Topic, Pick<Topic, 'size'>> = {

@@ -1,5 +1,6 @@
 // `useWaypost`, which keeps a client open while a component is mounted.
 
+import { useEffect, useRef } from 'react'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import type {
   Connecting,
@@ -10,8 +11,9 @@ import type {
 } from '../index.ts'
 import { connect, identities } from '../index.ts'
 import type { HandleStatus } from './types.ts'
-import { type HandleKind, useHandle } from './use-handle.ts'
-import { useLastClient, useLoginOfOtherTabs, useReconnection } from './use-login.ts'
+import type { HandleKind } from './handle-kind.ts'
+import { useHandle } from './use-handle.ts'
+import { useLoginOfOtherTabs, useReconnection } from './use-login.ts'
 
 type EdgeUrls = string | readonly string[]
 
@@ -32,7 +34,7 @@ const clientKind: HandleKind<typeof NO_PARENT, EdgeUrls, ConnectOptions, Waypost
 
     return connecting
   },
-  showsOpening: true, // Puts the promise that `open` returns into the status, as `opening`.
+  reportsAttempts: true, // Puts the promise that `open` returns into the status.
   watch: (waypost, onChange) => [waypost.on('close', onChange), waypost.on('status', onChange)],
   read: (waypost) =>
     closedClients.has(waypost)
@@ -74,8 +76,8 @@ export function useWaypost(
   edge: string | readonly string[] | null | undefined,
   options?: ConnectOptions,
 ): [Waypost | undefined, ClientStatus] {
-  const [waypost, { opening, ...rawStatus }] = useHandle(clientKind, NO_PARENT, edge, options)
-  const connecting = rawStatus.state === 'closed' ? undefined : (opening as Connecting)
+  const [waypost, { currentAttempt, ...rawStatus }] = useHandle(clientKind, NO_PARENT, edge, options)
+  const connecting = rawStatus.state === 'closed' ? undefined : (currentAttempt as Connecting)
 
   // When the user changes, this opens a new client, and reports `connecting` instead of `closed`.
   const status = useReconnection(rawStatus)
@@ -95,6 +97,17 @@ export function useWaypost(
   }
 
   return [waypost, { ...status, connecting, signOut }]
+}
+
+/** Returns the open client, or else the one that was open last. */
+function useLastClient(waypost: Waypost | undefined): Waypost | undefined {
+  const last = useRef(waypost)
+
+  useEffect(() => {
+    last.current = waypost ?? last.current
+  }, [waypost])
+
+  return waypost ?? last.current
 }
 
 /** Without a client, all that we can do is delete the stored identity. */

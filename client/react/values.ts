@@ -56,47 +56,33 @@ export function useResolved<Value>(
 const isPromise = <Value>(value: Pending<Value>): value is Promise<Value> =>
   typeof (value as Partial<Promise<Value>> | undefined)?.then === 'function'
 
-/**
- * Returns `select(source)`, and re-renders when its content changes. `watch` is called again only
- * when the source or `key` changes.
- */
+interface Selection<Source, Value> {
+  /** May be a new function in each render, which does not subscribe again. */
+  readonly watch: Watch<Source>
+  /** Change this whenever `watch` would subscribe to something else, such as another event. */
+  readonly watchKey?: string
+  readonly select: (source: Source) => Value
+}
+
+/** Returns `select(source)`, and re-renders when its content changes. */
 export function useSelected<Source, Value>(
   source: Source | undefined,
-  watch: Watch<Source>,
-  select: (source: Source) => Value,
-  key = '',
+  { watch, watchKey, select }: Selection<Source, Value>,
 ): Value | undefined {
-  // biome-ignore lint/correctness/useExhaustiveDependencies: `key` stands for `watch`, which is a new function in each render
-  const store = useMemo(() => {
-    const subscribe = (notify: () => void) => {
-      const onChange = () => {
-        store.version++
-        notify()
-      }
-      store.version++ // The source may have changed between rendering and subscribing.
-
-      const stops = source === undefined ? [] : watch(source, onChange)
-      return () => {
-        for (const stop of stops) {
-          stop()
-        }
-      }
-    }
-
-    // `version` counts the source's changes, and `value` is the last selection that differed.
-    return { subscribe, version: 0, value: undefined as Value | undefined }
-  }, [source, key])
+  // biome-ignore lint/correctness/useExhaustiveDependencies: `watchKey` stands for `watch`
+  const store = useMemo(() => createStore<Source, Value>(source, watch), [source, watchKey])
 
   // React calls `snapshot` repeatedly, and re-renders until two results are identical. A selector
   // may return something new each time, such as a class instance, which would loop forever. So we
-  // run it only once per render and once per change of the source.
-  let selectedVersion = -1
+  // run it only once per change of the source. Each render resets this variable on purpose, so
+  // that its own `select` runs too.
+  let versionSelectedThisRender: number | undefined
   const snapshot = () => {
-    if (source === undefined || selectedVersion === store.version) {
+    if (source === undefined || versionSelectedThisRender === store.version) {
       return store.value
     }
 
-    selectedVersion = store.version
+    versionSelectedThisRender = store.version
 
     const value = select(source)
     if (!isEqual(value, store.value)) {
@@ -107,6 +93,37 @@ export function useSelected<Source, Value>(
   }
 
   return useSyncExternalStore(store.subscribe, snapshot, snapshot)
+}
+
+/** What `useSelected` keeps between renders. */
+interface Store<Value> {
+  /** Counts the source's changes. */
+  version: number
+  /** The last selection whose content differed from the one before. */
+  value: Value | undefined
+  subscribe(notify: () => void): () => void
+}
+
+function createStore<Source, Value>(source: Source | undefined, watch: Watch<Source>) {
+  const store: Store<Value> = { version: 0, value: undefined, subscribe }
+
+  function subscribe(notify: () => void) {
+    const onChange = () => {
+      store.version++
+      notify()
+    }
+
+    store.version++ // The source may have changed between rendering and subscribing.
+
+    const stops = source === undefined ? [] : watch(source, onChange)
+    return () => {
+      for (const stop of stops) {
+        stop()
+      }
+    }
+  }
+
+  return store
 }
 
 /** Compares arrays, plain objects and dates by their content, and everything else by identity. */

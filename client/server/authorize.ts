@@ -6,7 +6,8 @@
 // its login has ended.
 //
 // Each device derives the user's key pair from the *identity secret*. If a device was stolen, the
-// user replaces the identity by moving to a new version of that secret.
+// user replaces the identity: the page gets a new version of that secret, and moves the user's
+// documents to the new keys.
 
 import { accessProblem } from '../../protocol/core/access/access.ts'
 import {
@@ -40,6 +41,15 @@ const RATE_BUCKETS_MAX = 10_000
 const REPLACEMENT_RATE = { perSecond: 1 / 60, burst: 5 }
 const requestsByLogin = /* @__PURE__ */ new BucketTable(RATE_BUCKETS_MAX)
 
+/** The other two actions, `connect` and `add-user`, end no login. */
+const LOGIN_ENDING_ACTIONS: readonly LoginRequest['action'][] = [
+  'replace',
+  'sign-out',
+  'sign-out-everywhere',
+]
+
+type AdmittedVisit = Extract<VisitOutcome, { kind: 'admitted' }>
+
 export async function authorize(
   transport: Transport,
   secrets: Secrets,
@@ -59,36 +69,26 @@ export async function authorize(
     return refuseLogin('ended')
   }
 
-  const { request } = parsed
   const { knownUsers, ...access } = loginAccess
   checkLoginAccess(access)
   checkKnownUsers(knownUsers, secrets)
 
-  // The page names the user for whom it was opened. If someone else has logged in since, the page
-  // must not act on that login, for example by ending it. So we treat its request as a plain
-  // `connect`.
   const { userId } = access
-  const isSameUser = (request.userId ?? userId) === userId
-  const { action, wantsSecret }: LoginRequest = isSameUser ? request : { action: 'connect' }
-
   const loggedInAtMs = access.loggedInAt?.getTime()
-  const visit: Visit = { loggedInAtMs, wantsReplacement: action === 'replace', nowMs }
+  const { action, wantsSecret, missingUserId } = restrictToUser(parsed.request, userId)
 
   // A login can be ended only if the application says when it began.
-  const endsLogins = action !== 'connect' && action !== 'add-user'
-  if (endsLogins && loggedInAtMs === undefined) {
+  if (LOGIN_ENDING_ACTIONS.includes(action) && loggedInAtMs === undefined) {
     return refuseLogin('untracked')
   }
 
-  // Each action has its own rate limit. Otherwise someone who has stolen the session's cookie could
-  // use up the limit with other requests, and so keep the user from signing out.
-  const bucketKey = JSON.stringify([transport.network, userId, loggedInAtMs, action])
-  const rate = action === 'replace' ? REPLACEMENT_RATE : LOGIN_RATE
-  const waitMs = requestsByLogin.takeOrWaitMs(bucketKey, rate, nowMs)
+  const waitMs = takeOrWaitMs({ network: transport.network, userId, loggedInAtMs }, action, nowMs)
   if (waitMs > 0) {
     return tooManyRequests(waitMs)
   }
 
+  // For `replace`, the edge ends the user's other logins here, and picks the secret's new version.
+  const visit: Visit = { loggedInAtMs, wantsReplacement: action === 'replace', nowMs }
   const outcome = await transport.call<VisitOutcome>('visit', { userId, ...visit })
   if (outcome.kind === 'refused') {
     return refuseLogin(outcome.reason)
@@ -105,11 +105,11 @@ export async function authorize(
   }
 
   // The page wants to reach a user who has never logged in. If it may, we publish that user's keys.
-  const missingUserId = action === 'add-user' ? request.missingUserId : undefined
-  if (missingUserId && (await isKnownUser(knownUsers, missingUserId))) {
+  if (action === 'add-user' && missingUserId && (await isKnownUser(knownUsers, missingUserId))) {
     await addUsers({ transport, identitySecret: secrets.IDENTITY_SECRET }, [missingUserId])
   }
 
+  // `createToken` throws if the secret is missing or too short.
   const token = await createToken(secrets.TOKEN_SECRET ?? '', {
     ...access,
     networks: [transport.network],
@@ -120,7 +120,7 @@ export async function authorize(
   const grant: LoginGrant = {
     userId,
     token,
-    id: outcome.id,
+    id: outcome.id, // The peer id of the user's current identity.
     rooms: access.rooms,
     documents: access.documents,
     loggedInAtMs,
@@ -129,6 +129,25 @@ export async function authorize(
 
   const secretFields = wantsSecret ? await deriveIdentitySecrets(secrets, userId, outcome) : {}
   return Response.json({ ...grant, ...secretFields }, { headers: NO_STORE })
+}
+
+/**
+ * The page names the user for whom it was opened. If someone else has logged in since, the page
+ * must not act on that login, for example by ending it. So its request becomes a plain `connect`.
+ */
+function restrictToUser(request: LoginRequest, userId: string): LoginRequest {
+  const isSameUser = (request.userId ?? userId) === userId
+  return isSameUser ? request : { action: 'connect' }
+}
+
+/**
+ * Counts a request against its rate limit, or returns how long it must wait. Each action has its
+ * own limit. Otherwise someone who has stolen the session's cookie could use up the limit with
+ * other requests, and so keep the user from signing out.
+ */
+function takeOrWaitMs(login: object, action: LoginRequest['action'], nowMs: number): number {
+  const rate = action === 'replace' ? REPLACEMENT_RATE : LOGIN_RATE
+  return requestsByLogin.takeOrWaitMs(JSON.stringify([login, action]), rate, nowMs)
 }
 
 function noContent(): Response {
@@ -165,12 +184,12 @@ async function isKnownUser(knownUsers: LoginAccess['knownUsers'], userId: string
 
 /**
  * Derives the secret that this login may have. It also derives those of replacements that were
- * never finished, so that the page can recover the documents that they had already moved.
+ * never finished, so that the page can recover the documents that were already moved to them.
  */
 async function deriveIdentitySecrets(
   { IDENTITY_SECRET }: Secrets,
   userId: string,
-  { version, abandonedVersions }: Extract<VisitOutcome, { kind: 'admitted' }>,
+  { version, abandonedVersions }: AdmittedVisit,
 ): Promise<Pick<LoginGrant, 'secret' | 'abandonedSecrets'>> {
   if (IDENTITY_SECRET === undefined) {
     return {}

@@ -1,14 +1,14 @@
-// Reads, edits and restores the documents of rooms for the application's server. The backend
-// fetches and stores their updates, but we apply them here, in the calling process. A malicious
-// writer can make that take minutes, and the backend serves every room.
+// Reads, edits and restores the documents of rooms for the application's server.
 //
-// A document is stored as a *log* of Yjs updates. A *checkpoint* is a snapshot that replaces the
-// beginning of the log. The *backend* is the Durable Object that acts for the application's server.
+// The edge stores each document as a *log* of encrypted Yjs updates, whose beginning a writer can
+// replace with a snapshot, the *checkpoint*. `transport` reaches the *backend*, a Durable Object
+// that decrypts and appends updates for us. We apply them here, in the calling process, because a
+// malicious writer can make that take minutes, and the backend serves every room.
 
 import * as Y from 'yjs'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { KIB, MIB } from '../../protocol/core/base/units.ts'
-import { JOB_BYTES_MAX, type JobInput, LOG_BYTES_MAX } from '../../protocol/server/jobs.ts'
+import { JOB_BYTES_MAX, type JobInput, DOCUMENT_LOG_BYTES_MAX } from '../../protocol/server/jobs.ts'
 import { buildCheckpoint, replayIntoDoc, restoringUpdate } from '../documents/replay.ts'
 import type { Transport } from './transport.ts'
 
@@ -18,7 +18,7 @@ const CHECKPOINT_BYTES_MAX = JOB_BYTES_MAX - KIB
  * Above this size of the log, we refuse edits that add content. That leaves space for the deletions
  * which make the content fit in a checkpoint again.
  */
-const GROWTH_BYTES_MAX = LOG_BYTES_MAX - MIB
+const GROWTH_BYTES_MAX = DOCUMENT_LOG_BYTES_MAX - MIB
 
 export async function read(
   transport: Transport,
@@ -63,6 +63,7 @@ export async function restore(transport: Transport, room: string, at: Date): Pro
     })
   }
 
+  // We skip `checkGrowth`, because a restore may remove the very content that made the log large.
   await append(transport, room, update)
 }
 
@@ -76,31 +77,37 @@ function checkGrowth(log: readonly Uint8Array[], update: Uint8Array): void {
   const addsContent = Y.decodeUpdate(update).structs.length > 0
   if (addsContent) {
     throw new WaypostError('too-large', "the edit would make the document's log too large", {
-      hint: 'Delete content until it is under 16 MiB, in an edit that adds nothing.',
+      hint: `Delete content until it is under ${JOB_BYTES_MAX / MIB} MiB, in an edit that adds nothing.`,
     })
   }
 }
 
 /**
- * Resolves to the log's updates. The edge cannot read a log, so it asks its writers for
- * checkpoints. We build one if it asks us, because a log that only the server writes would
- * otherwise never be compacted.
+ * Resolves to the log's updates. The edge cannot decrypt a log, so it asks its writers for
+ * checkpoints. If the backend passes on such a request we build one, because a log that only the
+ * server writes would otherwise never be compacted.
  */
 async function readAndCompact(
   transport: Transport,
   version: JobInput<'readDocument'>,
 ): Promise<readonly Uint8Array[]> {
-  const { updates, checkpointRequest: request } = await transport.run('readDocument', version)
-  const update = request && buildCheckpoint(updates)
-  if (request === undefined || update === undefined) {
+  const { updates, checkpointRequest } = await transport.run('readDocument', version)
+  if (checkpointRequest === undefined) {
     return updates
   }
 
-  if (update.length <= CHECKPOINT_BYTES_MAX) {
-    await transport.run('compactDocument', { room: version.room, request, update })
+  // There is no checkpoint if Yjs fails to merge the updates.
+  const checkpoint = buildCheckpoint(updates)
+  if (checkpoint === undefined) {
+    return updates
   }
 
-  return [update]
+  if (checkpoint.length > CHECKPOINT_BYTES_MAX) {
+    return [checkpoint]
+  }
+
+  await transport.run('compactDocument', { room: version.room, checkpointRequest, checkpoint })
+  return [checkpoint]
 }
 
 /** Stores an edit. If the log is full, it compacts the log and tries once more. */

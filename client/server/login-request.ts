@@ -38,7 +38,8 @@ export async function readRequest(request: Request): Promise<ParsedRequest> {
 function parseRequest(text: string): LoginRequest | undefined {
   try {
     const { action, userId, wantsSecret, missingUserId = '' } = JSON.parse(text)
-    if (!LOGIN_ACTIONS.includes(action) || typeof missingUserId !== 'string') {
+    const hasValidUserId = userId === undefined || typeof userId === 'string'
+    if (!LOGIN_ACTIONS.includes(action) || !hasValidUserId || typeof missingUserId !== 'string') {
       return undefined
     }
 

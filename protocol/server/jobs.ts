@@ -12,7 +12,7 @@ import type { Priority } from '../core/base/priority-queue.ts'
 import { MIB } from '../core/base/units.ts'
 import type { RoomKey, RoomKeyRequest } from '../documents/room-key.ts'
 import type { CheckpointRequest, DocumentLog } from '../documents/room-log.ts'
-import type { AccessEnd } from './key-holders.ts'
+import type { RevocationCause } from './key-holders.ts'
 
 /** The input and the result of each job. client/server/member/jobs.ts implements them. */
 export interface Jobs {
@@ -26,29 +26,24 @@ export interface Jobs {
   readDocument(input: DocumentAt): DocumentLog
   /**
    * The result of `readDocument` may ask the caller to merge the updates into one. This job offers
-   * that merged `update` to the edge, which may no longer want it.
+   * that `checkpoint` to the edge, which may no longer want it.
    */
   compactDocument(input: {
     readonly room: string
-    readonly request: CheckpointRequest
-    readonly update: Uint8Array
+    readonly checkpointRequest: CheckpointRequest
+    readonly checkpoint: Uint8Array
   }): void
   undeleteDocument(input: { readonly room: string }): void
   deleteDocument(input: { readonly room: string }): void
   editDocument(input: { readonly room: string; readonly update: Uint8Array }): void
-  /**
-   * Returns the key of a room's document. If this request would create the document, or follows a
-   * key rotation that the user has caused, the user's storage budget must be charged first. The
-   * result then says what is `due`, and the Worker repeats the job with `isPaid` once it has
-   * charged the user.
-   */
-  grantRoomKey(input: RoomKeyGrant): RoomKey | { readonly due: 'room' | 'rotation' }
-  /** Rotates the keys that the user has been given. Repeat it until it is done. */
-  revokeRoomKeys(input: { readonly userId: string; readonly end: AccessEnd }): {
+  /** Returns the key of a room's document, unless the user must be charged first. */
+  grantRoomKey(input: RoomKeyGrant): RoomKey | PaymentNeeded
+  /** Rotates the keys of all rooms whose key the user has. Repeat it until it is done. */
+  revokeAllRoomKeys(input: { readonly userId: string; readonly cause: RevocationCause }): {
     readonly isDone: boolean
   }
   /** Has one room's key rotated, because the user has been refused access to that room. */
-  withdrawRoomKey(input: { readonly userId: string; readonly room: string }): void
+  revokeOneRoomKey(input: { readonly userId: string; readonly room: string }): void
   /** Finishes the rotations that were postponed or interrupted. */
   rotateRoomKeys(input: Record<string, never>): void
   /** Returns the message's id. */
@@ -67,8 +62,14 @@ interface RoomKeyGrant extends RoomKeyRequest {
   readonly room: string
   readonly userId: string | undefined
   readonly role: RoomKey['role']
-  /** True if the Worker has charged the user for what an earlier answer named as `due`. */
+  /** True if the Worker has charged the user for what an earlier answer named. */
   readonly isPaid: boolean
+}
+
+/** The Worker must charge the user's storage budget, and then repeat the job with `isPaid`. */
+export interface PaymentNeeded {
+  /** Creating the room's document, or a rotation that this user has caused. */
+  readonly mustPayFor: 'room' | 'rotation'
 }
 
 interface Message {
@@ -94,8 +95,8 @@ export interface Job<Name extends JobName = JobName> {
 
 /** A larger job is refused with `too-large`. A Durable Object accepts calls of up to 32 MiB. */
 export const JOB_BYTES_MAX = 16 * MIB
-/** The largest log that the backend can read. A Durable Object can return up to 32 MiB. */
-export const LOG_BYTES_MAX = 31 * MIB
+/** The largest result of `readDocument`. A Durable Object can return up to 32 MiB. */
+export const DOCUMENT_LOG_BYTES_MAX = 31 * MIB
 
 /** Errors are sent as values, because a call to a Durable Object keeps only their message. */
 type Outcome =
@@ -111,20 +112,27 @@ type Outcome =
       readonly retryAfterMs: number | undefined
     }
 
+// Our CBOR functions work on a sequence of values. `label` names the value in error messages.
+const encodeValue = (value: unknown, label: string) => encodeCbor([value], label)
+const decodeValue = (bytes: Uint8Array) => decodeCbor(bytes)[0]
+
 export function encodeJob<Name extends JobName>(job: Job<Name>): Uint8Array<ArrayBuffer> {
-  return encodeCbor([job], job.name)
+  return encodeValue(job, job.name)
 }
 
 /** Jobs come only from the application's server and from the Worker, so they are trusted. */
 export function decodeJob(bytes: Uint8Array): Job {
-  return decodeCbor(bytes)[0] as Job
+  return decodeValue(bytes) as Job
 }
 
 export function encodeResult(result: unknown): Uint8Array<ArrayBuffer> {
   return encodeOutcome({ kind: 'done', result })
 }
 
-/** Encodes an error that the caller can act on. Any other error is a bug, and is thrown again. */
+/**
+ * Encodes an error for the caller, or throws it again if it is of an unexpected class. The client's
+ * public methods, which the jobs call, report a wrong argument as a TypeError or a RangeError.
+ */
 export function encodeFailure(error: unknown): Uint8Array<ArrayBuffer> {
   if (error instanceof WaypostError) {
     const { code, reason, message, hint, retryAfterMs } = error
@@ -141,12 +149,12 @@ export function encodeFailure(error: unknown): Uint8Array<ArrayBuffer> {
 function encodeOutcome(outcome: Outcome): Uint8Array<ArrayBuffer> {
   // We copy the bytes, because returning a view from a Durable Object would send the whole buffer
   // behind it.
-  return encodeCbor([outcome], 'the outcome of a job').slice()
+  return encodeValue(outcome, 'the outcome of a job').slice()
 }
 
 /** Returns the result of a job, or throws its error. */
 export function decodeJobResult<Name extends JobName>(bytes: Uint8Array): JobResult<Name> {
-  const outcome = decodeCbor(bytes)[0] as Outcome
+  const outcome = decodeValue(bytes) as Outcome
   switch (outcome.kind) {
     case 'done':
       return outcome.result as JobResult<Name>

@@ -1,24 +1,20 @@
 // When a user loses access to a room, the key of the room's document must be replaced (*rotated*),
 // so that the user's copy stops working. The pure functions here decide when that happens, from a
-// record (`KeyHolder`) of the key that the server last gave that user.
+// record (`KeyHolder`) of the key that the server last gave that user. A *generation* names the
+// keys between two rotations.
 //
 // A rotation costs every other user of the room a request, and permanently adds about 7 kB to the
-// document's member list, so one user must not be able to cause many. Each user therefore has a
-// token bucket of rotations in each room. A rotation after a revocation happens at once even if the
-// bucket is empty, and a user who has overdrawn it must wait for the next key instead. Across
-// rooms, the limit is the user's daily storage budget, which is charged for the rotation when the
-// user asks for the next key.
-//
-// A *generation* names the keys between two rotations. A *narrowing* is a new token that allows
-// less than the user's key does. The bucket is stored as the time at which it is full again.
+// document's member list, so one user must not be able to cause many. Each rotation therefore takes
+// one *credit* from the user's bucket in that room, which refills slowly. Across rooms, the limit
+// is the user's daily storage budget, which is charged when the user asks for the next key.
 
 import { DAY_MS, HOUR_MS } from '../core/base/units.ts'
 import type { GroupRole } from '../documents/entry.ts'
 import type { RoomKeyName } from '../documents/room-key.ts'
 
-/** In the long run, a user can cause one rotation of a room's key in this time. */
+/** The bucket regains one credit in this time. */
 export const ROTATION_INTERVAL_MS = 6 * HOUR_MS
-/** How many rotations in a row happen at once because a user's token allows less than before. */
+/** How many rotations in a row happen at once because a user's new token allows less. */
 export const NARROWINGS_BURST = 3
 /** After more rotations in a row than this, the user gets `rate-limited` instead of the key. */
 export const ROTATIONS_BURST = 10
@@ -28,11 +24,11 @@ export const PRECAUTION_DELAY_MS = 7 * DAY_MS
 /** One user's record in one room. `role` is the highest that it was given in that generation. */
 export interface KeyHolder extends RoomKeyName {
   /**
-   * Set once this user has caused that generation to be rotated, either after `PRECAUTION_DELAY_MS`
-   * (`precaution`), or at the cost of a token from its bucket (`rotation`).
+   * Set once this user has caused that generation to be rotated. A `rotation` has taken a credit. A
+   * `precaution` is free, and waits for `PRECAUTION_DELAY_MS`.
    */
   readonly caused: 'precaution' | 'rotation' | undefined
-  /** When the user's token bucket is full again. */
+  /** The user's bucket, stored as the time at which it is full again. */
   readonly paidUntilMs: number
   /**
    * True from when all the user's logins were ended until the bucket is full again. Someone who had
@@ -43,16 +39,27 @@ export interface KeyHolder extends RoomKeyName {
 }
 
 /** Why a user's tokens were revoked. Only `logins-ended` is certain to shut a thief out. */
-export type AccessEnd = 'signed-out' | 'device-removed' | 'logins-ended'
+export type RevocationCause = 'signed-out' | 'device-removed' | 'logins-ended'
 
 export type AccessChange =
-  | AccessEnd
-  /** The user's new token allows this role in the room. */
-  | GroupRole
-  /** It does not allow the room at all. */
-  | 'none'
-  /** It allows reading, and the client says that it was a reader before. */
-  | 'also-reads'
+  | { readonly kind: 'revoked'; readonly cause: RevocationCause }
+  /** The user has shown a token that allows this role in the room. */
+  | { readonly kind: 'newToken'; readonly role: GroupRole | 'none' }
+  /**
+   * A client of the user asks for the reader's key, and says that its last key was a reader's too.
+   * If the user was given the writer's key, another client got it, such as a second tab.
+   */
+  | { readonly kind: 'readOnlyClient' }
+
+/** Returns the time from which at most `burst` credits are missing from the bucket. */
+function withinBurstAtMs(bucketFullAtMs: number, burst: number): number {
+  return bucketFullAtMs - burst * ROTATION_INTERVAL_MS
+}
+
+function takeCredit(holder: KeyHolder, nowMs: number): KeyHolder {
+  const paidUntilMs = Math.max(holder.paidUntilMs, nowMs) + ROTATION_INTERVAL_MS
+  return { ...holder, caused: 'rotation', paidUntilMs }
+}
 
 /** Returns the user's record once it has been given a key: the same object if nothing changes. */
 export function afterGrant(before: KeyHolder | undefined, key: RoomKeyName): KeyHolder {
@@ -69,12 +76,12 @@ export function afterGrant(before: KeyHolder | undefined, key: RoomKeyName): Key
 /** Returns how long the user must wait for a key, or 0. */
 export function grantWaitMs(holder: KeyHolder | undefined, nowMs: number): number {
   const burst = holder?.isRecovering ? 2 * ROTATIONS_BURST : ROTATIONS_BURST
-  const allowedAtMs = (holder?.paidUntilMs ?? 0) - burst * ROTATION_INTERVAL_MS
+  const allowedAtMs = withinBurstAtMs(holder?.paidUntilMs ?? 0, burst)
   return Math.max(0, allowedAtMs - nowMs)
 }
 
 /** True if a key of this generation follows a rotation that the user has caused. */
-export function mustPayForRotation(holder: KeyHolder | undefined, generation: string | undefined) {
+export function owesStorageCharge(holder: KeyHolder | undefined, generation: string | undefined) {
   return holder?.caused !== undefined && holder.generation !== generation
 }
 
@@ -99,21 +106,19 @@ export function afterChange(
   generation: string | undefined,
   nowMs: number,
 ): ChangeOutcome {
+  const cause = change.kind === 'revoked' ? change.cause : undefined
   const isBucketRefilling = before.paidUntilMs > nowMs
-  const isRecovering = isBucketRefilling && (before.isRecovering || change === 'logins-ended')
+  const isRecovering = isBucketRefilling && (before.isRecovering || cause === 'logins-ended')
   const holder = isRecovering === before.isRecovering ? before : { ...before, isRecovering }
 
-  const newRole = change === 'also-reads' ? 'read' : change
-  const isStillAllowed = newRole === 'write' || newRole === holder.role
   const hasCurrentKey = holder.generation === generation
-  if (!hasCurrentKey || isStillAllowed) {
+  if (!hasCurrentKey || mayKeepKey(holder, change)) {
     return { holder }
   }
 
-  // In these two cases an honest client no longer has a key that it could misuse, but we cannot
-  // verify that. So we schedule a rotation as a precaution, unless this user has already caused
-  // one.
-  if (change === 'signed-out' || change === 'also-reads') {
+  // An honest client forgets its key when it signs out, and a read-only one has no writer's key.
+  // We cannot verify either, so we schedule a precaution, unless a rotation is planned already.
+  if (cause === 'signed-out' || change.kind === 'readOnlyClient') {
     if (holder.caused !== undefined) {
       return { holder }
     }
@@ -121,19 +126,31 @@ export function afterChange(
     return { holder: { ...holder, caused: 'precaution' }, rotateAtMs: nowMs + PRECAUTION_DELAY_MS }
   }
 
-  const isRevocation = change === 'device-removed' || change === 'logins-ended'
+  const hasTakenCredit = holder.caused === 'rotation'
+  const charged = hasTakenCredit ? holder : takeCredit(holder, nowMs)
 
-  // The user's bucket has already paid for this rotation. A revocation only brings it forward.
-  if (holder.caused === 'rotation') {
-    return isRevocation ? { holder, rotateAtMs: nowMs } : { holder }
+  // A thief may have the key, so we rotate at once, even if that overdraws the bucket. The user
+  // then has to wait for the next key instead (see `grantWaitMs`).
+  if (change.kind === 'revoked') {
+    return { holder: charged, rotateAtMs: nowMs }
   }
 
-  // The rotation takes one token from the user's bucket. After a revocation it happens at once.
-  // After a narrowing it waits until the bucket, with a burst of `NARROWINGS_BURST`, allows it.
-  const paidUntilMs = Math.max(holder.paidUntilMs, nowMs) + ROTATION_INTERVAL_MS
-  const affordableAtMs = paidUntilMs - NARROWINGS_BURST * ROTATION_INTERVAL_MS
-  return {
-    holder: { ...holder, caused: 'rotation', paidUntilMs },
-    rotateAtMs: isRevocation ? nowMs : Math.max(nowMs, affordableAtMs),
+  // The new token merely allows less, so the rotation can wait until the bucket allows it.
+  if (hasTakenCredit) {
+    return { holder }
+  }
+
+  const affordableAtMs = withinBurstAtMs(charged.paidUntilMs, NARROWINGS_BURST)
+  return { holder: charged, rotateAtMs: Math.max(nowMs, affordableAtMs) }
+}
+
+function mayKeepKey(holder: KeyHolder, change: AccessChange): boolean {
+  switch (change.kind) {
+    case 'revoked':
+      return false
+    case 'newToken':
+      return change.role === 'write' || change.role === holder.role
+    case 'readOnlyClient':
+      return holder.role === 'read'
   }
 }

@@ -2,7 +2,8 @@
 
 import { expect, it } from 'vitest'
 import type { RoomRoster } from '../../client/documents/room-admin.ts'
-import { ROTATION_RETRY_MS, RoomKeys } from '../../client/server/member/room-keys.ts'
+import { ROTATION_RETRY_MS } from '../../client/server/member/room-rotations.ts'
+import { RoomKeys } from '../../client/server/member/room-keys.ts'
 import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { DAY_MS } from '../../protocol/core/base/units.ts'
 import type { GroupRole } from '../../protocol/documents/entry.ts'
@@ -99,7 +100,7 @@ it('gives a room of 1,000 its key, and then the next, with three connections', a
   const users = Array.from({ length: 1_000 }, (_, index) => `user ${index}`)
   const first = await Promise.all(users.map((user) => backend.grant(user, 'write')))
 
-  await backend.keys.revoke('user 0', 'device-removed')
+  await backend.keys.revokeEverywhere('user 0', 'device-removed')
   const second = await Promise.all(
     users.slice(1).map((user) => backend.grant(user, 'write', 'board', first[0])),
   )
@@ -118,13 +119,13 @@ it('forgets the holders of former keys as new users come, but not those of a cur
       await backend.grant(`visitor ${1_000 + 20 * day + index}`, 'write')
     }
 
-    await backend.keys.revoke(`visitor ${1_000 + 20 * day}`, 'device-removed')
+    await backend.keys.revokeEverywhere(`visitor ${1_000 + 20 * day}`, 'device-removed')
     backend.nowMs += DAY_MS
   }
 
   expect(backend.rows.size).toBeLessThan(50)
 
-  await backend.keys.revoke('ada', 'device-removed')
+  await backend.keys.revokeEverywhere('ada', 'device-removed')
   expect(backend.epochOf('quiet room')).toBe(1)
 })
 
@@ -132,7 +133,7 @@ it("does not forget a user's rotations while they still count", async () => {
   const backend = new Backend()
   for (let count = 0; count <= ROTATIONS_BURST; count++) {
     await backend.grant('mallory', 'write')
-    await backend.keys.revoke('mallory', 'device-removed')
+    await backend.keys.revokeEverywhere('mallory', 'device-removed')
     await backend.grant(`accomplice ${count}`, 'write')
   }
 
@@ -150,7 +151,7 @@ it('rotates all 500 rooms of a revoked user, a few at a time, and no other room'
 
   const calls: boolean[] = []
   for (let call = 0; call < 6; call++) {
-    calls.push((await backend.keys.revoke('mallory', 'device-removed')).isDone)
+    calls.push((await backend.keys.revokeEverywhere('mallory', 'device-removed')).isDone)
   }
 
   expect(calls).toEqual([false, false, false, false, true, true])
@@ -166,8 +167,8 @@ it('rejects a revocation that it could not finish, and finishes it after a resta
   await backend.grant('mallory', 'write', 'plan')
 
   backend.unreachable.add('plan')
-  await expect(backend.keys.revoke('mallory', 'device-removed')).rejects.toThrow('unreachable')
-  await expect(backend.keys.revoke('mallory', 'device-removed')).rejects.toThrow('unreachable')
+  await expect(backend.keys.revokeEverywhere('mallory', 'device-removed')).rejects.toThrow('unreachable')
+  await expect(backend.keys.revokeEverywhere('mallory', 'device-removed')).rejects.toThrow('unreachable')
   await expect(backend.grant('bob', 'write', 'plan')).rejects.toThrow('unreachable')
   expect(backend.epochOf('board')).toBe(1)
   expect(backend.alarmAtMs).toBe(backend.nowMs + ROTATION_RETRY_MS)
@@ -186,11 +187,11 @@ it('rotates when a writer turns out to be a reader, or a room to be withdrawn', 
   const backend = new Backend()
   await backend.grant('bob', 'read')
   await backend.grant('bob', 'write')
-  await backend.keys.withdraw('stranger', 'board')
+  await backend.keys.revokeInRoom('stranger', 'board')
   expect(backend.epochOf()).toBe(0)
 
   expect(await backend.grant('bob', 'read')).toMatchObject({ generation: 'board 1' })
-  await backend.keys.withdraw('bob', 'board')
+  await backend.keys.revokeInRoom('bob', 'board')
   expect(backend.epochOf()).toBe(2)
 })
 
@@ -199,7 +200,7 @@ it('does not rotate again and again for a user who has a device with each role',
   const display = await backend.grant('bob', 'read')
   const laptop = await backend.grant('bob', 'write')
   await backend.grant('mallory', 'read')
-  await backend.keys.revoke('mallory', 'device-removed')
+  await backend.keys.revokeEverywhere('mallory', 'device-removed')
 
   await backend.grant('bob', 'write', 'board', laptop)
   await backend.grant('bob', 'read', 'board', display)
@@ -228,7 +229,7 @@ it('never postpones a revocation, and instead makes a user who causes many wait 
   const backend = new Backend()
   for (let round = 0; round <= ROTATIONS_BURST; round++) {
     await backend.grant('mallory', 'read')
-    await backend.keys.revoke('mallory', 'device-removed')
+    await backend.keys.revokeEverywhere('mallory', 'device-removed')
     expect(backend.epochOf()).toBe(round + 1)
   }
 
@@ -274,11 +275,11 @@ it('locks out a user who got keys after the backup, and rotates those rooms only
   backend.restoreId = 'a restore'
   backend.keys = backend.start()
 
-  await backend.keys.revoke('mallory', 'device-removed')
+  await backend.keys.revokeEverywhere('mallory', 'device-removed')
   expect([backend.epochOf('board'), backend.epochOf('plan')]).toEqual([1, 1])
 
   await backend.grant('bob', 'write', 'board')
-  await backend.keys.revoke('mallory', 'device-removed')
+  await backend.keys.revokeEverywhere('mallory', 'device-removed')
   expect(backend.epochOf('board')).toBe(1)
 })
 
@@ -288,7 +289,7 @@ it('rotates within a week when a device has signed out, once for all who did', a
 
   for (const userId of ['ada', 'bob', 'mallory']) {
     await backend.grant(userId, 'write')
-    await backend.keys.revoke(userId, 'signed-out')
+    await backend.keys.revokeEverywhere(userId, 'signed-out')
     backend.nowMs += DAY_MS
   }
 
@@ -312,7 +313,7 @@ it('gives the owner keys again after a thief has used up the rotations, up to a 
   const repeatUntilRefused = async (change: 'device-removed' | 'logins-ended') => {
     let rounds = 0
     while (rounds < 100 && (await backend.grant('ada', 'write').catch(() => undefined))) {
-      await backend.keys.revoke('ada', change)
+      await backend.keys.revokeEverywhere('ada', change)
       rounds += 1
     }
 
@@ -320,7 +321,7 @@ it('gives the owner keys again after a thief has used up the rotations, up to a 
   }
 
   expect(await repeatUntilRefused('device-removed')).toBe(ROTATIONS_BURST + 1)
-  await backend.keys.revoke('ada', 'logins-ended')
+  await backend.keys.revokeEverywhere('ada', 'logins-ended')
   expect(await repeatUntilRefused('logins-ended')).toBe(ROTATIONS_BURST)
 })
 
@@ -328,13 +329,13 @@ it('makes the user who caused a rotation pay for the next key, and nobody else',
   const backend = new Backend()
   const ask = (userId: string) =>
     backend.keys.grant({ room: 'board', userId, role: 'read', isPaid: false })
-  expect(await ask('bob')).toEqual({ due: 'room' })
+  expect(await ask('bob')).toEqual({ mustPayFor: 'room' })
 
   await backend.grant('bob', 'read')
   await backend.grant('mallory', 'read')
-  await backend.keys.revoke('mallory', 'device-removed')
+  await backend.keys.revokeEverywhere('mallory', 'device-removed')
   expect(await ask('bob')).toHaveProperty('seed')
-  expect(await ask('mallory')).toEqual({ due: 'rotation' })
+  expect(await ask('mallory')).toEqual({ mustPayFor: 'rotation' })
 
   await backend.grant('mallory', 'read')
   expect(await ask('mallory')).toHaveProperty('seed')

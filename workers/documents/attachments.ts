@@ -6,33 +6,20 @@
 // A finished upload is *adopted* by the document's Durable Object (its *log*), and then lives as
 // long as the document. A *detached* attachment is erased after a week, unless it is adopted again.
 
+import { getRequestedLog, type LogStub, logObjectName, requestedDocument, tokenAllowsWriting } from './logs.ts'
 import { UPLOAD_LIFETIME_MS } from '../../protocol/attachments/limits.ts'
 import { ACCESS_KEY_HEADER, getAttachment } from '../../protocol/attachments/service.ts'
-import type { Lease } from '../../protocol/core/access/lease.ts'
 import { fromBase64url } from '../../protocol/core/base/encoding.ts'
 import { NO_BYTES } from '../../protocol/core/base/units.ts'
 import { SIZES } from '../../protocol/core/crypto/suite.ts'
-import { DENIED } from '../../protocol/core/wire/frame-registry.ts'
 import { ATTACHMENT_ROUTES, putChunk, readChunk, refuseLostUpload } from '../attachments/index.ts'
 import { pay } from '../core/budget.ts'
 import type { EdgeContext, Route, Routes } from '../core/feature.ts'
 import { refuse } from '../core/refusal.ts'
 import * as s from '../core/schema.ts'
 
-/** The methods of a document's object that concern its attachments. */
-export interface AttachmentOwner {
-  isReadable(): Promise<boolean>
-  isWriter(accessKey: Uint8Array, peer: Uint8Array, lease: Lease | undefined): Promise<boolean>
-  adoptAttachment(id: string): Promise<boolean>
-  detachAttachment(id: string): Promise<void>
-  deleteAttachment(id: string): Promise<void>
-}
-
-/** How the other routes of documents find a document, and check the token against it. */
-interface DocumentAddressing extends Required<Pick<Route, 'access' | 'path' | 'query'>> {
-  logObjectName(c: EdgeContext): string
-  getLog(c: EdgeContext): AttachmentOwner
-}
+/** The parameters that name a document, and the rule that checks the token against it. */
+type DocumentRoute = Required<Pick<Route, 'access' | 'path' | 'query'>>
 
 const headers = {
   [ACCESS_KEY_HEADER]: s.described("A writer's access key", s.base64urlBytes(SIZES.hash)),
@@ -44,28 +31,27 @@ const headers = {
  */
 const RESTORE_COST = { rows: 8, bytes: 0, retentionDays: 0 }
 
-export function attachmentRoutes(document: DocumentAddressing): Routes {
-  const { logObjectName, getLog } = document
-  const { put, get } = ATTACHMENT_ROUTES
-
-  const requestedAttachment = (c: EdgeContext) =>
-    getAttachment(c.env, logObjectName(c), attachmentId(c))
-  const inDocument = (route: Required<Pick<Route, 'path' | 'query'>>) => ({
-    access: document.access,
-    path: { ...document.path, ...route.path },
-    query: { ...document.query, ...route.query },
+export function attachmentRoutes(documentRoute: DocumentRoute): Routes {
+  /** Takes the description of a route for plain attachments, and adds the document's parameters. */
+  const inDocument = <Base extends Required<Pick<Route, 'path' | 'query'>>>(base: Base) => ({
+    ...base,
+    access: documentRoute.access,
+    path: { ...documentRoute.path, ...base.path },
+    query: { ...documentRoute.query, ...base.query },
   })
+
+  // Restoring and detaching both name a whole attachment, and have an empty response.
+  const { put: chunkUpload, get: chunkDownload, delete: wholeAttachment } = ATTACHMENT_ROUTES
 
   return {
     'PUT /v1/documents/:id/attachments/:attachment/:index': {
-      ...put,
-      ...inDocument(put),
+      ...inDocument(chunkUpload),
       summary: "Upload a chunk of a document's attachment, as a writer",
       headers,
-      errors: { ...put.errors, 403: ['not-allowed'] },
+      errors: { ...chunkUpload.errors, 403: ['not-allowed'] },
       async handler(c) {
         const refusal =
-          (await refuseUnlessWriter(c, getLog(c))) ??
+          (await refuseUnlessWriter(c, getRequestedLog(c))) ??
           (await putChunk(c, requestedAttachment(c), UPLOAD_LIFETIME_MS))
         if (refusal !== undefined) {
           return refusal
@@ -77,16 +63,15 @@ export function attachmentRoutes(document: DocumentAddressing): Routes {
           return c.body(null, 204)
         }
 
-        const isAdopted = await getLog(c).adoptAttachment(attachmentId(c))
+        const isAdopted = await getRequestedLog(c).adoptAttachment(attachmentId(c))
         return isAdopted ? c.body(null, 204) : refuseLostUpload(c)
       },
     },
     'GET /v1/documents/:id/attachments/:attachment/:index': {
-      ...get,
-      ...inDocument(get),
+      ...inDocument(chunkDownload),
       summary: "Download a chunk of a document's attachment",
       async handler(c) {
-        if (await getLog(c).isReadable()) {
+        if (await getRequestedLog(c).exists()) {
           return readChunk(c, requestedAttachment(c))
         }
 
@@ -95,33 +80,31 @@ export function attachmentRoutes(document: DocumentAddressing): Routes {
       },
     },
     'PUT /v1/documents/:id/attachments/:attachment': {
-      ...ATTACHMENT_ROUTES.delete,
-      ...inDocument(ATTACHMENT_ROUTES.delete),
+      ...inDocument(wholeAttachment),
       summary: 'Restore a detached attachment, as a writer',
       headers,
       errors: { 403: ['not-allowed'], 404: ['not-found'] },
-      handler: (c) => restore(c, getLog(c)),
+      handler: (c) => restore(c, getRequestedLog(c)),
     },
     'DELETE /v1/documents/:id/attachments/:attachment': {
-      ...ATTACHMENT_ROUTES.delete,
-      ...inDocument(ATTACHMENT_ROUTES.delete),
+      ...inDocument(wholeAttachment),
       summary: "Detach a document's attachment, as a writer, which erases it after a week",
       headers,
       errors: { 403: ['not-allowed'] },
       async handler(c) {
-        const refusal = await refuseUnlessWriter(c, getLog(c))
+        const refusal = await refuseUnlessWriter(c, getRequestedLog(c))
         if (refusal !== undefined) {
           return refusal
         }
 
-        await getLog(c).detachAttachment(attachmentId(c))
+        await getRequestedLog(c).detachAttachment(attachmentId(c))
         return c.body(null, 204)
       },
     },
   }
 }
 
-async function restore(c: EdgeContext, log: AttachmentOwner): Promise<Response> {
+async function restore(c: EdgeContext, log: LogStub): Promise<Response> {
   const refusal = await refuseUnlessWriter(c, log)
   if (refusal !== undefined) {
     return refusal
@@ -136,15 +119,19 @@ async function restore(c: EdgeContext, log: AttachmentOwner): Promise<Response> 
   return refuse(c, 404, 'not-found', 'the attachment has been erased; attach the file again')
 }
 
+function requestedAttachment(c: EdgeContext) {
+  return getAttachment(c.env, logObjectName(c, requestedDocument(c)), attachmentId(c))
+}
+
 function attachmentId(c: EdgeContext): string {
   return c.req.param('attachment') ?? ''
 }
 
 /** Both the caller's token and its role in the document must allow writing. */
-async function refuseUnlessWriter(c: EdgeContext, log: AttachmentOwner) {
-  const maySend = ((c.get('lease')?.denied ?? 0) & DENIED.send) === 0
+async function refuseUnlessWriter(c: EdgeContext, log: LogStub) {
   const accessKey = fromBase64url(c.req.header(ACCESS_KEY_HEADER) ?? '') ?? NO_BYTES
-  if (maySend && (await log.isWriter(accessKey, c.get('pass').subject, c.get('lease')))) {
+  const peerId = c.get('pass').subject
+  if (tokenAllowsWriting(c) && (await log.isWriter(accessKey, peerId, c.get('lease')))) {
     return undefined
   }
 

@@ -33,12 +33,17 @@ const VisitBody = s.object({
   nowMs: s.ms,
 })
 const VisitAnswer = s.anyOf(
+  // The login has ended, is too old to replace the user's identity, or came without its time.
   s.object({ kind: s.only('refused'), reason: s.oneOf(['ended', 'not-recent', 'untracked']) }),
   s.object({
     kind: s.only('admitted'),
+    /** The user's current identity, if there is one yet. */
     id: s.optional(s.peerId),
+    /** The version of the secret from which this login derives the user's identity. */
     version: s.count,
+    /** The versions of the secret that unfinished replacements of the identity had reserved. */
     abandonedVersions: s.list(s.count),
+    /** True if this login may replace the identity. */
     mayReplace: s.flag,
   }),
 )
@@ -95,7 +100,8 @@ async function decideVisit(c: EdgeContext): Promise<Response> {
   const outcome = await getUserShard(c, userId).visit(userId, visit)
 
   // The user wants to replace their identity key, usually because a device was stolen. We first
-  // revoke the access of all other logins, so that the thief cannot disturb the replacement.
+  // revoke the access of all other logins, so that the thief cannot disturb the replacement. The
+  // token for this visit will be dated `nowMs`, and must stay valid.
   if (outcome.kind === 'admitted' && visit.wantsReplacement) {
     await revokeAccess(c, {
       userId,
@@ -117,6 +123,8 @@ async function checkLogin(c: EdgeContext): Promise<Response> {
 
 async function signOut(c: EdgeContext): Promise<Response> {
   const { userId, loggedInAtMs, nowMs } = getBody(c, SignOutBody)
+
+  // `loggedInAtMs` limits the revocation to this one login.
   await revokeAccess(c, { userId, reason: 'signed-out', beforeMs: nowMs, loggedInAtMs })
 
   return c.json({})
@@ -126,25 +134,26 @@ async function signOutEverywhere(c: EdgeContext): Promise<Response> {
   const body = getBody(c, SignOutEverywhereBody)
   const { userId, loginsUntilMs, nowMs, isByServer } = body
 
-  // The logins cannot be ended if the application does not date them. The tokens are revoked
-  // anyway, including those from this very millisecond.
-  const hasEnded = await getUserShard(c, userId).endAllLogins(userId, loginsUntilMs)
+  // This fails if the user's last visit came without `loggedInAtMs`. The tokens are revoked anyway.
+  const couldEndLogins = await getUserShard(c, userId).endAllLogins(userId, loginsUntilMs)
   await revokeAccess(c, {
     userId,
     reason: 'signed-out-everywhere',
-    beforeMs: nowMs + 1,
+    beforeMs: justAfter(nowMs),
     isByServer,
   })
 
-  return c.json({ hasEnded })
+  return c.json({ hasEnded: couldEndLogins })
 }
 
 async function revoke(c: EdgeContext): Promise<Response> {
   const { userId, nowMs } = getBody(c, UserBody)
-
-  // A token that was issued in this very millisecond may still carry the old rights, so we revoke
-  // it too.
-  await revokeAccess(c, { userId, reason: 'user-revoked', beforeMs: nowMs + 1 })
+  await revokeAccess(c, { userId, reason: 'user-revoked', beforeMs: justAfter(nowMs) })
 
   return c.json({})
+}
+
+/** Revoking before this time also covers a token that was issued in this very millisecond. */
+function justAfter(nowMs: number): number {
+  return nowMs + 1
 }

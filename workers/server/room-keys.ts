@@ -10,7 +10,6 @@ import { SIZES } from '../../protocol/core/crypto/suite.ts'
 import { ASSUMED_LIFETIME_DAYS } from '../../protocol/core/edge/budget/limits.ts'
 import { DENIED } from '../../protocol/core/wire/frame-registry.ts'
 import { GROUP_ROLES, type RoomKey } from '../../protocol/documents/room-key.ts'
-import type { JobResult } from '../../protocol/server/jobs.ts'
 import { checkAccess } from '../core/access/route-access.ts'
 import { pay } from '../core/budget.ts'
 import type { EdgeContext, EdgeFeature, Route } from '../core/feature.ts'
@@ -31,10 +30,16 @@ const COSTS = {
   rotation: { rows: 24, bytes: 32 * KIB, retentionDays: ASSUMED_LIFETIME_DAYS },
 }
 
-const hash = s.base64urlBytes(SIZES.hash)
-const keyName = { generation: hash, role: s.oneOf(GROUP_ROLES) }
+const Hash = s.base64urlBytes(SIZES.hash)
 
-const KeyRequest = s.object({ denied: s.optional(s.object(keyName)) })
+/** These name a key without revealing it. The generation changes with each rotation. */
+const KEY_NAME_FIELDS = { generation: Hash, role: s.oneOf(GROUP_ROLES) }
+
+/** A client names its old key if the document has refused it, so the backend can check its own. */
+const KeyRequest = s.object({ denied: s.optional(s.object(KEY_NAME_FIELDS)) })
+
+/** `id` is the document's, and `seed` is the secret that all users with this role share. */
+const KeyResponse = s.object({ ...KEY_NAME_FIELDS, id: Hash, seed: Hash })
 
 export const roomKeyRoute: Route = {
   summary: "Get the key of a room's document, for the role that the user has in the room",
@@ -42,7 +47,7 @@ export const roomKeyRoute: Route = {
   path: { room: s.roomName },
   query: { network: s.networkName },
   body: s.json('The key that the edge has just denied, if any', KeyRequest),
-  responses: { 200: s.json('The key', s.object({ ...keyName, id: hash, seed: hash })) },
+  responses: { 200: s.json('The key', KeyResponse) },
   errors: {
     400: ['bad-name'],
     403: ['open-edge', 'deleted'],
@@ -55,16 +60,17 @@ export const roomKeyRoute: Route = {
 
 export const roomKeyHooks: Pick<EdgeFeature, 'onAccessRevoked' | 'onRoomDenied'> = {
   async onAccessRevoked(c, { userId, reason }) {
-    const end = reason === 'signed-out' || reason === 'device-removed' ? reason : 'logins-ended'
+    // The backend treats the other reasons alike: all of the user's tokens have stopped working.
+    const cause = reason === 'signed-out' || reason === 'device-removed' ? reason : 'logins-ended'
 
     // One job rotates only a limited number of keys.
     let isDone = false
     while (!isDone) {
-      const progress = await runJob(c, 'revokeRoomKeys', { userId, end })
+      const progress = await runJob(c, 'revokeAllRoomKeys', { userId, cause })
       isDone = progress.isDone
     }
   },
-  onRoomDenied: (c, userId, room) => runJob(c, 'withdrawRoomKey', { userId, room }),
+  onRoomDenied: (c, userId, room) => runJob(c, 'revokeOneRoomKey', { userId, room }),
 }
 
 async function grantKey(c: EdgeContext): Promise<Response> {
@@ -80,18 +86,17 @@ async function grantKey(c: EdgeContext): Promise<Response> {
     return refuse(c, 400, 'bad-name', 'an internal room has no document')
   }
 
-  // Each bit stands for a right that the token withholds.
-  const deniedRights = lease.denied
-  const maySend = (deniedRights & DENIED.send) === 0
+  const withheldRights = lease.denied
+  const maySend = (withheldRights & DENIED.send) === 0
 
-  let key: JobResult<'grantRoomKey'>
+  let key: RoomKey
   try {
     key = await requestKey(c, room, maySend ? 'write' : 'read')
   } catch (error) {
     return refuseFailure(c, error)
   }
 
-  const refusal = await checkAccessAgain(c, deniedRights)
+  const refusal = await checkAccessAgain(c, withheldRights)
   return refusal ?? c.json(key)
 }
 
@@ -99,24 +104,26 @@ async function grantKey(c: EdgeContext): Promise<Response> {
  * Asks the backend for the key. If that involves creating the document, or follows a rotation that
  * the user has caused, we charge the user's storage budget and ask again.
  */
-async function requestKey(c: EdgeContext, room: string, role: RoomKey['role']) {
-  const { denied: deniedKey } = getBody(c, KeyRequest)
-  const request = { room, userId: c.get('userId'), role, denied: deniedKey }
+async function requestKey(c: EdgeContext, room: string, role: RoomKey['role']): Promise<RoomKey> {
+  const { denied } = getBody(c, KeyRequest)
+  const request = { room, userId: c.get('userId'), role, denied }
 
   const answer = await runJob(c, 'grantRoomKey', { ...request, isPaid: false })
-  if (!('due' in answer)) {
+  if (!('mustPayFor' in answer)) {
     return answer
   }
 
   // Removing a stolen device rotates the key, and that device may have used up the user's storage
-  // budget. The user must still get the new key, so this payment may use the part of the budget
+  // budget. The user must still get the new key, so we let `pay` use the part of the budget
   // that is reserved for recovery.
-  if (answer.due === 'rotation') {
+  if (answer.mustPayFor === 'rotation') {
     c.set('mayUseReserve', true)
   }
 
-  await pay(c, COSTS[answer.due])
-  return runJob(c, 'grantRoomKey', { ...request, isPaid: true })
+  await pay(c, COSTS[answer.mustPayFor])
+
+  // With `isPaid`, the backend never asks for a payment.
+  return (await runJob(c, 'grantRoomKey', { ...request, isPaid: true })) as RoomKey
 }
 
 /**
@@ -127,15 +134,16 @@ async function requestKey(c: EdgeContext, room: string, role: RoomKey['role']) {
  */
 async function checkAccessAgain(
   c: EdgeContext,
-  deniedRightsBefore: number,
+  withheldRightsBefore: number,
 ): Promise<Response | undefined> {
   const userId = c.get('userId')
   if (userId !== undefined) {
     invalidateCachedUser(c, userId)
   }
 
+  // `checkAccess` puts a fresh lease into the context.
   const refusal = await checkAccess(c, roomKeyRoute)
-  const haveRightsChanged = c.get('lease')?.denied !== deniedRightsBefore
+  const haveRightsChanged = c.get('lease')?.denied !== withheldRightsBefore
   if (refusal === undefined && haveRightsChanged) {
     return refuse(c, 503, 'edge-busy', "the user's rights changed during the request")
   }
@@ -149,6 +157,7 @@ async function checkAccessAgain(
  * we report most errors as `edge-busy`.
  */
 function refuseFailure(c: EdgeContext, error: unknown): Response {
+  // `pay` throws `quota`, which the edge's error handler answers in the same way for all routes.
   if (!(error instanceof WaypostError) || error.code === 'quota') {
     throw error
   }

@@ -2,10 +2,9 @@
 // an ordinary Waypost client. The object calls `run` for each job, and `resume` when its alarm
 // fires.
 //
-// Concurrent jobs share one client, which is closed soon after the last of them. A *session* is one
-// such run of the client. Cloudflare may stop the object at any moment, with mail still unsent, so
-// an alarm is pending whenever the client is open. Closing the client moves that alarm to when it
-// is really needed.
+// Concurrent jobs share one open client, the *session*, which is closed soon after the last of
+// them. Cloudflare may stop the object at any moment, with mail still unsent, so an alarm is
+// pending whenever a session is open. Closing the session moves that alarm to when it is needed.
 
 import { decodeCbor, encodeCbor } from '../../../protocol/core/base/cbor.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
@@ -31,23 +30,23 @@ import { Session } from './session.ts'
 /** Opening the client costs more than most jobs, so a burst of calls should share it. */
 const SESSION_IDLE_MS = 5_000
 
-/** The pool has only one session, so any key will do. */
-const SESSION_KEY = 'session'
+/** `IdlePool` tells its resources apart by name. We have only this one. */
+const ONLY_SESSION = 'session'
 
-const SCHEDULE_KEY = 'mail-schedule'
+const SCHEDULE_STORAGE_KEY = 'mail-schedule'
 
 export class BackendClient implements JobRunner {
   readonly #host: BackendHost
   readonly #laterJobs: LaterJobs
   readonly #context: JobContext
+  /** When the alarm must open a session to retry unsent mail, and how often it has done so. */
   #mailSchedule: MailSchedule
 
   constructor(host: BackendHost) {
     this.#host = host
     this.#laterJobs = new LaterJobs(host.store)
 
-    // The schedule says when the alarm must open the client to retry the mail in its outbox.
-    const stored = readValue(host.store, SCHEDULE_KEY)
+    const stored = readValue(host.store, SCHEDULE_STORAGE_KEY)
     this.#mailSchedule = stored === undefined ? NO_MAIL : (decodeCbor(stored)[0] as MailSchedule)
 
     const sessions = new IdlePool<Session>({
@@ -60,7 +59,7 @@ export class BackendClient implements JobRunner {
 
     this.#context = {
       host,
-      withSession: (work) => sessions.use(SESSION_KEY, work),
+      withSession: (work) => sessions.use(ONLY_SESSION, work),
       runLater: (job, atMs) => {
         this.#laterJobs.add(job, atMs)
         this.#setAlarm()
@@ -68,6 +67,7 @@ export class BackendClient implements JobRunner {
     }
   }
 
+  /** A job's failure is encoded as its outcome. Undecodable bytes are a bug, and throw. */
   run(bytes: Uint8Array): Promise<Uint8Array> {
     return this.#runJob(decodeJob(bytes)).then(encodeResult, encodeFailure)
   }
@@ -80,7 +80,7 @@ export class BackendClient implements JobRunner {
     const { wakeAtMs } = this.#mailSchedule
     const isMailDue = wakeAtMs !== undefined && wakeAtMs <= wallClockMs()
     if (isMailDue) {
-      this.#reschedule(scheduleWhileOpen(this.#mailSchedule, wallClockMs()))
+      this.#armMailRetry()
     }
 
     await this.#laterJobs.runDue((job) => this.#runJob(job), logFailure('doing a stored job'))
@@ -105,21 +105,22 @@ export class BackendClient implements JobRunner {
 
   /**
    * Waits for the outbox to empty, and then resets the count of attempts that determines the
-   * backoff. We cannot leave that to `#closeSession`, because a busy client may never close, and
+   * backoff. We cannot leave that to `#closeSession`, because a busy session may never close, and
    * would look like one that keeps failing.
    */
   async #waitForOutbox(session: Session): Promise<void> {
     await session.waitForOutbox()
 
-    // Starting from `NO_MAIL` sets the count to zero.
-    const isAllSent = session.backlog !== 'unsent'
-    if (isAllSent) {
-      this.#reschedule(scheduleWhileOpen(NO_MAIL, wallClockMs()))
+    if (session.backlog === 'unsent') {
+      return
     }
+
+    this.#mailSchedule = NO_MAIL
+    this.#armMailRetry()
   }
 
   #openSession(): Promise<Session> {
-    this.#reschedule(scheduleWhileOpen(this.#mailSchedule, wallClockMs()))
+    this.#armMailRetry()
     return Session.open(this.#host)
   }
 
@@ -129,9 +130,17 @@ export class BackendClient implements JobRunner {
     this.#reschedule(scheduleAfterClosing(this.#mailSchedule, backlog, wallClockMs()))
   }
 
+  /**
+   * Makes sure that a retry lies in the future. Only replacing one that was due counts as an
+   * attempt, so calling this twice in a row counts once.
+   */
+  #armMailRetry(): void {
+    this.#reschedule(scheduleWhileOpen(this.#mailSchedule, wallClockMs()))
+  }
+
   #reschedule(schedule: MailSchedule): void {
     this.#mailSchedule = schedule
-    this.#host.store.write(new Map([[SCHEDULE_KEY, encodeCbor([schedule], 'the schedule')]]))
+    this.#host.store.write(new Map([[SCHEDULE_STORAGE_KEY, encodeCbor([schedule], 'the schedule')]]))
     this.#setAlarm()
   }
 

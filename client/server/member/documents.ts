@@ -5,12 +5,14 @@
 // These jobs only pass updates on, and the caller applies them (../documents.ts). Applying them can
 // take very long, and would keep this object from granting and rotating keys in the meantime.
 
+import type { Session } from './session.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
-import { type JobInput, type JobResult, LOG_BYTES_MAX } from '../../../protocol/server/jobs.ts'
+import { type JobInput, type JobResult, DOCUMENT_LOG_BYTES_MAX } from '../../../protocol/server/jobs.ts'
 import { type RoomLog, undeleteRoomDocument } from '../../documents/room-admin.ts'
 import type { JobContext } from './job-context.ts'
 import { getRoomKeys } from './room-key-jobs.ts'
 
+/** With the date `at`, this reads the document as it was then. */
 export async function readDocument(
   context: JobContext,
   { room, at }: JobInput<'readDocument'>,
@@ -18,7 +20,7 @@ export async function readDocument(
   const result = await withLog(context, room, (log) => (at ? log.readAt(at) : log.read()))
 
   const bytes = result.updates.reduce((sum, { length }) => sum + length, 0)
-  if (bytes > LOG_BYTES_MAX) {
+  if (bytes > DOCUMENT_LOG_BYTES_MAX) {
     throw new WaypostError('too-large', "the document's log is too large for the backend to read", {
       hint: 'Open it in a page as a writer, which compacts the log once the content is under 16 MiB.',
     })
@@ -34,39 +36,52 @@ export function editDocument(
   return withLog(context, room, (log) => log.append(update))
 }
 
+/** Replaces the beginning of the log with a snapshot, which the edge has asked for. */
 export function compactDocument(
   context: JobContext,
-  { room, request, update }: JobInput<'compactDocument'>,
+  { room, checkpointRequest, checkpoint }: JobInput<'compactDocument'>,
 ): Promise<void> {
-  return withLog(context, room, (log) => log.compact(request, update))
+  return withLog(context, room, (log) => log.compact(checkpointRequest, checkpoint))
 }
 
+/** Does nothing if the document is not deleted. */
 export function undeleteDocument(
   context: JobContext,
   { room }: JobInput<'undeleteDocument'>,
 ): Promise<void> {
-  return context.withSession(async ({ waypost, documents }) => {
-    // Reading the log of a deleted document fails with `deleted`.
-    let isErased: boolean
-    try {
-      isErased = await documents.use(room, hasReplacedErasedDocument)
-    } catch (error) {
-      throwUnlessDeleted(error)
-      return getRoomKeys(context).reopen(room, () => undeleteRoomDocument(waypost, room))
-    }
+  return context.withSession(async (session) => {
+    const state = await findDeletionState(session, room)
 
-    if (isErased) {
+    if (state === 'erased') {
       throw new WaypostError('deleted', "the room's document was deleted more than a week ago", {
         hint: 'The room has a new, empty document.',
       })
     }
+
+    if (state === 'deleted') {
+      const undelete = () => undeleteRoomDocument(session.waypost, room)
+      await getRoomKeys(context).undeleteAndRotate(room, undelete)
+    }
   })
 }
 
-/** A week after its deletion, a document is erased. We can tell while its successor is empty. */
-async function hasReplacedErasedDocument(log: RoomLog): Promise<boolean> {
-  await log.sync()
-  return log.isUnusedSuccessor
+/**
+ * A week after its deletion, the edge erases a document, and the room gets a new one. We can detect
+ * that only until someone edits the new one.
+ */
+async function findDeletionState(
+  { documents }: Session,
+  room: string,
+): Promise<'live' | 'deleted' | 'erased'> {
+  try {
+    return await documents.use(room, async (log) => {
+      await log.sync()
+      return log.isUnusedSuccessor ? 'erased' : 'live'
+    })
+  } catch (error) {
+    throwUnlessDeleted(error)
+    return 'deleted'
+  }
 }
 
 /** Also resolves if the document has already been deleted. */
@@ -75,7 +90,7 @@ export function deleteDocument(
   { room }: JobInput<'deleteDocument'>,
 ): Promise<void> {
   const remove = () => withLog(context, room, (log) => log.delete())
-  return getRoomKeys(context).retire(room, remove).catch(throwUnlessDeleted)
+  return getRoomKeys(context).stopGrantsAndDelete(room, remove).catch(throwUnlessDeleted)
 }
 
 function withLog<Result>(

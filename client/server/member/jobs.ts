@@ -10,7 +10,7 @@ import {
 } from './documents.ts'
 import type { JobContext } from './job-context.ts'
 import { sendToRoom, sendToUser } from './messages.ts'
-import { grantRoomKey, revokeRoomKeys, rotateRoomKeys, withdrawRoomKey } from './room-key-jobs.ts'
+import { grantRoomKey, revokeAllRoomKeys, rotateRoomKeys, revokeOneRoomKey } from './room-key-jobs.ts'
 import { enrolUsers, findUnknownUsers } from './users.ts'
 
 type Implementations = {
@@ -28,10 +28,10 @@ export const JOBS: Implementations = {
   findUnknownUsers,
   grantRoomKey,
   readDocument,
-  revokeRoomKeys,
+  revokeAllRoomKeys,
   rotateRoomKeys,
   sendToRoom,
   sendToUser,
   undeleteDocument,
-  withdrawRoomKey,
+  revokeOneRoomKey,
 }

@@ -2,8 +2,8 @@
 // is the Durable Object that acts for the application's server. `RoomKeys` has the logic, and this
 // file connects it to the object's storage, alarm and Waypost client.
 //
-// `RoomKeys` writes to the object's storage directly, and not through the client. Most revoked
-// users have no room's key, and revoking them then does not have to open the client.
+// Only the work on a document needs a *session*, which is an open client. Most revoked users hold
+// no room key, so revoking them touches nothing but the storage.
 
 import type { JobInput } from '../../../protocol/server/jobs.ts'
 import { oncePer, wallClockMs } from '../../core/index.ts'
@@ -14,13 +14,12 @@ import { RoomKeys } from './room-keys.ts'
 export const getRoomKeys = oncePer(
   (context: JobContext) =>
     new RoomKeys({
-      store: context.host.store,
-      safeguard: context.host.safeguard,
-      restoreId: context.host.restoreId,
+      host: context.host,
       nowMs: wallClockMs,
       wakeAt: (atMs) => context.runLater({ name: 'rotateRoomKeys', input: {} }, atMs),
       withRoster: (room, work) =>
         context.withSession(({ waypost }) => withRoomRoster(waypost, room, work)),
+      // The seed is the secret that all users with this role share until the next rotation.
       deriveSeed: (epoch, role) =>
         context.withSession(({ waypost }) => groupSeed(waypost, epoch, role)),
     }),
@@ -30,14 +29,15 @@ export function grantRoomKey(context: JobContext, request: JobInput<'grantRoomKe
   return getRoomKeys(context).grant(request)
 }
 
-export function revokeRoomKeys(context: JobContext, input: JobInput<'revokeRoomKeys'>) {
-  return getRoomKeys(context).revoke(input.userId, input.end)
+export function revokeAllRoomKeys(context: JobContext, input: JobInput<'revokeAllRoomKeys'>) {
+  return getRoomKeys(context).revokeEverywhere(input.userId, input.cause)
 }
 
-export function withdrawRoomKey(context: JobContext, input: JobInput<'withdrawRoomKey'>) {
-  return getRoomKeys(context).withdraw(input.userId, input.room)
+export function revokeOneRoomKey(context: JobContext, input: JobInput<'revokeOneRoomKey'>) {
+  return getRoomKeys(context).revokeInRoom(input.userId, input.room)
 }
 
+/** Finishes the rotations that were postponed or interrupted. */
 export function rotateRoomKeys(context: JobContext) {
   return getRoomKeys(context).rotateDue()
 }

@@ -1,7 +1,8 @@
 // Reads and writes the records of room-keys.ts. Each method that writes does so atomically.
 //
 // A *holder* is a user who has been given the key of a room's document. An *intent* is a rotation
-// of that key which has been decided but not yet finished.
+// of that key which has been decided but not yet finished. Each rotation starts a new *generation*
+// of keys.
 
 import { decodeCbor, encodeCbor } from '../../../protocol/core/base/cbor.ts'
 import { type BackendStore, readValue } from '../../../protocol/server/backend-host.ts'
@@ -11,11 +12,11 @@ import type { RoomEpoch } from '../../documents/room-admin.ts'
 type Changes = Map<string, Uint8Array | undefined>
 
 /** What the room's document looked like when we last read its list of members. */
-export interface RoomRow extends RoomEpoch {
+export interface RoomRecord extends RoomEpoch {
   readonly readAtMs: number
 }
 
-export interface HolderRow extends KeyHolder {
+export interface HolderRecord extends KeyHolder {
   readonly room: string
 }
 
@@ -27,45 +28,45 @@ export interface Intent {
   readonly hasUnknownHolders?: boolean
 }
 
-/**
- * Records the restore from a backup that we have last dealt with. If the storage's `restoreId`
- * differs, our records of holders may be incomplete.
- */
+/** The last restore from a backup for which we have scheduled the rotations. */
 interface LastRestore {
   readonly restoreId: string
 }
 
-/** Where the search for obsolete records of holders continues. */
+/** The path at which the search for obsolete records of holders continues. */
 interface Sweep {
   readonly fromKey: string
 }
 
 /**
  * Whenever we record a new holder, we check this many existing records and delete the obsolete
- * ones, so that they cannot pile up.
+ * ones, so that they cannot pile up. A record is obsolete once its generation is over, and it no
+ * longer counts towards its user's rate limit.
  */
 const SWEPT_PER_HOLDER = 8
 
-const LAST_RESTORE_KEY = 'room-keys/completeness'
-const SWEEP_KEY = 'room-keys/sweep'
+/** The other records are complete only if this one names the latest restore. */
+const LAST_RESTORE_PATH = 'room-keys/completeness'
+const SWEEP_PATH = 'room-keys/sweep'
 const HOLDERS = 'room-keys/holders/'
 const ROOMS = 'room-keys/rooms/'
 const INTENTS = 'room-keys/intents/'
 
-const intentKey = (room: string) => INTENTS + room
-const roomKey = (room: string) => ROOMS + room
-const holderKey = (userId: string, room: string) => holderFolder(userId) + room
+const intentPath = (room: string) => INTENTS + room
+const roomPath = (room: string) => ROOMS + room
+const holderPath = (userId: string, room: string) => holderFolder(userId) + room
 
 /** JSON's quotes keep one user's folder from being a prefix of another's, whatever the ids are. */
 const holderFolder = (userId: string) => `${HOLDERS}${JSON.stringify(userId)}/`
-/** Returns the first key after all those in a folder. In ASCII, '0' follows its final '/'. */
+/** Returns the first path after all those in a folder. In ASCII, '0' follows its final '/'. */
 const folderEnd = (folder: string) => `${folder.slice(0, -1)}0`
 
-const encodeRow = (row: object) => encodeCbor([row], "a record of a room's key")
-const decodeRow = <Row>(bytes: Uint8Array) => decodeCbor(bytes)[0] as Row
+// Our CBOR functions work on a sequence of values, and a record is a sequence of one.
+const encodeRecord = (record: object) => encodeCbor([record], "a record of a room's key")
+const decodeRecord = <Value>(bytes: Uint8Array) => decodeCbor(bytes)[0] as Value
 
 function intentChanges(intents: readonly Intent[]): Changes {
-  return new Map(intents.map((intent) => [intentKey(intent.room), encodeRow(intent)]))
+  return new Map(intents.map((intent) => [intentPath(intent.room), encodeRecord(intent)]))
 }
 
 export class RoomKeyRecords {
@@ -75,13 +76,13 @@ export class RoomKeyRecords {
     this.#store = store
   }
 
-  /** The restore from a backup that we have last dealt with. */
+  /** The id of the last restore from a backup for which we have scheduled the rotations. */
   get restoreId(): string | undefined {
-    return this.#readRow<LastRestore>(LAST_RESTORE_KEY)?.restoreId
+    return this.#readRecord<LastRestore>(LAST_RESTORE_PATH)?.restoreId
   }
 
-  room(room: string): RoomRow | undefined {
-    return this.#readRow(roomKey(room))
+  room(room: string): RoomRecord | undefined {
+    return this.#readRecord(roomPath(room))
   }
 
   roomNames(): string[] {
@@ -89,35 +90,35 @@ export class RoomKeyRecords {
   }
 
   intent(room: string): Intent | undefined {
-    return this.#readRow(intentKey(room))
+    return this.#readRecord(intentPath(room))
   }
 
   intents(): Intent[] {
-    return this.#listRows(INTENTS)
+    return this.#listRecords(INTENTS)
   }
 
-  holder(userId: string, room: string): HolderRow | undefined {
-    return this.#readRow(holderKey(userId, room))
+  holder(userId: string, room: string): HolderRecord | undefined {
+    return this.#readRecord(holderPath(userId, room))
   }
 
   /** Returns the user's records in all rooms, or only in one. */
-  holders(userId: string, onlyRoom?: string): HolderRow[] {
+  holders(userId: string, onlyRoom?: string): HolderRecord[] {
     if (onlyRoom === undefined) {
-      return this.#listRows(holderFolder(userId))
+      return this.#listRecords(holderFolder(userId))
     }
 
     const holder = this.holder(userId, onlyRoom)
     return holder === undefined ? [] : [holder]
   }
 
-  saveRoom(room: string, row: RoomRow): void {
-    this.#store.write(new Map([[roomKey(room), encodeRow(row)]]))
+  saveRoom(room: string, record: RoomRecord): void {
+    this.#store.write(new Map([[roomPath(room), encodeRecord(record)]]))
   }
 
   /** Saves the room as it is after a rotation, and deletes the intent of that rotation. */
-  saveRotatedRoom(room: string, row: RoomRow): void {
-    const changes: Changes = new Map([[roomKey(room), encodeRow(row)]])
-    changes.set(intentKey(room), undefined)
+  saveRotatedRoom(room: string, record: RoomRecord): void {
+    const changes: Changes = new Map([[roomPath(room), encodeRecord(record)]])
+    changes.set(intentPath(room), undefined)
     this.#store.write(changes)
   }
 
@@ -126,28 +127,28 @@ export class RoomKeyRecords {
   }
 
   deleteIntent(room: string): void {
-    this.#store.write(new Map([[intentKey(room), undefined]]))
+    this.#store.write(new Map([[intentPath(room), undefined]]))
   }
 
   /** Marks a restore as dealt with, and saves the rotations that it requires. */
   saveRestore(restoreId: string, intents: readonly Intent[]): void {
     const changes = intentChanges(intents)
-    changes.set(LAST_RESTORE_KEY, encodeRow({ restoreId }))
+    changes.set(LAST_RESTORE_PATH, encodeRecord({ restoreId }))
     this.#store.write(changes)
   }
 
   /** Saves a user's first record in a room, and deletes a few obsolete records of any user. */
-  addHolder(userId: string, holder: HolderRow, nowMs: number): void {
+  addHolder(userId: string, holder: HolderRecord, nowMs: number): void {
     const changes = this.#planSweep(nowMs)
-    changes.set(holderKey(userId, holder.room), encodeRow(holder))
+    changes.set(holderPath(userId, holder.room), encodeRecord(holder))
     this.#store.write(changes)
   }
 
   /** Saves changed records of one user, together with the rotations that follow from them. */
-  updateHolders(userId: string, holders: readonly HolderRow[], intents: readonly Intent[] = []) {
+  updateHolders(userId: string, holders: readonly HolderRecord[], intents: readonly Intent[] = []) {
     const changes = intentChanges(intents)
     for (const holder of holders) {
-      changes.set(holderKey(userId, holder.room), encodeRow(holder))
+      changes.set(holderPath(userId, holder.room), encodeRecord(holder))
     }
 
     if (changes.size > 0) {
@@ -157,32 +158,32 @@ export class RoomKeyRecords {
 
   /** Returns the changes that delete the obsolete ones among the next few records of holders. */
   #planSweep(nowMs: number): Changes {
-    const { fromKey } = this.#readRow<Sweep>(SWEEP_KEY) ?? { fromKey: HOLDERS }
-    const entries = this.#store.read(fromKey, folderEnd(HOLDERS), SWEPT_PER_HOLDER + 1)
+    const fromPath = this.#readRecord<Sweep>(SWEEP_PATH)?.fromKey ?? HOLDERS
+    const entries = this.#store.read(fromPath, folderEnd(HOLDERS), SWEPT_PER_HOLDER + 1)
 
     const changes: Changes = new Map()
     for (const { key, bytes } of entries.slice(0, SWEPT_PER_HOLDER)) {
-      const holder = decodeRow<HolderRow>(bytes)
+      const holder = decodeRecord<HolderRecord>(bytes)
       if (isObsolete(holder, this.room(holder.room)?.generation, nowMs)) {
         changes.set(key, undefined)
       }
     }
 
-    const nextKey = entries[SWEPT_PER_HOLDER]?.key ?? HOLDERS
-    if (nextKey !== fromKey) {
-      changes.set(SWEEP_KEY, encodeRow({ fromKey: nextKey }))
+    const nextPath = entries[SWEPT_PER_HOLDER]?.key ?? HOLDERS
+    if (nextPath !== fromPath) {
+      changes.set(SWEEP_PATH, encodeRecord({ fromKey: nextPath }))
     }
 
     return changes
   }
 
-  #readRow<Row>(key: string): Row | undefined {
-    const bytes = readValue(this.#store, key)
-    return bytes && decodeRow<Row>(bytes)
+  #readRecord<Value>(path: string): Value | undefined {
+    const bytes = readValue(this.#store, path)
+    return bytes && decodeRecord<Value>(bytes)
   }
 
-  #listRows<Row>(folder: string): Row[] {
-    return this.#entriesIn(folder).map(({ bytes }) => decodeRow<Row>(bytes))
+  #listRecords<Value>(folder: string): Value[] {
+    return this.#entriesIn(folder).map(({ bytes }) => decodeRecord<Value>(bytes))
   }
 
   #entriesIn(folder: string) {

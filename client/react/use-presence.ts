@@ -1,0 +1,117 @@
+// The hooks that show who is in a room or a document. Each participant has a *presence*: a small
+// object, such as a name and a cursor position, that all others see.
+
+import { useCallback, useEffect, useMemo, useRef } from 'react'
+import type { Peer, PresenceScope, RoomSelf } from '../index.ts'
+import { useSelected } from './values.ts'
+
+// These are constants, so that a hook returns the same object in each render.
+const NO_PEERS: never[] = []
+const NO_PRESENCE = {}
+
+function watchOwnPresence(scope: Pick<PresenceScope, 'on'>, onChange: () => void) {
+  return [scope.on('presence', onChange)]
+}
+
+/**
+ * Returns your own presence in a room or a document, and a function that merges changes into it.
+ * Changes made before it is open are sent afterwards.
+ *
+ * @example
+ * const [presence, updatePresence] = usePresence(room)
+ */
+export function usePresence<Presence extends object>(
+  scope: PresenceScope<Presence> | undefined,
+): [Partial<Presence>, (changes: Partial<Presence>) => void] {
+  const earlyChanges = useRef<Partial<Presence>>(undefined)
+  const update = useCallback(
+    (changes: Partial<Presence>) => {
+      if (scope !== undefined && scope.state !== 'closed') {
+        scope.updatePresence(changes)
+      } else {
+        earlyChanges.current = { ...earlyChanges.current, ...changes }
+      }
+    },
+    [scope],
+  )
+
+  // `update` changes with the scope, so this sends the early changes once the scope is open.
+  useEffect(() => {
+    const changes = earlyChanges.current
+    earlyChanges.current = undefined
+
+    if (changes !== undefined) {
+      update(changes)
+    }
+  }, [update])
+
+  const presence = useSelected(scope, { watch: watchOwnPresence, select: ({ presence }) => presence })
+  return [presence ?? NO_PRESENCE, update]
+}
+
+/**
+ * Returns your own entry in a room or a document, and re-renders when your presence changes. It is
+ * undefined until that is open.
+ *
+ * @example
+ * const self = useSelf(room)
+ * const players = [...(self ? [self] : []), ...usePeers(room)]
+ */
+export function useSelf<Presence extends object>(
+  scope: PresenceScope<Presence> | undefined,
+): RoomSelf<Presence> | undefined {
+  return useSelected(scope, { watch: watchOwnPresence, select: ({ self }) => self })
+}
+
+const PEER_EVENTS = ['join', 'leave', 'update', 'state'] as const
+
+/**
+ * Returns everyone else in a room or a document. With `select`, returns the selected value for each
+ * peer, and the component re-renders only when one of these values changes.
+ *
+ * @example
+ * const names = usePeers(room, (peer) => peer.presence.name)
+ */
+export function usePeers<Presence extends object, Selected = Peer<Presence>>(
+  scope: PresenceScope<Presence> | undefined,
+  select?: (peer: Peer<Presence>) => Selected,
+): Selected[] {
+  const watch = (scope: PresenceScope<Presence>, onChange: () => void) =>
+    PEER_EVENTS.map((event) => scope.on(event, onChange))
+  const read = ({ peers }: PresenceScope<Presence>) =>
+    peers.map((peer) => (select ? select(peer) : (peer as Selected)))
+
+  return useSelected(scope, { watch, select: read }) ?? NO_PEERS
+}
+
+function personId({ userId, id }: Pick<Peer, 'userId' | 'id'>): string {
+  return userId ?? id
+}
+
+/**
+ * Returns the other people in a room or a document, by user id, or by peer id for a guest. Whereas
+ * `usePeers` lists every tab, this has one tab of each person, and prefers one that is connected.
+ * Your own other tabs are left out.
+ *
+ * @example
+ * const people = usePeople(room)
+ * const label = people.get('bob')?.presence.name ?? 'Bob is offline'
+ */
+export function usePeople<Presence extends object>(
+  scope: PresenceScope<Presence> | undefined,
+): ReadonlyMap<string, Peer<Presence>> {
+  const peers = usePeers(scope)
+  const ownId = scope?.self && personId(scope.self)
+
+  return useMemo(() => {
+    const people = new Map<string, Peer<Presence>>()
+    for (const peer of peers) {
+      const id = personId(peer)
+      if (id !== ownId && people.get(id)?.state !== 'connected') {
+        people.set(id, peer)
+      }
+    }
+
+    return people
+  }, [peers, ownId])
+}
