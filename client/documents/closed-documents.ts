@@ -39,7 +39,7 @@ export function syncClosedDocuments(
 
     const strandedIds = await findStrandedEdits(documents)
     const candidates = await describeCandidates(documents, items, strandedIds)
-    const options = { dateMs: wallClockMs(), isRefresh, savesData: isDataSaverOn() }
+    const options = { dateMs: wallClockMs(), isRefresh, isDataSaverOn: isDataSaverOn() }
     const { ids, hasBacklog } = planRound(candidates, options)
 
     const uploadIds = ids.filter((id) => strandedIds.has(id))

@@ -4,7 +4,11 @@
 //
 // Both calls resolve to the edge's answer, which is undefined if we do not know its code.
 
-import { checkpointBody, type LogPosition, largeEditBody } from '../../protocol/documents/entry.ts'
+import {
+  checkpointBody,
+  type LogPosition,
+  largeEditBody,
+} from '../../protocol/documents/entry-bodies.ts'
 import type { RequestResult } from '../../protocol/documents/frames.ts'
 import { BLOB_BYTES_MAX, CHUNK_BYTES } from '../../protocol/documents/limits.ts'
 import type { EntryOpener } from './entry-opener.ts'

@@ -4,13 +4,10 @@
 // a password-protected document instead all derive the same keys from the password.
 
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
-import {
-  deriveDocumentKey,
-  type MemberKeys,
-  memberKeys,
-} from '../../protocol/documents/crypto/keys.ts'
+import { deriveDocumentKey } from '../../protocol/documents/crypto/derive-key.ts'
+import { CATALOGUE_SALT, documentId } from '../../protocol/documents/crypto/document-id.ts'
+import { type MemberKeys, memberKeys } from '../../protocol/documents/crypto/keys.ts'
 import type { PasswordScope } from '../../protocol/documents/crypto/password.ts'
-import { CATALOGUE_SALT, documentId } from '../../protocol/documents/crypto/signatures.ts'
 import { type FeatureHost, loadCode } from '../core/index.ts'
 import { getReplacement, type Identity } from '../core/internals.ts'
 import type { DocumentAccess } from './access-types.ts'
@@ -70,7 +67,7 @@ export async function deriveMemberKeys(
   }
 
   // A member signs with its identity's own key.
-  const signer = { id: owner.bytes, key: owner.key, published: loadPublishedKeyPair }
+  const signer = { id: owner.bytes, key: owner.key, loadPublishedKeyPair }
   return memberKeys(host.suite, memberSeed, signer)
 }
 

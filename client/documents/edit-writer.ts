@@ -72,7 +72,7 @@ export class EditWriter {
       return 'read-only'
     }
 
-    return appendSchedule.isRepairPaused(time.nowMs()) ? 'quota' : state.writeProblem
+    return appendSchedule.allowances.isRepairPaused(time.nowMs()) ? 'quota' : state.writeProblem
   }
 
   /** Call this when the log has grown, as another writer may have stored what the edge refused. */
@@ -146,7 +146,7 @@ export class EditWriter {
     const { time, appendSchedule, checkpointWriter, syncCalls, membership } = this.#options
 
     // Any entry would contain the repair too, so we append nothing while repairs are paused.
-    if (appendSchedule.isRepairPaused(time.nowMs())) {
+    if (appendSchedule.allowances.isRepairPaused(time.nowMs())) {
       return
     }
 

@@ -5,7 +5,8 @@
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import { NO_BYTES } from '../../protocol/core/base/units.ts'
 import type { Hash } from '../../protocol/core/crypto/suite.ts'
-import { isEdit, type LogEntry, readBlobName } from '../../protocol/documents/entry.ts'
+import { isEdit, type LogEntry } from '../../protocol/documents/entry.ts'
+import { readBlobName } from '../../protocol/documents/entry-bodies.ts'
 import type { LogConnection } from './log-connection.ts'
 import type { Membership } from './membership.ts'
 import type { StoredCopy } from './stored-copy.ts'
@@ -33,7 +34,7 @@ export class EntryOpener {
   async verifyCheckpoint(bytes: Uint8Array): Promise<LogEntry> {
     const { signatures } = this.#membership
     const entry = await signatures.parse(bytes)
-    if (entry.kind !== 'checkpoint' || !(await signatures.verify([entry]))) {
+    if (entry.kind !== 'checkpoint' || !(await signatures.verifyLogEntries([entry]))) {
       throw new SyncFailure('unverified')
     }
 
@@ -43,7 +44,7 @@ export class EntryOpener {
   async verifyEdits(encoded: readonly Uint8Array[]): Promise<LogEntry[]> {
     const { signatures } = this.#membership
     const entries = await Promise.all(encoded.map((bytes) => signatures.parse(bytes)))
-    if (!entries.every(isEdit) || !(await signatures.verify(entries))) {
+    if (!entries.every(isEdit) || !(await signatures.verifyLogEntries(entries))) {
       throw new SyncFailure('unverified')
     }
 

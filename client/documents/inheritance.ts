@@ -5,7 +5,7 @@
 // *predecessor* is an identity that the user has replaced, for example after a theft.
 
 import * as Y from 'yjs'
-import { CATALOGUE_SALT, documentId } from '../../protocol/documents/crypto/signatures.ts'
+import { CATALOGUE_SALT, documentId } from '../../protocol/documents/crypto/document-id.ts'
 import type { FeatureHost } from '../core/index.ts'
 import { getReplacement, type Identity } from '../core/internals.ts'
 import {

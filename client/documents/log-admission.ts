@@ -8,14 +8,15 @@
 //
 // Each step either sends another `read` frame, or throws a `SyncFailure` to end the connection.
 
-import { Admission } from '../../protocol/documents/admission.ts'
+import { MemberAdmission } from '../../protocol/documents/admission.ts'
 import {
   DENIALS,
   type Denial,
   type DocumentFrame,
+  encodeReadFrame,
   type LogPage,
-  readFrame,
 } from '../../protocol/documents/frames.ts'
+import { RoomKeyAdmission } from '../../protocol/documents/room-key-admission.ts'
 import { PROBLEM_BY_RESULT, type SyncState } from '../../protocol/documents/sync-state.ts'
 import type { GroupAccess } from './access-types.ts'
 import type { LogConnection } from './log-connection.ts'
@@ -45,7 +46,9 @@ function toRejection({ number, payload: [denialCode = 0] }: DocumentFrame): KeyR
 
 export class LogAdmission {
   /** Remembers which keys we have tried, and decides what follows each answer of the edge. */
-  readonly #machine = new Admission()
+  readonly #machine = new MemberAdmission()
+  /** Does the same for a room's document, whose key comes from the application's server. */
+  readonly #roomKeyMachine = new RoomKeyAdmission()
   readonly #options: Options
 
   constructor(options: Options) {
@@ -62,15 +65,16 @@ export class LogAdmission {
   buildReadFrame(version = this.#options.membership.roster.version): Uint8Array {
     const { membership, storedCopy } = this.#options
     const { accessKey } = this.#machine.chooseKey(membership)
+    const { position, checkpointSeq } = storedCopy
 
-    return readFrame({ ...storedCopy.position, accessKey, version, base: storedCopy.checkpointSeq })
+    return encodeReadFrame({ ...position, accessKey, rosterVersion: version, checkpointSeq })
   }
 
   /** Handles the edge's `denied` frame, by trying the next key if there is one. */
   async handleDenial(connection: LogConnection, frame: DocumentFrame): Promise<void> {
     const { membership, state } = this.#options
     const rejection = toRejection(frame)
-    state.markBehind()
+    state.markCatchingUp()
 
     // In a room's document, all users with the same role share the key of one `group`.
     if (membership.group !== undefined) {
@@ -92,8 +96,11 @@ export class LogAdmission {
 
     // The roster holds the document's keys in one encrypted envelope for each member, but an entry
     // can travel without its envelopes. If the edge has some that we lack, we read those again.
-    if (page.version === roster.version && page.completeVersion > roster.completeVersion) {
-      connection.send(this.buildReadFrame(roster.completeVersion))
+    if (
+      page.rosterVersion === roster.version &&
+      page.envelopesCompleteUpTo > roster.envelopesCompleteUpTo
+    ) {
+      connection.send(this.buildReadFrame(roster.envelopesCompleteUpTo))
       return 'requested'
     }
 
@@ -102,15 +109,15 @@ export class LogAdmission {
     }
 
     if (this.#machine.usesInvitation) {
-      await this.#joinByInvitation(connection, page.version)
+      await this.#joinByInvitation(connection, page.rosterVersion)
       connection.send(this.buildReadFrame())
       return 'requested'
     }
 
-    await this.#takeOverFormerMembership(connection, page.version)
+    await this.#takeOverFormerMembership(connection, page.rosterVersion)
 
     if (membership.keys !== undefined) {
-      this.#machine.recordAdmission()
+      this.#roomKeyMachine.recordAdmission()
       return 'ready'
     }
 
@@ -119,7 +126,7 @@ export class LogAdmission {
       throw new SyncFailure('removed')
     }
 
-    await this.#renewGroupKey(connection, membership.group, { edgeVersion: page.version })
+    await this.#renewGroupKey(connection, membership.group, { edgeVersion: page.rosterVersion })
     connection.send(this.buildReadFrame())
     return 'requested'
   }
@@ -221,10 +228,11 @@ export class LogAdmission {
 
     const versions = { edge: edgeVersion, own: membership.roster.version }
     const { isWriter } = membership
-    if (this.#machine.handleOutdatedRoomKey(versions, { isWriter, denial }) === 'upload-roster') {
+    const next = this.#roomKeyMachine.handleOutdatedRoomKey(versions, { isWriter, denial })
+    if (next === 'upload-roster') {
       await rosterWriter.upload(connection, edgeVersion)
     } else {
-      await renewRoomKey(connection, this.#machine, membership, group)
+      await renewRoomKey(connection, this.#roomKeyMachine, membership, group)
     }
   }
 }

@@ -8,7 +8,8 @@
 import { concat, Writer } from '../../protocol/core/base/bytes.ts'
 import { decode, encode, u64 } from '../../protocol/core/base/codec.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
-import { encodeLogEntry, type LogEntry, readBlobName } from '../../protocol/documents/entry.ts'
+import { encodeLogEntry, type LogEntry } from '../../protocol/documents/entry.ts'
+import { readBlobName } from '../../protocol/documents/entry-bodies.ts'
 import {
   type DocumentFrame,
   documentFrame,
@@ -92,9 +93,9 @@ export class LogConnection {
   }
 
   /** Like `send`, but expects a large page in return. */
-  requestPage(readFrame: Uint8Array): void {
+  requestPage(encodeReadFrame: Uint8Array): void {
     if (this.isOpen) {
-      this.#send(readFrame, CHUNK_BYTES)
+      this.#send(encodeReadFrame, CHUNK_BYTES)
     }
   }
 

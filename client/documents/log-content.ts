@@ -6,12 +6,12 @@
 
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import { NO_BYTES } from '../../protocol/core/base/units.ts'
+import type { LogEntry } from '../../protocol/documents/entry.ts'
 import {
   LOG_START,
-  type LogEntry,
   type LogPosition,
   readLogPosition,
-} from '../../protocol/documents/entry.ts'
+} from '../../protocol/documents/entry-bodies.ts'
 import type { LogPage } from '../../protocol/documents/frames.ts'
 import type { EntryOpener } from './entry-opener.ts'
 import type { LogConnection } from './log-connection.ts'
@@ -105,7 +105,7 @@ export class LogContent {
 
     for (const entry of await this.#opener.verifyEdits(page.entries)) {
       const previous = position.digest
-      position = await signatures.advance(position, entry)
+      position = await signatures.positionAfter(position, entry)
 
       const update = roster.isVoid(entry)
         ? NO_BYTES

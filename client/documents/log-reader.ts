@@ -47,7 +47,7 @@ export class LogReader {
     connection.pages.countRead()
 
     if (!page.isLast) {
-      state.markBehind()
+      state.markCatchingUp()
     }
 
     if ((await this.#readRoster(page)) === 'incomplete') {
@@ -55,8 +55,8 @@ export class LogReader {
     }
 
     if (membership.roster.isDeleted) {
-      state.recordDeletion({ isFinal: page.isFinal === true })
-      return admission.handleDeletion(connection, page.version)
+      state.recordDeletion({ isDeletionFinal: page.isDeletionFinal === true })
+      return admission.handleDeletion(connection, page.rosterVersion)
     }
 
     if ((await admission.ensureKeys(connection, page)) === 'requested') {
@@ -82,17 +82,17 @@ export class LogReader {
       throw rosterWriter.resolveConflict('unverified')
     }
 
-    if (page.version > roster.version) {
+    if (page.rosterVersion > roster.version) {
       return 'incomplete'
     }
 
     // The same hash at the edge's version proves that both rosters have the same entries.
-    if (!equalBytes(roster.hashAt(page.version), page.rosterHash)) {
+    if (!equalBytes(roster.hashAt(page.rosterVersion), page.rosterHash)) {
       throw rosterWriter.resolveConflict('unverified')
     }
 
-    membership.storedRoster.confirm(page.version)
-    appendSchedule.setEpoch(roster.epoch)
+    membership.storedRoster.confirm(page.rosterVersion)
+    appendSchedule.allowances.setEpoch(roster.epoch)
     return 'complete'
   }
 
@@ -107,7 +107,7 @@ export class LogReader {
     }
 
     const { updates, omittedBytes } = await content.addPage(connection, page)
-    state.clearReadProblem()
+    state.clearConnectionProblem()
 
     // A snapshot of the log may have freed the space for an entry that the edge had refused.
     const hasSnapshot = page.checkpoint.length > 0
@@ -117,7 +117,7 @@ export class LogReader {
 
     // We append again whatever the snapshot has left out, but only so much per day.
     if (omittedBytes > 0) {
-      appendSchedule.recordOmission(omittedBytes, time.nowMs())
+      appendSchedule.allowances.recordOmission(omittedBytes, time.nowMs())
     }
 
     // Part of our copy has been replaced, and what the new part lacks has become pending again.
@@ -140,19 +140,19 @@ export class LogReader {
     }
 
     // The edge answers new entries with another page, which brings us back here.
-    if (page.version < roster.version) {
-      return rosterWriter.upload(connection, page.version)
+    if (page.rosterVersion < roster.version) {
+      return rosterWriter.upload(connection, page.rosterVersion)
     }
 
-    // A roster entry can travel without the members' encrypted keys, and `completeVersion` counts
+    // A roster entry can travel without the members' encrypted keys, and `envelopesCompleteUpTo` counts
     // the entries before the first such gap. If we can fill the edge's gap, we send that entry.
-    const entryWithGap = roster.entries[page.completeVersion]
-    if (entryWithGap !== undefined && page.completeVersion < roster.completeVersion) {
+    const entryWithGap = roster.entries[page.envelopesCompleteUpTo]
+    if (entryWithGap !== undefined && page.envelopesCompleteUpTo < roster.envelopesCompleteUpTo) {
       await connection.append(entryWithGap)
     }
 
     connection.throwIfClosed()
-    state.markCaughtUp()
+    state.markCurrent()
     rosterWriter.endConflict()
     await this.#options.onCaughtUp(connection)
   }

@@ -4,7 +4,8 @@
 // The rows form a hash chain: `seq` numbers them, and `digest` is the hash of the log up to there.
 
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
-import { LOG_START, type LogEntry, type LogPosition } from '../../protocol/documents/entry.ts'
+import type { LogEntry } from '../../protocol/documents/entry.ts'
+import { LOG_START, type LogPosition } from '../../protocol/documents/entry-bodies.ts'
 
 export interface LogRow extends LogPosition {
   /** The log's digest before this entry. A checkpoint has none, because it begins the chain. */

@@ -13,8 +13,8 @@ import {
   type RequestResult,
 } from '../../protocol/documents/frames.ts'
 import {
+  type ConnectionError,
   type SyncProblem,
-  type SyncRefusal,
   SyncState,
 } from '../../protocol/documents/sync-state.ts'
 import { CheckpointWriter } from './checkpoint-writer.ts'
@@ -261,12 +261,12 @@ export class LogSync {
 
   /** True once the current connection has read the whole log. */
   get isSynced(): boolean {
-    return this.#state.isSynced
+    return this.#state.hasSyncedOnce
   }
 
   /** The code of what keeps us from reading the log, or else from appending our edits. */
   get problem(): SyncProblem | undefined {
-    return this.#state.readProblem ?? this.#editWriter.problem
+    return this.#state.connectionProblem ?? this.#editWriter.problem
   }
 
   /**
@@ -274,11 +274,11 @@ export class LogSync {
    * data. A stored role, for example, may have changed since the last connection.
    */
   get confirmedProblem(): SyncProblem | undefined {
-    return this.isSynced ? this.problem : this.#state.readProblem
+    return this.isSynced ? this.problem : this.#state.connectionProblem
   }
 
   /** Set from when a connection is refused until a later one works. */
-  get refusal(): SyncRefusal | undefined {
+  get refusal(): ConnectionError | undefined {
     return this.#state.refusal
   }
 

@@ -141,7 +141,7 @@ export class MemberList implements DocumentMembers {
     const id = parsePeerId(peerId)
 
     // `follow` finds the active slots of an id, and of the keys that have replaced it.
-    const [slot] = roster.follow(id)
+    const [slot] = roster.findWithSuccessors(id)
     if (slot === undefined) {
       const problem = 'add: this peer is neither a member nor a logged-in user'
       throw new WaypostError('not-found', problem, {
@@ -190,7 +190,7 @@ export class MemberList implements DocumentMembers {
     // each `build` looks for the next slot afresh.
     const targetedSlots = new Set<RosterSlot>()
     const build = async () => {
-      const [slot] = ids.flatMap((id) => roster.follow(id))
+      const [slot] = ids.flatMap((id) => roster.findWithSuccessors(id))
       if (slot === undefined) {
         this.#checkRemoved([...targetedSlots])
         return undefined
@@ -242,7 +242,7 @@ export class MemberList implements DocumentMembers {
   }
 
   /** Takes the document out of a user's list. Only `add` puts it there, not an invitation. */
-  async withdrawShare({ id, isAdded: wasAddedByAdmin }: RosterSlot): Promise<void> {
+  async withdrawShare({ id, isAddedByAdmin: wasAddedByAdmin }: RosterSlot): Promise<void> {
     if (wasAddedByAdmin) {
       await this.directory.withdrawShare(peerIdText(id))
     }

@@ -109,11 +109,11 @@ export class PendingSet {
     }
 
     // The other clients have seen the merged update only if they have seen all of its parts.
-    const sharedTimes = parts.flatMap((part) => part.sharedAtMs ?? [])
+    const sharedTimes = parts.flatMap((part) => part.sentLiveAtMs ?? [])
     const wereAllShared = sharedTimes.length === parts.length
-    const sharedAtMs = wereAllShared ? Math.min(...sharedTimes) : undefined
+    const sentLiveAtMs = wereAllShared ? Math.min(...sharedTimes) : undefined
 
     this.deleteWhere(isMergeable)
-    this.#store({ update, coverage, sharedAtMs, isOwn: parts.some((part) => part.isOwn) })
+    this.#store({ update, coverage, sentLiveAtMs, isOwn: parts.some((part) => part.isOwn) })
   }
 }

@@ -4,7 +4,7 @@
 
 import * as Y from 'yjs'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
-import { CATALOGUE_SALT } from '../../protocol/documents/crypto/signatures.ts'
+import { CATALOGUE_SALT } from '../../protocol/documents/crypto/document-id.ts'
 import { BOOKKEEPING_MARK } from '../core/index.ts'
 import type { DocumentAccess } from './access-types.ts'
 import { Coverage } from './coverage.ts'

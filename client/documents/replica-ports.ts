@@ -5,7 +5,7 @@
 import { DOCUMENT_SCOPE } from '../../protocol/core/access/access.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
-import { CATALOGUE_SALT } from '../../protocol/documents/crypto/signatures.ts'
+import { CATALOGUE_SALT } from '../../protocol/documents/crypto/document-id.ts'
 import { type Contact, type EdgeAccess, type FeatureHost, wallClockMs } from '../core/index.ts'
 import { type Changes, getExtensions, REAL_TIME } from '../core/internals.ts'
 import type { DocumentAccess } from './access-types.ts'

@@ -200,9 +200,9 @@ export class Replica {
   /** For another client's edit, `adoptAtMs` is when we stop waiting for its author to append it. */
   #addPending(update: Uint8Array, adoptAtMs?: number): void {
     const wasSeenLive = this.otherClientCount > 0 && update.length <= LIVE_BYTES_MAX
-    const sharedAtMs = wasSeenLive ? this.#ports.time.nowMs() : undefined
+    const sentLiveAtMs = wasSeenLive ? this.#ports.time.nowMs() : undefined
 
-    this.storedCopy.addPending(update, { adoptAtMs, sharedAtMs })
+    this.storedCopy.addPending(update, { adoptAtMs, sentLiveAtMs })
     this.logSync.scheduleAppend()
     this.#onChange()
   }
@@ -276,7 +276,7 @@ export class Replica {
     // Yjs repeats all earlier deletions in a peer's reply, so many updates bring nothing new.
     const { mayBeNew } = this.#binding.applyOne(update, source)
     if (mayBeNew && this.membership.isWriter && !this.isDamaged) {
-      this.#addPending(update, this.#appendSchedule.adoptAtMs(nowMs))
+      this.#addPending(update, this.#appendSchedule.chooseAdoptionTime(nowMs))
     }
   }
 

@@ -3,7 +3,7 @@
 
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
-import type { Admission } from '../../protocol/documents/admission.ts'
+import type { RoomKeyAdmission } from '../../protocol/documents/room-key-admission.ts'
 import type { GroupAccess } from './access-types.ts'
 import type { LogConnection } from './log-connection.ts'
 import type { Membership } from './membership.ts'
@@ -17,7 +17,7 @@ import { SyncFailure } from './sync-failure.ts'
  */
 export async function renewRoomKey(
   connection: LogConnection,
-  admission: Admission,
+  admission: RoomKeyAdmission,
   membership: Membership,
   group: GroupAccess,
 ): Promise<void> {

@@ -19,13 +19,12 @@ import type { EntrySignatures } from '../../protocol/documents/crypto/signatures
 import {
   type DocumentRole,
   type EntryKind,
-  encodeMemberRecord,
   type GroupRole,
   isLowerRole,
   type LogEntry,
-  type MemberRecord,
   ROLES,
 } from '../../protocol/documents/entry.ts'
+import { encodeMemberRecord, type MemberRecord } from '../../protocol/documents/entry-bodies.ts'
 import { DOCUMENT_MEMBERS_MAX } from '../../protocol/documents/limits.ts'
 import type { DocumentRoster } from '../../protocol/documents/roster.ts'
 import type { RosterSlot } from '../../protocol/documents/roster-slot.ts'
@@ -114,8 +113,8 @@ export class RosterChanges {
     const epochKeys = this.#requireAdmin()
 
     // `follow` returns the active slots of an id, and of every key that has replaced it.
-    const currentSlots = this.#roster.follow(identity.id)
-    const previousSlots = previousIds.flatMap((id) => this.#roster.follow(id))
+    const currentSlots = this.#roster.findWithSuccessors(identity.id)
+    const previousSlots = previousIds.flatMap((id) => this.#roster.findWithSuccessors(id))
 
     const slotWithWrongRole =
       currentSlots.find((slot) => slot.role !== role) ??
@@ -268,7 +267,7 @@ export class RosterChanges {
 
   /** Removes a member or an invitation, one slot at a time, and rotates the keys. */
   async remove(id: Uint8Array, nowMs: number): Promise<LogEntry | undefined> {
-    const [nextSlot] = this.#roster.follow(id)
+    const [nextSlot] = this.#roster.findWithSuccessors(id)
     return nextSlot === undefined ? undefined : this.#rotate([nextSlot], nowMs)
   }
 

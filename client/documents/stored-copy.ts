@@ -9,7 +9,7 @@
 import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { decodeCbor, encodeCbor } from '../../protocol/core/base/cbor.ts'
 import { NO_BYTES } from '../../protocol/core/base/units.ts'
-import { LOG_START, type LogPosition } from '../../protocol/documents/entry.ts'
+import { LOG_START, type LogPosition } from '../../protocol/documents/entry-bodies.ts'
 import type { WaitingEdit } from '../../protocol/documents/waiting-edit.ts'
 import type { Role } from './api.ts'
 import { Coverage } from './coverage.ts'

@@ -40,7 +40,7 @@ export class StoredRoster {
 
     // An entry that `dropProvisional` has left in storage may no longer fit the chain. We skip it.
     for (const entry of entries) {
-      const change = roster.check(entry)
+      const change = roster.planChange(entry)
       if (change !== undefined) {
         roster.apply(entry, change)
       }
@@ -68,7 +68,7 @@ export class StoredRoster {
     // An entry is valid without its *envelopes*, which hold the encrypted keys for the members. So
     // one that we have may now come with envelopes that we lack.
     for (const entry of parsed.filter(isKnown)) {
-      if (await signatures.bringsEnvelopes(entry)) {
+      if (await signatures.suppliesMissingEnvelopes(entry)) {
         this.#save([roster.setEnvelopes(entry.version, entry.envelopes)])
       }
     }

@@ -1,11 +1,11 @@
 // What the application is told when a document cannot sync: a `SyncProblem`, which is a code in the
-// document's status, or a `SyncRefusal`, which is an error that has ended the connection.
+// document's status, or a `ConnectionError`, which is an error that has ended the connection.
 
 import { WireError } from '../../protocol/core/base/bytes.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import type {
+  ConnectionError,
   Interruption,
-  SyncRefusal,
   WriteProblem,
 } from '../../protocol/documents/sync-state.ts'
 import { SyncFailure } from './sync-failure.ts'
@@ -24,7 +24,7 @@ export function toInterruption(error: unknown): Interruption {
 }
 
 /** The document's list of members, its *roster*, should include the keys that let us read it. */
-export function missingKeysRefusal(): SyncRefusal {
+export function missingKeysRefusal(): ConnectionError {
   const message = "the edge sent the roster without this member's keys"
   const hint = 'They come back when a member who has them opens the document.'
   return { error: new WaypostError('unverified', message, { hint }), isPermanent: false }
@@ -34,14 +34,14 @@ export function missingKeysRefusal(): SyncRefusal {
  * The application's server hands out the key of a room's document. The edge has denied that key,
  * and the server has no newer one.
  */
-export function deniedKeyRefusal(): SyncRefusal {
+export function deniedKeyRefusal(): ConnectionError {
   const message = "the edge denies the key that the application's server has for this room"
   const hint = 'After a restore from a backup, this ends when a writer opens the document.'
   return { error: new WaypostError('unverified', message, { hint }), isPermanent: false }
 }
 
 /** The user has switched to a new identity, and this device still has the old one. */
-export function replacedRefusal(): SyncRefusal {
+export function replacedRefusal(): ConnectionError {
   const error = new WaypostError(
     'identity-conflict',
     'this membership has moved to another identity',

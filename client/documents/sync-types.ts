@@ -8,7 +8,7 @@ import type { Suite } from '../../protocol/core/crypto/suite.ts'
 import type { AppendSchedule } from '../../protocol/documents/append-schedule.ts'
 import type { LogEntry } from '../../protocol/documents/entry.ts'
 import type { DocumentFrame } from '../../protocol/documents/frames.ts'
-import type { SyncRefusal } from '../../protocol/documents/sync-state.ts'
+import type { ConnectionError } from '../../protocol/documents/sync-state.ts'
 import type { Time } from '../core/internals.ts'
 import type { Membership } from './membership.ts'
 import type { StoredCopy } from './stored-copy.ts'
@@ -18,7 +18,7 @@ export interface SocketListener {
   beginAttempt(): Uint8Array
   onFrame(frame: DocumentFrame): void
   /** Called when the connection is lost. After a refusal, the socket does not reconnect. */
-  onLost(refusal?: SyncRefusal): void
+  onLost(refusal?: ConnectionError): void
 }
 
 /** A socket to the log that reconnects automatically. */

@@ -3,8 +3,8 @@
 
 import type { Agreement, AgreementOptions, openAgreement } from '../agreement/index.ts'
 import { loadCode, type Waypost } from '../core/index.ts'
-import type { HandleStatus, Pending } from './types.ts'
 import type { HandleKind } from './handle-kind.ts'
+import type { HandleStatus, Pending } from './types.ts'
 import { useHandle } from './use-handle.ts'
 
 /**

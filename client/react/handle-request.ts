@@ -69,7 +69,9 @@ export function useHandleRequest<Parent, Name, Options>(
 }
 
 /** Copies the options, with each callback replaced by one that calls its latest version. */
-export function withLatestCallbacks(request: { readonly latestOptions: object | undefined }): object {
+export function withLatestCallbacks(request: {
+  readonly latestOptions: object | undefined
+}): object {
   const options = { ...request.latestOptions } as UntypedOptions
   for (const name of CALLBACK_OPTIONS) {
     const original = options[name]

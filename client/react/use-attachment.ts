@@ -83,7 +83,8 @@ function useDownload(
   attachment: Attachment | null | undefined,
   { attempt, maxBytes }: { attempt: number; maxBytes: number | undefined },
 ): DownloadState {
-  const downloadId = attachment && `${attempt} ${maxBytes} ${fingerprint(attachment, CONTENT_FIELDS)}`
+  const downloadId =
+    attachment && `${attempt} ${maxBytes} ${fingerprint(attachment, CONTENT_FIELDS)}`
   const [latest, setLatest] = useState<{ waypost: Waypost; id: string; state: DownloadState }>()
 
   // biome-ignore lint/correctness/useExhaustiveDependencies: `downloadId` stands for the attachment, which may be a new object in each render

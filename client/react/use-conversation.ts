@@ -20,11 +20,10 @@ export function useConversation<Content>(
   history: MailHistory<Content> | undefined,
   userId: string | undefined,
 ): readonly HistoryMessage<Content>[] {
-  const messages = useSelected(
-    userId === undefined ? undefined : history,
-    (source, onChange) => [source.on('change', onChange)],
-    (source) => source.conversation(userId),
-  )
+  const messages = useSelected(userId === undefined ? undefined : history, {
+    watch: (source, onChange) => [source.on('change', onChange)],
+    select: (source) => source.conversation(userId),
+  })
 
   useEffect(() => {
     if (messages === undefined) {

@@ -9,8 +9,8 @@ import type {
   ListedDocument,
   SharedDocument,
 } from '../documents/index.ts'
-import type { HandleStatus, ListStatus, Pending } from './types.ts'
 import type { HandleKind } from './handle-kind.ts'
+import type { HandleStatus, ListStatus, Pending } from './types.ts'
 import { useHandle } from './use-handle.ts'
 import { type FollowList, useList } from './use-list.ts'
 import { useResolved, useSelected } from './values.ts'

@@ -2,9 +2,9 @@
 
 import type { ChannelName, DeclaredMessage, NameArgument, Waypost } from '../core/index.ts'
 import type { MailHistory, MailHistoryOptions } from '../documents/index.ts'
+import type { HandleKind } from './handle-kind.ts'
 import type { HandleStatus, Pending } from './types.ts'
 import { loadDocuments } from './use-documents.ts'
-import type { HandleKind } from './handle-kind.ts'
 import { useHandle } from './use-handle.ts'
 
 /** The fields of a history that the hook returns beside its status. */

@@ -45,7 +45,10 @@ export function usePresence<Presence extends object>(
     }
   }, [update])
 
-  const presence = useSelected(scope, { watch: watchOwnPresence, select: ({ presence }) => presence })
+  const presence = useSelected(scope, {
+    watch: watchOwnPresence,
+    select: ({ presence }) => presence,
+  })
   return [presence ?? NO_PRESENCE, update]
 }
 

@@ -2,8 +2,8 @@
 
 import { loadCode, type Waypost } from '../core/index.ts'
 import type { Topic, TopicOptions } from '../topics/index.ts'
-import type { HandleStatus, Pending } from './types.ts'
 import type { HandleKind } from './handle-kind.ts'
+import type { HandleStatus, Pending } from './types.ts'
 import { useHandle } from './use-handle.ts'
 
 /** Tells `useHandle` how to open a topic, when to render again, and what its status is. */

@@ -2,7 +2,12 @@
 // render.
 
 import { useEffect, useState } from 'react'
-import { type FileChannel, type FileTransfer, type SendFileOptions, TransferList } from './transfer-list.ts'
+import {
+  type FileChannel,
+  type FileTransfer,
+  type SendFileOptions,
+  TransferList,
+} from './transfer-list.ts'
 
 /**
  * Lists a channel's file transfers in both directions, and returns a function that sends a file.

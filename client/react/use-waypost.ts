@@ -10,8 +10,8 @@ import type {
   Waypost,
 } from '../index.ts'
 import { connect, identities } from '../index.ts'
-import type { HandleStatus } from './types.ts'
 import type { HandleKind } from './handle-kind.ts'
+import type { HandleStatus } from './types.ts'
 import { useHandle } from './use-handle.ts'
 import { useLoginOfOtherTabs, useReconnection } from './use-login.ts'
 
@@ -76,7 +76,12 @@ export function useWaypost(
   edge: string | readonly string[] | null | undefined,
   options?: ConnectOptions,
 ): [Waypost | undefined, ClientStatus] {
-  const [waypost, { currentAttempt, ...rawStatus }] = useHandle(clientKind, NO_PARENT, edge, options)
+  const [waypost, { currentAttempt, ...rawStatus }] = useHandle(
+    clientKind,
+    NO_PARENT,
+    edge,
+    options,
+  )
   const connecting = rawStatus.state === 'closed' ? undefined : (currentAttempt as Connecting)
 
   // When the user changes, this opens a new client, and reports `connecting` instead of `closed`.

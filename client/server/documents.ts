@@ -8,7 +8,7 @@
 import * as Y from 'yjs'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { KIB, MIB } from '../../protocol/core/base/units.ts'
-import { JOB_BYTES_MAX, type JobInput, DOCUMENT_LOG_BYTES_MAX } from '../../protocol/server/jobs.ts'
+import { DOCUMENT_LOG_BYTES_MAX, JOB_BYTES_MAX, type JobInput } from '../../protocol/server/jobs.ts'
 import { buildCheckpoint, replayIntoDoc, restoringUpdate } from '../documents/replay.ts'
 import type { Transport } from './transport.ts'
 
@@ -106,7 +106,8 @@ async function readAndCompact(
     return [checkpoint]
   }
 
-  await transport.run('compactDocument', { room: version.room, checkpointRequest, checkpoint })
+  const { room } = version
+  await transport.run('compactDocument', { room, request: checkpointRequest, update: checkpoint })
   return [checkpoint]
 }
 

@@ -1,13 +1,10 @@
 // The Durable Object of one shared document. log-server.ts implements the document's protocol, and
-// this class provides it with sockets and storage. This class also tracks the document's
-// attachments, and uses its alarm to erase a document that was deleted or has been idle too long.
+// this class provides it with sockets and storage. It also answers the Worker's calls about the
+// document's attachments. If the document is a user's private list of documents, the object keeps
+// the *shares* too, which announce the documents that this user has not opened yet.
 //
 // Cloudflare's output gate holds back messages until earlier writes are durable, so any entry that
 // a client receives has been stored.
-//
-// If this document is a user's private list of documents, the object also stores the *shares* that
-// are waiting for that user. Each announces a document that the user has not opened yet
-// (share-list.ts).
 //
 // A client's rights come from its *slot* in the document's signed roster of members. If the edge
 // requires tokens, they are also limited by the *lease* of its socket.
@@ -15,20 +12,15 @@
 import type { Lease } from '../../protocol/core/access/lease.ts'
 import { fromBase64url } from '../../protocol/core/base/encoding.ts'
 import { randomU32 } from '../../protocol/core/base/machine-interface.ts'
-import { networkOfRoom } from '../../protocol/core/base/names.ts'
-import { HOUR_MS, NO_BYTES, SECOND_MS } from '../../protocol/core/base/units.ts'
+import { NO_BYTES } from '../../protocol/core/base/units.ts'
 import { Budget, type Payer } from '../../protocol/core/edge/budget/budget.ts'
-import { ASSUMED_LIFETIME_DAYS } from '../../protocol/core/edge/budget/limits.ts'
-import { withReserve } from '../../protocol/core/edge/budget/machine.ts'
 import type { ServiceEnv } from '../../protocol/core/edge/service-object.ts'
 import { fixedLimits } from '../../protocol/core/edge/settings/fixed-limits.ts'
 import { type RawValuesOf, readSettings } from '../../protocol/core/edge/settings/setting-types.ts'
-import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import {
   DOCUMENT_HEADERS,
   type DocumentFrame,
   parseDocumentFrame,
-  type Sender,
 } from '../../protocol/documents/frames.ts'
 import {
   DOCUMENT_BYTES_MAX,
@@ -36,7 +28,6 @@ import {
   DOCUMENT_IDLE_MS,
 } from '../../protocol/documents/limits.ts'
 import type { Share } from '../../protocol/documents/shares.ts'
-import { findOwner } from '../../protocol/users/shards.ts'
 import { Alarm } from '../core/alarm.ts'
 import type { Refusal } from '../core/feature.ts'
 import { LeasedSockets } from '../core/leased-sockets.ts'
@@ -47,10 +38,12 @@ import type { SocketSettings } from '../core/sockets.ts'
 import { deleteEverything, markStored } from '../core/storage-events.ts'
 import { BUSY, type Upgrade } from '../core/upgrade.ts'
 import { AttachmentList } from './attachment-list.ts'
+import { DocumentEraser } from './document-eraser.ts'
 import { IdleExpiry } from './idle-expiry.ts'
-import type { KeyStanding, LogClient, SocketRecord } from './log-client.ts'
+import type { LogClient } from './log-client.ts'
 import { LogServer } from './log-server.ts'
 import { ShareList } from './share-list.ts'
+import { createSocketClient, lookUpKeyStatus, type StoredRecord } from './socket-client.ts'
 import {
   baseCost,
   DOCUMENT_COST,
@@ -61,17 +54,9 @@ import {
   DOCUMENT_UNREAD_BYTES_MAX,
 } from './socket-limits.ts'
 
-/** If attachments cannot be deleted with their document, we try again after this time. */
-const ATTACHMENTS_RETRY_MS = HOUR_MS
-
 const SETTINGS = { DOCUMENT_BYTES_MAX, DOCUMENT_IDLE_MS }
 
 interface LogSettings extends SocketSettings, ServiceEnv, RawValuesOf<typeof SETTINGS> {}
-
-/** What a socket keeps while the object hibernates. */
-interface StoredRecord extends SocketRecord {
-  readonly connectionId: string
-}
 
 export class DocumentLog extends SocketObject<LogSettings> {
   protected readonly className = 'DocumentLog'
@@ -81,7 +66,7 @@ export class DocumentLog extends SocketObject<LogSettings> {
     version: 1,
     unreadMax: DOCUMENT_UNREAD_BYTES_MAX,
     silenceMs: DOCUMENT_SILENCE_MS,
-    restore: (record, socket) => this.#createClient(socket, record as StoredRecord),
+    restore: (record, socket) => this.#addClient(socket, record as StoredRecord),
     onClose: (_, client) => this.#server.remove(client),
     onAccessChanged: (client) => this.#server.reviewAccess(client),
   })
@@ -89,7 +74,15 @@ export class DocumentLog extends SocketObject<LogSettings> {
   readonly #attachments = new AttachmentList(this.ctx, this.env)
   readonly #shares = new ShareList(this.ctx, this.#budget, (frame) => this.#sendLiveFrame(frame))
   readonly #idleExpiry = new IdleExpiry(this.ctx, this.env, this.#alarm, this.#budget)
-  #server = this.#createServer()
+  readonly #eraser = new DocumentEraser({
+    alarm: this.#alarm,
+    budget: this.#budget,
+    attachments: this.#attachments,
+    idleExpiry: this.#idleExpiry,
+    server: () => this.#server,
+    eraseEverything: () => this.#eraseEverything(),
+  })
+  #server: LogServer = this.#createServer()
 
   constructor(ctx: DurableObjectState, env: LogSettings) {
     super(ctx, env)
@@ -112,10 +105,10 @@ export class DocumentLog extends SocketObject<LogSettings> {
           client.send(frame)
         }
       },
-      onUse: ({ payer }) => {
+      onUse: ({ budget }) => {
         markStored(this.ctx.storage)
-        this.#idleExpiry.recordUse(payer?.())
-        this.#scheduleErasure()
+        this.#idleExpiry.recordUse(budget?.payer())
+        this.#eraser.scheduleErasure()
       },
     })
   }
@@ -145,16 +138,21 @@ export class DocumentLog extends SocketObject<LogSettings> {
 
     const readHeaderBytes = (header: string) =>
       fromBase64url(upgrade.headers.get(header) ?? '') ?? NO_BYTES
+    const documentId = readHeaderBytes(DOCUMENT_HEADERS.id)
+    const firstFrame = readHeaderBytes(DOCUMENT_HEADERS.read)
+
     const record = {
-      id: readHeaderBytes(DOCUMENT_HEADERS.id),
+      id: documentId,
       address: randomU32(Math.random),
       connectionId: upgrade.headers.get(DOCUMENT_HEADERS.connectionId) ?? '',
     }
     this.#idleExpiry.recordSocket({ hasLogin: upgrade.lease !== undefined })
-    sockets.add(upgrade, this.#createClient(upgrade.socket, record), {}, record)
+    const client = this.#addClient(upgrade.socket, record)
+    const noExtraTags = {}
+    sockets.add(upgrade, client, noExtraTags, record)
 
     // The first frame travels with the upgrade, which saves a round trip.
-    await this.#receive(upgrade.socket, readHeaderBytes(DOCUMENT_HEADERS.read))
+    await this.#receive(upgrade.socket, firstFrame)
 
     return undefined
   }
@@ -224,60 +222,12 @@ export class DocumentLog extends SocketObject<LogSettings> {
     return this.#server.receive(client, frame)?.catch((error) => this.ctx.abort(String(error)))
   }
 
-  #createClient(socket: WebSocket, record: StoredRecord): LogClient {
-    const payer = () => this.sockets.tagsOf(socket).payer
-    const client: LogClient = {
-      record,
-      payer,
-      peer: () => fromBase64url(this.sockets.tagsOf(socket).peer ?? ''),
-      sender: () => this.#describeSender(socket, record),
-      denied: () => this.sockets.leaseOf(socket)?.denied ?? 0,
-      send: (frame) => void this.sockets.send(socket, frame),
-      pay: (amount, options) => {
-        const account = options?.mayUseReserve ? withReserve(payer()) : payer()
-        return this.#budget.pay(account, { ...amount, retentionDays: ASSUMED_LIFETIME_DAYS })
-      },
-      confirmAccess: () => this.sockets.confirmAccess(socket),
-      checkKeyStanding: (id) => this.#checkKeyStanding(id, this.sockets.leaseOf(socket)),
-      release: (bytes) => this.ctx.waitUntil(this.#budget.release(bytes)),
-      save: () => this.sockets.save(socket, record),
-      close: (refusal) => this.sockets.close(socket, refusal),
-    }
-
+  #addClient(socket: WebSocket, record: StoredRecord): LogClient {
+    const host = { ctx: this.ctx, env: this.env, sockets: this.sockets, budget: this.#budget }
+    const client = createSocketClient(host, socket, record)
     this.#server.clients.add(client)
+
     return client
-  }
-
-  /**
-   * Describes a socket's peer and user for the other members. Claims, such as the user's role,
-   * apply to a room, so they are present only if this is a room's document.
-   */
-  #describeSender(socket: WebSocket, { connectionId }: StoredRecord): Sender {
-    const peer = fromBase64url(this.sockets.tagsOf(socket).peer ?? '') ?? NO_BYTES
-    const lease = this.sockets.leaseOf(socket)
-    const { userId = lease?.grant?.userId, claims } = JSON.parse(lease?.user || '{}')
-
-    return { id: peerIdText(peer), connectionId, userId, claims }
-  }
-
-  /**
-   * Checks whether the lease's user may use an identity's key. The key is `usable` if it belongs to
-   * that user or to nobody. Another user's key is `exposed` if that user has replaced it or has
-   * removed a device that holds it, so that a thief may have it, and `foreign` otherwise.
-   */
-  async #checkKeyStanding(key: Uint8Array, lease: Lease | undefined): Promise<KeyStanding> {
-    if (lease === undefined) {
-      return 'usable'
-    }
-
-    const id = peerIdText(key)
-    const owner = await findOwner(this.env, networkOfRoom(this.ctx.id.name ?? ''), id)
-    if (owner === undefined || owner.userId === lease.grant?.userId) {
-      return 'usable'
-    }
-
-    const wasReplaced = owner.id !== id
-    return owner.isKeyExposed || wasReplaced ? 'exposed' : 'foreign'
   }
 
   /**
@@ -289,9 +239,10 @@ export class DocumentLog extends SocketObject<LogSettings> {
     const bySlot = Map.groupBy(this.sockets.all, ([, { record }]) => record.slot)
     let candidates = bySlot.get(undefined)
 
-    // A document that is shared by password has only one member in its roster. That member's
-    // sockets are not evicted, since they would only replace each other.
-    if (candidates === undefined && this.#server.log.roster.version > 1) {
+    // A document that is shared by password never gets a second entry in its roster. Its one
+    // member's sockets are not evicted, since they would only replace each other.
+    const hasRosterGrown = this.#server.log.roster.entries.length > 1
+    if (candidates === undefined && hasRosterGrown) {
       const largestFirst = [...bySlot.values()].sort((one, other) => other.length - one.length)
       candidates = largestFirst[0]
     }
@@ -304,22 +255,24 @@ export class DocumentLog extends SocketObject<LogSettings> {
 
   // ---- attachments ------------------------------------------------------------------------------
 
-  isReadable(): boolean {
+  /** False if the document was never created, or is deleted. */
+  exists(): boolean {
     const { roster } = this.#server.log
     return roster.version > 0 && !roster.isDeleted
   }
 
   isWriter(accessKey: Uint8Array, peer: Uint8Array, lease: Lease | undefined): Promise<boolean> {
     const caller = {
-      peer: () => peer,
-      checkKeyStanding: (id: Uint8Array) => this.#checkKeyStanding(id, lease),
+      peerId: () => peer,
+      lookUpKeyStatus: (id: Uint8Array) => lookUpKeyStatus(this.ctx, this.env, id, lease),
     }
+
     return this.#server.isWriter(accessKey, caller)
   }
 
   /** Resolves to false if the upload or the document has ceased to exist. */
   async adoptAttachment(id: string): Promise<boolean> {
-    return this.isReadable() && this.#attachments.adopt(id)
+    return this.exists() && this.#attachments.adopt(id)
   }
 
   detachAttachment(id: string): Promise<void> {
@@ -361,52 +314,15 @@ export class DocumentLog extends SocketObject<LogSettings> {
 
   // ---- erasure and expiry -----------------------------------------------------------------------
 
-  /**
-   * Erases a deleted document's content and attachments once that is due, and deletes a document
-   * that has been idle for too long.
-   */
   override async alarm(): Promise<void> {
     this.#alarm.onFired()
     this.sockets.closeExpired()
-
-    const freedBytes = await this.#server.eraseIfDue()
-    await this.#budget.release(freedBytes)
-
-    if (this.#hasAttachmentsToErase) {
-      return this.#deleteAttachments()
-    }
-
-    this.#scheduleErasure()
-
-    // The time for undeleting may have ended since the check above, and no alarm is set then.
-    if (this.#hasAttachmentsToErase) {
-      return this.#deleteAttachments()
-    }
-
-    return this.#deleteIfIdle()
+    await this.#eraser.eraseWhatIsDue()
   }
 
-  get #hasAttachmentsToErase(): boolean {
-    return this.#server.isPastUndeleting && !this.#attachments.isEmpty
-  }
-
-  /** Deletes the whole object if it has expired, or sets the alarm for its expiry. */
-  async #deleteIfIdle(): Promise<void> {
-    const isInUse = [...this.sockets.all.values()].some(({ record }) => record.getsLiveFrames)
-    if (this.#idleExpiry.isDisabled || isInUse) {
-      this.#idleExpiry.postpone()
-    }
-
-    const { expiresAtMs } = this.#idleExpiry
-    if (expiresAtMs === undefined || Date.now() < expiresAtMs) {
-      return this.#alarm.noLaterThan(expiresAtMs)
-    }
-
-    if (!this.#attachments.isEmpty) {
-      return this.#deleteAttachments()
-    }
-
-    await this.ctx.blockConcurrencyWhile(async () => {
+  /** Closes the sockets, and leaves the object as if it had never been used. */
+  #eraseEverything(): Promise<void> {
+    return this.ctx.blockConcurrencyWhile(async () => {
       for (const socket of this.sockets.all.keys()) {
         this.sockets.close(socket, 'edge-busy')
       }
@@ -414,21 +330,5 @@ export class DocumentLog extends SocketObject<LogSettings> {
       await deleteEverything(this.ctx.storage)
       this.#server = this.#createServer()
     })
-  }
-
-  /** Deletes one batch, and sets the alarm for the next. */
-  async #deleteAttachments(): Promise<void> {
-    this.#alarm.noLaterThan(Date.now() + ATTACHMENTS_RETRY_MS)
-    await this.#attachments.deleteBatch()
-    this.#alarm.noLaterThan(Date.now() + SECOND_MS)
-  }
-
-  /** Sets the alarm for the time at which a deleted document's content is erased. */
-  #scheduleErasure(): void {
-    const { erasesAtMs, head } = this.#server.log
-    const isAlreadyErased = head.seq === 0 && this.#server.isPastUndeleting
-    if (!isAlreadyErased) {
-      this.#alarm.noLaterThan(erasesAtMs)
-    }
   }
 }

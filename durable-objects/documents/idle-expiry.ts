@@ -3,24 +3,24 @@
 
 import type { Budget, Payer } from '../../protocol/core/edge/budget/budget.ts'
 import { ASSUMED_LIFETIME_DAYS } from '../../protocol/core/edge/budget/limits.ts'
-import type { RawValuesOf } from '../../protocol/core/edge/settings/setting-types.ts'
+import { type RawValuesOf, readSettings } from '../../protocol/core/edge/settings/setting-types.ts'
 import { DOCUMENT_IDLE_MS } from '../../protocol/documents/limits.ts'
 import type { Alarm } from '../core/alarm.ts'
 
 const EXPIRY_KEY = 'expiresAtMs'
 /** The value of DOCUMENT_IDLE_MS that disables the deletion of idle documents. */
 const NO_EXPIRY = 0
-/** With the default settings, this margin lets the stored expiry stand for about two days. */
+/** We set the expiry 1% late, so that it is rewritten at most once in 1% of the idle period. */
 const MARGIN_FACTOR = 1.01
 
-type ExpiryEnv = RawValuesOf<{ DOCUMENT_IDLE_MS: typeof DOCUMENT_IDLE_MS }>
+const SETTINGS = { DOCUMENT_IDLE_MS }
+type ExpiryEnv = RawValuesOf<typeof SETTINGS>
 
 export class IdleExpiry {
   readonly #ctx: DurableObjectState
   readonly #env: ExpiryEnv
   readonly #alarm: Alarm
   readonly #budget: Budget
-  /** True if the newest socket was opened with a login, in which case the document is kept. */
   #edgeHasLogins = false
 
   constructor(ctx: DurableObjectState, env: ExpiryEnv, alarm: Alarm, budget: Budget) {
@@ -30,7 +30,10 @@ export class IdleExpiry {
     this.#budget = budget
   }
 
-  /** Call this for each socket. Only its sockets tell an object whether the edge has logins. */
+  /**
+   * Only its sockets tell an object whether the edge has logins. Call this for each new socket, and
+   * for each existing one after hibernation.
+   */
   recordSocket({ hasLogin }: { readonly hasLogin: boolean }): void {
     this.#edgeHasLogins = hasLogin
   }
@@ -48,12 +51,13 @@ export class IdleExpiry {
   /**
    * Postpones the deletion of this document. The write is charged to the storage budget, so that
    * one address cannot keep any number of documents alive for free. Storing the first expiry time
-   * is included in the cost of creating the document.
+   * is included in the cost of creating the document. `payer` is undefined if nobody is charged.
    */
   recordUse(payer: Payer): void {
     const { expiresAtMs } = this
     const needsRenewal = expiresAtMs !== undefined && expiresAtMs < Date.now() + this.#idleMs
-    if (payer === undefined || !needsRenewal) {
+    const mustPay = needsRenewal && payer !== undefined
+    if (!mustPay) {
       return this.postpone()
     }
 
@@ -69,29 +73,32 @@ export class IdleExpiry {
 
   /** Moves the expiry to one idle period from now, or removes it if there must be none. */
   postpone(): void {
-    const { kv } = this.#ctx.storage
-    const idleMs = this.#idleMs
-    const storedExpiryMs = this.expiresAtMs
-
-    const neverExpires = idleMs === NO_EXPIRY || this.#edgeHasLogins
-    if (neverExpires) {
-      if (storedExpiryMs !== undefined) {
-        kv.delete(EXPIRY_KEY)
-      }
-
-      return
+    if (this.isDisabled || this.#edgeHasLogins) {
+      this.#clear()
+    } else {
+      this.#extend()
     }
+  }
 
-    if (storedExpiryMs !== undefined && storedExpiryMs >= Date.now() + idleMs) {
+  #clear(): void {
+    if (this.expiresAtMs !== undefined) {
+      this.#ctx.storage.kv.delete(EXPIRY_KEY)
+    }
+  }
+
+  #extend(): void {
+    const idleMs = this.#idleMs
+    const isLateEnough = (this.expiresAtMs ?? 0) >= Date.now() + idleMs
+    if (isLateEnough) {
       return
     }
 
     const expiresAtMs = Date.now() + Math.ceil(idleMs * MARGIN_FACTOR)
-    kv.put(EXPIRY_KEY, expiresAtMs)
+    this.#ctx.storage.kv.put(EXPIRY_KEY, expiresAtMs)
     this.#alarm.noLaterThan(expiresAtMs)
   }
 
   get #idleMs(): number {
-    return DOCUMENT_IDLE_MS.read('DOCUMENT_IDLE_MS', this.#env.DOCUMENT_IDLE_MS)
+    return readSettings(SETTINGS, this.#env).DOCUMENT_IDLE_MS
   }
 }

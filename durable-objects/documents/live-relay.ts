@@ -1,7 +1,7 @@
 // Relays *live* frames between the sockets of one document, on behalf of log-server.ts. These are
 // encrypted edits and presence updates that the edge does not store. This class also tells each
-// socket when others join or leave. A socket takes part, and is called *present*, once it has read
-// the whole log for the first time.
+// socket when others join or leave. A socket joins once it has read the whole log for the first
+// time.
 
 import { encode } from '../../protocol/core/base/codec.ts'
 import { NO_BYTES } from '../../protocol/core/base/units.ts'
@@ -13,7 +13,7 @@ import {
 } from '../../protocol/documents/frames.ts'
 import { LIVE_BYTES_MAX } from '../../protocol/documents/limits.ts'
 import type { LogAccess } from './log-access.ts'
-import { type LogClient, lacksRight } from './log-client.ts'
+import { hasRight, type LogClient } from './log-client.ts'
 
 /**
  * Encryption overhead allowed for in a live frame: the nonce, the tag, the MAC and the signature.
@@ -38,9 +38,10 @@ export class LiveRelay {
   /** Call this when a socket has closed. */
   remove(client: LogClient): void {
     this.#introduced.delete(client)
-    this.endPresence(client)
+    this.leave(client)
   }
 
+  /** A frame that its sender has no right to send is dropped without an answer. */
   relay(client: LogClient, { kind, payload }: DocumentFrame): void {
     if (payload.length > LIVE_BYTES_MAX + SEAL_OVERHEAD_BYTES) {
       return client.close('too-large')
@@ -58,7 +59,7 @@ export class LiveRelay {
       this.#broadcast(documentFrame(kind, address, payload), client)
     }
 
-    if (kind === 'presence' && !lacksRight(client, 'presence')) {
+    if (kind === 'presence' && hasRight(client, 'presence')) {
       const sender = this.#introduced.has(client) ? NO_BYTES : encodeSender(client.sender())
       const relayed = encode(RELAYED_PRESENCE, { sender, sealed: payload })
       this.#introduced.add(client)
@@ -66,20 +67,20 @@ export class LiveRelay {
     }
   }
 
-  /**
-   * Makes a socket present, and sends `joined` to it and to the others. The others answer with
-   * their presence. The new socket knows none of them, so we add their `Sender` to it again.
-   */
-  beginPresence(client: LogClient): void {
+  /** Starts relaying frames to and from a socket. The others answer with their presence. */
+  join(client: LogClient): void {
     client.record.getsLiveFrames = true
+
+    // Everyone must introduce themselves again to the newcomer.
     this.#introduced.clear()
 
+    // The number in a `joined` frame is a count. The newcomer also learns how the others see it.
     const otherCount = [...this.#clients].filter(({ record }) => record.getsLiveFrames).length - 1
     client.send(documentFrame('joined', otherCount, encodeSender(client.sender())))
     this.#broadcast(documentFrame('joined', otherCount), client)
   }
 
-  endPresence({ record }: LogClient): void {
+  leave({ record }: LogClient): void {
     if (!record.getsLiveFrames) {
       return
     }

@@ -2,15 +2,16 @@
 // before it serves or accepts entries, and live-relay.ts before it relays an edit.
 //
 // The *roster* is the document's signed list of members and invitations, with a *slot* for each. A
-// caller names its slot by presenting an *access key*, whose hash the slot contains.
+// caller names its slot by presenting an *access key*, whose hash the slot contains. A member whom
+// an admin has added without an invitation is recognized by its authenticated peer id instead.
 
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import { NO_BYTES } from '../../protocol/core/base/units.ts'
 import type { PlatformSuite } from '../../protocol/core/crypto/platform-suite.ts'
 import type { Denial } from '../../protocol/documents/frames.ts'
 import { INVITATION_LIFETIME_MS } from '../../protocol/documents/limits.ts'
-import { isPasswordSlot, type RosterSlot } from '../../protocol/documents/roster-slot.ts'
-import { type Caller, type KeyStanding, type LogClient, lacksRight } from './log-client.ts'
+import { type RosterSlot, slotKind } from '../../protocol/documents/roster-slot.ts'
+import { type Caller, hasRight, type KeyStatus, type LogClient } from './log-client.ts'
 import type { LogStore } from './log-store.ts'
 
 export function isLogDenial(outcome: RosterSlot | Denial): outcome is Denial {
@@ -31,15 +32,37 @@ export class LogAccess {
     this.#options = options
   }
 
+  // ---- who is asking ----------------------------------------------------------------------------
+
   /**
-   * Finds the member or invitation that an access key belongs to, or the slot that an admin has
-   * added for the caller's peer id.
+   * Finds the caller's slot, and checks that the caller may use it. On an edge with logins, a
+   * member's keys work only with a token of that member's user. Otherwise, whoever has stolen a
+   * device could keep using its keys by logging in with another account. Pass `checkedSlotNumber`
+   * if this socket has already passed that check for a slot.
    */
-  async findSlot(accessKey: Uint8Array, peer: Uint8Array = NO_BYTES): Promise<RosterSlot | Denial> {
+  async authenticate(
+    accessKey: Uint8Array,
+    caller: Caller,
+    checkedSlotNumber?: number,
+  ): Promise<RosterSlot | Denial> {
+    const slot = await this.#findSlot(accessKey, caller.peerId?.())
+    if (isLogDenial(slot) || slot.number === checkedSlotNumber) {
+      return slot
+    }
+
+    const status = await this.keyStatusOf(slot, caller)
+    return status === 'usable' ? slot : 'unknown'
+  }
+
+  async #findSlot(
+    accessKey: Uint8Array,
+    peerId: Uint8Array = NO_BYTES,
+  ): Promise<RosterSlot | Denial> {
     const hash = await this.#options.suite.hash.sha256(accessKey)
     const { roster } = this.#log
     const callerSlots = roster.slots.filter(
-      (slot) => equalBytes(slot.accessHash, hash) || (slot.isAdded && equalBytes(slot.id, peer)),
+      (slot) =>
+        equalBytes(slot.accessHash, hash) || (slot.isAddedByAdmin && equalBytes(slot.id, peerId)),
     )
 
     const isValid = (slot: RosterSlot) => roster.isActive(slot.number) && !this.hasExpired(slot)
@@ -47,45 +70,16 @@ export class LogAccess {
     return current ?? this.explainDenial(callerSlots.at(-1))
   }
 
-  /** Checks write access for a request that has no socket, such as an attachment's upload. */
-  async isWriter(accessKey: Uint8Array, caller: Caller): Promise<boolean> {
-    const slot = await this.authenticate(accessKey, caller)
-    return !isLogDenial(slot) && this.maySeeContent(slot) && slot.role !== 'read'
-  }
-
-  /**
-   * Finds the caller's slot, and checks that the caller may use it. On an edge with logins, a
-   * member's keys work only with a token of that member's user. Otherwise, whoever has stolen a
-   * device could keep using its keys by logging in with another account. Pass `checkedSlot` if this
-   * socket has already passed that check for a slot.
-   */
-  async authenticate(
-    accessKey: Uint8Array,
-    caller: Caller,
-    checkedSlot?: number,
-  ): Promise<RosterSlot | Denial> {
-    const slot = await this.findSlot(accessKey, caller.peer?.())
-    if (isLogDenial(slot) || slot.number === checkedSlot) {
-      return slot
-    }
-
-    const standing = await this.checkKeyStanding(slot, caller)
-    return standing === 'usable' ? slot : 'unknown'
-  }
-
-  /**
-   * Returns whether the caller may use the slot's key, or whether it belongs to another user. Most
-   * cases need no lookup: the caller's own key is always usable, and the key of a password, a group
-   * or an invitation belongs to no user.
-   */
-  async checkKeyStanding(slot: RosterSlot, caller: Caller): Promise<KeyStanding> {
-    const isIdentity = !isPasswordSlot(slot) && !slot.isGroup && slot.invitation === undefined
-    if (!isIdentity || equalBytes(slot.id, caller.peer?.() ?? NO_BYTES)) {
+  /** Resolves to `usable`, unless the slot's key belongs to another user than the caller's. */
+  async keyStatusOf(slot: RosterSlot, caller: Caller): Promise<KeyStatus> {
+    // The key of a password, a group or an invitation belongs to no user.
+    const isCallersOwn = equalBytes(slot.id, caller.peerId?.() ?? NO_BYTES)
+    if (slotKind(slot) !== 'member' || isCallersOwn) {
       return 'usable'
     }
 
-    const standing = await caller.checkKeyStanding?.(slot.id)
-    return standing ?? 'usable'
+    // Only the simulator, which has no users, offers no lookup.
+    return caller.lookUpKeyStatus?.(slot.id) ?? 'usable'
   }
 
   /** Returns the reason to give a caller whose slot has ended, or who never had one. */
@@ -97,9 +91,12 @@ export class LogAccess {
     return this.#log.roster.successorOf(ended) ? 'replaced' : 'removed'
   }
 
+  // ---- what they may do -------------------------------------------------------------------------
+
   /** Returns the socket's slot, if it may see the content. */
   findMember({ record }: LogClient): RosterSlot | undefined {
-    const slot = record.slot === undefined ? undefined : this.#log.roster.slots[record.slot]
+    const slotNumber = record.slot
+    const slot = slotNumber === undefined ? undefined : this.#log.roster.slots[slotNumber]
     return slot && this.maySeeContent(slot) ? slot : undefined
   }
 
@@ -112,9 +109,19 @@ export class LogAccess {
     return this.findMember(client)?.role === 'admin'
   }
 
+  /** Both the socket's role and its token must allow writing. */
   mayWrite(client: LogClient): boolean {
     const role = this.findMember(client)?.role ?? 'read'
-    return role !== 'read' && !lacksRight(client, 'send')
+    return role !== 'read' && hasRight(client, 'send')
+  }
+
+  /**
+   * Checks the role behind an HTTP request, such as an attachment's upload. The Worker has already
+   * checked that the request's token allows writing.
+   */
+  async hasWriterRole(accessKey: Uint8Array, caller: Caller): Promise<boolean> {
+    const slot = await this.authenticate(accessKey, caller)
+    return !isLogDenial(slot) && this.maySeeContent(slot) && slot.role !== 'read'
   }
 
   /** Only invitations expire. Their time counts from when the edge stored them. */
@@ -123,6 +130,6 @@ export class LogAccess {
       return false
     }
 
-    return this.#options.nowMs() > this.#log.storedAtMs(slot.since) + INVITATION_LIFETIME_MS
+    return this.#options.nowMs() > this.#log.rosterStore.addedAtMs(slot) + INVITATION_LIFETIME_MS
   }
 }

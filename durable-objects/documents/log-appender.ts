@@ -3,20 +3,26 @@
 //
 // A *checkpoint* is a snapshot that replaces the log's beginning. A *blob* is content too large for
 // an entry, which the client uploads in parts beforehand. The *roster* lists the members, each in a
-// numbered *slot*. The result `stale` tells a client to catch up with the log, and try again.
+// numbered slot.
+//
+// The caller runs one append at a time, so the log does not change across an `await`. The result
+// `stale` tells a client to try again later, because it is behind or writing is paused. If the
+// client's storage budget is used up, `pay` throws, and the caller answers `quota`.
 
 import type { PlatformSuite } from '../../protocol/core/crypto/platform-suite.ts'
 import { isCheckpointDue } from '../../protocol/documents/compaction.ts'
 import type { EntrySignatures } from '../../protocol/documents/crypto/signatures.ts'
-import { type LogEntry, readBlobName, readLogPosition } from '../../protocol/documents/entry.ts'
+import type { LogEntry } from '../../protocol/documents/entry.ts'
+import { readBlobName, readLogPosition } from '../../protocol/documents/entry-bodies.ts'
 import { documentFrame, type RequestResult } from '../../protocol/documents/frames.ts'
 import { BLOB_BYTES_MAX, CHUNK_BYTES } from '../../protocol/documents/limits.ts'
 import type { WritePauses } from '../../protocol/documents/write-pauses.ts'
+import { storedBytes } from './entry-rows.ts'
 import type { LogAccess } from './log-access.ts'
 import type { LogClient } from './log-client.ts'
 import { storageCost } from './log-costs.ts'
 import type { LogFeed } from './log-feed.ts'
-import { type LogStore, storedBytes } from './log-store.ts'
+import type { LogStore } from './log-store.ts'
 import { matchesBlobName } from './uploads.ts'
 
 export interface ReceivedEntry {
@@ -58,14 +64,15 @@ export class LogAppender {
     signatures: EntrySignatures,
   ): Promise<RequestResult> {
     const log = this.#log
-    const { feed, pauses, bytesMax, nowMs } = this.#options
+    const { feed, pauses, nowMs } = this.#options
 
-    if (entry.version !== log.roster.version) {
+    const hasSeenWholeRoster = entry.version === log.roster.version
+    if (!hasSeenWholeRoster) {
       return 'stale'
     }
 
     const isSignedByCaller =
-      entry.signer === client.record.slot && (await signatures.verify([entry]))
+      entry.signer === client.record.slot && (await signatures.verifyLogEntries([entry]))
     if (!isSignedByCaller || !this.#access.mayWrite(client) || entry.body.length > CHUNK_BYTES) {
       return 'not-allowed'
     }
@@ -79,12 +86,7 @@ export class LogAppender {
       return this.#compact(client, entry, parts)
     }
 
-    // A checkpoint can be replaced only after another entry has followed it. We therefore leave the
-    // checkpoint's size out when we check that first entry against the limit. Otherwise a writer
-    // could block the document for good with one checkpoint that fills it.
-    const isFirstAfterCheckpoint = log.size.tailEntries === 0
-    const usedBytes = isFirstAfterCheckpoint ? log.rosterBytes : log.bytes
-    if (usedBytes + storedBytes([entry]) > bytesMax) {
+    if (!this.#fits(entry)) {
       this.#requestCheckpoint(client)
       return 'too-large'
     }
@@ -95,16 +97,29 @@ export class LogAppender {
     }
 
     const blobParts = isLarge ? parts : []
-    await client.pay?.(storageCost([entry], blobParts))
+    await client.budget?.pay(storageCost([entry], { partCount: blobParts.length }))
 
-    const frame = feed.newEntryFrame(bytes)
-    const position = await signatures.advance(log.head, entry)
+    const frame = feed.newEntryFrame(bytes, { after: log.head.seq })
+    const position = await signatures.positionAfter(log.head, entry)
     log.append(entry, position, blobParts, nowMs())
     feed.push(frame)
 
     this.requestCheckpointIfDue(client)
     this.#options.onUse(client)
     return 'ok'
+  }
+
+  /**
+   * A checkpoint can be replaced only after another entry has followed it. We therefore leave the
+   * checkpoint's size out when we check that first entry against the limit. Otherwise a writer
+   * could block the document for good with one checkpoint that fills it.
+   */
+  #fits(entry: LogEntry): boolean {
+    const { bytes, size, head, checkpoint } = this.#log
+    const isFirstAfterCheckpoint = head.seq === checkpoint.seq
+    const usedBytes = isFirstAfterCheckpoint ? bytes - size.checkpointBytes : bytes
+
+    return usedBytes + storedBytes([entry]) <= this.#options.bytesMax
   }
 
   /**
@@ -122,7 +137,8 @@ export class LogAppender {
       return 'stale'
     }
 
-    if (readBlobName(entry).length > Math.min(BLOB_BYTES_MAX, this.#options.bytesMax)) {
+    const { length: blobBytes } = readBlobName(entry)
+    if (blobBytes > Math.min(BLOB_BYTES_MAX, this.#options.bytesMax)) {
       return 'too-large'
     }
 
@@ -130,11 +146,11 @@ export class LogAppender {
       return 'needs-blob'
     }
 
-    await client.pay?.(storageCost([entry], parts))
+    await client.budget?.pay(storageCost([entry], { partCount: parts.length }))
 
     const freedBytes = log.compact(entry, parts, this.#options.nowMs())
     if (freedBytes > 0) {
-      client.release?.(freedBytes)
+      client.budget?.refund(freedBytes)
     }
 
     this.#options.feed.announceChange()
@@ -153,7 +169,8 @@ export class LogAppender {
   }
 
   #requestCheckpoint(client: LogClient): void {
-    if (this.#log.size.tailEntries > 0 && this.#mayCompact(client)) {
+    const hasNewEntries = this.#log.head.seq > this.#log.checkpoint.seq
+    if (hasNewEntries && this.#mayCompact(client)) {
       client.send(documentFrame('checkpointWanted', this.#log.checkpoint.seq))
     }
   }

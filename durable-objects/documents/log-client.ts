@@ -1,5 +1,5 @@
-// One socket of a document, as log-server.ts sees it. The Durable Object implements this interface,
-// and so does the simulator, which leaves out the optional parts.
+// One socket of a document, as log-server.ts sees it. The Durable Object implements all of this
+// interface. The simulator has no storage budgets and no logins, and leaves out the optional parts.
 //
 // The edge stores a document as a *log* of encrypted entries. A *slot* is a member's place in the
 // document's signed list of members, the *roster*.
@@ -16,13 +16,13 @@ export interface SocketRecord {
   readonly address: number
   /** The document's id. */
   readonly id: Uint8Array
-  /** The socket's slot in the roster, once it has sent a valid request to read the log. */
+  /** The number of the socket's slot, once it has sent a valid request to read the log. */
   slot?: number | undefined
   /** Set when the socket has read the whole log, and cleared whenever it must read again. */
   getsNewEntries?: boolean
   /** Set when the socket has first read the whole log, and cleared only if it loses access. */
   getsLiveFrames?: boolean
-  /** Such a socket may be restoring a document that the edge has lost. */
+  /** True if this socket uploaded the roster's first entry, to create or restore the document. */
   hasUploadedFirstEntry?: boolean
 }
 
@@ -33,44 +33,55 @@ export interface SocketRecord {
  * - `exposed`: it belongs to another user, who has replaced it or has removed a device that holds
  *   it. It may therefore have been stolen.
  */
-export type KeyStanding = 'usable' | 'foreign' | 'exposed'
+export type KeyStatus = 'usable' | 'foreign' | 'exposed'
 
-export interface LogClient {
-  readonly record: SocketRecord
-  /** The rights that the user's token lacks, as bits of `DENIED`. */
-  denied(): number
-  send(frame: Uint8Array): void
-  /** Stores the changes to `record`. */
-  save(): void
-  close(refusal: RefusalCode): void
-  /** Charges a write to the client's storage budget. Rejects if the budget is used up. */
-  pay?(amount: Amount, options?: { readonly mayUseReserve: boolean }): Promise<void>
-  /** Resolves to false, and closes the socket, if its user may have lost access. */
-  confirmAccess?(): Promise<boolean>
-  checkKeyStanding?(id: Uint8Array): Promise<KeyStanding>
-  /** The account whose storage budget this socket's writes count against. */
-  payer?(): Payer
-  /** The peer id with which the socket has authenticated to the edge. */
-  peer?(): Uint8Array | undefined
-  /** The peer and the user that the other members see. */
-  sender(): Sender
-  /** Credits the storage budget with bytes that the log no longer occupies. */
-  release?(bytes: number): void
+/** Who has made a request, whether it came over a socket or over HTTP. */
+export interface Caller {
+  /** The peer id with which the caller has authenticated to the edge. */
+  peerId?(): Uint8Array | undefined
+  /** Checks in the user directory whose identity has this peer id. */
+  lookUpKeyStatus?(peerId: Uint8Array): Promise<KeyStatus>
 }
 
-/** What we know about a request that may not have come over a socket. */
-export type Caller = Pick<LogClient, 'peer' | 'checkKeyStanding'>
+/** The daily storage budget that a socket's writes count against. */
+export interface StorageBudget {
+  /** Rejects with `quota` if the budget is used up. */
+  pay(amount: Amount, options?: { readonly mayUseReserve: boolean }): Promise<void>
+  /** Gives back bytes that the document no longer occupies. */
+  refund(bytes: number): void
+  payer(): Payer
+}
 
-export function lacksRight(client: LogClient, right: 'send' | 'presence'): boolean {
-  return (client.denied() & DENIED[right]) !== 0
+export interface LogClient extends Caller {
+  readonly record: SocketRecord
+  /** Stores the changes to `record`. */
+  save(): void
+  send(frame: Uint8Array): void
+  close(refusal: RefusalCode): void
+  /** The peer and the user that the other members see. */
+  sender(): Sender
+  /** The rights that the user's token lacks, as bits of `DENIED`. */
+  deniedRights(): number
+  /** Resolves to false, and closes the socket, if its user may have lost access. */
+  confirmAccess?(): Promise<boolean>
+  budget?: StorageBudget
+}
+
+export function hasRight(client: LogClient, right: 'send' | 'presence'): boolean {
+  return (client.deniedRights() & DENIED[right]) === 0
 }
 
 /**
- * In a room's document, all writers share one slot and its key, and all readers another. The user's
- * token decides which key a client gets. Returns true if the client has used a key that does not
- * match its token, such as one stored before its rights changed. It must then ask for the other.
+ * In a room's document, all writers share one *group* slot and its key, and all readers another.
+ * Returns true if the client has used the key of the group that its token does not put it in, such
+ * as one stored before its rights changed.
  */
 export function hasWrongRole(client: LogClient, { isGroup, role }: RosterSlot): boolean {
-  const maySend = !lacksRight(client, 'send')
-  return isGroup === true && maySend !== (role === 'write')
+  if (!isGroup) {
+    return false
+  }
+
+  const expectedRole = hasRight(client, 'send') ? 'write' : 'read'
+  const usedRole = role === 'write' ? 'write' : 'read'
+  return usedRole !== expectedRole
 }

@@ -1,11 +1,12 @@
 // Calculates what the edge charges to a writer's storage budget for each write to a document.
 //
-// An admin must be able to remove a member even if the budget is used up. So each entry that adds a
-// slot to the roster pays in advance for the removal of that slot.
+// The *roster* is the document's signed list of members, with a *slot* for each. A slot ends when
+// its member is removed, leaves, is demoted or changes its key. An admin's `remove` entry then
+// rotates the document's keys, at once or later. It gives each remaining slot a new *envelope* with
+// those keys, and lists the hashes of the ended slots' edits that stay valid.
 //
-// The *roster* is the signed list of members, with a *slot* for each. An *envelope* holds the
-// document's keys, encrypted for one slot. A removal replaces the envelopes of all who stay, and
-// lists the hashes of the departing members' edits that remain valid.
+// An admin must be able to do that even if the budget is used up. So each entry that adds a slot
+// pays in advance for one `remove`.
 
 import { SIZES } from '../../protocol/core/crypto/suite.ts'
 import { type Amount, NOTHING } from '../../protocol/core/edge/budget/machine.ts'
@@ -16,7 +17,8 @@ import {
   parseLogEntry,
 } from '../../protocol/documents/entry.ts'
 import type { RosterChange, RosterSlot } from '../../protocol/documents/roster-slot.ts'
-import { type LogStore, storedBytes } from './log-store.ts'
+import { storedBytes } from './entry-rows.ts'
+import type { LogStore } from './log-store.ts'
 
 /**
  * The extra cost of creating a document: its tables, its expiry and alarm, and its entry in the
@@ -29,25 +31,30 @@ const PREPAYING_KINDS: readonly EntryKind[] = ['invite', 'join', 'add', 'replace
 /** An upper bound for a `remove` of one slot, without its envelopes and its retained hashes. */
 const REMOVAL_BYTES = SIZES.signature + 256
 
+/** The budget counts writes of rows: one to insert a row, and one to delete or shrink it later. */
+const WRITES_PER_ROW = 2
+
 /**
- * Each entry and each part of a blob takes one row. Each row costs two writes: one to insert it,
- * and one to delete it or its envelopes later.
+ * Each entry takes one row. Content that is too large for it takes one more for each of its parts,
+ * and `storedBytes` includes the size of that content.
  */
 export function storageCost(
   entries: readonly LogEntry[],
-  parts: readonly Uint8Array[],
-  extra: Amount = NOTHING,
+  { partCount = 0, extra = NOTHING }: { partCount?: number; extra?: Amount } = {},
 ): Amount {
   return {
-    rows: 2 * (entries.length + parts.length) + extra.rows,
+    rows: WRITES_PER_ROW * (entries.length + partCount) + extra.rows,
     bytes: storedBytes(entries) + extra.bytes,
   }
 }
 
-/** Returns what a run of roster entries pays in advance for removing the slots that it adds. */
-export function prepaymentFor(run: readonly LogEntry[]): Amount {
-  const slotCount = run.filter(({ kind }) => PREPAYING_KINDS.includes(kind)).length
-  return { rows: 2 * slotCount, bytes: slotCount * (REMOVAL_BYTES + KEY_ENVELOPE_BYTES) }
+/** Returns what these roster entries pay in advance for removing the slots that they add. */
+export function prepaymentFor(entries: readonly LogEntry[]): Amount {
+  const slotCount = entries.filter(({ kind }) => PREPAYING_KINDS.includes(kind)).length
+  return {
+    rows: WRITES_PER_ROW * slotCount,
+    bytes: slotCount * (REMOVAL_BYTES + KEY_ENVELOPE_BYTES),
+  }
 }
 
 export function envelopeBytes({ envelopes }: LogEntry): number {
@@ -55,33 +62,43 @@ export function envelopeBytes({ envelopes }: LogEntry): number {
 }
 
 /**
- * Returns true if this entry is a removal that has been paid for in advance, and so is free.
+ * Returns the size of a rotation's envelopes that nobody has paid for. That includes any which the
+ * entry has left out, because a later prepaid `remove` could add them for free.
+ */
+export function unpaidEnvelopeBytes({ rotation }: RosterChange, paidBytes: number): number {
+  const allEnvelopeBytes = (rotation?.envelopes.size ?? 0) * KEY_ENVELOPE_BYTES
+  return Math.max(0, allEnvelopeBytes - paidBytes)
+}
+
+/**
+ * Returns true if this is a `remove` that has been paid for in advance, and so is free. Call this
+ * before the change is applied.
  *
- * Each removal follows the end of a slot, so there cannot be more removals than prepayments, and a
- * removal's envelopes only replace older ones. However, an admin could pad a removal to store data
- * for free. It is therefore free only if it is no larger than an honest removal, which lists one
- * hash for each edit of a departing member.
+ * Each `remove` needs a slot that has ended, so there cannot be more of them than prepayments, and
+ * its envelopes only replace older ones. However, an admin could pad one to store data for free. It
+ * is therefore free only if it is no larger than an honest one.
  */
 export function isPrepaidRemoval(log: LogStore, entry: LogEntry, change: RosterChange): boolean {
   const { ended = [], rotation } = change
-  if (rotation === undefined) {
+  if (entry.kind !== 'remove' || rotation === undefined) {
     return false
   }
 
-  // A member departs if no earlier removal has dealt with it, and this one gives it no new keys.
-  const isDeparting = (signer: number) =>
-    !log.roster.isRotatedOut(signer) &&
-    !rotation.envelopes.has(log.roster.slots[signer] as RosterSlot)
-
+  // A `remove` that ends no slot itself rotates the keys for one that has ended earlier.
   const prepaidBytes = Math.max(1, ended.length) * REMOVAL_BYTES
   let excessBytes = storedBytes([entry]) - envelopeBytes(entry) - prepaidBytes
 
-  // Each edit of a departing member justifies one hash. We read only as many pages as we have to.
+  // A slot loses the keys now if it had the last ones, and gets no envelope with the new ones.
+  const losesKeysNow = (slotNumber: number) =>
+    !log.roster.isRotatedOut(slotNumber) &&
+    !rotation.envelopes.has(log.roster.slots[slotNumber] as RosterSlot)
+
+  // Each edit by such a slot justifies one hash. We read only as many pages as we have to.
   let seq = log.checkpoint.seq
   while (excessBytes > 0 && seq < log.head.seq) {
     const page = log.entriesAfter(seq)
-    const departing = page.filter((bytes) => isDeparting(parseLogEntry(bytes).signer))
-    excessBytes -= departing.length * SIZES.hash
+    const editsToList = page.filter((bytes) => losesKeysNow(parseLogEntry(bytes).signer))
+    excessBytes -= editsToList.length * SIZES.hash
     seq += page.length
   }
 

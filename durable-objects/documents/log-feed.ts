@@ -9,8 +9,8 @@ import {
   DENIALS,
   type Denial,
   documentFrame,
+  encodePageFrame,
   type LogPage,
-  pageFrame,
   type ReadRequest,
 } from '../../protocol/documents/frames.ts'
 import type { RosterSlot } from '../../protocol/documents/roster-slot.ts'
@@ -25,7 +25,7 @@ interface Options {
   readonly access: LogAccess
   readonly live: LiveRelay
   /** True once the document is deleted, and that can no longer be undone. */
-  isPastUndeleting(): boolean
+  isDeletionFinal(): boolean
 }
 
 export class LogFeed {
@@ -43,48 +43,44 @@ export class LogFeed {
    */
   nextPage(request: ReadRequest, slot: RosterSlot): LogPage {
     const { log } = this.#options
-    const roster = log.rosterAfter(request.version)
-    const hasMoreRoster = request.version + roster.length < log.roster.version
+    const rosterEntries = log.rosterStore.entriesAfter(request.rosterVersion)
+    const hasMoreRoster = request.rosterVersion + rosterEntries.length < log.roster.version
     if (hasMoreRoster || !this.#options.access.maySeeContent(slot)) {
-      return this.#buildPage({ roster, after: request.seq })
+      return this.#buildPage({ roster: rosterEntries, after: request.seq })
     }
 
-    // `request.base` is the seq of the client's checkpoint. If that is newer than ours, or the
-    // client's position is not in this log, the client has to start again from our checkpoint.
+    // If the client's checkpoint is newer than ours, or its position is not in this log, it has to
+    // start again from our checkpoint.
     const checkpointSeq = log.checkpoint.seq
-    const isRestart = request.base > checkpointSeq || !log.has(request)
-    const needsCheckpoint = isRestart || request.base < checkpointSeq
+    const isRestart = request.checkpointSeq > checkpointSeq || !log.has(request)
+    const needsCheckpoint = isRestart || request.checkpointSeq < checkpointSeq
 
     const after = isRestart ? checkpointSeq : request.seq
     const checkpoint = needsCheckpoint ? log.checkpoint.entry : NO_BYTES
     const entries = log.entriesAfter(after)
     const isLast = after + entries.length === log.head.seq
 
-    return this.#buildPage({ roster, checkpoint, entries, after, isRestart, isLast })
+    return this.#buildPage({ roster: rosterEntries, checkpoint, entries, after, isRestart, isLast })
   }
 
-  /** Builds the page that announces a new entry. Call this before the entry is stored. */
-  newEntryFrame(entry: Uint8Array): Uint8Array {
-    return pageFrame(this.#buildPage({ isLast: true, entries: [entry] }))
+  /** Builds the page that announces a new entry, which follows the seq `after`. */
+  newEntryFrame(entry: Uint8Array, { after }: { after: number }): Uint8Array {
+    return encodePageFrame(this.#buildPage({ isLast: true, entries: [entry], after }))
   }
 
   #buildPage(fields: Partial<LogPage>): LogPage {
     const { roster, head } = this.#options.log
-    const defaults = {
+    return {
+      rosterVersion: roster.version,
+      rosterHash: roster.hashAt(roster.version),
+      envelopesCompleteUpTo: roster.envelopesCompleteUpTo,
+      isDeletionFinal: this.#options.isDeletionFinal(),
       isLast: false,
       isRestart: false,
-      ...(this.#options.isPastUndeleting() && { isFinal: true }),
       roster: [],
       checkpoint: NO_BYTES,
       entries: [],
       after: head.seq,
-    }
-
-    return {
-      ...defaults,
-      version: roster.version,
-      rosterHash: roster.hashAt(roster.version),
-      completeVersion: roster.completeVersion,
       ...fields,
     }
   }
@@ -102,7 +98,7 @@ export class LogFeed {
 
   /** Makes clients read again, by sending them an empty page that is not marked as the last one. */
   announceChange(): void {
-    const frame = pageFrame(this.#buildPage({}))
+    const frame = encodePageFrame(this.#buildPage({}))
     for (const client of this.#options.clients) {
       if (!client.record.getsNewEntries) {
         continue
@@ -116,7 +112,7 @@ export class LogFeed {
 
   /** Takes a socket's access away and tells it why. It stays open, so it can try another key. */
   deny(client: LogClient, denial: Denial): void {
-    this.#options.live.endPresence(client)
+    this.#options.live.leave(client)
 
     client.record.slot = undefined
     client.record.getsNewEntries = false
@@ -133,6 +129,9 @@ export class LogFeed {
   reassignSockets(endedSlots: readonly RosterSlot[]): void {
     for (const client of this.#options.clients) {
       const ended = endedSlots.find(({ number }) => number === client.record.slot)
+
+      // An invitation never gives access to content, and is checked again with each `read`. Its
+      // holder has usually just joined, and reads with its own key next.
       if (ended === undefined || ended.invitation !== undefined) {
         continue
       }

@@ -13,13 +13,13 @@ import { SerialQueue } from '../../protocol/core/base/promises.ts'
 import type { PlatformSuite } from '../../protocol/core/crypto/platform-suite.ts'
 import { findQuotaProblem } from '../../protocol/core/edge/budget/quota.ts'
 import { EntrySignatures } from '../../protocol/documents/crypto/signatures.ts'
-import { isEdit } from '../../protocol/documents/entry.ts'
+import { isRosterEntry } from '../../protocol/documents/entry.ts'
 import {
   type DocumentFrame,
   documentFrame,
   ENTRY_LIST,
+  encodePageFrame,
   type LogPage,
-  pageFrame,
   parseRead,
   RESULTS,
   type ReadRequest,
@@ -27,12 +27,13 @@ import {
   VERSION_PAGE,
 } from '../../protocol/documents/frames.ts'
 import { WritePauses } from '../../protocol/documents/write-pauses.ts'
+import type { Rows } from './entry-rows.ts'
 import { LiveRelay } from './live-relay.ts'
 import { isLogDenial, LogAccess } from './log-access.ts'
 import { LogAppender } from './log-appender.ts'
-import { type Caller, hasWrongRole, type LogClient, lacksRight } from './log-client.ts'
+import { type Caller, hasRight, hasWrongRole, type LogClient } from './log-client.ts'
 import { LogFeed } from './log-feed.ts'
-import { type BlobKind, LogStore, type Rows } from './log-store.ts'
+import { type BlobKind, LogStore } from './log-store.ts'
 import { RosterAppender } from './roster-appender.ts'
 import { addUploadPart, dropUpload, uploadedParts } from './uploads.ts'
 
@@ -66,8 +67,8 @@ export class LogServer {
     this.#access = new LogAccess(this.log, options)
     this.#live = new LiveRelay(this.clients, this.#access)
 
-    const isPastUndeleting = () => this.isPastUndeleting
-    const shared = { ...options, log: this.log, access: this.#access, isPastUndeleting }
+    const isDeletionFinal = () => this.isDeletionFinal
+    const shared = { ...options, log: this.log, access: this.#access, isDeletionFinal }
     this.#feed = new LogFeed({ ...shared, clients: this.clients, live: this.#live })
 
     const forAppending = { ...shared, feed: this.#feed, pauses: this.#pauses }
@@ -79,7 +80,8 @@ export class LogServer {
    * Relays live frames immediately. Requests are queued, because verifying them is asynchronous.
    */
   receive(client: LogClient, frame: DocumentFrame): Promise<void> | undefined {
-    if (frame.kind === 'edit' || frame.kind === 'presence') {
+    const isLive = frame.kind === 'edit' || frame.kind === 'presence'
+    if (isLive) {
       this.#live.relay(client, frame)
       return undefined
     }
@@ -106,20 +108,20 @@ export class LogServer {
   }
 
   /** True once a deleted document can no longer be undeleted. */
-  get isPastUndeleting(): boolean {
-    return this.#options.nowMs() >= (this.log.erasesAtMs ?? Number.POSITIVE_INFINITY)
+  get isDeletionFinal(): boolean {
+    return this.#options.nowMs() >= (this.log.rosterStore.erasesAtMs ?? Number.POSITIVE_INFINITY)
   }
 
   /** Erases the content if the document was deleted a week ago. Resolves to the bytes freed. */
   eraseIfDue(): Promise<number> {
     return this.#requests.run(async () =>
-      this.isPastUndeleting && this.log.head.seq > 0 ? this.log.deleteContent() : 0,
+      this.isDeletionFinal && this.log.head.seq > 0 ? this.log.deleteContent() : 0,
     )
   }
 
   /** Checks write access for a request that has no socket, such as an attachment's upload. */
   isWriter(accessKey: Uint8Array, caller: Caller): Promise<boolean> {
-    return this.#access.isWriter(accessKey, caller)
+    return this.#access.hasWriterRole(accessKey, caller)
   }
 
   /** Call this when a client's rights or claims have changed. */
@@ -134,18 +136,21 @@ export class LogServer {
       return
     }
 
-    if (lacksRight(client, 'presence')) {
-      this.#live.endPresence(client)
+    // Leaving makes the others forget the presence that this client may no longer have.
+    if (!hasRight(client, 'presence')) {
+      this.#live.leave(client)
     }
 
-    // The socket joins anew, so that it still gets live frames, and is shown with its new access.
-    this.#live.beginPresence(client)
+    // It joins anew in either case, to go on getting live frames and to show its new claims.
+    this.#live.join(client)
   }
 
-  async #handleRequest(client: LogClient, { kind, number, payload }: DocumentFrame): Promise<void> {
+  async #handleRequest(client: LogClient, frame: DocumentFrame): Promise<void> {
+    const { kind, payload } = frame
     const respond = (result: RequestResult, bytes?: Uint8Array) =>
       client.send(documentFrame('result', RESULTS.indexOf(result), bytes))
 
+    // If the user has lost access, `confirmAccess` closes the socket, so no answer is needed.
     const isWrite = kind === 'append' || kind === 'appendRun'
     if (isWrite && (await client.confirmAccess?.()) === false) {
       return
@@ -156,18 +161,17 @@ export class LogServer {
         return this.#read(client, parseRead(payload))
 
       case 'append':
-        return respond(await this.#append(client, payload, number).catch(asQuotaResult))
+        return respond(await this.#append(client, frame).catch(asQuotaResult))
 
       // Requests are handled in order, so this reply shows that all earlier ones are done.
       case 'barrier':
         return respond('ok')
 
-      case 'upload':
-        if (!this.#access.mayWrite(client)) {
-          return respond('not-allowed')
-        }
-
-        return respond(addUploadPart(client, number, payload))
+      case 'upload': {
+        const partIndex = frame.number
+        const mayWrite = this.#access.mayWrite(client)
+        return respond(mayWrite ? addUploadPart(client, partIndex, payload) : 'not-allowed')
+      }
 
       case 'appendRun':
         return respond(await this.#appendRun(client, payload).catch(asQuotaResult))
@@ -175,7 +179,8 @@ export class LogServer {
       case 'download':
       case 'downloadCheckpoint': {
         const blobKind = kind === 'download' ? 'largeEdit' : 'checkpoint'
-        const part = this.#download(client, blobKind, number, new Reader(payload).u32())
+        const seq = frame.number
+        const part = this.#download(client, blobKind, seq, new Reader(payload).u32())
         return respond(part ? 'ok' : 'stale', part)
       }
 
@@ -184,7 +189,8 @@ export class LogServer {
           return respond('not-allowed')
         }
 
-        const page = this.log.versionPage(decode(u64, payload), number)
+        const afterSeq = frame.number
+        const page = this.log.pageAsOf(decode(u64, payload), afterSeq)
         return respond('ok', page && encode(VERSION_PAGE, page))
       }
 
@@ -216,44 +222,52 @@ export class LogServer {
     }
 
     const page = this.#feed.nextPage(request, slot)
-    const isMember = this.#access.maySeeContent(slot)
-    const hasReadEverything = isMember && page.isLast
-    const isFirstCatchUp = hasReadEverything && !record.getsLiveFrames
     record.slot = slot.number
-    record.getsNewEntries = hasReadEverything
 
-    if (isFirstCatchUp) {
-      this.#options.onFirstCatchUp?.(client)
-    }
-
-    client.send(pageFrame(page))
-
-    if (!isMember) {
-      this.#live.endPresence(client)
-    } else if (isFirstCatchUp) {
-      this.#live.beginPresence(client)
-      this.#logAppender.requestCheckpointIfDue(client)
-    }
-
-    client.save()
-
-    if (isMember) {
-      this.#options.onUse(client)
-    }
-
-    if (this.#access.isAdmin(client)) {
-      this.#recordAdminRead(page)
+    if (this.#access.maySeeContent(slot)) {
+      this.#sendContentPage(client, page)
+    } else {
+      this.#sendRosterOnly(client, page)
     }
   }
 
-  #recordAdminRead(page: LogPage): void {
+  /** This is all that the holder of an invitation gets, and anyone in a deleted document. */
+  #sendRosterOnly(client: LogClient, page: LogPage): void {
+    client.record.getsNewEntries = false
+    client.send(encodePageFrame(page))
+    this.#live.leave(client)
+    client.save()
+  }
+
+  #sendContentPage(client: LogClient, page: LogPage): void {
+    client.record.getsNewEntries = page.isLast
+
+    // `#live.join` sets `getsLiveFrames`, so a socket that lacks it has not caught up before.
+    if (page.isLast && !client.record.getsLiveFrames) {
+      this.#options.onFirstCatchUp?.(client)
+      client.send(encodePageFrame(page))
+      this.#live.join(client)
+      this.#logAppender.requestCheckpointIfDue(client)
+    } else {
+      client.send(encodePageFrame(page))
+    }
+
+    client.save()
+    this.#options.onUse(client)
+
+    if (this.#access.isAdmin(client)) {
+      this.#protectAdminsRead(page)
+    }
+  }
+
+  #protectAdminsRead(page: LogPage): void {
     // The oldest backup is kept until an admin has had time to notice any damage.
-    this.log.recordAdminVisit(this.#options.nowMs())
+    this.log.startBackupRetention(this.#options.nowMs())
 
     // While an admin is still reading, only admins may replace the checkpoint.
     const hasMoreToRead = page.checkpoint.length > 0 || !page.isLast
     if (hasMoreToRead) {
-      this.#pauses.recordAdminRead(this.#options.nowMs())
+      this.#pauses.pauseCheckpoints(this.#options.nowMs())
     }
   }
 
@@ -261,7 +275,7 @@ export class LogServer {
   #download(client: LogClient, kind: BlobKind, seq: number, index: number): Uint8Array | undefined {
     const { log } = this
     if (this.#access.isAdmin(client)) {
-      this.#pauses.recordAdminRead(this.#options.nowMs())
+      this.#pauses.pauseCheckpoints(this.#options.nowMs())
       return log.blobPart(kind, seq, index)
     }
 
@@ -272,24 +286,26 @@ export class LogServer {
 
   // ---- appending --------------------------------------------------------------------------------
 
-  /**
-   * Checks and stores one entry of any kind. With a roster entry, `unreadSeq` is the number of the
-   * first log entry that its author has not read. It is 0 if the entry was made earlier.
-   */
-  async #append(client: LogClient, bytes: Uint8Array, unreadSeq: number): Promise<RequestResult> {
+  /** Checks and stores one entry of any kind. */
+  async #append(
+    client: LogClient,
+    { number, payload: bytes }: DocumentFrame,
+  ): Promise<RequestResult> {
     const signatures = new EntrySignatures(this.#options.suite, client.record.id, this.log.roster)
     const parts = uploadedParts(client)
     const entry = await signatures.parse(bytes)
 
     // Any entry but a small edit consumes the parts that the client has uploaded. A small edit must
     // leave them alone, because a client keeps editing while it uploads a checkpoint.
-    if (entry.kind !== 'edit') {
+    const isSmallEdit = entry.kind === 'edit'
+    if (!isSmallEdit) {
       dropUpload(client)
     }
 
-    if (!isEdit(entry) && entry.kind !== 'checkpoint') {
-      const author = unreadSeq === 0 ? undefined : { unreadSeq }
-      return this.#rosterAppender.append(client, [entry], signatures, author)
+    if (isRosterEntry(entry)) {
+      // The number is 0 if the client merely passes on an existing entry that the edge lacks.
+      const firstUnreadSeq = number === 0 ? undefined : number
+      return this.#rosterAppender.append(client, [entry], signatures, firstUnreadSeq)
     }
 
     return this.#logAppender.append(client, { entry, bytes, parts }, signatures)

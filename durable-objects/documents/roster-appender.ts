@@ -1,41 +1,34 @@
 // Checks and stores the entries that change a document's signed roster of members, for
 // log-server.ts. protocol/documents/roster.ts has the rules that clients apply too. This class adds
-// those that depend on the socket, the time and the storage budget.
+// those that depend on the socket, the time and the storage budget. If that budget is used up,
+// `pay` throws, and the caller answers `quota`.
 //
-// Entries arrive in a *run*, of which only the last is signed. They may carry *envelopes*, which
+// Entries arrive in a *run*: one entry of any kind, or several `invite`, `add`, `remove` and
+// `group` entries by one admin, of which only the last is signed. They may carry *envelopes*, which
 // hold the document's keys, encrypted for one member.
-//
-// Several rules protect a user from a thief who has stolen their identity, and can sign entries in
-// their name. `client.record` is what the edge remembers about the client's socket.
 
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import { NO_BYTES } from '../../protocol/core/base/units.ts'
 import type { PlatformSuite } from '../../protocol/core/crypto/platform-suite.ts'
-import {
-  CATALOGUE_SALT,
-  documentId,
-  type EntrySignatures,
-} from '../../protocol/documents/crypto/signatures.ts'
-import {
-  type EntryKind,
-  KEY_ENVELOPE_BYTES,
-  type LogEntry,
-  needsSendRight,
-} from '../../protocol/documents/entry.ts'
+import { CATALOGUE_SALT, documentId } from '../../protocol/documents/crypto/document-id.ts'
+import type { EntrySignatures } from '../../protocol/documents/crypto/signatures.ts'
+import { type EntryKind, type LogEntry, needsSendRight } from '../../protocol/documents/entry.ts'
 import type { RequestResult } from '../../protocol/documents/frames.ts'
 import type { RosterChange } from '../../protocol/documents/roster-slot.ts'
 import type { WritePauses } from '../../protocol/documents/write-pauses.ts'
+import { storedBytes } from './entry-rows.ts'
 import type { LogAccess } from './log-access.ts'
-import { type LogClient, lacksRight } from './log-client.ts'
+import { hasRight, type LogClient } from './log-client.ts'
 import {
   envelopeBytes,
   isPrepaidRemoval,
   NEW_DOCUMENT_COST,
   prepaymentFor,
   storageCost,
+  unpaidEnvelopeBytes,
 } from './log-costs.ts'
 import type { LogFeed } from './log-feed.ts'
-import { type LogStore, storedBytes } from './log-store.ts'
+import type { LogStore } from './log-store.ts'
 
 /**
  * The roster entries with which users lock out a thief, or undo what the thief has done. They may
@@ -50,9 +43,9 @@ interface Options {
   readonly pauses: WritePauses
   readonly suite: PlatformSuite
   readonly bytesMax: number
-  isPastUndeleting(): boolean
+  isDeletionFinal(): boolean
   nowMs(): number
-  /** Called after each change that a client has made. */
+  /** Called after each change that a client has made, which shows that the document is in use. */
   onUse(client: LogClient): void
 }
 
@@ -69,48 +62,47 @@ export class RosterAppender {
 
   /**
    * Appends a run of roster entries. Any socket may upload a validly signed run, because an edge
-   * that has lost its data does not know who the members are. `author` is set if the client has
-   * just made the entry, and has the first seq of the log that the client has not read.
+   * that has lost its data does not know who the members are. If the client has only just made the
+   * entry, `firstUnreadSeq` says how much of the log it had read.
    */
   async append(
     client: LogClient,
     run: readonly LogEntry[],
     signatures: EntrySignatures,
-    author?: { readonly unreadSeq: number },
+    firstUnreadSeq?: number,
   ): Promise<RequestResult> {
-    const log = this.#log
-    const [entry, ...following] = run
-    if (entry === undefined) {
+    const [first, ...following] = run
+    if (first === undefined) {
       return 'not-allowed'
     }
 
-    // An entry that is not the next one is useful only if we have stored it without some of its
-    // envelopes, and this upload brings them.
-    if (entry.version !== log.roster.version) {
-      return this.#addMissingEnvelopes(client, entry, signatures)
+    // An entry names the version that it builds on. An older one is useful only if we have stored
+    // it without its envelopes, and this upload brings them.
+    if (first.version !== this.#log.roster.version) {
+      return this.#addMissingEnvelopes(client, first, signatures)
     }
 
-    const { kind } = entry
-    const change = await signatures.verifyChange(entry, run)
-    if (change === undefined || !(await this.#mayUploadEntry(client, entry))) {
+    // This verifies the whole run's signature, so its entries all have the same signer, and need
+    // the same rights from the socket.
+    const change = await signatures.verifyChange(first, run)
+    if (change === undefined || !(await this.#mayUploadEntry(client, first))) {
       return 'not-allowed'
     }
 
     // A removal lists which of the removed member's edits stay valid, so its author must have read
     // the whole log. If it has not, we pause other writers so that it can catch up.
-    const isAuthorBehind =
-      author !== undefined && (author.unreadSeq <= log.head.seq || !client.record.getsNewEntries)
-    if (kind === 'remove' && isAuthorBehind) {
+    const isNewRemoval = first.kind === 'remove' && firstUnreadSeq !== undefined
+    if (isNewRemoval && !this.#hasReadWholeLog(client, firstUnreadSeq)) {
       this.#options.pauses.pauseForRemoval(this.#options.nowMs())
       return 'stale'
     }
 
-    if (this.#exceedsSizeLimit(kind, run)) {
+    if (this.#exceedsSizeLimit(first.kind, run)) {
       return 'too-large'
     }
 
     // A member's removal is paid for when the member is added, so that it is always affordable.
-    const isPrepaid = run.length === 1 && isPrepaidRemoval(log, entry, change)
+    const isPrepaid = following.length === 0 && isPrepaidRemoval(this.#log, first, change)
     if (!isPrepaid) {
       await this.#payForRun(client, run, change)
     }
@@ -121,23 +113,30 @@ export class RosterAppender {
       return 'not-allowed'
     }
 
-    if (kind === 'create') {
+    if (first.kind === 'create') {
       client.record.hasUploadedFirstEntry = true
       client.save()
     }
 
-    this.#applyChange(client, entry, change, isPrepaid ? 0 : envelopeBytes(entry))
+    this.#applyChange(client, first, change, { isPrepaid })
 
+    // Each entry is judged against the roster that the one before has left. If one breaks the
+    // rules, the earlier ones stay, because the admin has signed them and they are valid.
     for (const next of following) {
       const nextChange = await signatures.verifyChange(next, run)
       if (nextChange === undefined) {
         return 'not-allowed'
       }
 
-      this.#applyChange(client, next, nextChange, envelopeBytes(next))
+      this.#applyChange(client, next, nextChange, { isPrepaid: false })
     }
 
     return 'ok'
+  }
+
+  #hasReadWholeLog({ record }: LogClient, firstUnreadSeq: number): boolean {
+    // A socket gets new entries only while it has caught up with the log.
+    return record.getsNewEntries === true && firstUnreadSeq > this.#log.head.seq
   }
 
   /**
@@ -150,9 +149,14 @@ export class RosterAppender {
       return false
     }
 
+    const { bytesMax } = this.#options
     const admitsSomebody = kind === 'create' || kind === 'invite' || kind === 'add'
-    const usedBytes = admitsSomebody ? this.#log.bytes : this.#log.rosterBytes / 2
-    return usedBytes + storedBytes(run) > this.#options.bytesMax
+    if (admitsSomebody) {
+      return this.#log.bytes + storedBytes(run) > bytesMax
+    }
+
+    const rosterBytesMax = 2 * (bytesMax - storedBytes(run))
+    return this.#log.rosterStore.bytes > rosterBytesMax
   }
 
   /** Charges for a run of roster entries. Demotions and `RESERVE_KINDS` may use the reserve. */
@@ -161,7 +165,7 @@ export class RosterAppender {
     const isDemotion = run.length === 1 && change.added?.isDemoted === true
     const mayUseReserve = isDemotion || run.every(({ kind }) => RESERVE_KINDS.includes(kind))
 
-    return client.pay?.(storageCost(run, [], extra), { mayUseReserve })
+    return client.budget?.pay(storageCost(run, { extra }), { mayUseReserve })
   }
 
   /** Applies the rules for a roster entry that depend on the socket or on the time. */
@@ -169,7 +173,7 @@ export class RosterAppender {
     const { roster } = this.#log
     const signer = roster.signerOf(entry)
 
-    if (needsSendRight(entry) && lacksRight(client, 'send')) {
+    if (needsSendRight(entry) && !hasRight(client, 'send')) {
       return false
     }
 
@@ -179,7 +183,7 @@ export class RosterAppender {
       return false
     }
 
-    if (entry.kind === 'undelete' && this.#options.isPastUndeleting()) {
+    if (entry.kind === 'undelete' && this.#options.isDeletionFinal()) {
       return false
     }
 
@@ -195,8 +199,8 @@ export class RosterAppender {
 
     // A key is *exposed* if a thief may have it. We check the signer and not the uploader, because
     // honest members upload each other's entries, and would upload a thief's too.
-    const standing = await this.#access.checkKeyStanding(signer, client)
-    return standing !== 'exposed'
+    const status = await this.#access.keyStatusOf(signer, client)
+    return status !== 'exposed'
   }
 
   /**
@@ -214,12 +218,12 @@ export class RosterAppender {
     entry: LogEntry,
     signatures: EntrySignatures,
   ): Promise<RequestResult> {
-    if (!(await signatures.bringsEnvelopes(entry))) {
+    if (!(await signatures.suppliesMissingEnvelopes(entry))) {
       return 'stale'
     }
 
-    await client.pay?.(storageCost([entry], []))
-    this.#log.addEnvelopes(entry, this.#options.nowMs())
+    await client.budget?.pay(storageCost([entry]))
+    this.#log.rosterStore.addEnvelopes(entry, this.#options.nowMs())
     this.#options.feed.announceChange()
 
     return 'ok'
@@ -229,22 +233,21 @@ export class RosterAppender {
     client: LogClient,
     entry: LogEntry,
     change: RosterChange,
-    paidEnvelopeBytes: number,
+    { isPrepaid }: { isPrepaid: boolean },
   ): void {
-    const log = this.#log
+    const replacedBytes = this.#log.rosterStore.append(entry, change, this.#options.nowMs())
 
-    // A removal replaces the members' envelopes, and the old ones' space is credited to the budget.
-    // We hold back the space for new envelopes that nobody has paid for. That includes any which
-    // the entry has left out, because a later prepaid removal could add them for free.
-    const dueEnvelopeBytes = (change.rotation?.envelopes.size ?? 0) * KEY_ENVELOPE_BYTES
-    const unpaidBytes = Math.max(0, dueEnvelopeBytes - paidEnvelopeBytes)
-    const freedBytes = log.changeRoster(entry, change, this.#options.nowMs()) - unpaidBytes
+    // A removal replaces the members' envelopes. We refund the old ones, except for the space that
+    // the new ones take without having been charged.
+    const chargedBytes = isPrepaid ? 0 : envelopeBytes(entry)
+    const freedBytes = replacedBytes - unpaidEnvelopeBytes(change, chargedBytes)
     if (freedBytes > 0) {
-      client.release?.(freedBytes)
+      client.budget?.refund(freedBytes)
     }
 
+    const endedSlots = change.ended ?? []
     this.#options.pauses.resumeAppending()
-    this.#options.feed.reassignSockets(change.ended ?? [])
+    this.#options.feed.reassignSockets(endedSlots)
     this.#options.feed.announceChange()
     this.#options.onUse(client)
   }

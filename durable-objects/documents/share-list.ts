@@ -8,9 +8,18 @@ import type { Budget, Payer } from '../../protocol/core/edge/budget/budget.ts'
 import { ASSUMED_LIFETIME_DAYS } from '../../protocol/core/edge/budget/limits.ts'
 import { NOTHING } from '../../protocol/core/edge/budget/machine.ts'
 import { documentFrame } from '../../protocol/documents/frames.ts'
-import { mayAddShare, SHARE, type Share, shareKey } from '../../protocol/documents/shares.ts'
+import {
+  mayAddShare,
+  SHARE,
+  type Share,
+  shareKey,
+  sharePrefix,
+} from '../../protocol/documents/shares.ts'
 import { markStored } from '../core/storage-events.ts'
 import { NEW_DOCUMENT_COST } from './log-costs.ts'
+
+/** The budget counts writes of rows: one to store a share, and one to delete it later. */
+const SHARE_ROW_WRITES = 2
 
 export class ShareList {
   readonly #ctx: DurableObjectState
@@ -57,7 +66,7 @@ export class ShareList {
 
     const creation = isNewObject ? NEW_DOCUMENT_COST : NOTHING
     await this.#budget.pay(payer, {
-      rows: creation.rows + 2,
+      rows: creation.rows + SHARE_ROW_WRITES,
       bytes: creation.bytes + shareFrame(share).length,
       retentionDays: ASSUMED_LIFETIME_DAYS,
     })
@@ -68,7 +77,7 @@ export class ShareList {
     }
 
     storage.kv.put(shareKey(share), share)
-    markStored(storage)
+    markStored(storage) // Registers this object for backups.
     this.#announce(shareFrame(share))
 
     return true
@@ -76,7 +85,7 @@ export class ShareList {
 
   /** Deletes one sender's share of a document, or without `sender`, those of all senders. */
   delete(document: string, sender?: string): void {
-    for (const share of this.#list(`share/${document}/`)) {
+    for (const share of this.#list(document)) {
       if (sender !== undefined && sender !== share.sender) {
         continue
       }
@@ -89,11 +98,13 @@ export class ShareList {
     }
   }
 
-  #list(prefix = 'share/'): Share[] {
+  #list(document?: string): Share[] {
+    const prefix = sharePrefix(document)
     return Array.from(this.#ctx.storage.kv.list<Share>({ prefix }), ([, share]) => share)
   }
 }
 
 function shareFrame(share: Share): Uint8Array {
-  return documentFrame('share', 0, encode(SHARE, share))
+  const unusedNumber = 0
+  return documentFrame('share', unusedNumber, encode(SHARE, share))
 }

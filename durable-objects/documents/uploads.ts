@@ -4,7 +4,8 @@
 
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import type { PlatformSuite } from '../../protocol/core/crypto/platform-suite.ts'
-import { type LogEntry, readBlobName } from '../../protocol/documents/entry.ts'
+import type { LogEntry } from '../../protocol/documents/entry.ts'
+import { readBlobName } from '../../protocol/documents/entry-bodies.ts'
 import type { RequestResult } from '../../protocol/documents/frames.ts'
 import { BLOB_BYTES_MAX, CHUNK_BYTES } from '../../protocol/documents/limits.ts'
 import type { LogClient } from './log-client.ts'

@@ -1,21 +1,11 @@
-// Decides how a client gets into a document: which access key it presents to the edge, what it does
-// when that key is denied, and when it gives up. client/documents/log-admission.ts acts on the
-// answers.
+// Decides how a client gets into a document that lists its members: which access key it presents to
+// the edge, what it does when that key is denied, and when it gives up.
+// client/documents/log-admission.ts acts on the answers.
 //
 // A client may hold several keys: its own, an invitation's, and those of the *former* identities
-// that its user has replaced. A room's document instead has one key for each role, which the client
-// requests from the application's server. The *roster* is the document's signed list of members,
-// and its *version* is its number of entries.
+// that its user has replaced. The *roster* is the document's signed list of members.
 
-import { backoffMs } from '../core/base/backoff.ts'
-import type { WaypostError } from '../core/base/errors.ts'
 import type { Denial, RequestResult } from './frames.ts'
-import { DOCUMENT_RETRY_MS } from './limits.ts'
-
-/** The pause after the first failed request for a room's key. It doubles with each failure. */
-const KEY_RETRY_MS = 1_000
-/** If the server returns the denied key this many times in a row, we pause before asking again. */
-const SAME_KEY_ANSWERS_MAX = 4
 
 export interface HeldKeys<Key> {
   readonly self: Key
@@ -23,6 +13,7 @@ export interface HeldKeys<Key> {
   readonly former: readonly Key[]
 }
 
+/** How many entries the edge's roster has, and how many ours has. */
 export interface RosterVersions {
   readonly edge: number
   readonly own: number
@@ -41,18 +32,13 @@ export type AfterDenial =
   /** No key is left, and the edge knows none of them. */
   | 'refused'
 
-export class Admission {
-  #usesInvitation = false
+export class MemberAdmission {
+  #presenting: 'identity' | 'invitation' = 'identity'
   /** Why the edge has denied each identity's key on this connection, in the order of our tries. */
   #denials: (Denial | undefined)[] = []
-  /** How often we have asked for a room's key since we got a new one, or the edge accepted ours. */
-  #keyRequestCount = 0
 
-  // ---- a document with a member list ------------------------------------------------------------
-
-  /** True while this client presents its invitation instead of an identity's key. */
   get usesInvitation(): boolean {
-    return this.#usesInvitation
+    return this.#presenting === 'invitation'
   }
 
   /** Each connection tries the identities' keys from the beginning. */
@@ -60,42 +46,31 @@ export class Admission {
     this.#denials = []
   }
 
-  /**
-   * Returns the key to present. Without an invitation, we try our own key, then each former
-   * identity's, and finally our own once more.
-   */
-  chooseKey<Key>({ self, invitation, former }: HeldKeys<Key>): Key {
-    if (this.#usesInvitation && invitation !== undefined) {
-      return invitation
+  /** Returns the key to present next. */
+  chooseKey<Key>(keys: HeldKeys<Key>): Key {
+    if (this.usesInvitation && keys.invitation !== undefined) {
+      return keys.invitation
     }
 
-    const identitiesInOrder = [self, ...former]
-    return identitiesInOrder[this.#denials.length] ?? self
+    return this.#untriedIdentityKeys(keys)[0] ?? keys.self
   }
 
-  /** The edge has denied the chosen key. `denial` is undefined if we do not know its reason. */
+  /** The edge has denied the chosen key. `denial` is undefined if its code is new to us. */
   handleDenial(
     denial: Denial | undefined,
     versions: RosterVersions,
-    { invitation, former }: HeldKeys<unknown>,
+    keys: HeldKeys<unknown>,
   ): AfterDenial {
     if (versions.edge < versions.own) {
       return 'upload-roster'
     }
 
-    // With an invitation, we try our own key, then the invitation, and then our own key again.
-    // Another tab may use the invitation at any time, which makes our own key valid.
-    if (invitation !== undefined) {
-      const wasInvitationDenied = this.#usesInvitation
-      this.#usesInvitation = !wasInvitationDenied
-      return wasInvitationDenied ? 'discard-invitation' : 'try-next-key'
+    if (keys.invitation !== undefined) {
+      return this.#handleDenialWhileInvited()
     }
 
     this.#denials.push(denial)
-
-    // One try for each former identity, with our own key before and after them.
-    const triesMax = former.length === 0 ? 1 : former.length + 2
-    if (this.#denials.length < triesMax) {
+    if (this.#untriedIdentityKeys(keys).length > 0) {
       return 'try-next-key'
     }
 
@@ -103,75 +78,57 @@ export class Admission {
       return 'replaced'
     }
 
-    const wasMember = this.#denials.some((reason) => reason !== 'unknown')
-    return wasMember ? 'removed' : 'refused'
+    // `unknown` means that the key was never in the roster.
+    const wasNeverMember = this.#denials.every((reason) => reason === 'unknown')
+    return wasNeverMember ? 'refused' : 'removed'
   }
 
   /**
-   * The edge has answered the entry with which we use our invitation. `result` is undefined if the
-   * roster no longer offers the invitation.
+   * The edge has answered the roster entry that redeems our invitation. `result` is undefined if we
+   * could not make that entry, because the roster no longer offers the invitation.
    */
   handleJoinResult(
     result: RequestResult | undefined,
   ): 'read-again' | 'discard-invitation' | 'quota' {
-    if (result === 'quota') {
-      return 'quota'
-    }
+    switch (result) {
+      // We are a member now, and read the document with our own key.
+      case 'ok':
+        this.#presenting = 'identity'
+        return 'read-again'
 
-    // The roster has changed. We read the rest of it with the invitation, and join then.
-    if (result === 'stale') {
-      return 'read-again'
-    }
+      // The roster has changed. We read the rest of it with the invitation, and join then.
+      case 'stale':
+        return 'read-again'
 
-    this.#usesInvitation = false
-    return result === 'ok' ? 'read-again' : 'discard-invitation'
+      case 'quota':
+        return 'quota'
+
+      default:
+        this.#presenting = 'identity'
+        return 'discard-invitation'
+    }
   }
-
-  // ---- a room's document ------------------------------------------------------------------------
 
   /**
-   * Our key for a room's document is denied or outdated. If the edge's roster is older than ours,
-   * the edge is out of date rather than our key, and a writer can repair that.
+   * We try our own key, then the invitation, and then our own key again. Another tab may use the
+   * invitation at any time, which makes our own key valid.
    */
-  handleOutdatedRoomKey(
-    versions: RosterVersions,
-    { isWriter, denial }: { isWriter: boolean; denial: Denial | undefined },
-  ): 'upload-roster' | 'request-key' {
-    if (versions.edge < versions.own && isWriter && denial !== 'wrong-role') {
-      return 'upload-roster'
+  #handleDenialWhileInvited(): AfterDenial {
+    if (this.#presenting === 'identity') {
+      this.#presenting = 'invitation'
+      return 'try-next-key'
     }
 
-    this.#keyRequestCount += 1
-    return 'request-key'
+    this.#presenting = 'identity'
+    return 'discard-invitation'
   }
 
-  /** The server has returned a key. A new one is always tried, as rotations may come in bursts. */
-  handleRoomKey({ isNew }: { isNew: boolean }): 'try-key' | 'pause' {
-    if (isNew) {
-      this.#keyRequestCount = 0
-      return 'try-key'
-    }
-
-    // It is the key that was denied. We try it again, but pause after every few such answers.
-    const isPauseDue = this.#keyRequestCount % SAME_KEY_ANSWERS_MAX === 0
-    return isPauseDue ? 'pause' : 'try-key'
-  }
-
-  /** The request for a key has failed. Unless that is permanent, ask again after `waitMs`. */
-  handleRoomKeyFailure(error: WaypostError): { isPermanent: boolean; waitMs: number } {
-    // Revoking a user's access invalidates the tokens issued until then, which can include one that
-    // we have only just fetched. So `token-expired` is worth another attempt.
-    const isRefused = error.code === 'not-allowed' && error.cause !== 'token-expired'
-    const isUnavailable = error.code === 'deleted' || error.code === 'version-mismatch'
-
-    return {
-      isPermanent: isRefused || isUnavailable || error.reason === 'identity-replaced',
-      waitMs: backoffMs(this.#keyRequestCount - 1, KEY_RETRY_MS, DOCUMENT_RETRY_MS),
-    }
-  }
-
-  /** The edge has accepted our key, and we can decrypt the document. */
-  recordAdmission(): void {
-    this.#keyRequestCount = 0
+  /**
+   * Our own key comes first, and again last, because another tab may move a former identity's
+   * membership to it while we try those.
+   */
+  #untriedIdentityKeys<Key>({ self, former }: HeldKeys<Key>): Key[] {
+    const inOrder = former.length === 0 ? [self] : [self, ...former, self]
+    return inOrder.slice(this.#denials.length)
   }
 }

@@ -3,7 +3,7 @@
 //
 // A round takes every document with unsent edits, and a batch from the *backlog* of those that this
 // device lacks or that the edge may soon delete. Some rounds also *refresh* a few more documents,
-// in case other members have changed them.
+// in case other members have changed or deleted them.
 
 import { DAY_MS } from '../core/base/units.ts'
 import { DOCUMENT_KEEP_ALIVE_MS } from './limits.ts'
@@ -13,8 +13,11 @@ export const HISTORY_DAYS = 90
 const RECENT_DAYS = 7
 const FREQUENT_DOCUMENTS = 50
 
-/** A refresh covers the documents opened last, and those that have gone unchecked the longest. */
-const REFRESH_COUNTS = { newest: 3, stalest: 2 } as const
+/**
+ * A refresh covers the documents opened last, those that have gone unchecked the longest, and those
+ * that another device has reported as deleted.
+ */
+const REFRESH_COUNTS = { newest: 3, stalest: 2, reportedDeleted: 40 } as const
 /**
  * The most documents that a round takes from the backlog. A client may open 100 sockets a minute,
  * and this leaves most of those to the application.
@@ -37,42 +40,65 @@ export interface ClosedDocument {
 export interface RoundOptions {
   readonly dateMs: number
   readonly isRefresh: boolean
-  /** In the browser's data saver mode, a new device skips the rarely used documents. */
-  readonly savesData: boolean
+  /** In the browser's data saver mode, the backlog leaves out the rarely used documents. */
+  readonly isDataSaverOn: boolean
 }
 
 /** Returns the documents that a round syncs, in order, and whether more are left for the next. */
 export function planRound(
   documents: readonly ClosedDocument[],
-  { dateMs, isRefresh, savesData }: RoundOptions,
+  options: RoundOptions,
 ): { ids: string[]; hasBacklog: boolean } {
-  // A check dated in the future comes from a clock that was wrong. We take the absolute difference,
-  // so that such a date cannot postpone the next check.
-  const ageMs = ({ checkedAtMs = 0 }: ClosedDocument) => Math.abs(dateMs - checkedAtMs)
-  const stalest = documents
-    .filter(({ checkedAtMs }) => checkedAtMs !== undefined)
-    .sort((a, b) => ageMs(b) - ageMs(a))
-
-  // The edge deletes documents that nobody uses, so we check each of ours from time to time.
-  const expiring = stalest.filter((document) => ageMs(document) >= DOCUMENT_KEEP_ALIVE_MS)
-
-  const { recent, frequent, rare } = splitIntoPhases(documents, dateMs)
-  const wanted = savesData ? [...recent, ...frequent] : [...recent, ...frequent, ...rare]
-  const backlog = [...wanted.filter((document) => isOutdated(document, dateMs)), ...expiring]
-
-  const refreshed = [
-    ...recent.slice(0, REFRESH_COUNTS.newest),
-    ...stalest.slice(0, REFRESH_COUNTS.stalest),
-    ...stalest.filter(({ isReportedDeleted }) => isReportedDeleted).slice(0, BATCH_SIZE),
-  ]
-
+  const backlog = findBacklog(documents, options)
   const chosen = new Set([
     ...documents.filter(({ hasUnsentEdits }) => hasUnsentEdits),
-    ...(isRefresh ? refreshed : []),
+    ...(options.isRefresh ? findRefreshed(documents, options.dateMs) : []),
     ...backlog.slice(0, BATCH_SIZE),
   ])
 
   return { ids: [...chosen].map(({ id }) => id), hasBacklog: backlog.length > BATCH_SIZE }
+}
+
+function findBacklog(
+  documents: readonly ClosedDocument[],
+  { dateMs, isDataSaverOn }: RoundOptions,
+) {
+  const { recent, frequent, rare } = groupByUsage(documents, dateMs)
+  const wanted = isDataSaverOn ? [...recent, ...frequent] : [...recent, ...frequent, ...rare]
+  const outdated = wanted.filter((document) => isOutdated(document, dateMs))
+
+  // The edge deletes documents that nobody uses, so we check each of ours from time to time.
+  const expiring = checkedOldestFirst(documents, dateMs).filter(
+    (document) => sinceCheckMs(document, dateMs) >= DOCUMENT_KEEP_ALIVE_MS,
+  )
+
+  return [...outdated, ...expiring]
+}
+
+function findRefreshed(documents: readonly ClosedDocument[], dateMs: number) {
+  const { recent } = groupByUsage(documents, dateMs)
+  const checked = checkedOldestFirst(documents, dateMs)
+  const deletionsToVerify = checked.filter(({ isReportedDeleted }) => isReportedDeleted)
+
+  return [
+    ...recent.slice(0, REFRESH_COUNTS.newest),
+    ...checked.slice(0, REFRESH_COUNTS.stalest),
+    ...deletionsToVerify.slice(0, REFRESH_COUNTS.reportedDeleted),
+  ]
+}
+
+function checkedOldestFirst(documents: readonly ClosedDocument[], dateMs: number) {
+  return documents
+    .filter(({ checkedAtMs }) => checkedAtMs !== undefined)
+    .sort((a, b) => sinceCheckMs(b, dateMs) - sinceCheckMs(a, dateMs))
+}
+
+/**
+ * A check dated in the future comes from a clock that was wrong. We take the absolute difference,
+ * so that such a date cannot postpone the next check.
+ */
+function sinceCheckMs({ checkedAtMs = 0 }: ClosedDocument, dateMs: number): number {
+  return Math.abs(dateMs - checkedAtMs)
 }
 
 /** True if this device has never checked the document, or the user has opened it since then. */
@@ -85,8 +111,8 @@ function isOutdated({ checkedAtMs, openedAtMs }: ClosedDocument, dateMs: number)
   return checkedAtMs < openedAtMs && openedAtMs <= dateMs
 }
 
-/** The phases of a first sync: last week's documents, the most used ones, and the rest. */
-function splitIntoPhases(documents: readonly ClosedDocument[], dateMs: number) {
+/** Returns last week's documents, the most used of the others, and the rest. */
+function groupByUsage(documents: readonly ClosedDocument[], dateMs: number) {
   const daysUsed = ({ days }: ClosedDocument, spanDays: number) =>
     days.filter((day) => day >= dateMs / DAY_MS - spanDays).length
 

@@ -23,8 +23,8 @@ const START_DELAY_MS = 3_000
 const WORK_DELAY_MAX_MS = 10 * MINUTE_MS
 
 /**
- * `backlog` means that more documents are left for the next round. After `refused`, no round starts
- * until the application uses documents again.
+ * `backlog` means that more documents are left for the next round. `refused` means that the edge
+ * has answered `not-allowed`, so no round starts until the application uses documents again.
  */
 export type RoundOutcome = 'done' | 'backlog' | 'failed' | 'refused'
 
@@ -44,15 +44,18 @@ export interface StartRound {
 }
 
 export class BackgroundSchedule implements Machine<BackgroundInput, StartRound> {
-  #state: 'stopped' | 'waiting' | 'syncing' | 'refreshing' = 'stopped'
-  #roundAtMs = NEVER
+  #state: 'stopped' | 'waiting' | 'running' = 'stopped'
+  /** Whether the latest round is a refresh. */
+  #isRefresh = false
+  /** It is `NEVER` when a round starts, and then collects the requests that arrive during it. */
+  #nextRoundAtMs = NEVER
   /** The first round from this time on is a refresh. */
   #refreshAtMs = 0
   /** How many rounds in a row have failed. */
   #failureCount = 0
 
   get wakeAtMs(): number | undefined {
-    return this.#state === 'waiting' ? this.#roundAtMs : undefined
+    return this.#state === 'waiting' ? this.#nextRoundAtMs : undefined
   }
 
   receive(input: BackgroundInput, nowMs: number): StartRound[] {
@@ -63,7 +66,7 @@ export class BackgroundSchedule implements Machine<BackgroundInput, StartRound> 
       case 'used':
         if (this.#state === 'stopped') {
           this.#state = 'waiting'
-          this.#roundAtMs = nowMs + START_DELAY_MS
+          this.#nextRoundAtMs = nowMs + START_DELAY_MS
         }
         break
 
@@ -89,22 +92,27 @@ export class BackgroundSchedule implements Machine<BackgroundInput, StartRound> 
   }
 
   #wake(nowMs: number): StartRound[] {
-    if (this.#state !== 'waiting' || nowMs < this.#roundAtMs) {
+    if (this.#state !== 'waiting' || nowMs < this.#nextRoundAtMs) {
       return []
     }
 
-    const isRefresh = nowMs >= this.#refreshAtMs
-    this.#state = isRefresh ? 'refreshing' : 'syncing'
-    this.#roundAtMs = NEVER
+    this.#state = 'running'
+    this.#isRefresh = nowMs >= this.#refreshAtMs
+    this.#nextRoundAtMs = NEVER
 
-    return [{ kind: 'startRound', isRefresh }]
+    return [{ kind: 'startRound', isRefresh: this.#isRefresh }]
   }
 
   #endRound(outcome: RoundOutcome, nowMs: number): void {
-    const wasRefresh = this.#state === 'refreshing'
-    this.#state = outcome === 'refused' ? 'stopped' : 'waiting'
+    if (outcome === 'refused') {
+      this.#state = 'stopped'
+      this.#failureCount += 1
+      return
+    }
 
-    if (outcome === 'failed' || outcome === 'refused') {
+    this.#state = 'waiting'
+
+    if (outcome === 'failed') {
       this.#startBy(nowMs + backoffMs(this.#failureCount, DOCUMENT_RETRY_MS, WORK_DELAY_MAX_MS))
       this.#failureCount += 1
       return
@@ -112,7 +120,7 @@ export class BackgroundSchedule implements Machine<BackgroundInput, StartRound> 
 
     this.#failureCount = 0
 
-    if (wasRefresh) {
+    if (this.#isRefresh) {
       this.#refreshAtMs = nowMs + REFRESH_PERIOD_MS
     }
 
@@ -121,6 +129,6 @@ export class BackgroundSchedule implements Machine<BackgroundInput, StartRound> 
 
   /** Brings the next round forward to this time, unless it is due earlier. */
   #startBy(atMs: number): void {
-    this.#roundAtMs = Math.min(this.#roundAtMs, atMs)
+    this.#nextRoundAtMs = Math.min(this.#nextRoundAtMs, atMs)
   }
 }

@@ -1,8 +1,6 @@
-// The layout of the signed entries that make up a document's roster and log. README.md in this
-// folder describes each field.
-//
-// The roster has a numbered *slot* for each member. The log holds the encrypted edits, and a
-// *checkpoint* is a snapshot that replaces its beginning.
+// The layout of a document's signed entries. They make up two sequences, which share the type
+// `LogEntry`: the *roster*, which gives each member a numbered *slot*, and the log of encrypted
+// edits. entry-bodies.ts has the bodies of the different kinds.
 
 import { equalBytes, WireError } from '../core/base/bytes.ts'
 import * as t from '../core/base/codec.ts'
@@ -11,18 +9,21 @@ import { SIZES } from '../core/crypto/suite.ts'
 const FORMAT = 1
 /** Kinds and roles are encoded as their index in these lists. */
 const KINDS = [
+  // The log.
   'edit',
-  'largeEdit',
-  'checkpoint',
+  'largeEdit', // An edit whose content is stored beside the entry.
+  'checkpoint', // A snapshot that replaces the log's beginning.
+
+  // The roster.
   'create',
   'invite',
-  'join',
-  'remove',
+  'join', // Turns an invitation into a member.
+  'remove', // An admin ends memberships, and replaces the document's keys.
   'leave',
-  'add',
-  'replace',
-  'delete',
-  'group',
+  'add', // An admin adds a member without an invitation, or changes a member's role.
+  'replace', // A member moves to a new key.
+  'delete', // Deletes the whole document.
+  'group', // Adds a slot that all users with one role in a room share.
   'undelete',
 ] as const
 export const ROLES = ['read', 'write', 'admin'] as const
@@ -31,7 +32,7 @@ export const ROLES = ['read', 'write', 'admin'] as const
  */
 export const ZERO_HASH: Uint8Array = new Uint8Array(SIZES.hash)
 
-/** Size of a *key envelope*, which holds an epoch's two keys encrypted for one member. */
+/** Size of a *key envelope*, which holds the read key and the write key for one member. */
 export const KEY_ENVELOPE_BYTES = SIZES.kemCiphertext + 2 * SIZES.aeadKey + SIZES.tag
 
 export type EntryKind = (typeof KINDS)[number]
@@ -48,18 +49,16 @@ const CONTENT_HEADER_BYTES = 40
 /** The size of the signature's length and the number of envelopes. */
 const LENGTH_FIELDS_BYTES = 4
 
-/** An admin may sign only the last of several entries of these kinds, which then form a *run*. */
+/** An admin who writes several of these in a row, a *run*, need sign only the last. */
 const RUN_KINDS: readonly EntryKind[] = ['invite', 'add', 'remove', 'group']
 
-// ---- entries ------------------------------------------------------------------------------------
-
-const CONTENT = t.prefixed(
+const FIELDS = t.prefixed(
   FORMAT,
   t.record({
     kind: t.oneOf(...KINDS),
-    /** The version of the application's data model. */
+    /** A number with which the application marks its data model. */
     schema: t.u16,
-    /** How many roster entries the signer had seen. */
+    /** The roster's version, which is how many of its entries the signer had seen. */
     version: t.u16,
     /** The number of the signer's slot in the roster. */
     signer: t.u16,
@@ -71,10 +70,10 @@ const CONTENT = t.prefixed(
     body: t.rest,
   }),
 )
-export type EntryFields = t.Infer<typeof CONTENT>
+export type EntryFields = t.Infer<typeof FIELDS>
 
 export interface LogEntry extends EntryFields {
-  /** The encoded `EntryFields`. */
+  /** The encoded `EntryFields`, including the body. */
   readonly content: Uint8Array
   /** Empty if the signature of a later entry, which is sent along with this one, covers it. */
   readonly signature: Uint8Array
@@ -89,14 +88,16 @@ export interface LogEntry extends EntryFields {
 
 export const isEdit = ({ kind }: EntryFields) => kind === 'edit' || kind === 'largeEdit'
 
+export const isRosterEntry = (entry: EntryFields) => !isEdit(entry) && entry.kind !== 'checkpoint'
+
 const SIGNED = t.record({
   signature: t.sized(t.rest),
   envelopes: t.list(t.bytes(KEY_ENVELOPE_BYTES), { count: t.u16 }),
   content: t.rest,
 })
 
-export function entryContent(fields: EntryFields): Uint8Array {
-  return t.encode(CONTENT, fields, CONTENT_HEADER_BYTES + fields.body.length)
+export function encodeEntryFields(fields: EntryFields): Uint8Array {
+  return t.encode(FIELDS, fields, CONTENT_HEADER_BYTES + fields.body.length)
 }
 
 export function encodeLogEntry(
@@ -116,8 +117,8 @@ export function encodedSize(entry: Pick<LogEntry, 'signature' | 'envelopes' | 'c
  * admin made both, and `next` contains the other's hash.
  */
 export function isCoveredBy(entry: LogEntry, next: LogEntry): boolean {
-  const areByAdmin = RUN_KINDS.includes(entry.kind) && RUN_KINDS.includes(next.kind)
-  return areByAdmin && next.signer === entry.signer && equalBytes(next.previous, entry.hash)
+  const areRunKinds = RUN_KINDS.includes(entry.kind) && RUN_KINDS.includes(next.kind)
+  return areRunKinds && next.signer === entry.signer && equalBytes(next.previous, entry.hash)
 }
 
 /**
@@ -158,56 +159,8 @@ export function parseLogEntry(bytes: Uint8Array): Omit<LogEntry, 'hash'> {
   const content = detach(signed.content)
   const signature = detach(signed.signature)
 
-  return { ...t.decode(CONTENT, content), envelopes: signed.envelopes, content, signature }
+  return { ...t.decode(FIELDS, content), envelopes: signed.envelopes, content, signature }
 }
-
-// ---- the bodies of entries ----------------------------------------------------------------------
-
-const hash = t.bytes(SIZES.hash)
-
-/** A position in a log. The digest is a running hash of all entries up to `seq`. */
-const POSITION = t.record({ seq: t.u32, digest: hash })
-export type LogPosition = t.Infer<typeof POSITION>
-
-export const LOG_START: LogPosition = { seq: 0, digest: ZERO_HASH }
-
-const BLOB_NAME = t.record({ hash, length: t.u32 })
-const CHECKPOINT = t.record({ blob: BLOB_NAME, position: POSITION })
-
-/** Identifies a blob, which holds data that is too large for an entry. */
-export type BlobName = t.Infer<typeof BLOB_NAME>
-
-export function largeEditBody(blob: BlobName): Uint8Array {
-  return t.encode(BLOB_NAME, blob)
-}
-
-/** `position` is that of the last entry that the checkpoint replaces. */
-export function checkpointBody(blob: BlobName, position: LogPosition): Uint8Array {
-  return t.encode(CHECKPOINT, { blob, position })
-}
-
-export const readBlobName = ({ body }: EntryFields): BlobName =>
-  t.decode(t.extensible(BLOB_NAME), body)
-
-/** Returns the log position at which a checkpoint ends. */
-export const readLogPosition = ({ body }: EntryFields): LogPosition =>
-  t.decode(CHECKPOINT, body).position
-
-const MEMBER_RECORD = t.record({
-  id: hash,
-  signingKey: t.bytes(SIZES.signaturePublicKey),
-  sealingKey: t.bytes(SIZES.kemPublicKey),
-  /** The hash of the key that opens the document's socket. */
-  accessHash: hash,
-})
-
-/** The public keys of a member or an invitation. */
-export type MemberRecord = t.Infer<typeof MEMBER_RECORD>
-
-export const encodeMemberRecord = (record: MemberRecord): Uint8Array =>
-  t.encode(MEMBER_RECORD, record)
-export const readMemberRecord = MEMBER_RECORD.read
-export const readRole = t.oneOf(...ROLES).read
 
 /**
  * True for the roster entries that the edge refuses from a user whose token is read-only. That

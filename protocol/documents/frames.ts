@@ -1,9 +1,9 @@
 // Defines the frames of a document's socket. Each consists of a 1-byte type, a 4-byte number and a
 // payload. What the number means depends on the type (see `TYPES`).
 //
-// The *roster* is the signed list of members, and its *version* is its number of entries. A *seq*
+// The *roster* is the signed list of members, and its version is its number of entries. A *seq*
 // numbers an entry of the log of edits. A *checkpoint* is a snapshot that replaces the log's
-// beginning. A *blob* is content that is too large for an entry, and travels in parts.
+// beginning. Content that is too large for an entry travels in parts, as a blob.
 
 import { utf8 } from '../core/base/bytes.ts'
 import * as t from '../core/base/codec.ts'
@@ -34,7 +34,10 @@ const TYPES = {
 
   /** Payload: a `ReadRequest`. The answer is `page` or `denied`. */
   read: 0x80,
-  /** Number: 0, or the first seq that the client has not read. Payload: an entry. */
+  /**
+   * Payload: an entry of the log or the roster. Number: 0, or for a roster entry that the client
+   * has just made, the first seq that it has not read. A removal is `stale` if that seq exists.
+   */
   append: 0x81,
   /** Number: the part's index. Payload: one part of the next entry's blob. */
   upload: 0x82,
@@ -46,7 +49,10 @@ const TYPES = {
   downloadCheckpoint: 0x85,
   /** Payload: a list of roster entries, of which only the last is signed. */
   appendRun: 0x86,
-  /** Number: the last seq received, or 0. Payload: a date (8 bytes). Returns a `VersionPage`. */
+  /**
+   * Asks for the content as it was at a date, and returns a `VersionPage`. Number: the last seq
+   * received, or 0. Payload: the date (8 bytes).
+   */
   readVersion: 0x87,
   /** Its `result` follows the pages of all entries that have been stored so far. */
   barrier: 0x8a,
@@ -60,7 +66,7 @@ const TYPES = {
 
   // From the edge.
 
-  /** Payload: a `LogPage`. After the last one, each new entry arrives in a page with `isLast`. */
+  /** Payload: a `LogPage`. Once the client has caught up, each new entry arrives in one. */
   page: 0x90,
   /** Number: the edge's roster version. Payload: an index into `DENIALS` (1 byte). */
   denied: 0x91,
@@ -149,16 +155,23 @@ export const RELAYED_PRESENCE = t.record({
 
 const hash = t.bytes(SIZES.hash)
 
-/**
- * Tells the edge what the client has: a roster version, a checkpoint (`base`, or 0) and a log
- * position.
- */
+/** Tells the edge who the client is, and what it has already. */
 const READ = t.extensible(
-  t.record({ accessKey: hash, version: t.u16, base: t.u32, seq: t.u32, digest: hash }),
+  t.record({
+    /** The secret that identifies a member to the edge. */
+    accessKey: t.bytes(SIZES.hash),
+    rosterVersion: t.u16,
+    /** Where the client's checkpoint ends, or 0 if it has none. */
+    checkpointSeq: t.u32,
+    /** The client's last entry of the log, and the running hash of all entries up to that. */
+    seq: t.u32,
+    digest: hash,
+  }),
 )
 export type ReadRequest = t.Infer<typeof READ>
 
-export const readFrame = (request: ReadRequest) => documentFrame('read', 0, t.encode(READ, request))
+export const encodeReadFrame = (request: ReadRequest) =>
+  documentFrame('read', 0, t.encode(READ, request))
 export const parseRead = (payload: Uint8Array) => t.decode(READ, payload)
 
 const ENTRY = t.sized(t.rest, t.u32)
@@ -168,11 +181,11 @@ const PAGE = t.extensible(
   t.record({
     /** The bits of `PAGE_FLAGS`. */
     flags: t.u8,
-    /** The version of the edge's roster. `rosterHash` is the hash of its last entry. */
-    version: t.u16,
+    rosterVersion: t.u16,
+    /** The hash of the last entry of the edge's roster. */
     rosterHash: hash,
     /** The version up to which the edge's roster has every member's encrypted keys. */
-    completeVersion: t.u16,
+    envelopesCompleteUpTo: t.u16,
     /** The sequence number that precedes the first of `entries`. */
     after: t.u32,
     /** Roster entries that the client lacks. */
@@ -184,20 +197,20 @@ const PAGE = t.extensible(
 )
 
 export interface LogPage extends Omit<t.Infer<typeof PAGE>, 'flags'> {
-  /** If false, the client must send another `read`. */
+  /** True if the client has caught up with this page. Otherwise it must send another `read`. */
   readonly isLast: boolean
   /** True if the client's log is not a prefix of the edge's, so the client must replace its log. */
   readonly isRestart: boolean
   /** Set if the document is deleted, and that can no longer be undone. */
-  readonly isFinal?: boolean
+  readonly isDeletionFinal?: boolean
 }
 
 const PAGE_FLAGS = { last: 1, restart: 2, final: 4 } as const
 
-export function pageFrame(page: LogPage) {
+export function encodePageFrame(page: LogPage) {
   const last = page.isLast ? PAGE_FLAGS.last : 0
   const restart = page.isRestart ? PAGE_FLAGS.restart : 0
-  const final = page.isFinal ? PAGE_FLAGS.final : 0
+  const final = page.isDeletionFinal ? PAGE_FLAGS.final : 0
 
   return documentFrame('page', 0, t.encode(PAGE, { ...page, flags: last | restart | final }))
 }
@@ -207,12 +220,12 @@ export function parsePage(payload: Uint8Array): LogPage {
   const has = (flag: number) => (flags & flag) !== 0
 
   const page = { ...fields, isLast: has(PAGE_FLAGS.last), isRestart: has(PAGE_FLAGS.restart) }
-  return has(PAGE_FLAGS.final) ? { ...page, isFinal: true } : page
+  return has(PAGE_FLAGS.final) ? { ...page, isDeletionFinal: true } : page
 }
 
-/** A part of an earlier version. The last page has no entries. */
+/** A part of the content as it was at an earlier date. The last page has no entries. */
 export const VERSION_PAGE = t.record({
-  /** The entry of the checkpoint on which the version builds. It is empty if there is none. */
+  /** The entry of the checkpoint on which that content builds. It is empty if there is none. */
   checkpoint: ENTRY,
   /** The sequence number that precedes the first of `entries`. */
   after: t.u32,

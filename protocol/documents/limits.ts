@@ -6,24 +6,29 @@
 import { DAY_MS, KIB, MIB } from '../core/base/units.ts'
 import { integer } from '../core/edge/settings/setting-types.ts'
 
+// ---- settings, which the edge's operator can change ---------------------------------------------
+
 export const DOCUMENT_BYTES_MAX = /* @__PURE__ */ integer(
   'Maximum size of a shared document in bytes, including its roster and checkpoint but not its two backups. Further edits stay on their devices with the error `too-large`. 0 disables document storage',
   { default: 64 * MIB, min: 0, max: 1024 * MIB },
 )
+export const DOCUMENT_IDLE_MS = /* @__PURE__ */ integer(
+  'Time in milliseconds after which an edge without logins deletes an unused document. Devices renew their documents at least every 90 days, and upload a deleted one again. 0 disables deletion',
+  { default: 270 * DAY_MS, min: 0, max: 3_650 * DAY_MS },
+)
+
+// ---- fixed limits -------------------------------------------------------------------------------
+
 /**
  * The number of log entries after which the edge asks a writer for a checkpoint. It asks sooner if
- * they take 64 KiB plus a quarter of the last checkpoint's size.
+ * they are large (see compaction.ts).
  */
 export const DOCUMENT_CHECKPOINT_ENTRIES = 500
 /**
- * A device that is in use checks each of its closed documents at least this often. By default the
- * edge keeps an unused document 180 days longer, so that a user can stay away for that long.
+ * A device renews each of its documents at the edge at least this often. With DOCUMENT_IDLE_MS at
+ * its default of 270 days, a user can thus stay away for 180 days without losing one.
  */
 export const DOCUMENT_KEEP_ALIVE_MS = 90 * DAY_MS
-export const DOCUMENT_IDLE_MS = /* @__PURE__ */ integer(
-  'Time in milliseconds after which an open edge deletes an unused document. Devices renew their closed documents at least every 90 days, and upload a deleted one again. 0 disables deletion',
-  { default: 270 * DAY_MS, min: 0, max: 3_650 * DAY_MS },
-)
 
 /**
  * Maximum number of members plus unused invitations. Each of them adds 1.2 kB to the roster entry
@@ -54,18 +59,18 @@ export const LIVE_BYTES_MAX = 64 * KIB
 export const DOCUMENT_PRESENCE_BYTES_MAX = 60 * KIB
 
 /**
- * If another client's live edit does not appear in the log, a writer appends the edit on that
- * client's behalf. The writer first waits for between one and two times this delay.
+ * If another client's live edit does not appear in the log, a writer *adopts* it: it appends the
+ * edit on that client's behalf. The writer first waits for between one and two times this delay.
  */
 export const ADOPT_DELAY_MS = 8_000
 /**
- * Daily limits on the edits that an open document appends on behalf of other clients. Above the
- * byte limit, the client ignores live edits and waits for them to appear in the log. Above the
- * entry limit, the client appends such edits in batches, once per `ADOPT_BATCH_MS`.
+ * Daily limits on the edits that a client adopts in one document. Above the byte limit, it ignores
+ * live edits and waits for them to appear in the log. Above the entry limit, it adopts edits in
+ * batches, once per `ADOPT_BATCH_MS`.
  */
 export const ADOPTED_PER_DAY = { bytes: 4 * MIB, entries: 120 } as const
 export const ADOPT_BATCH_MS = 300_000
 /** Delay before a client retries after the edge has refused it. */
 export const DOCUMENT_RETRY_MS = 30_000
-/** Minimum intervals between live frames. They keep a client within the `DOCUMENT_RATE` limit. */
+/** Minimum intervals between live frames. They keep a client within the edge's rate limit. */
 export const LIVE_PERIOD_MS = { edit: 10, presence: 100 } as const

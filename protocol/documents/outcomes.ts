@@ -5,13 +5,13 @@
 // - A *move*. When a user's identity is replaced, as after a theft, each of the user's documents
 //   must make the new identity a member instead of the old one (client/documents/replacement.ts).
 
-import type { SyncProblem, SyncRefusal } from './sync-state.ts'
+import type { ConnectionError, SyncProblem } from './sync-state.ts'
 
 /** What keeps the document from syncing, if anything. */
 export interface SyncObstacle {
   readonly problem: SyncProblem | undefined
   /** The error that ended the last connection, if there was one. */
-  readonly refusal: SyncRefusal | undefined
+  readonly refusal: ConnectionError | undefined
 }
 
 /** Judges a background sync that has ended with unsaved edits or an incomplete copy. */

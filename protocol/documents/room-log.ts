@@ -3,7 +3,7 @@
 // The edge stores a document as a *log* of edits. When that grows long, the edge asks for a
 // *checkpoint*, which is a snapshot that replaces the log's beginning.
 
-import type { LogPosition } from './entry.ts'
+import type { LogPosition } from './entry-bodies.ts'
 
 export interface DocumentLog {
   /** The decrypted checkpoint and entries. Any of them may be malformed or harmful. */

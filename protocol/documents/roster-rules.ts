@@ -1,6 +1,7 @@
 // The rules for who may change a document's signed roster of members (roster.ts). There is one
 // function for each kind of entry. It parses the entry's body, and returns the change that the
 // entry makes, or undefined if that change is not allowed. Nothing here modifies the roster.
+// The fields of a body are read in the order in which they lie on the wire.
 //
 // A *slot* holds the public keys and the role of one member or invitation, or of a *group*: all
 // users with one role in a room. Rotating the document's keys starts a new epoch, and encrypts the
@@ -8,13 +9,8 @@
 
 import { equalBytes, type Reader } from '../core/base/bytes.ts'
 import { SIZES } from '../core/crypto/suite.ts'
-import {
-  type EntryFields,
-  type EntryKind,
-  isLowerRole,
-  readMemberRecord,
-  readRole,
-} from './entry.ts'
+import { type EntryFields, type EntryKind, isLowerRole } from './entry.ts'
+import { readMemberRecord, readRole } from './entry-bodies.ts'
 import { DOCUMENT_MEMBERS_MAX } from './limits.ts'
 import {
   type EnvelopeLocation,
@@ -24,12 +20,10 @@ import {
 } from './roster-slot.ts'
 
 /**
- * Maximum number of invitations over a document's lifetime, so that roster versions fit in 16 bits.
- * `invite` rejects once the limit is reached.
+ * Maximum number of slots over a document's lifetime, so that roster versions fit in 16 bits. An
+ * invitation and the member who uses it take one slot each.
  */
-const INVITATIONS_MAX = 10_000
-/** An invitation and the member who uses it take one slot each. */
-const SLOTS_MAX = 2 * INVITATIONS_MAX
+const SLOTS_MAX = 20_000
 
 /**
  * How often a member who is not an admin may replace its key. Each replacement adds an entry and
@@ -85,8 +79,8 @@ export function decideChange(
     return undefined
   }
 
-  // Apart from changes of key, a deleted document accepts only an admin's `undelete`.
-  if (roster.isDeleted && !isChangeOfKey(kind)) {
+  // Apart from `replace` and `leave`, a deleted document accepts only an admin's `undelete`.
+  if (roster.isDeleted && !isAllowedWhileDeleted(kind)) {
     const isAdmin = signer.role === 'admin' && signer.invitation === undefined
     return kind === 'undelete' && isAdmin ? {} : undefined
   }
@@ -142,7 +136,7 @@ function decideAdminChange(
     case 'group':
       return addGroup(roster, body)
     case 'remove':
-      return remove(roster, signer, body)
+      return removeAndRotate(roster, signer, body)
     default:
       return undefined
   }
@@ -150,7 +144,8 @@ function decideAdminChange(
 
 function create(body: Reader): RosterChange {
   const added = { role: readRole(body), ...readMemberRecord(body) }
-  return { added, salt: body.bytes(SIZES.hash) }
+  const salt = body.bytes(SIZES.hash) // The document's id is derived from this and the creator's.
+  return { added, salt }
 }
 
 function invite(roster: RosterState, signer: RosterSlot, body: Reader): RosterChange | undefined {
@@ -187,10 +182,10 @@ function add(roster: RosterState, signer: RosterSlot, body: Reader): RosterChang
   const isDemoted = existing !== undefined && isLowerRole(added.role, existing.role)
   const ended = existing ? [existing] : []
 
-  // The proof is the new member's own signature, which this kind of entry may omit.
+  // The proof is the member's signature on its public key. An earlier slot makes it unnecessary.
   const proof = body.bytes(body.remaining > 0 ? SIZES.signature : 0)
 
-  return { added: { ...added, isAdded: true, isDemoted }, ended, proof }
+  return { added: { ...added, isAddedByAdmin: true, isDemoted }, ended, proof }
 }
 
 /**
@@ -261,8 +256,12 @@ function replaceKey(
   return { added, ended: [signer], proof: body.bytes(SIZES.signature) }
 }
 
-/** Ends some slots and starts a new epoch. It may end none, if `needsNewKeys` is true. */
-function remove(roster: RosterState, signer: RosterSlot, body: Reader): RosterChange | undefined {
+/** Ends some slots and starts a new epoch. The list is empty if the entry only rotates the keys. */
+function removeAndRotate(
+  roster: RosterState,
+  signer: RosterSlot,
+  body: Reader,
+): RosterChange | undefined {
   const numbers = Array.from({ length: body.u16() }, () => body.u16())
   const ended = roster.active.filter(({ number }) => numbers.includes(number))
   const isPointless = ended.length === 0 && !roster.needsNewKeys
@@ -284,14 +283,15 @@ function remove(roster: RosterState, signer: RosterSlot, body: Reader): RosterCh
 
 /** The body has only the hash of the key envelopes, which travel beside the signed content. */
 function readEnvelopeLocation(roster: RosterState, body: Reader): EnvelopeLocation {
-  return { epoch: roster.epoch, version: roster.version, index: 0, hash: body.bytes(SIZES.hash) }
+  return { epoch: roster.epoch, entryIndex: roster.version, index: 0, hash: body.bytes(SIZES.hash) }
 }
 
 /**
  * True for the entries that even a deleted document accepts. If someone steals an admin's key and
- * deletes the document, that admin must be able to move to a new key and then undelete it.
+ * deletes the document, that admin must be able to move to a new key and then undelete it. If both
+ * keys are members already, one of them moves by leaving.
  */
-export const isChangeOfKey = (kind: EntryKind) => kind === 'replace' || kind === 'leave'
+export const isAllowedWhileDeleted = (kind: EntryKind) => kind === 'replace' || kind === 'leave'
 
 /**
  * The edge recognizes a member by the `accessHash` in its slot. True if the change adds a slot with

@@ -1,11 +1,13 @@
 // The records of a document's signed roster of members (roster.ts), whose `version` is its number
 // of entries.
 //
-// A *slot* holds the public keys and the role of one member or invitation. The document's keys
-// change with each epoch, and are encrypted for each slot in an *envelope*.
+// A *slot* holds a role and public keys, usually of one member (see `slotKind`). The document's
+// keys are replaced whenever a member is removed, which starts a new *epoch*. They are encrypted
+// for each slot in an *envelope*.
 
 import { SECOND_MS } from '../core/base/units.ts'
-import type { DocumentRole, MemberRecord } from './entry.ts'
+import type { DocumentRole } from './entry.ts'
+import type { MemberRecord } from './entry-bodies.ts'
 import { INVITATION_LIFETIME_MS } from './limits.ts'
 
 interface Invitation {
@@ -25,15 +27,15 @@ export interface RosterSlot extends MemberRecord {
   until: number
   /** Set if the slot is an invitation, and not a member. */
   readonly invitation?: Invitation
+  /** True for a slot that all users with this role in a room share, in that room's document. */
+  readonly isGroup?: boolean
   /**
    * True if an admin added this member directly, without an invitation. The admin cannot know the
    * keys that the member derives for this document. Envelopes are therefore encrypted to the public
    * key that the member's identity has published, and the edge admits the member by its peer id.
    */
-  readonly isAdded?: boolean
-  /** True if everyone who has this role in a room's document shares the slot. */
-  readonly isGroup?: boolean
-  /** True if this slot replaced one with a higher role. */
+  readonly isAddedByAdmin?: boolean
+  /** True if an admin added this slot in place of the member's old one, which had a higher role. */
   readonly isDemoted?: boolean
   /**
    * Set if a member moved here from another slot by replacing its key. `count` says how many times
@@ -49,8 +51,8 @@ export interface RosterSlot extends MemberRecord {
 
 export interface EnvelopeLocation {
   readonly epoch: number
-  /** The version of the entry that carries the envelope. */
-  readonly version: number
+  /** The index of the roster entry that carries the envelope. */
+  readonly entryIndex: number
   /** The position among that entry's envelopes. */
   readonly index: number
   /** The signed hash of all of that entry's envelopes. */
@@ -63,17 +65,34 @@ export interface RosterChange {
   readonly added?: Omit<RosterSlot, 'number' | 'since' | 'until'>
   /** The slots that the entry ends. */
   readonly ended?: readonly RosterSlot[]
-  /** For `create`, the salt from which the document's id is derived. */
+  /** In a document's first entry, the salt from which the document's id is derived. */
   readonly salt?: Uint8Array
-  /** For `add`, `join` and `replace`, the new member's signature, which `add` may omit. */
+  /** The new member's own signature, which crypto/member-proofs.ts checks. */
   readonly proof?: Uint8Array
   /** Set if the entry starts a new epoch. */
-  readonly rotation?: {
-    readonly previousKey: Uint8Array
-    readonly envelopes: ReadonlyMap<RosterSlot, EnvelopeLocation>
-    /** The hashes of the removed members' edits that stay valid. */
-    readonly retained: readonly Uint8Array[]
+  readonly rotation?: KeyRotation
+}
+
+export interface KeyRotation {
+  /** The previous epoch's read key, encrypted with the new one. */
+  readonly previousKey: Uint8Array
+  /** One for each slot that stays. */
+  readonly envelopes: ReadonlyMap<RosterSlot, EnvelopeLocation>
+  /** The hashes of the removed members' edits that stay valid. */
+  readonly retained: readonly Uint8Array[]
+}
+
+/** Returns who holds the slot's keys. Only those of a `member` belong to one identity. */
+export function slotKind(slot: RosterSlot): 'member' | 'invitation' | 'group' | 'password' {
+  if (slot.invitation !== undefined) {
+    return 'invitation'
   }
+
+  if (slot.isGroup) {
+    return 'group'
+  }
+
+  return isPasswordSlot(slot) ? 'password' : 'member'
 }
 
 /**

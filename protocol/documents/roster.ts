@@ -3,16 +3,17 @@
 //
 // Each member or invitation has a numbered *slot*, which holds its public keys and role. Every
 // removal rotates the keys. That starts a new epoch, whose keys are encrypted for each slot in an
-// *envelope*. The roster's `version` is its number of entries.
+// *envelope*.
 //
-// An entry is added in two steps: `check` returns the change that it would make (roster-rules.ts),
-// and `apply` makes that change. In between, crypto/signatures.ts verifies the signatures.
+// A version is always a number of entries. An entry names the version that it builds on, which is
+// thus its index in `entries`, and creates the next one. `planChange` returns the change that it
+// would make (roster-rules.ts), and `apply` makes it once the caller has verified the signatures.
 
 import { equalBytes, Reader } from '../core/base/bytes.ts'
 import { toBase64url } from '../core/base/encoding.ts'
 import { type EntryFields, isEdit, type LogEntry, ZERO_HASH } from './entry.ts'
-import { copiesAccessHash, decideChange, isChangeOfKey } from './roster-rules.ts'
-import type { EnvelopeLocation, RosterChange, RosterSlot } from './roster-slot.ts'
+import { copiesAccessHash, decideChange, isAllowedWhileDeleted } from './roster-rules.ts'
+import type { EnvelopeLocation, KeyRotation, RosterChange, RosterSlot } from './roster-slot.ts'
 
 interface Epoch {
   /** The first roster version of this epoch. */
@@ -51,9 +52,9 @@ export class DocumentRoster {
     return this.deletion !== undefined
   }
 
-  /** The entry that has deleted the document. Only a change of a member's key can follow it. */
+  /** The entry that has deleted the document. Members may still replace their key or leave. */
   get deletion(): LogEntry | undefined {
-    const last = this.entries.findLast(({ kind }) => !isChangeOfKey(kind))
+    const last = this.entries.findLast(({ kind }) => !isAllowedWhileDeleted(kind))
     return last?.kind === 'delete' ? last : undefined
   }
 
@@ -88,12 +89,15 @@ export class DocumentRoster {
    * and so knows keys that it must no longer have.
    */
   get needsNewKeys(): boolean {
-    const since = this.epochSince
-    const isExposed = this.slots.some(
-      (slot) => (slot.isDemoted || slot.replaces) && slot.since > since,
-    )
+    // A demotion or a new key gives the member a new slot.
+    const lastRotation = this.epochSince
+    const newSlots = this.slots.filter(({ since }) => since > lastRotation)
+    const newEntries = this.entries.slice(lastRotation)
 
-    return isExposed || this.entries.slice(since).some(({ kind }) => kind === 'leave')
+    return (
+      newSlots.some(({ isDemoted, replaces }) => isDemoted || replaces !== undefined) ||
+      newEntries.some(({ kind }) => kind === 'leave')
+    )
   }
 
   // ---- key envelopes ----------------------------------------------------------------------------
@@ -103,8 +107,8 @@ export class DocumentRoster {
    * without its envelopes, so whoever passes it on can leave them out. Devices and the edge compare
    * this number to fill their gaps.
    */
-  get completeVersion(): number {
-    return Math.min(this.version, ...this.missingEnvelopes.map(({ version }) => version))
+  get envelopesCompleteUpTo(): number {
+    return Math.min(this.version, ...this.missingEnvelopes.map(({ entryIndex }) => entryIndex))
   }
 
   get missingEnvelopes(): EnvelopeLocation[] {
@@ -113,14 +117,14 @@ export class DocumentRoster {
       .filter((location) => this.envelopeAt(location) === undefined)
   }
 
-  envelopeAt({ version, index }: EnvelopeLocation): Uint8Array | undefined {
-    return this.entries[version]?.envelopes[index]
+  envelopeAt({ entryIndex, index }: EnvelopeLocation): Uint8Array | undefined {
+    return this.entries[entryIndex]?.envelopes[index]
   }
 
   /** Replaces the envelopes of an entry in the roster, and returns the entry to store. */
-  setEnvelopes(version: number, envelopes: readonly Uint8Array[]): LogEntry {
-    const entry = { ...(this.entries[version] as LogEntry), envelopes }
-    this.entries[version] = entry
+  setEnvelopes(entryIndex: number, envelopes: readonly Uint8Array[]): LogEntry {
+    const entry = { ...(this.entries[entryIndex] as LogEntry), envelopes }
+    this.entries[entryIndex] = entry
     return entry
   }
 
@@ -128,7 +132,11 @@ export class DocumentRoster {
 
   /** Returns the hash of the entry that created this version. */
   hashAt(version: number): Uint8Array {
-    return this.entries[version - 1]?.hash ?? ZERO_HASH
+    return this.#entryThatCreated(version)?.hash ?? ZERO_HASH
+  }
+
+  #entryThatCreated(version: number): LogEntry | undefined {
+    return this.entries[version - 1]
   }
 
   epochAt(version: number): number {
@@ -142,7 +150,7 @@ export class DocumentRoster {
 
   /** Returns the entry that has ended a slot, or undefined while it is active. */
   endingEntryOf({ until }: RosterSlot): LogEntry | undefined {
-    return this.entries[until - 1]
+    return this.#entryThatCreated(until)
   }
 
   /** Returns the slot to which a member has moved from this one by replacing its key. */
@@ -155,7 +163,7 @@ export class DocumentRoster {
    * other keys. There can be several, because an id may be added again after it has moved. Removals
    * and demotions use this, so that a member cannot evade them by replacing its key.
    */
-  follow(id: Uint8Array): RosterSlot[] {
+  findWithSuccessors(id: Uint8Array): RosterSlot[] {
     const ids = new Set([toBase64url(id)])
     const isFollowed = (slot?: RosterSlot) => slot !== undefined && ids.has(toBase64url(slot.id))
 
@@ -180,8 +188,10 @@ export class DocumentRoster {
     return wasActive ? slot : undefined
   }
 
+  // ---- judging edits and checkpoints ------------------------------------------------------------
+
   /** Returns true if this is an edit or a checkpoint, and its signer is a writer or an admin. */
-  allows(entry: EntryFields): boolean {
+  isContentByWriter(entry: EntryFields): boolean {
     const slot = this.signerOf(entry)
     if (slot === undefined || slot.invitation !== undefined) {
       return false
@@ -213,7 +223,7 @@ export class DocumentRoster {
    * Returns the change that the entry would make, or undefined if the entry cannot validly be
    * appended to the roster. Throws a WireError if the entry is malformed.
    */
-  check(entry: EntryFields): RosterChange | undefined {
+  planChange(entry: EntryFields): RosterChange | undefined {
     const isNext =
       entry.version === this.version && equalBytes(entry.previous, this.hashAt(this.version))
     if (!isNext) {
@@ -227,9 +237,6 @@ export class DocumentRoster {
     }
 
     body.end()
-
-    // The edge identifies members by their access hashes, so a new slot with another member's hash
-    // could take over that member's sockets.
     return copiesAccessHash(this, change) ? undefined : change
   }
 
@@ -258,29 +265,39 @@ export class DocumentRoster {
       return [entry]
     }
 
-    this.epochs.push({ since, previousKey: rotation.previousKey })
+    this.#startEpoch(rotation)
+    const strippedEntries = this.#dropEnvelopesExceptOf(entry)
+    return [...strippedEntries, entry]
+  }
 
-    for (const [slot, location] of rotation.envelopes) {
+  #startEpoch({ previousKey, envelopes, retained }: KeyRotation): void {
+    this.epochs.push({ since: this.version, previousKey })
+
+    for (const [slot, location] of envelopes) {
       slot.envelope = location
     }
 
-    for (const hash of rotation.retained) {
+    for (const hash of retained) {
       this.#retainedHashes.add(toBase64url(hash))
     }
+  }
 
-    const obsolete = this.entries.filter((other) => other !== entry && other.envelopes.length > 0)
-    return [...obsolete.map(({ version }) => this.setEnvelopes(version, [])), entry]
+  /** Returns the entries that have lost their envelopes. */
+  #dropEnvelopesExceptOf(newest: LogEntry): LogEntry[] {
+    const obsolete = this.entries.filter((entry) => entry !== newest && entry.envelopes.length > 0)
+    return obsolete.map(({ version }) => this.setEnvelopes(version, []))
   }
 
   /**
-   * Discards the entries after this version, but never the creation entry, a removal, or an entry
-   * whose signature covers one that stays. Returns true if any were discarded.
+   * A client may learn entries from a peer that the edge then turns out not to have. This discards
+   * the entries after a version, but never the first entry or a rotation of the keys. Returns true
+   * if any were discarded.
    */
   rewind(version: number): boolean {
     let length = Math.max(version, 1, this.epochSince)
 
-    // An unsigned entry is proved by a later one, so we keep everything up to that signature.
-    while (this.entries[length - 1]?.signature.length === 0) {
+    // An admin need sign only the last of several entries in a row, so we never cut before that one.
+    while (this.#entryThatCreated(length)?.signature.length === 0) {
       length++
     }
 

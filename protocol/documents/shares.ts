@@ -45,7 +45,10 @@ export const SHARE = t.record({
 })
 export type Share = t.Infer<typeof SHARE>
 
-export const shareKey = ({ document, sender }: Share) => `share/${document}/${sender}`
+/** The start of the storage keys of one document's shares, or of all shares. */
+export const sharePrefix = (document?: string) =>
+  document === undefined ? 'share/' : `share/${document}/`
+export const shareKey = ({ document, sender }: Share) => sharePrefix(document) + sender
 
 /** Binds the encrypted name to its document. */
 export const shareContext = (document: string) => ({

@@ -15,10 +15,14 @@ export type WriteProblem = 'too-large' | 'quota' | 'read-only'
 /** Why a document cannot sync with the edge. */
 export type SyncProblem =
   | WriteProblem
+  /** The edge does not let us in. The accompanying error says whether that can change. */
   | 'refused'
+  /** We are no longer a member. This is the only problem that ends the retries by itself. */
   | 'removed'
   | 'deleted'
+  /** The edge has sent something malformed or forged. */
   | 'unverified'
+  /** The document has an entry from a newer version. */
   | 'version-mismatch'
   | 'internal'
 
@@ -30,7 +34,7 @@ export const PROBLEM_BY_RESULT: Partial<Record<RequestResult, WriteProblem>> = {
 }
 
 /** An error that has ended the connection, and that the application is told about. */
-export interface SyncRefusal {
+export interface ConnectionError {
   readonly error: WaypostError
   /** False if a later socket may be accepted, for instance because the document is crowded now. */
   readonly isPermanent: boolean
@@ -38,10 +42,12 @@ export interface SyncRefusal {
   readonly isBan?: boolean
 }
 
-/** Why the client ends a connection. Without a `problem`, it merely has to start over. */
+/** Why the client ends a connection. */
 export interface Interruption {
+  /** Undefined if nothing is wrong, and the client merely has to start over. */
   readonly problem?: SyncProblem | undefined
-  readonly refusal?: SyncRefusal
+  /** The details of `problem`, if there is more to tell the application than its name. */
+  readonly refusal?: ConnectionError
   /** Replaces the usual pause before the next connection. */
   readonly waitMs?: number
 }
@@ -58,28 +64,28 @@ type Phase =
 
 export class SyncState {
   #phase: Phase = 'unsynced'
-  #readProblem: SyncProblem | undefined
-  #refusal: SyncRefusal | undefined
+  #connectionProblem: SyncProblem | undefined
+  #refusal: ConnectionError | undefined
   #writeProblem: WriteProblem | undefined
   #isDeletedForGood = false
 
   /** True once this connection has read the whole log, even if it has fallen behind since. */
-  get isSynced(): boolean {
+  get hasSyncedOnce(): boolean {
     return this.#phase !== 'unsynced'
   }
 
-  /** Stricter than `isSynced`: nothing is left to read right now. The client writes only then. */
+  /** True if nothing is left to read right now. The client writes only then. */
   get isCurrent(): boolean {
     return this.#phase === 'current'
   }
 
   /** Why the last connection was ended, until a later one has read some of the log. */
-  get readProblem(): SyncProblem | undefined {
-    return this.#readProblem
+  get connectionProblem(): SyncProblem | undefined {
+    return this.#connectionProblem
   }
 
-  /** The error behind `readProblem`, if it has one. */
-  get refusal(): SyncRefusal | undefined {
+  /** The error behind `connectionProblem`, if it has one. */
+  get refusal(): ConnectionError | undefined {
     return this.#refusal
   }
 
@@ -96,21 +102,21 @@ export class SyncState {
   // ---- reading ----------------------------------------------------------------------------------
 
   /** Call this once a part of the log has been verified and decrypted, so the connection works. */
-  clearReadProblem(): void {
-    this.#readProblem = undefined
+  clearConnectionProblem(): void {
+    this.#connectionProblem = undefined
     this.#refusal = undefined
   }
 
-  recordDeletion({ isFinal }: { isFinal: boolean }): void {
-    this.#isDeletedForGood = isFinal
+  recordDeletion({ isDeletionFinal }: { isDeletionFinal: boolean }): void {
+    this.#isDeletedForGood = isDeletionFinal
   }
 
-  markCaughtUp(): void {
+  markCurrent(): void {
     this.#phase = 'current'
   }
 
   /** Call this when the edge has more for us than it has sent so far. */
-  markBehind(): void {
+  markCatchingUp(): void {
     if (this.#phase === 'current') {
       this.#phase = 'catching-up'
     }
@@ -125,7 +131,7 @@ export class SyncState {
   recordInterruption({ problem, refusal, waitMs }: Interruption): AfterInterruption {
     // A used-up quota is reported as such, whichever step it has interrupted.
     const isQuotaUsedUp = refusal?.error.code === 'quota'
-    this.#readProblem = isQuotaUsedUp ? 'quota' : problem
+    this.#connectionProblem = isQuotaUsedUp ? 'quota' : problem
     this.#refusal = refusal
 
     if (refusal?.isPermanent || problem === 'removed') {
@@ -138,7 +144,7 @@ export class SyncState {
 
   // ---- writing ----------------------------------------------------------------------------------
 
-  /** The edge has answered our edits. `result` is undefined if we do not know its answer. */
+  /** The edge has answered our edits. `result` is undefined for a code that is new to us. */
   recordAppendResult(result: RequestResult | undefined): void {
     this.#writeProblem = result && PROBLEM_BY_RESULT[result]
   }

@@ -4,7 +4,7 @@
 export interface WaitingEdit {
   readonly update: Uint8Array
   /** When the edit was relayed to the other clients. Undefined if they have not seen it. */
-  readonly sharedAtMs?: number | undefined
+  readonly sentLiveAtMs?: number | undefined
   /**
    * Set while we leave another writer's edit to its author. If it is still missing from the log at
    * this time, we *adopt* it, which means that we append it ourselves.
@@ -15,4 +15,17 @@ export interface WaitingEdit {
 /** True for the writer's own edits, and for those that it has adopted. */
 export function isInNextEntry({ adoptAtMs }: WaitingEdit): boolean {
   return adoptAtMs === undefined
+}
+
+/** Takes the other writers' edits that are due by this time into our next entry. */
+export function takeOverEdits(edits: Iterable<WaitingEdit>, dueByMs: number): { bytes: number } {
+  let bytes = 0
+  for (const edit of edits) {
+    if (edit.adoptAtMs !== undefined && edit.adoptAtMs <= dueByMs) {
+      edit.adoptAtMs = undefined
+      bytes += edit.update.length
+    }
+  }
+
+  return { bytes }
 }

@@ -19,7 +19,7 @@ export class WritePauses {
   }
 
   /** An admin has been sent a part of the log, and has more to read. */
-  recordAdminRead(nowMs: number): void {
+  pauseCheckpoints(nowMs: number): void {
     this.#adminReadsUntilMs = nowMs + REMOVAL_PAUSE_MS
   }
 

@@ -26,12 +26,12 @@ export interface Jobs {
   readDocument(input: DocumentAt): DocumentLog
   /**
    * The result of `readDocument` may ask the caller to merge the updates into one. This job offers
-   * that `checkpoint` to the edge, which may no longer want it.
+   * that merged `update` to the edge, which may no longer want it.
    */
   compactDocument(input: {
     readonly room: string
-    readonly checkpointRequest: CheckpointRequest
-    readonly checkpoint: Uint8Array
+    readonly request: CheckpointRequest
+    readonly update: Uint8Array
   }): void
   undeleteDocument(input: { readonly room: string }): void
   deleteDocument(input: { readonly room: string }): void

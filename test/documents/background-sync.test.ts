@@ -7,7 +7,7 @@ import { BackgroundSchedule, type RoundOutcome } from '../../protocol/documents/
 import { DOCUMENT_IDLE_MS } from '../../protocol/documents/limits.ts'
 
 const TODAY = 1_000
-const REFRESH = { dateMs: TODAY * DAY_MS, isRefresh: true, savesData: false }
+const REFRESH = { dateMs: TODAY * DAY_MS, isRefresh: true, isDataSaverOn: false }
 
 function closed(id: string, days: number[], fields?: Partial<ClosedDocument>) {
   return {
@@ -37,7 +37,7 @@ it("a new device syncs unsent edits, last week's documents, the most used, and t
   ]
 
   expect(planRound(documents, REFRESH).ids).toEqual(['unsent', 'recent', 'frequent', 'rare', 'old'])
-  expect(planRound(documents, { ...REFRESH, savesData: true }).ids).not.toContain('old')
+  expect(planRound(documents, { ...REFRESH, isDataSaverOn: true }).ids).not.toContain('old')
 })
 
 it('refreshes five of 500 unchanged documents, and none between refreshes', () => {

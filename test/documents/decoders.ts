@@ -3,15 +3,13 @@
 
 import { parseUrl } from '../../client/documents/document-url.ts'
 import { Reader } from '../../protocol/core/base/bytes.ts'
+import { type EntryFields, type LogEntry, parseLogEntry } from '../../protocol/documents/entry.ts'
 import {
-  type EntryFields,
-  type LogEntry,
-  parseLogEntry,
   readBlobName,
   readLogPosition,
   readMemberRecord,
   readRole,
-} from '../../protocol/documents/entry.ts'
+} from '../../protocol/documents/entry-bodies.ts'
 import {
   ENTRY_LIST,
   parseDocumentFrame,
@@ -55,7 +53,7 @@ function rosterAfter(bytes: Uint8Array) {
       hash: new Uint8Array(32).fill(version),
     } as LogEntry
 
-    const change = roster.check(entry)
+    const change = roster.planChange(entry)
     if (change !== undefined) {
       roster.apply(entry, change)
     }
@@ -65,8 +63,8 @@ function rosterAfter(bytes: Uint8Array) {
 }
 
 export const decoders: Decoders = {
-  'protocol/documents/entry.ts': {
-    parseLogEntry,
+  'protocol/documents/entry.ts': { parseLogEntry },
+  'protocol/documents/entry-bodies.ts': {
     readBlobName: (body) => readBlobName({ body } as EntryFields),
     readLogPosition: (body) => readLogPosition({ body } as EntryFields),
     memberRecord: (bytes) => {

@@ -28,7 +28,7 @@ async function writerWith(keys: EpochKeys, epoch: number, sealingKey?: Uint8Arra
   const roster = new DocumentRoster()
   roster.setEnvelopes(0, [await keys.envelopeFor(record, ZERO_HASH)])
 
-  const envelope = { epoch, version: 0, index: 0, hash: ZERO_HASH }
+  const envelope = { epoch, entryIndex: 0, index: 0, hash: ZERO_HASH }
   const slot: RosterSlot = { ...record, number: 1, since: 1, until: Infinity, envelope }
   return { member, slot, roster }
 }
@@ -58,7 +58,10 @@ it("a member who was added directly needs its identity's published key", async (
   const { member, slot, roster } = await writerWith(keys, 0, published.publicKey)
   expect(await openEpochs(suite, roster, slot, member)).toEqual([])
   expect(
-    await openEpochs(suite, roster, slot, { ...member, published: async () => published }),
+    await openEpochs(suite, roster, slot, {
+      ...member,
+      loadPublishedKeyPair: async () => published,
+    }),
   ).toHaveLength(1)
 })
 

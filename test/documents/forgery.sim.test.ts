@@ -93,7 +93,7 @@ it.each(['demoted', 'removed'])(
 
     const { log } = edge.server
     const signatures = new EntrySignatures(document.suite, ada.access.id, log.roster)
-    log.append(backdated, await signatures.advance(log.head, backdated), [], 0)
+    log.append(backdated, await signatures.positionAfter(log.head, backdated), [], 0)
     edge.cut()
     await document.settle([ada, bob])
     expect([ada, bob].map(isFooled)).toEqual([false, false])
@@ -113,7 +113,7 @@ it('does not report a demotion as done if the edge refuses the rotation that com
   const { document, edge, eve, changeRole } = await create('write')
   const { roster } = edge.server.log
   const socket = [...edge.server.clients].find(({ record }) => record.slot === 0) as LogClient
-  socket.denied = () => (roster.needsNewKeys ? DENIED.send : 0)
+  socket.deniedRights = () => (roster.needsNewKeys ? DENIED.send : 0)
   const change = changeRole(eve, 'read')
   await document.pass(5_000)
   expect([change.outcome, roster.epoch]).toEqual(['not-allowed', 0])

@@ -10,13 +10,13 @@ import type { Waypost } from '../../client/index.ts'
 import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { PASS_SUBPROTOCOL_PREFIX, SUBPROTOCOL } from '../../protocol/core/wire/frame-registry.ts'
-import { LOG_START } from '../../protocol/documents/entry.ts'
+import { LOG_START } from '../../protocol/documents/entry-bodies.ts'
 import {
   type DocumentFrame,
+  encodeReadFrame,
   parseDocumentFrame,
   parsePage,
   READ_SUBPROTOCOL_PREFIX,
-  readFrame,
 } from '../../protocol/documents/frames.ts'
 import { passFor } from '../support/passes.ts'
 
@@ -48,7 +48,12 @@ export async function rawSocket(
   }: { messages?: Uint8Array[]; token?: string; path?: string } = {},
 ) {
   const pass = await passFor(crypto.getRandomValues(new Uint8Array(32)))
-  const read = readFrame({ ...LOG_START, accessKey: self.accessKey, version: 0, base: 0 })
+  const read = encodeReadFrame({
+    ...LOG_START,
+    accessKey: self.accessKey,
+    rosterVersion: 0,
+    checkpointSeq: 0,
+  })
   const socket = new WebSocket(`${url.replace('http', 'ws')}/v1/documents/${path}`, [
     SUBPROTOCOL,
     PASS_SUBPROTOCOL_PREFIX + pass + (token ? `.${toBase64url(utf8(token))}` : ''),

@@ -2,7 +2,7 @@
 // storage, with whole clients in virtual time.
 
 import { describe, expect, it } from 'vitest'
-import type { LogPosition } from '../../protocol/documents/entry.ts'
+import type { LogPosition } from '../../protocol/documents/entry-bodies.ts'
 import { type DocumentCopy, listNames, openCopy } from '../sim/clients/document-copy.ts'
 import { HOUR, MINUTE, SECOND, startTeam, type Tab, type Team } from '../sim/clients/team.ts'
 

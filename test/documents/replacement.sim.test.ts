@@ -13,12 +13,12 @@ import {
 } from '../../protocol/documents/crypto/keys.ts'
 import {
   type DocumentRole,
-  encodeMemberRecord,
   KEY_ENVELOPE_BYTES,
   type LogEntry,
   parseLogEntry,
   ZERO_HASH,
 } from '../../protocol/documents/entry.ts'
+import { encodeMemberRecord } from '../../protocol/documents/entry-bodies.ts'
 import { documentFrame, RESULTS } from '../../protocol/documents/frames.ts'
 import { REPLACEMENTS_MAX } from '../../protocol/documents/roster-rules.ts'
 import type { RosterSlot } from '../../protocol/documents/roster-slot.ts'
@@ -177,7 +177,7 @@ it('a reader who replaces its key learns no write key, and can remove nobody', a
   const { membership } = replicaOf(await replace(document, bob))
   expect([roster.epoch, roster.needsNewKeys, membership.slot?.role]).toEqual([0, true, 'read'])
   const rotation = concat([new Uint8Array(64), ZERO_HASH])
-  expect(roster.check(await membership.sign('remove', rotation))).toBeUndefined()
+  expect(roster.planChange(await membership.sign('remove', rotation))).toBeUndefined()
   await ada.openTab()
   await document.pass(10_000)
   expect([roster.epoch, roster.needsNewKeys]).toEqual([1, false])

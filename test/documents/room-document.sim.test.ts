@@ -240,12 +240,12 @@ it('never mixes groups with a member list', async () => {
     await memberKeys(listed.suite, new Uint8Array(32)),
     'read',
   )
-  expect(group && admin.roster.check(group)).toBeUndefined()
+  expect(group && admin.roster.planChange(group)).toBeUndefined()
 
   const room = await SimulatedRoom.create(2)
   await room.enter('bob', 'write')
   const invitation = await room.server.membership.changes.invite(guest, 'write', 0)
-  expect(invitation && room.server.membership.roster.check(invitation)).toBeUndefined()
+  expect(invitation && room.server.membership.roster.planChange(invitation)).toBeUndefined()
 })
 
 it('recovers when the edge goes back to before a rotation', async () => {
@@ -281,7 +281,7 @@ it('sends a new device less than 500 kB of roster after a year of weekly rotatio
   const { log } = document.edge.server
   const sent: Uint8Array[] = []
   while (sent.length < log.roster.version) {
-    sent.push(...log.rosterAfter(sent.length))
+    sent.push(...log.rosterStore.entriesAfter(sent.length))
   }
 
   const bytes = sent.reduce((sum, entry) => sum + entry.length, 0)

@@ -8,11 +8,11 @@ import { SIZES } from '../../protocol/core/crypto/suite.ts'
 import {
   type DocumentRole,
   type EntryKind,
-  encodeMemberRecord,
   type LogEntry,
   ROLES,
   ZERO_HASH,
 } from '../../protocol/documents/entry.ts'
+import { encodeMemberRecord } from '../../protocol/documents/entry-bodies.ts'
 import { DOCUMENT_MEMBERS_MAX } from '../../protocol/documents/limits.ts'
 import { DocumentRoster } from '../../protocol/documents/roster.ts'
 import { REPLACEMENTS_MAX } from '../../protocol/documents/roster-rules.ts'
@@ -143,9 +143,9 @@ describe('who may change the roster', () => {
   it('an entry must follow the last one, and have no trailing bytes', () => {
     const roster = team()
     const entry = roster.entry(WRITER, LEAVE)
-    expect(roster.check({ ...entry, version: 3 })).toBeUndefined()
-    expect(roster.check({ ...entry, previous: roster.hashAt(3) })).toBeUndefined()
-    expect(() => roster.check({ ...entry, body: ZERO_HASH })).toThrow(WireError)
+    expect(roster.planChange({ ...entry, version: 3 })).toBeUndefined()
+    expect(roster.planChange({ ...entry, previous: roster.hashAt(3) })).toBeUndefined()
+    expect(() => roster.planChange({ ...entry, body: ZERO_HASH })).toThrow(WireError)
     expect([0, 1, 4].map((version) => roster.hashAt(version))).toEqual([
       ZERO_HASH,
       idOf(1_000),
@@ -167,7 +167,7 @@ describe('invitations and additions', () => {
     expect(numbers(roster.members)).toEqual([0, 1, 2])
     roster.append(INVITATION, join(9))
     expect(numbers(roster.active)).toEqual([0, 1, 2, 4])
-    const envelope = { epoch: 0, version: 4, index: 0, hash: ENVELOPES_HASH }
+    const envelope = { epoch: 0, entryIndex: 4, index: 0, hash: ENVELOPES_HASH }
     expect(roster.find(idOf(9))).toMatchObject({ role: 'write', since: 5, envelope })
     expect(roster.accepts(INVITATION, join(10))).toBe(false)
   })
@@ -191,7 +191,7 @@ describe('invitations and additions', () => {
     (role) => {
       const roster = team().append(ADMIN, add(WRITER, role))
       expect(numbers(roster.members)).toEqual([0, 2, 4])
-      expect(roster.slots[4]).toMatchObject({ role, isAdded: true })
+      expect(roster.slots[4]).toMatchObject({ role, isAddedByAdmin: true })
       expect(roster.needsNewKeys).toBe(role === 'read')
     },
   )
@@ -258,7 +258,7 @@ describe('replacing a key', () => {
       .append(READER, replace(6))
     roster.append(ADMIN, add(WRITER, 'read'))
     const followed = [ADMIN, WRITER, READER, 99].map((member) =>
-      numbers(roster.follow(idOf(member))),
+      numbers(roster.findWithSuccessors(idOf(member))),
     )
     expect(followed).toEqual([[0], [5, 7], [6], []])
   })
@@ -272,7 +272,7 @@ describe('removals', () => {
       1, 0, 0, 1, 1,
     ])
     expect(roster.slots.map(({ envelope }) => envelope?.epoch)).toEqual([1, 0, 1, 1])
-    expect(roster.slots[READER]?.envelope).toMatchObject({ version: 4, index: 1 })
+    expect(roster.slots[READER]?.envelope).toMatchObject({ entryIndex: 4, index: 1 })
     expect(numbers(roster.active)).toEqual([0, 2, 3])
   })
 
@@ -312,7 +312,7 @@ describe('edits and checkpoints', () => {
   it('only writers and admins may sign them', () => {
     const roster = team()
     const signers = (kind: EntryKind) =>
-      [0, 1, 2, 3, 4].filter((slot) => roster.allows(roster.entry(slot, [kind])))
+      [0, 1, 2, 3, 4].filter((slot) => roster.isContentByWriter(roster.entry(slot, [kind])))
     const kinds = ['edit', 'largeEdit', 'checkpoint', 'leave'] as const
     expect(kinds.map(signers)).toEqual([[0, 1], [0, 1], [0, 1], []])
   })
@@ -320,7 +320,9 @@ describe('edits and checkpoints', () => {
   it('an entry counts only at a version that exists and includes its signer', () => {
     const roster = team().rotate(WRITER)
     const versions = (slot: number) =>
-      [0, 1, 2, 3, 4, 5, 6].filter((at) => roster.allows(roster.entry(slot, ['edit'], at)))
+      [0, 1, 2, 3, 4, 5, 6].filter((at) =>
+        roster.isContentByWriter(roster.entry(slot, ['edit'], at)),
+      )
     expect(versions(WRITER)).toEqual([2, 3, 4])
     expect(versions(ADMIN)).toEqual([1, 2, 3, 4, 5])
   })

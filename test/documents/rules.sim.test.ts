@@ -129,7 +129,7 @@ it('stores an honest removal without a budget, but not a padded one', async () =
   const paddedBody = concat([new Writer().u16(201).done(), ...repeatedSlots, removal.body.slice(2)])
   const padded = await membership.sign('remove', paddedBody)
 
-  expect(edge.server.log.roster.check(padded)).toBeDefined()
+  expect(edge.server.log.roster.planChange(padded)).toBeDefined()
   expect(await isAccepted(document, owner, padded)).toBe(false)
   expect(await isAccepted(document, owner, removal)).toBe(true)
 })
@@ -154,8 +154,12 @@ it('removals with and without envelopes release no storage that nobody has paid 
   const [client] = [...edge.server.clients] as [LogClient]
   let releasedBytes = 0
   client.send = () => {}
-  client.release = (bytes) => {
-    releasedBytes += bytes
+  client.budget = {
+    pay: async () => {},
+    payer: () => undefined,
+    refund: (bytes) => {
+      releasedBytes += bytes
+    },
   }
 
   async function append(kind: EntryKind, body: Uint8Array, envelopes: readonly Uint8Array[]) {
@@ -448,7 +452,7 @@ it('a deleted document accepts no edits, and the edge erases its content after a
   const mallory = await document.admit('mallory', 'write')
   await type(document, owner, 'abc')
   const [admin, writer] = [replicaOf(owner).membership, replicaOf(mallory).membership]
-  expect(admin.roster.check(await writer.sign('delete', NO_BYTES))).toBeUndefined()
+  expect(admin.roster.planChange(await writer.sign('delete', NO_BYTES))).toBeUndefined()
   edge.unreachable.add('bob')
   edge.cut('bob')
   bodyOf(bob).insert(0, 'offline')
@@ -483,7 +487,7 @@ it('a deleted document accepts no edits, and the edge erases its content after a
   await document.pass(UNDELETE_PERIOD_MS)
   await edge.server.eraseIfDue()
   expect(contentKeys()).toEqual([])
-  expect(edge.server.log.bytes).toBe(edge.server.log.rosterBytes)
+  expect(edge.server.log.bytes).toBe(edge.server.log.rosterStore.bytes)
 })
 
 it('a deletion that comes from a peer instead of the edge is ignored', async () => {

@@ -4,18 +4,21 @@ import { expect, it } from 'vitest'
 import { concat } from '../../protocol/core/base/bytes.ts'
 import { NO_BYTES } from '../../protocol/core/base/units.ts'
 import { SIZES } from '../../protocol/core/crypto/suite.ts'
+import { documentId } from '../../protocol/documents/crypto/document-id.ts'
 import { type MemberKeys, memberKeys, memberRecord } from '../../protocol/documents/crypto/keys.ts'
-import { documentId, EntrySignatures } from '../../protocol/documents/crypto/signatures.ts'
+import { EntrySignatures } from '../../protocol/documents/crypto/signatures.ts'
 import {
   type EntryKind,
   encodeLogEntry,
-  encodeMemberRecord,
   KEY_ENVELOPE_BYTES,
-  LOG_START,
   type LogEntry,
-  type MemberRecord,
   ZERO_HASH,
 } from '../../protocol/documents/entry.ts'
+import {
+  encodeMemberRecord,
+  LOG_START,
+  type MemberRecord,
+} from '../../protocol/documents/entry-bodies.ts'
 import { DocumentRoster } from '../../protocol/documents/roster.ts'
 import { SEALING_KEY_CONTEXT } from '../../protocol/users/directory.ts'
 import { suiteOf } from '../core/crypto/suites.ts'
@@ -138,7 +141,7 @@ it('refuses edits that are forged, come from a reader or a stranger, or belong t
   const { sign, signatures } = team
   const edit = await sign(bob, 1, 'edit')
   const bytes = encodeLogEntry(edit)
-  expect(await signatures.verify([await signatures.parse(bytes)])).toBe(true)
+  expect(await signatures.verifyLogEntries([await signatures.parse(bytes)])).toBe(true)
   const foreign = await document(ZERO_HASH).signatures.parse(bytes)
   for (const bad of [
     await sign(eve, 1, 'edit'),
@@ -146,7 +149,7 @@ it('refuses edits that are forged, come from a reader or a stranger, or belong t
     await sign(eve, 3, 'edit'),
     foreign,
   ]) {
-    expect(await signatures.verify([edit, bad])).toBe(false)
+    expect(await signatures.verifyLogEntries([edit, bad])).toBe(false)
   }
 })
 
@@ -154,13 +157,16 @@ it('lets a signature cover only the earlier entries of the same signer', async (
   const { sign, signatures } = team
   const unsigned = { ...(await sign(bob, 1, 'edit')), signature: NO_BYTES }
   const next = await sign(bob, 1, 'edit', [], unsigned.hash)
-  expect(await signatures.verify([unsigned, next])).toBe(true)
-  expect(await signatures.verify([next, unsigned])).toBe(false)
-  expect(await signatures.verify([unsigned, await sign(ada, 0, 'edit', [], unsigned.hash)])).toBe(
-    false,
-  )
+  expect(await signatures.verifyLogEntries([unsigned, next])).toBe(true)
+  expect(await signatures.verifyLogEntries([next, unsigned])).toBe(false)
   expect(
-    await signatures.verify([unsigned, { ...next, signature: new Uint8Array(SIZES.signature) }]),
+    await signatures.verifyLogEntries([unsigned, await sign(ada, 0, 'edit', [], unsigned.hash)]),
+  ).toBe(false)
+  expect(
+    await signatures.verifyLogEntries([
+      unsigned,
+      { ...next, signature: new Uint8Array(SIZES.signature) },
+    ]),
   ).toBe(false)
 })
 
@@ -198,11 +204,13 @@ it('accepts only the envelopes that were signed, and one for each recipient', as
   const padded = await sign(ada, 0, 'invite', body.with(3, await suite.hash.sha256(...envelopes)))
   expect(await accepts({ ...padded, envelopes })).toBe(false)
   expect(await accepts({ ...(await sign(bob, 1, 'leave')), envelopes })).toBe(false)
-  expect(await signatures.verify([{ ...(await sign(bob, 1, 'edit')), envelopes }])).toBe(false)
+  expect(await signatures.verifyLogEntries([{ ...(await sign(bob, 1, 'edit')), envelopes }])).toBe(
+    false,
+  )
 })
 
 it("chains each entry's hash into the log's digest", async () => {
   const edit = await team.sign(bob, 1, 'edit')
   const digest = await suite.hash.sha256(LOG_START.digest, edit.hash)
-  expect(await team.signatures.advance(LOG_START, edit)).toEqual({ seq: 1, digest })
+  expect(await team.signatures.positionAfter(LOG_START, edit)).toEqual({ seq: 1, digest })
 })

@@ -2,11 +2,12 @@
 
 import { describe, expect, it } from 'vitest'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
-import { Admission, type HeldKeys } from '../../protocol/documents/admission.ts'
+import { type HeldKeys, MemberAdmission } from '../../protocol/documents/admission.ts'
 import { CheckpointSchedule } from '../../protocol/documents/checkpoint-schedule.ts'
 import type { Denial } from '../../protocol/documents/frames.ts'
 import { DOCUMENT_RETRY_MS } from '../../protocol/documents/limits.ts'
 import { judgeFailedSync, judgeMove } from '../../protocol/documents/outcomes.ts'
+import { RoomKeyAdmission } from '../../protocol/documents/room-key-admission.ts'
 import { SyncState } from '../../protocol/documents/sync-state.ts'
 
 const SAME_ROSTER = { edge: 3, own: 3 }
@@ -16,7 +17,7 @@ const INVITED = { ...OWN_KEY, invitation: 'invitation' }
 const WRITER = { isWriter: true, denial: undefined }
 
 /** Denies one key for each reason, and returns each key with what followed its denial. */
-function deny(admission: Admission, keys: HeldKeys<string>, reasons: Denial[]): string[] {
+function deny(admission: MemberAdmission, keys: HeldKeys<string>, reasons: Denial[]): string[] {
   return reasons.map((reason) => {
     const key = admission.chooseKey(keys)
     return `${key}: ${admission.handleDenial(reason, SAME_ROSTER, keys)}`
@@ -27,24 +28,21 @@ describe('admission to a document with a member list', () => {
   it('tries its own key, each former identity, and its own key again', () => {
     const keys = { ...OWN_KEY, former: ['first', 'second'] }
 
-    expect(deny(new Admission(), keys, ['unknown', 'unknown', 'unknown', 'unknown'])).toEqual([
-      'own: try-next-key',
-      'first: try-next-key',
-      'second: try-next-key',
-      'own: refused',
-    ])
+    expect(deny(new MemberAdmission(), keys, ['unknown', 'unknown', 'unknown', 'unknown'])).toEqual(
+      ['own: try-next-key', 'first: try-next-key', 'second: try-next-key', 'own: refused'],
+    )
   })
 
   it('counts as removed if any key was known, and as replaced only by its last answer', () => {
     const keys = { ...OWN_KEY, former: ['first'] }
-    const lastOf = (reasons: Denial[]) => deny(new Admission(), keys, reasons).at(-1)
+    const lastOf = (reasons: Denial[]) => deny(new MemberAdmission(), keys, reasons).at(-1)
 
     expect(lastOf(['unknown', 'replaced', 'unknown'])).toBe('own: removed')
     expect(lastOf(['unknown', 'unknown', 'replaced'])).toBe('own: replaced')
   })
 
   it('starts with its own key on each connection', () => {
-    const admission = new Admission()
+    const admission = new MemberAdmission()
     const keys = { ...OWN_KEY, former: ['first'] }
 
     deny(admission, keys, ['unknown'])
@@ -54,14 +52,14 @@ describe('admission to a document with a member list', () => {
   })
 
   it('does not count a denial by an edge whose roster is older', () => {
-    const admission = new Admission()
+    const admission = new MemberAdmission()
 
     expect(admission.handleDenial('unknown', EDGE_BEHIND, OWN_KEY)).toBe('upload-roster')
     expect(deny(admission, OWN_KEY, ['unknown'])).toEqual(['own: refused'])
   })
 
   it('tries its own key before and after an invitation', () => {
-    const admission = new Admission()
+    const admission = new MemberAdmission()
 
     expect(deny(admission, INVITED, ['unknown', 'unknown'])).toEqual([
       'own: try-next-key',
@@ -77,7 +75,7 @@ describe('admission to a document with a member list', () => {
     { result: 'not-allowed', next: 'discard-invitation', key: 'own' },
     { result: undefined, next: 'discard-invitation', key: 'own' },
   ] as const)('presents the $key key after its join got $result', ({ result, next, key }) => {
-    const admission = new Admission()
+    const admission = new MemberAdmission()
     deny(admission, INVITED, ['unknown'])
 
     expect(admission.handleJoinResult(result)).toBe(next)
@@ -88,7 +86,7 @@ describe('admission to a document with a member list', () => {
 describe("admission to a room's document", () => {
   it("lets only a writer with the right role repair the edge's roster", () => {
     const next = (isWriter: boolean, denial: Denial) =>
-      new Admission().handleOutdatedRoomKey(EDGE_BEHIND, { isWriter, denial })
+      new RoomKeyAdmission().handleOutdatedRoomKey(EDGE_BEHIND, { isWriter, denial })
 
     expect(next(true, 'unknown')).toBe('upload-roster')
     expect(next(false, 'unknown')).toBe('request-key')
@@ -96,7 +94,7 @@ describe("admission to a room's document", () => {
   })
 
   it('pauses when it gets the denied key four times in a row', () => {
-    const admission = new Admission()
+    const admission = new RoomKeyAdmission()
     const steps = [false, false, false, true, false, false, false, false].map((isNew) => {
       admission.handleOutdatedRoomKey(SAME_ROSTER, WRITER)
       return admission.handleRoomKey({ isNew })
@@ -106,7 +104,7 @@ describe("admission to a room's document", () => {
   })
 
   it('backs off while requests for the key fail, until it is admitted', () => {
-    const admission = new Admission()
+    const admission = new RoomKeyAdmission()
     const fail = () => {
       admission.handleOutdatedRoomKey(SAME_ROSTER, WRITER)
       return admission.handleRoomKeyFailure(new WaypostError('edge-unreachable', 'offline')).waitMs
@@ -122,7 +120,7 @@ describe("admission to a room's document", () => {
 
   it('gives up after a refusal, unless the token was only too old', () => {
     const isPermanent = (cause?: string) =>
-      new Admission().handleRoomKeyFailure(new WaypostError('not-allowed', 'no', { cause }))
+      new RoomKeyAdmission().handleRoomKeyFailure(new WaypostError('not-allowed', 'no', { cause }))
         .isPermanent
 
     expect(isPermanent()).toBe(true)
@@ -133,13 +131,13 @@ describe("admission to a room's document", () => {
 describe('the state of syncing', () => {
   it('stays synced while it catches up, but not after a loss', () => {
     const state = new SyncState()
-    state.markBehind()
+    state.markCatchingUp()
     expect(state).toMatchObject({ isSynced: false, isCurrent: false })
 
-    state.markCaughtUp()
+    state.markCurrent()
     expect(state).toMatchObject({ isSynced: true, isCurrent: true })
 
-    state.markBehind()
+    state.markCatchingUp()
     expect(state).toMatchObject({ isSynced: true, isCurrent: false })
 
     state.markUnsynced()
@@ -166,17 +164,17 @@ describe('the state of syncing', () => {
 
     state.recordInterruption({ problem: 'refused', refusal })
     state.markUnsynced()
-    expect(state).toMatchObject({ readProblem: 'quota', refusal })
+    expect(state).toMatchObject({ connectionProblem: 'quota', refusal })
 
-    state.clearReadProblem()
-    expect(state).toMatchObject({ readProblem: undefined, refusal: undefined })
+    state.clearConnectionProblem()
+    expect(state).toMatchObject({ connectionProblem: undefined, refusal: undefined })
   })
 
   it('reports refused edits until none is left to append', () => {
     const state = new SyncState()
 
     state.recordAppendResult('too-large')
-    state.clearReadProblem()
+    state.clearConnectionProblem()
     expect(state.writeProblem).toBe('too-large')
 
     state.clearWriteProblem()

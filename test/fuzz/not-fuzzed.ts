@@ -84,7 +84,6 @@ export const NOT_FUZZED: Readonly<Record<string, readonly string[]>> = {
     'protocol/core/admission/proof-of-work-solver.ts',
     'protocol/core/base/cbor-encoder.ts',
     'protocol/dht/crypto/merkle-tree.ts',
-    'protocol/documents/frames.ts#readFrame',
     'protocol/mail/crypto/put-proof.ts',
     'workers/core/budget.ts',
   ],

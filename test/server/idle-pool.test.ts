@@ -52,6 +52,29 @@ it('a resource that has ended by itself is replaced once', async () => {
   expect(log).toEqual(['open', 'closed', 'open'])
 })
 
+it('an open that fails after `closeAll` does not make the pool forget its successor', async () => {
+  const log: string[] = []
+  const firstOpen = Promise.withResolvers<string>()
+  const opens = [firstOpen.promise, Promise.resolve('second')]
+  const pool = new IdlePool<string>({
+    idleMs: 1_000,
+    open: () => opens.shift() as Promise<string>,
+    isUsable: () => true,
+    close: async (name) => void log.push(`closed ${name}`),
+    onCloseError: (error) => log.push(String(error)),
+  })
+
+  const first = pool.use('a', async () => {}).catch(String)
+  await vi.advanceTimersByTimeAsync(0)
+  void pool.closeAll()
+  const second = pool.use('a', async (name) => name)
+  firstOpen.reject(new Error('unreachable'))
+  await vi.advanceTimersByTimeAsync(2_000)
+
+  expect([await first, await second]).toEqual(['Error: unreachable', 'second'])
+  expect(log).toEqual(['closed second'])
+})
+
 it('wake-ups back off to an hour while mail is stuck, and end with the last receipt', () => {
   let nowMs = 0
   let schedule = scheduleWhileOpen(NO_MAIL, nowMs)

@@ -9,8 +9,8 @@ import type { Transport } from '../../client/server/transport.ts'
 import { MIB } from '../../protocol/core/base/units.ts'
 
 /** A backend whose log is this array, and is never compacted. */
-function backendWith(updates: Uint8Array[]): Transport {
-  const documents = { use: async () => ({ updates }) }
+function backendWith(updates: Uint8Array[], checkpointRequest?: object): Transport {
+  const documents = { use: async () => ({ updates, checkpointRequest }) }
   const withSession = (work: (session: object) => unknown) => work({ documents })
   const member = { withSession } as unknown as JobContext
 
@@ -40,4 +40,18 @@ it('says what to do about a log that pages have made too large', async () => {
     code: 'too-large',
     hint: expect.stringContaining('under 16 MiB'),
   })
+})
+
+it('counts the whole log if its checkpoint is too large to store', async () => {
+  const doc = new Y.Doc()
+  const updates: Uint8Array[] = []
+  doc.on('update', (update) => updates.push(update))
+  doc.getArray().push([new Uint8Array(10 * MIB)])
+  doc.getArray().delete(0)
+  doc.getArray().push([new Uint8Array(17 * MIB)])
+
+  const backend = backendWith(updates, {})
+  const adding = edit(backend, 'room', (copy) => copy.getArray().push([new Uint8Array(5 * MIB)]))
+
+  await expect(adding).rejects.toMatchObject({ code: 'too-large' })
 })

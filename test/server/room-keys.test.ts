@@ -2,8 +2,8 @@
 
 import { expect, it } from 'vitest'
 import type { RoomRoster } from '../../client/documents/room-admin.ts'
-import { ROTATION_RETRY_MS } from '../../client/server/member/room-rotations.ts'
 import { RoomKeys } from '../../client/server/member/room-keys.ts'
+import { ROTATION_RETRY_MS } from '../../client/server/member/room-rotations.ts'
 import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { DAY_MS } from '../../protocol/core/base/units.ts'
 import type { GroupRole } from '../../protocol/documents/entry.ts'
@@ -23,24 +23,26 @@ class Backend {
 
   start(): RoomKeys {
     return new RoomKeys({
-      store: {
-        read: (from, to, limit) =>
-          [...this.rows]
-            .filter(([key]) => key >= from && key < to)
-            .sort(([one], [other]) => (one < other ? -1 : 1))
-            .slice(0, limit)
-            .map(([key, bytes]) => ({ key, bytes })),
-        write: (changes) => {
-          for (const [key, value] of changes) {
-            value === undefined ? this.rows.delete(key) : this.rows.set(key, value)
-          }
+      host: {
+        store: {
+          read: (from, to, limit) =>
+            [...this.rows]
+              .filter(([key]) => key >= from && key < to)
+              .sort(([one], [other]) => (one < other ? -1 : 1))
+              .slice(0, limit)
+              .map(([key, bytes]) => ({ key, bytes })),
+          write: (changes) => {
+            for (const [key, value] of changes) {
+              value === undefined ? this.rows.delete(key) : this.rows.set(key, value)
+            }
+          },
         },
+        safeguard: {
+          addRoom: async (room) => void this.safeguarded.add(room),
+          rooms: async () => [...this.safeguarded],
+        },
+        restoreId: this.restoreId,
       },
-      safeguard: {
-        addRoom: async (room) => void this.safeguarded.add(room),
-        rooms: async () => [...this.safeguarded],
-      },
-      restoreId: this.restoreId,
       nowMs: () => this.nowMs,
       wakeAt: (atMs) => {
         this.alarmAtMs = Math.min(this.alarmAtMs, atMs)
@@ -167,8 +169,12 @@ it('rejects a revocation that it could not finish, and finishes it after a resta
   await backend.grant('mallory', 'write', 'plan')
 
   backend.unreachable.add('plan')
-  await expect(backend.keys.revokeEverywhere('mallory', 'device-removed')).rejects.toThrow('unreachable')
-  await expect(backend.keys.revokeEverywhere('mallory', 'device-removed')).rejects.toThrow('unreachable')
+  await expect(backend.keys.revokeEverywhere('mallory', 'device-removed')).rejects.toThrow(
+    'unreachable',
+  )
+  await expect(backend.keys.revokeEverywhere('mallory', 'device-removed')).rejects.toThrow(
+    'unreachable',
+  )
   await expect(backend.grant('bob', 'write', 'plan')).rejects.toThrow('unreachable')
   expect(backend.epochOf('board')).toBe(1)
   expect(backend.alarmAtMs).toBe(backend.nowMs + ROTATION_RETRY_MS)

@@ -6,9 +6,9 @@ import edge from '../../workers/index.ts'
 
 let isWeekOver = false
 
-Object.defineProperty(LogServer.prototype, 'isPastUndeleting', {
+Object.defineProperty(LogServer.prototype, 'isDeletionFinal', {
   get(this: LogServer) {
-    return isWeekOver && this.log.erasesAtMs !== undefined
+    return isWeekOver && this.log.rosterStore.erasesAtMs !== undefined
   },
 })
 

@@ -6,7 +6,6 @@
 // A finished upload is *adopted* by the document's Durable Object (its *log*), and then lives as
 // long as the document. A *detached* attachment is erased after a week, unless it is adopted again.
 
-import { getRequestedLog, type LogStub, logObjectName, requestedDocument, tokenAllowsWriting } from './logs.ts'
 import { UPLOAD_LIFETIME_MS } from '../../protocol/attachments/limits.ts'
 import { ACCESS_KEY_HEADER, getAttachment } from '../../protocol/attachments/service.ts'
 import { fromBase64url } from '../../protocol/core/base/encoding.ts'
@@ -17,6 +16,13 @@ import { pay } from '../core/budget.ts'
 import type { EdgeContext, Route, Routes } from '../core/feature.ts'
 import { refuse } from '../core/refusal.ts'
 import * as s from '../core/schema.ts'
+import {
+  getRequestedLog,
+  type LogStub,
+  logObjectName,
+  requestedDocument,
+  tokenAllowsWriting,
+} from './logs.ts'
 
 /** The parameters that name a document, and the rule that checks the token against it. */
 type DocumentRoute = Required<Pick<Route, 'access' | 'path' | 'query'>>

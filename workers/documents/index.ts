@@ -16,7 +16,13 @@ import { refuseUpgrade } from '../core/refusal.ts'
 import { socketRequest, socketRoute } from '../core/routes/socket.ts'
 import * as s from '../core/schema.ts'
 import { attachmentRoutes } from './attachments.ts'
-import { DOCUMENT_PATH_SCHEMA, deriveCatalogueId, getLog, getRequestedLog, requestedRoom } from './logs.ts'
+import {
+  DOCUMENT_PATH_SCHEMA,
+  deriveCatalogueId,
+  getLog,
+  getRequestedLog,
+  requestedRoom,
+} from './logs.ts'
 import { shareRoutes } from './shares.ts'
 
 declare module '../core/feature.ts' {
@@ -129,4 +135,3 @@ async function openLog(c: EdgeContext): Promise<Response> {
 
   return getRequestedLog(c).fetch(await socketRequest(c, headers))
 }
-

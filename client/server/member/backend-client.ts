@@ -140,7 +140,9 @@ export class BackendClient implements JobRunner {
 
   #reschedule(schedule: MailSchedule): void {
     this.#mailSchedule = schedule
-    this.#host.store.write(new Map([[SCHEDULE_STORAGE_KEY, encodeCbor([schedule], 'the schedule')]]))
+    this.#host.store.write(
+      new Map([[SCHEDULE_STORAGE_KEY, encodeCbor([schedule], 'the schedule')]]),
+    )
     this.#setAlarm()
   }
 

@@ -5,12 +5,16 @@
 // These jobs only pass updates on, and the caller applies them (../documents.ts). Applying them can
 // take very long, and would keep this object from granting and rotating keys in the meantime.
 
-import type { Session } from './session.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
-import { type JobInput, type JobResult, DOCUMENT_LOG_BYTES_MAX } from '../../../protocol/server/jobs.ts'
+import {
+  DOCUMENT_LOG_BYTES_MAX,
+  type JobInput,
+  type JobResult,
+} from '../../../protocol/server/jobs.ts'
 import { type RoomLog, undeleteRoomDocument } from '../../documents/room-admin.ts'
 import type { JobContext } from './job-context.ts'
 import { getRoomKeys } from './room-key-jobs.ts'
+import type { Session } from './session.ts'
 
 /** With the date `at`, this reads the document as it was then. */
 export async function readDocument(
@@ -39,7 +43,7 @@ export function editDocument(
 /** Replaces the beginning of the log with a snapshot, which the edge has asked for. */
 export function compactDocument(
   context: JobContext,
-  { room, checkpointRequest, checkpoint }: JobInput<'compactDocument'>,
+  { room, request: checkpointRequest, update: checkpoint }: JobInput<'compactDocument'>,
 ): Promise<void> {
   return withLog(context, room, (log) => log.compact(checkpointRequest, checkpoint))
 }

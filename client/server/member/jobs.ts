@@ -10,7 +10,12 @@ import {
 } from './documents.ts'
 import type { JobContext } from './job-context.ts'
 import { sendToRoom, sendToUser } from './messages.ts'
-import { grantRoomKey, revokeAllRoomKeys, rotateRoomKeys, revokeOneRoomKey } from './room-key-jobs.ts'
+import {
+  grantRoomKey,
+  revokeAllRoomKeys,
+  revokeOneRoomKey,
+  rotateRoomKeys,
+} from './room-key-jobs.ts'
 import { enrolUsers, findUnknownUsers } from './users.ts'
 
 type Implementations = {

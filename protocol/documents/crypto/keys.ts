@@ -1,18 +1,11 @@
-// Derives the keys of members and epochs, and encrypts edits, checkpoints and live frames.
+// Derives the keys of a document's members, and encrypts its content.
 //
-// Each epoch has a read key, which all members get, and a write key, which only writers and admins
-// get. Stored entries are signed by their author (signatures.ts), but an ML-DSA signature is too
-// large and too slow for every keystroke. A live edit therefore proves only that it was made with
-// the write key. Writers check that with a MAC. Readers must be able to check it without being able
-// to forge it, so they get the public half of an Ed25519 key that is derived from the write key.
-// That check is the only part of documents that is not post-quantum.
-//
-// Each rotation of the keys starts a new epoch. Its keys are encrypted in one *envelope* for each
-// member's *slot* in the roster. A *live* edit is relayed to the other clients at once, before it
-// is stored.
+// The document's keys change whenever a member is removed, and the time between two changes is an
+// *epoch*. Each epoch has a read key, which all members get, and a write key, which only writers
+// and admins get. They reach each member in an *envelope* in the document's roster of members,
+// which is encrypted to that member's public *sealing key*.
 
 import { concat, equalBytes, utf8 } from '../../core/base/bytes.ts'
-import { lazy } from '../../core/base/promises.ts'
 import { NO_BYTES } from '../../core/base/units.ts'
 import * as hpke from '../../core/crypto/hpke.ts'
 import {
@@ -23,25 +16,28 @@ import {
   type Suite,
 } from '../../core/crypto/suite.ts'
 import { identityFromSeed } from '../../core/identity/keys.ts'
-import { KEY_ENVELOPE_BYTES, type MemberRecord, ROLES } from '../entry.ts'
+import { KEY_ENVELOPE_BYTES, ROLES } from '../entry.ts'
+import type { MemberRecord } from '../entry-bodies.ts'
 import type { DocumentRoster } from '../roster.ts'
 import type { RosterSlot } from '../roster-slot.ts'
+import { deriveDocumentKey } from './derive-key.ts'
+import { joinLiveFrame, splitLiveFrame, WriteKeyProofs } from './live-edits.ts'
 
 const KEY_BYTES = SIZES.aeadKey
 
 /** Used as associated data, so that one kind of ciphertext cannot be passed off as another. */
-type KeyUse = 'edit' | 'checkpoint' | 'live' | 'peer' | 'previous key' | `presence ${string}`
+type KeyUse =
+  | 'edit'
+  | 'checkpoint'
+  /** An edit that the edge relays to the other clients at once, before it is stored. */
+  | 'live'
+  /** An update that goes straight to another member, and not through the document's socket. */
+  | 'peer'
+  | 'previous key'
+  | `presence ${string}`
 
 /** A presence is bound to its sender, so that it cannot be passed off as another peer's. */
 export const presenceUse = (senderId: string): KeyUse => `presence ${senderId}`
-
-export function deriveDocumentKey(
-  { hash }: Suite,
-  secret: Uint8Array,
-  label: string,
-): Promise<Uint8Array> {
-  return hash.hmac(secret, utf8(`waypost/1 document ${label}`))
-}
 
 /**
  * The secret keys of a member or an invitation. In a password-protected document, everyone who
@@ -49,7 +45,9 @@ export function deriveDocumentKey(
  */
 export interface MemberKeys {
   readonly id: Uint8Array
+  /** Signs the member's entries. */
   readonly key: SigningKey
+  /** The access key and the sealing key are derived from this. */
   readonly seed: Uint8Array
   /**
    * Authenticates the document's socket. The edge sees this key, but cannot decrypt anything with
@@ -57,10 +55,10 @@ export interface MemberKeys {
    */
   readonly accessKey: Uint8Array
   /**
-   * Resolves to the identity's published sealing key, which an admin uses to add the identity
-   * directly.
+   * Resolves to the key pair whose public half the identity has published. An admin who adds the
+   * identity without an invitation uses that as its sealing key.
    */
-  published?(): Promise<KemKeyPair>
+  loadPublishedKeyPair?(): Promise<KemKeyPair>
 }
 
 /**
@@ -70,7 +68,7 @@ export interface MemberKeys {
 export async function memberKeys(
   suite: Suite,
   seed: Uint8Array,
-  identity?: Pick<MemberKeys, 'id' | 'key' | 'published'>,
+  identity?: Pick<MemberKeys, 'id' | 'key' | 'loadPublishedKeyPair'>,
 ): Promise<MemberKeys> {
   let signer = identity
   if (signer === undefined) {
@@ -101,61 +99,52 @@ type Recipient = Pick<RosterSlot, 'id' | 'sealingKey' | 'role'>
 
 /**
  * Returns the HPKE context that binds an envelope to its recipient, the recipient's role and its
- * place in the roster. `previous` is the hash of the roster entry before the one that holds the
- * envelope, so it identifies the document and the epoch.
+ * place in the roster. The hash of the roster entry before the one that holds the envelope
+ * identifies the document and the epoch.
  */
-function envelopeContext({ id, role }: Recipient, previous: Uint8Array) {
+function envelopeContext({ id, role }: Recipient, previousEntryHash: Uint8Array) {
   const roleCode = Uint8Array.of(ROLES.indexOf(role))
-  return { info: concat([utf8('waypost/1 document keys'), previous, id, roleCode]) }
+  return { info: concat([utf8('waypost/1 document keys'), previousEntryHash, id, roleCode]) }
 }
+
+type WriteAccess =
+  | { readonly kind: 'writer'; readonly writeKey: Uint8Array }
+  /** `verifyKey` checks live edits. It is empty in an earlier epoch, which has none. */
+  | { readonly kind: 'reader'; readonly verifyKey: Uint8Array }
 
 /** The keys that one member has for one epoch. */
 export class EpochKeys {
   readonly #suite: Suite
   readonly readKey: Uint8Array
-  /**
-   * The write key or, for a reader, the public key that verifies live edits. It is empty for
-   * earlier epochs.
-   */
-  readonly #roleKey: Uint8Array
-  /**
-   * True if these keys were issued to a writer or an admin. When a member's role changes, the
-   * roster shows the new role before the new keys are opened, so the two can differ for a moment.
-   */
-  readonly #isWriter: boolean
   readonly #cipher: AeadKey
-  readonly #macKey = lazy(async () => {
-    const key = await deriveDocumentKey(this.#suite, this.#roleKey, 'live mac')
-    return this.#suite.aead.key(key)
-  })
-  readonly #signingKey = lazy(async () => {
-    const seed = await deriveDocumentKey(this.#suite, this.#roleKey, 'live signing')
-    // WebKitGTK refuses a seed that begins with a zero byte (2026-12, https://webkit.org/b/307095).
-    return this.#suite.ed25519.signingKey(seed.fill(1, 0, 1))
-  })
+  readonly #access: WriteAccess
+  readonly #proofs: WriteKeyProofs
 
-  /**
-   * `secret` is the read key, followed by the write key if `isWriter` is set, and by the public key
-   * for live edits if it is not.
-   */
+  /** `secret` is the read key, followed by a writer's `writeKey` or a reader's `verifyKey`. */
   static async from(
     suite: Suite,
     secret: Uint8Array,
     { isWriter }: { isWriter: boolean },
   ): Promise<EpochKeys> {
     const readKey = secret.slice(0, KEY_BYTES)
-    const contentKey = await deriveDocumentKey(suite, readKey, 'content')
-    const cipher = await suite.aead.key(contentKey)
+    const rest = secret.slice(KEY_BYTES)
+    const access: WriteAccess = isWriter
+      ? { kind: 'writer', writeKey: rest }
+      : { kind: 'reader', verifyKey: rest }
 
-    return new EpochKeys(suite, secret, isWriter, cipher)
+    const contentKey = await deriveDocumentKey(suite, readKey, 'content')
+    return new EpochKeys(suite, readKey, await suite.aead.key(contentKey), access)
   }
 
-  private constructor(suite: Suite, secret: Uint8Array, isWriter: boolean, cipher: AeadKey) {
+  private constructor(suite: Suite, readKey: Uint8Array, cipher: AeadKey, access: WriteAccess) {
     this.#suite = suite
-    this.readKey = secret.slice(0, KEY_BYTES)
-    this.#roleKey = secret.slice(KEY_BYTES)
-    this.#isWriter = isWriter
+    this.readKey = readKey
     this.#cipher = cipher
+    this.#access = access
+
+    // A reader has no write key, so every receiver rejects the proofs that it would make.
+    const proofKey = access.kind === 'writer' ? access.writeKey : access.verifyKey
+    this.#proofs = new WriteKeyProofs(suite, proofKey)
   }
 
   async seal(
@@ -179,74 +168,67 @@ export class EpochKeys {
   }
 
   /**
-   * Encrypts a live edit, and adds a MAC for writers and, if `hasReaders` is set, a signature for
-   * readers. The signature covers the ciphertext, so that it tells the edge nothing about the edit.
+   * Encrypts a live edit, and proves that a writer has made it (live-edits.ts): to writers with a
+   * MAC and, if `hasReaders` is set, to readers with a signature.
    */
   async sealLive(update: Uint8Array, hasReaders: boolean): Promise<Uint8Array> {
     const nonce = this.#suite.random(SIZES.nonce)
     const [sealed, mac] = await Promise.all([
       this.seal('live', update, nonce),
-      this.#macKey().then((key) => key.seal(nonce, update, NO_BYTES)),
+      this.#proofs.computeMac(nonce, update),
     ])
 
-    let signature: Uint8Array = NO_BYTES
-    if (hasReaders) {
-      const signer = await this.#signingKey()
-      signature = await signer.sign(sealed)
-    }
-
-    return concat([Uint8Array.of(signature.length), signature, sealed, mac])
+    // The signature covers the ciphertext, so that it tells the edge nothing about the edit.
+    const signature = hasReaders ? await this.#proofs.sign(sealed) : NO_BYTES
+    return joinLiveFrame({ signature, sealed, mac })
   }
 
   /** Resolves to undefined unless the live edit was made with this epoch's write key. */
   async openLive(frame: Uint8Array): Promise<Uint8Array | undefined> {
-    const signatureBytes = frame[0] ?? 0
-    const signature = frame.subarray(1, 1 + signatureBytes)
-    const sealed = frame.subarray(1 + signature.length, -SIZES.tag)
-    const mac = frame.slice(-SIZES.tag)
-
+    const { signature, sealed, mac } = splitLiveFrame(frame)
     const update = await this.open('live', sealed)
     if (update === undefined) {
       return undefined
     }
 
-    // A writer checks the MAC. That is an AEAD tag over an empty plaintext, with the edit as its
-    // associated data.
-    if (this.#isWriter) {
-      const macKey = await this.#macKey()
-      const opened = await macKey.open(sealed.slice(0, SIZES.nonce), update, mac)
-      return opened === undefined ? undefined : update
+    if (this.#access.kind === 'writer') {
+      const isAuthentic = await this.#proofs.verifyMac(sealed.slice(0, SIZES.nonce), update, mac)
+      return isAuthentic ? update : undefined
     }
 
-    // A reader checks the signature. A malformed signature or key makes some platforms throw.
+    // A malformed signature or key makes some platforms throw.
     const { ed25519 } = this.#suite
-    const isSigned = await ed25519.verify(this.#roleKey, signature, sealed).catch(() => false)
+    const { verifyKey } = this.#access
+    const isSigned = await ed25519.verify(verifyKey, signature, sealed).catch(() => false)
     return isSigned ? update : undefined
   }
 
   /**
-   * Encrypts the keys for a member, in the roster entry that follows the one with the hash
-   * `previous`. If the member's public key is invalid, the result is all zeros rather than an
-   * error, so that such a member cannot prevent the key rotation that removes someone else.
+   * Encrypts the keys for a member, in the roster entry that follows the one with this hash. If the
+   * member's public key is invalid, the result is all zeros rather than an error, so that such a
+   * member cannot prevent the key rotation that removes someone else.
    */
-  async envelopeFor(recipient: Recipient, previous: Uint8Array): Promise<Uint8Array> {
-    const { role, sealingKey } = recipient
-
-    // A reader must not get the write key, only the public key that verifies live edits.
-    const needsPublicKey = role === 'read' && this.#isWriter
-    const roleKey = needsPublicKey ? (await this.#signingKey()).publicKey : this.#roleKey
-    const secret = concat([this.readKey, roleKey])
-
-    const context = envelopeContext(recipient, previous)
-    const envelope = await hpke.seal(this.#suite, sealingKey, secret, context)
+  async envelopeFor(recipient: Recipient, previousEntryHash: Uint8Array): Promise<Uint8Array> {
+    const secret = concat([this.readKey, await this.#keyForRole(recipient.role)])
+    const context = envelopeContext(recipient, previousEntryHash)
+    const envelope = await hpke.seal(this.#suite, recipient.sealingKey, secret, context)
 
     return envelope ?? new Uint8Array(KEY_ENVELOPE_BYTES)
+  }
+
+  async #keyForRole(role: Recipient['role']): Promise<Uint8Array> {
+    // A reader passes keys on only to its own new identity, which is a reader too.
+    if (this.#access.kind === 'reader') {
+      return this.#access.verifyKey
+    }
+
+    return role === 'read' ? this.#proofs.verifyKey() : this.#access.writeKey
   }
 }
 
 /**
  * Decrypts the keys of every epoch that a slot can access, indexed by epoch. Each epoch's read key
- * decrypts the read key of the epoch before it.
+ * decrypts the read key of the epoch before it. Epochs whose keys do not decrypt are left empty.
  */
 export async function openEpochs(
   suite: Suite,
@@ -263,7 +245,10 @@ export async function openEpochs(
     const isWriter = epoch === newest && slot.role !== 'read'
     const keys = await EpochKeys.from(suite, secret, { isWriter })
     epochs[epoch] = keys
-    secret = await keys.open('previous key', roster.epochs[epoch]?.previousKey ?? NO_BYTES)
+
+    // The first epoch has no previous key, which ends the loop.
+    const sealedKey = roster.epochs[epoch]?.previousKey
+    secret = sealedKey && (await keys.open('previous key', sealedKey))
   }
 
   return epochs
@@ -293,11 +278,13 @@ async function openSecret(
   // adds us directly cannot know that key, and uses the one that our identity has published
   // instead.
   const derived = await deriveSealingKeys(suite, member)
-  const keys = equalBytes(derived.publicKey, sealingKey) ? derived : await member.published?.()
+  const keys = equalBytes(derived.publicKey, sealingKey)
+    ? derived
+    : await member.loadPublishedKeyPair?.()
   if (keys === undefined) {
     return undefined
   }
 
-  const context = envelopeContext(slot, roster.hashAt(envelope.version))
+  const context = envelopeContext(slot, roster.hashAt(envelope.entryIndex))
   return hpke.open(suite, keys, sealed, context)
 }

@@ -2,9 +2,9 @@
 // misbehave.
 
 import type { LogSocket, SocketListener } from '../../../client/documents/sync-types.ts'
+import type { Rows } from '../../../durable-objects/documents/entry-rows.ts'
 import type { LogClient } from '../../../durable-objects/documents/log-client.ts'
 import { LogServer } from '../../../durable-objects/documents/log-server.ts'
-import type { Rows } from '../../../durable-objects/documents/log-store.ts'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
 import { parseDocumentFrame } from '../../../protocol/documents/frames.ts'
 import type { Random } from '../../sim/random.ts'
@@ -158,7 +158,7 @@ export class SimulatedEdge {
     const client: LogClient = {
       record: { id: this.#id, address: ++this.#addresses },
       sender: () => ({ id: device, connectionId: String(client.record.address) }),
-      denied: () => this.deniedTo(device),
+      deniedRights: () => this.deniedTo(device),
       send: (frame) => down(() => deliver(this.#maybeCorrupt(frame), received)),
       save: () => {},
       close: cut,

@@ -7,7 +7,8 @@ import { LogConnection } from '../../../client/documents/log-connection.ts'
 import type { Replica } from '../../../client/documents/replica.ts'
 import { SyncFailure } from '../../../client/documents/sync-failure.ts'
 import type { LogSocket, SocketListener } from '../../../client/documents/sync-types.ts'
-import { checkpointBody, type LogEntry } from '../../../protocol/documents/entry.ts'
+import type { LogEntry } from '../../../protocol/documents/entry.ts'
+import { checkpointBody } from '../../../protocol/documents/entry-bodies.ts'
 import { type Environment, SimulatedDevice, type SimulatedTab } from './device.ts'
 
 /** This marker must never appear in an honest member's document. */

@@ -287,7 +287,7 @@ class Schedule {
     if (entry !== undefined && log.roster.isVoid(entry) && this.#edgeKind === 'lying') {
       log.append(
         entry,
-        await new EntrySignatures(suite, this.#owner.access.id, log.roster).advance(
+        await new EntrySignatures(suite, this.#owner.access.id, log.roster).positionAfter(
           log.head,
           entry,
         ),

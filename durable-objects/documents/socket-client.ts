@@ -1,0 +1,98 @@
+// Presents one WebSocket of a document's Durable Object as the `LogClient` that log-server.ts works
+// with. On an edge with logins, the socket has a *lease*, which holds its user and their rights.
+
+import type { Lease } from '../../protocol/core/access/lease.ts'
+import { fromBase64url } from '../../protocol/core/base/encoding.ts'
+import { networkOfRoom } from '../../protocol/core/base/names.ts'
+import { NO_BYTES } from '../../protocol/core/base/units.ts'
+import type { Budget } from '../../protocol/core/edge/budget/budget.ts'
+import { ASSUMED_LIFETIME_DAYS } from '../../protocol/core/edge/budget/limits.ts'
+import { withReserve } from '../../protocol/core/edge/budget/machine.ts'
+import type { ServiceEnv } from '../../protocol/core/edge/service-object.ts'
+import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
+import type { Sender } from '../../protocol/documents/frames.ts'
+import { findOwner } from '../../protocol/users/shards.ts'
+import type { LeasedSockets } from '../core/leased-sockets.ts'
+import type { KeyStatus, LogClient, SocketRecord, StorageBudget } from './log-client.ts'
+
+/** What a socket keeps while the object hibernates. */
+export interface StoredRecord extends SocketRecord {
+  readonly connectionId: string
+}
+
+interface SocketHost {
+  readonly ctx: DurableObjectState
+  readonly env: ServiceEnv
+  readonly sockets: LeasedSockets<LogClient>
+  readonly budget: Budget
+}
+
+export function createSocketClient(
+  host: SocketHost,
+  socket: WebSocket,
+  record: StoredRecord,
+): LogClient {
+  const { ctx, env, sockets } = host
+  const peerId = () => fromBase64url(sockets.tagsOf(socket).peer ?? '')
+
+  return {
+    record,
+    peerId,
+    save: () => sockets.save(socket, record),
+    send: (frame) => void sockets.send(socket, frame),
+    close: (refusal) => sockets.close(socket, refusal),
+    sender: () => ({
+      id: peerIdText(peerId() ?? NO_BYTES),
+      connectionId: record.connectionId,
+      ...describeUser(sockets.leaseOf(socket)),
+    }),
+    deniedRights: () => sockets.leaseOf(socket)?.denied ?? 0,
+    confirmAccess: () => sockets.confirmAccess(socket),
+    lookUpKeyStatus: (id) => lookUpKeyStatus(ctx, env, id, sockets.leaseOf(socket)),
+    budget: budgetOf(host, socket),
+  }
+}
+
+function budgetOf({ ctx, sockets, budget }: SocketHost, socket: WebSocket): StorageBudget {
+  const payer = () => sockets.tagsOf(socket).payer
+
+  return {
+    payer,
+    pay(amount, options) {
+      const account = options?.mayUseReserve ? withReserve(payer()) : payer()
+      return budget.pay(account, { ...amount, retentionDays: ASSUMED_LIFETIME_DAYS })
+    },
+    refund: (bytes) => ctx.waitUntil(budget.release(bytes)),
+  }
+}
+
+/**
+ * `lease.user` is the JSON that a room shows to its other peers, so only a room's document has
+ * claims. Elsewhere we show just the user whose token the socket was opened with.
+ */
+function describeUser(lease: Lease | undefined): Pick<Sender, 'userId' | 'claims'> {
+  const shown: Pick<Sender, 'userId' | 'claims'> = JSON.parse(lease?.user || '{}')
+  return { userId: shown.userId ?? lease?.grant?.userId, claims: shown.claims }
+}
+
+/** Checks in the user directory whether the lease's user may use this identity's key. */
+export async function lookUpKeyStatus(
+  ctx: DurableObjectState,
+  env: ServiceEnv,
+  peerId: Uint8Array,
+  lease: Lease | undefined,
+): Promise<KeyStatus> {
+  // An edge without logins has no users that a key could belong to.
+  if (lease === undefined) {
+    return 'usable'
+  }
+
+  const id = peerIdText(peerId)
+  const owner = await findOwner(env, networkOfRoom(ctx.id.name ?? ''), id)
+  if (owner === undefined || owner.userId === lease.grant?.userId) {
+    return 'usable'
+  }
+
+  const wasReplaced = owner.id !== id
+  return owner.isKeyExposed || wasReplaced ? 'exposed' : 'foreign'
+}
