@@ -144,8 +144,9 @@ export class LogReader {
       return rosterWriter.upload(connection, page.rosterVersion)
     }
 
-    // A roster entry can travel without the members' encrypted keys, and `envelopesCompleteUpTo` counts
-    // the entries before the first such gap. If we can fill the edge's gap, we send that entry.
+    // A roster entry can travel without the members' encrypted keys, and `envelopesCompleteUpTo`
+    // counts the entries before the first such gap. If we can fill the edge's gap, we send that
+    // entry.
     const entryWithGap = roster.entries[page.envelopesCompleteUpTo]
     if (entryWithGap !== undefined && page.envelopesCompleteUpTo < roster.envelopesCompleteUpTo) {
       await connection.append(entryWithGap)

@@ -21,7 +21,8 @@ export function closeSoon(handlePromise: Promise<Pick<Handle, 'close'>>): void {
     closingHandles.delete(closed)
   }
 
-  void handlePromise.then(close, () => {}) // If it never opened, the component was given that error.
+  // If it never opened, the component was given that error.
+  void handlePromise.then(close, () => {})
 }
 
 /**

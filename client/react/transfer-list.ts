@@ -104,17 +104,20 @@ export class TransferList {
    * ignored.
    */
   #add(details: TransferDetails, run: RunTransfer, decline?: () => void): FileTransfer {
-    const tracker = new TransferTracker(details, {
+    const isListed = (): boolean => this.#trackers.get(details.key) === tracker
+    const tracker: TransferTracker = new TransferTracker(details, {
       run,
       decline,
       onChange: () => {
-        if (this.#trackers.get(details.key) === tracker) {
+        if (isListed()) {
           this.#renderRows()
         }
       },
       onRemove: () => {
-        this.#trackers.delete(details.key)
-        this.#renderRows()
+        if (isListed()) {
+          this.#trackers.delete(details.key)
+          this.#renderRows()
+        }
       },
     })
 

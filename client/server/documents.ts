@@ -98,12 +98,8 @@ async function readAndCompact(
 
   // There is no checkpoint if Yjs fails to merge the updates.
   const checkpoint = buildCheckpoint(updates)
-  if (checkpoint === undefined) {
+  if (checkpoint === undefined || checkpoint.length > CHECKPOINT_BYTES_MAX) {
     return updates
-  }
-
-  if (checkpoint.length > CHECKPOINT_BYTES_MAX) {
-    return [checkpoint]
   }
 
   const { room } = version

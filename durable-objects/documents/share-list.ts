@@ -48,20 +48,8 @@ export class ShareList {
     payer: Payer,
     { isNewObject }: { isNewObject: boolean },
   ): Promise<boolean> {
-    const { storage } = this.#ctx
-    const hasSpace = () => {
-      const all = this.#list()
-      const fromSender = all.filter(({ sender }) => sender === share.sender)
-      return mayAddShare(fromSender.length, all.length)
-    }
-
-    const isAlreadyStored = storage.kv.get(shareKey(share)) !== undefined
-    if (isAlreadyStored) {
-      return true
-    }
-
-    if (!hasSpace()) {
-      return false
+    if (!this.#mayAdd(share)) {
+      return this.#has(share)
     }
 
     const creation = isNewObject ? NEW_DOCUMENT_COST : NOTHING
@@ -71,11 +59,13 @@ export class ShareList {
       retentionDays: ASSUMED_LIFETIME_DAYS,
     })
 
-    // Other shares may have arrived while the payment was pending.
-    if (!hasSpace()) {
-      return false
+    // This share or others may have arrived while the payment was pending.
+    if (!this.#mayAdd(share)) {
+      this.#refund(share)
+      return this.#has(share)
     }
 
+    const { storage } = this.#ctx
     storage.kv.put(shareKey(share), share)
     markStored(storage) // Registers this object for backups.
     this.#announce(shareFrame(share))
@@ -91,11 +81,30 @@ export class ShareList {
       }
 
       this.#ctx.storage.kv.delete(shareKey(share))
-      this.#ctx.waitUntil(this.#budget.release(shareFrame(share).length))
+      this.#refund(share)
 
       // The devices take a share without content to mean that it has been deleted.
       this.#announce(shareFrame({ ...share, sealed: NO_BYTES }))
     }
+  }
+
+  #has(share: Share): boolean {
+    return this.#ctx.storage.kv.get(shareKey(share)) !== undefined
+  }
+
+  /** False if the share is stored already, or too many others are. */
+  #mayAdd(share: Share): boolean {
+    if (this.#has(share)) {
+      return false
+    }
+
+    const all = this.#list()
+    const fromSender = all.filter(({ sender }) => sender === share.sender)
+    return mayAddShare(fromSender.length, all.length)
+  }
+
+  #refund(share: Share): void {
+    this.#ctx.waitUntil(this.#budget.release(shareFrame(share).length))
   }
 
   #list(document?: string): Share[] {

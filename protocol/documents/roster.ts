@@ -296,7 +296,7 @@ export class DocumentRoster {
   rewind(version: number): boolean {
     let length = Math.max(version, 1, this.epochSince)
 
-    // An admin need sign only the last of several entries in a row, so we never cut before that one.
+    // An admin need sign only the last of several entries in a row, so we keep that one too.
     while (this.#entryThatCreated(length)?.signature.length === 0) {
       length++
     }

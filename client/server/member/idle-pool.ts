@@ -56,10 +56,23 @@ export class IdlePool<Resource> {
   }
 
   #acquire(key: string): PoolEntry<Resource> {
-    const entry = this.#entries.get(key) ?? { opening: this.#open(key), useCount: 0 }
-    this.#entries.set(key, entry)
+    const entry = this.#entries.get(key) ?? this.#addEntry(key)
     entry.useCount++
     clearTimeout(entry.timer)
+
+    return entry
+  }
+
+  #addEntry(key: string): PoolEntry<Resource> {
+    const entry = { opening: this.#open(key), useCount: 0 }
+    this.#entries.set(key, entry)
+
+    // The jobs that wait for it get the error, and the next job tries again.
+    entry.opening.catch(() => {
+      if (this.#entries.get(key) === entry) {
+        this.#entries.delete(key)
+      }
+    })
 
     return entry
   }
@@ -67,12 +80,7 @@ export class IdlePool<Resource> {
   /** A resource is never open twice, so this waits for its predecessor to close. */
   async #open(key: string): Promise<Resource> {
     await this.#closing.get(key)
-    try {
-      return await this.#options.open(key)
-    } catch (error) {
-      this.#entries.delete(key)
-      throw error
-    }
+    return this.#options.open(key)
   }
 
   #release(key: string, entry: PoolEntry<Resource>): void {
@@ -91,8 +99,9 @@ export class IdlePool<Resource> {
     this.#entries.delete(key)
     clearTimeout(entry.timer)
 
+    // If it fails to open, there is nothing to close, and its jobs get that error.
     const closing: Promise<void> = entry.opening
-      .then(this.#options.close)
+      .then(this.#options.close, () => {})
       .catch(this.#options.onCloseError)
       .finally(() => {
         if (this.#closing.get(key) === closing) {
