@@ -6,18 +6,19 @@
 
 import { withDeadline } from '../../protocol/core/base/promises.ts'
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
+import { hasPendingKey } from '../../protocol/users/pins.ts'
 import { nowMs, within } from '../core/index.ts'
 import type { TabContext } from './tab-context.ts'
-import type { OutgoingMessage } from './tab-messages.ts'
+import type { OutgoingMail } from './tab-messages.ts'
 import { isTemporary } from './user-lookups.ts'
 
 /**
- * How long `send` waits for the lookup. If the user has a pin, a slow lookup falls back on that
- * before this time is up.
+ * How long `send` waits for the lookup. For a user with a pin, `userLookups.find` gives up on a
+ * slow directory sooner than this, and answers from the pin.
  */
 const LOOKUP_WAIT_MS = 3_000
 
-type Recipient = Pick<OutgoingMessage, 'to' | 'userId' | 'formerIds'>
+type Recipient = Pick<OutgoingMail, 'to' | 'userId' | 'formerIds'>
 
 /** Resolves to undefined if the lookup has to be repeated later. */
 export function findUser(
@@ -26,10 +27,13 @@ export function findUser(
   signal: AbortSignal | undefined,
   deadlineMs: number,
 ): Promise<Recipient | undefined> {
-  const waitMs = Math.min(LOOKUP_WAIT_MS, Math.max(1, Math.ceil(deadlineMs - nowMs())))
+  // Even a call whose time is up gets a moment, in which a cached answer can arrive.
+  const remainingMs = Math.max(1, Math.ceil(deadlineMs - nowMs()))
+  const waitMs = Math.min(LOOKUP_WAIT_MS, remainingMs)
   const lookUpOrPostpone = () => withDeadline(lookUp(context, userId), waitMs, () => undefined)
 
-  // A slow lookup is not an error, but an aborted call or a closed client is.
+  // A slow lookup is no error, so we give `within` no timeout. It only rejects if the call is
+  // aborted or the client closes.
   const signals = { signal, closed: context.host.signal }
   return within(`looking up the user '${userId}'`, signals, lookUpOrPostpone)
 }
@@ -37,42 +41,57 @@ export function findUser(
 async function lookUp(context: TabContext, userId: string): Promise<Recipient | undefined> {
   try {
     const user = await context.userLookups.find(userId)
-    return { to: user.id as PeerId, userId, formerIds: user.previousIds as PeerId[] }
+    return { to: user.id, userId, formerIds: user.previousIds }
   } catch (error) {
-    const recipient = findInRooms(context, userId)
-    if (isTemporary(error)) {
-      // The peer in the room may be a tab with a temporary identity. Mail to it would never reach
-      // the user's devices, so in that case we wait until the directory answers again.
-      const isUsable = recipient !== undefined && (await hasDevice(context, recipient.to))
-      return isUsable ? recipient : undefined
-    }
-
-    if (recipient === undefined) {
-      throw error
-    }
-
-    return recipient
+    return isTemporary(error)
+      ? findDuringOutage(context, userId)
+      : findWithoutDirectory(context, userId, error)
   }
 }
 
-/** Looks for the user among the members of our rooms. If the user has a pin, it must match. */
-function findInRooms(context: TabContext, userId: string): Recipient | undefined {
-  const endpoint = context.port.findEndpoint({ userId })
+/**
+ * The user's peer in a room may be a tab with a temporary identity. Mail to it would never reach
+ * the user's devices, so in that case we wait until the directory answers again.
+ */
+async function findDuringOutage(context: TabContext, userId: string) {
+  const recipient = findInRooms(context, userId)
+  const isUsable = recipient !== undefined && (await isPersistentDevice(context, recipient.to))
 
-  const pin = context.userLookups.pins.table.get(userId)
-  const newKeyAwaitsApproval = pin?.change !== undefined
-  const isTrusted = pin === undefined || (pin.id === endpoint?.id && !newKeyAwaitsApproval)
-
-  return endpoint && isTrusted ? { to: endpoint.id, userId, formerIds: [] } : undefined
+  return isUsable ? recipient : undefined
 }
 
 /**
- * Asks a peer whether it is a device with a persistent identity. Resolves to false if it does not
- * answer in time.
+ * The directory will not name this user's identity, for example because the user has only ever had
+ * temporary ones. Waiting would not help, so any peer of that user in a room will do.
  */
-async function hasDevice({ port, links }: TabContext, peer: PeerId): Promise<boolean> {
+function findWithoutDirectory(context: TabContext, userId: string, refusal: unknown): Recipient {
+  const recipient = findInRooms(context, userId)
+  if (recipient === undefined) {
+    throw refusal
+  }
+
+  return recipient
+}
+
+/** Looks for the user among the members of our rooms. If the user has a pin, it must match. */
+function findInRooms({ channels, userLookups }: TabContext, userId: string): Recipient | undefined {
+  const member = channels.findEndpoint({ userId })
+  if (member === undefined) {
+    return undefined
+  }
+
+  // A pending key is a new one that the application has yet to approve.
+  const pin = userLookups.pins.table.get(userId)
+  const isTrusted = pin === undefined || (pin.id === member.id && !hasPendingKey(pin))
+
+  return isTrusted ? { to: member.id, userId, formerIds: [] } : undefined
+}
+
+/** Resolves to false also if the peer does not answer in time. */
+async function isPersistentDevice({ channels, links }: TabContext, peer: PeerId): Promise<boolean> {
+  // The peer answers our greeting with the id of its device, if it has one.
   await links.greet(peer)
 
-  const endpoint = port.findEndpoint(peer)
+  const endpoint = channels.findEndpoint(peer)
   return endpoint !== undefined && links.hasDevice(endpoint)
 }

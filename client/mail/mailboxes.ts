@@ -1,11 +1,12 @@
 // Manages this client's mailboxes. The client has a mailbox at each edge that the application
-// configured, and keeps all of them open. An *envelope* (an encrypted message) is usually stored at
-// only one edge. If two edges store it, the client reads it once and deletes both copies.
+// configured, and stays connected to all of them. An *envelope* (an encrypted message) is usually
+// stored at only one edge. If two edges store it, the client reads it once and deletes both copies.
 //
 // The leader (the one tab of this device that handles mail) creates this class. own-mailbox.ts runs
-// each mailbox. The *current* edge is the first one that works.
+// each mailbox. The *current* edge is the first one that works, or the first configured one if
+// none does.
 //
-// protocol/mail/reopening.ts decides when a mailbox that its edge has refused is opened again.
+// protocol/mail/reopening.ts decides when a mailbox that its edge has refused connects again.
 
 import type { DeviceCredentials } from '../../protocol/core/access/device-key.ts'
 import { utf8 } from '../../protocol/core/base/bytes.ts'
@@ -27,6 +28,7 @@ import { getEdges, leaseClockMs, setLeaseAlarm, watchNetwork } from '../core/int
 import type { DeviceReplacement } from '../users/index.ts'
 import type { MailboxApi } from './mailbox-api.ts'
 import { OwnMailbox } from './own-mailbox.ts'
+import type { OwnMailboxApi } from './own-mailbox-api.ts'
 import type { MailState } from './state.ts'
 
 /**
@@ -42,7 +44,7 @@ const ANNOUNCED_PREFIX = 'announced/'
 export type MailboxState = 'connecting' | 'open' | 'failed'
 
 export interface MailboxesListener {
-  /** Called when the current edge denies the user access. */
+  /** Called when the first working edge denies the user access. */
   onUserDenied(error: WaypostError): void
   /** Called when an edge has refused the mailbox's socket. */
   onSocketRefused(error: WaypostError): void
@@ -58,6 +60,8 @@ export interface MailboxesListener {
 export interface ReachableEdges {
   /** In order of preference. */
   readonly apis: readonly MailboxApi[]
+  /** Our own mailboxes at the same edges. */
+  readonly ownApis: readonly OwnMailboxApi[]
   /** False if some edge is unreachable, so a peer's mailbox may be at one that is not listed. */
   readonly areAllReachable: boolean
 }
@@ -92,7 +96,7 @@ export class Mailboxes {
 
   /** The state of the mailbox at the current edge. */
   get state(): MailboxState {
-    const mailbox = this.#current
+    const mailbox = this.#ensureCurrent()
     if (this.#reopeningMachine.isRefused(mailbox)) {
       return 'failed'
     }
@@ -101,42 +105,49 @@ export class Mailboxes {
   }
 
   get problem(): unknown {
-    return this.#current.problem
+    return this.#ensureCurrent().problem
   }
 
   get edges(): ReachableEdges {
     const { working, configured } = getEdges(this.#host)
     const areAllReachable = configured.every((edge) => working.includes(edge))
-    return { apis: working.map((edge) => this.#findOrOpen(edge).api), areAllReachable }
+    const mailboxes = working.map((edge) => this.#ensureMailbox(edge))
+
+    return {
+      apis: mailboxes.map(({ api }) => api),
+      ownApis: mailboxes.map(({ ownApi }) => ownApi),
+      areAllReachable,
+    }
   }
 
   start(): void {
-    this.#openMissing()
-    this.#phase = 'started'
+    this.#createMissing()
     this.#refreshKeys()
 
+    // From now on, a mailbox connects as soon as it is created.
+    this.#phase = 'started'
     for (const mailbox of this.#mailboxes.values()) {
       mailbox.connect()
     }
 
     this.#stopWatching.push(
       // The user may have signed in elsewhere before returning to this tab.
-      watchNetwork(() => this.#reopenRefused()),
+      watchNetwork(() => this.#reconnectRefused()),
       getEdges(this.#host).on('online', (isOnline) => {
         if (isOnline) {
-          // The client remembers when an edge has refused it, and forgets that only just after this
-          // event. An attempt that did not wait for that would fail at once.
-          queueMicrotask(() => this.#reopenRefused())
+          // An edge has accepted another socket. The core caches refusals too, and clears its own
+          // only after this event, so an attempt that did not wait would fail at once.
+          queueMicrotask(() => this.#reconnectRefused())
         }
       }),
     )
   }
 
   /** Call this when the application sends mail, because the user may have signed in again. */
-  retryRefused(): void {
-    if (this.#reopeningMachine.isRefused(this.#current)) {
-      getEdges(this.#host).forgetRefusal()
-      this.#reopenRefused()
+  retryIfRefused(): void {
+    if (this.#reopeningMachine.isRefused(this.#ensureCurrent())) {
+      this.#clearCoreRefusals()
+      this.#reconnectRefused()
     }
   }
 
@@ -150,12 +161,12 @@ export class Mailboxes {
     }
 
     for (const mailbox of this.#mailboxes.values()) {
-      if (mailbox !== this.#current) {
-        mailbox.api.abort()
+      if (mailbox !== this.#ensureCurrent()) {
+        mailbox.abortRequests()
       }
     }
 
-    this.#openMissing()
+    this.#createMissing()
 
     for (const mailbox of this.#mailboxes.values()) {
       mailbox.onNetworkChange()
@@ -188,7 +199,7 @@ export class Mailboxes {
 
   /**
    * Erases our expired keys, and renews those that each mailbox hands out to senders. Runs at the
-   * start and then daily, by a clock that also counts the time that the device sleeps.
+   * start and then daily. Unlike an ordinary timer, a lease alarm also counts the time asleep.
    */
   #refreshKeys(): void {
     this.#nextRefresh = setLeaseAlarm(leaseClockMs() + DAY_MS, () => this.#refreshKeys())
@@ -199,23 +210,24 @@ export class Mailboxes {
     }
   }
 
-  get #current(): OwnMailbox {
+  #ensureCurrent(): OwnMailbox {
     const { working, configured } = getEdges(this.#host)
-    return this.#findOrOpen((working[0] ?? configured[0]) as EdgeAccess)
+    return this.#ensureMailbox((working[0] ?? configured[0]) as EdgeAccess)
   }
 
   /**
-   * Opens a mailbox at every edge that is configured or in use. A mailbox at an edge that is not
-   * configured stays open after the client has left that edge.
+   * Creates a mailbox at every edge that is configured or in use. A mailbox at an edge that is not
+   * configured stays connected after the client has left that edge.
    */
-  #openMissing(): void {
+  #createMissing(): void {
     const { working, configured } = getEdges(this.#host)
     for (const edge of [...configured, ...working]) {
-      this.#findOrOpen(edge)
+      this.#ensureMailbox(edge)
     }
   }
 
-  #findOrOpen(edge: EdgeAccess): OwnMailbox {
+  /** Edges can appear at any time, so a new mailbox is brought into our current phase. */
+  #ensureMailbox(edge: EdgeAccess): OwnMailbox {
     const known = this.#mailboxes.get(edge)
     if (known !== undefined) {
       return known
@@ -244,15 +256,16 @@ export class Mailboxes {
     return mailbox
   }
 
+  /** A denial fails all queued mail, so it counts only from the edge that the mail would go to. */
   #onUserDenied(edge: EdgeAccess, error: WaypostError): void {
-    const isCurrent = edge === getEdges(this.#host).working[0]
-    if (isCurrent) {
+    const [firstWorkingEdge] = getEdges(this.#host).working
+    if (edge === firstWorkingEdge) {
       this.#listener.onUserDenied(error)
     }
   }
 
   #onConnected(mailbox: OwnMailbox): void {
-    if (mailbox === this.#current) {
+    if (mailbox === this.#ensureCurrent()) {
       this.#listener.onConnected()
     }
 
@@ -267,13 +280,18 @@ export class Mailboxes {
     this.#reopeningRunner.dispatch({ kind: 'refused', mailbox, reason })
   }
 
-  #reopenRefused(): void {
+  #reconnectRefused(): void {
     this.#reopeningRunner.dispatch({ kind: 'retryNow' })
   }
 
+  /** While the core remembers a refusal, it fails new sockets without asking the edge again. */
+  #clearCoreRefusals(): void {
+    getEdges(this.#host).forgetRefusal()
+  }
+
   #perform(effect: ReopeningEffect<OwnMailbox>): void {
-    if (effect.kind === 'forgetRefusal') {
-      getEdges(this.#host).forgetRefusal()
+    if (effect.kind === 'allowTokenRetry') {
+      this.#clearCoreRefusals()
     } else if (this.#phase !== 'closed') {
       effect.mailbox.connect()
     }

@@ -5,6 +5,7 @@ import { deviceHeaders } from '../../protocol/core/access/device-key.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { sleep } from '../../protocol/core/base/promises.ts'
+import { parseEdgeError, parseJsonBody } from '../../protocol/core/edge/error-response.ts'
 import {
   type EdgeAccess,
   type EdgeRequest,
@@ -13,19 +14,19 @@ import {
   responseError,
   type Waypost,
 } from '../core/index.ts'
-import { getEdges, hasFeature, missingFeatureError, readEdgeError } from '../core/internals.ts'
+import { getEdges, hasFeature, missingFeatureError } from '../core/internals.ts'
 import { getUsers } from '../users/index.ts'
-import { rememberSubscription } from './push-subscription.ts'
+import { forgetSubscription, rememberSubscription } from './push-subscription.ts'
 
-/** A new mailbox can take a few seconds to open, so requests to it are retried. */
-const OPENING_ATTEMPTS_MAX = 30
-const OPENING_WAIT_MS = 500
+/** A new device's mailbox exists only once mail has connected to it, so we wait up to 15 s. */
+const ATTEMPTS_MAX = 30
+const RETRY_MS = 500
 
 export async function enablePush(
   waypost: Waypost,
   registration: ServiceWorkerRegistration,
 ): Promise<void> {
-  const { edges, path, headers } = await locateMailbox(waypost, 'enablePush')
+  const { host, edges, path, headers } = await locateMailbox(waypost, 'enablePush')
   const manager = registration?.pushManager
   if (manager === undefined) {
     const problem = 'enablePush: the service worker registration has no `pushManager`'
@@ -34,16 +35,7 @@ export async function enablePush(
     })
   }
 
-  const keys = await Promise.all(edges.map(fetchPushKey))
-
-  // A browser has only one subscription, so all edges must sign with the same key.
-  const [key = '', otherKey] = new Set(keys)
-  if (otherKey !== undefined) {
-    throw new WaypostError('not-allowed', 'enablePush: the edges have different push keys', {
-      hint: 'Set the same PUSH_SECRET on all of them.',
-    })
-  }
-
+  const key = await fetchCommonPushKey(edges)
   await waitUntilActive(registration)
 
   // Browsers refuse to subscribe with a new key while a subscription with another key exists.
@@ -58,20 +50,36 @@ export async function enablePush(
       throw subscriptionError(cause)
     })
 
-  const body = JSON.stringify({ endpoint })
-  await Promise.all(edges.map((edge) => request(edge, path, { method: 'PUT', headers, body })))
+  const init = { method: 'PUT', headers, body: JSON.stringify({ endpoint }) }
+  await Promise.all(edges.map((edge) => requestUntilMailboxExists(edge, path, init)))
 
-  await rememberSubscription(getFeatureHost(waypost, 'mail'), endpoint)
+  // Mail subscribes again with this if the edge loses the subscription.
+  await rememberSubscription(host, endpoint)
 }
 
+/** Leaves the browser's subscription in place, since other identities on this page may use it. */
 export async function disablePush(waypost: Waypost): Promise<void> {
-  const { edges, path, headers } = await locateMailbox(waypost, 'disablePush')
-  await rememberSubscription(getFeatureHost(waypost, 'mail'), undefined)
-  await Promise.all(edges.map((edge) => request(edge, path, { method: 'DELETE', headers })))
+  const { host, edges, path, headers } = await locateMailbox(waypost, 'disablePush')
+  await forgetSubscription(host)
+
+  const init = { method: 'DELETE', headers }
+  await Promise.all(edges.map((edge) => requestUntilMailboxExists(edge, path, init)))
+}
+
+/** A browser has only one subscription, so all edges must sign their pushes with the same key. */
+async function fetchCommonPushKey(edges: readonly EdgeAccess[]): Promise<string> {
+  const keys = await Promise.all(edges.map(fetchPushKey))
+  if (new Set(keys).size > 1) {
+    throw new WaypostError('not-allowed', 'enablePush: the edges have different push keys', {
+      hint: 'Set the same PUSH_SECRET on all of them.',
+    })
+  }
+
+  return keys[0] as string // A client has at least one edge.
 }
 
 async function fetchPushKey(edge: EdgeAccess): Promise<string> {
-  const response = await request(edge, 'v1/push')
+  const response = await requestUntilMailboxExists(edge, 'v1/push')
   const { key } = await response.json()
 
   return String(key)
@@ -107,7 +115,7 @@ async function waitUntilActive(registration: ServiceWorkerRegistration): Promise
 }
 
 async function locateMailbox(waypost: Waypost, caller: string) {
-  const host = getFeatureHost(waypost, 'push')
+  const host = getFeatureHost(waypost, 'mail')
   if (!host.self.isPersistent) {
     throw new TypeError(`${caller}: only a client with an \`identity\` can receive mail`)
   }
@@ -118,28 +126,35 @@ async function locateMailbox(waypost: Waypost, caller: string) {
 
   const device = await getUsers(waypost).deviceCredentials()
   return {
+    host,
     edges: getEdges(host).configured,
     path: `v1/mailboxes/${host.self.id}/push?device=${device.id}`,
     headers: deviceHeaders(device),
   }
 }
 
-async function request(edge: EdgeAccess, path: string, init?: EdgeRequest): Promise<Response> {
+/** Rejects for any other refusal, and if the mailbox does not appear in time. */
+async function requestUntilMailboxExists(
+  edge: EdgeAccess,
+  path: string,
+  init?: EdgeRequest,
+): Promise<Response> {
   for (let attempt = 1; ; attempt++) {
     const response = await edge.fetch(path, init)
     if (response.ok) {
       return response
     }
 
-    const { code, message = '' } = await readEdgeError(response)
+    const text = await response.text()
+    const { code, message = '' } = parseEdgeError(parseJsonBody(text))
     if (code === 'push-off') {
       throw refusalError('not-allowed', message)
     }
 
-    if (code !== 'no-such-mailbox' || attempt === OPENING_ATTEMPTS_MAX) {
-      throw responseError(edge.url, response.status, await response.text())
+    if (code !== 'no-such-mailbox' || attempt === ATTEMPTS_MAX) {
+      throw responseError(edge.url, response.status, text)
     }
 
-    await sleep(OPENING_WAIT_MS)
+    await sleep(RETRY_MS)
   }
 }

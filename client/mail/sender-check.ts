@@ -1,21 +1,23 @@
 // Works out which user has sent each received message, and whether the application may see it.
 // inbox.ts calls `check`, and is told to admit, hold or refuse the message.
 //
-// On an edge whose users log in, mail must come from a guest or from a user's *pinned* key, which
-// is the one that this device remembers for that user. Any other message is held. It stays in the
-// inbox, so that it survives a reload, but other mail can pass it. Mail from the new key of a
-// verified user waits for the application to approve that key. Mail from an unknown key is refused
-// after a minute, which its sender learns from a `failed` receipt.
+// This device *pins* (remembers) each user's key. What happens depends on the kind of sender:
 //
-// A user may have replaced a key because it was stolen. A mailbox cannot see who writes to it, so
-// the thief can go on sending with that key. We therefore accept a replaced key only for messages
-// that the mailbox had stored before the replacement.
+//   user          the key is pinned for a user       admit
+//   guest         the peer needs no user             admit
+//   replaced      the user has since got a new key   admit if it was stored before then, or refuse
+//   unapproved    the application must approve it    hold until it has
+//   unknown       the directory lacks the key        hold, and refuse after a minute
+//   lookupFailed  the directory did not answer       hold until it does
+//
+// A new key needs approval only if the application had verified the old one. A *held* message stays
+// in the inbox, so that it survives a reload, but other senders' mail can overtake it.
 
 import { backoffMs } from '../../protocol/core/base/backoff.ts'
 import { sleep } from '../../protocol/core/base/promises.ts'
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import type { InboxMessage } from '../../protocol/mail/inbox/types.ts'
-import type { Sender } from '../users/index.ts'
+import type { Pins, Sender } from '../users/index.ts'
 import type { LeaderContext } from './leader-context.ts'
 import { OrderedTasks } from './ordered-tasks.ts'
 
@@ -27,17 +29,20 @@ const UNKNOWN_ANSWERS_MAX = 6
 const RETRY_MS = 2_000
 const RETRY_MAX_MS = 20_000
 
+type Verdict = Sender | { readonly kind: 'lookupFailed' }
+
 export interface SenderActions {
   admit(message: InboxMessage, userId: string | undefined): void
   hold(message: InboxMessage): void
   refuse(message: InboxMessage): void
 }
 
-type Context = Pick<LeaderContext, 'host' | 'users' | 'userLookups' | 'links'>
+type Context = Pick<LeaderContext, 'host' | 'users' | 'links'>
 
 export class SenderCheck {
   readonly #context: Context
   readonly #actions: SenderActions
+  readonly #pins: Pins
   readonly #queuesBySender = new OrderedTasks()
   readonly #held = new Map<PeerId, Set<InboxMessage>>()
   readonly #closing = new AbortController()
@@ -45,6 +50,7 @@ export class SenderCheck {
   constructor(context: Context, actions: SenderActions) {
     this.#context = context
     this.#actions = actions
+    this.#pins = context.users.pins
   }
 
   check(message: InboxMessage): void {
@@ -77,7 +83,7 @@ export class SenderCheck {
   }
 
   /** Refuses a message if it is being held, because the inbox needs its space. */
-  evict(message: InboxMessage): void {
+  refuseIfHeld(message: InboxMessage): void {
     if (this.#held.get(message.from)?.delete(message)) {
       this.#actions.refuse(message)
     }
@@ -92,7 +98,7 @@ export class SenderCheck {
    * lookup. Returns undefined if the directory has to be asked after all.
    */
   #findSenderByLink({ from, via }: InboxMessage): Sender | undefined {
-    const { links, userLookups } = this.#context
+    const { links } = this.#context
     const link = via === 'mailbox' ? undefined : links.find(from)
     if (link === undefined) {
       return undefined
@@ -103,22 +109,22 @@ export class SenderCheck {
       return links.hasLogins ? undefined : { kind: 'guest' }
     }
 
-    return userLookups.pins.table.contradicts(userId, from) ? undefined : { kind: 'user', userId }
+    const contradictsPin = this.#pins.table.contradicts(userId, from)
+    return contradictsPin ? undefined : { kind: 'user', userId }
   }
 
-  /** Resolves to undefined if the directory could not be asked. */
-  async #lookUp(from: PeerId): Promise<Sender | undefined> {
+  async #lookUp(from: PeerId): Promise<Verdict> {
     const { host, users } = this.#context
     try {
       return await users.findSender(from)
     } catch (error) {
       host.report.failure("looking up a peer's user")(error)
-      return undefined
+      return { kind: 'lookupFailed' }
     }
   }
 
   async #admitOrRefuseHeld(from: PeerId): Promise<void> {
-    const sender = await this.#lookUpUntilKnown(from)
+    const sender = (await this.#lookUpUntilFinal(from)) ?? { kind: 'lookupFailed' }
     const messages = this.#held.get(from) ?? []
     this.#held.delete(from)
 
@@ -136,25 +142,26 @@ export class SenderCheck {
   }
 
   /**
-   * Looks the sender up until it is known, or has been reported as unknown too often. Failed
-   * lookups do not count towards that limit, so an outage never causes mail to be refused.
+   * Looks the sender up until the answer is final, or has been `unknown` too often. Failed lookups
+   * do not count towards that limit, so an outage never causes mail to be refused. Resolves to
+   * undefined if we close, or no longer hold a message of this sender.
    */
-  async #lookUpUntilKnown(from: PeerId): Promise<Sender | undefined> {
+  async #lookUpUntilFinal(from: PeerId): Promise<Verdict | undefined> {
     const { signal } = this.#closing
     let unknownAnswers = 0
     const hasHeldMessages = () => (this.#held.get(from)?.size ?? 0) > 0
 
     for (let attempts = 0; !signal.aborted && hasHeldMessages(); attempts++) {
       const sender = await this.#lookUp(from)
-      if (sender?.kind === 'unknown') {
+      if (sender.kind === 'unknown') {
         unknownAnswers += 1
       }
 
-      if (isKnown(sender) || unknownAnswers >= UNKNOWN_ANSWERS_MAX) {
+      if (isFinalAnswer(sender) || unknownAnswers >= UNKNOWN_ANSWERS_MAX) {
         return sender
       }
 
-      if (sender?.kind === 'unapproved') {
+      if (sender.kind === 'unapproved') {
         await this.#waitForApproval(from)
       } else {
         // This rejects only when we close, which ends the loop.
@@ -167,12 +174,11 @@ export class SenderCheck {
 
   /** Resolves once this key no longer awaits the application's approval, or we close. */
   async #waitForApproval(from: PeerId): Promise<void> {
-    const { table, events } = this.#context.userLookups.pins
+    const { table, events } = this.#pins
     const { signal } = this.#closing
     const ended = Promise.withResolvers<void>()
-    const awaitsApproval = () => table.withKey(from)?.change?.id === from
     const check = () => {
-      if (signal.aborted || !awaitsApproval()) {
+      if (signal.aborted || !table.isPendingKey(from)) {
         ended.resolve()
       }
     }
@@ -187,20 +193,20 @@ export class SenderCheck {
   }
 }
 
-function isKnown(sender: Sender | undefined): boolean {
-  return sender?.kind === 'user' || sender?.kind === 'guest' || sender?.kind === 'replaced'
+function isFinalAnswer({ kind }: Verdict): boolean {
+  return kind === 'user' || kind === 'guest' || kind === 'replaced'
 }
 
-function isAdmitted(sender: Sender | undefined, { storedAtMs }: InboxMessage): boolean {
-  if (sender?.kind !== 'replaced') {
-    return isKnown(sender)
+function isAdmitted(sender: Verdict, { storedAtMs }: InboxMessage): boolean {
+  if (sender.kind !== 'replaced') {
+    return sender.kind === 'user' || sender.kind === 'guest'
   }
 
-  // Only a mailbox records when it stored a message. One that came over a link has no such time, so
-  // it cannot show that it was sent before the key was replaced.
+  // The key may have been replaced because it was stolen, and the thief can go on sending with it.
+  // Only a mailbox records when it stored a message, so we refuse one that came over a link.
   return storedAtMs !== undefined && storedAtMs < sender.replacedAtMs
 }
 
-function confirmedUserId(sender: Sender | undefined): string | undefined {
-  return sender?.kind === 'user' || sender?.kind === 'replaced' ? sender.userId : undefined
+function confirmedUserId(sender: Verdict): string | undefined {
+  return sender.kind === 'user' || sender.kind === 'replaced' ? sender.userId : undefined
 }

@@ -10,6 +10,7 @@
 import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { SerialQueue } from '../../protocol/core/base/promises.ts'
+import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import type { UserRecord } from '../../protocol/users/directory.ts'
 import { type Pin, PinTable } from '../../protocol/users/pins.ts'
 import { type FeatureHost, Listeners, type To, withLock } from '../core/index.ts'
@@ -89,7 +90,7 @@ export class Pins {
   /** Returns a `key-changed` error if the recipient's user has a new key that awaits approval. */
   findRefusal(to: To): WaypostError | undefined {
     const { id, userId = '' } = parseRecipient(to)
-    const pin = id === undefined ? this.table.get(userId) : this.table.withKey(id)
+    const pin = id === undefined ? this.table.get(userId) : this.table.findByKey(id)
     return pin?.change === undefined ? undefined : keyChangedError(pin.userId)
   }
 
@@ -116,10 +117,12 @@ export class Pins {
     }
   }
 
-  /** Trusts the key `id`. Rejects if the user has a newer one, or if that cannot be stored. */
-  async approve(userId: string, id: string, trust: Pick<Pin, 'isVerified'>): Promise<void> {
+  /** Trusts this key. Rejects if the user has a newer one, or if that cannot be stored. */
+  async approve(userId: string, keyId: PeerId, trust: Pick<Pin, 'isVerified'>): Promise<void> {
     await this.#updateUnderLock(() => {
-      const pin = this.table.proposeApproval(userId, id, trust)
+      const pin = trust.isVerified
+        ? this.table.proposeVerification(userId, keyId)
+        : this.table.proposeAcceptance(userId, keyId)
       if (pin === undefined) {
         throw keyChangedError(userId)
       }

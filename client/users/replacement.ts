@@ -12,13 +12,14 @@ import { orAborted } from '../../protocol/core/base/promises.ts'
 import {
   checkOptions,
   type EdgeAccess,
+  type FeatureHost,
   getFeatureHost,
   type IdentitySecret,
   type PeerId,
   type Waypost,
 } from '../core/index.ts'
 import { getAccount, getReplacement, type OpenIdentity } from '../core/internals.ts'
-import { type DocumentMover, getUsers, request } from './index.ts'
+import { type DocumentMover, getUsers, requestDirectory } from './index.ts'
 
 /** The edge keeps this for the user's other devices, which then wait for the moved documents. */
 const DOCUMENTS_MOVED_NOTE = /* @__PURE__ */ Uint8Array.of(1)
@@ -53,61 +54,38 @@ export async function runReplacement(
 ): Promise<ReplaceResult> {
   checkOptions('replaceIdentity', options, ['secret'])
   const host = getFeatureHost(waypost, 'users')
-  const { edge, signal } = host
   const account = getAccount(host)
-  const { replaceIdentity, connectAs } = getReplacement(host)
 
+  // A client has a login if the application uses `auth`. Its server can then supply the secret.
   const usesServerSecret = options.secret === undefined && account.login !== undefined
   if (!usesServerSecret && typeof options.secret !== 'function') {
     throw new TypeError('replaceIdentity: secret must be a function')
   }
 
   const moveDocuments = await loadMover()
-  signal.throwIfAborted()
+  host.signal.throwIfAborted()
 
-  if (replaceIdentity === undefined) {
+  // This function derives the new identity from a secret, and passes it to a callback. Once that
+  // has succeeded, it stores the new identity on this device in place of the old one.
+  const { replaceIdentity: withNewIdentity } = getReplacement(host)
+  if (withNewIdentity === undefined) {
     throw new WaypostError('not-allowed', 'only a persistent identity can be replaced')
   }
 
-  // With `auth`, the server ends the user's other logins, and can supply the next secret.
+  // The server first ends the user's other logins, so that a thief cannot interfere.
   const serverAnswer = await account.login?.beginReplacement({ wantsSecret: usesServerSecret })
   const secret = options.secret ?? (serverAnswer?.secret as IdentitySecret)
+  const getSecret = () => orAborted(Promise.resolve(secret()), host.signal)
 
-  // This device must be *enrolled* (listed in the directory) before it can replace the identity.
-  // That may have failed earlier, if a stolen device had used up the user's storage budget at the
-  // edge. Beginning the replacement has granted some more, so we try again.
-  const users = getUsers(waypost)
-  if (account.hasToken) {
-    await users.requireEnrolment()
-  }
+  // An attempt that was never finished may have moved some documents to the identity that it made.
+  const abandonedSecrets = serverAnswer?.abandoned
 
-  const isEnrolled = (await users.enrolment()) !== undefined
-  if (isEnrolled) {
-    await requireRightToReplace(edge)
-  } else {
-    await requireOpenEdge(edge)
-  }
-
-  const switchTo = async (next: OpenIdentity): Promise<ReplaceResult> => {
-    const moved = await moveDocuments?.(waypost, next)
-
-    // Connecting as the next identity with `replace` is what changes the directory.
-    const noteOption = moved === undefined ? {} : { note: DOCUMENTS_MOVED_NOTE }
-    const replace = isEnrolled ? ({ identity: true, ...noteOption } as const) : undefined
-    const successor = await connectAs(next, replace)
-
-    try {
-      await moved?.finish(successor)
-    } finally {
-      await successor.close()
-    }
-
-    return { id: next.identity.id, lost: moved?.lost ?? [], unrotated: moved?.unrotated ?? [] }
-  }
-
-  // Earlier attempts that were abandoned may have moved some documents to their own identities.
-  const getSecret = () => orAborted(Promise.resolve(secret()), signal)
-  const replacing = replaceIdentity(getSecret, switchTo, serverAnswer?.abandoned)
+  const { hasDirectory } = await checkMayReplace(host)
+  const replacing = withNewIdentity(
+    getSecret,
+    (newIdentity) => switchTo(host, newIdentity, { hasDirectory, moveDocuments }),
+    abandonedSecrets,
+  )
 
   // The edge closes this client as soon as the directory has the new identity. We delay the closing
   // until we have finished, because the application may react to it by leaving the page.
@@ -118,14 +96,66 @@ export async function runReplacement(
   return result
 }
 
+interface SwitchOptions {
+  readonly hasDirectory: boolean
+  /** Undefined if the application does not use documents. */
+  readonly moveDocuments: DocumentMover | undefined
+}
+
+/** Moves the documents, and then makes the directory name the new identity. */
+async function switchTo(
+  host: FeatureHost,
+  newIdentity: OpenIdentity,
+  { hasDirectory, moveDocuments }: SwitchOptions,
+): Promise<ReplaceResult> {
+  const move = await moveDocuments?.(host.waypost, newIdentity)
+
+  // This step cannot be undone. A client that connects with this `replace` option enters its
+  // identity in the directory in place of the user's old one.
+  const directoryChange = { identity: true, ...(move && { note: DOCUMENTS_MOVED_NOTE }) }
+  const { connectAs } = getReplacement(host)
+  const newClient = await connectAs(newIdentity, hasDirectory ? directoryChange : undefined)
+
+  try {
+    await move?.finish(newClient)
+  } finally {
+    await newClient.close()
+  }
+
+  return { id: newIdentity.identity.id, lost: move?.lost ?? [], unrotated: move?.unrotated ?? [] }
+}
+
+/** Rejects unless we are a user with the right to replace the identity, or the edge is open. */
+async function checkMayReplace(host: FeatureHost): Promise<{ readonly hasDirectory: boolean }> {
+  const users = getUsers(host.waypost)
+
+  // Entering this device in the directory may have failed earlier, if a stolen device had used up
+  // the user's storage budget. Beginning the replacement has granted some more, so we try again.
+  if (getAccount(host).hasToken) {
+    await users.enrolUnlessListed()
+  }
+
+  // Even then we have no entry if our token names no user.
+  const hasEntry = (await users.getOwnEntry()) !== undefined
+  if (hasEntry) {
+    await requireRightToReplace(host.edge)
+  } else {
+    await requireOpenEdge(host.edge)
+  }
+
+  return { hasDirectory: hasEntry }
+}
+
 /**
  * Rejects unless the user's token allows replacing the identity. We check that in advance, because
  * the documents move before the edge sees the replacement. A refusal at that point would leave them
  * with a key that the edge does not accept.
  */
 async function requireRightToReplace(edge: EdgeAccess): Promise<void> {
+  // The edge states that right together with the list of devices. We ask with a new token, because
+  // the application may grant it only for the replacement.
   const init = { withNewToken: true }
-  const { mayReplace } = await request<{ mayReplace: boolean }>(edge, 'v1/devices', init)
+  const { mayReplace } = await requestDirectory<{ mayReplace: boolean }>(edge, 'v1/devices', init)
 
   if (!mayReplace) {
     const message = 'replacing an identity needs a token with `mayReplaceIdentity: true`'

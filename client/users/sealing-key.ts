@@ -12,75 +12,92 @@ import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { identityError } from '../../protocol/core/base/identity-errors.ts'
 import { NO_BYTES } from '../../protocol/core/base/units.ts'
 import { isKeyOf } from '../../protocol/core/identity/keys.ts'
+import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
-import {
-  PUBLISHED_KEYS,
-  SEALING_KEY_CONTEXT,
-  type UserRecord,
-} from '../../protocol/users/directory.ts'
-import { type EdgeAccess, type FeatureHost, getFeatureHost } from '../core/index.ts'
+import type { UserRecord } from '../../protocol/users/directory.ts'
+import { PUBLISHED_KEYS, SEALING_KEY_CONTEXT } from '../../protocol/users/published-keys.ts'
+import { type EdgeAccess, type FeatureHost, getFeatureHost, type Waypost } from '../core/index.ts'
 import { getReplacement, type Identity } from '../core/internals.ts'
-import { request } from './requests.ts'
+import { requestDirectory } from './requests.ts'
 
-export type UserKeys = UserRecord & t.Infer<typeof PUBLISHED_KEYS>
+/** What an identity publishes: its signing key, its sealing key, and its signature over that. */
+type KeyRecord = t.Infer<typeof PUBLISHED_KEYS>
+
+export type UserKeys = UserRecord & KeyRecord
 
 /** The label with which an identity derives the seed of its sealing key from its secret. */
-export const SEALING_SEED_USE = 'sealing'
+export const SEALING_SEED_LABEL = 'sealing'
 
-export function deriveSealingSeed({ waypost }: FeatureHost, identity?: Identity) {
+/**
+ * Derives the seed for this client's identity. While a user replaces their identity, `other` can
+ * name a former or future one instead.
+ */
+export function deriveSealingSeed(waypost: Waypost, other?: Identity): Promise<Uint8Array> {
+  // Each feature derives different secrets, so every caller must go through the same one.
   const host = getFeatureHost(waypost, 'users')
-  const self = identity ? getReplacement(host).selfAs(identity) : host.self
+  const identity = other === undefined ? host.self : getReplacement(host).selfAs(other)
 
-  return self.secret(SEALING_SEED_USE)
+  return identity.secret(SEALING_SEED_LABEL)
 }
 
-export async function deriveUserSealingKeys(host: FeatureHost, identity?: Identity) {
-  return host.suite.kem.keyPair(await deriveSealingSeed(host, identity))
+export async function deriveSealingKeyPair({ waypost, suite }: FeatureHost, other?: Identity) {
+  return suite.kem.keyPair(await deriveSealingSeed(waypost, other))
 }
 
-/** Resolves to what the client's identity publishes, in base64url. */
-export async function publishedKeys(host: FeatureHost): Promise<string> {
-  const { publicKey } = await deriveUserSealingKeys(host)
-  return signSealingKey(host.self.key, publicKey)
+export async function encodeOwnKeyRecord(host: FeatureHost): Promise<string> {
+  const { publicKey } = await deriveSealingKeyPair(host)
+  return encodeKeyRecord(host.self.key, publicKey)
 }
 
-export async function signSealingKey(
-  key: Identity['key'],
+/** Signs the sealing key, and resolves to the record in base64url. */
+export async function encodeKeyRecord(
+  signer: Identity['key'],
   sealingKey: Uint8Array,
 ): Promise<string> {
-  const signature = await key.sign(SEALING_KEY_CONTEXT, sealingKey)
-  return toBase64url(t.encode(PUBLISHED_KEYS, { signingKey: key.publicKey, sealingKey, signature }))
+  const signature = await signer.sign(SEALING_KEY_CONTEXT, sealingKey)
+  const record = { signingKey: signer.publicKey, sealingKey, signature }
+
+  return toBase64url(t.encode(PUBLISHED_KEYS, record))
 }
 
-/** Downloads a user's keys, and checks that the user's identity has signed them. */
+/** Downloads the record of a user's current identity, and returns it together with the user. */
 export async function fetchKeys(
-  { suite }: FeatureHost,
+  host: FeatureHost,
   edge: EdgeAccess,
   user: UserRecord,
 ): Promise<UserKeys> {
-  const answer = await request<{ keys?: string }>(edge, `v1/users?keysOf=${user.id}`)
+  const { id: peerId, userId } = user
+  return { ...user, ...(await fetchIdentityKeys(host, edge, peerId, userId)) }
+}
+
+/** Downloads a record, and checks that this identity has signed it. `name` appears in errors. */
+export async function fetchIdentityKeys(
+  { suite }: FeatureHost,
+  edge: EdgeAccess,
+  peerId: PeerId,
+  name: string = peerId,
+): Promise<KeyRecord> {
+  const answer = await requestDirectory<{ keys?: string }>(edge, `v1/users?keysOf=${peerId}`)
   if (answer.keys === undefined) {
-    throw identityError(
-      'user-unknown',
-      `the user '${user.userId}' has never connected to ${edge.url.origin}`,
-    )
+    const message = `the user '${name}' has never connected to ${edge.url.origin}`
+    throw identityError('user-unknown', message)
   }
 
-  const keys = t.tryDecode(PUBLISHED_KEYS, fromBase64url(answer.keys) ?? NO_BYTES)
-  if (keys === undefined || !(await areSignedBy(suite, user, keys))) {
-    const message = `the keys that the edge has for '${user.userId}' are not signed by that user`
+  const record = t.tryDecode(PUBLISHED_KEYS, fromBase64url(answer.keys) ?? NO_BYTES)
+  if (record === undefined || !(await isSignedBy(suite, peerId, record))) {
+    const message = `the keys that the edge has for '${name}' are not signed by that user`
     throw new WaypostError('unverified', message)
   }
 
-  return { ...user, ...keys }
+  return record
 }
 
-async function areSignedBy(
+async function isSignedBy(
   suite: FeatureHost['suite'],
-  user: UserRecord,
-  { signingKey, sealingKey, signature }: t.Infer<typeof PUBLISHED_KEYS>,
+  peerId: PeerId,
+  { signingKey, sealingKey, signature }: KeyRecord,
 ): Promise<boolean> {
-  const isUsersKey = await isKeyOf(suite.hash, parsePeerId(user.id), signingKey)
+  const isUsersKey = await isKeyOf(suite.hash, parsePeerId(peerId), signingKey)
   return (
     isUsersKey && suite.signatures.verify(signingKey, SEALING_KEY_CONTEXT, sealingKey, signature)
   )

@@ -8,7 +8,7 @@ import { type EpochKeys, memberRecord } from '../../protocol/documents/crypto/ke
 import { encodeLogEntry } from '../../protocol/documents/entry.ts'
 import { checkpointBody, LOG_START } from '../../protocol/documents/entry-bodies.ts'
 import type { RosterSlot } from '../../protocol/documents/roster-slot.ts'
-import { SEALING_KEY_CONTEXT } from '../../protocol/users/directory.ts'
+import { SEALING_KEY_CONTEXT } from '../../protocol/users/published-keys.ts'
 import { digest } from '../core/crypto/golden.ts'
 import { Members } from './members.ts'
 

@@ -71,12 +71,12 @@ class Roster extends DocumentRoster {
   }
 
   accepts(signer: number, draft: Draft): boolean {
-    return this.check(this.entry(signer, draft)) !== undefined
+    return this.planChange(this.entry(signer, draft)) !== undefined
   }
 
   append(signer: number, draft: Draft): this {
     const entry = this.entry(signer, draft)
-    const change = this.check(entry)
+    const change = this.planChange(entry)
     if (change === undefined) {
       throw new Error(`the roster refused this ${entry.kind} entry`)
     }

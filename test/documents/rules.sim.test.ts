@@ -119,7 +119,8 @@ it('stores an honest removal without a budget, but not a padded one', async () =
 
   const receive = edge.server.receive.bind(edge.server)
   edge.server.receive = (client, frame) => {
-    client.pay = () => Promise.reject(quotaError('the budget is used up'))
+    const pay = () => Promise.reject(quotaError('the budget is used up'))
+    client.budget = { pay, refund() {}, payer: () => undefined }
     return receive(client, frame)
   }
 
@@ -470,7 +471,7 @@ it('a deleted document accepts no edits, and the edge erases its content after a
   const send = (frame: Uint8Array) => results.push(RESULTS[parseDocumentFrame(frame)?.number ?? 0])
   const record = { id: owner.access.id, address: 0, slot: 0 }
   const sender = () => ({ id: 'ada', connectionId: 'tab' })
-  const client = { record, send, sender, denied: () => 0, save() {}, close() {} }
+  const client = { record, send, sender, deniedRights: () => 0, save() {}, close() {} }
   edge.server.clients.add(client)
 
   for (const kind of ['edit', 'checkpoint', 'delete'] as const) {

@@ -216,7 +216,7 @@ it('enrols at every edge, and repeats a replacement at an edge that has missed i
       const token = await createToken(TOKEN_SECRET, { userId: bobId })
       const visitor = await openClient(second.url, { token: () => token })
       return getUsers(visitor)
-        .find(adaId)
+        .requireRecord(adaId)
         .then(
           ({ id }) => id,
           () => undefined,
@@ -229,10 +229,10 @@ it('enrols at every edge, and repeats a replacement at an edge that has missed i
     await ada.close()
 
     const bob = await openUser(edge.url, bobId, 1)
-    await getUsers(bob).find(adaId)
+    await getUsers(bob).requireRecord(adaId)
     await bob.close()
     const moved = await openUser(second.url, bobId, 1)
-    expect((await getUsers(moved).find(adaId, { isFresh: true })).id).toBe(ada.id)
+    expect((await getUsers(moved).requireRecord(adaId, { bypassCache: true })).id).toBe(ada.id)
 
     // A new device knows of the replacement only from the first edge.
     const phone = await openUser([second.url, edge.url], adaId, 3, { version: 2 })
