@@ -19,7 +19,7 @@ it('opens an envelope only for the member, the role and the place in the roster 
   const slot = bob.slot as Required<RosterSlot>
   const opens = async (changes: Partial<RosterSlot>) =>
     (await openEpochs(suite, bob.roster, { ...slot, ...changes }, bob.self)).length > 0
-  const elsewhere = { ...slot.envelope, version: 1 }
+  const elsewhere = { ...slot.envelope, entryIndex: 1 }
   bob.roster.setEnvelopes(1, [bob.roster.envelopeAt(slot.envelope) as Uint8Array])
   const results = [
     {},

@@ -132,16 +132,16 @@ describe('the state of syncing', () => {
   it('stays synced while it catches up, but not after a loss', () => {
     const state = new SyncState()
     state.markCatchingUp()
-    expect(state).toMatchObject({ isSynced: false, isCurrent: false })
+    expect(state).toMatchObject({ hasSyncedOnce: false, isCurrent: false })
 
     state.markCurrent()
-    expect(state).toMatchObject({ isSynced: true, isCurrent: true })
+    expect(state).toMatchObject({ hasSyncedOnce: true, isCurrent: true })
 
     state.markCatchingUp()
-    expect(state).toMatchObject({ isSynced: true, isCurrent: false })
+    expect(state).toMatchObject({ hasSyncedOnce: true, isCurrent: false })
 
     state.markUnsynced()
-    expect(state).toMatchObject({ isSynced: false, isCurrent: false })
+    expect(state).toMatchObject({ hasSyncedOnce: false, isCurrent: false })
   })
 
   it('reconnects soon without a problem, later with one, and never after a removal', () => {
