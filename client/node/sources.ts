@@ -85,10 +85,15 @@ export function dhtSource(waypost: Waypost, connector: NodeConnector, tag: strin
       others.map(({ peer }) => resolveAddresses(peer, signal)),
     )
 
-    // A timeout fails the query, so that the finder keeps the previous addresses. Otherwise we skip
-    // a peer whose record cannot be resolved, because anyone can register without publishing one.
-    signal.throwIfAborted()
-    return answers.flatMap(fulfilledItems)
+    // We skip a peer whose record cannot be resolved in time, because anyone can register without
+    // publishing one. If a timeout leaves us with nothing, the query fails, so that the finder
+    // keeps the previous addresses.
+    const addresses = answers.flatMap(fulfilledItems)
+    if (addresses.length === 0) {
+      signal.throwIfAborted()
+    }
+
+    return addresses
   }
 
   return { name: 'dht', find }

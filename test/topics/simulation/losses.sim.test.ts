@@ -309,6 +309,8 @@ it.each([1, 2, 3, 4, 5, 6])('loses no message silently under random faults (seed
   }
 
   for (const { machine } of topic.relays.objects.values()) {
-    expectReleased(machine, [{ '#batcher': ['#queue'], '#calls': ['#openCalls', '#lossNotices'] }])
+    expectReleased(machine, [
+      { '#batcher': ['#queue'], '#calls': ['#pendingReliableCalls', '#lossNotices'] },
+    ])
   }
 })
