@@ -1,6 +1,7 @@
 // Tests proofs that have real signatures. Both verifiers must accept the simulator's proofs, and
 // reject modified or forged ones.
 
+import { checkValidatorCount } from '../../client/agreement/members.ts'
 import { readFileSync } from 'node:fs'
 import { expect, it } from 'vitest'
 import { ApprovalRequests } from '../../client/agreement/approvals.ts'
@@ -189,4 +190,18 @@ it("still requires approval of a proposal in a room, even if the edge claims the
   await Promise.resolve()
   await approvals.request({ ...proposal, proposer: bob })
   expect(given).toEqual([{ kind: 'refused', proposal: proposal.id }])
+})
+
+it('counts a user who is listed several times as one validator', () => {
+  const repeated = Array.from({ length: VALIDATORS_MAX + 1 }, () => ({ userId: 'ada' }))
+  expect(() => checkValidatorCount(repeated)).not.toThrow()
+})
+
+it('does not let the edge of a network take the vote from members by naming validators', () => {
+  const ledger = new Ledger({ ...founding, proposer: eve, value: [eve, eve] })
+  const list = { ...proposal, proposer: eve, key: 'members', value: epoch.members }
+  ledger.append(list)
+
+  expect(ledger.objection({ ...list, seen: 1 })).toBeUndefined()
+  expect(ledger.objection({ ...list, seen: 1, validators: [ada] })).toBe('restricted')
 })

@@ -483,6 +483,23 @@ it('removes a node from the network state only when over a third of the nodes mi
   expect([report('bob', left), report('cat', left), nodes.has('ada')]).toEqual([false, true, false])
 })
 
+it('does not count the reports of nodes that have left the network state', () => {
+  const nodes = new Map<string, NetworkNode>()
+  const report = (author: string, value: TopologyChange) => applyChange({ author, value }, nodes)
+
+  for (const peer of ['ada', 'bob', 'cat', 'dee']) {
+    report(peer, { type: 'node-joined', peer, capabilities: [] })
+  }
+
+  for (const peer of ['evil', 'wicked']) {
+    report(peer, { type: 'node-joined', peer, capabilities: [] })
+    report(peer, { type: 'node-left', peer: 'ada', isGraceful: false })
+    report(peer, { type: 'node-left', peer, isGraceful: true })
+  }
+
+  expect(nodes.has('ada')).toBe(true)
+})
+
 it('replays batches for a member that was briefly away, and sends a checkpoint once they are pruned', () => {
   const { world, ada, bob, cat, evil, deliver } = four()
   cat.isOnline = false

@@ -92,6 +92,27 @@ it('a backup copies arbitrary tables, indexes, values and the alarm in pages, an
     ).toEqual([VALUE, ALARM_AT_MS])
   }))
 
+it('a backup keeps negative zero and invalid dates', () =>
+  administered(async () => {
+    const values = [-0, new Date(Number.NaN)]
+    await inside('n/odd', ({ kv }) => kv.put('values', values))
+    const [page] = await read('n/odd')
+
+    expect(await put('n/odd-copy', page, '&restore=a&last=true')).toBe('restored')
+    expect(await inside('n/odd-copy', ({ kv }) => kv.get('values'))).toEqual(values)
+  }))
+
+it('a backup continues with the next table if the one at its cursor has been dropped', () =>
+  administered(async () => {
+    await inside('n/dropped', fill)
+    const first = (await asAdmin('GET', path('n/dropped'))).body as unknown as Page
+    await inside('n/dropped', ({ sql }) => void sql.exec('DROP TABLE keyed'))
+
+    const query = `&cursor=${encodeURIComponent(first.next ?? '')}`
+    const second = (await asAdmin('GET', path('n/dropped', query))).body as unknown as Page
+    expect(second.content.rows).toHaveLength(40)
+  }))
+
 it('the backup version of an object changes after a write to a table or a key, but not after a read', () =>
   administered(async () => {
     const version = async () => (await asAdmin('GET', path('n/changing'))).body.version
