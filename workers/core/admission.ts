@@ -77,7 +77,7 @@ export async function issuePass(
   const address = addressToLimit(c.req.raw, env)
 
   // `decidePass` first refuses any challenge that is easier than the features demand (`bitsMin`).
-  // If the challenge then needs no work at all, it asks `takeFree` whether that is still
+  // If the challenge then needs no work at all, it asks `claimFreePass` whether that is still
   // acceptable.
   const tryWaiveProofOfWork = () => {
     const isWorkDisabled = context.difficultyForLoad(nowMs) === 0
@@ -90,7 +90,7 @@ export async function issuePass(
     socket,
     address,
     bitsMin: minProofOfWorkBits(c),
-    takeFree: tryWaiveProofOfWork,
+    claimFreePass: tryWaiveProofOfWork,
   }
 
   const issued = await decidePass(context, body, terms, nowMs)

@@ -18,7 +18,7 @@ import { memoryStorage } from '../identity/memory-storage.ts'
 import { storageOfFeature } from '../identity/storage.ts'
 import type { Handling } from '../link/handling.ts'
 import type { PeerLink } from '../link/peer-link.ts'
-import type { Relay } from '../link/relay-path.ts'
+import type { RoomRelay } from '../link/relay.ts'
 import { EarlyMessages } from './early-messages.ts'
 import { createEdgeAccess } from './edge-access.ts'
 import type { FeatureHost } from './feature-host.ts'
@@ -248,7 +248,7 @@ class FeatureRegistry implements ClientFeatures {
   // The next three keep members whose key is not their user's out of rooms. The client calls them
   // through this class so that a page without features does not download impostors.ts.
 
-  verifyMember(room: Relay, member: KnownMember): void {
+  verifyMember(room: RoomRelay, member: KnownMember): void {
     verifyMember(this.#client, room, member)
   }
 

@@ -74,7 +74,8 @@ export class SelectiveMeeting extends Meeting {
 
   /** Reports the member's arrival if we have withheld it so far, or if its link has ended since. */
   #ensureLink(member: KnownMember): void {
-    const hasLink = this.#linkedMembers.has(member) && this.client.links.to(member) !== undefined
+    const hasLink =
+      this.#linkedMembers.has(member) && this.client.links.findByEndpoint(member) !== undefined
     if (!hasLink) {
       this.#linkedMembers.add(member)
       this.#passToRoom({ kind: 'arrived', member })

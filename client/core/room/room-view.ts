@@ -173,7 +173,7 @@ export class RoomView implements ApplicationView, HandleSource, ReceivingRoom, S
     // Ignore an excluded member, and one without a link. The latter happens if a malicious edge has
     // given it a connection id that already belongs to our link to another peer.
     const { links } = this.#client
-    if (this.state === 'closed' || this.#isExcluded(endpoint) || !links.to(endpoint)) {
+    if (this.state === 'closed' || this.#isExcluded(endpoint) || !links.findByEndpoint(endpoint)) {
       return
     }
 
@@ -574,7 +574,7 @@ export class RoomView implements ApplicationView, HandleSource, ReceivingRoom, S
     if (isStranger) {
       // A peer believes that it shares this room with us, but the edge has not announced it. Our
       // socket may have died unnoticed, so we ask the connection to test it.
-      this.active.connection.dispatch({ kind: 'suspected' })
+      this.active.connection.dispatch({ kind: 'mayBeDead' })
     }
 
     const waitsForJoinEvent = state === 'arriving' && arrival.followsJoin

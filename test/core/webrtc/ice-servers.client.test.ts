@@ -4,7 +4,8 @@
 import { createServer, type Server, type ServerResponse } from 'node:http'
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it, vi } from 'vitest'
 import { Failures } from '../../../client/core/base/failures.ts'
-import { Edge, type EdgeClient } from '../../../client/core/edge/edge.ts'
+import { Edge } from '../../../client/core/edge/edge.ts'
+import type { EdgeClient } from '../../../client/core/edge/edge-client.ts'
 import type { EdgeInfo } from '../../../client/core/edge/edge-info.ts'
 import type { Edges } from '../../../client/core/edge/edges.ts'
 import { memoryStorage } from '../../../client/core/identity/memory-storage.ts'
@@ -70,7 +71,7 @@ const info = (turn: boolean): EdgeInfo => ({
   attempts: undefined,
   reportEveryMs: 0,
   region: '',
-  others: [],
+  advertised: [],
 })
 
 interface Terms {
@@ -103,7 +104,7 @@ function servers({
     },
   )
 
-  return new IceServers({ edges: { current, client: current.client } as Edges, custom: own })
+  return new IceServers({ edges: { current, client: current.client } as Edges, iceServers: own })
 }
 
 /** Subscribes to changes of the ICE servers, as a connection does, and counts the renewals. */
