@@ -21,11 +21,11 @@ export interface AgreementAccess {
   /** The members that vote and are not banned. */
   validators(): readonly string[]
   /** The other endpoints of those members that are in the room and may send. */
-  peers(): readonly Endpoint[]
+  endpoints(): readonly Endpoint[]
   /** Throws if this user has read-only access. */
-  requireSend(): void
+  assertMaySend(): void
   /** True in the one tab that signs this member's votes. */
-  isVoting(): boolean
+  isVotingTab(): boolean
   /** True if the proposal can still be decided. */
   isOpen(proposalId: string): boolean
   approve(proposalId: string): void
@@ -60,7 +60,10 @@ export class Claims {
     return this.#claimants.get(key)
   }
 
-  /** Registers a claimant until the signal aborts, and tells it what has happened so far. */
+  /**
+   * Registers a claimant until the signal aborts, and tells it what has happened so far. A key has
+   * one claimant at a time: all handles of a DAG share one, which ends before the DAG can reopen.
+   */
   add(key: string, signal: AbortSignal, claimant: Claimant): void {
     signal.throwIfAborted()
     this.#claimants.set(key, claimant)
@@ -74,7 +77,7 @@ export class Claims {
     }
 
     for (const proposal of ledger.open.values()) {
-      if (proposal.key === key && this.#member.isVoting) {
+      if (proposal.key === key && this.#member.isVotingTab) {
         claimant.requestApproval(toPublicProposal(proposal))
       }
     }
@@ -87,7 +90,7 @@ interface AgreementParts {
   readonly claims: Claims
 }
 
-/** Maps each handle that `openAgreement` has returned to its interface for features. */
+/** Maps each object that `openAgreement` has returned to its interface for features. */
 export const accessByHandle = new WeakMap<object, AgreementAccess>()
 
 /** For features only. `caller` names the public function in the error message. */
@@ -116,11 +119,11 @@ export function createAccess(
     id: ledger.founding.id,
     members: () => ledger.epoch.members.filter(isUnbannedMember),
     validators: () => ledger.epoch.validators.filter(isUnbannedMember),
-    peers: () => endpointsWithSendRight(scope).filter(({ id }) => isUnbannedMember(id)),
-    requireSend: () => scope.requireSend?.(),
-    isVoting: () => member.isVoting,
+    endpoints: () => endpointsWithSendRight(scope).filter(({ id }) => isUnbannedMember(id)),
+    assertMaySend: () => scope.assertMaySend(),
+    isVotingTab: () => member.isVotingTab,
     isOpen: (id) => ledger.open.has(id),
-    approve: (id) => member.dispatch({ kind: 'approved', proposal: id }),
+    approve: (id) => member.dispatch({ kind: 'approved', proposalId: id }),
     propose: (key, value, signal) =>
       proposals.propose({ key, value }, { signal, timeoutMs: Infinity }),
     claim: (key, signal, claimant) => claims.add(key, signal, claimant),

@@ -2,34 +2,46 @@
 // put to the `approve` functions of the application's open handles, and the answer is passed to the
 // member (member.ts), which does the voting.
 
-import { isHousekeepingKey } from '../../protocol/agreement/ledger.ts'
+import { isHousekeepingKey } from '../../protocol/agreement/keys.ts'
 import type { SignedProposal } from '../../protocol/agreement/types.ts'
 import { Listeners, type OpenHandle, oncePerMicrotask } from '../core/index.ts'
-import type { AgreementOptions } from './api.ts'
+import type { OpenProposal } from './api.ts'
 import { toPublicProposal } from './decisions.ts'
 import { isPrivilegedKey } from './keys.ts'
 import type { RunningMember } from './member.ts'
 
+/** The application's function that decides whether to vote for a proposal. */
+type Approve = (proposal: OpenProposal) => boolean | Promise<boolean>
+
+interface Request {
+  readonly proposal: SignedProposal
+  /** Controls the `signal` that `approve` gets with the proposal. */
+  readonly controller: AbortController
+  isAnswered: boolean
+}
+
 export class ApprovalRequests {
   readonly #member: RunningMember
   /**
-   * The `approve` functions of the open handles. If one throws, the error is reported just as if an
-   * event listener had thrown it.
+   * The `approve` functions of the open handles. If one throws, that counts as a refusal, and the
+   * error is reported just as if an event listener had thrown it.
    */
-  readonly #approvers = new Listeners<{ approve: Required<AgreementOptions>['approve'] }>(
-    'agreement',
-    ['approve'],
-  )
-  /** Controls the `signal` that `approve` got for each proposal, keyed by its id. */
-  readonly #requests = new Map<string, AbortController>()
-  /** The proposals that the application has neither approved nor refused yet. */
-  readonly #unanswered = new Set<SignedProposal>()
+  readonly #approvers = new Listeners<{ approve: Approve }>('agreement', ['approve'])
+  /** Keyed by proposal id. */
+  readonly #requests = new Map<string, Request>()
   /**
-   * Who answers the proposals of other members. Nobody does until the first handle has opened. Once
-   * any handle has had an `approve` function, the default never applies again.
+   * How we answer the proposals of other members.
+   *
+   * - `abstain`: no handle has opened yet.
+   * - `ordinary-only`: no handle has had an `approve` function. We refuse keys that give or take
+   *   power, or a single member could ban the others. We approve the rest.
+   * - `ask-application`: we call the `approve` functions, and abstain while there are none. We
+   *   never go back, or closing the handle of a confirmation dialog would approve every value.
    */
-  #answeredBy: 'nobody' | 'default' | 'application' = 'nobody'
+  #policy: 'abstain' | 'ordinary-only' | 'ask-application' = 'abstain'
   #isClosed = false
+  /** Several changes of the handles in one go cause only one restart, in a microtask. */
+  readonly #scheduleRestart = oncePerMicrotask(() => this.#restartUnanswered())
 
   constructor(member: RunningMember) {
     this.#member = member
@@ -40,59 +52,49 @@ export class ApprovalRequests {
     this.abortObsolete()
 
     if (this.#isApprovedAutomatically(proposal)) {
-      return this.#member.dispatch({ kind: 'approved', proposal: proposal.id })
+      return this.#member.dispatch({ kind: 'approved', proposalId: proposal.id })
     }
 
     if (this.#requests.has(proposal.id)) {
       return
     }
 
-    const request = new AbortController()
+    const request: Request = { proposal, controller: new AbortController(), isAnswered: false }
+    const { signal } = request.controller
     this.#requests.set(proposal.id, request)
-    this.#unanswered.add(proposal)
-    request.signal.addEventListener('abort', () => this.#unanswered.delete(proposal))
 
-    const answers = await Promise.all(this.#collectAnswers(proposal, request.signal))
+    const answers = await Promise.all(this.#collectAnswers(proposal, signal))
     const isAbstaining = answers.length === 0
-    if (request.signal.aborted || isAbstaining) {
+    if (signal.aborted || isAbstaining) {
       return
     }
 
-    this.#unanswered.delete(proposal)
+    request.isAnswered = true
 
     const isApproved = answers.every((answer) => answer === true)
-    this.#member.dispatch({ kind: isApproved ? 'approved' : 'refused', proposal: proposal.id })
+    this.#member.dispatch({ kind: isApproved ? 'approved' : 'refused', proposalId: proposal.id })
   }
 
   /**
-   * Registers a handle's `approve` function until that handle closes. If no handle has ever had
-   * one, the default answers. Once a handle has had one, we abstain whenever none is registered.
-   * Otherwise, closing the handle of a confirmation dialog would approve every value.
+   * Called for each new handle. Its `approve` function, if any, is used until the handle closes.
    */
-  addHandle(handle: Pick<OpenHandle, 'addCleanup'>, approve: AgreementOptions['approve']): void {
+  addHandle(handle: Pick<OpenHandle, 'addCleanup'>, approve: Approve | undefined): void {
     if (approve === undefined) {
-      if (this.#answeredBy === 'nobody') {
-        this.#restartRequests()
-        this.#answeredBy = 'default'
+      if (this.#policy === 'abstain') {
+        this.#policy = 'ordinary-only'
+        this.#scheduleRestart()
       }
       return
     }
 
-    this.#restartRequests()
-    this.#answeredBy = 'application'
+    this.#policy = 'ask-application'
+    this.#scheduleRestart()
 
-    handle.addCleanup(this.#approvers.add('approve', (proposal) => approve(proposal)))
-    handle.addCleanup(this.#restartRequests)
+    // Two handles may pass the same function, so each registers a wrapper of its own.
+    const removeApprover = this.#approvers.add('approve', (proposal) => approve(proposal))
+    handle.addCleanup(removeApprover)
+    handle.addCleanup(this.#scheduleRestart)
   }
-
-  /** Starts the unanswered requests over, because the set of `approve` functions has changed. */
-  readonly #restartRequests = oncePerMicrotask(() => {
-    for (const proposal of [...this.#unanswered]) {
-      this.#requests.get(proposal.id)?.abort()
-      this.#requests.delete(proposal.id)
-      void this.request(proposal)
-    }
-  })
 
   /** Aborts the requests whose answers are no longer needed. */
   abortObsolete(): void {
@@ -101,8 +103,7 @@ export class ApprovalRequests {
       const isNeeded = !this.#isClosed && canVote && machine.ledger.open.has(id)
 
       if (!isNeeded) {
-        this.#requests.delete(id)
-        request.abort()
+        this.#abort(request)
       }
     }
   }
@@ -110,6 +111,21 @@ export class ApprovalRequests {
   close(): void {
     this.#isClosed = true
     this.abortObsolete()
+  }
+
+  /** Asks again, because the policy or the set of `approve` functions has changed. */
+  #restartUnanswered(): void {
+    const unanswered = [...this.#requests.values()].filter(({ isAnswered }) => !isAnswered)
+
+    for (const request of unanswered) {
+      this.#abort(request)
+      void this.request(request.proposal)
+    }
+  }
+
+  #abort({ proposal, controller }: Request): void {
+    this.#requests.delete(proposal.id)
+    controller.abort()
   }
 
   /**
@@ -127,12 +143,10 @@ export class ApprovalRequests {
 
   /** Returns each answer, or a promise of it. The list is empty if nobody is there to answer. */
   #collectAnswers(proposal: SignedProposal, signal: AbortSignal): readonly unknown[] {
-    // By default, we approve only ordinary values. Otherwise a single member could ban the others,
-    // or make itself the only validator.
-    if (this.#answeredBy === 'default') {
+    if (this.#policy === 'ordinary-only') {
       return [!isPrivilegedKey(proposal.key, this.#member.machine.ledger)]
     }
 
-    return this.#approvers.emit('approve', { ...toPublicProposal(proposal), signal } as never)
+    return this.#approvers.emit('approve', { ...toPublicProposal(proposal), signal })
   }
 }

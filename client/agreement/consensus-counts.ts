@@ -32,3 +32,32 @@ export const getConsensusCounts = oncePer((host: FeatureHost) => {
   extendCore(host, { takeConsensusCounts: () => counts.take() })
   return counts
 })
+
+/** Works out which of one agreement's decisions this client has voted on, and counts them. */
+export class Participation {
+  readonly #host: FeatureHost
+  #isCaughtUp = false
+  #lastVotedNumber = 0
+
+  constructor(host: FeatureHost) {
+    this.#host = host
+  }
+
+  /**
+   * Decisions before this call are history. We could not have voted on them, so they do not count.
+   */
+  markCaughtUp(): void {
+    this.#isCaughtUp = true
+  }
+
+  recordVote(decisionNumber: number): void {
+    this.#lastVotedNumber = decisionNumber
+  }
+
+  /** Called for each decision that is made while this tab is entitled to vote. */
+  recordDecision(decisionNumber: number): void {
+    if (this.#isCaughtUp) {
+      getConsensusCounts(this.#host).countBallot(this.#lastVotedNumber === decisionNumber)
+    }
+  }
+}

@@ -1,8 +1,9 @@
 // Converts an agreement's internal records into the objects that the application sees.
 // A *certificate* holds the votes that decided a proposal.
 
-import { copyValue, encodeProof } from '../../protocol/agreement/crypto/wire.ts'
+import { encodeProof } from '../../protocol/agreement/crypto/wire.ts'
 import type { Certificate, SignedProposal } from '../../protocol/agreement/types.ts'
+import { copyValue } from '../../protocol/agreement/values.ts'
 import type { Decision, Proposal } from './api.ts'
 
 export function toPublicProposal(proposal: SignedProposal): Proposal {

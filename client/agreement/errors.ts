@@ -9,7 +9,7 @@ import { WaypostError } from '../../protocol/core/base/errors.ts'
 const NAMED_PEERS_MAX = 3
 
 /** Explains why the agreement's rules do not allow a proposal for this key. */
-export function objectionError(objection: Objection | undefined, key: string): Error {
+export function objectionError(objection: Objection, key: string): Error {
   const notAllowed = (problem: string, hint: string) =>
     new WaypostError('not-allowed', problem, { hint })
 

@@ -1,9 +1,9 @@
-// Creates and checks the *founding proposal*, the signed record with which an agreement begins. Its
-// value lists the edge's id and then the first members. open-agreement.ts signs one if the edge has
-// no agreement for the room yet, and otherwise checks the one that the edge presents.
+// Creates and checks the *founding proposal*, the signed record with which an agreement begins. It
+// names the edge and the first members, and its hash is the agreement's id. The first client to
+// open a room's agreement signs it. For the agreement of a whole network, the edge does.
 
 import { signProposal } from '../../protocol/agreement/crypto/signatures.ts'
-import { Epoch } from '../../protocol/agreement/ledger.ts'
+import { Epoch, edgeOfFounding, foundingValue } from '../../protocol/agreement/epoch.ts'
 import type { SignedProposal } from '../../protocol/agreement/types.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import type { FeatureHost } from '../core/index.ts'
@@ -13,15 +13,17 @@ import { matchesMembers, type ResolvedMembership } from './members.ts'
 export function signFounding(
   { suite, self }: FeatureHost,
   { roomHash, edgeId }: { readonly roomHash: string; readonly edgeId: string },
-  membership: ResolvedMembership,
+  { members, validators, devices }: ResolvedMembership,
 ): Promise<SignedProposal> {
   return signProposal(suite.hash, self.key, {
-    ...membership,
-    agreement: roomHash, // The agreement has no id yet.
+    // Other proposals name the agreement's id here. That is not known until this one is signed.
+    agreement: roomHash,
     timeMs: Date.now(),
     seen: 0, // The number of the newest decision that we know.
     key: 'founding',
-    value: [edgeId, ...membership.value],
+    value: foundingValue(edgeId, members),
+    validators,
+    devices,
   })
 }
 
@@ -31,11 +33,12 @@ export function signFounding(
  * enough: a stranger could found the agreement as its only validator, add the expected members
  * later, and still forge proofs that start from the founding proposal.
  */
-export async function hasFirstMembers(
+export async function hasExpectedFounders(
   { waypost }: FeatureHost,
   founding: SignedProposal,
   { members, validators }: AgreementOptions,
 ): Promise<boolean> {
+  // The options cannot name `validators` without `members`.
   if (members === undefined) {
     return true
   }
@@ -47,14 +50,19 @@ export async function hasFirstMembers(
   )
 }
 
-/** True if the proposal's proposer is the edge that its value names. */
-export function isFoundedByEdge({ proposer, value }: SignedProposal): boolean {
-  const [edgeId] = value as string[]
-  return proposer === edgeId
+export function isFoundedByEdge(founding: SignedProposal): boolean {
+  return founding.proposer === edgeOfFounding(founding)
 }
 
-export function unexpectedAgreementError(found: 'a different' | 'no', room: string): WaypostError {
-  const problem = `the edge has ${found} agreement for '${room}'`
+export function missingAgreementError(room: string): WaypostError {
+  return unverifiedError(`the edge has no agreement for '${room}'`)
+}
+
+export function differentAgreementError(room: string): WaypostError {
+  return unverifiedError(`the edge has a different agreement for '${room}'`)
+}
+
+function unverifiedError(problem: string): WaypostError {
   return new WaypostError('unverified', problem, {
     hint: 'Check `id`, `members` and `validators`. If they are correct, a stranger founded the agreement first, it was deleted, or the edge is misbehaving.',
   })

@@ -4,29 +4,27 @@
 // `openAgreement` validates the options and returns a handle. All handles for the same room share
 // one `OpenAgreement` (open-agreement.ts), which does the work.
 
-import { checkProof, passwordTag } from '../../protocol/agreement/crypto/signatures.ts'
+import { checkProof } from '../../protocol/agreement/crypto/proofs.ts'
 import { NETWORK_ROOM } from '../../protocol/agreement/settings.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
-import { roomPasswordKey } from '../../protocol/core/crypto/room-password.ts'
 import {
   checkOptions,
   type FeatureHost,
   getApplicationRoom,
   getFeatureHost,
   type Handle,
-  oncePer,
-  oncePerMicrotask,
+  type OpenHandle,
   openHandle,
+  type Resource,
   type Room,
   type Waypost,
 } from '../core/index.ts'
-import { getLinks, openSuite, requireSubtle } from '../core/internals.ts'
-import { accessByHandle } from './access.ts'
+import { openSuite } from '../core/internals.ts'
 import type { Agreement, AgreementEvents, AgreementOptions, VerifiedDecision } from './api.ts'
 import { toPublicProposal } from './decisions.ts'
 import { checkMembership, checkValidatorCount } from './members.ts'
 import { OpenAgreement } from './open-agreement.ts'
-import { networkScope, roomScope } from './scope.ts'
+import { createRoomScope, joinNetworkScope, type Scope } from './scope.ts'
 
 export { type AgreementAccess, getAgreementAccess } from './access.ts'
 export type {
@@ -58,52 +56,64 @@ export async function openAgreement<Value = unknown>(
   const untypedOptions = options as AgreementOptions
   checkAgreementOptions(untypedOptions)
 
-  const room = isClient(target) ? undefined : target
-  const roomAccess = isClient(target) ? undefined : getApplicationRoom(target, 'openAgreement')
-  const host = getFeatureHost(roomAccess?.waypost ?? target, 'agreement')
-  const name = room?.name ?? NETWORK_ROOM
+  const { host, name, room, createScope } = resolveTarget(target)
 
-  return openHandle<AgreementEvents, OpenAgreement, Omit<Agreement, keyof Handle>>(host, {
-    title: `the agreement of '${name}'`,
-    key: name,
-    events: ['decision', 'problem'],
-    limits: options,
-    parent: room,
-    create: async (resource) => {
-      const password = roomAccess?.password
-      const tag = password === undefined ? '' : await derivePasswordTag(host, name, password)
-      resource.closed.throwIfAborted()
+  /** Runs once for each room, when its first handle opens. */
+  const create = async (resource: Resource<AgreementEvents>) => {
+    const scope = await createScope(resource.closed)
+    return OpenAgreement.start(host, scope, untypedOptions, resource)
+  }
 
-      const scope = roomAccess === undefined ? networkScope(host) : roomScope(roomAccess)
-      const agreement = new OpenAgreement(
-        host,
-        { ...scope, passwordTag: tag },
-        untypedOptions,
-        resource,
-      )
+  /** Runs for each handle. */
+  const api = async (agreement: OpenAgreement, handle: OpenHandle<AgreementEvents>) => {
+    // The agreement's state depends on which members are present. In a large room we have no
+    // connection to most of them, so only the room's events tell us.
+    if (room) {
+      handle.addCleanup(room.on('join', () => agreement.updateState()))
+      handle.addCleanup(room.on('leave', () => agreement.updateState()))
+    }
 
-      getOpenAgreements(host).add(agreement)
-      resource.closed.addEventListener('abort', () => getOpenAgreements(host).delete(agreement))
+    agreement.updateState()
+    return agreement.createApi(untypedOptions, handle)
+  }
 
-      return agreement.start()
+  const agreement = await openHandle<AgreementEvents, OpenAgreement, Omit<Agreement, keyof Handle>>(
+    host,
+    {
+      title: `the agreement of '${name}'`,
+      key: name,
+      events: ['decision', 'problem'],
+      limits: options, // Their `timeoutMs` and `signal` limit the opening.
+      parent: room,
+      create,
+      api,
     },
-    api: async (agreement, handle) => {
-      // The agreement's state depends on which members are present. In a large room we have no
-      // connection to most of them, so only the room's events tell us.
-      if (room) {
-        for (const event of ['join', 'leave'] as const) {
-          handle.addCleanup(room.on(event, () => agreement.updateState()))
-        }
-      }
+  )
 
-      agreement.updateState()
+  return agreement as Agreement<Value>
+}
 
-      const api = await agreement.createApi(untypedOptions, handle)
-      accessByHandle.set(api, agreement.createFeatureAccess())
+/** The room or network whose agreement is being opened. */
+interface Target {
+  readonly host: FeatureHost
+  readonly name: string
+  /** Undefined for a network. */
+  readonly room: AnyRoom | undefined
+  /** `closed` aborts when the agreement closes. */
+  createScope(closed: AbortSignal): Scope | Promise<Scope>
+}
 
-      return api
-    },
-  }) as Promise<Agreement<Value>>
+function resolveTarget(target: AnyRoom | Waypost): Target {
+  if (isClient(target)) {
+    const host = getFeatureHost(target, 'agreement')
+    const createScope = (closed: AbortSignal) => joinNetworkScope(host, closed)
+    return { host, name: NETWORK_ROOM, room: undefined, createScope }
+  }
+
+  const roomInternals = getApplicationRoom(target, 'openAgreement')
+  const host = getFeatureHost(roomInternals.waypost, 'agreement')
+  const createScope = () => createRoomScope(host, roomInternals)
+  return { host, name: target.name, room: target, createScope }
 }
 
 /**
@@ -167,42 +177,3 @@ function checkId(what: string, id: unknown): void {
     throw new TypeError(`${what}: id must be the \`id\` of an agreement, which has 43 characters`)
   }
 }
-
-/** Returns a value that is the same for all members who know the room's password. */
-async function derivePasswordTag(
-  { suite, self }: FeatureHost,
-  room: string,
-  password: string,
-): Promise<string> {
-  const key = await roomPasswordKey(
-    requireSubtle('agreement passwords'),
-    password,
-    self.network,
-    room,
-  )
-  return passwordTag(suite.hash, key)
-}
-
-/**
- * Returns the set of a client's open agreements. The first call subscribes to the client's messages
- * and link changes, and passes them to every agreement in the set. Each agreement ignores the
- * messages that are not its own.
- */
-const getOpenAgreements = oncePer((host: FeatureHost) => {
-  const agreements = new Set<OpenAgreement>()
-
-  host.peers.onMessage((from, bytes) => {
-    for (const agreement of [...agreements]) {
-      agreement.receive(from, bytes)
-    }
-  })
-
-  const updateStates = () => {
-    for (const agreement of [...agreements]) {
-      agreement.updateState()
-    }
-  }
-  getLinks(host).onChange(oncePerMicrotask(updateStates))
-
-  return agreements
-})

@@ -4,9 +4,10 @@
 // The agreement's own rules depend on the *rule keys*: `owner`, `ban/…`, `role/…`, and the
 // *housekeeping keys* `device/…` and `withdrawn/…`, which an application cannot propose.
 
-import { encodeValue } from '../../protocol/agreement/crypto/wire.ts'
-import { isHousekeepingKey, isRuleKey, type Ledger } from '../../protocol/agreement/ledger.ts'
+import { isHousekeepingKey, isRuleKey } from '../../protocol/agreement/keys.ts'
+import type { Ledger } from '../../protocol/agreement/ledger.ts'
 import { RULE_VALUE_BYTES_MAX, VALUE_BYTES_MAX } from '../../protocol/agreement/limits.ts'
+import { encodeValue } from '../../protocol/agreement/values.ts'
 import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { isPeerId } from '../../protocol/core/identity/peer-id.ts'

@@ -13,22 +13,26 @@ import { NO_BYTES } from '../../protocol/core/base/units.ts'
 import { type FeatureHost, type Storage, storageBelow } from '../core/index.ts'
 
 /**
- * The stored form of a `VotingRecord`, which keeps us from contradicting our own votes after a
- * reload. Its `lock` is the certificate that we are locked on in the two-phase vote, and has
- * nothing to do with the tab lock. `voted` and `lock` are empty if the record has none.
+ * The stored form of a `VotingRecord`, which keeps us from contradicting our votes after a reload.
  */
-const RECORD = t.record({ number: t.u32, round: t.u32, voted: t.sized(t.text, t.u8), lock: t.rest })
+const RECORD = t.record({
+  number: t.u32,
+  round: t.u32,
+  /** The proposal that we have voted to prepare in this round. Empty if there is none. */
+  preparedId: t.sized(t.text, t.u8),
+  /** The newest quorum of `prepare` votes that we have seen. Empty if there is none. */
+  prepareCertificate: t.rest,
+})
 
 export class MemberStore {
   readonly #host: FeatureHost
   readonly #storage: Storage
-  /** Writes the voting record. `fenceRecord` replaces this function. */
-  #commitRecord: Storage['commit']
+  /** A `commit` that fails once another tab has taken over. Undefined until we have taken over. */
+  #fencedCommit: Storage['commit'] | undefined
 
   constructor(host: FeatureHost, agreementId: string) {
     this.#host = host
     this.#storage = storageBelow(host.storage, `${agreementId}/`)
-    this.#commitRecord = this.#storage.commit
   }
 
   /** Waits for the tab lock, and resolves to the function that releases it. */
@@ -37,36 +41,40 @@ export class MemberStore {
   }
 
   /**
-   * Makes `saveRecord` fail as soon as another tab has taken over. Every vote is stored before it
-   * is sent, so a tab that has lost the lock cannot send a conflicting vote.
+   * Call this once the tab lock is ours. `saveVotingRecord` then fails as soon as another tab has
+   * taken over. Every vote is stored before it is sent, so we then cannot send a conflicting vote.
    */
-  async fenceRecord(onLost: () => void): Promise<void> {
-    this.#commitRecord = await this.#storage.fence('voting', onLost)
+  async fenceVotingRecord(onLost: () => void): Promise<void> {
+    this.#fencedCommit = await this.#storage.fence('voting', onLost)
   }
 
-  saveRecord({ number, round, voted = '', lock }: VotingRecord): Promise<void> {
+  saveVotingRecord({ number, round, preparedId = '', lock }: VotingRecord): Promise<void> {
     const record = {
       number,
       round,
-      voted,
-      lock: lock === undefined ? NO_BYTES : encodeMessage(lock),
+      preparedId,
+      prepareCertificate: lock === undefined ? NO_BYTES : encodeMessage(lock),
     }
 
-    return this.#commitRecord(new Map([['record', t.encode(RECORD, record)]]))
+    const commit = this.#fencedCommit ?? this.#storage.commit
+    return commit(new Map([['record', t.encode(RECORD, record)]]))
   }
 
-  async loadRecord(): Promise<VotingRecord> {
+  async loadVotingRecord(): Promise<VotingRecord> {
     const bytes = await this.#storage.get('record')
     if (bytes === undefined) {
       return { number: 0, round: 0 }
     }
 
-    const { number, round, voted, lock } = t.decode(RECORD, bytes)
+    const { number, round, preparedId, prepareCertificate } = t.decode(RECORD, bytes)
     return {
       number,
       round,
-      voted: voted || undefined,
-      lock: lock.length > 0 ? await this.#decodeCertificate(lock) : undefined,
+      preparedId: preparedId || undefined,
+      lock:
+        prepareCertificate.length > 0
+          ? await this.#decodeCertificate(prepareCertificate)
+          : undefined,
     }
   }
 
@@ -84,6 +92,7 @@ export class MemberStore {
     return this.#storage.commit(new Map([[key, encodeMessage(certificate)]]))
   }
 
+  /** Yields the decisions in order, because the storage sorts the numbers in keys numerically. */
   async *decisionsAfter(number: number): AsyncGenerator<Certificate> {
     const entries = await this.#storage.list('decisions/', { after: `decisions/${number}` })
     for (const [, bytes] of entries) {

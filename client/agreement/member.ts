@@ -1,14 +1,11 @@
 // Runs the member machine (protocol/agreement/member), which follows an agreement's decisions and
-// votes on proposals. `OpenAgreement` owns this class. It verifies incoming messages for the
-// machine, signs its votes, and stores its state through member-store.ts. Each of those steps
-// must finish before the next begins: a vote may be sent only once it is stored. They therefore run
-// as tasks in one queue, and not in a `MachineRunner`, which does not wait for its effects.
-//
-// A *certificate* holds the votes that decided a proposal. The *ledger* tracks the decisions so
-// far, and the *validators*, which are the members who vote.
+// votes on proposals. This class verifies incoming messages for the machine, signs its votes, and
+// stores its state. Each of those steps must finish before the next begins, so they run as tasks in
+// one queue. In particular, a vote is sent only once it is in the stored *voting record*, which
+// keeps us from contradicting it after a reload. A *certificate* holds the votes of a decision.
 //
 // Several tabs and devices can share one identity, but only one of them may sign its votes. The
-// ledger names the device, and among that device's tabs a lock in storage, the *tab lock*, picks
+// agreement names the device, and among that device's tabs a lock in storage, the *tab lock*, picks
 // one. The others only follow the decisions.
 
 import { checkMessage, signBallot } from '../../protocol/agreement/crypto/signatures.ts'
@@ -28,22 +25,20 @@ import {
 } from '../../protocol/agreement/types.ts'
 import { SerialQueue } from '../../protocol/core/base/promises.ts'
 import { type Alarm, type Endpoint, type FeatureHost, nowMs, setAlarm } from '../core/index.ts'
-import { getConsensusCounts } from './consensus-counts.ts'
+import { Participation } from './consensus-counts.ts'
 import { MemberStore } from './member-store.ts'
+import { UnverifiedFrames } from './unverified-frames.ts'
 
-/**
- * Maximum number of frames from one peer that may wait for verification in a client. Further frames
- * are dropped.
- */
-const UNVERIFIED_FRAMES_MAX = 64
-
-/** The effects and messages that the member passes on to its owner. */
+/** What the member passes on to its owner. */
 export type MemberReport =
   | Extract<
       MemberEffect,
       { kind: 'requestApproval' | 'withdraw' | 'decided' | 'proposalLost' | 'conflictingOffers' }
     >
-  | Extract<Message, { kind: 'head' }>
+  /**
+   * The edge has answered our request for decisions. We are caught up if it has no further ones.
+   */
+  | { readonly kind: 'edgeStatus'; readonly isCaughtUp: boolean; readonly isFull: boolean }
 
 export interface MemberOwner {
   /** The other endpoints in the room. */
@@ -69,30 +64,25 @@ export class RunningMember {
   readonly #host: FeatureHost
   readonly #owner: MemberOwner
   readonly #store: MemberStore
-  /** Undefined while this peer is not a validator. */
+  readonly #participation: Participation
+  /** Undefined while this peer is not one of the members who vote. */
   #votingDevice: VotingDevice | undefined
-  /** The number of the last decision that was loaded from storage. */
+  /** The decisions up to this number came from storage, so we need not write them back. */
   #lastLoadedNumber = 0
-  /** How many frames of each peer are waiting for verification. */
-  readonly #unverifiedFrames = new Map<string, { count: number }>()
+  readonly #unverifiedFrames = new UnverifiedFrames()
   readonly #queue = new SerialQueue()
   #alarm: Alarm | undefined
   /** Set once this tab holds the tab lock. */
   #releaseTabLock: (() => void) | undefined
-  #isClosed = false
-  /**
-   * True once we have all the decisions that the edge has. The decisions before that are history,
-   * on which we could not have voted, so the metrics do not count them as missed votes.
-   */
-  #isCaughtUp = false
-  /** The number of the last decision on which we have voted. */
-  #lastVotedNumber = 0
+  /** True once the member has been closed, or a task has failed. No further task runs. */
+  #isStopped = false
 
   /** `founding` is the proposal that started the agreement. */
   constructor(host: FeatureHost, founding: SignedProposal, owner: MemberOwner) {
     this.#host = host
     this.#owner = owner
     this.#store = new MemberStore(host, founding.id)
+    this.#participation = new Participation(host)
     this.machine = new MemberMachine(host.self.id, new Ledger(founding), Math.random)
 
     this.#enqueue(async () => {
@@ -110,8 +100,13 @@ export class RunningMember {
   }
 
   /** True in the one tab that signs this member's votes. */
-  get isVoting(): boolean {
+  get isVotingTab(): boolean {
     return this.canVote && this.#releaseTabLock !== undefined
+  }
+
+  /** The device from which, according to the decisions so far, this member votes. */
+  get #votingDeviceName(): string | undefined {
+    return this.machine.ledger.votingDevice(this.machine.self)
   }
 
   /** Queues an input for the machine. */
@@ -129,27 +124,19 @@ export class RunningMember {
       return this.#host.report.dropped('too-large')
     }
 
-    const waiting = this.#unverifiedFrames.get(peer) ?? { count: 0 }
-    if (waiting.count >= UNVERIFIED_FRAMES_MAX) {
+    if (!this.#unverifiedFrames.tryAdd(peer)) {
       return this.#host.report.dropped('rate-limited')
     }
 
-    waiting.count++
-    this.#unverifiedFrames.set(peer, waiting)
-
     this.#enqueue(() => {
-      waiting.count--
-      if (waiting.count === 0) {
-        this.#unverifiedFrames.delete(peer)
-      }
-
+      this.#unverifiedFrames.remove(peer)
       return this.#verifyAndRun(peer, bytes)
     })
   }
 
   /** Resolves once the tab lock has been released to other tabs. */
   async close(): Promise<void> {
-    this.#isClosed = true
+    this.#isStopped = true
     await this.#queue.settled()
     this.#alarm?.cancel()
     this.#releaseTabLock?.()
@@ -158,14 +145,14 @@ export class RunningMember {
   /** Runs the task after all earlier ones. Any failure stops this member for good. */
   #enqueue(task: () => Promise<void>): void {
     void this.#queue.run(async () => {
-      if (this.#isClosed) {
+      if (this.#isStopped) {
         return
       }
 
       try {
         await task()
       } catch (cause) {
-        this.#isClosed = true
+        this.#isStopped = true
         this.#owner.onFailure(cause)
       }
     })
@@ -176,24 +163,24 @@ export class RunningMember {
    * decisions that its last holder has stored.
    */
   #takeOver(unlock: () => void): void {
-    if (this.#isClosed) {
+    if (this.#isStopped) {
       return unlock()
     }
 
     this.#releaseTabLock = unlock
     this.#enqueue(async () => {
       // From here on, storing our votes fails as soon as another tab takes over.
-      await this.#store.fenceRecord(this.#owner.onLockLost)
+      await this.#store.fenceVotingRecord(this.#owner.onLockLost)
       await this.#loadDecisions()
-      await this.#startVoting()
+      await this.#startVotingIfOurs()
     })
   }
 
   /** Lets the machine vote, if this is the tab that signs the member's votes. */
-  async #startVoting(): Promise<void> {
+  async #startVotingIfOurs(): Promise<void> {
     const device = this.#votingDevice
-    if (this.isVoting && device !== undefined) {
-      const record = await this.#store.loadRecord()
+    if (this.isVotingTab && device !== undefined) {
+      const record = await this.#store.loadVotingRecord()
       await this.#runMachine({ kind: 'startVoting', record, device: device.name })
     }
   }
@@ -211,24 +198,28 @@ export class RunningMember {
 
     await this.#runMachine({ kind: 'message', from, message })
 
+    // The edge ends each response with a `head`, which says which decision it is working on.
     if (message.kind === 'head' && from === EDGE) {
-      // When we ask the edge for the decisions that we lack, its response ends with a `head`
-      // message, which holds the number of the decision that is currently being voted on.
-      this.#isCaughtUp ||= message.number <= this.machine.ledger.number
-      this.#owner.report(message)
+      const isCaughtUp = this.machine.ledger.nextNumber >= message.number
+      if (isCaughtUp) {
+        this.#participation.markCaughtUp()
+      }
+
+      this.#owner.report({ kind: 'edgeStatus', isCaughtUp, isFull: message.isFull })
     }
   }
 
   /** Passes an input to the machine, and performs its effects. Only a queued task calls this. */
   async #runMachine(input: MemberInput): Promise<void> {
-    const deviceBefore = this.#votingDevice
+    const deviceBefore = this.#votingDeviceName
     for (const effect of this.machine.receive(input, nowMs())) {
       await this.#perform(effect)
     }
 
-    // A decision may have moved our vote to or from this device.
-    if (deviceBefore !== this.#votingDevice) {
-      await this.#startVoting()
+    // A decision may have moved our vote to this device. If it has moved the vote away, the machine
+    // has stopped voting by itself.
+    if (this.#votingDeviceName !== deviceBefore) {
+      await this.#startVotingIfOurs()
     }
 
     this.#scheduleWake()
@@ -255,11 +246,11 @@ export class RunningMember {
         return this.#send(effect.to, effect.message)
 
       case 'vote':
-        this.#lastVotedNumber = effect.ballot.number
+        this.#participation.recordVote(effect.ballot.number)
         return this.#vote(effect.to, effect.ballot)
 
       case 'saveRecord':
-        return this.#store.saveRecord(effect.record)
+        return this.#store.saveVotingRecord(effect.record)
 
       case 'saveRefusal':
         return this.#store.saveRefusal(effect.proposal.id)
@@ -278,16 +269,15 @@ export class RunningMember {
   async #requestApproval(proposal: SignedProposal): Promise<void> {
     // The application is not asked again about a proposal that it refused before a reload.
     if (await this.#store.hasRefused(proposal.id)) {
-      this.dispatch({ kind: 'refused', proposal: proposal.id })
+      this.dispatch({ kind: 'refused', proposalId: proposal.id })
     } else {
       this.#owner.report({ kind: 'requestApproval', proposal })
     }
   }
 
   async #applyDecision(certificate: Certificate): Promise<void> {
-    if (this.#isCaughtUp && this.isVoting) {
-      const hasVoted = this.#lastVotedNumber === certificate.number
-      getConsensusCounts(this.#host).countBallot(hasVoted)
+    if (this.isVotingTab) {
+      this.#participation.recordDecision(certificate.number)
     }
 
     await Promise.all([this.#saveDecision(certificate), this.#updateVotingDevice()])
@@ -316,7 +306,7 @@ export class RunningMember {
   }
 
   async #updateVotingDevice(): Promise<void> {
-    const name = this.machine.ledger.votingDevice(this.machine.self)
+    const name = this.#votingDeviceName
     if (name === undefined) {
       this.#votingDevice = undefined
     } else if (name !== this.#votingDevice?.name) {
@@ -327,8 +317,8 @@ export class RunningMember {
   async #vote(to: string, ballot: Ballot): Promise<void> {
     const { self } = this.#host
     const { founding, epoch } = this.machine.ledger
-    const signature = await signBallot(self.key, founding.id, epoch, ballot)
-    this.#send(to, { kind: 'vote', ...ballot, signer: self.id, signature })
+    const keyAndSignature = await signBallot(self.key, founding.id, epoch, ballot)
+    this.#send(to, { kind: 'vote', ...ballot, signer: self.id, keyAndSignature })
   }
 
   async #saveDecision(certificate: Certificate): Promise<void> {
@@ -341,16 +331,18 @@ export class RunningMember {
   async #loadDecisions(): Promise<void> {
     const { ledger } = this.machine
 
-    for await (const certificate of this.#store.decisionsAfter(ledger.number - 1)) {
-      // A certificate holds exactly one quorum of votes. Another tab may have skipped ahead, and
-      // stored one from a list of validators that we have not reached.
-      const isFromOtherValidators = certificate.votes.length !== ledger.epoch.quorum
-      if (isFromOtherValidators) {
+    for await (const certificate of this.#store.decisionsAfter(ledger.lastNumber)) {
+      // The machine takes only the decision that comes next, except from the edge while a new peer
+      // skips ahead. Another tab may have stored certificates from before or after such a skip.
+      // Those for the skip have the edge's single vote, so the number of votes tells them apart.
+      const fitsOurLedger = certificate.votes.length === ledger.epoch.quorum
+      if (!fitsOurLedger) {
         return
       }
 
-      // We name the edge as the sender, because only its decisions may have gaps in their numbers.
       this.#lastLoadedNumber = certificate.number
+
+      // We name the edge as the sender, so that a stored skip is repeated.
       await this.#runMachine({ kind: 'message', from: EDGE, message: certificate })
     }
   }

@@ -1,12 +1,13 @@
-// Turns the application's list of members into peer ids, and chooses the device that holds each
-// member's vote.
+// Turns the application's list of members into peer ids, and chooses the device from which each
+// member votes.
 //
 // All devices of a member share its key, so two of them could sign conflicting votes. A member list
 // therefore names one device for each *validator*, which is a member who votes.
 
-import { sortPeers } from '../../protocol/agreement/crypto/wire.ts'
-import { type Ledger, ORIGINAL_DEVICE } from '../../protocol/agreement/ledger.ts'
+import { ORIGINAL_DEVICE } from '../../protocol/agreement/epoch.ts'
+import type { Ledger } from '../../protocol/agreement/ledger.ts'
 import { MEMBERS_MAX, VALIDATORS_MAX } from '../../protocol/agreement/limits.ts'
+import { sortPeers } from '../../protocol/agreement/peer-order.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { checkPeerId } from '../../protocol/core/identity/peer-id.ts'
@@ -15,6 +16,17 @@ import { SESSION_BYTES } from '../../protocol/core/wire/frame-registry.ts'
 import type { Endpoint, FeatureHost, Waypost } from '../core/index.ts'
 import { getUsers } from '../users/index.ts'
 import type { MemberList } from './api.ts'
+
+/**
+ * How a member list names a device. It is one of three things:
+ *
+ * - the id of one of the device's connections, if the device was in the room
+ * - its device id, shortened to the same size, if only the edge's user directory knows it
+ * - `ORIGINAL_DEVICE`, which means the device that generated the member's identity
+ */
+type DeviceName = string
+
+const DEVICE_NAME_BYTES = SESSION_BYTES
 
 /** The members, and those of them who vote. */
 interface Membership {
@@ -31,12 +43,19 @@ export function checkMembership(what: string, { members, validators }: Membershi
 
 /** Throws if too many members would vote. */
 export function checkValidatorCount(validators: MemberList): void {
-  const { size } = new Set(validators)
+  const size = countDistinct(validators)
   if (size > VALIDATORS_MAX) {
     throw new WaypostError('too-large', `at most ${VALIDATORS_MAX} members can vote, not ${size}`, {
       hint: 'Name a few members as `validators`. The others still append to DAGs and verify every decision.',
     })
   }
+}
+
+function countDistinct(members: MemberList): number {
+  const names = members.map((member) =>
+    typeof member === 'string' ? member : `user ${member.userId}`,
+  )
+  return new Set(names).size
 }
 
 function checkList(what: string, name: string, members: MemberList): void {
@@ -50,7 +69,7 @@ function checkList(what: string, name: string, members: MemberList): void {
     }
   }
 
-  const { size } = new Set(members)
+  const size = countDistinct(members)
   if (size === 0) {
     throw new RangeError(`${what}: ${name} must not be empty`)
   }
@@ -62,14 +81,13 @@ function checkList(what: string, name: string, members: MemberList): void {
   }
 }
 
-/** The fields of a member list's proposal. */
+/** A member list in the form in which it is signed, with sorted peer ids. */
 export interface ResolvedMembership {
-  /** The peer ids of all members. */
-  readonly value: readonly string[]
+  readonly members: readonly string[]
   /** Empty if all members vote. */
   readonly validators: readonly string[]
   /** The device of each member who votes, in the same order. */
-  readonly devices: readonly string[]
+  readonly devices: readonly DeviceName[]
 }
 
 interface MemberIds {
@@ -107,48 +125,57 @@ export async function matchesMembers(
   return areAllListed && found.size === peers.length
 }
 
-/**
- * Resolves to the sorted ids of the members and validators, and to the device of each validator. A
- * current validator keeps its device. For a new one, we take the device that is in the room now. If
- * there is none, we take the device that the edge's user directory saw last, and failing that, the
- * device that generated the validator's identity.
- */
+/** `others` are the other endpoints in the room. A new agreement has no `ledger` yet. */
 export async function resolveMembership(
-  { waypost, self, edge }: FeatureHost,
-  { members, validators }: Membership,
+  host: FeatureHost,
+  membership: Membership,
   others: readonly Endpoint[],
   ledger?: Ledger,
 ): Promise<ResolvedMembership> {
-  const presentDevices = new Map<string, string>(
-    [...others, self].map(({ id, connectionId }) => [id, connectionId]),
-  )
-  const findLastDevice = async (peer: string) => {
-    // Only an edge with user accounts knows the devices of a member.
-    const deviceId = edge.checksAccess ? await getUsers(waypost).findLastDevice(peer) : undefined
-    return deviceId === undefined ? ORIGINAL_DEVICE : toDeviceName(deviceId)
-  }
-  const toSortedIds = async (list: MemberList) => {
-    const found = await findMemberIds(waypost, list)
-    return sortPeers(found.map(({ id }) => id))
-  }
+  const members = await toSortedIds(host.waypost, membership.members)
+  const named = membership.validators
+    ? await toSortedIds(host.waypost, membership.validators)
+    : remainingValidators(members, ledger)
 
-  const memberIds = await toSortedIds(members)
-  // This is undefined if no validators have ever been named, in which case all members vote.
-  const namedValidators = validators
-    ? await toSortedIds(validators)
-    : remainingValidators(memberIds, ledger)
-  if (namedValidators?.length === 0 || namedValidators?.some((peer) => !memberIds.includes(peer))) {
+  const validators = named ?? members
+  if (validators.length === 0 || validators.some((peer) => !members.includes(peer))) {
     throw new RangeError('the validators must be one or more of the members')
   }
 
-  const validatorIds = namedValidators ?? memberIds
-  checkValidatorCount(validatorIds)
+  checkValidatorCount(validators)
 
-  const chooseDevice = (peer: string) =>
-    ledger?.votingDevice(peer) ?? presentDevices.get(peer) ?? findLastDevice(peer)
-  const devices = await Promise.all(validatorIds.map(chooseDevice))
+  const devices = await Promise.all(
+    validators.map((peer) => chooseDevice(host, peer, others, ledger)),
+  )
+  const doAllVote = named === undefined
 
-  return { value: memberIds, validators: namedValidators ?? [], devices }
+  return { members, validators: doAllVote ? [] : validators, devices }
+}
+
+async function toSortedIds(waypost: Waypost, list: MemberList): Promise<string[]> {
+  const found = await findMemberIds(waypost, list)
+  return sortPeers(found.map(({ id }) => id))
+}
+
+async function chooseDevice(
+  { waypost, self, edge }: FeatureHost,
+  validator: string,
+  others: readonly Endpoint[],
+  ledger: Ledger | undefined,
+): Promise<DeviceName> {
+  const current = ledger?.votingDevice(validator)
+  if (current !== undefined) {
+    return current
+  }
+
+  const present = [...others, self].findLast(({ id }) => id === validator)
+  if (present !== undefined) {
+    return present.connectionId
+  }
+
+  // Only an edge with user accounts knows which device a member used last.
+  const deviceId = edge.checksAccess ? await getUsers(waypost).findLastDevice(validator) : undefined
+  return deviceId === undefined ? ORIGINAL_DEVICE : toDeviceName(deviceId)
 }
 
 /**
@@ -162,13 +189,17 @@ function remainingValidators(members: readonly string[], ledger?: Ledger): strin
     : undefined
 }
 
-/**
- * Resolves to true if a device name from `resolveMembership` refers to this device. An ephemeral
- * identity has no other device.
- */
-export async function isThisDevice({ waypost, self }: FeatureHost, name: string): Promise<boolean> {
+export async function isThisDevice(
+  { waypost, self }: FeatureHost,
+  name: DeviceName,
+): Promise<boolean> {
+  // Only a persistent identity has this function. An ephemeral one has no other device.
   const { isOwnConnection } = self
-  if (!isOwnConnection || (await isOwnConnection(name))) {
+  if (isOwnConnection === undefined) {
+    return true
+  }
+
+  if (await isOwnConnection(name)) {
     return true
   }
 
@@ -177,11 +208,9 @@ export async function isThisDevice({ waypost, self }: FeatureHost, name: string)
 }
 
 /**
- * A member list names a device either by one of its connection ids, or by a device id that this
- * function has shortened to the same size. A name whose first bit is 0 means the device that
- * generated the identity, so we set that bit to rule out a mix-up.
+ * Names whose first bit is 0 belong to the original device, so we set that bit to avoid a mix-up.
  */
-function toDeviceName(deviceId: string): string {
-  const [first = 0, ...rest] = parsePeerId(deviceId).subarray(0, SESSION_BYTES)
+function toDeviceName(deviceId: string): DeviceName {
+  const [first = 0, ...rest] = parsePeerId(deviceId).subarray(0, DEVICE_NAME_BYTES)
   return toBase64url(Uint8Array.of(first | 0x80, ...rest))
 }

@@ -20,7 +20,10 @@ import type { Scope } from './scope.ts'
 
 /** What all handles of one agreement share. */
 interface SharedParts {
-  readonly member: RunningMember
+  /** The room or network that the agreement belongs to. */
+  readonly scope: Scope
+  /** Runs this client's part in the agreement. */
+  readonly localMember: RunningMember
   readonly proposals: Proposals
   readonly newestDecisions: ReadonlyMap<string, Decision>
   missingValidators(): readonly string[]
@@ -28,18 +31,17 @@ interface SharedParts {
 
 export function createMethods(
   host: FeatureHost,
-  scope: Scope,
   handle: OpenHandle<AgreementEvents>,
   parts: SharedParts,
 ): Omit<Agreement, keyof Handle> {
-  const { member, newestDecisions, missingValidators } = parts
-  const { ledger } = member.machine
-  const calls = createCalls(host, scope, parts)
+  const { localMember, newestDecisions, missingValidators } = parts
+  const { ledger } = localMember.machine
+  const { propose, updateMembers, moveVoteHere } = createProposingMethods(host, parts)
 
   // An agreement that covers a whole network is founded by the edge, which lists itself as a member
   // until there are real ones. The application should not see that placeholder.
   const withoutEdge = (peers: readonly string[]) =>
-    peers.filter((peer) => !ledger.isNetworkWide || peer !== ledger.edge)
+    peers.filter((peer) => !ledger.isNetworkWide || peer !== ledger.edgeId)
 
   return {
     id: ledger.founding.id,
@@ -53,35 +55,36 @@ export function createMethods(
       return missingValidators()
     },
     get canVote() {
-      return member.canVote
+      return localMember.canVote
     },
+    // `guard` makes a call reject if this handle is closed, or closes while the call is pending.
     propose: (key, value, options) =>
-      handle.guard('propose', options, (guarded) => calls.propose(key, value, guarded)),
+      handle.guard('propose', options, (guardedOptions) => propose(key, value, guardedOptions)),
     updateMembers: (members, options) =>
-      handle.guard('updateMembers', options, (guarded) => calls.updateMembers(members, guarded)),
-    moveVoteHere: (options) => handle.guard('moveVoteHere', options, calls.moveVoteHere),
+      handle.guard('updateMembers', options, (guardedOptions) =>
+        updateMembers(members, guardedOptions),
+      ),
+    moveVoteHere: (options) => handle.guard('moveVoteHere', options, moveVoteHere),
     get: (key) => newestDecisions.get(key),
   }
 }
 
-/** The methods that propose something. */
-function createCalls(
+function createProposingMethods(
   host: FeatureHost,
-  scope: Scope,
-  { member, proposals }: SharedParts,
+  { scope, localMember, proposals }: SharedParts,
 ): Pick<Agreement, 'propose' | 'updateMembers' | 'moveVoteHere'> {
-  const { ledger } = member.machine
+  const { ledger } = localMember.machine
 
-  const propose = (what: string, content: ProposalContent, callOptions: CallOptions = {}) => {
-    checkOptions(what, callOptions, ['timeoutMs', 'signal'])
-    scope.requireSend?.()
+  const submit = (methodName: string, content: ProposalContent, callOptions: CallOptions = {}) => {
+    checkOptions(methodName, callOptions, ['timeoutMs', 'signal'])
+    scope.assertMaySend()
     return proposals.propose(content, callOptions)
   }
 
   return {
     propose: async (key, value, callOptions) => {
       checkProposal(key, value)
-      return propose('propose', { key, value }, callOptions)
+      return submit('propose', { key, value }, callOptions)
     },
     updateMembers: async (members, updateOptions = {}) => {
       checkOptions('updateMembers', updateOptions, ['validators', 'timeoutMs', 'signal'])
@@ -91,17 +94,17 @@ function createCalls(
       // A proposal records the newest decision that its proposer had seen. We read that number
       // before the asynchronous lookups, so that if another member list is decided meanwhile, ours
       // is refused as a conflict instead of overwriting it.
-      const newestDecisionNumber = ledger.number - 1
-      const membership = await resolveMembership(
+      const seen = ledger.lastNumber
+      const { members: value, ...voting } = await resolveMembership(
         host,
         { members, validators },
         scope.endpoints(),
         ledger,
       )
 
-      const decision = propose(
+      const decision = submit(
         'updateMembers',
-        { key: 'members', seen: newestDecisionNumber, ...membership },
+        { key: 'members', value, seen, ...voting },
         callOptions,
       )
       return decision as Promise<Decision<string[]>>
@@ -110,8 +113,8 @@ function createCalls(
       const { id, connectionId } = host.self
 
       // The key `device/<member>` names the device from which that member votes.
-      if (!member.canVote) {
-        await propose('moveVoteHere', { key: `device/${id}`, value: connectionId }, callOptions)
+      if (!localMember.canVote) {
+        await submit('moveVoteHere', { key: `device/${id}`, value: connectionId }, callOptions)
       }
     },
   }

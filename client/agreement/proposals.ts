@@ -3,7 +3,8 @@
 
 import { signProposal } from '../../protocol/agreement/crypto/signatures.ts'
 import type { Draft } from '../../protocol/agreement/crypto/wire.ts'
-import { type Objection, withdrawalKey } from '../../protocol/agreement/ledger.ts'
+import { withdrawalKey } from '../../protocol/agreement/keys.ts'
+import type { Objection } from '../../protocol/agreement/ledger.ts'
 import { OPEN_PROPOSALS_MAX } from '../../protocol/agreement/limits.ts'
 import type { SignedProposal } from '../../protocol/agreement/types.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
@@ -107,7 +108,7 @@ export class Proposals {
   }
 
   /** Rejects the call that waits for a proposal which can no longer be decided. */
-  rejectCall(proposal: SignedProposal, objection: Objection | undefined): void {
+  rejectCall(proposal: SignedProposal, objection: Objection): void {
     const call = this.#pendingCalls.get(proposal.id)
     call?.reject(
       objection === 'withdrawn'
@@ -123,8 +124,7 @@ export class Proposals {
   #sign(content: ProposalContent): Promise<SignedProposal> {
     // A proposal names its agreement by the id of the first proposal, and states the number of the
     // newest decision that its proposer has seen.
-    const { founding, number: decisionInProgress } = this.#member.machine.ledger
-    const seen = decisionInProgress - 1
+    const { founding, lastNumber: seen } = this.#member.machine.ledger
     const draft = { agreement: founding.id, timeMs: Date.now(), seen, ...content }
     return signProposal(this.#host.suite.hash, this.#host.self.key, draft)
   }

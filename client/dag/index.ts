@@ -4,15 +4,15 @@
 // them final in batches, so that everyone applies them in the same order. Each batch is one
 // decision of the agreement, and is called a *checkpoint*.
 //
-// `openDag` returns a handle on an `OpenDag` (open-dag.ts), and `verifyVertex` checks a proof
-// offline. `openNetworkState` uses a DAG to record the network's topology (topology-reporter.ts).
+// `openDag` returns a handle. All handles for the same DAG share one `OpenDag` (open-dag.ts), which
+// does the work. `openNetworkState` uses a DAG to record the network's topology
+// (topology-reporter.ts).
 
-import * as t from '../../protocol/core/base/codec.ts'
+import { changesMembership } from '../../protocol/agreement/keys.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { HOUR_MS } from '../../protocol/core/base/units.ts'
-import * as wire from '../../protocol/dag/crypto/wire.ts'
 import { applyChange, isValidChange } from '../../protocol/dag/network-state.ts'
-import { type Agreement, getAgreementAccess, verifyDecision } from '../agreement/index.ts'
+import { type Agreement, getAgreementAccess } from '../agreement/index.ts'
 import {
   type CallOptions,
   checkDuration,
@@ -20,19 +20,13 @@ import {
   type FeatureHost,
   getFeatureHost,
   type Handle,
+  type OpenHandle,
   oncePer,
   openHandle,
+  type Resource,
 } from '../core/index.ts'
-import { openSuite } from '../core/internals.ts'
-import type {
-  Dag,
-  DagEvents,
-  DagOptions,
-  NetworkState,
-  NetworkStateOptions,
-  VerifiedVertex,
-} from './api.ts'
-import { agreementKey, OpenDag, toPublicVertex } from './open-dag.ts'
+import type { Dag, DagEvents, DagOptions, NetworkState, NetworkStateOptions } from './api.ts'
+import { OpenDag } from './open-dag.ts'
 import { TopologyReporter } from './topology-reporter.ts'
 
 export type { NetworkNode, TopologyChange } from '../../protocol/dag/network-state.ts'
@@ -46,7 +40,9 @@ export type {
   VerifiedVertex,
   Vertex,
 } from './api.ts'
+export { verifyVertex } from './vertices.ts'
 
+/** Matches an agreement whatever the type of its values, on which its other methods depend. */
 type AnyAgreement = Pick<Agreement, 'id' | 'members' | keyof Handle>
 
 /**
@@ -79,53 +75,91 @@ export async function openDag<Value = unknown, Entry = unknown>(
   }
 
   const host = getFeatureHost(access.waypost, 'dag')
-  return openHandle<DagEvents, OpenDag, Omit<Dag, keyof Handle>>(host, {
+
+  /** Runs once for each DAG, when its first handle opens. */
+  const create = (resource: Resource<DagEvents>) => {
+    const dag = new OpenDag(access, host, resource, { ...(options as DagOptions), name })
+    routeMessagesTo(host, dag, resource.closed)
+    resource.timeoutError = () => openTimeoutError(name)
+
+    return dag.start()
+  }
+
+  /** Runs for each handle. */
+  const api = (dag: OpenDag, handle: OpenHandle<DagEvents>) => {
+    followAgreement(dag, agreement as Agreement, handle)
+    return createMethods(dag, handle)
+  }
+
+  const dag = await openHandle<DagEvents, OpenDag, Omit<Dag, keyof Handle>>(host, {
     title: `the DAG '${name}'`,
     key: `${agreement.id}/${name}`,
     events: ['vertex', 'final', 'checkpoint'],
-    limits: options,
-    settings: { validate, apply, batchMs },
+    limits: options, // Their `timeoutMs` and `signal` limit the opening.
+    settings: { validate, apply, batchMs }, // All handles of the DAG must agree on these.
     parent: agreement,
-    create: (resource) => {
-      const dag = new OpenDag(access, host, resource, { ...(options as DagOptions), name })
-      getOpenDags(host).add(dag)
-      resource.closed.addEventListener('abort', () => getOpenDags(host).delete(dag))
-      resource.timeoutError = () => openTimeoutError(name)
+    create,
+    api,
+  })
 
-      return dag.start()
+  return dag as Dag<Value, Entry>
+}
+
+/** Holds a client's open DAGs. Each gets all messages, and ignores those that are not its own. */
+const getMessageReceivers = oncePer((host: FeatureHost) => {
+  const dags = new Set<OpenDag>()
+
+  host.peers.onMessage((from, bytes) => {
+    for (const dag of dags) {
+      dag.receive(from, bytes)
+    }
+  })
+
+  return dags
+})
+
+function routeMessagesTo(host: FeatureHost, dag: OpenDag, closed: AbortSignal): void {
+  const receivers = getMessageReceivers(host)
+  receivers.add(dag)
+  closed.addEventListener('abort', () => receivers.delete(dag))
+}
+
+/**
+ * Keeps the DAG informed of the agreement's members and connection. Each handle does this for
+ * itself, because the agreement handle that the first one was opened with may close before the
+ * rest.
+ */
+function followAgreement(dag: OpenDag, agreement: Agreement, handle: OpenHandle<DagEvents>): void {
+  const onDecision = ({ key }: { key: string }) => {
+    if (changesMembership(key)) {
+      dag.updateMembers()
+    }
+  }
+
+  handle.addCleanup(agreement.on('decision', onDecision))
+  handle.addCleanup(agreement.on('state', () => dag.mirrorConnectionState(agreement)))
+  dag.mirrorConnectionState(agreement)
+}
+
+function createMethods(dag: OpenDag, handle: OpenHandle<DagEvents>): Omit<Dag, keyof Handle> {
+  return {
+    get data() {
+      return dag.data
     },
-    api: (dag, handle) => {
-      const { on } = agreement as Agreement
-      const onDecision = ({ key }: { key: string }) => {
-        const changesMembers = key === 'members' || key.startsWith('ban/')
-        if (changesMembers) {
-          dag.updateMembers()
-        }
-      }
-
-      handle.addCleanup(on('decision', onDecision))
-      handle.addCleanup(on('state', () => dag.adoptState(agreement)))
-      dag.adoptState(agreement)
-
-      return {
-        get data() {
-          return dag.data
-        },
-        get checkpoint() {
-          return dag.checkpointNumber
-        },
-        get pending() {
-          return dag.pendingCount
-        },
-        history: () => dag.history(),
-        append: (value, callOptions) =>
-          handle.guard('append', callOptions, async (guarded) => {
-            checkOptions('append', guarded, ['timeoutMs', 'signal'])
-            return dag.append(value, guarded)
-          }),
-      }
+    get checkpoint() {
+      return dag.checkpointNumber
     },
-  }) as Promise<Dag<Value, Entry>>
+    get pending() {
+      return dag.pendingCount
+    },
+    history: () => dag.history(),
+    // `guard` makes a call reject if this handle is closed, or closes while the call is pending.
+    append: (value, options) =>
+      handle.guard('append', options, async (guardedOptions) => {
+        checkOptions('append', guardedOptions, ['timeoutMs', 'signal'])
+        return dag.append(value, guardedOptions)
+      }),
+  }
 }
 
 function openTimeoutError(name: string): WaypostError {
@@ -133,51 +167,6 @@ function openTimeoutError(name: string): WaypostError {
   return new WaypostError('timeout', problem, {
     hint: 'Only members can read a DAG, and the edge does not store it. A validator must have it open.',
   })
-}
-
-/**
- * Verifies offline that a vertex is final in the named DAG of the agreement with this id. Check
- * `isAccepted` to see whether it took effect.
- *
- * @throws {WaypostError} `unverified` if the proof is invalid.
- * @example
- * const { author, value, isAccepted } = await verifyVertex(vertex.proof, agreement.id, 'seats')
- */
-export async function verifyVertex<Value = unknown>(
-  proof: Uint8Array,
-  id: string,
-  name: string,
-): Promise<VerifiedVertex<Value>> {
-  if (!(proof instanceof Uint8Array)) {
-    throw new TypeError('verifyVertex: the proof must be a Uint8Array')
-  }
-
-  const invalidProof = () => new WaypostError('unverified', 'the proof is not valid for this DAG')
-
-  const parts = t.tryDecode(wire.PROOF, proof.slice())
-  if (parts === undefined) {
-    throw invalidProof()
-  }
-
-  // The proof has three parts: a decision of the agreement, the ordered list of a batch's vertices,
-  // and the vertex itself. The decision must contain the hash of the list, and the list must
-  // contain the vertex.
-  const decision = await verifyDecision(parts.decision, id)
-  const isForThisDag = decision.key === agreementKey(name)
-  const summary = isForThisDag ? wire.decodeValue(wire.SUMMARY, decision.value) : undefined
-  if (summary?.order !== wire.computeDigest(parts.order)) {
-    throw invalidProof()
-  }
-
-  const vertex = await wire.checkVertex(await openSuite(), wire.deriveScope(id, name), parts.vertex)
-  const order = t.tryDecode(wire.ORDER, parts.order) ?? []
-  const index = order.findIndex((entry) => entry.id === vertex?.id)
-  if (vertex === undefined || index < 0) {
-    throw invalidProof()
-  }
-
-  const position = { ...order[index], checkpoint: summary.number, index }
-  return { ...toPublicVertex(vertex), ...position } as VerifiedVertex<Value>
 }
 
 /**
@@ -223,16 +212,3 @@ export async function openNetworkState(
 
   return Object.assign(dag, { leave })
 }
-
-/** Returns a client's open DAGs, all of which get its messages. */
-const getOpenDags = oncePer((host: FeatureHost) => {
-  const dags = new Set<OpenDag>()
-
-  host.peers.onMessage((from, bytes) => {
-    for (const dag of dags) {
-      dag.receive(from, bytes)
-    }
-  })
-
-  return dags
-})

@@ -27,7 +27,7 @@ export interface MessengerOwner {
   readonly verifiedVertices: ReadonlyMap<string, wire.Vertex>
   readonly closed: AbortSignal
   onMessage(from: Endpoint, message: wire.Message): void
-  /** Verifying or handling a message has thrown. */
+  /** Verifying or handling a message has thrown. The DAG closes, and its inboxes go with it. */
   onFailure(error: WaypostError): unknown
 }
 
@@ -70,7 +70,7 @@ export class Messenger {
       return
     }
 
-    if (!this.#agreement.peers().some(({ id }) => id === from.id)) {
+    if (!this.#agreement.endpoints().some(({ id }) => id === from.id)) {
       return this.#host.report.dropped('not-a-member')
     }
 
@@ -93,6 +93,10 @@ export class Messenger {
         this.#inboxes.delete(from.id)
       }
 
+      if (this.#owner.closed.aborted) {
+        return
+      }
+
       if (message === undefined) {
         this.#host.report.dropped('malformed')
       } else {
@@ -103,7 +107,10 @@ export class Messenger {
     inbox.queue.run(verifyAndDeliver).catch(this.#owner.onFailure)
   }
 
-  /** Decodes a message, and verifies its vertices. Resolves to undefined if it is invalid. */
+  /**
+   * Decodes a message, and verifies its vertices. Resolves to undefined if it is invalid, or the
+   * DAG has closed.
+   */
   async verify(bytes: Uint8Array): Promise<wire.Message | undefined> {
     const message = t.tryDecode(wire.MESSAGE, bytes)
     if (message?.kind !== 'vertices') {

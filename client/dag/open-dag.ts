@@ -7,9 +7,7 @@
 // A *vertex* is one signed change. A *batch* is the set of vertices that one decision makes final,
 // and a *checkpoint* is the state that results from it.
 
-import { signProposal } from '../../protocol/agreement/crypto/signatures.ts'
-import { decodeCbor, encodeCbor } from '../../protocol/core/base/cbor.ts'
-import * as t from '../../protocol/core/base/codec.ts'
+import { encodeCbor } from '../../protocol/core/base/cbor.ts'
 import { SerialQueue } from '../../protocol/core/base/promises.ts'
 import { type Batch, copyData } from '../../protocol/dag/batch.ts'
 import * as wire from '../../protocol/dag/crypto/wire.ts'
@@ -26,19 +24,14 @@ import {
   type Resource,
   within,
 } from '../core/index.ts'
-import type { DagEvents, DagOptions, FinalVertex, Vertex } from './api.ts'
+import type { DagEvents, DagOptions, FinalVertex } from './api.ts'
+import { ApplicationRules } from './application-rules.ts'
 import { dagError } from './errors.ts'
 import { Messenger } from './messenger.ts'
 import { DagStore } from './store.ts'
+import { agreementKey, toFinalVertices, toPublicVertex } from './vertices.ts'
 
 const DEFAULT_BATCH_MS = 250
-
-/** Returns the key under which the agreement decides the batches of a DAG. */
-export const agreementKey = (name: string): string => `waypost/dag/${name}`
-
-export function toPublicVertex({ id, author, parents, value, timeMs }: wire.Vertex): Vertex {
-  return { id, author, parents: [...parents], value: decodeCbor(value)[0], time: new Date(timeMs) }
-}
 
 export class OpenDag {
   readonly #machine: DagMachine
@@ -47,12 +40,13 @@ export class OpenDag {
   #data = new Map<string, unknown>()
   readonly #host: FeatureHost
   readonly #agreement: AgreementAccess
+  /** Carries our state and events to all handles, and closes them when it ends. */
   readonly #resource: Resource<DagEvents>
   /** The key in the agreement under which our batches are decided. */
-  readonly #key: string
+  readonly #agreementKey: string
   /** The hash that identifies this DAG in vertices, messages and storage. */
   readonly #scope: string
-  readonly #validate: (vertex: wire.Vertex) => boolean
+  readonly #rules: ApplicationRules
   readonly #caughtUp = Promise.withResolvers<OpenDag>()
   /** The agreement's decision for each checkpoint number, from which proofs are made. */
   readonly #decisions = new Map<number, Decision>()
@@ -69,35 +63,27 @@ export class OpenDag {
     resource: Resource<DagEvents>,
     options: DagOptions & { name: string },
   ) {
-    const { name, validate = () => true, apply, batchMs = DEFAULT_BATCH_MS } = options
+    const { name, batchMs = DEFAULT_BATCH_MS } = options
     this.#host = host
     this.#agreement = agreement
     this.#resource = resource
-    this.#key = agreementKey(name)
+    this.#agreementKey = agreementKey(name)
     this.#scope = wire.deriveScope(agreement.id, name)
+    this.#rules = new ApplicationRules(options, host.report.failure('checking a vertex'))
 
-    // A hostile value can make the application's functions throw. All members then treat the vertex
-    // alike, and the error is only counted.
-    const falseIfThrows = (check: () => boolean) => {
-      try {
-        return check()
-      } catch (error) {
-        host.report.failure('checking a vertex')(error)
-        return false
-      }
-    }
-
-    this.#validate = (vertex) => falseIfThrows(() => validate(toPublicVertex(vertex)) === true)
     this.#machine = new DagMachine({
-      ...agreement, // Supplies the lists of members and voters.
       self: host.self.id,
       batchMs,
       random: Math.random,
-      validate: this.#validate,
-      apply: (vertex, data) => falseIfThrows(() => apply?.(toPublicVertex(vertex), data) !== false),
+      members: agreement.members,
+      validators: agreement.validators,
+      peers: agreement.endpoints,
+      isOpen: agreement.isOpen,
+      validate: (vertex) => this.#rules.validate(vertex),
+      apply: (vertex, data) => this.#rules.apply(vertex, data),
       hasBacklog: () => this.#messenger.hasBacklog(),
       isOpening: () => resource.state === 'connecting',
-      mayPropose: () => agreement.isVoting() && resource.error?.code !== 'too-few-peers',
+      mayPropose: () => agreement.isVotingTab() && resource.error?.code !== 'too-few-peers',
     })
 
     this.#runner = new MachineRunner(this.#machine, (effect) => this.#perform(effect))
@@ -128,25 +114,28 @@ export class OpenDag {
 
     this.#data = copyData(this.#machine.checkpoint)
 
-    // Subscribe to our key. The past decisions are reported at once, so afterwards the machine
-    // knows whether it is behind.
-    this.#agreement.claim(this.#key, this.#resource.closed, {
+    // Claiming the key reports its past decisions at once, so afterwards the machine knows whether
+    // it is behind.
+    this.#agreement.claim(this.#agreementKey, this.#resource.closed, {
       requestApproval: (proposal) => this.#runner.dispatch({ kind: 'proposed', proposal }),
-      onDecision: (decision) => {
-        const summary = wire.decodeValue(wire.SUMMARY, decision.value)
-        if (summary !== undefined) {
-          this.#decisions.set(summary.number, decision)
-        }
-
-        this.#runner.dispatch({ kind: 'decided', proposal: decision })
-      },
+      onDecision: (decision) => this.#receiveDecision(decision),
     })
 
     return this.#machine.isBehind ? this.#caughtUp.promise : this
   }
 
+  #receiveDecision(decision: Decision): void {
+    // The machine ignores a malformed summary too, so each batch that it applies is in this map.
+    const summary = wire.decodeValue(wire.SUMMARY, decision.value)
+    if (summary !== undefined) {
+      this.#decisions.set(summary.checkpointNumber, decision)
+    }
+
+    this.#runner.dispatch({ kind: 'decided', proposal: decision })
+  }
+
   /** A DAG's handles show the connection state and error of its agreement. */
-  adoptState({ state, error }: Pick<Handle, 'state' | 'error'>): void {
+  mirrorConnectionState({ state, error }: Pick<Handle, 'state' | 'error'>): void {
     if (state !== 'closed') {
       this.#resource.setState(state, error)
     }
@@ -173,6 +162,7 @@ export class OpenDag {
     return this.#machine.checkpoint.number
   }
 
+  /** Counts only the pending vertices whose ancestors have all arrived. */
   get pendingCount(): number {
     return this.#machine.pool.readyCount
   }
@@ -208,32 +198,23 @@ export class OpenDag {
   ): Promise<void> {
     const { self, suite } = this.#host
     const { pool, checkpoint } = this.#machine
-    const content = t.encode(wire.CONTENT, {
+    const vertex = await wire.signVertex(suite.hash, self.key, {
+      scope: this.#scope,
+      timeMs: Date.now(),
+      seen: checkpoint.number,
       parents: pool.parentsAfter(this.#lastAppendedId),
       value,
     })
 
-    // A vertex is signed in the format of an agreement's proposals, with the DAG's hash in place of
-    // the agreement's id. `seen` is the newest checkpoint that its author knew.
-    const draft = {
-      agreement: this.#scope,
-      timeMs: Date.now(),
-      seen: checkpoint.number,
-      key: 'dag',
-    }
-
-    const signed = await signProposal(suite.hash, self.key, { ...draft, value: content })
-    const vertex = wire.fromSigned(signed) as wire.Vertex
-
     const members = this.#agreement.members()
     signal.throwIfAborted()
-    this.#agreement.requireSend()
+    this.#agreement.assertMaySend()
 
     if (!members.includes(self.id)) {
       throw dagError('not-allowed')
     }
 
-    if (!this.#validate(vertex)) {
+    if (!this.#rules.validate(vertex)) {
       throw dagError('rejected')
     }
 
@@ -275,14 +256,15 @@ export class OpenDag {
     }
   }
 
+  /** `summary` identifies a batch and the checkpoint that it leads to. */
   #propose(summary: Uint8Array): void {
-    this.#agreement.propose(this.#key, summary, this.#resource.closed).catch((error) => {
+    this.#agreement.propose(this.#agreementKey, summary, this.#resource.closed).catch((error) => {
       if (error.code === 'declined' || this.#resource.closed.aborted) {
         // Another proposal has won, or we have closed.
         return
       }
 
-      this.#host.report.failure('proposing tips')(error)
+      this.#host.report.failure('proposing a batch')(error)
       this.#runner.dispatch({ kind: 'proposalFailed' })
     })
   }
@@ -350,21 +332,7 @@ export class OpenDag {
     }
   }
 
-  /** Converts a decided batch into the application's view of its vertices. */
-  #toFinalVertices({ number, vertices, order }: Batch): FinalVertex[] {
-    const decision = this.#decisions.get(number) as Decision
-    return t.decode(wire.ORDER, order).map(({ isAccepted }, index) => {
-      const vertex = vertices[index] as wire.Vertex
-      return {
-        ...toPublicVertex(vertex),
-        checkpoint: number,
-        index,
-        isAccepted,
-        get proof() {
-          const parts = { vertex: vertex.bytes, order, decision: decision.proof }
-          return t.encode(wire.PROOF, parts).slice()
-        },
-      }
-    })
+  #toFinalVertices(batch: Batch): FinalVertex[] {
+    return toFinalVertices(batch, this.#decisions.get(batch.number) as Decision)
   }
 }

@@ -1,14 +1,22 @@
 // Keeps the state of a DAG on this device, for open-dag.ts. A *batch* is the set of signed changes
 // that one decision makes final, and a *checkpoint* is the state that results from it.
 //
-// The newest checkpoint is stored under `<number>/0`, and the batches that we have approved since
-// then under `<number>/1/<digest>`. Writes happen in order, in the background.
+// We store the newest checkpoint, and the batches that we have approved since then. Writes happen
+// in order, in the background.
 
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { SerialQueue } from '../../protocol/core/base/promises.ts'
 import type { Batch } from '../../protocol/dag/batch.ts'
 import { type Checkpoint, encodeMessage } from '../../protocol/dag/crypto/wire.ts'
 import { type Storage, storageBelow } from '../core/index.ts'
+
+// The storage sorts the numbers in keys numerically. These keys therefore list each checkpoint (0)
+// before the batches that build on it (1), and those before the next checkpoint.
+const checkpointKey = (number: number) => `${number}/0`
+const batchKey = (checkpointNumber: number, digest: string) => `${checkpointNumber}/1/${digest}`
+
+/** Committing this value deletes a key. */
+const DELETE = undefined
 
 export class DagStore {
   readonly #storage: Storage
@@ -37,7 +45,7 @@ export class DagStore {
     const { number, digest, vertices } = batch
 
     // A batch has the number of the checkpoint that it leads to. We file it under the one before.
-    const key = `${number - 1}/1/${digest}`
+    const key = batchKey(number - 1, digest)
 
     this.#storedBatches.add(batch)
     this.#write(async () => {
@@ -50,11 +58,11 @@ export class DagStore {
    * than we are.
    */
   saveCheckpoint(checkpoint: Checkpoint): void {
-    const key = `${checkpoint.number}/0`
+    const key = checkpointKey(checkpoint.number)
 
     this.#write(async () => {
       const earlier = await this.#storage.list('', { before: key })
-      const deletions = earlier.map(([oldKey]) => [oldKey, undefined] as const)
+      const deletions = earlier.map(([oldKey]) => [oldKey, DELETE] as const)
       const bytes = encodeMessage({ kind: 'checkpoint', checkpoint })
 
       await this.#storage.commit(new Map([...deletions, [key, bytes]]))

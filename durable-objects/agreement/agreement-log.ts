@@ -5,22 +5,21 @@
 //
 // Each room with an agreement has one such object. When the members decide to ban someone,
 // ban-forwarder.ts passes the ban on to that room. The network as a whole has an agreement too,
-// whose members this object chooses from the peers that are connected.
+// whose members network-members.ts chooses from the peers that are connected.
 
 import { NEW_AGREEMENT_COST } from '../../protocol/agreement/cost.ts'
-import { EDGE_FRAME, isSync } from '../../protocol/agreement/crypto/wire.ts'
+import { isSync } from '../../protocol/agreement/crypto/wire.ts'
+import { EDGE_FRAME } from '../../protocol/agreement/edge-frames.ts'
 import {
   AGREEMENT_FRAME_BYTES_MAX,
   AGREEMENT_PING_MS,
   AGREEMENT_UNREAD_BYTES_MAX,
   PEER_SOCKETS_MAX,
 } from '../../protocol/agreement/limits.ts'
-import { nextMembers } from '../../protocol/agreement/network-members.ts'
+import { CALLER_HEADER, type Caller } from '../../protocol/agreement/log-object.ts'
 import {
   AGREEMENT_LOG_LIMITS,
   type AGREEMENT_SETTINGS,
-  CALLER_HEADER,
-  type Caller,
   NETWORK_ROOM,
 } from '../../protocol/agreement/settings.ts'
 import type { SignedProposal } from '../../protocol/agreement/types.ts'
@@ -43,6 +42,8 @@ import type { SocketSettings } from '../core/sockets.ts'
 import { deleteEverything, markStored } from '../core/storage-events.ts'
 import { BUSY, type Upgrade } from '../core/upgrade.ts'
 import { BanForwarder, type Rooms } from './ban-forwarder.ts'
+import { LogStore } from './log-store.ts'
+import { type ConnectedPeer, NetworkMembers } from './network-members.ts'
 import { Outbox } from './outbox.ts'
 import { readUserId } from './room-bans.ts'
 import { StoredLog } from './stored-log.ts'
@@ -56,24 +57,28 @@ const AGREEMENT_RATE = { perSecond: 2 * MIB, burst: 16 * MIB }
 const FRAME_OVERHEAD_BYTES = 16 * KIB
 /** Once an agreement has this many sockets, only members may connect. */
 const AGREEMENT_SOCKETS_MAX = 1_000
+/** A client whose socket closes with this code tries again later. */
+const PLEASE_RECONNECT = 'edge-busy'
 
 interface LogSettings extends RawValuesOf<typeof AGREEMENT_SETTINGS>, SocketSettings, ServiceEnv {
   readonly ROOMS: Rooms
 }
 
+/** Who is at the other end of a socket. */
 interface Attachment extends Omit<Caller, 'pass'> {
   readonly userId: string | undefined
 }
 
-/** How often a network's members are reviewed within `AGREEMENT_MEMBER_AGE_MS`. */
-const REVIEWS_PER_MEMBER_AGE = 12
-
 export class AgreementLog extends SocketObject<LogSettings> {
   protected readonly className = 'AgreementLog'
   readonly #name = this.ctx.id.name ?? ''
-  readonly #isNetworkWide = this.#name === roomObjectName(networkOfRoom(this.#name), NETWORK_ROOM)
   readonly #limits = fixedLimits(AGREEMENT_LOG_LIMITS, this.env)
   readonly #alarm = new Alarm(this.ctx, { mayBePending: true })
+  readonly #store = new LogStore(this.ctx.storage.kv, this.#limits.AGREEMENT_BYTES_MAX)
+  /** Undefined in the agreement of a room, whose members choose their own successors. */
+  readonly #networkMembers = isNetworkAgreement(this.#name)
+    ? new NetworkMembers(this.ctx.storage.kv, this.#alarm, this.#limits.AGREEMENT_MEMBER_AGE_MS)
+    : undefined
   protected readonly sockets = new LeasedSockets<Attachment>(this.ctx, this.env, {
     binding: 'AGREEMENT_LOGS',
     version: 1,
@@ -82,16 +87,13 @@ export class AgreementLog extends SocketObject<LogSettings> {
     silenceMs: 5 * AGREEMENT_PING_MS,
   })
   readonly #outbox = new Outbox({
-    findSource: (socket) => {
-      const peer = this.sockets.getState(socket)?.peer
-      return peer && (this.sockets.tagsOf(socket).address ?? peer)
-    },
+    findSource: (socket) => this.#findSource(socket),
     send: (socket, frame) => this.sockets.send(socket, frame),
     onOverflow: (socket) => this.sockets.close(socket, 'slow-reader'),
   })
   /**
-   * Broadcasts are held until the current task ends, so that the room starts enforcing a ban before
-   * the members learn of that ban.
+   * Frames for all sockets, held until the current task ends. By then, `#receive` has forwarded any
+   * new ban to the room, which thus enforces it before the members learn of it.
    */
   readonly #broadcasts: Uint8Array[] = []
   readonly #bans = new BanForwarder(this.ctx, this.env.ROOMS, this.#alarm)
@@ -108,34 +110,32 @@ export class AgreementLog extends SocketObject<LogSettings> {
 
   protected async accept(upgrade: Upgrade): Promise<Refusal | undefined> {
     // The first caller pays for the storage that a new agreement needs.
-    if (!StoredLog.exists(this.ctx.storage.kv)) {
+    if (this.#store.isEmpty) {
       await this.#budget.pay(upgrade.caller.payer, NEW_AGREEMENT_COST)
     }
 
     return this.#enqueue(async (log) => {
-      const { pass, ...caller } = JSON.parse(upgrade.headers.get(CALLER_HEADER) ?? '') as Caller
-      const attachment = { ...caller, userId: readUserId(upgrade.lease) }
+      const { attachment, newPass } = identifyPeer(upgrade)
       if (this.#isBanned(attachment)) {
         return { code: 'not-allowed', retryAfterMs: 0 }
       }
 
-      this.#closeSurplusSockets(caller.peer)
+      // Make room by closing this peer's oldest sockets, and any that have stopped pinging.
+      this.#closeSurplusSockets(attachment.peer)
+      this.sockets.sweep()
 
       if (!this.sockets.tryAdmit(upgrade.caller)) {
         return BUSY
       }
 
       const isCrowded = this.sockets.all.size >= AGREEMENT_SOCKETS_MAX
-      if (isCrowded && !log.ledger?.epoch.isMember(caller.peer)) {
+      if (isCrowded && !log.ledger?.epoch.isMember(attachment.peer)) {
         return BUSY
       }
 
       this.sockets.add(upgrade, attachment)
-      this.#welcome(upgrade.socket, log, pass)
-
-      if (this.#isNetworkWide) {
-        this.#alarm.noLaterThan(Date.now() + this.#reviewIntervalMs)
-      }
+      this.#welcome(upgrade.socket, log, newPass)
+      this.#networkMembers?.scheduleReview()
 
       return undefined
     })
@@ -145,7 +145,7 @@ export class AgreementLog extends SocketObject<LogSettings> {
     socket: WebSocket,
     message: ArrayBuffer | string,
   ): Promise<void> | undefined {
-    this.sockets.closeExpired()
+    this.sockets.closeExpired() // A socket may send only as long as its access token lasts.
 
     if (typeof message === 'string') {
       this.sockets.close(socket, 'malformed')
@@ -180,8 +180,9 @@ export class AgreementLog extends SocketObject<LogSettings> {
       await this.#enqueue(() => this.#bans.forwardUnsent())
     }
 
-    if (this.#isNetworkWide && this.sockets.all.size > 0) {
-      await this.#reviewMembers()
+    const networkMembers = this.#networkMembers
+    if (this.sockets.all.size > 0 && networkMembers?.tryBeginReview()) {
+      await this.#enqueue((log) => networkMembers.review(log, this.#listSenders()))
     }
   }
 
@@ -192,11 +193,11 @@ export class AgreementLog extends SocketObject<LogSettings> {
       await this.#bans.liftAll()
 
       for (const socket of this.sockets.all.keys()) {
-        this.sockets.close(socket, 'edge-busy')
+        this.sockets.close(socket, PLEASE_RECONNECT)
       }
 
       await deleteEverything(this.ctx.storage)
-      this.#alarm.onFired() // Forget the pending alarm.
+      this.#alarm.forget()
       this.#log = undefined
     })
   }
@@ -220,6 +221,7 @@ export class AgreementLog extends SocketObject<LogSettings> {
         return result
       } catch (error) {
         // After a failure, memory may differ from storage, so the next task reloads the log.
+        // It also sends any held broadcasts, which announce only what has been stored.
         this.#log = undefined
         throw error
       }
@@ -229,16 +231,15 @@ export class AgreementLog extends SocketObject<LogSettings> {
   async #openLog(): Promise<StoredLog> {
     markStored(this.ctx.storage) // Opening a new log stores the edge's key.
     this.#log = await StoredLog.open({
-      kv: this.ctx.storage.kv,
+      store: this.#store,
       name: this.#name,
       budget: this.#budget,
-      bytesMax: this.#limits.AGREEMENT_BYTES_MAX,
       broadcast: (frame) => this.#broadcasts.push(frame),
       onDecision: (proposal) => this.#applyBan(proposal),
     })
 
-    if (this.#isNetworkWide && this.#log.ledger === undefined) {
-      await this.#log.foundNetwork()
+    if (this.#log.ledger === undefined) {
+      await this.#networkMembers?.createAgreement(this.#log)
     }
 
     await this.#bans.resendAll()
@@ -270,7 +271,7 @@ export class AgreementLog extends SocketObject<LogSettings> {
       )
     }
 
-    const numberBefore = log.ledger.number
+    const numberBefore = log.ledger.nextNumber
     const outcome = await log.receive(peer, bytes, this.sockets.tagsOf(socket).payer)
     if (outcome.kind === 'invalid') {
       return this.sockets.close(socket, 'malformed')
@@ -280,7 +281,7 @@ export class AgreementLog extends SocketObject<LogSettings> {
       this.#reply(socket, outcome.frame)
     }
 
-    const hasDecided = log.ledger.number > numberBefore
+    const hasDecided = log.ledger.nextNumber > numberBefore
     if (hasDecided) {
       await this.#bans.forwardUnsent()
     }
@@ -297,7 +298,7 @@ export class AgreementLog extends SocketObject<LogSettings> {
       return this.sockets.close(socket, 'not-allowed')
     }
 
-    const isFounded = await log.tryFound(peer, bytes, this.sockets.tagsOf(socket).payer)
+    const isFounded = await log.receiveFounding(peer, bytes, this.sockets.tagsOf(socket).payer)
     if (!isFounded) {
       return this.sockets.close(socket, 'malformed')
     }
@@ -313,7 +314,8 @@ export class AgreementLog extends SocketObject<LogSettings> {
    * Greets a client with the edge's id, and with the founding proposal if there is one. `pass` is
    * empty unless the Worker has just issued the peer a new pass, which proves its peer id.
    */
-  #welcome(socket: WebSocket, { edge, ledger }: StoredLog, pass: string): void {
+  #welcome(socket: WebSocket, { signer, ledger }: StoredLog, pass: string): void {
+    const edge = signer.id
     const founding = ledger?.founding.bytes ?? NO_BYTES
     this.sockets.send(socket, encode(EDGE_FRAME, { kind: 'welcome', edge, pass, founding }))
   }
@@ -333,14 +335,36 @@ export class AgreementLog extends SocketObject<LogSettings> {
   /** Closes the peer's oldest sockets, so that one more fits within its limit. */
   #closeSurplusSockets(peer: string): void {
     const peerSockets = [...this.sockets.all].filter(([, attachment]) => attachment.peer === peer)
-    const keptCount = PEER_SOCKETS_MAX - 1
-    const surplus = peerSockets.slice(0, -keptCount)
+    const surplusCount = Math.max(0, peerSockets.length + 1 - PEER_SOCKETS_MAX)
 
-    for (const [socket] of surplus) {
-      this.sockets.close(socket, 'edge-busy')
+    for (const [socket] of peerSockets.slice(0, surplusCount)) {
+      this.sockets.close(socket, PLEASE_RECONNECT)
+    }
+  }
+
+  /**
+   * The outbox shares its memory among IP addresses, or among peers if it knows no address. Returns
+   * undefined if the socket is closed.
+   */
+  #findSource(socket: WebSocket): string | undefined {
+    const attachment = this.sockets.getState(socket)
+    if (attachment === undefined) {
+      return undefined
     }
 
+    return this.sockets.tagsOf(socket).address ?? attachment.peer
+  }
+
+  /** Returns the peers that are still pinging, and have the right to send. */
+  #listSenders(): ConnectedPeer[] {
     this.sockets.sweep()
+
+    return [...this.sockets.all]
+      .filter(([socket]) => this.#maySend(socket))
+      .map(([socket, attachment]) => ({
+        ...attachment,
+        connectedForMs: Date.now() - (this.sockets.tagsOf(socket).openedAtMs ?? 0),
+      }))
   }
 
   // ---- bans -------------------------------------------------------------------------------------
@@ -363,41 +387,14 @@ export class AgreementLog extends SocketObject<LogSettings> {
   #isBanned({ peer, userId }: Attachment): boolean {
     return [peer, userId].some((name) => name !== undefined && this.#log?.ledger?.isBanned(name))
   }
+}
 
-  // ---- the members of a network -----------------------------------------------------------------
+function isNetworkAgreement(objectName: string): boolean {
+  return objectName === roomObjectName(networkOfRoom(objectName), NETWORK_ROOM)
+}
 
-  /** Proposes a new member list for the network's agreement, if a review is due and finds one. */
-  async #reviewMembers(): Promise<void> {
-    const dueAtMs = this.ctx.storage.kv.get<number>('reviewAtMs') ?? 0
-    if (Date.now() < dueAtMs) {
-      return this.#alarm.noLaterThan(dueAtMs)
-    }
-
-    this.ctx.storage.kv.put('reviewAtMs', Date.now() + this.#reviewIntervalMs)
-    this.#alarm.noLaterThan(Date.now() + this.#reviewIntervalMs)
-
-    await this.#enqueue(async (log) => {
-      this.sockets.sweep()
-
-      const connected = [...this.sockets.all]
-        .filter(([socket]) => this.#maySend(socket))
-        .map(([socket, attachment]) => ({
-          ...attachment,
-          connectedForMs: Date.now() - (this.sockets.tagsOf(socket).openedAtMs ?? 0),
-        }))
-
-      // Before the first decision, the only member is the edge itself.
-      const { ledger } = log
-      const members = ledger === undefined || ledger.number === 1 ? [] : ledger.epoch.members
-
-      const next = nextMembers(members, connected, this.#limits.AGREEMENT_MEMBER_AGE_MS)
-      if (next !== undefined) {
-        await log.proposeMembers(next, connected)
-      }
-    })
-  }
-
-  get #reviewIntervalMs(): number {
-    return Math.ceil(this.#limits.AGREEMENT_MEMBER_AGE_MS / REVIEWS_PER_MEMBER_AGE)
-  }
+/** Reads what the Worker has found out about the peer, and any pass that it has just issued. */
+function identifyPeer(upgrade: Upgrade): { attachment: Attachment; newPass: string } {
+  const { pass, ...verified } = JSON.parse(upgrade.headers.get(CALLER_HEADER) ?? '') as Caller
+  return { attachment: { ...verified, userId: readUserId(upgrade.lease) }, newPass: pass }
 }

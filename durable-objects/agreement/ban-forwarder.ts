@@ -7,7 +7,7 @@ import type { LedgerEntry } from '../../protocol/agreement/ledger.ts'
 import type { Alarm } from '../core/alarm.ts'
 import type { BanChanges } from './room-bans.ts'
 
-/** The storage prefix of all decided keys, which stored-log.ts writes. */
+/** The storage prefix of all decided keys, which log-store.ts writes. */
 const DECIDED_PREFIX = 'entry/'
 /** The storage prefix of the bans that have not been forwarded to the room yet. */
 const UNSENT_PREFIX = 'unsent/'
@@ -40,6 +40,7 @@ export class BanForwarder {
     return this.#listBans(UNSENT_PREFIX).length > 0
   }
 
+  /** Calls must not overlap with `queue`. The owner ensures that by running one task at a time. */
   async forwardUnsent(): Promise<void> {
     const changes = this.#listBans(UNSENT_PREFIX)
     try {

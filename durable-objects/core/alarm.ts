@@ -37,6 +37,11 @@ export class Alarm {
 
   /** Call this at the start of the object's `alarm()` handler. */
   onFired(): void {
+    this.forget()
+  }
+
+  /** Call this after deleting all storage, which deletes the pending alarm too. */
+  forget(): void {
     this.#atMs = Number.POSITIVE_INFINITY
   }
 }

@@ -6,7 +6,7 @@
 import { SIZES } from '../core/crypto/suite.ts'
 import { ASSUMED_LIFETIME_DAYS } from '../core/edge/budget/limits.ts'
 import type { Cost } from '../core/edge/budget/machine.ts'
-import type { Epoch } from './ledger.ts'
+import type { Epoch } from './epoch.ts'
 import type { Message } from './types.ts'
 
 const longTermCost = ({ rows, bytes }: Pick<Cost, 'rows' | 'bytes'>): Cost => ({

@@ -1,84 +1,26 @@
-// Tracks an agreement's decisions and open proposals, and enforces the rules on who may propose
-// what. The edge and every peer each have a ledger. A *proposal* is a signed request to set a key,
-// and *validators* are the members who propose and vote. Decisions are numbered, and each proposal
-// says in `seen` which was the newest that its proposer knew. The *founding* proposal starts the
-// agreement. Its value lists the id of the edge, and then the first members.
+// The state of an agreement, and the rules on which proposals it may decide. The edge and every
+// peer each have a ledger. A *proposal* is a signed request to set a key (keys.ts lists the
+// built-in keys), and *validators* are the members who propose and vote. Decisions are numbered,
+// and each proposal says in `seen` which was the newest that its proposer knew.
 //
-// Two kinds of decision are housekeeping. Only the member named in the key may propose them, and
-// all members approve them automatically.
-// - `device/<member>` moves the member's vote to another of its devices, starting with the next
-//   decision.
-// - `withdrawn/<member>/<proposal>` closes one of the member's proposals for good.
+// An agreement belongs to a room, whose members choose their successors, or to a whole network,
+// whose members the edge proposes.
 
-import { isPeerId } from '../core/identity/peer-id.ts'
+import { Epoch, edgeOfFounding, listedMembers } from './epoch.ts'
+import {
+  isHousekeepingKey,
+  isRuleKey,
+  isValidValue,
+  memberInKey,
+  needsModerator,
+  withdrawalKey,
+} from './keys.ts'
 import { OPEN_PROPOSALS_MAX } from './limits.ts'
 import type { SignedProposal } from './types.ts'
 
-/**
- * A member votes from one device at a time. This name stands for the device that generated the
- * member's identity, which holds the vote if the member list names no device for it. It is 16 zero
- * bytes in base64url.
- */
-export const ORIGINAL_DEVICE = 'A'.repeat(22)
-
-/** A period with a fixed set of members, which lasts from one `members` decision to the next. */
-export class Epoch {
-  /** The id of the proposal that began the epoch. */
-  readonly id: string
-  /** Sorted by peer id. */
-  readonly members: readonly string[]
-  /**
-   * The members who propose and vote, sorted by peer id. The other members can only append changes
-   * to the DAGs that are built on this agreement (see protocol/dag).
-   */
-  readonly validators: readonly string[]
-  /** False if the list names no validators, so that every member is one. */
-  readonly namesValidators: boolean
-  /** The newest decision that the proposer of the member list had seen. */
-  readonly seen: number
-  /** Maps each validator to the device that held its vote after the decision `seen`. */
-  readonly devices: ReadonlyMap<string, string>
-  readonly #members: ReadonlySet<string>
-
-  constructor({ id, key, value, validators = [], devices = [], seen }: SignedProposal) {
-    this.id = id
-    this.seen = seen
-    // A founding list begins with the id of the edge.
-    this.members = (value as string[]).slice(key === 'founding' ? 1 : 0)
-    this.#members = new Set(this.members)
-    this.namesValidators = validators.length > 0
-    this.validators = this.namesValidators ? validators : this.members
-    this.devices = new Map(
-      this.validators.map((peer, index) => [peer, devices[index] ?? ORIGINAL_DEVICE]),
-    )
-  }
-
-  isMember(peer: string): boolean {
-    return this.#members.has(peer)
-  }
-
-  isValidator(peer: string): boolean {
-    return this.devices.has(peer)
-  }
-
-  /** The number of votes that a quorum needs, which is just over two thirds of the validators. */
-  get quorum(): number {
-    return Math.floor((2 * this.validators.length) / 3) + 1
-  }
-}
-
-/** Returns true if the ledger's own rules read this key's value. */
-export const isRuleKey = (key: string): boolean =>
-  key === 'owner' || key.startsWith('ban/') || key.startsWith('role/') || isHousekeepingKey(key)
-
-export const isHousekeepingKey = (key: string): boolean =>
-  key.startsWith('device/') || key.startsWith('withdrawn/')
-
-export const withdrawalKey = ({ proposer, id }: SignedProposal): string =>
-  `withdrawn/${proposer}/${id}`
-
 /** The newest decision for a key. The value is included only if the rules depend on it. */
 export interface LedgerEntry {
+  /** The number of that decision. */
   readonly number: number
   readonly value: unknown
 }
@@ -105,7 +47,7 @@ export type Objection =
 /** The state from which a ledger continues. A new ledger needs none of it. */
 export interface StoredLedger {
   readonly entries?: LedgerEntries
-  readonly number?: number
+  readonly nextNumber?: number
   readonly epoch?: Epoch
   readonly open?: readonly SignedProposal[]
 }
@@ -117,21 +59,24 @@ export interface AddResult {
 }
 
 export class Ledger {
+  /** The proposal that created the agreement. Its id is the agreement's id. */
   readonly founding: SignedProposal
   /** The id of the key with which the edge signs in this agreement. */
-  readonly edge: string
+  readonly edgeId: string
   readonly #entries: LedgerEntries
   readonly #open: Map<string, SignedProposal>
   #epoch: Epoch
-  #number: number
+  #nextNumber: number
 
-  constructor(founding: SignedProposal, { entries, number, epoch, open = [] }: StoredLedger = {}) {
+  constructor(founding: SignedProposal, stored: StoredLedger = {}) {
+    const { entries, nextNumber, epoch, open = [] } = stored
+
     this.founding = founding
-    this.edge = (founding.value as string[])[0] as string
+    this.edgeId = edgeOfFounding(founding)
     this.#entries = entries ?? new Map()
     this.#open = new Map(open.map((proposal) => [proposal.id, proposal]))
     this.#epoch = epoch ?? new Epoch(founding)
-    this.#number = number ?? 1
+    this.#nextNumber = nextNumber ?? 1
   }
 
   /** The current members. */
@@ -139,9 +84,14 @@ export class Ledger {
     return this.#epoch
   }
 
-  /** The number of the decision in progress. The founding proposal is decision 0. */
-  get number(): number {
-    return this.#number
+  /** The number that the next decision will have. */
+  get nextNumber(): number {
+    return this.#nextNumber
+  }
+
+  /** The number of the newest decision. The founding proposal counts as decision 0. */
+  get lastNumber(): number {
+    return this.#nextNumber - 1
   }
 
   /** The proposals that await a decision, keyed by id in order of arrival. */
@@ -149,19 +99,17 @@ export class Ledger {
     return this.#open
   }
 
-  /**
-   * True for a network-wide agreement. The edge founds such an agreement and proposes its members.
-   */
+  /** The edge creates a network's agreement itself, and is its only member at first. */
   get isNetworkWide(): boolean {
-    return this.founding.proposer === this.edge
+    return this.founding.proposer === this.edgeId
   }
 
   /**
-   * True until a network's ledger has a member list. During that time the edge is the only signer,
-   * and may certify a *checkpoint*: the newest decision for each key, followed by the current
-   * member list. With a checkpoint, a new peer does not have to download all earlier member lists.
+   * True while the edge is still the only member of a network's agreement. A new peer may then
+   * skip ahead with a *checkpoint*: the newest decision for each key, signed by the edge alone,
+   * and ending with the current member list.
    */
-  get takesCheckpoint(): boolean {
+  get acceptsCheckpoint(): boolean {
     return this.isNetworkWide && this.epoch.id === this.founding.id
   }
 
@@ -193,7 +141,7 @@ export class Ledger {
       return 'withdrawn'
     }
 
-    if (seen >= this.number) {
+    if (seen > this.lastNumber) {
       return 'unknown-past'
     }
 
@@ -205,7 +153,7 @@ export class Ledger {
       return 'invalid'
     }
 
-    const isAboutOtherMember = isHousekeepingKey(key) && key.split('/')[1] !== proposer
+    const isAboutOtherMember = isHousekeepingKey(key) && memberInKey(key) !== proposer
     if (isAboutOtherMember) {
       return 'restricted'
     }
@@ -214,57 +162,62 @@ export class Ledger {
       return 'conflict'
     }
 
-    // The edge chooses a network's members, but may replace only a few with each decision.
-    if (this.isNetworkWide && key === 'members') {
-      const isAllowed = proposer === this.edge && this.#isSmallChange(value as string[])
-      return isAllowed ? undefined : 'restricted'
+    if (key === 'members' && this.isNetworkWide) {
+      return this.#isAllowedNetworkList(proposal) ? undefined : 'restricted'
     }
 
     if (!this.epoch.isValidator(proposer) || this.isBanned(proposer)) {
       return 'not-a-validator'
     }
 
-    const needsModerator = key === 'members' || key.startsWith('ban/') || key.startsWith('role/')
-    return needsModerator && !this.#mayModerate(proposer) ? 'restricted' : undefined
+    return needsModerator(key) && !this.#mayModerate(proposer) ? 'restricted' : undefined
   }
 
   /**
    * Adds an open proposal, unless we have it already or the rules forbid it. If the proposer is
-   * then over its limit, it loses its oldest proposal, but never the one with `protectedId`.
+   * then over its limit, it loses its oldest proposal, unless that is being voted on.
    */
-  add(proposal: SignedProposal, protectedId?: string): AddResult {
+  add(proposal: SignedProposal, idBeingVotedOn?: string): AddResult {
     if (this.#open.has(proposal.id) || this.objection(proposal) !== undefined) {
       return { isAdded: false }
     }
 
     this.#open.set(proposal.id, proposal)
 
+    const evicted = this.#findSurplus(proposal, idBeingVotedOn)
+    if (evicted === undefined) {
+      return { isAdded: true }
+    }
+
+    this.#open.delete(evicted.id)
+    return { isAdded: evicted !== proposal, evicted }
+  }
+
+  /** Returns the proposal to drop, if `added` has taken its proposer over the limit. */
+  #findSurplus(added: SignedProposal, idBeingVotedOn?: string): SignedProposal | undefined {
     // With so few proposals in total, no proposer can be over its limit.
     if (this.#open.size <= OPEN_PROPOSALS_MAX) {
-      return { isAdded: true }
+      return undefined
     }
 
     // Housekeeping is counted separately, so that a withdrawal does not evict a live proposal.
     const byProposer = [...this.#open.values()].filter(
       ({ proposer, key }) =>
-        proposer === proposal.proposer &&
-        isHousekeepingKey(key) === isHousekeepingKey(proposal.key),
+        proposer === added.proposer && isHousekeepingKey(key) === isHousekeepingKey(added.key),
     )
     if (byProposer.length <= OPEN_PROPOSALS_MAX) {
-      return { isAdded: true }
+      return undefined
     }
 
-    const [oldest = proposal] = byProposer
-      .filter(({ id }) => id !== protectedId)
+    const [oldest] = byProposer
+      .filter(({ id }) => id !== idBeingVotedOn)
       .sort((a, b) => a.timeMs - b.timeMs)
-    this.#open.delete(oldest.id)
-
-    return { isAdded: oldest !== proposal, evicted: oldest }
+    return oldest
   }
 
   /** Moves on to a later decision, because a checkpoint has left out those in between. */
-  skipTo(number: number): void {
-    this.#number = number
+  skipTo(nextNumber: number): void {
+    this.#nextNumber = nextNumber
   }
 
   /**
@@ -272,9 +225,9 @@ export class Ledger {
    * forbid.
    */
   append(proposal: SignedProposal): readonly SignedProposal[] {
-    const number = this.#number++
     const value = isRuleKey(proposal.key) ? proposal.value : undefined
-    this.#entries.set(proposal.key, { number, value })
+    this.#entries.set(proposal.key, { number: this.#nextNumber, value })
+    this.#nextNumber++
 
     if (proposal.key === 'members') {
       this.#epoch = new Epoch(proposal)
@@ -296,8 +249,9 @@ export class Ledger {
     return this.#entries.get(key)?.value
   }
 
-  #isDecidedAfter(key: string, number: number): boolean {
-    return (this.#entries.get(key)?.number ?? 0) > number
+  #isDecidedAfter(key: string, seen: number): boolean {
+    const decidedAt = this.#entries.get(key)?.number ?? 0
+    return decidedAt > seen
   }
 
   /** While the agreement has no owner, every validator may moderate. */
@@ -328,49 +282,29 @@ export class Ledger {
   }
 
   /**
-   * Returns true if the list adds and removes few enough members. The first list is exempt, because
-   * until then the edge is the only member.
+   * Only the edge proposes a network's members. So that it cannot take over the vote at once, all
+   * members must vote, and each list may add and remove only a few of them.
    */
-  #isSmallChange(next: readonly string[]): boolean {
-    const { members } = this.epoch
-    const staying = next.filter((peer) => this.epoch.isValidator(peer)).length
-    const removed = members.length - staying
+  #isAllowedNetworkList(list: SignedProposal): boolean {
+    const namesValidators = (list.validators ?? []).length > 0
+    if (list.proposer !== this.edgeId || namesValidators) {
+      return false
+    }
+
+    // The first decision replaces the edge with the first real members, however many they are.
+    if (this.lastNumber === 0) {
+      return true
+    }
+
+    const current = this.epoch.members
+    const next = listedMembers(list)
+    const staying = next.filter((peer) => this.epoch.isMember(peer)).length
+    const removed = current.length - staying
     const added = next.length - staying
 
-    const isFirstList = this.number === 1
-    return isFirstList || removed + added <= memberChangesMax(members.length)
+    return removed + added <= memberChangesMax(current.length)
   }
 }
 
 /** Returns how many members one decision may add to or remove from a network-wide agreement. */
 export const memberChangesMax = (members: number): number => Math.max(1, Math.floor(members / 10))
-
-/** Matches 16 bytes in canonical base64url. */
-const DEVICE_NAME = /^[\w-]{21}[AQgw]$/
-
-/** Checks the value of a key that has built-in rules. */
-function isValidValue(key: string, value: unknown): boolean {
-  if (key === 'owner') {
-    return value === null || isPeerId(value as string)
-  }
-
-  if (key.startsWith('ban/')) {
-    return typeof value === 'boolean'
-  }
-
-  if (key.startsWith('role/')) {
-    const peer = key.slice('role/'.length)
-    return isPeerId(peer) && (value === null || typeof value === 'string')
-  }
-
-  if (key.startsWith('device/')) {
-    return key.split('/').length === 2 && typeof value === 'string' && DEVICE_NAME.test(value)
-  }
-
-  if (key.startsWith('withdrawn/')) {
-    return value === null
-  }
-
-  // An agreement cannot be founded again. Any other key may have any value.
-  return key !== 'founding'
-}

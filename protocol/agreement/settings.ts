@@ -1,23 +1,12 @@
-// The edge's settings for agreements, and the caller information that the Worker passes to the
-// Durable Object with each socket.
+// The edge's settings for *agreements*, the logs of decisions on which a room's members vote. They
+// say which rooms may have an agreement, and how large it may grow.
 
-import { isReservedName, isRoomName, roomObjectName } from '../core/base/names.ts'
+import { isReservedName, isRoomName } from '../core/base/names.ts'
 import { HOUR_MS, MIB } from '../core/base/units.ts'
 import { text } from '../core/edge/settings/setting-types.ts'
 
 /** The room that the members of a network's agreement join to connect to each other. */
 export const NETWORK_ROOM = 'waypost/agreement'
-/** Carries a `Caller` from the Worker to the object, as JSON. */
-export const CALLER_HEADER = 'x-waypost-caller'
-
-export interface Caller {
-  readonly peer: string
-  readonly connectionId: string
-  /** A keyed hash of the caller's address block. Empty if addresses are not limited. */
-  readonly block: string
-  /** The admission pass that was just issued to the caller. Empty if it needed no new one. */
-  readonly pass: string
-}
 
 /** Defines a setting whose value is a comma-separated list of room names or patterns. */
 const roomList = (purpose: string) =>
@@ -70,16 +59,14 @@ export type RoomLists = Partial<Record<'AGREEMENT_ROOMS' | 'AGREEMENT_PASSWORD_R
  * agreement.
  */
 export function findRoomSetting(env: RoomLists, room: string): keyof RoomLists | undefined {
-  return (['AGREEMENT_PASSWORD_ROOMS', 'AGREEMENT_ROOMS'] as const).find((name) =>
-    matchesRoom(AGREEMENT_SETTINGS[name].read(name, env[name]), room),
-  )
-}
+  const isListedIn = (setting: keyof RoomLists) => {
+    const patterns = AGREEMENT_SETTINGS[setting].read(setting, env[setting])
+    return matchesRoom(patterns, room)
+  }
 
-/**
- * Each password of a room has its own agreement. The room's name and the password's tag are
- * separated by a line break, a character that room names cannot contain.
- */
-export function agreementObjectName(network: string, room: string, tag: string): string {
-  const name = roomObjectName(network, room)
-  return tag === '' ? name : `${name}\n${tag}`
+  if (isListedIn('AGREEMENT_PASSWORD_ROOMS')) {
+    return 'AGREEMENT_PASSWORD_ROOMS'
+  }
+
+  return isListedIn('AGREEMENT_ROOMS') ? 'AGREEMENT_ROOMS' : undefined
 }

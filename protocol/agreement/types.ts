@@ -1,52 +1,67 @@
-// The messages of an agreement, which is a numbered log of decisions on which a room's voting
-// members (*validators*) agree. The state machines in log/ and member/ do no cryptography. The code
-// that runs them verifies all signatures before passing a message in, and signs ballots at their
-// request.
+// The messages of an agreement, which is a numbered log of decisions, each of which sets a key to a
+// value. The members who vote are its *validators*, and a *quorum* is over two thirds of them.
+//
+// The state machines in log/ and member/ do no cryptography. The code that runs them verifies all
+// signatures before passing a message in, and signs ballots at their request.
 
 /** A value that a member proposes for a key. */
 export interface SignedProposal {
   /** The hash of `bytes`, as base64url. */
   readonly id: string
-  /** The id of the agreement. A founding proposal has a hash of the room's name instead. */
+  /**
+   * The id of the agreement, which is the id of the `founding` proposal that created it. That
+   * proposal itself has a hash of the room's name here.
+   */
   readonly agreement: string
   readonly proposer: string
   /** The time on the proposer's clock. No decision depends on it. */
   readonly timeMs: number
   /** The number of the newest decision that the proposer knew. */
   readonly seen: number
+  /** The key to set. keys.ts describes the built-in ones. */
   readonly key: string
   /**
-   * For the key `members`, this is a list of peer ids. For `founding`, it is the edge's id followed
-   * by those of the members. Owner, ban and role values are decoded, while all other values stay
-   * CBOR-encoded.
+   * The type depends on the key:
+   *
+   * - `founding` and `members`: an array of peer ids (see epoch.ts)
+   * - the other built-in keys: a string, a boolean or null
+   * - the application's keys: bytes, which are still CBOR-encoded
    */
   readonly value: unknown
-  /** In a list of members, those who vote. If it is empty, they all do. */
+  /** Only in a list of members: those who vote. If it is empty, they all do. */
   readonly validators?: readonly string[]
-  /** In a list of members, the device that votes for each validator. See `Ledger.votingDevice`. */
+  /** Only in a list of members: `devices[i]` names the device from which validator `i` votes. */
   readonly devices?: readonly string[]
   /** The whole encoded proposal, including the signature. */
   readonly bytes: Uint8Array
 }
 
-/** The steps of a vote. A leader offers a proposal, and the validators then vote on it twice. */
+/**
+ * The steps of a round. Its leader signs an `offer` of one proposal. A quorum of `prepare` votes
+ * then locks the validators on to that proposal, so that they prepare no other, and a quorum of
+ * `commit` votes makes it final.
+ */
 export type Phase = 'offer' | 'prepare' | 'commit'
+
+/** The edge leads the first round of each decision, and validators lead any further ones. */
+export const EDGE_ROUND = 0
 
 /** The signed part of a vote. */
 export interface Ballot {
   readonly phase: Phase
-  /** Decisions are numbered consecutively. */
+  /** The position in the log that is being voted on. */
   readonly number: number
-  /** The attempt at this decision. Each round has another leader, and the edge leads round 0. */
+  /** The attempt at this decision. Each round has another leader. */
   readonly round: number
   /** The id of the proposal. */
   readonly proposal: string
 }
 
 export interface Signed {
+  /** The peer id that the public key in `keyAndSignature` hashes to. */
   readonly signer: string
   /** The signer's public key, followed by its signature. */
-  readonly signature: Uint8Array
+  readonly keyAndSignature: Uint8Array
 }
 
 export interface Vote extends Ballot, Signed {
@@ -54,10 +69,10 @@ export interface Vote extends Ballot, Signed {
 }
 
 /**
- * Signatures on one ballot. An offer is signed by the leader, a quorum of `prepare` votes forms a
- * lock, and `commit` votes from over two thirds of the validators make a decision final.
+ * The signatures that complete a phase: the leader's for an offer, and otherwise those of a quorum.
+ * Unlike a ballot, it carries the whole proposal, which its recipient may have missed.
  */
-export interface Certificate extends Omit<Ballot, 'proposal'> {
+export interface Certificate extends Pick<Ballot, 'phase' | 'number' | 'round'> {
   readonly kind: 'certificate'
   readonly proposal: SignedProposal
   readonly votes: readonly Signed[]
@@ -80,10 +95,10 @@ export type Message =
   | Status
   | { readonly kind: 'proposal'; readonly proposal: SignedProposal }
   /**
-   * Requests everything from this decision number onwards. With `takesCheckpoint`, the edge may
+   * Requests everything from this decision number onwards. With `acceptsCheckpoint`, the edge may
    * leave out decisions that later ones have replaced.
    */
-  | { readonly kind: 'sync'; readonly number: number; readonly takesCheckpoint: boolean }
+  | { readonly kind: 'sync'; readonly number: number; readonly acceptsCheckpoint: boolean }
   /**
    * Carries the number of the decision in progress. It ends the edge's response to `sync`, and is a
    * peer's response to an outdated status. `isFull` means that the edge stores no more decisions.
@@ -93,7 +108,7 @@ export type Message =
    * Tells a proposer whether the sender approves its proposal. It travels over a link, so the edge
    * cannot forge it.
    */
-  | { readonly kind: 'answer'; readonly proposal: string; readonly isApproved: boolean }
+  | { readonly kind: 'answer'; readonly proposalId: string; readonly isApproved: boolean }
 
 /** Destinations other than peer ids. `VALIDATORS` and `EVERYONE` include the sender. */
 export const EDGE = 'edge'

@@ -5,21 +5,22 @@
 // signed, and a quorum of them forms a certificate. A round has three *phases*: the leader offers a
 // proposal, and the validators then vote on it twice.
 
-import type { Epoch, Ledger } from './ledger.ts'
+import type { Epoch } from './epoch.ts'
+import type { Ledger } from './ledger.ts'
 import type { Certificate, Phase, SignedProposal, Vote } from './types.ts'
 
 /**
- * Counts which open proposals each member approves. The leader of a round uses the counts to choose
- * a proposal.
+ * Counts which open proposals each validator approves. The leader of a round uses the counts to
+ * choose a proposal.
  */
 export class Approvals {
-  readonly #byMember = new Map<string, ReadonlySet<string>>()
-  /** How many members approve each proposal, by its id. */
+  readonly #byValidator = new Map<string, ReadonlySet<string>>()
+  /** How many validators approve each proposal, by its id. */
   readonly #counts = new Map<string, number>()
 
-  /** Replaces all approvals of the member. */
-  set(member: string, proposals: readonly string[]): void {
-    for (const id of this.#byMember.get(member) ?? []) {
+  /** Replaces all approvals of a validator. The caller has checked that the peer is one. */
+  set(validator: string, proposals: readonly string[]): void {
+    for (const id of this.#byValidator.get(validator) ?? []) {
       this.#adjustCount(id, -1)
     }
 
@@ -28,12 +29,13 @@ export class Approvals {
       this.#adjustCount(id, 1)
     }
 
-    this.#byMember.set(member, approved)
+    this.#byValidator.set(validator, approved)
   }
 
   /** Returns the open proposals that over two thirds of the validators approve. */
   candidates({ open, epoch }: Ledger): readonly SignedProposal[] {
-    if (this.#byMember.size < epoch.quorum) {
+    // A shortcut that spares the leader a scan of all proposals for each early approval.
+    if (this.#byValidator.size < epoch.quorum) {
       return []
     }
 
@@ -50,15 +52,15 @@ export class Approvals {
   }
 }
 
-/** The votes of one round. Only the first vote of a signer in each phase counts. */
+/** The votes on one round's proposal. Only the first vote of a signer in each phase counts. */
 export class Tally {
   readonly #votes = new Map<Phase, Map<string, Vote>>()
 
-  /** Adds a vote. Returns a certificate if this vote completes a quorum. */
+  /** Counts a vote for `proposal`. Returns a certificate if this vote completes the phase. */
   add(vote: Vote, proposal: SignedProposal, epoch: Epoch): Certificate | undefined {
     const { phase, number, round } = vote
     const bySigner = this.#votes.get(phase) ?? new Map<string, Vote>()
-    if (bySigner.has(vote.signer)) {
+    if (vote.proposal !== proposal.id || bySigner.has(vote.signer)) {
       return undefined
     }
 
@@ -67,16 +69,12 @@ export class Tally {
 
     // An offer needs only the leader's own signature.
     const needed = phase === 'offer' ? 1 : epoch.quorum
-    if (bySigner.size < needed) {
-      return undefined
-    }
 
     // The count must match exactly, so that further votes do not produce the certificate again.
-    const votes = [...bySigner.values()].filter((counted) => counted.proposal === proposal.id)
-    if (votes.length !== needed) {
+    if (bySigner.size !== needed) {
       return undefined
     }
 
-    return { kind: 'certificate', phase, number, round, proposal, votes }
+    return { kind: 'certificate', phase, number, round, proposal, votes: [...bySigner.values()] }
   }
 }

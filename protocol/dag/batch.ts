@@ -86,9 +86,9 @@ export function computeOutcome(
   }))
   const order = t.encode(ORDER, entries)
   const summary = t.encode(SUMMARY, {
-    number,
-    order: computeDigest(order),
-    checkpoint: computeDigest(t.encode(CHECKPOINT, checkpoint)),
+    checkpointNumber: number,
+    orderHash: computeDigest(order),
+    checkpointHash: computeDigest(t.encode(CHECKPOINT, checkpoint)),
     tips: findTips(vertices),
   })
 

@@ -1,35 +1,36 @@
-// The limits of a DAG, a graph of signed changes that its members make final by voting.
+// The limits of a DAG, a graph of signed changes (*vertices*) to an application's data.
 //
-// Each change is a vertex. One decision of the validators makes a *batch* of vertices final, and
-// the state after it is a *checkpoint*. The tips of a batch are its vertices without children.
+// A received vertex first waits for its signature to be verified, and is then pending. The members
+// who vote, the *validators*, make pending vertices final in batches. The state of the data after
+// each batch is a *checkpoint*.
 
 import { KIB, MIB } from '../core/base/units.ts'
 
 /**
- * Maximum encoded size of a value. Together with the parents, it fits into a proposal of the
- * agreement.
+ * Maximum encoded size of the application's value in a vertex. A vertex is signed in a format that
+ * holds 16 KiB, which leaves 1 KiB for the ids of its parents.
  */
 export const VALUE_BYTES_MAX = 15 * KIB
 /** Maximum number of parents. A vertex with more is malformed. */
 export const PARENTS_MAX = 8
 /**
- * Maximum number of tips in one decision, so that they fit into a proposal. Further vertices wait
- * for the next decision.
+ * Maximum number of a batch's tips, which are its vertices without children. The validators vote on
+ * a list of them, at up to 55 bytes each, which must fit into 16 KiB. Further vertices wait.
  */
 export const TIPS_MAX = 280
 /**
- * Maximum size of the vertices that one decision finalises. A vertex with a small value takes 5.4
- * kB, so this is about 1,500 of them.
+ * Maximum size of a batch, which is about 1,500 small vertices. Each takes at least 5.4 kB, because
+ * of its post-quantum public key and signature.
  */
 export const BATCH_BYTES_MAX = 8 * MIB
 /**
- * Maximum size of one validator's messages that wait for verification: a burst of its own vertices,
- * and one batch. Further ones are dropped.
+ * Maximum size of one validator's messages that wait for verification: a burst of its own vertices
+ * and one batch, with as much again as a batch to spare. Further ones are dropped.
  */
 const UNVERIFIED_BYTES_MAX = 3 * BATCH_BYTES_MAX
 /**
- * Maximum encoded size of a DAG's data. If a batch would exceed it, the vertices of the authors who
- * cause that are declined.
+ * Maximum encoded size of the application's data. An author's vertices in a batch are declined if
+ * they would make the data larger.
  */
 export const DATA_BYTES_MAX = 4 * MIB
 /**
@@ -42,6 +43,12 @@ export const LIFETIME_CHECKPOINTS = 32
  * size. Older ones are pruned.
  */
 export const HISTORY_BYTES_MAX = 16 * MIB
+
+/** Maximum size of the pending vertices of all members who do not vote, taken together. */
+const NON_VALIDATORS_PENDING_BYTES_MAX = 2 * BATCH_BYTES_MAX
+/** The bytes per second with which we answer one member, and all who do not vote taken together. */
+const MEMBER_ANSWER_RATE = MIB
+const NON_VALIDATORS_ANSWER_RATE = 8 * MIB
 
 /** Returns how many hostile validators an agreement tolerates. */
 export const hostileMax = (validatorCount: number): number => Math.ceil(validatorCount / 3) - 1
@@ -58,7 +65,7 @@ export interface Roles {
  *
  * The shares bound the memory that attackers can use. Fewer than a third of the validators are
  * hostile, and together they can fill one batch. The members who do not vote may all be hostile,
- * and together they can fill two.
+ * so they share a total.
  */
 export function pendingBytesMax(author: string, roles: Roles): number {
   const validators = roles.validators()
@@ -69,10 +76,13 @@ export function pendingBytesMax(author: string, roles: Roles): number {
   }
 
   const nonValidatorCount = roles.members().length - validators.length
-  return Math.min(validatorShare, (2 * BATCH_BYTES_MAX) / nonValidatorCount)
+  return Math.min(validatorShare, NON_VALIDATORS_PENDING_BYTES_MAX / nonValidatorCount)
 }
 
-/** Returns how many bytes of one member's messages may wait for verification. */
+/**
+ * Returns how many bytes of one member's messages may wait for verification. A member who does not
+ * vote gets twice its share of pending vertices.
+ */
 export function unverifiedBytesMax(sender: string, roles: Roles): number {
   const isValidator = roles.validators().includes(sender)
   return isValidator ? UNVERIFIED_BYTES_MAX : 2 * pendingBytesMax(sender, roles)
@@ -85,5 +95,7 @@ export function unverifiedBytesMax(sender: string, roles: Roles): number {
 export function answerBytesPerSecond(member: string, roles: Roles): number {
   const validators = roles.validators()
   const nonValidatorCount = roles.members().length - validators.length
-  return validators.includes(member) ? MIB : Math.min(MIB, (8 * MIB) / nonValidatorCount)
+  return validators.includes(member)
+    ? MEMBER_ANSWER_RATE
+    : Math.min(MEMBER_ANSWER_RATE, NON_VALIDATORS_ANSWER_RATE / nonValidatorCount)
 }

@@ -1,34 +1,28 @@
 // The state machine of one member of a DAG, which is a graph of signed changes (*vertices*) that
-// all members apply in the same order. Validators fix that order by voting (protocol/agreement).
-// The host, which runs this machine, verifies signatures and connects the machine to that vote.
+// all members apply in the same order. The members who vote, called validators, fix that order in
+// an agreement (protocol/agreement). The host verifies signatures and connects us to that vote.
 //
-// Each decision makes a *batch* of vertices final, and the state after it is a *checkpoint*. The
-// pool (pool.ts) holds the vertices until then.
+// Each decision makes a *batch* of vertices final, and the state after it is a *checkpoint*.
 //
-// An author sends each vertex to all validators at once. They take turns (turns.ts) to propose a
-// summary of the next batch, which names its tips, the newest vertices. A validator approves a
-// proposal only once it holds every ancestor of the tips, has validated them, and has computed the
-// same order and checkpoint as the proposer. It stores the batch before it approves, so honest
-// validators can supply every batch that is ever decided. The other members fetch each decided
-// batch from one validator, and check it against the decision.
-//
-// Whatever is missing is requested with `sync`. The answer is a single message, and a proposal is
-// checked against that message as well as the pool. A hostile author can therefore fill its share
-// of two members' pools with different vertices, and still not stop them from approving each
-// other's proposals. A member that is behind replays the decided batches, or jumps to a checkpoint
-// if they have been pruned (skip-plan.ts).
+// An author sends each vertex to all validators, who hold it in their pools. They take turns to
+// propose a summary of the next batch, and approve a proposal once they have computed the same
+// batch. They store it first, so honest validators can supply every batch that is ever decided. The
+// other members fetch each decided batch from one validator, and check it against the decision. A
+// member that is far behind may skip to a checkpoint instead.
 
 import * as t from '../core/base/codec.ts'
 import type { Machine } from '../core/base/machine-interface.ts'
-import { type Batch, computeOutcome, FIRST_CHECKPOINT, type Outcome, totalBytes } from './batch.ts'
+import { type Batch, FIRST_CHECKPOINT, totalBytes } from './batch.ts'
+import { Candidates } from './candidates.ts'
 import * as wire from './crypto/wire.ts'
 import { HISTORY_BYTES_MAX, LIFETIME_CHECKPOINTS } from './limits.ts'
 import { type FindVertex, Pool } from './pool.ts'
+import { ProposalReview } from './proposal-review.ts'
 import { type Peer, RequestSchedule, VERTEX_WAIT_MS } from './requests.ts'
-import { SkipPlan } from './skip-plan.ts'
+import { SyncClient } from './sync-client.ts'
 import { type Sync, SyncServer } from './sync-server.ts'
-import { TURN_MS, Turns } from './turns.ts'
-import type { Context, Effect, Input, Proposal } from './types.ts'
+import { Turns } from './turns.ts'
+import type { BatchSummary, Context, Effect, Input, Proposal } from './types.ts'
 
 /** How often the machine checks its deadlines while it has vertices to propose. */
 const TICK_MS = 100
@@ -38,18 +32,6 @@ const TICK_MS = 100
  */
 const OVERDUE_CHECKPOINTS = 4
 
-/** A summary that was proposed or decided. */
-type ProposedBatch = t.Infer<typeof wire.SUMMARY> & {
-  readonly digest: string
-  readonly proposer: string
-}
-
-type Verdict =
-  | { readonly kind: 'approve'; readonly batch: Batch }
-  /** We cannot approve the proposal now, but look at it again after the next input. */
-  | { readonly kind: 'wait' }
-  | { readonly kind: 'discard' }
-
 export class DagMachine implements Machine<Input, Effect> {
   wakeAtMs: number | undefined
   readonly pool = new Pool()
@@ -58,28 +40,24 @@ export class DagMachine implements Machine<Input, Effect> {
   readonly #context: Context
   readonly #effects: Effect[] = []
   /** The decisions after our checkpoint, by number. */
-  readonly #unappliedDecisions = new Map<number, ProposedBatch>()
-  /** The proposals that we have not approved yet, by id. */
-  readonly #unapproved = new Map<string, ProposedBatch>()
-  /**
-   * The batches that may be decided next, by digest. We keep all of them until the decision,
-   * because the validators may have locked on to any one, and could then decide no other.
-   */
-  readonly #candidates = new Map<string, Outcome>()
-  /**
-   * The members whose proposed batch we have computed for the next decision. We compute only one
-   * for each, which bounds the work and memory that a hostile proposer can cost us.
-   */
-  readonly #computedProposers = new Set<string>()
-  readonly #syncServer: SyncServer
-  readonly #skipPlan = new SkipPlan()
+  readonly #unappliedDecisions = new Map<number, BatchSummary>()
+  /** The batches that may follow our checkpoint. */
+  #candidates: Candidates
   #turns: Turns
+  readonly #review = new ProposalReview()
   readonly #requests = new RequestSchedule()
+  readonly #syncClient: SyncClient
+  readonly #syncServer: SyncServer
 
   constructor(context: Context) {
     this.#context = context
+    this.#candidates = new Candidates(this.#checkpoint, this.pool, context.apply)
     this.#turns = this.#createTurns()
     this.#syncServer = new SyncServer(context, this.pool, (digest) => this.#findBatch(digest))
+    this.#syncClient = new SyncClient(context, this.#requests, {
+      validatorPeers: () => this.#validatorPeers(),
+      sendRequest: (to, reason, digest) => this.#sendRequest(to, reason, digest),
+    })
   }
 
   /** Our newest checkpoint. */
@@ -101,19 +79,24 @@ export class DagMachine implements Machine<Input, Effect> {
     const checkpointBefore = this.#checkpoint
     this.#handle(input, nowMs)
 
-    const find = this.#absorbVertices(input.kind === 'vertices' ? input.vertices : [])
-    this.#forgetLostProposals()
+    // Any input may complete a decision, so these steps run after each. Vertices are validated only
+    // after the replay, because a quorum has already validated those that are decided.
+    const received = input.kind === 'vertices' ? input.vertices : []
+    this.#replayDecisions(this.#findInPoolOr(received))
+    const valid = this.#admitVertices(received)
+    this.#review.forgetClosed((id) => this.#context.isOpen(id))
 
     const hasAdvanced = this.#checkpoint !== checkpointBefore
     if (!this.isBehind) {
       this.#propose(nowMs)
-      this.#approveProposals(find, nowMs)
+      this.#approveProposals(this.#findInPoolOr(valid), nowMs)
     } else if (hasAdvanced && 'from' in input && this.#isValidator(input.from.id)) {
       // This validator has supplied one batch, so it probably has the next one too.
-      this.#request(input.from, 'behind')
+      this.#sendRequest(input.from, 'behind')
     }
 
-    if (this.#requests.tryBeginRequest(nowMs, this.#context.hasBacklog)) {
+    // A request waits while received messages are still unverified, as they may hold what we lack.
+    if (this.#requests.tryBeginRequest(nowMs, () => this.#context.hasBacklog())) {
       this.#requestMissing()
     }
 
@@ -121,13 +104,14 @@ export class DagMachine implements Machine<Input, Effect> {
     return this.#effects.splice(0)
   }
 
+  /** Does what is specific to an input. `receive` deals with arriving vertices. */
   #handle(input: Input, nowMs: number): void {
     switch (input.kind) {
       case 'restore':
         if (input.stored.kind === 'checkpoint') {
           this.#adoptCheckpoint(input.stored.checkpoint)
         } else if (input.stored.kind === 'vertices') {
-          this.#addCandidate(input.stored.vertices)
+          this.#candidates.add(input.stored.vertices)
         }
 
         return
@@ -149,7 +133,7 @@ export class DagMachine implements Machine<Input, Effect> {
 
       case 'proposed':
       case 'decided':
-        return this.#receiveProposal(input.kind, input.proposal, nowMs)
+        return this.#receiveSummary(input.kind, input.proposal, nowMs)
 
       case 'membersChanged':
         return this.#beginTurns()
@@ -163,7 +147,7 @@ export class DagMachine implements Machine<Input, Effect> {
     const { pool } = this
     const requests = this.#requests
 
-    const hasWork = this.#unapproved.size > 0 || pool.pending.size > 0 || this.isBehind
+    const hasWork = this.#review.waiting.length > 0 || pool.pending.size > 0 || this.isBehind
     if (hasWork) {
       requests.scheduleBy(nowMs + requests.waitMs)
       this.wakeAtMs = pool.readyCount > 0 ? nowMs + TICK_MS : requests.dueAtMs
@@ -176,19 +160,23 @@ export class DagMachine implements Machine<Input, Effect> {
   // ---- vertices and batches ---------------------------------------------------------------------
 
   /**
-   * Applies the decisions that we can now complete, and adds the remaining vertices to the pool.
-   * The returned function finds vertices in the pool, and also the valid ones that did not fit.
+   * Batches are checked against the message that has just arrived, as well as the pool. A hostile
+   * author can fill its share of two members' pools with different vertices, but that does not stop
+   * them from approving each other's proposals.
    */
-  #absorbVertices(vertices: readonly wire.Vertex[]): FindVertex {
-    const received = new Map(vertices.map((vertex) => [vertex.id, vertex]))
-    const find: FindVertex = (id) => this.pool.pending.get(id) ?? received.get(id)
+  #findInPoolOr(vertices: readonly wire.Vertex[]): FindVertex {
+    const byId = new Map(vertices.map((vertex) => [vertex.id, vertex]))
+    return (id) => this.pool.pending.get(id) ?? byId.get(id)
+  }
 
-    // Decided vertices need no validation, because a quorum has done that.
-    this.#replayDecisions(find)
+  /** Adds vertices to the pool. Returns the new and valid ones, including any that did not fit. */
+  #admitVertices(vertices: readonly wire.Vertex[]): wire.Vertex[] {
+    const distinct = new Map(vertices.map((vertex) => [vertex.id, vertex]))
+    const valid: wire.Vertex[] = []
 
-    for (const vertex of received.values()) {
-      if (this.#admit(vertex) !== 'valid') {
-        received.delete(vertex.id)
+    for (const vertex of distinct.values()) {
+      if (this.#admit(vertex) === 'valid') {
+        valid.push(vertex)
       }
     }
 
@@ -196,10 +184,9 @@ export class DagMachine implements Machine<Input, Effect> {
       this.#effects.push({ kind: 'ready', vertex })
     }
 
-    return find
+    return valid
   }
 
-  /** Adds a new, valid vertex to the pool. It counts as valid even if there is no room for it. */
   #admit(vertex: wire.Vertex): 'valid' | 'invalid' | 'known' {
     if (this.pool.isKnown(vertex.id)) {
       return 'known'
@@ -219,13 +206,13 @@ export class DagMachine implements Machine<Input, Effect> {
     return 'valid'
   }
 
-  #receiveProposal(
+  #receiveSummary(
     kind: 'proposed' | 'decided',
     { id, proposer, value }: Proposal,
     nowMs: number,
   ): void {
-    const summary = wire.decodeValue(wire.SUMMARY, value)
-    if (summary === undefined || summary.number <= this.#checkpoint.number) {
+    const decoded = wire.decodeValue(wire.SUMMARY, value)
+    if (decoded === undefined || decoded.checkpointNumber <= this.#checkpoint.number) {
       return
     }
 
@@ -234,47 +221,15 @@ export class DagMachine implements Machine<Input, Effect> {
     const waitMs = this.#isValidator(this.#context.self) ? VERTEX_WAIT_MS : 0
     this.#requests.scheduleBy(nowMs + waitMs)
 
-    const proposed = { ...summary, proposer, digest: wire.computeDigest(value as Uint8Array) }
+    const summary = { ...decoded, proposer, digest: wire.computeDigest(value as Uint8Array) }
     if (kind === 'proposed') {
-      this.#unapproved.set(id, proposed)
+      this.#review.add(id, summary)
     } else {
-      this.#unappliedDecisions.set(proposed.number, proposed)
+      this.#unappliedDecisions.set(summary.checkpointNumber, summary)
     }
-  }
-
-  /**
-   * Computes the outcome that follows from the proposed tips, which the caller compares with what
-   * the proposer claims. Returns undefined if some of the tips' ancestors are missing.
-   */
-  #computeProposed({ digest, tips }: ProposedBatch, find: FindVertex): Outcome | undefined {
-    const known = this.#candidates.get(digest)
-    if (known !== undefined) {
-      return known
-    }
-
-    const vertices = this.pool.ancestry(tips, find)
-    return vertices && this.#addCandidate(vertices)
-  }
-
-  /**
-   * Computes the outcome of vertices that are in their final order, and keeps it until the next
-   * decision.
-   */
-  #addCandidate(vertices: readonly wire.Vertex[]): Outcome {
-    const outcome = computeOutcome(this.#checkpoint, vertices, this.#context.apply)
-    this.#candidates.set(outcome.batch.digest, outcome)
-    return outcome
   }
 
   // ---- proposing and approving ------------------------------------------------------------------
-
-  #forgetLostProposals(): void {
-    for (const id of this.#unapproved.keys()) {
-      if (!this.#context.isOpen(id)) {
-        this.#unapproved.delete(id)
-      }
-    }
-  }
 
   /** Proposes the *ready* vertices, whose ancestors we all have, once it is our turn. */
   #propose(nowMs: number): void {
@@ -290,61 +245,32 @@ export class DagMachine implements Machine<Input, Effect> {
       this.#turns.schedule(nowMs + (isOverdue ? 0 : batchMs))
 
       if (isOverdue) {
-        this.#requestFromOne(this.#validatorPeers(), 'gossip')
+        this.#syncClient.gossip()
       }
     }
 
-    if (!mayPropose() || !this.#turns.isOurTurn(nowMs, this.#context.hasBacklog())) {
+    if (!mayPropose() || !this.#turns.hasOurTurnBegun(nowMs, this.#context.hasBacklog())) {
       return
     }
 
-    const { batch } = this.#addCandidate(this.pool.nextBatch())
+    const { batch } = this.#candidates.add(this.pool.nextBatch())
     this.#turns.recordProposal()
     this.#effects.push({ kind: 'propose', summary: batch.summary })
   }
 
-  /** Approves each proposal whose summary we can reproduce, once it is its proposer's turn. */
-  #approveProposals(find: FindVertex, nowMs: number): void {
-    this.#turns.beginVoting(nowMs)
+  #approveProposals(findVertex: FindVertex, nowMs: number): void {
+    this.#turns.markCaughtUp(nowMs)
 
-    for (const [id, proposed] of this.#unapproved) {
-      const verdict = this.#judgeProposal(proposed, find, nowMs)
-      if (verdict.kind !== 'wait') {
-        this.#unapproved.delete(id)
-      }
+    const approvals = this.#review.takeApproved({
+      candidates: this.#candidates,
+      findVertex,
+      isTurnOf: (proposer) => this.#turns.mayApprove(proposer, nowMs),
+    })
 
-      if (verdict.kind === 'approve') {
-        this.#turns.recordApproval()
-        this.#effects.push({ kind: 'approve', id, batch: verdict.batch })
-      }
+    for (const { proposalId, batch } of approvals) {
+      this.#turns.recordApproval()
+      this.#effects.push({ kind: 'approve', id: proposalId, batch })
     }
-  }
-
-  /**
-   * Recomputes a proposed batch, and compares it with the proposal. Each proposer gets one
-   * computation for each decision (see `#computedProposers`).
-   */
-  #judgeProposal(proposed: ProposedBatch, find: FindVertex, nowMs: number): Verdict {
-    const isCurrent = proposed.number === this.#checkpoint.number + 1
-    const needsComputing = !this.#candidates.has(proposed.digest)
-    const isOverLimit = needsComputing && this.#computedProposers.has(proposed.proposer)
-    if (!isCurrent || isOverLimit) {
-      return { kind: 'discard' }
-    }
-
-    const batch = this.#computeProposed(proposed, find)?.batch
-    if (batch === undefined) {
-      return { kind: 'wait' }
-    }
-
-    this.#computedProposers.add(proposed.proposer)
-
-    const isReproduced = batch.digest === proposed.digest
-    if (!isReproduced || !this.#turns.mayApprove(proposed.proposer, nowMs)) {
-      return { kind: 'wait' }
-    }
-
-    return { kind: 'approve', batch }
   }
 
   /**
@@ -354,7 +280,7 @@ export class DagMachine implements Machine<Input, Effect> {
    */
   #beginTurns(): void {
     this.pool.prune(this.#checkpoint, this.#context.members())
-    this.#computedProposers.clear()
+    this.#review.resetLimits()
     this.#turns = this.#createTurns()
     this.#requests.reset()
   }
@@ -366,6 +292,10 @@ export class DagMachine implements Machine<Input, Effect> {
 
   // ---- following decisions ----------------------------------------------------------------------
 
+  get #nextDecision(): BatchSummary | undefined {
+    return this.#unappliedDecisions.get(this.#checkpoint.number + 1)
+  }
+
   /** Applies the decisions in order, as far as we have their vertices. */
   #replayDecisions(find: FindVertex): void {
     let hasApplied = true
@@ -376,17 +306,17 @@ export class DagMachine implements Machine<Input, Effect> {
 
   /** Applies the next decision, and returns true if that was possible. */
   #replayNext(find: FindVertex): boolean {
-    const proposed = this.#unappliedDecisions.get(this.#checkpoint.number + 1)
-    if (proposed === undefined) {
+    const decided = this.#nextDecision
+    if (decided === undefined) {
       return false
     }
 
-    const outcome = this.#computeProposed(proposed, find)
+    const outcome = this.#candidates.reproduce(decided, find)
     if (outcome === undefined) {
       return false
     }
 
-    if (outcome.batch.digest !== proposed.digest) {
+    if (outcome.batch.digest !== decided.digest) {
       this.#effects.push({ kind: 'mismatch' })
       return false
     }
@@ -412,38 +342,21 @@ export class DagMachine implements Machine<Input, Effect> {
       return
     }
 
-    const digest = wire.computeDigest(t.encode(wire.CHECKPOINT, checkpoint))
-    if (digest !== decided.checkpoint || !this.#isValidator(from.id)) {
+    const hash = wire.computeDigest(t.encode(wire.CHECKPOINT, checkpoint))
+    if (hash !== decided.checkpointHash || !this.#isValidator(from.id)) {
       return
     }
 
     // Skipping hides changes from the application, so we first ask other validators for the batch.
     // While the DAG is still opening, the application is not listening, and we skip at once.
-    if (!this.#context.isOpening()) {
-      this.#planSkip(from, nowMs)
-
-      if (!this.#skipPlan.isDue(nowMs)) {
-        return
-      }
+    const shouldSkip = this.#context.isOpening() || this.#syncClient.considerSkipping(from, nowMs)
+    if (!shouldSkip) {
+      return
     }
 
     this.#history = []
     this.#adoptCheckpoint(checkpoint)
     this.#effects.push({ kind: 'checkpoint', checkpoint })
-  }
-
-  /** Notes that `sender` lacks the batch, and asks other validators for it if that may help. */
-  #planSkip(sender: Peer, nowMs: number): void {
-    const validatorCount = this.#context.validators().length
-    const next = this.#skipPlan.addOffer(sender, this.#validatorPeers(), validatorCount, nowMs)
-
-    if (next.kind === 'ask-one') {
-      this.#requestFromOne(next.peers, 'behind')
-    } else if (next.kind === 'ask-all') {
-      for (const peer of next.peers) {
-        this.#request(peer, 'behind')
-      }
-    }
   }
 
   #adoptCheckpoint(checkpoint: wire.Checkpoint): void {
@@ -455,62 +368,32 @@ export class DagMachine implements Machine<Input, Effect> {
       }
     }
 
-    this.#candidates.clear()
-    this.#skipPlan.reset()
+    this.#candidates = new Candidates(checkpoint, this.pool, this.#context.apply)
+    this.#syncClient.forgetSkipping()
     this.#beginTurns()
   }
 
-  // ---- requesting what we lack ------------------------------------------------------------------
+  // ---- requests (sync-client.ts explains their reasons) -----------------------------------------
 
-  /**
-   * Asks one validator for the decided batch that we lack, or else one proposer for its batch. If
-   * nothing has been decided for a while, it also compares our pending vertices with a validator's.
-   */
   #requestMissing(): void {
-    const peers = this.#validatorPeers()
     if (this.isBehind) {
-      return this.#requestFromOne(this.#skipPlan.choosePeers(peers), 'behind')
+      return this.#syncClient.requestDecidedBatch()
     }
 
-    const lacking = [...this.#unapproved.values()].filter(
-      ({ digest }) => !this.#candidates.has(digest),
-    )
-    const findProposed = ({ id }: Peer) => lacking.find(({ proposer }) => proposer === id)
-    const proposer = this.#requests.choosePeer(peers.filter(findProposed), this.#context.random)
-    if (proposer !== undefined) {
-      this.#request(proposer, 'fetch', findProposed(proposer))
-    }
-
-    // The wait grows until the next checkpoint, so a long one shows that nothing is being decided.
-    const isStuck = this.#requests.waitMs > 2 * TURN_MS
-    if (isStuck) {
-      const others = peers.filter((peer) => peer !== proposer)
-      this.#requestFromOne(others, 'gossip')
-    }
+    const lacking = this.#review.waiting.filter(({ digest }) => !this.#candidates.find(digest))
+    this.#syncClient.requestProposedBatch(lacking)
   }
 
-  #requestFromOne(peers: readonly Peer[], reason: Sync['reason']): void {
-    const peer = this.#requests.choosePeer(peers, this.#context.random)
-    if (peer !== undefined) {
-      this.#request(peer, reason)
-    }
-  }
-
-  #request(
-    peer: Peer,
-    reason: Sync['reason'],
-    proposed = this.#unappliedDecisions.get(this.#checkpoint.number + 1),
-  ): void {
-    this.#send(peer, {
+  /** Without a `digest`, the request is for the next decided batch, if we know of one. */
+  #sendRequest(to: Peer, reason: Sync['reason'], digest?: string): void {
+    this.#send(to, {
       kind: 'sync',
       reason,
-      number: this.#checkpoint.number,
-      digest: proposed?.digest ?? '',
+      checkpointNumber: this.#checkpoint.number,
+      digest: digest ?? this.#nextDecision?.digest ?? wire.NO_BATCH,
       have: [...this.pool.pending.keys()],
     })
   }
-
-  // ---- answering requests -----------------------------------------------------------------------
 
   #answerSync(peer: Peer, request: Sync, nowMs: number): void {
     const answer = this.#syncServer.answer(peer, request, this.#checkpoint, nowMs)
@@ -527,13 +410,13 @@ export class DagMachine implements Machine<Input, Effect> {
     // not vote cannot propose, so this is the only way for its lost vertices to reach the
     // validators.
     if (request.reason === 'gossip' && request.have.some((id) => !this.pool.isKnown(id))) {
-      this.#request(peer, 'fetch')
+      this.#sendRequest(peer, 'fetch')
     }
   }
 
   #findBatch(digest: string): Batch | undefined {
     return (
-      this.#candidates.get(digest)?.batch ?? this.#history.find((past) => past.digest === digest)
+      this.#candidates.find(digest)?.batch ?? this.#history.find((past) => past.digest === digest)
     )
   }
 

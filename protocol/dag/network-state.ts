@@ -68,8 +68,9 @@ export function isValidChange({ author, value }: Report): boolean {
 }
 
 /**
- * Returns false if the change does not fit the state, or if it reports a departure that too few
- * nodes have confirmed so far.
+ * Returns true if the change is accepted, and false if it does not fit the state. The report of a
+ * departure is also not accepted until enough nodes have confirmed it, but it is kept in
+ * `missedBy`, and ends its author's link to that node.
  */
 export function applyChange({ author, value }: Report, nodes: Map<string, NetworkNode>): boolean {
   const { peer } = value
@@ -125,35 +126,50 @@ export function applyChange({ author, value }: Report, nodes: Map<string, Networ
 function removeNode(peer: string, nodes: Map<string, NetworkNode>): void {
   for (const node of nodes.values()) {
     delete node.links[peer]
+    // Its reports go with it, because they are counted against the number of remaining nodes.
+    node.missedBy.delete(peer)
   }
 
   nodes.delete(peer)
 }
 
-/**
- * Returns the changes that would make the state match what the node `self` observes. `observe`
- * returns the round-trip time to a node, `unreachable` if there is no working link, `absent` if the
- * node has gone, or undefined if it cannot tell.
- */
+/** What one node can tell about another. */
+export type Observation =
+  | { readonly kind: 'linked'; readonly roundTripMs: number }
+  /** There is a working link, but its round-trip time has not been measured yet. */
+  | { readonly kind: 'unmeasured' }
+  /** There is no working link. */
+  | { readonly kind: 'unreachable' }
+  /** The node has gone. */
+  | { readonly kind: 'absent' }
+
+/** Returns the changes that would make the state match what the node `self` observes. */
 export function changesToReport(
   self: string,
   nodes: ReadonlyMap<string, NetworkNode>,
-  observe: (peer: string) => number | 'unreachable' | 'absent' | undefined,
+  observe: (peer: string) => Observation,
 ): TopologyChange[] {
   const links = nodes.get(self)?.links ?? {}
   const changes: TopologyChange[] = []
 
   for (const [peer, { missedBy }] of nodes) {
-    const observed = peer === self ? undefined : observe(peer)
-    const isReachable = typeof observed === 'number'
+    if (peer === self) {
+      continue
+    }
+
+    const observed = observe(peer)
     const isLinked = peer in links
 
-    if (observed === 'absent' && !missedBy.has(self)) {
+    if (observed.kind === 'absent' && !missedBy.has(self)) {
       changes.push({ type: 'node-left', peer, isGraceful: false })
-    } else if (observed === 'unreachable' && isLinked) {
+    } else if (observed.kind === 'unreachable' && isLinked) {
       changes.push({ type: 'link-failed', peer })
-    } else if (isReachable && !isLinked) {
-      changes.push({ type: 'link-established', peer, roundTripMs: Math.round(observed) })
+    } else if (observed.kind === 'linked' && !isLinked) {
+      changes.push({
+        type: 'link-established',
+        peer,
+        roundTripMs: Math.round(observed.roundTripMs),
+      })
     }
   }
 

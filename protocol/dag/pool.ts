@@ -1,12 +1,15 @@
 // Holds the pending vertices of a DAG for its state machine (machine.ts), and chooses which of them
 // to propose next. Each vertex is a signed change, which names earlier ones as its parents. The
-// members vote to make a batch of them final, which yields the next numbered *checkpoint*. A vertex
-// expires if it stays pending for too many checkpoints.
+// members vote to make a batch of them final, which yields the next numbered checkpoint. A batch is
+// identified by its *tips*, the vertices that have no child in it.
 //
-// A vertex is *settled* if it is final or has expired, and *ready* if each of its parents is
-// settled or ready. An expired parent does not hold up its children, so a hostile author cannot
-// take honest vertices down with its own. The methods scan the pool instead of keeping indexes,
-// because the pool is bounded, and each vertex costs a signature check anyway.
+// A vertex is *settled* if it is final, or has expired by staying pending for too many checkpoints.
+// It is *ready* once we have reached its author's checkpoint, and each of its parents is settled or
+// ready. An expired parent does not hold up its children, so a hostile author cannot take honest
+// vertices down with its own.
+//
+// The methods scan the pool instead of keeping indexes, because the pool is bounded, and each
+// vertex costs a signature check anyway.
 
 import { findTips, isExpired, totalBytes } from './batch.ts'
 import type { Checkpoint, Vertex } from './crypto/wire.ts'
@@ -29,7 +32,7 @@ export class Pool {
   /** The number of our newest checkpoint. */
   #checkpointNumber = 0
 
-  /** All vertices that are waiting for a decision, ready or not, by id. */
+  /** All vertices that are not settled yet, ready or not, by id. */
   get pending(): ReadonlyMap<string, Vertex> {
     return this.#pending
   }
@@ -48,6 +51,9 @@ export class Pool {
     this.#pending.set(vertex.id, vertex)
   }
 
+  /**
+   * An id begins with its author's checkpoint number, so it tells whether the vertex has expired.
+   */
   isSettled(id: string): boolean {
     return this.#recentFinalIds.has(id) || isExpired(id, this.#checkpointNumber)
   }
@@ -72,7 +78,7 @@ export class Pool {
       countBefore = newlyReady.length
 
       for (const [id, vertex] of this.#pending) {
-        if (!this.#ready.has(id) && this.#mayBeReady(vertex)) {
+        if (!this.#ready.has(id) && this.#meetsReadyConditions(vertex)) {
           this.#ready.set(id, this.#checkpointNumber)
           newlyReady.push(vertex)
         }
@@ -83,8 +89,8 @@ export class Pool {
   }
 
   /**
-   * Forgets settled vertices. It also forgets those of former members and their descendants,
-   * because nobody would vote for them.
+   * Forgets settled vertices. It also forgets those of former members, and the ready vertices that
+   * descend from them, because nobody would vote for them.
    */
   prune({ number, recent }: Checkpoint, members: readonly string[]): void {
     this.#checkpointNumber = number
@@ -96,9 +102,14 @@ export class Pool {
       }
     }
 
+    this.#dropOrphans()
+  }
+
+  /** One pass is enough, because `#ready` lists parents before their children. */
+  #dropOrphans(): void {
     for (const id of this.#ready.keys()) {
       const vertex = this.#pending.get(id)
-      if (vertex === undefined || !this.#mayBeReady(vertex)) {
+      if (vertex === undefined || !this.#meetsReadyConditions(vertex)) {
         this.#ready.delete(id)
         this.#pending.delete(id)
       }
@@ -125,40 +136,57 @@ export class Pool {
     return [...parents].slice(0, PARENTS_MAX)
   }
 
-  /**
-   * Returns the ready vertices that we would propose, in their final order. If not all of them fit
-   * into a decision, each author gets the same share, so that a flood does not push the others
-   * back. If their ancestors alone are too large for that, the oldest vertices go first.
-   */
+  /** Returns the ready vertices that we would propose, in their final order. */
   nextBatch(): Vertex[] {
     const ready = this.#readyVertices()
-    const byAuthor = [...Map.groupBy(ready, ({ author }) => author).values()]
 
-    return this.#fitBatch(byAuthor) ?? this.#fitBatch([ready]) ?? []
+    // If not all of them fit, each author gets the same share, so that a flood does not push the
+    // others back.
+    const byAuthor = [...Map.groupBy(ready, ({ author }) => author).values()]
+    const fairBatch = this.#fitBatch(byAuthor)
+    if (fairBatch !== undefined) {
+      return fairBatch
+    }
+
+    // Even one vertex per author has too many ancestors, so we take the oldest vertices.
+    return this.#fitBatch([ready]) ?? []
   }
 
   /** Returns the largest batch we find that takes the same number of vertices from each queue. */
   #fitBatch(queues: readonly Vertex[][]): Vertex[] | undefined {
-    const find = (id: string) => this.#pending.get(id)
-
     for (let share = this.#ready.size; share > 0; share = Math.floor(SHARE_SHRINK_FACTOR * share)) {
-      const tips = findTips(queues.flatMap((queue) => queue.slice(0, share)))
-      const vertices = tips.length <= TIPS_MAX ? this.ancestry(tips, find) : undefined
-
-      // One of these tips may be an ancestor of another, through a vertex that we did not select.
-      // The other members derive the order from the batch's real tips, so we do that too.
-      if (vertices !== undefined) {
-        return this.ancestry(findTips(vertices), find)
+      const batch = this.#completeBatch(queues.flatMap((queue) => queue.slice(0, share)))
+      if (batch !== undefined) {
+        return batch
       }
     }
 
     return undefined
   }
 
+  /** Adds the ancestors of the selected vertices. Returns undefined if the batch is too large. */
+  #completeBatch(selected: readonly Vertex[]): Vertex[] | undefined {
+    const find = (id: string) => this.#pending.get(id)
+
+    const selectedTips = findTips(selected)
+    if (selectedTips.length > TIPS_MAX) {
+      return undefined
+    }
+
+    const vertices = this.ancestry(selectedTips, find)
+    if (vertices === undefined) {
+      return undefined
+    }
+
+    // One of those tips may be an ancestor of another, through a vertex that we did not select. The
+    // other members derive the order from the batch's real tips, so we do that too.
+    return this.ancestry(findTips(vertices), find)
+  }
+
   /**
    * Returns the tips and their unsettled ancestors in the final order, which is depth first with
    * parents before children. Returns undefined if `find` lacks one of them, or if they are too
-   * large for a decision.
+   * large for a batch.
    */
   ancestry(tips: readonly string[], find: FindVertex): Vertex[] | undefined {
     const entered = new Map<string, Vertex>()
@@ -196,8 +224,8 @@ export class Pool {
     return [...this.#ready.keys()].map((id) => this.#pending.get(id) as Vertex)
   }
 
-  /** `seen` is the author's checkpoint. We must have reached it, and must know every parent. */
-  #mayBeReady({ seen, parents }: Vertex): boolean {
+  /** `seen` is the number of the author's checkpoint. */
+  #meetsReadyConditions({ seen, parents }: Vertex): boolean {
     return (
       seen <= this.#checkpointNumber &&
       parents.every((id) => this.#ready.has(id) || this.isSettled(id))

@@ -1,7 +1,7 @@
 // A member of a DAG that is behind asks the voting members (*validators*) for the next decided
 // batch of changes. A validator that no longer has the batch offers a later *checkpoint*, which is
-// the resulting state. This class decides for machine.ts when to give up on the batch, and skip to
-// such a checkpoint.
+// the resulting state. This class decides for sync-client.ts when to give up on the batch, and skip
+// to such a checkpoint.
 //
 // If we skip, the application misses `final` events and the outcomes of our own changes. We
 // therefore wait until so many validators have made an offer that one of them must be honest. That
@@ -15,7 +15,10 @@ import type { Peer } from './requests.ts'
 /** How long we wait for a batch after enough validators have offered a checkpoint instead. */
 const SKIP_WAIT_MS = 12_000
 
-/** Whom to ask for the batch next. `peers` are the validators that may still have it. */
+/**
+ * Whom to ask for the batch next. `peers` are the validators that may still have it. For `ask-one`,
+ * the caller picks one of them, if there are any.
+ */
 export type NextRequest =
   | { readonly kind: 'ask-one' | 'ask-all'; readonly peers: readonly Peer[] }
   | { readonly kind: 'ask-nobody' }
@@ -40,28 +43,34 @@ export class SkipPlan {
     const isRepeat = this.#offeredBy.has(sender.id)
     this.#offeredBy.add(sender.id)
 
-    const peers = present.filter(({ id }) => !this.#offeredBy.has(id))
+    const mayHaveBatch = present.filter(({ id }) => !this.#offeredBy.has(id))
+
+    // So far, the offers prove nothing, so we try another validator. A repeated offer triggers no
+    // request, or a hostile validator could make us send any number of them.
     const mayAllBeHostile = this.#offeredBy.size <= hostileMax(validatorCount)
     if (mayAllBeHostile) {
-      return isRepeat ? { kind: 'ask-nobody' } : { kind: 'ask-one', peers }
+      return isRepeat ? { kind: 'ask-nobody' } : { kind: 'ask-one', peers: mayHaveBatch }
     }
 
-    if (peers.length === 0) {
+    // Nobody is left to wait for.
+    if (mayHaveBatch.length === 0) {
       this.#skipAtMs = nowMs
       return { kind: 'ask-nobody' }
     }
 
+    // The others have been asked already, and their time is running.
     if (this.#isPlanned) {
       return { kind: 'ask-nobody' }
     }
 
     this.#skipAtMs = nowMs + SKIP_WAIT_MS
-    return { kind: 'ask-all', peers }
+    return { kind: 'ask-all', peers: mayHaveBatch }
   }
 
   /**
-   * Returns the validators to which a repeated request may go. We can skip only when a checkpoint
-   * arrives, so once a skip is planned, we prefer those who have offered one before.
+   * Returns the validators to which a retry may go. Once a skip is planned, the others have had
+   * their `ask-all`. We can skip only when a checkpoint arrives, so retries go to those who offer
+   * one.
    */
   choosePeers(present: readonly Peer[]): readonly Peer[] {
     const preferred = this.#isPlanned ? present.filter(({ id }) => this.#offeredBy.has(id)) : []

@@ -1,7 +1,7 @@
 // Answers the `sync` requests with which the members of a DAG ask each other for the signed changes
 // (*vertices*) that they lack, and limits how much each member may request. machine.ts sends the
 // answers. A *batch* is the set of vertices that one decision makes final, and a *checkpoint* is
-// the state after a batch.
+// the state after a batch. The pool holds the vertices that are not final yet.
 
 import { MEMBERS_MAX } from '../agreement/limits.ts'
 import { KeyedRateLimiter } from '../core/base/rate-limiter.ts'
@@ -11,7 +11,10 @@ import { answerBytesPerSecond, LIFETIME_CHECKPOINTS, type Roles } from './limits
 import type { Pool } from './pool.ts'
 import type { Peer } from './requests.ts'
 
-/** How many requests of one member we answer. The burst lets it replay our whole history. */
+/**
+ * How many requests of one member we answer. We keep the batches of `LIFETIME_CHECKPOINTS`
+ * checkpoints, and the burst lets a member request them all.
+ */
 const SYNC_RATE = { perSecond: 2, burst: LIFETIME_CHECKPOINTS }
 
 export type Sync = Extract<Message, { kind: 'sync' }>
@@ -44,7 +47,8 @@ export class SyncServer {
     // A tiny request can have a large answer, so we also charge the time that sending it takes.
     const answer = this.#buildAnswer(peer, request, checkpoint)
     const sendingSeconds = answerBytes(answer) / answerBytesPerSecond(peer.id, this.#roles)
-    this.#limiter.overdraw(peer.id, SYNC_RATE, sendingSeconds * SYNC_RATE.perSecond, nowMs)
+    const costInRequests = sendingSeconds * SYNC_RATE.perSecond
+    this.#limiter.overdraw(peer.id, SYNC_RATE, costInRequests, nowMs)
 
     return answer
   }
@@ -54,22 +58,23 @@ export class SyncServer {
    * peer that is behind gets our checkpoint if we no longer have the batch.
    */
   #buildAnswer(peer: Peer, request: Sync, checkpoint: Checkpoint): Answer {
-    const batch = this.#findBatch(request.digest)
-    const peerCheckpointNumber = request.number
+    const { reason, digest, have, checkpointNumber: peerCheckpointNumber } = request
+    const batch = this.#findBatch(digest)
 
-    // The reason `behind` means that the peer asks for a batch that has already been decided.
-    if (batch === undefined && request.reason === 'behind') {
-      const isPeerBehind = checkpoint.number > peerCheckpointNumber
-      return isPeerBehind ? { kind: 'checkpoint', checkpoint } : { kind: 'nothing' }
+    const wantsDecidedBatch = reason === 'behind'
+    if (wantsDecidedBatch && batch === undefined) {
+      const isOursNewer = checkpoint.number > peerCheckpointNumber
+      return isOursNewer ? { kind: 'checkpoint', checkpoint } : { kind: 'nothing' }
     }
 
-    // Without a batch to send, we offer our pending vertices. Only a member who votes needs them,
-    // and only if it is not ahead of us, in which case they may be final already.
-    const wantsPending =
-      this.#roles.validators().includes(peer.id) && peerCheckpointNumber <= checkpoint.number
-    const offered = batch?.vertices ?? (wantsPending ? this.#pool.nextBatch() : [])
+    // Without a batch to send, we offer what we would propose from the pool. Only a member who
+    // votes needs that. If the peer is ahead of us, those vertices may be final already.
+    const isValidator = this.#roles.validators().includes(peer.id)
+    const isPeerAhead = peerCheckpointNumber > checkpoint.number
+    const needsPool = isValidator && !isPeerAhead
+    const offered = batch?.vertices ?? (needsPool ? this.#pool.nextBatch() : [])
 
-    const knownToPeer = new Set(request.have)
+    const knownToPeer = new Set(have)
     const vertices = offered.filter(({ id }) => !knownToPeer.has(id))
 
     return vertices.length > 0 ? { kind: 'vertices', vertices } : { kind: 'nothing' }

@@ -3,8 +3,6 @@
 // the DAG's state machine (machine.ts). If a validator's proposal is not decided within its turn,
 // the next validator makes its own.
 
-import { NEVER } from '../core/base/units.ts'
-
 /** How long a validator has to get its proposal decided, before the next one makes its own. */
 export const TURN_MS = 3_000
 /**
@@ -19,20 +17,20 @@ export class Turns {
   #hasProposed = false
   #hasApproved = false
   readonly #self: string
-  readonly #checkpointNumber: number
+  readonly #earlierDecisions: number
   readonly #listOthers: () => readonly string[]
-  /** When the first turn begins. The wait for our own turn counts from this time. */
-  #firstTurnAtMs = NEVER
-  /** When we began to vote. The wait until we approve a proposal counts from this time. */
-  #votingBeganAtMs = NEVER
-
+  /** Our own turn counts from this time, which is set once we have something to propose. */
+  #firstTurnAtMs: number | undefined
   /**
-   * `checkpointNumber` counts the earlier decisions, and `listOthers` returns the other validators
-   * that are present.
+   * The turns of others count from this time, when we had applied the previous decision. They may
+   * have something to propose before we do.
    */
-  constructor(self: string, checkpointNumber: number, listOthers: () => readonly string[]) {
+  #caughtUpAtMs: number | undefined
+
+  /** `listOthers` returns the other validators that are present. */
+  constructor(self: string, earlierDecisions: number, listOthers: () => readonly string[]) {
     this.#self = self
-    this.#checkpointNumber = checkpointNumber
+    this.#earlierDecisions = earlierDecisions
     this.#listOthers = listOthers
   }
 
@@ -41,7 +39,7 @@ export class Turns {
   }
 
   get isScheduled(): boolean {
-    return this.#firstTurnAtMs !== NEVER
+    return this.#firstTurnAtMs !== undefined
   }
 
   schedule(firstTurnAtMs: number): void {
@@ -49,7 +47,11 @@ export class Turns {
   }
 
   /** `hasBacklog` is true while messages await verification. */
-  isOurTurn(nowMs: number, hasBacklog: boolean): boolean {
+  hasOurTurnBegun(nowMs: number, hasBacklog: boolean): boolean {
+    if (this.#firstTurnAtMs === undefined) {
+      return false
+    }
+
     const stretch = this.#hasApproved || hasBacklog ? TURN_STRETCH : 1
     return nowMs >= this.#firstTurnAtMs + this.#waitMs(this.#self) * stretch
   }
@@ -69,16 +71,18 @@ export class Turns {
   }
 
   /** Only the first call has an effect. */
-  beginVoting(nowMs: number): void {
-    this.#votingBeganAtMs = Math.min(this.#votingBeganAtMs, nowMs)
+  markCaughtUp(nowMs: number): void {
+    this.#caughtUpAtMs ??= nowMs
   }
 
   /**
    * Returns true once the proposer's turn has come. If we approved proposals out of turn, a quick
-   * hostile proposer could win every decision, and omit a change until it expires.
+   * hostile proposer could win every decision, and omit a change until it expires. This wait is
+   * never stretched, because the stretch only keeps us from competing with a vote that is under
+   * way.
    */
   mayApprove(proposer: string, nowMs: number): boolean {
-    return nowMs >= this.#votingBeganAtMs + this.#waitMs(proposer)
+    return this.#caughtUpAtMs !== undefined && nowMs >= this.#caughtUpAtMs + this.#waitMs(proposer)
   }
 
   /** Returns how long a validator must wait for its turn. One that is not here comes last. */
@@ -87,7 +91,7 @@ export class Turns {
     const index = present.indexOf(validator)
 
     // The order rotates with each decision.
-    const position = index < 0 ? present.length : (index + this.#checkpointNumber) % present.length
+    const position = index < 0 ? present.length : (index + this.#earlierDecisions) % present.length
     return position * TURN_MS
   }
 }

@@ -2,6 +2,7 @@
 // The members vote (see protocol/agreement) to make a *batch* of vertices final, and the state
 // after it is a *checkpoint*.
 
+import type { Infer } from '../core/base/codec.ts'
 import type { Random } from '../core/base/machine-interface.ts'
 import type { Apply, Batch } from './batch.ts'
 import type * as wire from './crypto/wire.ts'
@@ -29,6 +30,13 @@ export interface Context extends Roles {
    * misses nothing if we skip to a checkpoint.
    */
   isOpening(): boolean
+}
+
+/** What a proposal or a decision says about its batch. */
+export type BatchSummary = Infer<typeof wire.SUMMARY> & {
+  /** The hash of the encoded summary, which names the batch. */
+  readonly digest: string
+  readonly proposer: string
 }
 
 export type Input =

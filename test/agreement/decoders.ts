@@ -1,12 +1,8 @@
 // The decoders of this folder's code that read bytes from a peer or the network.
 // `npm run test:long -- fuzz` fuzzes them.
 
-import {
-  decodeMessage,
-  decodeProposal,
-  EDGE_FRAME,
-  PROOF,
-} from '../../protocol/agreement/crypto/wire.ts'
+import { decodeMessage, decodeProposal, PROOF } from '../../protocol/agreement/crypto/wire.ts'
+import { EDGE_FRAME } from '../../protocol/agreement/edge-frames.ts'
 import { tryDecode } from '../../protocol/core/base/codec.ts'
 import { pureHash } from '../../protocol/core/crypto/noble-classical.ts'
 import { type Decoders, ofCodec } from '../support/decoder.ts'
@@ -16,6 +12,6 @@ export const decoders: Decoders = {
     decodeProposal: (bytes) => decodeProposal(pureHash, bytes),
     decodeMessage: (bytes) => decodeMessage(pureHash, bytes),
     proof: (bytes) => tryDecode(PROOF, bytes),
-    edgeFrame: ofCodec(EDGE_FRAME),
   },
+  'protocol/agreement/edge-frames.ts': { edgeFrame: ofCodec(EDGE_FRAME) },
 }

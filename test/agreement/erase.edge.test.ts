@@ -3,7 +3,7 @@
 import { runInDurableObject } from 'cloudflare:test'
 import { env } from 'cloudflare:workers'
 import { expect, it } from 'vitest'
-import { agreementObjectName } from '../../protocol/agreement/settings.ts'
+import { agreementObjectName } from '../../protocol/agreement/log-object.ts'
 import { administered, asAdmin } from '../support/edge/admin.ts'
 
 const { AGREEMENT_LOGS } = env as unknown as { AGREEMENT_LOGS: DurableObjectNamespace }

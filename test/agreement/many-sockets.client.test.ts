@@ -5,14 +5,16 @@ import { expect, it, onTestFinished } from 'vitest'
 import type { FeatureSocket } from '../../client/core/edge/feature-socket.ts'
 import { getFeatureHost } from '../../client/core/host/feature-registry.ts'
 import { roomHash, signProposal } from '../../protocol/agreement/crypto/signatures.ts'
-import { EDGE_FRAME, encodeMessage, sortPeers } from '../../protocol/agreement/crypto/wire.ts'
-import { Epoch } from '../../protocol/agreement/ledger.ts'
+import { encodeMessage } from '../../protocol/agreement/crypto/wire.ts'
+import { EDGE_FRAME } from '../../protocol/agreement/edge-frames.ts'
+import { Epoch } from '../../protocol/agreement/epoch.ts'
 import {
   AGREEMENT_PING_MS,
   AGREEMENT_UNREAD_BYTES_MAX,
   PEER_SOCKETS_MAX,
   VALIDATORS_MAX,
 } from '../../protocol/agreement/limits.ts'
+import { sortPeers } from '../../protocol/agreement/peer-order.ts'
 import { tryDecode } from '../../protocol/core/base/basic-codecs.ts'
 import { roomObjectName } from '../../protocol/core/base/names.ts'
 import { openClient } from '../support/clients.ts'
@@ -120,7 +122,7 @@ it('sends a certificate of 233 kB to 400 sockets without closing any of them', {
 
   // All peers request the certificate again at once, as they would after a restart.
   for (const socket of sockets) {
-    socket.send(encodeMessage({ kind: 'sync', number: 1, takesCheckpoint: false }))
+    socket.send(encodeMessage({ kind: 'sync', number: 1, acceptsCheckpoint: false }))
   }
 
   await expect

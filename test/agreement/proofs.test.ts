@@ -1,10 +1,10 @@
 // Tests proofs that have real signatures. Both verifiers must accept the simulator's proofs, and
 // reject modified or forged ones.
 
-import { checkValidatorCount } from '../../client/agreement/members.ts'
 import { readFileSync } from 'node:fs'
 import { expect, it } from 'vitest'
 import { ApprovalRequests } from '../../client/agreement/approvals.ts'
+import { checkValidatorCount } from '../../client/agreement/members.ts'
 import { openSuite } from '../../client/core/identity/open-suite.ts'
 import { checkMessage } from '../../protocol/agreement/crypto/signatures.ts'
 import {
@@ -13,7 +13,8 @@ import {
   encodeProof,
   isSync,
 } from '../../protocol/agreement/crypto/wire.ts'
-import { Epoch, Ledger } from '../../protocol/agreement/ledger.ts'
+import { Epoch } from '../../protocol/agreement/epoch.ts'
+import { Ledger } from '../../protocol/agreement/ledger.ts'
 import { VALIDATORS_MAX } from '../../protocol/agreement/limits.ts'
 import type { Message, Signed } from '../../protocol/agreement/types.ts'
 import { Random } from '../sim/random.ts'
@@ -153,10 +154,10 @@ it('round-trips every kind of message, and never throws for truncated or modifie
     { kind: 'vote', ...COMMIT, proposal: proposal.id, ...(valid.votes[0] as Signed) },
     offer,
     { kind: 'status', number: 1, round: 2, approved: [proposal.id] },
-    { kind: 'sync', number: 3, takesCheckpoint: false },
-    { kind: 'sync', number: 3, takesCheckpoint: true },
+    { kind: 'sync', number: 3, acceptsCheckpoint: false },
+    { kind: 'sync', number: 3, acceptsCheckpoint: true },
     { kind: 'head', number: 3, isFull: true },
-    { kind: 'answer', proposal: proposal.id, isApproved: false },
+    { kind: 'answer', proposalId: proposal.id, isApproved: false },
   ]
 
   const [ledger, random] = [new Ledger(founding), new Random(1)]
@@ -189,7 +190,7 @@ it("still requires approval of a proposal in a room, even if the edge claims the
   approvals.addHandle({ addCleanup: (cleanup) => cleanup }, () => false)
   await Promise.resolve()
   await approvals.request({ ...proposal, proposer: bob })
-  expect(given).toEqual([{ kind: 'refused', proposal: proposal.id }])
+  expect(given).toEqual([{ kind: 'refused', proposalId: proposal.id }])
 })
 
 it('counts a user who is listed several times as one validator', () => {

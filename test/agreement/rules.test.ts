@@ -2,7 +2,9 @@
 // individual messages.
 
 import { expect, it } from 'vitest'
-import { Ledger, ORIGINAL_DEVICE, withdrawalKey } from '../../protocol/agreement/ledger.ts'
+import { ORIGINAL_DEVICE } from '../../protocol/agreement/epoch.ts'
+import { withdrawalKey } from '../../protocol/agreement/keys.ts'
+import { Ledger } from '../../protocol/agreement/ledger.ts'
 import type { MemberEffect } from '../../protocol/agreement/member/types.ts'
 import { type Applicant, nextMembers } from '../../protocol/agreement/network-members.ts'
 import { matchesRoom, NETWORK_ROOM } from '../../protocol/agreement/settings.ts'
@@ -147,7 +149,7 @@ function isolatedMember(members = 4) {
   world.observe = (_, effect) => effects.push(effect)
   const dispatch = (message: Certificate) => {
     world.dispatch(peer, { kind: 'message', from: EDGE, message })
-    world.dispatch(peer, { kind: 'approved', proposal: message.proposal.id })
+    world.dispatch(peer, { kind: 'approved', proposalId: message.proposal.id })
   }
   const votes = () =>
     effects.flatMap((effect) =>
@@ -345,7 +347,7 @@ it('counts refusals only from members, and once for each member', () => {
     world.dispatch(peer, {
       kind: 'message',
       from,
-      message: { kind: 'answer', proposal: proposal.id, isApproved: false },
+      message: { kind: 'answer', proposalId: proposal.id, isApproved: false },
     })
 
     return effects.some(({ kind }) => kind === 'withdraw')

@@ -5,9 +5,10 @@ import { toDecision } from '../../client/agreement/decisions.ts'
 import { verifyDecision } from '../../client/agreement/index.ts'
 import { openSuite } from '../../client/core/identity/open-suite.ts'
 import { signBallot, signProposal } from '../../protocol/agreement/crypto/signatures.ts'
-import { encodeValue, sortPeers } from '../../protocol/agreement/crypto/wire.ts'
-import { Epoch } from '../../protocol/agreement/ledger.ts'
+import { Epoch } from '../../protocol/agreement/epoch.ts'
+import { sortPeers } from '../../protocol/agreement/peer-order.ts'
 import type { Ballot, Certificate, SignedProposal } from '../../protocol/agreement/types.ts'
+import { encodeValue } from '../../protocol/agreement/values.ts'
 import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import type { SigningKey } from '../../protocol/core/crypto/suite.ts'
@@ -80,7 +81,7 @@ export async function certify(
     })
 
   const votes = await Promise.all(
-    signers.map(async (signer) => ({ signer, signature: await sign(signer) })),
+    signers.map(async (signer) => ({ signer, keyAndSignature: await sign(signer) })),
   )
   return { ...header, kind: 'certificate', proposal, votes }
 }

@@ -235,7 +235,13 @@ it('bounds vertices whose parents never arrive, and requests that are repeated',
   )
 
   for (let count = 0; count < 100; count++) {
-    world.send(evil, ada, { kind: 'sync', reason: 'gossip', number: 0, digest: '', have: [] })
+    world.send(evil, ada, {
+      kind: 'sync',
+      reason: 'gossip',
+      checkpointNumber: 0,
+      digest: '',
+      have: [],
+    })
   }
 
   world.run(200)
@@ -408,7 +414,10 @@ it('does not skip to the checkpoint of a hostile member while honest ones have t
 /** Returns the vertices with which the device answers a request for its pending ones. */
 const answerOf = (device: Device, from: Peer, nowMs: number) =>
   device.machine
-    .receive({ kind: 'sync', reason: 'fetch', number: 0, digest: '', have: [], from }, nowMs)
+    .receive(
+      { kind: 'sync', reason: 'fetch', checkpointNumber: 0, digest: '', have: [], from },
+      nowMs,
+    )
     .flatMap((effect) =>
       effect.kind === 'send' && effect.message.kind === 'vertices' ? effect.message.vertices : [],
     )
@@ -474,9 +483,9 @@ it('removes a node from the network state only when over a third of the nodes mi
     false,
   ])
 
-  expect(changesToReport('evil', nodes, (peer) => (peer === 'ada' ? 'absent' : undefined))).toEqual(
-    [],
-  )
+  expect(
+    changesToReport('evil', nodes, (peer) => ({ kind: peer === 'ada' ? 'absent' : 'unmeasured' })),
+  ).toEqual([])
 
   // A node that links to the missing one again takes its report back.
   report('evil', { type: 'link-established', peer: 'ada', roundTripMs: 1 })

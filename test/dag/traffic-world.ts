@@ -98,7 +98,7 @@ class Device {
   /** Queues an input of the agreement. Votes on other decisions are dropped unverified. */
   enqueueForAgreement(input: MemberInput): void {
     const message = input.kind === 'message' ? input.message : undefined
-    const isOld = message && 'number' in message && message.number < this.#member.ledger.number
+    const isOld = message && 'number' in message && message.number < this.#member.ledger.nextNumber
     this.#enqueue(AGREEMENT_QUEUE, {
       signatures: message === undefined || isOld ? 0 : signaturesIn(message),
       run: () => this.#world.agreement.dispatch(this.#peer, input),
@@ -135,11 +135,11 @@ class Device {
     if (effect.kind === 'send') {
       this.#send(effect.to as Device, effect.message)
     } else if (effect.kind === 'approve') {
-      this.enqueueForAgreement({ kind: 'approved', proposal: effect.id })
+      this.enqueueForAgreement({ kind: 'approved', proposalId: effect.id })
     } else if (effect.kind === 'checkpoint') {
       this.final.push(...(effect.batch?.vertices ?? []).map(({ id }) => id))
     } else if (effect.kind === 'propose') {
-      const seen = this.#member.ledger.number - 1
+      const seen = this.#member.ledger.lastNumber
       const proposal = this.#world.agreement.proposal(this.id, seen, 'dag', effect.summary)
       this.enqueueForAgreement({ kind: 'propose', proposal })
     }

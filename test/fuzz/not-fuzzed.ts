@@ -3,14 +3,14 @@
 export const NOT_FUZZED: Readonly<Record<string, readonly string[]>> = {
   'The fuzzed decoders are built from it, or it only calls formats that are fuzzed.': [
     'client/core/room/key-session.ts',
-    'client/dag/index.ts',
     'client/dag/messenger.ts',
-    'client/dag/open-dag.ts',
+    'client/dag/vertices.ts',
     'client/dht/mesh/mesh.ts',
     'client/dht/mesh/peer-discovery.ts',
     'client/mail/deliveries.ts',
     'client/mail/outbox.ts',
     'client/users/sealing-key.ts',
+    'protocol/agreement/values.ts',
     'protocol/core/base/basic-codecs.ts',
     'protocol/core/base/bytes.ts',
     'protocol/core/base/cbor-decoder.ts#readValue',

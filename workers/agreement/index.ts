@@ -3,10 +3,12 @@
 // Object that orders proposals and stores decisions.
 
 import {
-  AGREEMENT_SETTINGS,
   agreementObjectName,
   CALLER_HEADER,
   type Caller,
+} from '../../protocol/agreement/log-object.ts'
+import {
+  AGREEMENT_SETTINGS,
   findRoomSetting,
   type RoomLists,
 } from '../../protocol/agreement/settings.ts'
@@ -67,29 +69,31 @@ export const agreement: EdgeFeature = {
       query,
       responses: { 204: { description: 'The room has no agreement' } },
       async handler(c) {
-        await findLog(c)?.erase()
+        // The settings are not consulted, because they may have listed the room in the past.
+        await getLog(c).erase()
         return c.body(null, 204)
       },
     },
   },
 }
 
-/**
- * Returns the room's log, or undefined unless the edge's settings allow this room an agreement. The
- * `tag` is derived from the room's password, and each tag has a log of its own.
- */
-function findLog(c: EdgeContext): LogStub | undefined {
-  const env = c.env as Bindings
+/** The query's `tag` is derived from the room's password, and each tag has a log of its own. */
+function getLog(c: EdgeContext): LogStub {
   const room = c.req.param('room') ?? ''
-  const tag = c.req.query('tag') ?? ''
-  const setting = findRoomSetting(env, room)
-  const hasPassword = tag !== ''
+  const name = agreementObjectName(c.get('network'), room, c.req.query('tag') ?? '')
+  return (c.env as Bindings).AGREEMENT_LOGS.getByName(name)
+}
+
+/** Returns the room's log, or undefined unless the edge's settings allow this room an agreement. */
+function findLog(c: EdgeContext): LogStub | undefined {
+  const setting = findRoomSetting(c.env as Bindings, c.req.param('room') ?? '')
+  const hasPassword = Boolean(c.req.query('tag'))
   const allowsPassword = setting === 'AGREEMENT_PASSWORD_ROOMS'
   if (setting === undefined || (hasPassword && !allowsPassword)) {
     return undefined
   }
 
-  return env.AGREEMENT_LOGS.getByName(agreementObjectName(c.get('network'), room, tag))
+  return getLog(c)
 }
 
 /** Forwards the WebSocket request to the log, with a header that says who the caller is. */

@@ -2,7 +2,7 @@
 
 import type { Ban } from '../../protocol/admin/blacklist/machine.ts'
 import type { NetworkHealth } from '../../protocol/monitoring/health.ts'
-import { getBlacklist } from '../admin/blacklist/index.ts'
+import { blacklistService } from '../admin/blacklist/index.ts'
 import type { EdgeContext } from '../core/feature.ts'
 import { getNetworkStatus } from './shared-reads.ts'
 import { getCachedTopology } from './topology.ts'
@@ -34,7 +34,7 @@ export async function takeSnapshot({ c, visibility }: WatchedNetwork): Promise<S
   }
 
   const { peers } = await getCachedTopology(c, WATCH_PEERS_MAX)
-  const bans = await getBlacklist(c, network).listBans()
+  const bans = await blacklistService(c, network).listBans()
 
   return {
     health,

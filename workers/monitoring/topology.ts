@@ -3,7 +3,7 @@
 import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
 import { PEER_STATUSES } from '../../protocol/monitoring/room-detail.ts'
 import { metricsService } from '../../protocol/monitoring/service.ts'
-import { Ban, getBlacklist } from '../admin/blacklist/index.ts'
+import { Ban, blacklistService } from '../admin/blacklist/index.ts'
 import type { EdgeContext, Routes } from '../core/feature.ts'
 import { ADMIN_ERRORS } from '../core/openapi.ts'
 import { refuse } from '../core/refusal.ts'
@@ -185,7 +185,7 @@ async function networkPeer(c: EdgeContext): Promise<Response> {
   const peer = parsePeerId(id)
   const [reported, blacklisted = null] = await Promise.all([
     metricsService(c.env).peer(network, id),
-    getBlacklist(c, network).findBan(peer),
+    blacklistService(c, network).findBan(peer),
   ])
 
   const isReported = reported.status !== undefined

@@ -5,7 +5,8 @@ import { once } from 'node:events'
 import { createReadStream, createWriteStream, renameSync, rmSync } from 'node:fs'
 import { pipeline } from 'node:stream/promises'
 import { createGunzip, createGzip } from 'node:zlib'
-import type { PageContent, StoredObject } from '../../../protocol/admin/recovery/pages.ts'
+import type { StoredObject } from '../../../protocol/admin/recovery/catalog.ts'
+import type { PageContent } from '../../../protocol/admin/recovery/pages.ts'
 import { CommandError } from '../../command-error.ts'
 
 const CHUNK_BYTES = 2 ** 18

@@ -1,7 +1,8 @@
 // `npx waypost restore`: writes a backup into an edge, or rolls all objects back to a point in
 // time.
 
-import { type Outcome, storeName } from '../../../protocol/admin/recovery/pages.ts'
+import { storeName } from '../../../protocol/admin/recovery/catalog.ts'
+import type { Outcome } from '../../../protocol/admin/recovery/pages.ts'
 import { plural } from '../../../protocol/core/base/format.ts'
 import { AdminApi } from '../../admin-api.ts'
 import { CommandError } from '../../command-error.ts'

@@ -3,11 +3,8 @@
 // An object's storage comes in *pages*, each of which carries the object's current `version`. If
 // that changes between two pages, they do not form a snapshot, and we read the object again.
 
-import {
-  isEmptyPage,
-  type Page,
-  type StoredObject,
-} from '../../../protocol/admin/recovery/pages.ts'
+import type { StoredObject } from '../../../protocol/admin/recovery/catalog.ts'
+import { isEmptyPage, type Page } from '../../../protocol/admin/recovery/pages.ts'
 import type { AdminApi } from '../../admin-api.ts'
 import { showProgress } from '../../output.ts'
 import type { FilePage } from './backup-file.ts'

@@ -31,7 +31,10 @@ import { offenders, published } from './schema.ts'
 
 const EMPTY_LIST: BanList = { version: '', peers: [] }
 const [FIRST_BAN_MS] = BAN_LENGTHS_MS
-/** The storage key of the token bucket that limits how many automatic bans are stored. */
+/**
+ * The storage key of the token bucket that limits how many automatic bans are stored. The bucket is
+ * stored as the time at which it will be full again.
+ */
 const BUCKET_KEY = 'bansPaidUntilMs'
 /** The primary key of the only row in the table `published`. */
 const ONLY_ROW_KEY = 1
@@ -59,12 +62,13 @@ export class Blacklist implements BlacklistService {
     this.#tables = new Tables(ctx.storage, migrations)
   }
 
-  reportOffences({ peer, counts }: OffenceReport, version?: string): BanList | undefined {
+  /** Records the offences, which may ban the peer. Returns the same as `getListIfChanged`. */
+  reportOffences({ peer, counts }: OffenceReport, knownListVersion?: string): BanList | undefined {
     const id = peerIdText(peer)
     const effects = this.#machine.receive({ kind: 'offences', id, counts }, Date.now())
 
     // Most offences only add to a weight in memory.
-    if (effects.some(({ kind }) => kind === 'store' || kind === 'forget')) {
+    if (needsWrite(effects)) {
       if (this.#takeWriteToken()) {
         this.#store(id, effects)
       } else {
@@ -72,7 +76,7 @@ export class Blacklist implements BlacklistService {
       }
     }
 
-    return this.getListIfChanged(version)
+    return this.getListIfChanged(knownListVersion)
   }
 
   /** Returns the list of bans, or undefined if the caller already has this version. */
@@ -89,7 +93,10 @@ export class Blacklist implements BlacklistService {
     return this.#machine.listBans(Date.now())
   }
 
-  /** An administrator's changes are always stored, whatever the rate limit. */
+  /**
+   * Returns undefined if the list is full. An administrator's changes are always stored, whatever
+   * the rate limit.
+   */
   ban(peer: Uint8Array, details: AdminBanDetails): Ban | undefined {
     const id = peerIdText(peer)
     const effects = this.#machine.receive({ kind: 'ban', id, details }, Date.now())
@@ -129,28 +136,34 @@ export class Blacklist implements BlacklistService {
     return this.#loadedMachine
   }
 
-  #keepInMemory(peer: string, effects: readonly BlacklistEffect[]): void {
-    this.#unstoredBans.add(peer)
-    this.#updateUnstoredList(effects)
+  /**
+   * Skips the writes for an input about this peer, so any ban that it now has is only in memory.
+   */
+  #keepInMemory(id: string, effects: readonly BlacklistEffect[]): void {
+    this.#unstoredBans.add(id)
+    this.#dropForgotten(effects)
+    this.#rebuildServedList()
 
     // A pending timer keeps the object from hibernating, which would end the ban early.
     setTimeout(() => {}, FIRST_BAN_MS)
   }
 
-  /** Rebuilds `#listWithUnstoredBans`, without the peers that the machine has just forgotten. */
-  #updateUnstoredList(effects: readonly BlacklistEffect[]): void {
+  #dropForgotten(effects: readonly BlacklistEffect[]): void {
     for (const effect of effects) {
       if (effect.kind === 'forget') {
         this.#unstoredBans.delete(effect.id)
       }
     }
+  }
 
+  #rebuildServedList(): void {
     this.#listWithUnstoredBans =
       this.#unstoredBans.size > 0 ? toBanList(this.listBans()) : undefined
   }
 
   #takeWriteToken(): boolean {
-    const token = take(this.#kv.get<number>(BUCKET_KEY) ?? FULL, this.#rate, 1, Date.now())
+    const paidUntilMs = this.#kv.get<number>(BUCKET_KEY) ?? FULL
+    const token = take(paidUntilMs, this.#rate, 1, Date.now())
     if (token.ok) {
       this.#kv.put(BUCKET_KEY, token.paidUntilMs)
     }
@@ -158,11 +171,11 @@ export class Blacklist implements BlacklistService {
     return token.ok
   }
 
-  /** Writes the effects of an input about `peer`, and then the list of all stored bans. */
-  #store(peer: string, effects: readonly BlacklistEffect[]): void {
+  /** Writes the effects of an input about one peer, and then the list of all stored bans. */
+  #store(id: string, effects: readonly BlacklistEffect[]): void {
     // If the peer had a ban in memory, the ban or unban that we store now supersedes it.
-    if (effects.some(({ kind }) => kind === 'banned' || kind === 'unbanned')) {
-      this.#unstoredBans.delete(peer)
+    if (changesBan(effects)) {
+      this.#unstoredBans.delete(id)
     }
 
     const db = this.#tables.write()
@@ -178,12 +191,22 @@ export class Blacklist implements BlacklistService {
       }
     }
 
-    const storedBans = this.listBans().filter(({ id }) => !this.#unstoredBans.has(id))
+    const storedBans = this.listBans().filter((ban) => !this.#unstoredBans.has(ban.id))
     const row = { one: ONLY_ROW_KEY, list: toBanList(storedBans) }
     db.insert(published).values(row).onConflictDoUpdate({ target: published.one, set: row }).run()
 
-    this.#updateUnstoredList(effects)
+    this.#dropForgotten(effects)
+    this.#rebuildServedList()
   }
+}
+
+/** A new ban stores a row. An unban deletes one, and so does evicting a peer from a full table. */
+function needsWrite(effects: readonly BlacklistEffect[]): boolean {
+  return effects.some(({ kind }) => kind === 'store' || kind === 'forget')
+}
+
+function changesBan(effects: readonly BlacklistEffect[]): boolean {
+  return effects.some(({ kind }) => kind === 'banned' || kind === 'unbanned')
 }
 
 /**

@@ -13,16 +13,13 @@ import {
   blacklistClient,
 } from '../../../protocol/admin/blacklist/blacklist-cache.ts'
 import {
-  COPY_AGE_MS_MAX,
-  COPY_FRESH_MS,
   FETCH_PAUSE_MS,
+  LONG_COPY_AGE_MS,
   MESSAGES_PER_CHECK,
+  SHORT_COPY_AGE_MS,
 } from '../../../protocol/admin/blacklist/limits.ts'
-import {
-  OffenceCounter,
-  type OffenceReport,
-  toOffence,
-} from '../../../protocol/admin/blacklist/offences.ts'
+import type { BanList } from '../../../protocol/admin/blacklist/machine.ts'
+import { OffenceCounter, toOffence } from '../../../protocol/admin/blacklist/offences.ts'
 import type { ServiceEnv } from '../../../protocol/core/edge/service-object.ts'
 import { parsePeerId } from '../../../protocol/core/identity/peer-id-codec.ts'
 import type { ObjectFeature, PeerGuard, Refusal, SocketHost } from '../../core/feature.ts'
@@ -32,7 +29,7 @@ import { Blacklist } from './blacklist.ts'
 /** Shared by all objects of the isolate, so it usually outlasts an object's hibernation. */
 const copies = new BlacklistCache()
 
-class BlacklistAdmission implements PeerGuard {
+class BlacklistGuard implements PeerGuard {
   readonly #object: SocketHost
   readonly #copy: BlacklistCopy
   readonly #offences = new OffenceCounter()
@@ -41,7 +38,7 @@ class BlacklistAdmission implements PeerGuard {
   /** Number of messages since this object last fetched the list. */
   #messagesSinceFetch = 0
   /** True if a peer has joined since the last fetch. It may have been banned in the meantime. */
-  #hasUncheckedPeer = false
+  #hasJoinSinceFetch = false
   /**
    * No fetch starts before this time. The pause is set while a fetch is in progress, and stays set
    * if the fetch fails.
@@ -59,8 +56,8 @@ class BlacklistAdmission implements PeerGuard {
    */
   checkPeer(peer: Uint8Array): Refusal | undefined | Promise<Refusal | undefined> {
     const refusal = this.#findRefusal(peer)
-    if (!this.#needsFetch(COPY_FRESH_MS)) {
-      this.#hasUncheckedPeer = true
+    if (!this.#needsFetch(SHORT_COPY_AGE_MS)) {
+      this.#hasJoinSinceFetch = true
       return refusal
     }
 
@@ -80,7 +77,7 @@ class BlacklistAdmission implements PeerGuard {
     this.#messagesSinceFetch++
 
     const isBusy = this.#messagesSinceFetch >= MESSAGES_PER_CHECK
-    const maxAgeMs = isBusy || this.#hasUncheckedPeer ? COPY_FRESH_MS : COPY_AGE_MS_MAX
+    const maxAgeMs = isBusy || this.#hasJoinSinceFetch ? SHORT_COPY_AGE_MS : LONG_COPY_AGE_MS
     if (this.#needsFetch(maxAgeMs)) {
       void this.refresh()
     } else if (this.#enforcedVersion !== this.#copy.version) {
@@ -95,28 +92,32 @@ class BlacklistAdmission implements PeerGuard {
     const offence = toOffence(reason)
     const report = offence && this.#offences.count(peer, offence)
     if (report !== undefined) {
-      void this.refresh(report)
+      void this.#applyList(() => this.#service.reportOffences(report, this.#copy.version))
     }
   }
 
+  /** Fetches the list, and closes the sockets of banned peers. */
+  refresh(): Promise<void> {
+    return this.#applyList(() => this.#service.getListIfChanged(this.#copy.version))
+  }
+
+  get #service() {
+    return blacklistClient(this.#object.env as ServiceEnv, this.#object.network)
+  }
+
   /**
-   * Fetches the list and applies it. If that fails, the old copy stays in force, and the offence
-   * report is lost.
+   * Makes a call whose answer is the list, or undefined if that has not changed, and enforces the
+   * result. A failed call is not repeated, and the old copy stays in force.
    */
-  async refresh(report?: OffenceReport): Promise<void> {
-    const copy = this.#copy
-    const blacklist = blacklistClient(this.#object.env as ServiceEnv, this.#object.network)
+  async #applyList(call: () => Promise<BanList | undefined>): Promise<void> {
     this.#pausedUntilMs = Date.now() + FETCH_PAUSE_MS
 
     try {
-      const request = report
-        ? blacklist.reportOffences(report, copy.version)
-        : blacklist.getListIfChanged(copy.version)
-      const list = await request
+      const list = await call()
 
-      copy.update(list, Date.now())
+      this.#copy.update(list, Date.now())
       this.#messagesSinceFetch = 0
-      this.#hasUncheckedPeer = false
+      this.#hasJoinSinceFetch = false
       this.#pausedUntilMs = 0
     } catch (error) {
       logFailure('the blacklist could not be read', error)
@@ -152,14 +153,19 @@ class BlacklistAdmission implements PeerGuard {
   }
 }
 
+/** All guards of an isolate share their copy of the list, so a temporary one will do. */
+function enforceNewList(object: SocketHost): Promise<void> {
+  return new BlacklistGuard(object).refresh()
+}
+
 export const blacklist: ObjectFeature = {
   name: 'blacklist',
   services: { blacklist: Blacklist },
-  createPeerGuard: (object) => new BlacklistAdmission(object),
+  createPeerGuard: (object) => new BlacklistGuard(object),
   // When an administrator bans a peer, the Worker calls that peer's rooms so that they fetch the
   // new list.
   observeRoom: (room) => ({
-    observe() {},
-    onObjectMessage: () => void new BlacklistAdmission(room).refresh(),
+    observe() {}, // Bans do not depend on what happens in the room.
+    onObjectMessage: () => void enforceNewList(room),
   }),
 }

@@ -1,7 +1,7 @@
 // Keeps one object's entry in the *catalog* up to date. The catalog (catalog.ts) is the service
 // from which a backup learns which objects have stored data.
 
-import type { CatalogService, StoredObject } from '../../../protocol/admin/recovery/pages.ts'
+import type { CatalogService, StoredObject } from '../../../protocol/admin/recovery/catalog.ts'
 import { SerialQueue } from '../../../protocol/core/base/promises.ts'
 import { type ServiceEnv, serviceClient } from '../../../protocol/core/edge/service-object.ts'
 import { logFailure } from '../../core/log-failure.ts'

@@ -1,15 +1,17 @@
-// The service that lists all objects with stored data, because Cloudflare offers a Worker no way to
-// enumerate them. One catalog is enough for the whole deployment, because an object calls it only
-// on its first write and when it is deleted.
-// catalog-entry.ts makes those calls.
+// The service that tells a backup which Durable Objects have stored data, because Cloudflare offers
+// a Worker no way to enumerate them. An object is identified by its name and the *binding* of its
+// class. A deleted object stays listed for as long as Cloudflare can restore it.
+//
+// One catalog is enough for the whole deployment, because an object calls it (catalog-entry.ts)
+// only on its first write and when it is deleted.
 
-import { and, gte, lt, sql } from 'drizzle-orm'
+import { and, gte, isNotNull, lt, sql } from 'drizzle-orm'
 import {
-  CATALOG_PAGE_MAX,
+  CATALOG_LIST_MAX,
   type CatalogService,
   REWIND_WINDOW_MS,
   type StoredObject,
-} from '../../../protocol/admin/recovery/pages.ts'
+} from '../../../protocol/admin/recovery/catalog.ts'
 import { Tables } from '../../core/tables.ts'
 import { migrations } from './migrations/index.ts'
 import { objects } from './schema.ts'
@@ -36,26 +38,22 @@ export class BackupCatalog implements CatalogService {
 
   /**
    * Returns the next page of objects, ordered by name and binding. An object's name begins with its
-   * network.
+   * network. Asking for the first page also removes the objects that can no longer be restored.
    */
   list(network: string | undefined, after: StoredObject | undefined): StoredObject[] {
     const db = this.#tables.read()
     if (db === undefined) {
-      return []
+      return [] // No object has been recorded yet.
     }
 
-    const { name, binding, deletedAtMs } = objects
+    const { name, binding } = objects
 
     // '0' directly follows '/' in ASCII, so this range covers every name with the prefix.
     const rangeStart = network === undefined ? '' : `${network}/`
     const rangeEnd = network === undefined ? LAST_CHARACTER : `${network}0`
 
-    // The first page of a listing also removes objects that can no longer be restored.
     if (after === undefined) {
-      const isTooOld = lt(deletedAtMs, Date.now() - REWIND_WINDOW_MS)
-      db.delete(objects)
-        .where(and(gte(name, rangeStart), lt(name, rangeEnd), isTooOld))
-        .run()
+      this.#pruneExpired(rangeStart, rangeEnd)
     }
 
     // The page starts after the given object, or at the beginning of the range.
@@ -65,6 +63,14 @@ export class BackupCatalog implements CatalogService {
       .from(objects)
       .where(and(isNext, lt(name, rangeEnd)))
 
-    return page.orderBy(name, binding).limit(CATALOG_PAGE_MAX).all()
+    return page.orderBy(name, binding).limit(CATALOG_LIST_MAX).all()
+  }
+
+  #pruneExpired(rangeStart: string, rangeEnd: string): void {
+    const { name, deletedAtMs } = objects
+    const isInRange = and(gte(name, rangeStart), lt(name, rangeEnd))
+    const isExpired = and(isNotNull(deletedAtMs), lt(deletedAtMs, Date.now() - REWIND_WINDOW_MS))
+
+    this.#tables.write().delete(objects).where(and(isInRange, isExpired)).run()
   }
 }

@@ -3,16 +3,16 @@
 // replaced, an object restarts to discard its stale memory.
 //
 // A backup is read and written in pages (protocol/admin/recovery/pages.ts). The *catalog* lists the
-// objects that have data. `RESTORE_KEY` holds the id of an object's last restore.
+// objects that have data. `RESTORE_KEY` holds the id of the last operation that replaced the
+// storage, or that is about to rewind it.
 
-import {
-  BACKED_UP_STORES,
-  type Outcome,
-  type PageWrite,
-  type RecoveryAnswers,
-  type RecoveryRequest,
-  type StorageState,
-  storeName,
+import { BACKED_UP_STORES, storeName } from '../../../protocol/admin/recovery/catalog.ts'
+import type {
+  Outcome,
+  PageWrite,
+  RecoveryAnswers,
+  RecoveryRequest,
+  StorageState,
 } from '../../../protocol/admin/recovery/pages.ts'
 import type { ServiceEnv } from '../../../protocol/core/edge/service-object.ts'
 import type { ObjectFeature, ObjectPart } from '../../core/feature.ts'
@@ -28,6 +28,7 @@ const bindings = new WeakMap<object, string | undefined>()
 export const recovery: ObjectFeature = {
   name: 'recovery',
   services: { catalog: BackupCatalog },
+  /** An object is backed up only if it has a name, and its store is in `BACKED_UP_STORES`. */
   createPart(ctx, env, objectClass) {
     const { name } = ctx.id
     if (name === undefined) {
@@ -79,37 +80,34 @@ class Recovery implements ObjectPart {
     this.#entry = entry
   }
 
-  async onWorkerRequest(query: RecoveryRequest): Promise<RecoveryAnswers[keyof RecoveryAnswers]> {
+  async onWorkerRequest(request: RecoveryRequest): Promise<RecoveryAnswers[keyof RecoveryAnswers]> {
     const { storage } = this.#ctx
-    switch (query.kind) {
+    switch (request.kind) {
       case 'read': {
         this.#instanceId ??= crypto.randomUUID()
         const alarmAtMs = await storage.getAlarm()
 
         // SQLite counts every write since the object started, including those to key-value storage.
         const { writes } = storage.sql.exec('SELECT total_changes() AS writes').one()
-        return readPage(storage, query.cursor, alarmAtMs, `${this.#instanceId}.${writes}`)
+        return readPage(storage, request.cursor, alarmAtMs, `${this.#instanceId}.${writes}`)
       }
 
       case 'write':
-        return this.#write(query)
+        return this.#write(request)
 
       // The Worker stores a marker before a rewind. If it is gone afterwards, the rewind worked.
       case 'mark':
-        storage.kv.put(RESTORE_KEY, query.restore)
+        storage.kv.put(RESTORE_KEY, request.operationId)
         return
 
       case 'rewind':
-        return this.#rewind(query.toMs)
+        return this.#rewind(request.toMs)
 
       case 'erase':
-        // `settled` waits for our calls to the catalog. Deleting causes one more, which must finish
-        // before the restart cuts it off.
-        await this.#entry.settled
-        return this.#restartAfter(() => deleteEverything(storage).then(() => this.#entry.settled))
+        return this.#erase()
 
-      case 'confirm':
-        return this.#confirm()
+      case 'readState':
+        return this.#readState()
     }
   }
 
@@ -117,14 +115,25 @@ class Recovery implements ObjectPart {
    * A restart aborts the request that caused it, so the Worker calls this afterwards to learn the
    * outcome. It also registers the object in the catalog again.
    */
-  async #confirm(): Promise<StorageState> {
+  async #readState(): Promise<StorageState> {
     const { storage } = this.#ctx
     const isRegistered = await this.#entry.renew()
     if (!isRegistered) {
       throw new Error('the catalog does not answer')
     }
 
-    return { lastRestore: storage.kv.get<string>(RESTORE_KEY), isEmpty: !hasData(storage) }
+    return { lastOperationId: storage.kv.get<string>(RESTORE_KEY), isEmpty: !hasData(storage) }
+  }
+
+  async #erase(): Promise<undefined> {
+    // Our earlier calls to the catalog finish first, while other events can still run.
+    await this.#entry.settled
+
+    return this.#restartAfter(async () => {
+      // The entry notices the deletion, and tells the catalog. The restart must not cut that off.
+      await deleteEverything(this.#ctx.storage)
+      await this.#entry.settled
+    })
   }
 
   /** Returns a page's outcome. After the last page of a restore, the object restarts instead. */
@@ -133,13 +142,14 @@ class Recovery implements ObjectPart {
 
     // The client resends the last page if our response was lost, and the repeated page must not
     // overwrite data written since the restore.
-    if (storage.kv.get(RESTORE_KEY) === write.restore) {
+    if (storage.kv.get(RESTORE_KEY) === write.operationId) {
       return 'restored'
     }
 
     try {
       const { outcome, alarmAtMs } = writePage(storage, write)
-      if (outcome !== 'restored') {
+      const hasReplacedStorage = outcome === 'restored'
+      if (!hasReplacedStorage) {
         return outcome
       }
 
@@ -147,8 +157,8 @@ class Recovery implements ObjectPart {
         alarmAtMs ? storage.setAlarm(alarmAtMs) : storage.deleteAlarm(),
       )
     } catch (error) {
-      // The Worker reports a RangeError as a fault of the request.
-      throw new RangeError((error as Error).message)
+      // A bad page makes SQLite throw plain errors, which we cannot tell from any others.
+      throw toRefusal(error)
     }
   }
 
@@ -158,13 +168,16 @@ class Recovery implements ObjectPart {
     try {
       await storage.onNextSessionRestoreBookmark(await storage.getBookmarkForTime(toMs))
     } catch (error) {
-      throw new RangeError((error as Error).message)
+      throw toRefusal(error)
     }
 
     return this.#restartAfter(async () => {})
   }
 
-  /** Runs `work` and then restarts the object. No other event can run in between. */
+  /**
+   * Runs `work` and then restarts the object. No other event can run in between. The restart aborts
+   * the current request, so its caller never gets the result.
+   */
   #restartAfter(work: () => Promise<unknown>): Promise<undefined> {
     return this.#ctx.blockConcurrencyWhile(async () => {
       await work()
@@ -174,4 +187,9 @@ class Recovery implements ObjectPart {
       return undefined
     })
   }
+}
+
+/** The Worker passes the message of a RangeError on to the administrator. */
+function toRefusal(cause: unknown): RangeError {
+  return new RangeError((cause as Error).message, { cause })
 }

@@ -2,8 +2,8 @@
 // key-value entries. index.ts calls `readPage` for one page at a time, and each page ends with a
 // cursor that says where the next one starts. writer.ts restores these pages.
 
-import { PAGE_BATCH_ROWS, PAGE_LENGTH } from '../../../protocol/admin/recovery/pages.ts'
-import { fromJson, toJson } from './values.ts'
+import { PAGE_BATCH_ROWS, PAGE_TARGET_CHARACTERS } from '../../../protocol/admin/recovery/pages.ts'
+import { fromJsonSafe, toJsonSafe } from './values.ts'
 
 /** The prefix of this feature's own keys and tables, which are excluded from backups. */
 export const RECOVERY_PREFIX = '_recovery_'
@@ -30,47 +30,44 @@ export function hasData(storage: DurableObjectStorage): boolean {
   return !itemsAfter(storage, undefined).next().done
 }
 
-/**
- * Returns a `Page` as JSON. Rows are serialized one at a time, because their total length decides
- * where the page ends.
- */
+/** Returns a `Page` as JSON. The caller supplies a `version` that changes with every write. */
 export function readPage(
   storage: DurableObjectStorage,
   cursor: string | undefined,
   alarmAtMs: number | null,
   version: string,
 ): string {
-  const after = cursor === undefined ? undefined : (fromJson(JSON.parse(cursor)) as Cursor)
-  const rows: string[] = []
-  const entries: string[] = []
-  let nextCursor: string | null = null
-  let length = 0
+  const after = cursor === undefined ? undefined : (fromJsonSafe(JSON.parse(cursor)) as Cursor)
+  const rows: unknown[] = []
+  const entries: unknown[] = []
+  let next: string | null = null
+  let characters = 0
 
-  for (const { table, key, values } of itemsAfter(storage, after)) {
-    const text = JSON.stringify(toJson(values))
+  for (const { table, key, record } of itemsAfter(storage, after)) {
+    const safeRecord = toJsonSafe(record)
     const list = table === KEY_VALUE_TABLE ? entries : rows
-    list.push(text)
-    length += text.length
+    list.push(safeRecord)
+    characters += JSON.stringify(safeRecord).length
 
-    if (length >= PAGE_LENGTH) {
-      nextCursor = JSON.stringify(toJson([table, key] satisfies Cursor))
+    if (characters >= PAGE_TARGET_CHARACTERS) {
+      next = JSON.stringify(toJsonSafe([table, key] satisfies Cursor))
       break
     }
   }
 
   // Only the first page has the schema and the alarm.
-  const schema = JSON.stringify(readSchema(storage).map(({ sql }) => sql))
-  const head = cursor === undefined ? `"schema":${schema},"alarmAtMs":${alarmAtMs},` : ''
-  const content = `{${head}"rows":[${rows.join(',')}],"entries":[${entries.join(',')}]}`
+  const schema = readSchema(storage).map(({ sql }) => sql)
+  const content = cursor === undefined ? { schema, alarmAtMs, rows, entries } : { rows, entries }
 
-  return `{"content":${content},"next":${JSON.stringify(nextCursor)},"version":"${version}"}`
+  return JSON.stringify({ content, next, version })
 }
 
 /** A row of a table, or an entry of the key-value storage. */
 interface Item {
   readonly table: string
   readonly key: readonly unknown[]
-  readonly values: readonly unknown[]
+  /** What a page holds: `[table, ...columns]` for a row, and `[key, value]` for an entry. */
+  readonly record: readonly unknown[]
 }
 
 /**
@@ -78,11 +75,9 @@ interface Item {
  * drop a table while a query still has unread rows.
  */
 function* itemsAfter(storage: DurableObjectStorage, after: Cursor | undefined): Generator<Item> {
-  const tables = [...listTables(storage), KEY_VALUE_TABLE]
   const [lastTable, lastKey] = after ?? []
-  const firstIndex = lastTable === undefined ? 0 : tables.indexOf(lastTable)
 
-  for (const table of tables.slice(firstIndex)) {
+  for (const table of tablesFrom(storage, lastTable)) {
     const read = table === KEY_VALUE_TABLE ? entryReader(storage) : rowReader(storage, table)
 
     let batch = read(table === lastTable ? lastKey : undefined)
@@ -93,6 +88,19 @@ function* itemsAfter(storage: DurableObjectStorage, after: Cursor | undefined): 
   }
 }
 
+/**
+ * Returns the tables that remain to be read, followed by the key-value storage. They are in order
+ * of their names, so we can continue even if `first` has been dropped since the previous page.
+ */
+function tablesFrom(storage: DurableObjectStorage, first: string | undefined): string[] {
+  if (first === KEY_VALUE_TABLE) {
+    return [KEY_VALUE_TABLE]
+  }
+
+  const remaining = listTables(storage).filter((table) => first === undefined || table >= first)
+  return [...remaining, KEY_VALUE_TABLE]
+}
+
 /** Returns the next few items after the given key. An empty batch marks the end. */
 type BatchReader = (afterKey: readonly unknown[] | undefined) => Item[]
 
@@ -101,9 +109,10 @@ function entryReader({ kv }: DurableObjectStorage): BatchReader {
     const start = afterKey === undefined ? {} : { startAfter: String(afterKey[0]) }
     const entries = [...kv.list({ limit: PAGE_BATCH_ROWS, ...start })]
 
+    // This feature has only two keys, so they cannot fill a batch and make it look like the end.
     return entries
       .filter(([name]) => !name.startsWith(RECOVERY_PREFIX))
-      .map(([name, value]) => ({ table: KEY_VALUE_TABLE, key: [name], values: [name, value] }))
+      .map(([name, value]) => ({ table: KEY_VALUE_TABLE, key: [name], record: [name, value] }))
   }
 }
 
@@ -127,7 +136,7 @@ function rowReader({ sql }: DurableObjectStorage, table: string): BatchReader {
     return [...sql.exec(query, ...(afterKey ?? [])).raw()].map((row) => ({
       table,
       key: row.slice(0, keyColumns.length),
-      values: [table, ...row.slice(keyColumns.length)],
+      record: [table, ...row.slice(keyColumns.length)],
     }))
   }
 }

@@ -37,7 +37,7 @@ const mapFields = (object: object, map: (value: unknown) => unknown) =>
  * Throws a TypeError if the value has an unsupported type, so that a backup never loses a value
  * silently.
  */
-export function toJson(value: unknown): unknown {
+export function toJsonSafe(value: unknown): unknown {
   if (value === undefined) {
     return { undefined: true }
   }
@@ -50,12 +50,16 @@ export function toJson(value: unknown): unknown {
     return { number: `${value}` }
   }
 
+  if (Object.is(value, -0)) {
+    return { number: '-0' }
+  }
+
   if (typeof value !== 'object' || value === null) {
     return value
   }
 
   if (Array.isArray(value)) {
-    return Array.from(value, toJson)
+    return Array.from(value, toJsonSafe)
   }
 
   if (value instanceof ArrayBuffer) {
@@ -63,15 +67,15 @@ export function toJson(value: unknown): unknown {
   }
 
   if (value instanceof Map) {
-    return { Map: toJson([...value]) }
+    return { Map: toJsonSafe([...value]) }
   }
 
   if (value instanceof Set) {
-    return { Set: toJson([...value]) }
+    return { Set: toJsonSafe([...value]) }
   }
 
   if (value instanceof Date) {
-    return { Date: value.getTime() }
+    return { Date: toJsonSafe(value.getTime()) }
   }
 
   for (const [name, view] of Object.entries(TYPED_ARRAYS)) {
@@ -83,20 +87,20 @@ export function toJson(value: unknown): unknown {
   }
 
   if (Object.getPrototypeOf(value) === Object.prototype) {
-    return { Object: mapFields(value, toJson) }
+    return { Object: mapFields(value, toJsonSafe) }
   }
 
   throw new TypeError(`a backup cannot hold ${Object.prototype.toString.call(value)}`)
 }
 
-/** Reverses `toJson`. Throws a TypeError for an unknown type. */
-export function fromJson(json: unknown): unknown {
+/** Reverses `toJsonSafe`. Throws a TypeError for an unknown type. */
+export function fromJsonSafe(json: unknown): unknown {
   if (typeof json !== 'object' || json === null) {
     return json
   }
 
   if (Array.isArray(json)) {
-    return json.map(fromJson)
+    return json.map(fromJsonSafe)
   }
 
   const [type = '', value] = Object.entries(json)[0] ?? []
@@ -114,13 +118,13 @@ export function fromJson(json: unknown): unknown {
     case 'ArrayBuffer':
       return decodeBase64(value)
     case 'Map':
-      return new Map(fromJson(value) as [unknown, unknown][])
+      return new Map(fromJsonSafe(value) as [unknown, unknown][])
     case 'Set':
-      return new Set(fromJson(value) as unknown[])
+      return new Set(fromJsonSafe(value) as unknown[])
     case 'Date':
-      return new Date(value)
+      return new Date(fromJsonSafe(value) as number)
     case 'Object':
-      return mapFields(value, fromJson)
+      return mapFields(value, fromJsonSafe)
     default:
       throw new TypeError('a value has an unknown type')
   }

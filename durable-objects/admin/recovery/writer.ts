@@ -10,7 +10,7 @@ import {
 } from '../../../protocol/admin/recovery/pages.ts'
 import { RESTORE_KEY } from '../../core/storage-events.ts'
 import { hasData, listTables, quoted, RECOVERY_PREFIX } from './reader.ts'
-import { fromJson } from './values.ts'
+import { fromJsonSafe } from './values.ts'
 
 const STAGING_TABLE = `${RECOVERY_PREFIX}pages`
 const CREATE_STAGING_TABLE = `CREATE TABLE IF NOT EXISTS ${STAGING_TABLE} (restore TEXT NOT NULL, page INTEGER NOT NULL, part BLOB NOT NULL)`
@@ -56,12 +56,12 @@ export function writePage(storage: DurableObjectStorage, write: PageWrite): Writ
 }
 
 /** Stores a page in parts, because it may be larger than a row can be. */
-function stagePage(sql: SqlStorage, { restore, number: pageNumber, bytes }: PageWrite): void {
+function stagePage(sql: SqlStorage, { operationId, number: pageNumber, bytes }: PageWrite): void {
   sql.exec(CREATE_STAGING_TABLE)
 
   for (let offset = 0; offset < bytes.length; offset += STAGED_ROW_BYTES) {
     const part = bytes.slice(offset, offset + STAGED_ROW_BYTES)
-    sql.exec(`INSERT INTO ${STAGING_TABLE} VALUES (?, ?, ?)`, restore, pageNumber, part.buffer)
+    sql.exec(`INSERT INTO ${STAGING_TABLE} VALUES (?, ?, ?)`, operationId, pageNumber, part.buffer)
   }
 }
 
@@ -84,7 +84,7 @@ function applyPages(storage: DurableObjectStorage, lastPage: PageWrite): Written
   }
 
   sql.exec(`DROP TABLE IF EXISTS ${STAGING_TABLE}`)
-  storage.kv.put(RESTORE_KEY, lastPage.restore)
+  storage.kv.put(RESTORE_KEY, lastPage.operationId)
 
   const hasAlarm = typeof alarmAtMs === 'number' && alarmAtMs > 0
   return { outcome: 'restored', alarmAtMs: hasAlarm ? alarmAtMs : null }
@@ -94,12 +94,15 @@ function applyPages(storage: DurableObjectStorage, lastPage: PageWrite): Written
  * Checks that the previous page is staged, and discards any earlier copy of the current page. Such
  * a copy exists if our response was lost and the client resent the page.
  */
-function prepareForLaterPage(sql: SqlStorage, { restore, number: pageNumber }: PageWrite): void {
+function prepareForLaterPage(
+  sql: SqlStorage,
+  { operationId, number: pageNumber }: PageWrite,
+): void {
   sql.exec(CREATE_STAGING_TABLE)
 
   const previousPage = sql.exec(
     `SELECT 1 FROM ${STAGING_TABLE} WHERE restore = ? AND page = ?`,
-    restore,
+    operationId,
     pageNumber - 1,
   )
 
@@ -142,10 +145,10 @@ function insertPage(
 
   for (const [table, ...values] of rows) {
     const placeholders = values.map(() => '?').join()
-    sql.exec(`INSERT INTO ${quoted(table)} VALUES (${placeholders})`, ...values.map(fromJson))
+    sql.exec(`INSERT INTO ${quoted(table)} VALUES (${placeholders})`, ...values.map(fromJsonSafe))
   }
 
   for (const [key, value] of entries) {
-    kv.put(key, fromJson(value))
+    kv.put(key, fromJsonSafe(value))
   }
 }

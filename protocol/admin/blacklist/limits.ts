@@ -18,12 +18,12 @@ export const BAN_UNTIL_MS_MAX = 8_640_000_000_000_000
  * A copy of the list that is older than this is refreshed when a peer joins, when the object is
  * busy, or when a banned peer connects.
  */
-export const COPY_FRESH_MS = 30_000
+export const SHORT_COPY_AGE_MS = 30_000
 /**
  * Any message or HTTP request refreshes a copy that is older than this. A quiet room therefore
  * fetches the list at most 12 times an hour.
  */
-export const COPY_AGE_MS_MAX = 300_000
+export const LONG_COPY_AGE_MS = 300_000
 /**
  * Number of messages after which an object counts as busy. Cloudflare bills 100 messages as five
  * requests, so one more request to refresh the list adds only 20%.

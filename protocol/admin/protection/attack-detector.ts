@@ -60,35 +60,56 @@ interface PenalizedAttack extends Attack {
 }
 
 /** The requests of one pattern in the current window. */
-interface Tally {
-  requests: number
-  refused: number
-  /** Refused requests per source address. */
-  readonly refusalsBySource: Map<string, number>
-  /**
-   * The sum of `refusalsBySource`, in which one address counts for at most
-   * `ATTACK_SOURCE_SHARE` of the number of requests that makes an attack.
-   */
-  cappedRefusals: number
+class Tally {
+  requests = 0
+  refused = 0
+  /** Like `refused`, but it leaves out the refusals of a source that is over its share. */
+  #cappedRefusals = 0
   /**
    * When the table is full, a new tally replaces the smallest one and inherits its requests.
    * Otherwise the new pattern would start from zero, and always be the next to be evicted.
    */
   readonly inheritedRequests: number
+  readonly #refusalsBySource = new Map<string, number>()
+
+  constructor(inheritedRequests: number) {
+    this.inheritedRequests = inheritedRequests
+  }
+
+  countRefusal(source: string, requestsMin: number): void {
+    const earlierRefusals = this.#refusalsBySource.get(source) ?? 0
+    this.refused++
+
+    if (earlierRefusals < requestsMin * ATTACK_SOURCE_SHARE) {
+      this.#cappedRefusals++
+    }
+
+    const isTracked = this.#refusalsBySource.has(source)
+    const hasRoom = this.#refusalsBySource.size < SOURCES_MAX
+    if (isTracked || hasRoom) {
+      this.#refusalsBySource.set(source, earlierRefusals + 1)
+    }
+  }
+
+  /** Each source counts for at most 5% of `requestsMin`, so reaching 90% takes 18 of them. */
+  hasManySources(requestsMin: number): boolean {
+    return this.#cappedRefusals >= requestsMin * ATTACK_REFUSED_SHARE
+  }
 }
 
 export class AttackDetector {
   readonly #tallies = new Map<string, Tally>()
-  readonly #attacks = new Map<string, PenalizedAttack>()
+  readonly #penalized = new Map<string, PenalizedAttack>()
   #windowEndsAtMs = 0
 
-  get hasAttacks(): boolean {
-    return this.#attacks.size > 0
+  get hasPenalties(): boolean {
+    return this.#penalized.size > 0
   }
 
   /**
    * Counts a request. Returns an attack if the request's pattern has occurred at least
-   * `requestsMin` times in this window, and nearly all of those requests were refused.
+   * `requestsMin` times in this window, and nearly all of those requests were refused. An attack
+   * that deserves a penalty is also stored, and is ignored if the table has no room for it.
    */
   count(request: CountedRequest, requestsMin: number, nowMs: number): Attack | undefined {
     const { pattern, isRefused, source } = request
@@ -101,7 +122,7 @@ export class AttackDetector {
     tally.requests++
 
     if (isRefused) {
-      countRefusal(tally, source, requestsMin * ATTACK_SOURCE_SHARE)
+      tally.countRefusal(source, requestsMin)
     }
 
     const isMostlyRefused = tally.refused >= tally.requests * ATTACK_REFUSED_SHARE
@@ -109,16 +130,16 @@ export class AttackDetector {
       return undefined
     }
 
-    const isFromFewAddresses = tally.cappedRefusals < requestsMin * ATTACK_REFUSED_SHARE
-    if (isFromFewAddresses) {
+    if (!tally.hasManySources(requestsMin)) {
       return { ...pattern, penalty: 'none' }
     }
 
-    const attack = this.#activeAttack(key, nowMs) ?? this.#beginAttack(key, pattern, nowMs)
-    if (attack !== undefined) {
-      prolong(attack, nowMs)
+    const attack = this.#activeAttack(key, nowMs)
+    if (attack === undefined) {
+      return this.#beginAttack(key, pattern, nowMs)
     }
 
+    extendOrBlock(attack, nowMs)
     return attack
   }
 
@@ -129,23 +150,23 @@ export class AttackDetector {
   }
 
   /**
-   * Returns true if the client fingerprint is part of an attack. The route is ignored, because a
+   * Returns true if the client fingerprint is under a penalty. The route is ignored, because a
    * client gets its challenge from one route and submits the solution to another.
    */
   isAttacker(client: string, nowMs: number): boolean {
-    return [...this.#attacks.values()].some(
+    return [...this.#penalized.values()].some(
       (attack) => attack.client === client && nowMs < attack.untilMs,
     )
   }
 
   #activeAttack(key: string, nowMs: number): PenalizedAttack | undefined {
-    const attack = this.#attacks.get(key)
+    const attack = this.#penalized.get(key)
     return attack !== undefined && nowMs < attack.untilMs ? attack : undefined
   }
 
   /** Returns undefined if we already track as many attacks as we can. */
   #beginAttack(key: string, pattern: Pattern, nowMs: number): PenalizedAttack | undefined {
-    if (this.#attacks.size >= PATTERNS_MAX && !this.#attacks.has(key)) {
+    if (this.#penalized.size >= PATTERNS_MAX && !this.#penalized.has(key)) {
       return undefined
     }
 
@@ -153,9 +174,9 @@ export class AttackDetector {
       ...pattern,
       penalty: 'proof-of-work',
       sinceMs: nowMs,
-      untilMs: nowMs,
+      untilMs: nowMs + ATTACK_QUIET_MS,
     }
-    this.#attacks.set(key, attack)
+    this.#penalized.set(key, attack)
     return attack
   }
 
@@ -163,9 +184,9 @@ export class AttackDetector {
     this.#windowEndsAtMs = nowMs + ATTACK_WINDOW_MS
     this.#tallies.clear()
 
-    for (const [key, { untilMs }] of this.#attacks) {
+    for (const [key, { untilMs }] of this.#penalized) {
       if (untilMs <= nowMs) {
-        this.#attacks.delete(key)
+        this.#penalized.delete(key)
       }
     }
   }
@@ -187,13 +208,7 @@ export class AttackDetector {
       this.#tallies.delete(smallest.key)
     }
 
-    const tally = {
-      requests: 0,
-      refused: 0,
-      refusalsBySource: new Map(),
-      cappedRefusals: 0,
-      inheritedRequests,
-    }
+    const tally = new Tally(inheritedRequests)
     this.#tallies.set(key, tally)
     return tally
   }
@@ -201,21 +216,8 @@ export class AttackDetector {
 
 const patternKey = ({ client, route }: Pattern) => `${route} ${client}`
 
-function countRefusal(tally: Tally, source: string, perSourceMax: number): void {
-  const earlierRefusals = tally.refusalsBySource.get(source) ?? 0
-  tally.refused++
-
-  if (earlierRefusals < perSourceMax) {
-    tally.cappedRefusals++
-  }
-
-  if (earlierRefusals > 0 || tally.refusalsBySource.size < SOURCES_MAX) {
-    tally.refusalsBySource.set(source, earlierRefusals + 1)
-  }
-}
-
 /** Prolongs an attack, and blocks it once it has lasted long enough. A block is never extended. */
-function prolong(attack: PenalizedAttack, nowMs: number): void {
+function extendOrBlock(attack: PenalizedAttack, nowMs: number): void {
   if (attack.penalty === 'block') {
     return
   }

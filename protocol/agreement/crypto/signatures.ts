@@ -1,42 +1,42 @@
 // Signs and verifies the messages with which the members of an agreement vote on a numbered
 // sequence of decisions. The state machines receive only messages that have passed these checks.
 //
-// Proposals are signed, and the founding one creates the agreement. In each round, a leader signs
-// an offer of one proposal, and each vote signs a *ballot* for it. A *certificate* is a proposal
-// with a quorum of votes, or with the leader's signature for an offer.
+// A round of voting has three phases: its leader signs an `offer` of one proposal, and the voting
+// members then sign `prepare` and `commit`. Each signs a *ballot*, which names the decision, round,
+// phase and proposal. A *certificate* holds the signatures that complete a phase. Members can
+// change, so a vote counts only in its *epoch*, the period of one member list.
 //
-// Votes are checked against the validators of one epoch, because the members can change. To prove a
-// decision, a chain of certificates leads to it from a trusted proposal, through each such change.
+// Decoding derives each `signer` and `proposer` from the public key next to the signature, so a
+// valid signature proves those ids.
 
 import { tryDecode } from '../../core/base/basic-codecs.ts'
 import { concat, utf8 } from '../../core/base/bytes.ts'
 import { toBase64url } from '../../core/base/encoding.ts'
 import { type Hash, SIZES, type SigningKey, type Suite } from '../../core/crypto/suite.ts'
-import { Epoch, type Ledger } from '../ledger.ts'
+import type { Epoch } from '../epoch.ts'
+import type { Ledger } from '../ledger.ts'
+import { isSorted } from '../peer-order.ts'
 import type { Ballot, Certificate, Message, Signed, SignedProposal } from '../types.ts'
 import {
   type Draft,
   decodeProposal,
   encodeBallot,
   encodeDraft,
-  identifyCertificate,
-  identifyMessage,
-  identifyProposal,
-  isSorted,
   KEY_AND_SIGNATURE_BYTES,
   MESSAGE,
-  PROOF,
+  messageWithIds,
 } from './wire.ts'
 
 export type Crypto = Pick<Suite, 'hash' | 'signatures'>
 
+/** The vertices of a DAG (protocol/dag) are signed as proposals too, and share this label. */
 const PROPOSAL_CONTEXT = utf8('waypost/1 vertex')
 const VOTE_CONTEXT = utf8('waypost/1 vote')
 const PASSWORD_TAG_BYTES = 16
 
 /**
- * A founding proposal carries this hash in place of an agreement id, so that it cannot be replayed
- * in another room.
+ * The `founding` proposal, which creates an agreement, carries this hash in place of an agreement
+ * id, so that it cannot be replayed in another room.
  */
 export async function roomHash(hash: Hash, objectName: string): Promise<string> {
   return toBase64url(await hash.sha256(utf8(`waypost/1 agreement ${objectName}`)))
@@ -53,13 +53,13 @@ export async function passwordTag(hash: Hash, passwordKey: Uint8Array): Promise<
 
 export async function signProposal(
   hash: Hash,
-  key: SigningKey,
+  signingKey: SigningKey,
   draft: Draft,
 ): Promise<SignedProposal> {
   const body = encodeDraft(draft)
-  const signature = await key.sign(PROPOSAL_CONTEXT, body)
+  const signature = await signingKey.sign(PROPOSAL_CONTEXT, body)
 
-  return decodeProposal(hash, concat([body, key.publicKey, signature]))
+  return decodeProposal(hash, concat([body, signingKey.publicKey, signature]))
 }
 
 /** Resolves to true if the proposal names this agreement, and its proposer's signature is valid. */
@@ -88,25 +88,21 @@ function verify(
 
 /**
  * Returns the bytes to sign for a ballot. A vote includes the id of the epoch, so that it cannot be
- * counted under a different list of members. An offer, with which the leader of a round puts a
- * proposal to the vote, includes the id of the agreement instead.
+ * counted under a different list of members. An offer includes the id of the agreement instead.
  */
 function ballotBytes(agreement: string, epoch: Epoch, ballot: Ballot): Uint8Array {
   return encodeBallot(ballot.phase === 'offer' ? agreement : epoch.id, ballot)
 }
 
-/**
- * Signs a ballot, and resolves to the vote's `signature` field: the public key followed by the
- * signature.
- */
+/** Resolves to the public key, followed by the signature of the ballot. */
 export async function signBallot(
-  key: SigningKey,
+  signingKey: SigningKey,
   agreement: string,
   epoch: Epoch,
   ballot: Ballot,
 ): Promise<Uint8Array> {
-  const signature = await key.sign(VOTE_CONTEXT, ballotBytes(agreement, epoch, ballot))
-  return concat([key.publicKey, signature])
+  const signature = await signingKey.sign(VOTE_CONTEXT, ballotBytes(agreement, epoch, ballot))
+  return concat([signingKey.publicKey, signature])
 }
 
 async function areSignaturesValid(
@@ -114,8 +110,8 @@ async function areSignaturesValid(
   bytes: Uint8Array,
   votes: readonly Signed[],
 ): Promise<boolean> {
-  for (const { signature } of votes) {
-    if (!(await verify(crypto, signature, VOTE_CONTEXT, bytes))) {
+  for (const { keyAndSignature } of votes) {
+    if (!(await verify(crypto, keyAndSignature, VOTE_CONTEXT, bytes))) {
       return false
     }
   }
@@ -129,7 +125,7 @@ async function areValidatorVotes(
   ballot: Ballot,
   votes: readonly Signed[],
 ): Promise<boolean> {
-  // An offer is valid only inside a certificate, never as a vote.
+  // Only a round's leader may sign an offer, and it sends that inside a certificate.
   if (ballot.phase === 'offer' || !votes.every(({ signer }) => epoch.isValidator(signer))) {
     return false
   }
@@ -137,50 +133,62 @@ async function areValidatorVotes(
   return areSignaturesValid(crypto, encodeBallot(epoch.id, ballot), votes)
 }
 
+function ballotOf({ number, round, phase, proposal }: Certificate): Ballot {
+  return { number, round, phase, proposal: proposal.id }
+}
+
 /** The signers must be in ascending order, which ensures that none of them is counted twice. */
-async function hasQuorum(crypto: Crypto, epoch: Epoch, certificate: Certificate): Promise<boolean> {
-  const { proposal, votes } = certificate
+export async function hasQuorum(
+  crypto: Crypto,
+  epoch: Epoch,
+  certificate: Certificate,
+): Promise<boolean> {
+  const { votes } = certificate
   return (
     votes.length === epoch.quorum &&
     isSorted(votes.map(({ signer }) => signer)) &&
-    areValidatorVotes(crypto, epoch, { ...certificate, proposal: proposal.id }, votes)
+    areValidatorVotes(crypto, epoch, ballotOf(certificate), votes)
+  )
+}
+
+/** Any one valid signature will do here. The machine checks that its signer leads the round. */
+async function isSignedOffer(
+  crypto: Crypto,
+  { founding, epoch }: Ledger,
+  offer: Certificate,
+): Promise<boolean> {
+  const bytes = ballotBytes(founding.id, epoch, ballotOf(offer))
+  return (
+    offer.votes.length === 1 &&
+    (await areSignaturesValid(crypto, bytes, offer.votes)) &&
+    isSignedFor(crypto, founding.id, offer.proposal)
   )
 }
 
 /** Checks the signatures that a message of this kind must carry. */
-async function isAuthentic(
-  crypto: Crypto,
-  { founding, epoch }: Ledger,
-  message: Message,
-): Promise<boolean> {
-  // Two peers may try to found the agreement at once. The loser's founding proposal does not name
-  // our agreement, but it is no forgery, so we let it through. The ledger rejects it.
-  if (message.kind === 'proposal') {
-    return message.proposal.key === 'founding' || isSignedFor(crypto, founding.id, message.proposal)
-  }
+async function isAuthentic(crypto: Crypto, ledger: Ledger, message: Message): Promise<boolean> {
+  switch (message.kind) {
+    case 'proposal': {
+      // Two peers may try to found the agreement at once. The loser's founding proposal does not
+      // name our agreement, but it is no forgery, so we let it through. The ledger rejects it.
+      const isFounding = message.proposal.key === 'founding'
+      return isFounding || isSignedFor(crypto, ledger.founding.id, message.proposal)
+    }
 
-  if (message.kind === 'vote') {
-    return areValidatorVotes(crypto, epoch, message, [message])
-  }
+    case 'vote': {
+      const { signer, keyAndSignature, ...ballot } = message
+      return areValidatorVotes(crypto, ledger.epoch, ballot, [{ signer, keyAndSignature }])
+    }
 
-  // The remaining kinds are not signed. The link or the socket authenticates their sender.
-  if (message.kind !== 'certificate') {
-    return true
-  }
+    case 'certificate':
+      return message.phase === 'offer'
+        ? isSignedOffer(crypto, ledger, message)
+        : hasQuorum(crypto, ledger.epoch, message)
 
-  if (message.phase !== 'offer') {
-    return hasQuorum(crypto, epoch, message)
+    // The remaining kinds are not signed. The link or the socket authenticates their sender.
+    default:
+      return true
   }
-
-  // An offer needs only one valid signature here. The machine checks that its signer leads the
-  // round.
-  const { proposal, votes } = message
-  const bytes = ballotBytes(founding.id, epoch, { ...message, proposal: proposal.id })
-  return (
-    votes.length === 1 &&
-    (await areSignaturesValid(crypto, bytes, votes)) &&
-    isSignedFor(crypto, founding.id, proposal)
-  )
 }
 
 /**
@@ -197,67 +205,21 @@ export async function checkMessage(
     return 'malformed'
   }
 
-  // Votes must be verified against the members of their decision, and the ledger knows those only
-  // for the current one. The exception is a new peer that is still catching up (`takesCheckpoint`).
-  // It gets certificates that the edge alone has signed, whichever decision they are for.
+  // The ledger knows the members only for the current decision, so we cannot verify votes on any
+  // other. The exception is a new peer in a network's agreement. Its ledger still has the edge as
+  // the only member, and the edge signs a selection of later decisions for it (a *checkpoint*).
   const hasVotes =
     parsed.kind === 'vote' || (parsed.kind === 'certificate' && parsed.phase !== 'offer')
-  const isForOtherDecision = hasVotes && parsed.number !== ledger.number
-  if (isForOtherDecision && !ledger.takesCheckpoint) {
+  const isForOtherDecision = hasVotes && parsed.number !== ledger.nextNumber
+  if (isForOtherDecision && !ledger.acceptsCheckpoint) {
     return 'other-decision'
   }
 
-  const message = await identifyMessage(crypto.hash, parsed)
+  const message = await messageWithIds(crypto.hash, parsed)
   if (await isAuthentic(crypto, ledger, message)) {
     return message
   }
 
+  // Votes on another decision may be genuine, but come from members that we do not know yet.
   return isForOtherDecision ? 'other-decision' : 'forged'
-}
-
-/**
- * Resolves to the proof's last certificate if the proof starts at the trusted proposal and every
- * certificate is valid, and otherwise to undefined.
- */
-export async function checkProof(
-  crypto: Crypto,
-  proof: Uint8Array,
-  trustedId: string,
-): Promise<Certificate | undefined> {
-  const parsed = tryDecode(PROOF, proof)
-  if (parsed === undefined) {
-    return undefined
-  }
-
-  let previousProposal = await identifyProposal(crypto.hash, parsed.anchor)
-  if (previousProposal.id !== trustedId) {
-    return undefined
-  }
-
-  // The id of an agreement is the id of its founding proposal, which all later proposals name.
-  const agreement = previousProposal.key === 'founding' ? trustedId : previousProposal.agreement
-  let lastCertificate: Certificate | undefined
-
-  // Each certificate must be signed by the members that the previous proposal lists.
-  for (const certificate of parsed.certificates) {
-    // Only a `members` decision lists members, or the founding proposal at the start of the chain.
-    const isFoundingAnchor = previousProposal.key === 'founding' && lastCertificate === undefined
-    if (previousProposal.key !== 'members' && !isFoundingAnchor) {
-      return undefined
-    }
-
-    const next = await identifyCertificate(crypto.hash, certificate)
-    const isLaterDecision =
-      next.phase === 'commit' &&
-      next.proposal.agreement === agreement &&
-      next.number > (lastCertificate?.number ?? 0)
-    if (!isLaterDecision || !(await hasQuorum(crypto, new Epoch(previousProposal), next))) {
-      return undefined
-    }
-
-    lastCertificate = next
-    previousProposal = next.proposal
-  }
-
-  return lastCertificate
 }

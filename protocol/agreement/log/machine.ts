@@ -1,16 +1,25 @@
-// The edge's role in an agreement. It orders proposals, offers one for each decision number, and
-// aggregates votes into certificates. The edge has no vote, and safety does not depend on it.
+// The edge's part in an agreement, which is a log of decisions on which some members, the
+// *validators*, vote. The edge leads the first round of each decision, which goes like this:
 //
-// A decision takes three steps. The edge offers a proposal that a quorum of validators approves.
-// Their `prepare` votes then form a *lock*, and their `commit` votes make the decision final. The
-// edge leads only round 0. If that fails, validators lead further rounds without it.
+// 1. Each validator sends a `status` that lists the proposals it approves. This is not yet a vote.
+// 2. Once a quorum approves a proposal, the edge signs and broadcasts an *offer* of it.
+// 3. The validators vote `prepare`. The edge broadcasts a quorum of those votes, called a *lock*.
+// 4. The validators vote `commit`. The edge stores and broadcasts a quorum of those: the decision.
 //
-// Each vote signs a ballot, and a *certificate* holds enough votes for one step. The `ledger` has
-// the open proposals, the rules that they must obey, and the current decision number.
+// If that round fails, the validators lead further rounds without the edge. The edge does not count
+// towards a quorum, and safety does not depend on it.
 
 import type { Machine } from '../../core/base/machine-interface.ts'
 import type { Ledger } from '../ledger.ts'
-import type { Ballot, Certificate, Message, SignedProposal, Status, Vote } from '../types.ts'
+import {
+  type Ballot,
+  type Certificate,
+  EDGE_ROUND,
+  type Message,
+  type SignedProposal,
+  type Status,
+  type Vote,
+} from '../types.ts'
 import { Approvals, Tally } from '../vote-counts.ts'
 
 /**
@@ -26,6 +35,10 @@ export interface OfferRecord {
   readonly failed: readonly string[]
 }
 
+/**
+ * The host has verified all signatures, and that votes are from validators and certificates have a
+ * quorum. A `status` is not signed, so the machine checks its sender.
+ */
 export interface LogInput {
   readonly kind: 'message'
   readonly from: string
@@ -37,11 +50,15 @@ export type LogEffect =
   | { readonly kind: 'storeProposal' | 'deleteProposal'; readonly proposal: SignedProposal }
   | { readonly kind: 'storeDecision'; readonly certificate: Certificate }
   | { readonly kind: 'storeOffer'; readonly record: OfferRecord }
-  /** Sign the ballot, and feed the vote back in as a message. */
-  | { readonly kind: 'vote'; readonly ballot: Ballot }
+  /**
+   * Sign the ballot, and feed it back in as a `vote` message in the phase `offer`. After a restart,
+   * the host does the same for a stored offer that is still current.
+   */
+  | { readonly kind: 'signOffer'; readonly ballot: Ballot }
 
 export class LogMachine implements Machine<LogInput, LogEffect> {
   readonly wakeAtMs = undefined
+  /** Holds the open proposals, the current members (its `epoch`) and the rules. */
   readonly ledger: Ledger
   #effects: LogEffect[] = []
   /** Set once we have chosen the proposal to offer for the current decision. */
@@ -62,8 +79,8 @@ export class LogMachine implements Machine<LogInput, LogEffect> {
 
   constructor(ledger: Ledger, stored: OfferRecord | undefined) {
     this.ledger = ledger
-    this.#failedProposals = new Set(stored?.failed?.filter((id) => ledger.open.has(id)))
-    this.#offerRecord = stored?.ballot.number === ledger.number ? stored : undefined
+    this.#failedProposals = new Set(stored?.failed.filter((id) => ledger.open.has(id)))
+    this.#offerRecord = stored?.ballot.number === ledger.nextNumber ? stored : undefined
   }
 
   /** The messages that a peer needs in order to vote on the current decision. */
@@ -86,14 +103,14 @@ export class LogMachine implements Machine<LogInput, LogEffect> {
       return this.#addProposal(message.proposal)
     }
 
-    const isCurrent = 'number' in message && message.number === this.ledger.number
+    const isCurrent = 'number' in message && message.number === this.ledger.nextNumber
     if (!isCurrent) {
       return
     }
 
     if (message.kind === 'status' && this.ledger.epoch.isValidator(from)) {
       this.#receiveStatus(from, message)
-    } else if (message.kind === 'vote') {
+    } else if (message.kind === 'vote' && this.#belongsToOurRound(message)) {
       this.#countVote(message)
     } else if (message.kind === 'certificate' && message.phase === 'commit') {
       this.#decide(message)
@@ -139,29 +156,32 @@ export class LogMachine implements Machine<LogInput, LogEffect> {
       return
     }
 
-    const { number } = this.ledger
-    const ballot = { phase: 'offer', number, round: 0, proposal: proposal.id } as const
+    const number = this.ledger.nextNumber
+    const ballot = { phase: 'offer', number, round: EDGE_ROUND, proposal: proposal.id } as const
     this.#offerRecord = { ballot, failed: [...this.#failedProposals] }
     this.#tally = new Tally()
-    this.#effects.push({ kind: 'storeOffer', record: this.#offerRecord }, { kind: 'vote', ballot })
+    this.#effects.push(
+      { kind: 'storeOffer', record: this.#offerRecord },
+      { kind: 'signOffer', ballot },
+    )
   }
 
+  /** True for our own signature on the offer, and for the validators' votes in our round. */
+  #belongsToOurRound({ phase, signer, round }: Vote): boolean {
+    return phase === 'offer' ? signer === this.ledger.edgeId : round === EDGE_ROUND
+  }
+
+  /**
+   * Collects the signatures on the offered proposal, and announces each phase that they complete.
+   */
   #countVote(vote: Vote): void {
-    const { open, edge, epoch } = this.ledger
-    const proposal = open.get(vote.proposal)
-    const offered = this.#offerRecord?.ballot
-    if (proposal === undefined || proposal.id !== offered?.proposal) {
+    const proposal = this.ledger.open.get(vote.proposal)
+    const offeredId = this.#offerRecord?.ballot.proposal
+    if (proposal === undefined || proposal.id !== offeredId) {
       return
     }
 
-    // An offer takes the form of a vote by the round's leader. The edge counts only its own offer,
-    // and the votes of the round that it leads.
-    const isForEdgeRound = vote.phase === 'offer' ? vote.signer === edge : vote.round === 0
-    if (!isForEdgeRound) {
-      return
-    }
-
-    const certificate = this.#tally.add(vote, proposal, epoch)
+    const certificate = this.#tally.add(vote, proposal, this.ledger.epoch)
     if (certificate === undefined) {
       return
     }
@@ -187,10 +207,10 @@ export class LogMachine implements Machine<LogInput, LogEffect> {
     }
 
     // A decision, such as a ban, can make other open proposals illegal.
-    const forbidden = this.ledger.append(certificate.proposal)
+    const invalidated = this.ledger.append(certificate.proposal)
     this.#effects.push({ kind: 'storeDecision', certificate })
 
-    for (const proposal of [certificate.proposal, ...forbidden]) {
+    for (const proposal of [certificate.proposal, ...invalidated]) {
       this.#deleteProposal(proposal)
     }
 

@@ -4,33 +4,28 @@
 //
 // A member that is behind is usually just slow, and already has those decisions in its queue. If
 // every peer that noticed sent them again, the copies would slow it down further. Peers therefore
-// only announce their decision number with `head`, and the member asks one of them at a time.
-//
-// The *ledger* is our state of the agreement. Its `number` is that of the decision in progress.
+// only announce their decision number in a `head` message, and the member asks one at a time.
 
 import { KeyedRateLimiter } from '../../core/base/rate-limiter.ts'
-import { NEVER } from '../../core/base/units.ts'
 import type { Ledger } from '../ledger.ts'
 import { MEMBERS_MAX } from '../limits.ts'
 import { type Certificate, EDGE, type Message } from '../types.ts'
+import { PeersAhead } from './peers-ahead.ts'
 import type { Send } from './types.ts'
 
-/** How long a peer has to answer before we ask the next one. */
-const ANSWER_WAIT_MS = 2_000
-/** How often we answer a peer that has fallen behind. */
-const ANSWER_RATE = { perSecond: 1, burst: 1 }
+/** How many `sync` requests of one peer we answer. */
+const SYNC_REPLY_RATE = { perSecond: 1, burst: 1 }
+const ONE_REQUEST = 1
 /** Number of decisions that we send at a time. */
 const DECISIONS_PER_BATCH = 4
 
-type NumberedMessage = Extract<Message, { number: number }>
+type NumberedMessage = Extract<Message, { kind: 'vote' | 'status' | 'sync' | 'head' }>
 
 export class CatchUp {
   readonly #ledger: Ledger
   readonly #decisions: readonly Certificate[]
   readonly #send: Send
-  /** The peers that claim to be ahead, with their decision numbers, in the order of asking. */
-  readonly #peersAhead = new Map<string, number>()
-  #nextRequestAtMs = 0
+  readonly #peersAhead = new PeersAhead()
   /** One rate limit for each member, and one for everybody else. */
   readonly #answerLimiter = new KeyedRateLimiter(MEMBERS_MAX + 1)
   /** The first decision of the last batch that we uploaded to an edge that was behind. */
@@ -46,23 +41,24 @@ export class CatchUp {
   }
 
   get wakeAtMs(): number {
-    return this.#peersAhead.size > 0 ? this.#nextRequestAtMs : NEVER
+    return this.#peersAhead.dueAtMs
   }
 
   // ---- with the edge ----------------------------------------------------------------------------
 
   syncWithEdge(): void {
-    const { number, takesCheckpoint } = this.#ledger
-    this.#send(EDGE, { kind: 'sync', number, takesCheckpoint })
+    const { nextNumber, acceptsCheckpoint } = this.#ledger
+    this.#send(EDGE, { kind: 'sync', number: nextNumber, acceptsCheckpoint })
   }
 
   /**
    * Called for each decision from the edge. A new peer of a network's agreement starts from a
    * *checkpoint*, which holds only the newest decision for each key. Its numbers have gaps, so we
-   * move the ledger ahead to each one that arrives.
+   * move the ledger ahead to each one that arrives. It ends with the member list, after which the
+   * ledger accepts no more gaps.
    */
   followCheckpoint(number: number): void {
-    if (this.#ledger.takesCheckpoint && number >= this.#ledger.number) {
+    if (this.#ledger.acceptsCheckpoint && number >= this.#ledger.nextNumber) {
       this.#ledger.skipTo(number)
       this.#checkpointEnd = number
     }
@@ -92,54 +88,58 @@ export class CatchUp {
    * either we or the sender have fallen behind.
    */
   receiveForOtherDecision(peer: string, { kind, number }: NumberedMessage, nowMs: number): void {
-    if (peer === EDGE || kind === 'vote' || kind === 'certificate') {
+    // Late votes are normal. The machine compares itself with the edge separately.
+    if (peer === EDGE || kind === 'vote') {
       return
     }
 
-    if (number > this.#ledger.number) {
-      // Only voting members get a place in the queue, so that others cannot fill it with false
-      // claims. A new member gets its place only once we have the decision that appointed it.
-      if (this.#ledger.epoch.isValidator(peer)) {
-        this.#peersAhead.set(peer, number)
-      }
+    if (number > this.#ledger.nextNumber) {
+      this.#notePeerAhead(peer, number)
     } else if (kind === 'status') {
-      // The sender is still working on an earlier decision, so we tell it how far we are.
-      this.#send(peer, { kind: 'head', number: this.#ledger.number, isFull: false })
+      // The peer reports on a vote that is already over.
+      this.#announceOurNumber(peer)
     } else if (kind === 'sync') {
       this.#answerSync(peer, number, nowMs)
     }
   }
 
-  /** If it is time, asks the next peer that is ahead, and removes it from the queue. */
+  /**
+   * Called after each input. If it is time, requests decisions from the next peer that is ahead.
+   */
   askNextPeer(nowMs: number): void {
-    if (nowMs < this.wakeAtMs) {
-      return
-    }
-
-    const [peer] = this.#peersAhead.keys()
+    const peer = this.#peersAhead.takeIfDue(nowMs)
     if (peer !== undefined) {
-      this.#peersAhead.delete(peer)
-      this.#nextRequestAtMs = nowMs + ANSWER_WAIT_MS
       this.requestFrom(peer)
     }
   }
 
+  /** Requests any decisions that the peer has and we lack. */
   requestFrom(peer: string): void {
-    this.#send(peer, { kind: 'sync', number: this.#ledger.number, takesCheckpoint: false })
+    this.#send(peer, { kind: 'sync', number: this.#ledger.nextNumber, acceptsCheckpoint: false })
   }
 
+  /** Called after each decision, with which we may have caught up with some peers. */
   forgetPeersNotAhead(): void {
-    for (const [peer, claimed] of this.#peersAhead) {
-      if (claimed <= this.#ledger.number) {
-        this.#peersAhead.delete(peer)
-      }
+    this.#peersAhead.forgetUpTo(this.#ledger.nextNumber)
+  }
+
+  #notePeerAhead(peer: string, number: number): void {
+    // Only voting members get a place in the queue, so that others cannot fill it with false
+    // claims. A new member gets its place only once we have the decision that appointed it.
+    if (this.#ledger.epoch.isValidator(peer)) {
+      this.#peersAhead.add(peer, number)
     }
+  }
+
+  #announceOurNumber(peer: string): void {
+    // `isFull` is about the edge's storage, so only the edge ever sets it.
+    this.#send(peer, { kind: 'head', number: this.#ledger.nextNumber, isFull: false })
   }
 
   #answerSync(peer: string, first: number, nowMs: number): void {
     // Anyone can create non-member identities cheaply, so all non-members share one rate limit.
     const requester = this.#ledger.epoch.isMember(peer) ? peer : 'non-members'
-    if (this.#answerLimiter.take(requester, ANSWER_RATE, 1, nowMs).ok) {
+    if (this.#answerLimiter.take(requester, SYNC_REPLY_RATE, ONE_REQUEST, nowMs).ok) {
       this.#sendDecisions(peer, first)
     }
   }
@@ -151,8 +151,12 @@ export class CatchUp {
       return
     }
 
+    const missedCount = this.#ledger.nextNumber - first
+    if (missedCount <= 0) {
+      return
+    }
+
     // Our list can have gaps before the checkpoint's end, so we count back from its last entry.
-    const missedCount = this.#ledger.number - first
     const missed = this.#decisions.slice(-missedCount)
 
     for (const message of missed.slice(0, DECISIONS_PER_BATCH)) {

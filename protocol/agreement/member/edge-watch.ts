@@ -9,13 +9,13 @@
 import { NEVER } from '../../core/base/units.ts'
 import { LEADER_TIMEOUT_MS } from '../limits.ts'
 import { type Certificate, EDGE, VALIDATORS } from '../types.ts'
-import type { Send, Voter } from './types.ts'
+import type { MemberContext, Send } from './types.ts'
 
 /** Number of members with which we gossip or compare offers at a time. */
 const GOSSIP_PEERS = 3
 
 export class EdgeWatch {
-  readonly #voter: Voter
+  readonly #context: MemberContext
   readonly #send: Send
   /** The offers for the decision in progress, and for the one before. */
   #currentOffer: Certificate | undefined
@@ -24,8 +24,8 @@ export class EdgeWatch {
   #hasAccused = false
   #gossipAtMs = NEVER
 
-  constructor(voter: Voter, send: Send) {
-    this.#voter = voter
+  constructor(context: MemberContext, send: Send) {
+    this.#context = context
     this.#send = send
   }
 
@@ -88,7 +88,7 @@ export class EdgeWatch {
   #remember(offer: Certificate): void {
     // A decision may take several rounds, and members make the offers after round 0. Only the
     // edge's offer for the current decision is evidence against it.
-    if (offer.round === 0 && offer.number === this.#voter.ledger.number) {
+    if (offer.round === 0 && offer.number === this.#context.ledger.nextNumber) {
       this.#currentOffer = offer
     }
   }
@@ -96,7 +96,7 @@ export class EdgeWatch {
   /** Reports both offers to the application, to the sender of the second, and to a few others. */
   #accuse(sender: string, first: Certificate, second: Certificate): void {
     this.#hasAccused = true
-    this.#voter.emit({ kind: 'conflictingOffers', offers: [first, second] })
+    this.#context.emit({ kind: 'conflictingOffers', offers: [first, second] })
 
     for (const peer of [sender, ...this.#pickPeers()]) {
       if (peer !== EDGE) {
@@ -108,7 +108,7 @@ export class EdgeWatch {
 
   /** Draws a few of the other voting members at random. */
   #pickPeers(): readonly string[] {
-    const { self, ledger, random } = this.#voter
+    const { self, ledger, random } = this.#context
     const others = ledger.epoch.validators.filter((peer) => peer !== self)
     const picked: string[] = []
 

@@ -1,44 +1,51 @@
 // The state machine of a peer in an agreement, which is a numbered log of decisions. Every peer
-// follows the decisions, and the validators among them also vote. A peer communicates through the
-// edge, and falls back on direct links to the validators when decisions stall. The voting rules are
-// in two-phase.ts, catch-up.ts fetches missed decisions, and edge-watch.ts checks the edge.
+// follows the decisions, and the *validators* among them also vote. The `ledger` holds the open
+// proposals, and the current members (its `epoch`).
 //
-// When a signed proposal arrives, a member sends its application's `answer` to the proposer. It
-// also sends its `status`, which lists all that it approves, to whoever may lead the next round.
-// That leader offers one approved proposal to be voted on. The `ledger` holds the open proposals,
-// and the current members (its `epoch`).
+// When a proposal arrives, a validator sends its application's `answer` to the proposer. It also
+// sends its `status`, which lists all that it approves, to whoever may lead the next round. That
+// leader signs an *offer* of one approved proposal, on which the validators vote twice
+// (two-phase.ts). A *certificate* holds the signatures of one of those steps, and the last one
+// makes the decision final.
 //
-// Refusals are not binding, because a malicious member can refuse and then vote, and a later list
-// of members can approve. A proposer that has collected enough refusals therefore proposes to
-// withdraw its proposal, which counts as rejected only once that is decided.
+// The edge leads the first round. If that stalls, the validators continue over direct links.
+// catch-up.ts fetches missed decisions, and edge-watch.ts checks that the edge is honest.
 
 import type { Machine, Random } from '../../core/base/machine-interface.ts'
 import { NEVER } from '../../core/base/units.ts'
-import { type Ledger, withdrawalKey } from '../ledger.ts'
-import { LEADER_TIMEOUT_MAX_MS, LEADER_TIMEOUT_MS } from '../limits.ts'
-import { type Certificate, EDGE, type Message, type SignedProposal, VALIDATORS } from '../types.ts'
+import { withdrawalKey } from '../keys.ts'
+import type { Ledger, Objection } from '../ledger.ts'
+import { LEADER_TIMEOUT_MS } from '../limits.ts'
+import {
+  type Certificate,
+  EDGE,
+  EDGE_ROUND,
+  type Message,
+  type SignedProposal,
+  VALIDATORS,
+} from '../types.ts'
+import { type AnswerCounts, Answers } from './answers.ts'
 import { CatchUp } from './catch-up.ts'
 import { EdgeWatch } from './edge-watch.ts'
+import { ProgressTimer } from './progress-timer.ts'
 import { TwoPhase } from './two-phase.ts'
-import type { MemberEffect, MemberInput, Send, Voter, VotingRecord } from './types.ts'
+import type { MemberContext, MemberEffect, MemberInput, Send, VotingRecord } from './types.ts'
 
 /**
  * Extra time that the edge gets to make its offer when the approvals that complete a quorum arrive
  * late.
  */
 const EDGE_GRACE_MS = 1_000
-/** Each timeout without progress makes the next one this many times longer. */
-const TIMEOUT_GROWTH = 1.25
 
 /** What a tab starts with when it becomes responsible for voting. */
-interface VotingRole {
-  /** The persisted voting state. */
+interface VotingTab {
+  /** How this device had voted before the tab took over. */
   readonly record: VotingRecord
-  /** The name under which this device holds the member's vote, or last held it. */
+  /** This device's name. The tab votes only while the ledger names that device. */
   readonly device: string
 }
 
-export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter {
+export class MemberMachine implements Machine<MemberInput, MemberEffect>, MemberContext {
   readonly self: string
   readonly ledger: Ledger
   readonly random: Random
@@ -51,28 +58,25 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
   readonly decisions: Certificate[] = []
   readonly #effects: MemberEffect[] = []
   /** Undefined while another tab of this peer is responsible for voting. */
-  #votingRole: VotingRole | undefined
+  #votingTab: VotingTab | undefined
   /** The vote on the current decision. Undefined if this tab takes no part in it. */
-  #voting: TwoPhase | undefined
-  /** The members' answers to each of our proposals, and our own answer to each open proposal. */
-  readonly #receivedAnswers = new WeakMap<SignedProposal, Map<string, boolean>>()
-  readonly #ownAnswers = new WeakMap<SignedProposal, boolean>()
+  #currentVote: TwoPhase | undefined
+  readonly #answers: Answers
   readonly #edgeWatch: EdgeWatch
   readonly #catchUp: CatchUp
   #isEdgeConnected = false
   /**
-   * True after the first timeout for the current decision. From then on, members exchange their
-   * status directly.
+   * Where our proposals and status go. Each decision starts with the edge alone. Once we or other
+   * validators have given up waiting for it, they also go directly to the validators.
    */
-  #isStalled = false
-  /** How many timeouts the current decision has had. */
-  #timeoutCount = 0
-  #timeoutAtMs = NEVER
+  #route: 'edge' | 'direct' = 'edge'
+  #timer = new ProgressTimer()
 
   constructor(self: string, ledger: Ledger, random: Random) {
     this.self = self
     this.ledger = ledger
     this.random = random
+    this.#answers = new Answers(ledger)
 
     const send: Send = (to, message) => this.#send(to, message)
     this.#edgeWatch = new EdgeWatch(this, send)
@@ -81,29 +85,18 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
 
   get wakeAtMs(): number | undefined {
     const atMs = Math.min(
-      this.#timeoutAtMs,
+      this.#timer.dueAtMs,
       this.#edgeWatch.wakeAtMs,
       this.#catchUp.wakeAtMs,
-      this.#voting?.wakeAtMs ?? NEVER,
+      this.#currentVote?.wakeAtMs ?? NEVER,
     )
 
     return atMs === NEVER ? undefined : atMs
   }
 
-  /**
-   * Returns the members who approved one of our proposals, who refused it, and who have not
-   * answered.
-   */
-  countAnswers(proposal: SignedProposal): Record<'yes' | 'no' | 'missing', string[]> {
-    const answers = this.#receivedAnswers.get(proposal)
-    const validatorsWith = (answer: boolean | undefined) =>
-      this.ledger.epoch.validators.filter((peer) => answers?.get(peer) === answer)
-
-    return {
-      yes: validatorsWith(true),
-      no: validatorsWith(false),
-      missing: validatorsWith(undefined),
-    }
+  /** Returns how the validators have answered one of our proposals. */
+  countAnswers(proposal: SignedProposal): AnswerCounts {
+    return this.#answers.count(proposal)
   }
 
   emit(effect: MemberEffect): void {
@@ -112,7 +105,7 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
 
   receive(input: MemberInput, nowMs: number): readonly MemberEffect[] {
     this.#handle(input, nowMs)
-    this.#voting?.advance(nowMs)
+    this.#currentVote?.advance(nowMs)
     this.#catchUp.askNextPeer(nowMs)
 
     return this.#effects.splice(0)
@@ -128,10 +121,10 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
 
       case 'approved':
       case 'refused':
-        return this.#recordOwnAnswer(input.proposal, input.kind, nowMs)
+        return this.#recordOwnAnswer(input.proposalId, input.kind, nowMs)
 
       case 'startVoting':
-        this.#votingRole = { record: input.record, device: input.device }
+        this.#votingTab = { record: input.record, device: input.device }
         this.#beginDecision(nowMs)
         return this.#catchUp.syncWithEdge()
 
@@ -149,7 +142,7 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
           this.#gossip()
         }
 
-        if (nowMs >= this.#timeoutAtMs) {
+        if (nowMs >= this.#timer.dueAtMs) {
           this.#handleTimeout(nowMs)
         }
     }
@@ -164,7 +157,7 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
     }
 
     this.#send(EDGE, { kind: 'proposal', proposal })
-    if (this.#isStalled) {
+    if (this.#route === 'direct') {
       this.#shareProposal(proposal)
     }
 
@@ -172,9 +165,14 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
   }
 
   #receiveProposal(from: string, proposal: SignedProposal, nowMs: number): void {
-    // Proposals normally reach us through the edge. One that comes directly shows a stall.
-    if (from === proposal.proposer && this.ledger.epoch.isValidator(from)) {
-      this.#markStalled()
+    // A proposer sends its proposal directly only after failing to get a decision through the edge.
+    const isSentDirectly = from === proposal.proposer && this.ledger.epoch.isValidator(from)
+    if (isSentDirectly && this.#route === 'edge') {
+      this.#route = 'direct'
+
+      if (this.approved.size > 0) {
+        this.#sendStatusOrSync(VALIDATORS)
+      }
     }
 
     this.#addProposal(proposal, nowMs)
@@ -190,7 +188,7 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
       return
     }
 
-    if (this.#voting !== undefined) {
+    if (this.#currentVote !== undefined) {
       this.emit({ kind: 'requestApproval', proposal })
     }
 
@@ -207,7 +205,7 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
     }
 
     const isApproved = answer === 'approved'
-    this.#ownAnswers.set(proposal, isApproved)
+    this.#answers.recordOwn(proposal, isApproved)
     this.#sendAnswer(proposal)
     this.#expectProgress(nowMs)
 
@@ -216,22 +214,26 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
     }
 
     this.approved.add(id)
-    this.#sendStatus(EDGE)
-    if (this.#isStalled) {
-      this.#sendStatus(VALIDATORS)
+    this.#sendStatusOrSync(EDGE)
+    if (this.#route === 'direct') {
+      this.#sendStatusOrSync(VALIDATORS)
     }
   }
 
   #sendAnswer(proposal: SignedProposal): void {
-    const isApproved = this.#ownAnswers.get(proposal)
-    if (isApproved === undefined || this.#voting === undefined) {
+    const isApproved = this.#answers.findOwn(proposal)
+    if (isApproved === undefined || this.#currentVote === undefined) {
       return
     }
 
-    this.#send(proposal.proposer, { kind: 'answer', proposal: proposal.id, isApproved })
+    this.#send(proposal.proposer, { kind: 'answer', proposalId: proposal.id, isApproved })
   }
 
-  /** Records a validator's answer to our proposal, and withdraws the proposal if it cannot win. */
+  /**
+   * Records a validator's answer to our proposal. Refusals are not binding, because a malicious
+   * member can refuse and then vote, and a later list of members can approve. If the proposal
+   * cannot win, we therefore propose to withdraw it. It is rejected only once that is decided.
+   */
   #receiveAnswer(from: string, id: string, isApproved: boolean): void {
     const { open, epoch } = this.ledger
     const proposal = open.get(id)
@@ -239,17 +241,14 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
       return
     }
 
-    const answers = this.#receivedAnswers.get(proposal) ?? new Map<string, boolean>()
-    answers.set(from, isApproved)
-    this.#receivedAnswers.set(proposal, answers)
+    this.#answers.recordReceived(proposal, from, isApproved)
 
     if (isApproved) {
       return
     }
 
-    const possibleVotes = epoch.validators.length - this.countAnswers(proposal).no.length
     const isWithdrawing = this.#ownProposals().some(({ key }) => key === withdrawalKey(proposal))
-    if (possibleVotes < epoch.quorum && !isWithdrawing) {
+    if (!this.#answers.canWin(proposal) && !isWithdrawing) {
       this.emit({ kind: 'withdraw', proposal })
     }
   }
@@ -265,51 +264,65 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
   // ---- voting and deciding ----------------------------------------------------------------------
 
   #receiveMessage(from: string, message: Message, nowMs: number): void {
-    const { ledger } = this
-    if (message.kind === 'head' && from === EDGE) {
-      return this.#receiveHead(message.number, nowMs)
-    }
-
     if (message.kind === 'answer') {
-      return this.#receiveAnswer(from, message.proposal, message.isApproved)
+      return this.#receiveAnswer(from, message.proposalId, message.isApproved)
     }
 
     if (message.kind === 'proposal') {
       return this.#receiveProposal(from, message.proposal, nowMs)
     }
 
-    const isOffer = message.kind === 'certificate' && message.phase === 'offer'
-    if (isOffer && message.votes[0]?.signer === ledger.edge) {
-      this.#edgeWatch.compareOffer(from, message)
+    if (message.kind === 'certificate') {
+      return this.#receiveCertificate(from, message, nowMs)
     }
 
-    const isDecision = message.kind === 'certificate' && message.phase === 'commit'
-    if (isDecision && from === EDGE) {
-      this.#catchUp.followCheckpoint(message.number)
+    if (message.kind === 'head' && from === EDGE) {
+      return this.#compareWithEdge(message.number, nowMs)
     }
 
-    if (message.number !== ledger.number) {
+    if (message.number !== this.ledger.nextNumber) {
       return this.#catchUp.receiveForOtherDecision(from, message, nowMs)
     }
 
-    if (isDecision) {
-      return this.#decide(from, message, nowMs)
-    }
-
-    // An offer contains its proposal, which we may have missed.
-    if (isOffer) {
-      this.#addProposal(message.proposal, nowMs)
-    }
-
     // A status has no signature, so we check here that it comes from a validator.
-    if (message.kind !== 'status' || ledger.epoch.isValidator(from)) {
+    const isValidatorStatus = message.kind === 'status' && this.ledger.epoch.isValidator(from)
+    if (message.kind === 'vote' || isValidatorStatus) {
       this.#dispatchToVoting(from, message, nowMs)
     }
   }
 
+  #receiveCertificate(from: string, certificate: Certificate, nowMs: number): void {
+    const { phase, number, votes } = certificate
+
+    const isOfferByEdge = phase === 'offer' && votes[0]?.signer === this.ledger.edgeId
+    if (isOfferByEdge) {
+      this.#edgeWatch.compareOffer(from, certificate)
+    }
+
+    // The edge may let a new peer skip ahead to this decision.
+    if (phase === 'commit' && from === EDGE) {
+      this.#catchUp.followCheckpoint(number)
+    }
+
+    if (number !== this.ledger.nextNumber) {
+      return
+    }
+
+    if (phase === 'commit') {
+      return this.#decide(from, certificate, nowMs)
+    }
+
+    // An offer contains its proposal, which we may have missed.
+    if (phase === 'offer') {
+      this.#addProposal(certificate.proposal, nowMs)
+    }
+
+    this.#dispatchToVoting(from, certificate, nowMs)
+  }
+
   /** Passes a message to the voting protocol, and adjusts our timeout to the progress it brings. */
   #dispatchToVoting(from: string, message: Message, nowMs: number): void {
-    const voting = this.#voting
+    const voting = this.#currentVote
     if (voting === undefined) {
       return
     }
@@ -320,16 +333,14 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
 
     // Enough validators want a new leader that we have joined them, so we tell the others.
     if (after.requestedRound > before.requestedRound) {
-      this.#isStalled = true
-      this.#sendStatus(VALIDATORS)
+      this.#route = 'direct'
+      this.#sendStatusOrSync(VALIDATORS)
     }
 
-    // A new round restarts the timeout, which is a little longer in later rounds. A new lock (a
-    // quorum of `prepare` votes) restarts it too, because a slow device may have spent its whole
-    // timeout verifying those votes.
+    // A new round is progress. So is a new lock (a quorum of `prepare` votes), because a slow
+    // device may have spent its whole timeout verifying those votes.
     if (after.round > before.round || after.lock !== before.lock) {
-      const stretch = 1 + Math.log2(Math.max(1, after.round))
-      this.#timeoutAtMs = nowMs + LEADER_TIMEOUT_MS * stretch
+      this.#timer.restart(after.round, nowMs)
     }
 
     const hasBecomeDecidable = !before.hasSomethingToDecide && after.hasSomethingToDecide
@@ -340,7 +351,7 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
     // There is now something to decide. If a status caused that, the approvals that we received
     // over direct links have only just reached a quorum, so the edge gets a moment to make its
     // offer.
-    if (message.kind === 'status' && before.round === 0) {
+    if (message.kind === 'status' && before.round === EDGE_ROUND) {
       this.#expectProgress(nowMs, EDGE_GRACE_MS)
     } else {
       this.#expectProgress(nowMs)
@@ -352,16 +363,18 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
     const { ledger } = this
     this.#edgeWatch.finishDecision(certificate)
 
-    const forbidden = ledger.append(certificate.proposal)
+    // The decision may break the rules for other open proposals, such as those for the same key.
+    const invalidated = ledger.append(certificate.proposal)
     this.decisions.push(certificate)
     this.#catchUp.forgetPeersNotAhead()
 
     this.emit({ kind: 'decided', certificate })
     this.approved.delete(certificate.proposal.id)
 
-    for (const proposal of forbidden) {
+    for (const proposal of invalidated) {
+      const objection = ledger.objection(proposal) as Objection
       this.approved.delete(proposal.id)
-      this.emit({ kind: 'proposalLost', proposal, objection: ledger.objection(proposal) })
+      this.emit({ kind: 'proposalLost', proposal, objection })
     }
 
     this.#beginDecision(nowMs)
@@ -371,54 +384,54 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
     if (from !== EDGE) {
       this.#catchUp.syncWithEdge()
     } else if (this.approved.size > 0) {
-      this.#sendStatus(EDGE)
+      this.#sendStatusOrSync(EDGE)
     }
 
     this.#edgeWatch.planGossip(nowMs)
   }
 
-  /**
-   * Starts voting on the current decision, unless this peer has already voted on a later one or
-   * another device holds its vote.
-   */
+  /** Resets the state that belongs to one decision, and starts voting on the next if we may. */
   #beginDecision(nowMs: number): void {
-    const { number, open } = this.ledger
-    const wasVoting = this.#voting !== undefined
-    const role = this.#votingRole
-    this.#voting = undefined
+    const wasVoting = this.#currentVote !== undefined
+    this.#currentVote = this.#createVote()
+    this.#route = 'edge'
+    this.#timer = new ProgressTimer()
 
-    const mayVote =
-      role !== undefined &&
-      role.record.number <= number &&
-      this.ledger.votingDevice(this.self) === role.device
-
-    if (mayVote) {
-      const record = role.record.number === number ? role.record : { number, round: 0 }
-      this.#voting = new TwoPhase(this, record)
-
-      // Proposals that arrived while we were not voting have not been put to the application.
-      if (!wasVoting) {
-        for (const proposal of open.values()) {
-          this.emit({ kind: 'requestApproval', proposal })
-        }
+    // Proposals that arrived while we were not voting have not been put to the application.
+    if (this.#currentVote !== undefined && !wasVoting) {
+      for (const proposal of this.ledger.open.values()) {
+        this.emit({ kind: 'requestApproval', proposal })
       }
     }
-
-    this.#isStalled = false
-    this.#timeoutCount = 0
-    this.#timeoutAtMs = NEVER
 
     if (this.#expectsDecision()) {
       this.#expectProgress(nowMs)
     }
   }
 
+  /** Returns undefined if this tab must not vote on the next decision. */
+  #createVote(): TwoPhase | undefined {
+    if (this.#votingTab === undefined) {
+      return undefined
+    }
+
+    const { record, device } = this.#votingTab
+    const { nextNumber } = this.ledger
+    const hasVotedOnLater = record.number > nextNumber
+    if (hasVotedOnLater || this.ledger.votingDevice(this.self) !== device) {
+      return undefined
+    }
+
+    const hasVotedOnThis = record.number === nextNumber
+    return new TwoPhase(this, hasVotedOnThis ? record : { number: nextNumber, round: EDGE_ROUND })
+  }
+
   /**
-   * Sends our status. A peer or tab that does not vote has no status, so it requests any later
-   * decisions instead.
+   * Tells others which decision we are working on, so that those who are ahead help us. A tab that
+   * votes does so with its status. Any other tab has no status, and asks peers for later decisions.
    */
-  #sendStatus(to: string): void {
-    if (this.#voting === undefined) {
+  #sendStatusOrSync(to: string): void {
+    if (this.#currentVote === undefined) {
       if (to !== EDGE) {
         this.#catchUp.requestFrom(to)
       }
@@ -427,8 +440,8 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
 
     this.#send(to, {
       kind: 'status',
-      number: this.ledger.number,
-      round: this.#voting.requestedRound,
+      number: this.ledger.nextNumber,
+      round: this.#currentVote.requestedRound,
       approved: [...this.approved],
     })
   }
@@ -437,18 +450,18 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
 
   /** Sets the timeout to fire within `withinMs`, unless it is due sooner already. */
   #expectProgress(nowMs: number, withinMs = LEADER_TIMEOUT_MS): void {
-    // While the edge is disconnected, validators switch to direct links immediately.
-    const skipsEdge = !this.#isEdgeConnected && !this.#isStalled
-    this.#timeoutAtMs = Math.min(this.#timeoutAtMs, nowMs + (skipsEdge ? 0 : withinMs))
+    // Waiting for a disconnected edge is pointless, so we time out at once, which asks for a new
+    // leader. After that we wait normally, or we would do nothing but time out.
+    const dependsOnLostEdge = this.#route === 'edge' && !this.#isEdgeConnected
+    this.#timer.fireBy(dependsOnLostEdge ? nowMs : nowMs + withinMs)
   }
 
   /** Returns true if we expect a decision, so that its absence should cause a timeout. */
   #expectsDecision(): boolean {
-    const hasAnswered = [...this.ledger.open.values()].some((proposal) =>
-      this.#ownAnswers.has(proposal),
-    )
     return (
-      hasAnswered || this.#voting?.hasSomethingToDecide === true || this.#ownProposals().length > 0
+      this.#answers.hasAnsweredOpenProposal() ||
+      this.#currentVote?.hasSomethingToDecide === true ||
+      this.#ownProposals().length > 0
     )
   }
 
@@ -457,56 +470,38 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
    * the others may have missed.
    */
   #handleTimeout(nowMs: number): void {
-    this.#timeoutAtMs = NEVER
-
     if (!this.#expectsDecision()) {
-      return
+      return this.#timer.cancel()
     }
 
-    const waitMs = LEADER_TIMEOUT_MS * TIMEOUT_GROWTH ** this.#timeoutCount
-    this.#timeoutAtMs = nowMs + Math.min(waitMs, LEADER_TIMEOUT_MAX_MS)
-    this.#timeoutCount++
-    this.#voting?.requestNextLeader()
+    this.#timer.backOff(nowMs)
+    this.#currentVote?.requestNextLeader()
 
     for (const proposal of this.ledger.open.values()) {
       this.#sendAnswer(proposal)
     }
 
     this.#edgeWatch.shareOffer()
-    this.#isStalled = true
+    this.#route = 'direct'
 
-    // Proposals are large and rarely lost, so we resend them only on timeouts 1, 2, 4, 8 and so on.
-    const isResendDue = Number.isInteger(Math.log2(this.#timeoutCount))
-    if (isResendDue) {
+    if (this.#timer.isResendDue) {
       for (const proposal of this.#ownProposals()) {
         this.#shareProposal(proposal)
       }
     }
 
-    this.#sendStatus(VALIDATORS)
-  }
-
-  /**
-   * Called when a proposer sends us its proposal directly, which it does only after failing to get
-   * a decision through the edge.
-   */
-  #markStalled(): void {
-    if (!this.#isStalled && this.approved.size > 0) {
-      this.#sendStatus(VALIDATORS)
-    }
-
-    this.#isStalled = true
+    this.#sendStatusOrSync(VALIDATORS)
   }
 
   // ---- the edge ---------------------------------------------------------------------------------
 
-  /** Handles the edge's report of the decision that it is working on. */
-  #receiveHead(number: number, nowMs: number): void {
-    if (number > this.ledger.number) {
+  /** Handles a `head` message, in which the edge says which decision it is working on. */
+  #compareWithEdge(number: number, nowMs: number): void {
+    if (number > this.ledger.nextNumber) {
       return this.#catchUp.syncWithEdge()
     }
 
-    if (number < this.ledger.number) {
+    if (number < this.ledger.nextNumber) {
       return this.#catchUp.uploadToEdge(number)
     }
 
@@ -517,10 +512,10 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
     }
 
     if (this.approved.size > 0) {
-      this.#sendStatus(EDGE)
+      this.#sendStatusOrSync(EDGE)
     }
 
-    this.#voting?.resendVotes()
+    this.#currentVote?.resendVotes()
     this.#edgeWatch.planGossip(nowMs)
   }
 
@@ -530,10 +525,10 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
    */
   #gossip(): void {
     for (const peer of this.#edgeWatch.beginGossip()) {
-      this.#sendStatus(peer)
+      this.#sendStatusOrSync(peer)
     }
 
-    if (this.#timeoutCount > 0) {
+    if (this.#timer.hasTimedOut) {
       this.#edgeWatch.shareOffer()
     }
   }

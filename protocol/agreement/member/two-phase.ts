@@ -1,20 +1,26 @@
-// The voting protocol for one decision, which the member machine (machine.ts) runs. Like
-// HotStuff-2, it has two phases. The edge leads round 0, and if that fails, the validators lead
-// further rounds in turn. The leader offers one proposal. A quorum of `prepare` votes for it is a
-// *lock*, and a quorum of `commit` votes is the decision.
+// The voting protocol for one decision, which the member machine (machine.ts) runs in each
+// *validator*, that is, each member who votes. It follows HotStuff-2. The edge leads round 0, and
+// if that fails, the validators lead further rounds in turn. A round goes like this:
 //
-// 1. A member prepares at most one proposal per round, and never goes back to an earlier round.
-// 2. A member commits a proposal only if that proposal is locked in the member's current round, and
-//    persists the lock first.
-// 3. Once a member holds a lock, it prepares only the proposal in its newest lock.
+// - The leader signs an offer of one proposal that a quorum's applications have approved.
+// - The validators vote `prepare`. A quorum of those votes is a *lock*.
+// - The validators vote `commit`. A quorum of those votes is the decision.
 //
-// Any two quorums share an honest member, so once a quorum has committed, no later round can lock a
-// different proposal.
+// All signatures go to the leader, including its own. It bundles those of each step into a
+// *certificate*, which it broadcasts. Three rules make this safe:
+//
+// 1. A validator prepares at most one proposal per round, and never goes back to an earlier round.
+// 2. It commits a proposal only if that is locked in its current round, and stores the lock first.
+// 3. Once it holds a lock, it prepares only the proposal in its newest lock.
+//
+// Any two quorums share an honest validator, so once a quorum has committed, no later round can
+// lock a different proposal.
 
 import { NEVER } from '../../core/base/units.ts'
 import {
   type Certificate,
   EDGE,
+  EDGE_ROUND,
   EVERYONE,
   type Message,
   type Phase,
@@ -24,9 +30,9 @@ import {
   type Vote,
 } from '../types.ts'
 import { Approvals, Tally } from '../vote-counts.ts'
-import type { Voter, VotingRecord } from './types.ts'
+import type { MemberContext, VotingRecord } from './types.ts'
 
-/** How long a new leader waits for slow members to send their locks before it makes an offer. */
+/** How long a new leader waits for slow validators to send their locks before it makes an offer. */
 const LOCK_WAIT_MS = 500
 
 /** How far the vote has come. */
@@ -45,9 +51,10 @@ type Role =
   | { readonly kind: 'countingVotes'; readonly proposal: SignedProposal; readonly tally: Tally }
 
 export class TwoPhase {
-  readonly #voter: Voter
+  readonly #context: MemberContext
   readonly #decisionNumber: number
   #round: number
+  /** The round that we want to move to. machine.ts tells the others in our `status` messages. */
   #requestedRound: number
   #role: Role = { kind: 'following' }
   /** The id of the proposal that we have prepared in this round. */
@@ -57,18 +64,18 @@ export class TwoPhase {
   #lockSentForRound = 0
   #offer: Certificate | undefined
   /**
-   * Which proposals the other members approve, and which round each has requested. They report this
-   * over links only when decisions through the edge have stalled. It is undefined until then.
+   * Which proposals the other validators approve, and which round each has requested. They report
+   * this over links only when decisions through the edge have stalled. It is undefined until then.
    */
   #statuses: { readonly approvals: Approvals; readonly rounds: Map<string, number> } | undefined
 
   /** Continues from the stored record, so that we never contradict an earlier vote. */
-  constructor(voter: Voter, { number, round, voted, lock }: VotingRecord) {
-    this.#voter = voter
+  constructor(context: MemberContext, { number, round, preparedId, lock }: VotingRecord) {
+    this.#context = context
     this.#decisionNumber = number
     this.#round = round
     this.#requestedRound = round
-    this.#preparedId = voted
+    this.#preparedId = preparedId
     this.#lock = lock
   }
 
@@ -76,12 +83,11 @@ export class TwoPhase {
     return this.#role.kind === 'awaitingLocks' ? this.#role.untilMs : NEVER
   }
 
-  /** The round that this member has requested to move to. */
   get requestedRound(): number {
     return this.#requestedRound
   }
 
-  /** True if a proposal is ready to be decided, whether or not this member approves it. */
+  /** True if a proposal is ready to be decided, whether or not this validator approves it. */
   get hasSomethingToDecide(): boolean {
     return this.#lock !== undefined || this.#candidates().length > 0
   }
@@ -95,6 +101,7 @@ export class TwoPhase {
     }
   }
 
+  /** A `commit` certificate ends the vote, so machine.ts handles that itself. */
   receive(from: string, message: Message, nowMs: number): void {
     if (message.kind === 'status') {
       this.#receiveStatus(from, message, nowMs)
@@ -117,10 +124,10 @@ export class TwoPhase {
       this.#makeOffer()
     }
 
-    this.#prepareOffer()
+    this.#voteToPrepare()
   }
 
-  #prepareOffer(): void {
+  #voteToPrepare(): void {
     // Rule 1: we prepare only the offer of the current round, and only once.
     if (this.#offer?.round !== this.#round || this.#preparedId !== undefined) {
       return
@@ -130,44 +137,43 @@ export class TwoPhase {
     // answered.
     const { id } = this.#offer.proposal
     const lockedId = this.#lock?.proposal.id
-    const mayPrepare = lockedId === undefined ? this.#voter.approved.has(id) : lockedId === id
+    const mayPrepare = lockedId === undefined ? this.#context.approved.has(id) : lockedId === id
     if (!mayPrepare) {
       return
     }
 
     this.#preparedId = id
     this.#save()
-    this.#vote('prepare', id)
+    this.#sign('prepare', id)
   }
 
   /** Does nothing unless there is something to decide. */
   requestNextLeader(): void {
     if (this.hasSomethingToDecide) {
-      this.#requestRound(this.#round + 1)
+      this.#raiseRequestedRound(this.#round + 1)
     }
   }
 
   /** Resends our votes, in case the edge has restarted and lost them. */
   resendVotes(): void {
-    if (this.#round > 0) {
+    if (this.#round !== EDGE_ROUND) {
       return
     }
 
     if (this.#preparedId !== undefined) {
-      this.#vote('prepare', this.#preparedId)
+      this.#sign('prepare', this.#preparedId)
     }
 
     if (this.#lock !== undefined) {
-      this.#vote('commit', this.#lock.proposal.id)
+      this.#sign('commit', this.#lock.proposal.id)
     }
   }
 
   #receiveOffer(offer: Certificate, nowMs: number): void {
     const { round, votes } = offer
-    // `#findLeader` returns only an address for the edge, but here we need the id that it signs
-    // with.
-    const leader = round === 0 ? this.#voter.ledger.edge : this.#findLeader(round)
-    const isFromLeader = votes[0]?.signer === leader
+    const leaderId =
+      round === EDGE_ROUND ? this.#context.ledger.edgeId : this.#leadingValidator(round)
+    const isFromLeader = votes[0]?.signer === leaderId
 
     // A leader cannot pull us into a round that we have not asked for.
     const isAcceptableRound = round >= this.#round && round <= this.#requestedRound
@@ -197,15 +203,15 @@ export class TwoPhase {
 
     this.#enterRound(lock.round, nowMs)
     this.#save()
-    this.#vote('commit', lock.proposal.id)
+    this.#sign('commit', lock.proposal.id)
   }
 
   /**
-   * Requests a later round once more than a third of the members have requested it, because at
+   * Requests a later round once more than a third of the validators have requested it, because at
    * least one of them must be honest. Enters that round once a quorum has requested it.
    */
   #receiveStatus(from: string, { round, approved }: Status, nowMs: number): void {
-    const { validators, quorum } = this.#voter.ledger.epoch
+    const { validators, quorum } = this.#context.ledger.epoch
     this.#statuses ??= { approvals: new Approvals(), rounds: new Map() }
     this.#statuses.approvals.set(from, approved)
     this.#statuses.rounds.set(from, round)
@@ -214,29 +220,31 @@ export class TwoPhase {
       return
     }
 
-    // The rounds are sorted from latest to earliest, so `n + 1` members have requested the round at
-    // index `n` or a later one.
-    const rounds = [...this.#statuses.rounds.values()].sort((a, b) => b - a)
-    const requestedByOverAThird = rounds[validators.length - quorum] ?? 0
-    const requestedByQuorum = rounds[quorum - 1] ?? 0
+    const latestFirst = [...this.#statuses.rounds.values()].sort((a, b) => b - a)
+    const latestRoundRequestedBy = (count: number) => latestFirst[count - 1] ?? EDGE_ROUND
+
+    const hostileMax = validators.length - quorum
+    const requestedByOverAThird = latestRoundRequestedBy(hostileMax + 1)
+    const requestedByQuorum = latestRoundRequestedBy(quorum)
 
     if (requestedByOverAThird > this.#requestedRound) {
-      this.#requestRound(requestedByOverAThird)
+      this.#raiseRequestedRound(requestedByOverAThird)
     }
 
     this.#enterRound(requestedByQuorum, nowMs)
   }
 
-  #requestRound(round: number): void {
+  /** Raises the round that we want to move to, and sends our lock to that round's leader. */
+  #raiseRequestedRound(round: number): void {
     this.#requestedRound = Math.max(this.#requestedRound, round)
 
     // Each leader gets our lock only once. A lock is large, and a leader that has not answered is
     // more likely to be slow than to have missed it.
     if (this.#lock !== undefined && this.#lockSentForRound < this.#requestedRound) {
       this.#lockSentForRound = this.#requestedRound
-      this.#voter.emit({
+      this.#context.emit({
         kind: 'send',
-        to: this.#findLeader(this.#requestedRound),
+        to: this.#leaderAddress(this.#requestedRound),
         message: this.#lock,
       })
     }
@@ -251,7 +259,7 @@ export class TwoPhase {
     this.#requestedRound = Math.max(this.#requestedRound, round)
     this.#preparedId = undefined
 
-    const isLeader = this.#findLeader(round) === this.#voter.self
+    const isLeader = this.#leaderAddress(round) === this.#context.self
     this.#role = isLeader
       ? { kind: 'awaitingLocks', untilMs: nowMs + LOCK_WAIT_MS }
       : { kind: 'following' }
@@ -259,24 +267,25 @@ export class TwoPhase {
 
   /**
    * Offers a proposal, if there is one. Without a lock, we pick a candidate at random, so that
-   * members who approve a proposal but never vote for it cannot block other proposals.
+   * validators who approve a proposal but never vote for it cannot block other proposals.
    */
   #makeOffer(): void {
     const candidates = this.#candidates()
     const proposal =
-      this.#lock?.proposal ?? candidates[Math.floor(this.#voter.random() * candidates.length)]
+      this.#lock?.proposal ?? candidates[Math.floor(this.#context.random() * candidates.length)]
     if (proposal === undefined) {
       return
     }
 
     this.#role = { kind: 'countingVotes', proposal, tally: new Tally() }
 
-    // Members with an older lock need ours before they may prepare this proposal.
+    // Validators with an older lock need ours before they may prepare this proposal.
     if (this.#lock !== undefined) {
-      this.#voter.emit({ kind: 'send', to: VALIDATORS, message: this.#lock })
+      this.#context.emit({ kind: 'send', to: VALIDATORS, message: this.#lock })
     }
 
-    this.#vote('offer', proposal.id)
+    // Our signature comes back to `#countVote`, which broadcasts it as the offer.
+    this.#sign('offer', proposal.id)
   }
 
   /** Counts a vote for our own offer, and announces the certificate once there are enough. */
@@ -291,41 +300,46 @@ export class TwoPhase {
     }
 
     // An offer is a certificate with a single vote, which must be the leader's own.
-    if (vote.phase === 'offer' && vote.signer !== this.#voter.self) {
+    if (vote.phase === 'offer' && vote.signer !== this.#context.self) {
       return
     }
 
-    const certificate = tally.add(vote, proposal, this.#voter.ledger.epoch)
+    const certificate = tally.add(vote, proposal, this.#context.ledger.epoch)
     if (certificate !== undefined) {
+      // The members who do not vote need only the decision.
       const to = vote.phase === 'commit' ? EVERYONE : VALIDATORS
-      this.#voter.emit({ kind: 'send', to, message: certificate })
+      this.#context.emit({ kind: 'send', to, message: certificate })
     }
   }
 
+  /** Returns the open proposals that a quorum has approved. */
   #candidates(): readonly SignedProposal[] {
-    return this.#statuses?.approvals.candidates(this.#voter.ledger) ?? []
+    return this.#statuses?.approvals.candidates(this.#context.ledger) ?? []
   }
 
-  #findLeader(round: number): string {
-    const { validators } = this.#voter.ledger.epoch
-    return round === 0
-      ? EDGE
-      : (validators[(this.#decisionNumber + round) % validators.length] as string)
+  #leadingValidator(round: number): string {
+    const { validators } = this.#context.ledger.epoch
+    return validators[(this.#decisionNumber + round) % validators.length] as string
   }
 
-  #vote(phase: Phase, proposal: string): void {
-    const ballot = { phase, number: this.#decisionNumber, round: this.#round, proposal }
-    this.#voter.emit({ kind: 'vote', to: this.#findLeader(this.#round), ballot })
+  #leaderAddress(round: number): string {
+    return round === EDGE_ROUND ? EDGE : this.#leadingValidator(round)
+  }
+
+  /** Signs one step of the current round, and sends it to the leader, even if that is us. */
+  #sign(phase: Phase, proposalId: string): void {
+    const ballot = { phase, number: this.#decisionNumber, round: this.#round, proposal: proposalId }
+    this.#context.emit({ kind: 'vote', to: this.#leaderAddress(this.#round), ballot })
   }
 
   #save(): void {
     const record = {
       number: this.#decisionNumber,
       round: this.#round,
-      voted: this.#preparedId,
+      preparedId: this.#preparedId,
       lock: this.#lock,
     }
 
-    this.#voter.emit({ kind: 'saveRecord', record })
+    this.#context.emit({ kind: 'saveRecord', record })
   }
 }

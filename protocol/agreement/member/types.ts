@@ -1,9 +1,11 @@
 // The inputs and effects of the member machine (machine.ts), which runs one peer's side of an
-// agreement.
+// agreement. An agreement is a numbered log of decisions. All its members follow the log, and those
+// who also vote are its *validators*.
 //
-// Each decision takes one or more rounds. In a round, a leader offers one signed proposal, and the
-// validators vote on it twice: first to prepare it, and then to commit it. A *certificate* holds
-// the signatures of one such step.
+// Each decision takes one or more rounds. The edge leads the first, and validators lead the others.
+// The leader signs an *offer* of one proposal, and the validators vote on it twice: first to
+// prepare it, and then to commit it. A *certificate* holds the signatures of one of these three
+// steps.
 
 import type { Random } from '../../core/base/machine-interface.ts'
 import type { Ledger, Objection } from '../ledger.ts'
@@ -18,7 +20,7 @@ export interface VotingRecord {
   readonly number: number
   readonly round: number
   /** The id of the proposal that the member has voted to prepare in this round. */
-  readonly voted?: string | undefined
+  readonly preparedId?: string | undefined
   /**
    * The newest certificate of `prepare` votes that the member has seen. While it holds one, the
    * member prepares no other proposal.
@@ -30,21 +32,22 @@ export type MemberInput =
   /** A verified message. `from` is a peer id or `EDGE`. */
   | { readonly kind: 'message'; readonly from: string; readonly message: Message }
   | { readonly kind: 'propose'; readonly proposal: SignedProposal }
-  /** The application's answer to `requestApproval`. `proposal` is an id. */
-  | { readonly kind: 'approved' | 'refused'; readonly proposal: string }
+  /** The application's answer to `requestApproval`. */
+  | { readonly kind: 'approved' | 'refused'; readonly proposalId: string }
   /**
-   * Lets this tab vote whenever the member's vote is on `device`. Before this input, the tab only
-   * follows the decisions.
+   * A validator votes from one device at a time, which the agreement names. `device` is the name of
+   * this one. From now on, this tab votes whenever that is the named device.
    */
   | { readonly kind: 'startVoting'; readonly record: VotingRecord; readonly device: string }
   /** The socket to the edge has opened or closed. */
   | { readonly kind: 'edgeChanged'; readonly isConnected: boolean }
+  /** The time in the machine's `wakeAtMs` has come. */
   | { readonly kind: 'wake' }
 
 export type MemberEffect =
   /** `to` is a peer id, `EDGE`, `VALIDATORS` or `EVERYONE`. */
   | { readonly kind: 'send'; readonly to: string; readonly message: Message }
-  /** Sign the ballot and send the vote. */
+  /** Sign the ballot, which says what we vote for, and send it as a `vote` message. */
   | { readonly kind: 'vote'; readonly to: string; readonly ballot: Ballot }
   /** Store the record, and wait for the write to finish before running the next effect. */
   | { readonly kind: 'saveRecord'; readonly record: VotingRecord }
@@ -62,11 +65,11 @@ export type MemberEffect =
    * the next decision can no longer vote on this one.
    */
   | { readonly kind: 'decided'; readonly certificate: Certificate }
-  /** The proposal can no longer be decided, and `objection` says why. */
+  /** The proposal can no longer be decided, because of the rule in `objection`. */
   | {
       readonly kind: 'proposalLost'
       readonly proposal: SignedProposal
-      readonly objection: Objection | undefined
+      readonly objection: Objection
     }
   /** The edge signed two different offers for the same number and round. */
   | { readonly kind: 'conflictingOffers'; readonly offers: readonly [Certificate, Certificate] }
@@ -75,8 +78,10 @@ export type MemberEffect =
 export type Send = (to: string, message: Message) => void
 
 /** What two-phase.ts and edge-watch.ts need from the member machine. */
-export interface Voter {
+export interface MemberContext {
+  /** Our own peer id. */
   readonly self: string
+  /** The agreement's current members, open proposals and rules. */
   readonly ledger: Ledger
   /** The open proposals that the application approved. */
   readonly approved: ReadonlySet<string>

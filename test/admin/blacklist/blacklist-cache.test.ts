@@ -7,7 +7,7 @@ import {
   banRetryAfterMs,
   COPIES_MAX,
 } from '../../../protocol/admin/blacklist/blacklist-cache.ts'
-import { COPY_FRESH_MS, FETCH_PAUSE_MS } from '../../../protocol/admin/blacklist/limits.ts'
+import { FETCH_PAUSE_MS, SHORT_COPY_AGE_MS } from '../../../protocol/admin/blacklist/limits.ts'
 import { BucketTable } from '../../../protocol/core/edge/rate-limit/bucket-table.ts'
 import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 
@@ -20,17 +20,16 @@ describe('a cached list', () => {
 
   it('needs a fetch when it is missing or stale, except during the pause after a failed fetch', () => {
     const copy = new BlacklistCache().getOrCreate('n')
-    expect(copy.needsFetch(COPY_FRESH_MS, NOW)).toBe(true)
+    expect(copy.needsFetch(SHORT_COPY_AGE_MS, NOW)).toBe(true)
     copy.pauseFetches(NOW - FETCH_PAUSE_MS)
-    expect([NOW - 1, NOW].map((atMs) => copy.needsFetch(COPY_FRESH_MS, atMs))).toEqual([
+    expect([NOW - 1, NOW].map((atMs) => copy.needsFetch(SHORT_COPY_AGE_MS, atMs))).toEqual([
       false,
       true,
     ])
     copy.update(list, NOW)
-    expect([-1, 0].map((ms) => copy.needsFetch(COPY_FRESH_MS, NOW + COPY_FRESH_MS + ms))).toEqual([
-      false,
-      true,
-    ])
+    expect(
+      [-1, 0].map((ms) => copy.needsFetch(SHORT_COPY_AGE_MS, NOW + SHORT_COPY_AGE_MS + ms)),
+    ).toEqual([false, true])
   })
 
   it('keeps its bans when a fetch finds no change, and expires a ban on time without another fetch', () => {

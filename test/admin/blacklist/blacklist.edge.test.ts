@@ -7,9 +7,9 @@ import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { blacklistClient } from '../../../protocol/admin/blacklist/blacklist-cache.ts'
 import {
   BAN_UNTIL_MS_MAX,
-  COPY_AGE_MS_MAX,
-  COPY_FRESH_MS,
+  LONG_COPY_AGE_MS,
   MESSAGES_PER_CHECK,
+  SHORT_COPY_AGE_MS,
 } from '../../../protocol/admin/blacklist/limits.ts'
 import { setSocketCaller } from '../../../protocol/core/access/socket-caller.ts'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
@@ -100,7 +100,7 @@ describe('a peer that an administrator has banned', () => {
         untilMs: null,
       })
       const now = Date.now.bind(Date)
-      const clock = vi.spyOn(Date, 'now').mockImplementation(() => now() + COPY_AGE_MS_MAX)
+      const clock = vi.spyOn(Date, 'now').mockImplementation(() => now() + LONG_COPY_AGE_MS)
       home.send({ kind: 'ack', ids: [] })
       expect(await home.closing()).toMatchObject(BLACKLISTED)
       mallory.send({ kind: 'relay', address: 0, payload: Uint8Array.of(1) })
@@ -123,7 +123,7 @@ describe('a peer that an administrator has banned', () => {
     // peer.
     await blacklistClient(env as never, network).ban(peer, { reason: 'flooding', untilMs: null })
     const now = Date.now.bind(Date)
-    const clock = vi.spyOn(Date, 'now').mockImplementation(() => now() + COPY_FRESH_MS)
+    const clock = vi.spyOn(Date, 'now').mockImplementation(() => now() + SHORT_COPY_AGE_MS)
     onTestFinished(() => clock.mockRestore())
 
     for (let n = 0; n < MESSAGES_PER_CHECK; n++) {

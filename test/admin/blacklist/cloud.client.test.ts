@@ -4,7 +4,7 @@
 import { expect, it } from 'vitest'
 import type { TestEdge } from '../../../cli/test-edge.ts'
 import type { Room } from '../../../client/index.ts'
-import { COPY_AGE_MS_MAX, COPY_FRESH_MS } from '../../../protocol/admin/blacklist/limits.ts'
+import { LONG_COPY_AGE_MS, SHORT_COPY_AGE_MS } from '../../../protocol/admin/blacklist/limits.ts'
 import { openClient } from '../../support/clients.ts'
 import { ADMIN_TOKEN, startCloudEdge } from '../../support/cloud-edge.ts'
 
@@ -44,14 +44,14 @@ it('a join waits for only one object call even in a fresh isolate, and several j
 it('a quiet room fetches the blacklist once every five minutes', async () => {
   await using edge = await start()
   const ada = await (await peerOf(edge)).join('lobby')
-  await edge.advance(COPY_FRESH_MS)
+  await edge.advance(SHORT_COPY_AGE_MS)
   const bob = await (await peerOf(edge)).join('lobby')
   await expect.poll(() => ada.peers.length).toBe(1)
   await relay(ada, bob)
   await edge.resetMeters()
 
-  for (let ms = 0; ms <= 2 * COPY_AGE_MS_MAX; ms += COPY_FRESH_MS) {
-    await edge.advance(COPY_FRESH_MS)
+  for (let ms = 0; ms <= 2 * LONG_COPY_AGE_MS; ms += SHORT_COPY_AGE_MS) {
+    await edge.advance(SHORT_COPY_AGE_MS)
     await relay(ada, bob)
     await relay(bob, ada)
   }

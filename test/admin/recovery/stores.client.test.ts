@@ -16,7 +16,7 @@ import {
   BACKED_UP_STORES,
   type StoredObject,
   storeName,
-} from '../../../protocol/admin/recovery/pages.ts'
+} from '../../../protocol/admin/recovery/catalog.ts'
 import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { hasMailbox, openMailPeer } from '../../mail/support/clients.ts'
 import { ADMIN_TOKEN } from '../../support/cli.ts'

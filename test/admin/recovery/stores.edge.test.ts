@@ -4,7 +4,7 @@
 import { expect, it } from 'vitest'
 import { CORE } from '../../../durable-objects/core/service-object.ts'
 import * as objectFeatures from '../../../durable-objects/features.ts'
-import { BACKED_UP_STORES } from '../../../protocol/admin/recovery/pages.ts'
+import { BACKED_UP_STORES } from '../../../protocol/admin/recovery/catalog.ts'
 import { withCore } from '../../../workers/core/index.ts'
 import * as features from '../../../workers/features.ts'
 

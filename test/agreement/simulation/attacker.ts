@@ -1,7 +1,7 @@
 // Models the hostile members and a dishonest edge as one attacker that sees every vote. Its goal is
 // to obtain two conflicting certificates for the same decision.
 
-import { Epoch } from '../../../protocol/agreement/ledger.ts'
+import { Epoch } from '../../../protocol/agreement/epoch.ts'
 import {
   type Ballot,
   type Certificate,

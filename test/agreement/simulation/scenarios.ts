@@ -115,7 +115,7 @@ function propose(
   const seen = world.decisions.length
   const able = world.honest.filter(
     ({ id, machine }) =>
-      machine?.ledger.number === seen + 1 && machine.ledger.epoch.isValidator(id),
+      machine?.ledger.nextNumber === seen + 1 && machine.ledger.epoch.isValidator(id),
   )
   if (able.length === 0) {
     return undefined
@@ -241,7 +241,7 @@ export function undisturbed({
       const { ledger } = machineOf(
         world.byId.get(propose(world, 'key', () => number)?.proposer ?? '') as Peer,
       )
-      world.queue.runUntil(() => ledger.number > number, 60_000)
+      world.queue.runUntil(() => ledger.nextNumber > number, 60_000)
       times.push(world.queue.nowMs - beganAtMs)
     }
   }

@@ -5,13 +5,9 @@
 // the name of an honest member. An attacker therefore sees every vote that was signed, but cannot
 // forge any. Bandwidth and verification time are left to the `deliver` hook.
 
-import {
-  Epoch,
-  isHousekeepingKey,
-  Ledger,
-  ORIGINAL_DEVICE,
-  withdrawalKey,
-} from '../../../protocol/agreement/ledger.ts'
+import { Epoch, ORIGINAL_DEVICE } from '../../../protocol/agreement/epoch.ts'
+import { isHousekeepingKey, withdrawalKey } from '../../../protocol/agreement/keys.ts'
+import { Ledger } from '../../../protocol/agreement/ledger.ts'
 import { LogMachine } from '../../../protocol/agreement/log/machine.ts'
 import { MemberMachine } from '../../../protocol/agreement/member/machine.ts'
 import type {
@@ -262,11 +258,11 @@ export class World {
         isHousekeepingKey(effect.proposal.key) || this.approves(peer, effect.proposal)
           ? 'approved'
           : 'refused'
-      this.queue.after(1, () => this.dispatch(peer, { kind, proposal: effect.proposal.id }))
+      this.queue.after(1, () => this.dispatch(peer, { kind, proposalId: effect.proposal.id }))
     } else if (effect.kind === 'withdraw') {
       const proposal = this.proposal(
         peer.id,
-        machine.ledger.number - 1,
+        machine.ledger.lastNumber,
         withdrawalKey(effect.proposal),
         null,
       )
@@ -305,11 +301,11 @@ export class World {
     if (message.kind === 'sync') {
       const { ledger, messagesInProgress } = this.#log
       const decisions = this.#stored.slice(message.number - 1, message.number - 1 + SYNC_DECISIONS)
-      const rest = message.number + decisions.length === ledger.number ? messagesInProgress : []
+      const rest = message.number + decisions.length === ledger.nextNumber ? messagesInProgress : []
       for (const each of [
         ...decisions,
         ...rest,
-        { kind: 'head', number: ledger.number, isFull: false } as const,
+        { kind: 'head', number: ledger.nextNumber, isFull: false } as const,
       ]) {
         this.send(EDGE, from, each)
       }
@@ -324,7 +320,7 @@ export class World {
         }
       } else if (effect.kind === 'storeDecision') {
         this.#stored.push(effect.certificate)
-      } else if (effect.kind === 'vote') {
+      } else if (effect.kind === 'signOffer') {
         this.#receiveAtEdge(EDGE_KEY, voteOf(EDGE_KEY, effect.ballot))
       }
     }
@@ -332,5 +328,5 @@ export class World {
 }
 
 export function voteOf(signer: string, { phase, number, round, proposal }: Ballot): Vote {
-  return { kind: 'vote', phase, number, round, proposal, signer, signature: NO_BYTES }
+  return { kind: 'vote', phase, number, round, proposal, signer, keyAndSignature: NO_BYTES }
 }

@@ -3,7 +3,7 @@
 import { beforeEach, expect, it } from 'vitest'
 import type { Waypost } from '../../../client/index.ts'
 import { blacklistClient } from '../../../protocol/admin/blacklist/blacklist-cache.ts'
-import { COPY_FRESH_MS } from '../../../protocol/admin/blacklist/limits.ts'
+import { SHORT_COPY_AGE_MS } from '../../../protocol/admin/blacklist/limits.ts'
 import { RENEWAL_GRACE_MS } from '../../../protocol/core/access/grant.ts'
 import type { ServiceEnv } from '../../../protocol/core/edge/service-object.ts'
 import { parsePeerId } from '../../../protocol/core/identity/peer-id-codec.ts'
@@ -276,7 +276,7 @@ it('lets the owner recover after the thief has had the identity banned for flood
 
   await thief.run(flood)
   await removePhone()
-  await team.advance(COPY_FRESH_MS)
+  await team.advance(SHORT_COPY_AGE_MS)
   await thief.run(flood)
 
   expect(await replace()).toMatchObject({ lost: [] })

@@ -13,7 +13,7 @@ import { openDocument } from '../../../client/documents/index.ts'
 import type { PeerId } from '../../../client/index.ts'
 import { createToken } from '../../../client/server/index.ts'
 import { openTopic } from '../../../client/topics/index.ts'
-import { COPY_FRESH_MS } from '../../../protocol/admin/blacklist/limits.ts'
+import { SHORT_COPY_AGE_MS } from '../../../protocol/admin/blacklist/limits.ts'
 import { AWARENESS_QUERY } from '../../../protocol/compat/y-websocket/frames.ts'
 import { FRAME } from '../../../protocol/core/wire/frame-registry.ts'
 import { sourceConfig } from '../../../scripts/source-edge.ts'
@@ -289,7 +289,7 @@ it("closes a banned peer's open topic, agreement and document", async () => {
     body: JSON.stringify({ id: eve.waypost.id, reason: 'admin' }),
   })
 
-  await edge.advance(COPY_FRESH_MS + 1_000)
+  await edge.advance(SHORT_COPY_AGE_MS + 1_000)
 
   // A new connection makes an object refresh the blacklist, and the next message makes it enforce
   // the list.

@@ -7,10 +7,11 @@
 import { routePath } from 'hono/route'
 import {
   BlacklistCache,
+  type BlacklistCopy,
   banRetryAfterMs,
   blacklistClient,
 } from '../../../protocol/admin/blacklist/blacklist-cache.ts'
-import { COPY_AGE_MS_MAX, COPY_FRESH_MS } from '../../../protocol/admin/blacklist/limits.ts'
+import { LONG_COPY_AGE_MS, SHORT_COPY_AGE_MS } from '../../../protocol/admin/blacklist/limits.ts'
 import { toOffence } from '../../../protocol/admin/blacklist/offences.ts'
 import { roomObjectName } from '../../../protocol/core/base/names.ts'
 import type { EdgeContext, EdgeFeature } from '../../core/feature.ts'
@@ -21,11 +22,13 @@ import { isUpgrade, type RequestRefusal } from '../../core/refusal.ts'
 const ROOMS_NOTIFIED_MAX = 500
 /** The HTTP status with which a route accepts a WebSocket. */
 const SWITCHING_PROTOCOLS = 101
+/** Hono matches the middleware first, so the last match is the route that handles the request. */
+const LAST_MATCHED_ROUTE = -1
 
 /** Shared by all requests of this isolate. */
 const copies = new BlacklistCache()
 
-export const getBlacklist = (c: EdgeContext, network: string) => blacklistClient(c.env, network)
+export const blacklistService = (c: EdgeContext, network: string) => blacklistClient(c.env, network)
 
 /** Resolves to a refusal if the peer is banned. */
 export async function admitPeer(
@@ -35,14 +38,7 @@ export async function admitPeer(
   const network = c.get('network')
   const copy = copies.getOrCreate(network)
 
-  // Fetching the list delays the request, so we decide how old our copy may be. If the copy bans
-  // this peer, it must be fresh, because the ban may have been lifted. If it does not, an older
-  // copy will do. Its age does not matter at all if a Durable Object will check the peer again.
-  const isBannedInCopy = copy.findBan(peer, Date.now()) !== undefined
-  const mayUseAnyCopy = !isBannedInCopy && isCheckedByObject(c)
-  const maxAgeMs = isBannedInCopy ? COPY_FRESH_MS : COPY_AGE_MS_MAX
-  const mustWait = !mayUseAnyCopy && copy.needsFetch(maxAgeMs, Date.now())
-  if (mustWait) {
+  if (mustRefresh(c, copy, peer)) {
     await refreshList(c, network)
   }
 
@@ -63,21 +59,35 @@ export async function admitPeer(
   }
 }
 
-/**
- * Returns true if the peer will be checked against the blacklist again later, so that the Worker
- * need not fetch the list. A Durable Object checks the peer when it opens a Waypost socket, or
- * renews that socket's authorization (its *lease*). A request for a pass, the credential that
- * proves a peer's id, needs no check, because each use of the pass gets one.
- */
-function isCheckedByObject(c: EdgeContext): boolean {
-  const path = routePath(c, -1)
-  if (!isUpgrade(c.req.raw)) {
-    return path.endsWith('/lease') || path === '/v1/passes'
+/** Fetching the list delays the request, so we use our copy whenever that is safe. */
+function mustRefresh(c: EdgeContext, copy: BlacklistCopy, peer: Uint8Array): boolean {
+  // The ban may have been lifted, so we refuse a peer only on the strength of a fresh copy.
+  if (copy.findBan(peer, Date.now()) !== undefined) {
+    return copy.needsFetch(SHORT_COPY_AGE_MS, Date.now())
   }
 
-  const declaredResponses = c.get('route')?.responses ?? {}
-  const opensSocket = SWITCHING_PROTOCOLS in declaredResponses
-  return path.startsWith('/v1/') && opensSocket
+  if (isCheckedLater(c)) {
+    return false
+  }
+
+  return copy.needsFetch(LONG_COPY_AGE_MS, Date.now())
+}
+
+/** Returns true if the peer will be checked against the blacklist again, whatever we decide now. */
+function isCheckedLater(c: EdgeContext): boolean {
+  const path = routePath(c, LAST_MATCHED_ROUTE)
+
+  // The Durable Object behind a Waypost socket checks each peer that connects.
+  if (isUpgrade(c.req.raw)) {
+    const routeAcceptsSockets = SWITCHING_PROTOCOLS in (c.get('route')?.responses ?? {})
+    return path.startsWith('/v1/') && routeAcceptsSockets
+  }
+
+  // That object also checks a peer that renews its socket's authorization. A pass only proves a
+  // peer's id, and each request that uses it is checked.
+  const renewsAuthorization = path.endsWith('/lease')
+  const requestsPass = path === '/v1/passes'
+  return renewsAuthorization || requestsPass
 }
 
 /** Reports an offence in the background. The answer also refreshes this isolate's copy. */
@@ -89,7 +99,7 @@ export function reportOffence(c: EdgeContext, peer: Uint8Array, reason: string):
 
   const network = c.get('network')
   const copy = copies.getOrCreate(network)
-  const report = getBlacklist(c, network).reportOffences(
+  const report = blacklistService(c, network).reportOffences(
     { peer, counts: { [offence]: 1 } },
     copy.version,
   )
@@ -103,10 +113,10 @@ export function reportOffence(c: EdgeContext, peer: Uint8Array, reason: string):
 /** Lifts an automatic ban. A ban that an administrator set remains. */
 export async function pardon(c: EdgeContext, peer: Uint8Array): Promise<void> {
   const network = c.get('network')
-  const ban = await getBlacklist(c, network).findBan(peer)
+  const ban = await blacklistService(c, network).findBan(peer)
 
   if (ban?.source === 'automatic') {
-    await getBlacklist(c, network).unban(peer)
+    await blacklistService(c, network).unban(peer)
     await refreshList(c, network)
   }
 }
@@ -118,7 +128,7 @@ export async function pardon(c: EdgeContext, peer: Uint8Array): Promise<void> {
 export async function refreshList(c: EdgeContext, network: string): Promise<void> {
   const copy = copies.getOrCreate(network)
   try {
-    copy.update(await getBlacklist(c, network).getListIfChanged(copy.version), Date.now())
+    copy.update(await blacklistService(c, network).getListIfChanged(copy.version), Date.now())
   } catch (error) {
     logFailure('reading the blacklist')(error)
     copy.pauseFetches(Date.now())

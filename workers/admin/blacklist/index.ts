@@ -16,14 +16,14 @@ import * as s from '../../core/schema.ts'
 import { getBody } from '../../core/validation.ts'
 import {
   admitPeer,
-  getBlacklist,
+  blacklistService,
   notifyRooms,
   pardon,
   refreshList,
   reportOffence,
 } from './enforcement.ts'
 
-export { getBlacklist }
+export { blacklistService }
 
 /** The maximum length of an administrator's note on a ban. */
 const BAN_NOTE_LENGTH_MAX = 500
@@ -110,7 +110,7 @@ export const blacklist: EdgeFeature = {
 
 async function showBlacklist(c: EdgeContext): Promise<Response> {
   const network = c.get('network')
-  const bans = await getBlacklist(c, network).listBans()
+  const bans = await blacklistService(c, network).listBans()
   const entries = bans.toSorted((a, b) => b.sinceMs - a.sinceMs)
 
   return c.json({ network, entries })
@@ -133,7 +133,7 @@ async function banPeer(c: EdgeContext): Promise<Response> {
   const peer = id === undefined ? await compatUserPeer(compatUser ?? '') : parsePeerId(id)
   addAuditDetails(c, { network, id: peerIdText(peer), ...details })
 
-  const ban = await getBlacklist(c, network).ban(peer, details)
+  const ban = await blacklistService(c, network).ban(peer, details)
   if (ban === undefined) {
     return refuse(c, 507, 'over-quota', 'the blacklist is full; remove one of the manual bans')
   }
@@ -145,7 +145,7 @@ async function banPeer(c: EdgeContext): Promise<Response> {
 async function unbanPeer(c: EdgeContext): Promise<Response> {
   const network = c.get('network')
   const peer = parsePeerId(c.req.param('id') ?? '')
-  const wasBanned = await getBlacklist(c, network).unban(peer)
+  const wasBanned = await blacklistService(c, network).unban(peer)
   await refreshList(c, network)
 
   if (!wasBanned) {

@@ -36,7 +36,6 @@ const ATTACK_REQUESTS = {
   high: 100,
   medium: 500,
   low: 2_000,
-  off: Number.POSITIVE_INFINITY,
 } as const
 /**
  * When refused requests reach this multiple of the attack threshold, an alert is raised even if
@@ -44,24 +43,32 @@ const ATTACK_REQUESTS = {
  */
 const FLOOD_FACTOR = 4
 /** How often an isolate repeats the alert for an ongoing attack. */
-const ATTACK_ALERT_EVERY_MS = 30_000
+const ALERT_REPEAT_MS = 30_000
 /** How long an alert stays active after it was last raised. */
-const ATTACK_ALERT_MS = 120_000
+const ALERT_ACTIVE_MS = 120_000
+/** A rate limit that allows `count` requests in each period. */
+const ratePer = (count: number, periodMs: number) => ({
+  perSecond: (count * 1_000) / periodMs,
+  burst: count,
+})
 /**
- * Honest users may share an attack's pattern, so during a block each address can still make enough
- * requests for two page loads.
+ * Honest users may share an attack's pattern, so during a block each address can still make eight
+ * requests, which is enough for two page loads.
  */
-const BLOCKED_ADDRESS_RATE = { perSecond: 8_000 / ATTACK_BLOCK_MS, burst: 8 }
+const BLOCKED_ADDRESS_RATE = ratePer(8, ATTACK_BLOCK_MS)
 /** Maximum retry delay that is sent to a blocked caller. */
 const BLOCKED_RETRY_MS = 30_000
 
 const USER_AGENT_LENGTH_MAX = 160
-/** Matches the fixed prefix of a path, without any names or ids. */
+/**
+ * Captures the fixed prefix of a URL's path, without any names or ids, such as `/v1/rooms` in
+ * `https://edge.example/v1/rooms/lobby`. The digit 1 is allowed for `/routing/v1`.
+ */
 const ROUTE_PREFIX = /^\w+:\/\/[^/]+(\/(?:v1|network|routing|compat)\/[a-z][a-z1-]{0,15}|\/parties)/
 /** Socket refusal codes that indicate a fault of the edge rather than of the client. */
 const EDGE_FAULTS = ['internal', 'misconfigured', 'edge-busy']
 
-const ALERT_RATE = { perSecond: 1_000 / ATTACK_ALERT_EVERY_MS, burst: 1 }
+const ALERT_RATE = ratePer(1, ALERT_REPEAT_MS)
 /** A flood has no pattern that could serve as its alert's subject. */
 const FLOOD_SUBJECT = ''
 const ANY_PATTERN = { client: '', route: '' }
@@ -87,21 +94,24 @@ let attackSeenAtMs = Number.NEGATIVE_INFINITY
 export function countRequest(exchange: Exchange): void {
   const { request, response, env } = exchange
   const requestsMin = attackThreshold(request, env)
-
-  // A 404 is the normal response for a missing record, so it counts neither for nor against an
-  // attack.
-  const isDetectionOff = requestsMin === ATTACK_REQUESTS.off
-  if (isDetectionOff || response.status === 404) {
+  if (requestsMin === undefined) {
     return
   }
 
+  // A 404 is the normal response for a missing record, so it counts neither for nor against an
+  // attack.
+  if (response.status === 404) {
+    return
+  }
+
+  // A request that hit the network's cap on connections gets a 429, but its sender did no wrong.
+  const countsAsAbuse = isCallersFault(response) && !wasOverCap(request)
   const nowMs = Date.now()
-  const isRefused = isCallersFault(response) && !wasOverCap(request)
 
   // A single customer may control a whole IPv6 /48, so such a range counts as one source.
   const { range: source } = splitSubnet(addressToLimit(request, env) ?? '')
 
-  const counted = { pattern: requestPattern(request), isRefused, source }
+  const counted = { pattern: requestPattern(request), isRefused: countsAsAbuse, source }
   const attack = detector.count(counted, requestsMin, nowMs)
 
   const floodMin = FLOOD_FACTOR * requestsMin
@@ -112,14 +122,14 @@ export function countRequest(exchange: Exchange): void {
   if (attack !== undefined) {
     attackSeenAtMs = nowMs
     alertUnlessRecent(exchange, `${attack.route} ${attack.client}`, describeAttack(attack))
-  } else if (flood !== undefined && nowMs - attackSeenAtMs >= ATTACK_ALERT_EVERY_MS) {
+  } else if (flood !== undefined && nowMs - attackSeenAtMs >= ALERT_REPEAT_MS) {
     alertUnlessRecent(exchange, FLOOD_SUBJECT, FLOOD_TEXT)
   }
 }
 
 function alertUnlessRecent(exchange: Exchange, subject: string, text: string): void {
   if (alertLimits.take(subject, ALERT_RATE, Date.now()).ok) {
-    raiseAlert(exchange, { name: 'attack', subject, text, forMs: ATTACK_ALERT_MS })
+    raiseAlert(exchange, { name: 'attack', subject, text, forMs: ALERT_ACTIVE_MS })
   }
 }
 
@@ -129,7 +139,7 @@ function alertUnlessRecent(exchange: Exchange, subject: string, text: string): v
  */
 export function minProofOfWorkBits(c: EdgeContext): number {
   const isAttacker =
-    detector.hasAttacks && detector.isAttacker(clientFingerprint(c.req.raw), Date.now())
+    detector.hasPenalties && detector.isAttacker(clientFingerprint(c.req.raw), Date.now())
   return isAttacker ? PROOF_OF_WORK_BITS_MAX : 0
 }
 
@@ -137,7 +147,7 @@ export function minProofOfWorkBits(c: EdgeContext): number {
  * Refuses a request whose pattern is blocked. Other requests pass without waiting for a promise.
  */
 export function refuseAttack(c: EdgeContext): undefined | Promise<Response | undefined> {
-  if (!detector.hasAttacks) {
+  if (!detector.hasPenalties) {
     return undefined
   }
 
@@ -179,16 +189,17 @@ async function refuseUnlessExempt(
 }
 
 /**
- * Returns the attack threshold for a request. Local requests, which are not rate limited, never
- * count as an attack.
+ * Returns the attack threshold for a request, or undefined if detection is off. Local requests,
+ * which are not rate limited, never count as an attack.
  */
-function attackThreshold(request: Request, env: Env): number {
+function attackThreshold(request: Request, env: Env): number | undefined {
   try {
     const isLimited = addressToLimit(request, env) !== undefined
-    return ATTACK_REQUESTS[isLimited ? protectionSettings(env).ATTACK_SENSITIVITY : 'off']
+    const sensitivity = isLimited ? protectionSettings(env).ATTACK_SENSITIVITY : 'off'
+    return sensitivity === 'off' ? undefined : ATTACK_REQUESTS[sensitivity]
   } catch (error) {
     if (error instanceof RangeError) {
-      return ATTACK_REQUESTS.off // A setting is invalid, and the error response names it.
+      return undefined // A setting is invalid, and the error response names it.
     }
 
     throw error

@@ -8,18 +8,20 @@
 import {
   BACKED_UP_STORES,
   type CatalogService,
-  DRILL_NETWORK,
+  DRILL_OBJECT_NAME,
   OBJECT_NAME_LENGTH_MAX,
+  REWIND_WINDOW_MS,
+  SEPARATELY_BUDGETED,
+  type StoredObject,
+  storeName,
+} from '../../../protocol/admin/recovery/catalog.ts'
+import {
   OUTCOMES,
   type Outcome,
   PAGE_BYTES_MAX,
-  REWIND_WINDOW_MS,
   type RecoveryAnswers,
   type RecoveryRequest,
-  SEPARATELY_BUDGETED,
   type StorageState,
-  type StoredObject,
-  storeName,
 } from '../../../protocol/admin/recovery/pages.ts'
 import type { BudgetService } from '../../../protocol/core/edge/budget/budget.ts'
 import { serviceClient } from '../../../protocol/core/edge/service-object.ts'
@@ -27,16 +29,19 @@ import type { EdgeContext, EdgeFeature, Namespace, Route } from '../../core/feat
 import { refuse } from '../../core/refusal.ts'
 import * as s from '../../core/schema.ts'
 
-type SendToObject = <Query extends RecoveryRequest>(
-  query: Query,
-) => Promise<RecoveryAnswers[Query['kind']]>
+type SendToObject = <Sent extends RecoveryRequest>(
+  request: Sent,
+) => Promise<RecoveryAnswers[Sent['kind']]>
 
 type Objects = Namespace<{
-  requestFeature<Query extends RecoveryRequest>(
+  requestFeature<Sent extends RecoveryRequest>(
     feature: 'recovery',
-    query: Query,
-  ): Promise<RecoveryAnswers[Query['kind']]>
+    request: Sent,
+  ): Promise<RecoveryAnswers[Sent['kind']]>
 }>
+
+/** The object has refused a request, for example because a page is malformed. */
+class ObjectRefusal extends Error {}
 
 /** A request that replaces the object's storage. */
 type Change = Extract<RecoveryRequest, { kind: 'write' | 'rewind' | 'erase' }>
@@ -57,7 +62,7 @@ export const recovery: EdgeFeature = {
       ...admin,
       summary: 'List the objects that store data, including those deleted in the last 30 days',
       description:
-        'To get the next page, pass the binding and name of the last object. An empty page marks the end. Without `network`, all networks are listed.',
+        'To continue, pass the binding and name of the last object. An empty list marks the end. Without `network`, all networks are listed.',
       query: {
         network: s.networkName,
         ...objectFields,
@@ -122,9 +127,9 @@ function objectRoute(
     // `unmeteredEnv` has the bindings without their circuit breakers.
     const objects = Reflect.get(c.get('unmeteredEnv'), binding) as Objects
     try {
-      return await handle(c, (query) => objects.getByName(name).requestFeature('recovery', query))
+      return await handle(c, (request) => callObject(objects, name, request))
     } catch (error) {
-      if (!isRequestError(error)) {
+      if (!(error instanceof ObjectRefusal)) {
         throw error
       }
 
@@ -150,9 +155,20 @@ const isBackedUp = (c: EdgeContext, object: StoredObject) =>
   BACKED_UP_STORES.includes(storeName(object)) &&
   c.get('features').some(({ objects = {} }) => Object.hasOwn(objects, object.binding))
 
-/** An object throws these errors if the request is at fault, for example for a malformed page. */
-const isRequestError = (error: unknown): error is Error =>
-  error instanceof RangeError || error instanceof TypeError || error instanceof SyntaxError
+async function callObject<Sent extends RecoveryRequest>(
+  objects: Objects,
+  name: string,
+  request: Sent,
+): Promise<RecoveryAnswers[Sent['kind']]> {
+  try {
+    return await objects.getByName(name).requestFeature('recovery', request)
+  } catch (error) {
+    // An object throws these errors if it cannot make sense of a page or a cursor.
+    const isRefusal =
+      error instanceof RangeError || error instanceof TypeError || error instanceof SyntaxError
+    throw isRefusal ? new ObjectRefusal(error.message, { cause: error }) : error
+  }
+}
 
 async function listObjects(c: EdgeContext): Promise<Response> {
   const { network, binding, name } = c.req.query()
@@ -160,7 +176,7 @@ async function listObjects(c: EdgeContext): Promise<Response> {
 
   let after = binding === undefined || name === undefined ? undefined : { binding, name }
 
-  // An empty page marks the end, so we skip pages in which no object is still backed up.
+  // An empty list marks the end, so we skip batches in which no object is still backed up.
   for (;;) {
     const listed = await catalog.list(network, after)
     const objects = listed.filter((object) => isBackedUp(c, object))
@@ -178,17 +194,17 @@ async function readPage(c: EdgeContext, send: SendToObject): Promise<Response> {
 }
 
 async function writePage(c: EdgeContext, send: SendToObject): Promise<Response> {
-  const { restore = crypto.randomUUID(), page = '0', last, replace } = c.req.query()
+  const { restore: operationId = crypto.randomUUID(), page = '0', last, replace } = c.req.query()
   const content = c.get('bytes')
   const write = {
-    restore,
+    operationId,
     number: Number(page),
     isLast: Boolean(last),
     mayReplace: Boolean(replace),
     bytes: content,
   }
 
-  const isRestored = ({ lastRestore }: StorageState) => lastRestore === restore
+  const isRestored = ({ lastOperationId }: StorageState) => lastOperationId === operationId
   const outcome = await applyChange(send, { kind: 'write', ...write }, isRestored)
 
   // Restored data occupies storage, so we charge it to the budget.
@@ -210,9 +226,9 @@ async function rewind(c: EdgeContext, send: SendToObject): Promise<Response> {
   // A rollback restarts the object, so the call cannot report its own success. We therefore store a
   // marker in the object first. If the marker is gone after the restart, the object has been rolled
   // back.
-  const restore = crypto.randomUUID()
-  const isMarkerGone = ({ lastRestore }: StorageState) => lastRestore !== restore
-  await send({ kind: 'mark', restore })
+  const operationId = crypto.randomUUID()
+  const isMarkerGone = ({ lastOperationId }: StorageState) => lastOperationId !== operationId
+  await send({ kind: 'mark', operationId })
 
   try {
     const outcome = await applyChange(send, { kind: 'rewind', toMs }, isMarkerGone)
@@ -229,11 +245,12 @@ async function rewind(c: EdgeContext, send: SendToObject): Promise<Response> {
 }
 
 async function erase(c: EdgeContext, send: SendToObject): Promise<Response> {
-  if (!DRILL_NETWORK.test(c.req.query('name') ?? '')) {
+  if (!DRILL_OBJECT_NAME.test(c.req.query('name') ?? '')) {
     return refuse(c, 400, 'malformed', 'only objects in the network of a drill can be erased')
   }
 
-  const isErased = ({ isEmpty, lastRestore }: StorageState) => isEmpty && lastRestore === undefined
+  const isErased = ({ isEmpty, lastOperationId }: StorageState) =>
+    isEmpty && lastOperationId === undefined
   const outcome = await applyChange(send, { kind: 'erase' }, isErased)
 
   return c.json({ outcome })
@@ -243,20 +260,24 @@ async function erase(c: EdgeContext, send: SendToObject): Promise<Response> {
  * Sends a change that may restart the object, and resolves to its outcome. A restart makes the call
  * fail, so we then ask the new instance for its state, from which `wasApplied` tells whether the
  * change was made.
+ *
+ * The outcome is `restored` for any change that has replaced the storage, even an erasure. A page
+ * may instead be `staged` until the last one arrives, or `skipped` because the object has data.
  */
 async function applyChange(
   send: SendToObject,
   change: Change,
   wasApplied: (state: StorageState) => boolean,
-): Promise<Outcome | undefined> {
+): Promise<Outcome> {
   try {
-    return await send(change)
+    // Only writing a page can return without a restart.
+    return (await send(change)) as Outcome
   } catch (error) {
-    if (isRequestError(error)) {
+    if (error instanceof ObjectRefusal) {
       throw error
     }
 
-    const state = await send({ kind: 'confirm' })
+    const state = await send({ kind: 'readState' })
     if (!wasApplied(state)) {
       throw error
     }

@@ -1,0 +1,101 @@
+// Sends the `sync` requests with which a member of a DAG asks the voting members (*validators*) for
+// the signed changes that it lacks. The DAG's state machine (machine.ts) says what is missing, and
+// sync-server.ts answers at the other end. A *batch* is the set of changes that one decision makes
+// final, and a *checkpoint* is the state after it.
+//
+// A request gives one of three reasons:
+//
+// - `behind` asks for a decided batch. A validator that no longer has it sends a checkpoint.
+// - `fetch` asks for a proposed batch, or else for the changes that are not final yet.
+// - `gossip` asks for those changes too, and invites the peer to fetch ours.
+
+import type { Peer, RequestSchedule } from './requests.ts'
+import { SkipPlan } from './skip-plan.ts'
+import type { Sync } from './sync-server.ts'
+import { TURN_MS } from './turns.ts'
+import type { BatchSummary, Context } from './types.ts'
+
+/** If the wait between our requests has grown beyond this, nothing is being decided. */
+const STUCK_WAIT_MS = 2 * TURN_MS
+
+export interface SyncOwner {
+  /** The endpoints of the validators that are present. */
+  validatorPeers(): readonly Peer[]
+  /** Without a `digest`, the request is for the next decided batch, if we know of one. */
+  sendRequest(to: Peer, reason: Sync['reason'], digest?: string): void
+}
+
+export class SyncClient {
+  readonly #context: Context
+  readonly #schedule: RequestSchedule
+  readonly #owner: SyncOwner
+  readonly #skipPlan = new SkipPlan()
+
+  constructor(context: Context, schedule: RequestSchedule, owner: SyncOwner) {
+    this.#context = context
+    this.#schedule = schedule
+    this.#owner = owner
+  }
+
+  requestDecidedBatch(): void {
+    this.#requestFromOne(this.#skipPlan.choosePeers(this.#owner.validatorPeers()), 'behind')
+  }
+
+  /**
+   * Asks one proposer for a batch that we lack. If the DAG is stuck, we also gossip with another.
+   */
+  requestProposedBatch(lacking: readonly BatchSummary[]): void {
+    const peers = this.#owner.validatorPeers()
+    const findBatchOf = ({ id }: Peer) => lacking.find(({ proposer }) => proposer === id)
+
+    const proposer = this.#schedule.choosePeer(peers.filter(findBatchOf), this.#context.random)
+    if (proposer !== undefined) {
+      this.#owner.sendRequest(proposer, 'fetch', findBatchOf(proposer)?.digest)
+    }
+
+    if (this.#schedule.waitMs > STUCK_WAIT_MS) {
+      const others = peers.filter((peer) => peer !== proposer)
+      this.#requestFromOne(others, 'gossip')
+    }
+  }
+
+  gossip(): void {
+    this.#requestFromOne(this.#owner.validatorPeers(), 'gossip')
+  }
+
+  /**
+   * Called when a validator has sent a checkpoint in place of a batch. Asks others for the batch if
+   * that may help, and returns true once we should give up and take the checkpoint.
+   */
+  considerSkipping(sender: Peer, nowMs: number): boolean {
+    const validatorCount = this.#context.validators().length
+    const next = this.#skipPlan.addOffer(
+      sender,
+      this.#owner.validatorPeers(),
+      validatorCount,
+      nowMs,
+    )
+
+    if (next.kind === 'ask-one') {
+      this.#requestFromOne(next.peers, 'behind')
+    } else if (next.kind === 'ask-all') {
+      for (const peer of next.peers) {
+        this.#owner.sendRequest(peer, 'behind')
+      }
+    }
+
+    return this.#skipPlan.isDue(nowMs)
+  }
+
+  /** Called for each new checkpoint, after which we need a different batch. */
+  forgetSkipping(): void {
+    this.#skipPlan.reset()
+  }
+
+  #requestFromOne(peers: readonly Peer[], reason: Sync['reason']): void {
+    const peer = this.#schedule.choosePeer(peers, this.#context.random)
+    if (peer !== undefined) {
+      this.#owner.sendRequest(peer, reason)
+    }
+  }
+}
