@@ -206,5 +206,5 @@ export async function proposalWithIds(
 
 async function withSignerId(hash: Hash, keyAndSignature: Uint8Array): Promise<Signed> {
   const publicKey = keyAndSignature.subarray(0, SIZES.signaturePublicKey)
-  return { signer: peerIdText(await derivePeerId(hash, publicKey)), signature }
+  return { signer: peerIdText(await derivePeerId(hash, publicKey)), keyAndSignature }
 }
