@@ -668,7 +668,7 @@ it.each([1, 2, 3, 4, 5, 6, 7, 8])(
     for (const { machine } of devices) {
       expectReleased(machine, [
         '#unappliedDecisions',
-        { '#skipPlan': ['#offeredBy'], pool: ['#ready'] },
+        { '#syncClient.#skipPlan': ['#offeredBy'], pool: ['#ready'] },
       ])
 
       // Forged vertices whose parents never arrive keep the sync timer running until they expire.
