@@ -58,7 +58,7 @@ async function readInheritedCatalogue(documents: OpenDocuments): Promise<Catalog
   const { status, isInherited } = catalogue
 
   // A replacement that has moved documents leaves a `note` in the edge's record of the user.
-  const userRecord = await getUsers(host.waypost).enrolment()
+  const userRecord = await getUsers(host.waypost).getOwnEntry()
   const hasMovedDocuments = userRecord?.note !== undefined
   if (!status?.isDownloaded || (hasMovedDocuments && !isInherited)) {
     throw notSyncedError(status?.error)

@@ -29,7 +29,7 @@ export function createSharing(
 
   return {
     findUserId: (peerId) => users.findUserId(peerId),
-    findUser: (userId) => users.find(userId, { isFresh: true }),
+    findUser: (userId) => users.requireRecord(userId, { bypassCache: true }),
     listPeerIds: (userId) => listPeerIds(users, userId),
     checkKey: (peerId) => users.checkKey(peerId),
     withdrawShare: (peerId) => deleteShare(documents, documentId, peerId),
@@ -55,7 +55,7 @@ export function createSharing(
 async function listPeerIds(users: ReturnType<typeof getUsers>, userId: string): Promise<string[]> {
   // This device remembers (pins) one identity for each user. If the directory has a newer one, that
   // awaits the application's approval.
-  const pinned = await users.findPin(userId, { isFresh: true })
+  const pinned = await users.requirePin(userId, { bypassCache: true })
   const unapproved = pinned.change
   const identities = unapproved === undefined ? [pinned] : [pinned, unapproved]
 

@@ -1,6 +1,8 @@
-// Connects mail to the client's channels. The core passes their outgoing and incoming messages to
-// this router. It is installed before `connect()` resolves, and holds the messages, in order, while
-// the rest of mail is still loading.
+// The feature `mail` delivers messages to peers that are offline, through mailboxes at the edge.
+// Without it, a message can only take a *link*, the live connection to a peer.
+//
+// The core passes the messages of the client's channels to this router. It is installed before
+// `connect()` resolves, and holds the messages, in order, until the rest of mail has started.
 
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { lazy, SerialQueue } from '../../protocol/core/base/promises.ts'
@@ -20,42 +22,54 @@ import {
 } from '../core/internals.ts'
 import type { Mail } from './mail.ts'
 
-/** Mail gets at least this long to load, so that a message with a short timeout is still sent. */
-const LOAD_WAIT_MIN_MS = 1_000
+/** Mail gets at least this long to start, so that a message with a short timeout is still sent. */
+const START_WAIT_MIN_MS = 1_000
 
-/** Loads and starts mail. Resolves to undefined if the client has closed meanwhile. */
-type OpenMail = (port: RouterPort, onSent: (id: string) => void) => Promise<Mail | undefined>
+/**
+ * Resolves to undefined if the client has closed meanwhile. `onSent` gets the id of each message
+ * that has left this device.
+ */
+type StartMail = (channels: RouterPort, onSent: (id: string) => void) => Promise<Mail | undefined>
 
 export class ChannelRouter implements MessageRouter {
   readonly #host: FeatureHost
-  readonly #openOnce: () => Promise<void>
+  /** All callers share one attempt, which is repeated only if it has failed. */
+  readonly #ensureStarted: () => Promise<void>
   readonly #sentListeners = new Set<(id: string) => void>()
   readonly #receiving = new SerialQueue()
-  /** Our access to the client's channels. The core calls `install` before any other method. */
-  #port!: RouterPort
+  /** The ids of the messages that were cancelled before mail had started. */
+  readonly #earlyCancellations = new Set<string>()
+  /** The core calls `install` before any other method. */
+  #channels!: RouterPort
   #mail: Mail | undefined
-  /** Why the last attempt to open mail failed. */
-  #openError: unknown
-  /** The number of messages that wait for mail to load. Later ones must not pass them. */
+  /** Why the last attempt to start mail failed. */
+  #startError: unknown
+  /** The number of `send` calls that are waiting for mail to start. */
   #waitingCount = 0
 
-  constructor(host: FeatureHost, openMail: OpenMail) {
+  constructor(host: FeatureHost, startMail: StartMail) {
     this.#host = host
-    this.#openOnce = lazy(async () => {
-      this.#mail = await openMail(this.#port, (id) => this.#reportSent(id))
+    this.#ensureStarted = lazy(async () => {
+      this.#mail = await startMail(this.#channels, (id) => this.#emitSent(id))
+
+      for (const id of this.#earlyCancellations) {
+        this.#mail?.cancel(id)
+      }
+
+      this.#earlyCancellations.clear()
     })
   }
 
-  install(port: RouterPort): void {
-    this.#port = port
+  install(channels: RouterPort): void {
+    this.#channels = channels
   }
 
-  /** Resolves to undefined if mail has failed to open. The next call then tries again. */
-  async tryToOpen(): Promise<Mail | undefined> {
+  /** If mail fails to start, this reports that and resolves to undefined. The next call retries. */
+  async tryToStartMail(): Promise<Mail | undefined> {
     try {
-      await this.#openOnce()
+      await this.#ensureStarted()
     } catch (error) {
-      this.#openError = error
+      this.#startError = error
       this.#host.report.failure('opening')(error)
     }
 
@@ -71,47 +85,54 @@ export class ChannelRouter implements MessageRouter {
     return id === undefined ? userId === this.#host.waypost.userId : id === this.#host.self.id
   }
 
-  async send(routed: RoutedMessage): Promise<Via> {
-    const { to, data, options } = routed
+  async send(request: RoutedMessage): Promise<Via> {
+    const { to, data, options } = request
     const { timeoutMs = DEFAULT_TIMEOUT_MS, ttlMs, signal } = options
     checkDuration('send: ttlMs', ttlMs, MAIL_TTL_MAX_MS)
 
     const deadlineMs = nowMs() + timeoutMs
-    this.#allowNewLogin()
+    this.#retryRefusedToken()
 
+    // Waiting calls resume in the order in which they began. A new call joins them until the last
+    // has resumed, so that it cannot overtake them.
     if (this.#mail === undefined || this.#waitingCount > 0) {
-      const loadTimeoutMs = Math.max(timeoutMs, LOAD_WAIT_MIN_MS)
-      const limits = { timeoutMs: loadTimeoutMs, signal, closed: this.#host.signal }
+      const limits = { timeoutMs: Math.max(timeoutMs, START_WAIT_MIN_MS), signal }
 
       this.#waitingCount += 1
       try {
-        await within('loading mail', limits, () => this.tryToOpen())
+        await within('loading mail', { ...limits, closed: this.#host.signal }, () =>
+          this.tryToStartMail(),
+        )
       } finally {
         this.#waitingCount -= 1
       }
     }
 
     if (this.#mail !== undefined) {
-      return this.#mail.sendCalls.send(routed, deadlineMs)
+      return this.#mail.sendCalls.send(request, deadlineMs)
     }
 
-    // Mail could not be opened, but a peer in one of our rooms can still be reached over a link.
-    if (this.#port.checkAndFindEndpoint(to) !== undefined) {
-      return this.#port.sendByLink(to, data, options)
+    // Mail could not start, but a peer in one of our rooms can still be reached over a link.
+    if (this.#channels.checkAndFindEndpoint(to) !== undefined) {
+      return this.#channels.sendByLink(to, data, options)
     }
 
     const message = `${describeRecipient(to)} is in no room with this client`
     const hint = 'Mail did not open. `cause` says why.'
-    throw new WaypostError('peer-unreachable', message, { cause: this.#openError, hint })
+    throw new WaypostError('peer-unreachable', message, { cause: this.#startError, hint })
   }
 
+  /**
+   * Calls the listener with the id of each message that has left this device, including earlier
+   * ones that are still in the outbox. It listens before it reads those from storage, so an id may
+   * come twice, but none is missed.
+   */
   watchSent(listener: (id: string) => void, signal: AbortSignal): void {
     this.#sentListeners.add(listener)
     signal.addEventListener('abort', () => this.#sentListeners.delete(listener))
 
-    // A message is stored as sent before it is reported, so none is missed between the two.
-    const reportEarlier = async () => {
-      const mail = await this.tryToOpen()
+    const replayEarlier = async () => {
+      const mail = await this.tryToStartMail()
       const ids = (await mail?.readSentIds()) ?? []
 
       if (!signal.aborted) {
@@ -121,32 +142,37 @@ export class ChannelRouter implements MessageRouter {
       }
     }
 
-    reportEarlier().catch(this.#host.report.failure('reading the outbox'))
+    replayEarlier().catch(this.#host.report.failure('reading the outbox'))
   }
 
   cancel(id: string): void {
     if (this.#mail === undefined) {
-      void this.tryToOpen().then((mail) => mail?.cancel(id))
+      this.#earlyCancellations.add(id)
+      void this.tryToStartMail()
     } else {
       this.#mail.cancel(id)
     }
   }
 
+  /** Passes on a message that has come over a link, with the callbacks that acknowledge it. */
   receive(message: LinkedMessage, deliver: (handling: Handling) => void): void {
-    void this.#receiving.run(async () => {
-      const mail = await this.tryToOpen()
+    const receiving = this.#receiving.run(async () => {
+      const mail = await this.tryToStartMail()
 
-      // Mail wraps the callbacks that acknowledge the message, so that it can also send a receipt.
-      const mailHandling = await mail?.deliveries.receiveDirect(message)
+      // Mail wraps the callbacks, so that it can also send a receipt.
+      const mailHandling = await mail?.prepareDirectMessage(message)
       deliver(mailHandling ?? message.handling)
     })
+
+    receiving.catch(this.#host.report.failure('receiving'))
   }
 
   listenerAdded(event: string): void {
     if (event === 'receipt') {
       this.#mail?.receiptEvents.requestStored()
     } else if (event === 'message') {
-      // Messages on channels without a listener are reported only once some channel has one.
+      // The application has begun to listen, so the inbox may now pass over the messages on the
+      // channels that still have no listener.
       this.#mail?.deliveries.reportUnclaimed()
     }
   }
@@ -159,14 +185,15 @@ export class ChannelRouter implements MessageRouter {
    * Mail needs an access token. A client that was refused one stops asking, but the user may have
    * signed in since then, so each `send()` lets it ask again.
    */
-  #allowNewLogin(): void {
+  #retryRefusedToken(): void {
     const { problem } = this.#host.edge
-    if (problem instanceof WaypostError && problem.code === 'not-allowed') {
+    const isRefused = problem instanceof WaypostError && problem.code === 'not-allowed'
+    if (isRefused) {
       getEdges(this.#host).forgetRefusal()
     }
   }
 
-  #reportSent(id: string): void {
+  #emitSent(id: string): void {
     for (const listener of this.#sentListeners) {
       listener(id)
     }

@@ -1,198 +1,142 @@
 // Passes received messages to this tab's channels, each once and in order.
 //
-// The *leader* is the one tab of this device that stores mail. It announces each message to all
-// tabs, and keeps it until one of them reports it as `handled` or `refused`. A message is
-// *unclaimed* while its channel has no listener.
+// The *leader* is the one tab of this device that runs the inbox. It keeps a *stored* message on
+// disk, and offers it to all tabs until one reports it as `handled` or `refused`. Other messages
+// are only shared by the tab that has them, and nobody waits for their outcome.
 //
-// A message from our own identity is a copy of one that another of our devices has sent with
-// `copyToSelf`. It contains the recipient and the original message.
+// A stored message is *unclaimed* while its channel has no listener.
 
 import { BoundedMap } from '../../protocol/core/base/bounded-map.ts'
 import * as t from '../../protocol/core/base/codec.ts'
-import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { SerialQueue } from '../../protocol/core/base/promises.ts'
-import { readFlags } from '../../protocol/core/channels/messages.ts'
-import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import { OWN_COPY } from '../../protocol/mail/envelope-content.ts'
-import { type Handling, type LinkedMessage, UNACKNOWLEDGED } from '../core/internals.ts'
+import { type Handling, UNACKNOWLEDGED } from '../core/internals.ts'
+import { type Outcome, observeOutcome } from './message-outcome.ts'
 import type { TabContext } from './tab-context.ts'
-import type { ReceivedMessage } from './tab-messages.ts'
+import type { ReceivedMail } from './tab-messages.ts'
 
 /** How many messages a tab remembers, because a new leader repeats the latest ones. */
 const RECENT_MAX = 4_096
 
-type Outcome = 'handled' | 'refused'
+type MessageRef = Pick<ReceivedMail, 'from' | 'id'>
 
-type MessageRef = Pick<ReceivedMessage, 'from' | 'id'>
-
-interface UnclaimedMessage extends MessageRef {
-  withdraw(): void
+/** A message that we have passed to its channel. */
+interface Delivery extends MessageRef {
+  readonly outcome: PromiseWithResolvers<Outcome>
+  /** Set while the message is unclaimed. It makes the channel give the message up and refuse it. */
+  refuseUnclaimed?: (() => void) | undefined
 }
 
 const messageKey = ({ from, id }: MessageRef) => `${from} ${id}`
 
 export class Deliveries {
   readonly #context: TabContext
-  readonly #recentMessages = new BoundedMap<string, Promise<Outcome>>(RECENT_MAX)
-  /**
-   * The stored messages that the application has not handled or refused yet. One can wait for a
-   * listener long enough to be evicted from `#recentMessages`, so this map has no size limit.
-   */
-  readonly #pendingOutcomes = new Map<string, Promise<Outcome>>()
-  /** The stored messages that are waiting for a listener in this tab. */
-  readonly #unclaimed = new Map<string, UnclaimedMessage>()
+  /** The stored messages that have no outcome yet. The size of the inbox limits their number. */
+  readonly #unfinished = new Map<string, Delivery>()
+  /** The latest of all other messages, which we keep only to recognise repeats. */
+  readonly #recent = new BoundedMap<string, Delivery>(RECENT_MAX)
   readonly #ownCopyQueue = new SerialQueue()
 
   constructor(context: TabContext) {
     this.#context = context
   }
 
-  deliver(message: ReceivedMessage): void {
+  deliver(message: ReceivedMail): void {
     const { from, id, isStored } = message
     const key = messageKey(message)
-
-    // A new leader repeats messages, which must reach the application only once.
-    const earlier = this.#pendingOutcomes.get(key) ?? this.#recentMessages.get(key)
-    const outcome = earlier ?? this.#emit(message)
-    this.#recentMessages.set(key, outcome)
+    const earlier = this.#unfinished.get(key) ?? this.#recent.get(key)
+    const delivery = earlier ?? { from, id, outcome: Promise.withResolvers() }
 
     if (isStored) {
-      this.#pendingOutcomes.set(key, outcome)
-      void outcome.then((status) => {
-        this.#pendingOutcomes.delete(key)
-        this.#recentMessages.set(key, outcome) // It may have been evicted while it waited.
-        this.#context.toLeader({ kind: 'messageFinished', from, id, status })
-      })
+      void this.#keepUntilFinished(key, delivery).then((status) =>
+        this.#context.toLeader({ kind: 'messageFinished', from, id, status }),
+      )
+    } else {
+      this.#recent.set(key, delivery)
     }
 
-    // A leader that repeats a message may not know yet that it is unclaimed here.
-    if (this.#unclaimed.has(key)) {
-      this.reportUnclaimed([message])
+    // A repeat must not reach the application. It may come from a new leader, though, which does
+    // not know yet that the message is unclaimed here.
+    if (earlier === undefined) {
+      void this.#passToChannel(message, delivery)
+    } else {
+      this.reportUnclaimed([earlier])
     }
   }
 
   /**
-   * Tells the leader which messages have no listener here, so that later mail need not wait behind
-   * them. The inbox may eventually refuse such messages to make room. A tab that listens on no
-   * channel at all therefore reports nothing, so that it never causes mail to be refused.
+   * Tells the leader which of these messages are unclaimed, so that later mail need not wait behind
+   * them. A full inbox may then refuse them. An application that listens on no channel at all may
+   * just be starting, so its tab reports nothing.
    */
-  reportUnclaimed(messages: Iterable<MessageRef> = this.#unclaimed.values()): void {
-    const { port, toLeader } = this.#context
-    if (port.channelsWithListener('message').length === 0) {
+  reportUnclaimed(deliveries: Iterable<Delivery> = this.#unfinished.values()): void {
+    const { channels, toLeader } = this.#context
+    const unclaimed = [...deliveries].filter(({ refuseUnclaimed }) => refuseUnclaimed !== undefined)
+    if (unclaimed.length === 0 || channels.channelsWithListener('message').length === 0) {
       return
     }
 
-    for (const { from, id } of messages) {
+    for (const { from, id } of unclaimed) {
       toLeader({ kind: 'messageUnclaimed', from, id })
     }
   }
 
-  /** Refuses a message if it is still waiting for a listener. */
-  evict(message: MessageRef): void {
-    this.#unclaimed.get(messageKey(message))?.withdraw()
+  refuseIfUnclaimed(message: MessageRef): void {
+    this.#unfinished.get(messageKey(message))?.refuseUnclaimed?.()
+  }
+
+  async #keepUntilFinished(key: string, delivery: Delivery): Promise<Outcome> {
+    this.#unfinished.set(key, delivery)
+    const outcome = await delivery.outcome.promise
+
+    this.#unfinished.delete(key)
+    this.#recent.set(key, delivery)
+
+    return outcome
+  }
+
+  async #passToChannel(message: ReceivedMail, delivery: Delivery): Promise<void> {
+    const { host, channels, userLookups } = this.#context
+    const { userId, data, via, isStored } = message
+    const from = { id: message.from, userId }
+
+    const baseHandling = isStored ? this.#trackUnclaimed(delivery) : UNACKNOWLEDGED
+    const handling = observeOutcome(baseHandling, delivery.outcome.resolve)
+
+    if (from.id !== host.self.id) {
+      channels.deliver({ from }, data, via, handling)
+      return
+    }
+
+    // A message from our own identity is a copy of one that we have sent with `copyToSelf`. It
+    // contains the recipient and the original message.
+    const copy = t.tryDecode(OWN_COPY, data)
+    if (copy === undefined) {
+      host.report.dropped('malformed')
+      delivery.outcome.resolve('refused')
+      return
+    }
+
+    // The queue keeps these copies in order while their recipients are looked up.
+    await this.#ownCopyQueue.run(async () => {
+      const to = { id: copy.to, userId: copy.userId ?? (await userLookups.tryFindUserId(copy.to)) }
+      channels.deliver({ from, to }, copy.original, via, handling)
+    })
   }
 
   /**
-   * Handles a message that came directly over a link, without passing through the inbox. It is
-   * shared with our other tabs if the sender meant it for all of them. Resolves to the callbacks
-   * for delivering it here, which send a `handled` receipt if the sender wants one.
+   * Returns the callbacks through which the channel tells us about a stored message. It calls
+   * `onNoListener` if the message has to wait, and one of the others when that wait is over.
    */
-  async receiveDirect(message: LinkedMessage): Promise<Handling> {
-    const { from, endpoint, data, via, handling } = message
-    const { tabs, userLookups, links } = this.#context
-    const peer = from.id as PeerId
-    const id = toBase64url(message.id)
-    const flags = readFlags(message.id)
-
-    // The room has told us the sender's user id, but only a directory lookup stores it on this
-    // device. We look it up now, so that we can reply to that user later while offline.
-    if (from.userId !== undefined) {
-      void userLookups.tryFindUserId(peer)
+  #trackUnclaimed(delivery: Delivery): Handling {
+    const onNoListener = (refuse: () => void) => {
+      delivery.refuseUnclaimed = refuse
+      this.reportUnclaimed([delivery])
+    }
+    const endWait = () => {
+      delivery.refuseUnclaimed = undefined
     }
 
-    if (flags.isForAllEndpoints) {
-      // The sender's previous message may have arrived in another tab. To keep the order, we first
-      // receive whatever the other tabs have posted.
-      await tabs.drain()
-      tabs.post({
-        kind: 'deliver',
-        message: { from: peer, userId: from.userId, id, data, via, isStored: false },
-      })
-    }
-
-    return observeOutcome(handling, (status) => {
-      if (status === 'handled' && flags.wantsReceipt) {
-        links.send(endpoint, { kind: 'handled', id })
-      }
-    })
-  }
-
-  /** Keeps track of a stored message for as long as it has no listener. */
-  #createStoredHandling({ from, id }: MessageRef): Handling {
-    const key = messageKey({ from, id })
-    const forget = () => this.#unclaimed.delete(key)
-    const onNoListener = (withdraw: () => void) => {
-      this.#unclaimed.set(key, { from, id, withdraw })
-      this.reportUnclaimed([{ from, id }])
-    }
-
-    return { isStored: true, onNoListener, accept: forget, refuse: forget, finish: forget }
-  }
-
-  /** Passes a message to its channel, and resolves when it has been handled or refused. */
-  async #emit(message: ReceivedMessage): Promise<Outcome> {
-    const { userId, data, via, isStored } = message
-    const { host, port, userLookups } = this.#context
-    const from = { id: message.from, userId }
-
-    const outcome = Promise.withResolvers<Outcome>()
-    const baseHandling = isStored ? this.#createStoredHandling(message) : UNACKNOWLEDGED
-    const handling = observeOutcome(baseHandling, outcome.resolve)
-
-    const isOwnCopy = from.id === host.self.id
-    if (!isOwnCopy) {
-      port.deliver({ from }, data, via, handling)
-      return outcome.promise
-    }
-
-    const copy = t.tryDecode(OWN_COPY, data)
-    if (copy === undefined) {
-      return 'refused'
-    }
-
-    // The queue keeps own copies in order while their recipients are looked up.
-    await this.#ownCopyQueue.run(async () => {
-      const to = { id: copy.to, userId: copy.userId ?? (await userLookups.tryFindUserId(copy.to)) }
-      port.deliver({ from, to }, copy.original, via, handling)
-    })
-
-    return outcome.promise
-  }
-}
-
-/**
- * Wraps a message's callbacks, and reports its outcome to `onOutcome`. A message that is finished
- * while it still waits for a listener does not count as handled.
- */
-function observeOutcome(inner: Handling, onOutcome: (status: Outcome) => void): Handling {
-  let isWithListener = false
-
-  return {
-    ...inner,
-    accept() {
-      isWithListener = true
-      inner.accept()
-    },
-    refuse(reason) {
-      onOutcome('refused')
-      inner.refuse(reason)
-    },
-    finish() {
-      if (isWithListener) {
-        onOutcome('handled')
-      }
-
-      inner.finish()
-    },
+    return { isStored: true, onNoListener, accept: endWait, refuse: endWait, finish: endWait }
   }
 }

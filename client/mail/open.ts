@@ -1,10 +1,10 @@
 // Opens the feature `mail`. `connect()` waits for this module, but not for the much larger mail.ts.
 
-import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
-import { getFeatureHost, loadCode, type Waypost } from '../core/index.ts'
-import { extendCore, getEdges } from '../core/internals.ts'
+import { type FeatureHost, getFeatureHost, loadCode, type Waypost } from '../core/index.ts'
+import { extendCore, getEdges, type RouterPort } from '../core/internals.ts'
 import { getUsers } from '../users/index.ts'
 import { ChannelRouter } from './channel-router.ts'
+import type { Mail } from './mail.ts'
 
 const loadMail = () => loadCode(() => import('./mail.ts'))
 
@@ -18,43 +18,55 @@ export function open(waypost: Waypost): void {
     return
   }
 
-  const router = new ChannelRouter(host, async (port, onSent) => {
-    const users = getUsers(waypost)
-
-    // A device that the edge refuses to enrol must not open a mailbox.
-    const [{ Mail }] = await Promise.all([loadMail(), users.ready])
-    const device = (await users.deviceId()) as PeerId
-
-    if (host.signal.aborted) {
-      return undefined
-    }
-
-    const mail = new Mail({ host, port, users, device, onSent })
-    host.report.status(() => mail.status)
-    host.onClose(() => mail.close())
-
-    return mail
-  })
+  const router = new ChannelRouter(host, (channels, onSent) => startMail(host, channels, onSent))
 
   extendCore(host, {
     mailRouter: router,
     async flushReceipts() {
-      const mail = await router.tryToOpen()
-      await mail?.flush()
+      const mail = await router.tryToStartMail()
+      await mail?.flushAcks()
     },
     // `signOut()` calls this to learn whether it would erase unsent mail. It reads storage
-    // directly, so that it also works if mail has failed to open.
+    // directly, so that it also works if mail has failed to start.
     async describeUnsentMail(getStorage) {
       const { describeUnsentMail } = await loadMail()
       return describeUnsentMail(getStorage('mail'))
     },
   })
 
+  // The router reports a failure to start. We then try again when the client comes online.
   getEdges(host).on('online', (isOnline) => {
     if (isOnline) {
-      void router.tryToOpen()
+      void router.tryToStartMail()
     }
   })
 
-  void router.tryToOpen()
+  void router.tryToStartMail()
+}
+
+/**
+ * Loads the rest of mail, and connects it to the client's channels. `onSent` gets the id of each
+ * message that has left this device. Resolves to undefined if the client has closed meanwhile.
+ */
+async function startMail(
+  host: FeatureHost,
+  channels: RouterPort,
+  onSent: (id: string) => void,
+): Promise<Mail | undefined> {
+  const users = getUsers(host.waypost)
+
+  // `users.ready` rejects if the edge refuses this device, which must then not open a mailbox.
+  const [code] = await Promise.all([loadMail(), users.ready])
+  const device = await users.deviceId()
+
+  if (host.signal.aborted) {
+    return undefined
+  }
+
+  const mail = new code.Mail({ host, channels, users, device, onSent })
+  const readStatus = () => mail.status
+  host.report.status(readStatus) // This registers the function for `waypost.status()`.
+  host.onClose(() => mail.close())
+
+  return mail
 }

@@ -7,34 +7,35 @@
 // and split into *parts* for each attempt to send it, over a link or through a mailbox. A
 // *put* writes messages into a device's mailbox at the edge, where they are encrypted *envelopes*.
 
-import * as t from '../../protocol/core/base/codec.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { SerialQueue } from '../../protocol/core/base/promises.ts'
-import { type PeerId, peerIdText } from '../../protocol/core/identity/peer-id.ts'
-import { ACKNOWLEDGEMENT } from '../../protocol/mail/acknowledgement.ts'
-import { openAcknowledgement } from '../../protocol/mail/crypto/ack-envelope.ts'
-import { ackKeyCodec, type MessageHeader, type Part } from '../../protocol/mail/envelope-content.ts'
+import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
+import type { MessageHeader, Part } from '../../protocol/mail/envelope-content.ts'
 import { MAIL_PART_BYTES_MAX } from '../../protocol/mail/limits.ts'
 import { OutboxMachine, type StoredOutbox } from '../../protocol/mail/outbox/machine.ts'
 import type {
   Batch,
   Failure,
   Listing,
+  MessageState,
   OutboxEffect,
   OutboxInput,
   PutOutcome,
 } from '../../protocol/mail/outbox/types.ts'
 import { MachineRunner } from '../core/index.ts'
+import { AckReader } from './ack-reader.ts'
 import type { LeaderContext } from './leader-context.ts'
 import { TRY_LATER } from './put-outcomes.ts'
 import type { Receipts } from './receipts.ts'
+import { fetchRecipientDevices } from './recipient-devices.ts'
 import { OUT_MESSAGES, OUT_SEQUENCES, PLAINTEXT } from './storage.ts'
-import type { OutgoingMessage } from './tab-messages.ts'
+import type { OutgoingMail } from './tab-messages.ts'
 
 const DAMAGED: Failure = { code: 'storage-failed', message: 'the stored message is damaged' }
 
 export class Outbox {
-  readonly machine: OutboxMachine
+  readonly acks: AckReader
+  readonly #machine: OutboxMachine
   readonly #context: LeaderContext
   readonly #receipts: Receipts
   readonly #runner: MachineRunner<OutboxInput, OutboxEffect>
@@ -48,13 +49,18 @@ export class Outbox {
     const { host, state } = context
     this.#context = context
     this.#receipts = receipts
-    this.machine = new OutboxMachine(stored, {
+    this.#machine = new OutboxMachine(stored, {
       random: Math.random,
       newSecret: (bytes) => toBase64url(host.suite.random(bytes)),
-      dateMs: host.edge.clock.dateMs,
+      toDateMs: host.edge.clock.dateMs,
     })
 
-    this.#runner = new MachineRunner(this.machine, (effect) => this.#perform(effect))
+    this.#runner = new MachineRunner(this.#machine, (effect) => this.#perform(effect))
+    this.acks = new AckReader(context, {
+      listAckKeys: () => this.#machine.ackKeys,
+      dispatch: (input) => this.dispatch(input),
+    })
+
     state.journal.watchFailures((problem) => this.#rejectUnsaved(problem))
   }
 
@@ -65,7 +71,7 @@ export class Outbox {
   start(): void {
     const { table, events } = this.#context.userLookups.pins
     const failMailToChangedKeys = () => {
-      for (const { id } of table.changed) {
+      for (const { id } of table.listAwaitingApproval()) {
         this.#failIfKeyChanged(id)
       }
     }
@@ -78,19 +84,34 @@ export class Outbox {
     this.#runner.dispatch(input)
   }
 
+  has(id: string): boolean {
+    return this.#machine.find(id) !== undefined
+  }
+
+  hasMailFor(peer: PeerId): boolean {
+    return this.#machine.hasMailFor(peer)
+  }
+
+  listIds(messageState: MessageState): string[] {
+    return this.#machine.messages.filter(({ state }) => state === messageState).map(({ id }) => id)
+  }
+
   /**
-   * Stores a message and queues it. If storing fails, the message is rejected, unless `wasStored`
-   * says that it is on disk already because it had to wait for its recipient to be looked up.
+   * Stores a message and queues it, unless we have it already. If the commit fails, a reload would
+   * lose the message, so we reject it. Turn that off if the message is on disk elsewhere.
    */
-  add({ data, ttlMs, formerIds, ...fields }: OutgoingMessage, { wasStored = false } = {}): void {
+  add(mail: OutgoingMail, { rejectIfCommitFails = true } = {}): void {
+    const { data, ttlMs, formerIds, ...fields } = mail
     const { host, state, announce } = this.#context
     const { id, to, userId } = fields
 
     // When the leader changes, each tab hands its pending messages to the new one. The previous
     // leader may have stored this one already.
-    const known = this.machine.find(id)
+    const known = this.#machine.find(id)
     if (known !== undefined) {
-      if (known.state !== 'queued') {
+      // Only `queued` messages have not left yet. We do not store which route the others took.
+      const hasLeft = known.state !== 'queued'
+      if (hasLeft) {
         announce({ kind: 'sent', id, via: 'mailbox' })
       }
 
@@ -105,7 +126,7 @@ export class Outbox {
       }
     }
 
-    if (!wasStored) {
+    if (rejectIfCommitFails) {
       this.#unsaved.add(id)
     }
 
@@ -125,57 +146,11 @@ export class Outbox {
     }
   }
 
-  /**
-   * Tries to decrypt an envelope as an acknowledgement of our mail, with each key that we have
-   * handed out for that purpose. Resolves to false if none fits.
-   */
-  async readAcknowledgement(envelope: Uint8Array): Promise<boolean> {
-    const { host } = this.#context
-
-    for (const ackKey of this.machine.ackKeys) {
-      const bytes = await openAcknowledgement(host.suite, t.encode(ackKeyCodec, ackKey), envelope)
-      const acknowledgement = bytes && t.tryDecode(ACKNOWLEDGEMENT, bytes)
-      if (acknowledgement !== undefined) {
-        this.dispatch({ kind: 'ackReceived', ...acknowledgement, ackKey, via: 'mailbox' })
-        return true
-      }
-    }
-
-    return false
-  }
-
-  /**
-   * Fetches a peer's devices from the edge, and updates our encryption sessions with them. The
-   * machine is told of each device that has lost mail of ours.
-   */
-  async listDevices(to: PeerId): Promise<Listing | undefined> {
-    const { state, deviceLists, writer } = this.#context
-    const list = await deviceLists.fetch(to)
-    if (list === undefined) {
-      return undefined
-    }
-
-    await state.update((changes) => {
-      const devicesWithLoss = state.applyList(to, list, changes)
-      if (changes.size > 0) {
-        writer.discardEnvelopes(to)
-      }
-
-      for (const device of devicesWithLoss) {
-        this.dispatch({ kind: 'resendNeeded', to, device })
-      }
-    })
-
-    // Mail to our own identity goes only to our other devices. No device may have its identity's
-    // id, which is reserved for mail that waits for the next login.
-    const ownDevice = peerIdText(state.device)
-    const devices = list.devices.filter((id) => id !== ownDevice && id !== to)
-
-    return {
-      devices: devices as PeerId[],
-      version: list.version,
-      hadDevices: list.hasRemovals === true || list.devices.includes(ownDevice),
-    }
+  /** Fetches a peer's devices, and resends our mail to those that have lost some of it. */
+  refreshDevices(to: PeerId): Promise<Listing | undefined> {
+    return fetchRecipientDevices(this.#context, to, (device) =>
+      this.dispatch({ kind: 'resendNeeded', to, device }),
+    )
   }
 
   close(): void {
@@ -209,23 +184,23 @@ export class Outbox {
       case 'sendByLink':
         return startAfterCommit(() => this.#sendByLink(effect.batch))
       case 'fetchAcks':
-        return startAfterCommit(() => this.#fetchAcks())
+        return startAfterCommit(() => this.acks.fetchAll())
     }
   }
 
   async #fetchDevices(request: Extract<OutboxEffect, { kind: 'fetchDevices' }>): Promise<void> {
     const { sequenceId, to, userId } = request
     const { host, userLookups } = this.#context
-    const listing = await this.listDevices(to).catch(host.report.failure('listing devices'))
+    const listing = await this.refreshDevices(to).catch(host.report.failure('listing devices'))
 
     // An empty list may mean that the user has replaced this identity, which removes all of its
     // devices. We look the user up again, and redirect the mail if there is a new identity.
     if (userId !== undefined && listing?.devices.length === 0) {
       const user = await userLookups
-        .find(userId, { isFresh: true })
+        .find(userId, { bypassCache: true })
         .catch(host.report.failure('looking up a user'))
       if (user !== undefined && user.id !== to) {
-        this.dispatch({ kind: 'identityReplaced', userId, former: to, to: user.id as PeerId })
+        this.dispatch({ kind: 'identityReplaced', userId, former: to, to: user.id })
       }
     }
 
@@ -254,10 +229,11 @@ export class Outbox {
     const { to, device } = batch
 
     const parts = await this.#linkBatches.run(() => this.#readParts(batch))
-    const { accessKey } = state
-    const frames = parts.map(
-      (part) => ({ kind: 'content', accessKey, deviceProof: undefined, part }) as const,
-    )
+
+    // Like an envelope, each frame brings the key to our mailbox. A device proof only concerns
+    // encryption sessions, which a link does not use.
+    const fields = { accessKey: state.ownAccessKey, deviceProof: undefined }
+    const frames = parts.map((part) => ({ kind: 'content', ...fields, part }) as const)
 
     const isSent = await links.send(batch, frames)
     if (!isSent) {
@@ -277,7 +253,7 @@ export class Outbox {
 
     for (const [position, header] of headers.entries()) {
       const data = plaintexts[position]
-      const message = this.machine.find(header.id)
+      const message = this.#machine.find(header.id)
       if (message === undefined || !message.hasPlaintext) {
         break
       }
@@ -292,26 +268,6 @@ export class Outbox {
     }
 
     return parts
-  }
-
-  /**
-   * Fetches the acknowledgements that are waiting in our mailboxes, when the machine needs to be
-   * sure that it has missed none. This uses HTTP, because a quiet socket proves nothing: it may
-   * have died while the device slept, or be paused by a full inbox.
-   */
-  async #fetchAcks(): Promise<void> {
-    const { state, edges } = this.#context
-    let isComplete = false
-
-    try {
-      const scans = edges().apis.map((api) =>
-        api.scan(state.address, 'low', (envelope) => this.readAcknowledgement(envelope)),
-      )
-      const results = await Promise.all(scans)
-      isComplete = results.length > 0 && results.every(Boolean)
-    } finally {
-      this.dispatch({ kind: 'acksFetched', isComplete })
-    }
   }
 
   /** Fails the messages whose first commit has failed, since a reload would lose them. */

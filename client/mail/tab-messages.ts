@@ -3,7 +3,7 @@
 // whichever tab the application or a link is in. mail.ts routes them.
 //
 // A *link* is a live connection to one tab of a peer. A *receipt* tells the application what became
-// of a message that it has sent.
+// of mail that it has sent, which we learn from the acknowledgements of the recipient's devices.
 
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import type { LinkFrame } from '../../protocol/mail/envelope-content.ts'
@@ -12,37 +12,38 @@ import type { Via } from '../core/index.ts'
 import type { DeviceReplacement } from '../users/index.ts'
 import type { StoredReceipt } from './storage.ts'
 
-export interface OutgoingMessage extends Omit<NewMessage, 'bytes' | 'expiresAtMs'> {
+export interface OutgoingMail extends Omit<NewMessage, 'bytes' | 'expiresAtMs'> {
   readonly data: Uint8Array
   readonly ttlMs: number
-  /** The identities that the addressed user has replaced. */
+  /** The addressed user's earlier identities. Mail that is queued for them is redirected. */
   readonly formerIds: readonly PeerId[]
 }
 
-/** A message to a user who could not be looked up. */
-export interface UnaddressedMessage extends Omit<OutgoingMessage, 'to' | 'formerIds'> {
+/** Mail to a user whose peer id could not be looked up yet. */
+export interface UnaddressedMail extends Omit<OutgoingMail, 'to' | 'formerIds'> {
   readonly to?: undefined
   readonly userId: string
+  /** True if our other devices should get a copy once the recipient is known. */
   readonly copyToSelf: boolean
 }
 
-export interface ReceivedMessage {
+export interface ReceivedMail {
   readonly from: PeerId
   /** The sender's user, as confirmed by a room that we share, or by the edge's user directory. */
   readonly userId: string | undefined
   readonly id: string
   readonly data: Uint8Array
   readonly via: Via
-  /** True if the inbox keeps the message until a tab reports it as handled. */
+  /** True if the inbox keeps the mail until a tab reports it as handled. */
   readonly isStored: boolean
 }
 
 /** A link from one of our tabs to a tab of a peer. */
 export interface MailLink {
   /** The connection id of our tab. */
-  readonly tab: string
+  readonly localTabId: string
   /** The connection id of the peer's tab. */
-  readonly endpoint: string
+  readonly remoteTabId: string
   readonly peer: PeerId
   readonly userId: string | undefined
   /** The device that the peer's tab claims to be on. Undefined without a persistent identity. */
@@ -50,21 +51,21 @@ export interface MailLink {
 }
 
 export type ToLeader =
-  | { readonly kind: 'send'; readonly message: OutgoingMessage | UnaddressedMessage }
+  | { readonly kind: 'send'; readonly mail: OutgoingMail | UnaddressedMail }
   | { readonly kind: 'cancel'; readonly id: string }
-  /** The application has handled or refused a received message. */
+  /** The application has handled or refused some received mail. */
   | {
       readonly kind: 'messageFinished'
       readonly from: PeerId
       readonly id: string
       readonly status: 'handled' | 'refused'
     }
-  /** A tab listens for mail, but not on this message's channel. */
+  /** A tab listens for mail, but not on this mail's channel. */
   | { readonly kind: 'messageUnclaimed'; readonly from: PeerId; readonly id: string }
   /** This channel has a listener for receipts, so the leader should repeat the stored ones. */
   | { readonly kind: 'replayReceipts'; readonly channel: string }
   /** The application has had this receipt, so the leader can delete it. */
-  | { readonly kind: 'deleteReceipt'; readonly order: number }
+  | { readonly kind: 'deleteReceipt'; readonly receiptNumber: number }
   /** The peer is reachable from this tab. The leader answers with `greet` if it has mail for it. */
   | { readonly kind: 'peerConnected'; readonly peer: PeerId }
   | { readonly kind: 'linkOpened' | 'linkClosed'; readonly link: MailLink }
@@ -75,17 +76,26 @@ export type ToLeader =
       readonly via: Via
       readonly frame: LinkFrame
     }
-  /** Asks for the received messages that no tab has handled yet. */
+  /** Asks for the received mail that no tab has handled yet. */
   | { readonly kind: 'replayMessages' }
-  /** Asks the leader to send the pending acknowledgements. */
-  | { readonly kind: 'flush' }
+  /** Asks the leader to acknowledge all received mail now, instead of after the usual delay. */
+  | { readonly kind: 'flushAcks' }
+
+/**
+ * Tabs pass this mail to the application. The leader sends it for mail in the inbox, and any tab
+ * for mail that only it has seen.
+ */
+interface Deliver {
+  readonly kind: 'deliver'
+  readonly mail: ReceivedMail
+}
 
 export type FromLeader =
-  /** The message has reached a device or its mailbox, so `send()` can resolve. */
+  /** The mail has reached a device or its mailbox, so `send()` can resolve. */
   | { readonly kind: 'sent'; readonly id: string; readonly via: Via }
-  /** The user of an unaddressed message has been found. */
+  /** The user of some unaddressed mail has been found. */
   | { readonly kind: 'recipientFound'; readonly id: string; readonly to: PeerId }
-  /** The message never entered the outbox. */
+  /** The mail never entered the outbox. */
   | { readonly kind: 'outboxRejected'; readonly id: string; readonly failure: Failure }
   /** `failure` is the error for a `send()` that is still waiting. */
   | {
@@ -93,24 +103,24 @@ export type FromLeader =
       readonly receipt: StoredReceipt
       readonly failure?: Failure | undefined
     }
-  /** Tabs pass this message to the application. A tab also shares what it gets on its own links. */
-  | { readonly kind: 'deliver'; readonly message: ReceivedMessage }
-  /** Tabs refuse this message if it is still waiting for a listener. */
-  | { readonly kind: 'evict'; readonly from: PeerId; readonly id: string }
+  | Deliver
+  /** Tabs refuse this mail if it is still waiting for a listener. */
+  | { readonly kind: 'refuseIfUnclaimed'; readonly from: PeerId; readonly id: string }
   /** Tabs that are connected to this peer should ask it for its device, to open a link for mail. */
   | { readonly kind: 'greet'; readonly peer: PeerId }
-  /** The peer has no persistent identity, so messages to it take the link directly. */
+  /** The peer has no persistent identity, so mail to it takes the link directly. */
   | { readonly kind: 'peerIsEphemeral'; readonly link: MailLink }
   /** The tab that has this link should send the frames on it. */
   | { readonly kind: 'sendOnLink'; readonly link: MailLink; readonly frames: readonly LinkFrame[] }
+  /** A new device of our user has taken over the mailbox of another. */
   | { readonly kind: 'deviceReplaced'; readonly replacement: DeviceReplacement }
-  /** Answers `flush`. */
-  | { readonly kind: 'flushed' }
+  /** Answers `flushAcks`. */
+  | { readonly kind: 'acksFlushed' }
 
 export type TabMessage =
   | FromLeader
   | { readonly kind: 'toLeader'; readonly message: ToLeader }
-  /** No tab may go on sending this message, or hand it to a later leader. */
+  /** No tab may go on sending this mail, or hand it to a later leader. */
   | { readonly kind: 'cancelled'; readonly id: string }
   /** A follower sends `ping` to check that there is a leader, which replies with `pong`. */
   | { readonly kind: 'ping' | 'pong' }

@@ -20,7 +20,7 @@ import { connect } from '../../client/node.ts'
 import { openTopic } from '../../client/topics/index.ts'
 import { reportLinks } from '../../client/topics/telemetry.ts'
 import type { NetworkHealth } from '../../protocol/monitoring/health.ts'
-import type { findPeer } from '../../protocol/monitoring/peers.ts'
+import type { findPeer } from '../../protocol/monitoring/peer-detail.ts'
 import type { QueueStats } from '../../protocol/monitoring/queue-stats.ts'
 import type { Topology } from '../../protocol/monitoring/topology.ts'
 import { codeOf, openClient } from '../support/clients.ts'
@@ -172,7 +172,7 @@ it('shows a link between two groups', async () => {
       message: () => {},
     })
     const host = getFeatureHost(waypost, 'topics')
-    reportLinks(host, { endpoints }, host.signal)
+    reportLinks(host, () => endpoints, host.signal)
     overlay.setGroups(home, temporary)
     overlay.setSize(200)
 

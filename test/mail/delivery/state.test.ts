@@ -1,11 +1,18 @@
-// Tests that the client erases mail's secret keys from its storage once they have expired.
+// Tests how the client keeps mail's secret keys: it uses none twice, and erases the expired ones.
 
 import { afterEach, expect, it, vi } from 'vitest'
 import { memoryStorage } from '../../../client/core/identity/memory-storage.ts'
 import { openSuite } from '../../../client/core/identity/open-suite.ts'
+import { applyDeviceList } from '../../../client/mail/device-list-changes.ts'
+import { EnvelopeSealer } from '../../../client/mail/envelope-sealer.ts'
+import type { MailboxRestorer } from '../../../client/mail/mailbox-restorer.ts'
+import type { OwnMailboxApi } from '../../../client/mail/own-mailbox-api.ts'
+import { PrekeyPublisher } from '../../../client/mail/prekeys.ts'
 import { MailState } from '../../../client/mail/state.ts'
+import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import type { SessionRecord } from '../../../protocol/mail/crypto/session.ts'
+import type { Part } from '../../../protocol/mail/envelope-content.ts'
 import { acquainted, DAY, NOW } from '../crypto/correspondents.ts'
 
 afterEach(() => vi.useRealTimers())
@@ -21,9 +28,9 @@ it('erases expired prekeys and the keys of missing messages, even if the peer ne
   const address = peerIdText(alice.id)
   await state.update((changes) => {
     state.setPrekeys(bob.prekeys, changes)
-    state.setPeer(
+    state.updateDevice(
       address,
-      { ...state.peer(address), sessionRecord: bob.with(alice) as SessionRecord },
+      { ...state.getDevice(address), sessionRecord: bob.with(alice) as SessionRecord },
       changes,
     )
   })
@@ -33,7 +40,7 @@ it('erases expired prekeys and the keys of missing messages, even if the peer ne
     await state.eraseExpiredKeys()
     const { prekeys, sessionRecords } = await open()
     const chains = sessionRecords.flatMap(({ sessions }) =>
-      sessions.flatMap(({ receiving }) => receiving),
+      sessions.flatMap(({ receivingChains }) => receivingChains),
     )
 
     return {
@@ -61,8 +68,8 @@ it('erases the sessions of a device a month after it has left the list', async (
 
   const peer = peerIdText(alice.id)
   await state.update((changes) => {
-    state.setPeer(peer, { sessionRecord: bob.with(alice) as SessionRecord }, changes)
-    state.applyList(peer, { devices: [] }, changes)
+    state.updateDevice(peer, { sessionRecord: bob.with(alice) as SessionRecord }, changes)
+    applyDeviceList(state, peer, { devices: [] }, changes)
   })
 
   const counts: number[] = []
@@ -73,4 +80,58 @@ it('erases the sessions of a device a month after it has left the list', async (
   }
 
   expect(counts).toEqual([1, 0])
+})
+
+it('keeps no envelope for a retry if its session was not stored', async () => {
+  const suite = await openSuite()
+  const { alice, bob } = await acquainted(suite)
+  const state = await MailState.open(suite, bob.identity, memoryStorage(), bob.mailbox, () => NOW)
+  const address = peerIdText(alice.id)
+  const sessionRecord = bob.with(alice) as SessionRecord
+  await state.update((changes) => state.updateDevice(address, { sessionRecord }, changes))
+
+  const randomId = (bytes: number) => toBase64url(suite.random(bytes))
+  const header: Part['header'] = {
+    id: randomId(16),
+    sequenceId: randomId(16),
+    ackKey: randomId(32),
+    priority: 'normal',
+    number: 1,
+    oldestNumber: 1,
+    expiresAtMs: NOW + DAY,
+    predecessors: [],
+  }
+  const first = { header, index: 0, count: 2, bytes: new Uint8Array(1) }
+  const unencodable = { ...first, index: 1, bytes: undefined as never }
+
+  const sealer = new EnvelopeSealer(state)
+  await expect(sealer.sealParts(address, [first, unencodable], undefined)).rejects.toThrow()
+  await sealer.sealParts(address, [first], undefined)
+
+  // The next envelope would otherwise use the key of the first again.
+  expect(state.getDevice(address).sessionRecord).not.toBe(sessionRecord)
+})
+
+it('does not postpone the next one-time prekeys for an upload that had none', async () => {
+  const suite = await openSuite()
+  const { bob } = await acquainted(suite)
+  const state = await MailState.open(suite, bob.identity, memoryStorage(), bob.mailbox)
+  const publishPrekeys = vi.fn()
+  const publisher = new PrekeyPublisher(
+    state,
+    { publishPrekeys } as unknown as OwnMailboxApi,
+    { restore() {}, markRestocked() {} } as unknown as MailboxRestorer,
+  )
+
+  vi.useFakeTimers({ toFake: ['performance'] })
+  await publisher.publish()
+
+  // The mailbox loses its contents too soon for another batch, and gets only the signed prekey.
+  vi.advanceTimersByTime(100_000)
+  publisher.beginConnection(0)
+  await publisher.publish()
+
+  vi.advanceTimersByTime(30_000)
+  await publisher.publish()
+  expect(publishPrekeys).toHaveBeenCalledTimes(3)
 })
