@@ -235,7 +235,13 @@ it('bounds vertices whose parents never arrive, and requests that are repeated',
   )
 
   for (let count = 0; count < 100; count++) {
-    world.send(evil, ada, { kind: 'sync', reason: 'gossip', number: 0, digest: '', have: [] })
+    world.send(evil, ada, {
+      kind: 'sync',
+      reason: 'gossip',
+      checkpointNumber: 0,
+      digest: '',
+      have: [],
+    })
   }
 
   world.run(200)
@@ -408,7 +414,10 @@ it('does not skip to the checkpoint of a hostile member while honest ones have t
 /** Returns the vertices with which the device answers a request for its pending ones. */
 const answerOf = (device: Device, from: Peer, nowMs: number) =>
   device.machine
-    .receive({ kind: 'sync', reason: 'fetch', number: 0, digest: '', have: [], from }, nowMs)
+    .receive(
+      { kind: 'sync', reason: 'fetch', checkpointNumber: 0, digest: '', have: [], from },
+      nowMs,
+    )
     .flatMap((effect) =>
       effect.kind === 'send' && effect.message.kind === 'vertices' ? effect.message.vertices : [],
     )
@@ -474,13 +483,30 @@ it('removes a node from the network state only when over a third of the nodes mi
     false,
   ])
 
-  expect(changesToReport('evil', nodes, (peer) => (peer === 'ada' ? 'absent' : undefined))).toEqual(
-    [],
-  )
+  expect(
+    changesToReport('evil', nodes, (peer) => ({ kind: peer === 'ada' ? 'absent' : 'unmeasured' })),
+  ).toEqual([])
 
   // A node that links to the missing one again takes its report back.
   report('evil', { type: 'link-established', peer: 'ada', roundTripMs: 1 })
   expect([report('bob', left), report('cat', left), nodes.has('ada')]).toEqual([false, true, false])
+})
+
+it('does not count the reports of nodes that have left the network state', () => {
+  const nodes = new Map<string, NetworkNode>()
+  const report = (author: string, value: TopologyChange) => applyChange({ author, value }, nodes)
+
+  for (const peer of ['ada', 'bob', 'cat', 'dee']) {
+    report(peer, { type: 'node-joined', peer, capabilities: [] })
+  }
+
+  for (const peer of ['evil', 'wicked']) {
+    report(peer, { type: 'node-joined', peer, capabilities: [] })
+    report(peer, { type: 'node-left', peer: 'ada', isGraceful: false })
+    report(peer, { type: 'node-left', peer, isGraceful: true })
+  }
+
+  expect(nodes.has('ada')).toBe(true)
 })
 
 it('replays batches for a member that was briefly away, and sends a checkpoint once they are pruned', () => {
@@ -642,7 +668,7 @@ it.each([1, 2, 3, 4, 5, 6, 7, 8])(
     for (const { machine } of devices) {
       expectReleased(machine, [
         '#unappliedDecisions',
-        { '#skipPlan': ['#offeredBy'], pool: ['#ready'] },
+        { '#syncClient.#skipPlan': ['#offeredBy'], pool: ['#ready'] },
       ])
 
       // Forged vertices whose parents never arrive keep the sync timer running until they expire.
