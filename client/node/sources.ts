@@ -4,7 +4,7 @@ import dns from 'node:dns/promises'
 import { addressText, parseAddress } from '../../protocol/node/addresses.ts'
 import type { Waypost } from '../core/index.ts'
 import { leaseClockMs } from '../core/internals.ts'
-import { getLazyDht } from '../dht/index.ts'
+import { requireDht } from '../dht/index.ts'
 import type { PeerSource } from './api.ts'
 import type { NodeConnector } from './connector.ts'
 import { mayDial } from './local-addresses.ts'
@@ -46,7 +46,7 @@ export function dnsSource(domain: string): PeerSource {
  * Each peer registers under that tag, and publishes its addresses in a signed record.
  */
 export function dhtSource(waypost: Waypost, connector: NodeConnector, tag: string): PeerSource {
-  const dht = getLazyDht(waypost)
+  const dht = requireDht(waypost)
   const name = `waypost/node/${tag}`
   let published = { text: '', renewAtMs: 0 }
 
@@ -85,10 +85,15 @@ export function dhtSource(waypost: Waypost, connector: NodeConnector, tag: strin
       others.map(({ peer }) => resolveAddresses(peer, signal)),
     )
 
-    // A timeout fails the query, so that the finder keeps the previous addresses. Otherwise we skip
-    // a peer whose record cannot be resolved, because anyone can register without publishing one.
-    signal.throwIfAborted()
-    return answers.flatMap(fulfilledItems)
+    // We skip a peer whose record cannot be resolved in time, because anyone can register without
+    // publishing one. If a timeout leaves us with nothing, the query fails, so that the finder
+    // keeps the previous addresses.
+    const addresses = answers.flatMap(fulfilledItems)
+    if (addresses.length === 0) {
+      signal.throwIfAborted()
+    }
+
+    return addresses
   }
 
   return { name: 'dht', find }
