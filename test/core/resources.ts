@@ -43,7 +43,10 @@ export const ROOM_INBOX: Resources = [
   { '#senders.*.streams.*': ['#waitingBytes', '#waitingByNumber'] },
 ]
 
-export const MEMBERSHIP: Resources = [{ '#held': ['#bySender', '#bytes'] }, '#awaitedByJoin']
+export const MEMBERSHIP: Resources = [
+  { '#held': ['#bySender', '#bytes'] },
+  { '#joinWait': ['#awaited'] },
+]
 
 const CHANNELS: Resources = [
   'unsent',

@@ -243,7 +243,7 @@ export class RoomView implements ApplicationView, HandleSource, ReceivingRoom, S
 
     if (this.members.has(connectionId)) {
       this.channels.endpointLeft(endpoint)
-      this.dispatch({ kind: 'departed', member: connectionId, hasLeft: departure === 'left' })
+      this.dispatch({ kind: 'departed', member: connectionId, isDeliberate: departure === 'left' })
       this.#client.features?.membersChanged()
     }
   }

@@ -7,7 +7,7 @@
 
 import type { Peer } from '../../../client/core/api.ts'
 import { RECONNECT_GRACE_MS } from '../../../protocol/core/base/timeouts.ts'
-import { OFFLINE_STRANGER_WAIT_MS } from '../../../protocol/core/room/membership/held-messages.ts'
+import { STRANGER_WAIT_MAX_MS } from '../../../protocol/core/room/membership/held-messages.ts'
 import { PRESENCE_WAIT_MS } from '../../../protocol/core/room/membership/machine.ts'
 import { KEEP_ALIVE_MS, PRESENCE_TIMEOUT_MS } from '../../../protocol/core/room/server/limits.ts'
 import {
@@ -379,7 +379,7 @@ export class Contract implements Observer {
     // not know the sender.
     const isUnknownThere =
       (error?.cause === 'not-in-room' || error?.cause === 'not-a-member') &&
-      settledAtMs - startedAtMs >= OFFLINE_STRANGER_WAIT_MS
+      settledAtMs - startedAtMs >= STRANGER_WAIT_MAX_MS
     if (isUnknownThere && this.#faults.affected(pages, startedAtMs, settledAtMs)) {
       return true
     }

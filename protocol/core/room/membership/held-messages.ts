@@ -1,19 +1,20 @@
-// Holds the messages of senders that have not been announced to the application yet.
+// Holds the messages of senders whose `join` event the application has not seen yet.
 //
-// A message can overtake the edge's news that its sender has joined. Such a *stranger* gets a short
-// time to appear in the room's roster, after which its messages expire.
+// If the edge has listed the sender as a member, that event will come, so its messages simply wait.
+// But a message can also overtake the edge's news of its sender. Such a *stranger* gets a short
+// time to be listed, after which its messages expire.
 
 import { MIB, NEVER } from '../../base/units.ts'
 import { STRANGER_WAIT_MS } from '../../link/limits.ts'
 
 /**
- * How long messages from an unknown sender are held while we are disconnected from the room, since
- * the sender may well be a member. This is shorter than the sender's default timeout, so that the
- * sender's calls fail with the real cause instead of timing out. A longer wait would also hold up
- * the link's later acknowledgements.
+ * The longest that a stranger's messages are held, even if we are disconnected and cannot learn of
+ * its join. This is shorter than the sender's default timeout, so that the sender's calls fail with
+ * the real cause instead of timing out. A longer wait would also hold up the link's later
+ * acknowledgements.
  */
-export const OFFLINE_STRANGER_WAIT_MS = 20_000
-/** Maximum total size of held messages. Further messages are refused. */
+export const STRANGER_WAIT_MAX_MS = 20_000
+/** Maximum total size of held messages. */
 const HELD_BYTES_MAX = 32 * MIB
 /** The overhead that is counted for each held message, to cover its bookkeeping. */
 const HELD_OVERHEAD_BYTES = 512
@@ -21,8 +22,8 @@ const HELD_OVERHEAD_BYTES = 512
 interface SenderMessages<Message> {
   readonly messages: Message[]
   bytes: number
-  /** When we began to wait for the sender to appear in the roster. `NEVER` if it has appeared. */
-  readonly unknownSinceMs: number
+  /** When we held its first message, or undefined if it was already listed by then. */
+  readonly strangerSinceMs: number | undefined
 }
 
 export class HeldMessages<Message> {
@@ -38,11 +39,11 @@ export class HeldMessages<Message> {
   }
 
   /**
-   * Holds a message. `unknownSinceMs` starts the sender's wait, and is ignored if we already hold
-   * messages from that sender.
+   * Holds a message. The caller must have checked `canHold`. `strangerSinceMs` starts the wait for
+   * a stranger, and is ignored if we already hold messages from that sender.
    */
-  add(sender: string, message: Message, messageBytes: number, unknownSinceMs: number): void {
-    const held = this.#bySender.get(sender) ?? { messages: [], bytes: 0, unknownSinceMs }
+  add(sender: string, message: Message, messageBytes: number, strangerSinceMs?: number): void {
+    const held = this.#bySender.get(sender) ?? { messages: [], bytes: 0, strangerSinceMs }
     this.#bySender.set(sender, held)
 
     const bytes = messageBytes + HELD_OVERHEAD_BYTES
@@ -63,8 +64,8 @@ export class HeldMessages<Message> {
     return held.messages
   }
 
-  /** `enteredAtMs` is when our socket last entered the room, or `NEVER` while it is lost. */
-  nextExpiryMs(enteredAtMs: number): number {
+  /** `enteredAtMs` is when our socket last entered the room, or undefined while it is lost. */
+  nextExpiryMs(enteredAtMs: number | undefined): number {
     let nextMs = NEVER
     for (const held of this.#bySender.values()) {
       nextMs = Math.min(nextMs, expiresAtMs(held, enteredAtMs))
@@ -73,18 +74,26 @@ export class HeldMessages<Message> {
     return nextMs
   }
 
-  expiredSenders(enteredAtMs: number, nowMs: number): string[] {
+  expiredSenders(enteredAtMs: number | undefined, nowMs: number): string[] {
     return [...this.#bySender]
       .filter(([, held]) => expiresAtMs(held, enteredAtMs) <= nowMs)
       .map(([sender]) => sender)
   }
 }
 
-/**
- * A stranger can appear in the roster only while we are connected, so the short wait runs only
- * then. The longer limit applies in any case.
- */
-function expiresAtMs({ unknownSinceMs }: SenderMessages<unknown>, enteredAtMs: number): number {
-  const connectedWaitEndsAtMs = Math.max(unknownSinceMs, enteredAtMs) + STRANGER_WAIT_MS
-  return Math.min(connectedWaitEndsAtMs, unknownSinceMs + OFFLINE_STRANGER_WAIT_MS)
+function expiresAtMs(
+  { strangerSinceMs }: SenderMessages<unknown>,
+  enteredAtMs: number | undefined,
+): number {
+  if (strangerSinceMs === undefined) {
+    return NEVER
+  }
+
+  // We learn of joins only while we are connected, so the short wait runs only then.
+  const latestMs = strangerSinceMs + STRANGER_WAIT_MAX_MS
+  if (enteredAtMs === undefined) {
+    return latestMs
+  }
+
+  return Math.min(Math.max(strangerSinceMs, enteredAtMs) + STRANGER_WAIT_MS, latestMs)
 }

@@ -1,16 +1,28 @@
-// The inputs and effects of the machine that tracks a room's members and presence (machine.ts).
+// The inputs and effects of the machine that tracks a room's members and presence (machine.ts). Its
+// *host*, the code that runs it, is client/core/room/room-view.ts.
 //
 // A member has *arrived* when the edge's *roster* lists it. It is announced to the application,
-// with `join`, once its presence is known. Until then its messages are *held*. `Message` is the
+// with `join`, once its presence is known. Until then its messages are held. `Message` is the
 // host's type for those, which the machine never looks into.
 
 import type { Rejection } from '../../wire/frame-registry.ts'
 
-export type MemberState = 'arriving' | 'connected' | 'reconnecting' | 'left'
+/** Identifies one tab or process of a peer. */
+type ConnectionId = string
+
+export type MemberState =
+  /** In the roster, but not announced yet. */
+  | 'arriving'
+  | 'connected'
+  /** It has lost its socket, and keeps its place for a while. */
+  | 'reconnecting'
+  /** `leave` has been emitted, but its last messages may still come. */
+  | 'left'
 
 export interface MemberArrival {
   readonly kind: 'arrived'
-  readonly member: string
+  readonly member: ConnectionId
+  /** The peer id, which all tabs of one peer share. */
   readonly peer: string
   readonly userId?: string | undefined
   readonly isReachable: boolean
@@ -20,35 +32,38 @@ export interface MemberArrival {
 
 export interface ReceivedPresence {
   readonly kind: 'presence'
-  readonly member: string
+  readonly member: ConnectionId
   readonly version: number
   readonly presence: object
   readonly source: 'link' | 'edge'
 }
 
-/** Members are identified by their connection ids. */
 export type MembershipInput<Message> =
   | MemberArrival
   /**
    * The member is about to join again. If its previous visit has not been announced yet, that must
    * happen now, before the new one replaces it.
    */
-  | { readonly kind: 'rejoining'; readonly member: string }
+  | { readonly kind: 'rejoining'; readonly member: ConnectionId }
   /** The member has lost its socket, or has a new one. */
-  | { readonly kind: 'reachChanged'; readonly member: string; readonly isReachable: boolean }
-  /** `hasLeft` is true if the member left deliberately, rather than being removed. */
-  | { readonly kind: 'departed'; readonly member: string; readonly hasLeft: boolean }
+  | { readonly kind: 'reachChanged'; readonly member: ConnectionId; readonly isReachable: boolean }
+  /** The member is no longer in the roster. It has left deliberately, or was removed. */
+  | { readonly kind: 'departed'; readonly member: ConnectionId; readonly isDeliberate: boolean }
   /** The member's user, rights or path have changed. */
-  | { readonly kind: 'detailsChanged'; readonly member: string }
+  | { readonly kind: 'detailsChanged'; readonly member: ConnectionId }
   /** The member has sent us something, such as a step of a handshake. */
-  | { readonly kind: 'signOfLife'; readonly member: string }
+  | { readonly kind: 'signOfLife'; readonly member: ConnectionId }
   /** We have entered or re-entered the room, and have its roster. */
   | { readonly kind: 'entered' }
   /** Our socket is lost, so we are not notified of new members. */
   | { readonly kind: 'interrupted' }
   | ReceivedPresence
   /** The outcome of a `sendPresence` effect that asked for a reliable message. */
-  | { readonly kind: 'presenceSettled'; readonly member: string; readonly isDelivered: boolean }
+  | {
+      readonly kind: 'presenceSettled'
+      readonly member: ConnectionId
+      readonly isDelivered: boolean
+    }
   /** `otherSenders` counts the members that have recently sent presence or unreliable frames. */
   | { readonly kind: 'ownPresenceChanged'; readonly otherSenders: number }
   /** Our entry in the roster must be sealed with a newer key. */
@@ -58,7 +73,7 @@ export type MembershipInput<Message> =
   /** A message from a sender that is unknown or still arriving. */
   | {
       readonly kind: 'hold'
-      readonly member: string
+      readonly member: ConnectionId
       readonly message: Message
       readonly bytes: number
     }
@@ -67,33 +82,44 @@ export type MembershipInput<Message> =
    * batch.
    */
   | { readonly kind: 'endOfTurn' }
+  /** The time has reached the machine's `wakeAtMs`. */
   | { readonly kind: 'wake' }
+  /** We are leaving the room, so all held messages are refused. */
   | { readonly kind: 'close' }
 
 export type MembershipEffect<Message> =
   | {
       readonly kind: 'join' | 'update'
-      readonly member: string
+      readonly member: ConnectionId
       readonly state: 'connected' | 'reconnecting'
       readonly presence: object
     }
   /**
-   * Nothing more will arrive over the member's link. This effect precedes `leave`, unless the
-   * member left deliberately.
+   * Nothing more will arrive over the member's link. A removed member gets `linkDrained`, `leave`
+   * and `forgotten` together. One that left deliberately, or before it was announced, gets `leave`
+   * first, and the other two once its last messages could have arrived.
    */
-  | { readonly kind: 'linkDrained'; readonly member: string }
-  | { readonly kind: 'leave'; readonly member: string }
+  | { readonly kind: 'linkDrained'; readonly member: ConnectionId }
+  | { readonly kind: 'leave'; readonly member: ConnectionId }
   /** The last effect for the member. */
-  | { readonly kind: 'forgotten'; readonly member: string }
+  | { readonly kind: 'forgotten'; readonly member: ConnectionId }
   /** `join()` may resolve. */
   | { readonly kind: 'ready' }
   /** Send our presence over the member's link. A `message` is reliable, and a `datagram` is not. */
-  | { readonly kind: 'sendPresence'; readonly member: string; readonly as: 'datagram' | 'message' }
+  | {
+      readonly kind: 'sendPresence'
+      readonly member: ConnectionId
+      readonly as: 'datagram' | 'message'
+    }
   /** Write our presence into our entry in the edge's roster. */
   | { readonly kind: 'publishPresence' }
-  /** An unreliable broadcast goes over the links, goes to the edge as one frame, or is dropped. */
-  | { readonly kind: 'sendDatagrams' | 'sendUnreliableFrame'; readonly data: Uint8Array }
+  /** Send this unreliable broadcast over the link to each member. */
+  | { readonly kind: 'sendDatagrams'; readonly data: Uint8Array }
+  /** Send this unreliable broadcast to the edge, which forwards it to all members. */
+  | { readonly kind: 'sendUnreliableFrame'; readonly data: Uint8Array }
+  /** The unreliable broadcast exceeds our rate, and is not sent. */
   | { readonly kind: 'dropUnreliable' }
   /** The host should process this held message as if it had just arrived. */
   | { readonly kind: 'release'; readonly message: Message }
+  /** The host should tell the sender that this message will not be delivered. */
   | { readonly kind: 'refuse'; readonly message: Message; readonly reason: Rejection }

@@ -2,20 +2,18 @@
 // this machine.
 //
 // The edge decides who is in the room (../client/roster.ts). This machine turns that into the
-// events `join`, `update` and `leave`, sends our presence, and holds back messages from senders
-// that have not been announced to the application yet.
+// events `join`, `update` and `leave`, and holds back a member's messages until it has *announced*
+// that member with `join`. It also paces our presence and our unreliable broadcasts.
 //
-//   (unknown) ─ arrived ─► arriving ─ presence ─► connected ◄─► reconnecting
-//                             │                       │              │
-//                             └────── departed ───────┴──────────────┴─► left ─► (unknown)
+//   arriving ─ presence or timeout ─► connected ◄─► reconnecting ─ departed ─► left ─► forgotten
 //
-// The state `left` exists only after a deliberate leave, because the member's last messages may
-// still be on their way over its link.
+// A member that departs while it is `arriving` stays so until it is announced, and then leaves at
+// once. It lingers in `left` while its last messages may still come over its link.
 //
 // Each member publishes its presence in the edge's roster, and in a small room also over its links
 // (own-presence.ts). An update carries the whole state and an increasing version number, so repeats
 // and reordering are harmless. Reliable messages carry it too, so that they cannot overtake it
-// (client/core/room/room-sender.ts). To *announce* a member is to emit its `join`.
+// (client/core/room/room-sender.ts).
 //
 // Invariants
 // 1. A member's events are `join`, any number of `update`s, and `leave`, in that order.
@@ -38,16 +36,13 @@ import type {
   MembershipInput,
   ReceivedPresence,
 } from './host-interface.ts'
+import { JoinWait } from './join-wait.ts'
 import { OwnPresence, type PresenceRecipient } from './own-presence.ts'
 import { BroadcastPacer, sharedIntervalMs } from './pacing.ts'
 
 export type { MembershipEffect, MembershipInput } from './host-interface.ts'
+export { JOIN_PATIENCE_MS } from './join-wait.ts'
 
-/**
- * `join()` waits for the presence of the members that are already there. It stops waiting when none
- * of them has answered for this long, which leaves time to ask a second member for the room key.
- */
-export const JOIN_PATIENCE_MS = 1_400
 /** A member whose presence has not arrived after this time is announced without it. */
 export const PRESENCE_WAIT_MS = 10_000
 /** The same wait for a member that has already left. We may still be decrypting its last frames. */
@@ -63,13 +58,18 @@ const UNANNOUNCED_MAX_MS = 5_000
 const FORMER_MEMBERS_MAX = 1_000
 
 interface TrackedMember extends PresenceRecipient {
+  /** The connection id. */
+  readonly id: string
   readonly peer: string
   /** The peer id stands in for a missing user id. */
   readonly userId: string
   readonly arrivedAtMs: number
-  /** When the application was notified of the member. `NEVER` until then. */
-  announcedAtMs: number
+  /** When we emitted the member's `join`, if we have. */
+  announcedAtMs?: number
+  /** What the application has been told. */
   state: MemberState
+  /** Set once the edge no longer lists the member, which can be before it is announced. */
+  departure?: 'deliberate' | 'removed'
   /** Presence with a lower version is ignored. */
   nextVersion: number
   presence: object
@@ -94,14 +94,11 @@ export class MembershipMachine<Message>
   readonly #formerVersions = new BoundedMap<string, number>(FORMER_MEMBERS_MAX)
   /** For how long each user has been in the room without being announced (`UNANNOUNCED_MAX_MS`). */
   readonly #unannouncedMsByUser = new BoundedMap<string, number>(FORMER_MEMBERS_MAX)
-  /** When each `arriving` member is announced, and when each one that has `left` is forgotten. */
-  readonly #deadlines = new Map<TrackedMember, number>()
-  /** The members whose presence `join()` is waiting for. */
-  readonly #awaitedByJoin = new Set<TrackedMember>()
-  /** `join()` first waits for us to enter the room, and then for the presence of those members. */
-  #joinState: 'entering' | 'waiting' | 'ready' = 'entering'
-  /** When `join()` stops waiting for presence. */
-  #readyAtMs = NEVER
+  /** When each `arriving` member is announced even without its presence. */
+  readonly #announceAtMs = new Map<TrackedMember, number>()
+  /** When each member that has `left` is forgotten. */
+  readonly #forgetAtMs = new Map<TrackedMember, number>()
+  readonly #joinWait = new JoinWait<TrackedMember>()
   readonly #held = new HeldMessages<Message>()
   readonly #ownPresence = new OwnPresence({
     members: this.#members,
@@ -109,8 +106,8 @@ export class MembershipMachine<Message>
     emit: (effect) => this.#effects.push(effect),
   })
   readonly #broadcastPacer = new BroadcastPacer()
-  /** When our socket last entered the room. `NEVER` while we are disconnected. */
-  #enteredAtMs = NEVER
+  /** When our socket last entered the room. Undefined while we are disconnected. */
+  #enteredAtMs: number | undefined
   #nowMs = 0
   #effects: MembershipEffect<Message>[] = []
 
@@ -127,7 +124,7 @@ export class MembershipMachine<Message>
   /** True if `join()` is waiting for the member's presence. */
   isAwaited(id: string): boolean {
     const member = this.#members.get(id)
-    return member !== undefined && this.#awaitedByJoin.has(member)
+    return member !== undefined && this.#joinWait.has(member)
   }
 
   /**
@@ -137,18 +134,16 @@ export class MembershipMachine<Message>
     return this.#presentCount >= SMALL_ROOM_PEERS_MAX
   }
 
-  get #hasEntered(): boolean {
-    return this.#joinState !== 'entering'
-  }
-
   get wakeAtMs(): number | undefined {
-    let next = this.#hasEntered ? Math.min(this.#readyAtMs, this.#ownPresence.dueAtMs) : NEVER
+    let next = Math.min(this.#joinWait.wakeAtMs, this.#held.nextExpiryMs(this.#enteredAtMs))
+    if (this.#joinWait.isStarted) {
+      next = Math.min(next, this.#ownPresence.dueAtMs)
+    }
 
-    for (const atMs of this.#deadlines.values()) {
+    for (const atMs of [...this.#announceAtMs.values(), ...this.#forgetAtMs.values()]) {
       next = Math.min(next, atMs)
     }
 
-    next = Math.min(next, this.#held.nextExpiryMs(this.#enteredAtMs))
     return next === NEVER ? undefined : next
   }
 
@@ -156,7 +151,10 @@ export class MembershipMachine<Message>
     this.#effects = []
     this.#nowMs = nowMs
     this.#dispatch(input)
-    this.#emitReadyIfDue()
+
+    if (this.#joinWait.tryFinish(nowMs)) {
+      this.#effects.push({ kind: 'ready' })
+    }
 
     return this.#effects
   }
@@ -170,11 +168,13 @@ export class MembershipMachine<Message>
         return this.#hold(input.member, input.message, input.bytes)
 
       case 'entered':
-        return this.#onEntered()
+        this.#enteredAtMs = this.#nowMs
+        this.#joinWait.start(this.#nowMs)
+        return this.#ownPresence.onConnected()
 
       case 'interrupted':
-        this.#enteredAtMs = NEVER
-        return this.#ownPresence.onLost()
+        this.#enteredAtMs = undefined
+        return this.#ownPresence.onDisconnected()
 
       case 'ownPresenceChanged':
         return this.#ownPresence.onChange(input.otherSenders)
@@ -222,51 +222,19 @@ export class MembershipMachine<Message>
         return this.#onReachChanged(member, input.isReachable)
 
       case 'departed':
-        return this.#onDeparted(member, input.hasLeft)
+        return this.#onDeparted(member, input.isDeliberate)
 
       case 'detailsChanged':
         return this.#emitUpdate(member)
 
       case 'signOfLife':
-        return this.#extendJoinWait(member)
+        return this.#joinWait.extend(member, this.#nowMs)
 
       case 'presence':
         return this.#receivePresence(member, input)
 
       case 'presenceSettled':
         return this.#ownPresence.onSettled(member, input.isDelivered)
-    }
-  }
-
-  // ---- joining ----------------------------------------------------------------------------------
-  //
-  // `join()` resolves once we have the presence of the members that were there before us, or have
-  // waited long enough for it.
-
-  #onEntered(): void {
-    if (this.#joinState === 'entering') {
-      this.#joinState = 'waiting'
-      this.#readyAtMs = this.#nowMs + JOIN_PATIENCE_MS
-    }
-
-    this.#enteredAtMs = this.#nowMs
-    this.#ownPresence.onEntered()
-  }
-
-  /** `join()` keeps waiting for as long as the members that it waits for show signs of life. */
-  #extendJoinWait(member: TrackedMember): void {
-    if (this.#joinState === 'waiting' && this.#awaitedByJoin.has(member)) {
-      this.#readyAtMs = this.#nowMs + JOIN_PATIENCE_MS
-    }
-  }
-
-  #emitReadyIfDue(): void {
-    const isWaitOver = this.#awaitedByJoin.size === 0 || this.#readyAtMs <= this.#nowMs
-    if (this.#joinState === 'waiting' && isWaitOver) {
-      this.#joinState = 'ready'
-      this.#readyAtMs = NEVER
-      this.#awaitedByJoin.clear()
-      this.#effects.push({ kind: 'ready' })
     }
   }
 
@@ -283,7 +251,8 @@ export class MembershipMachine<Message>
     }
 
     if (earlier !== undefined) {
-      this.#deadlines.delete(earlier)
+      this.#announceAtMs.delete(earlier)
+      this.#forgetAtMs.delete(earlier)
     }
 
     const member: TrackedMember = {
@@ -291,7 +260,6 @@ export class MembershipMachine<Message>
       peer,
       userId,
       arrivedAtMs: this.#nowMs,
-      announcedAtMs: NEVER,
       state: 'arriving',
       isReachable,
       nextVersion: this.#formerVersions.get(peer + id) ?? 0,
@@ -309,18 +277,17 @@ export class MembershipMachine<Message>
       return this.#announce(member)
     }
 
-    if (!this.#hasEntered) {
-      this.#awaitedByJoin.add(member)
-    }
+    this.#joinWait.add(member)
+    this.#announceAtMs.set(member, this.#nowMs + PRESENCE_WAIT_MS)
 
-    this.#deadlines.set(member, this.#nowMs + PRESENCE_WAIT_MS)
-    this.#releaseHeld(id) // The member's presence may be among the held messages.
+    // The member's presence may be among the held messages. The host has us hold the others again.
+    this.#releaseHeld(id)
   }
 
   #announce(member: TrackedMember): void {
     member.announcedAtMs = this.#nowMs
-    this.#deadlines.delete(member)
-    this.#emitState(member, 'join')
+    this.#announceAtMs.delete(member)
+    this.#updateState(member, 'join')
     this.#releaseHeld(member.id)
 
     if (member.departure !== undefined) {
@@ -332,11 +299,12 @@ export class MembershipMachine<Message>
 
   #emitUpdate(member: TrackedMember): void {
     if (member.state !== 'arriving') {
-      this.#emitState(member, 'update')
+      this.#updateState(member, 'update')
     }
   }
 
-  #emitState(member: TrackedMember, kind: 'join' | 'update'): void {
+  /** Makes the member `connected` or `reconnecting`, and tells the application. */
+  #updateState(member: TrackedMember, kind: 'join' | 'update'): void {
     const state = member.isReachable ? 'connected' : 'reconnecting'
     member.state = state
     this.#effects.push({ kind, member: member.id, state, presence: member.presence })
@@ -349,14 +317,14 @@ export class MembershipMachine<Message>
     }
   }
 
-  #onDeparted(member: TrackedMember, hasLeft: boolean): void {
+  #onDeparted(member: TrackedMember, isDeliberate: boolean): void {
     if (member.departure !== undefined) {
       return
     }
 
-    member.departure = hasLeft ? 'left' : 'removed'
+    member.departure = isDeliberate ? 'deliberate' : 'removed'
     this.#presentCount--
-    this.#awaitedByJoin.delete(member)
+    this.#joinWait.delete(member)
     this.#ownPresence.removeMember(member)
 
     this.#recordUnannouncedTime(member)
@@ -364,20 +332,20 @@ export class MembershipMachine<Message>
     if (member.state === 'arriving') {
       // The member was never announced, but it could read our messages. The application must
       // therefore still get its `join` and `leave`, after a short wait for its presence.
-      const deadlineMs = this.#deadlines.get(member) ?? NEVER
-      this.#deadlines.set(member, Math.min(deadlineMs, this.#nowMs + DEPARTED_PRESENCE_WAIT_MS))
-    } else if (hasLeft) {
+      const deadlineMs = this.#announceAtMs.get(member) ?? NEVER
+      this.#announceAtMs.set(member, Math.min(deadlineMs, this.#nowMs + DEPARTED_PRESENCE_WAIT_MS))
+    } else if (isDeliberate) {
       this.#leaveAndLinger(member)
     } else {
-      this.#markLeft(member)
-      this.#forget(member, { emitsLeave: true })
+      this.#removeNow(member)
     }
   }
 
   /** Counts a visit against its user if the member was unannounced for more than half of it. */
   #recordUnannouncedTime({ userId, arrivedAtMs, announcedAtMs }: TrackedMember): void {
     const visitMs = this.#nowMs - arrivedAtMs
-    const wasMostlyUnannounced = announcedAtMs > arrivedAtMs + visitMs / 2
+    const halfTimeMs = arrivedAtMs + visitMs / 2
+    const wasMostlyUnannounced = announcedAtMs === undefined || announcedAtMs > halfTimeMs
     if (wasMostlyUnannounced) {
       const unannouncedMs = this.#unannouncedMsByUser.get(userId) ?? 0
       this.#unannouncedMsByUser.set(userId, unannouncedMs + visitMs)
@@ -388,9 +356,15 @@ export class MembershipMachine<Message>
   #leaveAndLinger(member: TrackedMember): void {
     this.#markLeft(member)
 
-    const lingerMs = member.departure === 'left' ? DEPARTED_GRACE_MS : 0
-    this.#deadlines.set(member, this.#nowMs + lingerMs)
-    this.#effects.push({ kind: 'leave', member: member.id })
+    const lingerMs = member.departure === 'deliberate' ? DEPARTED_GRACE_MS : 0
+    this.#forgetAtMs.set(member, this.#nowMs + lingerMs)
+    this.#emitFor(member, ['leave'])
+  }
+
+  #removeNow(member: TrackedMember): void {
+    this.#markLeft(member)
+    this.#members.delete(member.id)
+    this.#emitFor(member, ['linkDrained', 'leave', 'forgotten'])
   }
 
   #markLeft(member: TrackedMember): void {
@@ -400,32 +374,29 @@ export class MembershipMachine<Message>
     this.#formerVersions.set(member.peer + member.id, member.nextVersion - 1)
   }
 
-  #forget(member: TrackedMember, { emitsLeave }: { emitsLeave: boolean }): void {
-    const { id } = member
-    this.#members.delete(id)
-    this.#deadlines.delete(member)
-
-    this.#effects.push({ kind: 'linkDrained', member: id })
-    if (emitsLeave) {
-      this.#effects.push({ kind: 'leave', member: id })
-    }
-    this.#effects.push({ kind: 'forgotten', member: id })
+  #forgetLingering(member: TrackedMember): void {
+    this.#forgetAtMs.delete(member)
+    this.#members.delete(member.id)
+    this.#emitFor(member, ['linkDrained', 'forgotten'])
   }
 
-  /**
-   * Announces the members whose presence is overdue, forgets those that left, and refuses the held
-   * messages of senders that have not arrived in time.
-   */
-  #handleTimeouts(): void {
-    for (const [member, atMs] of [...this.#deadlines]) {
-      if (atMs > this.#nowMs) {
-        continue
-      }
+  #emitFor({ id }: TrackedMember, kinds: ('linkDrained' | 'leave' | 'forgotten')[]): void {
+    for (const kind of kinds) {
+      this.#effects.push({ kind, member: id })
+    }
+  }
 
-      if (member.state === 'left') {
-        this.#forget(member, { emitsLeave: false })
-      } else {
-        this.#awaitedByJoin.delete(member)
+  #handleTimeouts(): void {
+    // We forget first, so that a member which is announced and leaves below still lingers.
+    for (const [member, atMs] of this.#forgetAtMs) {
+      if (atMs <= this.#nowMs) {
+        this.#forgetLingering(member)
+      }
+    }
+
+    for (const [member, atMs] of this.#announceAtMs) {
+      if (atMs <= this.#nowMs) {
+        this.#joinWait.delete(member)
         this.#announce(member)
       }
     }
@@ -452,8 +423,8 @@ export class MembershipMachine<Message>
     }
 
     // An arriving member is always announced in the end, so its messages never expire.
-    const unknownSinceMs = state === undefined ? this.#nowMs : NEVER
-    this.#held.add(id, message, bytes, unknownSinceMs)
+    const strangerSinceMs = state === undefined ? this.#nowMs : undefined
+    this.#held.add(id, message, bytes, strangerSinceMs)
   }
 
   #releaseHeld(sender: string): void {
@@ -475,8 +446,8 @@ export class MembershipMachine<Message>
     // waiting for the presence from the member's link, unless the member cannot be reached.
     const isFreshestAvailable = source === 'link' || this.#isLarge || !member.isReachable
     if (isFreshestAvailable) {
-      this.#extendJoinWait(member)
-      this.#awaitedByJoin.delete(member)
+      this.#joinWait.extend(member, this.#nowMs)
+      this.#joinWait.delete(member)
     }
 
     if (source === 'link') {
@@ -500,7 +471,7 @@ export class MembershipMachine<Message>
   // ---- our presence and unreliable broadcasts ---------------------------------------------------
 
   #sendPresence(): void {
-    if (this.#hasEntered) {
+    if (this.#joinWait.isStarted) {
       this.#ownPresence.sendDue(this.#nowMs)
     }
   }

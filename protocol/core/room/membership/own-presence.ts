@@ -1,9 +1,10 @@
 // Decides when our own presence is sent, and by which way. machine.ts reports the changes, and
 // calls `sendDue` after each batch of inputs and on a timer. pacing.ts sets the rates.
 //
-// In a small room, every change goes over our links to the members. We write it into the edge's
-// *roster* (its list of members) only rarely, for those that our links cannot reach. In a large
-// room, the roster is the only way.
+// In a small room, changes go over our links to the members: as a reliable message a few times per
+// second, and as unreliable datagrams in between. We write our presence into the edge's *roster*
+// (its list of members) only rarely, for those that our links cannot reach. In a large room, the
+// roster is the only way.
 
 import { NEVER } from '../../base/units.ts'
 import { SMALL_ROOM_PEERS_MAX } from '../../webrtc/negotiation/limits.ts'
@@ -21,8 +22,8 @@ export interface PresenceRecipient {
   readonly id: string
   isReachable: boolean
   /** Set when the member departs, which can be before the application has heard of it. */
-  departure?: 'left' | 'removed'
-  /** Whether we have ever sent it our presence over its link, and whether that is in progress. */
+  departure?: 'deliberate' | 'removed'
+  /** The state of our latest reliable update to the member. A failed one counts as `unsent`. */
   ourPresence: 'unsent' | 'sending' | 'sent'
 }
 
@@ -39,16 +40,19 @@ export class OwnPresence {
   readonly #linkPacer = new LinkPacer()
   /** Members that will be sent our presence over their link as soon as that is possible. */
   readonly #dueRecipients = new Set<PresenceRecipient>()
-  /** The members that have arrived since we last sent presence. */
+  /**
+   * The members that have arrived in this batch of inputs. Only at its end do we know whether the
+   * room is still small enough to send them our presence over links.
+   */
   readonly #newMembers = new Set<PresenceRecipient>()
   /** How many other members have recently sent presence or unreliable frames. */
   #otherSenders = 0
   /**
-   * Whether the edge's roster has our newest presence. If not, it is merely `behind` while the
-   * members get our presence over their links, and an update is `needed` if they depend on it.
+   * Whether the edge's roster has our newest presence. If not, it is merely `stale` while the
+   * members get our presence over their links, and `urgent` if they depend on the roster.
    */
-  #rosterState: 'current' | 'behind' | 'needed' = 'needed'
-  #publishedAtMs = Number.NEGATIVE_INFINITY
+  #rosterState: 'current' | 'stale' | 'urgent' = 'urgent'
+  #lastPublishAtMs = Number.NEGATIVE_INFINITY
   #isConnected = false
 
   constructor(room: Room) {
@@ -57,7 +61,7 @@ export class OwnPresence {
 
   /** When `sendDue` next has something to send. */
   get dueAtMs(): number {
-    return Math.min(this.#linkPacer.dueAtMs, this.#publishAtMs)
+    return Math.min(this.#linkPacer.dueAtMs, this.#nextPublishAtMs)
   }
 
   /** Marks our presence as changed. Nothing is sent until `sendDue`. */
@@ -65,22 +69,22 @@ export class OwnPresence {
     this.#otherSenders = otherSenders
 
     if (this.#isLarge) {
-      this.#rosterState = 'needed'
+      this.#rosterState = 'urgent'
       return
     }
 
     this.#linkPacer.onChange()
 
     if (this.#rosterState === 'current') {
-      this.#rosterState = 'behind'
+      this.#rosterState = 'stale'
     }
   }
 
   /** Sends our presence wherever it is due: to the roster, to new members, and after a change. */
   sendDue(nowMs: number): void {
-    if (this.#publishAtMs <= nowMs) {
+    if (this.#nextPublishAtMs <= nowMs) {
       this.#rosterState = 'current'
-      this.#publishedAtMs = nowMs
+      this.#lastPublishAtMs = nowMs
       this.#room.emit({ kind: 'publishPresence' })
     }
 
@@ -141,8 +145,8 @@ export class OwnPresence {
 
       // Only one reliable update is in flight to a member at a time. While it is unacknowledged, we
       // send this change as a datagram, and the reliable copy follows later.
-      const isDatagram = transport === 'datagram' || member.ourPresence === 'sending'
-      if (isDatagram && member.isReachable) {
+      const sendsDatagramNow = transport === 'datagram' || member.ourPresence === 'sending'
+      if (sendsDatagramNow && member.isReachable) {
         this.#room.emit({ kind: 'sendPresence', member: member.id, as: 'datagram' })
       }
 
@@ -163,44 +167,44 @@ export class OwnPresence {
     member.ourPresence = isDelivered ? 'sent' : 'unsent'
 
     // A member that our link cannot reach depends on the roster for our presence.
-    if (!isDelivered && this.#rosterState === 'behind') {
-      this.#rosterState = 'needed'
+    if (!isDelivered && this.#rosterState === 'stale') {
+      this.#rosterState = 'urgent'
     }
   }
 
   // ---- the edge's roster ------------------------------------------------------------------------
 
-  onEntered(): void {
+  onConnected(): void {
     this.#isConnected = true
 
     // While we were disconnected, the others may have seen us leave. They then take our presence
     // from the roster when we return, so the roster must be up to date.
-    if (this.#rosterState === 'behind') {
-      this.#rosterState = 'needed'
+    if (this.#rosterState === 'stale') {
+      this.#rosterState = 'urgent'
     }
   }
 
-  /** Our socket is lost. */
-  onLost(): void {
+  onDisconnected(): void {
     this.#isConnected = false
   }
 
   /** Writes our presence into the roster again, although it has not changed. */
   republish(): void {
-    this.#rosterState = 'needed'
+    this.#rosterState = 'urgent'
   }
 
   /** When we next write our presence into the edge's roster. */
-  get #publishAtMs(): number {
+  get #nextPublishAtMs(): number {
     if (this.#rosterState === 'current' || !this.#isConnected) {
       return NEVER
     }
 
-    const isUrgent = this.#isLarge || this.#rosterState === 'needed'
+    const isUrgent = this.#isLarge || this.#rosterState === 'urgent'
     const intervalMs = isUrgent
       ? sharedIntervalMs(this.#room.size(), this.#otherSenders)
       : SMALL_ROOM_PUBLISH_MS
 
-    return Math.max(0, this.#publishedAtMs + intervalMs)
+    // Before the first write, the sum is minus infinity. 0 also means at once, and is a valid time.
+    return Math.max(0, this.#lastPublishAtMs + intervalMs)
   }
 }

@@ -164,7 +164,7 @@ describe('the events of a member', () => {
   it('reveal a member that leaves before it has been announced', () => {
     const scenario = alone()
       .arrive('eve')
-      .dispatch({ kind: 'departed', member: 'eve', hasLeft: false })
+      .dispatch({ kind: 'departed', member: 'eve', isDeliberate: false })
     expect(scenario.after(PRESENCE_WAIT_MS).take()).toEqual([
       'message to eve',
       'join eve connected {}',
@@ -189,7 +189,7 @@ describe('the events of a member', () => {
         scenario.presence(member, 1)
       }
 
-      scenario.dispatch({ kind: 'departed', member, hasLeft: true })
+      scenario.dispatch({ kind: 'departed', member, isDeliberate: true })
     }
 
     expect(scenario.arrive('eve').take().includes('join eve connected {}')).toBe(isListed)
@@ -213,21 +213,21 @@ describe('the events of a member', () => {
     const scenario = withBob().presence('bob', 3).presence('bob', 2)
     expect(scenario.take()).toEqual(['update bob connected {"version":3}'])
 
-    scenario.dispatch({ kind: 'departed', member: 'bob', hasLeft: false }).arrive('bob').take()
+    scenario.dispatch({ kind: 'departed', member: 'bob', isDeliberate: false }).arrive('bob').take()
     expect(scenario.presence('bob', 2, 'edge').presence('bob', 3, 'edge').take()).toEqual([
       'join bob connected {"version":3}',
     ])
   })
 
   it('end with its leave, although its last messages are still delivered', () => {
-    const scenario = withBob().dispatch({ kind: 'departed', member: 'bob', hasLeft: true })
+    const scenario = withBob().dispatch({ kind: 'departed', member: 'bob', isDeliberate: true })
     scenario.presence('bob', 2).dispatch({ kind: 'hold', member: 'bob', message: 'bye', bytes: 3 })
     expect(scenario.take()).toEqual(['leave bob', 'release bye'])
     expect(scenario.after(DEPARTED_GRACE_MS).take()).toEqual(['linkDrained bob', 'forgotten bob'])
   })
 
   it('are not ended by the grace period of its earlier stay', () => {
-    const scenario = withBob().dispatch({ kind: 'departed', member: 'bob', hasLeft: true })
+    const scenario = withBob().dispatch({ kind: 'departed', member: 'bob', isDeliberate: true })
     scenario.arrive('bob').presence('bob', 2).take()
     expect(scenario.after(2 * DEPARTED_GRACE_MS).take()).toEqual([])
   })
