@@ -6,8 +6,8 @@
 // sent, together with the messages that still have to be delivered.
 
 import { BoundedMap } from '../../../protocol/core/base/bounded-map.ts'
+import { type Handover, newHandover } from '../../../protocol/core/room/delivery/handover.ts'
 import { RoomInbox } from '../../../protocol/core/room/delivery/inbox.ts'
-import { type Handover, newHandover } from '../../../protocol/core/room/delivery/outbox-state.ts'
 import { oncePer } from '../base/once-per.ts'
 import type { ReceivedMessage } from '../channels/messages.ts'
 import type { ClientServices } from './client-services.ts'
@@ -26,7 +26,7 @@ export const getFormerRooms = oncePer((_: ClientServices) => new FormerRooms())
 export class FormerRooms {
   readonly #rooms = new BoundedMap<string, FormerRoom>(FORMER_ROOMS_MAX, ({ handover }) => {
     // Called when the oldest room is evicted. Each message priority has a sequence of its own.
-    const lastNumbers = handover.streams.map(({ count }) => count)
+    const lastNumbers = handover.streams.map(({ lastNumber }) => lastNumber)
     this.#highestEvictedNumber = Math.max(this.#highestEvictedNumber, ...lastNumbers)
   })
   /** The highest number that we have sent in any room that has been evicted from `#rooms`. */

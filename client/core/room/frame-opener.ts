@@ -110,8 +110,8 @@ export class FrameOpener {
   }
 
   /** Reports our own epoch record to the machine, after the earlier records of others. */
-  addOwnRecord(at: LogPosition): void {
-    void this.#epochRecordQueue.run(() => this.#dispatch({ kind: 'ownRecord', at }))
+  addOwnRecord(position: LogPosition): void {
+    void this.#epochRecordQueue.run(() => this.#dispatch({ kind: 'ownRecord', position }))
   }
 
   /** Receives the machine's answer to the request that `#decrypt` made with this token. */
@@ -236,7 +236,12 @@ export class FrameOpener {
         return dropped('signature')
       }
 
-      this.#dispatch({ kind: 'record', sender: sender.hash, record: readEpochRecord(frame), at })
+      this.#dispatch({
+        kind: 'record',
+        sender: sender.hash,
+        record: readEpochRecord(frame),
+        position: at,
+      })
       return { outcome: 'epoch-record' }
     })
   }
@@ -269,7 +274,7 @@ export class FrameOpener {
       this.#keyWaiters.set(token, (key) => resolve(decryptWith(key)))
 
       const lookup = { token, sender: sender.hash, frameKind: kind, keyId, seen, arrivedAtMs }
-      this.#dispatch({ kind: 'open', ...lookup })
+      this.#dispatch({ kind: 'keyToOpen', ...lookup })
     })
   }
 }

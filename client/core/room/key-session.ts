@@ -20,7 +20,7 @@ import {
   SECRET_BYTES,
 } from '../../../protocol/core/room/key/crypto/schedule.ts'
 import { NO_KEY, readFrame } from '../../../protocol/core/room/key/frames.ts'
-import { FETCH_PATIENCES, PATIENCE_MAX_MS } from '../../../protocol/core/room/key/limits.ts'
+import { FETCH_TIMEOUT_MS, SLOWDOWN_MAX } from '../../../protocol/core/room/key/limits.ts'
 import {
   type RoomKeyEffect,
   type RoomKeyInput,
@@ -49,7 +49,7 @@ import type { KeyMember, KeySessionPort, Placement, SealOptions } from './key-se
  * The timeout for sending a key request or an answer. The machine has given up on fetching the key
  * by then, so the timeout serves only to remove the message from the link's queue.
  */
-const MESSAGE_TIMEOUT_MS = FETCH_PATIENCES * PATIENCE_MAX_MS
+const MESSAGE_TIMEOUT_MS = FETCH_TIMEOUT_MS * SLOWDOWN_MAX
 
 type SealWith = Extract<RoomKeyEffect, { kind: 'sealWith' }>
 
@@ -86,7 +86,7 @@ export class KeySession {
     this.#port = port
     this.#roomName = name
     this.#selfHash = selfHash
-    this.#machine = new RoomKeyMachine({ tag, self: selfHash, random: Math.random, randomSecret })
+    this.#machine = new RoomKeyMachine({ tag, selfHash, random: Math.random, randomSecret })
     this.#runner = new MachineRunner(this.#machine, (effect) => this.#perform(effect))
     this.#cipher = new FrameCipher({
       suite,
@@ -102,7 +102,7 @@ export class KeySession {
 
   update(member: KeyMember, placement: Placement): void {
     const entry = toMemberEntry(this.#getHash(member), member, placement)
-    this.#runner.dispatch({ kind: 'memberChanged', member: entry })
+    this.#runner.dispatch({ kind: 'memberChanged', entry })
   }
 
   left(member: KeyMember, isRevoked: boolean, atMs: number): void {
@@ -198,7 +198,12 @@ export class KeySession {
     })
 
     signal?.addEventListener('abort', cancel)
-    this.#runner.dispatch({ kind: 'seal', token, frameKind: content.kind, withoutFormerMembers })
+    this.#runner.dispatch({
+      kind: 'keyToSeal',
+      token,
+      frameKind: content.kind,
+      withoutFormerMembers,
+    })
 
     return sealed.promise
   }
@@ -269,7 +274,7 @@ export class KeySession {
         return
 
       case 'openWith':
-        return this.#opener.setKey(effect.token, effect.key)
+        return this.#opener.setKey(effect.token, effect.result)
 
       case 'sealWith':
         return this.#keyWaiters.get(effect.token)?.(effect)

@@ -14,6 +14,7 @@ import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { PRIORITIES } from '../../../protocol/core/base/priority-queue.ts'
 import type { Departure, KnownMember } from '../../../protocol/core/room/client/roster.ts'
+import type { Handover } from '../../../protocol/core/room/delivery/handover.ts'
 import { encodeLogged } from '../../../protocol/core/room/delivery/logged-message.ts'
 import {
   type LinkOutcome,
@@ -24,7 +25,7 @@ import {
   type SendOutcome,
   UNCONFIRMED_MAX,
 } from '../../../protocol/core/room/delivery/outbox.ts'
-import type { Handover, LinkMessage } from '../../../protocol/core/room/delivery/outbox-state.ts'
+import type { LinkMessage } from '../../../protocol/core/room/delivery/outbox-members.ts'
 import type { Lane } from '../../../protocol/core/wire/frames.ts'
 import type { Via } from '../api.ts'
 import { MachineRunner } from '../base/machine-runner.ts'

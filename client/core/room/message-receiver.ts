@@ -13,7 +13,11 @@ import type {
   RoomInbox,
 } from '../../../protocol/core/room/delivery/inbox.ts'
 import { decodeLogged } from '../../../protocol/core/room/delivery/logged-message.ts'
-import { isStream, type LoggedMessage } from '../../../protocol/core/room/delivery/messages.ts'
+import {
+  isLossReport,
+  isStream,
+  type LoggedMessage,
+} from '../../../protocol/core/room/delivery/messages.ts'
 import type { FrameContent, FrameLabel } from '../../../protocol/core/room/key/types.ts'
 import type { Rejection } from '../../../protocol/core/wire/frame-registry.ts'
 import type { Endpoint } from '../base/endpoint.ts'
@@ -192,7 +196,7 @@ export class MessageReceiver {
   #addLogged(
     from: Endpoint,
     { stream, counter: number, plaintext }: FrameContent,
-    { previous, byLink }: LoggedMessage,
+    { previous, copiedTo }: LoggedMessage,
     message: ReceivedMessage | undefined,
   ): void {
     const followsLaterMessage = previous > number
@@ -207,7 +211,8 @@ export class MessageReceiver {
       stream,
       number,
       previous,
-      byLink,
+      copiedTo,
+      isLost: isLossReport({ number, previous }),
       message: message && { ...message, position },
       bytes: plaintext.length,
     })

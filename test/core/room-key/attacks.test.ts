@@ -24,7 +24,7 @@ const request = (asker: Member, wanted: string): KeyMessage => ({
   kind: 'request',
   wanted,
   asker: asker.entry.hash,
-  expectedList: undefined,
+  foundersHash: undefined,
 })
 
 const hashesOf = (members: readonly Member[]) => members.map(({ entry }) => entry.hash).sort()
@@ -38,7 +38,8 @@ function supply(room: KeyRoom, supplier: Member, founders: string[], added: stri
 
   const seed = chain.seedFor(founders[0] as string, chain.newest.id)
   supplier.knowledge.push(chain)
-  supplier.tamper = ({ wanted }) => seed && { kind: 'grant', wanted, ...seed, olderPresence: [] }
+  supplier.tamper = ({ wanted }) =>
+    seed && { kind: 'grant', wanted, ...seed, olderPresenceSecrets: [] }
 
   return chain
 }
@@ -270,6 +271,21 @@ describe('a member', () => {
     }
 
     expect(sent).toHaveLength(1)
+  })
+
+  it('cannot get the next announcer blamed for the time that it has wasted', () => {
+    const room = KeyRoom.of(15)
+    const [eve, next] = [room.at(0), room.at(1)]
+    eve.behaviour = 'frozen'
+    room.leave(room.at(-1), { isRevoked: true })
+    room.run(70)
+
+    room.announce(eve)
+    room.run(5_900)
+    room.announce(next)
+    room.run(3_000)
+
+    expect(room.records.at(-1)?.by.entry.slot).toBe(next.entry.slot)
   })
 
   it('cannot keep the others from their turn with the records of sixteen connections', () => {

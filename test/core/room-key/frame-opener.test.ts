@@ -28,7 +28,7 @@ it('opens the frames of a member while those of others fill the shared limit', a
   // Eve's frames wait for their key for ever. Their signatures do not matter here.
   const cipher = { verify: async () => true, decrypt: bob.cipher.decrypt.bind(bob.cipher) }
   const opener: FrameOpener = new FrameOpener(bob.suite, cipher as never, (input) => {
-    if (input.kind === 'open' && input.sender === ada.hash) {
+    if (input.kind === 'keyToOpen' && input.sender === ada.hash) {
       opener.setKey(input.token, key)
     }
   })

@@ -93,8 +93,8 @@ it('has the golden frames', async () => {
 it('has the golden request and grant', () => {
   const wanted = CURRENT
   const seed = chain.seedFor(cy.hash, chain.newest.id) as ChainSeed
-  const request = { kind: 'request', wanted, asker: cy.hash, expectedList: undefined } as const
-  const grant = { kind: 'grant', wanted, ...seed, olderPresence: [] } as const
+  const request = { kind: 'request', wanted, asker: cy.hash, foundersHash: undefined } as const
+  const grant = { kind: 'grant', wanted, ...seed, olderPresenceSecrets: [] } as const
 
   expect(hex(t.encode(KEY_MESSAGE, request))).toMatchInlineSnapshot(
     `"0000000000000000000000000000000000204213c25c2e0e973611078ee86c60be"`,

@@ -118,7 +118,7 @@ export class KeyRoom {
     const randomSecret = () => this.randomBytes(32)
     const member: Member = {
       entry: { hash, endpoint: hash, slot, joinedAt: this.#append(), isReachable: true },
-      machine: new RoomKeyMachine({ tag: TAG, self: hash, random: this.random, randomSecret }),
+      machine: new RoomKeyMachine({ tag: TAG, selfHash: hash, random: this.random, randomSecret }),
       latencyMs: 5 + Math.floor(this.random() * 60),
       joinedAtMs: this.nowMs,
       behaviour: 'honest',
@@ -130,8 +130,8 @@ export class KeyRoom {
     }
 
     for (const other of shownTo ?? this.members) {
-      this.#notify(other, { kind: 'memberChanged', member: member.entry })
-      this.#notify(member, { kind: 'memberChanged', member: other.entry })
+      this.#notify(other, { kind: 'memberChanged', entry: member.entry })
+      this.#notify(member, { kind: 'memberChanged', entry: other.entry })
     }
 
     this.#enter(member, 'first')
@@ -190,7 +190,7 @@ export class KeyRoom {
       this.#notify(member, { kind: 'interrupted', atMs: this.nowMs })
 
       for (const other of this.members.filter((each) => each !== member)) {
-        this.#notify(member, { kind: 'memberChanged', member: other.entry })
+        this.#notify(member, { kind: 'memberChanged', entry: other.entry })
       }
 
       this.#enter(member, 'restarted')
@@ -200,14 +200,14 @@ export class KeyRoom {
   /** Logs a record. By default, it announces a key that does not exist. */
   announce(by: Member, record: Partial<EpochRecord> = {}): void {
     const invented = { keyId: this.randomId(), presenceId: this.randomId(), seen: this.#position }
-    const at = this.#append()
+    const position = this.#append()
     this.records.push({ by, atMs: this.nowMs })
 
     for (const member of this.members) {
       const input: RoomKeyInput =
         member === by
-          ? { kind: 'ownRecord', at }
-          : { kind: 'record', sender: by.entry.hash, record: { ...invented, ...record }, at }
+          ? { kind: 'ownRecord', position }
+          : { kind: 'record', sender: by.entry.hash, record: { ...invented, ...record }, position }
       this.#notify(member, input)
     }
   }
@@ -238,7 +238,7 @@ export class KeyRoom {
       }
     })
 
-    this.dispatch(sender, { kind: 'seal', token, frameKind: kind, withoutFormerMembers })
+    this.dispatch(sender, { kind: 'keyToSeal', token, frameKind: kind, withoutFormerMembers })
     return sent
   }
 
@@ -260,7 +260,7 @@ export class KeyRoom {
     const { sender, kind, keyId, seen } = frame
     const token = this.#expect((effect) => {
       if (effect.kind === 'openWith') {
-        const { key } = effect
+        const key = effect.result
         const isRight = typeof key !== 'string' && toHex(key.secret) === frame.secret
         frame.outcomes.set(to, isRight ? 'opened' : String(key))
       }
@@ -268,7 +268,7 @@ export class KeyRoom {
 
     const arrivedAtMs = this.nowMs + to.latencyMs
     const lookup = { token, sender: sender.entry.hash, frameKind: kind, keyId, seen, arrivedAtMs }
-    this.#notify(to, { kind: 'open', ...lookup })
+    this.#notify(to, { kind: 'keyToOpen', ...lookup })
   }
 
   #expect(callback: (effect: RoomKeyEffect) => void): number {

@@ -3,7 +3,7 @@
 import { describe, expect, it } from 'vitest'
 import {
   EPOCH_USE_MS,
-  PRESENCE_EPOCHS,
+  RESEAL_PRESENCE_AFTER_EPOCHS,
   RETIRED_KEY_MS,
 } from '../../../protocol/core/room/key/limits.ts'
 import { canRead, KeyRoom, keyIdsOf, outcomesOf, type SentFrame } from './key-room.ts'
@@ -199,7 +199,7 @@ describe('a new epoch', () => {
     room.say(room.at(1), 'presence')
 
     const counts: number[] = []
-    for (let epoch = 1; epoch <= 2 * PRESENCE_EPOCHS; epoch++) {
+    for (let epoch = 1; epoch <= 2 * RESEAL_PRESENCE_AFTER_EPOCHS; epoch++) {
       const visitor = room.join()
       room.run(5_000)
       room.leave(visitor)
@@ -207,7 +207,7 @@ describe('a new epoch', () => {
       counts.push(room.at(1).reseals)
     }
 
-    expect(counts[PRESENCE_EPOCHS - 2]).toBe(0)
+    expect(counts[RESEAL_PRESENCE_AFTER_EPOCHS - 2]).toBe(0)
     expect(counts.at(-1)).toBe(1)
   })
 })
@@ -217,7 +217,7 @@ describe('an old key', () => {
     const room = KeyRoom.of(4)
     const reader = room.at(1)
     const [sealing] = reader.machine.receive(
-      { kind: 'seal', token: 0, frameKind: 'reliable', withoutFormerMembers: false },
+      { kind: 'keyToSeal', token: 0, frameKind: 'reliable', withoutFormerMembers: false },
       room.nowMs,
     )
     const secret = sealing?.kind === 'sealWith' ? sealing.key?.secret : undefined
@@ -238,7 +238,10 @@ describe('an old key', () => {
     const { machine } = KeyRoom.of(1).at(0)
     const secrets = (['reliable', 'presence'] as const)
       .flatMap((frameKind) =>
-        machine.receive({ kind: 'seal', token: 0, frameKind, withoutFormerMembers: false }, 1_000),
+        machine.receive(
+          { kind: 'keyToSeal', token: 0, frameKind, withoutFormerMembers: false },
+          1_000,
+        ),
       )
       .map((effect) => effect.kind === 'sealWith' && effect.key?.secret)
 

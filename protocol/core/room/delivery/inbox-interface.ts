@@ -1,35 +1,41 @@
 // The inputs and effects of a room's inbox (inbox.ts), which puts received messages in order.
 //
-// A message for the whole room arrives as a *copy* over its sender's link, as a *frame* in the
-// room's log, or both. A *placeholder* is a frame without content, which tells us to wait for the
-// copy. `Message` is the caller's type for the content, which the inbox never looks into.
+// A reliable message for the whole room arrives as a *copy* over its sender's link, as a *frame* in
+// the room's log, or both. Each priority of each sender is a *stream* with its own order. `Message`
+// is the caller's type for the content, which the inbox never looks into.
 
 import type { Position, Recipient } from './messages.ts'
 
 interface FramePosition {
   readonly sender: string
-  /** The index of the message's priority. */
+  /** Which of the sender's streams, as an index into `PRIORITIES`. */
   readonly stream: number
+  /** Counts the room-wide messages of that stream, whichever way they travel. */
   readonly number: number
 }
 
 export interface ReceivedFrame<Message> extends FramePosition {
   readonly kind: 'frame'
-  /** The number of the sender's previous frame. See also `isLossReport` in messages.ts. */
+  /** The number of the stream's previous frame. The messages in between went only over links. */
   readonly previous: number
-  /**
-   * The members that must wait for their copy over the link. If the message is lost, these are the
-   * members that may lack it.
-   */
-  readonly byLink: readonly Recipient[]
-  /** Undefined if the frame is a placeholder. */
+  /** The members that were sent a copy over their links, and must use that instead of this frame. */
+  readonly copiedTo: readonly Recipient[]
+  /** True if the sender reports that those copies may never arrive. */
+  readonly isLost: boolean
+  /** Undefined if the content is only in the copies. */
   readonly message: Message | undefined
+  /**
+   * The frame's size, which counts against the inbox's memory limit. What comes over a link needs
+   * none, because the link's own window limits it.
+   */
   readonly bytes: number
 }
 
-export interface ReceivedByLink<Message> {
+/** A copy, or a message to us alone. */
+export interface ReceivedFromLink<Message> {
   readonly kind: 'linkMessage'
   readonly sender: string
+  /** The message's stream, and its place in that stream. */
   readonly position: Position
   readonly message: Message
 }
@@ -44,25 +50,27 @@ export interface UnreadableFrame extends FramePosition {
   readonly isForUs: boolean
 }
 
-export interface UnreliableFrame<Message> {
+/** A message that the edge has forwarded without logging it. It belongs to no stream. */
+export interface UnreliableMessage<Message> {
   readonly kind: 'unreliable'
   readonly sender: string
+  /** Counts the sender's unreliable messages, so that we can drop repeats and late ones. */
   readonly counter: number
   readonly message: Message
 }
 
 export type InboxInput<Message> =
-  | ReceivedByLink<Message>
+  | ReceivedFromLink<Message>
   | ReceivedFrame<Message>
   | UnreadableFrame
-  | UnreliableFrame<Message>
+  | UnreliableMessage<Message>
   /** Whether our socket is in the room. */
   | { readonly kind: 'online'; readonly isOnline: boolean }
-  /** We could not read a part of the log. The host reports that loss itself. */
+  /** We could not read a part of the log. The caller tells the application itself. */
   | { readonly kind: 'logGap' }
   /**
-   * Nothing more will arrive from the sender, because it has left or we have blocked it. The
-   * messages that we skip while it is blocked are not reported as lost.
+   * The sender has left, or we have blocked it, so we stop waiting for its missing messages. If it
+   * `isBlocked` and we unblock it later, what it sent in between is not reported as missed.
    */
   | { readonly kind: 'removed'; readonly sender: string; readonly isBlocked: boolean }
   /** We are leaving the room. The inbox can be reused for the next join. */

@@ -1,11 +1,9 @@
 // The receiving half of message delivery in a room (README.md), which is run by
-// client/core/room/message-receiver.ts. It merges what arrives over links with what arrives through
-// the room's *log*, the numbered sequence of frames that the edge forwards to all members. It puts
-// each sender's reliable messages in order, drops repeats, and reports losses. It sends nothing.
+// client/core/room/message-receiver.ts. It puts each sender's reliable messages in order, drops
+// repeats, and reports losses. It sends nothing.
 //
-// A sender numbers its *room-wide* messages, separately for each priority. Such a message arrives
-// as a *copy* over the link, as a *frame* in the log, or both. An *addressed* message is for us
-// alone, and names the room-wide message that it follows.
+// A message to the whole room arrives as a *copy* over the sender's link, as a *frame* in the
+// room's log, or both. A frame can be a mere placeholder that tells us to wait for the copy.
 //
 // A *stream* is the messages of one sender and priority, which incoming-stream.ts puts in order.
 // This class limits how long a stream waits for a missing message, and how much it holds meanwhile.
@@ -27,10 +25,10 @@ import { LINK_TTL_MS } from '../../link/limits.ts'
 import type {
   InboxEffect,
   InboxInput,
-  ReceivedByLink,
   ReceivedFrame,
+  ReceivedFromLink,
   UnreadableFrame,
-  UnreliableFrame,
+  UnreliableMessage,
 } from './inbox-interface.ts'
 import { IncomingStream } from './incoming-stream.ts'
 
@@ -69,9 +67,12 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
   readonly #formerSenders = new BoundedMap<string, SenderState<Message>>(FORMER_SENDERS_MAX)
   /** The streams that wait for a missing message, and since when. */
   readonly #waitingSinceMs = new Map<IncomingStream<Message>, number>()
-  /** The streams that have had a frame since we last missed a part of the log, if we ever have. */
-  #heardSinceLogGap: WeakSet<IncomingStream<Message>> | undefined
-  #lastLogGapAtMs = -NEVER
+  /** Counts the *outages*: the times that we could not read a part of the log, or left the room. */
+  #outageCount = 0
+  /** That count at the time of each stream's last frame. */
+  readonly #outageCountAtLastFrame = new WeakMap<IncomingStream<Message>, number>()
+  /** When we last found a part of the log missing after reconnecting. */
+  #logIncompleteAtMs = Number.NEGATIVE_INFINITY
   #isOnline = false
   #nowMs = 0
   #effects: InboxEffect<Message>[] = []
@@ -110,8 +111,8 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
       case 'online':
         return this.#setOnline(input.isOnline)
       case 'logGap':
-        this.#heardSinceLogGap = new WeakSet()
-        this.#lastLogGapAtMs = this.#nowMs
+        this.#outageCount++
+        this.#logIncompleteAtMs = this.#nowMs
         return
       case 'removed':
         return this.#removeSender(input.sender, input)
@@ -144,7 +145,7 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
     return streams[index]
   }
 
-  /** Delivers whatever the sender's streams still hold, and remembers only their counters. */
+  /** Empties the sender's streams by skipping their gaps, and remembers only their counters. */
   #removeSender(id: string, { isBlocked }: { readonly isBlocked: boolean }): void {
     // A block must be recorded even for a sender from whom we have had nothing yet.
     const hasWork = isBlocked || this.#senders.has(id)
@@ -156,7 +157,7 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
     for (const index of PRIORITIES.keys()) {
       const stream = this.#getOrCreateStream(id, index)
       if (isBlocked) {
-        stream.restart('blocked')
+        stream.restart({ isBlocked })
       }
 
       while (this.#waitingSinceMs.has(stream)) {
@@ -176,17 +177,17 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
     // If we join again, we must find out anew at which number each sender's messages to us begin.
     const allStreams = [...this.#formerSenders.values()].flatMap(({ streams }) => streams)
     for (const stream of allStreams) {
-      stream.restart('unknown')
+      stream.restart({ isBlocked: false })
     }
 
     // We will not see what is logged until our next join.
-    this.#heardSinceLogGap = new WeakSet()
+    this.#outageCount++
     this.#isOnline = false
   }
 
   // ---- arriving messages ------------------------------------------------------------------------
 
-  #receiveByLink({ sender, position, message }: ReceivedByLink<Message>): void {
+  #receiveByLink({ sender, position, message }: ReceivedFromLink<Message>): void {
     if (position.kind === 'addressed') {
       this.#getOrCreateSender(sender).alias = position.alias
     }
@@ -197,13 +198,13 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
   }
 
   #receiveFrame(frame: ReceivedFrame<Message>): void {
-    // A frame lists the members to whom the sender has sent a copy over the link.
+    // A frame names us by our connection id until the sender knows that we have learned our alias.
     const { alias } = this.#getOrCreateSender(frame.sender)
-    const namesUs = frame.byLink.some((name) => name === alias || name === this.#connectionId)
+    const wasSentCopy = frame.copiedTo.some((name) => name === alias || name === this.#connectionId)
 
     const stream = this.#getOrCreateStream(frame.sender, frame.stream)
-    this.#heardSinceLogGap?.add(stream)
-    stream.addFrame(frame, namesUs, this.#nowMs)
+    this.#outageCountAtLastFrame.set(stream, this.#outageCount)
+    stream.addFrame(frame, wasSentCopy, this.#nowMs)
 
     this.#deliverReady(stream)
     this.#enforceMemoryLimit()
@@ -224,15 +225,15 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
 
   #skipUnreadable(frame: UnreadableFrame): void {
     const stream = this.#getOrCreateStream(frame.sender, frame.stream)
-    const hasEndedWait = stream.skipUnreadable(frame.number, frame.isForUs)
-    if (hasEndedWait) {
+    const hasProgressed = stream.skipUnreadable(frame.number, frame.isForUs)
+    if (hasProgressed) {
       this.#waitingSinceMs.delete(stream)
     }
 
     this.#deliverReady(stream)
   }
 
-  #receiveUnreliable({ sender, counter, message }: UnreliableFrame<Message>): void {
+  #receiveUnreliable({ sender, counter, message }: UnreliableMessage<Message>): void {
     const state = this.#getOrCreateSender(sender)
     this.#emit(counter > state.unreliableCounter ? 'deliver' : 'repeat', message)
     state.unreliableCounter = Math.max(state.unreliableCounter, counter)
@@ -249,6 +250,7 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
     }
   }
 
+  /** A frame without content passes through its stream too, but yields no effect. */
   #emit(kind: 'deliver' | 'repeat' | 'overtaken', message: Message | undefined): void {
     if (message !== undefined) {
       this.#effects.push({ kind, message })
@@ -257,24 +259,27 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
 
   // ---- losses -----------------------------------------------------------------------------------
   //
-  // A stream that lacks a message waits for a limited time. It then reports the loss and moves on.
+  // A stream with a gap in its numbers waits for a limited time. It then reports the loss and moves
+  // on.
 
   /** Returns how long a stream waits for the message that holds it up. */
   #maxWaitMs(stream: IncomingStream<Message>, sinceMs: number): number {
-    const { head } = stream
-    if (stream.lacksOnlyCopy) {
-      // A frame without content can stand for a message of many megabytes, so we normally wait as
-      // long as the link would keep trying. If we have recently missed a part of the log, however,
-      // the sender may have seen us leave and dropped our copy, so we use the shorter wait.
-      const mayBeDropped = sinceMs < this.#lastLogGapAtMs + LATE_WAIT_MS
-      return head?.message === undefined && !mayBeDropped ? LINK_TTL_MS : LATE_WAIT_MS
+    const { missing } = stream
+    if (missing === 'copy') {
+      return LATE_WAIT_MS
     }
 
-    // If the log has a later frame of this stream, or has had a gap since the last one, it has
-    // probably lost the missing message.
-    const hasLogMovedOn = head !== undefined && head.source !== 'link'
-    const hasHadGap = this.#heardSinceLogGap !== undefined && !this.#heardSinceLogGap.has(stream)
-    const seemsLost = hasLogMovedOn || hasHadGap
+    if (missing === 'onlyCopy') {
+      // A placeholder can stand for many megabytes, so we wait as long as the link keeps trying.
+      // After a recent outage, however, the sender may have seen us leave and dropped our copy.
+      const mayBeDropped = sinceMs < this.#logIncompleteAtMs + LATE_WAIT_MS
+      return mayBeDropped ? LATE_WAIT_MS : LINK_TTL_MS
+    }
+
+    // The log has probably lost the message if it has moved on to a later frame of this stream, or
+    // if there has been an outage since the last one.
+    const hasHadOutage = this.#outageCount > (this.#outageCountAtLastFrame.get(stream) ?? 0)
+    const seemsLost = missing === 'frame' || hasHadOutage
     return seemsLost && this.#isOnline ? LOST_WAIT_MS : LATE_WAIT_MS
   }
 
@@ -297,9 +302,9 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
       this.#skipGap(stream)
 
       // The messages behind the next gap have been waiting too. If the clock started again for
-      // each gap, a long outage would hold up the sender's new messages for minutes.
+      // each gap, a long disconnection would hold up the sender's new messages for minutes.
       if (this.#waitingSinceMs.has(stream)) {
-        this.#waitingSinceMs.set(stream, Math.max(sinceMs, stream.frontArrivedAtMs))
+        this.#waitingSinceMs.set(stream, Math.max(sinceMs, stream.oldestArrivalMs))
       }
     }
   }

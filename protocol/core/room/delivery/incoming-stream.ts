@@ -5,11 +5,13 @@
 // *copy* over our link to the sender, or as a *frame* in the room's *log*, which the edge forwards
 // to all members. An *addressed* message is for us alone. It has no number of its own, and names
 // the room-wide message that it follows.
+//
+// The log does not get every message, so each frame names the `previous` frame. If frame 8 names 5,
+// then 6 and 7 went only over links, and we have either received them or were not meant to.
 
 import { Queue } from '../../base/queue.ts'
-import { NEVER } from '../../base/units.ts'
 import type { ReceivedFrame } from './inbox-interface.ts'
-import { isLossReport, type Position } from './messages.ts'
+import type { Position } from './messages.ts'
 
 /** The overhead that is counted for each waiting frame, to cover its bookkeeping. */
 const FRAME_OVERHEAD_BYTES = 512
@@ -19,8 +21,9 @@ interface WaitingMessage<Message> {
   readonly number: number
   /** The message that must be delivered first. The numbers in between may be skipped. */
   readonly previous: number
-  /** `awaitsCopy` is a frame from the log which says that we are also being sent a copy. */
-  readonly source: 'link' | 'log' | 'awaitsCopy'
+  readonly source: 'link' | 'log'
+  /** True for a frame which says that we were sent a copy, and must wait for that. */
+  readonly isCopyPromised?: boolean
   /** Undefined for a frame without content, such as one that only announces a copy. */
   readonly message: Message | undefined
   /** The number of bytes that count against the inbox's memory limit. */
@@ -36,34 +39,35 @@ interface AddressedMessage<Message> {
 }
 
 interface StreamListener<Message> {
-  /** Called once for each message, with what should become of it. */
+  /**
+   * Called once for each arrival. It is a `repeat` if we have had the same number before, and
+   * `overtaken` if it is too late to be delivered in order. A frame may have no `message`.
+   */
   emit(kind: 'deliver' | 'repeat' | 'overtaken', message: Message | undefined): void
-  /** A message that was meant for us is lost. */
+  /** A message that was meant for us is lost. This may be called repeatedly for one loss. */
   missed(): void
 }
 
 export class IncomingStream<Message> {
   readonly #listener: StreamListener<Message>
   /**
-   * Whether we know at which number our part of the sequence begins. The sender may have been in
-   * the room long before us, so that need not be 1.
-   *
-   * - `unknown`: no message since our join has told us.
-   * - `blocked`: we have blocked the sender. We resume at any later message, and report no loss.
+   * The sender may have been in the room long before us, so we do not know our first number until a
+   * message tells us. A sender that we have blocked starts afresh too, and causes no loss reports.
    */
-  #start: 'known' | 'unknown' | 'blocked' = 'unknown'
+  #state: 'starting' | 'startingAfterBlock' | 'running' = 'starting'
   /** The numbers before the first frame that we saw, which we took to be from before our join. */
-  #skipped: { readonly from: number; readonly through: number } | undefined
+  #presumedBeforeJoin: { readonly from: number; readonly through: number } | undefined
   /** The number of the room-wide message whose turn it is. */
   #next = 1
   /** The number of the last room-wide message that was given to the application. */
   #lastDelivered = 0
-  /** A link preserves order, so no copy up to this number is still on its way. */
-  #highestByLink = 0
+  /** We wait for no copy up to this number, because the link is past it or we have given up. */
+  #noCopyExpectedThrough = 0
 
   readonly #addressed = new Queue<AddressedMessage<Message>>()
   readonly #waitingByNumber = new Map<number, WaitingMessage<Message>>()
-  #lowestNumber = NEVER
+  /** The lowest key of `#waitingByNumber`. */
+  #lowestNumber = Infinity
   #waitingBytes = 0
 
   constructor(listener: StreamListener<Message>) {
@@ -71,77 +75,92 @@ export class IncomingStream<Message> {
   }
 
   /** The waiting room-wide message with the lowest number. */
-  get head(): WaitingMessage<Message> | undefined {
+  get #head(): WaitingMessage<Message> | undefined {
     return this.#waitingByNumber.get(this.#lowestNumber)
   }
 
   get isEmpty(): boolean {
-    return this.head === undefined && this.#addressed.length === 0
+    return this.#head === undefined && this.#addressed.length === 0
   }
 
   get waitingBytes(): number {
     return this.#waitingBytes
   }
 
-  /** When the message at the front arrived. */
-  get frontArrivedAtMs(): number {
-    return Math.min(this.head?.arrivedAtMs ?? NEVER, this.#addressed.at(0)?.arrivedAtMs ?? NEVER)
+  /** When the next room-wide or the next addressed message arrived, whichever was first. */
+  get oldestArrivalMs(): number {
+    return Math.min(
+      this.#head?.arrivedAtMs ?? Infinity,
+      this.#addressed.at(0)?.arrivedAtMs ?? Infinity,
+    )
   }
 
-  /** True if it is the head's turn, but its frame has told us to wait for the copy. */
-  get lacksOnlyCopy(): boolean {
-    const { head } = this
-    return head?.source === 'awaitsCopy' && head.previous < this.#next
+  /**
+   * What holds the stream up:
+   * - `copy`: only the copy that a frame has promised. That frame has the content too.
+   * - `onlyCopy`: the same, but the frame has no content.
+   * - `frame`: an earlier message, although the log has already delivered a later one.
+   * - `any`: an earlier message, which may still come either way.
+   */
+  get missing(): 'copy' | 'onlyCopy' | 'frame' | 'any' {
+    const head = this.#head
+    if (head?.isCopyPromised && head.previous < this.#next) {
+      return head.message === undefined ? 'onlyCopy' : 'copy'
+    }
+
+    return head?.source === 'log' ? 'frame' : 'any'
   }
 
-  /** Makes a later message decide where our part of the sequence begins. */
-  restart(start: 'unknown' | 'blocked'): void {
-    this.#start = start
+  /** Lets a later message decide where our part of the sequence begins. */
+  restart({ isBlocked }: { readonly isBlocked: boolean }): void {
+    this.#state = isBlocked ? 'startingAfterBlock' : 'starting'
   }
 
   // ---- adding messages --------------------------------------------------------------------------
 
   addFromLink(position: Position, message: Message, arrivedAtMs: number): void {
     const previous = position.kind === 'roomWide' ? position.number - 1 : position.after
-    if (position.isFirst || this.#start === 'blocked') {
+    if (position.isFirst || this.#state === 'startingAfterBlock') {
       this.#skipThrough(previous)
-      this.#start = 'known'
+      this.#state = 'running'
     }
 
+    // A link preserves order, so no copy from before this message is still on its way.
     if (position.kind === 'roomWide') {
       const { number } = position
-      this.#markLinkPassed(number)
+      this.#stopExpectingCopiesThrough(number)
       this.#add({ number, previous, source: 'link', message, cost: 0, arrivedAtMs })
     } else {
-      this.#markLinkPassed(previous)
+      this.#stopExpectingCopiesThrough(previous)
       this.#addressed.push({ after: previous, message, arrivedAtMs })
     }
   }
 
-  /** `namesUs` is true if we are among the members that were sent a copy. */
-  addFrame(frame: ReceivedFrame<Message>, namesUs: boolean, arrivedAtMs: number): void {
-    const { number, previous, message } = frame
-    const isLost = isLossReport(frame)
-    const skipped = this.#skipped
+  /** `wasSentCopy` is true if the frame lists us in `copiedTo`. */
+  addFrame(frame: ReceivedFrame<Message>, wasSentCopy: boolean, arrivedAtMs: number): void {
+    const { number, previous, isLost, message } = frame
+    const skipped = this.#presumedBeforeJoin
 
-    if (this.#start !== 'known') {
-      // This is the first frame that we see, so the earlier numbers are from before our join, and
-      // we skip them. If this frame reports a loss that concerns us, we stop just before it, so
-      // that the application hears of that loss.
-      const through = isLost && namesUs ? number - 1 : previous
-      this.#skipped = { from: this.#next, through }
+    if (this.#state !== 'running') {
+      // This is the first frame that we see, so we skip everything up to its predecessor.
+      //
+      // A frame that reports its message as lost names itself as its predecessor, so that it is
+      // never delivered and counts as missed once we give up on it. If our own copy is among the
+      // lost ones, we must not skip it.
+      const through = isLost && wasSentCopy ? number - 1 : previous
+      this.#presumedBeforeJoin = { from: this.#next, through }
       this.#skipThrough(through)
-      this.#start = 'known'
+      this.#state = 'running'
     } else if (skipped !== undefined && number >= skipped.from && number <= skipped.through) {
       // We had skipped this number as being from before our join. In fact the edge had dropped the
       // frame, and its sender has now appended it again. It is too late to deliver it in order.
-      this.#skipped = undefined
+      this.#presumedBeforeJoin = undefined
       this.#reportLoss()
     }
 
-    const source = namesUs && !isLost ? 'awaitsCopy' : 'log'
+    const isCopyPromised = wasSentCopy && !isLost
     const cost = frame.bytes + FRAME_OVERHEAD_BYTES
-    this.#add({ number, previous, source, message, cost, arrivedAtMs })
+    this.#add({ number, previous, source: 'log', isCopyPromised, message, cost, arrivedAtMs })
   }
 
   /** If a message arrives both ways, we keep the copy from the link, and the other is a repeat. */
@@ -164,8 +183,8 @@ export class IncomingStream<Message> {
     this.#lowestNumber = Math.min(this.#lowestNumber, number)
   }
 
-  #markLinkPassed(number: number): void {
-    this.#highestByLink = Math.max(this.#highestByLink, number)
+  #stopExpectingCopiesThrough(number: number): void {
+    this.#noCopyExpectedThrough = Math.max(this.#noCopyExpectedThrough, number)
   }
 
   // ---- delivering -------------------------------------------------------------------------------
@@ -174,10 +193,10 @@ export class IncomingStream<Message> {
   deliverReady(): boolean {
     const nextBefore = this.#next
 
-    for (let head = this.head; head !== undefined; head = this.head) {
+    for (let head = this.#head; head !== undefined; head = this.#head) {
       const isRepeat = head.number < this.#next
       const lacksPredecessor = head.previous >= this.#next
-      const isCopyComing = head.source === 'awaitsCopy' && this.#highestByLink < head.number
+      const isCopyComing = head.isCopyPromised && this.#noCopyExpectedThrough < head.number
       if (!isRepeat && (lacksPredecessor || isCopyComing)) {
         break
       }
@@ -195,20 +214,20 @@ export class IncomingStream<Message> {
     return this.#next !== nextBefore
   }
 
-  #deliver({ number, source, message }: WaitingMessage<Message>): void {
+  #deliver({ number, isCopyPromised, message }: WaitingMessage<Message>): void {
     // The addressed messages that were sent before this one go first.
     this.#next = number
     this.#deliverAddressed()
     this.#next++
 
-    if (this.#start === 'unknown') {
-      this.#start = 'known'
+    if (this.#state === 'starting') {
+      this.#state = 'running'
     }
 
     if (message !== undefined) {
       this.#lastDelivered = number
       this.#listener.emit('deliver', message)
-    } else if (source === 'awaitsCopy') {
+    } else if (isCopyPromised) {
       // The frame has no content, and the copy that it promised will not come.
       this.#reportLoss()
     }
@@ -237,7 +256,7 @@ export class IncomingStream<Message> {
       return
     }
 
-    this.#lowestNumber = NEVER
+    this.#lowestNumber = Infinity
     for (const waiting of this.#waitingByNumber.keys()) {
       this.#lowestNumber = Math.min(this.#lowestNumber, waiting)
     }
@@ -248,8 +267,8 @@ export class IncomingStream<Message> {
   /** Stops waiting for whatever holds up the first waiting message. */
   skipGap(): void {
     const missingThrough = Math.min(
-      this.head?.previous ?? NEVER,
-      this.#addressed.at(0)?.after ?? NEVER,
+      this.#head?.previous ?? Infinity,
+      this.#addressed.at(0)?.after ?? Infinity,
     )
 
     if (missingThrough >= this.#next) {
@@ -261,16 +280,16 @@ export class IncomingStream<Message> {
     // Only the head's copy is missing. The copies of the later frames would come after it on the
     // same link, so we stop waiting for those too.
     for (const number of this.#waitingByNumber.keys()) {
-      this.#markLinkPassed(number)
+      this.#stopExpectingCopiesThrough(number)
     }
   }
 
   /**
-   * Gives up on a frame that we cannot decrypt, and on the missing messages before it. Returns true
-   * if that has ended a wait.
+   * Gives up on a frame that we cannot decrypt, and on the missing messages before it. `isForUs` is
+   * false if it was sent before we joined. Returns true if this has released earlier messages.
    */
   skipUnreadable(number: number, isForUs: boolean): boolean {
-    const isBeforeOurJoin = !isForUs && this.#start !== 'known'
+    const isBeforeOurJoin = !isForUs && this.#state !== 'running'
     const isAlreadyHandled = number < this.#next || this.#waitingByNumber.has(number)
     if (isBeforeOurJoin || isAlreadyHandled) {
       return false
@@ -278,6 +297,7 @@ export class IncomingStream<Message> {
 
     this.#reportLoss()
 
+    // Each pass removes what holds up the lowest waiting message, so the loop ends.
     const hasEarlierMessages = this.#lowestNumber < number
     while (this.#lowestNumber < number) {
       this.skipGap()
@@ -293,7 +313,7 @@ export class IncomingStream<Message> {
   }
 
   #reportLoss(): void {
-    if (this.#start !== 'blocked') {
+    if (this.#state !== 'startingAfterBlock') {
       this.#listener.missed()
     }
   }

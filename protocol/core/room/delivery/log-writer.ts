@@ -1,30 +1,33 @@
 // Puts our room-wide messages into the room's log, once the outbox (outbox.ts) has marked them as
 // due. It decides what each frame may reveal, and limits how many are on their way at once.
 //
-// An *attempt* to append a message has three steps: we ask the host to *seal* (encrypt and sign) a
-// frame, the host returns that frame, and the edge confirms it. An attempt can be abandoned at any
-// step, and then starts again with the current room key.
+// An *attempt* to append a message has three steps: we ask our caller to seal (encrypt and sign) a
+// frame, it returns that frame, and the edge confirms it. An attempt can be abandoned at any step,
+// and then starts again with the current room key.
 //
 // A message may also have been sent as *copies* over the members' links. Its frame can then be a
 // *placeholder* without content, which only tells those members to wait for their copies.
-// A *bulky* message never gets more than that, because it is large or a link is backlogged.
-//
-// Each priority is a *stream*, whose messages are numbered consecutively.
 
 import { KIB } from '../../base/units.ts'
 import { LINK_TTL_MS } from '../../link/limits.ts'
 import { ROOM_PLAINTEXT_BYTES_MAX } from '../key/types.ts'
-import { type LoggedMessage, RECIPIENT_BYTES_MAX, type Recipient } from './messages.ts'
-import type { OutboxEffect } from './outbox-interface.ts'
+import { EARLIER_JOIN_TOKEN } from './handover.ts'
 import {
-  type AppendAttempt,
-  HANDED_OVER_TOKEN,
+  type DataFrame,
+  type LoggedMessage,
+  type LossReport,
+  RECIPIENT_BYTES_MAX,
+  type Recipient,
+} from './messages.ts'
+import type { OutboxEffect } from './outbox-interface.ts'
+import { memberStream, type OutboxMember } from './outbox-members.ts'
+import {
   hasFailedCopy,
-  memberStream,
-  type OutboxMember,
+  isCopied,
+  markLogged,
+  membersAwaitingAddressed,
   type OutgoingStream,
   type RetainedMessage,
-  remainingAddressees,
 } from './outbox-state.ts'
 
 /** Leaves space in a frame for its other fields. */
@@ -39,6 +42,9 @@ const APPEND_BYTES_MAX = 128 * KIB
  */
 const RESEAL_WITHIN_MS = 90_000
 
+/** After this time, even a link would have given up on the message, so we log no content. */
+const EXPIRES_AFTER_MS = LINK_TTL_MS
+
 /** The parts of the outbox that the writer reads, and where its effects go. */
 interface Outbox {
   readonly members: ReadonlyMap<string, OutboxMember>
@@ -47,11 +53,13 @@ interface Outbox {
   emit(effect: OutboxEffect): void
 }
 
-/**
- * What a frame says about its message: the number of the `previous` one in the log, and the members
- * that must take it `byLink` instead of from this frame's `data`.
- */
-type FrameContent = Pick<LoggedMessage, 'previous' | 'byLink' | 'data'>
+interface AppendAttempt {
+  readonly message: RetainedMessage
+  readonly bytes: number
+  readonly hasData: boolean
+  /** True once the frame has been encrypted and handed to the socket. */
+  isSealed: boolean
+}
 
 export class LogWriter {
   readonly #outbox: Outbox
@@ -70,7 +78,7 @@ export class LogWriter {
   appendDue(stream: OutgoingStream, nowMs: number): void {
     for (const message of stream.retained.values()) {
       const isFull = this.#attempts.size >= APPENDS_MAX || this.#attemptBytes >= APPEND_BYTES_MAX
-      if (message.number > stream.dueThrough || isFull) {
+      if (message.number > stream.dueNumber || isFull) {
         return
       }
 
@@ -79,6 +87,7 @@ export class LogWriter {
       }
 
       if (canShareNextPlaceholder(stream, message)) {
+        // The next message's placeholder covers this one, so we need not keep it any longer.
         stream.retained.delete(message.number)
       } else {
         this.#startAttempt(stream, message, nowMs)
@@ -88,15 +97,15 @@ export class LogWriter {
 
   #startAttempt(stream: OutgoingStream, message: RetainedMessage, nowMs: number): void {
     // A repeated attempt keeps the place in the stream that the first one had.
-    message.previous ??= stream.lastLogged
-    stream.lastLogged = Math.max(stream.lastLogged, message.number)
+    message.previous ??= stream.loggedNumber
+    markLogged(stream, message.number)
 
     const content = this.#chooseContent(message, message.previous, nowMs)
-    const isPlaceholder = content.data === undefined
+    const hasData = content.data !== undefined
     const bytes = content.data?.length ?? 0
 
     message.attemptId = ++this.#lastAttemptId
-    this.#attempts.set(message.attemptId, { message, bytes, isPlaceholder, isSealed: false })
+    this.#attempts.set(message.attemptId, { message, bytes, hasData, isSealed: false })
     this.#attemptBytes += bytes
 
     this.#outbox.emit({
@@ -105,7 +114,8 @@ export class LogWriter {
       stream: message.stream,
       number: message.number,
       ...content,
-      withoutFormerMembers: message.isCopied,
+      // Copies reach only the present members, and the frame must not reveal more than they do.
+      withoutFormerMembers: isCopied(message),
     })
   }
 
@@ -140,55 +150,46 @@ export class LogWriter {
 
   // ---- what a frame contains --------------------------------------------------------------------
 
-  /** A frame holds the message itself, is a placeholder, or reports the message as lost. */
-  #chooseContent(message: RetainedMessage, previous: number, nowMs: number): FrameContent {
+  #chooseContent(message: RetainedMessage, previous: number, nowMs: number): LoggedMessage {
     if (this.#mayLogData(message, nowMs)) {
-      // The frame must not overtake an earlier message that we sent to one member alone. Such a
-      // member waits for its copy instead.
-      return {
-        previous,
-        byLink: remainingAddressees(message).map(recipientName),
-        data: message.data,
-      }
+      return dataFrame(message, previous)
     }
 
-    // A placeholder is of use only if it can name the members whose copies are still on their way.
-    const waiting = this.#membersBehind(message)
-    const canNameAll = waiting.length * RECIPIENT_BYTES_MAX <= FRAME_DATA_BYTES_MAX
-    if (message.isCopied && canNameAll && !hasFailedCopy(message)) {
-      return { previous, byLink: waiting.map(recipientName), data: undefined }
-    }
+    // A placeholder is of use only if it can name all members whose copies are still on their way.
+    const awaitingCopy = this.#membersAwaitingCopy(message)
+    const canNameAll = awaitingCopy.length * RECIPIENT_BYTES_MAX <= FRAME_DATA_BYTES_MAX
+    const canUsePlaceholder = isCopied(message) && canNameAll && !hasFailedCopy(message)
 
-    // A loss report names itself as its predecessor (`isLossReport` in messages.ts).
-    return { previous: message.number, byLink: lackingMembers(message), data: undefined }
+    return canUsePlaceholder
+      ? { previous, copiedTo: awaitingCopy.map(recipientName), data: undefined }
+      : lossReport(message)
   }
 
-  /** Returns false if the log may get only a placeholder for the message. */
+  /** Returns false if the log must not get the message's content. */
   #mayLogData(message: RetainedMessage, nowMs: number): boolean {
-    const { token, stream, number, sentAtMs, isCopied, isBulky } = message
+    const { token, route, sentAtMs } = message
 
     // A message does not age while its caller is waiting for it.
     const ageMs = this.#outbox.waitingCallers.has(token) ? 0 : nowMs - sentAtMs
-    if (ageMs >= LINK_TTL_MS) {
+    if (route === 'copiesOnly' || ageMs >= EXPIRES_AFTER_MS) {
       return false
     }
 
     // A recent message that was meant for the log may be read by anyone in the room. That does not
-    // hold after we have joined again, when the room may even have another password.
-    const isFromEarlierJoin = token === HANDED_OVER_TOKEN
-    if (!isCopied && !isFromEarlierJoin && ageMs < RESEAL_WITHIN_MS) {
-      return true
-    }
+    // hold if we have left and joined again since, when the room may even have another password.
+    const isFromEarlierJoin = token === EARLIER_JOIN_TOKEN
+    const isForAnyone = route === 'log' && !isFromEarlierJoin && ageMs < RESEAL_WITHIN_MS
+    return isForAnyone || !this.#hasUnintendedReader(message)
+  }
 
-    // Any other message must not become readable by someone for whom it was not meant.
-    const members = [...this.#outbox.members.values()]
-    const joinedLater = (member: OutboxMember) => memberStream(member, stream).first > number
-    const hasNewcomer = members.some(joinedLater)
-    return !isBulky && !hasNewcomer && !this.#hasBlockedMember
+  /** True if the room has a member that we have blocked, or that joined after the message. */
+  #hasUnintendedReader({ stream, number }: RetainedMessage): boolean {
+    const joinedLater = (member: OutboxMember) => memberStream(member, stream).firstNumber > number
+    return this.#hasBlockedMember || [...this.#outbox.members.values()].some(joinedLater)
   }
 
   /** Returns the members whose links still carry this message or an earlier one. */
-  #membersBehind({ stream, number }: RetainedMessage): OutboxMember[] {
+  #membersAwaitingCopy({ stream, number }: RetainedMessage): OutboxMember[] {
     return [...this.#outbox.members.values()].filter((member) => {
       const [oldest] = memberStream(member, stream).pending
       // `after` is the number of the last room-wide message that was sent before it.
@@ -209,7 +210,7 @@ export class LogWriter {
    */
   restartUnsealed(): void {
     const unsealed = [...this.#attempts.values()].filter(({ isSealed }) => !isSealed)
-    if (unsealed.some(({ message }) => message.isCopied)) {
+    if (unsealed.some(({ message }) => isCopied(message))) {
       this.#abandon(unsealed)
     }
   }
@@ -229,28 +230,38 @@ export class LogWriter {
 }
 
 /**
- * Returns true if the message needs no frame of its own. When several bulky messages in a row
- * would each get only a placeholder, the last placeholder makes the members wait for all of their
- * copies.
+ * Returns true if the message needs no frame of its own. When several messages in a row would each
+ * get only a placeholder, the last placeholder makes the members wait for all of their copies.
  */
 function canShareNextPlaceholder(
-  { retained, dueThrough }: OutgoingStream,
+  { retained, dueNumber }: OutgoingStream,
   message: RetainedMessage,
 ): boolean {
   const next = retained.get(message.number + 1)
-  const isNextPlaceholder = next?.isBulky === true && next.number <= dueThrough
+  const isNextPlaceholder = next?.route === 'copiesOnly' && next.number <= dueNumber
   const isFirstAttempt = message.previous === undefined
 
-  return message.isBulky && isFirstAttempt && isNextPlaceholder && !hasFailedCopy(message)
+  const isPlaceholder = message.route === 'copiesOnly' && !hasFailedCopy(message)
+  return isPlaceholder && isFirstAttempt && isNextPlaceholder
 }
 
 /**
- * Names the members that may lack a lost message. Without that, they could not know that the
- * message was meant for them, and would skip it as newcomers do.
+ * The frame must not overtake an earlier message that we sent to one member alone. It therefore
+ * tells such a member to wait for its copy, which follows that message on the link.
  */
-function lackingMembers({ unanswered }: RetainedMessage): Recipient[] {
-  const ids = [...unanswered.keys()].map(({ id }) => id)
-  return ids.slice(0, FRAME_DATA_BYTES_MAX / RECIPIENT_BYTES_MAX)
+function dataFrame(message: RetainedMessage, previous: number): DataFrame {
+  const copiedTo = membersAwaitingAddressed(message).map(recipientName)
+  return { previous, copiedTo, data: message.data }
+}
+
+/**
+ * A loss report is marked by naming itself as its predecessor. It lists the members that may lack
+ * the message, because they would otherwise skip it as newcomers do.
+ */
+function lossReport({ number, unconfirmed }: RetainedMessage): LossReport {
+  const ids = [...unconfirmed.keys()].map(({ id }) => id)
+  const copiedTo = ids.slice(0, FRAME_DATA_BYTES_MAX / RECIPIENT_BYTES_MAX)
+  return { previous: number, copiedTo, data: undefined }
 }
 
 /** An *alias* is a random number that names a member without revealing it to the others. */

@@ -12,15 +12,12 @@ import { concat } from '../../base/bytes.ts'
 import { encodeCbor } from '../../base/cbor.ts'
 import { PRIORITIES } from '../../base/priority-queue.ts'
 
-/** Maximum encoded size of one entry in `byLink`. */
-export const RECIPIENT_BYTES_MAX = 24
-
 interface LinkPosition {
   /** The index of the message's priority. Each priority has its own order. */
   readonly stream: number
   /**
-   * True if the receiver need not wait for earlier room-wide messages in this stream, because none
-   * of them was meant for it.
+   * True if the receiver's part of the stream begins here. The earlier room-wide messages were not
+   * meant for it, so it must not wait for them.
    */
   readonly isFirst: boolean
 }
@@ -28,6 +25,7 @@ interface LinkPosition {
 /** The position of a message to the whole room. */
 interface RoomWidePosition extends LinkPosition {
   readonly kind: 'roomWide'
+  /** Counts the sender's room-wide messages in this stream. It is at least 1. */
   readonly number: number
 }
 
@@ -37,8 +35,8 @@ interface AddressedPosition extends LinkPosition {
   /** The number of the room-wide message that precedes it, or 0 if there is none. */
   readonly after: number
   /**
-   * A random number that stands for the receiver in `LoggedMessage.byLink`. All members read the
-   * log, and the alias hides from them who is getting addressed messages.
+   * A random number that stands for the receiver in the log. All members read the log, and the
+   * alias hides from them who is getting addressed messages.
    */
   readonly alias: number
 }
@@ -48,26 +46,35 @@ export type Position = RoomWidePosition | AddressedPosition
 /** A member's alias, or its connection id if it does not know its alias yet. */
 export type Recipient = number | string
 
+/** A connection id has 22 characters, and CBOR puts at most two bytes in front of them. */
+export const RECIPIENT_BYTES_MAX = 24
+
 /** The plaintext of a reliable frame in the log. */
-export interface LoggedMessage {
-  /**
-   * The number of the sender's previous frame in this stream. The numbers in between were sent only
-   * over links. See also `isLossReport`.
-   */
+export type LoggedMessage = DataFrame | Placeholder | LossReport
+
+/** A frame with the message itself. */
+export interface DataFrame {
+  /** The number of the sender's previous frame. The numbers in between went only over links. */
   readonly previous: number
-  /**
-   * The members that get this message over their links instead of from this frame. If the frame
-   * is a loss report (see `isLossReport`), they report the message as missed.
-   */
-  readonly byLink: readonly Recipient[]
-  /** Undefined in a loss report, and in a placeholder for a message that takes only links. */
-  readonly data: Uint8Array | undefined
+  /** The members that must wait for their copy over the link, instead of using this frame. */
+  readonly copiedTo: readonly Recipient[]
+  readonly data: Uint8Array
 }
 
-/**
- * True if a frame reports that its message can no longer be delivered. Such a frame has no data,
- * and is marked by naming itself as its predecessor.
- */
+/** Stands in for a message whose content travels only over links. */
+export interface Placeholder extends Omit<DataFrame, 'data'> {
+  readonly data: undefined
+}
+
+/** Says that a message can no longer be delivered. */
+export interface LossReport {
+  /** The frame's own number, which no other kind of frame can have here. */
+  readonly previous: number
+  /** The members whose copies were never confirmed, and that may therefore lack the message. */
+  readonly copiedTo: readonly Recipient[]
+  readonly data: undefined
+}
+
 export function isLossReport(frame: { number: number; previous: number }): boolean {
   return frame.previous === frame.number
 }
@@ -80,23 +87,25 @@ export function withPosition(position: Position, message: Uint8Array): Uint8Arra
       ? [stream, position.after, isFirst, position.alias]
       : [stream, position.number, isFirst]
 
-  return concat([encodeCbor([fields], 'position'), message])
+  // The fields are one CBOR value. The receiver decodes it, and passes it to `readPosition`.
+  const values = [fields]
+  return concat([encodeCbor(values, 'position'), message])
 }
 
 /** Returns undefined if the value is not a position. */
 export function readPosition(value: unknown): Position | undefined {
-  const [stream, number, isFirst, alias] = Array.isArray(value) ? value : []
-  if (!isStream(stream) || !isCount(number) || typeof isFirst !== 'boolean') {
+  const [stream, numberOrAfter, isFirst, alias] = Array.isArray(value) ? value : []
+  if (!isStream(stream) || !isCount(numberOrAfter) || typeof isFirst !== 'boolean') {
     return undefined
   }
 
   // Only the position of an addressed message has a fourth field.
   if (isCount(alias)) {
-    return { kind: 'addressed', stream, isFirst, after: number, alias }
+    return { kind: 'addressed', stream, isFirst, after: numberOrAfter, alias }
   }
 
-  if (alias === undefined && number > 0) {
-    return { kind: 'roomWide', stream, isFirst, number }
+  if (alias === undefined && numberOrAfter > 0) {
+    return { kind: 'roomWide', stream, isFirst, number: numberOrAfter }
   }
 
   return undefined

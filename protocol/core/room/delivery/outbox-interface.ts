@@ -8,7 +8,8 @@
 // Each priority is a `stream`, whose messages are ordered by their `number`.
 
 import type { LoggedMessage } from './messages.ts'
-import type { LinkMessage, SendRequest } from './outbox-state.ts'
+import type { LinkMessage } from './outbox-members.ts'
+import type { SendRequest } from './outbox-state.ts'
 
 /**
  * `rejected` means that the member does not want the message, and `absent` that it did not know us
@@ -55,7 +56,7 @@ export type OutboxInput =
 export type SendOutcome = 'member' | 'edge' | 'empty' | 'unreachable' | 'queue-full'
 
 /** Asks the host to encrypt and sign a frame for the log. */
-export interface SealRequest extends LoggedMessage {
+export type SealRequest = LoggedMessage & {
   readonly kind: 'seal'
   readonly attemptId: number
   readonly stream: number

@@ -1,24 +1,19 @@
 // The sending half of message delivery in a room (README.md), which is run by
-// client/core/room/message-delivery.ts. It numbers our reliable messages, and sends them over links
-// or through the room's *log*, the numbered sequence of frames that the edge forwards to all
-// members. It also decides when a *room-wide* send, which is one to all members, has succeeded.
+// client/core/room/message-delivery.ts. It numbers our reliable messages separately for each
+// priority (or stream), chooses their route, and tells the caller whether a send has succeeded.
 //
-// A room-wide message reaches a member as a *copy* over its link, or as a *frame* in the log. Small
-// rooms use copies and fall back to the log, while large rooms use the log from the start. A frame
-// without content is a *placeholder*, which only tells members to wait for their copies.
+// A message to the whole room reaches a member as a *copy* over its link, or through the room's
+// *log*, which the edge forwards to everyone. Small rooms use copies and fall back to the log,
+// while large rooms use the log from the start. This class marks a message as due for the log, and
+// log-writer.ts takes it from there. An *addressed* message is for one member, and takes its link.
 //
-// An *addressed* message is for one member, and always takes its link. Each priority is a *stream*
-// with its own order. This class decides when a message is due for the log, and log-writer.ts
-// takes it from there.
-//
-// A room-wide message is numbered and *retained* (`#distribute`). Its send is *settled* when the
-// caller is told the outcome, usually at the first acknowledgement. The message is *released* once
-// no member can need it any more, which may be much later.
+// A send is settled at its first acknowledgement, but we retain the message until no member can
+// need it any more.
 //
 // Invariants
 // 1. A room-wide send is settled at most once. It succeeds only if the log or a member has the
 //    message, or if we are the only member of the room.
-// 2. A room-wide message is retained until the log has it or every member has answered its copy.
+// 2. A room-wide message is retained until the log has it or every member has confirmed its copy.
 // 3. Frames enter the log in the order of their numbers. So when a member reads a frame, it has
 //    acknowledged each earlier message or could read a frame about it.
 // 4. A message that was sent as copies is never logged for a member that was not sent one.
@@ -27,17 +22,25 @@
 import { type Machine, type Random, randomU32 } from '../../base/machine-interface.ts'
 import { KIB, NEVER } from '../../base/units.ts'
 import { SMALL_ROOM_PEERS_MAX } from '../../webrtc/negotiation/limits.ts'
+import { copyForHandover, type Handover } from './handover.ts'
 import { FRAME_DATA_BYTES_MAX, LogWriter } from './log-writer.ts'
 import { type Position, RECIPIENT_BYTES_MAX, withPosition } from './messages.ts'
 import type { LinkOutcome, OutboxEffect, OutboxInput, SendOutcome } from './outbox-interface.ts'
 import {
-  copyForHandover,
-  findPendingAddressees,
-  type Handover,
-  hasPendingCopy,
+  addPending,
+  createMember,
   type LinkMessage,
+  markAnswered,
   memberStream,
   type OutboxMember,
+  pendingAddressedSerials,
+  removePending,
+} from './outbox-members.ts'
+import {
+  hasPendingCopy,
+  isCopied,
+  markDue,
+  markLogged,
   type OutgoingStream,
   othersMayLack,
   type RetainedMessage,
@@ -66,9 +69,9 @@ export const ACKNOWLEDGE_WITHIN_MS = 1_000
  */
 export const CLOSING_PATIENCE_MS = 900
 /**
- * If more than this many bytes are unacknowledged on any member's link, the log gets only
- * placeholders for new copied messages. A bulk transfer to a slow member would otherwise be sent
- * twice, and would push everything else out of the log.
+ * If more than this many bytes are unacknowledged on any member's link, the content of new copied
+ * messages stays out of the log. A bulk transfer to a slow member would otherwise be sent twice,
+ * and would push everything else out of the log.
  */
 const BACKLOG_BYTES_MAX = 256 * KIB
 /** Maximum number of retained messages per priority. Dropping one causes a `missed` event. */
@@ -83,13 +86,12 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
   readonly #inheritedFirstNumbers: Map<string, readonly number[]>
   readonly #members = new Map<string, OutboxMember>()
   /**
-   * Members that the room removed for not reconnecting in time, which we learned while we were not
-   * yet back in the room ourselves. We delay their removal, because the rest of the replayed log
-   * may show that they have joined again. They then still get what we sent in the meantime, since
-   * they could not know that it was meant for their previous membership.
+   * While we catch up on the log after reconnecting, it may show a member timing out and then
+   * joining again. That member should still get the messages that we have retained for it. So we
+   * remove it only when we have caught up, or when we next send to the room.
    */
   readonly #timedOutMembers = new Set<string>()
-  /** The sends that have a number and no outcome yet, by token. */
+  /** The room-wide sends that have a number and no outcome yet, by token. */
   readonly #unsettled = new Map<number, RetainedMessage>()
   /**
    * How many of those sends go through the log instead of as copies, and so wait for the edge's
@@ -134,7 +136,7 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
   handOver(): Handover {
     const firstNumbers = new Map(this.#inheritedFirstNumbers)
     for (const { membershipId, streams } of this.#members.values()) {
-      const numbers = streams.map(({ first }) => first)
+      const numbers = streams.map(({ firstNumber }) => firstNumber)
       firstNumbers.set(membershipId, numbers)
     }
 
@@ -197,6 +199,7 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
         return this.#onLinkSettled(input.message, input.outcome)
 
       case 'sealed':
+        // The frame that the log writer asked for has been encrypted and signed.
         if (this.#isOnline) {
           this.#logWriter.submit(input.attemptId, input.frame)
         }
@@ -229,18 +232,11 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
 
     this.#removeMember(id)
 
-    const firstNumbers = this.#inheritedFirstNumbers.get(membershipId)
-    const streams = this.#streams.map(({ count }, index) => ({
-      first: firstNumbers?.[index] ?? count + 1,
-      pending: new Set<LinkMessage>(),
-      lastAddressed: 0,
-      answeredThrough: 0,
-      lastCopied: 0,
-    }))
+    const firstNumbers =
+      this.#inheritedFirstNumbers.get(membershipId) ??
+      this.#streams.map(({ lastNumber }) => lastNumber + 1)
 
-    // Frames in the log name the member by this alias, so that the others cannot tell who it is.
-    const alias = randomU32(this.#random)
-    this.#members.set(id, { id, membershipId, alias, streams, knowsAlias: false, pendingBytes: 0 })
+    this.#members.set(id, createMember(id, membershipId, randomU32(this.#random), firstNumbers))
     this.#logWriter.restartUnsealed()
   }
 
@@ -255,8 +251,8 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
 
     const messages = this.#streams.flatMap(({ retained }) => [...retained.values()])
     for (const message of messages) {
-      if (message.unanswered.delete(member)) {
-        this.#releaseIfAnswered(message)
+      if (message.unconfirmed.delete(member)) {
+        this.#releaseIfConfirmed(message)
       }
     }
   }
@@ -316,38 +312,33 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
     const members = [...this.#members.values()]
     const stream = this.#stream(send.stream)
 
-    // The members to which an addressed message of ours is still on its way.
-    const addressees = findPendingAddressees(members, send.stream)
-
-    const isLargeRoom = members.length >= SMALL_ROOM_PEERS_MAX
-    const fitsFrame = data.length + RECIPIENT_BYTES_MAX * addressees.size <= FRAME_DATA_BYTES_MAX
-    const isCopied = !isLargeRoom || !fitsFrame
-    const hasBacklog = members.some(({ pendingBytes }) => pendingBytes > BACKLOG_BYTES_MAX)
+    // The members to which an addressed message is still on its way. This one must not overtake it.
+    const mustFollow = pendingAddressedSerials(members, send.stream)
+    const frameBytes = data.length + RECIPIENT_BYTES_MAX * mustFollow.size
 
     const message: RetainedMessage = {
       token,
       stream: send.stream,
       data,
-      number: ++stream.count,
+      number: ++stream.lastNumber,
       sentAtMs: this.#nowMs,
-      isCopied,
-      isBulky: isCopied && (!fitsFrame || hasBacklog),
-      unanswered: new Map(),
-      addressees,
+      route: chooseRoute(members, frameBytes),
+      unconfirmed: new Map(),
+      mustFollow,
     }
 
     this.#retain(message)
     this.#unsettled.set(token, message)
 
-    if (isCopied) {
+    if (isCopied(message)) {
       this.#sendCopies(message, members)
     } else {
       this.#awaitingEdgeCount++
-      stream.dueThrough = message.number
+      markDue(stream, message.number)
 
       // The frame could overtake an addressed message that is still on its way. Its recipient
       // therefore also gets a copy, which follows that message on the link.
-      this.#sendCopies(message, [...addressees.keys()])
+      this.#sendCopies(message, [...mustFollow.keys()])
     }
   }
 
@@ -358,7 +349,8 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
 
     const [oldest] = stream.retained.values()
     if (oldest !== undefined && stream.retained.size > RETAINED_MAX) {
-      stream.lastLogged = Math.max(stream.lastLogged, oldest.number)
+      // Later frames will name this number, so a member that lacks it reports it as missed.
+      markLogged(stream, oldest.number)
       this.#release(oldest)
     }
   }
@@ -372,15 +364,15 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
 
     for (const member of members) {
       const state = memberStream(member, stream)
-      const isFirst = number === state.first
+      const isFirst = number === state.firstNumber
       const position: Position = { kind: 'roomWide', stream, number, isFirst }
       const bytes = encodings.get(isFirst) ?? withPosition(position, data)
       encodings.set(isFirst, bytes)
 
-      state.lastCopied = number
-      message.unanswered.set(member, 'pending')
+      state.copiedNumber = number
+      message.unconfirmed.set(member, 'pending')
 
-      if (message.isCopied && !this.#ackDeadlines.has(member)) {
+      if (isCopied(message) && !this.#ackDeadlines.has(member)) {
         this.#ackDeadlines.set(member, this.#nowMs + ACKNOWLEDGE_WITHIN_MS)
       }
 
@@ -398,17 +390,17 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
     this.#sendMissingCopies(member, stream)
 
     const state = memberStream(member, stream)
-    const { count } = this.#stream(stream)
+    const { lastNumber } = this.#stream(stream)
     const position: Position = {
       kind: 'addressed',
       stream,
-      after: count,
-      isFirst: count < state.first,
+      after: lastNumber,
+      isFirst: lastNumber < state.firstNumber,
       alias: member.alias,
     }
 
     this.#sendByLink(member, token, position, withPosition(position, data))
-    state.lastAddressed = this.#lastSerial
+    state.addressedSerial = this.#lastSerial
   }
 
   /**
@@ -418,14 +410,17 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
    */
   #sendMissingCopies(member: OutboxMember, stream: number): void {
     const state = memberStream(member, stream)
-    const { count, retained } = this.#stream(stream)
-    if (state.lastCopied >= count) {
+    const { lastNumber, retained } = this.#stream(stream)
+    if (state.copiedNumber >= lastNumber) {
       return
     }
 
     for (const message of retained.values()) {
-      const lacksCopy = message.number > state.lastCopied && message.number >= state.first
-      if (lacksCopy && message.data.length > 0) {
+      const lacksCopy = message.number > state.copiedNumber && message.number >= state.firstNumber
+
+      // A message from before we rejoined may have lost its content (handover.ts).
+      const hasContent = message.data.length > 0
+      if (lacksCopy && hasContent) {
         this.#sendCopies(message, [member])
       }
     }
@@ -442,70 +437,63 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
       bytes: bytes.length,
     }
 
-    memberStream(member, position.stream).pending.add(message)
-    member.pendingBytes += bytes.length
+    addPending(member, message)
     this.#effects.push({ kind: 'sendByLink', message, bytes })
   }
 
   // ---- outcomes of link messages ----------------------------------------------------------------
   //
-  // A copy that is answered needs nothing more. One that fails or takes too long raises its
-  // stream's `dueThrough`, which sends the message to the log.
+  // - `delivered` and `rejected` confirm a message: the member needs nothing more.
+  // - `absent` means that the member did not know us yet, and `failed` that no answer came. A copy
+  //   with either outcome goes to the log, as does one that takes too long.
+  //
+  // The caller of an addressed send learns its outcome from the link itself, and not from here.
 
-  /** Handles the outcome of a copy or an addressed message. */
   #onLinkSettled(sent: LinkMessage, outcome: LinkOutcome): void {
-    const stream = this.#stream(sent.stream)
-
     // `after` is the number of the preceding room-wide message, so a copy's own is one higher.
-    const message = sent.isRoomWide ? stream.retained.get(sent.after + 1) : undefined
+    const { retained } = this.#stream(sent.stream)
+    const original = sent.isRoomWide ? retained.get(sent.after + 1) : undefined
 
     // A room-wide send succeeds with its first acknowledgement, because the other members will
     // either get the message or be told that they missed it. Late in closing we can no longer tell
     // them, so the send then succeeds only if nobody else may lack the message.
-    const isAcknowledged = outcome === 'delivered'
-    if (isAcknowledged && (this.#canReportLoss || !othersMayLack(message, sent.member))) {
-      this.#settle(sent.token, 'member')
+    const isDelivered = outcome === 'delivered'
+    if (isDelivered && (this.#canReportLoss || !othersMayLack(original, sent.member))) {
+      this.#settleOnce(sent.token, 'member')
     }
 
     const member = this.#members.get(sent.member)
-    const wasPending =
-      member !== undefined && memberStream(member, sent.stream).pending.delete(sent)
-    if (!wasPending) {
+    if (member === undefined || !removePending(member, sent)) {
       return
     }
 
-    member.pendingBytes -= sent.bytes
-
     if (outcome !== 'failed') {
-      this.#recordAnswer(member, sent)
+      markAnswered(member, sent)
+      this.#extendAckDeadline(member)
     }
 
     // Every addressed message carries the member's alias, so our frames can use that from now on.
-    if (isAcknowledged && !sent.isRoomWide) {
+    if (isDelivered && !sent.isRoomWide) {
       member.knowsAlias = true
     }
 
-    if (message === undefined) {
-      return
+    if (original !== undefined) {
+      this.#onCopySettled(original, member, outcome)
     }
+  }
 
+  #onCopySettled(message: RetainedMessage, member: OutboxMember, outcome: LinkOutcome): void {
     if (outcome === 'failed' || outcome === 'absent') {
-      // The member now depends on the log.
-      message.unanswered.set(member, 'failed')
-      stream.dueThrough = Math.max(stream.dueThrough, message.number)
+      message.unconfirmed.set(member, 'failed')
+      markDue(this.#stream(message.stream), message.number)
     } else {
-      message.unanswered.delete(member)
+      message.unconfirmed.delete(member)
+      this.#releaseIfConfirmed(message)
     }
-
-    this.#releaseIfAnswered(message)
   }
 
   /** An answer shows that the link is moving, so the member gets more time for the next one. */
-  #recordAnswer(member: OutboxMember, { stream, serial }: LinkMessage): void {
-    // A link preserves order, so every earlier message has either arrived or never will.
-    const state = memberStream(member, stream)
-    state.answeredThrough = Math.max(state.answeredThrough, serial)
-
+  #extendAckDeadline(member: OutboxMember): void {
     if (member.pendingBytes === 0) {
       this.#ackDeadlines.delete(member)
     } else if (this.#ackDeadlines.has(member)) {
@@ -514,10 +502,11 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
   }
 
   /** Drops a copied message once no member is left that could need it. */
-  #releaseIfAnswered(message: RetainedMessage): void {
-    if (message.isCopied && message.unanswered.size === 0) {
+  #releaseIfConfirmed(message: RetainedMessage): void {
+    if (isCopied(message) && message.unconfirmed.size === 0) {
+      // The send is still unsettled only if every member has rejected the message or left.
       const isEmpty = this.#isOnline && this.#members.size === 0
-      this.#settle(message.token, isEmpty ? 'empty' : 'unreachable')
+      this.#settleOnce(message.token, isEmpty ? 'empty' : 'unreachable')
       this.#release(message)
     }
   }
@@ -537,10 +526,9 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
       this.#ackDeadlines.delete(member)
 
       // The member is slow or unreachable, so the copies that it lacks go to the log too.
-      for (const [index, { pending, lastCopied }] of member.streams.entries()) {
-        const stream = this.#stream(index)
+      for (const [index, { pending, copiedNumber }] of member.streams.entries()) {
         if (pending.size > 0) {
-          stream.dueThrough = Math.max(stream.dueThrough, lastCopied)
+          markDue(this.#stream(index), copiedNumber)
         }
       }
     }
@@ -554,12 +542,12 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
       return
     }
 
-    // A placeholder does not deliver the message, so the result then depends on the copies.
-    const { message, isPlaceholder } = attempt
-    if (!isPlaceholder) {
-      this.#settle(message.token, 'edge')
+    // A frame without content does not deliver the message, so the result depends on the copies.
+    const { message, hasData } = attempt
+    if (hasData) {
+      this.#settleOnce(message.token, 'edge')
     } else if (!hasPendingCopy(message)) {
-      this.#settle(message.token, 'unreachable')
+      this.#settleOnce(message.token, 'unreachable')
     }
 
     this.#release(message)
@@ -570,7 +558,7 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
     this.#reportLossesAtMs = this.#nowMs + CLOSING_PATIENCE_MS
 
     for (const stream of this.#streams) {
-      stream.dueThrough = stream.count
+      markDue(stream, stream.lastNumber)
     }
   }
 
@@ -601,7 +589,7 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
   }
 
   /** Reports the outcome of a send, unless it has one already or was cancelled. */
-  #settle(token: number, outcome: SendOutcome): void {
+  #settleOnce(token: number, outcome: SendOutcome): void {
     if (this.#unsettled.has(token)) {
       this.#effects.push({ kind: 'settled', token, outcome })
     }
@@ -610,7 +598,7 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
   }
 
   #stopAwaiting(token: number): void {
-    if (this.#unsettled.get(token)?.isCopied === false) {
+    if (this.#unsettled.get(token)?.route === 'log') {
       this.#awaitingEdgeCount--
     }
 
@@ -620,4 +608,21 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
   #stream(index: number): OutgoingStream {
     return this.#streams[index] as OutgoingStream
   }
+}
+
+/** `frameBytes` is the space that the message would need in a frame of the log. */
+function chooseRoute(
+  members: readonly OutboxMember[],
+  frameBytes: number,
+): RetainedMessage['route'] {
+  if (frameBytes > FRAME_DATA_BYTES_MAX) {
+    return 'copiesOnly'
+  }
+
+  if (members.length >= SMALL_ROOM_PEERS_MAX) {
+    return 'log'
+  }
+
+  const hasBacklog = members.some(({ pendingBytes }) => pendingBytes > BACKLOG_BYTES_MAX)
+  return hasBacklog ? 'copiesOnly' : 'copies'
 }

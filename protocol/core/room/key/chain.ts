@@ -8,13 +8,13 @@
 // separate key, which stays the same for the whole epoch.
 
 import {
+  derivePresenceSecret,
   type FrameKey,
   firstHoldersHash,
-  listHash,
+  hashFounders,
   nextHoldersHash,
   nextRoomKey,
   presenceKey,
-  presenceSecret,
   type RoomKey,
   roomKey,
 } from './crypto/schedule.ts'
@@ -22,13 +22,13 @@ import { STEPS_MAX } from './limits.ts'
 import type { KeyGrant } from './messages.ts'
 
 /** Everything that a member needs in order to compute the keys from `step` on. */
-export type ChainSeed = Pick<KeyGrant, 'founders' | 'added' | 'step' | 'secret' | 'presence'>
+export type ChainSeed = Pick<KeyGrant, 'founders' | 'added' | 'step' | 'secret' | 'presenceSecret'>
 
 export class KeyChain {
   /** The key that encrypts the members' presence during this epoch. */
   readonly presence: FrameKey
   /** The hash of the list of founders. */
-  readonly listHash: string
+  readonly foundersHash: string
   readonly #founders: readonly string[]
   /** The members that joined after the epoch began, in order. Each one caused one step. */
   readonly #added: string[] = []
@@ -42,8 +42,8 @@ export class KeyChain {
 
   /** Starts a new epoch from a random secret. */
   static create(roomTag: Uint8Array, secret: Uint8Array, founders: readonly string[]): KeyChain {
-    const presence = presenceSecret(secret)
-    return new KeyChain(roomTag, { founders, added: [], step: 0, secret, presence })
+    const presenceSecret = derivePresenceSecret(secret)
+    return new KeyChain(roomTag, { founders, added: [], step: 0, secret, presenceSecret })
   }
 
   /**
@@ -58,9 +58,10 @@ export class KeyChain {
     return isValid ? new KeyChain(roomTag, seed) : undefined
   }
 
-  private constructor(roomTag: Uint8Array, { founders, added, step, secret, presence }: ChainSeed) {
-    this.presence = presenceKey(presence)
-    this.listHash = listHash(founders)
+  private constructor(roomTag: Uint8Array, seed: ChainSeed) {
+    const { founders, added, step, secret, presenceSecret } = seed
+    this.presence = presenceKey(presenceSecret)
+    this.foundersHash = hashFounders(founders)
     this.#founders = founders
     this.#firstStep = step
 
@@ -70,7 +71,7 @@ export class KeyChain {
 
     // Each key's id depends on a running hash of all its holders. We lack the keys before the
     // seed's step, but must still add their holders to that hash.
-    let holdersHash = firstHoldersHash(roomTag, this.presence.id, this.listHash)
+    let holdersHash = firstHoldersHash(roomTag, this.presence.id, this.foundersHash)
     for (const member of added.slice(0, step)) {
       holdersHash = nextHoldersHash(holdersHash, member)
       this.#addHolder(member)
@@ -138,7 +139,7 @@ export class KeyChain {
       added: this.#added.slice(0, lastStep),
       step,
       secret: key.secret.slice(),
-      presence: this.presence.secret.slice(),
+      presenceSecret: this.presence.secret.slice(),
     }
   }
 

@@ -1,57 +1,56 @@
 // One attempt to obtain a room's encryption key from other members. It decides whom to ask, and
-// when. Members are identified by a hash.
+// when.
 //
 // Each member has a *slot*, a small number that the edge assigns. The slots form a tree, and we
 // first ask our parent in it, so that nobody has to serve the whole room. In each further *round*
 // we ask one more member, while the earlier requests stay open.
 //
-// Time is counted in *patiences*. A patience is one second, or longer on an overloaded device: each
-// request may cost a handshake, so a slow room must not make us ask faster.
+// All waits are multiplied by `slowdown`, which exceeds 1 on an overloaded device. Each request may
+// cost a handshake, so asking at the normal pace would add to the overload.
 
 import type { Random } from '../../base/machine-interface.ts'
 import { pickOne } from '../../base/random.ts'
 import { NEVER } from '../../base/units.ts'
-import { CHILDREN_PER_MEMBER, FETCH_PATIENCES, SILENCE_PATIENCES } from './limits.ts'
-import { type MemberEntry, nearestAncestor } from './members.ts'
-import type { LogPosition } from './types.ts'
+import { CHILDREN_PER_MEMBER, FETCH_TIMEOUT_MS, UNDELIVERED_TIMEOUT_MS } from './limits.ts'
+import type { MemberEntry } from './members.ts'
+import type { LogPosition, MemberHash } from './types.ts'
 
-/** The patiences between each round and the one before it. */
-const ROUND_GAPS = [0, 1, 1, 2, 4, 8]
+/** The time between each round and the one before it. */
+const ROUND_GAPS_MS = [0, 1_000, 1_000, 2_000, 4_000, 8_000]
 /** Maximum number of members that one fetch asks. */
 const REQUESTS_MAX = 6
 
 /**
  * Every member could ask the key's source, which would overload it. A member far from the root of
- * the tree therefore asks this many others before it falls back on the source.
+ * the tree therefore falls back on the source only after this many requests.
  */
 const REQUESTS_BEFORE_SOURCE = 3
 
 export interface FetchOptions {
-  /** A key id, or `CURRENT` for whichever key the room uses now. */
+  /** A key id, or `CURRENT` (messages.ts) for whichever key the room uses now. */
   readonly wanted: string
   /** The member that announced or used the key, and must therefore have it. */
-  readonly source?: string
-  /** Selects the members that should have the key too. */
-  mayHold(member: MemberEntry): boolean
-  /** Where in the room's log the key was made. We advance the key for each later join. */
-  readonly madeAt: LogPosition
-  /** Our guess of the key's first holders. If it is right, the answer can omit that list. */
-  readonly expectedFounders?: readonly string[] | undefined
+  readonly source?: MemberHash
+  /** Selects the other members that are worth asking. */
+  shouldAsk(member: MemberEntry): boolean
+
+  // The remaining fields are only carried for key-fetcher.ts, which sends and checks the messages.
+
+  /** A position in the room's log. The key that we get may not cover those who joined after it. */
+  readonly position: LogPosition
+  /** The members that we expect to be the key's first holders, if we can tell. */
+  readonly expectedFounders?: readonly MemberHash[] | undefined
 }
 
 export class Fetch {
   readonly options: FetchOptions
   readonly startedAtMs: number
   #hasReachedAnyone = false
-  readonly #askedMembers = new Set<string>()
-  readonly #unanswered = new Set<string>()
-  /** A request that replaces a failed one does not count as a round. */
+  readonly #askedMembers = new Set<MemberHash>()
+  readonly #unanswered = new Set<MemberHash>()
   #roundCount = 0
   #lastRoundAtMs: number
-  /**
-   * True if every member that we asked has answered in vain or is gone. We then ask another at
-   * once.
-   */
+  /** True if the last open request has ended in vain. We then ask another member at once. */
   #needsReplacement = false
 
   constructor(options: FetchOptions, nowMs: number) {
@@ -65,24 +64,27 @@ export class Fetch {
     return this.#unanswered.size === 0
   }
 
-  failsAtMs(patienceMs: number): number {
-    return this.startedAtMs + FETCH_PATIENCES * patienceMs
+  failsAtMs(slowdown: number): number {
+    return this.startedAtMs + FETCH_TIMEOUT_MS * slowdown
   }
 
-  /** Like `failsAtMs`, but earlier while no member has even received one of our requests. */
-  failsEarlyAtMs(patienceMs: number): number {
-    const patiences = this.#hasReachedAnyone ? FETCH_PATIENCES : SILENCE_PATIENCES
-    return this.startedAtMs + patiences * patienceMs
+  /**
+   * The deadline for a newcomer, which can make a key of its own instead. It gives up early if no
+   * member has even received a request, as when their tabs are frozen.
+   */
+  newcomerFailsAtMs(slowdown: number): number {
+    const timeoutMs = this.#hasReachedAnyone ? FETCH_TIMEOUT_MS : UNDELIVERED_TIMEOUT_MS
+    return this.startedAtMs + timeoutMs * slowdown
   }
 
-  nextRoundAtMs(patienceMs: number): number {
+  nextRoundAtMs(slowdown: number): number {
     // Counting from the last round keeps a tab that was suspended from catching up all at once.
-    const gap = ROUND_GAPS[this.#roundCount]
-    return gap === undefined ? NEVER : this.#lastRoundAtMs + gap * patienceMs
+    const gapMs = ROUND_GAPS_MS[this.#roundCount]
+    return gapMs === undefined ? NEVER : this.#lastRoundAtMs + gapMs * slowdown
   }
 
-  isDue(patienceMs: number, nowMs: number): boolean {
-    return this.#needsReplacement || this.nextRoundAtMs(patienceMs) <= nowMs
+  isDue(slowdown: number, nowMs: number): boolean {
+    return this.#needsReplacement || this.nextRoundAtMs(slowdown) <= nowMs
   }
 
   /**
@@ -94,7 +96,8 @@ export class Fetch {
     reachable: readonly MemberEntry[],
     random: Random,
     nowMs: number,
-  ): string | undefined {
+  ): MemberHash | undefined {
+    // A replacement comes between the rounds. A round counts even if it finds nobody to ask.
     if (!this.#needsReplacement) {
       this.#roundCount += 1
       this.#lastRoundAtMs = nowMs
@@ -119,24 +122,29 @@ export class Fetch {
     this.#hasReachedAnyone = true
   }
 
-  /** Closes the request to a member. Returns false if none was open. */
-  close(member: string): boolean {
+  awaits(member: MemberHash): boolean {
+    return this.#unanswered.has(member)
+  }
+
+  /** Stops waiting for a member, because it has answered or cannot be reached. */
+  endRequest(member: MemberHash): void {
     const wasOpen = this.#unanswered.delete(member)
     if (wasOpen && this.isIdle) {
       this.#needsReplacement = true
     }
-
-    return wasOpen
   }
 
-  /** Prefers our parent in the tree, then the key's source, and otherwise picks at random. */
+  /**
+   * The first request goes to our nearest ancestor, or to the source if none is available. Later
+   * ones go to the source once we may fall back on it, and otherwise to a random member.
+   */
   #choose(
     ownSlot: number,
     reachable: readonly MemberEntry[],
     random: Random,
   ): MemberEntry | undefined {
     const unasked = reachable.filter(({ hash }) => !this.#askedMembers.has(hash))
-    const candidates = unasked.filter(this.options.mayHold)
+    const candidates = unasked.filter(this.options.shouldAsk)
     const isFirstRequest = this.#askedMembers.size === 0
 
     const parent = isFirstRequest ? nearestAncestor(ownSlot, candidates) : undefined
@@ -154,4 +162,23 @@ export class Fetch {
 
     return pickOne(candidates, random) ?? source
   }
+}
+
+/** Returns the nearest candidate above the given slot in the tree of slots. */
+function nearestAncestor(
+  slot: number,
+  candidates: readonly MemberEntry[],
+): MemberEntry | undefined {
+  let ancestorSlot = slot
+
+  while (ancestorSlot > 0) {
+    ancestorSlot = Math.floor((ancestorSlot - 1) / CHILDREN_PER_MEMBER)
+
+    const ancestor = candidates.find((candidate) => candidate.slot === ancestorSlot)
+    if (ancestor !== undefined) {
+      return ancestor
+    }
+  }
+
+  return undefined
 }

@@ -1,11 +1,11 @@
 // The inputs and effects of the machine behind a room's key (machine.ts).
 //
 // To *seal* a frame is to encrypt and sign it, and to *open* it is the reverse. The machine's
-// *host* (client/core/room/key-session.ts) does both, with keys that it requests from the machine.
-// An *epoch* is a series of keys that begins with a fresh secret, and is announced by a *record* in
-// the room's log. Members are identified by their *member hashes*, which are new for each join.
+// *host* (client/core/room/key-session.ts) does both, and looks up each key with `keyToSeal` or
+// `keyToOpen`. It gives each look-up a `token`, which comes back with the result.
 //
-// A `token` is an id that the host gives to its request for a key. The answer carries the same one.
+// Members announce each fresh key with an `EpochRecord` in the room's log, and then fetch it from
+// each other with a `KeyRequest`.
 
 import type { DropReason } from '../../base/drops.ts'
 import type { Random } from '../../base/machine-interface.ts'
@@ -14,7 +14,7 @@ import type { FrameKey } from './crypto/schedule.ts'
 import type { ServerEffect } from './key-server.ts'
 import type { MemberEntry } from './members.ts'
 import type { KeyAnswer, KeyRequest } from './messages.ts'
-import type { Continuity, FrameKind, KeyFailure, LogPosition } from './types.ts'
+import type { Continuity, FrameKind, KeyFailure, LogPosition, MemberHash } from './types.ts'
 import type { WaitingFrame } from './waiting-frames.ts'
 
 export interface SendingRule {
@@ -22,23 +22,23 @@ export interface SendingRule {
   readonly withoutFormerMembers: boolean
 }
 
-/** A sender on this client that is waiting for a key with which to seal its frame. */
-export interface WaitingSender extends SendingRule {
+/** A look-up of the key with which to seal one of our frames. */
+export interface SealRequest extends SendingRule {
   readonly token: number
   readonly frameKind: FrameKind
 }
 
 /**
- * The machine starts when we have entered the room, so earlier inputs reach it late. Their `atMs`
- * says when the event really happened.
+ * Inputs can reach the machine late, because it starts only once we are in the room. Those that
+ * begin a deadline therefore say in `atMs` when the event really happened.
  */
 export type RoomKeyInput =
   /** A member has joined, or its entry has changed. */
-  | { readonly kind: 'memberChanged'; readonly member: MemberEntry }
-  /** A member has left. If it `isRevoked`, we stop sending under its keys at once. */
+  | { readonly kind: 'memberChanged'; readonly entry: MemberEntry }
+  /** A member has left. If it `isRevoked`, we at once stop sending under any key that it holds. */
   | {
       readonly kind: 'left'
-      readonly member: string
+      readonly member: MemberHash
       readonly isRevoked: boolean
       readonly atMs: number
     }
@@ -57,43 +57,48 @@ export type RoomKeyInput =
   /** An epoch record with a valid signature. Records must arrive in the order of the log. */
   | {
       readonly kind: 'record'
-      readonly sender: string
+      readonly sender: MemberHash
       readonly record: EpochRecord
-      readonly at: LogPosition
+      readonly position: LogPosition
     }
-  /** The log has accepted the record that we appended. */
-  | { readonly kind: 'ownRecord'; readonly at: LogPosition }
-  /** Requests the key of a received frame. The answer is `openWith`. */
-  | ({ readonly kind: 'open' } & WaitingFrame)
-  /** Requests a key for a frame that we want to send. The answer is `sealWith`. */
-  | ({ readonly kind: 'seal' } & WaitingSender)
+  /** The log has accepted the last record that we appended. */
+  | { readonly kind: 'ownRecord'; readonly position: LogPosition }
+  /** Looks up the key of a received frame. The result is `openWith`. */
+  | ({ readonly kind: 'keyToOpen' } & WaitingFrame)
+  /** Looks up a key for a frame that we want to send. The result is `sealWith`. */
+  | ({ readonly kind: 'keyToSeal' } & SealRequest)
   | { readonly kind: 'cancelSeal'; readonly token: number }
-  /** A key request has arrived over the link to this endpoint. */
-  | { readonly kind: 'request'; readonly endpoint: string; readonly message: KeyRequest }
+  /** A peer asks us for a key. `endpoint` is the identity that its link has authenticated. */
+  | {
+      readonly kind: 'request'
+      readonly endpoint: MemberEntry['endpoint']
+      readonly message: KeyRequest
+    }
   /** A member has answered our key request. */
-  | { readonly kind: 'answer'; readonly from: string; readonly message: KeyAnswer }
+  | { readonly kind: 'answer'; readonly from: MemberHash; readonly message: KeyAnswer }
   /** A member's link has acknowledged our request, or has failed. */
   | {
       readonly kind: 'requestSettled'
-      readonly to: string
+      readonly to: MemberHash
       /** The id of the key that we asked for, or `CURRENT` (messages.ts) for the current one. */
       readonly wanted: string
       readonly isDelivered: boolean
     }
-  /** The answer to `measure`. */
+  /** The result of `measure`. */
   | { readonly kind: 'measured'; readonly operationMs: number }
   | { readonly kind: 'wake' }
+  /** We are leaving the room. The machine erases all keys, and ignores further inputs. */
   | { readonly kind: 'close' }
 
 /** The host must read a key's secret at once, because a later input may erase it. */
 export type RoomKeyEffect =
   | ServerEffect
   /** Send a key request over the link to a member, and report `requestSettled`. */
-  | { readonly kind: 'sendRequest'; readonly to: string; readonly message: KeyRequest }
+  | { readonly kind: 'sendRequest'; readonly to: MemberHash; readonly message: KeyRequest }
   /** Sign the record of our new epoch, and append it to the log. */
   | { readonly kind: 'appendRecord'; readonly record: EpochRecord }
   /** The key of a received frame, or why there is none. Only the first one for a token counts. */
-  | { readonly kind: 'openWith'; readonly token: number; readonly key: FrameKey | KeyFailure }
+  | { readonly kind: 'openWith'; readonly token: number; readonly result: FrameKey | KeyFailure }
   | {
       readonly kind: 'sealWith'
       readonly token: number
@@ -101,7 +106,7 @@ export type RoomKeyEffect =
       readonly key: FrameKey | undefined
       /**
        * The last join or record that we have seen in the log. It goes into the frame's header, so
-       * that a newcomer can tell whether the frame was sealed before we knew of it.
+       * that a newcomer can tell whether the frame was sealed before we saw it join.
        */
       readonly seen: LogPosition
     }
@@ -117,8 +122,7 @@ export type RoomKeyEffect =
 export interface RoomKeyOptions {
   /** Identifies the room and its network, and binds the keys to them. See `roomTag`. */
   readonly tag: Uint8Array
-  /** Our own member hash. */
-  readonly self: string
+  readonly selfHash: MemberHash
   readonly random: Random
   /** Returns 32 bytes from a cryptographic source. */
   randomSecret(): Uint8Array

@@ -6,8 +6,11 @@
 // which holds the secret from which the asker computes its keys.
 //
 // A chain's keys go only to a member that is in the room now, and that founded the chain or joined
-// during it. It gets no keys from before its own step. A request that we cannot answer yet waits,
-// because we are probably fetching the same key, or are about to see the asker join.
+// during it. It gets no keys from before its own step. Presence keys are the exception: any member
+// in the room gets them, because it must read the presence that others published before it came.
+//
+// A request that we cannot answer yet waits, because we are probably fetching the same key, or are
+// about to see the asker join.
 
 import { BoundedMap } from '../../base/bounded-map.ts'
 import type { ChainSeed, KeyChain } from './chain.ts'
@@ -78,7 +81,7 @@ export class KeyServer {
     nowMs: number,
   ): ServerEffect | undefined {
     // The asker must be in our roster, under the endpoint that its link has authenticated.
-    const asker = this.#members.present(request.asker)
+    const asker = this.#members.findPresent(request.asker)
     if (asker?.entry.endpoint !== endpoint) {
       return undefined
     }
@@ -94,31 +97,34 @@ export class KeyServer {
 
     // The asker's rate limit is charged only now that we answer. A waiting request is tried again
     // after every input, and would otherwise use up the allowance.
-    asker.limits.charge(ANSWER_RATE, nowMs)
+    asker.limits.tryTake(ANSWER_RATE, nowMs)
     return { kind: 'sendAnswer', to: request.asker, message }
   }
 
-  /** Looks up the wanted key: the current one, a presence key, or a key of some chain. */
+  /**
+   * Looks up the wanted key: the current one, a presence key, or a key of some chain. `seedFor`
+   * enforces the rule above, and returns undefined for a member that is not entitled to the key.
+   */
   #findAnswer(request: KeyRequest, currentChain: KeyChain | undefined): KeyAnswer | undefined {
-    const { wanted, asker } = request
+    const { wanted, asker: askerHash } = request
     if (wanted === CURRENT) {
       if (currentChain === undefined) {
         return undefined
       }
 
-      const seed = currentChain.seedFor(asker, currentChain.newest.id)
+      const seed = currentChain.seedFor(askerHash, currentChain.newest.id)
       return seed && this.#createGrant(request, currentChain, seed)
     }
 
-    const presence = this.#store.presenceKey(wanted)
-    if (presence !== undefined) {
-      return { kind: 'presenceGrant', wanted, secret: presence.secret.slice() }
+    const presenceKey = this.#store.presenceKeys.get(wanted)
+    if (presenceKey !== undefined) {
+      return { kind: 'presenceGrant', wanted, secret: presenceKey.secret.slice() }
     }
 
-    for (const { chain } of this.#store.withKey(wanted)) {
+    for (const { chain } of this.#store.epochsWith(wanted)) {
       // A member that joined while the chain was being announced asks for the chain's first key,
-      // which it may not have. It gets the keys from its own step on instead.
-      const seed = chain.seedFor(asker, wanted) ?? chain.seedFor(asker, chain.newest.id)
+      // to which it is not entitled. It gets the keys from its own step on instead.
+      const seed = chain.seedFor(askerHash, wanted) ?? chain.seedFor(askerHash, chain.newest.id)
       if (seed !== undefined) {
         return this.#createGrant(request, chain, seed)
       }
@@ -127,9 +133,9 @@ export class KeyServer {
     return undefined
   }
 
-  #createGrant({ wanted, expectedList }: KeyRequest, chain: KeyChain, seed: ChainSeed): KeyAnswer {
+  #createGrant({ wanted, foundersHash }: KeyRequest, chain: KeyChain, seed: ChainSeed): KeyAnswer {
     // The list of founders can be long, so it is left out if the asker has sent its correct hash.
-    const knowsFounders = expectedList === chain.listHash
+    const knowsFounders = foundersHash === chain.foundersHash
 
     // A newcomer also needs the older keys under which the members have published their presence.
     const isNewcomer = wanted === CURRENT
@@ -139,7 +145,9 @@ export class KeyServer {
       wanted,
       ...seed,
       founders: knowsFounders ? [] : seed.founders,
-      olderPresence: isNewcomer ? this.#store.rosterSecrets(chain.presence.id) : [],
+      olderPresenceSecrets: isNewcomer
+        ? this.#store.presenceKeys.otherSecrets(chain.presence.id)
+        : [],
     }
   }
 }

@@ -1,8 +1,8 @@
 // The deadlines of room keys, and the limits on what other members can make a client hold or do.
 //
-// An *epoch* is a series of keys (a *chain*) that begins with a fresh secret, and is announced by a
-// *record* in the room's log. A key's *holders* are the members that may have it. A *fetch* is one
-// attempt to obtain a key from them.
+// An *epoch* is a series of keys that begins with a fresh secret, and is announced by a *record* in
+// the room's log. Each join hashes its key one step further. A key's *holders* are the members that
+// may have it, and from which the others fetch it.
 
 import type { Rate } from '../../base/token-bucket.ts'
 import { KIB, MIB, MINUTE_MS } from '../../base/units.ts'
@@ -15,7 +15,7 @@ export const FORMER_HOLDER_MS = 30_000
 /** We stop sending under the keys of an epoch this long after we first saw one of them in use. */
 export const EPOCH_USE_MS = 10 * MINUTE_MS
 
-/** An epoch is due this long before either deadline, so that senders do not have to wait for it. */
+/** We start the next epoch this long before either deadline, so that senders need not wait. */
 export const EPOCH_LEAD_MS = 10_000
 
 /**
@@ -24,50 +24,52 @@ export const EPOCH_LEAD_MS = 10_000
  */
 export const RETIRED_KEY_MS = 120_000
 
-// Waits for other members. They are multiples of the *patience*, which is one second on a device
-// that keeps up, and longer on one that is overloaded.
+// Waits for other members. An overloaded device multiplies all of them by its *slowdown*: the time
+// that its cryptography needs for one fetch, divided by `RESPONSE_TIME_MS`, and at least 1.
 
-export const PATIENCE_MIN_MS = 1_000
-export const PATIENCE_MAX_MS = 16_000
-
+/** How long another member normally takes to answer, including the handshake with it. */
+export const RESPONSE_TIME_MS = 1_000
 /** A handshake, a request and its answer take about this many cryptographic operations. */
 export const OPERATIONS_PER_FETCH = 50
+export const SLOWDOWN_MAX = 16
 
-/** A fetch that has had no valid answer after this many patiences fails. */
-export const FETCH_PATIENCES = 32
+/** A fetch that has had no valid answer for this long fails. */
+export const FETCH_TIMEOUT_MS = 32_000
 
-/** A newcomer starts its own epoch after this many patiences if nobody has received its request. */
-export const SILENCE_PATIENCES = 8
+/** A newcomer starts its own epoch if nobody has received its request after this time. */
+export const UNDELIVERED_TIMEOUT_MS = 8_000
 
-/** We wait this many patiences for an announced epoch's key, or for the log to take our record. */
-export const EPOCH_PATIENCES = 6
+/** How long we wait for an announced epoch's key, or for the log to take our own record. */
+export const ANNOUNCEMENT_TIMEOUT_MS = 6_000
 
-/** A member that still uses another key after this many patiences disagrees with us. */
-export const DISAGREEMENT_PATIENCES = 10
+/** If a member still uses another epoch after this time, we start a new one to reunite the room. */
+export const EPOCH_SWITCH_MS = 10_000
 
 // Limits on memory, traffic and computation.
 
 /** Members form a tree, and ask their parent for keys. Each has at most this many children. */
 export const CHILDREN_PER_MEMBER = 8
 
-/** The most members in a room when an epoch begins, which is the largest possible room's size. */
+/**
+ * The most *founders*: members at the start of an epoch. It is the largest possible room's size.
+ */
 export const FOUNDERS_MAX = 30_000
 
-/** The most joins in one epoch. It bounds the hashing that one answer can cause. */
+/** The most joins in one epoch. Each costs the receiver of its key a few hashes. */
 export const STEPS_MAX = 4_096
 
-/** The most chains that we keep. Beyond that, the oldest is erased early. */
-export const CHAINS_MAX = 32
+/** The most epochs whose keys we keep. Beyond that, an old one is erased early. */
+export const KEPT_EPOCHS_MAX = 32
 
 /**
- * The most former members that we remember. One that we have forgotten counts as a holder that we
- * never saw.
+ * The most former members that we remember. If a key names one that we have forgotten, we assume
+ * that it left when we first entered the room, and so replace that key sooner.
  */
 export const FORMER_MEMBERS_MAX = 4_096
 
 /**
- * Each epoch has a separate key that encrypts the members' presence. One answer holds at most this
- * many of them, and the asker fetches any others one by one.
+ * Each epoch has a separate key that encrypts the members' presence. A `grant` message holds at
+ * most this many older ones, and its receiver fetches any others one by one.
  */
 export const PRESENCE_KEYS_PER_GRANT = 64
 
@@ -77,17 +79,10 @@ export const PRESENCE_KEYS_PER_GRANT = 64
  * one and two times this many epochs. Doing so in every epoch would make all n members send it to
  * all others whenever one leaves.
  */
-export const PRESENCE_EPOCHS = 24
-
-/**
- * The most keys that we fetch at once in order to decrypt received frames. A fetch stops counting
- * after `FRAME_FETCH_PATIENCES`, so that keys which nobody has cannot hold up the others for long.
- */
-export const FRAME_FETCHES_MAX = 2
-export const FRAME_FETCH_PATIENCES = 4
+export const RESEAL_PRESENCE_AFTER_EPOCHS = 24
 
 /** How often the frames of one sender can start a fetch. Later ones wait. */
-export const FETCH_RATE: Rate = { perSecond: 0.1, burst: 4 }
+export const FETCH_RATE_PER_SENDER: Rate = { perSecond: 0.1, burst: 4 }
 
 /**
  * How often we fetch an announced key although we see no need for a new epoch. Beyond this rate, we

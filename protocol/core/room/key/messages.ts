@@ -1,8 +1,9 @@
 // The messages with which members request and hand over keys. They travel only over links, which
 // encrypt them and prove who is at the other end.
 //
-// An *epoch* is a series of keys that begins with a fresh secret, and advances by one step with
-// each join. Members are identified by their member hashes.
+// An *epoch* is a series of secrets. Its *founders*, the members in the room when it begins, get
+// the first one, and each later join derives the next. A separate secret per epoch encrypts
+// *presence*, the state that each member publishes in the room's member list.
 
 import * as t from '../../base/codec.ts'
 import { SIZES } from '../../crypto/suite.ts'
@@ -20,33 +21,35 @@ const SECRET = t.mapped(
   (secret) => secret,
 )
 
-/** In an answer, `wanted` repeats that of the request. */
+const KEY_ID = ID
+/** Identifies a member from its join to its leave. */
+const MEMBER_HASH = ID
+
+/** A request, or one of the two grants that answer it. A grant repeats the request's `wanted`. */
 export const KEY_MESSAGE = t.union({
-  /** Asks for the key with the id `wanted`, or for the `CURRENT` one. */
   request: {
-    wanted: ID,
-    /** The asker's member hash, which is new each time that it joins. */
-    asker: ID,
-    /** The hash of the list of founders that the asker expects, if it can guess one. */
-    expectedList: t.optional(t.base64url(SIZES.hash)),
+    /** The id of the key, or `CURRENT`. */
+    wanted: KEY_ID,
+    asker: MEMBER_HASH,
+    /** The hash of the founders that the asker expects. If it is right, the grant omits them. */
+    foundersHash: t.optional(t.base64url(SIZES.hash)),
   },
-  /** Hands over the keys of an epoch, from `step` on. */
+  /** Hands over one secret of an epoch, with what the receiver needs to derive the later ones. */
   grant: {
-    wanted: ID,
-    /** The first holders of the epoch. Empty if they are the ones that the asker expected. */
-    founders: t.list(ID, { count: t.u16, max: FOUNDERS_MAX }),
-    /** The members for which the key has been advanced since then, in order. */
-    added: t.list(ID, { count: t.u16, max: STEPS_MAX }),
-    /** How many of the added members `secret` has already been advanced for. */
+    wanted: KEY_ID,
+    /** Empty if the request had the right `foundersHash`. */
+    founders: t.list(MEMBER_HASH, { count: t.u16, max: FOUNDERS_MAX }),
+    /** The members that have joined since the epoch began, in order. */
+    added: t.list(MEMBER_HASH, { count: t.u16, max: STEPS_MAX }),
     step: t.u16,
+    /** The epoch's secret after the first `step` joins in `added`. */
     secret: SECRET,
-    /** The key that encrypts presence during this epoch. */
-    presence: SECRET,
-    /** The presence keys of earlier epochs that the roster still uses. */
-    olderPresence: t.list(SECRET, { max: PRESENCE_KEYS_PER_GRANT }),
+    presenceSecret: SECRET,
+    /** Those of earlier epochs, as far as some member's presence is still encrypted with them. */
+    olderPresenceSecrets: t.list(SECRET, { max: PRESENCE_KEYS_PER_GRANT }),
   },
-  /** Hands over a single presence key. */
-  presenceGrant: { wanted: ID, secret: SECRET },
+  /** Hands over a single presence secret. */
+  presenceGrant: { wanted: KEY_ID, secret: SECRET },
 })
 
 export type KeyMessage = t.Infer<typeof KEY_MESSAGE>

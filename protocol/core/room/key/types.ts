@@ -6,6 +6,9 @@
 
 import type { DropReason } from '../../base/drops.ts'
 
+/** Identifies a member from its join to its leave. An endpoint gets a new one with each join. */
+export type MemberHash = string
+
 /** A place in a room's log. A restart of the edge begins a log with another id. */
 export interface LogPosition {
   readonly log: number

@@ -1,28 +1,33 @@
-// Holds received frames that we cannot decrypt yet, because we lack their key, and asks other
-// members for those keys. machine.ts removes a frame when its key arrives or its wait ends.
+// Keeps the received frames that we cannot decrypt yet, and starts a *fetch* for each missing key:
+// an attempt to obtain it from other members (fetch.ts). open-requests.ts adds the frames, and
+// removes them when their key arrives.
 //
-// A frame is reliable, unreliable, or carries its sender's presence. We hold at most one of each
-// kind per sender. The client queues that sender's further reliable and presence frames behind it.
+// Few frames wait here. The caller decrypts a sender's reliable frames one at a time, and likewise
+// its presence updates, so the rest wait in its own queues.
 //
-// Any member can name a key that does not exist. So each sender causes one fetch at a time and only
-// a few per minute, and after one has failed we ask nobody but that sender.
-//
-// A *fetch* is one attempt to obtain a key from other members (fetch.ts). Waits are measured in
-// *patiences*. A patience is one second, or longer on an overloaded device.
+// Any member can name a key that does not exist, so each sender may cause only one fetch at a time,
+// and only a few per minute. All waits are multiplied by `slowdown`, which exceeds 1 on an
+// overloaded device.
 
 import { NEVER } from '../../base/units.ts'
 import { Fetch } from './fetch.ts'
-import { FETCH_PATIENCES, FETCH_RATE, FRAME_FETCH_PATIENCES, FRAME_FETCHES_MAX } from './limits.ts'
+import { FETCH_RATE_PER_SENDER, FETCH_TIMEOUT_MS, RESPONSE_TIME_MS } from './limits.ts'
 import type { MemberEntry, MemberTable } from './members.ts'
 import { isAfter } from './position.ts'
-import type { FrameKind, LogPosition } from './types.ts'
+import type { FrameKind, LogPosition, MemberHash } from './types.ts'
+
+/** The most fetches that run at once, not counting those that are older than `RECENT_FETCH_MS`. */
+const RECENT_FETCHES_MAX = 2
+const RECENT_FETCH_MS = 4_000
+
+/** A frame gets at least this long here, even if it has used up its time in the caller's queue. */
+const FRAME_WAIT_MIN_MS = 4_000
 
 /** A frame with a valid signature. */
 export interface WaitingFrame {
-  /** The number by which the host identifies the frame. */
+  /** The id by which the caller knows the frame. */
   readonly token: number
-  /** The hash that identifies the sender in the `MemberTable`. */
-  readonly sender: string
+  readonly sender: MemberHash
   readonly frameKind: FrameKind
   readonly keyId: string
   /** How far the sender had read the room's log of joins and key changes when it sent the frame. */
@@ -34,8 +39,8 @@ export interface WaitingFrame {
 interface MissingKey {
   frames: WaitingFrame[]
   /** When the first of these frames arrived, or when we last reconnected. */
-  arrivedAtMs: number
-  /** When `add` got the first frame. It may have waited in the client's queue before that. */
+  timeoutStartMs: number
+  /** When `add` got the first frame, which may be long after it arrived. */
   readonly addedAtMs: number
   fetch?: Fetch | undefined
 }
@@ -61,7 +66,11 @@ export class WaitingFrames {
       return
     }
 
-    const missing = this.#missingKeys.get(keyId) ?? { frames: [], arrivedAtMs, addedAtMs: nowMs }
+    const missing = this.#missingKeys.get(keyId) ?? {
+      frames: [],
+      timeoutStartMs: arrivedAtMs,
+      addedAtMs: nowMs,
+    }
     missing.frames.push(frame)
     this.#missingKeys.set(keyId, missing)
   }
@@ -97,11 +106,11 @@ export class WaitingFrames {
   }
 
   /** Removes and returns the frames that have waited too long. */
-  takeExpired(patienceMs: number, nowMs: number): WaitingFrame[] {
+  takeExpired(slowdown: number, nowMs: number): WaitingFrame[] {
     const expired: WaitingFrame[] = []
 
     for (const [keyId, missing] of this.#missingKeys) {
-      if (expiresAtMs(missing, patienceMs) <= nowMs) {
+      if (expiresAtMs(missing, slowdown) <= nowMs) {
         expired.push(...missing.frames)
         this.#missingKeys.delete(keyId)
       }
@@ -110,25 +119,25 @@ export class WaitingFrames {
     return expired
   }
 
-  /** Begins all waits again, because nobody could answer while our socket was lost. */
+  /** Restarts all timeouts and fetches, because nobody could answer while our socket was lost. */
   restart(nowMs: number): void {
     for (const missing of this.#missingKeys.values()) {
-      missing.arrivedAtMs = nowMs
+      missing.timeoutStartMs = nowMs
       missing.fetch = undefined
     }
   }
 
   /** Starts as many fetches as the limits allow, for the keys that have waited longest. */
-  startFetches(patienceMs: number, nowMs: number): void {
+  startFetches(slowdown: number, nowMs: number): void {
     const { fetches } = this
     const busySenders = new Set(fetches.map(({ options }) => options.source))
 
     // Older fetches do not count, so that keys which nobody has cannot hold up the others.
-    const recentSinceMs = nowMs - FRAME_FETCH_PATIENCES * patienceMs
+    const recentSinceMs = nowMs - RECENT_FETCH_MS * slowdown
     let recentFetches = fetches.filter(({ startedAtMs }) => startedAtMs > recentSinceMs).length
 
     for (const missing of this.#missingKeys.values()) {
-      if (recentFetches >= FRAME_FETCHES_MAX) {
+      if (recentFetches >= RECENT_FETCHES_MAX) {
         return
       }
 
@@ -144,12 +153,12 @@ export class WaitingFrames {
     }
   }
 
-  /** A key whose fetch could not start yet is considered again after one patience. */
-  wakeAtMs(patienceMs: number, nowMs: number): number {
+  /** A key whose fetch could not start yet is considered again a little later. */
+  wakeAtMs(slowdown: number, nowMs: number): number {
     let wakeAtMs = NEVER
     for (const missing of this.#missingKeys.values()) {
-      const retryAtMs = missing.fetch === undefined ? nowMs + patienceMs : NEVER
-      wakeAtMs = Math.min(wakeAtMs, retryAtMs, expiresAtMs(missing, patienceMs))
+      const retryAtMs = missing.fetch === undefined ? nowMs + RESPONSE_TIME_MS * slowdown : NEVER
+      wakeAtMs = Math.min(wakeAtMs, retryAtMs, expiresAtMs(missing, slowdown))
     }
 
     return wakeAtMs
@@ -162,39 +171,36 @@ export class WaitingFrames {
     nowMs: number,
   ): Fetch | undefined {
     for (const { sender, keyId, frameKind, seen } of frames) {
-      const member = this.#members.known(sender)
+      const member = this.#members.find(sender)
       if (member === undefined || busySenders.has(sender)) {
         continue
       }
 
-      if (!member.limits.charge(FETCH_RATE, nowMs)) {
+      if (!member.limits.tryTake(FETCH_RATE_PER_SENDER, nowMs)) {
         continue
       }
 
-      // If the sender has named an unavailable key before, we ask nobody else for this one.
+      // If an earlier key of this sender never came (open-requests.ts), we ask only the sender.
       const mayAskOthers = member.unavailableKeyId === undefined
 
-      // Selects whom to ask besides the sender. A member that joined after the frame was sent can
-      // have its key only if it is a presence key, because newcomers get no other old keys.
-      const mayHold = ({ joinedAt }: MemberEntry) => {
+      // A member that joined after the frame was sent can have its key only if it is a presence
+      // key, because newcomers get no other old keys.
+      const shouldAsk = ({ joinedAt }: MemberEntry) => {
         const hasJoinedSince = isAfter(joinedAt, seen)
         return mayAskOthers && (frameKind === 'presence' || !hasJoinedSince)
       }
 
-      return new Fetch({ wanted: keyId, source: sender, mayHold, madeAt: seen }, nowMs)
+      return new Fetch({ wanted: keyId, source: sender, shouldAsk, position: seen }, nowMs)
     }
 
     return undefined
   }
 }
 
-/**
- * Frames wait for as long as one fetch can take, counted from their arrival. A frame that has spent
- * that time in its sender's queue still gets a short wait, so that its key can be fetched.
- */
-function expiresAtMs({ arrivedAtMs, addedAtMs }: MissingKey, patienceMs: number): number {
+/** Frames wait for as long as one fetch can take. */
+function expiresAtMs({ timeoutStartMs, addedAtMs }: MissingKey, slowdown: number): number {
   return Math.max(
-    arrivedAtMs + FETCH_PATIENCES * patienceMs,
-    addedAtMs + FRAME_FETCH_PATIENCES * patienceMs,
+    timeoutStartMs + FETCH_TIMEOUT_MS * slowdown,
+    addedAtMs + FRAME_WAIT_MIN_MS * slowdown,
   )
 }

@@ -4,9 +4,14 @@
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { decodeCbor, encodeCbor } from '../../../../protocol/core/base/cbor.ts'
+import { newHandover } from '../../../../protocol/core/room/delivery/handover.ts'
 import { type InboxInput, RoomInbox } from '../../../../protocol/core/room/delivery/inbox.ts'
 import { decodeLogged } from '../../../../protocol/core/room/delivery/logged-message.ts'
-import { type Position, readPosition } from '../../../../protocol/core/room/delivery/messages.ts'
+import {
+  isLossReport,
+  type Position,
+  readPosition,
+} from '../../../../protocol/core/room/delivery/messages.ts'
 import {
   ACKNOWLEDGE_WITHIN_MS,
   CLOSING_PATIENCE_MS,
@@ -16,10 +21,7 @@ import {
   type SealRequest,
   UNCONFIRMED_MAX,
 } from '../../../../protocol/core/room/delivery/outbox.ts'
-import {
-  type LinkMessage,
-  newHandover,
-} from '../../../../protocol/core/room/delivery/outbox-state.ts'
+import type { LinkMessage } from '../../../../protocol/core/room/delivery/outbox-members.ts'
 import { cases } from '../../../support/cases.ts'
 import { expectReleased } from '../../../support/released.ts'
 import { ROOM_INBOX, ROOM_OUTBOX } from '../../resources.ts'
@@ -180,7 +182,14 @@ class Room {
   readLog(name = 'bob', count = Number.POSITIVE_INFINITY): this {
     for (const frame of this.member(name).unread.splice(0, count)) {
       const message = frame.data && { text: decodeCbor(frame.data)[0] as string }
-      this.dispatchToInbox(name, { ...frame, kind: 'frame', sender: 'ada', message, bytes: 100 })
+      this.dispatchToInbox(name, {
+        ...frame,
+        kind: 'frame',
+        sender: 'ada',
+        isLost: isLossReport(frame),
+        message,
+        bytes: 100,
+      })
     }
 
     return this
@@ -283,7 +292,7 @@ describe('a small room', () => {
   ])('logs only a placeholder if %s could read the message', (_, change) => {
     const room = change(smallRoom().send('secret').passLink('m1'))
     room.after(ACKNOWLEDGE_WITHIN_MS).append().readLog()
-    expect(room.log).toMatchObject([{ data: undefined, byLink: ['bob'] }])
+    expect(room.log).toMatchObject([{ data: undefined, copiedTo: ['bob'] }])
 
     room.dispatchToInbox('bob', { kind: 'removed', sender: 'ada', isBlocked: false })
     expect(room.bob.received).toEqual(['missed'])
@@ -423,14 +432,14 @@ describe('a large room', () => {
 
   it('loses no message because the frames of another sender fill the inbox', () => {
     const room = largeRoom()
-    const frame = { sender: 'eve', stream: NORMAL, previous: 0, message: undefined }
+    const frame = { sender: 'eve', stream: NORMAL, previous: 0, isLost: false, message: undefined }
 
     for (let number = 1; number <= 64; number++) {
       room.dispatchToInbox('bob', {
         ...frame,
         kind: 'frame',
         number,
-        byLink: ['bob'],
+        copiedTo: ['bob'],
         bytes: 65_024,
       })
     }
@@ -442,7 +451,7 @@ describe('a large room', () => {
   it('names the recipient of a private message by an alias, once it knows that alias', () => {
     const room = largeRoom().send('one', { to: 'bob' }).settle()
     room.send('two', { to: 'bob' }).send('three')
-    expect(room.appends).toMatchObject([{ byLink: [expect.any(Number)] }])
+    expect(room.appends).toMatchObject([{ copiedTo: [expect.any(Number)] }])
   })
 
   it('delivers a message to one member while the sender lacks the edge', () => {

@@ -4,9 +4,11 @@
 // key before the next entry of the log is handled. A newcomer also hashes up to a thousand short
 // inputs, for which WebCrypto's overhead is larger than the work.
 //
-// An *epoch* is a series of room keys that begins with a random secret, and advances with each
-// join. A key's *holders* are the members that may have it, and the *founders* are the first
-// holders of an epoch.
+// An *epoch* begins with a random secret. Its *founders* are the members in the room at that time,
+// and a key's *holders* are the founders and everybody who has joined since.
+//
+//   epoch secret ─┬─► roomKey ─► nextRoomKey (once per join) ─► cipherKey for messages
+//                 └─► derivePresenceSecret ─► presenceKey ────► cipherKey for the members' presence
 
 import { hmac } from '@noble/hashes/hmac.js'
 import { sha256 } from '@noble/hashes/sha2.js'
@@ -14,6 +16,7 @@ import { concat, utf8 } from '../../../base/bytes.ts'
 import { toBase64url } from '../../../base/encoding.ts'
 import { NO_BYTES } from '../../../base/units.ts'
 import { type EndpointCredentials, membershipBytes } from '../credentials.ts'
+import type { MemberHash } from '../types.ts'
 
 /** The size of a key id or a member hash. The program handles both as base64url text. */
 export const ID_BYTES = 16
@@ -37,7 +40,7 @@ const LABELS = {
   audience: label('audience'),
 }
 
-/** A secret under which frames are sealed. */
+/** The input of `cipherKey`, together with the id by which frames name it. */
 export interface FrameKey {
   readonly id: string
   readonly secret: Uint8Array
@@ -58,7 +61,7 @@ export function roomTag(network: string, room: string): Uint8Array {
 }
 
 /** Identifies one membership of an endpoint. It changes each time that the endpoint joins. */
-export function memberHash(member: EndpointCredentials): string {
+export function memberHash(member: EndpointCredentials): MemberHash {
   return toId(hash(LABELS.member, membershipBytes(member)))
 }
 
@@ -68,8 +71,9 @@ export function passwordProof(passwordKey: Uint8Array, member: EndpointCredentia
 }
 
 /**
- * Proves the password to one member. Unlike the proof in the credentials, it covers that member's
- * nonce, so it cannot have been recorded before the member joined.
+ * Proves the password to one member, and is sent when a link to that member opens. Unlike
+ * `passwordProof`, it covers the receiver's nonce, so it cannot have been recorded before the
+ * receiver joined.
  */
 export function linkProof(
   passwordKey: Uint8Array,
@@ -90,12 +94,11 @@ export function deriveAudience(passwordKey: Uint8Array): number {
   return bytes.reduce((number, byte) => 256 * number + byte, 0)
 }
 
-/** Hashes the sorted member hashes of an epoch's first holders. */
-export function listHash(founders: readonly string[]): string {
-  return toBase64url(hash(LABELS.list, utf8(founders.join(''))))
+export function hashFounders(sortedFounders: readonly MemberHash[]): string {
+  return toBase64url(hash(LABELS.list, utf8(sortedFounders.join(''))))
 }
 
-/** The `holdersHash` of an epoch's first key. `foundersHash` comes from `listHash`. */
+/** The `holdersHash` of an epoch's first key. */
 export function firstHoldersHash(
   tag: Uint8Array,
   presenceId: string,
@@ -104,8 +107,8 @@ export function firstHoldersHash(
   return hash(LABELS.epoch, tag, utf8(presenceId + foundersHash))
 }
 
-export function nextHoldersHash(holdersHash: Uint8Array, member: string): Uint8Array {
-  return hash(LABELS.holder, holdersHash, utf8(member))
+export function nextHoldersHash(holdersHash: Uint8Array, newHolder: MemberHash): Uint8Array {
+  return hash(LABELS.holder, holdersHash, utf8(newHolder))
 }
 
 /** The id depends on the holders, so members that disagree about them get different ids. */
@@ -114,18 +117,18 @@ export function roomKey(secret: Uint8Array, holdersHash: Uint8Array): RoomKey {
 }
 
 /** Advances a key for a member that has joined. The result does not reveal the earlier key. */
-export function nextRoomKey(key: RoomKey, member: string): RoomKey {
-  const holdersHash = nextHoldersHash(key.holdersHash, member)
+export function nextRoomKey(key: RoomKey, newHolder: MemberHash): RoomKey {
+  const holdersHash = nextHoldersHash(key.holdersHash, newHolder)
   return roomKey(mac(key.secret, LABELS.join, holdersHash), holdersHash)
 }
 
 /** Presence has one key for the whole epoch, so that newcomers can read what was set earlier. */
-export function presenceSecret(epochSecret: Uint8Array): Uint8Array {
+export function derivePresenceSecret(epochSecret: Uint8Array): Uint8Array {
   return mac(epochSecret, LABELS.presence)
 }
 
-export function presenceKey(secret: Uint8Array): FrameKey {
-  return { id: toId(mac(secret, LABELS.presenceId)), secret }
+export function presenceKey(presenceSecret: Uint8Array): FrameKey {
+  return { id: toId(mac(presenceSecret, LABELS.presenceId)), secret: presenceSecret }
 }
 
 /**

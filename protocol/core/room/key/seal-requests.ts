@@ -1,24 +1,26 @@
 // Hands out the keys with which we *seal* (encrypt and sign) the frames that we send to a room.
 //
 // A room replaces its secret from time to time, for example after a member has left. The keys that
-// come from one secret are an *epoch*. After every input, machine.ts calls `serve` with the epoch
-// under which we may send. If there is none, reliable frames and presence updates wait, and
-// unreliable frames are dropped.
+// come from one secret are an *epoch*: a chain of message keys that grows with each join, and one
+// key for *presence*, the state that we publish in the room's member list.
+//
+// After every input, machine.ts calls `serve` with the epoch under which we may send. If there is
+// none, reliable frames and presence updates wait, and unreliable frames are dropped.
 
 import type { Random } from '../../base/machine-interface.ts'
 import { NEVER } from '../../base/units.ts'
 import type { FrameKey } from './crypto/schedule.ts'
 import type { Epochs } from './epochs.ts'
-import type { RoomKeyEffect, SendingRule, WaitingSender } from './host-interface.ts'
+import type { RoomKeyEffect, SealRequest, SendingRule } from './host-interface.ts'
 import type { Epoch, KeyStore } from './key-store.ts'
-import { PRESENCE_EPOCHS } from './limits.ts'
+import { RESEAL_PRESENCE_AFTER_EPOCHS } from './limits.ts'
 import type { LogProgress } from './log-progress.ts'
-import type { FrameKind } from './types.ts'
+import type { FrameKind, MemberHash } from './types.ts'
 
-interface SealingKeysOptions {
-  /** The hash that identifies us among the room's members. */
-  readonly self: string
+interface SealRequestsOptions {
+  readonly selfHash: MemberHash
   readonly store: KeyStore
+  /** Each frame says which join we had last seen, so that newcomers know if it is for them. */
   readonly log: LogProgress
   /** Counts the epochs that we have gone through so far. */
   readonly epochs: Pick<Epochs, 'count'>
@@ -28,33 +30,34 @@ interface SealingKeysOptions {
   emit(effect: RoomKeyEffect): void
 }
 
-export class SealingKeys {
-  readonly #options: SealingKeysOptions
-  #waitingSenders: WaitingSender[] = []
+export class SealRequests {
+  readonly #options: SealRequestsOptions
+  #waiting: SealRequest[] = []
   /** True if we have dropped an unreliable frame since we last had a usable key. */
   #isDroppingFrames = false
   /** When `epochs.count` reaches this number, our presence is sealed again. */
   #resealAtEpoch = NEVER
 
-  constructor(options: SealingKeysOptions) {
+  constructor(options: SealRequestsOptions) {
     this.#options = options
   }
 
   /** True if a frame of the application is waiting for a key, or was dropped for lack of one. */
-  get hasWaitingSender(): boolean {
-    return this.#waitingSenders.length > 0 || this.#isDroppingFrames
+  get needsKey(): boolean {
+    return this.#waiting.length > 0 || this.#isDroppingFrames
   }
 
   get needsKeyWithoutFormerMembers(): boolean {
-    return this.#waitingSenders.some(({ withoutFormerMembers }) => withoutFormerMembers)
+    return this.#waiting.some(({ withoutFormerMembers }) => withoutFormerMembers)
   }
 
-  request(sender: WaitingSender): void {
-    this.#waitingSenders.push(sender)
+  add(request: SealRequest): void {
+    this.#waiting.push(request)
   }
 
+  /** `token` is the id of a request. */
   cancel(token: number): void {
-    this.#waitingSenders = this.#waitingSenders.filter((sender) => sender.token !== token)
+    this.#waiting = this.#waiting.filter((request) => request.token !== token)
   }
 
   /** Hands the usable key, if there is one, to the frames that wait to be sealed. */
@@ -64,39 +67,39 @@ export class SealingKeys {
       this.#isDroppingFrames = false
     }
 
-    const waiting: WaitingSender[] = []
-    for (const sender of this.#waitingSenders) {
-      const { token, frameKind } = sender
+    const stillWaiting: SealRequest[] = []
+    for (const request of this.#waiting) {
+      const { token, frameKind } = request
 
-      if (usable !== undefined && meetsSendingRule(usable, sender)) {
-        const key = this.#takeKey(usable, frameKind, nowMs)
+      if (usable !== undefined && meetsSendingRule(usable, request)) {
+        const key = this.#handOutKey(usable, frameKind, nowMs)
         emit({ kind: 'sealWith', token, key, seen: log.lastSeen })
       } else if (frameKind === 'unreliable') {
         // An unreliable frame must not be delayed. An answer without a key makes the host drop it.
         this.#isDroppingFrames = true
         emit({ kind: 'sealWith', token, key: undefined, seen: log.lastSeen })
       } else {
-        waiting.push(sender)
+        stillWaiting.push(request)
       }
     }
 
-    this.#waitingSenders = waiting
+    this.#waiting = stillWaiting
   }
 
   /** Returns the key with which to seal a frame, and records that the epoch is in use. */
-  #takeKey(epoch: Epoch, frameKind: FrameKind, nowMs: number): FrameKey {
-    const { self, store, epochs, random, markUsed } = this.#options
-    markUsed(epoch, nowMs)
+  #handOutKey(epoch: Epoch, frameKind: FrameKind, nowMs: number): FrameKey {
+    this.#options.markUsed(epoch, nowMs)
 
-    if (frameKind !== 'presence') {
-      return epoch.chain.newest
-    }
+    return frameKind === 'presence' ? this.#handOutPresenceKey(epoch, nowMs) : epoch.chain.newest
+  }
 
-    // Presence has a separate key. The store must know which one we use, so that it keeps that key.
-    store.notePresence(self, epoch.chain.presence.id, nowMs)
+  /** Keeps the store from erasing the key, and plans when to replace it. */
+  #handOutPresenceKey(epoch: Epoch, nowMs: number): FrameKey {
+    const { selfHash, store, epochs, random } = this.#options
+    store.presenceKeys.markUsed(selfHash, epoch.chain.presence.id, nowMs)
 
     // The random factor keeps the members from all sealing their presence again in the same epoch.
-    this.#resealAtEpoch = epochs.count + PRESENCE_EPOCHS * (1 + random())
+    this.#resealAtEpoch = epochs.count + RESEAL_PRESENCE_AFTER_EPOCHS * (1 + random())
 
     return epoch.chain.presence
   }
@@ -114,8 +117,8 @@ export class SealingKeys {
   }
 }
 
-/** Some frames may only be sealed with a key that nobody outside the room holds. */
+/** Some frames may only be sealed with a key that no former member holds. */
 export function meetsSendingRule(epoch: Epoch, { withoutFormerMembers }: SendingRule): boolean {
-  const isHeldOnlyByMembers = epoch.outsiders.size === 0
-  return isHeldOnlyByMembers || !withoutFormerMembers
+  const isHeldByFormerMember = epoch.outsiders.size > 0
+  return withoutFormerMembers ? !isHeldByFormerMember : true
 }

@@ -1,0 +1,109 @@
+// What an outbox (outbox.ts) knows about each member: which messages are on their way over the link
+// to it, and which it has answered.
+//
+// A link carries *copies* of room-wide messages, and *addressed* messages for that member alone.
+// Two counters appear here. A `…Number` counts the room-wide messages of one priority (or stream),
+// and a `…Serial` counts everything that the outbox has sent over any link.
+
+/** A message in the queue of one member's link. The host passes it back with its outcome. */
+export interface LinkMessage {
+  readonly member: string
+  /** Identifies the call that sent the message. */
+  readonly token: number
+  readonly stream: number
+  readonly isRoomWide: boolean
+  /** The number of the last room-wide message sent before this message. */
+  readonly after: number
+  readonly serial: number
+  readonly bytes: number
+}
+
+/** The state of one member for one priority. */
+interface MemberStream {
+  /** The first room-wide message that is meant for the member. */
+  readonly firstNumber: number
+  /** The last room-wide message of which the member was sent a copy. */
+  copiedNumber: number
+  /** The last addressed message that the member was sent. */
+  addressedSerial: number
+  /** The last message that the member has answered. No earlier one can still arrive. */
+  answeredSerial: number
+  /** The link messages that have no outcome yet, oldest first. */
+  readonly pending: Set<LinkMessage>
+}
+
+export interface OutboxMember {
+  readonly id: string
+  /** Differs each time that the member's application joins the room. */
+  readonly membershipId: string
+  /**
+   * A frame in the room's log can tell a member to wait for its copy. All members read the log, so
+   * the frame names it by this random value, which only the two of us know.
+   */
+  readonly alias: number
+  readonly streams: readonly MemberStream[]
+  /** True once the member has acknowledged an addressed message, which carries its alias. */
+  knowsAlias: boolean
+  /** The total size of the link messages that have no outcome yet. */
+  pendingBytes: number
+}
+
+/** `firstNumbers` has the first message that is meant for the member, for each stream. */
+export function createMember(
+  id: string,
+  membershipId: string,
+  alias: number,
+  firstNumbers: readonly number[],
+): OutboxMember {
+  const streams = firstNumbers.map((firstNumber) => ({
+    firstNumber,
+    copiedNumber: 0,
+    addressedSerial: 0,
+    answeredSerial: 0,
+    pending: new Set<LinkMessage>(),
+  }))
+
+  return { id, membershipId, alias, streams, knowsAlias: false, pendingBytes: 0 }
+}
+
+export function memberStream(member: OutboxMember, index: number): MemberStream {
+  return member.streams[index] as MemberStream
+}
+
+export function addPending(member: OutboxMember, message: LinkMessage): void {
+  memberStream(member, message.stream).pending.add(message)
+  member.pendingBytes += message.bytes
+}
+
+/** Returns false if the message was not pending, as when the member has rejoined since. */
+export function removePending(member: OutboxMember, message: LinkMessage): boolean {
+  const wasPending = memberStream(member, message.stream).pending.delete(message)
+  if (wasPending) {
+    member.pendingBytes -= message.bytes
+  }
+
+  return wasPending
+}
+
+/** A link preserves order, so every earlier message has either arrived or never will. */
+export function markAnswered(member: OutboxMember, { stream, serial }: LinkMessage): void {
+  const state = memberStream(member, stream)
+  state.answeredSerial = Math.max(state.answeredSerial, serial)
+}
+
+/** Returns the members to which an addressed message is on its way, with its serial number. */
+export function pendingAddressedSerials(
+  members: readonly OutboxMember[],
+  stream: number,
+): Map<OutboxMember, number> {
+  const serials = new Map<OutboxMember, number>()
+
+  for (const member of members) {
+    const { addressedSerial, answeredSerial } = memberStream(member, stream)
+    if (addressedSerial > answeredSerial) {
+      serials.set(member, addressedSerial)
+    }
+  }
+
+  return serials
+}

@@ -1,0 +1,147 @@
+// Fetches the key that another member has announced with a *record* in the room's log, and defends
+// against members that announce keys which never come. epochs.ts decides which records count.
+//
+// Only the latest announcement matters. A key that takes too long is *overdue*: we keep fetching
+// it, but it no longer stops us from making a key of our own. All waits are multiplied by
+// `slowdown`, which exceeds 1 on an overloaded device.
+
+import { NEVER } from '../../base/units.ts'
+import type { KeyChain } from './chain.ts'
+import type { EpochRecord } from './crypto/frame-cipher.ts'
+import { Fetch } from './fetch.ts'
+import { ANNOUNCEMENT_TIMEOUT_MS, DISTRUST_MS, UNEXPECTED_EPOCH_RATE } from './limits.ts'
+import type { MemberEntry, MemberTable, ObservedMember } from './members.ts'
+import { isAfter } from './position.ts'
+import { RateLimits } from './rate-limits.ts'
+
+interface Announcement {
+  readonly record: EpochRecord
+  readonly announcer: ObservedMember
+  /** True if we joined after the record was made, and so cannot get the very key that it names. */
+  readonly isBeforeOurJoin: boolean
+}
+
+export class AnnouncedKey {
+  /** How many announced keys in a row were overdue. The owner adds useless ones, and resets it. */
+  failures = 0
+  readonly #members: MemberTable
+  /** Applies to the records of all members together. */
+  readonly #limits = new RateLimits()
+  #announcement: Announcement | undefined
+  #fetch: Fetch | undefined
+  /**
+   * Since when we have been fetching, and on whose word. A new announcement continues the wait,
+   * because a member could otherwise keep us waiting by announcing one key after another.
+   */
+  #wait: { readonly sinceMs: number; readonly announcer: ObservedMember } | undefined
+
+  constructor(members: MemberTable) {
+    this.#members = members
+  }
+
+  get fetch(): Fetch | undefined {
+    return this.#fetch
+  }
+
+  /** True while we are fetching a key that is not overdue. */
+  get isExpectingKey(): boolean {
+    return this.#fetch !== undefined && this.#wait !== undefined
+  }
+
+  /** Replaces the announcement. The next `advance` starts to fetch its key. */
+  set(announcement: Announcement): void {
+    this.#announcement = announcement
+    this.#fetch = undefined
+  }
+
+  /** Begins the fetch and the wait again, because nobody could answer while we were offline. */
+  restart(): void {
+    this.#fetch = undefined
+    this.#wait = undefined
+  }
+
+  clear(): void {
+    this.#announcement = undefined
+    this.restart()
+  }
+
+  /** True if the announced key belongs to this chain of keys. */
+  matches(chain: KeyChain): boolean {
+    if (this.#announcement === undefined) {
+      return false
+    }
+
+    // If we joined after the record, we have only later keys of the chain. We then recognize it by
+    // the key for members' presence, which the record names too and which never changes.
+    const { record, isBeforeOurJoin } = this.#announcement
+    return isBeforeOurJoin
+      ? chain.presence.id === record.presenceId
+      : chain.key(record.keyId) !== undefined
+  }
+
+  /** Starts the fetch, or checks on it. `isNeeded` is true if we too see a need for a new key. */
+  advance(isNeeded: boolean, slowdown: number, nowMs: number): void {
+    const announcement = this.#announcement
+    if (announcement === undefined) {
+      return
+    }
+
+    if (this.#fetch === undefined) {
+      // Any member can append records, and each one makes the whole room fetch a key.
+      const mayFetch = isNeeded || this.#limits.tryTake(UNEXPECTED_EPOCH_RATE, nowMs)
+      if (!mayFetch) {
+        return
+      }
+
+      this.#startFetch(announcement, nowMs)
+    }
+
+    if (this.#overdueAtMs(slowdown) <= nowMs) {
+      this.#markOverdue(announcement, nowMs)
+    }
+
+    if (this.#failsAtMs(slowdown) <= nowMs) {
+      this.clear()
+    }
+  }
+
+  wakeAtMs(slowdown: number): number {
+    return Math.min(this.#overdueAtMs(slowdown), this.#failsAtMs(slowdown))
+  }
+
+  #startFetch({ record, announcer, isBeforeOurJoin }: Announcement, nowMs: number): void {
+    // The first key goes to its *founders*: the members whose joins the announcer had `seen`.
+    const options = {
+      wanted: record.keyId,
+      source: announcer.entry.hash,
+      shouldAsk: ({ joinedAt }: MemberEntry) => !isAfter(joinedAt, record.seen),
+      position: record.seen,
+      expectedFounders: isBeforeOurJoin ? undefined : this.#members.joinedBy(record.seen),
+    }
+
+    this.#fetch = new Fetch(options, nowMs)
+    this.#wait ??= { sinceMs: nowMs, announcer }
+  }
+
+  #markOverdue({ announcer }: Announcement, nowMs: number): void {
+    // An announcer that has inherited another member's wait has not had its full time.
+    if (announcer === this.#wait?.announcer) {
+      announcer.distrustedUntilMs = nowMs + DISTRUST_MS
+    }
+
+    this.#wait = undefined
+    this.failures += 1
+  }
+
+  #overdueAtMs(slowdown: number): number {
+    if (this.#fetch === undefined || this.#wait === undefined) {
+      return NEVER
+    }
+
+    return this.#wait.sinceMs + ANNOUNCEMENT_TIMEOUT_MS * slowdown
+  }
+
+  #failsAtMs(slowdown: number): number {
+    return this.#fetch?.failsAtMs(slowdown) ?? NEVER
+  }
+}

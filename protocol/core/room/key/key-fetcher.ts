@@ -1,0 +1,167 @@
+// Runs the *fetches* with which we obtain keys from other members. It sends their requests, checks
+// the answers, and stores the keys. epochs.ts and waiting-frames.ts decide which keys to fetch, and
+// fetch.ts whom to ask.
+//
+// An answer is usually a *grant*: one secret of a chain of keys, from which we derive the later
+// ones. It lists the chain's *holders*: its founders, and the members that have joined since.
+
+import { KeyChain } from './chain.ts'
+import { hashFounders, presenceKey } from './crypto/schedule.ts'
+import type { Epochs } from './epochs.ts'
+import type { Fetch } from './fetch.ts'
+import type { RoomKeyEffect, RoomKeyOptions } from './host-interface.ts'
+import type { KeyStore } from './key-store.ts'
+import { FORMER_MEMBERS_MAX } from './limits.ts'
+import type { MemberEntry, MemberTable } from './members.ts'
+import { CURRENT, type KeyAnswer, type KeyGrant, type KeyRequest } from './messages.ts'
+import type { OpenRequests } from './open-requests.ts'
+import type { MemberHash } from './types.ts'
+import type { WaitingFrames } from './waiting-frames.ts'
+
+interface KeyFetcherOptions extends Pick<RoomKeyOptions, 'tag' | 'selfHash' | 'random'> {
+  readonly members: MemberTable
+  readonly store: KeyStore
+  readonly epochs: Epochs
+  readonly frames: WaitingFrames
+  emit(effect: RoomKeyEffect): void
+}
+
+export class KeyFetcher {
+  readonly #options: KeyFetcherOptions
+  readonly #openRequests: OpenRequests
+
+  constructor(options: KeyFetcherOptions, openRequests: OpenRequests) {
+    this.#options = options
+    this.#openRequests = openRequests
+  }
+
+  get fetches(): Fetch[] {
+    const { epochs, frames } = this.#options
+    return [...epochs.fetches, ...frames.fetches]
+  }
+
+  /** Asks the next member for a fetch that is due. Returns false if there is nobody to ask. */
+  sendRequest(fetch: Fetch, self: MemberEntry, nowMs: number): boolean {
+    const { members, random, emit } = this.#options
+    const to = fetch.next(self.slot, members.reachable(), random, nowMs)
+    if (to === undefined) {
+      return false
+    }
+
+    const { wanted, expectedFounders } = fetch.options
+    const foundersHash = expectedFounders && hashFounders(expectedFounders)
+    const message: KeyRequest = { kind: 'request', wanted, asker: self.hash, foundersHash }
+    emit({ kind: 'sendRequest', to, message })
+
+    return true
+  }
+
+  /** The link to a member has acknowledged our request for a key, or has failed. */
+  onSettled(to: MemberHash, keyId: string, isDelivered: boolean): void {
+    for (const fetch of this.#fetchesOf(keyId)) {
+      if (isDelivered) {
+        fetch.onRequestDelivered()
+      } else {
+        fetch.endRequest(to)
+      }
+    }
+  }
+
+  /** Stops waiting for the answers of a member that cannot be reached. */
+  endRequests(member: MemberHash): void {
+    for (const fetch of this.fetches) {
+      fetch.endRequest(member)
+    }
+  }
+
+  onAnswer(from: MemberHash, answer: KeyAnswer, nowMs: number): void {
+    const { emit } = this.#options
+    const { wanted } = answer
+
+    // We accept keys only from members that we have asked. Usually another one was just faster.
+    const fetch = this.#fetchesOf(wanted).find((candidate) => candidate.awaits(from))
+    if (fetch === undefined) {
+      return emit({ kind: 'drop', reason: 'stale' })
+    }
+
+    fetch.endRequest(from)
+
+    const isAccepted =
+      answer.kind === 'grant'
+        ? this.#acceptGrant(from, answer, fetch, nowMs)
+        : this.#acceptPresenceKey(answer.secret, wanted, nowMs)
+    if (!isAccepted) {
+      emit({ kind: 'drop', reason: 'not-a-key' })
+    }
+
+    this.#openRequests.retryAll(nowMs)
+
+    // `source` is the member that announced or used the key. We now know that it did not invent it.
+    const { source } = fetch.options
+    if (isAccepted && source !== undefined) {
+      this.#openRequests.clearSuspicion(source)
+    }
+
+    // If even the source's own answer has not opened its frames, no other answer will.
+    if (from === source) {
+      this.#openRequests.failWaiting(source, wanted)
+    }
+  }
+
+  #fetchesOf(keyId: string): Fetch[] {
+    return this.fetches.filter(({ options }) => options.wanted === keyId)
+  }
+
+  /** Stores the separate key for members' presence. Returns false if it is not the wanted one. */
+  #acceptPresenceKey(secret: Uint8Array, wanted: string, nowMs: number): boolean {
+    const isWanted = presenceKey(secret).id === wanted
+    if (isWanted) {
+      this.#options.store.presenceKeys.add(secret, nowMs)
+    }
+
+    return isWanted
+  }
+
+  /** Checks the keys that a member has sent us, and stores them. Returns false if invalid. */
+  #acceptGrant(from: MemberHash, grant: KeyGrant, fetch: Fetch, nowMs: number): boolean {
+    const { tag, selfHash, members, store, epochs } = this.#options
+    const { wanted, expectedFounders = [], position } = fetch.options
+
+    // The grant omits the founders if our request has guessed them correctly.
+    const founders = grant.founders.length > 0 ? grant.founders : expectedFounders
+
+    // Some founders may have left since, so the list may be longer than the room, but not by much.
+    const plausibleFoundersMax = 2 * members.size + FORMER_MEMBERS_MAX
+    if (founders.length > plausibleFoundersMax) {
+      return false
+    }
+
+    // The member that sent the secret must be listed as its holder, and we must be holders too.
+    // Otherwise that member's departure would not make us replace the key.
+    const chain = KeyChain.from(tag, { ...grant, founders })
+    if (!chain?.isHeldBy(from, grant.step) || !chain.isHeldBy(selfHash)) {
+      return false
+    }
+
+    // We may get later keys than the one that we named, but only of a chain that the room uses.
+    const hasWantedKey = chain.key(wanted) !== undefined
+    if (!hasWantedKey && !epochs.isCurrentOrAnnounced(chain, fetch)) {
+      return false
+    }
+
+    // Derive the keys for those who have joined meanwhile. `admit` skips the existing holders.
+    for (const memberHash of members.presentOrJoinedSince(position)) {
+      chain.admit(memberHash)
+    }
+
+    // A newcomer also gets the keys under which the others have published their presence.
+    if (wanted === CURRENT) {
+      for (const secret of grant.olderPresenceSecrets) {
+        store.presenceKeys.add(secret, nowMs)
+      }
+    }
+
+    epochs.onFetched(store.add(chain, nowMs), fetch, nowMs)
+    return true
+  }
+}
