@@ -44,7 +44,10 @@ export const ROOM_INBOX: Resources = [
   { '#senders.*.streams.*': ['#waitingBytes', '#waitingByNumber'] },
 ]
 
-export const MEMBERSHIP: Resources = [{ '#held': ['#bySender', '#bytes'] }, '#awaitedByJoin']
+export const MEMBERSHIP: Resources = [
+  { '#held': ['#bySender', '#bytes'] },
+  { '#joinWait': ['#awaited'] },
+]
 
 const CHANNELS: Resources = [
   'unsent',
