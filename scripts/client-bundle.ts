@@ -66,6 +66,10 @@ const PACKAGE_CHUNKS = {
     'protocol/core/base/codec.ts',
     'protocol/core/base/timeouts.ts',
   ],
+  // An application's bundler joins these two with the core again, but puts them at its start. The
+  // rest of the core then compresses better, because gzip looks back only 32 kB for repeated names.
+  'core-secure-link': 'client/core/link/secure-link.ts',
+  'core-room-key': 'client/core/room/key-session.ts',
   ...LATER_CHUNKS,
 }
 

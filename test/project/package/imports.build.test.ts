@@ -84,5 +84,7 @@ it.each([
   'mail',
   'react/experimental',
 ])("client/%s.js leaves the core out of a page's first script", async (name) => {
-  expect(await loadedBy(`client/${name}.js`)).not.toContain('chunks/core.js')
+  const loaded = await loadedBy(`client/${name}.js`)
+
+  expect(loaded.filter((file) => file.startsWith('chunks/core'))).toEqual([])
 })
