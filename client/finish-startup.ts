@@ -5,13 +5,13 @@ import { WaypostError } from '../protocol/core/base/errors.ts'
 import { orAborted } from '../protocol/core/base/promises.ts'
 import type { WaypostClient } from './core/client.ts'
 import type { Edges } from './core/edge/edges.ts'
-import { BLOCKED_PREFIX, setBlocked } from './core/room/blocked-peers.ts'
+import { applyBlocked, BLOCKED_PREFIX } from './core/room/blocked-peers.ts'
 
 /** Blocks the peers that this identity has blocked in earlier sessions. */
 async function restoreBlocked(client: WaypostClient): Promise<void> {
   const entries = await client.parts.storage?.list(BLOCKED_PREFIX)
   for (const [key] of entries ?? []) {
-    setBlocked(client, key.slice(BLOCKED_PREFIX.length), true)
+    applyBlocked(client, key.slice(BLOCKED_PREFIX.length), true)
   }
 }
 

@@ -16,7 +16,8 @@ import {
   type Endpoint,
   parseRecipient,
 } from './base/types.ts'
-import { type ChannelOwner, NO_ROOM, type OwnerSendOptions } from './channels/messages.ts'
+import { NO_ROOM } from './channels/messages.ts'
+import type { ChannelOwner, Mailable, OwnerSendOptions } from './channels/owner.ts'
 import { type MessageRouter, ROUTER_OPTIONS } from './extensions.ts'
 import type { PeerLink } from './link/peer-link.ts'
 import type { ActiveRoom } from './room/active-room.ts'
@@ -48,8 +49,7 @@ export class ClientSender implements ChannelOwner {
   async send(
     bytes: Uint8Array,
     { to, ...options }: OwnerSendOptions,
-    id?: Uint8Array,
-    channel = '',
+    mailable?: Mailable,
   ): Promise<Via> {
     if (to === undefined) {
       throw new TypeError('send: `to` is missing; name a peer')
@@ -60,10 +60,10 @@ export class ClientSender implements ChannelOwner {
       this.#client.requireFeature('mail', `send: ${mailOption}`)
     }
 
-    // Only ordinary messages come with an `id`. Requests and replies always use a link.
+    // Only ordinary messages are `mailable`. Requests and replies always use a link.
     const router = this.#router
-    if (router && id && options.reliable !== false) {
-      return router.send({ to, channel, id, data: bytes, options })
+    if (router && mailable && options.reliable !== false) {
+      return router.send({ to, ...mailable, data: bytes, options })
     }
 
     const link = this.linkTo(to, 'send')
@@ -86,7 +86,7 @@ export class ClientSender implements ChannelOwner {
   }
 
   /** Throws if the recipient's key has changed, or if our user lacks the right `mail`. */
-  checkRight(to?: To): void {
+  assertMaySend(to?: To): void {
     this.#client.features?.extensions.checkKey?.(to)
 
     // We learn our rights from rooms, so we consult those that we share with the recipient.
@@ -140,7 +140,7 @@ export class ClientSender implements ChannelOwner {
     }
   }
 
-  readonly isSelf = (to: To) => this.#router?.isSelf(to)
+  readonly isSelf = (to: To) => this.#router?.isSelf(to) ?? false
 
   get onSend(): ChannelOwner['onSend'] {
     return this.#client.features?.onSend

@@ -29,7 +29,7 @@ import { watchNetwork, watchPageHide } from './base/page-events.ts'
 import type { Endpoint } from './base/types.ts'
 import { Channels } from './channels/channels.ts'
 import type { ClientStreams, StreamHandler } from './channels/client-streams.ts'
-import { loadStreams } from './channels/named-channel.ts'
+import { loadStreams } from './channels/lazy-modules.ts'
 import type { ClientParts } from './client-parts.ts'
 import { ClientSender } from './client-sender.ts'
 import { foreignIdentityError } from './edge/socket-error.ts'
@@ -39,7 +39,7 @@ import type { Handling } from './link/handling.ts'
 import { Links, type LinksListener } from './link/links.ts'
 import type { PeerLink } from './link/peer-link.ts'
 import { ActiveRoom, type ActiveRoomOptions, type ActiveRoomOwner } from './room/active-room.ts'
-import { block } from './room/blocked-peers.ts'
+import { setBlockedAndSave } from './room/blocked-peers.ts'
 import { joinRoom } from './room/join-room.ts'
 import type { RoomConnection } from './room/room-connection.ts'
 import type { RoomView } from './room/room-view.ts'
@@ -146,7 +146,7 @@ export class WaypostClient implements ActiveRoomOwner, LinksListener {
       // in between, so the promise from their `send()` also carries the message's id.
       channel: (name: string, options?: ChannelOptions<never>) =>
         this.channels.open(name, options) as never,
-      block: (peer, isBlocked = true) => block(this, peer, isBlocked),
+      block: (peer, isBlocked = true) => setBlockedAndSave(this, peer, isBlocked),
       signOut: (options) => this.#signOut(options),
       status: () => buildStatus(this),
       on: (event, listener) => this.listeners.add(event, listener),
@@ -161,9 +161,9 @@ export class WaypostClient implements ActiveRoomOwner, LinksListener {
 
   /** Number of the application's reliable messages that have not been delivered yet. */
   get unsent(): number {
-    let count = this.channels.unsent + (this.features?.extensions.messageRouter?.unsent ?? 0)
+    let count = this.channels.sender.unsent + (this.features?.extensions.messageRouter?.unsent ?? 0)
     for (const view of this.views.values()) {
-      count += view.channels.unsent
+      count += view.channels.sender.unsent
     }
 
     return count
@@ -306,7 +306,7 @@ export class WaypostClient implements ActiveRoomOwner, LinksListener {
     this.monitor?.linkChanged(link)
 
     for (const view of this.views.values()) {
-      view.pathChanged(link.connectionId)
+      view.tracker.pathChanged(link.connectionId)
     }
 
     this.#scheduleStatusEvent()
@@ -319,7 +319,7 @@ export class WaypostClient implements ActiveRoomOwner, LinksListener {
 
   directChanged({ connectionId }: PeerLink): void {
     for (const view of this.views.values()) {
-      view.linkChanged(connectionId)
+      view.tracker.linkChanged(connectionId)
     }
   }
 

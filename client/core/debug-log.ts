@@ -64,7 +64,7 @@ function* listFacts(client: WaypostClient): Iterable<[subject: string, fact: str
   yield [`edge ${report.edge}`, `${edgeState}${formatProblem(edgeProblem)}`]
 
   for (const { name, state, peers } of report.rooms) {
-    const problem = rooms.get(name)?.connection.problem
+    const problem = rooms.get(name)?.connection.disconnectCause
     yield [`room '${name}'`, `${state}, peers: ${peers}${formatProblem(problem)}`]
   }
 

@@ -4,6 +4,7 @@
 //
 // `handling` has the callbacks that acknowledge or refuse a message to its sender.
 
+import { tryDecodeCbor } from '../../protocol/core/base/cbor.ts'
 import { hasContent } from '../../protocol/core/channels/messages.ts'
 import { SERVICE_FEATURE, SERVICE_ROOM_KEY } from '../../protocol/core/wire/frame-registry.ts'
 import type { Contact, Via } from './api.ts'
@@ -15,7 +16,6 @@ import {
   type ReceivedMessage,
   readMessage,
   reject,
-  tryDecodeCbor,
 } from './channels/messages.ts'
 import type { ClientFeatures } from './extensions.ts'
 import { declineMail } from './link/decline-mail.ts'
@@ -153,5 +153,5 @@ function routeKeyMessage(client: Receivers, from: PeerLink, bytes: Uint8Array): 
     return client.dropped('wrong-room')
   }
 
-  view.receiveKeyMessage(from, message)
+  view.keys.receive(from, message)
 }

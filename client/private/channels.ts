@@ -56,9 +56,9 @@ export class PrivateChannels {
       // A route carries only one message every few seconds, so we do not spend one on telling the
       // peer that a request was cancelled.
       cancelsSilently: true,
-      send: (bytes, options, id) => this.#send(bytes, options, id),
+      send: (bytes, options, mailable) => this.#send(bytes, options, mailable?.id),
       findEndpoint: (to) => toRecipient(this.#resolveAddress(to), 'message'),
-      checkRight: () => {},
+      assertMaySend: () => {},
       openStream: () => Promise.reject(new TypeError('private routes have no streams')),
       dropped: context.host.report.dropped,
     })

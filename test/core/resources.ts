@@ -12,7 +12,7 @@ export const LINK: Resources = [
 
 export const STREAMS: Resources = [
   { '#streams': ['#streams', '#localCount'] },
-  { '#unsettled': ['#byToken', '#bytes'] },
+  { '#inFlight': ['#byToken', '#bytes'] },
   'wakeAtMs',
 ]
 
@@ -46,18 +46,17 @@ export const ROOM_INBOX: Resources = [
 export const MEMBERSHIP: Resources = [{ '#held': ['#bySender', '#bytes'] }, '#awaitedByJoin']
 
 const CHANNELS: Resources = [
-  'unsent',
-  '#waitingBytes',
-  '#waitingBytesByPeer',
-  '#chargedTo',
-  '#busy',
+  { sender: ['unsent'] },
+  { '#budget': ['#totalBytes', '#bytesByPeer'] },
+  '#creatorByName',
+  '#unfinished',
   { '#requests': ['#outgoing', '#incoming'] },
 ]
 
 const ROOM_DELIVERY: Resources = [
-  '#pending',
-  '#unfinished',
-  { '#frames': ['#opening', '#appends'] },
+  '#callsByToken',
+  '#awaitedByFlush',
+  { '#frames': ['#opening', '#attemptsByToken'] },
   { '#outbox': ROOM_OUTBOX },
 ]
 

@@ -27,6 +27,11 @@ export function mergePresence(
   return merged
 }
 
+/** Throws if a room's initial presence is not an object, or is too large. */
+export function checkPresence(presence: Fields): void {
+  mergePresence({}, presence)
+}
+
 /** True if another member's presence is one that `mergePresence` would have let it send. */
 export function fitsRoomPresence(presence: object): boolean {
   try {

@@ -1,33 +1,51 @@
 // Decides whether a room accepts a stream or a call from an endpoint.
 
 import { lacks } from '../../../protocol/core/room/client/roster.ts'
-import { DENIED } from '../../../protocol/core/wire/frame-registry.ts'
+import { DENIED, type Rejection } from '../../../protocol/core/wire/frame-registry.ts'
 import type { Fields, Peer } from '../api.ts'
 import type { Endpoint } from '../base/types.ts'
-import type { Arrival } from './messages.ts'
 
-/** The part of a room's view that knows who is a member. */
-export interface MemberGate {
-  readonly members: { readonly everyone: readonly Endpoint[] }
-  admit(arrival: Arrival): void
+/**
+ * An incoming message, stream or call for a room. It can arrive before the edge has announced its
+ * sender as a member, so the room may hold it, and later calls either `proceed` or `refuse`.
+ */
+export interface IncomingItem {
+  readonly from: Endpoint
+  /** How many bytes it counts against the room's limit while it waits. */
+  readonly size: number
+  /** True if it must also wait until the application has had the sender's `join` event. */
+  readonly waitsForJoinEvent: boolean
+  /**
+   * The edge passes on only what members send, so the sender was one, even if it has left since.
+   */
+  readonly cameViaEdge?: boolean
+  /** `snapshot` is the object by which the application knows the member. */
+  proceed(sender: { readonly member: Endpoint; readonly snapshot: Peer<object> }): void
+  refuse(reason: Rejection): void
+}
+
+/** The parts of a room's view that know who is a member. */
+export interface AdmittingRoom {
+  readonly members: { readonly current: readonly Endpoint[] }
+  readonly gate: { admit(item: IncomingItem): void }
 }
 
 /** Calls `receive` for a stream or a call once its sender is a member with the right to send. */
 export function admitContent(
-  room: MemberGate,
+  room: AdmittingRoom,
   from: Endpoint,
   receive: (peer: Peer<Fields>) => void,
-  refuse: Arrival['refuse'],
+  refuse: IncomingItem['refuse'],
 ): void {
-  const proceed: Arrival['proceed'] = ({ endpoint, peer }) => {
-    if (lacks(endpoint, DENIED.send)) {
+  const proceed: IncomingItem['proceed'] = ({ member, snapshot }) => {
+    if (lacks(member, DENIED.send)) {
       refuse('not-allowed')
-    } else if (room.members.everyone.includes(endpoint)) {
-      receive(peer as Peer<Fields>)
+    } else if (room.members.current.includes(member)) {
+      receive(snapshot as Peer<Fields>)
     } else {
       refuse('not-in-room')
     }
   }
 
-  room.admit({ from, bytes: 0, followsJoin: true, proceed, refuse })
+  room.gate.admit({ from, size: 0, waitsForJoinEvent: true, proceed, refuse })
 }

@@ -11,11 +11,10 @@ import { CLOSE_TIMEOUT_MS } from '../../../protocol/core/base/timeouts.ts'
 import { ENDED_LINKS_MAX } from '../../../protocol/core/link/limits.ts'
 import type { StreamsMachine } from '../../../protocol/core/streams/machine.ts'
 import type { Endpoint, WaypostStream } from '../base/types.ts'
-import type { ClientParts } from '../client-parts.ts'
 import type { ClientFeatures, StreamShaper } from '../extensions.ts'
 import type { PeerLink } from '../link/peer-link.ts'
-import { LinkStreams, type StreamsListener } from '../streams/link-streams.ts'
-import { Remote } from '../streams/remote.ts'
+import { LinkStreams, type StreamsLink } from '../streams/link-streams.ts'
+import { RemoteEndpoint } from '../streams/remote.ts'
 import type { PeerStream } from '../streams/stream.ts'
 import { Downloads } from './files/receive.ts'
 import { routeStream, type StreamReceivers } from './stream-router.ts'
@@ -26,15 +25,15 @@ const CHANNEL_STREAM = 'waypost/channel'
 
 export type StreamHandler = (stream: WaypostStream, from: Endpoint) => void
 
-export interface StreamsOwner extends StreamReceivers {
-  readonly parts: ClientParts
+/** What streams need from the client. Through its base, that includes its links and channels. */
+export interface StreamsClient extends StreamReceivers {
   /** The receivers of streams by label. Streams with other labels are refused. */
   readonly streamHandlers: Map<string, StreamHandler>
   readonly features: ClientFeatures | undefined
 }
 
 export class ClientStreams {
-  readonly #owner: StreamsOwner
+  readonly #client: StreamsClient
   readonly #streamsByLink = new Map<PeerLink, LinkStreams>()
   /**
    * When a link ends, its streams fail, but we keep the state machine that numbered them. An
@@ -44,15 +43,15 @@ export class ClientStreams {
   readonly #endedMachines = new BoundedMap<string, StreamsMachine>(ENDED_LINKS_MAX)
   readonly #downloads: Downloads
 
-  constructor(owner: StreamsOwner) {
-    this.#owner = owner
-    const { isPersistent, storage, failures } = owner.parts
+  constructor(client: StreamsClient) {
+    this.#client = client
+    const { isPersistent, storage, failures } = client.parts
     const onFailure = failures.reporter('storing an incomplete file')
     this.#downloads = new Downloads(isPersistent && storage ? { storage, onFailure } : undefined)
   }
 
   openForChannel(endpoint: Endpoint): PeerStream {
-    const link = this.#owner.links.to(endpoint)
+    const link = this.#client.links.to(endpoint)
     if (link === undefined) {
       throw notConnectedError()
     }
@@ -83,17 +82,20 @@ export class ClientStreams {
 
   // ---- changes of links, and closing ------------------------------------------------------------
 
-  /** Fails the streams of a link that stays open, but has dropped some of their data. */
+  /**
+   * Fails the streams on both sides of a link that stays open, but has dropped some of their data.
+   */
   failAll(link: PeerLink): void {
     this.#streamsByLink.get(link)?.failAll()
   }
 
-  /** Fails the link's streams. */
+  /** Fails the link's streams on our side. The peer can learn of that only over a later link. */
   linkEnded(link: PeerLink): void {
-    const machine = this.#streamsByLink.get(link)?.detach()
+    const machine = this.#streamsByLink.get(link)?.failAndDetach()
     this.#streamsByLink.delete(link)
 
-    // Only the application's streams need this, and it uses only visible links.
+    // We keep the numbering only for a *visible* link, one that the application may use. The others
+    // serve only features.
     if (machine !== undefined && link.isVisible) {
       this.#endedMachines.set(machineKey(link), machine)
     }
@@ -126,11 +128,11 @@ export class ClientStreams {
     this.#downloads.close(new WaypostError('closed', 'this Waypost is closed'))
 
     const reachable = [...this.#streamsByLink].filter(([link]) => link.isReachable)
-    const notifications = reachable.map(([, streams]) => streams.shutDown())
+    const notifications = reachable.map(([, streams]) => streams.closeAndFlush())
     await withDeadline(Promise.all(notifications), CLOSE_TIMEOUT_MS, () => {})
 
     for (const streams of this.#streamsByLink.values()) {
-      streams.close()
+      streams.dispose()
     }
 
     this.#streamsByLink.clear()
@@ -149,18 +151,18 @@ export class ClientStreams {
     this.#endedMachines.delete(machineKey(link))
 
     // Both ends compare the same two ids, so exactly one of them uses the even stream numbers.
-    const even = this.#owner.parts.identity.connectionId < link.connectionId
-    const streams = new LinkStreams({ peer: link.id, even, machine }, this.#createListener(link))
+    const usesEvenIds = this.#client.parts.identity.connectionId < link.connectionId
+    const streams = new LinkStreams({ peer: link.id, usesEvenIds, machine }, this.#adaptLink(link))
     this.#streamsByLink.set(link, streams)
 
     if (machine !== undefined) {
-      streams.failAll() // The old link could no longer send this notification.
+      streams.notifyOfLostStreams()
     }
 
     return streams
   }
 
-  #createListener(link: PeerLink): StreamsListener {
+  #adaptLink(link: PeerLink): StreamsLink {
     return {
       send: async (message) => {
         const { length } = message
@@ -170,26 +172,26 @@ export class ClientStreams {
         await link.send('streams', message, { timeoutMs: Number.POSITIVE_INFINITY })
         this.#shaper?.countStreamData(link, 'sent', length)
       },
-      requestTurn: (share, bytes) => this.#shaper?.turn(link, share, bytes),
-      remote: new Remote(link, this.#owner.links),
+      waitForBandwidth: (share, bytes) => this.#shaper?.turn(link, share, bytes),
+      remote: new RemoteEndpoint(link, this.#client.links),
       isReachable: () => link.isReachable,
       onStream: (stream) => this.#receiveStream(stream, link),
-      dropped: (reason) => this.#owner.dropped(reason),
+      dropped: (reason) => this.#client.dropped(reason),
     }
   }
 
   get #shaper(): StreamShaper | undefined {
-    return this.#owner.features?.extensions.streamShaper
+    return this.#client.features?.extensions.streamShaper
   }
 
   /** Passes a stream that the peer has opened to the channels, or to the feature with its label. */
   #receiveStream(stream: PeerStream, from: PeerLink): void {
     if (stream.label === CHANNEL_STREAM) {
-      void routeStream(this.#owner, this.#downloads, stream, from)
+      void routeStream(this.#client, this.#downloads, stream, from)
       return
     }
 
-    const handler = this.#owner.streamHandlers.get(stream.label)
+    const handler = this.#client.streamHandlers.get(stream.label)
     if (handler === undefined) {
       return stream.refuse('unwanted')
     }

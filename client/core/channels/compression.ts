@@ -22,10 +22,12 @@ import { nowMs } from '../base/clock.ts'
 import { compress, decompress } from '../base/deflate.ts'
 import { oncePer } from '../base/once-per.ts'
 import { within } from '../base/within.ts'
-import type { ChannelOwner, ReceivedMessage } from './messages.ts'
+import type { ReceivedMessage } from './messages.ts'
+import type { OwnerSendOptions } from './owner.ts'
+import type { SchemaResult } from './run-schema.ts'
 
 /** Smaller messages are sent as they are, because they rarely shrink. */
-const PLAIN_BYTES_MIN = 256
+const COMPRESS_FROM_BYTES = 256
 /**
  * Maximum size of one sender's messages that wait to be decompressed. Further ones are rejected. A
  * link's flow control stays below this limit, so it affects only a flood of unreliable messages.
@@ -34,53 +36,45 @@ const BACKLOG_BYTES_MAX = 32 * MIB
 /** Added to the size of each waiting message, to account for the memory of its bookkeeping. */
 const BACKLOG_OVERHEAD_BYTES = 256
 
-/**
- * Returns the queue that belongs to an object: a channel when we send, and the remote endpoint when
- * we receive. `bytes` counts the received messages that are waiting in it.
- */
-const getQueue = oncePer(() => ({ tasks: new SerialQueue(), bytes: 0 }))
+/** The messages of one sender that wait to be decompressed, and their total size. */
+const backlogOf = oncePer((_sender: object) => ({ queue: new SerialQueue(), bytes: 0 }))
 
 /**
- * Like `owner.send`, but compresses the message first. The time that this takes counts towards the
- * timeout.
+ * Compresses a message, and passes it to `send`. The time that this takes counts towards the
+ * timeout. Unreliable messages need no order, and skip the channel's queue.
  */
 export async function sendCompressed(
-  owner: ChannelOwner,
-  channel: object,
-  ...[bytes, options, ...rest]: Parameters<ChannelOwner['send']>
+  bytes: Uint8Array,
+  options: OwnerSendOptions,
+  queue: SerialQueue,
+  send: (bytes: Uint8Array, options: OwnerSendOptions) => Promise<Via>,
 ): Promise<Via> {
   const { timeoutMs, signal, reliable } = options
   const deadlineMs = nowMs() + (timeoutMs ?? DEFAULT_TIMEOUT_MS)
 
-  // Reliable messages share their channel's queue, which keeps them in order. Unreliable ones need
-  // no order, so each uses a new object as its key and gets a queue of its own.
-  const queueKey = reliable === false ? {} : channel
-  const queue = getQueue(queueKey)
+  const compressAndStartSending = async (callSignal: AbortSignal) => {
+    callSignal.throwIfAborted()
+    const compressed = await compressMessage(bytes)
+    callSignal.throwIfAborted()
 
-  // `within` requires a signal that reports closing. We need none, because `owner.send` rejects by
-  // itself once the room or the client has closed.
-  const neverAborted = new AbortController().signal
-  const limits = { timeoutMs, signal, closed: neverAborted }
+    // The promise is wrapped in an object, so that the queue does not wait for the delivery.
+    const remainingMs = Math.max(1, Math.ceil(deadlineMs - nowMs()))
+    return { sending: send(compressed, { ...options, timeoutMs: remainingMs }) }
+  }
 
-  // `within` enforces the timeout and the signal until the message is handed to `owner.send`.
-  return within('send', limits, async (callSignal) => {
-    return queue.tasks.run(async () => {
-      // The call may time out or be aborted both while it is queued and during compression.
-      const compressed = callSignal.aborted ? bytes : await compressMessage(bytes)
-      callSignal.throwIfAborted()
+  // `send` rejects by itself once its room or client has closed, so `closed` need never abort.
+  const limits = { timeoutMs, signal, closed: new AbortController().signal }
+  const { sending } = await within('send', limits, (callSignal) => {
+    const task = () => compressAndStartSending(callSignal)
+    return reliable === false ? task() : queue.run(task)
+  })
 
-      const remainingMs = Math.max(1, Math.ceil(deadlineMs - nowMs()))
-
-      // The queue waits for a promise that its task returns. We wrap this one in an object, so that
-      // the next message does not have to wait until this one has been delivered.
-      return { sending: owner.send(compressed, { ...options, timeoutMs: remainingMs }, ...rest) }
-    })
-  }).then(({ sending }) => sending)
+  return sending
 }
 
 /** Returns the same bytes if the message is small, or if it does not shrink. */
 async function compressMessage(bytes: Uint8Array): Promise<Uint8Array> {
-  const isSmall = bytes.length < PLAIN_BYTES_MIN
+  const isSmall = bytes.length < COMPRESS_FROM_BYTES
   const message = isSmall ? undefined : decodeMessage(bytes)
   if (message === undefined || !hasContent(message)) {
     return bytes
@@ -96,22 +90,26 @@ async function compressMessage(bytes: Uint8Array): Promise<Uint8Array> {
  * bounds the memory that it can claim. A failure is returned as `{ issues }`, which is how a
  * channel's schema rejects a message too.
  */
-export async function validateCompressed<Result>(
+export async function validateCompressed(
   message: ReceivedMessage<ContentMessage>,
-  validate: (value: unknown) => Result,
-) {
+  validate: (value: unknown) => SchemaResult | Promise<SchemaResult>,
+): Promise<SchemaResult> {
   const body = message.value
-  const queue = getQueue(message.endpoint)
-  if (!(body instanceof Uint8Array) || queue.bytes > BACKLOG_BYTES_MAX) {
-    return { issues: true }
+  if (!(body instanceof Uint8Array)) {
+    return { issues: 'the compressed value does not consist of bytes' }
+  }
+
+  const backlog = backlogOf(message.endpoint)
+  if (backlog.bytes > BACKLOG_BYTES_MAX) {
+    return { issues: 'too many messages are waiting to be decompressed' }
   }
 
   const cost = body.length + BACKLOG_OVERHEAD_BYTES
-  queue.bytes += cost
+  backlog.bytes += cost
 
-  const decompressing = queue.tasks.run(async () => {
+  const decompressing = backlog.queue.run(async () => {
     const plain = await decompress(body, LINK_MESSAGE_BYTES_MAX).finally(() => {
-      queue.bytes -= cost
+      backlog.bytes -= cost
     })
 
     // From now on, the message occupies memory in its decompressed form. Update its size, which is

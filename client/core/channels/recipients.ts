@@ -10,8 +10,10 @@ export function isList(to: To | readonly To[] | undefined): to is readonly To[] 
 
 /** Returns the names of a recipient's tab, peer and user, as far as it has them, in that order. */
 function namesFromNarrowest(to: To): string[] {
-  const { connectionId, id, userId } = parseRecipient(to)
-  const names = [connectionId, id, userId && `user ${userId}`]
+  const { connectionId: tabId, id: peerId, userId } = parseRecipient(to)
+
+  // Applications choose their user ids. The prefix keeps them apart from the other two kinds.
+  const names = [tabId, peerId, userId && `user ${userId}`]
   return names.filter((name) => name !== undefined)
 }
 
@@ -35,32 +37,38 @@ export function distinctRecipients(to: To | readonly To[]): To[] {
 }
 
 /**
+ * Leaves out the sender, unless the list names nobody else. The call would then succeed although
+ * the message went nowhere, so we keep the sender, and let the send fail.
+ */
+function withoutSelfUnlessAlone(recipients: To[], isSelf?: (to: To) => boolean): To[] {
+  const others = recipients.filter((to) => !isSelf?.(to))
+  return others.length > 0 ? others : recipients
+}
+
+/**
  * Starts `send` for all distinct recipients at once, and waits for every outcome. If any of them
- * has failed, it rejects with an error that lists them.
- *
- * It skips the sender, as `isSelf` identifies it, unless the list names nobody else. The call would
- * then succeed although the message went nowhere, so we let `send` refuse it.
+ * has failed, it rejects with an error that lists the failures. An invalid argument is a mistake in
+ * the whole call, so if that is the first failure, it rejects with that error as it is.
  */
 export async function sendToEach<Result>(
   list: readonly To[],
   send: (to: To) => Promise<Result>,
-  isSelf?: (to: To) => boolean | undefined,
+  isSelf?: (to: To) => boolean,
 ): Promise<Result[]> {
-  const listed = distinctRecipients(list)
-  const others = listed.filter((to) => !isSelf?.(to))
-  const recipients = others.length > 0 ? others : listed
-
+  const recipients = withoutSelfUnlessAlone(distinctRecipients(list), isSelf)
   const sendings = recipients.map(send)
   const outcomes = await Promise.allSettled(sendings)
 
   const failures = outcomes.flatMap((outcome, index) =>
     outcome.status === 'rejected' ? { to: recipients[index], error: outcome.reason } : [],
   )
+  if (failures.length === 0) {
+    return Promise.all(sendings)
+  }
+
   const cause = failures[0]?.error
   if (!(cause instanceof WaypostError)) {
-    // Either nothing has failed, and this resolves to the results, or an argument was invalid, and
-    // this rejects with that error as it is.
-    return Promise.all(sendings)
+    throw cause
   }
 
   const problem = `${failures.length} of ${recipients.length} recipients failed: ${cause.message}`

@@ -1,6 +1,8 @@
 // Matches incoming replies to our requests, and sends our replies to the requests of peers. A
-// requester that stops waiting sends a cancellation, which aborts the signal that the listeners
-// got.
+// requester that stops waiting sends a cancellation, which aborts the signal of the listeners.
+//
+// No listener sees a reply or a cancellation, so we acknowledge those at once, by calling
+// `handling.finish()`.
 
 import { BoundedMap } from '../../../protocol/core/base/bounded-map.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
@@ -16,12 +18,8 @@ import type { CallOptions } from '../api.ts'
 import { setDeadline } from '../base/deadline.ts'
 import { cancellations, FAILED, report } from '../base/listeners.ts'
 import type { Endpoint } from '../base/types.ts'
-import {
-  type ChannelMessage,
-  type ChannelOwner,
-  checkSize,
-  type ReceivedMessage,
-} from './messages.ts'
+import { type ChannelMessage, checkSize, type ReceivedMessage } from './messages.ts'
+import type { ChannelOwner } from './owner.ts'
 
 /**
  * Reports an error that a request's listener has thrown. Throwing is a normal way to decline a
@@ -53,12 +51,12 @@ interface PendingRequest {
  */
 const EARLY_CANCELLATIONS_MAX = 1_000
 
-/**
- * Identifies a peer's request. Without a number, the result is the prefix of all of the endpoint's
- * keys.
- */
-const requestKey = ({ id, connectionId }: Endpoint, requestNumber: unknown = '') =>
-  `${id} ${connectionId} ${requestNumber}`
+/** An endpoint is one running client of a peer. */
+const endpointKey = ({ id, connectionId }: Endpoint) => `${id} ${connectionId} `
+
+/** Identifies a peer's request. The result begins with the key of its endpoint. */
+const requestKey = (endpoint: Endpoint, requestNumber: number) =>
+  endpointKey(endpoint) + requestNumber
 
 export class Requests {
   readonly #owner: ChannelOwner
@@ -99,6 +97,8 @@ export class Requests {
     } catch (error) {
       const { code } = error as WaypostError
       const hasGivenUp = code === 'aborted' || code === 'timeout'
+
+      // On a private route, which carries few messages, a cancellation is not worth sending.
       if (hasGivenUp && !this.#owner.cancelsSilently) {
         this.#send(endpoint, { kind: 'cancel', requestNumber })
       }
@@ -111,15 +111,12 @@ export class Requests {
   }
 
   /** Settles our request with the peer's reply. */
-  settle(reply: ReceivedMessage<ReplyMessage>): void {
+  onReply(reply: ReceivedMessage<ReplyMessage>): void {
     const { endpoint, requestNumber, hasFailed, value, handling } = reply
     handling.finish()
 
     const request = this.#outgoing.get(requestNumber)
-    const isFromAddressee =
-      request?.endpoint.id === endpoint.id &&
-      request.endpoint.connectionId === endpoint.connectionId
-    if (!isFromAddressee) {
+    if (request === undefined || endpointKey(request.endpoint) !== endpointKey(endpoint)) {
       return this.#owner.dropped('stale')
     }
 
@@ -134,7 +131,7 @@ export class Requests {
   // ---- the requests of peers --------------------------------------------------------------------
 
   /** Starts tracking a peer's request, and returns the signal for its listeners. */
-  begin({ endpoint, requestNumber }: ReceivedMessage<Request>): AbortSignal {
+  onRequest({ endpoint, requestNumber }: ReceivedMessage<Request>): AbortSignal {
     const key = requestKey(endpoint, requestNumber)
     const controller = new AbortController()
 
@@ -153,14 +150,14 @@ export class Requests {
   }
 
   /** Handles a peer's cancellation of its request. */
-  cancel({ endpoint, requestNumber, handling }: ReceivedMessage<Cancel>): void {
+  onCancel({ endpoint, requestNumber, handling }: ReceivedMessage<Cancel>): void {
     handling.finish()
 
     const key = requestKey(endpoint, requestNumber)
     if (this.#incoming.has(key)) {
       this.#abort(key, 'aborted', 'the peer has stopped waiting for an answer')
     } else {
-      // The request may still be on its way. `begin` then finds it cancelled.
+      // The request may still be on its way. `onRequest` then finds it cancelled.
       this.#cancelledEarly.set(key, true)
     }
   }
@@ -176,20 +173,20 @@ export class Requests {
    * Replies to a request with the first listener result that is not undefined. `results` has one
    * entry for each listener, which is `FAILED` if it threw.
    */
-  reply(message: ChannelMessage<unknown, Request>, results: readonly unknown[]): void {
+  sendReply(message: ChannelMessage<unknown, Request>, results: readonly unknown[]): void {
     const { endpoint, requestNumber, signal } = message
     if (signal?.aborted) {
       return
     }
 
     this.forget(message)
-    const reply = results.find((result) => result !== undefined && result !== FAILED)
+    const value = results.find((result) => result !== undefined && result !== FAILED)
 
     // A listener that threw fails the request only if no other listener has an answer.
-    const hasFailed = reply === undefined && results.includes(FAILED)
+    const hasFailed = value === undefined && results.includes(FAILED)
 
     try {
-      this.#send(endpoint, { kind: 'reply', requestNumber, hasFailed, value: reply })
+      this.#send(endpoint, { kind: 'reply', requestNumber, hasFailed, value })
     } catch (error) {
       // The listener returned something that cannot be sent, so the request fails.
       this.#send(endpoint, { kind: 'reply', requestNumber, hasFailed: true })
@@ -203,7 +200,7 @@ export class Requests {
    */
   #send(to: Endpoint, body: ReplyMessage | Cancel): void {
     const bytes = encodeMessage(this.#owner.room, body)
-    checkSize('reply', bytes, {})
+    checkSize('reply', bytes) // Only a reply can be too large.
 
     // If the peer is gone, the request has already ended on its side.
     this.#owner
@@ -214,15 +211,15 @@ export class Requests {
   // ---- ending requests in both directions -------------------------------------------------------
 
   endpointLeft(departed: Endpoint): void {
-    const prefix = requestKey(departed)
+    const departedKey = endpointKey(departed)
     for (const { endpoint, reject } of this.#outgoing.values()) {
-      if (requestKey(endpoint) === prefix) {
+      if (endpointKey(endpoint) === departedKey) {
         reject(new WaypostError('peer-unreachable', 'request: the peer left before it answered'))
       }
     }
 
     for (const key of this.#incoming.keys()) {
-      if (key.startsWith(prefix)) {
+      if (key.startsWith(departedKey)) {
         this.#abort(key, 'peer-unreachable', 'the peer has left')
       }
     }

@@ -2,24 +2,27 @@
 // send there. The channel belongs to a room, or to the client itself. The rules are the same as for
 // messages.
 
+import { WireError } from '../../../protocol/core/base/bytes.ts'
 import type { DropReason } from '../../../protocol/core/base/drops.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import type { Contact, Fields, Peer } from '../api.ts'
+import type { ClientParts } from '../client-parts.ts'
 import type { Links } from '../link/links.ts'
 import type { PeerLink } from '../link/peer-link.ts'
 import type { PeerStream } from '../streams/stream.ts'
-import { admitContent, type MemberGate } from './admit-content.ts'
+import { type AdmittingRoom, admitContent } from './admit-content.ts'
 import type { Downloads } from './files/receive.ts'
 import { mayUseClientChannels, NO_ROOM } from './messages.ts'
 import { type IncomingStream, receiveStream } from './transfers.ts'
 import { passToChannel, type StreamChannels } from './waiting-streams.ts'
 
-interface RoomReceiver extends MemberGate {
+interface RoomReceiver extends AdmittingRoom {
   readonly channels: StreamChannels<Peer<Fields>>
 }
 
 /** The parts of a client to which a stream can go. */
 export interface StreamReceivers {
+  readonly parts: ClientParts
   readonly links: Links
   readonly channels: StreamChannels<Contact>
   /** The application's rooms, by name. */
@@ -39,14 +42,7 @@ export async function routeStream(
   try {
     incoming = await receiveStream(stream, (offer) => downloads.receiveOffer(stream, from, offer))
   } catch (error) {
-    // If the stream itself has failed, its sender already knows the cause.
-    const hasStreamFailed = error instanceof WaypostError
-    if (!hasStreamFailed) {
-      client.dropped('malformed')
-      stream.refuse('malformed')
-    }
-
-    return
+    return onHeaderFailure(client, stream, error)
   }
 
   // A blocked peer gets the same refusal as a peer that shares no room with us.
@@ -57,6 +53,22 @@ export async function routeStream(
   } else {
     routeToRoom(client, incoming, from)
   }
+}
+
+function onHeaderFailure(client: StreamReceivers, stream: PeerStream, error: unknown): void {
+  // If the stream itself has failed, its sender already knows the cause.
+  if (error instanceof WaypostError) {
+    return
+  }
+
+  const isPeersFault = error instanceof RangeError || error instanceof WireError
+  if (isPeersFault) {
+    client.dropped('malformed')
+  } else {
+    client.parts.failures.reporter('receiving a stream')(error)
+  }
+
+  stream.refuse('malformed')
 }
 
 function routeToClient(client: StreamReceivers, incoming: IncomingStream, from: PeerLink): void {

@@ -16,7 +16,8 @@ import type { Endpoint } from '../base/types.ts'
 import type { CallLimits } from '../base/within.ts'
 import { abortedError } from '../streams/reset-codes.ts'
 import type { PeerStream } from '../streams/stream.ts'
-import { type ChannelOwner, NO_ROOM } from './messages.ts'
+import { NO_ROOM } from './messages.ts'
+import type { ChannelOwner } from './owner.ts'
 
 /**
  * A header holds the names of a room, a channel and a file, and the file's metadata. A stream with
@@ -43,20 +44,20 @@ export interface IncomingStream {
   readonly stream: PeerStream
 }
 
-/** The fields that an `IncomingStream` has if it carries a file. */
-export type FileFields = Pick<IncomingStream, 'file' | 'resume'>
+/** What the offer of a file turns out to be: either a new `file`, or one to `resume`. */
+export type OfferResult = Pick<IncomingStream, 'file' | 'resume'>
 
 /** The room or client to which the channel belongs. */
 export type TransferOwner = Pick<
   ChannelOwner,
-  'room' | 'listEveryone' | 'findEndpoint' | 'checkRight' | 'openStream'
+  'room' | 'listEveryone' | 'findEndpoint' | 'assertMaySend' | 'openStream'
 >
 
 /** Implements `channel.open()`. Resolves when the peer has accepted the stream. */
 export async function openStream(
   owner: TransferOwner,
   channel: string,
-  options: StreamOptions & { readonly to: To } = {} as never,
+  options: StreamOptions & { readonly to?: To } = {},
 ): Promise<ByteStream> {
   checkOptions('open', options, ['to', 'share', 'timeoutMs', 'signal'])
   checkChoice('open: share', options.share ?? 'bulk', SHARES)
@@ -91,7 +92,7 @@ export function notConnectedError(options: { readonly cause?: unknown } = {}): W
 
 /** Returns the endpoint to which a transfer goes. Throws if there is none, or we may not send. */
 export function findRecipient(owner: TransferOwner, to: To): Endpoint {
-  owner.checkRight(to)
+  owner.assertMaySend(to)
 
   try {
     return owner.findEndpoint(to)
@@ -111,10 +112,14 @@ export async function openWithHeader(
   { channel, offer }: { readonly channel: string; readonly offer?: object },
   limits: Pick<CallLimits, 'timeoutMs' | 'signal'>,
 ): Promise<PeerStream> {
-  owner.checkRight(endpoint)
+  // `to` may have named a user. Only now do we know the key that the stream goes to.
+  owner.assertMaySend(endpoint)
   checkSignal(limits.signal)
 
-  const header = offer === undefined ? [owner.room, channel] : [owner.room, channel, offer]
+  const isFile = offer !== undefined
+  const header = isFile ? [owner.room, channel, offer] : [owner.room, channel]
+
+  // Only a file's metadata can fail to encode, so that is how an error names the value.
   const bytes = encodeCbor(header, 'file')
   if (LENGTH_BYTES + bytes.length > HEADER_BYTES_MAX) {
     throw new WaypostError('too-large', "the file's name and metadata are too long", {
@@ -123,8 +128,8 @@ export async function openWithHeader(
   }
 
   const stream = await owner.openStream(endpoint)
-  stream.assign(owner.room, offer === undefined ? 'channel' : 'file')
-  stream.limit(limits)
+  stream.bindToRoom(owner.room, { isFile })
+  stream.applyCallLimits(limits)
 
   const length = Uint8Array.of(bytes.length >> 8, bytes.length & 0xff)
   const writer = stream.writable.getWriter()
@@ -136,18 +141,31 @@ export async function openWithHeader(
 
 /**
  * Reads the header of a stream. Rejects with a WaypostError if the stream fails first, and with
- * another error if the header is invalid.
+ * a RangeError or a WireError if the header is invalid.
  */
 export async function receiveStream(
   stream: PeerStream,
-  readOffer: (offer: unknown) => Promise<FileFields>,
+  readOffer: (offer: unknown) => Promise<OfferResult>,
 ): Promise<IncomingStream> {
-  const reader = stream.readable.getReader()
-  let bytes = new Uint8Array()
-  let headerEnd = HEADER_BYTES_MAX // Until we have read the header's length.
+  const [room, channel, offer] = decodeCbor(await readHeader(stream))
+  if (typeof room !== 'string' || typeof channel !== 'string') {
+    throw new RangeError('the header names no room and channel')
+  }
 
-  while (bytes.length < headerEnd) {
-    const chunk = await stream.watch(reader.read(), 'the peer sent no header', {
+  const isFile = offer !== undefined
+  stream.bindToRoom(room, { isFile })
+
+  const offerResult = isFile ? await readOffer(offer) : {}
+  return { room, channel, stream, ...offerResult }
+}
+
+/** Resolves to the header's CBOR. The stream's `readable` then begins after the header. */
+async function readHeader(stream: PeerStream): Promise<Uint8Array> {
+  const reader = stream.readable.getReader()
+  let bytes: Uint8Array = new Uint8Array()
+
+  while (!isCompleteHeader(bytes)) {
+    const chunk = await stream.failIfStalled(reader.read(), 'the peer sent no header', {
       expectsData: true,
     })
     if (chunk.done) {
@@ -155,32 +173,27 @@ export async function receiveStream(
     }
 
     bytes = concat([bytes, chunk.value])
-
-    if (bytes.length >= LENGTH_BYTES) {
-      const [high = 0, low = 0] = bytes
-      headerEnd = LENGTH_BYTES + (high << 8) + low
-    }
-
-    // The opener may send nothing after the header until we have accepted the stream.
-    const hasSentTooMuch = bytes.length > headerEnd
-    if (headerEnd > HEADER_BYTES_MAX || hasSentTooMuch) {
-      throw new RangeError('the header is too long')
-    }
   }
 
-  stream.continueAfter(reader)
+  stream.renewReadable(reader)
+  return bytes.subarray(LENGTH_BYTES)
+}
 
-  const [room, channel, offer] = decodeCbor(bytes.subarray(LENGTH_BYTES))
-  if (typeof room !== 'string' || typeof channel !== 'string') {
-    throw new RangeError('the header names no room and channel')
+/** Returns false if more bytes are needed. Throws if they cannot be the start of a valid stream. */
+function isCompleteHeader(bytes: Uint8Array): boolean {
+  const [high, low] = bytes
+  if (high === undefined || low === undefined) {
+    return false
   }
 
-  if (offer === undefined) {
-    stream.assign(room, 'channel')
-    return { room, channel, stream }
+  const headerEnd = LENGTH_BYTES + (high << 8) + low
+  if (headerEnd > HEADER_BYTES_MAX) {
+    throw new RangeError('the header is too long')
   }
 
-  stream.assign(room, 'file')
-  const fileFields = await readOffer(offer)
-  return { room, channel, stream, ...fileFields }
+  if (bytes.length > headerEnd) {
+    throw new RangeError('the peer sent data before we accepted its stream')
+  }
+
+  return bytes.length === headerEnd
 }

@@ -77,7 +77,7 @@ class WaitingStreams<From> {
     for (const waiting of this.#streams.splice(0)) {
       const { incoming, from } = waiting
       const { stream, file } = incoming
-      if (stream.hasFailed) {
+      if (stream.readError !== undefined) {
         stream.reset()
       } else if (!this.#listeners.has(file ? 'file' : 'stream')) {
         this.#streams.push(waiting)

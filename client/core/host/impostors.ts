@@ -46,7 +46,7 @@ export function checkForImpostor(client: WaypostClient, room: Relay, member: Kno
 
   // Update which members the application sees. We defer that, because the room may be in the middle
   // of announcing its members.
-  queueMicrotask(() => client.views.get(room.name)?.refilter())
+  queueMicrotask(() => client.views.get(room.name)?.tracker.refilter())
 }
 
 /**
@@ -64,7 +64,7 @@ export function updateUnapproved(client: WaypostClient, room: string, member: Kn
 /** Returns a room's update function. However often that is called, it runs once per microtask. */
 const getUpdater = /* @__PURE__ */ oncePer((view: RoomView) =>
   oncePerMicrotask(() => {
-    const unapproved = view.active.members
+    const unapproved = view.activeRoom.members
       .filter(({ access }) => access?.isImpostor)
       .map(({ id, connectionId, access }) => ({ id, connectionId, userId: access?.statedUserId }))
 

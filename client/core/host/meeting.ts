@@ -132,7 +132,7 @@ export class Meeting {
   async wait(signal?: AbortSignal): Promise<void> {
     const deadlineMs = nowMs() + JOIN_WITHIN_MS
     try {
-      await this.#room.wait(signal, JOIN_WITHIN_MS)
+      await this.#room.waitUntilJoined(signal, JOIN_WITHIN_MS)
     } catch (error) {
       // Our room also closes if the application joins the same one. We then wait for that instead.
       if (this.#applicationRoom === undefined) {
@@ -140,7 +140,7 @@ export class Meeting {
       }
     }
 
-    await this.#applicationRoom?.wait(signal, deadlineMs - nowMs())
+    await this.#applicationRoom?.waitUntilJoined(signal, deadlineMs - nowMs())
   }
 
   /** The room of the same name that the application has joined, if it has replaced ours. */

@@ -81,12 +81,12 @@ export function createRoomAccess(client: WaypostClient, name: string, isOpen = t
     name,
     waypost: client.api,
     get members() {
-      return view?.members.everyone ?? []
+      return view?.members.current ?? []
     },
     isCutOff: ({ connectionId }) => !getMachine()?.canReach(connectionId),
     password: client.rooms.get(name)?.password,
     requireSend: () => getMachine()?.roster.requireRight(client.parts.identity, 'send'),
-    exclude: (isExcluded) => view?.exclude(isExcluded),
+    exclude: (isExcluded) => view?.tracker.exclude(isExcluded),
     emitFrom: (member, emit) => {
       if (view !== undefined) {
         const refuse = () => client.dropped('not-allowed')
@@ -95,11 +95,11 @@ export function createRoomAccess(client: WaypostClient, name: string, isOpen = t
     },
     // The event passes through the same queue as the member's messages, so it follows its `join`.
     emitAbout: (member, emit) =>
-      view?.admit({
+      view?.gate.admit({
         from: member,
-        bytes: 0,
-        followsJoin: true,
-        proceed: ({ peer }) => emit(view.shared, peer as Peer<Fields>),
+        size: 0,
+        waitsForJoinEvent: true,
+        proceed: ({ snapshot }) => emit(view.shared, snapshot as Peer<Fields>),
         refuse: () => {}, // The application does not see this member.
       }),
   }

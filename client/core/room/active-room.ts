@@ -1,11 +1,11 @@
 // A room that this client is in, from the start of the join until its socket has closed. It owns
-// the room's connection (room-connection.ts), and gives each member that appears there a link.
+// the room's connection (room-connection.ts). If the application has joined the room, the
+// connection's events also go to a *view* (room-view.ts), which is behind the public `Room`. A room
+// that only features have joined has no view.
 //
-// If the application has joined the room, its events also go to a *view* (room-view.ts), which is
-// behind the public `Room`. A room that only features have joined has no view.
-//
-// `state` goes from `connecting` to `connected`, alternates with `reconnecting`, and ends as
-// `closed`. In any state we may also be *leaving*, while our last messages are being delivered.
+// We have *entered* the room once the edge has listed its members and any password is confirmed.
+// `state` is `connecting` until then, alternates between `connected` and `reconnecting`, and ends
+// as `closed`. `leave()` does not change it until our last messages have been delivered.
 
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { isReservedName } from '../../../protocol/core/base/names.ts'
@@ -24,19 +24,17 @@ import type { HandleState } from '../api.ts'
 import { setDeadline } from '../base/deadline.ts'
 import { loadCode } from '../base/lazy-code.ts'
 import type { RoomStatus } from '../base/status-report.ts'
-import type { Endpoint } from '../base/types.ts'
 import { toRoomError } from '../edge/socket-error.ts'
 import type { PeerLink } from '../link/peer-link.ts'
-import type { ClientServices } from './client-services.ts'
+import type { DeferredKeySession } from './deferred-key-session.ts'
 import type { Membership } from './key-session-types.ts'
 import { slowPasswordError, wrongPasswordError } from './password-errors.ts'
 import type { PasswordFilter } from './password-filter.ts'
 import { RoomConnection, type RoomConnectionOptions } from './room-connection.ts'
+import { type LinkingClient, updateLinks } from './room-links.ts'
 
-export interface ActiveRoomOwner extends ClientServices {
+export interface ActiveRoomOwner extends LinkingClient {
   readonly allRooms: Set<ActiveRoom>
-  /** Checks the member's key against its user. This must precede any use of its access. */
-  checkUser(room: RoomConnection, member: KnownMember): void
   readonly streams:
     | { closeRoom(room: string): Promise<void>; failAll(link: PeerLink): void }
     | undefined
@@ -53,25 +51,19 @@ export interface ActiveRoomOwner extends ClientServices {
 export interface ApplicationView {
   /** Resolves when the members that were in the room before us are listed. */
   readonly ready: Promise<void>
+  /** Receives the members' requests for the room's key, also while we are leaving. */
+  readonly keys: DeferredKeySession
   /** Receives the events about members and messages, after the links have been updated. */
   onEvent(event: RoomEvent): void
-  /** If the room closed although we did not leave it, `error` is the cause. */
+  /** `error` is the cause if the connection has ended although we did not leave the room. */
   stateChanged(state: HandleState, error?: WaypostError): void
   /** The socket has closed for good, so nothing more can be sent. */
-  stopSending(error: WaypostError): void
-  /** Receives a member's request for the room's key, or its answer to ours. */
-  receiveKeyMessage(from: Endpoint, message: Uint8Array): void
+  onSocketEnded(error: WaypostError): void
 }
 
 /** Without credentials, we join as a guest, who has no presence and does not get the room key. */
 export interface ActiveRoomOptions extends Partial<RoomConnectionOptions> {
   readonly password?: string | undefined
-}
-
-interface Leaving {
-  readonly finished: Promise<void>
-  /** True if the client has joined a room of this name again in the meantime. */
-  isReplaced?: boolean
 }
 
 export class ActiveRoom {
@@ -81,13 +73,16 @@ export class ActiveRoom {
   readonly #credentials: Uint8Array
   readonly #owner: ActiveRoomOwner
   #state: HandleState = 'connecting'
-  #leaving: Leaving | undefined
+  /** Set by `leave()`. Resolves when our last messages have been delivered. */
+  #leaving: Promise<void> | undefined
+  /** True if the client has joined a room of this name again while we are leaving. */
+  #isReplaced = false
   #view: ApplicationView | undefined
   /** Hides the members that lack our password. Undefined until the password's key is derived. */
   #passwordFilter: PasswordFilter | undefined
   /** Settles when we have entered the room for the first time, or cannot. */
   readonly #entering = Promise.withResolvers<void>()
-  /** Number of `join()` calls that are waiting for that. */
+  /** How many calls of `waitUntilJoined` have not timed out or been aborted. */
   #waitingCalls = 0
 
   constructor(
@@ -117,7 +112,7 @@ export class ActiveRoom {
     )
 
     owner.allRooms.add(this)
-    this.#entering.promise.catch(() => {}) // The error is reported to each caller of `wait()`.
+    this.#entering.promise.catch(() => {}) // `waitUntilJoined` reports the error.
   }
 
   get state(): HandleState {
@@ -135,7 +130,7 @@ export class ActiveRoom {
   /** All other endpoints in the room. */
   get members(): readonly KnownMember[] {
     const members = [...this.connection.machine.roster.members()]
-    return members.filter((member) => this.#passwordFilter?.isProven(member) ?? true)
+    return members.filter((member) => this.#passwordFilter?.isVisible(member) ?? true)
   }
 
   get status(): RoomStatus {
@@ -150,8 +145,12 @@ export class ActiveRoom {
 
   // ---- joining ----------------------------------------------------------------------------------
 
-  /** Starts joining. A `hello` is our first handshake message, which then travels with the join. */
-  start(view?: ApplicationView, hello?: Promise<Hello>): void {
+  /**
+   * Starts joining. A `hello` is our first handshake message, which then travels with the join. A
+   * room with a password takes none, because its members must prove the password before a
+   * handshake.
+   */
+  start(view?: ApplicationView, hello?: Promise<Hello | undefined>): void {
     this.#view = view
 
     if (this.password === undefined) {
@@ -163,11 +162,13 @@ export class ActiveRoom {
 
   async #startWithPassword(): Promise<void> {
     const code = await loadCode(() => import('./password-filter.ts'))
+
+    // This adds our proof of the password to the connection's credentials, and sets its filter.
     this.#passwordFilter = await code.protectRoom(this, this.#owner)
     await this.connection.start()
   }
 
-  /** Abandons the join with the given error. */
+  /** Gives up before we have entered the room. The callers of `waitUntilJoined` get the error. */
   fail(error: unknown): void {
     this.#entering.reject(error)
     this.#setState('closed')
@@ -175,30 +176,25 @@ export class ActiveRoom {
   }
 
   /**
-   * Resolves when we are in the room. Each caller has its own timeout and signal, and the join is
-   * cancelled once no caller is waiting.
+   * Resolves when we have entered the room, and the view has listed the members. Each caller has
+   * its own timeout and signal. If all of them give up before we have entered, we leave.
    */
-  wait(signal: AbortSignal | undefined, timeoutMs: number): Promise<void> {
+  waitUntilJoined(signal: AbortSignal | undefined, timeoutMs: number): Promise<void> {
     const { promise, resolve, reject } = Promise.withResolvers<void>()
     this.#waitingCalls++
 
     const cancelDeadline = setDeadline({ timeoutMs, signal }, (reason) => {
-      if (reason === 'timeout' && this.#state === 'connected') {
-        // We are in the room, and were only waiting for the presence of some members. They will
-        // cause `join` events instead.
-        resolve()
-      } else if (reason === 'timeout') {
-        reject(this.#timeoutError(timeoutMs))
-      } else {
+      if (reason === 'aborted') {
         const message = `joining '${this.name}' was aborted`
         reject(new WaypostError(reason, message, { cause: signal?.reason }))
+      } else if (this.#state === 'connected') {
+        // Only some members' presence is missing. They will cause `join` events instead.
+        resolve()
+      } else {
+        reject(this.#timeoutError(timeoutMs))
       }
 
-      this.#waitingCalls--
-
-      if (this.#waitingCalls === 0 && this.#state === 'connecting') {
-        void this.leave()
-      }
+      this.#onCallGaveUp()
     })
 
     void this.#entering.promise
@@ -209,16 +205,25 @@ export class ActiveRoom {
     return promise
   }
 
+  #onCallGaveUp(): void {
+    this.#waitingCalls--
+
+    // Once we have entered the room, it is up to the callers to leave it.
+    if (this.#waitingCalls === 0 && this.#state === 'connecting') {
+      void this.leave()
+    }
+  }
+
   /** A join that has timed out was held up either by its password or by the edge. */
   #timeoutError(timeoutMs: number): WaypostError {
-    const { problem, edge } = this.connection
+    const { disconnectCause, edge } = this.connection
     const isPreparingPassword = this.password !== undefined && this.#passwordFilter === undefined
-    if (isPreparingPassword && !problem) {
+    if (isPreparingPassword && !disconnectCause) {
       return slowPasswordError(this.name)
     }
 
     const passwordError = this.#passwordFilter?.explainTimeout(timeoutMs)
-    return passwordError ?? toRoomError('unreachable', this.name, problem, edge)
+    return passwordError ?? toRoomError('unreachable', this.name, disconnectCause, edge)
   }
 
   // ---- leaving ----------------------------------------------------------------------------------
@@ -229,25 +234,23 @@ export class ActiveRoom {
    */
   leave(sending?: Promise<unknown>): Promise<void> {
     if (this.#leaving === undefined) {
-      this.#leaving = { finished: this.#leave(sending) }
-      this.#owner.roomLeft(this, this.#leaving.finished)
+      this.#leaving = this.#leave(sending)
+      this.#owner.roomLeft(this, this.#leaving)
     }
 
-    return this.#leaving.finished
+    return this.#leaving
   }
 
   /** Called when the client joins the same room again while we are leaving. */
   markReplaced(): void {
-    if (this.#leaving !== undefined) {
-      this.#leaving.isReplaced = true
-    }
-
+    this.#isReplaced = true
     this.#avoidReconnectingIfReplaced()
   }
 
   /** If we reconnected, the edge would close the socket of the room that has replaced us. */
   #avoidReconnectingIfReplaced(): void {
-    if (this.#leaving?.isReplaced && this.connection.machine.state !== 'joined') {
+    const hasSocket = this.connection.machine.state === 'joined'
+    if (this.#isReplaced && !hasSocket) {
       this.connection.dispatch({ kind: 'leave' })
     }
   }
@@ -278,30 +281,14 @@ export class ActiveRoom {
       case 'drop':
         return this.#owner.dropped(event.reason)
       default:
-        this.#updateLinks(event)
+        updateLinks(this.#owner, this, event)
         return this.#view?.onEvent(event)
-    }
-  }
-
-  #updateLinks(event: RoomEvent): void {
-    switch (event.kind) {
-      case 'arrived':
-        return this.#onArrived(event)
-      case 'departed':
-        return this.#onDeparted(event)
-      case 'entryChanged':
-        return this.#owner.checkUser(this.connection, event.member)
-      case 'returned':
-      case 'reachChanged':
-        return this.#owner.links.roomChanged(event.member.connectionId)
-      case 'received':
-        return this.#onReceived(event)
     }
   }
 
   #onEntered({ isRejoin }: RoomEventOf<'entered'>): void {
     const isFirstJoinWithoutPassword = !isRejoin && this.password === undefined
-    if (isFirstJoinWithoutPassword && this.#needsPassword()) {
+    if (isFirstJoinWithoutPassword && isProtectedByPassword(this)) {
       return this.fail(wrongPasswordError(this.name))
     }
 
@@ -315,20 +302,6 @@ export class ActiveRoom {
     this.#entering.resolve()
   }
 
-  /**
-   * Called when we have joined without a password, to find out whether the room has one. It counts
-   * as protected only if every member has a password, and at least one of them is connected.
-   * Otherwise a single member could lock an open room. The rooms of features have no password.
-   */
-  #needsPassword(): boolean {
-    const { members } = this
-    return (
-      !isReservedName(this.name) &&
-      members.some(({ attendance }) => attendance === 'present') &&
-      members.every(({ credentials }) => hasPasswordProof(credentials))
-    )
-  }
-
   #onInterrupted(): void {
     this.#avoidReconnectingIfReplaced()
     this.#owner.links.roomChanged()
@@ -336,34 +309,11 @@ export class ActiveRoom {
     if (this.#state === 'connected') {
       this.#setState('reconnecting')
     } else {
-      // We had not finished entering, so the room's state does not change. The view must still
-      // learn that the members listed so far are out of reach.
+      // We had not entered yet, so the state stays the same. The view must still learn that the
+      // members listed so far are out of reach.
       for (const member of this.members) {
         this.#view?.onEvent({ kind: 'reachChanged', member })
       }
-    }
-  }
-
-  #onArrived({ member, hello }: RoomEventOf<'arrived'>): void {
-    this.#owner.checkUser(this.connection, member)
-
-    const isVisible = this.#view !== undefined
-    const link = this.#owner.links.arrived(this.connection, member, isVisible)
-    if (hello !== undefined) {
-      link.receiveHello(this.connection, hello)
-    }
-  }
-
-  #onDeparted({ member, departure }: RoomEventOf<'departed'>): void {
-    this.#owner.links.departed(this.connection, member, departure)
-  }
-
-  #onReceived({ frameKind, member, payload }: RoomEventOf<'received'>): void {
-    const link = this.#owner.links.all.get(member.connectionId)
-    if (frameKind === 'relay') {
-      link?.receiveRelayed(this.connection, payload)
-    } else if (frameKind === 'signal') {
-      link?.receiveSignal(payload)
     }
   }
 
@@ -378,11 +328,16 @@ export class ActiveRoom {
 
   #onEnded(endReason: EndReason): void {
     // If our own later join has replaced the socket, we have simply left.
-    const reason = this.#leaving?.isReplaced && endReason === 'superseded' ? 'left' : endReason
-    const error = toRoomError(reason, this.name, this.connection.problem, this.connection.edge)
+    const reason = this.#isReplaced && endReason === 'superseded' ? 'left' : endReason
+    const error = toRoomError(
+      reason,
+      this.name,
+      this.connection.disconnectCause,
+      this.connection.edge,
+    )
 
     this.#entering.reject(error)
-    this.#view?.stopSending(error)
+    this.#view?.onSocketEnded(error)
     this.#setState('closed', reason === 'left' ? undefined : error)
 
     // The room has ended without `leave`, which would have closed its streams.
@@ -392,4 +347,16 @@ export class ActiveRoom {
 
     this.#owner.roomEnded(this)
   }
+}
+
+/**
+ * A room counts as protected only if every member has a password, and at least one of them is
+ * connected. Otherwise a single member could lock an open room. Features' rooms have no password.
+ */
+function isProtectedByPassword({ name, members }: ActiveRoom): boolean {
+  return (
+    !isReservedName(name) &&
+    members.some(({ attendance }) => attendance === 'present') &&
+    members.every(({ credentials }) => hasPasswordProof(credentials))
+  )
 }

@@ -7,7 +7,10 @@ import type { ClientFeatures } from '../extensions.ts'
 import type { Links } from '../link/links.ts'
 import type { RoomView } from './room-view.ts'
 
-/** Each storage key consists of this prefix and the id of a blocked peer. */
+/**
+ * Each storage key consists of this prefix and the id of a blocked peer. client/finish-startup.ts
+ * reads the keys back when the client starts.
+ */
 export const BLOCKED_PREFIX = 'blocked/'
 
 interface BlockingClient {
@@ -17,46 +20,47 @@ interface BlockingClient {
   readonly views: ReadonlyMap<string, RoomView>
 }
 
-export async function block(
+/** Implements `waypost.block()`, which also unblocks. */
+export async function setBlockedAndSave(
   client: BlockingClient,
-  peer: string,
+  peerId: string,
   isBlocked: boolean,
 ): Promise<void> {
-  checkPeerId(peer)
-  setBlocked(client, peer, isBlocked)
+  checkPeerId(peerId)
+  applyBlocked(client, peerId, isBlocked)
 
-  // An empty value marks the peer, and undefined deletes the mark.
+  // An empty value marks the peerId, and undefined deletes the mark.
   const mark = isBlocked ? new Uint8Array() : undefined
-  await client.parts.storage?.commit(new Map([[BLOCKED_PREFIX + peer, mark]]))
+  await client.parts.storage?.commit(new Map([[BLOCKED_PREFIX + peerId, mark]]))
 }
 
-/**
- * Hides the endpoints of a peer from all rooms and documents, or shows them again. A blocked peer
- * gets no direct connection.
- */
-export function setBlocked(
+/** Hides a peer from all rooms and documents, or shows it again. This stores nothing. */
+export function applyBlocked(
   { links, views, features }: BlockingClient,
-  peer: string,
+  peerId: string,
   isBlocked: boolean,
 ): void {
-  if (links.blocked.has(peer) === isBlocked) {
+  if (links.blocked.has(peerId) === isBlocked) {
     return
   }
 
   if (isBlocked) {
-    links.blocked.add(peer)
+    links.blocked.add(peerId)
   } else {
-    links.blocked.delete(peer)
+    links.blocked.delete(peerId)
   }
 
+  // A blocked peer gets no direct connection. After unblocking, there is none to close, but this
+  // resets the attempts that were refused in the meantime.
   for (const link of links.all.values()) {
-    if (link.id === peer) {
+    const isLinkToPeer = link.id === peerId
+    if (isLinkToPeer) {
       link.closeDirect()
     }
   }
 
   for (const view of views.values()) {
-    view.refilter()
+    view.tracker.refilter()
   }
 
   features?.extensions.onBlockChange?.()

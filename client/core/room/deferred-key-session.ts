@@ -1,30 +1,42 @@
 // Stands in for a room's `KeySession`, which *seals* (encrypts and signs) room-wide messages and
-// presence with the room's shared key, and *opens* those of others. That session can start only
-// when we have entered the room. Calls that come earlier are queued here, and keep their order.
+// presence with the room's shared key, and *opens* those of others. That session needs our final
+// credentials, so it starts only when we have entered the room. Earlier calls are queued here, and
+// keep their order.
 //
-// The edge orders a room's events in a *log*, and begins a new log when it restarts. Both the log
-// and the time may have changed when a queued call finally runs, so each method reads them first.
+// The edge orders a room's events in a *log*, and begins a new log when it restarts. A method that
+// needs the log's id or the time therefore captures it before it queues its call.
 
 import type { Departure } from '../../../protocol/core/room/client/roster.ts'
 import { isGuest } from '../../../protocol/core/room/key/credentials.ts'
-import type { Continuity, FrameContent, OpenResult } from '../../../protocol/core/room/key/types.ts'
+import type { RoomKeyInput } from '../../../protocol/core/room/key/machine.ts'
+import type { MemberEntry } from '../../../protocol/core/room/key/members.ts'
+import type {
+  Continuity,
+  FrameContent,
+  LogPosition,
+  OpenResult,
+} from '../../../protocol/core/room/key/types.ts'
+import { addressSlot } from '../../../protocol/core/wire/member-address.ts'
 import { nowMs } from '../base/clock.ts'
 import type { Endpoint } from '../base/types.ts'
 import type { ClientServices } from './client-services.ts'
-import { KeySession } from './key-session.ts'
-import type { KeyMember, KeySessionPort, Placement, SealOptions } from './key-session-types.ts'
+import { toEndpointId } from './endpoint-id.ts'
+import { getMemberHash, KeySession } from './key-session.ts'
+import type { KeyMember, KeySessionRoom, SealOptions } from './key-session-types.ts'
+
+type Join = Pick<KeyMember, 'address' | 'joinPosition'>
 
 export class DeferredKeySession {
-  readonly #owner: ClientServices
-  readonly #port: KeySessionPort
+  readonly #client: ClientServices
+  readonly #room: KeySessionRoom
   #session: KeySession | undefined
   /** Each call receives undefined if the room has closed before the session could start. */
   #queued: ((session: KeySession | undefined) => void)[] = []
   #isClosed = false
 
-  constructor(owner: ClientServices, port: KeySessionPort) {
-    this.#owner = owner
-    this.#port = port
+  constructor(client: ClientServices, room: KeySessionRoom) {
+    this.#client = client
+    this.#room = room
   }
 
   /**
@@ -32,46 +44,65 @@ export class DeferredKeySession {
    * of the edge. From then on the member can get the room's key. Call this only for members that
    * the application is told about, so that nobody can read its messages unnoticed.
    */
-  update(member: KeyMember): void {
-    const placement = this.#toPlacement(member, { isReachable: member.attendance === 'present' })
-    this.#run((session) => session?.update(member, placement))
+  onMemberChanged(member: KeyMember): void {
+    const entry = {
+      ...this.#locate(member, member),
+      hash: getMemberHash(member),
+      isReachable: member.attendance === 'present',
+    }
+
+    this.#dispatch({ kind: 'memberChanged', member: entry })
   }
 
-  left(member: KeyMember, departure: Departure): void {
-    const atMs = nowMs()
+  onMemberLeft(member: KeyMember, departure: Departure): void {
     const isRevoked = departure === 'revoked'
 
-    if (!isGuest(member)) {
-      this.#run((session) => session?.left(member, isRevoked, atMs))
-    } else if (isRevoked) {
-      // A guest is a member that gets no key, but it may hold one from an earlier join.
-      this.outsiderRevoked()
+    // A guest has joined without asking for the key, so the session does not count it as a member.
+    // It may still hold the key from an earlier join.
+    if (isGuest(member)) {
+      if (isRevoked) {
+        this.onNonMemberRevoked()
+      }
+      return
     }
+
+    this.#dispatch({ kind: 'left', member: getMemberHash(member), isRevoked, atMs: nowMs() })
   }
 
   /** The edge has revoked the access of someone who is not a member now, but may hold the key. */
-  outsiderRevoked(): void {
-    this.#run((session) => session?.outsiderRevoked())
+  onNonMemberRevoked(): void {
+    this.#dispatch({ kind: 'outsiderRevoked' })
   }
 
-  /** Call this after the members of the roster, or the replayed entries, have been reported. */
-  entered(self: Pick<KeyMember, 'address' | 'joinPosition'>, continuity: Continuity): void {
+  /**
+   * Called when we have entered or re-entered the room, after `onMemberChanged` has been called for
+   * all of its members. `continuity` says whether we may have missed entries of the log.
+   */
+  onSelfEntered(ownJoin: Join, continuity: Continuity): void {
     const atMs = nowMs()
-    const placement = this.#toPlacement(self, { isReachable: true })
-    this.#run((session) => session?.entered(placement, continuity, atMs))
+    const location = this.#locate(this.#client.parts.identity, ownJoin)
+
+    this.#run((session) => {
+      session?.dispatch({
+        kind: 'entered',
+        self: { ...location, hash: session.selfHash, isReachable: true },
+        continuity,
+        atMs,
+      })
+    })
+
+    // The microtask lets the rest of the room finish entering before the queued calls run.
     queueMicrotask(() => this.#start())
   }
 
-  /** We have lost our socket to the room. */
-  interrupted(): void {
-    const atMs = nowMs()
-    this.#run((session) => session?.interrupted(atMs))
+  onSocketLost(): void {
+    this.#dispatch({ kind: 'interrupted', atMs: nowMs() })
   }
 
-  /** Our epoch record, which announces a new key, has this position in the room's log. */
-  recordAppended(position: number): void {
-    const at = { log: this.#port.logId(), index: position }
-    this.#run((session) => session?.recordAppended(at))
+  /** The record with which we have announced a new key has this index in the log. */
+  onOwnRecordAppended(index: number): void {
+    const position = this.#toLogPosition(index)
+    this.#run((session) => session?.onOwnRecordAppended(position))
   }
 
   /**
@@ -91,8 +122,8 @@ export class DeferredKeySession {
   }
 
   /**
-   * Tells the members, through the log, that one of our messages is lost. The notice has no
-   * content, and so does not have to wait for a key.
+   * Tells the members, through the log, that one of our messages is lost. `stream` and `counter`
+   * are the fields of its header. The report has no content, and so does not wait for a key.
    */
   reportLoss(stream: number, counter: number): void {
     this.#run((session) => session?.reportLoss(stream, counter))
@@ -100,10 +131,10 @@ export class DeferredKeySession {
 
   /**
    * Verifies and decrypts a frame, and fetches its key if necessary. The reliable frames of one
-   * sender are returned in the order of the calls. Pass `position` for an entry of the log.
+   * sender are returned in the order of the calls. Pass `logIndex` for an entry of the log.
    */
-  open(sender: KeyMember, frame: Uint8Array, position?: number): Promise<OpenResult> {
-    const at = position === undefined ? undefined : { log: this.#port.logId(), index: position }
+  open(sender: KeyMember, frame: Uint8Array, logIndex?: number): Promise<OpenResult> {
+    const at = logIndex === undefined ? undefined : this.#toLogPosition(logIndex)
 
     return new Promise((resolve) => {
       this.#run((session) => {
@@ -125,12 +156,24 @@ export class DeferredKeySession {
     this.#runQueued()
   }
 
-  #toPlacement(
-    member: Pick<KeyMember, 'address' | 'joinPosition'>,
-    { isReachable }: { isReachable: boolean },
-  ): Placement {
-    const { address, joinPosition } = member
-    return { address, joinPosition, log: this.#port.logId(), isReachable }
+  /** Returns how to reach a member, and where the log has its join. */
+  #locate(
+    endpoint: Endpoint,
+    { address, joinPosition }: Join,
+  ): Pick<MemberEntry, 'endpoint' | 'slot' | 'joinedAt'> {
+    return {
+      endpoint: toEndpointId(endpoint),
+      slot: addressSlot(address),
+      joinedAt: this.#toLogPosition(joinPosition),
+    }
+  }
+
+  #toLogPosition(index: number): LogPosition {
+    return { log: this.#room.logId(), index }
+  }
+
+  #dispatch(input: RoomKeyInput): void {
+    this.#run((session) => session?.dispatch(input))
   }
 
   /** Runs the call now, or queues it behind the others that wait for the session. */
@@ -145,7 +188,7 @@ export class DeferredKeySession {
 
   #start(): void {
     if (!this.#isClosed) {
-      this.#session ??= new KeySession(this.#owner, this.#port)
+      this.#session ??= new KeySession(this.#client, this.#room)
       this.#runQueued()
     }
   }

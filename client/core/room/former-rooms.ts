@@ -16,38 +16,46 @@ import type { ClientServices } from './client-services.ts'
 const FORMER_ROOMS_MAX = 16
 
 export interface FormerRoom {
-  /** Replaced once more when the socket has closed, because more may be confirmed until then. */
+  /**
+   * A room stores this when it closes, and overwrites it when its socket has closed too, because
+   * acknowledgements can arrive in between.
+   */
   handover: Handover
   readonly inbox: RoomInbox<ReceivedMessage>
 }
 
-export const getFormerRooms = oncePer((_: ClientServices) => new FormerRooms())
+/** Returns the one `FormerRooms` of a client. */
+export const getFormerRooms = oncePer((_client: ClientServices) => new FormerRooms())
 
 export class FormerRooms {
-  readonly #rooms = new BoundedMap<string, FormerRoom>(FORMER_ROOMS_MAX, ({ handover }) => {
-    // Called when the oldest room is evicted. Each message priority has a sequence of its own.
-    const lastNumbers = handover.streams.map(({ count }) => count)
-    this.#highestEvictedNumber = Math.max(this.#highestEvictedNumber, ...lastNumbers)
-  })
   /** The highest number that we have sent in any room that has been evicted from `#rooms`. */
   #highestEvictedNumber = 0
+  /** By room name. */
+  readonly #rooms = new BoundedMap<string, FormerRoom>(FORMER_ROOMS_MAX, (evicted) => {
+    this.#highestEvictedNumber = Math.max(this.#highestEvictedNumber, highestSentNumber(evicted))
+  })
 
   /**
    * Removes and returns a room's state. If we have none, the room may still be one that we have
    * visited and since evicted. Its numbers therefore begin above all that evicted rooms have used.
    */
-  take(room: string, connectionId: string): FormerRoom {
-    const former = this.#rooms.get(room)
-    this.#rooms.delete(room)
-    return (
-      former ?? {
-        handover: newHandover(this.#highestEvictedNumber),
-        inbox: new RoomInbox(connectionId),
-      }
-    )
+  takeOrCreate(roomName: string, ownConnectionId: string): FormerRoom {
+    const former = this.#rooms.get(roomName)
+    this.#rooms.delete(roomName)
+
+    // The result is a new object, because the earlier room may still overwrite its `handover`.
+    return {
+      handover: former?.handover ?? newHandover(this.#highestEvictedNumber),
+      inbox: former?.inbox ?? new RoomInbox(ownConnectionId),
+    }
   }
 
-  store(room: string, former: FormerRoom): void {
-    this.#rooms.set(room, former)
+  store(roomName: string, former: FormerRoom): void {
+    this.#rooms.set(roomName, former)
   }
+}
+
+/** Each message priority is numbered separately, in a stream whose `count` is its last number. */
+function highestSentNumber({ handover }: FormerRoom): number {
+  return Math.max(...handover.streams.map(({ count }) => count))
 }

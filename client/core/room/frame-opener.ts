@@ -1,4 +1,4 @@
-// Verifies and decrypts the frames that a room receives, and bounds how many can wait for that.
+// *Opens* (verifies and decrypts) the frames that a room receives, and bounds how many can wait.
 //
 // A frame's signature is checked first, so that only its real sender can make us fetch a key. Each
 // kind then waits differently. Reliable frames queue up per sender. Of a sender's presence frames,
@@ -36,26 +36,28 @@ import type {
 } from '../../../protocol/core/room/key/types.ts'
 import { nowMs } from '../base/clock.ts'
 import type { KeyMember } from './key-session-types.ts'
+import { LatestOnlyQueue } from './latest-only-queue.ts'
 
 /** What a waiting frame costs besides its bytes. */
 const FRAME_OVERHEAD_BYTES = 1_024
 
 interface Sender {
   /** The name by which the key machine knows the member. */
-  readonly hash: string
+  readonly memberHash: string
+  /** Shared by all connections of a peer, which count against one memory limit. */
   readonly peerId: string
   /** Undefined if the member's credentials do not belong to its id. */
   readonly verifier: Promise<CompactVerifier | undefined>
   /** Opens the sender's reliable frames in their order of arrival. */
   readonly reliableQueue: SerialQueue
-  isOpeningPresence: boolean
-  /** The newest presence frame that arrived while another was being opened. */
-  nextPresence?: { readonly frame: Frame; resolve(result: PendingResult): void } | undefined
+  /** Presence is a complete state, so a new frame replaces one that is still waiting. */
+  readonly presenceQueue: LatestOnlyQueue
 }
 
-type PendingResult = OpenResult | Promise<OpenResult>
-
 const dropped = (reason: DropReason): OpenResult => ({ outcome: 'dropped', reason })
+
+const OVERTAKEN = dropped('passed')
+const DECRYPTION_FAILED = dropped('unopened')
 
 export class FrameOpener {
   readonly #suite: Suite
@@ -83,7 +85,7 @@ export class FrameOpener {
   /** `at` is the frame's position in the room's log, if it came from there. */
   async open(
     member: KeyMember,
-    hash: string,
+    memberHash: string,
     bytes: Uint8Array,
     at: LogPosition | undefined,
   ): Promise<OpenResult> {
@@ -93,7 +95,7 @@ export class FrameOpener {
       return dropped('malformed')
     }
 
-    const sender = this.#getSender(member, hash)
+    const sender = this.#getSender(member, memberHash)
     switch (frame.header.kind) {
       case 'reliable':
         return this.#openWithinLimit(sender, bytes.length, () => this.#openReliable(sender, frame))
@@ -114,27 +116,28 @@ export class FrameOpener {
     void this.#epochRecordQueue.run(() => this.#dispatch({ kind: 'ownRecord', at }))
   }
 
-  /** Receives the machine's answer to the request that `#decrypt` made with this token. */
+  /** Receives the machine's answer to our request for a key. */
   setKey(token: number, key: FrameKey | KeyFailure): void {
     const callback = this.#keyWaiters.get(token)
     this.#keyWaiters.delete(token)
     callback?.(key)
   }
 
-  close(): void {
+  /** Ends the wait of all frames that have no key yet. */
+  dispose(): void {
     this.#isClosed = true
     for (const token of this.#keyWaiters.keys()) {
       this.setKey(token, 'key-unavailable')
     }
   }
 
-  #getSender(member: KeyMember, hash: string): Sender {
+  #getSender(member: KeyMember, memberHash: string): Sender {
     const sender = this.#senders.get(member) ?? {
-      hash,
+      memberHash,
       peerId: member.id,
       verifier: compactVerifier(this.#suite, member.peer, readPreimage(member.credentials)),
       reliableQueue: new SerialQueue(),
-      isOpeningPresence: false,
+      presenceQueue: new LatestOnlyQueue(),
     }
 
     this.#senders.set(member, sender)
@@ -142,12 +145,12 @@ export class FrameOpener {
   }
 
   /**
-   * Counts the frame against the memory limits while `open` runs, or drops it if it does not fit.
+   * Counts the frame against the memory limits while `work` runs, or drops it if it does not fit.
    */
   async #openWithinLimit(
     sender: Sender,
     length: number,
-    open: () => PendingResult,
+    work: () => Promise<OpenResult>,
   ): Promise<OpenResult> {
     const cost = length + FRAME_OVERHEAD_BYTES
 
@@ -163,7 +166,7 @@ export class FrameOpener {
     this.#countWaiting(sender, cost)
 
     try {
-      return await open()
+      return await work()
     } finally {
       this.#countWaiting(sender, -cost)
     }
@@ -193,26 +196,12 @@ export class FrameOpener {
   }
 
   async #openPresence(sender: Sender, frame: Frame): Promise<OpenResult> {
-    if (sender.isOpeningPresence) {
-      // Presence is a complete state, so this frame replaces an older one that is still waiting.
-      // The older one is counted as `passed`, which means overtaken.
-      sender.nextPresence?.resolve(dropped('passed'))
-      return new Promise((resolve) => {
-        sender.nextPresence = { frame, resolve }
-      })
-    }
-
-    sender.isOpeningPresence = true
-
-    try {
+    const result = await sender.presenceQueue.run(async () => {
       const isSigned = await this.#verify(sender, frame)
-      return isSigned ? await this.#decrypt(sender, frame, 'presence') : dropped('signature')
-    } finally {
-      const next = sender.nextPresence
-      sender.nextPresence = undefined
-      sender.isOpeningPresence = false
-      next?.resolve(this.#openPresence(sender, next.frame))
-    }
+      return isSigned ? this.#decrypt(sender, frame, 'presence') : dropped('signature')
+    })
+
+    return result ?? OVERTAKEN
   }
 
   async #openUnreliable(sender: Sender, frame: Frame): Promise<OpenResult> {
@@ -221,8 +210,9 @@ export class FrameOpener {
     }
 
     this.#unreliableCount += 1
-    const isSigned = await this.#verify(sender, frame)
-    this.#unreliableCount -= 1
+    const isSigned = await this.#verify(sender, frame).finally(() => {
+      this.#unreliableCount -= 1
+    })
 
     return isSigned ? this.#decrypt(sender, frame, 'unreliable') : dropped('signature')
   }
@@ -236,40 +226,62 @@ export class FrameOpener {
         return dropped('signature')
       }
 
-      this.#dispatch({ kind: 'record', sender: sender.hash, record: readEpochRecord(frame), at })
+      this.#dispatch({
+        kind: 'record',
+        sender: sender.memberHash,
+        record: readEpochRecord(frame),
+        at,
+      })
       return { outcome: 'epoch-record' }
     })
   }
 
   async #verify(sender: Sender, frame: Frame): Promise<boolean> {
     const verifier = await sender.verifier
-    return verifier !== undefined && this.#cipher.verify(sender.hash, verifier, frame)
+    return verifier !== undefined && this.#cipher.verify(sender.memberHash, verifier, frame)
   }
 
   /** Asks the key machine for the frame's key, which may have to be fetched, and decrypts it. */
-  #decrypt(sender: Sender, frame: Frame, kind: FrameKind, arrivedAtMs = nowMs()): PendingResult {
-    if (this.#isClosed) {
-      return dropped('closed')
-    }
-
-    const { keyId, stream, counter, seen } = frame.header
-    const label = { kind, stream, counter, seen }
-    const decryptWith = async (key: FrameKey | KeyFailure): Promise<OpenResult> => {
-      // Instead of a key, the machine may pass a string that says why it has none.
-      if (typeof key === 'string') {
-        return this.#isClosed ? dropped('closed') : { outcome: key, ...label }
+  #decrypt(
+    sender: Sender,
+    frame: Frame,
+    frameKind: FrameKind,
+    arrivedAtMs = nowMs(),
+  ): Promise<OpenResult> {
+    return new Promise((resolve) => {
+      if (this.#isClosed) {
+        return resolve(dropped('closed'))
       }
 
-      const plaintext = await this.#cipher.decrypt(sender.hash, key, frame)
-      return plaintext ? { outcome: 'opened', ...label, plaintext } : dropped('unopened')
+      // The machine's next input may erase the key, so the callback must use it before any `await`.
+      const token = ++this.#lastToken
+      this.#keyWaiters.set(token, (key) =>
+        resolve(this.#decryptWith(key, sender, frame, frameKind)),
+      )
+
+      // `seen` says how far the sender had read the log, and so whether it knew of our join.
+      const { keyId, seen } = frame.header
+      const keyRequest = { token, sender: sender.memberHash, frameKind, keyId, seen, arrivedAtMs }
+      this.#dispatch({ kind: 'open', ...keyRequest })
+    })
+  }
+
+  async #decryptWith(
+    key: FrameKey | KeyFailure,
+    sender: Sender,
+    frame: Frame,
+    kind: FrameKind,
+  ): Promise<OpenResult> {
+    // The caller puts the sender's frames in order by these fields of the header.
+    const { stream, counter, seen } = frame.header
+    const signedFields = { kind, stream, counter, seen }
+
+    // Instead of a key, the machine may pass a string that says why it has none.
+    if (typeof key === 'string') {
+      return this.#isClosed ? dropped('closed') : { outcome: key, ...signedFields }
     }
 
-    return new Promise((resolve) => {
-      const token = ++this.#lastToken
-      this.#keyWaiters.set(token, (key) => resolve(decryptWith(key)))
-
-      const lookup = { token, sender: sender.hash, frameKind: kind, keyId, seen, arrivedAtMs }
-      this.#dispatch({ kind: 'open', ...lookup })
-    })
+    const plaintext = await this.#cipher.decrypt(sender.memberHash, key, frame)
+    return plaintext ? { outcome: 'opened', ...signedFields, plaintext } : DECRYPTION_FAILED
   }
 }

@@ -1,5 +1,6 @@
-// Implements `waypost.join()`. A joined room is two objects: an `ActiveRoom` for its connection,
-// and a `RoomView` for what the application sees of it. Later calls with the same name share both.
+// Implements `waypost.join()`. The first call for a name creates an `ActiveRoom`, which holds the
+// connection, and a `RoomView`, which holds what the application sees. Later calls share both. Each
+// call returns a *handle* of its own, the public `Room`, and closing the last one leaves the room.
 
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { JOIN_WITHIN_MS } from '../../../protocol/core/room/client/limits.ts'
@@ -7,8 +8,7 @@ import { newCredentials } from '../../../protocol/core/room/key/credentials.ts'
 import { makeHello } from '../../../protocol/core/session/handshake/hello.ts'
 import type { Fields, JoinOptions, Room } from '../api.ts'
 import { checkJoin } from '../base/check-join.ts'
-import { mergePresence } from '../base/presence.ts'
-import type { EarlyJoin } from '../edge/early-join.ts'
+import { checkPresence } from '../base/presence.ts'
 import type { ActiveRoom, ActiveRoomOptions } from './active-room.ts'
 import { wrongPasswordError } from './password-errors.ts'
 import { createRoomHandle } from './room-handle.ts'
@@ -20,7 +20,7 @@ interface JoiningClient extends ViewServices {
   readonly rooms: ReadonlyMap<string, ActiveRoom>
   readonly views: Map<string, RoomView>
   makeRoom(name: string, options: ActiveRoomOptions): ActiveRoom
-  addHandle(room: Room<Fields>): void
+  addHandle(handle: Room<Fields>): void
 }
 
 export async function joinRoom(
@@ -30,7 +30,7 @@ export async function joinRoom(
 ): Promise<Room<Fields>> {
   checkJoin(name, options)
   const { presence = {}, password, timeoutMs, signal } = options
-  mergePresence({}, presence) // Rejects an invalid presence before we join.
+  checkPresence(presence)
 
   if (client.isClosed) {
     throw new WaypostError('closed', 'this Waypost is closed')
@@ -40,17 +40,10 @@ export async function joinRoom(
     throw new WaypostError('aborted', `joining '${name}' was aborted`, { cause: signal.reason })
   }
 
-  // `connect().join()` may have begun an *early join* of this room while the core was loading. We
-  // take it over, unless this call has a password, because an early join never has one.
-  const earlyJoin = client.parts.earlyJoins?.take(name)
-  if (password !== undefined) {
-    earlyJoin?.abandon()
-  }
-
   const existingView = client.views.get(name)
-  const view = existingView ?? startJoining(client, name, { presence, password, earlyJoin })
-  const room = view.active
-  if (room.password !== password) {
+  const view = existingView ?? startJoining(client, name, presence, password)
+  const { activeRoom } = view
+  if (activeRoom.password !== password) {
     throw wrongPasswordError(name)
   }
 
@@ -59,44 +52,55 @@ export async function joinRoom(
   const handle = createRoomHandle(view, client)
   client.addHandle(handle)
 
-  // The signal ends the handle too, so the caller need not know whether the join has finished.
-  const entering = room.wait(signal, timeoutMs ?? JOIN_WITHIN_MS)
-  signal?.addEventListener('abort', handle.close, { signal: handle.signal })
+  // The wait listens to the signal first, so that an abort rejects this call with `aborted`.
+  const joining = activeRoom.waitUntilJoined(signal, timeoutMs ?? JOIN_WITHIN_MS)
 
-  await entering.catch((error) => {
+  // The signal closes the handle too, so the caller need not know whether the join has finished.
+  const untilHandleCloses = { signal: handle.signal }
+  signal?.addEventListener('abort', handle.close, untilHandleCloses)
+
+  try {
+    await joining
+    return handle
+  } catch (error) {
     void handle.close()
     throw error
-  })
-
-  return handle
+  }
 }
 
-interface FirstJoin {
-  readonly presence: Fields
-  readonly password: string | undefined
-  readonly earlyJoin: EarlyJoin | undefined
-}
+function startJoining(
+  client: JoiningClient,
+  name: string,
+  presence: Fields,
+  password: string | undefined,
+): RoomView {
+  const { suite, identity, earlyJoins, failures } = client.parts
 
-function startJoining(client: JoiningClient, name: string, join: FirstJoin): RoomView {
-  const { presence, password, earlyJoin } = join
-  const { suite, identity } = client.parts
+  // `connect().join()` may have begun an *early join* while this code was loading. It never has a
+  // password, so we cannot continue it if we have one.
+  const earlyJoin = earlyJoins?.take(name)
+  if (password !== undefined) {
+    earlyJoin?.abandon()
+  }
 
   // A feature may have joined this room for its own purposes, without a password or the means to
   // get the room's key. We leave that room, and join afresh.
   void client.rooms.get(name)?.leave()
 
   // The credentials are what we present to the other members to get the room's key. An early join
-  // that is still under way has already sent its own, so we must keep those.
+  // that has not been abandoned has already sent its own, so we must keep those.
   const ongoingJoin = earlyJoin?.isOver ? undefined : earlyJoin
   const credentials = ongoingJoin?.credentials ?? newCredentials(suite, identity.key.preimage)
-  const room = client.makeRoom(name, { credentials, password, earlyJoin })
 
-  const view = new RoomView(room, client, presence)
+  // The room needs to know even of an abandoned early join, whose request may still reach the edge.
+  const activeRoom = client.makeRoom(name, { credentials, password, earlyJoin })
+  const view = new RoomView(activeRoom, client, presence)
   client.views.set(name, view)
 
-  // Our first handshake message can travel with the join, unless members must prove a password.
+  // Our first handshake message can travel with the join, unless members must prove a password. If
+  // creating it fails, we join without it, and each link sends its own later.
   const hello = password === undefined ? (ongoingJoin?.hello ?? makeHello(suite)) : undefined
-  room.start(view, hello)
+  activeRoom.start(view, hello?.catch(failures.reporter('starting a handshake')))
 
   return view
 }

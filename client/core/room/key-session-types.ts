@@ -1,6 +1,6 @@
 // The types that a room's key session (key-session.ts) shares with its callers. The session manages
-// the key with which members encrypt what they send to the whole room. Each new key begins an
-// *epoch*, and is announced by an *epoch record* in the log that the edge keeps for the room.
+// the key with which members encrypt what they send to the whole room. Each new key is announced by
+// an *epoch record* in the room's *log*, the sequence in which the edge orders the room's events.
 
 import type { KnownMember } from '../../../protocol/core/room/client/roster.ts'
 
@@ -8,21 +8,24 @@ import type { KnownMember } from '../../../protocol/core/room/client/roster.ts'
 export interface Membership {
   /** The room's name. */
   readonly name: string
-  /** What the other members check before they give us the key. A guest has none. */
+  /** What the other members check before they give us the key. Empty if we ask for no key. */
   readonly credentials: Uint8Array
   /** Derived from the room's password, if it has one. */
   readonly passwordKey?: Uint8Array
 }
 
 /** What a key session needs from its room. */
-export interface KeySessionPort {
-  /** Read when we have entered the room, because a password changes it before that. */
+export interface KeySessionRoom {
+  /**
+   * The session calls this only after we have entered the room. Until then, the room may still add
+   * a proof of its password to the credentials.
+   */
   getMembership(): Membership
-  /** Appends an epoch record to the log. The session learns its position from `recordAppended`. */
-  append(frame: Uint8Array): void
-  /** Appends a frame whose confirmation nobody waits for. */
-  appendNotice(frame: Uint8Array): void
-  /** Encrypts and publishes our presence again, because the key that it used is many epochs old. */
+  /** The room later reports the record's position in the log, by calling `onOwnRecordAppended`. */
+  appendEpochRecord(frame: Uint8Array): void
+  /** Appends a frame which says that one of our messages is lost. Nobody waits for the result. */
+  appendLossReport(frame: Uint8Array): void
+  /** Encrypts and publishes our presence again, because the key that it used is too old. */
   resealPresence(): void
   /** Identifies the current log. A restart of the edge begins another. */
   logId(): number
@@ -31,26 +34,18 @@ export interface KeySessionPort {
 /** What the session needs to know about a member. */
 export type KeyMember = Pick<
   KnownMember,
-  | 'id'
-  | 'connectionId'
+  // The session identifies the member by a hash of these three.
   | 'peer'
   | 'session'
-  | 'address'
-  | 'attendance'
   | 'credentials'
+  // `peer` and `session` as text, by which we find our link to the member.
+  | 'id'
+  | 'connectionId'
+  // The member's number at the edge, the log entry of its join, and whether it is connected.
+  | 'address'
   | 'joinPosition'
+  | 'attendance'
 >
-
-/** Where a member was in the room when an event happened. */
-export interface Placement {
-  /** The number by which the edge addresses the member. */
-  readonly address: number
-  /** The id of the log to which `joinPosition` refers. */
-  readonly log: number
-  /** The index of the member's join in that log. */
-  readonly joinPosition: number
-  readonly isReachable: boolean
-}
 
 /** To *seal* a frame is to encrypt and sign it. */
 export interface SealOptions {

@@ -5,8 +5,6 @@
 //
 // The key changes over time. A member announces a new one with an *epoch record* in the room's
 // *log*, the sequence in which the edge orders joins, leaves and room-wide messages.
-//
-// Callers use deferred-key-session.ts, which documents the public methods.
 
 import { concat } from '../../../protocol/core/base/bytes.ts'
 import { encodeCbor } from '../../../protocol/core/base/cbor.ts'
@@ -20,72 +18,67 @@ import {
   SECRET_BYTES,
 } from '../../../protocol/core/room/key/crypto/schedule.ts'
 import { NO_KEY, readFrame } from '../../../protocol/core/room/key/frames.ts'
-import { FETCH_PATIENCES, PATIENCE_MAX_MS } from '../../../protocol/core/room/key/limits.ts'
+import { FETCH_DURATION_MAX_MS } from '../../../protocol/core/room/key/limits.ts'
 import {
   type RoomKeyEffect,
   type RoomKeyInput,
   RoomKeyMachine,
 } from '../../../protocol/core/room/key/machine.ts'
-import type { MemberEntry } from '../../../protocol/core/room/key/members.ts'
 import { KEY_MESSAGE, type KeyMessage } from '../../../protocol/core/room/key/messages.ts'
 import {
-  type Continuity,
   type FrameContent,
   type LogPosition,
   type OpenResult,
   ROOM_PLAINTEXT_BYTES_MAX,
 } from '../../../protocol/core/room/key/types.ts'
 import { SERVICE_ROOM_KEY } from '../../../protocol/core/wire/frame-registry.ts'
-import { addressSlot } from '../../../protocol/core/wire/member-address.ts'
 import { nowMs } from '../base/clock.ts'
 import { MachineRunner } from '../base/machine-runner.ts'
+import { oncePer } from '../base/once-per.ts'
 import type { Endpoint } from '../base/types.ts'
 import type { ClientServices } from './client-services.ts'
-import { endpointKey, fromEndpointKey } from './endpoint-key.ts'
+import { fromEndpointId, toEndpointId } from './endpoint-id.ts'
 import { FrameOpener } from './frame-opener.ts'
-import type { KeyMember, KeySessionPort, Placement, SealOptions } from './key-session-types.ts'
+import type { KeyMember, KeySessionRoom, SealOptions } from './key-session-types.ts'
 
-/**
- * The timeout for sending a key request or an answer. The machine has given up on fetching the key
- * by then, so the timeout serves only to remove the message from the link's queue.
- */
-const MESSAGE_TIMEOUT_MS = FETCH_PATIENCES * PATIENCE_MAX_MS
+/** The machine knows each member by this hash of its ids and credentials. */
+export const getMemberHash = oncePer((member: KeyMember): string => memberHash(member))
 
-type SealWith = Extract<RoomKeyEffect, { kind: 'sealWith' }>
+/** The machine's answer when we ask for a key to seal a frame with. */
+type KeyChoice = Extract<RoomKeyEffect, { kind: 'sealWith' }>
 
 export class KeySession {
-  readonly #owner: ClientServices
-  readonly #port: KeySessionPort
+  /** Our own member hash. */
+  readonly selfHash: string
+  readonly #client: ClientServices
+  readonly #room: KeySessionRoom
   readonly #roomName: string
-  readonly #selfHash: string
   readonly #machine: RoomKeyMachine
   readonly #runner: MachineRunner<RoomKeyInput, RoomKeyEffect>
   readonly #cipher: FrameCipher
   readonly #opener: FrameOpener
-  /** The machine knows each member by a hash of its ids and credentials. This caches them. */
-  readonly #hashes = new WeakMap<KeyMember, string>()
   readonly #sealQueues = {
     reliable: new SerialQueue(),
     unreliable: new SerialQueue(),
     presence: new SerialQueue(),
   }
   /** The frames that wait for the machine to choose their key, by the token of their request. */
-  readonly #keyWaiters = new Map<number, (choice: SealWith | undefined) => void>()
+  readonly #keyWaiters = new Map<number, (choice: KeyChoice | undefined) => void>()
   /** Cancels the messages that are still on their way when the room closes. */
   readonly #closing = new AbortController()
   #lastToken = 0
 
-  constructor(owner: ClientServices, port: KeySessionPort) {
-    const { suite, identity, network } = owner.parts
-    const { name, credentials, passwordKey } = port.getMembership()
+  constructor(client: ClientServices, room: KeySessionRoom) {
+    const { suite, identity, network } = client.parts
+    const { name, credentials, passwordKey } = room.getMembership()
     const tag = roomTag(network, name)
     const selfHash = memberHash({ peer: identity.bytes, session: identity.session, credentials })
     const randomSecret = () => suite.random(SECRET_BYTES)
 
-    this.#owner = owner
-    this.#port = port
+    this.#client = client
+    this.#room = room
     this.#roomName = name
-    this.#selfHash = selfHash
+    this.selfHash = selfHash
     this.#machine = new RoomKeyMachine({ tag, self: selfHash, random: Math.random, randomSecret })
     this.#runner = new MachineRunner(this.#machine, (effect) => this.#perform(effect))
     this.#cipher = new FrameCipher({
@@ -95,49 +88,31 @@ export class KeySession {
       identity: identity.key,
       passwordKey,
     })
-    this.#opener = new FrameOpener(suite, this.#cipher, (input) => this.#runner.dispatch(input))
+    this.#opener = new FrameOpener(suite, this.#cipher, (input) => this.dispatch(input))
   }
 
   // ---- the room's log ---------------------------------------------------------------------------
 
-  update(member: KeyMember, placement: Placement): void {
-    const entry = toMemberEntry(this.#getHash(member), member, placement)
-    this.#runner.dispatch({ kind: 'memberChanged', member: entry })
+  /** Feeds the machine. The room reports who joins and leaves in this way. */
+  dispatch(input: RoomKeyInput): void {
+    this.#runner.dispatch(input)
   }
 
-  left(member: KeyMember, isRevoked: boolean, atMs: number): void {
-    this.#runner.dispatch({ kind: 'left', member: this.#getHash(member), isRevoked, atMs })
-  }
-
-  outsiderRevoked(): void {
-    this.#runner.dispatch({ kind: 'outsiderRevoked' })
-  }
-
-  entered(placement: Placement, continuity: Continuity, atMs: number): void {
-    const self = toMemberEntry(this.#selfHash, this.#owner.parts.identity, placement)
-    this.#runner.dispatch({ kind: 'entered', self, continuity, atMs })
-  }
-
-  interrupted(atMs: number): void {
-    this.#runner.dispatch({ kind: 'interrupted', atMs })
-  }
-
-  recordAppended(at: LogPosition): void {
-    this.#opener.addOwnRecord(at)
-  }
-
-  #getHash(member: KeyMember): string {
-    const hash = this.#hashes.get(member) ?? memberHash(member)
-    this.#hashes.set(member, hash)
-    return hash
+  onOwnRecordAppended(position: LogPosition): void {
+    this.#opener.addOwnRecord(position)
   }
 
   // ---- frames -----------------------------------------------------------------------------------
 
+  /** Fetches the frame's key if necessary. `at` is set if the frame is an entry of the log. */
   open(sender: KeyMember, frame: Uint8Array, at: LogPosition | undefined): Promise<OpenResult> {
-    return this.#opener.open(sender, this.#getHash(sender), frame, at)
+    return this.#opener.open(sender, getMemberHash(sender), frame, at)
   }
 
+  /**
+   * Waits for a key that we may send under. Resolves to undefined if the session closes or the
+   * signal aborts first, and for an unreliable frame that would have to wait.
+   */
   async seal(content: FrameContent, options: SealOptions): Promise<Uint8Array | undefined> {
     if (content.plaintext.length > ROOM_PLAINTEXT_BYTES_MAX) {
       throw new RangeError(`a frame holds at most ${ROOM_PLAINTEXT_BYTES_MAX} bytes`)
@@ -160,11 +135,11 @@ export class KeySession {
    * random key that nobody has, because only its signed header matters.
    */
   async reportLoss(stream: number, counter: number): Promise<void> {
-    const key = { id: NO_KEY, secret: this.#owner.parts.suite.random(SECRET_BYTES) }
+    const key = { id: NO_KEY, secret: this.#client.parts.suite.random(SECRET_BYTES) }
     const content = { kind: 'reliable', stream, counter, plaintext: NO_BYTES } as const
-    const notice = await this.#cipher.seal(key, content, this.#machine.seen)
+    const lastSeenLogPosition = this.#machine.seen
 
-    this.#port.appendNotice(notice)
+    this.#room.appendLossReport(await this.#cipher.seal(key, content, lastSeenLogPosition))
   }
 
   /** True if the key with which the frame was sealed may still be used. */
@@ -185,7 +160,7 @@ export class KeySession {
     const token = ++this.#lastToken
     const sealed = Promise.withResolvers<Uint8Array | undefined>()
     const cancel = () => {
-      this.#runner.dispatch({ kind: 'cancelSeal', token })
+      this.dispatch({ kind: 'cancelSeal', token })
       this.#keyWaiters.get(token)?.(undefined)
     }
 
@@ -194,43 +169,49 @@ export class KeySession {
       signal?.removeEventListener('abort', cancel)
 
       // There is no key if the frame was cancelled, or if the machine has decided to drop it.
-      sealed.resolve(choice?.key && this.#cipher.seal(choice.key, content, choice.seen))
+      if (choice?.key === undefined) {
+        return sealed.resolve(undefined)
+      }
+
+      // The machine's next input may erase the key, so we must use it before any `await`.
+      const { key, seen: lastSeenLogPosition } = choice
+      sealed.resolve(this.#cipher.seal(key, content, lastSeenLogPosition))
     })
 
     signal?.addEventListener('abort', cancel)
-    this.#runner.dispatch({ kind: 'seal', token, frameKind: content.kind, withoutFormerMembers })
+    this.dispatch({ kind: 'seal', token, frameKind: content.kind, withoutFormerMembers })
 
     return sealed.promise
   }
 
   // ---- keys -------------------------------------------------------------------------------------
 
+  /** Receives a member's request for a key, or its answer to ours. */
   receive(from: Endpoint, bytes: Uint8Array): void {
     const message = t.tryDecode(KEY_MESSAGE, bytes)
-    const endpoint = endpointKey(from)
-    const sender = this.#machine.memberAt(endpoint)
+    const endpointId = toEndpointId(from)
+    const senderHash = this.#machine.memberAt(endpointId)
 
     // The machine decides for itself who may have a key, so it gets requests from unknown senders
     // too. Answers are passed on only if they come from a member that it knows.
     if (message === undefined) {
-      this.#owner.dropped('malformed')
+      this.#client.dropped('malformed')
     } else if (message.kind === 'request') {
-      this.#runner.dispatch({ kind: 'request', endpoint, message })
-    } else if (sender === undefined) {
-      this.#owner.dropped('not-a-member')
+      this.dispatch({ kind: 'request', endpoint: endpointId, message })
+    } else if (senderHash === undefined) {
+      this.#client.dropped('not-a-member')
     } else {
-      this.#runner.dispatch({ kind: 'answer', from: sender, message })
+      this.dispatch({ kind: 'answer', from: senderHash, message })
     }
   }
 
   /** Resolves to true once the member has the message. */
-  async #send(to: string, message: KeyMessage): Promise<boolean> {
+  async #send(recipientHash: string, message: KeyMessage): Promise<boolean> {
     // A malicious edge may have given the member's connection id to another peer in another room.
     // `links.to` checks the peer id too, so that no key goes to that peer.
-    const endpoint = this.#machine.endpointOf(to)
-    const link =
-      endpoint === undefined ? undefined : this.#owner.links.to(fromEndpointKey(endpoint))
-    if (link === undefined) {
+    const endpointId = this.#machine.endpointOf(recipientHash)
+    const link = endpointId && this.#client.links.to(fromEndpointId(endpointId))
+    if (!link) {
       return false
     }
 
@@ -238,12 +219,14 @@ export class KeySession {
     const bytes = concat([Uint8Array.of(SERVICE_ROOM_KEY), envelope])
 
     try {
-      const options = { timeoutMs: MESSAGE_TIMEOUT_MS, signal: this.#closing.signal }
+      // By this timeout the asker has given up, so it only clears the message from the link's
+      // queue.
+      const options = { timeoutMs: FETCH_DURATION_MAX_MS, signal: this.#closing.signal }
       await link.send('service', bytes, options)
       return true
     } catch {
       // The member has left or cannot be reached. Whoever needs the key asks somebody else.
-      this.#owner.dropped('key-unsent')
+      this.#client.dropped('key-unsent')
       return false
     }
   }
@@ -255,7 +238,7 @@ export class KeySession {
       case 'sendRequest': {
         const { to, message } = effect
         void this.#send(to, message).then((isDelivered) => {
-          this.#runner.dispatch({ kind: 'requestSettled', to, wanted: message.wanted, isDelivered })
+          this.dispatch({ kind: 'requestSettled', to, wanted: message.wanted, isDelivered })
         })
         return
       }
@@ -265,7 +248,11 @@ export class KeySession {
         return
 
       case 'appendRecord':
-        void this.#cipher.signRecord(effect.record).then((frame) => this.#appendRecord(frame))
+        // The machine needs no word of a failure. It stops waiting for the record after a timeout.
+        this.#cipher
+          .signRecord(effect.record)
+          .then((frame) => this.#appendRecord(frame))
+          .catch(this.#client.parts.failures.reporter('announcing a room key'))
         return
 
       case 'openWith':
@@ -275,20 +262,20 @@ export class KeySession {
         return this.#keyWaiters.get(effect.token)?.(effect)
 
       case 'resealPresence':
-        return this.#port.resealPresence()
+        return this.#room.resealPresence()
 
       case 'measure':
         void this.#measureCryptoDelay()
         return
 
       case 'drop':
-        return this.#owner.dropped(effect.reason)
+        return this.#client.dropped(effect.reason)
     }
   }
 
   #appendRecord(record: Uint8Array): void {
     if (!this.#closing.signal.aborted) {
-      this.#port.append(record)
+      this.#room.appendEpochRecord(record)
     }
   }
 
@@ -298,31 +285,18 @@ export class KeySession {
    */
   async #measureCryptoDelay(): Promise<void> {
     const startedAtMs = nowMs()
-    await this.#owner.parts.suite.hash.sha256(new Uint8Array())
-    this.#runner.dispatch({ kind: 'measured', operationMs: nowMs() - startedAtMs })
+    await this.#client.parts.suite.hash.sha256(new Uint8Array())
+    this.dispatch({ kind: 'measured', operationMs: nowMs() - startedAtMs })
   }
 
+  /** Erases all keys, and ends the calls that wait for one. */
   close(): void {
-    this.#runner.dispatch({ kind: 'close' })
+    this.dispatch({ kind: 'close' })
     this.#closing.abort()
-    this.#opener.close()
+    this.#opener.dispose()
 
     for (const settle of this.#keyWaiters.values()) {
       settle(undefined)
     }
-  }
-}
-
-function toMemberEntry(
-  hash: string,
-  endpoint: Pick<Endpoint, 'id' | 'connectionId'>,
-  { address, log, joinPosition, isReachable }: Placement,
-): MemberEntry {
-  return {
-    hash,
-    endpoint: endpointKey(endpoint),
-    slot: addressSlot(address),
-    joinedAt: { log, index: joinPosition },
-    isReachable,
   }
 }

@@ -1,140 +1,134 @@
-// The members of a room, each with the snapshot (a `Peer`) that the application sees of it.
+// The members of a room, each with the snapshot that the application sees of it. A member is one
+// running client, such as a browser tab, so the same peer can be several members.
 //
-// A member has an entry from its arrival on. It is *listed* between its `join` and `leave` events,
-// and its entry stays after that, until its last messages have been delivered.
+// The application's events lag behind the room, so two facts about a member are independent. It is
+// *current* from its arrival until its departure, and *listed* from its `join` event until its
+// `leave` event. Its entry outlasts both, until its last messages have been delivered.
 
 import { type KnownMember, lacks } from '../../../protocol/core/room/client/roster.ts'
 import { DENIED } from '../../../protocol/core/wire/frame-registry.ts'
 import type { Fields, PeerState, RoomPeer, Via } from '../api.ts'
-import { nowMs } from '../base/clock.ts'
-import { type Endpoint, isServerUser, toContact } from '../base/types.ts'
+import { isServerUser, toContact } from '../base/types.ts'
 import type { Links } from '../link/links.ts'
 
-export interface TrackedMember {
-  readonly endpoint: KnownMember
+export interface MemberEntry {
+  /** The room's connection updates this object in place, for example when its rights change. */
+  readonly member: KnownMember
   /** Each change creates a new snapshot, so that React detects it. */
-  peer: RoomPeer<Fields>
+  snapshot: RoomPeer<Fields>
   /** The member's user and rights when the snapshot was made. */
-  access?: Endpoint['access']
+  access?: KnownMember['access']
   isListed?: boolean
   /** When we last delivered a message from the member. */
   receivedAtMs?: number
 }
 
-/** The membership machine, which knows who has departed. */
-interface MembershipMachine {
-  has(connectionId: string): boolean
-}
-
 export class MemberList {
   readonly #links: Links
-  readonly #membership: MembershipMachine
+  readonly #currentIds: Pick<ReadonlySet<string>, 'has'>
   /** By connection id. The listed ones are in the order of their `join` events. */
-  readonly #entries = new Map<string, TrackedMember>()
-  /** The cached value of `peers`. */
-  #peers: readonly RoomPeer<Fields>[] | undefined
+  readonly #entries = new Map<string, MemberEntry>()
+  #cachedPeers: readonly RoomPeer<Fields>[] | undefined
 
-  constructor(links: Links, membership: MembershipMachine) {
+  /** `currentIds` has the connection ids of the members that have arrived and not departed. */
+  constructor(links: Links, currentIds: Pick<ReadonlySet<string>, 'has'>) {
     this.#links = links
-    this.#membership = membership
+    this.#currentIds = currentIds
   }
 
-  /** The listed people. The array stays the same until one of them changes. */
+  // ---- listed members ---------------------------------------------------------------------------
+
+  /** The value of `room.peers`. The array stays the same until one of them changes. */
   get peers(): readonly RoomPeer<Fields>[] {
-    this.#peers ??= this.#listed.filter((peer) => !isServerUser(peer))
-    return this.#peers
+    this.#cachedPeers ??= this.#listedSnapshots().filter((peer) => !isServerUser(peer))
+    return this.#cachedPeers
   }
 
+  /** The value of `room.servers`. */
   get servers(): readonly RoomPeer<Fields>[] {
-    return this.#listed.filter(isServerUser)
+    return this.#listedSnapshots().filter(isServerUser)
   }
 
-  /** The current members, including those that are not listed yet. */
-  get everyone(): readonly KnownMember[] {
-    return [...this.#entries.values()]
-      .map(({ endpoint }) => endpoint)
-      .filter((endpoint) => this.has(endpoint.connectionId))
-  }
-
-  /** Like `everyone`, but only the member with this connection id. */
-  only(connectionId: string): readonly KnownMember[] {
-    const member = this.get(connectionId)
-    return member !== undefined && this.has(connectionId) ? [member.endpoint] : []
-  }
-
-  /** Also returns the entry of a member that has departed, for as long as we keep it. */
-  get(connectionId: string): TrackedMember | undefined {
-    return this.#entries.get(connectionId)
-  }
-
-  /** False for a member that has departed, even while we keep its entry. */
-  has(connectionId: string): boolean {
-    return this.#entries.has(connectionId) && this.#membership.has(connectionId)
-  }
-
-  /** A member without a socket can still be reached directly, or through another member. */
-  isReachable(endpoint: KnownMember): boolean {
-    const link = this.#links.to(endpoint)
-    const isLinked = link !== undefined && (link.isDirectAlive || Boolean(link.confirmedCircuit))
-    return endpoint.attendance === 'present' || isLinked
-  }
-
-  /** Of a peer's endpoints, prefers the reachable one from which we have heard most recently. */
-  mostActive(endpoints: readonly KnownMember[]): KnownMember {
-    const reachable = endpoints.filter((endpoint) => this.isReachable(endpoint))
-    const heardAtMs = ({ connectionId }: KnownMember) => this.get(connectionId)?.receivedAtMs ?? 0
-
-    const [latest] = reachable.sort((one, other) => heardAtMs(other) - heardAtMs(one))
-    return latest ?? (endpoints[0] as KnownMember)
+  #listedSnapshots(): RoomPeer<Fields>[] {
+    const listed = [...this.#entries.values()].filter(({ isListed }) => isListed)
+    return listed.map(({ snapshot }) => snapshot)
   }
 
   /** True if a listed member's path, user or rights differ from its snapshot. */
   isOutdated(connectionId: string): boolean {
-    const member = this.get(connectionId)
-    if (!member?.isListed || !this.has(connectionId)) {
+    const entry = this.entryOf(connectionId)
+    if (!entry?.isListed || !this.isCurrent(connectionId)) {
       return false
     }
 
-    const { peer, access, endpoint } = member
+    const { snapshot, access, member } = entry
     const hasSameAccess =
-      access?.user === endpoint.access?.user && access?.denied === endpoint.access?.denied
-    return !hasSameAccess || peer.via !== this.#findVia(connectionId)
+      access?.user === member.access?.user && access?.denied === member.access?.denied
+    return !hasSameAccess || snapshot.via !== this.#findVia(connectionId)
   }
 
-  // ---- changes ----------------------------------------------------------------------------------
+  // ---- current members --------------------------------------------------------------------------
+
+  get current(): readonly KnownMember[] {
+    return [...this.#entries.values()]
+      .map(({ member }) => member)
+      .filter((member) => this.isCurrent(member.connectionId))
+  }
+
+  isCurrent(connectionId: string): boolean {
+    return this.#entries.has(connectionId) && this.#currentIds.has(connectionId)
+  }
+
+  /** A member without a socket can still be reached directly, or through another member. */
+  isReachable(member: KnownMember): boolean {
+    const link = this.#links.to(member)
+    const hasSocket = member.attendance === 'present'
+    const isForwardedByMember = Boolean(link?.confirmedCircuit)
+
+    return hasSocket || link?.isDirectAlive || isForwardedByMember
+  }
+
+  /** Prefers the reachable member from which we have heard most recently. Needs at least one. */
+  mostActive(members: readonly KnownMember[]): KnownMember {
+    const reachable = members.filter((member) => this.isReachable(member))
+    const heardAtMs = (member: KnownMember) => this.entryOf(member.connectionId)?.receivedAtMs ?? 0
+
+    const [latest] = reachable.sort((one, other) => heardAtMs(other) - heardAtMs(one))
+    return latest ?? (members[0] as KnownMember)
+  }
+
+  // ---- entries ----------------------------------------------------------------------------------
+
+  /** Also finds a member that has departed, for as long as we keep its entry. */
+  entryOf(connectionId: string): MemberEntry | undefined {
+    return this.#entries.get(connectionId)
+  }
 
   /** Adds an entry that is not listed yet. It replaces the one from an earlier visit. */
-  add(endpoint: KnownMember): void {
-    const peer = this.#createSnapshot(endpoint, 'connected', {})
-    this.#entries.set(endpoint.connectionId, { endpoint, peer })
+  add(member: KnownMember): void {
+    const snapshot = this.#createSnapshot(member, 'connected', {})
+    this.#entries.set(member.connectionId, { member, snapshot })
   }
 
-  /** Gives the member a new snapshot, and lists it. */
-  show(member: TrackedMember, state: PeerState, presence: Fields): void {
-    const { endpoint } = member
-    member.peer = this.#createSnapshot(
-      endpoint,
-      state,
-      lacks(endpoint, DENIED.presence) ? {} : presence,
-    )
-    member.access = endpoint.access
-    this.#peers = undefined
+  /** Gives the member a new snapshot, and lists it if it is not listed yet. */
+  list(entry: MemberEntry, state: PeerState, presence: Fields): void {
+    const { member } = entry
+    const maySharePresence = !lacks(member, DENIED.presence)
+    entry.snapshot = this.#createSnapshot(member, state, maySharePresence ? presence : {})
+    entry.access = member.access
+    this.#cachedPeers = undefined
 
-    if (!member.isListed) {
+    if (!entry.isListed) {
       // Move the entry to the end, behind those that were listed earlier.
-      this.#entries.delete(endpoint.connectionId)
-      this.#entries.set(endpoint.connectionId, member)
-      member.isListed = true
+      this.#entries.delete(member.connectionId)
+      this.#entries.set(member.connectionId, entry)
+      entry.isListed = true
     }
   }
 
-  markReceived(member: TrackedMember): void {
-    member.receivedAtMs = nowMs()
-  }
-
-  hide(member: TrackedMember): void {
-    member.isListed = false
-    this.#peers = undefined
+  unlist(entry: MemberEntry): void {
+    entry.isListed = false
+    this.#cachedPeers = undefined
   }
 
   /** Deletes the entry of a member that is no longer listed. */
@@ -144,19 +138,13 @@ export class MemberList {
 
   clear(): void {
     this.#entries.clear()
-    this.#peers = undefined
+    this.#cachedPeers = undefined
   }
 
-  // ---- snapshots --------------------------------------------------------------------------------
-
-  get #listed(): RoomPeer<Fields>[] {
-    return [...this.#entries.values()].filter(({ isListed }) => isListed).map(({ peer }) => peer)
-  }
-
-  #createSnapshot(endpoint: Endpoint, state: PeerState, presence: Fields): RoomPeer<Fields> {
-    const { connectionId } = endpoint
+  #createSnapshot(member: KnownMember, state: PeerState, presence: Fields): RoomPeer<Fields> {
+    const { connectionId } = member
     const via = this.#findVia(connectionId)
-    return { ...toContact(endpoint), connectionId, state, presence, via } as RoomPeer<Fields>
+    return { ...toContact(member), connectionId, state, presence, via } as RoomPeer<Fields>
   }
 
   #findVia(connectionId: string): Via | undefined {

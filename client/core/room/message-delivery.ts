@@ -1,14 +1,11 @@
 // Sends our reliable messages in a room, and settles the promise of each `send()`. It runs the
-// *outbox* (protocol/core/room/delivery/outbox.ts), which numbers the messages and routes them.
+// *outbox* (protocol/core/room/delivery/outbox.ts), which numbers the messages and routes them. The
+// outbox knows each call by a token, and keeps one ordered stream of messages for each priority.
 //
 // A message to one member goes over the link to it. A message to everyone goes as a *copy* over
-// each link, or as one *frame* in the log that the edge keeps. A frame is first *sealed* (encrypted
-// and signed) and then appended. One call can therefore cause many sends on links, each of which
-// has its own promise and may outlive the call.
-//
-// The outbox sees a message as opaque bytes, so it knows each call by a *token*, a counter that
-// never leaves this tab. It keeps a separate order for each priority, and calls that a `stream`.
-// This has nothing to do with a channel's byte streams.
+// each link, or as an encrypted frame into the log that the edge keeps. An *attempt* is one try to
+// get such a frame into the log. So one call can cause many copies and attempts, which may outlive
+// it.
 
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
@@ -30,12 +27,13 @@ import type { Via } from '../api.ts'
 import { MachineRunner } from '../base/machine-runner.ts'
 import type { Links } from '../link/links.ts'
 import type { LinkSendOptions } from '../link/send-options.ts'
+import type { ClientServices } from './client-services.ts'
 import type { RoomConnection } from './room-connection.ts'
 import type { SealedFrames } from './sealed-frames.ts'
 import { setSendDeadline, type TimedOptions } from './sending.ts'
 
 /** A call of `send()` that has no result yet. */
-interface PendingSend {
+interface SendCall {
   readonly options: TimedOptions
   readonly resolve: (via: Via) => void
   readonly reject: (error: unknown) => void
@@ -49,26 +47,34 @@ export class MessageDelivery {
   readonly #connection: RoomConnection
   readonly #frames: SealedFrames
   readonly #links: Links
+  readonly #reportSealFailure: (error: unknown) => void
   readonly #outbox: RoomOutbox
   readonly #runner: MachineRunner<OutboxInput, OutboxEffect>
-  /** By the token that the outbox knows them by. */
-  readonly #pending = new Map<number, PendingSend>()
-  /** The sends that are still in progress and should finish before we leave. */
-  readonly #unfinished = new Set<Promise<unknown>>()
+  readonly #callsByToken = new Map<number, SendCall>()
+  /** The unsettled promises of room-wide calls, and of everything that we have given to a link. */
+  readonly #awaitedByFlush = new Set<Promise<unknown>>()
   /** The connection ids of the members that hold the room key although we have blocked them. */
   readonly #blocked = new Set<string>()
-  /** Aborts the frames that cannot be sealed until we have the room's key. */
+  /**
+   * Aborts the attempts that are waiting for the room's key. Closing that key's session does too.
+   */
   #sealAborter = new AbortController()
-  /** Set while we are leaving, and wait for the outbox to become idle. */
+  /** Set by `flush`, which waits until the outbox has no message left. */
   #onIdle: (() => void) | undefined
   #lastToken = 0
   #hasEnded = false
 
   /** `handover` has the numbers from which we continue, in case we have been in the room before. */
-  constructor(connection: RoomConnection, frames: SealedFrames, links: Links, handover: Handover) {
+  constructor(
+    connection: RoomConnection,
+    frames: SealedFrames,
+    client: ClientServices,
+    handover: Handover,
+  ) {
     this.#connection = connection
     this.#frames = frames
-    this.#links = links
+    this.#links = client.links
+    this.#reportSealFailure = client.parts.failures.reporter('encrypting a message')
     this.#outbox = new RoomOutbox(handover, Math.random)
     this.#runner = new MachineRunner(this.#outbox, (effect) => this.#perform(effect))
   }
@@ -87,8 +93,8 @@ export class MessageDelivery {
 
   /** Stops sending to the member. */
   removeMember({ connectionId }: KnownMember, departure: Departure): void {
-    // If the edge has removed us, all members are reported as departed before the room closes. The
-    // outbox must not mistake that for an empty room.
+    // If the edge has removed us, all members are reported as departed before the room closes. An
+    // outbox that is online would take that for an empty room, and report our sends as successful.
     if (this.#connection.machine.state === 'ended') {
       this.setOnline(false)
     }
@@ -120,13 +126,13 @@ export class MessageDelivery {
   }
 
   /** Called when the edge has added one of our frames to the log. */
-  confirm(attemptId: number): void {
+  onAppended(attemptId: number): void {
     this.#dispatch({ kind: 'appended', attemptId })
   }
 
   /** Appends the unconfirmed frames again, after the edge has dropped one over a rate limit. */
   resend(): void {
-    this.#frames.forgetAppends()
+    this.#frames.forgetAttempts()
     this.#dispatch({ kind: 'rateLimited' })
   }
 
@@ -139,19 +145,19 @@ export class MessageDelivery {
    */
   send(data: Uint8Array, options: TimedOptions, to?: string): Promise<Via> {
     const token = ++this.#lastToken
-    const priorityIndex = PRIORITIES.indexOf(options.priority ?? 'normal')
+    const stream = PRIORITIES.indexOf(options.priority ?? 'normal')
     const { promise: sending, resolve, reject } = Promise.withResolvers<Via>()
-    this.#pending.set(token, { options, resolve, reject })
+    this.#callsByToken.set(token, { options, resolve, reject })
 
     if (to !== undefined) {
       // The link applies the timeout and the signal to such a message.
-      this.#dispatch({ kind: 'sendTo', member: to, token, stream: priorityIndex, data })
+      this.#dispatch({ kind: 'sendTo', member: to, token, stream, data })
       return sending
     }
 
-    this.#dispatch({ kind: 'sendAll', token, stream: priorityIndex, data })
+    this.#dispatch({ kind: 'sendAll', token, stream, data })
     const cancelDeadline = setSendDeadline(this.#connection, options, (error) => {
-      this.#takePending(token)?.reject(error)
+      this.#takeCall(token)?.reject(error)
       this.#dispatch({ kind: 'cancel', token })
     })
 
@@ -166,16 +172,16 @@ export class MessageDelivery {
     return this.#sendByLink(to, 'replies', data, options)
   }
 
-  #takePending(token: number): PendingSend | undefined {
-    const pending = this.#pending.get(token)
-    this.#pending.delete(token)
-    return pending
+  #takeCall(token: number): SendCall | undefined {
+    const call = this.#callsByToken.get(token)
+    this.#callsByToken.delete(token)
+    return call
   }
 
   /** Makes `flush` wait for the send. */
   #track<Result>(sending: Promise<Result>): Promise<Result> {
-    const finished = () => this.#unfinished.delete(sending)
-    this.#unfinished.add(sending)
+    const finished = () => this.#awaitedByFlush.delete(sending)
+    this.#awaitedByFlush.add(sending)
     sending.then(finished, finished)
 
     return sending
@@ -195,7 +201,8 @@ export class MessageDelivery {
           ? this.#sendCopy(effect.message, effect.bytes)
           : this.#sendToMember(effect.message, effect.bytes)
       case 'seal':
-        void this.#seal(effect)
+        // After a failure, the call still ends with its timeout.
+        this.#seal(effect).catch(this.#reportSealFailure)
         return
       case 'reportLoss':
         return this.#frames.keys.reportLoss(effect.stream, effect.number)
@@ -204,21 +211,21 @@ export class MessageDelivery {
         this.#sealAborter = new AbortController()
         return
       case 'append':
-        return this.#frames.append(effect.attemptId, effect.frame)
+        return this.#frames.appendMessage(effect.attemptId, effect.frame)
       case 'settled':
-        return this.#settle(this.#takePending(effect.token), effect.outcome)
+        return this.#settle(this.#takeCall(effect.token), effect.outcome)
     }
   }
 
   /** Encrypts a message for the log, once the bandwidth limit allows it and there is a key. */
   async #seal(request: SealRequest): Promise<void> {
-    const { attemptId, stream, number: counter, withoutFormerMembers } = request
+    const { attemptId, stream, withoutFormerMembers } = request
     const { signal } = this.#sealAborter
     const plaintext = encodeLogged(request)
 
     await this.#links.settings.shaper?.broadcastTurn(plaintext.length)
 
-    const content = { kind: 'reliable', stream, counter, plaintext } as const
+    const content = { kind: 'reliable', stream, counter: request.number, plaintext } as const
     const frame = await this.#frames.keys.seal(content, { withoutFormerMembers, signal })
     if (frame !== undefined) {
       this.#dispatch({ kind: 'sealed', attemptId, frame })
@@ -230,20 +237,20 @@ export class MessageDelivery {
    * arrived to settle the `send()` call, so a copy can outlive that call.
    */
   #sendCopy(message: LinkMessage, bytes: Uint8Array): void {
-    const pending = this.#pending.get(message.token)
-    const options = this.#defaultOptions(message, pending)
+    const call = this.#callsByToken.get(message.token)
+    const options = this.#defaultOptions(message, call)
 
     this.#sendByLink(message.member, 'messages', bytes, options).then(
       (via) => {
-        if (pending !== undefined) {
-          pending.via = via
+        if (call !== undefined) {
+          call.via = via
         }
 
         this.#reportOutcome(message, 'delivered')
       },
       (error: WaypostError) => {
-        if (pending !== undefined) {
-          pending.error = error
+        if (call !== undefined) {
+          call.error = error
         }
 
         this.#reportOutcome(message, toLinkOutcome(error))
@@ -253,17 +260,19 @@ export class MessageDelivery {
 
   /** Sends a message that is for one member. The link's result settles the `send()` call. */
   #sendToMember(message: LinkMessage, bytes: Uint8Array): void {
-    const pending = this.#takePending(message.token)
-    const options = pending?.options ?? this.#defaultOptions(message)
+    const call = this.#takeCall(message.token)
+
+    // The call is gone only if `end` has rejected it in the meantime.
+    const options = call?.options ?? this.#defaultOptions(message)
 
     this.#sendByLink(message.member, 'messages', bytes, options).then(
       (via) => {
-        pending?.resolve(via)
+        call?.resolve(via)
         this.#reportOutcome(message, 'delivered')
       },
       (error: WaypostError) => {
+        call?.reject(error)
         this.#reportOutcome(message, toLinkOutcome(error))
-        pending?.reject(error)
       },
     )
   }
@@ -278,10 +287,10 @@ export class MessageDelivery {
   }
 
   /** A message gets the link's usual lifetime, or more if its caller is going to wait longer. */
-  #defaultOptions({ stream: priorityIndex }: LinkMessage, pending?: PendingSend): LinkSendOptions {
+  #defaultOptions({ stream }: LinkMessage, call?: SendCall): LinkSendOptions {
     return {
-      priority: PRIORITIES[priorityIndex] ?? 'normal',
-      timeoutMs: Math.max(this.#links.settings.messageTtlMs, pending?.options.timeoutMs ?? 0),
+      priority: PRIORITIES[stream] ?? 'normal',
+      timeoutMs: Math.max(this.#links.settings.messageTtlMs, call?.options.timeoutMs ?? 0),
     }
   }
 
@@ -289,22 +298,23 @@ export class MessageDelivery {
     this.#dispatch({ kind: 'linkSettled', message, outcome })
   }
 
-  #settle(pending: PendingSend | undefined, outcome: SendOutcome): void {
+  #settle(call: SendCall | undefined, outcome: SendOutcome): void {
     switch (outcome) {
-      case 'member':
-      case 'edge':
-      case 'empty':
-        return pending?.resolve(pending.via ?? 'relay')
+      case 'member': // A member has acknowledged its copy.
+      case 'edge': // The edge has added the frame to its log.
+      case 'empty': // Nobody else is in the room.
+        // Without an acknowledged copy there is no path to report, and we name the edge's relay.
+        return call?.resolve(call.via ?? 'relay')
 
       case 'queue-full': {
         const problem = `${UNCONFIRMED_MAX} messages to everyone are waiting for the edge`
-        return pending?.reject(new WaypostError('queue-full', problem))
+        return call?.reject(new WaypostError('queue-full', problem))
       }
 
       case 'unreachable': {
         const problem =
           'we lost the peers in the room before any of them confirmed the message; it may still arrive'
-        return pending?.reject(pending.error ?? new WaypostError('peer-unreachable', problem))
+        return call?.reject(call.error ?? new WaypostError('peer-unreachable', problem))
       }
     }
   }
@@ -321,8 +331,8 @@ export class MessageDelivery {
       this.#dispatch({ kind: 'closing' })
     })
 
-    while (this.#unfinished.size > 0 && !this.#hasEnded) {
-      await Promise.allSettled(this.#unfinished)
+    while (this.#awaitedByFlush.size > 0 && !this.#hasEnded) {
+      await Promise.allSettled(this.#awaitedByFlush)
     }
   }
 
@@ -337,11 +347,11 @@ export class MessageDelivery {
     this.#runner.stop()
     this.#onIdle?.()
 
-    for (const { reject } of this.#pending.values()) {
+    for (const { reject } of this.#callsByToken.values()) {
       reject(error)
     }
 
-    this.#pending.clear()
+    this.#callsByToken.clear()
   }
 }
 

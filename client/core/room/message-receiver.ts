@@ -3,10 +3,11 @@
 // sealed-frames.ts has decrypted.
 //
 // Either way, it takes three steps. The sender's presence, if the message has it, is reported at
-// once. The room then holds the rest until it has emitted the sender's `join` event. Finally, the
-// *inbox* (protocol/core/room/delivery/inbox.ts) holds it until all earlier messages are delivered.
+// once. The *gate* (message-gate.ts) then holds the rest until the sender's `join` event. Finally,
+// the *inbox* (protocol/core/room/delivery/inbox.ts) holds it until its turn. For that, a sender
+// numbers its messages, with a separate stream of numbers for each priority.
 
-import type { PresenceUpdate } from '../../../protocol/core/channels/messages.ts'
+import { tryDecodeCbor } from '../../../protocol/core/base/cbor.ts'
 import type {
   InboxEffect,
   InboxInput,
@@ -19,39 +20,27 @@ import type { Rejection } from '../../../protocol/core/wire/frame-registry.ts'
 import { MachineRunner } from '../base/machine-runner.ts'
 import { fitsRoomPresence } from '../base/presence.ts'
 import type { Endpoint } from '../base/types.ts'
-import {
-  type Arrival,
-  type ReceivedMessage,
-  readMessage,
-  reject,
-  tryDecodeCbor,
-} from '../channels/messages.ts'
+import type { IncomingItem } from '../channels/admit-content.ts'
+import { countRejection, type ReceivedMessage, readMessage, reject } from '../channels/messages.ts'
 import { UNACKNOWLEDGED } from '../link/handling.ts'
 import type { ClientServices } from './client-services.ts'
-import { endpointKey, fromEndpointKey } from './endpoint-key.ts'
-
-export type VersionedPresence = Pick<PresenceUpdate, 'version' | 'presence'>
-
-export interface ReceivingRoom {
-  readonly name: string
-  /** Holds the item until its sender is a member, and then lets it proceed or refuses it. */
-  admit(arrival: Arrival): void
-  onPresence(from: Endpoint, update: VersionedPresence, source: 'link' | 'edge'): void
-  /** Receives a message once all earlier ones from its sender have been delivered or skipped. */
-  deliver(message: ReceivedMessage): void
-  /** Messages from this member were lost. */
-  reportMissed(connectionId: string): void
-  /** Messages were lost, and we do not know whose. */
-  reportGap(): void
-}
+import { fromEndpointId, toEndpointId } from './endpoint-id.ts'
+import type { MessageGate, VersionedPresence } from './message-gate.ts'
 
 export class MessageReceiver {
-  readonly #room: ReceivingRoom
+  readonly #gate: MessageGate
+  readonly #roomName: string
   readonly #client: ClientServices
   readonly #inbox: MachineRunner<InboxInput<ReceivedMessage>, InboxEffect<ReceivedMessage>>
 
-  constructor(room: ReceivingRoom, client: ClientServices, inbox: RoomInbox<ReceivedMessage>) {
-    this.#room = room
+  constructor(
+    gate: MessageGate,
+    client: ClientServices,
+    inbox: RoomInbox<ReceivedMessage>,
+    roomName: string,
+  ) {
+    this.#gate = gate
+    this.#roomName = roomName
     this.#client = client
     this.#inbox = new MachineRunner(inbox, (effect) => this.#perform(effect))
   }
@@ -62,7 +51,7 @@ export class MessageReceiver {
 
   /** Stops expecting messages from the member. */
   forget(member: Endpoint, { isBlocked }: { isBlocked: boolean }): void {
-    this.#inbox.dispatch({ kind: 'removed', sender: endpointKey(member), isBlocked })
+    this.#inbox.dispatch({ kind: 'removed', sender: toEndpointId(member), isBlocked })
   }
 
   close(): void {
@@ -73,56 +62,55 @@ export class MessageReceiver {
   // ---- over links -------------------------------------------------------------------------------
 
   receiveByLink(message: ReceivedMessage): void {
-    const arrival: Arrival = {
+    const item: IncomingItem = {
       from: message.endpoint,
-      bytes: message.size,
-      followsJoin: true,
+      size: message.size,
+      waitsForJoinEvent: true,
       proceed: () => this.#addLinkMessage(message),
       refuse: (reason) => reject(this.#client, message, reason),
     }
 
     const update = message.kind === 'presence' ? message : message.senderPresence
     if (update === undefined) {
-      return this.#room.admit(arrival)
+      return this.#gate.admit(item)
     }
 
-    // Presence does not wait for its sender's `join` event, because that event waits for it.
-    const proceed = () => {
+    const takePresence = () => {
       this.#receivePresence(message.endpoint, update, 'link')
 
       if (message.kind === 'presence') {
         message.handling.finish()
       } else {
-        this.#room.admit(arrival)
+        this.#gate.admit(item)
       }
     }
 
-    this.#room.admit({ ...arrival, followsJoin: false, proceed })
+    // The `join` event is emitted only once we know the member's presence. So the presence waits
+    // just until the edge has named its sender as a member, and the rest then waits for the event.
+    this.#gate.admit({ ...item, waitsForJoinEvent: false, proceed: takePresence })
   }
 
   #addLinkMessage(message: ReceivedMessage): void {
-    const { position, handling } = message
-
-    // A message without a position, such as a reply, has no order to keep.
+    // The position is the message's place in its stream. Some, such as replies, have no order.
+    const { position } = message
     if (position === undefined) {
-      return this.#room.deliver(message)
+      return this.#gate.deliver(message)
     }
 
-    // Only reliable messages may have a position. An unreliable one is not subject to the link's
-    // flow control, so a peer could fill the inbox with any number of them.
-    const isUnreliable = handling === UNACKNOWLEDGED
-    if (isUnreliable) {
+    // A message that needs no acknowledgement is not subject to the link's flow control. If it
+    // could have a position, a peer could fill the inbox with any number of them.
+    if (message.handling === UNACKNOWLEDGED) {
       return this.#client.dropped('malformed')
     }
 
-    const sender = endpointKey(message.endpoint)
+    const sender = toEndpointId(message.endpoint)
     this.#inbox.dispatch({ kind: 'linkMessage', sender, position, message })
   }
 
-  /** The edge limits only the presence in its list of members, and not the one in a message. */
+  /** We check the size here, because the edge cannot check a presence inside a message. */
   #receivePresence(from: Endpoint, update: VersionedPresence, source: 'link' | 'edge'): void {
     if (fitsRoomPresence(update.presence)) {
-      this.#room.onPresence(from, update, source)
+      this.#gate.onPresence(from, update, source)
     } else {
       this.#client.dropped('too-large')
     }
@@ -147,12 +135,12 @@ export class MessageReceiver {
    * Stops waiting for a frame that we cannot decrypt. It counts as a missed message only if
    * `isForUs`, which is false for frames that were sent before we joined.
    */
-  skipUnreadable(from: Endpoint, { stream, counter: number }: FrameLabel, isForUs: boolean): void {
-    const sender = endpointKey(from)
+  skipUnreadable(from: Endpoint, { stream, counter }: FrameLabel, isForUs: boolean): void {
+    const sender = toEndpointId(from)
 
     this.#admitFrame(from, 0, () => {
       if (isStream(stream)) {
-        this.#inbox.dispatch({ kind: 'unreadable', sender, stream, number, isForUs })
+        this.#inbox.dispatch({ kind: 'unreadable', sender, stream, number: counter, isForUs })
       }
     })
   }
@@ -160,7 +148,7 @@ export class MessageReceiver {
   /** Called when we could not read a part of the log in which the edge orders reliable frames. */
   onLogGap(): void {
     this.#inbox.dispatch({ kind: 'logGap' })
-    this.#room.reportGap()
+    this.#gate.reportGap()
   }
 
   #receivePresenceFrame(from: Endpoint, { counter, plaintext }: FrameContent): void {
@@ -178,8 +166,10 @@ export class MessageReceiver {
       return this.#client.dropped('malformed')
     }
 
-    // A frame without data only tells the inbox to wait for the message to come over the link.
-    const message = logged.data && this.#readChannelMessage(from, logged.data)
+    // Some frames have no data, for example because their message comes over the link. The inbox
+    // needs the frame's number even then, and also if the data is malformed.
+    const { data } = logged
+    const message = data === undefined ? undefined : this.#readChannelMessage(from, data)
     if (message?.senderPresence !== undefined) {
       this.#receivePresence(from, message.senderPresence, 'edge')
     }
@@ -191,38 +181,43 @@ export class MessageReceiver {
 
   #addLogged(
     from: Endpoint,
-    { stream, counter: number, plaintext }: FrameContent,
-    { previous, byLink }: LoggedMessage,
+    frame: FrameContent,
+    logged: LoggedMessage,
     message: ReceivedMessage | undefined,
   ): void {
-    const followsLaterMessage = previous > number
+    const { stream } = frame
+    const number = frame.counter
+    const followsLaterMessage = logged.previous > number
     if (!isStream(stream) || followsLaterMessage) {
       return this.#client.dropped('malformed')
     }
 
+    // `isFirst` marks the first message that is meant for one receiver. A frame is the same for all
+    // members, so it cannot say that.
     const position = { kind: 'roomWide', stream, number, isFirst: false } as const
     this.#inbox.dispatch({
       kind: 'frame',
-      sender: endpointKey(from),
+      sender: toEndpointId(from),
       stream,
       number,
-      previous,
-      byLink,
+      previous: logged.previous,
+      byLink: logged.byLink,
       message: message && { ...message, position },
-      bytes: plaintext.length,
+      bytes: frame.plaintext.length,
     })
   }
 
   #addUnreliable(from: Endpoint, { counter, plaintext }: FrameContent): void {
     const message = this.#readChannelMessage(from, plaintext)
     if (message !== undefined) {
-      this.#inbox.dispatch({ kind: 'unreliable', sender: endpointKey(from), counter, message })
+      this.#inbox.dispatch({ kind: 'unreliable', sender: toEndpointId(from), counter, message })
     }
   }
 
+  /** Decodes the message in a frame. Its sender expects no acknowledgement from us. */
   #readChannelMessage(from: Endpoint, bytes: Uint8Array): ReceivedMessage | undefined {
     const message = readMessage(from, bytes, 'relay', UNACKNOWLEDGED)
-    if (message?.kind === 'message' && message.room === this.#room.name) {
+    if (message?.kind === 'message' && message.room === this.#roomName) {
       return message
     }
 
@@ -230,19 +225,21 @@ export class MessageReceiver {
     return undefined
   }
 
-  /** Calls `proceed` after the sender's `join` event. Until then, the room holds `bytes` for it. */
-  #admitFrame(from: Endpoint, bytes: number, proceed: () => void): void {
+  /**
+   * Calls `proceed` after the sender's `join` event. The frame occupies `size` bytes until then.
+   */
+  #admitFrame(from: Endpoint, size: number, proceed: () => void): void {
     const refuse = (reason: Rejection) => {
-      reject(this.#client, { handling: UNACKNOWLEDGED }, reason)
+      countRejection(this.#client, reason)
 
       // We had no space to hold the frame. Its sender never learns that, so we report the loss to
       // our own application.
       if (reason === 'overloaded') {
-        this.#room.reportGap()
+        this.#gate.reportGap()
       }
     }
 
-    this.#room.admit({ from, bytes, followsJoin: true, isFrame: true, proceed, refuse })
+    this.#gate.admit({ from, size, waitsForJoinEvent: true, cameViaEdge: true, proceed, refuse })
   }
 
   // ---- the inbox's effects ----------------------------------------------------------------------
@@ -250,7 +247,7 @@ export class MessageReceiver {
   #perform(effect: InboxEffect<ReceivedMessage>): void {
     switch (effect.kind) {
       case 'deliver':
-        return this.#room.deliver(effect.message)
+        return this.#gate.deliver(effect.message)
       case 'repeat':
         // We have had this message before, so we only acknowledge it.
         return effect.message.handling.finish()
@@ -258,7 +255,7 @@ export class MessageReceiver {
         // We had stopped waiting for this message, and delivering it now would break the order.
         return reject(this.#client, effect.message, 'unwanted')
       case 'missed':
-        return this.#room.reportMissed(fromEndpointKey(effect.sender).connectionId)
+        return this.#gate.reportMissed(fromEndpointId(effect.sender).connectionId)
     }
   }
 }

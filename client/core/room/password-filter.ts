@@ -50,6 +50,12 @@ interface ProtectedRoom {
   fail(error: unknown): void
 }
 
+/**
+ * What a member's credentials have shown. Only a `visible` member is passed on to the listener. An
+ * `unlinkable` one has our password too, but its connection id belongs to another peer's link.
+ */
+type Standing = 'visible' | 'unlinkable' | 'stranger'
+
 /** Derives the password's key, and prepares a connection that has not been started yet. */
 export async function protectRoom(
   room: ProtectedRoom,
@@ -77,10 +83,7 @@ export async function protectRoom(
 export class PasswordFilter implements EventFilter {
   /** Our membership, with the password proof added to its credentials. */
   readonly membership: Membership
-  /** The members whose credentials prove that they know our password. */
-  readonly #proven = new WeakSet<KnownMember>()
-  /** Members that have our password, but whose connection id belongs to another peer's link. */
-  readonly #unlinkable = new WeakSet<KnownMember>()
+  readonly #standings = new WeakMap<KnownMember, Standing>()
   readonly #room: ProtectedRoom
   readonly #owner: FilterOwner
   readonly #key: Uint8Array
@@ -105,32 +108,34 @@ export class PasswordFilter implements EventFilter {
     this.#self = { peer, session, credentials }
   }
 
-  isProven(member: KnownMember): boolean {
-    return this.#proven.has(member)
+  isVisible(member: KnownMember): boolean {
+    return this.#standings.get(member) === 'visible'
   }
 
   /** Returns the error for a join that has timed out, unless the edge is to blame. */
   explainTimeout(timeoutMs: number): WaypostError | undefined {
-    const { machine, name, problem } = this.#room.connection
+    const { machine, name, disconnectCause } = this.#room.connection
     if (machine.state === 'joined') {
       return new WaypostError('timeout', `the members of '${name}' did not confirm the password`)
     }
 
     // The edge is contacted only after the key is derived, which may have left it little time.
     const hasEdgeHadLittleTime = nowMs() - this.#keyDerivedAtMs < timeoutMs / 2
-    return hasEdgeHadLittleTime && !problem ? slowPasswordError(name) : undefined
+    return hasEdgeHadLittleTime && !disconnectCause ? slowPasswordError(name) : undefined
   }
 
-  /** Returns true if the member's link may be used. If not, it also asks for the link proof. */
+  /** Called when a link wants to send. If it must wait, this starts the exchange of link proofs. */
   permitsLink(connectionId: string): boolean {
-    const isPermitted = this.#machine.permitsLink(connectionId)
     this.#requestLinkProof(connectionId)
-    return isPermitted
+    return this.#hasLinkProof(connectionId)
   }
 
-  /** Starts the exchange of link proofs, unless the member has already sent its own. */
+  #hasLinkProof(connectionId: string): boolean {
+    return this.#machine.permitsLink(connectionId)
+  }
+
   #requestLinkProof(connectionId: string): void {
-    if (!this.#machine.permitsLink(connectionId)) {
+    if (!this.#hasLinkProof(connectionId)) {
       this.#runner.dispatch({ kind: 'linkWanted', member: connectionId })
     }
   }
@@ -143,22 +148,17 @@ export class PasswordFilter implements EventFilter {
         return this.#onEntered()
 
       case 'arrived':
-        if (this.#checkPasswordProof(event.member)) {
-          this.#proven.add(event.member)
-        }
-
-        this.#reportMember(event.member)
-        return this.#passIfProven(event.member, event)
+        return this.#onArrived(event)
 
       case 'departed':
         return this.#onDeparted(event)
 
       case 'entryChanged':
-        return this.#passIfProven(event.member, event)
+        return this.#passIfVisible(event.member, event)
 
       case 'returned':
       case 'reachChanged':
-        this.#passIfProven(event.member, event)
+        this.#passIfVisible(event.member, event)
         return this.#reportMember(event.member)
 
       case 'logEntry':
@@ -186,16 +186,25 @@ export class PasswordFilter implements EventFilter {
     this.#room.connection.listener(event)
   }
 
-  #passIfProven(member: KnownMember, event: RoomEvent): void {
-    if (this.isProven(member)) {
+  #passIfVisible(member: KnownMember, event: RoomEvent): void {
+    if (this.isVisible(member)) {
       this.#pass(event)
     }
   }
 
+  #onArrived(event: RoomEventOf<'arrived'>): void {
+    const { member } = event
+    this.#standings.set(member, this.#classify(member))
+
+    // Here the machine comes first, because the listener may ask for the member's link at once.
+    this.#reportMember(member)
+    this.#passIfVisible(member, event)
+  }
+
   #onLogEntry(event: RoomEventOf<'logEntry'>): void {
     const { entry } = event
-    const isVisible = !('member' in entry) || this.isProven(entry.member)
-    if (isVisible) {
+    const mayPass = !('member' in entry) || this.isVisible(entry.member)
+    if (mayPass) {
       this.#pass(event)
     } else if (entry.kind === 'frame') {
       this.#owner.dropped('not-a-member')
@@ -220,24 +229,33 @@ export class PasswordFilter implements EventFilter {
 
   #onDeparted(event: RoomEventOf<'departed'>): void {
     const { member } = event
-    if (this.#proven.delete(member)) {
-      // Discard what we have queued for a member that never confirmed the password. It would
-      // otherwise be sent as soon as another room uses the link.
-      const link = this.#owner.links.to(member)
-      if (link !== undefined && !this.#machine.permitsLink(member.connectionId)) {
-        link.abandon()
-        this.#owner.streams?.failAll(link)
-      }
+    const wasVisible = this.isVisible(member)
+    this.#standings.delete(member)
 
+    if (wasVisible) {
+      this.#discardQueueIfPaused(member)
       this.#pass(event)
     }
 
     this.#runner.dispatch({ kind: 'departed', member: member.connectionId })
   }
 
+  /**
+   * If the member never sent its link proof, its link has been paused. Discard what is queued
+   * there, which would otherwise be sent as soon as another room uses the link. That may include
+   * data of the link's streams, which therefore fail. The link itself stays open.
+   */
+  #discardQueueIfPaused(member: KnownMember): void {
+    const link = this.#owner.links.to(member)
+    if (link !== undefined && !this.#hasLinkProof(member.connectionId)) {
+      link.abandon()
+      this.#owner.streams?.failAll(link)
+    }
+  }
+
   #onReceived(event: RoomEventOf<'received'>): void {
     const { frameKind, member: from, payload } = event
-    if (!this.isProven(from)) {
+    if (!this.isVisible(from)) {
       return this.#owner.dropped('not-a-member')
     }
 
@@ -264,44 +282,46 @@ export class PasswordFilter implements EventFilter {
 
   // ---- proofs, and the password machine ---------------------------------------------------------
 
-  #checkPasswordProof(member: KnownMember): boolean {
+  #classify(member: KnownMember): Standing {
     if (!hasPasswordProof(member.credentials)) {
-      return false
+      return 'stranger'
     }
 
     const expected = passwordProof(this.#key, member)
     if (!equalMacs(expected, readPasswordProof(member.credentials))) {
       this.#owner.dropped('mac')
-      return false
+      return 'stranger'
     }
 
-    // Links are looked up by connection id, and a malicious edge may have given this member's id to
-    // one of its own peers in another room. We must not use that link for this member. An
-    // unverified link is no obstacle: its id is only the claim of a peer that relays for it, and
-    // `Links.arrived` replaces such a link.
-    const link = this.#owner.links.all.get(member.connectionId)
-    const isIdTaken = link !== undefined && !link.isUnverified && link.id !== member.id
-    if (isIdTaken) {
-      this.#unlinkable.add(member)
+    if (this.#isConnectionIdTaken(member)) {
       this.#owner.dropped('wrong-peer')
-      return false
+      return 'unlinkable'
     }
 
-    return true
+    return 'visible'
+  }
+
+  /**
+   * Links are looked up by connection id, and a malicious edge may have given this member's
+   * connection id to one of its own peers in another room. An unverified link is no obstacle,
+   * because its peer id is only a claim, and the member's arrival replaces such a link.
+   */
+  #isConnectionIdTaken({ id: peerId, connectionId }: KnownMember): boolean {
+    const link = this.#owner.links.all.get(connectionId)
+    return link !== undefined && !link.isUnverified && link.id !== peerId
   }
 
   /** Tells the machine about a member, whether or not it has our password. */
   #reportMember(member: KnownMember): void {
-    // This member has our password, but is not in `#proven` because we cannot link to it. Reporting
-    // it would make the machine count it as a member with a different password.
-    if (this.#unlinkable.has(member)) {
+    // We cannot exchange proofs with such a member, but it does not have another password either.
+    if (this.#standings.get(member) === 'unlinkable') {
       return
     }
 
     this.#runner.dispatch({
       kind: 'memberChanged',
       member: member.connectionId,
-      hasOurPassword: this.isProven(member),
+      hasOurPassword: this.isVisible(member),
       joinPosition: member.joinPosition,
       isPresent: member.attendance === 'present',
     })

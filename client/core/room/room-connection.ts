@@ -22,7 +22,7 @@ import type { Edges } from '../edge/edges.ts'
 import type { Identity } from '../identity/identity.ts'
 import { type Relay, RelayPath } from '../link/relay-path.ts'
 
-/** password-filter.ts and ../host/meeting.ts each have one. */
+/** Hides some members' events from the listener, such as those of members without the password. */
 export interface EventFilter {
   /** Receives every event, and calls the connection's `listener` with those that may pass. */
   onEvent(event: RoomEvent): void
@@ -40,7 +40,7 @@ export interface RoomConnectionOptions {
   readonly firstJoinWithinMs: number
   /** Treats a member that has lost its socket as gone, instead of waiting for it to return. */
   readonly dropsLostMembers?: boolean
-  /** A join that `connect()` began before the core had loaded. We take over its socket. */
+  /** A join that `connect()` began while this code was still loading. We take over its socket. */
   readonly earlyJoin?: EarlyJoin | undefined
   /** Called when a socket starts connecting. The client is then idle until the edge answers. */
   onConnecting?(): void
@@ -63,6 +63,11 @@ export class RoomConnection implements Relay {
   readonly machine: RoomClientMachine
   /** Tracks the handshakes of all links that are relayed through this room. */
   readonly load: HandshakeLoad
+  /**
+   * Our hello, if the edge has passed it on to the members, as it does in a small room. It is set
+   * only during the event `entered`. The links that start then use it instead of sending their own.
+   */
+  sentHello: Hello | undefined
   readonly listener: (event: RoomEvent) => void
   readonly #options: RoomConnectionOptions
   readonly #runner: MachineRunner<RoomClientInput, RoomClientEffect>
@@ -70,8 +75,6 @@ export class RoomConnection implements Relay {
   #filter: EventFilter | undefined
   /** Our first handshake message. It is cleared once the links have had the chance to use it. */
   #hello: Hello | undefined
-  /** True if the edge has passed our hello on to the members, as it does in a small room. */
-  #wasHelloDelivered = false
   /**
    * Links send encrypted packets, called *records*, through this room's relay. These are the
    * records whose encryption has not finished yet.
@@ -134,27 +137,18 @@ export class RoomConnection implements Relay {
    * Joins the room. Members of a small room receive our hello together with the join notification,
    * and answer it at once.
    */
-  async start(hello?: Promise<Hello>): Promise<void> {
-    // If our hello could not be created, we join without one, and each link sends its own later.
-    this.#hello = await hello?.catch(() => undefined)
+  async start(hello?: Promise<Hello | undefined>): Promise<void> {
+    this.#hello = await hello
     this.dispatch({ kind: 'start' })
   }
 
   /** The most likely reason why the socket is not connected. */
-  get problem(): unknown {
+  get disconnectCause(): unknown {
     return this.#socket.cause
   }
 
   get edge(): URL {
     return this.#socket.edge.url
-  }
-
-  /**
-   * The hello that all members have received. A link that is created while we join the room waits
-   * for the response to this hello instead of sending its own.
-   */
-  get sentHello(): Hello | undefined {
-    return this.#wasHelloDelivered ? this.#hello : undefined
   }
 
   // ---- sending in batches -----------------------------------------------------------------------
@@ -214,9 +208,7 @@ export class RoomConnection implements Relay {
 
       case 'entered':
         this.#socket.onAccepted()
-
-        // The listener starts the links' handshakes, which read `sentHello`.
-        this.#wasHelloDelivered = effect.isHelloSent === true
+        this.sentHello = effect.isHelloSent ? this.#hello : undefined
         this.#emit(effect)
         return this.#forgetHello()
 
@@ -247,12 +239,14 @@ export class RoomConnection implements Relay {
   #forgetHello(): void {
     this.#hello?.secret.seed.fill(0)
     this.#hello = undefined
+    this.sentHello = undefined
   }
 
-  #open({ socket, join, pass }: Extract<RoomClientEffect, { kind: 'openSocket' }>): void {
-    // `m1` is the hello as bytes. After the first join, we no longer have one.
-    const hello = this.#hello?.m1 ?? join.hello
-    this.#socket.open(socket, joinSubprotocols({ ...join, hello }, pass))
+  /** The request carries our join, and the pass with which the edge admits this client. */
+  #open({ socket: socketId, join, pass }: Extract<RoomClientEffect, { kind: 'openSocket' }>): void {
+    // The machine leaves the join's hello empty. We have one only until we first enter the room.
+    const helloBytes = this.#hello?.m1 ?? join.hello
+    this.#socket.open(socketId, joinSubprotocols({ ...join, hello: helloBytes }, pass))
     this.#options.onConnecting?.()
   }
 }

@@ -1,15 +1,14 @@
-// Builds the public `Room` that `join()` returns. Each call of `join()` gets a handle of its own,
-// and all handles of a room read the same state, which room-view.ts keeps.
+// Builds the public `Room` that `join()` returns. Each call of `join()` gets a *handle* of its own,
+// and all handles of a room read from the same *view* (room-view.ts).
 
 import type { Fields, Handle, Room, RoomEvents, RoomPeer } from '../api.ts'
-import { nowMs } from '../base/clock.ts'
 import { OpenHandle, type SharedState } from '../base/handles.ts'
 import type { FeatureName } from '../base/missing-feature.ts'
 import type { Channels } from '../channels/channels.ts'
 import type { ClientFeatures } from '../extensions.ts'
-import type { ActiveRoom } from './active-room.ts'
+import type { HostTracker } from './host-tracker.ts'
 import type { MemberList } from './member-list.ts'
-import type { SelfAndHost } from './self-and-host.ts'
+import type { OwnMember } from './own-member.ts'
 
 /** Each of these also causes a `change` event. */
 const CHANGE_EVENTS = ['join', 'leave', 'update', 'presence', 'host', 'state'] as const
@@ -24,72 +23,79 @@ export const ROOM_EVENTS = [
   'unapproved',
 ] as const
 
-/** What a handle needs from the client. */
-export interface HandleServices {
+/** The lists of a closed handle. React compares arrays by identity, so this is always the same. */
+const NOBODY: readonly never[] = []
+
+export interface HandleClient {
   readonly features: ClientFeatures | undefined
   requireFeature(feature: FeatureName, what: string): void
 }
 
-/** The state that all handles of a room share. */
-export interface HandleSource {
+export interface HandleView {
   readonly name: string
+  /** Passes the room's state and events to all of its handles. */
   readonly shared: SharedState<RoomEvents<Fields>>
-  readonly active: ActiveRoom
   readonly members: MemberList
+  /** The members whose key is not the one that we know for their user. */
   readonly unapproved: Room['unapproved']
-  readonly selfAndHost: SelfAndHost
+  readonly self: OwnMember
+  readonly hostTracker: HostTracker
   readonly channels: Channels<RoomPeer<Fields>>
-  readonly presence: Fields
+  /** Waits for a listener in order to report messages that were lost before there was one. */
+  readonly gate: { onListener(): void }
   updatePresence(changes: Fields): void
-  /** Called when the application adds a listener for any event of the room. */
-  onListener(): void
+  /** Returns the time on the edge's clock. */
+  now(): number
 }
 
-export function createRoomHandle(view: HandleSource, client: HandleServices): Room<Fields> {
-  const handle = new OpenHandle(view.shared)
-  handle.onListener = () => view.onListener()
+export function createRoomHandle(view: HandleView, client: HandleClient): Room<Fields> {
+  // This holds the caller's listeners and pending calls. Its signal aborts when the handle closes.
+  const scope = new OpenHandle(view.shared)
+  scope.onListener = () => view.gate.onListener()
 
   for (const event of CHANGE_EVENTS) {
-    handle.listeners.add(event, () => handle.listeners.emit('change'))
+    scope.listeners.add(event, () => scope.listeners.emit('change'))
   }
 
-  const emptyList: never[] = []
-  const room: Room<Fields> = handle.expose<Omit<Room<Fields>, keyof Handle>>({
+  const unlessClosed = <Item>(list: readonly Item[]) => (scope.signal.aborted ? NOBODY : list)
+
+  // `expose` adds the members of `Handle`: `on`, `close`, `state`, `error` and `signal`.
+  const room: Room<Fields> = scope.expose<Omit<Room<Fields>, keyof Handle>>({
     name: view.name,
     get peers() {
-      return handle.signal.aborted ? emptyList : view.members.peers
+      return unlessClosed(view.members.peers)
     },
     get everyone() {
       return [room.self, ...room.peers]
     },
     get servers() {
-      return view.members.servers
+      return unlessClosed(view.members.servers)
     },
     get unapproved() {
-      return handle.signal.aborted ? emptyList : view.unapproved
+      return unlessClosed(view.unapproved)
     },
     get self() {
-      return view.selfAndHost.self(view.presence)
+      return view.self.snapshot
     },
     get host() {
       // `join()` resolves only after we have entered the room, and entering elects a host.
-      return view.selfAndHost.host as Room<Fields>['host']
+      return view.hostTracker.host as Room<Fields>['host']
     },
-    now: () => view.active.connection.machine.edgeTimeMs(nowMs()),
+    now: () => view.now(),
     get presence() {
-      return view.presence
+      return view.self.presence
     },
     updatePresence: (changes) => {
-      handle.signal.throwIfAborted()
+      scope.signal.throwIfAborted()
       view.updatePresence(changes)
     },
-    channel: (name, options) => view.channels.open(name, options, handle),
+    channel: (name, options) => view.channels.open(name, options, scope),
     addMedia: (stream, options) => {
-      handle.signal.throwIfAborted()
+      scope.signal.throwIfAborted()
       client.requireFeature('calls', 'addMedia')
 
       const stop = client.features?.extensions.addMedia?.(room, stream, options)
-      return handle.addCleanup(() => stop?.())
+      return scope.addCleanup(() => stop?.())
     },
   })
 

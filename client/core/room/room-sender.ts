@@ -1,39 +1,31 @@
-// Sends the messages of a room's channels. It finds the members that `to` names, and chooses how a
-// message travels: to our own listeners, unreliably, or in order through message-delivery.ts.
+// Sends the messages of a room's channels. It chooses how a message travels: to our own listeners,
+// unreliably, or in order through message-delivery.ts.
 //
 // A member is an *endpoint*, such as one browser tab, so a peer or a user can have several.
 
 import type { DropReason } from '../../../protocol/core/base/drops.ts'
-import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { DEFAULT_TIMEOUT_MS } from '../../../protocol/core/base/timeouts.ts'
 import { withPresence } from '../../../protocol/core/channels/messages.ts'
-import { isPeerId } from '../../../protocol/core/identity/peer-id.ts'
 import type { KnownMember } from '../../../protocol/core/room/client/roster.ts'
-import type { MembershipInput } from '../../../protocol/core/room/membership/machine.ts'
-import type { HandleState, To, Via } from '../api.ts'
+import type { Rejection } from '../../../protocol/core/wire/frame-registry.ts'
+import type { Fields, HandleState, RoomPeer, To, Via } from '../api.ts'
 import { nowMs } from '../base/clock.ts'
-import {
-  adviceForUserId,
-  belongsTo,
-  describeRecipient,
-  type Endpoint,
-  parseRecipient,
-} from '../base/types.ts'
-import {
-  type Arrival,
-  type ChannelOwner,
-  type OwnerSendOptions,
-  type ReceivedMessage,
-  readMessage,
-} from '../channels/messages.ts'
+import type { Endpoint } from '../base/types.ts'
+import type { Channels } from '../channels/channels.ts'
+import { type ReceivedMessage, readMessage } from '../channels/messages.ts'
+import type { ChannelOwner, OwnerSendOptions } from '../channels/owner.ts'
 import { firstSuccess } from '../channels/recipients.ts'
 import type { ClientFeatures, Tracer } from '../extensions.ts'
 import { rejectionError } from '../link/deliveries.ts'
 import { createHandling } from '../link/handling.ts'
 import type { PeerStream } from '../streams/stream.ts'
 import type { ClientServices } from './client-services.ts'
+import { namesTab, requireRecipients } from './find-recipients.ts'
+import type { MemberList } from './member-list.ts'
 import type { MessageDelivery } from './message-delivery.ts'
-import type { HandleSource } from './room-handle.ts'
+import type { MessageGate } from './message-gate.ts'
+import type { OwnMember } from './own-member.ts'
+import type { RoomConnection } from './room-connection.ts'
 import { sendDatagram, setSendDeadline, type TimedOptions } from './sending.ts'
 
 /** What sending needs from the client. */
@@ -43,14 +35,19 @@ export interface SenderServices extends ClientServices {
   openStream(endpoint: Endpoint): Promise<PeerStream>
 }
 
-/** What sending needs from the room's view (room-view.ts), besides what its handles see. */
-export interface SendingView extends HandleSource {
+/** What sending needs from the room (room-view.ts). */
+export interface SendingView {
+  readonly name: string
   readonly state: HandleState
+  readonly connection: RoomConnection
+  readonly self: OwnMember
+  readonly members: MemberList
+  readonly channels: Channels<RoomPeer<Fields>>
   readonly delivery: MessageDelivery
-  readonly presenceVersion: number
-  /** Feeds the membership machine, which paces our presence and our unreliable broadcasts. */
-  dispatch(input: MembershipInput<Arrival>): void
-  reportMissed(connectionId: string): void
+  readonly gate: Pick<MessageGate, 'reportMissed'>
+  /** Sends to everyone without acknowledgements, as often as the room's rate limit allows. */
+  broadcast(bytes: Uint8Array): void
+  throwIfClosed(): void
 }
 
 /** The `ChannelOwner` of a room: its channels call this class to reach the members. */
@@ -59,8 +56,6 @@ export class RoomSender implements ChannelOwner {
   readonly room: string
   readonly #view: SendingView
   readonly #client: SenderServices
-  /** The members that have confirmed a message which carried our current presence. */
-  #knowOurPresence = new WeakSet<KnownMember>()
 
   constructor(view: SendingView, client: SenderServices) {
     this.room = view.name
@@ -69,7 +64,9 @@ export class RoomSender implements ChannelOwner {
   }
 
   async send(bytes: Uint8Array, { to, ...options }: OwnerSendOptions): Promise<Via> {
-    this.#checkOpen()
+    this.#view.throwIfClosed()
+
+    // The feature `connections` reads this, to learn that the application is active.
     this.#client.links.messageAtMs = nowMs()
 
     const limits = { ...options, timeoutMs: options.timeoutMs ?? DEFAULT_TIMEOUT_MS }
@@ -89,15 +86,10 @@ export class RoomSender implements ChannelOwner {
     }
 
     // The message goes to all endpoints that `to` names, and the first confirmation is enough.
-    const sending = this.#findEndpoints(to).map((member) =>
+    const sending = this.#requireRecipients(to).map((member) =>
       this.#sendReliable(bytes, limits, member),
     )
     return firstSuccess(sending)
-  }
-
-  /** Makes our next message to each member carry our presence. */
-  resendPresence(): void {
-    this.#knowOurPresence = new WeakSet()
   }
 
   /**
@@ -113,9 +105,9 @@ export class RoomSender implements ChannelOwner {
     options: OwnerSendOptions & TimedOptions,
     to?: KnownMember,
   ): Promise<Via> {
-    const { delivery, members, presence, presenceVersion, state } = this.#view
-    const recipients = to === undefined ? members.everyone : [to]
-    const knowOurPresence = this.#knowOurPresence
+    const { delivery, members, self, state } = this.#view
+    const { presence, presenceVersion, knowOurPresence } = self
+    const recipients = to === undefined ? members.current : [to]
 
     const isTracked = state === 'connected' && (options.priority ?? 'normal') === 'normal'
     const isPresenceKnown = isTracked && recipients.every((member) => knowOurPresence.has(member))
@@ -138,25 +130,26 @@ export class RoomSender implements ChannelOwner {
   async #sendToSelf(bytes: Uint8Array, options: TimedOptions): Promise<Via> {
     // Listeners must not run before the call that sends to them has returned.
     await Promise.resolve()
-    this.#checkOpen()
+    this.#view.throwIfClosed()
 
-    const { active, selfAndHost, presence, channels } = this.#view
+    const { connection, self, channels } = this.#view
     const outcome = Promise.withResolvers<Via>()
-    const cancelDeadline = setSendDeadline(active.connection, options, outcome.reject)
+    const cancelDeadline = setSendDeadline(connection, options, outcome.reject)
 
-    // The receiving channel accepts or refuses the message through this, which settles the send.
-    const handling = createHandling(
-      (rejection) =>
-        rejection ? outcome.reject(rejectionError(rejection)) : outcome.resolve('direct'),
-      () => {},
-    )
+    // The receiving channel accepts or refuses the message, and that verdict settles the send.
+    const onVerdict = (rejection?: Rejection) =>
+      rejection ? outcome.reject(rejectionError(rejection)) : outcome.resolve('direct')
+    const onFinished = () => {} // No link is involved, so there is no flow control to update.
+    const handling = createHandling(onVerdict, onFinished)
 
-    const message = readMessage(selfAndHost.endpoint, bytes, 'direct', handling)
+    const message = readMessage(self.endpoint, bytes, 'direct', handling)
     if (message === undefined) {
       handling.refuse('invalid')
     } else {
-      const self = selfAndHost.self(presence)
-      channels.receive({ ...message, from: { ...self, state: 'connected', via: 'direct' } })
+      channels.receive({
+        ...message,
+        from: { ...self.snapshot, state: 'connected', via: 'direct' },
+      })
     }
 
     return outcome.promise.finally(cancelDeadline)
@@ -165,12 +158,10 @@ export class RoomSender implements ChannelOwner {
   /** Sends without acknowledgements. Returns the route to the first recipient. */
   #sendUnreliable(bytes: Uint8Array, to: To | undefined): Via {
     const { links } = this.#client
-    const endpoints = to === undefined ? this.#view.members.everyone : this.#findEndpoints(to)
+    const endpoints = to === undefined ? this.#view.members.current : this.#requireRecipients(to)
 
     if (to === undefined) {
-      // Broadcasts are paced according to how many other members are sending too.
-      const otherSenders = this.#view.active.connection.machine.activeSenders(nowMs())
-      this.#view.dispatch({ kind: 'sendUnreliable', data: bytes, otherSenders })
+      this.#view.broadcast(bytes)
     } else {
       for (const { connectionId } of endpoints) {
         sendDatagram(links, connectionId, bytes)
@@ -184,61 +175,39 @@ export class RoomSender implements ChannelOwner {
 
   // ---- finding recipients -----------------------------------------------------------------------
 
+  /** Returns our own endpoint if `to` names this very tab. */
   findOwnEndpoint(to: To): Endpoint | undefined {
-    const { endpoint } = this.#view.selfAndHost
-    const isThisTab = parseRecipient(to).connectionId === endpoint.connectionId
-    return isThisTab && belongsTo(endpoint, to) ? endpoint : undefined
+    const { endpoint } = this.#view.self
+    return namesTab(to, endpoint) ? endpoint : undefined
   }
 
+  /** Returns all other members, or undefined if we do not know them at the moment. */
   listEveryone(): readonly Endpoint[] | undefined {
-    this.#checkOpen()
-
-    const { everyone } = this.#view.members
+    this.#view.throwIfClosed()
 
     // While we are reconnecting, an empty list does not mean that the room is empty.
-    const knowsMembers = everyone.length > 0 || this.#view.state === 'connected'
-    return knowsMembers ? everyone : undefined
+    const { current } = this.#view.members
+    const knowsMembers = current.length > 0 || this.#view.state === 'connected'
+    return knowsMembers ? current : undefined
   }
 
+  /** Returns the most active of the members that `to` names. Throws if there are none. */
   findEndpoint(to: To): Endpoint {
-    return this.#view.members.mostActive(this.#findEndpoints(to))
+    return this.#view.members.mostActive(this.#requireRecipients(to))
   }
 
-  /** Returns the members that `to` names. Throws if there are none. */
-  #findEndpoints(to: To): readonly KnownMember[] {
-    this.#checkOpen()
-
-    const { members, selfAndHost } = this.#view
-    const { connectionId } = parseRecipient(to)
-
-    // `to` may name one particular endpoint. If that has left, no other takes its place.
-    const candidates = connectionId === undefined ? members.everyone : members.only(connectionId)
-    const found = candidates.filter((endpoint) => belongsTo(endpoint, to))
-    if (found.length > 0) {
-      return found
-    }
-
-    const isOnlyUs = connectionId ? this.findOwnEndpoint(to) : belongsTo(selfAndHost.endpoint, to)
-    if (isOnlyUs) {
-      throw new WaypostError('peer-unreachable', '`to` names nobody in the room but this tab', {
-        hint: 'A tab can send itself only messages and requests, with `to: room.self`.',
-      })
-    }
-
-    throw new WaypostError(
-      'peer-unreachable',
-      `${describeRecipient(to)} is not in the room '${this.room}'`,
-      typeof to === 'string' && !isPeerId(to) ? { hint: adviceForUserId(to) } : {},
-    )
+  #requireRecipients(to: To): readonly KnownMember[] {
+    this.#view.throwIfClosed()
+    return requireRecipients(this.#view, to)
   }
 
-  // ---- the rest of what channels need -----------------------------------------------------------
+  // ---- permissions, streams and reports ---------------------------------------------------------
 
-  checkRight(to?: To): void {
-    this.#client.features?.extensions.checkKey?.(to)
-
-    const { roster } = this.#view.active.connection.machine
-    roster.requireRight(this.#client.parts.identity, 'send')
+  /** Throws if the recipient has a new key that awaits approval, or we lack the right to send. */
+  assertMaySend(to?: To): void {
+    const { features, parts } = this.#client
+    features?.extensions.checkKey?.(to)
+    this.#view.connection.machine.roster.requireRight(parts.identity, 'send')
   }
 
   /** Called when a channel has dropped a message, because too many were waiting for a listener. */
@@ -246,7 +215,7 @@ export class RoomSender implements ChannelOwner {
     // The sender of a room-wide message is not notified when one member rejects it, so we report
     // the loss to our own application.
     if (position?.kind === 'roomWide') {
-      this.#view.reportMissed(endpoint.connectionId)
+      this.#view.gate.reportMissed(endpoint.connectionId)
     }
   }
 
@@ -260,11 +229,5 @@ export class RoomSender implements ChannelOwner {
 
   dropped(reason: DropReason): void {
     this.#client.dropped(reason)
-  }
-
-  #checkOpen(): void {
-    if (this.#view.state === 'closed') {
-      throw this.#view.shared.closedError()
-    }
   }
 }

@@ -1,22 +1,29 @@
-// Connects the room's shared key to the room's connection. Everything that we send to the whole
-// room through the edge is *sealed* (encrypted and signed) here, and everything that arrives that
-// way is *opened* here. Such frames take three paths: reliable messages go into the log that the
-// edge keeps, unreliable ones are broadcast, and presence is stored in the roster, the edge's list
-// of members.
+// Connects the room's shared key to the room's connection. Whatever goes to the whole room through
+// the edge travels in a frame that is *sealed* (encrypted and signed) with that key, and that each
+// receiver *opens*. Frames take three paths:
+//
+// - A reliable message goes into the log that the edge keeps. Its sender seals it through `keys`.
+// - An unreliable message is broadcast.
+// - Presence is stored as the member's `metadata` in the edge's list of members.
 
 import { encodeCbor } from '../../../protocol/core/base/cbor.ts'
 import type { LogEntry, Resumption } from '../../../protocol/core/room/client/log-reader.ts'
 import type { KnownMember } from '../../../protocol/core/room/client/roster.ts'
 import type {
+  Continuity,
   FrameContent,
   FrameKind,
   FrameLabel,
+  KeyFailure,
   OpenResult,
 } from '../../../protocol/core/room/key/types.ts'
 import type { ActiveRoom } from './active-room.ts'
 import type { ClientServices } from './client-services.ts'
 import { DeferredKeySession } from './deferred-key-session.ts'
 import type { RoomConnection } from './room-connection.ts'
+
+/** Reliable frames are ordered in one stream for each priority. The other kinds have only this. */
+const ONLY_STREAM = 0
 
 export interface FramesClient extends ClientServices {
   /**
@@ -26,22 +33,25 @@ export interface FramesClient extends ClientServices {
   updateCounter: number
 }
 
-export interface FramesListener {
-  /** The members that may hold the room key. */
-  readonly holders: WeakSet<KnownMember>
+export interface FramesRoom {
+  /** True while the member is in the room, and shares its key with us. */
+  isKeyHolder(member: KnownMember): boolean
   onOpened(sender: KnownMember, frame: FrameContent): void
   /**
    * A frame of the log has a valid signature, but we have no key for it. `isForUs` is false if it
    * was sealed before its sender saw us join.
    */
   onUnreadable(sender: KnownMember, label: FrameLabel, isForUs: boolean): void
-  /** The log has the frame that was passed to `append` with this id. */
-  onAppended(id: number): void
+  /** The log has the frame that was passed to `appendMessage` with this id. */
+  onAppended(attemptId: number): void
   /** We may have missed messages, and do not know from whom. */
   onGap(): void
   /** Our presence must be sealed again, with a newer key. */
   resealPresence(): void
 }
+
+/** The result for an authentic frame whose key we did not get. */
+type Unreadable = Extract<OpenResult, { outcome: KeyFailure }>
 
 interface OpeningFrames {
   /**
@@ -56,34 +66,34 @@ export class SealedFrames {
   readonly keys: DeferredKeySession
   readonly #connection: RoomConnection
   readonly #client: FramesClient
-  readonly #listener: FramesListener
+  readonly #room: FramesRoom
   /** The senders whose frames from the log are being opened. */
   readonly #opening = new Map<string, OpeningFrames>()
   /**
    * We send each append to the log with a token, which the edge returns in its confirmation. This
-   * maps each unconfirmed token to the id that the caller of `append` has chosen.
+   * maps each unconfirmed message's token to the id that the caller of `appendMessage` has chosen.
    */
-  readonly #appends = new Map<number, number>()
+  readonly #attemptsByToken = new Map<number, number>()
   #lastToken = 0
   /** The token of our newest epoch record, the entry of the log that announces a new key. */
-  #recordToken: number | undefined
-  /** How the log on our current socket relates to what we had read before. */
-  #resumption: Resumption = { log: 'first', hasGap: false }
+  #epochRecordToken: number | undefined
+  /** How the log continues on our current socket. The edge says so just before we enter. */
+  #continuity: Continuity = 'first'
   /** Cancels the presence that is waiting to be sealed. */
   #sealingPresence: AbortController | undefined
 
-  constructor(active: ActiveRoom, client: FramesClient, listener: FramesListener) {
-    const { connection } = active
+  constructor(activeRoom: ActiveRoom, client: FramesClient, room: FramesRoom) {
+    const { connection } = activeRoom
     this.#connection = connection
     this.#client = client
-    this.#listener = listener
+    this.#listener = room
     this.keys = new DeferredKeySession(client, {
-      getMembership: () => active.membership,
-      append: (frame) => {
-        this.#recordToken = this.#append(frame)
+      getMembership: () => activeRoom.membership,
+      appendEpochRecord: (frame) => {
+        this.#epochRecordToken = this.#sendToLog(frame)
       },
-      appendNotice: (frame) => this.#append(frame),
-      resealPresence: () => listener.resealPresence(),
+      appendLossReport: (frame) => this.#sendToLog(frame),
+      resealPresence: () => room.resealPresence(),
       logId: () => connection.machine.log.id,
     })
   }
@@ -91,40 +101,37 @@ export class SealedFrames {
   // ---- members and the log ----------------------------------------------------------------------
 
   onLogResumed(resumption: Resumption): void {
-    this.#resumption = resumption
+    this.#continuity = toContinuity(resumption)
     if (resumption.log === 'new' || resumption.hasGap) {
-      this.#listener.onGap()
+      this.#room.onGap()
     }
   }
 
   /** Called when we have entered the room, also after a reconnect. */
-  onEntered(): void {
+  onSelfEntered(): void {
+    this.forgetAttempts()
+
     const { self } = this.#connection.machine
-    const { log, hasGap } = this.#resumption
-    const continuityByLog = { first: 'first', same: 'continued', new: 'restarted' } as const
-
-    this.forgetAppends()
-
     if (self !== undefined) {
-      this.keys.entered(self, hasGap ? 'gap' : continuityByLog[log])
+      this.keys.onSelfEntered(self, this.#continuity)
     }
   }
 
   onLogEntry(entry: LogEntry): void {
     switch (entry.kind) {
       case 'frame':
-        return this.#openLogged(entry.member, entry.payload, entry.position)
+        return this.#receiveLogged(entry.member, entry.payload, entry.position)
       case 'appended':
         return this.#confirmAppend(entry.token, entry.position)
       case 'revocation':
-        return this.keys.outsiderRevoked()
+        return this.keys.onNonMemberRevoked()
     }
   }
 
   // ---- receiving --------------------------------------------------------------------------------
 
   /** Opens a frame of the log, and counts it for `afterFrames` until that is done. */
-  #openLogged(sender: KnownMember, frame: Uint8Array, position: number): void {
+  #receiveLogged(sender: KnownMember, frame: Uint8Array, position: number): void {
     const { connectionId } = sender
     const opening = this.#opening.get(connectionId) ?? {
       count: 0,
@@ -133,7 +140,7 @@ export class SealedFrames {
     opening.count += 1
     this.#opening.set(connectionId, opening)
 
-    void this.open('reliable', sender, frame, position).finally(() => {
+    void this.#openLogged(sender, frame, position).finally(() => {
       opening.count -= 1
       if (opening.count === 0) {
         this.#opening.delete(connectionId)
@@ -142,54 +149,60 @@ export class SealedFrames {
     })
   }
 
+  async #openLogged(sender: KnownMember, frame: Uint8Array, position: number): Promise<void> {
+    const result = await this.keys.open(sender, frame, position)
+    const unreadable = this.#handleResult('reliable', sender, result)
+    if (unreadable !== undefined) {
+      this.#room.onUnreadable(sender, unreadable, unreadable.outcome !== 'not-for-us')
+    }
+
+    // We had no memory for the message. Report the loss now, because there may be no later frame
+    // whose number would reveal it.
+    if (result.outcome === 'dropped' && result.reason === 'too-much-held') {
+      this.#room.onGap()
+    }
+  }
+
+  async openBroadcast(sender: KnownMember, frame: Uint8Array): Promise<void> {
+    this.#handleResult('unreliable', sender, await this.keys.open(sender, frame))
+  }
+
+  async openPresence(sender: KnownMember): Promise<void> {
+    const frame = sender.metadata
+    const unreadable = this.#handleResult('presence', sender, await this.keys.open(sender, frame))
+
+    // `keys.open` has waited for the key until its fetch failed, perhaps because the member was
+    // unreachable. We try again for as long as this presence matters.
+    const isLatestPresence = sender.metadata === frame
+    if (unreadable !== undefined && isLatestPresence && this.#room.isKeyHolder(sender)) {
+      void this.openPresence(sender)
+    }
+  }
+
   /**
-   * Opens a frame, and passes it to the listener. `expectedKind` is the kind of frame that belongs
-   * on the path by which it came.
+   * Passes an opened frame to the room, or counts a dropped one. Returns the result only if the key
+   * was missing. `expectedKind` is the kind of frame that belongs on the path by which it came.
    */
-  async open(
+  #handleResult(
     expectedKind: FrameKind,
     sender: KnownMember,
-    frame: Uint8Array,
-    position?: number,
-  ): Promise<void> {
-    const result: OpenResult = await this.keys.open(sender, frame, position)
+    result: OpenResult,
+  ): Unreadable | undefined {
     if (result.outcome === 'epoch-record') {
-      return
+      return undefined // It was meant for `keys`, which has read it.
     }
 
     if (result.outcome === 'dropped') {
       this.#client.dropped(result.reason)
-
-      // We had no memory for a message. Report the loss now, because there may be no later frame
-      // whose number would reveal it.
-      if (expectedKind === 'reliable' && result.reason === 'too-much-held') {
-        this.#listener.onGap()
-      }
-
-      return
+    } else if (result.kind !== expectedKind) {
+      this.#client.dropped('malformed')
+    } else if (result.outcome === 'opened') {
+      this.#room.onOpened(sender, result)
+    } else {
+      return result
     }
 
-    if (result.kind !== expectedKind) {
-      return this.#client.dropped('malformed')
-    }
-
-    if (result.outcome === 'opened') {
-      return this.#listener.onOpened(sender, result)
-    }
-
-    // The remaining outcomes mean that the frame is authentic, but that we did not get its key.
-    if (expectedKind === 'reliable') {
-      const isForUs = result.outcome === 'key-unavailable'
-      return this.#listener.onUnreadable(sender, result, isForUs)
-    }
-
-    // We could not get the key of a member's presence, perhaps because the member was unreachable
-    // for the whole attempt. So we try again, for as long as this is still its latest presence and
-    // it is still in the room.
-    const isCurrentPresence = expectedKind === 'presence' && sender.metadata === frame
-    if (isCurrentPresence && this.#listener.holders.has(sender)) {
-      void this.open(expectedKind, sender, frame)
-    }
+    return undefined
   }
 
   /**
@@ -208,42 +221,41 @@ export class SealedFrames {
 
   // ---- sending ----------------------------------------------------------------------------------
 
-  /** Appends a frame to the log. `onAppended` gets the `id` when the edge confirms it. */
-  append(id: number, frame: Uint8Array): void {
-    this.#appends.set(this.#append(frame), id)
+  /** Appends a sealed message to the log. `onAppended` gets the id when the edge confirms it. */
+  appendMessage(attemptId: number, frame: Uint8Array): void {
+    const token = this.#sendToLog(frame)
+    this.#attemptsByToken.set(token, attemptId)
   }
 
   /**
-   * Forgets the appends that the edge has not confirmed. This is called when they may have been
+   * Forgets the messages that the edge has not confirmed. This is called when they may have been
    * lost, and their sender is about to append them again.
    */
-  forgetAppends(): void {
-    this.#appends.clear()
+  forgetAttempts(): void {
+    this.#attemptsByToken.clear()
   }
 
-  #append(payload: Uint8Array): number {
+  #sendToLog(payload: Uint8Array): number {
     const token = ++this.#lastToken
     this.#connection.dispatch({ kind: 'append', token, payload })
     return token
   }
 
-  /**
-   * The edge has appended one of our frames: a message, an epoch record, or a notice that nobody
-   * waits for.
-   */
+  /** The token may also be that of a loss report, whose confirmation nobody waits for. */
   #confirmAppend(token: number, position: number): void {
-    const id = this.#appends.get(token)
-    this.#appends.delete(token)
+    if (token === this.#epochRecordToken) {
+      return this.keys.onOwnRecordAppended(position)
+    }
 
-    if (id !== undefined) {
-      this.#listener.onAppended(id)
-    } else if (token === this.#recordToken) {
-      this.keys.recordAppended(position)
+    const attemptId = this.#attemptsByToken.get(token)
+    if (attemptId !== undefined) {
+      this.#attemptsByToken.delete(token)
+      this.#room.onAppended(attemptId)
     }
   }
 
   /**
-   * Replaces our presence in the roster. An earlier one that still waits for the key is dropped.
+   * Replaces our presence at the edge. An earlier one that still waits for the key is dropped.
    */
   async publishPresence(version: number, presence: object): Promise<void> {
     this.#sealingPresence?.abort()
@@ -251,7 +263,7 @@ export class SealedFrames {
     this.#sealingPresence = sealing
 
     const plaintext = encodeCbor([presence], 'presence')
-    const content = { kind: 'presence', stream: 0, counter: version, plaintext } as const
+    const content = { kind: 'presence', stream: ONLY_STREAM, counter: version, plaintext } as const
     const metadata = await this.keys.seal(content, { signal: sealing.signal })
     if (metadata !== undefined) {
       this.#connection.dispatch({ kind: 'setMetadata', metadata })
@@ -260,12 +272,32 @@ export class SealedFrames {
 
   async sendUnreliable(plaintext: Uint8Array): Promise<void> {
     const counter = ++this.#client.updateCounter
-    const payload = await this.keys.seal({ kind: 'unreliable', stream: 0, counter, plaintext })
+    const payload = await this.keys.seal({
+      kind: 'unreliable',
+      stream: ONLY_STREAM,
+      counter,
+      plaintext,
+    })
 
     if (payload === undefined) {
       this.#client.dropped('no-key')
     } else {
       this.#connection.dispatch({ kind: 'broadcast', payload })
     }
+  }
+}
+
+function toContinuity({ log, hasGap }: Resumption): Continuity {
+  if (hasGap) {
+    return 'gap'
+  }
+
+  switch (log) {
+    case 'first':
+      return 'first'
+    case 'same':
+      return 'continued'
+    case 'new':
+      return 'restarted'
   }
 }

@@ -18,23 +18,28 @@ import { PeerStream, type StreamPort } from './stream.ts'
 export interface LinkStreamsOptions {
   readonly peer: PeerId
   /** True for exactly one of the two peers, which uses the even stream numbers. */
-  readonly even: boolean
+  readonly usesEvenIds: boolean
   /** The machine to continue with, if an earlier link to the same endpoint has left one. */
   readonly machine?: StreamsMachine | undefined
 }
 
-export interface StreamsListener
-  extends Pick<StreamPort, 'requestTurn' | 'isReachable' | 'remote'> {
+/** What the streams need from their link. */
+export interface StreamsLink {
+  /** Lets a file transfer find out whether the other end is still there. */
+  readonly remote: StreamPort['remote']
+  /** Resolves to the number of bytes that a stream may write. Undefined if there is no limit. */
+  readonly waitForBandwidth: StreamPort['waitForBandwidth']
+  readonly isReachable: () => boolean
   /** Resolves when the peer has the message. */
   send(message: Uint8Array): Promise<unknown>
-  /** Called when the peer has opened a stream, which the listener must accept or refuse. */
+  /** Called when the peer has opened a stream, which must then be accepted or refused. */
   onStream(stream: PeerStream): void
   dropped(reason: DropReason): void
 }
 
 export class LinkStreams {
   readonly #peer: PeerId
-  readonly #listener: StreamsListener
+  readonly #link: StreamsLink
   readonly #machine: StreamsMachine
   readonly #runner: MachineRunner<StreamsInput, StreamsEffect>
   readonly #open = new Map<number, PeerStream>()
@@ -44,18 +49,18 @@ export class LinkStreams {
   /** Resolves when the link has delivered our latest message, or has given up. */
   #lastSending: Promise<void> | undefined
 
-  constructor({ peer, even, machine }: LinkStreamsOptions, listener: StreamsListener) {
+  constructor({ peer, usesEvenIds, machine }: LinkStreamsOptions, link: StreamsLink) {
     this.#peer = peer
-    this.#listener = listener
-    this.#machine = machine ?? new StreamsMachine({ instance: newInstance(), even })
+    this.#listener = link
+    this.#machine = machine ?? new StreamsMachine({ instance: newInstance(), usesEvenIds })
     this.#runner = new MachineRunner(this.#machine, (effect) => this.#perform(effect))
     this.#port = {
       dispatch: (input) => this.#runner.dispatch(input),
-      remote: listener.remote,
-      requestTurn: listener.requestTurn,
-      isFull: (stream) => this.#machine.isFull(stream),
-      isReachable: listener.isReachable,
-      progressAtMs: (stream, expectsData) => this.#machine.progressAtMs(stream, expectsData),
+      remote: link.remote,
+      waitForBandwidth: link.waitForBandwidth,
+      isFull: (streamId) => this.#machine.isFull(streamId),
+      isReachable: link.isReachable,
+      progressAtMs: (streamId, expectsData) => this.#machine.progressAtMs(streamId, expectsData),
       release: (stream) => {
         // Check that this is still the same stream, because a peer reuses stream numbers after a
         // reload.
@@ -71,7 +76,7 @@ export class LinkStreams {
   }
 
   open(label: string): PeerStream {
-    const id = this.#machine.reserve()
+    const id = this.#machine.reserveStreamId()
     if (id === undefined) {
       throw new WaypostError('queue-full', `too many streams to ${this.#peer} are open`, {
         hint: 'Close one first.',
@@ -88,9 +93,16 @@ export class LinkStreams {
     this.#runner.dispatch({ kind: 'message', message })
   }
 
-  /** Fails all streams, because the link has dropped some of their data or is ending. */
+  /** Fails all streams on our side, and sends the peer a frame that makes it fail them too. */
   failAll(): void {
     this.#runner.dispatch({ kind: 'abandoned' })
+  }
+
+  /**
+   * For a machine from an earlier link: repeats that frame, which the link could no longer send.
+   */
+  notifyOfLostStreams(): void {
+    this.failAll()
   }
 
   /**
@@ -100,7 +112,7 @@ export class LinkStreams {
   async closeRoom(room: string): Promise<void> {
     for (const stream of this.#open.values()) {
       if (stream.room === room) {
-        stream.breakOff(new WaypostError('closed', `the room '${room}' is closed`))
+        stream.abort(new WaypostError('closed', `the room '${room}' is closed`))
       }
     }
 
@@ -111,9 +123,10 @@ export class LinkStreams {
    * Ends all streams because the client is closing. Resolves when the peer has been notified and
    * has received all earlier messages.
    */
-  async shutDown(): Promise<void> {
+  async closeAndFlush(): Promise<void> {
     this.#isClosing = true
 
+    // Without open streams, the peer needs no notification.
     if (this.size > 0) {
       this.failAll()
     }
@@ -122,17 +135,16 @@ export class LinkStreams {
   }
 
   /** Fails all streams, and returns the machine with which a later link can continue. */
-  detach(): StreamsMachine {
+  failAndDetach(): StreamsMachine {
     this.failAll()
     this.#runner.stop()
     return this.#machine
   }
 
-  /** Fails all streams because the client is closing. Unlike `shutDown`, it waits for nothing. */
-  close(): void {
+  /** The last step of closing the client. Fails any streams that are left, and stops for good. */
+  dispose(): void {
     this.#isClosing = true
-    this.failAll()
-    this.#runner.stop()
+    this.failAndDetach()
   }
 
   #add(id: number, label: string): PeerStream {
@@ -142,9 +154,11 @@ export class LinkStreams {
   }
 
   #send(token: number, message: Uint8Array): void {
-    this.#lastSending = this.#listener.send(message).then(
+    // The link rejects only when it discards its whole queue. Whoever makes it do so also fails all
+    // streams, so the error needs no handling here.
+    this.#lastSending = this.#link.send(message).then(
       () => this.#runner.dispatch({ kind: 'settled', token }),
-      () => {}, // The link has given up, and `failAll` fails all streams at once.
+      () => {},
     )
   }
 
@@ -153,9 +167,9 @@ export class LinkStreams {
       case 'send':
         return this.#send(effect.token, effect.message)
       case 'drop':
-        return this.#listener.dropped(effect.reason)
+        return this.#link.dropped(effect.reason)
       case 'opened':
-        return this.#listener.onStream(this.#add(effect.stream, effect.label))
+        return this.#link.onStream(this.#add(effect.stream, effect.label))
       case 'accepted':
         return this.#open.get(effect.stream)?.onAccepted()
       case 'data':

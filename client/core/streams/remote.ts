@@ -5,7 +5,7 @@ import type { Endpoint } from '../base/types.ts'
 import type { Links } from '../link/links.ts'
 import type { PeerLink } from '../link/peer-link.ts'
 
-export class Remote {
+export class RemoteEndpoint {
   readonly #links: Links
   readonly #peer: string
   #link: PeerLink

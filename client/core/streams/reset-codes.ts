@@ -2,6 +2,8 @@
 
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 
+/** The reset code that gives no reason. */
+export const NO_REASON = 0
 /** The reset code that tells the peer that we timed out. Applications use only lower codes. */
 export const TIMED_OUT = 2 ** 32 - 1
 export const CODE_MAX = TIMED_OUT - 1
@@ -22,7 +24,7 @@ export function abortedError(signal: AbortSignal | undefined): WaypostError {
  * only numbers can be sent to the peer.
  */
 export function toResetCode(reason: unknown): number {
-  return isResetCode(reason) ? reason : 0
+  return isResetCode(reason) ? reason : NO_REASON
 }
 
 export function isResetCode(value: unknown): value is number {

@@ -1,6 +1,7 @@
 // Serializes application values as CBOR (RFC 8949). A value either arrives exactly as it was sent,
 // or is rejected when it is encoded. cbor-format.ts describes the bytes.
 
+import { unlessMalformed } from './basic-codecs.ts'
 import { Reader, WireError } from './bytes.ts'
 import { readValue } from './cbor-decoder.ts'
 import { Encoder } from './cbor-encoder.ts'
@@ -31,4 +32,9 @@ export function decodeCbor(bytes: Uint8Array): readonly unknown[] {
   } catch {
     throw new WireError('bad-value')
   }
+}
+
+/** Like `decodeCbor`, but returns no values if the bytes are malformed. */
+export function tryDecodeCbor(bytes: Uint8Array): readonly unknown[] {
+  return unlessMalformed(() => decodeCbor(bytes)) ?? []
 }

@@ -39,6 +39,7 @@ export type DropReason =
   | 'overloaded' // frames arrive faster than they can be decrypted
   | 'passed' // a later presence of the same member has already arrived
   | 'key-unsent' // our key request or our answer did not reach the member
+  | 'resignation-unsent' // a member did not get our notice that we cannot be the room's host
   | 'unwanted' // the sender is blocked, or nobody here wants its message
 
 /** Counts dropped input by reason. */

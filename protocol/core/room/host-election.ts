@@ -4,7 +4,7 @@
 // connected member a unique `connectedAtMs`, which is later than any before it, also across
 // restarts. The host's value is its *term*. Members therefore agree on the host without exchanging
 // a message, and a member that reconnects returns as the newest one. The choice is made in each
-// client (client/core/room/self-and-host.ts), because the edge cannot tell who knows a room's
+// client (client/core/room/host-tracker.ts), because the edge cannot tell who knows a room's
 // password.
 //
 // The edge takes 30 seconds to notice a stalled socket, whereas its member notices within a few. So

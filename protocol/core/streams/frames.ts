@@ -8,33 +8,17 @@
 import type { Writer } from '../base/bytes.ts'
 import * as t from '../base/codec.ts'
 
-/**
- * The type numbers and layouts. These numbers are distinct from those of all other frames.
- * Each layout lists its fields with their sizes in bytes. README.md has an example of each frame.
- */
+/** These numbers are distinct from those of all other frames. README.md has an example of each. */
 export const STREAM_FRAME = {
-  /** 4 stream + 1 length + label */
   open: 0x50,
-  /** 4 stream + 2 length + bytes */
   data: 0x51,
-  /** 4 stream. The sender has finished writing */
   end: 0x52,
-  /** 4 stream + 4 code. The sender aborts its writing side */
   reset: 0x53,
-  /** 4 stream + 4 code. The sender has stopped reading the stream */
   stop: 0x54,
-  /** 4 stream + 1 reason. The stream is not accepted */
   refuse: 0x55,
-  /** 4 stream + 4 bytes. The peer may send this number of additional bytes */
   window: 0x56,
-  /**
-   * 4 receiver's instance + 4 limit for the sender's streams + 4 limit for the receiver's. All
-   * streams with numbers below these limits have ended
-   */
-  over: 0x57,
-  /** 4 stream. The receiver will pass the stream to its application */
+  abandon: 0x57,
   accept: 0x58,
-  /** 4 stream. The sender has received all of the peer's data, including its `end` */
   confirm: 0x59,
 } as const
 
@@ -49,20 +33,35 @@ export const STREAM_REFUSAL = {
 
 export type StreamRefusal = keyof typeof STREAM_REFUSAL
 
+/** A stream's id. */
 const stream = t.u32
+
+/** In these comments, the *sender* and the *receiver* are those of the frame. */
 const FRAME = t.union(
   {
+    /** The sender opens a stream. The label says which part of the receiver it is for. */
     open: { stream, label: t.sized(t.text, t.u8) },
-    data: { stream, bytes: t.sized(t.rest) },
-    end: { stream },
-    reset: { stream, code: t.u32 },
-    stop: { stream, code: t.u32 },
-    refuse: { stream, reason: t.code(STREAM_REFUSAL) },
-    window: { stream, moreBytes: t.u32 },
-    /** The sender has abandoned its own streams below `mineBelow`, and ours below `yoursBelow`. */
-    over: { instance: t.u32, mineBelow: t.u32, yoursBelow: t.u32 },
+    /** The sender accepts the stream, and will pass it to its application. */
     accept: { stream },
+    /** The sender does not accept the stream. */
+    refuse: { stream, reason: t.code(STREAM_REFUSAL) },
+    data: { stream, bytes: t.sized(t.rest) },
+    /** The receiver may send this many more bytes of data. */
+    window: { stream, moreBytes: t.u32 },
+    /** The sender has finished writing. */
+    end: { stream },
+    /** The sender has received all data of the stream, including its `end`. */
     confirm: { stream },
+    /** The sender aborts its writing. */
+    reset: { stream, code: t.u32 },
+    /** The sender has stopped reading. */
+    stop: { stream, code: t.u32 },
+    /**
+     * The sender has given up all streams, because it is closing or its link has lost data. That
+     * covers the ids below `senderNextId` among those that the sender opened, and the ids below
+     * `receiverNextId` among those that this instance of the receiver opened.
+     */
+    abandon: { receiverInstance: t.u32, senderNextId: t.u32, receiverNextId: t.u32 },
   },
   { numbers: STREAM_FRAME },
 )
@@ -76,20 +75,40 @@ const MESSAGE = t.record({ from: t.u32, to: t.u32, frames: t.list(FRAME) })
 export type StreamFrame = t.Infer<typeof FRAME>
 export type StreamsMessage = t.Infer<typeof MESSAGE>
 
-export const DATA_HEADER_BYTES = 7
-export const END_BYTES = 5
+// The encoded sizes, for filling a message. Each frame begins with a type byte and a stream id.
+const FRAME_START_BYTES = 1 + 4
+
+/** The two instance numbers. */
+export const MESSAGE_HEADER_BYTES = 4 + 4
+/** A `data` frame up to and including its length field. */
+export const DATA_HEADER_BYTES = FRAME_START_BYTES + 2
+
+/** The largest size of each frame that concerns one stream and carries no data. */
+export const FRAME_BYTES_MAX = {
+  open: FRAME_START_BYTES + 1 + 255, // The label's length, and the longest label.
+  accept: FRAME_START_BYTES,
+  refuse: FRAME_START_BYTES + 1,
+  window: FRAME_START_BYTES + 4,
+  end: FRAME_START_BYTES,
+  confirm: FRAME_START_BYTES,
+  reset: FRAME_START_BYTES + 4,
+  stop: FRAME_START_BYTES + 4,
+} as const
+
+// A message is written piece by piece, and not with `MESSAGE`, so that data goes from a stream's
+// queue into the message without another copy.
 
 export function writeStreamsHeader(from: number, to: number, writer: Writer): void {
   writer.u32(from).u32(to)
 }
 
-/** Writes only the header. The data follows separately. */
-export function writeDataHeader(stream: number, length: number, writer: Writer): void {
-  writer.u8(STREAM_FRAME.data).u32(stream).u16(length)
+/** Begins a `data` frame. The caller then writes `length` bytes. */
+export function writeDataHeader(streamId: number, length: number, writer: Writer): void {
+  writer.u8(STREAM_FRAME.data).u32(streamId).u16(length)
 }
 
-export function writeStreamFrame(frame: StreamFrame, to: Writer): void {
-  FRAME.write(frame, to)
+export function writeStreamFrame(frame: StreamFrame, writer: Writer): void {
+  FRAME.write(frame, writer)
 }
 
 /** Data is returned as views of the message. Throws a WireError if the message is malformed. */

@@ -8,7 +8,7 @@ import type { DropReason } from '../base/drops.ts'
 import type { StreamRefusal } from './frames.ts'
 
 export type StreamsInput =
-  /** `stream` is a number from `reserve`. */
+  /** `stream` is a number from `reserveStreamId`. */
   | { readonly kind: 'open'; readonly stream: number; readonly label: string }
   /** Do not change the bytes until `drained`, or until the stream has ended. */
   | { readonly kind: 'write'; readonly stream: number; readonly bytes: Uint8Array }
@@ -73,5 +73,5 @@ export interface StreamsOptions {
    * True for exactly one of the two peers. That peer uses even numbers for the streams that it
    * opens.
    */
-  readonly even: boolean
+  readonly usesEvenIds: boolean
 }

@@ -3,9 +3,12 @@
 // between streams, much as QUIC does. client/core/streams/link-streams.ts feeds it the
 // application's calls and the peer's messages, and performs its effects.
 //
-// Each side has a random instance number. When the peer's number changes, we know that the peer has
-// restarted and lost its streams. stream.ts holds the state of one stream, stream-table.ts numbers
-// the streams, and message-builder.ts decides what goes into each message. See README.md.
+// One side opens a stream, and the other accepts or refuses it. Each direction then carries data
+// until its writer sends `end` and its reader answers `confirm`, or until either aborts it.
+//
+// Each side has a random *instance number*. When the peer's number changes, we know that the peer
+// has restarted and lost its streams. stream.ts holds the state of one stream, stream-table.ts
+// numbers the streams, and message-builder.ts decides what goes into each message.
 //
 // Invariants
 // 1. The bytes of a stream are sent once and in order.
@@ -14,7 +17,7 @@
 // 4. Each stream has at most one pending control frame of each kind, so the number of pending
 //    frames is bounded.
 // 5. If one side abandons a stream, the other side finds out: from a frame for that stream, from an
-//    `over` frame, or from a new instance number.
+//    `abandon` frame, or from a new instance number.
 // 6. A stream's sending side is `acknowledged` only if the peer has accepted the stream, has
 //    received all its bytes, and had not stopped reading. The link's own acknowledgement proves
 //    none of that.
@@ -29,45 +32,45 @@ import type {
   StreamsInput,
   StreamsOptions,
 } from './host-interface.ts'
+import { InFlightMessages } from './in-flight-messages.ts'
 import { STREAMS_MESSAGE_BYTES_MAX } from './limits.ts'
 import { type BuiltMessage, MessageBuilder } from './message-builder.ts'
+import { ANY_INSTANCE, PeerInstance } from './peer-instance.ts'
 import type { Stream } from './stream.ts'
 import { StreamTable } from './stream-table.ts'
-import { UnsettledMessages } from './unsettled-messages.ts'
 
 export type { StreamFailure, StreamsEffect, StreamsInput } from './host-interface.ts'
 
 /**
- * In place of the receiver's instance number, this addresses whichever instance gets the message.
+ * After a full message, the remainder of a write waits this long, so that it can share a message
+ * with the next write. Without this delay, every write of 64 KiB would need two messages.
  */
-const ANY_INSTANCE = 0
+const COALESCE_MS = 1
 
 export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
-  /**
-   * Set after a full message has been sent. The remainder of that write waits until this time, so
-   * that it can share a message with the next write. Without this delay, every write of 64 KiB
-   * would need two messages.
-   */
-  wakeAtMs: number | undefined
   readonly #instance: number
   readonly #streams: StreamTable
   readonly #builder = new MessageBuilder()
-  readonly #unsettled = new UnsettledMessages()
+  readonly #inFlight = new InFlightMessages()
   /**
    * When the peer last sent us a message of the maximum size, which indicates that it has more data
    * queued.
    */
   #peerBusyAtMs = Number.NEGATIVE_INFINITY
-  #peerInstance: number | undefined
-  /** True if the peer has sent anything since we last abandoned all streams. */
-  #isPeerActive = false
+  readonly #peerInstance = new PeerInstance()
+  /** Set while the remainder of a write is waiting for `COALESCE_MS`. */
+  #holdRemainderUntilMs: number | undefined
   /** True if we must send our instance number to the peer, even when there is no data to send. */
   #mustSendInstance = false
   #effects: StreamsEffect[] = []
 
-  constructor({ instance, even }: StreamsOptions) {
+  constructor({ instance, usesEvenIds }: StreamsOptions) {
     this.#instance = instance
-    this.#streams = new StreamTable({ even })
+    this.#streams = new StreamTable({ usesEvenIds })
+  }
+
+  get wakeAtMs(): number | undefined {
+    return this.#holdRemainderUntilMs
   }
 
   get openStreams(): number {
@@ -75,22 +78,22 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
   }
 
   /** Allocates the number of a new stream, or returns undefined if too many are open. */
-  reserve(): number | undefined {
+  reserveStreamId(): number | undefined {
     return this.#streams.addLocal()?.id
   }
 
-  isOpen(stream: number): boolean {
-    return this.#streams.get(stream) !== undefined
+  isOpen(streamId: number): boolean {
+    return this.#streams.get(streamId) !== undefined
   }
 
-  isFull(stream: number): boolean {
-    return this.#streams.get(stream)?.isFull === true
+  isFull(streamId: number): boolean {
+    return this.#streams.get(streamId)?.isFull === true
   }
 
   /** Returns the number of bytes waiting to be sent and the number waiting to be read. */
-  heldBytes(stream: number): { readonly pending: number; readonly unread: number } {
-    const found = this.#streams.get(stream)
-    return { pending: found?.pendingBytes ?? 0, unread: found?.unreadBytes ?? 0 }
+  heldBytes(streamId: number): { readonly pending: number; readonly unread: number } {
+    const stream = this.#streams.get(streamId)
+    return { pending: stream?.pendingBytes ?? 0, unread: stream?.unreadBytes ?? 0 }
   }
 
   /**
@@ -99,13 +102,13 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
    * transfers can share a slow link without timing out. If `expectsData` is true, the same applies
    * while the stream's incoming data waits behind other streams at the peer.
    */
-  progressAtMs(id: number, expectsData: boolean): number {
-    const stream = this.#streams.get(id)
+  progressAtMs(streamId: number, expectsData: boolean): number {
+    const stream = this.#streams.get(streamId)
     if (stream === undefined) {
       return Number.NEGATIVE_INFINITY
     }
 
-    const sentAtMs = this.#unsettled.progressAtMs(stream)
+    const sentAtMs = this.#inFlight.progressAtMs(stream)
 
     // If it is waiting for data, an `accept` or a `confirm`, that may be queued behind the peer's
     // other streams. Any full-sized message from the peer then counts as its progress too.
@@ -130,13 +133,14 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
         return this.#receiveMessage(input.message)
 
       case 'settled':
-        return this.#unsettled.settle(input.token, nowMs)
+        // The link has delivered one of our messages, which makes room in the lane.
+        return this.#inFlight.onAcknowledged(input.token, nowMs)
 
       case 'abandoned':
         return this.#abandonAll()
 
       case 'wake':
-        this.wakeAtMs = undefined
+        this.#holdRemainderUntilMs = undefined
         return
 
       default: {
@@ -200,11 +204,7 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
       return this.#drop('malformed')
     }
 
-    if (message.from !== this.#peerInstance) {
-      this.#onPeerInstanceChanged(message.from)
-    }
-
-    this.#isPeerActive = true
+    this.#checkForRestart(message.from)
 
     // The peer does not know yet that we have restarted, so we tell it our new number.
     const isForEarlierInstance = message.to !== ANY_INSTANCE && message.to !== this.#instance
@@ -218,24 +218,24 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
     }
   }
 
-  /**
-   * Handles a change of the peer's instance number, which means that the peer has restarted and
-   * lost its streams. If we had already abandoned all streams, the streams opened since then are
-   * kept, because their frames were not addressed to a particular instance.
-   */
-  #onPeerInstanceChanged(peer: number): void {
-    if (this.#peerInstance !== undefined && this.#isPeerActive) {
+  #checkForRestart(peerInstance: number): void {
+    const change = this.#peerInstance.onHeard(peerInstance)
+    if (change === 'same') {
+      return
+    }
+
+    // Our streams are lost only if their frames were addressed to the peer's earlier instance.
+    if (change === 'restarted') {
       this.#failAllAsLost()
     }
 
-    this.#peerInstance = peer
     this.#streams.resetRemoteIds()
     this.#mustSendInstance = true
   }
 
   #receiveFrame(frame: StreamFrame): void {
-    if (frame.kind === 'over') {
-      return this.#receiveOver(frame)
+    if (frame.kind === 'abandon') {
+      return this.#receiveAbandon(frame)
     }
 
     if (frame.kind === 'open') {
@@ -301,10 +301,10 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
     }
   }
 
-  #receiveOpen(id: number, label: string): void {
-    switch (this.#streams.addRemote(id)) {
+  #receiveOpen(streamId: number, label: string): void {
+    switch (this.#streams.addRemote(streamId)) {
       case 'added':
-        return this.#emit({ kind: 'opened', stream: id, label })
+        return this.#emit({ kind: 'opened', stream: streamId, label })
 
       case 'not-theirs':
         return this.#drop('unexpected')
@@ -314,7 +314,7 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
 
       case 'too-many':
         this.#drop('over-window')
-        return this.#builder.queueRefusal(id, 'too-many')
+        return this.#builder.queueRefusal(streamId, 'too-many')
     }
   }
 
@@ -338,40 +338,40 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
   // ---- ending many streams ----------------------------------------------------------------------
 
   /** The peer has abandoned its streams, so we fail every stream that it knew at the time. */
-  #receiveOver(frame: Extract<StreamFrame, { kind: 'over' }>): void {
-    // The frame's field names are from the peer's point of view. Its limit for our streams does not
-    // apply if it refers to another instance.
-    const remoteBelow = frame.mineBelow
-    const localBelow = frame.instance === this.#instance ? frame.yoursBelow : 0
+  #receiveAbandon(frame: Extract<StreamFrame, { kind: 'abandon' }>): void {
+    // What the frame says about the streams that we opened may refer to an earlier instance of us.
+    const nextLocalId = frame.receiverInstance === this.#instance ? frame.receiverNextId : 0
+    const nextRemoteId = frame.senderNextId
 
     for (const stream of this.#streams.values()) {
-      if (stream.id < (stream.isLocal ? localBelow : remoteBelow)) {
+      if (stream.id < (stream.isLocal ? nextLocalId : nextRemoteId)) {
         this.#failAsLost(stream)
       }
     }
 
-    this.#streams.skipRemoteIds(remoteBelow)
+    this.#streams.skipRemoteIds(nextRemoteId)
   }
 
   /**
    * Called when the link has abandoned its unacknowledged messages, which makes all streams fail.
-   * An `over` frame notifies the peer once it is reachable again.
+   * An `abandon` frame notifies the peer once it is reachable again.
    */
   #abandonAll(): void {
-    this.#unsettled.clear()
+    this.#inFlight.clear()
     this.#failAllAsLost()
 
     // On an unused link there is nothing to report.
-    if (this.#streams.hasHadStreams || this.#peerInstance !== undefined) {
-      this.#builder.queueOver({
-        kind: 'over',
-        instance: this.#peerInstance ?? ANY_INSTANCE,
-        mineBelow: this.#streams.nextLocalId,
-        yoursBelow: this.#streams.nextRemoteId,
+    const { lastHeard } = this.#peerInstance
+    if (this.#streams.hasHadStreams || lastHeard !== ANY_INSTANCE) {
+      this.#builder.queueAbandon({
+        kind: 'abandon',
+        receiverInstance: lastHeard,
+        senderNextId: this.#streams.nextLocalId,
+        receiverNextId: this.#streams.nextRemoteId,
       })
     }
 
-    this.#isPeerActive = false
+    this.#peerInstance.doubt()
   }
 
   #failAllAsLost(): void {
@@ -407,19 +407,16 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
 
   /** Runs after every input, and sends as many messages as fit into the lane. */
   #sendMessages(nowMs: number): void {
-    if (this.#unsettled.isEmpty) {
-      this.wakeAtMs = undefined
+    // Holding data back would leave an empty lane idle.
+    if (this.#inFlight.isEmpty) {
+      this.#holdRemainderUntilMs = undefined
     }
 
-    while (!this.#unsettled.isFull) {
+    while (!this.#inFlight.isFull) {
       // While the lane is busy, small writes wait so that they can be coalesced.
-      const mayCoalesce = this.wakeAtMs !== undefined || this.#unsettled.isHalfFull
-
-      // After we have abandoned all streams, the peer may have restarted under a new number. Until
-      // we hear from it again, we therefore address our messages to any instance.
-      const knownPeer = this.#isPeerActive ? this.#peerInstance : undefined
+      const mayCoalesce = this.#holdRemainderUntilMs !== undefined || this.#inFlight.isHalfFull
       const options = { mayCoalesce, allowsEmpty: this.#mustSendInstance }
-      const built = this.#builder.next(this.#instance, knownPeer ?? ANY_INSTANCE, options)
+      const built = this.#builder.next(this.#instance, this.#peerInstance.address, options)
       if (built === undefined) {
         return
       }
@@ -429,25 +426,25 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
     }
   }
 
-  #send({ message, senders, drained, maybeEnded }: BuiltMessage, nowMs: number): void {
+  #send({ message, senders, drained, controlSenders }: BuiltMessage, nowMs: number): void {
     if (message.length === STREAMS_MESSAGE_BYTES_MAX) {
-      this.wakeAtMs = nowMs + 1
+      this.#holdRemainderUntilMs = nowMs + COALESCE_MS
     }
 
-    const token = this.#unsettled.add(message.length, senders)
+    const token = this.#inFlight.add(message.length, senders)
     this.#emit({ kind: 'send', token, message })
 
     for (const stream of drained) {
-      this.#emit({ kind: 'drained', stream })
+      this.#emit({ kind: 'drained', stream: stream.id })
     }
 
-    for (const stream of maybeEnded) {
+    for (const stream of controlSenders) {
       this.#forgetIfFinished(stream)
     }
   }
 
-  #fail(stream: number, half: 'sending' | 'receiving' | 'both', failure: StreamFailure): void {
-    this.#emit({ kind: 'failed', stream, half, failure })
+  #fail(streamId: number, half: 'sending' | 'receiving' | 'both', failure: StreamFailure): void {
+    this.#emit({ kind: 'failed', stream: streamId, half, failure })
   }
 
   #drop(reason: DropReason): void {

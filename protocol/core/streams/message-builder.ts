@@ -9,43 +9,48 @@ import { Writer } from '../base/bytes.ts'
 import { Queue } from '../base/queue.ts'
 import {
   DATA_HEADER_BYTES,
-  END_BYTES,
+  FRAME_BYTES_MAX,
+  MESSAGE_HEADER_BYTES,
   type StreamFrame,
   type StreamRefusal,
   writeDataHeader,
   writeStreamFrame,
   writeStreamsHeader,
 } from './frames.ts'
-import { STREAM_REFUSALS_MAX, STREAMS_MESSAGE_BYTES_MAX } from './limits.ts'
+import { QUEUED_REFUSALS_MAX, STREAMS_MESSAGE_BYTES_MAX } from './limits.ts'
 import type { Stream } from './stream.ts'
 
-/** Maximum length of a stream's label in UTF-8 bytes, limited by its one-byte length field. */
-const STREAM_LABEL_BYTES_MAX = 255
-
-const HEADER_BYTES = 8
-const REFUSE_BYTES = 6
-/**
- * Maximum total size of one stream's pending control frames: `open` with its label; `reset`, `stop`
- * and `window` (9 bytes each); `accept` and `confirm` (5 bytes each).
- */
-const CONTROL_BYTES_MAX = 6 + STREAM_LABEL_BYTES_MAX + 27 + 10
+/** A stream has at most one pending control frame of each kind. */
+const CONTROL_BYTES_MAX =
+  FRAME_BYTES_MAX.open +
+  FRAME_BYTES_MAX.accept +
+  FRAME_BYTES_MAX.confirm +
+  FRAME_BYTES_MAX.reset +
+  FRAME_BYTES_MAX.stop +
+  FRAME_BYTES_MAX.window
 /** The most data that a stream sends in one turn. */
-const TURN_BYTES = STREAMS_MESSAGE_BYTES_MAX - HEADER_BYTES - DATA_HEADER_BYTES
+const TURN_BYTES = STREAMS_MESSAGE_BYTES_MAX - MESSAGE_HEADER_BYTES - DATA_HEADER_BYTES
 /** The initial buffer size for a message with little data. The buffer grows if needed. */
 const SMALL_BUFFER_BYTES = 256
 
 export interface BuiltMessage {
   readonly message: Uint8Array
-  /** The streams that have an `open`, `data` or `end` frame in this message. */
+  /** The streams with an `open`, `data` or `end` frame. Its delivery counts as their progress. */
   readonly senders: readonly Stream[]
-  /** Streams that were full and can be written to again. */
-  readonly drained: readonly number[]
-  /** Streams that may have ended. */
-  readonly maybeEnded: readonly Stream[]
+  /** The streams that were full and now have space, so their writers must be woken. */
+  readonly drained: readonly Stream[]
+  /**
+   * The streams with control frames, which may have been the last thing that they had to do. An
+   * `end` frame never is, because its stream then waits for the peer's `confirm`.
+   */
+  readonly controlSenders: readonly Stream[]
 }
 
 interface BuildOptions {
-  /** If only one stream has data, that stream may wait until it can fill a message. */
+  /**
+   * If only one stream has data, and too little to fill a message, that data is held back. The
+   * caller must then ask again without this, at the latest when the lane has become empty.
+   */
   readonly mayCoalesce: boolean
   /** The header is sent even if there are no frames. */
   readonly allowsEmpty: boolean
@@ -55,8 +60,8 @@ interface BuildOptions {
 interface Draft extends Omit<BuiltMessage, 'message'> {
   readonly writer: Writer
   readonly senders: Stream[]
-  readonly drained: number[]
-  readonly maybeEnded: Stream[]
+  readonly drained: Stream[]
+  readonly controlSenders: Stream[]
 }
 
 interface Turn {
@@ -66,7 +71,7 @@ interface Turn {
 
 export class MessageBuilder {
   readonly #refusals = new Queue<StreamFrame>()
-  #overFrame: StreamFrame | undefined
+  #abandonFrame: StreamFrame | undefined
   /** The streams that have control frames to send, in order. */
   readonly #controlQueue = new Set<Stream>()
   /** The streams that have data to send, in the order of their turns. */
@@ -85,15 +90,15 @@ export class MessageBuilder {
     }
   }
 
-  queueRefusal(stream: number, reason: StreamRefusal): void {
-    if (this.#refusals.length < STREAM_REFUSALS_MAX) {
-      this.#refusals.push({ kind: 'refuse', stream, reason })
+  queueRefusal(streamId: number, reason: StreamRefusal): void {
+    if (this.#refusals.length < QUEUED_REFUSALS_MAX) {
+      this.#refusals.push({ kind: 'refuse', stream: streamId, reason })
     }
   }
 
-  /** Begins the next message with this `over` frame, which says that all streams are abandoned. */
-  queueOver(frame: StreamFrame): void {
-    this.#overFrame = frame
+  /** Begins the next message with this `abandon` frame, which ends all earlier streams. */
+  queueAbandon(frame: StreamFrame): void {
+    this.#abandonFrame = frame
   }
 
   forget(stream: Stream): void {
@@ -105,8 +110,8 @@ export class MessageBuilder {
     this.#refusals.clear()
   }
 
-  /** Returns the next message from one instance to another, if there is anything to send. */
-  next(from: number, to: number, options: BuildOptions): BuiltMessage | undefined {
+  /** Returns the next message, if there is anything to send. */
+  next(ownInstance: number, peerInstance: number, options: BuildOptions): BuiltMessage | undefined {
     const [head] = this.#dataQueue
     const isAlone = head !== undefined && this.#dataQueue.size === 1
     const isCoalescing = options.mayCoalesce && isAlone && hasSmallWrite(head)
@@ -114,12 +119,12 @@ export class MessageBuilder {
     // A message that will be large gets its whole buffer at once, so that it is not copied.
     const isLarge = !isCoalescing && head !== undefined && head.pendingBytes > TURN_BYTES / 2
     const writer = new Writer(isLarge ? STREAMS_MESSAGE_BYTES_MAX : SMALL_BUFFER_BYTES)
-    const draft: Draft = { writer, senders: [], drained: [], maybeEnded: [] }
+    const draft: Draft = { writer, senders: [], drained: [], controlSenders: [] }
 
-    writeStreamsHeader(from, to, writer)
-    if (this.#overFrame !== undefined) {
-      writeStreamFrame(this.#overFrame, writer)
-      this.#overFrame = undefined
+    writeStreamsHeader(ownInstance, peerInstance, writer)
+    if (this.#abandonFrame !== undefined) {
+      writeStreamFrame(this.#abandonFrame, writer)
+      this.#abandonFrame = undefined
     }
 
     this.#writeRefusals(draft)
@@ -128,7 +133,7 @@ export class MessageBuilder {
       this.#writeTurns(draft)
     }
 
-    if (writer.length === HEADER_BYTES && !options.allowsEmpty) {
+    if (writer.length === MESSAGE_HEADER_BYTES && !options.allowsEmpty) {
       return undefined
     }
 
@@ -136,7 +141,7 @@ export class MessageBuilder {
   }
 
   #writeRefusals({ writer }: Draft): void {
-    while (freeBytes(writer) >= REFUSE_BYTES) {
+    while (freeBytes(writer) >= FRAME_BYTES_MAX.refuse) {
       const refusal = this.#refusals.shift()
       if (refusal === undefined) {
         return
@@ -150,7 +155,7 @@ export class MessageBuilder {
    * Returns false if a control frame did not fit. No data may follow in that case, because a
    * stream's `open` frame must come first.
    */
-  #writeControlFrames({ writer, senders, maybeEnded }: Draft): boolean {
+  #writeControlFrames({ writer, senders, controlSenders }: Draft): boolean {
     for (const stream of this.#controlQueue) {
       if (freeBytes(writer) < CONTROL_BYTES_MAX) {
         return false
@@ -165,7 +170,7 @@ export class MessageBuilder {
       }
 
       this.#controlQueue.delete(stream)
-      maybeEnded.push(stream)
+      controlSenders.push(stream)
     }
 
     return true
@@ -173,20 +178,28 @@ export class MessageBuilder {
 
   /** Gives the streams their turns until the message is full. */
   #writeTurns(draft: Draft): void {
-    for (const stream of this.#dataQueue) {
-      const unfinished = this.#unfinishedTurn
-      const turn = unfinished?.stream === stream ? unfinished : { stream, bytesLeft: TURN_BYTES }
-      this.#unfinishedTurn = turn
-
+    for (let turn = this.#nextTurn(); turn !== undefined; turn = this.#nextTurn()) {
       if (this.#writeTurn(turn, draft) === 'messageFull') {
+        this.#unfinishedTurn = turn
         return
       }
 
-      // A stream with more data goes to the back of the queue, where this loop reaches it again.
+      // A stream with more data goes to the back of the queue.
       this.#unfinishedTurn = undefined
-      this.#dataQueue.delete(stream)
-      this.queue(stream)
+      this.#dataQueue.delete(turn.stream)
+      this.queue(turn.stream)
     }
+  }
+
+  /** Returns the turn of the stream at the front of the queue, which may have begun already. */
+  #nextTurn(): Turn | undefined {
+    const [stream] = this.#dataQueue
+    if (stream === undefined) {
+      return undefined
+    }
+
+    const unfinished = this.#unfinishedTurn
+    return unfinished?.stream === stream ? unfinished : { stream, bytesLeft: TURN_BYTES }
   }
 
   #writeTurn(turn: Turn, { writer, senders, drained }: Draft): 'turnOver' | 'messageFull' {
@@ -205,12 +218,12 @@ export class MessageBuilder {
       senders.push(stream)
 
       if (wasFull && !stream.isFull) {
-        drained.push(stream.id)
+        drained.push(stream)
       }
     }
 
     if (stream.canSendEnd) {
-      if (freeBytes(writer) < END_BYTES) {
+      if (freeBytes(writer) < FRAME_BYTES_MAX.end) {
         return 'messageFull'
       }
 

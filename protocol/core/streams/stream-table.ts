@@ -2,7 +2,7 @@
 // and the other the odd ones, so the two never pick the same number. Numbers only increase, so a
 // late frame for a stream that has ended can be told from a frame for one that never existed.
 
-import { STREAMS_GROWTH_BYTES_MAX, STREAMS_MAX } from './limits.ts'
+import { STREAMS_MAX, WINDOW_GROWTH_BYTES_MAX } from './limits.ts'
 import { type GrowthPool, Stream } from './stream.ts'
 
 /** Stream numbers have 32 bits. */
@@ -11,7 +11,7 @@ const STREAM_ID_LIMIT = 2 ** 32
 export class StreamTable {
   readonly #streams = new Map<number, Stream>()
   /** How much the flow-control windows of all streams together may still grow. */
-  readonly #pool: GrowthPool = { bytes: STREAMS_GROWTH_BYTES_MAX }
+  readonly #pool: GrowthPool = { bytes: WINDOW_GROWTH_BYTES_MAX }
   /** The number of the peer's first stream, 0 or 1. All its streams have the same parity. */
   readonly #firstRemoteId: number
   #nextLocalId: number
@@ -19,10 +19,9 @@ export class StreamTable {
   /** The number of open streams that we have opened ourselves. */
   #localCount = 0
 
-  /** `even` is true if our own streams have the even numbers. */
-  constructor({ even }: { readonly even: boolean }) {
-    this.#nextLocalId = even ? 0 : 1
-    this.#firstRemoteId = even ? 1 : 0
+  constructor({ usesEvenIds }: { readonly usesEvenIds: boolean }) {
+    this.#nextLocalId = usesEvenIds ? 0 : 1
+    this.#firstRemoteId = usesEvenIds ? 1 : 0
     this.#nextRemoteId = this.#firstRemoteId
   }
 

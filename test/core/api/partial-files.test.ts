@@ -3,9 +3,8 @@
 import { expect, it } from 'vitest'
 import { PART_BYTES } from '../../../client/core/channels/files/offer.ts'
 import { Downloads } from '../../../client/core/channels/files/receive.ts'
-import { tryDecodeCbor } from '../../../client/core/channels/messages.ts'
 import type { IncomingFile } from '../../../client/index.ts'
-import { encodeCbor } from '../../../protocol/core/base/cbor.ts'
+import { encodeCbor, tryDecodeCbor } from '../../../protocol/core/base/cbor.ts'
 
 function receiver() {
   const rows = new Map<string, Uint8Array>()

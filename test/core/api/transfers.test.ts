@@ -4,6 +4,8 @@
 import { hash } from 'node:crypto'
 import { afterEach, beforeAll, beforeEach, describe, expect, it, vi } from 'vitest'
 import type { Endpoint } from '../../../client/core/base/types.ts'
+import { Download } from '../../../client/core/channels/files/download.ts'
+import { PartialFile } from '../../../client/core/channels/files/partial-file.ts'
 import { Downloads } from '../../../client/core/channels/files/receive.ts'
 import { sendFile } from '../../../client/core/channels/files/send.ts'
 import {
@@ -65,7 +67,7 @@ class Pair {
 
       return BOB
     },
-    checkRight: () => {},
+    assertMaySend: () => {},
     openStream: async () => this.ada.open('channel'),
   }
 
@@ -112,10 +114,10 @@ class Pair {
     return [await opening, this.incoming.shift()!.stream] as const
   }
 
-  #host(even: boolean, other: () => LinkStreams): LinkStreams {
+  #host(usesEvenIds: boolean, other: () => LinkStreams): LinkStreams {
     let queue = Promise.resolve()
     return new LinkStreams(
-      { peer: BOB.id, even },
+      { peer: BOB.id, usesEvenIds },
       {
         remote: {
           hasLeft: () => this.hasLeft,
@@ -144,7 +146,7 @@ class Pair {
 
           return queue
         },
-        requestTurn: () => undefined,
+        waitForBandwidth: () => undefined,
         isReachable: () => this.state !== 'reconnecting',
         onStream: (stream) =>
           receiveStream(stream, (offer) =>
@@ -487,4 +489,39 @@ describe('a hostile sender', () => {
       expect([sending.is, pair.incoming, pair.bob.size]).toEqual(['declined', [], 0])
     },
   )
+})
+
+describe('a failure on our own side', () => {
+  it('resets a stream to which something other than bytes was written', async () => {
+    const [ours, theirs] = await new Pair().opened()
+    const reading = drain(theirs.readable)
+
+    await expect(ours.writable.getWriter().write('text' as never)).rejects.toThrow(TypeError)
+    await pass(100)
+    expect(reading.is).toBe('reset')
+  })
+
+  it('cancels a file whose bytes cannot be collected', async () => {
+    const error = new RangeError('out of memory')
+    vi.spyOn(PartialFile.prototype, 'append').mockRejectedValue(error)
+    const pair = new Pair()
+    const sending = pair.send(1_000_000)
+
+    const receiving = outcomeOf((await pair.offer()).accept())
+    await pass(100)
+    expect([sending.is, receiving.is]).toEqual(['reset', error])
+  })
+
+  it('ends a download only once, although its pending read fails too', async () => {
+    const [, stream] = await new Pair().opened()
+    const onEnd = vi.fn()
+    const download = new Download(stream, { size: 10, offset: 0, options: {}, onEnd })
+    download.start()
+    const readable = download.readable()
+    await pass(100)
+
+    await readable.cancel()
+    await pass(100)
+    expect(onEnd.mock.calls).toEqual([['failed']])
+  })
 })

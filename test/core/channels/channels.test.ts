@@ -33,7 +33,7 @@ class Room {
       return 'relay'
     },
     findEndpoint: () => bob,
-    checkRight: () => {},
+    assertMaySend: () => {},
     openStream: () => Promise.reject(new Error('this room has no streams')),
     dropped: () => {},
   })

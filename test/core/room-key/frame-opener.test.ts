@@ -5,6 +5,7 @@ import { FrameOpener } from '../../../client/core/room/frame-opener.ts'
 import type { KeyMember } from '../../../client/core/room/key-session-types.ts'
 import { presenceKey } from '../../../protocol/core/room/key/crypto/schedule.ts'
 import {
+  UNRELIABLE_FRAMES_MAX,
   WAITING_BYTES_MAX,
   WAITING_BYTES_PER_PEER,
 } from '../../../protocol/core/room/key/limits.ts'
@@ -56,4 +57,17 @@ it('holds no more for many connections of a peer than for one', async () => {
     Array.from({ length: 40 }, () => opener.open(tab, eve.hash, frame, SEEN)),
   )
   expect(await opening.at(-1)).toEqual({ outcome: 'dropped', reason: 'too-much-held' })
+})
+
+it('keeps checking unreliable frames after the platform has failed to verify many', async () => {
+  const verify = () => Promise.reject(new Error('no cryptography'))
+  const opener = new FrameOpener(bob.suite, { verify } as never, () => {})
+  const member = memberOf(ada)
+  const plaintext = new Uint8Array(1)
+  const content = { kind: 'unreliable', stream: 0, counter: 1, plaintext } as const
+  const frame = await ada.cipher.seal(key, content, SEEN)
+
+  for (let count = 0; count <= UNRELIABLE_FRAMES_MAX; count++) {
+    await expect(opener.open(member, ada.hash, frame, undefined)).rejects.toThrow('no cryptography')
+  }
 })

@@ -165,7 +165,7 @@ async function startDirectGame() {
       return condition()
     }, withinMs)
 
-  return { players, rooms, until }
+  return { team, players, rooms, until }
 }
 
 /** Neither the tab nor the edge is told that their connections no longer work. */
@@ -186,6 +186,19 @@ it('replaces a host within a second of its noticing a stall, and for good', asyn
   ada.tab.device.goOnline()
   await until(() => ada.room.state === 'connected')
   expect(rooms.map(({ host }) => host.userId)).toEqual(['bob', 'bob', 'bob', 'bob'])
+})
+
+it('counts the resignations that it cannot deliver', async () => {
+  const { team, players } = await startDirectGame()
+  const [ada, bob] = players
+
+  // Ada's direct link to Bob still looks alive when she loses her socket.
+  bob.tab.device.suspend()
+  ada.tab.device.goOffline()
+  await team.advance(90 * SECOND)
+
+  const { drops } = await ada.tab.run((waypost) => waypost.status().report)
+  expect(drops['resignation-unsent']).toBeGreaterThan(0)
 })
 
 it('lets a host that has resigned play on with its successor, over their direct link', async () => {

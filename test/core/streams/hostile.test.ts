@@ -11,11 +11,11 @@ import {
   writeStreamsHeader,
 } from '../../../protocol/core/streams/frames.ts'
 import {
-  STREAM_REFUSALS_MAX,
-  STREAMS_GROWTH_BYTES_MAX,
+  LANE_UNACKNOWLEDGED_MESSAGES_MAX,
+  QUEUED_REFUSALS_MAX,
   STREAMS_MAX,
   STREAMS_MESSAGE_BYTES_MAX,
-  STREAMS_UNSETTLED_MESSAGES_MAX,
+  WINDOW_GROWTH_BYTES_MAX,
 } from '../../../protocol/core/streams/limits.ts'
 import { type StreamsEffect, StreamsMachine } from '../../../protocol/core/streams/machine.ts'
 import { STREAM_WINDOW_BYTES_MIN } from '../../../protocol/core/streams/stream.ts'
@@ -24,7 +24,7 @@ import { fieldOf } from '../../support/released.ts'
 
 /** A streams machine that uses odd stream ids, so its peer uses even ones. */
 class Victim {
-  readonly machine = new StreamsMachine({ instance: 5, even: false })
+  readonly machine = new StreamsMachine({ instance: 5, usesEvenIds: false })
 
   hears(frames: readonly StreamFrame[], { from = 9, to = 5 } = {}): readonly StreamsEffect[] {
     const writer = new Writer()
@@ -129,14 +129,14 @@ describe('a peer that fills all windows', () => {
       (sum, id) => sum + victim.machine.heldBytes(id).unread,
       0,
     )
-    expect(held).toBeGreaterThan(STREAMS_GROWTH_BYTES_MAX / 2)
-    expect(held).toBeLessThanOrEqual(STREAMS_GROWTH_BYTES_MAX + 100 * STREAM_WINDOW_BYTES_MIN)
+    expect(held).toBeGreaterThan(WINDOW_GROWTH_BYTES_MAX / 2)
+    expect(held).toBeLessThanOrEqual(WINDOW_GROWTH_BYTES_MAX + 100 * STREAM_WINDOW_BYTES_MIN)
 
     // Streams that end return their growth to the pool.
     victim.machine.receive({ kind: 'abandoned' }, 0)
     expect(victim.machine.openStreams).toBe(0)
     const streams = fieldOf(victim.machine, '#streams') as object
-    expect(fieldOf(streams, '#pool')).toEqual({ bytes: STREAMS_GROWTH_BYTES_MAX })
+    expect(fieldOf(streams, '#pool')).toEqual({ bytes: WINDOW_GROWTH_BYTES_MAX })
   })
 })
 
@@ -167,11 +167,11 @@ describe('a peer that opens streams endlessly', () => {
       }
     }
 
-    expect(sent).toBeLessThanOrEqual(STREAMS_UNSETTLED_MESSAGES_MAX)
+    expect(sent).toBeLessThanOrEqual(LANE_UNACKNOWLEDGED_MESSAGES_MAX)
     const next = of(victim.machine.receive({ kind: 'settled', token: 1 }, 0), 'send')
     const refusals = next.flatMap(({ message }) => decodeStreams(message).frames)
-    expect(refusals.length).toBeLessThanOrEqual(STREAM_REFUSALS_MAX)
-    expect(bytes).toBeLessThan(STREAMS_UNSETTLED_MESSAGES_MAX * STREAMS_MESSAGE_BYTES_MAX)
+    expect(refusals.length).toBeLessThanOrEqual(QUEUED_REFUSALS_MAX)
+    expect(bytes).toBeLessThan(LANE_UNACKNOWLEDGED_MESSAGES_MAX * STREAMS_MESSAGE_BYTES_MAX)
   })
 
   it('cannot leak stream state by opening streams and resetting them immediately', () => {
@@ -194,7 +194,7 @@ describe('peer instances', () => {
   it('a new instance of a peer ends all streams of the previous one', () => {
     const victim = new Victim()
     victim.hears([open(0)])
-    const mine = victim.machine.reserve()!
+    const mine = victim.machine.reserveStreamId()!
     victim.machine.receive({ kind: 'open', stream: mine, label: '' }, 0)
     const effects = victim.hears([open(0)], { from: 10 })
     expect(of(effects, 'failed').map(({ stream, failure }) => [stream, failure.why])).toEqual([
@@ -205,15 +205,15 @@ describe('peer instances', () => {
     expect(victim.machine.openStreams).toBe(1)
   })
 
-  it('an `over` frame that is addressed to another instance ends only the streams that its sender opened', () => {
+  it('an `abandon` frame that is addressed to another instance ends only the streams that its sender opened', () => {
     const victim = new Victim()
-    const mine = victim.machine.reserve()!
+    const mine = victim.machine.reserveStreamId()!
     victim.machine.receive({ kind: 'open', stream: mine, label: '' }, 0)
-    const over = { kind: 'over', mineBelow: 0, yoursBelow: 100 } as const
+    const abandon = { kind: 'abandon', senderNextId: 0, receiverNextId: 100 } as const
     victim.hears([open(0), open(2)])
-    victim.hears([{ ...over, mineBelow: 2, instance: 4 }])
+    victim.hears([{ ...abandon, senderNextId: 2, receiverInstance: 4 }])
     expect(victim.machine.openStreams).toBe(2)
-    victim.hears([{ ...over, instance: 5 }])
+    victim.hears([{ ...abandon, receiverInstance: 5 }])
     expect(victim.machine.openStreams).toBe(1)
   })
 })
@@ -266,10 +266,10 @@ describe('invalid messages', () => {
       }),
       fc.record({ kind: fc.constant('window' as const), stream: id, moreBytes: fc.nat() }),
       fc.record({
-        kind: fc.constant('over' as const),
-        instance: fc.constantFrom(0, 5, 6),
-        mineBelow: id,
-        yoursBelow: id,
+        kind: fc.constant('abandon' as const),
+        receiverInstance: fc.constantFrom(0, 5, 6),
+        senderNextId: id,
+        receiverNextId: id,
       }),
       fc.record({
         kind: fc.constant('refuse' as const),
@@ -294,7 +294,7 @@ describe('invalid messages', () => {
         (list, noise) => {
           const victim = new Victim()
           for (let i = 0; i < 3; i++) {
-            const stream = victim.machine.reserve()!
+            const stream = victim.machine.reserveStreamId()!
             victim.machine.receive({ kind: 'open', stream, label: 'x' }, 0)
             victim.machine.receive({ kind: 'write', stream, bytes: new Uint8Array(20_000) }, 0)
           }

@@ -10,7 +10,7 @@ const AT_ONCE = 100
 
 /** Seeds that exposed a bug in the past. */
 const FAILED_ONCE: readonly number[] = [
-  // the link was abandoned twice before the peer learned the new instance, so `over` named the
+  // the link was abandoned twice before the peer learned the new instance, so `abandon` named the
   // wrong instance
   11_435,
   13_291, // the same bug

@@ -4,8 +4,8 @@
 
 import type { DropReason } from '../../../protocol/core/base/drops.ts'
 import {
+  LANE_UNACKNOWLEDGED_BYTES_MAX,
   STREAMS_MESSAGE_BYTES_MAX,
-  STREAMS_UNSETTLED_BYTES_MAX,
 } from '../../../protocol/core/streams/limits.ts'
 import {
   type StreamFailure,
@@ -106,11 +106,11 @@ export class StreamsPeer {
   #createMachine(): StreamsMachine {
     this.generation++
     const instance = this.generation * 2 + (this.#even ? 0 : 1)
-    return new StreamsMachine({ instance, even: this.#even })
+    return new StreamsMachine({ instance, usesEvenIds: this.#even })
   }
 
   opens(label = 'a label'): number | undefined {
-    const id = this.machine.reserve()
+    const id = this.machine.reserveStreamId()
     if (id === undefined) {
       return undefined
     }
@@ -201,7 +201,7 @@ export class StreamsPeer {
         this.#unsettled.set(token, data.length)
 
         const unsettled = [...this.#unsettled.values()].reduce((sum, bytes) => sum + bytes, 0)
-        if (unsettled > STREAMS_UNSETTLED_BYTES_MAX + STREAMS_MESSAGE_BYTES_MAX) {
+        if (unsettled > LANE_UNACKNOWLEDGED_BYTES_MAX + STREAMS_MESSAGE_BYTES_MAX) {
           throw new Error(`${unsettled} bytes unsettled`)
         }
 

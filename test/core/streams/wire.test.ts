@@ -59,11 +59,11 @@ const FRAMES: { readonly [Kind in StreamFrame['kind']]: fc.Arbitrary<StreamFrame
     reason: fc.constantFrom(...(Object.keys(STREAM_REFUSAL) as StreamRefusal[])),
   }),
   window: fc.record({ kind: fc.constant('window' as const), stream: u32, moreBytes: u32 }),
-  over: fc.record({
-    kind: fc.constant('over' as const),
-    instance: u32,
-    mineBelow: u32,
-    yoursBelow: u32,
+  abandon: fc.record({
+    kind: fc.constant('abandon' as const),
+    receiverInstance: u32,
+    senderNextId: u32,
+    receiverNextId: u32,
   }),
 }
 const anyMessage: fc.Arbitrary<Message> = fc.record(
@@ -125,7 +125,7 @@ describe('stream frame numbers', () => {
       stop: 0x54,
       refuse: 0x55,
       window: 0x56,
-      over: 0x57,
+      abandon: 0x57,
       accept: 0x58,
       confirm: 0x59,
     })

@@ -3,23 +3,24 @@
 
 import { encodeCbor } from '../../../../protocol/core/base/cbor.ts'
 import { WaypostError } from '../../../../protocol/core/base/errors.ts'
-import type { ByteStream, Transfer } from '../../api.ts'
-import { abortedError, TIMED_OUT } from '../../streams/reset-codes.ts'
+import type { ByteStream, Transfer as TransferOptions } from '../../api.ts'
+import { abortedError } from '../../streams/reset-codes.ts'
 import type { PeerStream } from '../../streams/stream.ts'
-import { explainReset, waitForStep } from './transfer-steps.ts'
+import { codeOf, explainReset, resetCodeFor, waitForStep } from './transfer-steps.ts'
 
-interface DownloadPlan {
+export interface DownloadPlan {
   readonly size: number
   /** The position from which we want the file. */
   readonly offset: number
-  readonly options: Transfer
+  readonly options: TransferOptions
+  /** Called exactly once. */
   onEnd(outcome: 'complete' | 'failed'): void
 }
 
 export class Download {
   readonly room: string | undefined
   readonly #size: number
-  readonly #options: Transfer
+  readonly #options: TransferOptions
   readonly #onEnd: DownloadPlan['onEnd']
   /** Includes the offset at which the download began. */
   #receivedBytes: number
@@ -30,11 +31,12 @@ export class Download {
    * read on the old stream has ended, because that read could still add to `#receivedBytes`.
    */
   #nextStream: PeerStream | undefined
-  /** Ends the wait for the next stream. */
-  #stopWaiting: (() => void) | undefined
-  /** Set when we have given up, or may no longer wait for another stream. */
-  #error: unknown
-  readonly #onAbort = () => this.#fail(abortedError(this.#options.signal))
+  /** The first reason why we may not go on to another stream. A failed read rejects with it. */
+  #stopReason: unknown
+  /** Wakes `#switchToNextStream` after either of the two fields above has been set. */
+  #wake: (() => void) | undefined
+  #hasEnded = false
+  readonly #onAbort = () => this.cancel(abortedError(this.#options.signal))
 
   constructor(stream: PeerStream, { size, offset, options, onEnd }: DownloadPlan) {
     this.room = stream.room
@@ -44,21 +46,22 @@ export class Download {
     this.#onEnd = onEnd
     this.#stream = stream
     this.#reader = stream.readable.getReader()
+  }
 
-    if (stream.hasFailed) {
+  /** Answers the sender's offer, which makes it send the contents. */
+  start(): void {
+    const { signal } = this.#options
+    const { readError } = this.#stream
+    signal?.addEventListener('abort', this.#onAbort)
+
+    if (signal?.aborted) {
+      this.#onAbort()
+    } else if (readError !== undefined) {
       // The stream failed before the application accepted the file. A sender never resumes an offer
       // that had no answer, so we must not wait for it.
-      this.#reader.closed.catch((error) =>
-        this.close(explainReset(error, 'sender') as WaypostError),
-      )
-    }
-
-    options.signal?.addEventListener('abort', this.#onAbort)
-
-    if (options.signal?.aborted) {
-      this.#onAbort()
+      this.cancel(explainReset(readError, 'sender'))
     } else {
-      sendOffset(stream, offset)
+      sendOffset(this.#stream, this.#receivedBytes)
     }
   }
 
@@ -106,8 +109,10 @@ export class Download {
 
       return value
     } catch (error) {
-      this.#fail(explainReset(error, 'sender'))
-      throw this.#error
+      // If the download was stopped earlier, that is the real cause of this error.
+      const cause = this.#stopReason ?? explainReset(error, 'sender')
+      this.cancel(cause)
+      throw cause
     }
   }
 
@@ -118,16 +123,24 @@ export class Download {
 
     // This fails a read that is still waiting on the old stream.
     this.#stream.reset()
-    this.#stopWaiting?.()
+    this.#wake?.()
   }
 
   /**
-   * Stops waiting for the sender to resume. If the whole file has already arrived, it stays
-   * readable, because we have told the sender that we have it.
+   * Makes a read fail with the error instead of waiting for the sender to resume. If the whole file
+   * has already arrived, it stays readable, because we have told the sender that we have it.
    */
-  close(error: WaypostError): void {
-    this.#error ??= error
-    this.#stopWaiting?.()
+  refuseResumption(error: unknown): void {
+    this.#stopReason ??= error
+    this.#wake?.()
+  }
+
+  /** Gives up the download, and tells the sender. */
+  cancel(error: unknown): void {
+    this.refuseResumption(error)
+    this.#stream.discard(error, resetCodeFor(error))
+    this.#nextStream?.reset()
+    this.#end('failed')
   }
 
   /** Reads from the current stream. If that has been lost, waits for the sender to resume. */
@@ -136,44 +149,42 @@ export class Download {
       try {
         return await this.#reader.read()
       } catch (error) {
-        // We go on only if `resume` has replaced the stream, or may still do so.
-        const isOutage = (error as WaypostError).code === 'peer-unreachable'
-        if (this.#nextStream === undefined && !isOutage) {
+        const isReplaced = this.#nextStream !== undefined
+        const isOutage = codeOf(error) === 'peer-unreachable'
+        if (!isReplaced && !isOutage) {
           throw error
         }
       }
 
-      // Wait for `resume` or `close`, unless one of them has been called already.
-      if (this.#nextStream === undefined && this.#error === undefined) {
-        await new Promise<void>((resolve) => {
-          this.#stopWaiting = resolve
-        })
-      }
-
-      if (this.#nextStream === undefined || this.#error !== undefined) {
-        throw this.#error
-      }
-
-      this.#stream = this.#nextStream
-      this.#nextStream = undefined
-      this.#reader = this.#stream.readable.getReader()
-      sendOffset(this.#stream, this.#receivedBytes)
+      await this.#switchToNextStream()
     }
   }
 
-  /** Gives up the download, and tells the sender. */
-  #fail(error: unknown): void {
-    if ((error as WaypostError).code === 'timeout') {
-      this.#stream.breakOff(error as WaypostError, TIMED_OUT)
+  /** Waits until `resume` has brought a new stream. Rejects if resumption is refused. */
+  async #switchToNextStream(): Promise<void> {
+    while (this.#stopReason === undefined) {
+      if (this.#nextStream !== undefined) {
+        this.#stream = this.#nextStream
+        this.#nextStream = undefined
+        this.#reader = this.#stream.readable.getReader()
+        return sendOffset(this.#stream, this.#receivedBytes)
+      }
+
+      await new Promise<void>((resolve) => {
+        this.#wake = resolve
+      })
     }
 
-    this.close(error as WaypostError)
-    this.#stream.reset()
-    this.#nextStream?.reset()
-    this.#end('failed')
+    throw this.#stopReason
   }
 
   #end(outcome: 'complete' | 'failed'): void {
+    if (this.#hasEnded) {
+      return
+    }
+
+    this.#hasEnded = true
+
     // The sender has resumed just as the last bytes arrived. Tell it that nothing is missing.
     if (outcome === 'complete' && this.#nextStream !== undefined) {
       sendOffset(this.#nextStream, this.#size)

@@ -7,14 +7,14 @@
 
 import { BoundedMap } from '../../../../protocol/core/base/bounded-map.ts'
 import type { WaypostError } from '../../../../protocol/core/base/errors.ts'
-import type { IncomingFile, Transfer } from '../../api.ts'
-import { checkOptions } from '../../base/options.ts'
 import type { Endpoint } from '../../base/types.ts'
 import type { PeerStream } from '../../streams/stream.ts'
-import type { FileFields } from '../transfers.ts'
-import { Download, sendOffset } from './download.ts'
-import { DECLINED, type FileOffer, isOffset, parseOffer } from './offer.ts'
-import { type FileStorage, PartialFile } from './partial-file.ts'
+import type { OfferResult } from '../transfers.ts'
+import { Download, type DownloadPlan, sendOffset } from './download.ts'
+import { createIncomingFile } from './incoming-file.ts'
+import { DECLINED, parseOffer } from './offer.ts'
+import { PartialFile } from './partial-file.ts'
+import type { FileStorage } from './stored-parts.ts'
 
 /**
  * How many finished downloads are remembered, in case an outage kept our confirmation from reaching
@@ -34,8 +34,13 @@ export class Downloads {
     this.#storage = storage
   }
 
-  /** Interprets the offer in the header of a stream. Throws a RangeError if it is malformed. */
-  async receiveOffer(stream: PeerStream, from: Endpoint, header: unknown): Promise<FileFields> {
+  /**
+   * Interprets the offer in the header of a stream. Throws a RangeError if it is malformed.
+   *
+   * The result has a `file` for the application, or a function to `resume` a download. The caller
+   * uses either only after it has checked that the sender may send to the stream's channel.
+   */
+  async receiveOffer(stream: PeerStream, from: Endpoint, header: unknown): Promise<OfferResult> {
     const offer = parseOffer(header)
 
     // `fileId` identifies the contents, and stays the same when either page reloads. `transferKey`
@@ -44,25 +49,50 @@ export class Downloads {
     const transferKey = `${fileId} ${from.connectionId} ${offer.call}`
 
     if (!offer.isResumed) {
-      return { file: await this.#createIncomingFile(stream, offer, fileId, transferKey) }
+      const partial = new PartialFile(this.#storage, fileId, offer)
+      const file = await createIncomingFile({
+        fileId,
+        offer,
+        partial,
+        decline: () => stream.reset(DECLINED),
+        download: (offset, options) =>
+          this.#start(transferKey, stream, { size: offer.size, offset, options }),
+      })
+
+      return { file }
     }
 
-    const resume = () => {
-      stream.accept()
+    return { resume: () => this.#resume(transferKey, stream, offer.size) }
+  }
 
-      const download = this.#active.get(transferKey)
-      if (download !== undefined) {
-        download.resume(stream)
-      } else if (this.#finished.has(transferKey)) {
-        // We have the whole file, but the sender missed our confirmation.
-        sendOffset(stream, offer.size)
-      } else {
-        // The download has failed or was cancelled in the meantime.
-        stream.reset()
+  #start(transferKey: string, stream: PeerStream, plan: Omit<DownloadPlan, 'onEnd'>): Download {
+    const onEnd: DownloadPlan['onEnd'] = (outcome) => {
+      this.#active.delete(transferKey)
+      if (outcome === 'complete') {
+        this.#finished.set(transferKey, true)
       }
     }
 
-    return { resume }
+    const download = new Download(stream, { ...plan, onEnd })
+    this.#active.set(transferKey, download)
+    download.start()
+
+    return download
+  }
+
+  #resume(transferKey: string, stream: PeerStream, size: number): void {
+    stream.accept()
+
+    const download = this.#active.get(transferKey)
+    if (download !== undefined) {
+      download.resume(stream)
+    } else if (this.#finished.has(transferKey)) {
+      // We have the whole file, but the sender missed our confirmation.
+      sendOffset(stream, size)
+    } else {
+      // The download has failed or was cancelled in the meantime.
+      stream.reset()
+    }
   }
 
   /**
@@ -72,74 +102,8 @@ export class Downloads {
   close(error: WaypostError, room?: string): void {
     for (const download of this.#active.values()) {
       if (room === undefined || download.room === room) {
-        download.close(error)
+        download.refuseResumption(error)
       }
-    }
-  }
-
-  /** Creates the object that the application gets with the `file` event. */
-  async #createIncomingFile(
-    stream: PeerStream,
-    offer: FileOffer,
-    id: string,
-    transferKey: string,
-  ): Promise<IncomingFile> {
-    const { name, type, size, metadata } = offer
-    const partial = new PartialFile(this.#storage, id, offer)
-
-    let isAccepted = false
-    const acceptOnce = (what: string, options: Transfer, ...extraOptions: string[]) => {
-      checkOptions(what, options, ['timeoutMs', 'signal', 'onProgress', ...extraOptions])
-
-      if (isAccepted) {
-        throw new TypeError(`${what}: the file has already been accepted`)
-      }
-
-      isAccepted = true
-    }
-
-    const start = (options: Transfer, offset: number) => {
-      const onEnd = (outcome: 'complete' | 'failed') => {
-        this.#active.delete(transferKey)
-        if (outcome === 'complete') {
-          this.#finished.set(transferKey, true)
-        }
-      }
-
-      const download = new Download(stream, { size, offset, options, onEnd })
-      this.#active.set(transferKey, download)
-      return download
-    }
-
-    return {
-      id,
-      name,
-      type,
-      size,
-      metadata,
-      receivedBytes: await partial.storedBytes(),
-      stream: (options = {}) => {
-        const { offset = 0 } = options
-        if (!isOffset(offset, size)) {
-          throw new RangeError(`file.stream: offset must be a whole number from 0 to ${size}`)
-        }
-
-        acceptOnce('file.stream', options, 'offset')
-        return start(options, offset).readable()
-      },
-      accept: async (options = {}) => {
-        acceptOnce('file.accept', options)
-
-        const offset = await partial.load()
-        const download = start(options, offset)
-
-        for (let bytes = await download.read(); bytes; bytes = await download.read()) {
-          await partial.append(bytes)
-        }
-
-        return partial.finish(name, type)
-      },
-      decline: () => stream.reset(DECLINED),
     }
   }
 }

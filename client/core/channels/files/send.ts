@@ -1,5 +1,6 @@
 // Implements `channel.sendFile()`. It hashes the file once, starts an `Upload` (upload.ts) for each
-// recipient, and combines their progress and their results.
+// recipient, and combines their progress and their results. The *owner* is the room or the client
+// that the channel belongs to.
 
 import { concat } from '../../../../protocol/core/base/bytes.ts'
 import { toHex } from '../../../../protocol/core/base/encoding.ts'
@@ -29,6 +30,7 @@ const OPTIONS = [
 /** These errors concern the whole call, and not just one of its recipients. */
 const FATAL_CODES = ['aborted', 'closed', 'too-large']
 
+/** An offer has its call's number, by which a receiver matches a resumed stream to its download. */
 let lastCallNumber = 0
 
 /**
@@ -48,90 +50,108 @@ export async function sendFile(
     throw new TypeError('sendFile: the file must be a File or a Blob')
   }
 
+  const sending = new FileSending(owner, channel, file, options)
   const { to } = options
   if (to === undefined) {
-    const endpoints = requireEveryone(owner)
-    owner.checkRight(endpoints[0])
-
-    const uploadTo = await prepareUploads(owner, channel, file, options)
-    return Promise.all(endpoints.map(uploadTo))
+    return sending.toEveryone()
   }
 
-  // The file is hashed once, and only if a recipient can be reached.
-  const prepare = lazy(() => prepareUploads(owner, channel, file, options))
-  const sendTo = async (recipient: To) => {
-    const endpoint = findRecipient(owner, recipient)
-    owner.checkRight(endpoint)
+  await (isList(to) ? sendToEach(to, (recipient) => sending.to(recipient)) : sending.to(to))
+  return undefined
+}
 
-    const uploadTo = await prepare()
-    const { error } = await uploadTo(endpoint)
+/** One call of `sendFile()`. */
+class FileSending {
+  readonly #owner: TransferOwner
+  /** Hashes the file. That happens once, and only after we know that we may send it. */
+  readonly #prepare: () => Promise<SendFileCall>
+  /** The progress of each recipient that has accepted the file and has not failed. */
+  readonly #fractions = new Map<Endpoint, number>()
+
+  constructor(owner: TransferOwner, channel: string, file: Blob, options: RoomFileOptions) {
+    this.#owner = owner
+    this.#prepare = lazy(async () => {
+      const offer = await createOffer(file, options)
+      return { owner, channel, file, offer, options, ruledOutTabs: new Set() }
+    })
+  }
+
+  async toEveryone(): Promise<FileResult[]> {
+    const endpoints = requireEveryone(this.#owner)
+
+    // Our right to send is the same for all members, so one of them, or none, stands for the room.
+    // Each upload checks its own recipient again.
+    const [anyMember] = endpoints
+    this.#owner.assertMaySend(anyMember)
+
+    const call = await this.#prepare()
+    return Promise.all(endpoints.map((endpoint) => this.#upload(call, endpoint)))
+  }
+
+  /** The caller has named this recipient, so its failure is an error, and not just a result. */
+  async to(recipient: To): Promise<void> {
+    const endpoint = findRecipient(this.#owner, recipient)
+    this.#owner.assertMaySend(endpoint)
+
+    const { error } = await this.#upload(await this.#prepare(), endpoint)
     if (error !== undefined) {
       throw error
     }
   }
 
-  await (isList(to) ? sendToEach(to, sendTo) : sendTo(to))
-  return undefined
+  /** Resolves to the recipient's result, even if it has failed. Rejects if the whole call has. */
+  async #upload(call: SendFileCall, endpoint: Endpoint): Promise<FileResult> {
+    const { onProgress, onResult } = call.options
+    const to = { ...toContact(endpoint), connectionId: endpoint.connectionId }
+    const upload = new Upload(call, (fraction) => {
+      this.#fractions.set(endpoint, fraction)
+      onProgress?.(average([...this.#fractions.values()]))
+    })
+
+    let result: FileResult = { to, state: 'received', error: undefined }
+
+    try {
+      await upload.run(endpoint)
+    } catch (error) {
+      this.#fractions.delete(endpoint)
+
+      if (!(error instanceof WaypostError) || FATAL_CODES.includes(error.code)) {
+        throw error
+      }
+
+      result = { to, state: 'failed', error }
+    }
+
+    // A callback that throws is reported, and does not affect the result.
+    Promise.resolve(result).then(onResult).catch(report)
+    return result
+  }
 }
 
 function requireEveryone(owner: TransferOwner): readonly Endpoint[] {
+  // Only a room has members to list.
   if (owner.listEveryone === undefined) {
     throw new TypeError('sendFile: `to` is missing; name a peer')
   }
 
-  const endpoints = owner.listEveryone()
-  if (endpoints === undefined) {
+  const members = owner.listEveryone()
+  if (members === undefined) {
     const problem = `the room '${owner.room}' is reconnecting, so we do not know who is in it`
     throw new WaypostError('edge-unreachable', problem, {
       hint: "Send it again when `room.state` is 'connected'.",
     })
   }
 
-  return endpoints
+  return members
 }
 
-/** Hashes the file, and resolves to a function that uploads it to an endpoint. */
-async function prepareUploads(
-  owner: TransferOwner,
-  channel: string,
-  file: Blob,
-  options: RoomFileOptions,
-): Promise<(endpoint: Endpoint) => Promise<FileResult>> {
-  const { metadata, signal, onProgress, onResult } = options
+async function createOffer(file: Blob, options: RoomFileOptions): Promise<SendFileCall['offer']> {
+  const { metadata, signal } = options
   const { name = 'file', type, size } = file as File
-
   const callNumber = ++lastCallNumber
   const hash = await hashFile(file, signal)
-  const offer = { name, type, size, metadata, call: callNumber, hash }
-  const call: SendFileCall = { owner, channel, file, offer, options, knownEndpoints: new Set() }
 
-  /** The progress of each recipient that has accepted the file and has not failed. */
-  const fractions = new Map<Endpoint, number>()
-
-  return async (endpoint: Endpoint): Promise<FileResult> => {
-    const recipient = { ...toContact(endpoint), connectionId: endpoint.connectionId }
-    const upload = new Upload(call, (fraction) => {
-      fractions.set(endpoint, fraction)
-      onProgress?.(average([...fractions.values()]))
-    })
-
-    const error = await upload.run(endpoint).catch((error: unknown) => {
-      fractions.delete(endpoint)
-
-      // The failure of one recipient becomes its result. Anything else fails the whole call.
-      if (!(error instanceof WaypostError) || FATAL_CODES.includes(error.code)) {
-        throw error
-      }
-
-      return error
-    })
-
-    const result: FileResult = { to: recipient, state: error ? 'failed' : 'received', error }
-
-    // A callback that throws is reported, and does not affect the result.
-    Promise.resolve(result).then(onResult).catch(report)
-    return result
-  }
+  return { name, type, size, metadata, call: callNumber, hash }
 }
 
 function average(values: readonly number[]): number {

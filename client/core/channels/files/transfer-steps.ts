@@ -9,7 +9,18 @@ import {
   type StallInput,
 } from '../../../../protocol/core/channels/stall-detector.ts'
 import { MachineRunner } from '../../base/machine-runner.ts'
+import { NO_REASON, TIMED_OUT } from '../../streams/reset-codes.ts'
 import type { PeerStream } from '../../streams/stream.ts'
+
+/** The error may also be one that the application has thrown, for example in `onProgress`. */
+export function codeOf(error: unknown): WaypostError['code'] | undefined {
+  return (error as WaypostError).code
+}
+
+/** Returns the code with which we reset a stream, to tell the peer why we have given up. */
+export function resetCodeFor(error: unknown): number {
+  return codeOf(error) === 'timeout' ? TIMED_OUT : NO_REASON
+}
 
 export function stalledError(ms: number): WaypostError {
   return new WaypostError('timeout', `the file transfer made no progress for ${ms} ms`)
@@ -27,7 +38,7 @@ export function peerLeftError(peerRole: 'sender' | 'receiver'): WaypostError {
  * Rewords a reset, which on the stream of a file can only mean that the other side has given up.
  */
 export function explainReset(error: unknown, peerRole: 'sender' | 'receiver'): unknown {
-  if ((error as WaypostError).code !== 'reset') {
+  if (codeOf(error) !== 'reset') {
     return error
   }
 

@@ -6,6 +6,7 @@
 // instead, the peer has probably reloaded its page, so that endpoint gets a fresh offer. No other
 // peer is ever offered the file.
 
+import { tryDecodeCbor } from '../../../../protocol/core/base/cbor.ts'
 import { WaypostError } from '../../../../protocol/core/base/errors.ts'
 import { sleep } from '../../../../protocol/core/base/promises.ts'
 import { readStream } from '../../../../protocol/core/base/read-stream.ts'
@@ -14,12 +15,17 @@ import { TICK_MS } from '../../../../protocol/core/channels/stall-detector.ts'
 import type { RoomFileOptions } from '../../api.ts'
 import { nowMs } from '../../base/clock.ts'
 import type { Endpoint } from '../../base/types.ts'
-import { TIMED_OUT } from '../../streams/reset-codes.ts'
 import type { PeerStream } from '../../streams/stream.ts'
-import { tryDecodeCbor } from '../messages.ts'
 import { checkSignal, findRecipient, openWithHeader, type TransferOwner } from '../transfers.ts'
 import { DECLINED, type FileOffer, isOffset, PART_BYTES } from './offer.ts'
-import { explainReset, peerLeftError, stalledError, waitForStep } from './transfer-steps.ts'
+import {
+  codeOf,
+  explainReset,
+  peerLeftError,
+  resetCodeFor,
+  stalledError,
+  waitForStep,
+} from './transfer-steps.ts'
 
 /** The size of one write, and so the step in which progress is reported. */
 const WRITE_BYTES = 64 * 1_024
@@ -42,13 +48,15 @@ export interface SendFileCall {
    * The connection ids of the endpoints that cannot be a recipient's reloaded page, because they
    * existed before the first offer or have had an offer since.
    */
-  readonly knownEndpoints: Set<string>
+  readonly ruledOutTabs: Set<string>
 }
 
-/** A stream whose offer the receiver has accepted. */
-interface AcceptedOffer {
+interface SentOffer {
   readonly endpoint: Endpoint
   readonly stream: PeerStream
+}
+
+interface AcceptedOffer extends SentOffer {
   /** The position from which the receiver wants the file. */
   readonly offset: number
 }
@@ -66,17 +74,16 @@ export class Upload {
   }
 
   /** Resolves when the receiver has confirmed the whole file. */
-  async run(recipient: Endpoint): Promise<undefined> {
-    let accepted = await this.#offer(findRecipient(this.#call.owner, recipient), 'first')
+  async run(recipient: Endpoint): Promise<void> {
+    let accepted = await this.#offerFirst(recipient)
 
     for (;;) {
       try {
         return await this.#send(accepted)
       } catch (error) {
-        abortStream(accepted.stream, error)
+        accepted.stream.abort(error, resetCodeFor(error))
 
-        const isOutage = (error as WaypostError).code === 'peer-unreachable'
-        if (!isOutage) {
+        if (!isOutage(error)) {
           throw explainReset(error, 'receiver')
         }
       }
@@ -85,56 +92,51 @@ export class Upload {
     }
   }
 
-  /** After an outage, an offer goes to the `sameEndpoint` as before, or to a `reloadedPage`. */
-  async #offer(
+  // ---- offering and sending ---------------------------------------------------------------------
+
+  async #offerFirst(recipient: Endpoint): Promise<AcceptedOffer> {
+    const { owner, options, ruledOutTabs } = this.#call
+    const endpoint = findRecipient(owner, recipient)
+    const sent = await this.#sendOffer(endpoint, { isResumed: false, timeoutMs: options.timeoutMs })
+
+    // None of the tabs that the peer has now can later be the receiver's reloaded page.
+    for (const { connectionId } of sent.stream.remote.siblings()) {
+      ruledOutTabs.add(connectionId)
+    }
+
+    return this.#waitForApplication(sent)
+  }
+
+  /** The stream's timeout is the caller's `offerTimeoutMs`, or else `timeoutMs`. */
+  async #sendOffer(
     endpoint: Endpoint,
-    kind: 'first' | 'sameEndpoint' | 'reloadedPage',
-    timeoutMs = this.#call.options.timeoutMs,
-  ): Promise<AcceptedOffer> {
-    const { owner, channel, offer, options, knownEndpoints } = this.#call
-    const isResumed = kind === 'sameEndpoint'
+    { isResumed, timeoutMs }: { isResumed: boolean; timeoutMs: number | undefined },
+  ): Promise<SentOffer> {
+    const { owner, channel, offer, options } = this.#call
     const limits = { signal: options.signal, timeoutMs: options.offerTimeoutMs ?? timeoutMs }
     const header = { channel, offer: { ...offer, isResumed } }
 
-    const stream = await openWithHeader(owner, endpoint, header, limits)
+    return { endpoint, stream: await openWithHeader(owner, endpoint, header, limits) }
+  }
 
-    // The endpoints that the peer has now are its other tabs, and `#resume` must not mistake one of
-    // them for the receiver's reloaded page.
-    if (kind === 'first') {
-      for (const { connectionId } of stream.remote.siblings()) {
-        knownEndpoints.add(connectionId)
-      }
-    }
+  /** The peer's application answers a new offer. It has until the stream's timeout to decide. */
+  #waitForApplication(sent: SentOffer): Promise<AcceptedOffer> {
+    const answer = readOffset(sent.stream, this.#call.offer.size)
+    const problem = 'the receiver did not answer the offer of the file'
+    return requireAcceptance(sent, sent.stream.failIfStalled(answer, problem))
+  }
 
-    try {
-      // A resumed offer is answered by the peer's client, and a new one by its application.
-      const answer = readOffset(stream, offer.size)
-      const offset = await (isResumed
-        ? waitForStep(answer, () => stream, 'receiver', timeoutMs)
-        : stream.watch(answer, 'the receiver did not answer the offer of the file'))
-
-      return { endpoint, stream, offset }
-    } catch (error) {
-      abortStream(stream, error)
-
-      const { code, cause } = error as WaypostError
-      const isDeclined = code === 'reset' && cause === DECLINED
-      if (!isDeclined) {
-        throw explainReset(error, 'receiver')
-      }
-
-      throw new WaypostError('declined', 'the receiver declined the file', {
-        hint: 'It called `decline()`.',
-      })
-    }
+  /** The peer's client answers a resumed offer by itself, so this is a step like any write. */
+  #waitForClient(sent: SentOffer, timeoutMs: number | undefined): Promise<AcceptedOffer> {
+    const answer = readOffset(sent.stream, this.#call.offer.size)
+    return requireAcceptance(sent, waitForReceiver(answer, sent.stream, timeoutMs))
   }
 
   /** Writes the file from `offset` on, and waits for the confirmation of its last byte. */
-  async #send({ stream, offset }: AcceptedOffer): Promise<undefined> {
+  async #send({ stream, offset }: AcceptedOffer): Promise<void> {
     const { file, options } = this.#call
     const writer = stream.writable.getWriter()
-    const wait = (step: Promise<unknown>) =>
-      waitForStep(step, () => stream, 'receiver', options.timeoutMs)
+    const wait = (step: Promise<unknown>) => waitForReceiver(step, stream, options.timeoutMs)
 
     for (let position = offset; position < file.size; position += PART_BYTES) {
       const part = await readPart(file, position)
@@ -152,66 +154,84 @@ export class Upload {
     // rejects with the real cause.
     await wait(Promise.all([writer.closed, writer.close()]))
     this.#onProgress(1)
-    return undefined
   }
 
-  /** Waits until the receiver, or its reloaded page, has answered a new offer. */
-  async #resume(lost: AcceptedOffer): Promise<AcceptedOffer> {
-    const { options, knownEndpoints } = this.#call
-    const { remote } = lost.stream
-    const isReloadedPage = (other: Endpoint) =>
-      !knownEndpoints.has(other.connectionId) && this.#isInRoom(other)
+  // ---- resuming ---------------------------------------------------------------------------------
 
+  /**
+   * Tries once every tick, until the receiver or its reloaded page has accepted a new offer. A peer
+   * that has only lost its connection is waited for indefinitely. One that has left gets a grace
+   * period, during which its reloaded page may still appear.
+   */
+  async #resume(lost: SentOffer): Promise<AcceptedOffer> {
+    let sinceLeftMs = 0
     let refusals = 0
 
-    // A peer that has only lost its connection is waited for indefinitely. One that has left gets a
-    // grace period, during which its reloaded page may still appear. We look once every tick.
-    for (let sinceLeftMs = 0; sinceLeftMs < RECONNECT_GRACE_MS; await sleep(TICK_MS)) {
-      checkSignal(options.signal)
-
+    while (sinceLeftMs < RECONNECT_GRACE_MS) {
+      checkSignal(this.#call.options.signal)
       const remainingMs = this.#requireRemainingMs()
-      sinceLeftMs = remote.hasLeft() ? sinceLeftMs + TICK_MS : 0
-
-      const isBack = this.#isInRoom(lost.endpoint)
-      const endpoint = isBack ? lost.endpoint : remote.siblings().findLast(isReloadedPage)
-      if (endpoint === undefined) {
-        continue
-      }
-
-      // No other upload of this call may now take this endpoint for its receiver's reloaded page.
-      knownEndpoints.add(endpoint.connectionId)
+      sinceLeftMs = lost.stream.remote.hasLeft() ? sinceLeftMs + TICK_MS : 0
 
       try {
-        return await this.#offer(endpoint, isBack ? 'sameEndpoint' : 'reloadedPage', remainingMs)
+        const accepted = this.#isInRoom(lost.endpoint)
+          ? await this.#offerToSameTab(lost, remainingMs)
+          : await this.#offerToReloadedPage(lost, remainingMs)
+        if (accepted !== undefined) {
+          return accepted
+        }
       } catch (error) {
-        const { code, cause } = error as WaypostError
-
-        // We took a new endpoint for the reloaded page, but it has not answered. It may be an
-        // unrelated tab, while the real receiver is merely offline, so we keep waiting.
-        const mayBeAnotherTab = !isBack && !remote.hasLeft()
-        if (code === 'timeout' && mayBeAnotherTab) {
-          continue
-        }
-
-        // We try again after another outage, and while the receiver does not list us as a member
-        // yet. Any other error is final.
-        const isOutage = code === 'peer-unreachable'
-        if (!isOutage) {
-          if (cause !== 'not-a-member' || refusals >= REFUSALS_MAX) {
-            throw error
-          }
-
-          refusals += 1
-        }
-
-        // This new endpoint has had no chance to answer, so it may get another offer.
-        if (!isBack) {
-          knownEndpoints.delete(endpoint.connectionId)
+        const mayRetry =
+          isOutage(error) || (isRefusedAsStranger(error) && ++refusals <= REFUSALS_MAX)
+        if (!mayRetry) {
+          throw error
         }
       }
+
+      await sleep(TICK_MS)
     }
 
     throw peerLeftError('receiver')
+  }
+
+  async #offerToSameTab(lost: SentOffer, timeoutMs: number | undefined): Promise<AcceptedOffer> {
+    this.#call.ruledOutTabs.add(lost.endpoint.connectionId)
+
+    const sent = await this.#sendOffer(lost.endpoint, { isResumed: true, timeoutMs })
+    return this.#waitForClient(sent, timeoutMs)
+  }
+
+  /** Resolves to undefined if the peer has no new tab that could be the reloaded page. */
+  async #offerToReloadedPage(
+    lost: SentOffer,
+    timeoutMs: number | undefined,
+  ): Promise<AcceptedOffer | undefined> {
+    const { ruledOutTabs } = this.#call
+    const { remote } = lost.stream
+    const isNewTab = (tab: Endpoint) => !ruledOutTabs.has(tab.connectionId) && this.#isInRoom(tab)
+    const newTab = remote.siblings().findLast(isNewTab)
+    if (newTab === undefined) {
+      return undefined
+    }
+
+    // A tab gets only one offer from all uploads of this call.
+    ruledOutTabs.add(newTab.connectionId)
+
+    try {
+      const sent = await this.#sendOffer(newTab, { isResumed: false, timeoutMs })
+      return await this.#waitForApplication(sent)
+    } catch (error) {
+      // A tab that does not answer may be unrelated, while the real receiver is merely offline.
+      if (codeOf(error) === 'timeout' && !remote.hasLeft()) {
+        return undefined
+      }
+
+      // This tab has had no chance to answer, so it may get another offer.
+      if (isOutage(error) || isRefusedAsStranger(error)) {
+        ruledOutTabs.delete(newTab.connectionId)
+      }
+
+      throw error
+    }
   }
 
   /** Returns what is left of the caller's timeout, if it has set one. Throws if nothing is. */
@@ -234,7 +254,7 @@ export class Upload {
     try {
       return this.#call.owner.findEndpoint(endpoint).connectionId === endpoint.connectionId
     } catch (error) {
-      if ((error as WaypostError).code === 'peer-unreachable') {
+      if (isOutage(error)) {
         return false
       }
 
@@ -243,13 +263,38 @@ export class Upload {
   }
 }
 
-/**
- * Aborts the stream, so that the receiver does not keep waiting for more data. This has no effect
- * on a stream that has already failed.
- */
-function abortStream(stream: PeerStream, error: unknown): void {
-  const failure = error as WaypostError
-  stream.breakOff(failure, failure.code === 'timeout' ? TIMED_OUT : 0)
+function isOutage(error: unknown): boolean {
+  return codeOf(error) === 'peer-unreachable'
+}
+
+function isRefusedAsStranger(error: unknown): boolean {
+  return (error as WaypostError).cause === 'not-a-member'
+}
+
+/** Waits for a step of the transfer. Rejects if the transfer stalls, or the receiver leaves. */
+function waitForReceiver<Result>(
+  step: Promise<Result>,
+  stream: PeerStream,
+  timeoutMs: number | undefined,
+): Promise<Result> {
+  return waitForStep(step, () => stream, 'receiver', timeoutMs)
+}
+
+/** Waits for the answer to an offer. If there is none, this ends the stream and explains why. */
+async function requireAcceptance(sent: SentOffer, answer: Promise<number>): Promise<AcceptedOffer> {
+  try {
+    return { ...sent, offset: await answer }
+  } catch (error) {
+    sent.stream.abort(error, resetCodeFor(error))
+
+    const { code, cause } = error as WaypostError
+    if (code === 'reset' && cause === DECLINED) {
+      const hint = 'It called `decline()`.'
+      throw new WaypostError('declined', 'the receiver declined the file', { hint })
+    }
+
+    throw explainReset(error, 'receiver')
+  }
 }
 
 /** Reads the receiver's answer to an offer: the position from which it wants the file. */

@@ -36,6 +36,9 @@ export const OPERATIONS_PER_FETCH = 50
 /** A fetch that has had no valid answer after this many patiences fails. */
 export const FETCH_PATIENCES = 32
 
+/** The longest that a fetch can take, even on an overloaded device. */
+export const FETCH_DURATION_MAX_MS = FETCH_PATIENCES * PATIENCE_MAX_MS
+
 /** A newcomer starts its own epoch after this many patiences if nobody has received its request. */
 export const SILENCE_PATIENCES = 8
 

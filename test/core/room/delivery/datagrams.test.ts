@@ -16,7 +16,12 @@ it('drops a datagram that claims a place in the order of reliable messages', () 
     admit: ({ proceed }: { proceed(): void }) => proceed(),
     deliver: () => events.push('delivered'),
   }
-  const receiver = new MessageReceiver(room as never, client as never, new RoomInbox('ada'))
+  const receiver = new MessageReceiver(
+    room as never,
+    client as never,
+    new RoomInbox('ada'),
+    'lobby',
+  )
 
   const eve = { id: 'eve', connectionId: 'eve' } as Endpoint
   const receive = (bytes: Uint8Array) =>

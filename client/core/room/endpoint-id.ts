@@ -3,11 +3,11 @@
 
 import type { Endpoint } from '../base/types.ts'
 
-export function endpointKey({ connectionId, id }: Pick<Endpoint, 'id' | 'connectionId'>): string {
+export function toEndpointId({ connectionId, id }: Pick<Endpoint, 'id' | 'connectionId'>): string {
   return `${connectionId} ${id}`
 }
 
-export function fromEndpointKey(key: string): Endpoint {
-  const [connectionId, id] = key.split(' ')
+export function fromEndpointId(endpointId: string): Endpoint {
+  const [connectionId, id] = endpointId.split(' ')
   return { connectionId, id } as Endpoint
 }

@@ -1,11 +1,10 @@
 // Tracks the messages that the streams have given to their link, until the peer has acknowledged
-// (or *settled*) them. That limits how much is queued in the link, and shows which streams are
-// making progress.
+// them. That limits how much is queued in the link, and shows which streams are making progress.
 
-import { STREAMS_UNSETTLED_BYTES_MAX, STREAMS_UNSETTLED_MESSAGES_MAX } from './limits.ts'
+import { LANE_UNACKNOWLEDGED_BYTES_MAX, LANE_UNACKNOWLEDGED_MESSAGES_MAX } from './limits.ts'
 import type { Stream } from './stream.ts'
 
-interface UnsettledMessage {
+interface InFlightMessage {
   readonly bytes: number
   /** One entry for each `open`, `data` or `end` frame in this message. */
   readonly senders: readonly Progress[]
@@ -13,17 +12,17 @@ interface UnsettledMessage {
 
 /** What has become of the messages that contain one stream's frames. */
 interface Progress {
-  unsettledCount: number
-  settledAtMs: number
+  inFlightCount: number
+  acknowledgedAtMs: number
 }
 
-const NEVER_SETTLED = Number.NEGATIVE_INFINITY
+const NEVER_ACKNOWLEDGED = Number.NEGATIVE_INFINITY
 
-export class UnsettledMessages {
+export class InFlightMessages {
   /** When the peer last acknowledged any message. */
-  #settledAtMs = NEVER_SETTLED
+  #acknowledgedAtMs = NEVER_ACKNOWLEDGED
   readonly #progress = new WeakMap<Stream, Progress>()
-  readonly #byToken = new Map<number, UnsettledMessage>()
+  readonly #byToken = new Map<number, InFlightMessage>()
   #bytes = 0
   #lastToken = 0
 
@@ -32,13 +31,13 @@ export class UnsettledMessages {
   }
 
   get isHalfFull(): boolean {
-    return this.#bytes >= STREAMS_UNSETTLED_BYTES_MAX / 2
+    return this.#bytes >= LANE_UNACKNOWLEDGED_BYTES_MAX / 2
   }
 
   get isFull(): boolean {
     return (
-      this.#byToken.size >= STREAMS_UNSETTLED_MESSAGES_MAX ||
-      this.#bytes >= STREAMS_UNSETTLED_BYTES_MAX
+      this.#byToken.size >= LANE_UNACKNOWLEDGED_MESSAGES_MAX ||
+      this.#bytes >= LANE_UNACKNOWLEDGED_BYTES_MAX
     )
   }
 
@@ -47,18 +46,23 @@ export class UnsettledMessages {
    * or in flight, it may be waiting behind other streams, so any acknowledgement counts.
    */
   progressAtMs(stream: Stream): number {
-    const { unsettledCount, settledAtMs } = this.#ensureProgress(stream)
-    const isWaiting = stream.canSend || stream.isOpening || unsettledCount > 0
-    return isWaiting ? this.#settledAtMs : settledAtMs
+    const { inFlightCount, acknowledgedAtMs } = this.#ensureProgress(stream)
+    const isWaiting = stream.canSend || stream.isOpening || inFlightCount > 0
+    return isWaiting ? this.#acknowledgedAtMs : acknowledgedAtMs
   }
 
   #ensureProgress(stream: Stream): Progress {
-    const progress = this.#progress.get(stream) ?? { unsettledCount: 0, settledAtMs: NEVER_SETTLED }
+    const progress = this.#progress.get(stream) ?? {
+      inFlightCount: 0,
+      acknowledgedAtMs: NEVER_ACKNOWLEDGED,
+    }
     this.#progress.set(stream, progress)
     return progress
   }
 
-  /** Records a message, and returns the token with which the link will report it as settled. */
+  /**
+   * Records a message, and returns the token with which the link will report its acknowledgement.
+   */
   add(bytes: number, streams: readonly Stream[]): number {
     const senders = streams.map((stream) => this.#ensureProgress(stream))
     const token = ++this.#lastToken
@@ -66,13 +70,13 @@ export class UnsettledMessages {
     this.#bytes += bytes
 
     for (const progress of senders) {
-      progress.unsettledCount++
+      progress.inFlightCount++
     }
 
     return token
   }
 
-  settle(token: number, nowMs: number): void {
+  onAcknowledged(token: number, nowMs: number): void {
     const message = this.#byToken.get(token)
     if (message === undefined) {
       return
@@ -80,11 +84,11 @@ export class UnsettledMessages {
 
     this.#byToken.delete(token)
     this.#bytes -= message.bytes
-    this.#settledAtMs = nowMs
+    this.#acknowledgedAtMs = nowMs
 
     for (const progress of message.senders) {
-      progress.unsettledCount--
-      progress.settledAtMs = nowMs
+      progress.inFlightCount--
+      progress.acknowledgedAtMs = nowMs
     }
   }
 

@@ -1,0 +1,75 @@
+// What a set of channels needs from its *owner*, which carries their messages. There are three
+// owners. A room reaches its members. The client reaches any peer, even by mail. The feature
+// `private` reaches a peer through other peers.
+//
+// An *endpoint* is one running client of a peer, such as a browser tab.
+
+import type { DropReason } from '../../../protocol/core/base/drops.ts'
+import type { SendOptions, To, Via } from '../api.ts'
+import type { Endpoint } from '../base/types.ts'
+import type { SendListener, Tracer } from '../extensions.ts'
+import type { PeerStream } from '../streams/stream.ts'
+import type { ReceivedMessage } from './messages.ts'
+
+export interface OwnerSendOptions extends SendOptions {
+  readonly to?: To
+  /** If true, the message does not wait for earlier room-wide messages or for a slow listener. */
+  readonly isUnordered?: boolean
+}
+
+/** What it takes to store a message in a mailbox. Requests and replies cannot be stored. */
+export interface Mailable {
+  readonly id: Uint8Array
+  readonly channel: string
+}
+
+/** Each owner has the members of `EveryOwner`, and those of its own kind. */
+export interface ChannelOwner extends EveryOwner, Partial<RoomOnly & ClientOnly & PrivateOnly> {}
+
+interface EveryOwner {
+  /** The first value of every message: the room's name, or `NO_ROOM`. */
+  readonly room: string
+  /**
+   * Sends to one peer, or to everyone in the room if `options.to` is missing. Resolves with the
+   * route that the message took.
+   */
+  send(bytes: Uint8Array, options: OwnerSendOptions, mailable?: Mailable): Promise<Via>
+  /** Returns the endpoint to which a request or a stream goes. Throws if `to` has none. */
+  findEndpoint(to: To): Endpoint
+  /** Throws if our user lacks the right to send, or the recipient's new key awaits approval. */
+  assertMaySend(to: To | undefined): void
+  openStream(endpoint: Endpoint): Promise<PeerStream>
+  /** Counts a discarded message for `status()`. */
+  dropped(reason: DropReason): void
+}
+
+interface RoomOnly {
+  /** Records messages for tracing. The client has none, because mail must not be traced. */
+  readonly tracer: Tracer | undefined
+  /** Returns our own endpoint if `to` names this very tab, which can send itself messages. */
+  findOwnEndpoint(to: To): Endpoint | undefined
+  /** Returns the other members, or undefined while we are reconnecting and know of none. */
+  listEveryone(): readonly Endpoint[] | undefined
+  /** Called when a message is rejected, because too many are already waiting for a listener. */
+  onOverflow(message: ReceivedMessage): void
+}
+
+interface ClientOnly {
+  /** The names of the options for mail, which `send()` accepts in addition to `SendOptions`. */
+  readonly extraOptions: readonly string[]
+  /** True if reliable messages ask their receiver for receipts. */
+  readonly wantsReceipts: boolean
+  /** Once this is true, no message is delivered, so that mail still has it after a restart. */
+  readonly isClosed: boolean
+  /** Called for each reliable message that the application sends. */
+  readonly onSend: SendListener | undefined
+  /** True if the recipient is the sender itself, whom `send()` skips in a list. */
+  readonly isSelf: (to: To) => boolean
+  /** Called when the application adds a listener to any channel. */
+  onListen(event: string): void
+}
+
+interface PrivateOnly {
+  /** True if a peer is not notified when we stop waiting for its reply. */
+  readonly cancelsSilently: boolean
+}

@@ -1,0 +1,178 @@
+// Lets only the messages of a room's members through to the application, and emits `missed` when
+// some are lost.
+//
+// A message passes the gate twice. `admit` holds it until its sender is known to be a member. When
+// message-receiver.ts has put it in order, `deliver` checks the sender again, and hands it to its
+// channel.
+
+import { hasContent, type PresenceUpdate } from '../../../protocol/core/channels/messages.ts'
+import { lacks } from '../../../protocol/core/room/client/roster.ts'
+import type {
+  MembershipInput,
+  MembershipMachine,
+} from '../../../protocol/core/room/membership/machine.ts'
+import { DENIED } from '../../../protocol/core/wire/frame-registry.ts'
+import type { Fields, HandleState, RoomEvents, RoomPeer } from '../api.ts'
+import { nowMs } from '../base/clock.ts'
+import type { SharedState } from '../base/handles.ts'
+import type { Endpoint } from '../base/types.ts'
+import type { IncomingItem } from '../channels/admit-content.ts'
+import type { Channels } from '../channels/channels.ts'
+import { type ReceivedMessage, reject } from '../channels/messages.ts'
+import type { ClientServices } from './client-services.ts'
+import type { HostTracker } from './host-tracker.ts'
+import type { MemberEntry, MemberList } from './member-list.ts'
+import type { RoomConnection } from './room-connection.ts'
+
+export type VersionedPresence = Pick<PresenceUpdate, 'version' | 'presence'>
+
+/** What the gate needs from its room (room-view.ts). */
+interface GatedRoom {
+  readonly state: HandleState
+  readonly connection: RoomConnection
+  readonly members: MemberList
+  readonly hostTracker: HostTracker
+  readonly channels: Channels<RoomPeer<Fields>>
+  /** Emits events on all `Room` objects that the application holds for this room. */
+  readonly shared: SharedState<RoomEvents<Fields>>
+  /** False if the endpoint is blocked, or otherwise kept out of the room. */
+  isVisible(endpoint: Endpoint): boolean
+  /** Feeds the membership machine. It passes each held item to `admit` again, or refuses it. */
+  dispatch(input: MembershipInput<IncomingItem>): void
+}
+
+export class MessageGate {
+  readonly #room: GatedRoom
+  readonly #client: ClientServices
+  readonly #membership: MembershipMachine<IncomingItem>
+  /** True if messages of an unknown sender were missed while nobody listened for `missed`. */
+  #hasUnreportedGap = false
+
+  constructor(
+    room: GatedRoom,
+    client: ClientServices,
+    membership: MembershipMachine<IncomingItem>,
+  ) {
+    this.#room = room
+    this.#client = client
+    this.#membership = membership
+  }
+
+  /** Lets the item proceed, refuses it, or holds it until we know more about its sender. */
+  admit(item: IncomingItem): void {
+    const room = this.#room
+    const { from } = item
+    if (room.state === 'closed') {
+      return item.refuse('not-in-room')
+    }
+
+    if (!room.isVisible(from)) {
+      return item.refuse('unwanted')
+    }
+
+    // A link can be faster than the edge's notice that its sender has joined. What the edge itself
+    // has passed on never precedes that notice, so there an unknown sender has already left.
+    const senderState = this.#membership.stateOf(from.connectionId)
+    const mayBeJoining = senderState === undefined && !item.cameViaEdge
+    if (mayBeJoining) {
+      // Or the notice is missing because our socket has died, so the connection should test that.
+      room.connection.dispatch({ kind: 'suspected' })
+    }
+
+    const precedesJoinEvent = senderState === 'arriving' && item.waitsForJoinEvent
+    if (mayBeJoining || precedesJoinEvent) {
+      const { connectionId } = from
+      return room.dispatch({ kind: 'hold', member: connectionId, message: item, bytes: item.size })
+    }
+
+    const sender = this.#findSender(from)
+    return sender === undefined ? item.refuse('not-in-room') : item.proceed(sender)
+  }
+
+  /** Hands a message whose turn has come to its channel. */
+  deliver(message: ReceivedMessage): void {
+    const { members, channels, hostTracker } = this.#room
+    const sender = this.#findSender(message.endpoint)
+    if (sender === undefined) {
+      return reject(this.#client, message, 'not-in-room')
+    }
+
+    const { member } = sender
+    if (!this.#room.isVisible(member)) {
+      return reject(this.#client, message, 'unwanted')
+    }
+
+    // A member without the right to send may still answer requests.
+    if (lacks(member, DENIED.send) && hasContent(message)) {
+      return reject(this.#client, message, 'not-allowed')
+    }
+
+    if (message.kind === 'resignation') {
+      hostTracker.onResigned(member.connectionId, message.term)
+      return message.handling.finish()
+    }
+
+    sender.receivedAtMs = nowMs()
+    channels.receive({ ...message, from: sender.snapshot })
+
+    // A member's last requests can arrive after it has left. Nobody is waiting for the answers, so
+    // we abort them at once.
+    if (message.kind === 'request' && !members.isCurrent(member.connectionId)) {
+      channels.endpointLeft(member)
+    }
+  }
+
+  onPresence(from: Endpoint, update: VersionedPresence, source: 'link' | 'edge'): void {
+    const { version, presence } = update
+    if (this.#findSender(from) !== undefined) {
+      this.#room.dispatch({
+        kind: 'presence',
+        member: from.connectionId,
+        version,
+        presence,
+        source,
+      })
+    }
+  }
+
+  /**
+   * Also finds a member that has just left. It compares the peer id too, because a malicious edge
+   * can give a connection id to another peer.
+   */
+  #findSender({ id, connectionId }: Endpoint): MemberEntry | undefined {
+    const entry = this.#room.members.entryOf(connectionId)
+    return entry?.member.id === id ? entry : undefined
+  }
+
+  // ---- lost messages ----------------------------------------------------------------------------
+
+  /** Emits `missed` for messages from this member. */
+  reportMissed(connectionId: string): void {
+    const entry = this.#room.members.entryOf(connectionId)
+
+    // The messages of a member that may not send would have been rejected anyway.
+    if (entry !== undefined && !lacks(entry.member, DENIED.send)) {
+      this.#room.shared.emit('missed', entry.snapshot)
+    }
+  }
+
+  /** Emits `missed` for messages whose sender we do not know. */
+  reportGap(): void {
+    const { shared, state } = this.#room
+
+    // A gap can occur before `join()` resolves, when the application cannot have a listener yet.
+    const hasListener = [...shared.handles].some(({ listeners }) => listeners.has('missed'))
+    this.#hasUnreportedGap = !hasListener
+
+    if (state !== 'closed') {
+      shared.emit('missed', undefined)
+    }
+  }
+
+  /** Called when the application adds a listener, which may be the first for `missed`. */
+  onListener(): void {
+    if (this.#hasUnreportedGap) {
+      this.reportGap()
+    }
+  }
+}
