@@ -64,7 +64,7 @@ function* listFacts(client: WaypostClient): Iterable<[subject: string, fact: str
   yield [`edge ${report.edge}`, `${edgeState}${formatProblem(edgeProblem)}`]
 
   for (const { name, state, peers } of report.rooms) {
-    const problem = rooms.get(name)?.connection.disconnectCause
+    const problem = rooms.byName.get(name)?.connection.disconnectCause
     yield [`room '${name}'`, `${state}, peers: ${peers}${formatProblem(problem)}`]
   }
 

@@ -7,21 +7,15 @@
 export { getAccount, getReplacement } from './host/account.ts'
 export { getRooms, listRoomLinks } from './host/application-rooms.ts'
 export { type EdgeDirectory, getEdges } from './host/edge-directory.ts'
-export { type CircuitEnd, getConnectivity, getLinks } from './host/link-control.ts'
+export { type CircuitEnd, getLinks } from './host/link-control.ts'
+export { getConnectivity } from './host/connectivity.ts'
 export { getLinkTuning } from './host/link-tuning.ts'
 
 // The extension points, through which the core calls features.
 export { extendCore, getExtensions, hasFeature, watchSends } from './host/feature-registry.ts'
-export type {
-  LinkedMessage,
-  MessageRouter,
-  RoutedMessage,
-  RouterPort,
-  SpanOutcome,
-  SpanStart,
-  StreamShaper,
-  Tracer,
-} from './extensions.ts'
+export type { LinkedMessage, MessageRouter, RoutedMessage, RouterPort } from './message-router.ts'
+export type { SpanOutcome, SpanStart, Tracer } from './tracer.ts'
+export type { StreamShaper } from './extensions.ts'
 export { missingFeatureError } from './base/missing-feature.ts'
 
 // Reports to the edge, which work without a host.
@@ -29,15 +23,11 @@ export { type ReportSource, createReportSource } from './host/report-source.ts'
 export type { RoomLink } from './host/link-measurements.ts'
 
 // Showing stored data before the client exists.
-export {
-  type EarlyStorage,
-  ignoreStorageFailure,
-  openEarlyStorage,
-  runBeforeClient,
-} from './host/early-storage.ts'
+export { type EarlyStorage, ignoreStorageFailure, openEarlyStorage } from './host/early-storage.ts'
+export { delayClientUntil } from './host/delay-client.ts'
 export { mergePresence } from './base/presence.ts'
-export { delayClose, SharedState } from './base/handles.ts'
-export { awaitCode } from './base/lazy-code.ts'
+export { delayClose, SharedResource } from './base/handles.ts'
+export { withDownloadTimeout } from './base/lazy-code.ts'
 
 // Identities, and what the tabs of one identity share.
 export { type Identity, type OpenIdentity, openSuite } from './identity/identity.ts'
@@ -50,7 +40,8 @@ export {
 export { isServer, lockLostError, openTabChannel, requireSubtle } from './base/platform.ts'
 
 // Clocks that keep running while the device sleeps, and changes of the network.
-export { leaseClockMs, REAL_TIME, TIMER_MAX_MS, type Time, watchClock } from './base/clock.ts'
+export { leaseClockMs, REAL_TIME, TIMER_MAX_MS, type Time } from './base/clock.ts'
+export { watchClock } from './base/clock-watch.ts'
 export { setLeaseAlarm } from './base/lease-alarm.ts'
 export { watchNetwork } from './base/page-events.ts'
 
@@ -59,7 +50,8 @@ export { Channels } from './channels/channels.ts'
 export { distinctRecipients, sendToEach } from './channels/recipients.ts'
 export { compress, decompress } from './base/deflate.ts'
 export { refuseUnknown } from './base/options.ts'
-export { describeRecipient, parseRecipient, belongsTo, toContact } from './base/types.ts'
+export { describeRecipient, parseRecipient, belongsTo } from './base/recipient.ts'
+export { toContact } from './base/endpoint.ts'
 export { sendAbortedError } from './link/deliveries.ts'
 export { type Handling, UNACKNOWLEDGED } from './link/handling.ts'
 

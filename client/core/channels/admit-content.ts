@@ -3,7 +3,7 @@
 import { lacks } from '../../../protocol/core/room/client/roster.ts'
 import { DENIED, type Rejection } from '../../../protocol/core/wire/frame-registry.ts'
 import type { Fields, Peer } from '../api.ts'
-import type { Endpoint } from '../base/types.ts'
+import type { Endpoint } from '../base/endpoint.ts'
 
 /**
  * An incoming message, stream or call for a room. It can arrive before the edge has announced its

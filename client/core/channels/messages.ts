@@ -14,7 +14,7 @@ import { lacks } from '../../../protocol/core/room/client/roster.ts'
 import { DATAGRAM_BYTES_MAX } from '../../../protocol/core/webrtc/negotiation/limits.ts'
 import { DENIED, type Rejection } from '../../../protocol/core/wire/frame-registry.ts'
 import type { Contact, SendOptions, Via } from '../api.ts'
-import type { Endpoint } from '../base/types.ts'
+import type { Endpoint } from '../base/endpoint.ts'
 import type { Handling } from '../link/handling.ts'
 
 /** Stands in for the name of a room in the messages of the client's own channels. */

@@ -97,9 +97,8 @@ export class NamedChannel<From extends Contact> {
   }
 
   /**
-   * Sets the schema on behalf of one scope. Each message is validated only once, so
-   * this throws if another open scope has asked for a different schema. A scope may replace its
-   * own schema, because React components create a new one in each render.
+   * Each message is validated only once, so this throws if another open scope has asked for a
+   * different schema. A scope may replace its own, as React components do in each render.
    */
   setSchema(schema: Schema<unknown>, scope: CallerScope | undefined): void {
     const isUsedByOthers = [...this.#schemaUsers].some((other) => other !== scope)

@@ -6,9 +6,10 @@
 
 import type { DropReason } from '../../../protocol/core/base/drops.ts'
 import type { SendOptions, To, Via } from '../api.ts'
-import type { Endpoint } from '../base/types.ts'
-import type { SendListener, Tracer } from '../extensions.ts'
+import type { Endpoint } from '../base/endpoint.ts'
+import type { SendListener } from '../client-features.ts'
 import type { PeerStream } from '../streams/stream.ts'
+import type { Tracer } from '../tracer.ts'
 import type { ReceivedMessage } from './messages.ts'
 
 export interface OwnerSendOptions extends SendOptions {

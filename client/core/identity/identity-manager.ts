@@ -10,11 +10,10 @@ import { orAborted } from '../../../protocol/core/base/promises.ts'
 import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { newSecrets, wipeSecrets } from '../../../protocol/core/identity/storage/identity-record.ts'
 import type { Identities, IdentitySecret, PersistentIdentity } from '../api.ts'
-import type { IdentityChoice } from '../base/types.ts'
 import { announceDeletion, watchEnd } from './announcements.ts'
 import { checkIdentityChoice, checkName } from './argument-checks.ts'
 import type { Database, Device, StoredIdentity } from './database.ts'
-import type { IdentityLifecycle, OpenIdentity } from './identity.ts'
+import type { IdentityChoice, IdentityLifecycle, OpenIdentity } from './identity.ts'
 import { exportBackup, importBackup } from './identity-backup.ts'
 import { exchangeRoot, isSuccessor, replace, SECRET_LOCK } from './identity-replacement.ts'
 import { rootFromSecret } from './identity-secret.ts'
@@ -155,7 +154,7 @@ async function unlockOrDerive(
 export async function markOutdated(options: {
   readonly name: string
   readonly directory: string | undefined
-  readonly unlessId: string | undefined
+  readonly unlessId?: string | undefined
 }): Promise<void> {
   const { name, directory, unlessId } = options
   const location = { ...(await openDevice(directory)), name, passphrase: undefined }

@@ -34,17 +34,15 @@ import { RoomConnection, type RoomConnectionOptions } from './room-connection.ts
 import { type LinkingClient, updateLinks } from './room-links.ts'
 
 export interface ActiveRoomOwner extends LinkingClient {
-  readonly allRooms: Set<ActiveRoom>
+  /** The client's list of rooms (room-registry.ts), which we keep informed of our life cycle. */
+  readonly rooms: {
+    readonly all: Set<ActiveRoom>
+    markLeaving(room: ActiveRoom, delivered: Promise<void>): void
+    markEnded(room: ActiveRoom): void
+  }
   readonly streams:
     | { closeRoom(room: string): Promise<void>; failAll(link: PeerLink): void }
     | undefined
-  /**
-   * Called when we start leaving. From then on, joining the same name creates a new room. `leaving`
-   * resolves when our last messages have been delivered.
-   */
-  roomLeft(room: ActiveRoom, leaving: Promise<void>): void
-  /** Called when the socket has closed and will not reconnect. */
-  roomEnded(room: ActiveRoom): void
 }
 
 /** The application's side of the room. */
@@ -70,6 +68,8 @@ export class ActiveRoom {
   readonly name: string
   readonly password: string | undefined
   readonly connection: RoomConnection
+  /** If false, a feature may close the link to a member although we share this room. */
+  keepsLinksInUse = true
   readonly #credentials: Uint8Array
   readonly #owner: ActiveRoomOwner
   #state: HandleState = 'connecting'
@@ -235,7 +235,7 @@ export class ActiveRoom {
   leave(sending?: Promise<unknown>): Promise<void> {
     if (this.#leaving === undefined) {
       this.#leaving = this.#leave(sending)
-      this.#owner.roomLeft(this, this.#leaving)
+      this.#owner.rooms.markLeaving(this, this.#leaving)
     }
 
     return this.#leaving
@@ -345,7 +345,7 @@ export class ActiveRoom {
       void this.#closeStreams()
     }
 
-    this.#owner.roomEnded(this)
+    this.#owner.rooms.markEnded(this)
   }
 }
 

@@ -2,10 +2,10 @@
 // stored and survives a reload.
 
 import { checkPeerId } from '../../../protocol/core/identity/peer-id.ts'
+import type { ClientFeatures } from '../client-features.ts'
 import type { ClientParts } from '../client-parts.ts'
-import type { ClientFeatures } from '../extensions.ts'
 import type { Links } from '../link/links.ts'
-import type { RoomView } from './room-view.ts'
+import type { RoomRegistry } from './room-registry.ts'
 
 /**
  * Each storage key consists of this prefix and the id of a blocked peer. client/finish-startup.ts
@@ -17,7 +17,7 @@ interface BlockingClient {
   readonly parts: ClientParts
   readonly links: Links
   readonly features: ClientFeatures | undefined
-  readonly views: ReadonlyMap<string, RoomView>
+  readonly rooms: RoomRegistry
 }
 
 /** Implements `waypost.block()`, which also unblocks. */
@@ -29,14 +29,14 @@ export async function setBlockedAndSave(
   checkPeerId(peerId)
   applyBlocked(client, peerId, isBlocked)
 
-  // An empty value marks the peerId, and undefined deletes the mark.
+  // An empty value marks the peer, and undefined deletes the mark.
   const mark = isBlocked ? new Uint8Array() : undefined
   await client.parts.storage?.commit(new Map([[BLOCKED_PREFIX + peerId, mark]]))
 }
 
 /** Hides a peer from all rooms and documents, or shows it again. This stores nothing. */
 export function applyBlocked(
-  { links, views, features }: BlockingClient,
+  { links, rooms, features }: BlockingClient,
   peerId: string,
   isBlocked: boolean,
 ): void {
@@ -51,7 +51,7 @@ export function applyBlocked(
   }
 
   // A blocked peer gets no direct connection. After unblocking, there is none to close, but this
-  // resets the attempts that were refused in the meantime.
+  // resets the negotiation, so that the next attempt starts afresh.
   for (const link of links.all.values()) {
     const isLinkToPeer = link.id === peerId
     if (isLinkToPeer) {
@@ -59,7 +59,7 @@ export function applyBlocked(
     }
   }
 
-  for (const view of views.values()) {
+  for (const view of rooms.views.values()) {
     view.tracker.refilter()
   }
 

@@ -18,7 +18,7 @@ import type {
 } from '../../../protocol/core/room/key/types.ts'
 import { addressSlot } from '../../../protocol/core/wire/member-address.ts'
 import { nowMs } from '../base/clock.ts'
-import type { Endpoint } from '../base/types.ts'
+import type { Endpoint } from '../base/endpoint.ts'
 import type { ClientServices } from './client-services.ts'
 import { toEndpointId } from './endpoint-id.ts'
 import { getMemberHash, KeySession } from './key-session.ts'

@@ -5,13 +5,8 @@ import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { isPeerId } from '../../../protocol/core/identity/peer-id.ts'
 import type { KnownMember } from '../../../protocol/core/room/client/roster.ts'
 import type { To } from '../api.ts'
-import {
-  adviceForUserId,
-  belongsTo,
-  describeRecipient,
-  type Endpoint,
-  parseRecipient,
-} from '../base/types.ts'
+import type { Endpoint } from '../base/endpoint.ts'
+import { adviceForUserId, belongsTo, describeRecipient, parseRecipient } from '../base/recipient.ts'
 import type { MemberList } from './member-list.ts'
 
 interface SearchedRoom {

@@ -8,7 +8,8 @@
 import type { KnownMember } from '../../../protocol/core/room/client/roster.ts'
 import { type ElectionInput, HostElection } from '../../../protocol/core/room/host-election.ts'
 import type { Fields, RoomHost } from '../api.ts'
-import { type Endpoint, isServerUser } from '../base/types.ts'
+import type { Endpoint } from '../base/endpoint.ts'
+import { isServerUser } from '../base/endpoint.ts'
 import type { RoomConnection } from './room-connection.ts'
 
 /** The `connectedAtMs` with which the election is told that a member has no socket. */

@@ -12,15 +12,15 @@ import { checkPresence } from '../base/presence.ts'
 import type { ActiveRoom, ActiveRoomOptions } from './active-room.ts'
 import { wrongPasswordError } from './password-errors.ts'
 import { createRoomHandle } from './room-handle.ts'
+import type { RoomRegistry } from './room-registry.ts'
 import { RoomView, type ViewServices } from './room-view.ts'
 
 /** What joining needs from the client (../client.ts). */
 interface JoiningClient extends ViewServices {
   readonly isClosed: boolean
-  readonly rooms: ReadonlyMap<string, ActiveRoom>
-  readonly views: Map<string, RoomView>
+  readonly rooms: RoomRegistry
   makeRoom(name: string, options: ActiveRoomOptions): ActiveRoom
-  addHandle(handle: Room<Fields>): void
+  registerHandle(handle: Room<Fields>): void
 }
 
 export async function joinRoom(
@@ -40,7 +40,7 @@ export async function joinRoom(
     throw new WaypostError('aborted', `joining '${name}' was aborted`, { cause: signal.reason })
   }
 
-  const existingView = client.views.get(name)
+  const existingView = client.rooms.views.get(name)
   const view = existingView ?? startJoining(client, name, presence, password)
   const { activeRoom } = view
   if (activeRoom.password !== password) {
@@ -50,7 +50,7 @@ export async function joinRoom(
   existingView?.updatePresence(presence)
 
   const handle = createRoomHandle(view, client)
-  client.addHandle(handle)
+  client.registerHandle(handle)
 
   // The wait listens to the signal first, so that an abort rejects this call with `aborted`.
   const joining = activeRoom.waitUntilJoined(signal, timeoutMs ?? JOIN_WITHIN_MS)
@@ -85,7 +85,7 @@ function startJoining(
 
   // A feature may have joined this room for its own purposes, without a password or the means to
   // get the room's key. We leave that room, and join afresh.
-  void client.rooms.get(name)?.leave()
+  void client.rooms.byName.get(name)?.leave()
 
   // The credentials are what we present to the other members to get the room's key. An early join
   // that has not been abandoned has already sent its own, so we must keep those.
@@ -95,7 +95,7 @@ function startJoining(
   // The room needs to know even of an abandoned early join, whose request may still reach the edge.
   const activeRoom = client.makeRoom(name, { credentials, password, earlyJoin })
   const view = new RoomView(activeRoom, client, presence)
-  client.views.set(name, view)
+  client.rooms.views.set(name, view)
 
   // Our first handshake message can travel with the join, unless members must prove a password. If
   // creating it fails, we join without it, and each link sends its own later.

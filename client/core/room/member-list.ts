@@ -8,7 +8,7 @@
 import { type KnownMember, lacks } from '../../../protocol/core/room/client/roster.ts'
 import { DENIED } from '../../../protocol/core/wire/frame-registry.ts'
 import type { Fields, PeerState, RoomPeer, Via } from '../api.ts'
-import { isServerUser, toContact } from '../base/types.ts'
+import { isServerUser, toContact } from '../base/endpoint.ts'
 import type { Links } from '../link/links.ts'
 
 export interface MemberEntry {

@@ -13,9 +13,9 @@ import { isGuest } from '../../../protocol/core/room/key/credentials.ts'
 import type { MembershipInput } from '../../../protocol/core/room/membership/machine.ts'
 import { DENIED } from '../../../protocol/core/wire/frame-registry.ts'
 import type { Fields, HandleState, RoomPeer } from '../api.ts'
-import type { Endpoint } from '../base/types.ts'
+import type { Endpoint } from '../base/endpoint.ts'
 import type { Channels } from '../channels/channels.ts'
-import type { ClientFeatures } from '../extensions.ts'
+import type { ClientFeatures } from '../client-features.ts'
 import type { ActiveRoom } from './active-room.ts'
 import type { ClientServices } from './client-services.ts'
 import type { DeferredKeySession } from './deferred-key-session.ts'
@@ -102,7 +102,7 @@ export class MemberTracker {
 
   onArrived(member: KnownMember): void {
     const { name, state, hostTracker, delivery, receiver } = this.#room
-    this.#client.features?.checkUnapproved(name, member)
+    this.#client.features?.updateUnapproved(name, member)
 
     // A member has no link if a malicious edge has given it another peer's connection id.
     const standing = this.standingOf(member)
@@ -159,7 +159,7 @@ export class MemberTracker {
 
   onDeparted(member: KnownMember, departure: Departure): void {
     const { name, hostTracker, keys, delivery } = this.#room
-    this.#client.features?.checkUnapproved(name, member)
+    this.#client.features?.updateUnapproved(name, member)
     hostTracker.onMemberLeft(member)
 
     // Whoever leaves with the room's key may make a new key necessary. A guest is reported too,

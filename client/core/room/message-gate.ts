@@ -14,8 +14,8 @@ import type {
 import { DENIED } from '../../../protocol/core/wire/frame-registry.ts'
 import type { Fields, HandleState, RoomEvents, RoomPeer } from '../api.ts'
 import { nowMs } from '../base/clock.ts'
-import type { SharedState } from '../base/handles.ts'
-import type { Endpoint } from '../base/types.ts'
+import type { Endpoint } from '../base/endpoint.ts'
+import type { SharedResource } from '../base/handles.ts'
 import type { IncomingItem } from '../channels/admit-content.ts'
 import type { Channels } from '../channels/channels.ts'
 import { type ReceivedMessage, reject } from '../channels/messages.ts'
@@ -34,7 +34,7 @@ interface GatedRoom {
   readonly hostTracker: HostTracker
   readonly channels: Channels<RoomPeer<Fields>>
   /** Emits events on all `Room` objects that the application holds for this room. */
-  readonly shared: SharedState<RoomEvents<Fields>>
+  readonly shared: SharedResource<RoomEvents<Fields>>
   /** False if the endpoint is blocked, or otherwise kept out of the room. */
   isVisible(endpoint: Endpoint): boolean
   /** Feeds the membership machine. It passes each held item to `admit` again, or refuses it. */

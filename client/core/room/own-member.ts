@@ -2,8 +2,8 @@
 
 import type { KnownMember, Roster } from '../../../protocol/core/room/client/roster.ts'
 import type { Fields, Room } from '../api.ts'
+import type { Endpoint } from '../base/endpoint.ts'
 import { mergePresence } from '../base/presence.ts'
-import type { Endpoint } from '../base/types.ts'
 import type { FramesClient } from './sealed-frames.ts'
 
 type Snapshot = Room<Fields>['self']

@@ -2,10 +2,10 @@
 // and all handles of a room read from the same *view* (room-view.ts).
 
 import type { Fields, Handle, Room, RoomEvents, RoomPeer } from '../api.ts'
-import { OpenHandle, type SharedState } from '../base/handles.ts'
+import { OpenHandle, type SharedResource } from '../base/handles.ts'
 import type { FeatureName } from '../base/missing-feature.ts'
 import type { Channels } from '../channels/channels.ts'
-import type { ClientFeatures } from '../extensions.ts'
+import type { ClientFeatures } from '../client-features.ts'
 import type { HostTracker } from './host-tracker.ts'
 import type { MemberList } from './member-list.ts'
 import type { OwnMember } from './own-member.ts'
@@ -34,7 +34,7 @@ export interface HandleClient {
 export interface HandleView {
   readonly name: string
   /** Passes the room's state and events to all of its handles. */
-  readonly shared: SharedState<RoomEvents<Fields>>
+  readonly shared: SharedResource<RoomEvents<Fields>>
   readonly members: MemberList
   /** The members whose key is not the one that we know for their user. */
   readonly unapproved: Room['unapproved']

@@ -8,7 +8,7 @@ import type { RoomConnection } from './room-connection.ts'
 
 export interface LinkingClient extends ClientServices {
   /** Checks the member's key against its user. This must precede any use of the member's rights. */
-  checkUser(room: RoomConnection, member: KnownMember): void
+  verifyMember(room: RoomConnection, member: KnownMember): void
 }
 
 interface LinkedRoom {
@@ -23,7 +23,7 @@ export function updateLinks(client: LinkingClient, room: LinkedRoom, event: Room
 
   switch (event.kind) {
     case 'arrived': {
-      client.checkUser(connection, event.member)
+      client.verifyMember(connection, event.member)
 
       const isVisibleToApplication = room.view !== undefined
       const link = links.arrived(connection, event.member, isVisibleToApplication)
@@ -39,7 +39,7 @@ export function updateLinks(client: LinkingClient, room: LinkedRoom, event: Room
       return links.departed(connection, event.member, event.departure)
 
     case 'entryChanged':
-      return client.checkUser(connection, event.member)
+      return client.verifyMember(connection, event.member)
 
     case 'returned':
     case 'reachChanged':

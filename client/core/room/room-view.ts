@@ -15,9 +15,9 @@ import {
 } from '../../../protocol/core/room/membership/machine.ts'
 import type { Fields, HandleState, Room, RoomEvents, RoomHost, RoomPeer } from '../api.ts'
 import { nowMs } from '../base/clock.ts'
-import { SharedState } from '../base/handles.ts'
+import { type Endpoint, isServerUser } from '../base/endpoint.ts'
+import { SharedResource } from '../base/handles.ts'
 import { MachineRunner, oncePerMicrotask } from '../base/machine-runner.ts'
-import { type Endpoint, isServerUser } from '../base/types.ts'
 import type { IncomingItem } from '../channels/admit-content.ts'
 import { Channels } from '../channels/channels.ts'
 import type { ActiveRoom, ApplicationView } from './active-room.ts'
@@ -47,7 +47,7 @@ export class RoomView implements ApplicationView {
   readonly activeRoom: ActiveRoom
   readonly connection: RoomConnection
   /** Passes state and events to the `Room` objects that `join()` has returned. */
-  readonly shared: SharedState<RoomEvents<Fields>>
+  readonly shared: SharedResource<RoomEvents<Fields>>
 
   // Who is in the room. The tracker keeps all other parts informed of that.
   readonly self: OwnMember
@@ -91,7 +91,7 @@ export class RoomView implements ApplicationView {
     this.activeRoom = activeRoom
     this.connection = connection
     this.#client = client
-    this.shared = new SharedState(`the room '${name}'`, ROOM_EVENTS, () => this.close())
+    this.shared = new SharedResource(`the room '${name}'`, ROOM_EVENTS, () => this.close())
 
     this.self = new OwnMember(client, connection.machine.roster)
     this.members = new MemberList(client.links, this.#machine)

@@ -86,7 +86,7 @@ export class SealedFrames {
     const { connection } = activeRoom
     this.#connection = connection
     this.#client = client
-    this.#listener = room
+    this.#room = room
     this.keys = new DeferredKeySession(client, {
       getMembership: () => activeRoom.membership,
       appendEpochRecord: (frame) => {

@@ -16,9 +16,9 @@ import type { Share } from '../../../protocol/core/base/traffic.ts'
 import type { PeerId } from '../../../protocol/core/identity/peer-id.ts'
 import type { StreamRefusal } from '../../../protocol/core/streams/frames.ts'
 import type { StreamsInput } from '../../../protocol/core/streams/machine.ts'
+import type { ByteStream } from '../api.ts'
 import { type Alarm, nowMs, setAlarm } from '../base/clock.ts'
 import { checkOptions } from '../base/options.ts'
-import type { WaypostStream } from '../base/types.ts'
 import type { CallLimits } from '../base/within.ts'
 import { ReceivingHalf } from './receiving-half.ts'
 import type { RemoteEndpoint } from './remote.ts'
@@ -32,6 +32,14 @@ import {
   toResetCode,
 } from './reset-codes.ts'
 import { SendingHalf } from './sending-half.ts'
+
+/** A stream to a peer. Its label tells the receiver what it is for. */
+export interface WaypostStream extends ByteStream {
+  readonly peer: PeerId
+  readonly label: string
+  /** The traffic class of the data that this side writes. Default: `bulk`. */
+  share: Share
+}
 
 /** What a stream needs from the `LinkStreams` that it belongs to. */
 export interface StreamPort {

@@ -3,7 +3,7 @@
 
 import { hash } from 'node:crypto'
 import { afterEach, beforeAll, beforeEach, describe, expect, it, vi } from 'vitest'
-import type { Endpoint } from '../../../client/core/base/types.ts'
+import type { Endpoint } from '../../../client/core/base/endpoint.ts'
 import { Download } from '../../../client/core/channels/files/download.ts'
 import { PartialFile } from '../../../client/core/channels/files/partial-file.ts'
 import { Downloads } from '../../../client/core/channels/files/receive.ts'

@@ -7,7 +7,7 @@
 
 import { BoundedMap } from '../../../../protocol/core/base/bounded-map.ts'
 import type { WaypostError } from '../../../../protocol/core/base/errors.ts'
-import type { Endpoint } from '../../base/types.ts'
+import type { Endpoint } from '../../base/endpoint.ts'
 import type { PeerStream } from '../../streams/stream.ts'
 import type { OfferResult } from '../transfers.ts'
 import { Download, type DownloadPlan, sendOffset } from './download.ts'
