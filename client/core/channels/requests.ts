@@ -16,7 +16,7 @@ import {
 import { LINK_TTL_MS } from '../../../protocol/core/link/limits.ts'
 import type { CallOptions } from '../api.ts'
 import { setDeadline } from '../base/deadline.ts'
-import type { Endpoint, Endpoint } from '../base/endpoint.ts'
+import type { Endpoint } from '../base/endpoint.ts'
 import { cancellations, FAILED, report } from '../base/listeners.ts'
 import { type ChannelMessage, checkSize, type ReceivedMessage } from './messages.ts'
 import type { ChannelOwner } from './owner.ts'

@@ -86,7 +86,8 @@ export function createRoomAccess(
   view: RoomView | undefined,
 ): RoomAccess {
   // The machine tracks the room's socket, and the edge's list of members (the roster).
-  const getMachine = () => (view?.state === 'closed' ? undefined : view?.active.connection.machine)
+  const getMachine = () =>
+    view?.state === 'closed' ? undefined : view?.activeRoom.connection.machine
 
   return {
     name,
@@ -95,7 +96,7 @@ export function createRoomAccess(
       return view?.members.current ?? []
     },
     isCutOff: ({ connectionId }) => !getMachine()?.canReach(connectionId),
-    password: view?.active.password,
+    password: view?.activeRoom.password,
     requireSend: () => getMachine()?.roster.requireRight(client.parts.identity, 'send'),
     exclude: (isExcluded) => view?.tracker.exclude(isExcluded),
     emitFrom: (member, emit) => {

@@ -111,7 +111,7 @@ export class ActiveRoom {
       (event) => this.#onEvent(event),
     )
 
-    owner.allRooms.add(this)
+    owner.rooms.all.add(this)
     this.#entering.promise.catch(() => {}) // `waitUntilJoined` reports the error.
   }
 

@@ -33,7 +33,7 @@ import {
 } from '../../../protocol/core/room/key/types.ts'
 import { SERVICE_ROOM_KEY } from '../../../protocol/core/wire/frame-registry.ts'
 import { nowMs } from '../base/clock.ts'
-import type { Endpoint, Endpoint } from '../base/endpoint.ts'
+import type { Endpoint } from '../base/endpoint.ts'
 import { MachineRunner } from '../base/machine-runner.ts'
 import { oncePer } from '../base/once-per.ts'
 import type { ClientServices } from './client-services.ts'

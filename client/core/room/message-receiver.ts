@@ -17,7 +17,7 @@ import { decodeLogged } from '../../../protocol/core/room/delivery/logged-messag
 import { isStream, type LoggedMessage } from '../../../protocol/core/room/delivery/messages.ts'
 import type { FrameContent, FrameLabel } from '../../../protocol/core/room/key/types.ts'
 import type { Rejection } from '../../../protocol/core/wire/frame-registry.ts'
-import type { Endpoint, Endpoint } from '../base/endpoint.ts'
+import type { Endpoint } from '../base/endpoint.ts'
 import { MachineRunner } from '../base/machine-runner.ts'
 import { fitsRoomPresence } from '../base/presence.ts'
 import type { IncomingItem } from '../channels/admit-content.ts'

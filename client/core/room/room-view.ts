@@ -244,7 +244,8 @@ export class RoomView implements ApplicationView {
   #announceHost(host: RoomHost<Fields>): void {
     queueMicrotask(() => {
       if (this.hostTracker.host === host && this.state !== 'closed') {
-        this.shared.emit('host', host)
+        // The public type also has the fields that the application has declared for its users.
+        this.shared.emit('host', host as Room<Fields>['host'])
       }
     })
   }

@@ -51,7 +51,7 @@ export class LinkStreams {
 
   constructor({ peer, usesEvenIds, machine }: LinkStreamsOptions, link: StreamsLink) {
     this.#peer = peer
-    this.#listener = link
+    this.#link = link
     this.#machine = machine ?? new StreamsMachine({ instance: newInstance(), usesEvenIds })
     this.#runner = new MachineRunner(this.#machine, (effect) => this.#perform(effect))
     this.#port = {
