@@ -193,12 +193,15 @@ it('counts the resignations that it cannot deliver', async () => {
   const [ada, bob] = players
 
   // Ada's direct link to Bob still looks alive when she loses her socket.
-  bob.tab.device.suspend()
+  bob.tab.crash()
   ada.tab.device.goOffline()
-  await team.advance(90 * SECOND)
+  await team.until(() => ada.room.state === 'reconnecting')
 
-  const report = await ada.tab.run((waypost) => waypost.status().report)
-  expect(report).toMatchObject({ drops: { 'resignation-unsent': expect.any(Number) } })
+  const report = await ada.tab.run(async (waypost) => {
+    await waypost.close()
+    return waypost.status().report
+  })
+  expect(report).toMatchObject({ drops: { 'resignation-unsent': 1 } })
 })
 
 it('lets a host that has resigned play on with its successor, over their direct link', async () => {
