@@ -9,11 +9,11 @@ export { createIdentitySecret, createToken } from '../../../../client/create-tok
 export { moveDocuments } from '../../../../client/document-mover.ts'
 export { syncClosedDocuments } from '../../../../client/documents/closed-documents.ts'
 export {
+  deriveMemberAccess,
   deriveMemberKeys,
+  derivePasswordAccess,
   derivePasswordSeed,
-  privateAccess,
-  sharedAccess,
-  urlAccess,
+  derivePrivateAccess,
 } from '../../../../client/documents/document-access.ts'
 export { formatUrl, parseId, parseUrl } from '../../../../client/documents/document-url.ts'
 export {
