@@ -11,7 +11,7 @@
 
 import { type Grant, RENEWAL_GRACE_MS, type RevokedUser } from '../../protocol/core/access/grant.ts'
 import { type Lease, renewalMarginMs } from '../../protocol/core/access/lease.ts'
-import { RENEW_LEASE } from '../../protocol/core/wire/frame-registry.ts'
+import { RENEW_LEASE_PREFIX } from '../../protocol/core/wire/frame-registry.ts'
 import { GrantChecks, REFUSAL_BY_GRANT_STATUS } from './grant-checks.ts'
 import { type ActiveLease, LeaseStore } from './lease-store.ts'
 import type { Tags } from './socket-tags.ts'
@@ -202,7 +202,7 @@ export class LeasedSockets<State> extends Sockets<State> {
     this.#nextExpiryMs = Math.min(this.#nextExpiryMs, lease.untilMs)
 
     const delayMs = Math.max(0, Math.ceil(renewAtMs(lease) - Date.now()))
-    sendTo(socket, `${RENEW_LEASE}${this.tagsOf(socket).leaseId} ${delayMs}`)
+    sendTo(socket, `${RENEW_LEASE_PREFIX}${this.tagsOf(socket).leaseId} ${delayMs}`)
   }
 
   // ---- revocation

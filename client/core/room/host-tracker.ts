@@ -12,7 +12,7 @@ import type { Endpoint } from '../base/endpoint.ts'
 import { isServerUser } from '../base/endpoint.ts'
 import type { RoomConnection } from './room-connection.ts'
 
-/** The `connectedAtMs` with which the election is told that a member has no socket. */
+/** The `connectedAtMs` of a member that has no socket. */
 const NOT_CONNECTED = 0
 
 interface HostCallbacks {
@@ -83,7 +83,11 @@ export class HostTracker {
   }
 
   #setCandidate(connectionId: string, connectedAtMs: number): void {
-    this.#dispatch({ kind: 'member', member: connectionId, connectedAtMs })
+    if (connectedAtMs === NOT_CONNECTED) {
+      this.#dispatch({ kind: 'disconnected', member: connectionId })
+    } else {
+      this.#dispatch({ kind: 'connected', member: connectionId, term: connectedAtMs })
+    }
   }
 
   /** Feeds the election, and replaces `host` at once if it has chosen a new one. */
