@@ -6,7 +6,7 @@ import { orAborted } from '../protocol/core/base/promises.ts'
 import type { WaypostClient } from './core/client.ts'
 import type { Edges } from './core/edge/edges.ts'
 import type { Storage } from './core/identity/storage.ts'
-import { BLOCKED_PREFIX, setBlocked } from './core/room/blocked-peers.ts'
+import { applyBlocked, BLOCKED_PREFIX } from './core/room/blocked-peers.ts'
 
 /** Resolves when the client may be handed to the application. Closes the client if that fails. */
 export async function finishStartup(
@@ -34,7 +34,7 @@ export async function finishStartup(
 /** Blocks the peers that this identity has blocked in earlier sessions. */
 async function restoreBlocked(client: WaypostClient, storage: Storage): Promise<void> {
   for (const [key] of await storage.list(BLOCKED_PREFIX)) {
-    setBlocked(client, key.slice(BLOCKED_PREFIX.length), true)
+    applyBlocked(client, key.slice(BLOCKED_PREFIX.length), true)
   }
 }
 

@@ -11,7 +11,8 @@ import type { MailOptions, To, Via } from './api.ts'
 import type { Endpoint, PeerId } from './base/endpoint.ts'
 import { type FeatureName, importHint } from './base/missing-feature.ts'
 import { adviceForUserId, belongsTo, describeRecipient, parseRecipient } from './base/recipient.ts'
-import { type ChannelOwner, NO_ROOM, type OwnerSendOptions } from './channels/messages.ts'
+import { NO_ROOM } from './channels/messages.ts'
+import type { ChannelOwner, Mailable, OwnerSendOptions } from './channels/owner.ts'
 import type { PeerLink } from './link/peer-link.ts'
 import { type MessageRouter, ROUTER_OPTIONS } from './message-router.ts'
 import type { RoomRegistry } from './room/room-registry.ts'
@@ -41,13 +42,12 @@ export class ClientSender implements ChannelOwner {
   }
 
   /**
-   * Requests and replies have no `messageId`, because only plain messages can wait in a mailbox.
+   * Requests and replies have no `mailable`, because only plain messages can wait in a mailbox.
    */
   async send(
     bytes: Uint8Array,
     { to, ...options }: OwnerSendOptions,
-    messageId?: Uint8Array,
-    channel = '',
+    mailable?: Mailable,
   ): Promise<Via> {
     if (to === undefined) {
       throw new TypeError('send: `to` is missing; name a peer')
@@ -62,8 +62,8 @@ export class ClientSender implements ChannelOwner {
       return this.#sendDatagram(to, bytes)
     }
 
-    if (this.#router !== undefined && messageId !== undefined) {
-      return this.#router.send({ to, channel, id: messageId, data: bytes, options })
+    if (this.#router !== undefined && mailable !== undefined) {
+      return this.#router.send({ to, ...mailable, data: bytes, options })
     }
 
     const link = this.checkAndFindLink(to, 'send')
@@ -90,7 +90,7 @@ export class ClientSender implements ChannelOwner {
   }
 
   /** Throws if nothing may be sent to this recipient. */
-  checkRight(to?: To): void {
+  assertMaySend(to?: To): void {
     // This throws if the recipient's user has a new key that is not approved yet.
     this.#client.features?.extensions.checkKey?.(to)
 

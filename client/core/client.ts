@@ -27,7 +27,7 @@ import { type FeatureName, missingFeatureError } from './base/missing-feature.ts
 import { watchNetwork, watchPageHide } from './base/page-events.ts'
 import { Channels } from './channels/channels.ts'
 import type { ClientStreams, StreamHandler } from './channels/client-streams.ts'
-import { loadStreams } from './channels/named-channel.ts'
+import { loadStreams } from './channels/lazy-modules.ts'
 import type { ClientFeatures, Monitor } from './client-features.ts'
 import type { ClientParts } from './client-parts.ts'
 import { ClientSender } from './client-sender.ts'
@@ -37,7 +37,7 @@ import type { Handling } from './link/handling.ts'
 import { Links, type LinksListener } from './link/links.ts'
 import type { PeerLink } from './link/peer-link.ts'
 import { ActiveRoom, type ActiveRoomOptions, type ActiveRoomOwner } from './room/active-room.ts'
-import { block } from './room/blocked-peers.ts'
+import { setBlockedAndSave } from './room/blocked-peers.ts'
 import { joinRoom } from './room/join-room.ts'
 import type { RoomConnection } from './room/room-connection.ts'
 import { RoomRegistry } from './room/room-registry.ts'
@@ -140,7 +140,7 @@ export class WaypostClient implements ActiveRoomOwner, LinksListener {
       // from `send()` has on the client's own channels, so we have to cast.
       channel: (name: string, options?: ChannelOptions<never>) =>
         this.channels.open(name, options) as never,
-      block: (peer, isBlocked = true) => block(this, peer, isBlocked),
+      block: (peer, isBlocked = true) => setBlockedAndSave(this, peer, isBlocked),
       signOut: (options) => this.#signOut(options),
       status: () => buildStatus(this),
       on: (event, listener) => this.listeners.add(event, listener),
@@ -155,9 +155,9 @@ export class WaypostClient implements ActiveRoomOwner, LinksListener {
 
   /** Number of the application's reliable messages that have not been delivered yet. */
   get unsent(): number {
-    let count = this.channels.unsent + (this.features?.extensions.mailRouter?.unsent ?? 0)
+    let count = this.channels.sender.unsent + (this.features?.extensions.mailRouter?.unsent ?? 0)
     for (const view of this.rooms.views.values()) {
-      count += view.channels.unsent
+      count += view.channels.sender.unsent
     }
 
     return count
@@ -272,7 +272,7 @@ export class WaypostClient implements ActiveRoomOwner, LinksListener {
     this.monitor?.pathChanged(link)
 
     for (const view of this.rooms.views.values()) {
-      view.pathChanged(link.connectionId)
+      view.tracker.pathChanged(link.connectionId)
     }
 
     this.#scheduleStatusEvent()
@@ -288,7 +288,7 @@ export class WaypostClient implements ActiveRoomOwner, LinksListener {
    */
   directChanged({ connectionId }: PeerLink): void {
     for (const view of this.rooms.views.values()) {
-      view.linkChanged(connectionId)
+      view.tracker.linkChanged(connectionId)
     }
   }
 

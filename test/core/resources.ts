@@ -50,18 +50,17 @@ export const MEMBERSHIP: Resources = [
 ]
 
 const CHANNELS: Resources = [
-  'unsent',
-  '#waitingBytes',
-  '#waitingBytesByPeer',
-  '#chargedTo',
-  '#busy',
+  { sender: ['unsent'] },
+  { '#budget': ['#totalBytes', '#bytesByPeer'] },
+  '#creatorByName',
+  '#unfinished',
   { '#requests': ['#outgoing', '#incoming'] },
 ]
 
 const ROOM_DELIVERY: Resources = [
-  '#pending',
-  '#unfinished',
-  { '#frames': ['#opening', '#appends'] },
+  '#callsByToken',
+  '#awaitedByFlush',
+  { '#frames': ['#opening', '#attemptsByToken'] },
   { '#outbox': ROOM_OUTBOX },
 ]
 

@@ -10,13 +10,13 @@ import type { ClientParts } from '../client-parts.ts'
 import type { Links } from '../link/links.ts'
 import type { PeerLink } from '../link/peer-link.ts'
 import type { PeerStream } from '../streams/stream.ts'
-import { admitContent, type MemberGate } from './admit-content.ts'
+import { type AdmittingRoom, admitContent } from './admit-content.ts'
 import type { Downloads } from './files/receive.ts'
 import { mayUseClientChannels, NO_ROOM } from './messages.ts'
 import { type IncomingStream, receiveStream } from './transfers.ts'
 import { passToChannel, type StreamChannels } from './waiting-streams.ts'
 
-interface RoomReceiver extends MemberGate {
+interface RoomReceiver extends AdmittingRoom {
   readonly channels: StreamChannels<Peer<Fields>>
 }
 

@@ -16,7 +16,8 @@ import { checkChoice, checkOptions } from '../base/options.ts'
 import type { CallLimits } from '../base/within.ts'
 import { abortedError } from '../streams/reset-codes.ts'
 import type { PeerStream } from '../streams/stream.ts'
-import { type ChannelOwner, NO_ROOM } from './messages.ts'
+import { NO_ROOM } from './messages.ts'
+import type { ChannelOwner } from './owner.ts'
 
 /**
  * A header holds the names of a room, a channel and a file, and the file's metadata. A stream with
@@ -49,7 +50,7 @@ export type OfferResult = Pick<IncomingStream, 'file' | 'resume'>
 /** The room or client to which the channel belongs. */
 export type TransferOwner = Pick<
   ChannelOwner,
-  'room' | 'listEveryone' | 'findEndpoint' | 'checkRight' | 'openStream'
+  'room' | 'listEveryone' | 'findEndpoint' | 'assertMaySend' | 'openStream'
 >
 
 /** Implements `channel.open()`. Resolves when the peer has accepted the stream. */
@@ -91,7 +92,7 @@ export function notConnectedError(options: { readonly cause?: unknown } = {}): W
 
 /** Returns the endpoint to which a transfer goes. Throws if there is none, or we may not send. */
 export function findRecipient(owner: TransferOwner, to: To): Endpoint {
-  owner.checkRight(to)
+  owner.assertMaySend(to)
 
   try {
     return owner.findEndpoint(to)
@@ -112,7 +113,7 @@ export async function openWithHeader(
   limits: Pick<CallLimits, 'timeoutMs' | 'signal'>,
 ): Promise<PeerStream> {
   // `to` may have named a user. Only now do we know the key that the stream goes to.
-  owner.checkRight(endpoint)
+  owner.assertMaySend(endpoint)
   checkSignal(limits.signal)
 
   const isFile = offer !== undefined

@@ -51,7 +51,7 @@ export function verifyMember(
 
   // Update which members the application sees. We defer that, because the room may be in the middle
   // of announcing its members.
-  queueMicrotask(() => client.rooms.views.get(connection.name)?.refilter())
+  queueMicrotask(() => client.rooms.views.get(connection.name)?.tracker.refilter())
 }
 
 function mayBeUser(client: WaypostClient, member: KnownMember, userId: string): boolean {
@@ -100,7 +100,7 @@ export function updateUnapproved(
  */
 const getUpdater = /* @__PURE__ */ oncePer((view: RoomView) =>
   oncePerMicrotask(() => {
-    const unapproved = view.active.members
+    const unapproved = view.activeRoom.members
       .filter(({ access }) => access?.isImpostor)
       .map(({ id, connectionId, access }) => ({ id, connectionId, userId: access?.statedUserId }))
 

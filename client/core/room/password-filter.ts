@@ -114,14 +114,14 @@ export class PasswordFilter implements EventFilter {
 
   /** Returns the error for a join that has timed out, unless the edge is to blame. */
   explainTimeout(timeoutMs: number): WaypostError | undefined {
-    const { machine, name, problem } = this.#room.connection
+    const { machine, name, disconnectCause } = this.#room.connection
     if (machine.state === 'joined') {
       return new WaypostError('timeout', `the members of '${name}' did not confirm the password`)
     }
 
     // The edge is contacted only after the key is derived, which may have left it little time.
     const hasEdgeHadLittleTime = nowMs() - this.#keyDerivedAtMs < timeoutMs / 2
-    return hasEdgeHadLittleTime && !problem ? slowPasswordError(name) : undefined
+    return hasEdgeHadLittleTime && !disconnectCause ? slowPasswordError(name) : undefined
   }
 
   /** Called when a link wants to send. If it must wait, this starts the exchange of link proofs. */

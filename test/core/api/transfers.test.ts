@@ -67,7 +67,7 @@ class Pair {
 
       return BOB
     },
-    checkRight: () => {},
+    assertMaySend: () => {},
     openStream: async () => this.ada.open('channel'),
   }
 

@@ -35,6 +35,8 @@ export const SLOWDOWN_MAX = 16
 
 /** A fetch that has had no valid answer for this long fails. */
 export const FETCH_TIMEOUT_MS = 32_000
+/** Even the slowest device has given up on a fetch after this time. */
+export const FETCH_DURATION_MAX_MS = FETCH_TIMEOUT_MS * SLOWDOWN_MAX
 
 /** A newcomer starts its own epoch if nobody has received its request after this time. */
 export const UNDELIVERED_TIMEOUT_MS = 8_000
