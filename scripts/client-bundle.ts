@@ -66,11 +66,43 @@ const PACKAGE_CHUNKS = {
     'protocol/core/base/codec.ts',
     'protocol/core/base/timeouts.ts',
   ],
-  // An application's bundler joins these two with the core again, but puts them at its start. The
-  // rest of the core then compresses better, because gzip looks back only 32 kB for repeated names.
-  'core-secure-link': 'client/core/link/secure-link.ts',
-  'core-room-key': 'client/core/room/key-session.ts',
   ...LATER_CHUNKS,
+}
+
+/**
+ * The order of the modules in the package's core. Each comes after whatever it imports. Gzip looks
+ * back only 32 kB for repeated text, so the core is smaller if modules that share names are close.
+ */
+const CORE_ORDER = [
+  'protocol/core/room/key/crypto/schedule.ts',
+  'protocol/core/channels/messages.ts',
+  'protocol/core/wire/client-frames.ts',
+  'client/core/link/secure-link.ts',
+  'client/core/room/deferred-key-session.ts',
+  'protocol/core/room/membership/machine.ts',
+  'protocol/core/link/machine.ts',
+  'client/core/link/deliveries.ts',
+  'protocol/core/room/delivery/inbox.ts',
+  'protocol/core/room/delivery/outbox.ts',
+  'protocol/core/reconnecting-socket/reconnecting-socket.ts',
+  'client/core/link/links.ts',
+  'protocol/core/room/client/machine.ts',
+  'client/core/edge/edge-socket.ts',
+  'client/core/channels/channels.ts',
+  'client/core/room/message-delivery.ts',
+  'client/core/room/active-room.ts',
+  'client/core/room/room-view.ts',
+]
+const ORDER_ENTRY = '\0core-order'
+
+/** Rolldown orders modules by their first import, so this entry must precede all others. */
+const orderEntry: Plugin = {
+  name: 'order-entry',
+  resolveId: (id) => (id === ORDER_ENTRY ? id : undefined),
+  load(id) {
+    const imports = CORE_ORDER.map((path) => `import ${JSON.stringify(join(root, path))}`)
+    return id === ORDER_ENTRY ? imports.join('\n') : undefined
+  },
 }
 
 /**
@@ -226,7 +258,7 @@ export async function bundleClient({
 
   await using bundle = await rolldown({
     cwd: root,
-    input: entries,
+    input: isPage ? entries : { order: ORDER_ENTRY, ...entries },
     platform: 'browser',
     external: isPage ? /^node:/ : isLeftToApplication,
     preserveEntrySignatures: isPage ? 'allow-extension' : 'strict',
@@ -234,7 +266,7 @@ export async function bundleClient({
     plugins: [
       ...plugins,
       pageEntry,
-      ...(isPage ? [keyScheduleCopy, runtimePreload] : [omitFieldDeclarations]),
+      ...(isPage ? [keyScheduleCopy, runtimePreload] : [orderEntry, omitFieldDeclarations]),
     ],
   })
 
@@ -246,7 +278,9 @@ export async function bundleClient({
     codeSplitting: { groups },
   })
 
-  return output.filter((file) => file.type === 'chunk')
+  return output
+    .filter((file) => file.type === 'chunk')
+    .filter(({ facadeModuleId }) => facadeModuleId !== ORDER_ENTRY)
 }
 
 /**

@@ -84,7 +84,5 @@ it.each([
   'mail',
   'react/experimental',
 ])("client/%s.js leaves the core out of a page's first script", async (name) => {
-  const loaded = await loadedBy(`client/${name}.js`)
-
-  expect(loaded.filter((file) => file.startsWith('chunks/core'))).toEqual([])
+  expect(await loadedBy(`client/${name}.js`)).not.toContain('chunks/core.js')
 })
