@@ -70,8 +70,9 @@ const PACKAGE_CHUNKS = {
 }
 
 /**
- * The order of the modules in the package's core. Each comes after whatever it imports. Gzip looks
+ * The order of the modules in the package's core, each preceded by whatever it imports. Gzip looks
  * back only 32 kB for repeated text, so the core is smaller if modules that share names are close.
+ * Any order works. This one was found by trying many, and saves about 1 kB.
  */
 const CORE_ORDER = [
   'protocol/core/room/key/crypto/schedule.ts',

@@ -106,7 +106,11 @@ export class MemberTracker {
 
     // A member has no link if a malicious edge has given it another peer's connection id.
     const standing = this.standingOf(member)
-    if (state === 'closed' || standing === 'excluded' || !this.#client.links.findByEndpoint(member)) {
+    if (
+      state === 'closed' ||
+      standing === 'excluded' ||
+      !this.#client.links.findByEndpoint(member)
+    ) {
       return
     }
 

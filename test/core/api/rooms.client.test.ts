@@ -3,9 +3,12 @@
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest'
+import { afterAll, afterEach, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest'
+import { getClient } from '../../../client/core/client.ts'
 import type { Peer, Room, RoomHost, Waypost } from '../../../client/index.ts'
+import { FrameCipher } from '../../../protocol/core/room/key/crypto/frame-cipher.ts'
 import { readHandshakeType } from '../../../protocol/core/session/handshake/layout.ts'
+import { SMALL_ROOM_PEERS_MAX } from '../../../protocol/core/webrtc/negotiation/limits.ts'
 import { codeOf, newRoom, openClient, openRoom } from '../../support/clients.ts'
 import { FlakyProxy } from '../../support/flaky-proxy.ts'
 import { LocalEdge } from '../../support/local-edge.ts'
@@ -378,5 +381,48 @@ describe('a channel', () => {
     const heard: unknown[] = []
     bob.channel('chat').on('message', (text) => heard.push(text))
     await expect.poll(() => heard).toEqual(['one', 'two', 'three'])
+  })
+})
+
+describe('a failure of cryptography is counted', () => {
+  const BROKEN = new Error('WebCrypto is broken')
+  const COUNTED = { last: String(BROKEN) }
+  const failuresOf = (waypost: Waypost) => waypost.status().report.failures ?? {}
+
+  afterEach(() => vi.restoreAllMocks())
+
+  it('if it affects the handshake message in a join', async () => {
+    const ada = await openClient(edge.url)
+    vi.spyOn(getClient(ada).parts.suite.kem, 'keyPair').mockRejectedValueOnce(BROKEN)
+
+    await ada.join(newRoom())
+
+    expect(failuresOf(ada)).toMatchObject({ 'starting a handshake': COUNTED })
+  })
+
+  it('if it affects the announcement of a room key', async () => {
+    const { clients, rooms } = await openRoom(edge.url, [{}, {}, {}])
+    vi.spyOn(FrameCipher.prototype, 'signRecord').mockRejectedValue(BROKEN)
+
+    await rooms[2]!.close()
+
+    await expect
+      .poll(() => clients.map((waypost) => failuresOf(waypost)['announcing a room key']))
+      .toContainEqual(expect.objectContaining(COUNTED))
+  })
+
+  it('if it affects a message for the log', async () => {
+    const people = Array.from({ length: SMALL_ROOM_PEERS_MAX + 1 }, () => ({}))
+    const { clients, rooms, name } = await openRoom(edge.url, people)
+    const { keys } = getClient(clients[0]!).rooms.views.get(name)!
+    const seal = keys.seal.bind(keys)
+    vi.spyOn(keys, 'seal').mockImplementation((content, options) =>
+      content.kind === 'reliable' ? Promise.reject(BROKEN) : seal(content, options),
+    )
+
+    const sending = rooms[0]!.channel('chat').send('Hello', { timeoutMs: 100 })
+
+    expect(await codeOf(sending)).toBe('timeout')
+    expect(failuresOf(clients[0]!)).toMatchObject({ 'encrypting a message': COUNTED })
   })
 })

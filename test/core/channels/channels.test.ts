@@ -6,6 +6,7 @@ import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import type { Contact } from '../../../client/core/api.ts'
 import type { Endpoint } from '../../../client/core/base/endpoint.ts'
 import { Channels } from '../../../client/core/channels/channels.ts'
+import { loadCompression } from '../../../client/core/channels/lazy-modules.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { MIB } from '../../../protocol/core/base/units.ts'
 import { decodeMessage, type MessageBody } from '../../../protocol/core/channels/messages.ts'
@@ -197,4 +198,40 @@ describe('a request', () => {
     await Promise.allSettled([reply])
     expect(held()).toEqual({ timers: 0, listeners: 0 })
   })
+})
+
+it('does not acknowledge a compressed message if the client closes before its code loads', async () => {
+  loadCompression.promise = Promise.reject(new Error('the site is down'))
+  onTestFinished(() => {
+    loadCompression.promise = undefined
+  })
+
+  const channels = new Channels<Contact>({
+    room: '',
+    isClosed: true,
+    send: async () => 'relay',
+    findEndpoint: () => bob,
+    assertMaySend: () => {},
+    openStream: () => Promise.reject(new Error('this client has no streams')),
+    dropped: () => {},
+  })
+  const handling = { accept: vi.fn(), finish: vi.fn(), refuse: vi.fn() }
+
+  channels.receive({
+    kind: 'message',
+    from: bob,
+    endpoint: bob,
+    room: '',
+    channel: 'chat',
+    id: new Uint8Array(16),
+    value: new Uint8Array(8),
+    isCompressed: true,
+    via: 'relay',
+    size: 8,
+    handling,
+  })
+  await flushPromises()
+
+  expect(handling.accept).not.toHaveBeenCalled()
+  expect(handling.finish).not.toHaveBeenCalled()
 })

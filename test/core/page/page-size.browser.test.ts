@@ -19,7 +19,7 @@ const FIRST_BYTES_MAX = 87_000
 const FALLBACK_BYTES_MAX = 20_000
 const TOTAL_BYTES_MAX = 109_600
 
-const LAZY_SCRIPTS = /\/assets\/(?!(index|connect|codecs|core|start-client)-)/
+const LAZY_SCRIPTS = /\/assets\/(?!(index|connect|clock|codecs|core|start-client)-)/
 
 const REACT_APP = `import { createElement, StrictMode } from 'react'
 import { createRoot } from 'react-dom/client'
