@@ -70,6 +70,44 @@ const PACKAGE_CHUNKS = {
 }
 
 /**
+ * The order of the modules in the package's core, each preceded by whatever it imports. Gzip looks
+ * back only 32 kB for repeated text, so the core is smaller if modules that share names are close.
+ * Any order works. This one was found by trying many, and saves about 1 kB.
+ */
+const CORE_ORDER = [
+  'protocol/core/room/key/crypto/schedule.ts',
+  'protocol/core/channels/messages.ts',
+  'protocol/core/wire/client-frames.ts',
+  'protocol/core/session/handshake/path-joiner.ts',
+  'client/core/link/handshake-tasks.ts',
+  'client/core/room/deferred-key-session.ts',
+  'protocol/core/room/client/machine.ts',
+  'client/core/room/sealed-frames.ts',
+  'protocol/core/room/membership/machine.ts',
+  'protocol/core/room/delivery/inbox.ts',
+  'client/core/link/secure-link.ts',
+  'protocol/core/link/sender.ts',
+  'protocol/core/room/delivery/outbox.ts',
+  'client/core/link/links.ts',
+  'client/core/room/message-delivery.ts',
+  'client/core/channels/channels.ts',
+  'client/core/client-sender.ts',
+  'client/core/room/room-view.ts',
+  'client/core/edge/edges.ts',
+]
+const ORDER_ENTRY = '\0core-order'
+
+/** Rolldown orders modules by their first import, so this entry must precede all others. */
+const orderEntry: Plugin = {
+  name: 'order-entry',
+  resolveId: (id) => (id === ORDER_ENTRY ? id : undefined),
+  load(id) {
+    const imports = CORE_ORDER.map((path) => `import ${JSON.stringify(join(root, path))}`)
+    return id === ORDER_ENTRY ? imports.join('\n') : undefined
+  },
+}
+
+/**
  * An application's bundler turns our constants into variables before it minifies, and then cannot
  * inline them. So the package does that itself. Each pass resolves one more level of constants that
  * are derived from others.
@@ -222,7 +260,7 @@ export async function bundleClient({
 
   await using bundle = await rolldown({
     cwd: root,
-    input: entries,
+    input: isPage ? entries : { order: ORDER_ENTRY, ...entries },
     platform: 'browser',
     external: isPage ? /^node:/ : isLeftToApplication,
     preserveEntrySignatures: isPage ? 'allow-extension' : 'strict',
@@ -230,7 +268,7 @@ export async function bundleClient({
     plugins: [
       ...plugins,
       pageEntry,
-      ...(isPage ? [keyScheduleCopy, runtimePreload] : [omitFieldDeclarations]),
+      ...(isPage ? [keyScheduleCopy, runtimePreload] : [orderEntry, omitFieldDeclarations]),
     ],
   })
 
@@ -242,7 +280,9 @@ export async function bundleClient({
     codeSplitting: { groups },
   })
 
-  return output.filter((file) => file.type === 'chunk')
+  return output
+    .filter((file) => file.type === 'chunk')
+    .filter(({ facadeModuleId }) => facadeModuleId !== ORDER_ENTRY)
 }
 
 /**

@@ -5,6 +5,7 @@
 // Each message comes with a `Handling`, which acknowledges or refuses it to its sender. `reject`
 // refuses it, and also counts it as dropped.
 
+import { tryDecodeCbor } from '../../protocol/core/base/cbor.ts'
 import { hasContent as isMessageOrRequest } from '../../protocol/core/channels/messages.ts'
 import { SERVICE_FEATURE, SERVICE_ROOM_KEY } from '../../protocol/core/wire/frame-registry.ts'
 import type { Contact, Via } from './api.ts'
@@ -16,7 +17,6 @@ import {
   type ReceivedMessage,
   readMessage,
   reject,
-  tryDecodeCbor,
 } from './channels/messages.ts'
 import type { ClientFeatures } from './client-features.ts'
 import { declineIfMail } from './link/decline-mail.ts'
@@ -170,5 +170,5 @@ function routeKeyMessage(client: Receivers, from: PeerLink, body: Uint8Array): v
     return client.dropped('wrong-room')
   }
 
-  newest.view.receiveKeyMessage(from, message)
+  newest.view.keys.receive(from, message)
 }

@@ -44,21 +44,23 @@ export const ROOM_INBOX: Resources = [
   { '#senders.*.streams.*': ['#waitingBytes', '#waitingByNumber'] },
 ]
 
-export const MEMBERSHIP: Resources = [{ '#held': ['#bySender', '#bytes'] }, '#awaitedByJoin']
+export const MEMBERSHIP: Resources = [
+  { '#held': ['#bySender', '#bytes'] },
+  { '#joinWait': ['#awaited'] },
+]
 
 const CHANNELS: Resources = [
-  'unsent',
-  '#waitingBytes',
-  '#waitingBytesByPeer',
-  '#chargedTo',
-  '#busy',
+  { sender: ['unsent'] },
+  { '#budget': ['#totalBytes', '#bytesByPeer'] },
+  '#creatorByName',
+  '#unfinished',
   { '#requests': ['#outgoing', '#incoming'] },
 ]
 
 const ROOM_DELIVERY: Resources = [
-  '#pending',
-  '#unfinished',
-  { '#frames': ['#opening', '#appends'] },
+  '#callsByToken',
+  '#awaitedByFlush',
+  { '#frames': ['#opening', '#attemptsByToken'] },
   { '#outbox': ROOM_OUTBOX },
 ]
 

@@ -86,18 +86,19 @@ export function createRoomAccess(
   view: RoomView | undefined,
 ): RoomAccess {
   // The machine tracks the room's socket, and the edge's list of members (the roster).
-  const getMachine = () => (view?.state === 'closed' ? undefined : view?.active.connection.machine)
+  const getMachine = () =>
+    view?.state === 'closed' ? undefined : view?.activeRoom.connection.machine
 
   return {
     name,
     waypost: client.api,
     get members() {
-      return view?.members.everyone ?? []
+      return view?.members.current ?? []
     },
     isCutOff: ({ connectionId }) => !getMachine()?.canReach(connectionId),
-    password: view?.active.password,
+    password: view?.activeRoom.password,
     requireSend: () => getMachine()?.roster.requireRight(client.parts.identity, 'send'),
-    exclude: (isExcluded) => view?.exclude(isExcluded),
+    exclude: (isExcluded) => view?.tracker.exclude(isExcluded),
     emitFrom: (member, emit) => {
       if (view !== undefined) {
         const countDrop = () => client.dropped('not-allowed')
@@ -117,11 +118,11 @@ export function createRoomAccess(
  * hidden. The callback waits in the same queue as the member's messages, like an empty message.
  */
 function afterJoin(view: RoomView, member: Endpoint, callback: (peer: Peer<Fields>) => void): void {
-  view.admit({
+  view.gate.admit({
     from: member,
-    bytes: 0,
-    followsJoin: true,
-    proceed: ({ peer }) => callback(peer as Peer<Fields>),
+    size: 0,
+    waitsForJoinEvent: true,
+    proceed: ({ snapshot }) => callback(snapshot as Peer<Fields>),
     refuse: () => {},
   })
 }

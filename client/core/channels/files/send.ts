@@ -82,7 +82,7 @@ class FileSending {
     // Our right to send is the same for all members, so one of them, or none, stands for the room.
     // Each upload checks its own recipient again.
     const [anyMember] = endpoints
-    this.#owner.checkRight(anyMember)
+    this.#owner.assertMaySend(anyMember)
 
     const call = await this.#prepare()
     return Promise.all(endpoints.map((endpoint) => this.#upload(call, endpoint)))
@@ -91,7 +91,7 @@ class FileSending {
   /** The caller has named this recipient, so its failure is an error, and not just a result. */
   async to(recipient: To): Promise<void> {
     const endpoint = findRecipient(this.#owner, recipient)
-    this.#owner.checkRight(endpoint)
+    this.#owner.assertMaySend(endpoint)
 
     const { error } = await this.#upload(await this.#prepare(), endpoint)
     if (error !== undefined) {

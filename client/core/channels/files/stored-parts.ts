@@ -5,11 +5,10 @@
 // because the id determines the contents of every part, and a file's parts are always written and
 // deleted together with its index entry.
 
-import { encodeCbor } from '../../../../protocol/core/base/cbor.ts'
+import { encodeCbor, tryDecodeCbor } from '../../../../protocol/core/base/cbor.ts'
 import { MIB } from '../../../../protocol/core/base/units.ts'
 import { wallClockMs } from '../../base/clock.ts'
 import type { Storage } from '../../identity/storage.ts'
-import { tryDecodeCbor } from '../messages.ts'
 import { type FileOffer, PART_BYTES } from './offer.ts'
 
 /** All incomplete files share this quota, so that a sender cannot fill the disk. */

@@ -6,6 +6,7 @@
 // instead, the peer has probably reloaded its page, so that endpoint gets a fresh offer. No other
 // peer is ever offered the file.
 
+import { tryDecodeCbor } from '../../../../protocol/core/base/cbor.ts'
 import { WaypostError } from '../../../../protocol/core/base/errors.ts'
 import { sleep } from '../../../../protocol/core/base/promises.ts'
 import { readStream } from '../../../../protocol/core/base/read-stream.ts'
@@ -15,7 +16,6 @@ import type { RoomFileOptions } from '../../api.ts'
 import { nowMs } from '../../base/clock.ts'
 import type { Endpoint } from '../../base/endpoint.ts'
 import type { PeerStream } from '../../streams/stream.ts'
-import { tryDecodeCbor } from '../messages.ts'
 import { checkSignal, findRecipient, openWithHeader, type TransferOwner } from '../transfers.ts'
 import { DECLINED, type FileOffer, isOffset, PART_BYTES } from './offer.ts'
 import {
