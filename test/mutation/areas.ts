@@ -107,7 +107,13 @@ export const AREAS: Readonly<Record<string, Area>> = {
   },
   'room-key': {
     mutate: [
-      ...within('protocol/core/room/key', 'chain.ts', 'key-server.ts', 'key-store.ts'),
+      ...within(
+        'protocol/core/room/key',
+        'chain.ts',
+        'key-server.ts',
+        'key-store.ts',
+        'presence-keys.ts',
+      ),
       ...within(
         'protocol/core/room/key/crypto',
         'frame-cipher.ts',
@@ -115,7 +121,7 @@ export const AREAS: Readonly<Record<string, Area>> = {
         'schedule.ts',
       ),
     ],
-    tests: ['test/core/room-key/{golden,frames,machine,attacks}.test.ts'],
+    tests: ['test/core/room-key/{golden,golden-password,frames,machine,attacks}.test.ts'],
   },
   mail: {
     mutate: within(

@@ -387,7 +387,7 @@ describe('a channel', () => {
 describe('a failure of cryptography is counted', () => {
   const BROKEN = new Error('WebCrypto is broken')
   const COUNTED = { last: String(BROKEN) }
-  const failuresOf = (waypost: Waypost) => waypost.status().report.failures ?? {}
+  const failuresOf = (waypost: Waypost) => getClient(waypost).parts.failures.counts ?? {}
 
   afterEach(() => vi.restoreAllMocks())
 

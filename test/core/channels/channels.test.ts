@@ -201,9 +201,9 @@ describe('a request', () => {
 })
 
 it('does not acknowledge a compressed message if the client closes before its code loads', async () => {
-  loadCompression.promise = Promise.reject(new Error('the site is down'))
+  Object.assign(loadCompression, { promise: Promise.reject(new Error('the site is down')) })
   onTestFinished(() => {
-    loadCompression.promise = undefined
+    Object.assign(loadCompression, { promise: undefined })
   })
 
   const channels = new Channels<Contact>({
