@@ -1,5 +1,5 @@
 // Keeps the time at which an unused document is deleted, and sets the object's alarm for it.
-// document-log.ts does the deleting. Documents expire only on an *open* edge, which has no logins.
+// document-eraser.ts does the deleting. Documents expire only on an edge without logins.
 
 import type { Budget, Payer } from '../../protocol/core/edge/budget/budget.ts'
 import { ASSUMED_LIFETIME_DAYS } from '../../protocol/core/edge/budget/limits.ts'
