@@ -44,7 +44,7 @@ export class FrameSocket {
   send(kind: TcpFrameKind, payload: Uint8Array): void {
     const { writable, writableLength } = this.tcp
 
-    // Gossip frames are unreliable, so we drop them instead of queueing them behind a backlog.
+    // Datagrams are unreliable, so we drop them instead of queueing them behind a backlog.
     const isDroppable = kind === 'datagram' && writableLength > DATAGRAM_QUEUE_BYTES_MAX
     if (!writable || isDroppable) {
       return

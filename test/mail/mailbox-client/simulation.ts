@@ -102,7 +102,7 @@ export class World {
   }
 
   get stillThere(): number[] {
-    return [...this.store.entries()].map(({ id }) => numberOf(id))
+    return [...this.store.load()].map(({ id }) => numberOf(id))
   }
 
   get #connection(): Connection | undefined {
