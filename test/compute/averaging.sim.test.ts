@@ -151,6 +151,27 @@ it("keeps the previous average for a silent owner's segment, after waiting about
   expect(outcomes[0]!.ms).toBeLessThan(1_800)
 })
 
+it("makes a row's extra member wait for an owner that has waited for its column", () => {
+  const sim = new AveragingWorld(17, 'int8')
+  sim.round(() => filled(0))
+
+  // The second member of the group is in the second row, and the first row has the extra member.
+  let silentInColumn: string | undefined
+  for (const node of sim.all) {
+    node.tamper = (frame) => {
+      if (frame.kind === 'group') {
+        silentInColumn = frame.members[1]?.peer
+      }
+
+      const isLost = frame.kind === 'values' && frame.step === 1 && node.name === silentInColumn
+      return isLost ? undefined : frame
+    }
+  }
+
+  const errors = sim.round(() => filled(1)).map((outcome) => farthest(outcome, 1))
+  expect(Math.max(...errors)).toBeLessThan(0.01)
+})
+
 it('replaces a silent coordinator after 2 s with the peer whose id is next closest to the tag', () => {
   const sim = new AveragingWorld(4, 'int8')
   sim.round(() => filled(0))

@@ -41,6 +41,11 @@ it('keeps the largest values with `top` compression, however far apart their pos
   expect([...decoded.keys()].filter((index) => decoded[index] === -127)).toEqual([0, 700, 1_999])
 })
 
+it('does not let equal values crowd out a larger one with `top` compression', () => {
+  const encoded = encodeValues(Float32Array.of(1, 1, 127, 0), 'top', 2)
+  expect([...decodeValues(encoded, 4, 'top')!]).toEqual([1, 0, 127, 0])
+})
+
 it('either rejects arbitrary bytes or decodes them to finite values', () => {
   fc.assert(
     fc.property(fc.uint8Array({ minLength: 8, maxLength: 8 }), lossy, (bytes, compress) =>
