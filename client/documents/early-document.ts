@@ -1,78 +1,33 @@
 // An *early document* is one that a page has opened from its storage before the client has started,
-// so that the user can see and edit it at once. early-documents.ts creates it, and early-handle.ts
-// shows it to the application.
+// so that the user can see and edit it at once. It stores those edits on the device.
 //
-// It stores the user's edits until the client is ready to take over its Y.Doc, its stored log and
-// its presence. The client calls `keepOpen`, `moveTo` and `handOver`, in that order. If it is
-// refused or the user signs out first, `end` is called instead.
-//
-// Nothing is verified here, because the device stores only what it has verified.
-//
-// A *replica* connects a Y.Doc to this device's storage, to the edge and to peers. A Y.Doc has
-// *diverged* if it contains edits that will never be saved.
+// When the client has started, it opens the same document in the ordinary way. That *successor*
+// takes over our Y.Doc, our stored copy and our presence. If the client is refused, or the user
+// signs out first, there is no successor, and we end.
 
-import * as Y from 'yjs'
-import { toBase64url } from '../../protocol/core/base/encoding.ts'
+import type { Doc } from 'yjs'
 import type { WaypostError } from '../../protocol/core/base/errors.ts'
 import { Listeners, OpenHandle } from '../core/index.ts'
 import type { EarlyStorage, SharedResource } from '../core/internals.ts'
 import type { DocumentEvents, Role, SharedDocument } from './api.ts'
 import { diverged, openDiscardChannel } from './divergence.ts'
+import type { StoredContent } from './early-content.ts'
 import { DocumentPresence } from './presence.ts'
 import { isVoluntarySignOut, problemError, unsavedEditsError } from './problems.ts'
-import { StoredCopy, type StoredCopyOptions, TAB_ID_BYTES } from './stored-copy.ts'
-import { applyUpdates } from './updates.ts'
-
-export interface StoredContent {
-  readonly id: string
-  readonly role: Role
-  readonly doc: Y.Doc
-  readonly storedCopy: StoredCopy
-  readonly roster: readonly Uint8Array[]
-}
-
-/** Resolves to undefined unless the device has content, and was a member at its last sync. */
-export async function readContent(
-  { storage, suite }: EarlyStorage,
-  id: string,
-): Promise<StoredContent | undefined> {
-  const storedCopy = new StoredCopy({
-    storage,
-    name: id,
-    tab: toBase64url(suite.random(TAB_ID_BYTES)),
-    isServerCopy: false,
-    isRosterOnly: false,
-    freeStorage: async () => false, // Until the client runs, we delete nothing to make space.
-  })
-
-  const { roster, updates } = await storedCopy.load()
-  const { role } = storedCopy
-  if (role === undefined || updates.length === 0) {
-    return undefined
-  }
-
-  const doc = new Y.Doc()
-  try {
-    applyUpdates(doc, updates)
-  } catch {
-    return undefined // A harmful update has damaged the Y.Doc. Only a replica can repair that.
-  }
-
-  return { id, role, doc, storedCopy, roster }
-}
+import type { StoredCopy, StoredCopyOptions } from './stored-copy.ts'
 
 type EarlyState =
-  /** We store the edits. */
+  /** We store the edits, even while the successor is loading. */
   | 'open'
-  /** The client has taken over, and stores them from now on. */
+  /** The successor stores them. */
   | 'handed-over'
-  /** The client will not take over, and nobody stores them. */
+  /** Nobody stores them. */
   | 'ended'
 
 export class EarlyDocument {
   readonly id: string
   readonly role: Role
-  readonly doc: Y.Doc
+  readonly doc: Doc
   readonly presence = new DocumentPresence()
   readonly storedCopy: StoredCopy
   readonly roster: readonly Uint8Array[]
@@ -82,11 +37,13 @@ export class EarlyDocument {
   readonly #discardChannel: BroadcastChannel | undefined
   #state: EarlyState = 'open'
   #referenceCount = 0
-  /** The ordinary document that the running client opens, and that takes over from this one. */
-  #clientDocument: SharedResource<DocumentEvents> | undefined
-  /** A handle of our own on that document, which keeps it open (see `keepOpen`). */
-  #placeholder: OpenHandle<DocumentEvents> | undefined
-  #error: WaypostError | undefined
+  #successor: SharedResource<DocumentEvents> | undefined
+  /** Keeps the successor open until our last reference is released. */
+  #successorHandle: OpenHandle<DocumentEvents> | undefined
+  /** Why edits cannot be saved at the moment. This may clear again. */
+  #saveError: WaypostError | undefined
+  #endReason: WaypostError | undefined
+  #isDiscarded = false
 
   constructor(storage: EarlyStorage, { id, role, doc, storedCopy, roster }: StoredContent) {
     this.id = id
@@ -98,6 +55,8 @@ export class EarlyDocument {
 
     doc.on('update', this.#storeEdit)
     storedCopy.setCommitListener(() => this.#updateStatus())
+
+    // The storage ends if the user signs out in any tab, or if the browser evicts it.
     void storage.ended.then((error) => this.end(error))
     this.#discardChannel = openDiscardChannel(storage.network, storage.identityId, id)
     this.#discardChannel?.addEventListener('message', () => this.#discard())
@@ -111,12 +70,17 @@ export class EarlyDocument {
     return this.#storage.identityId
   }
 
+  get error(): WaypostError | undefined {
+    return this.#endReason ?? this.#saveError
+  }
+
   /** The safest place that all edits have reached. */
   get saved(): SharedDocument['saved'] {
-    if (diverged.has(this.doc) || this.#error?.reason === 'storage-evicted') {
+    if (diverged.has(this.doc) || this.#endReason?.reason === 'storage-evicted') {
       return 'memory'
     }
 
+    // A stored edit is pending until the edge confirms it, which may have been on an earlier visit.
     if (this.storedCopy.pending.size === 0) {
       return 'edge'
     }
@@ -124,96 +88,10 @@ export class EarlyDocument {
     return this.storedCopy.isStored ? 'device' : 'memory'
   }
 
-  get error(): WaypostError | undefined {
-    return this.#error
-  }
-
-  /** The error with which the client's document has closed, if it has. */
-  get closedError(): WaypostError | undefined {
-    return this.#clientDocument?.state === 'closed' ? this.#clientDocument.error : undefined
-  }
-
-  /** True if the client's document has taken over and then closed, so that nobody stores edits. */
-  get isAbandoned(): boolean {
-    return this.#state === 'handed-over' && this.#clientDocument?.whenReleased !== undefined
-  }
-
-  /** Adds a reference, for a handle or a replica that is loading. Call `release()` to drop it. */
-  retain(): this {
-    this.#referenceCount++
-    return this
-  }
-
-  /** Drops a reference. Rejects if it was the last one, and an edit exists only in memory. */
-  async release(): Promise<void> {
-    this.#referenceCount--
-
-    if (this.#referenceCount > 0) {
-      return this.storedCopy.commit()
-    }
-
-    // This was the last one. After a handover, the client's document looks after the edits.
-    if (this.#state === 'handed-over') {
-      return this.#placeholder?.close()
-    }
-
-    await Promise.all([this.end(), this.#placeholder?.close()])
-    await this.storedCopy.commit()
-
-    // Edits that the user has given up, by discarding them or by signing out, are no loss.
-    const isGivenUp = this.storedCopy.isFrozen || isVoluntarySignOut(this.#error)
-    if (this.saved === 'memory' && !isGivenUp) {
-      throw unsavedEditsError(this.#error)
-    }
-  }
-
-  /**
-   * Keeps the client's document open until our last reference is released. A document shuts down
-   * when its last handle closes, and the handles that the application got from us move over to it
-   * only later. We therefore open a placeholder handle, which counts in their place.
-   */
-  keepOpen(document: SharedResource<DocumentEvents>): void {
-    this.#clientDocument = document
-    this.#placeholder = new OpenHandle(document)
-  }
-
-  /** Switches to the client's storage connection and closes ours, while the replica is loading. */
-  async moveTo(client: Pick<StoredCopyOptions, 'storage' | 'freeStorage'>): Promise<void> {
-    await this.storedCopy.moveTo(client)
-    await this.#storage.close()
-  }
-
-  /**
-   * Stops storing edits. The replica must start listening synchronously, or edits would be lost.
-   */
-  handOver(): void {
-    this.#stop('handed-over')
-  }
-
-  /** Stores the edits so far, and no later ones. */
-  async end(error?: WaypostError): Promise<void> {
-    if (this.#state !== 'open') {
-      return
-    }
-
-    this.#error = error ?? this.#error
-    this.#stop('ended')
-    await this.storedCopy.commit()
-    await this.#storage.close()
-  }
-
-  #stop(state: EarlyState): void {
-    this.doc.off('update', this.#storeEdit)
-    this.#discardChannel?.close()
-
-    if (this.#state === 'open') {
-      this.#state = state
-      this.events.emit('change')
-    }
-  }
+  // ---- storing edits ----------------------------------------------------------------------------
 
   readonly #storeEdit = (update: Uint8Array): void => {
-    // A Y.Doc cannot refuse a reader's edit, so all that we can do is never to save it.
+    // A Y.Doc cannot refuse a reader's edit. We mark it as `diverged`, so that it is never saved.
     if (this.role === 'read') {
       diverged.add(this.doc)
     } else {
@@ -223,26 +101,115 @@ export class EarlyDocument {
     this.#updateStatus()
   }
 
-  #discard(): void {
-    diverged.add(this.doc)
-    void this.storedCopy.freeze()
-    void this.end(problemError('discarded'))
-  }
-
   #updateStatus(): void {
-    const problem = this.#problem
-    if (this.#state === 'open' && problem !== this.#error?.code) {
-      this.#error = problem && problemError(problem, this.storedCopy.failure)
+    const code = this.#saveErrorCode
+    if (this.#state === 'open' && code !== this.#saveError?.code) {
+      this.#saveError = code === undefined ? undefined : problemError(code, this.storedCopy.failure)
     }
 
     this.events.emit('change')
   }
 
-  get #problem(): 'storage-failed' | 'read-only' | undefined {
+  get #saveErrorCode(): 'storage-failed' | 'read-only' | undefined {
     if (this.storedCopy.hasFailed) {
       return 'storage-failed'
     }
 
     return diverged.has(this.doc) ? 'read-only' : undefined
+  }
+
+  // ---- the handover, in the order of its steps --------------------------------------------------
+
+  /**
+   * A document shuts down when its last handle closes, and the application's handles move to the
+   * successor only later. We therefore open a handle on it, which counts in their place.
+   */
+  setSuccessor(successor: SharedResource<DocumentEvents>): void {
+    this.#successor = successor
+    this.#successorHandle = new OpenHandle(successor)
+  }
+
+  /** Switches to the client's connection to the storage, and closes ours. */
+  async switchToClientStorage(
+    client: Pick<StoredCopyOptions, 'storage' | 'freeStorage'>,
+  ): Promise<void> {
+    await this.storedCopy.moveTo(client)
+    await this.#storage.close()
+  }
+
+  /** The successor must start listening to the Y.Doc synchronously, or edits would be lost. */
+  handOver(): void {
+    this.#stopStoring('handed-over')
+  }
+
+  /** Why the successor has stopped syncing, if it has. It may still be storing edits. */
+  get successorError(): WaypostError | undefined {
+    return this.#successor?.state === 'closed' ? this.#successor.error : undefined
+  }
+
+  /** True if the successor has taken over and then shut down, so that nobody stores edits. */
+  get hasSuccessorShutDown(): boolean {
+    return this.#state === 'handed-over' && this.#successor?.whenReleased !== undefined
+  }
+
+  // ---- ending -----------------------------------------------------------------------------------
+
+  /** Adds a reference, for a handle or for the successor while it loads. */
+  retain(): this {
+    this.#referenceCount++
+    return this
+  }
+
+  /** Drops a reference. Rejects if it was the last one, and an edit exists only in memory. */
+  async release(): Promise<void> {
+    this.#referenceCount--
+    return this.#referenceCount > 0 ? this.storedCopy.commit() : this.#closeLastReference()
+  }
+
+  async #closeLastReference(): Promise<void> {
+    if (this.#state === 'handed-over') {
+      return this.#successorHandle?.close()
+    }
+
+    await Promise.all([this.end(), this.#successorHandle?.close()])
+
+    // If we had ended before, `end()` has not waited for the commit of that earlier call. This one
+    // does. It never rejects, and leaves `saved` at `memory` if the edits could not be stored.
+    await this.storedCopy.commit()
+
+    // Edits that the user has given up, by discarding them or by signing out, are no loss.
+    const isGivenUp = this.#isDiscarded || isVoluntarySignOut(this.#endReason)
+    if (this.saved === 'memory' && !isGivenUp) {
+      throw unsavedEditsError(this.error)
+    }
+  }
+
+  /** Stores the edits so far, and no later ones. */
+  async end(reason?: WaypostError): Promise<void> {
+    if (this.#state !== 'open') {
+      return
+    }
+
+    this.#endReason = reason
+    this.#stopStoring('ended')
+    await this.storedCopy.commit()
+    await this.#storage.close()
+  }
+
+  #discard(): void {
+    this.#isDiscarded = true
+    diverged.add(this.doc)
+    void this.storedCopy.freeze()
+    void this.end(problemError('discarded'))
+  }
+
+  #stopStoring(state: 'handed-over' | 'ended'): void {
+    this.doc.off('update', this.#storeEdit)
+    this.#discardChannel?.close()
+
+    if (this.#state === 'open') {
+      this.#state = state
+      this.events.emit('change')
+    }
   }
 }

@@ -66,7 +66,7 @@ export async function loadFromEarlyDocument(
   early: EarlyDocument,
 ): Promise<LoadedDocument> {
   const { storedCopy, presence, roster } = early
-  await early.moveTo(ports)
+  await early.switchToClientStorage(ports)
 
   const membership = new Membership(ports.suite, access, storedCopy)
   await membership.load(roster, access.creation, await storedCopy.loadConfirmedHash())

@@ -66,7 +66,7 @@ export class SyncedDocument extends DocumentStatus {
     this.#host = host
     this.#replica = replica
     this.#onClosed = onClosed
-    this.members = new MemberList(host, replica, this)
+    this.members = new MemberList(host, replica.membership, this)
     this.#reportedFingerprints = this.#fingerprints
   }
 
@@ -108,7 +108,7 @@ export class SyncedDocument extends DocumentStatus {
     }
 
     if (before.roster !== this.#reportedFingerprints.roster) {
-      this.members.identifyMembers()
+      this.members.directory.identifyMembers()
     }
 
     if (before.status !== this.#reportedFingerprints.status) {
@@ -124,7 +124,7 @@ export class SyncedDocument extends DocumentStatus {
     const problems = `${this.problem} ${this.#replica.logSync.confirmedProblem}`
     const status = `${this.role} ${this.synced} ${this.saved} ${problems} ${this.hasEnded}`
     const { version } = this.#replica.membership.roster
-    const members = `${version} ${this.hasLostAccess} ${this.members.userIdsFingerprint}`
+    const members = `${version} ${this.hasLostAccess} ${this.members.directory.userIdsFingerprint}`
 
     return { status, members, roster: `${version} ${this.synced}` }
   }
