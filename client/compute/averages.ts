@@ -5,14 +5,14 @@
 // A *tag* is the hash of a vector's name, length and compression. Calls with the same tag, on
 // different peers, are averaged together.
 
-import { encodeValues, UNCOMPRESSED } from '../../protocol/compute/averaging/compression.ts'
+import { viewAsBytes } from '../../protocol/compute/averaging/compression.ts'
 import { Averaging } from '../../protocol/compute/averaging/machine.ts'
 import type {
   AveragingEffect,
   AveragingInput,
   Vector,
 } from '../../protocol/compute/averaging/types.ts'
-import { ATTEMPTS_MAX, DATA_BYTES_MAX } from '../../protocol/compute/limits.ts'
+import { AVERAGE_ATTEMPTS_MAX, DATA_BYTES_MAX } from '../../protocol/compute/limits.ts'
 import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import {
@@ -41,7 +41,7 @@ export class Averages {
     host: FeatureHost,
     peers: Peers,
     resource: Resource<ComputeEvents>,
-    clusters: boolean,
+    reportsRoundTrips: boolean,
   ) {
     this.#host = host
     this.#peers = peers
@@ -50,7 +50,7 @@ export class Averages {
     const machine = new Averaging({
       self: peers.self,
       random: Math.random,
-      clusters,
+      reportsRoundTrips,
       linkTo: (peer) => peers.linkTo(peer),
       progressAtMs: () => peers.progressAtMs,
     })
@@ -64,7 +64,7 @@ export class Averages {
       }
     })
 
-    peers.closed.addEventListener('abort', () => this.#runner.stop())
+    peers.closeSignal.addEventListener('abort', () => this.#runner.stop())
   }
 
   async average(values: unknown, options: AverageOptions = {}): Promise<Vector> {
@@ -85,7 +85,7 @@ export class Averages {
     const limits = {
       ...options,
       timeoutMs: options.timeoutMs ?? Infinity,
-      closed: this.#peers.closed,
+      closed: this.#peers.closeSignal,
     }
 
     return within('average', limits, async (signal) => {
@@ -107,15 +107,13 @@ export class Averages {
       signal.addEventListener('abort', () => {
         // If this call has already ended, a later call may be using the same tag, and we must not
         // abort that one.
-        if (this.#calls.get(tag) !== call) {
-          return
+        if (this.#calls.get(tag) === call) {
+          this.#abort(tag, signal.reason)
         }
-
-        this.#calls.delete(tag)
-        this.#runner.dispatch({ kind: 'abort', tag })
       })
 
-      this.#runner.dispatch({ kind: 'average', tag, vector, compress })
+      const compression = compress === false ? 'none' : compress
+      this.#runner.dispatch({ kind: 'average', tag, vector, compression })
       return call.promise
     })
   }
@@ -129,15 +127,21 @@ export class Averages {
         return this.#host.report.dropped(effect.reason)
 
       case 'hash':
-        hashParts(this.#host, encodeValues(effect.vector, UNCOMPRESSED)).then((hash) =>
-          this.#runner.dispatch({ ...effect, kind: 'hashed', hash }),
-        )
+        hashParts(this.#host, viewAsBytes(effect.vector))
+          .then((hash) => this.#runner.dispatch({ ...effect, kind: 'hashed', hash }))
+          .catch((error) => this.#abort(effect.tag, error))
         return
 
       case 'resolve':
       case 'reject':
         return this.#settle(effect)
     }
+  }
+
+  #abort(tag: string, reason: unknown): void {
+    this.#calls.get(tag)?.reject(reason)
+    this.#calls.delete(tag)
+    this.#runner.dispatch({ kind: 'abort', tag })
   }
 
   #settle(effect: Extract<AveragingEffect, { kind: 'resolve' | 'reject' }>): void {
@@ -149,15 +153,23 @@ export class Averages {
     this.#calls.delete(effect.tag)
 
     if (effect.kind === 'reject') {
-      const problem = `average: ${ATTEMPTS_MAX} rounds in a row failed, because peers left or did not answer`
+      const problem = `average: ${AVERAGE_ATTEMPTS_MAX} rounds in a row failed, because peers left or did not answer`
       return call.reject(new WaypostError('peer-unreachable', problem, { hint: 'Call it again.' }))
     }
 
-    this.#resource.emit('round', { name: call.name, ...effect.report })
+    const { roundNumber, peerCount, sentBytes, durationMs, schedule } = effect.report
+    this.#resource.emit('round', {
+      name: call.name,
+      number: roundNumber,
+      peers: peerCount,
+      bytes: sentBytes,
+      ms: durationMs,
+      schedule,
+    })
 
     // A round without peers completes without any I/O. Yield to the event loop, or a training loop
     // would freeze the page and never notice new peers.
-    if (effect.report.peers === 1) {
+    if (peerCount === 1) {
       setTimeout(call.resolve, 0, effect.vector)
     } else {
       call.resolve(effect.vector)

@@ -36,7 +36,7 @@ export class CheckpointStore {
 
   /**
    * Stores a checkpoint. To make room, it evicts the oldest checkpoints of whichever owner uses the
-   * most space.
+   * most space. Callers accept no checkpoint above 16 MiB, so there is always enough to evict.
    */
   async add(bytes: Uint8Array, owner: string, limits: CallOptions): Promise<string> {
     if (bytes.length <= DHT_VALUE_BYTES_MAX) {
@@ -60,6 +60,8 @@ export class CheckpointStore {
         )
         stored.splice(stored.indexOf(evicted), 1)
         await this.#dht.forget(evicted.cid)
+        // `put` may fail, and the list must not go on naming content that is gone.
+        await this.#saveList(stored)
       }
 
       const cid = await this.#dht.put(bytes, limits)
@@ -67,8 +69,7 @@ export class CheckpointStore {
         stored.push({ cid, owner, size: bytes.length })
       }
 
-      const rows = stored.map(({ cid, owner, size }): CheckpointRow => [cid, owner, size])
-      await this.#storage.commit(new Map([['checkpoints', encodeCbor(rows, 'checkpoints')]]))
+      await this.#saveList(stored)
       return cid
     })
   }
@@ -82,6 +83,11 @@ export class CheckpointStore {
     if (first !== undefined) {
       await this.#dht.providers(first.cid)
     }
+  }
+
+  async #saveList(checkpoints: readonly StoredCheckpoint[]): Promise<void> {
+    const rows = checkpoints.map(({ cid, owner, size }): CheckpointRow => [cid, owner, size])
+    await this.#storage.commit(new Map([['checkpoints', encodeCbor(rows, 'checkpoints')]]))
   }
 
   /** Returns the stored checkpoints, oldest first. */

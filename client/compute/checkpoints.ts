@@ -7,8 +7,7 @@
 
 import {
   decodeValues,
-  encodeValues,
-  UNCOMPRESSED,
+  viewAsBytes,
 } from '../../protocol/compute/averaging/compression.ts'
 import type { Vector } from '../../protocol/compute/averaging/types.ts'
 import type { Frame } from '../../protocol/compute/frames.ts'
@@ -33,7 +32,7 @@ import type { Peers } from './peers.ts'
 const CHECKPOINT_REPLICAS = 3
 /**
  * Maximum size of a checkpoint, which is four million values. Three such checkpoints fit on one
- * device. A larger one fails with `too-large`.
+ * device. Saving a larger one fails with `too-large`.
  */
 const CHECKPOINT_BYTES_MAX = 16 * MIB
 /** How long a peer has to fetch a checkpoint before we request a replica from the next peer. */
@@ -47,8 +46,10 @@ const QUEUED_DOWNLOADS_MAX = 8
  */
 const MAGIC = utf8('waypost/float32\n')
 
+type DhtOptions = CallOptions & { readonly signal: AbortSignal }
+
 interface ReplicationRequest {
-  readonly peer: string
+  readonly connectionId: string
   readonly cid: string
   resolve(isStored: boolean): void
 }
@@ -69,19 +70,19 @@ export class Checkpoints {
     this.#dht = getLazyDht(host.waypost)
     this.#store = new CheckpointStore(host.storage, this.#dht)
 
-    peers.onFrame((from, frame) => {
+    peers.onFrame((connectionId, frame) => {
       if (frame.kind === 'replicate') {
-        this.#storeReplicaFor(from, frame.cid)
+        void this.#storeReplicaFor(connectionId, frame.cid)
       } else if (frame.kind === 'replicated') {
-        this.#receiveAnswer(from, frame)
+        this.#receiveAnswer(connectionId, frame)
       }
     })
 
     // A peer that leaves will not answer.
-    peers.onChange((name, isPresent) => {
-      for (const { peer, resolve } of this.#requests) {
-        if (peer === name && !isPresent) {
-          resolve(false)
+    peers.onChange((connectionId, isPresent) => {
+      for (const request of this.#requests) {
+        if (request.connectionId === connectionId && !isPresent) {
+          request.resolve(false)
         }
       }
     })
@@ -91,17 +92,17 @@ export class Checkpoints {
 
   async save(values: unknown, options: CallOptions = {}): Promise<string> {
     checkOptions('save', options, ['timeoutMs', 'signal'])
-    const data = encodeValues(readVector('save', values, CHECKPOINT_BYTES_MAX), UNCOMPRESSED)
+    const data = viewAsBytes(readVector('save', values, CHECKPOINT_BYTES_MAX))
     const bytes = new Writer(MAGIC.length + data.length).bytes(MAGIC).bytes(data).done()
 
-    return this.#withLimits('save', options, async (limits) => {
+    return this.#withLimits('save', options, async (dhtOptions) => {
       // Small content is stored at the edge, so it needs no replicas on peers.
       if (bytes.length <= DHT_VALUE_BYTES_MAX) {
-        return this.#dht.put(bytes, limits)
+        return this.#dht.put(bytes, dhtOptions)
       }
 
-      const cid = await this.#store.add(bytes, this.#host.self.id, limits)
-      await this.#replicateToPeers(cid, limits.signal)
+      const cid = await this.#store.add(bytes, this.#host.self.id, dhtOptions)
+      await this.#replicateToPeers(cid, dhtOptions.signal)
 
       return cid
     })
@@ -114,12 +115,12 @@ export class Checkpoints {
       throw new TypeError('load: the first argument must be a CID that save() returned')
     }
 
-    return this.#withLimits('load', options, async (limits) => {
-      const bytes = await this.#fetch(cid, limits, options.onProgress)
+    return this.#withLimits('load', options, async (dhtOptions) => {
+      const bytes = await this.#fetch(cid, dhtOptions, options.onProgress)
       const data = bytes.subarray(MAGIC.length)
       const valueCount = data.length / Float32Array.BYTES_PER_ELEMENT
 
-      return decodeValues(data, valueCount, UNCOMPRESSED) as Vector
+      return decodeValues(data, valueCount, 'none') as Vector
     })
   }
 
@@ -131,29 +132,41 @@ export class Checkpoints {
   #withLimits<Result>(
     what: string,
     { timeoutMs, signal }: CallOptions,
-    work: (limits: CallOptions & { readonly signal: AbortSignal }) => Promise<Result>,
+    work: (dhtOptions: DhtOptions) => Promise<Result>,
   ): Promise<Result> {
-    const limits = { timeoutMs: timeoutMs ?? Infinity, signal, closed: this.#peers.closed }
-    return within(what, limits, (workSignal) =>
-      work(timeoutMs === undefined ? { signal: workSignal } : { signal: workSignal, timeoutMs }),
-    )
+    const limits = { timeoutMs: timeoutMs ?? Infinity, signal, closed: this.#peers.closeSignal }
+
+    // The DHT needs the caller's timeout too, or it would apply its own default, which may be shorter.
+    const dhtTimeout = timeoutMs === undefined ? {} : { timeoutMs }
+    return within(what, limits, (workSignal) => work({ ...dhtTimeout, signal: workSignal }))
   }
 
-  /** Downloads a checkpoint, and gives up as soon as the content turns out to be too large. */
+  /** Downloads a checkpoint. Throws if the content is anything else. */
   async #fetch(
     cid: string,
-    limits: CallOptions,
+    dhtOptions: DhtOptions,
     onProgress?: Transfer['onProgress'],
   ): Promise<Uint8Array> {
-    const notACheckpoint = () =>
-      new RangeError(`load: ${cid} is not a checkpoint; use a CID that save() returned`)
+    const bytes = await this.#downloadUnlessTooLarge(cid, dhtOptions, onProgress)
+    if (bytes === undefined || !isCheckpoint(bytes)) {
+      throw new RangeError(`load: ${cid} is not a checkpoint; use a CID that save() returned`)
+    }
+
+    return bytes
+  }
+
+  /** Resolves to undefined as soon as the content turns out to be larger than any checkpoint. */
+  async #downloadUnlessTooLarge(
+    cid: string,
+    dhtOptions: DhtOptions,
+    onProgress: Transfer['onProgress'],
+  ): Promise<Uint8Array | undefined> {
     const tooLarge = new AbortController()
-    const signals = limits.signal ? [limits.signal, tooLarge.signal] : [tooLarge.signal]
 
     try {
-      const bytes = await this.#dht.get(cid, {
-        ...limits,
-        signal: AbortSignal.any(signals),
+      return await this.#dht.get(cid, {
+        ...dhtOptions,
+        signal: AbortSignal.any([dhtOptions.signal, tooLarge.signal]),
         onProgress: (fraction, { total = 0 }) => {
           if (total > MAGIC.length + CHECKPOINT_BYTES_MAX) {
             tooLarge.abort()
@@ -162,27 +175,18 @@ export class Checkpoints {
           }
         },
       })
-
-      const hasWholeValues = bytes.length % Float32Array.BYTES_PER_ELEMENT === 0
-      if (!hasWholeValues || !equalBytes(bytes.subarray(0, MAGIC.length), MAGIC)) {
-        throw notACheckpoint()
-      }
-
-      return bytes
     } catch (cause) {
       if (tooLarge.signal.aborted) {
-        throw notACheckpoint()
+        return undefined
       }
 
-      if ((cause as WaypostError).code !== 'peer-unreachable') {
-        throw cause
+      if (cause instanceof WaypostError && cause.code === 'peer-unreachable') {
+        const problem = `load: all peers that hold ${cid} are offline`
+        const hint = 'Try again when one of them is online.'
+        throw new WaypostError('not-found', problem, { cause, hint })
       }
 
-      const hint = 'Try again when one of them is online.'
-      throw new WaypostError('not-found', `load: all peers that hold ${cid} are offline`, {
-        cause,
-        hint,
-      })
+      throw cause
     }
   }
 
@@ -191,27 +195,26 @@ export class Checkpoints {
    * So this rejects only if we got too few replicas, and a peer that failed us is still present.
    */
   async #replicateToPeers(cid: string, signal: AbortSignal): Promise<void> {
-    const candidates = this.#peers.list.map(({ connectionId }) => connectionId)
+    const untried = this.#peers.list.map(({ connectionId }) => connectionId)
     const failed: string[] = []
+    let storedCount = 0
 
-    // The replicas are made in parallel. Each takes the next peer from the shared list, until a
-    // peer has stored the checkpoint or the list is empty.
+    // The replicas are made in parallel. Each tries one peer after another, until one has stored it.
     const makeReplica = async () => {
-      for (let peer = candidates.shift(); peer !== undefined; peer = candidates.shift()) {
-        if (await this.#requestReplica(peer, cid, signal)) {
-          return 'stored'
+      for (let next = untried.shift(); next !== undefined; next = untried.shift()) {
+        if (await this.#requestReplica(next, cid, signal)) {
+          storedCount++
+          return
         }
 
-        failed.push(peer)
+        failed.push(next)
       }
-
-      return 'no-peer-left'
     }
 
-    const outcomes = await Promise.all(Array.from({ length: CHECKPOINT_REPLICAS }, makeReplica))
-    const isPresent = (peer: string) => this.#peers.findPeer(peer) !== undefined
+    await Promise.all(Array.from({ length: CHECKPOINT_REPLICAS }, makeReplica))
 
-    if (outcomes.includes('no-peer-left') && failed.some(isPresent)) {
+    const isPresent = (connectionId: string) => this.#peers.findPeer(connectionId) !== undefined
+    if (storedCount < CHECKPOINT_REPLICAS && failed.some(isPresent)) {
       throw new WaypostError('declined', `save: too few peers stored the checkpoint ${cid}`, {
         hint: 'The checkpoint is stored on this device. Save it again to make more copies.',
       })
@@ -219,62 +222,69 @@ export class Checkpoints {
   }
 
   /** Resolves to false if the peer refuses, leaves, or takes too long. */
-  async #requestReplica(peer: string, cid: string, signal: AbortSignal): Promise<boolean> {
+  async #requestReplica(connectionId: string, cid: string, signal: AbortSignal): Promise<boolean> {
     signal.throwIfAborted()
 
-    if (this.#peers.findPeer(peer) === undefined) {
+    if (this.#peers.findPeer(connectionId) === undefined) {
       return false
     }
 
     const { promise, resolve } = Promise.withResolvers<boolean>()
-    const request = { peer, cid, resolve }
+    const request = { connectionId, cid, resolve }
     signal.addEventListener('abort', () => resolve(false))
     this.#requests.add(request)
-    this.#peers.send(peer, { kind: 'replicate', cid })
+    this.#peers.send(connectionId, { kind: 'replicate', cid })
 
     const isStored = await withDeadline(promise, REPLICATION_TIMEOUT_MS, () => false)
     this.#requests.delete(request)
     return isStored
   }
 
-  #receiveAnswer(from: string, { cid, isStored }: Frame<'replicated'>): void {
+  #receiveAnswer(connectionId: string, { cid, isStored }: Frame<'replicated'>): void {
     for (const request of this.#requests) {
-      if (request.peer === from && request.cid === cid) {
+      if (request.connectionId === connectionId && request.cid === cid) {
         request.resolve(isStored)
       }
     }
   }
 
   /** Downloads and stores a peer's checkpoint, and tells the peer whether that succeeded. */
-  #storeReplicaFor(peer: string, cid: string): void {
+  async #storeReplicaFor(connectionId: string, cid: string): Promise<void> {
     const answer = (isStored: boolean) =>
-      this.#peers.send(peer, { kind: 'replicated', cid, isStored })
+      this.#peers.send(connectionId, { kind: 'replicated', cid, isStored })
 
-    const owner = this.#peers.findPeer(peer)?.id
-    const downloads = this.#downloads.get(peer) ?? new SerialQueue()
+    const owner = this.#peers.findPeer(connectionId)
+    const downloads = this.#downloads.get(connectionId) ?? new SerialQueue()
     if (owner === undefined || downloads.size >= QUEUED_DOWNLOADS_MAX) {
-      return answer(false)
+      answer(false)
+      return
     }
 
-    const store = async (limits: CallOptions) => {
-      const bytes = await this.#fetch(cid, limits)
-      return this.#store.add(bytes, owner, limits)
-    }
+    this.#downloads.set(connectionId, downloads)
 
-    this.#downloads.set(peer, downloads)
-    void downloads
-      .run(() => this.#withLimits('replicate', { timeoutMs: REPLICATION_TIMEOUT_MS }, store))
-      .then(
-        () => answer(true),
-        (error) => {
-          this.#host.report.failure("storing a peer's checkpoint")(error)
-          answer(false)
-        },
-      )
-      .then(() => {
-        if (downloads.size === 0) {
-          this.#downloads.delete(peer)
-        }
-      })
+    try {
+      await downloads.run(() => this.#fetchAndStore(cid, owner.id))
+      answer(true)
+    } catch (error) {
+      this.#host.report.failure("storing a peer's checkpoint")(error)
+      answer(false)
+    } finally {
+      if (downloads.size === 0) {
+        this.#downloads.delete(connectionId)
+      }
+    }
   }
+
+  #fetchAndStore(cid: string, ownerPeerId: string): Promise<string> {
+    const options = { timeoutMs: REPLICATION_TIMEOUT_MS }
+    return this.#withLimits('replicate', options, async (dhtOptions) => {
+      const bytes = await this.#fetch(cid, dhtOptions)
+      return this.#store.add(bytes, ownerPeerId, dhtOptions)
+    })
+  }
+}
+
+function isCheckpoint(bytes: Uint8Array): boolean {
+  const hasWholeValues = bytes.length % Float32Array.BYTES_PER_ELEMENT === 0
+  return hasWholeValues && equalBytes(bytes.subarray(0, MAGIC.length), MAGIC)
 }

@@ -2,9 +2,12 @@
 // store checkpoints.
 
 import { WORKERS_MAX } from '../../protocol/compute/limits.ts'
-import { yieldToChat } from '../connections/index.ts'
+import { yieldToChat as yieldToMessages } from '../connections/index.ts'
 import {
+  type ApplicationRoom,
   checkOptions,
+  type FeatureHost,
+  type OpenHandle,
   getApplicationRoom,
   getFeatureHost,
   type Handle,
@@ -45,76 +48,118 @@ export async function openCompute<Presence extends object>(
   room: Room<Presence>,
   options: ComputeOptions = {},
 ): Promise<Compute> {
-  const access = getApplicationRoom(room, 'openCompute')
-  const { worker, workers, clusters } = readOptions(options)
-  const host = getFeatureHost(access.waypost, 'compute')
+  const applicationRoom = getApplicationRoom(room, 'openCompute')
+  const settings = readOptions(options)
+  const host = getFeatureHost(applicationRoom.waypost, 'compute')
+  const { timeoutMs, signal, worker, workers, clusters } = options
 
-  const create = async (resource: Resource<ComputeEvents>) => {
-    const peers = new Peers(host, access, worker === undefined ? 0 : workers)
-    resource.onEnd = () => peers.close()
-    // While compute is open, its large transfers must not delay the application's messages.
-    yieldToChat(access.waypost, peers.closed)
-
-    const averages = new Averages(host, peers, resource, clusters)
-    const jobs = new Jobs(host, peers, resource)
-    const checkpoints = new Checkpoints(host, peers)
-
-    if (worker !== undefined) {
-      // The pool subscribes to the peers' tasks, and stops when they close.
-      new WorkerPool(peers, worker, workers)
-    }
-
-    peers.onChange(() => resource.emit('peers', peers.list))
-    await peers.greet()
-    return { resource, peers, averages, jobs, checkpoints }
-  }
-
+  // All calls for the same room share one instance, and each gets a handle of its own on it.
   return openHandle(host, {
     title: `compute in '${room.name}'`,
     key: room.name,
     events: ['round', 'peers', 'mismatch'],
-    limits: options,
-    settings: { worker, workers: options.workers, clusters: options.clusters },
+    limits: { timeoutMs, signal },
+    // A later call must pass the same values as the first, or omit them. So these have no defaults.
+    settings: { worker, workers, clusters },
     parent: room,
-    create,
-    api: ({ resource, peers, averages, jobs, checkpoints }, handle) => {
-      const followRoom = () => {
-        if (room.state !== 'closed') {
-          resource.setState(room.state)
-        }
-
-        if (!peers.closed.aborted) {
-          peers.update()
-        }
-      }
-
-      for (const event of ['join', 'leave', 'state'] as const) {
-        handle.addCleanup(room.on(event, followRoom))
-      }
-
-      followRoom()
-
-      const api: Omit<Compute, keyof Handle> = {
-        get peers() {
-          return peers.list
-        },
-        average: (vector, options) =>
-          handle.guard('average', options, (guarded) => averages.average(vector, guarded)),
-        map: (inputs, task, options) =>
-          handle.guard('map', options, (guarded) => jobs.map(inputs, task, guarded)),
-        save: (vector, options) =>
-          handle.guard('save', options, (guarded) => checkpoints.save(vector, guarded)),
-        load: (cid, options) =>
-          handle.guard('load', options, (guarded) => checkpoints.load(cid, guarded)),
-      }
-
-      return api
+    create: (resource) => createInstance(host, applicationRoom, resource, settings),
+    api: (instance, handle) => {
+      followRoom(room, instance, handle)
+      return createHandleApi(instance, handle)
     },
   })
 }
 
+interface Settings {
+  readonly startWorker: ComputeOptions['worker']
+  readonly workersMax: number
+  readonly isClustering: boolean
+}
+
+interface Instance {
+  /** Reports the state and the events to all handles. */
+  readonly resource: Resource<ComputeEvents>
+  readonly peers: Peers
+  readonly averages: Averages
+  readonly jobs: Jobs
+  readonly checkpoints: Checkpoints
+}
+
+async function createInstance(
+  host: FeatureHost,
+  room: ApplicationRoom,
+  resource: Resource<ComputeEvents>,
+  { startWorker, workersMax, isClustering }: Settings,
+): Promise<Instance> {
+  const offeredWorkers = startWorker === undefined ? 0 : workersMax
+  const peers = new Peers(host, room, offeredWorkers)
+  resource.onEnd = () => peers.close()
+
+  // While compute is open, its large transfers must not delay the application's messages.
+  yieldToMessages(room.waypost, peers.closeSignal)
+
+  const averages = new Averages(host, peers, resource, isClustering)
+  const jobs = new Jobs(host, peers, resource)
+  const checkpoints = new Checkpoints(host, peers)
+
+  if (startWorker !== undefined) {
+    // The pool subscribes to the peers' tasks, and stops when they close.
+    new WorkerPool(peers, startWorker, workersMax)
+  }
+
+  peers.onChange(() => resource.emit('peers', peers.list))
+  await peers.greet()
+  return { resource, peers, averages, jobs, checkpoints }
+}
+
+/**
+ * Passes on the room's state and members for as long as this handle is open. Each handle does this
+ * with its own `Room`, because the first caller may close its one while others go on.
+ */
+function followRoom<Presence extends object>(
+  room: Room<Presence>,
+  { resource, peers }: Instance,
+  handle: OpenHandle<ComputeEvents>,
+): void {
+  const update = () => {
+    if (room.state !== 'closed') {
+      resource.setState(room.state)
+    }
+
+    if (!peers.closeSignal.aborted) {
+      peers.update()
+    }
+  }
+
+  for (const event of ['join', 'leave', 'state'] as const) {
+    handle.addCleanup(room.on(event, update))
+  }
+
+  update()
+}
+
+/** `handle.guard` makes each call fail when this handle closes. */
+function createHandleApi(
+  { peers, averages, jobs, checkpoints }: Instance,
+  handle: OpenHandle<ComputeEvents>,
+): Omit<Compute, keyof Handle> {
+  return {
+    get peers() {
+      return peers.list
+    },
+    average: (vector, options) =>
+      handle.guard('average', options, (guarded) => averages.average(vector, guarded)),
+    map: (inputs, task, options) =>
+      handle.guard('map', options, (guarded) => jobs.map(inputs, task, guarded)),
+    save: (vector, options) =>
+      handle.guard('save', options, (guarded) => checkpoints.save(vector, guarded)),
+    load: (cid, options) =>
+      handle.guard('load', options, (guarded) => checkpoints.load(cid, guarded)),
+  }
+}
+
 /** Validates the options, and fills in their defaults. */
-function readOptions(options: ComputeOptions) {
+function readOptions(options: ComputeOptions): Settings {
   checkOptions('openCompute', options, ['worker', 'workers', 'clusters', 'timeoutMs', 'signal'])
 
   const cores = globalThis.navigator?.hardwareConcurrency ?? 2
@@ -133,5 +178,5 @@ function readOptions(options: ComputeOptions) {
     throw new TypeError('openCompute: clusters must be true or false')
   }
 
-  return { worker, workers, clusters }
+  return { startWorker: worker, workersMax: workers, isClustering: clusters }
 }

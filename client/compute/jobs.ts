@@ -59,10 +59,14 @@ export class Jobs {
       throw new TypeError('map: the first argument must be an array, with one input for each task')
     }
 
-    if (typeof task !== 'string' || task.length > NAME_LENGTH_MAX) {
+    if (typeof task !== 'string') {
       throw new TypeError(
         "map: the second argument must be the name of a task in your worker's serve({ … }); code is never sent",
       )
+    }
+
+    if (task.length > NAME_LENGTH_MAX) {
+      throw new TypeError(`map: the name of a task may have at most ${NAME_LENGTH_MAX} characters`)
     }
 
     checkCount('map: copies', copies, PEERS_MAX)
@@ -86,14 +90,14 @@ export class Jobs {
       options.onResult?.(result, info)
     }
 
-    const limits = { ...options, closed: this.#peers.closed, progressAtMs: () => lastResultAtMs }
+    const limits = { ...options, closed: this.#peers.closeSignal, progressAtMs: () => lastResultAtMs }
     return within('map', limits, async (signal) => {
       let saved: SavedResults | undefined
       if (jobName !== undefined) {
         saved = await SavedResults.open(this.#host, { job: jobName, task, copies }, inputs)
       }
 
-      const call = { ...options, task, copies, inputs, signal, onResult }
+      const call = { ...options, taskName: task, copies, inputs, signal, onResult }
       const results = await this.#run(call, saved)
       await saved?.delete()
 

@@ -1,5 +1,4 @@
-// The feature `compute` lets the peers of a room run each other's tasks, and average their vectors.
-// These are the streams on which it exchanges frames with one peer, on behalf of peers.ts.
+// Holds the streams on which the compute feature exchanges frames with one peer.
 //
 // Different kinds of frame use different streams, so that a large vector does not hold up a
 // heartbeat. Each stream carries frames in one direction, and is opened on first use.
@@ -27,7 +26,7 @@ const PEER_STREAMS_MAX = 2 * Object.keys(BANDWIDTH_CLASSES).length
  */
 const STREAM_BY_KIND: Partial<Record<Frame['kind'], StreamName>> = {
   values: 'averages',
-  base: 'data',
+  baseData: 'data',
   task: 'data',
   result: 'data',
   cancelJob: 'data',
@@ -35,7 +34,7 @@ const STREAM_BY_KIND: Partial<Record<Frame['kind'], StreamName>> = {
 }
 /**
  * Maximum number of bytes queued for one peer. If the queue grows beyond this, the peer has stopped
- * reading, so we remove the peer until it greets us again.
+ * reading, and its streams count as broken.
  */
 const UNSENT_BYTES_MAX = 4 * FRAME_BYTES_MAX
 /** The size that each queued frame counts for in addition to its data. */
@@ -44,11 +43,11 @@ const FRAME_OVERHEAD_BYTES = 256
 export interface StreamsOwner {
   /**
    * The first frame of every stream, which tells the peer what room it is for. It also introduces
-   * us, in case the stream arrives before our answer to the peer's greeting.
+   * us, in case the peer has not heard of us yet.
    */
-  readonly hello: Frame
+  readonly firstFrame: Frame
   onFrame(frame: Frame): void
-  /** Frames may have been lost, so the owner must call `reset`. This can be called repeatedly. */
+  /** Frames may have been lost, so the owner must call `destroy`. This can be called repeatedly. */
   onBroken(): void
 }
 
@@ -60,10 +59,8 @@ export class PeerStreams {
   readonly #streams = new Set<WaypostStream>()
   readonly #writers = new Map<StreamName, WritableStreamDefaultWriter<Uint8Array>>()
   #unsentBytes = 0
-  /** Keeps a direct link to the peer open, from the time that we open the stream `averages`. */
-  #link: HeldLink | undefined
-  /** Resolves once `#link` is set, or holding it has failed. */
-  #linkAttempt: Promise<unknown> | undefined
+  #directLink: HeldLink | undefined
+  #isDestroyed = false
 
   constructor(host: FeatureHost, endpoint: Endpoint, owner: StreamsOwner) {
     this.#host = host
@@ -73,11 +70,11 @@ export class PeerStreams {
 
   /** The measured rate of the link, or 0 if it is not known. */
   get rateKbps(): number {
-    return this.#link?.rateKbps ?? 0
+    return this.#directLink?.rateKbps ?? 0
   }
 
   send(frame: Frame): void {
-    this.#write(frame).catch(this.#owner.onBroken)
+    this.#write(frame).catch((error) => this.#onStreamError(error))
   }
 
   /** Reads the frames of an incoming stream until it ends. */
@@ -91,19 +88,12 @@ export class PeerStreams {
     try {
       for await (const frame of frames) {
         // Frames that were already buffered can still come out after a reset.
-        if (this.#streams.has(stream)) {
+        if (!this.#isDestroyed) {
           this.#owner.onFrame(frame)
         }
       }
     } catch (error) {
-      this.#owner.onBroken()
-
-      // A `WaypostError` only says that the stream was reset or that its link was lost.
-      if (error instanceof WireError) {
-        this.#host.report.dropped('malformed')
-      } else if (!(error instanceof WaypostError)) {
-        throw error
-      }
+      this.#onStreamError(error)
     }
   }
 
@@ -112,14 +102,14 @@ export class PeerStreams {
     return [...this.#writers.values()].map((writer) => writer.close())
   }
 
-  /** Resets all streams, which tells the peer that frames may have been lost. */
-  reset(): void {
+  /** Resets all streams, which tells the peer that frames may have been lost. This is final. */
+  destroy(): void {
+    this.#isDestroyed = true
+    this.#directLink?.release()
+
     for (const stream of this.#streams) {
       stream.reset()
     }
-
-    this.#streams.clear()
-    void this.#linkAttempt?.then(() => this.#link?.release())
   }
 
   async #write(frame: Frame): Promise<void> {
@@ -142,15 +132,41 @@ export class PeerStreams {
     this.#streams.add(stream)
     this.#writers.set(name, writer)
 
-    const greeting = writeFrame(writer, this.#owner.hello)
-    Promise.all([greeting, writer.closed]).catch(this.#owner.onBroken)
+    const firstWrite = writeFrame(writer, this.#owner.firstFrame)
+    Promise.all([firstWrite, writer.closed]).catch((error) => this.#onStreamError(error))
 
     if (name === 'averages') {
-      this.#linkAttempt = hold(this.#host.waypost, this.#endpoint).then((link) => {
-        this.#link = link
-      }, this.#host.report.failure('holding a link'))
+      this.#holdDirectLink().catch(this.#host.report.failure('holding a link'))
     }
 
     return writer
+  }
+
+  /**
+   * Peers that average exchange large vectors in every round, so we keep a direct link to them open.
+   * That also measures its rate, by which the rounds are planned.
+   */
+  async #holdDirectLink(): Promise<void> {
+    this.#directLink = await hold(this.#host.waypost, this.#endpoint)
+
+    if (this.#isDestroyed) {
+      this.#directLink.release()
+    }
+  }
+
+  #onStreamError(error: unknown): void {
+    // We have reset the streams ourselves.
+    if (this.#isDestroyed) {
+      return
+    }
+
+    this.#owner.onBroken()
+
+    // A `WaypostError` only says that the stream was reset or that its link was lost.
+    if (error instanceof WireError) {
+      this.#host.report.dropped('malformed')
+    } else if (!(error instanceof WaypostError)) {
+      this.#host.report.failure('exchanging frames with a peer')(error)
+    }
   }
 }

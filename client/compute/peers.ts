@@ -1,9 +1,9 @@
-// *Compute* lets the members of a room share calculations. This file tracks which of them have
-// opened it, and carries the frames between them for the other files in this folder. Members first
-// exchange `hello` frames as ordinary messages. All other frames go on streams (peer-streams.ts).
+// Tracks which members of a room have opened the compute feature, and carries frames between them.
 //
-// A *member* is anyone in the room who may send, and a *peer* is a member whose hello we have
-// received. Peers are identified by their connection ids.
+// A *member* is any other client in the room that may send, and a *peer* is a member that has
+// announced itself to us. Both are identified by their connection ids. Announcements are ordinary
+// messages: a `request` gets a `response`, and a `goodbye` ends the contact. All other frames go on
+// streams (peer-streams.ts).
 
 import type { Link } from '../../protocol/compute/averaging/types.ts'
 import { encodeFrame, type Frame } from '../../protocol/compute/frames.ts'
@@ -29,10 +29,12 @@ import { TaskTracer } from './task-spans.ts'
  * How long `openCompute` waits for members to answer its greeting. Members that have not opened
  * compute never answer.
  */
-const HELLO_WAIT_MS = 1_500
+const GREETING_WAIT_MS = 1_500
 
 /** How long `close` waits for queued frames to be delivered. */
 const FLUSH_WAIT_MS = 5_000
+
+type Purpose = Frame<'announce'>['purpose']
 
 interface Peer {
   readonly endpoint: Endpoint
@@ -43,13 +45,13 @@ interface Peer {
 export class Peers {
   /** Our connection id. */
   readonly self: string
-  readonly room: string
+  readonly roomName: string
   /** The number of workers that we offer. */
   readonly workers: number
   readonly #host: FeatureHost
-  readonly #access: ApplicationRoom
+  readonly #room: ApplicationRoom
   readonly #peers = new Map<string, Peer>()
-  /** The members to whom we have sent a hello that asks for theirs. */
+  /** The members that we have greeted, which is to send them a `request`. */
   readonly #greeted = new Set<string>()
   readonly #frameHandlers: ((from: string, frame: Frame) => void)[] = []
   readonly #changeHandlers: ((peer: string, isPresent: boolean) => void)[] = []
@@ -59,15 +61,15 @@ export class Peers {
   #list: readonly ComputePeer[] = []
   #progressAtMs = 0
 
-  constructor(host: FeatureHost, access: ApplicationRoom, workers: number) {
+  constructor(host: FeatureHost, room: ApplicationRoom, workers: number) {
     this.self = host.self.connectionId
-    this.room = access.name
+    this.roomName = room.name
     this.workers = workers
     this.#host = host
-    this.#access = access
+    this.#room = room
     this.#tracer = new TaskTracer(host)
-    this.#stopReceiving = getRoomRouter(host).add(access.name, {
-      onHello: (from, hello) => this.#receiveHello(from, hello),
+    this.#stopReceiving = getRoomRouter(host).add(room.name, {
+      onAnnouncement: (from, frame) => this.#receiveAnnouncement(from, frame),
       onStream: (from, stream, frames) => this.#acceptStream(from, stream, frames),
       onProgress: () => {
         this.#progressAtMs = nowMs()
@@ -79,9 +81,9 @@ export class Peers {
     // A frozen page runs no code, so it sends a goodbye first to keep other peers from waiting for
     // it. It greets them again when it resumes.
     globalThis.document?.addEventListener('freeze', () => this.#sayGoodbye(), {
-      signal: this.closed,
+      signal: this.closeSignal,
     })
-    this.closed.addEventListener('abort', () => clearInterval(timer))
+    this.closeSignal.addEventListener('abort', () => clearInterval(timer))
   }
 
   /** The current peers. Each change makes a new list. */
@@ -94,8 +96,8 @@ export class Peers {
     return this.#progressAtMs
   }
 
-  /** Fires when compute or its room closes. */
-  get closed(): AbortSignal {
+  /** Aborted as soon as `close` is called. */
+  get closeSignal(): AbortSignal {
     return this.#closing.signal
   }
 
@@ -132,16 +134,16 @@ export class Peers {
    * values for their average.
    */
   async close(): Promise<void> {
-    if (this.closed.aborted) {
+    if (this.closeSignal.aborted) {
       return
     }
 
     const hint = 'Open it again.'
-    this.#closing.abort(new WaypostError('closed', `compute in '${this.room}' is closed`, { hint }))
+    this.#closing.abort(new WaypostError('closed', `compute in '${this.roomName}' is closed`, { hint }))
 
     const closing = [...this.#peers.values()].flatMap(({ streams }) => streams.closeOutgoing())
     const flushed = Promise.allSettled(closing)
-    await withDeadline(flushed, FLUSH_WAIT_MS, () => {})
+    await waitAtMost(flushed, FLUSH_WAIT_MS)
 
     this.#sayGoodbye()
     this.#stopReceiving()
@@ -149,7 +151,7 @@ export class Peers {
 
   // ---- who takes part ---------------------------------------------------------------------------
 
-  /** Resolves when all members have answered, or after `HELLO_WAIT_MS`. */
+  /** Resolves when all members have answered, or after `GREETING_WAIT_MS`. */
   greet(): Promise<void> {
     const { promise, resolve } = Promise.withResolvers<void>()
     const resolveIfAllAnswered = () => {
@@ -162,7 +164,7 @@ export class Peers {
     this.update()
     resolveIfAllAnswered()
 
-    return withDeadline(promise, HELLO_WAIT_MS, () => {})
+    return waitAtMost(promise, GREETING_WAIT_MS)
   }
 
   /** Removes peers that have left the room, and greets new members. */
@@ -183,38 +185,38 @@ export class Peers {
     for (const [connectionId, endpoint] of members) {
       if (!this.#greeted.has(connectionId)) {
         this.#greeted.add(connectionId)
-        this.#sendHello(endpoint, 'request')
+        this.#announce(endpoint, 'request')
       }
     }
   }
 
   get #members(): readonly Endpoint[] {
-    return this.#access.members.filter((endpoint) => !lacks(endpoint, DENIED.send))
+    return this.#room.members.filter(maySend)
   }
 
-  #createHello(type: Frame<'hello'>['type']): Frame {
-    return { kind: 'hello', room: this.room, type, workers: this.workers }
+  #createAnnouncement(purpose: Purpose): Frame {
+    return { kind: 'announce', room: this.roomName, purpose, workerCount: this.workers }
   }
 
-  #sendHello(endpoint: Endpoint, type: Frame<'hello'>['type']): void {
+  #announce(endpoint: Endpoint, purpose: Purpose): void {
     this.#host.peers
-      .send(endpoint, encodeFrame(this.#createHello(type)))
+      .send(endpoint, encodeFrame(this.#createAnnouncement(purpose)))
       .catch((error: WaypostError) => {
         // The next call of `update` greets the member again, unless it has left.
         this.#greeted.delete(endpoint.connectionId)
         if (error.code !== 'peer-unreachable') {
-          this.#host.report.failure('greeting a member')(error)
+          this.#host.report.failure('announcing ourselves to a member')(error)
         }
       })
   }
 
-  #receiveHello({ id, connectionId }: Endpoint, { type, workers }: Frame<'hello'>): void {
+  #receiveAnnouncement({ id, connectionId }: Endpoint, { purpose, workerCount }: Frame<'announce'>): void {
     const endpoint = this.#members.find(
       (member) => member.connectionId === connectionId && member.id === id,
     )
     const known = this.#peers.get(connectionId)
 
-    if (this.closed.aborted) {
+    if (this.closeSignal.aborted) {
       return
     }
 
@@ -222,7 +224,7 @@ export class Peers {
       return this.#host.report.dropped('not-a-member')
     }
 
-    if (type === 'goodbye') {
+    if (purpose === 'goodbye') {
       if (known !== undefined) {
         this.#remove(known)
       }
@@ -235,12 +237,12 @@ export class Peers {
       return this.#host.report.dropped('too-large')
     }
 
-    if (type === 'request') {
-      this.#sendHello(endpoint, 'response')
+    if (purpose === 'request') {
+      this.#announce(endpoint, 'response')
     }
 
     if (known === undefined) {
-      this.#add(endpoint, workers)
+      this.#add(endpoint, workerCount)
     }
   }
 
@@ -248,7 +250,8 @@ export class Peers {
     const { connectionId } = endpoint
     const info = { ...toContact(endpoint), connectionId, workers: Math.min(workers, WORKERS_MAX) }
     const streams = new PeerStreams(this.#host, endpoint, {
-      hello: this.#createHello('response'),
+      // Each stream begins with an announcement too, because that names its room.
+      firstFrame: this.#createAnnouncement('response'),
       onFrame: (frame) => this.#deliver(connectionId, frame),
       onBroken: () => this.#remove(peer),
     })
@@ -260,7 +263,7 @@ export class Peers {
 
   #sayGoodbye(): void {
     for (const peer of [...this.#peers.values()]) {
-      this.#sendHello(peer.endpoint, 'goodbye')
+      this.#announce(peer.endpoint, 'goodbye')
       this.#remove(peer)
     }
   }
@@ -278,14 +281,14 @@ export class Peers {
     this.#peers.delete(connectionId)
     this.#greeted.delete(connectionId)
 
-    peer.streams.reset()
+    peer.streams.destroy()
     this.#tracer.abandonPeer(connectionId)
     this.#notifyChange(connectionId, false)
   }
 
   #notifyChange(connectionId: string, isPresent: boolean): void {
     this.#list = [...this.#peers.values()].map(({ info }) => info)
-    if (!this.closed.aborted) {
+    if (!this.closeSignal.aborted) {
       for (const handler of this.#changeHandlers) {
         handler(connectionId, isPresent)
       }
@@ -323,10 +326,19 @@ export class Peers {
 
   #deliver(from: string, frame: Frame): void {
     this.#tracer.traceReceived(from, frame)
-    if (!this.closed.aborted) {
+    if (!this.closeSignal.aborted) {
       for (const handler of this.#frameHandlers) {
         handler(from, frame)
       }
     }
   }
+}
+
+function maySend(member: Endpoint): boolean {
+  return !lacks(member, DENIED.send)
+}
+
+/** Resolves when the promise does, or after `ms`. */
+async function waitAtMost(promise: Promise<unknown>, ms: number): Promise<void> {
+  await withDeadline(promise, ms, () => undefined)
 }

@@ -1,14 +1,14 @@
 // A client can have compute open in several rooms, but all their messages and streams arrive in one
-// place. Each message is a `hello` frame, and so is the first frame of each stream. A hello names
-// its room, to which this file passes the message or stream.
+// place. Each message is an `announce` frame, and so is the first frame of each stream. That frame
+// names its room, to which this file passes the message or stream.
 
 import { type Frame, tryDecodeFrame } from '../../protocol/compute/frames.ts'
 import { type Endpoint, type FeatureHost, oncePer, type WaypostStream } from '../core/index.ts'
 import { readFrames } from './stream-frames.ts'
 
 export interface RoomReceiver {
-  onHello(from: Endpoint, hello: Frame<'hello'>): void
-  /** `frames` yields the frames that follow the stream's hello. */
+  onAnnouncement(from: Endpoint, announcement: Frame<'announce'>): void
+  /** `frames` yields the frames that follow the stream's announcement. */
   onStream(from: Endpoint, stream: WaypostStream, frames: AsyncIterable<Frame>): Promise<void>
   /** Another chunk of a large frame has arrived. */
   onProgress(): void
@@ -39,11 +39,11 @@ export class RoomRouter {
 
   #routeMessage(from: Endpoint, bytes: Uint8Array): void {
     const frame = tryDecodeFrame(bytes)
-    if (frame?.kind !== 'hello') {
+    if (frame?.kind !== 'announce') {
       return this.#host.report.dropped('malformed')
     }
 
-    this.#receivers.get(frame.room)?.onHello(from, frame)
+    this.#receivers.get(frame.room)?.onAnnouncement(from, frame)
   }
 
   async #routeStream(from: Endpoint, stream: WaypostStream): Promise<void> {
@@ -53,17 +53,17 @@ export class RoomRouter {
 
     // A stream that breaks or is malformed this early is reset, which tells its sender.
     const first = await frames.next().catch(() => undefined)
-    const hello = first?.value
-    if (hello?.kind !== 'hello') {
+    const announcement = first?.value
+    if (announcement?.kind !== 'announce') {
       return stream.reset()
     }
 
-    receiver = this.#receivers.get(hello.room)
+    receiver = this.#receivers.get(announcement.room)
     if (receiver === undefined) {
       return stream.reset()
     }
 
-    receiver.onHello(from, hello)
+    receiver.onAnnouncement(from, announcement)
     await receiver.onStream(from, stream, frames)
   }
 }

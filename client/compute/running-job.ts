@@ -20,7 +20,9 @@ const REASON_LENGTH_MAX = 1_000
 
 /** The checked arguments of `map`. The inputs are encoded as CBOR. */
 export interface JobCall<Result> extends MapOptions<Result> {
-  readonly task: string
+  /** The name of the function that the workers run for each input. */
+  readonly taskName: string
+  /** How many peers must run each task and agree on its result. */
   readonly copies: number
   readonly inputs: readonly Uint8Array[]
   readonly signal: AbortSignal
@@ -37,7 +39,7 @@ export class RunningJob<Result> {
   readonly #results = new Map<number, Result>()
   /**
    * The peers that were assigned tasks. We remember them because they may have left by the time
-   * their results are verified.
+   * their results are verified. The value is undefined for this client itself.
    */
   readonly #assignees = new Map<string, ComputePeer | undefined>()
   readonly #finished = Promise.withResolvers<void>()
@@ -63,11 +65,13 @@ export class RunningJob<Result> {
       this.#addResult(index, data, undefined)
     }
 
+    // The application can abort from within each of its callbacks.
     signal.throwIfAborted()
     onProgress?.(inputs.length === 0 ? 1 : this.#results.size / inputs.length)
+    signal.throwIfAborted()
 
-    const tasks = [...inputs.keys()].filter((index) => !this.#results.has(index))
-    const machine = new Job({ self: this.#peers.self, tasks, copies })
+    const taskIndexes = [...inputs.keys()].filter((index) => !this.#results.has(index))
+    const machine = new Job({ self: this.#peers.self, taskIndexes, copies })
     this.#runner = new MachineRunner(machine, (effect) => {
       try {
         this.#perform(effect)
@@ -105,25 +109,25 @@ export class RunningJob<Result> {
   }
 
   #perform(effect: JobEffect): void {
-    const { task, copies } = this.#call
+    const { taskName, copies } = this.#call
     switch (effect.kind) {
       case 'assign':
         return this.#assign(effect.peer, effect.index)
 
       case 'accept':
         this.#addResult(effect.index, effect.data, this.#assignees.get(effect.peer))
-        return this.#saveAndReportProgress(effect.index, effect.data)
+        return this.#reportProgressAfter(this.#saved?.save(effect.index, effect.data))
 
       // The machine no longer trusts a result that it had accepted.
       case 'revoke':
         this.#results.delete(effect.index)
-        return this.#saveAndReportProgress(effect.index, undefined)
+        return this.#reportProgressAfter(this.#saved?.remove(effect.index))
 
-      // The peer has returned a wrong result.
+      // Another peer has returned a wrong result. The machine never distrusts this client.
       case 'distrust': {
         const from = this.#assignees.get(effect.peer) as ComputePeer
         this.#cancelTasksAt(effect.peer)
-        this.#resource.emit('mismatch', { from, task, index: effect.index })
+        this.#resource.emit('mismatch', { from, task: taskName, index: effect.index })
         return
       }
 
@@ -131,7 +135,7 @@ export class RunningJob<Result> {
         return this.#finished.resolve()
 
       case 'reject':
-        return this.#finished.reject(jobError(effect, task, copies))
+        return this.#finished.reject(jobError(effect, taskName, copies))
     }
   }
 
@@ -142,7 +146,7 @@ export class RunningJob<Result> {
       job: this.id,
       index,
       traceId: crypto.getRandomValues(new Uint8Array(TRACE_ID_BYTES)),
-      name: this.#call.task,
+      name: this.#call.taskName,
       data: this.#call.inputs[index] as Uint8Array,
     })
   }
@@ -157,16 +161,12 @@ export class RunningJob<Result> {
     this.#call.onResult?.(result, { index, from })
   }
 
-  /**
-   * Saves a result, or deletes it if `data` is undefined. Progress is reported only afterwards, so
-   * that it never counts results that a reload would lose.
-   */
-  #saveAndReportProgress(index: number, data: Uint8Array | undefined): void {
+  /** Waits for the change to be saved, so that progress never counts what a reload would lose. */
+  #reportProgressAfter(saving: Promise<void> = Promise.resolve()): void {
     const { inputs, signal, onProgress } = this.#call
     const fraction = this.#results.size / inputs.length
-    const written = this.#saved?.set(index, data) ?? Promise.resolve()
 
-    written
+    saving
       .then(() => (signal.aborted ? undefined : onProgress?.(fraction)))
       .catch(this.#finished.reject)
   }
@@ -174,7 +174,7 @@ export class RunningJob<Result> {
 
 function jobError(
   { why, index, message }: JobEffect & { kind: 'reject' },
-  task: string,
+  taskName: string,
   copies: number,
 ): Error {
   const [text] = message === undefined ? [] : decodeCbor(message)
@@ -182,10 +182,10 @@ function jobError(
 
   switch (why) {
     case 'threw':
-      return new Error(`map: the task '${task}' failed for inputs[${index}]: ${reason}`)
+      return new Error(`map: the task '${taskName}' failed for inputs[${index}]: ${reason}`)
 
     case 'declined':
-      return new WaypostError('declined', `map: cannot run the task '${task}': ${reason}`, {
+      return new WaypostError('declined', `map: cannot run the task '${taskName}': ${reason}`, {
         hint: "Check the name, and that the worker has { type: 'module' } and calls serve({ … }).",
       })
 

@@ -56,11 +56,19 @@ export class SavedResults {
     return new Map(entries.map(([key, data]) => [Number(key.split('/')[2]), data]))
   }
 
+  save(index: number, data: Uint8Array): Promise<void> {
+    return this.#change(index, data)
+  }
+
+  remove(index: number): Promise<void> {
+    return this.#change(index, undefined)
+  }
+
   /**
    * Resolves once the change is on disk. Changes made during a commit are batched into the next
    * one.
    */
-  set(index: number, data: Uint8Array | undefined): Promise<void> {
+  #change(index: number, data: Uint8Array | undefined): Promise<void> {
     // The first change queues a commit, which takes along all changes made before it starts.
     if (this.#changes.size === 0) {
       this.#lastCommit = this.#commits.run(() => {

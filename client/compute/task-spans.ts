@@ -61,6 +61,12 @@ class TaskSpans {
   }
 
   start(peer: string, { job, index, traceId, data }: Frame<'task'>): void {
+    // A faulty peer may send the same task twice.
+    const key = `${peer}/${job}/${index}`
+    if (this.#open.has(key) || this.#open.size >= OPEN_SPANS_MAX) {
+      return
+    }
+
     const span = {
       type: 'task',
       id: traceId,
@@ -68,8 +74,8 @@ class TaskSpans {
       isSender: this.#isSender,
     } as const
     const end = this.#host.report.tracer?.start(span)
-    if (end !== undefined && this.#open.size < OPEN_SPANS_MAX) {
-      this.#open.set(`${peer}/${job}/${index}`, end)
+    if (end !== undefined) {
+      this.#open.set(key, end)
     }
   }
 

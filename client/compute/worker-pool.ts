@@ -12,17 +12,9 @@ import { encodeCbor } from '../../protocol/core/base/cbor.ts'
 import { MachineRunner } from '../core/index.ts'
 import type { NodeWorker } from './api.ts'
 import type { Peers } from './peers.ts'
+import type { TaskRequest, WorkerMessage } from './worker-messages.ts'
 
 const ERROR_LENGTH_MAX = 1_000
-
-/**
- * The messages that `serve` posts. The `waypost` field distinguishes them from the application's
- * own messages.
- */
-type WorkerMessage =
-  | { readonly waypost: 'serving'; readonly names: readonly string[] }
-  | { readonly waypost: 'done'; readonly data: Uint8Array }
-  | { readonly waypost: 'threw'; readonly message: string; readonly stack?: string }
 
 interface Thread {
   readonly worker: Worker | NodeWorker
@@ -61,7 +53,7 @@ export class WorkerPool {
       }
     })
 
-    peers.closed.addEventListener('abort', () => this.#runner.dispatch({ kind: 'close' }))
+    peers.closeSignal.addEventListener('abort', () => this.#runner.dispatch({ kind: 'close' }))
   }
 
   #perform(effect: SchedulerEffect): void {
@@ -105,7 +97,7 @@ export class WorkerPool {
   #run(id: number, { from, name, data }: Task): void {
     const thread = this.#threads.get(id) as Thread
     thread.isRunningOurTask = from === this.#peers.self
-    thread.worker.postMessage({ waypost: 'task', name, data })
+    thread.worker.postMessage({ waypost: 'task', name, data } satisfies TaskRequest)
   }
 
   #receive(id: number, message: WorkerMessage | undefined): void {

@@ -1,11 +1,9 @@
 // `waypost/experimental/compute/worker`: runs tasks inside a Web Worker or a Node worker thread.
 // Peers name a task and send its input, never code.
-//
-// The field `waypost` gives the kind of each message between the worker and the main thread. The
-// worker announces its tasks with `serving`, and answers each `task` with `done` or `threw`.
 
 import { DATA_BYTES_MAX } from '../../protocol/compute/limits.ts'
 import { decodeCbor, encodeCbor } from '../../protocol/core/base/cbor.ts'
+import type { TaskRequest, WorkerMessage } from './worker-messages.ts'
 
 /**
  * `run` is declared as a method, because TypeScript then allows implementations with a narrower
@@ -58,27 +56,47 @@ export function serve(tasks: Tasks): void {
     )
   }
 
+  const post = (message: WorkerMessage, transfer: Transferable[] = []) =>
+    port.postMessage(message, transfer)
+
   port.addEventListener('message', async ({ data: request }) => {
-    if (request?.waypost !== 'task') {
+    if (!isTaskRequest(request)) {
       return
     }
 
     try {
-      const result = await tasks[request.name]?.(decodeCbor(request.data)[0])
-      const data = encodeCbor([result], 'the result')
-      if (data.length > DATA_BYTES_MAX) {
-        throw new RangeError(`the result is larger than ${DATA_BYTES_MAX} bytes`)
-      }
-
-      port.postMessage({ waypost: 'done', data }, [data.buffer])
+      const data = await runTask(tasks, request)
+      post({ waypost: 'done', data }, [data.buffer])
     } catch (error) {
-      port.postMessage({
-        waypost: 'threw',
-        message: String(error),
-        stack: (error as Error | undefined)?.stack,
-      })
+      const stack = (error as Error | undefined)?.stack
+      post({ waypost: 'threw', message: String(error), stack })
     }
   })
 
-  port.postMessage({ waypost: 'serving', names: Object.keys(tasks) })
+  post({ waypost: 'serving', names: Object.keys(tasks) })
+}
+
+/** The application may post messages of its own to the same worker. */
+function isTaskRequest(message: Partial<TaskRequest> | undefined): message is TaskRequest {
+  return message?.waypost === 'task'
+}
+
+/** Resolves to the encoded result. */
+async function runTask(tasks: Tasks, { name, data }: TaskRequest) {
+  // Peers choose the name, so it must not reach inherited methods such as `toString`.
+  if (!Object.hasOwn(tasks, name)) {
+    throw new RangeError(`the worker does not serve '${name}'`)
+  }
+
+  // Our CBOR functions work on lists of values, and `label` names the list in their errors.
+  const label = 'the result'
+  const [input] = decodeCbor(data)
+  const result = await tasks[name]?.(input)
+  const encoded = encodeCbor([result], label)
+
+  if (encoded.length > DATA_BYTES_MAX) {
+    throw new RangeError(`${label} is larger than ${DATA_BYTES_MAX} bytes`)
+  }
+
+  return encoded
 }

@@ -19,7 +19,7 @@ import type { ListedStream, Signal, SignalContent } from '../../protocol/media/s
 import type { Endpoint, FeatureHost, MediaBlockedReason, RoomAccess, To } from '../core/index.ts'
 import { getConnectivity, withCurrentRole, withLowHostPriority } from '../core/internals.ts'
 import { BlockageWatch, diagnoseBlockage } from './blockage.ts'
-import { CallEvents } from './call-events.ts'
+import { CallStreams } from './call-streams.ts'
 import { SignalSender } from './signal-sender.ts'
 import { type Outgoing, OutgoingTracks } from './tracks.ts'
 
@@ -43,17 +43,24 @@ export interface SharedStream {
 /** Calls are numbered, so that a signal of an ended call is not applied to a new one. */
 let lastCallNumber = 0
 
+/** Marks a failure that the peer has caused, by sending something that cannot be applied. */
+class MalformedSignalError extends Error {}
+
+function blamePeer(cause: unknown): never {
+  throw new MalformedSignalError('the peer sent a malformed signal', { cause })
+}
+
 export class Call {
   readonly #endpoint: Endpoint
   readonly #host: FeatureHost
   readonly #machine: CallMachine<Outgoing>
-  readonly #events: CallEvents
+  readonly #streams: CallStreams
   readonly #signals: SignalSender
   readonly #tracks = new OutgoingTracks()
   /** Notices when the call should be connected, but has found no path for too long. */
   readonly #blockageWatch = new BlockageWatch(
     () => this.#findBlockedReason(),
-    (blockage) => this.#events.setBlockage(blockage),
+    () => this.#streams.emitPendingEvents(),
   )
   /** Undefined until we have its configuration, and after the call has closed. */
   #connection: RTCPeerConnection | undefined
@@ -62,7 +69,7 @@ export class Call {
   constructor(endpoint: Endpoint, host: FeatureHost) {
     this.#endpoint = endpoint
     this.#host = host
-    this.#events = new CallEvents(endpoint, host)
+    this.#streams = new CallStreams(endpoint, host, () => this.#blockageWatch.current)
     this.#signals = new SignalSender(endpoint, host)
     this.#machine = new CallMachine({
       number: ++lastCallNumber,
@@ -70,10 +77,9 @@ export class Call {
       isPolite: host.self.connectionId < endpoint.connectionId,
     })
 
-    // The machine runs one operation at a time, and creating the connection counts as the first.
     void this.#open()
       .catch(host.report.failure('starting a call'))
-      .then(() => this.#dispatch({ kind: 'finished' }))
+      .then(() => this.#dispatch({ kind: 'openingSettled' }))
   }
 
   get status(): CallStatus {
@@ -88,24 +94,24 @@ export class Call {
   }
 
   get isActive(): boolean {
-    return !this.#tracks.isEmpty || this.#events.isReceiving
+    return !this.#tracks.isEmpty || this.#streams.isReceiving
   }
 
   /** True if the endpoint has left all the rooms for which this call was made. */
   get hasPeerLeft(): boolean {
-    return this.#events.hasLeft
+    return this.#streams.hasLeft
   }
 
   /**
    * Sets the streams to send, with their current tracks. `receiverCount` is the total number of
-   * endpoints that we send to.
+   * endpoints that we send to, which share our upload rate.
    */
   setStreams(shared: ReadonlyMap<MediaStream, SharedStream>, receiverCount: number): void {
-    this.#events.setOurStreams([...shared.values()].map(toListedStream))
+    this.#streams.setOurStreams([...shared.values()].map(toListedStream))
     this.#watchBlockage()
 
-    const streams = { streams: [...shared.keys()], receiverCount }
-    this.#dispatch({ kind: 'streamsChanged', streams })
+    const outgoing = { streams: [...shared.keys()], receiverCount }
+    this.#dispatch({ kind: 'streamsChanged', outgoing })
   }
 
   /** Returns `superseded` if the endpoint has begun a new call, which needs a new one of ours. */
@@ -125,8 +131,8 @@ export class Call {
   }
 
   /** Emits the events that were waiting for the endpoint to appear in a room. */
-  announce(): void {
-    this.#events.announce()
+  emitPendingEvents(): void {
+    this.#streams.emitPendingEvents()
   }
 
   onNetworkChanged(): void {
@@ -134,16 +140,16 @@ export class Call {
   }
 
   onLinkRestored(): void {
-    this.#dispatch({ kind: 'linkReturned' })
+    this.#dispatch({ kind: 'linkRestored' })
   }
 
   close(): void {
     this.#isClosed = true
     this.#signals.close()
-    this.#clearBlockage()
+    this.#blockageWatch.clear()
     this.#connection?.close()
     this.#connection = undefined
-    this.#events.close()
+    this.#streams.close()
   }
 
   // ---- the RTCPeerConnection --------------------------------------------------------------------
@@ -172,7 +178,7 @@ export class Call {
       // after all. Restart the timeout, so that a call that still cannot connect gets a fresh
       // diagnosis.
       if (this.#blockageWatch.current?.reason === 'no-answer') {
-        this.#clearBlockage()
+        this.#blockageWatch.clear()
       }
 
       this.#watchBlockage()
@@ -181,7 +187,7 @@ export class Call {
 
     connection.ontrack = ({ streams }) => {
       for (const stream of streams) {
-        this.#events.addRemoteStream(stream)
+        this.#streams.addRemoteStream(stream)
       }
     }
 
@@ -208,14 +214,20 @@ export class Call {
       return
     }
 
-    if (effect.kind === 'resendOffer') {
-      this.#sendDescription(connection)
-    } else if (effect.kind === 'offer') {
-      void this.#offer(connection)
-    } else {
-      void this.#runOperation(connection, effect.operation)
-        .catch((error) => this.#reportFailure(effect.operation, error))
-        .then(() => this.#dispatch({ kind: 'finished' }))
+    switch (effect.kind) {
+      case 'resendOffer':
+        return this.#sendDescription(connection)
+
+      case 'offer':
+        // An offer need not wait for the machine's queue of operations, as the browser orders it.
+        void this.#offer(connection)
+        return
+
+      case 'start':
+        void this.#runOperation(connection, effect.operation)
+          .catch((error) => this.#reportFailure(error))
+          .then(() => this.#dispatch({ kind: 'operationSettled' }))
+        return
     }
   }
 
@@ -238,18 +250,18 @@ export class Call {
   ): Promise<void> {
     switch (operation.kind) {
       case 'updateTracks':
-        return this.#tracks.update(connection, operation.streams)
+        return this.#tracks.update(connection, operation.outgoing)
 
       case 'addCandidate':
-        return connection.addIceCandidate(operation.candidate)
+        return this.#addCandidate(connection, operation)
 
       case 'acceptAnswer':
-        this.#setTheirStreams(operation.streams)
-        return connection.setRemoteDescription(operation.description)
+        this.#setTheirStreams(operation.theirStreams)
+        return connection.setRemoteDescription(operation.description).catch(blamePeer)
 
       case 'answer': {
-        const { streams, description, needsNewConnection } = operation
-        this.#setTheirStreams(streams)
+        const { theirStreams, description, needsNewConnection } = operation
+        this.#setTheirStreams(theirStreams)
         return needsNewConnection
           ? this.#answerOnNewConnection(connection, description)
           : this.#answer(connection, description)
@@ -265,23 +277,42 @@ export class Call {
     }
   }
 
-  #reportFailure(operation: Operation<Outgoing>, error: unknown): void {
-    if (operation.kind === 'addCandidate' && operation.mayFail) {
+  #reportFailure(error: unknown): void {
+    // Closing the call makes a running operation fail, which is nobody's fault.
+    if (this.#isClosed) {
       return
     }
 
-    const isFromPeer = 'description' in operation || 'candidate' in operation
-    if (isFromPeer) {
+    if (error instanceof MalformedSignalError) {
       this.#host.report.dropped('malformed')
     } else {
       this.#host.report.failure('updating a call')(error)
     }
   }
 
+  async #addCandidate(
+    connection: RTCPeerConnection,
+    { candidate, mayFail }: Extract<Operation<Outgoing>, { kind: 'addCandidate' }>,
+  ): Promise<void> {
+    try {
+      await connection.addIceCandidate(candidate)
+    } catch (error) {
+      // A candidate may fail if it belongs to an offer that we have ignored.
+      if (!mayFail) {
+        blamePeer(error)
+      }
+    }
+  }
+
   async #answer(connection: RTCPeerConnection, offer: RTCSessionDescriptionInit): Promise<void> {
-    // Keep our DTLS role, which Firefox might otherwise change when it answers an ICE restart.
-    const sdp = withCurrentRole(offer.sdp ?? '', connection)
-    await connection.setRemoteDescription({ type: 'offer', sdp })
+    try {
+      // Keep our DTLS role, which Firefox might otherwise change when it answers an ICE restart.
+      const sdp = withCurrentRole(offer.sdp ?? '', connection)
+      await connection.setRemoteDescription({ type: 'offer', sdp })
+    } catch (error) {
+      blamePeer(error)
+    }
+
     await connection.setLocalDescription()
     this.#sendDescription(connection)
   }
@@ -299,7 +330,12 @@ export class Call {
   }
 
   #setTheirStreams(streams: readonly ListedStream[]): void {
-    this.#events.setTheirStreams(streams)
+    try {
+      this.#streams.setTheirStreams(streams)
+    } catch (error) {
+      blamePeer(error)
+    }
+
     this.#watchBlockage()
   }
 
@@ -307,13 +343,12 @@ export class Call {
     this.#watchBlockage()
 
     if (localDescription !== null) {
-      this.#sendSignal({ description: localDescription.toJSON(), streams: this.#events.ourStreams })
+      this.#sendSignal({ description: localDescription.toJSON(), streams: this.#streams.ourStreams })
     }
   }
 
   #sendSignal(content: SignalContent): void {
-    // The machine adds the numbers of our call and of the endpoint's.
-    const signal = this.#machine.address(content)
+    const signal = this.#machine.withCallNumbers(content)
 
     // `withLowHostPriority` works around a problem with ICE restarts between Firefox and Chromium.
     this.#signals.send(utf8(withLowHostPriority(JSON.stringify(signal))))
@@ -326,16 +361,11 @@ export class Call {
    * open after the last stream has been removed, but a call without streams is never reported.
    */
   #watchBlockage(): void {
-    if (!this.#events.hasStreams || this.#connection?.connectionState === 'connected') {
-      this.#clearBlockage()
+    if (!this.#streams.hasStreams || this.#connection?.connectionState === 'connected') {
+      this.#blockageWatch.clear()
     } else if (this.#connection?.localDescription) {
       this.#blockageWatch.start()
     }
-  }
-
-  #clearBlockage(): void {
-    this.#blockageWatch.clear()
-    this.#events.clearBlockage()
   }
 
   #findBlockedReason(): MediaBlockedReason {
@@ -355,8 +385,10 @@ function toSnapshot(connection: RTCPeerConnection): ConnectionSnapshot {
   return { signalingState, connectionState, hasRemoteDescription: remoteDescription !== null }
 }
 
-/** Checks only `from`, the call's number. The browser checks the rest when it applies it. */
+/** Checks only what the machine relies on. The browser checks the rest when it applies it. */
 function decodeSignal(bytes: Uint8Array): Signal | undefined {
   const signal: Signal | undefined = unlessThrown(() => JSON.parse(new TextDecoder().decode(bytes)))
-  return Number.isSafeInteger(signal?.from) ? signal : undefined
+  const hasCallNumber = Number.isSafeInteger(signal?.from)
+
+  return hasCallNumber && signal?.description !== null ? signal : undefined
 }

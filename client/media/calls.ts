@@ -79,7 +79,7 @@ export class Calls {
   }
 
   receive(from: Endpoint, bytes: Uint8Array): void {
-    if (this.#mayCall(from)) {
+    if (this.#acceptsSignalsFrom(from)) {
       return this.#deliver(from, bytes)
     }
 
@@ -91,7 +91,7 @@ export class Calls {
   }
 
   #deliver(from: Endpoint, bytes: Uint8Array): void {
-    const call = this.#getCall(from)
+    const call = this.#findOrStartCall(from)
     if (call.receive(bytes) !== 'superseded') {
       return
     }
@@ -101,59 +101,67 @@ export class Calls {
       return this.#host.report.dropped('rate-limited')
     }
 
-    // End the old call, let `updateCalls` add our streams to a new one, and pass it the signal.
     this.#end(from.connectionId, call)
-    this.updateCalls()
+    this.#distributeStreams()
+
+    // This is the new call's first signal, so it cannot supersede that call again.
     this.receive(from, bytes)
   }
 
   /**
-   * Returns true if we accept signals from this endpoint. Our answer would reveal our IP addresses,
-   * so only a member with the right `send` may start a call. Any member may answer one of ours.
+   * Our answer would reveal our IP addresses, so only a member with the right `send` may start a
+   * call. Any member may answer one of ours.
    *
    * We compare the peer id too, because that is the only id that a link proves. A stranger could
    * otherwise claim a member's connection id before the member arrives, and leave signals that we
    * would later apply to that member's call.
    */
-  #mayCall({ id, connectionId }: Endpoint): boolean {
+  #acceptsSignalsFrom({ id, connectionId }: Endpoint): boolean {
     const hasCall = this.#calls.has(connectionId)
     return this.#findMemberships(connectionId).some(
       (member) => member.id === id && (hasCall || !lacks(member, DENIED.send)),
     )
   }
 
-  /** Returns the endpoint as each of the application's rooms that it is in describes it. */
+  /** Returns the endpoint's member entry from each of the application's rooms. */
   #findMemberships(connectionId: string): Endpoint[] {
     return getRooms(this.#host).all.flatMap(({ members }) =>
       members.filter((member) => member.connectionId === connectionId),
     )
   }
 
-  /**
-   * Sends each member the streams that are meant for it, and ends the calls with members who have
-   * left.
-   */
+  /** Call this whenever streams, tracks or members have changed. */
   updateCalls(): void {
-    const receivers = this.#findReceivers()
-    for (const { endpoint, streams } of receivers.values()) {
-      this.#getCall(endpoint).setStreams(streams, receivers.size)
-    }
+    this.#distributeStreams()
 
     for (const [connectionId, call] of this.#calls) {
-      if (!receivers.has(connectionId)) {
-        // We have nothing for this endpoint, but the call stays, because it may be sending to us.
-        call.setStreams(new Map(), receivers.size)
-      }
-
       const isInNoRoom = this.#findMemberships(connectionId).length === 0
       if (call.hasPeerLeft || isInNoRoom) {
         this.#end(connectionId, call)
       } else {
-        call.announce()
+        // An event such as `media` may have been waiting for the endpoint to appear in a room.
+        call.emitPendingEvents()
       }
     }
 
     this.#deliverEarlySignals()
+  }
+
+  /** Gives each call the streams that are meant for its endpoint, and starts the missing calls. */
+  #distributeStreams(): void {
+    const receivers = this.#findReceivers()
+    // All receivers share our upload rate, so their number decides each call's video quality.
+    const receiverCount = receivers.size
+
+    for (const { endpoint } of receivers.values()) {
+      this.#findOrStartCall(endpoint)
+    }
+
+    // A call for which we have no streams stays, because its endpoint may be sending to us.
+    for (const [connectionId, call] of this.#calls) {
+      const streams = receivers.get(connectionId)?.streams ?? new Map()
+      call.setStreams(streams, receiverCount)
+    }
   }
 
   /** Returns the endpoints that should receive any of our streams, by connection id. */
@@ -179,7 +187,7 @@ export class Calls {
   }
 
   #deliverEarlySignals(): void {
-    const released = this.#earlySignals.release((from) => this.#mayCall(from), nowMs())
+    const released = this.#earlySignals.release((from) => this.#acceptsSignalsFrom(from), nowMs())
     for (const { from, bytes } of released) {
       this.receive(from, bytes)
     }
@@ -192,7 +200,7 @@ export class Calls {
     }
   }
 
-  #getCall(endpoint: Endpoint): Call {
+  #findOrStartCall(endpoint: Endpoint): Call {
     const call = this.#calls.get(endpoint.connectionId) ?? new Call(endpoint, this.#host)
     this.#calls.set(endpoint.connectionId, call)
     return call
@@ -206,6 +214,8 @@ export class Calls {
 
 /** A recipient without a connection id stands for all endpoints of that peer or user. */
 function matchesRecipient(endpoint: Endpoint, to: To): boolean {
-  const { connectionId = endpoint.connectionId } = parseRecipient(to)
-  return connectionId === endpoint.connectionId && belongsTo(endpoint, to)
+  const { connectionId } = parseRecipient(to)
+  const isSameConnection = connectionId === undefined || connectionId === endpoint.connectionId
+
+  return isSameConnection && belongsTo(endpoint, to)
 }

@@ -108,9 +108,13 @@ async function replaceOrRemoveTracks(
       (track) => track.kind === sender.track?.kind && !isBeingSent(track, senders),
     )
 
-    // If the browser refuses, the track gets a new sender.
+    // If the browser refuses, for whatever reason, the track gets a new sender instead.
     if (replacement !== undefined) {
       await sender.replaceTrack(replacement).catch(() => {})
+    }
+
+    if (connection.signalingState === 'closed') {
+      return
     }
 
     const isReplaced = sender.track === replacement

@@ -6,7 +6,7 @@
 // up its own (W3C WebRTC, "perfect negotiation").
 //
 // Changes to a connection are asynchronous and must not overlap. So the machine queues its work,
-// starts one *operation* at a time, and waits for the input `finished`.
+// starts one *operation* at a time, and waits for the input `operationSettled`.
 //
 // A call can end on one side while the other still has it, because a peer that has lost the edge is
 // removed from the room without knowing it. Its old connection cannot negotiate with our new one.
@@ -23,23 +23,25 @@ export interface ConnectionSnapshot {
   readonly hasRemoteDescription: boolean
 }
 
-/** `Streams` is the host's description of what to send, which the machine only passes back. */
-export type CallInput<Streams> =
-  /** The host has created its connection, or an operation has ended, successfully or not. */
-  | { readonly kind: 'finished' }
+/** `Outgoing` is the host's description of what to send, which the machine only passes back. */
+export type CallInput<Outgoing> =
+  /** The host has created its connection, or has failed to. No operation starts before this. */
+  | { readonly kind: 'openingSettled' }
+  /** The current operation has ended, successfully or not. */
+  | { readonly kind: 'operationSettled' }
   | { readonly kind: 'signal'; readonly signal: Signal }
-  | { readonly kind: 'streamsChanged'; readonly streams: Streams }
+  | { readonly kind: 'streamsChanged'; readonly outgoing: Outgoing }
   | { readonly kind: 'negotiationNeeded' }
   /** The effect `offer` has ended, successfully or not. */
   | { readonly kind: 'offerSettled' }
   | { readonly kind: 'connectionStateChanged' }
   | { readonly kind: 'networkChanged' }
   /** The link that carries the signals works again. Those sent in the meantime are lost. */
-  | { readonly kind: 'linkReturned' }
+  | { readonly kind: 'linkRestored' }
 
 /** An asynchronous change to the connection. */
-export type Operation<Streams> =
-  | { readonly kind: 'updateTracks'; readonly streams: Streams }
+export type Operation<Outgoing> =
+  | { readonly kind: 'updateTracks'; readonly outgoing: Outgoing }
   /** `mayFail` means that the candidate may belong to an offer that we have ignored. */
   | { readonly kind: 'addCandidate'; readonly candidate: object; readonly mayFail: boolean }
   | ({ readonly kind: 'acceptAnswer' } & RemoteDescription)
@@ -51,11 +53,11 @@ export type Operation<Streams> =
 
 export interface RemoteDescription {
   readonly description: Description
-  readonly streams: readonly ListedStream[]
+  readonly theirStreams: readonly ListedStream[]
 }
 
-export type CallEffect<Streams> =
-  | { readonly kind: 'start'; readonly operation: Operation<Streams> }
+export type CallEffect<Outgoing> =
+  | { readonly kind: 'start'; readonly operation: Operation<Outgoing> }
   /** Create an offer and send it. The browser orders this among the operations by itself. */
   | { readonly kind: 'offer' }
   | { readonly kind: 'resendOffer' }
@@ -63,9 +65,9 @@ export type CallEffect<Streams> =
   | { readonly kind: 'introduce' }
 
 /** Work that waits its turn. What it leads to depends on the connection's state at that time. */
-type Task<Streams> =
-  | Extract<CallInput<Streams>, { kind: 'signal' | 'streamsChanged' }>
-  | { readonly kind: 'reconnect' }
+type Task<Outgoing> =
+  | Extract<CallInput<Outgoing>, { kind: 'signal' | 'streamsChanged' }>
+  | { readonly kind: 'reconnectUnlessConnected' }
 
 export interface CallOptions {
   /** Higher than the number of every earlier call of this endpoint. */
@@ -74,13 +76,12 @@ export interface CallOptions {
   readonly isPolite: boolean
 }
 
-export class CallMachine<Streams> {
+export class CallMachine<Outgoing> {
   readonly #ourCallNumber: number
   readonly #isPolite: boolean
-  readonly #tasks: Task<Streams>[] = []
+  readonly #tasks: Task<Outgoing>[] = []
   #theirCallNumber: number | undefined
-  /** True while an operation runs, and at first while the host creates its connection. */
-  #isBusy = true
+  #state: 'opening' | 'idle' | 'operating' = 'opening'
   #isOffering = false
   /** True if the other side's latest description was an offer that we ignored. */
   #hasIgnoredOffer = false
@@ -92,9 +93,9 @@ export class CallMachine<Streams> {
 
   /** `connection` is undefined if the host has none yet, or no longer. */
   receive(
-    input: CallInput<Streams>,
+    input: CallInput<Outgoing>,
     connection: ConnectionSnapshot | undefined,
-  ): CallEffect<Streams>[] {
+  ): CallEffect<Outgoing>[] {
     const effects = this.#handle(input, connection)
 
     const operation = this.#takeOperation(connection)
@@ -102,22 +103,23 @@ export class CallMachine<Streams> {
   }
 
   /** True if the other side has begun a new call, which needs a new machine and connection. */
-  isSupersededBy(signal: Signal): boolean {
-    return this.#theirCallNumber !== undefined && signal.from > this.#theirCallNumber
+  isSupersededBy({ from: senderCallNumber }: Signal): boolean {
+    return this.#theirCallNumber !== undefined && senderCallNumber > this.#theirCallNumber
   }
 
   /** Adds the numbers of both calls to a signal that we are about to send. */
-  address(content: SignalContent): Signal {
+  withCallNumbers(content: SignalContent): Signal {
     return { ...content, from: this.#ourCallNumber, to: this.#theirCallNumber }
   }
 
   #handle(
-    input: CallInput<Streams>,
+    input: CallInput<Outgoing>,
     connection: ConnectionSnapshot | undefined,
-  ): CallEffect<Streams>[] {
+  ): CallEffect<Outgoing>[] {
     switch (input.kind) {
-      case 'finished':
-        this.#isBusy = false
+      case 'openingSettled':
+      case 'operationSettled':
+        this.#state = 'idle'
         return []
 
       case 'signal':
@@ -140,10 +142,12 @@ export class CallMachine<Streams> {
         return []
 
       case 'networkChanged':
-        this.#tasks.push({ kind: 'reconnect' })
+        // This hurries a call that has no path. One that is connected may well stay so, and
+        // reconnects only when its state changes.
+        this.#tasks.push({ kind: 'reconnectUnlessConnected' })
         return []
 
-      case 'linkReturned':
+      case 'linkRestored':
         // Our offer or its answer may have been lost, and so may a request to restart ICE.
         if (connection?.signalingState === 'have-local-offer') {
           return [{ kind: 'resendOffer' }]
@@ -154,13 +158,14 @@ export class CallMachine<Streams> {
     }
   }
 
-  #receiveSignal(signal: Signal): CallEffect<Streams>[] {
-    const isForEndedCall = signal.to !== undefined && signal.to !== this.#ourCallNumber
+  #receiveSignal(signal: Signal): CallEffect<Outgoing>[] {
+    const { from: senderCallNumber, to: receiverCallNumber } = signal
+    const isForEndedCall = receiverCallNumber !== undefined && receiverCallNumber !== this.#ourCallNumber
     if (isForEndedCall) {
       return [{ kind: 'introduce' }]
     }
 
-    this.#theirCallNumber ??= signal.from
+    this.#theirCallNumber ??= senderCallNumber
     this.#tasks.push({ kind: 'signal', signal })
     return []
   }
@@ -168,13 +173,13 @@ export class CallMachine<Streams> {
   #reconnectIfLost(connection: ConnectionSnapshot | undefined): void {
     const state = connection?.connectionState
     if (state === 'disconnected' || state === 'failed') {
-      this.#tasks.push({ kind: 'reconnect' })
+      this.#tasks.push({ kind: 'reconnectUnlessConnected' })
     }
   }
 
   /** Works through the tasks until one of them needs an operation. */
-  #takeOperation(connection: ConnectionSnapshot | undefined): Operation<Streams> | undefined {
-    while (!this.#isBusy) {
+  #takeOperation(connection: ConnectionSnapshot | undefined): Operation<Outgoing> | undefined {
+    while (this.#state === 'idle') {
       const task = this.#tasks.shift()
       if (task === undefined) {
         break
@@ -183,7 +188,7 @@ export class CallMachine<Streams> {
       // Without a connection, the call has failed to start or has ended, and tasks are discarded.
       const operation = connection && this.#chooseOperation(task, connection)
       if (operation !== undefined) {
-        this.#isBusy = true
+        this.#state = 'operating'
         return operation
       }
     }
@@ -192,17 +197,17 @@ export class CallMachine<Streams> {
   }
 
   #chooseOperation(
-    task: Task<Streams>,
+    task: Task<Outgoing>,
     connection: ConnectionSnapshot,
-  ): Operation<Streams> | undefined {
+  ): Operation<Outgoing> | undefined {
     switch (task.kind) {
       case 'streamsChanged':
-        return { kind: 'updateTracks', streams: task.streams }
+        return { kind: 'updateTracks', outgoing: task.outgoing }
 
       case 'signal':
         return this.#chooseOperationForSignal(task.signal, connection)
 
-      case 'reconnect':
+      case 'reconnectUnlessConnected':
         if (connection.connectionState === 'connected') {
           return undefined
         }
@@ -217,8 +222,8 @@ export class CallMachine<Streams> {
   #chooseOperationForSignal(
     signal: Signal,
     connection: ConnectionSnapshot,
-  ): Operation<Streams> | undefined {
-    const { description, candidate, needsIceRestart, streams = [] } = signal
+  ): Operation<Outgoing> | undefined {
+    const { description, candidate, needsIceRestart, streams: theirStreams = [] } = signal
 
     if (needsIceRestart && !this.#isPolite) {
       return { kind: 'restartIce' }
@@ -234,9 +239,8 @@ export class CallMachine<Streams> {
 
     this.#hasIgnoredOffer = false
 
-    // A peer can send null here, which the host then reports as malformed.
-    if (description?.type !== 'offer') {
-      return { kind: 'acceptAnswer', description, streams }
+    if (description.type !== 'offer') {
+      return { kind: 'acceptAnswer', description, theirStreams }
     }
 
     const isCollision = this.#isOffering || connection.signalingState !== 'stable'
@@ -253,6 +257,6 @@ export class CallMachine<Streams> {
       this.#isOffering = false
     }
 
-    return { kind: 'answer', description, streams, needsNewConnection }
+    return { kind: 'answer', description, theirStreams, needsNewConnection }
   }
 }

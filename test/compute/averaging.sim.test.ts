@@ -6,7 +6,7 @@ import { distinct, randomVector, roundsToLearn, withLosses } from './scenarios.t
 import { AveragingWorld, type Outcome } from './world.ts'
 
 const filled = (value: number, length = 100) => new Float32Array(length).fill(value)
-const sizes = (outcomes: readonly Outcome[]) => outcomes.map(({ peers }) => peers)
+const sizes = (outcomes: readonly Outcome[]) => outcomes.map(({ peerCount }) => peerCount)
 const farthest = ({ vector }: Outcome, value: number) =>
   Math.max(...vector.map((each) => Math.abs(each - value)))
 
@@ -38,7 +38,7 @@ it('uses the ring schedule when that avoids relayed links, and finishes sooner t
 
   expect(distinct(ring)).toBe(1)
   expect(new Set(ring[0]?.vector)).toEqual(new Set([1.5]))
-  expect(ring[0]!.ms).toBeLessThan(butterfly[0]!.ms)
+  expect(ring[0]!.durationMs).toBeLessThan(butterfly[0]!.durationMs)
 })
 
 it.each([
@@ -96,7 +96,7 @@ it('gives a new peer the previous average, and ignores its first vector', () => 
   sim.world.runs(500)
   const [outcome] = sim.round(() => filled(6), sim.all.slice(0, 3))
   sim.world.runs(2_000)
-  expect(newcomer.outcomes).toMatchObject([{ number: 2, peers: 4, vector: outcome!.vector }])
+  expect(newcomer.outcomes).toMatchObject([{ roundNumber: 2, peerCount: 4, vector: outcome!.vector }])
   expect(farthest(outcome!, 6)).toBeLessThan(0.01)
 })
 
@@ -107,7 +107,7 @@ it('makes a new peer reject a forged average and load it from another peer', () 
 
   for (const node of sim.all) {
     node.tamper = (frame) =>
-      frame.kind === 'base' && forged++ === 0 ? { ...frame, data: new Uint8Array(400) } : frame
+      frame.kind === 'baseData' && forged++ === 0 ? { ...frame, data: new Uint8Array(400) } : frame
   }
 
   const newcomer = sim.add()
@@ -138,7 +138,7 @@ it('keeps an exact round waiting on a slow connection for as long as data arrive
     })
   }
 
-  expect(sim.round((_, i) => filled(i))).toMatchObject([{ peers: 2 }, { peers: 2 }])
+  expect(sim.round((_, i) => filled(i))).toMatchObject([{ peerCount: 2 }, { peerCount: 2 }])
 })
 
 it("keeps the previous average for a silent owner's segment, after waiting about a second", () => {
@@ -148,7 +148,7 @@ it("keeps the previous average for a silent owner's segment, after waiting about
   const outcomes = sim.round(() => filled(1)).slice(0, 3)
   expect(distinct(outcomes)).toBe(1)
   expect(outcomes[0]!.vector.filter((value) => value === 0).length).toBe(25)
-  expect(outcomes[0]!.ms).toBeLessThan(1_800)
+  expect(outcomes[0]!.durationMs).toBeLessThan(1_800)
 })
 
 it("makes a row's extra member wait for an owner that has waited for its column", () => {
@@ -178,8 +178,8 @@ it('replaces a silent coordinator after 2 s with the peer whose id is next close
   sim.kill(sim.all[0]!, 600_000)
   const [first, second] = [sim.round(() => filled(1)), sim.round(() => filled(2))]
   expect(sizes(first)).toEqual([3, 3, 3])
-  expect(first[0]!.ms).toBeLessThan(3_000)
-  expect(second[0]!.ms).toBeLessThan(1_000)
+  expect(first[0]!.durationMs).toBeLessThan(3_000)
+  expect(second[0]!.durationMs).toBeLessThan(1_000)
 })
 
 it('lets peers form their own group if a coordinator keeps them waiting', () => {
@@ -191,21 +191,21 @@ it('lets peers form their own group if a coordinator keeps them waiting', () => 
   for (let atMs = 0; atMs < 60_000; atMs += 500) {
     sim.world.after(atMs, () => {
       for (const { runner } of sim.all.slice(1)) {
-        runner.dispatch({ kind: 'frame', from: 'a', frame: { kind: 'wait', tag: 'a' } })
+        runner.dispatch({ kind: 'frame', from: 'a', frame: { kind: 'coordinatorAlive', tag: 'a' } })
       }
     })
   }
 
   const outcomes = sim.round(() => filled(1), sim.all.slice(1))
   expect(sizes(outcomes)).toEqual([2, 2])
-  expect(outcomes[0]!.ms).toBeLessThan(15_000)
+  expect(outcomes[0]!.durationMs).toBeLessThan(15_000)
 })
 
 it('starts a round 2 s after half of the peers are ready, or after 10 s if fewer than half are ready', () => {
   const sim = new AveragingWorld(6, 'int8')
   sim.round(() => filled(0))
-  expect(sim.round(() => filled(1), sim.all.slice(0, 3))[0]!.ms).toBeCloseTo(2_400, -3)
-  expect(sim.round(() => filled(1), sim.all.slice(0, 1))[0]!.ms).toBeCloseTo(10_000, -3)
+  expect(sim.round(() => filled(1), sim.all.slice(0, 3))[0]!.durationMs).toBeCloseTo(2_400, -3)
+  expect(sim.round(() => filled(1), sim.all.slice(0, 1))[0]!.durationMs).toBeCloseTo(10_000, -3)
 })
 
 it('trains to 99% accuracy although two of eight peers are malicious, whereas a plain mean fails to', () => {

@@ -175,7 +175,7 @@ it('ignores a peer from another room, and survives a member that sends garbage',
   await victim!.join(lobby)
   await attacker.join(lobby)
   const attack = async () => {
-    const hello = encodeFrame({ kind: 'hello', room: name, type: 'response', workers: 1 })
+    const hello = encodeFrame({ kind: 'announce', room: name, purpose: 'response', workerCount: 1 })
     const stream = openStream(getFeatureHost(attacker, 'compute'), victim!.id as PeerId)
     const writer = stream.writable.getWriter()
     await writer.write(new Writer().u32(hello.length).bytes(hello).u32(1).u8(200).done())

@@ -9,7 +9,7 @@ import { chunksOf, type Decoders, unlessEmpty } from '../support/decoder.ts'
 export const decoders: Decoders = {
   'protocol/compute/frames.ts': { tryDecodeFrame },
   'protocol/compute/averaging/compression.ts': {
-    plainValues: (bytes) => decodeValues(bytes, 8, false),
+    plainValues: (bytes) => decodeValues(bytes, 8, 'none'),
     int8Values: (bytes) => decodeValues(bytes, 8, 'int8'),
     topValues: (bytes) => decodeValues(bytes, 300, 'top'),
   },

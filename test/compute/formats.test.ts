@@ -3,9 +3,10 @@
 import fc from 'fast-check'
 import { expect, it } from 'vitest'
 import { readFrames, writeFrame } from '../../client/compute/stream-frames.ts'
-import { decodeValues, encodeValues } from '../../protocol/compute/averaging/compression.ts'
-import { segmentBounds } from '../../protocol/compute/averaging/plan.ts'
-import { interleave, robustMean } from '../../protocol/compute/averaging/vectors.ts'
+import { decodeValues, encodeLeavingResidual } from '../../protocol/compute/averaging/compression.ts'
+import { segmentBounds } from '../../protocol/compute/averaging/uplinks.ts'
+import { deinterleave, interleave } from '../../protocol/compute/averaging/interleave.ts'
+import { robustMeanInPlace } from '../../protocol/compute/averaging/vectors.ts'
 import { encodeFrame, type Frame, tryDecodeFrame } from '../../protocol/compute/frames.ts'
 import { cases } from '../support/cases.ts'
 
@@ -22,7 +23,7 @@ const lossy = fc.constantFrom('int8' as const, 'top' as const)
 it('splits a vector into decoded values and a residual that add up to the original', () => {
   const property = fc.property(vectors, lossy, (vector, compress) => {
     const error = vector.slice()
-    const decoded = decodeValues(encodeValues(error, compress), vector.length, compress)!
+    const decoded = decodeValues(encodeLeavingResidual(error, compress, 1 / 64), vector.length, compress)!
     const tolerance = Math.max(...vector.map(Math.abs)) / 1e5 + 1e-37
 
     return vector.every((value, i) => Math.abs(decoded[i]! + error[i]! - value) <= tolerance)
@@ -37,12 +38,12 @@ it('keeps the largest values with `top` compression, however far apart their pos
     vector[index] = -127
   }
 
-  const decoded = decodeValues(encodeValues(vector, 'top', 700), 2_000, 'top')!
+  const decoded = decodeValues(encodeLeavingResidual(vector, 'top', 1 / 700), 2_000, 'top')!
   expect([...decoded.keys()].filter((index) => decoded[index] === -127)).toEqual([0, 700, 1_999])
 })
 
 it('does not let equal values crowd out a larger one with `top` compression', () => {
-  const encoded = encodeValues(Float32Array.of(1, 1, 127, 0), 'top', 2)
+  const encoded = encodeLeavingResidual(Float32Array.of(1, 1, 127, 0), 'top', 1 / 2)
   expect([...decodeValues(encoded, 4, 'top')!]).toEqual([1, 0, 127, 0])
 })
 
@@ -58,12 +59,12 @@ it('discards the highest and lowest quarter of the values at each position when 
   // All vectors have the same norm, so clipping changes none of them.
   const values = [9, -7, 1, 2, 8, 3, -9, 6]
   const parts = values.map((value) => Float32Array.of(value, Math.sqrt(100 - value ** 2)))
-  expect(robustMean(parts, 2)[0]).toBeCloseTo((1 + 2 + 3 + 6) / 4)
+  expect(robustMeanInPlace(parts, 2)[0]).toBeCloseTo((1 + 2 + 3 + 6) / 4)
 })
 
 it('scales an oversized contribution to a robust mean down to the median norm', () => {
   expect(
-    robustMean([Float32Array.of(1), Float32Array.of(1), Float32Array.of(1e9)], 1)[0],
+    robustMeanInPlace([Float32Array.of(1), Float32Array.of(1), Float32Array.of(1e9)], 1)[0],
   ).toBeCloseTo(1)
 })
 
@@ -71,7 +72,7 @@ it('restores the original order when an interleaved vector is gathered', () => {
   fc.assert(
     fc.property(
       vectors,
-      (vector) => void expect(interleave(interleave(vector, 'spread'), 'gather')).toEqual(vector),
+      (vector) => void expect(deinterleave(interleave(vector))).toEqual(vector),
     ),
     { numRuns: 20 },
   )
@@ -80,7 +81,7 @@ it('restores the original order when an interleaved vector is gathered', () => {
 it('sizes segments by uplink speed, but gives a peer that exaggerates its speed at most twice an equal share', () => {
   const bounds = (...kbps: number[]) =>
     segmentBounds(
-      kbps.map((uplinkKbps) => ({ uplinkKbps })),
+      kbps,
       1_000,
     )
 
@@ -103,7 +104,7 @@ it('either rejects arbitrary bytes, or decodes them to a frame that encodes to t
 it('reads frames from a stream that splits them at arbitrary points', async () => {
   const frames: Frame[] = [
     { kind: 'heartbeat' },
-    { kind: 'base', tag: 'é', data: new Uint8Array(2_000).fill(7) },
+    { kind: 'baseData', tag: 'é', data: new Uint8Array(2_000).fill(7) },
   ]
   const { readable, writable } = new TransformStream<Uint8Array, Uint8Array>({
     transform(chunk, controller) {

@@ -66,7 +66,7 @@ function run(
     }
   }
 
-  const job = new Job({ self: 'self', tasks: [...Array(count).keys()], copies })
+  const job = new Job({ self: 'self', taskIndexes: [...Array(count).keys()], copies })
   const runner = new MachineRunner(job, perform, {
     nowMs: () => world.nowMs,
     setAlarm: (atMs, ring) => world.at(atMs, ring),

@@ -1,13 +1,12 @@
 // Simulated averaging scenarios. Tests run them at a small scale, and long runs and benchmarks at
 // full size.
 
-import { decodeValues, encodeValues } from '../../protocol/compute/averaging/compression.ts'
+import { decodeValues, encodeLeavingResidual } from '../../protocol/compute/averaging/compression.ts'
 import { SKIP_COORDINATOR_MS } from '../../protocol/compute/averaging/skipped-coordinators.ts'
-import type { Compress } from '../../protocol/compute/averaging/types.ts'
 import { Random } from '../sim/random.ts'
 import { expectReleased } from '../support/released.ts'
 import { accuracyOf, Learner } from './model.ts'
-import { AveragingWorld, hashOf, type Node, type Outcome } from './world.ts'
+import { type Compress, toCompression, AveragingWorld, hashOf, type Node, type Outcome } from './world.ts'
 
 export function randomVector(random: Random, length: number): Float32Array<ArrayBuffer> {
   const vector = new Float32Array(length)
@@ -41,9 +40,9 @@ export function roundsToLearn(
       }
 
       const length = compress === false ? frame.data.length / 4 : frame.data.length - 4
-      const noise = randomVector(new Random(frame.id), length).map((value) => 100 * value)
-      return decodeValues(frame.data, length, compress)
-        ? { ...frame, data: encodeValues(noise, compress) }
+      const noise = randomVector(new Random(frame.groupId), length).map((value) => 100 * value)
+      return decodeValues(frame.data, length, toCompression(compress))
+        ? { ...frame, data: encodeLeavingResidual(noise, toCompression(compress), 1 / 64) }
         : frame
     }
   }

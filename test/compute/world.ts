@@ -8,7 +8,7 @@ import type {
   AveragingEffect,
   AveragingFrame,
   AveragingInput,
-  Compress,
+  Compression,
   RoundReport,
   Vector,
 } from '../../protocol/compute/averaging/types.ts'
@@ -23,6 +23,11 @@ const RELAY_KBPS = 2_500
  * is the coordinator.
  */
 export const TAG = 'a'
+
+/** The option as an application writes it. */
+export type Compress = 'int8' | 'top' | false
+
+export const toCompression = (compress: Compress): Compression => compress || 'none'
 
 export interface Outcome extends RoundReport {
   readonly vector: Vector
@@ -95,7 +100,7 @@ export class AveragingWorld {
       self: name,
       random: () => random.unit(),
       linkTo,
-      clusters: this.#clusters,
+      reportsRoundTrips: this.#clusters,
       progressAtMs: () => this.progressAtMs,
     })
 
@@ -128,7 +133,7 @@ export class AveragingWorld {
       kind: 'average',
       tag: TAG,
       vector: Float32Array.from(vector),
-      compress: this.#compress,
+      compression: toCompression(this.#compress),
     })
   }
 

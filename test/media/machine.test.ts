@@ -10,7 +10,8 @@ import type { SignalContent } from '../../protocol/media/signals.ts'
 
 const OFFER = { type: 'offer', sdp: 'theirs' } as const
 const ANSWER = { type: 'answer', sdp: 'theirs' } as const
-const FINISHED = { kind: 'finished' } as const
+const FINISHED = { kind: 'operationSettled' } as const
+const OPENED = { kind: 'openingSettled' } as const
 
 const NEW = { signalingState: 'stable', connectionState: 'new', hasRemoteDescription: false }
 const CONNECTED = { ...NEW, connectionState: 'connected', hasRemoteDescription: true }
@@ -26,7 +27,7 @@ const signal = (content: SignalContent, to?: number) =>
 /** Returns call number 3, with a connection. `run` unwraps the operations that are started. */
 function openCall({ isPolite }: { isPolite: boolean }) {
   const machine = new CallMachine<string>({ number: 3, isPolite })
-  machine.receive(FINISHED, NEW)
+  machine.receive(OPENED, NEW)
 
   const run = (input: CallInput<string>, connection: ConnectionSnapshot | undefined) =>
     machine
@@ -39,12 +40,14 @@ function openCall({ isPolite }: { isPolite: boolean }) {
 describe('the order of work', () => {
   it('waits for the connection, and then runs one operation at a time', () => {
     const machine = new CallMachine<string>({ number: 3, isPolite: true })
-    expect(machine.receive({ kind: 'streamsChanged', streams: 'camera' }, undefined)).toEqual([])
+    expect(machine.receive({ kind: 'streamsChanged', outgoing: 'camera' }, undefined)).toEqual([])
     expect(machine.receive(signal({ description: OFFER }), undefined)).toEqual([])
     expect(machine.receive(signal({}), undefined)).toEqual([])
     expect(machine.receive(signal({ candidate: {} }), undefined)).toEqual([])
 
-    for (const kind of ['updateTracks', 'answer', 'addCandidate']) {
+    expect(machine.receive(OPENED, NEW)).toMatchObject([{ operation: { kind: 'updateTracks' } }])
+
+    for (const kind of ['answer', 'addCandidate']) {
       expect(machine.receive(FINISHED, NEW)).toMatchObject([{ operation: { kind } }])
     }
 
@@ -59,11 +62,6 @@ describe('the order of work', () => {
     expect(run(FINISHED, undefined)).toEqual([])
     expect(run(FINISHED, NEW)).toEqual([])
   })
-
-  it('does not throw on a description that is null', () => {
-    const { run } = openCall({ isPolite: true })
-    expect(() => run(signal({ description: null as never }), NEW)).not.toThrow()
-  })
 })
 
 describe('colliding offers', () => {
@@ -75,7 +73,7 @@ describe('colliding offers', () => {
     run({ kind: 'offerSettled' }, withOwnOffer(NEW))
     expect(run(signal({ description: OFFER }), withOwnOffer(NEW))).toEqual([])
     expect(run(signal({ description: ANSWER }), withOwnOffer(NEW))).toEqual([
-      { kind: 'acceptAnswer', description: ANSWER, streams: [] },
+      { kind: 'acceptAnswer', description: ANSWER, theirStreams: [] },
     ])
 
     run(FINISHED, CONNECTED)
@@ -101,7 +99,7 @@ describe('colliding offers', () => {
   ])('are answered by the polite side if $when', ({ connection, needsNewConnection }) => {
     const { run } = openCall({ isPolite: true })
     expect(run(signal({ description: OFFER }), connection)).toEqual([
-      { kind: 'answer', description: OFFER, streams: [], needsNewConnection },
+      { kind: 'answer', description: OFFER, theirStreams: [], needsNewConnection },
     ])
   })
 
@@ -115,7 +113,7 @@ describe('colliding offers', () => {
 })
 
 describe('repairs', () => {
-  it.each(['connectionStateChanged', 'networkChanged', 'linkReturned'] as const)(
+  it.each(['connectionStateChanged', 'networkChanged', 'linkRestored'] as const)(
     'after %s, only the impolite side restarts ICE, and only without a path',
     (kind) => {
       const [polite, impolite] = [openCall({ isPolite: true }), openCall({ isPolite: false })]
@@ -134,7 +132,7 @@ describe('repairs', () => {
 
   it('repeat an unanswered offer when the link returns', () => {
     const { run } = openCall({ isPolite: true })
-    expect(run({ kind: 'linkReturned' }, withOwnOffer(FAILED))).toEqual([{ kind: 'resendOffer' }])
+    expect(run({ kind: 'linkRestored' }, withOwnOffer(FAILED))).toEqual([{ kind: 'resendOffer' }])
   })
 })
 
@@ -144,7 +142,7 @@ describe('the numbers of calls', () => {
     expect(machine.isSupersededBy({ from: 8 })).toBe(false)
 
     run(signal({}), NEW)
-    expect(machine.address({})).toEqual({ from: 3, to: 7 })
+    expect(machine.withCallNumbers({})).toEqual({ from: 3, to: 7 })
     expect(machine.isSupersededBy({ from: 7 })).toBe(false)
     expect(machine.isSupersededBy({ from: 8 })).toBe(true)
   })
@@ -153,6 +151,6 @@ describe('the numbers of calls', () => {
     const { machine, run } = openCall({ isPolite: true })
 
     expect(run(signal({ description: OFFER }, 2), NEW)).toEqual([{ kind: 'introduce' }])
-    expect(machine.address({})).toEqual({ from: 3 })
+    expect(machine.withCallNumbers({})).toEqual({ from: 3 })
   })
 })

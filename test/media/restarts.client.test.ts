@@ -10,7 +10,7 @@ import { stubCalls } from './stub-calls.ts'
 
 async function callWithBob() {
   const bob = { id: 'bob', connectionId: 'bob' } as Endpoint
-  const { calls, send, sent, failed } = await stubCalls([bob])
+  const { calls, send, sent, dropped, failed } = await stubCalls([bob])
 
   const close = vi.spyOn(Call.prototype, 'close')
   onTestFinished(() => {
@@ -19,7 +19,7 @@ async function callWithBob() {
   })
 
   const receive = (signal: object) => calls.receive(bob, utf8(JSON.stringify(signal)))
-  return { calls, send, sent, failed, close, receive }
+  return { calls, send, sent, dropped, failed, close, receive }
 }
 
 it('begins a new call when the peer has begun one', async () => {
@@ -36,6 +36,13 @@ it('tells a peer that still talks to an ended call about the new one', async () 
   receive({ from: 1, to: 0 })
 
   expect(sent).toEqual([{ from: expect.any(Number) }])
+})
+
+it('drops a signal whose description is null', async () => {
+  const { dropped, receive } = await callWithBob()
+  receive({ from: 1, description: null })
+
+  expect(dropped.mock.calls).toEqual([['malformed']])
 })
 
 it('limits how often a peer can begin again', async () => {

@@ -3,8 +3,8 @@
 // drives the download, and checks the hash of what arrives.
 
 import type { Frame } from '../frames.ts'
-import { decodeValues, UNCOMPRESSED } from './compression.ts'
-import { stallsAtMs } from './plan.ts'
+import { decodeValues } from './compression.ts'
+import { stallDeadlineMs } from './timeouts.ts'
 import type { Context, Vector } from './types.ts'
 
 /** A request to one member. */
@@ -35,8 +35,15 @@ export class BaseDownload {
 
   /** When the current request counts as stalled. */
   get wakeAtMs(): number {
-    const attempt = this.#attempt
-    return attempt ? stallsAtMs(this.#context, attempt.beganAtMs, this.#group.timeMs) : Infinity
+    if (this.#attempt === undefined) {
+      return Infinity
+    }
+
+    return stallDeadlineMs({
+      beganAtMs: this.#attempt.beganAtMs,
+      estimatedMs: this.#group.estimatedMs,
+      progressAtMs: this.#context.progressAtMs(),
+    })
   }
 
   /** Asks the next member, unless the current one may still deliver. Fails if none is left. */
@@ -55,9 +62,9 @@ export class BaseDownload {
       return 'failed'
     }
 
-    const { tag, base } = this.#group
+    const { tag, baseHash } = this.#group
     this.#attempt = { from, beganAtMs: nowMs }
-    emit({ kind: 'send', to: from, frame: { kind: 'load', tag, base } })
+    emit({ kind: 'send', to: from, frame: { kind: 'baseRequest', tag, baseHash } })
 
     return 'running'
   }
@@ -72,7 +79,7 @@ export class BaseDownload {
       return false
     }
 
-    const vector = decodeValues(data, length, UNCOMPRESSED)
+    const vector = decodeValues(data, length, 'none')
     if (vector === undefined) {
       this.endAttempt()
     } else {

@@ -1,335 +1,194 @@
-// Runs one member's side of a butterfly all-reduce, which is the default way for a group of peers
-// to average a vector. round.ts creates a `Butterfly` for each round.
+// Runs one member's side of a butterfly all-reduce, the default way for a group of peers to average
+// a vector. The members are arranged in rows, and each *owns* one segment of the vector.
 //
-// Each member owns a segment of the vector. The owner receives that segment of every other member's
-// vector (their "parts"), averages the parts, and sends the result back. A large group forms a
-// grid, in which members exchange parts only within their row. In that case, the owners in each
-// column also average their results before sending them back.
+// 1. Every member sends each owner in its row that owner's segment of its own vector, its *part*.
+// 2. Each owner averages the parts. If there are several rows, it exchanges that mean with the other
+//    owners in its column, and averages again.
+// 3. Each owner sends the result to its row, and every member joins the segments.
 //
-// `compress` is false for an exact mean, `int8` for 8 bits per value, or `top` for only the largest
-// values. With compression, whatever was not delivered stays in `setup.values` for the next round.
+// This file decides who sends what and when. butterfly-segments.ts does the arithmetic.
 
-import { decodeValues, encodeValues, SEGMENT_ONE_IN, UNCOMPRESSED } from './compression.ts'
-import { arrangeGrid, segmentBounds, stallsAtMs } from './plan.ts'
-import type { Context, Exchange, ExchangeSetup, StepValues, Vector } from './types.ts'
-import { add, clip, robustMean, weightedMean } from './vectors.ts'
+import { type Layout, layOutButterfly } from './butterfly-layout.ts'
+import { Segments, type WeightedSegment } from './butterfly-segments.ts'
+import { Step } from './butterfly-step.ts'
+import type { Context, Exchange, ExchangeSetup, ExchangeStatus, StepValues } from './types.ts'
 
-/**
- * A segment's owner waits twice the estimated round time for the other members' parts, but at least
- * this long.
- */
-const PARTS_WAIT_MS_MIN = 1_000
-/** A returned segment is scaled down to at most this many times the size of the median segment. */
-const SEGMENT_CLIP_FACTOR = 2
-
-/** The step in which members send their parts to the owners in their row. */
 const PARTS_STEP = 0
-/** The step in which the owners in a column exchange their means. Only a grid has it. */
 const COLUMN_STEP = 1
-/** The step in which the owners send the averaged segments back to their row. */
-const SEGMENTS_STEP = 2
+const RESULTS_STEP = 2
 
-/** A peer that has just joined sends its parts too, but asks the owners to skip them. */
-const SKIP_PART = 0
-const COUNT_PART = 1
+type StepNumber = typeof PARTS_STEP | typeof COLUMN_STEP | typeof RESULTS_STEP
 
-type StepNumber = typeof PARTS_STEP | typeof COLUMN_STEP | typeof SEGMENTS_STEP
-
-interface Received {
-  readonly values: Vector
-  /**
-   * For a part, `COUNT_PART` or `SKIP_PART`. For a mean, the members whose parts it includes, as a
-   * bit mask over the sender's row.
-   */
-  readonly counted: number
-}
-
-interface Step {
-  /** The peers that send in this step, including this peer. */
-  readonly senders: readonly string[]
-  readonly received: Map<string, Received>
-  /** The time at which half of the other senders had delivered their values. */
-  halfDeliveredAtMs?: number
-}
+// Each frame's `contributorMask` says whose values it includes. A mean has one bit for each position
+// in its sender's row. A part has one bit, which a new peer clears to have its values left out.
+const ONLY_SENDER = 1
+const NOBODY = 0
 
 export class Butterfly implements Exchange {
+  readonly schedule = 'butterfly'
   readonly #context: Context
   readonly #setup: ExchangeSetup
-  readonly #beganAtMs: number
-  readonly #row: readonly string[]
-  /** Our index in the row. */
-  readonly #position: number
-  /** A row may have one extra member, which owns no segment and only waits for the results. */
-  readonly #isOwner: boolean
-  /** The segment of the owner at index `i` runs from `bounds[i]` to `bounds[i + 1]`. */
-  readonly #bounds: readonly number[]
+  readonly #layout: Layout
+  readonly #segments: Segments
   readonly #steps: Readonly<Record<StepNumber, Step>>
-  /**
-   * The parts that we sent, by owner. Any part that its owner did not count is carried over to the
-   * next round.
-   */
-  readonly #sentParts: Uint8Array[] = []
-  #step: StepNumber
-  /** A bit mask of the row's members whose parts are included in our segment. */
-  #countedMask = 0
+  #stepNumber: StepNumber
+  /** The members of our row whose parts are included in the segment that we own. */
+  #contributorMask = NOBODY
 
   constructor(context: Context, setup: ExchangeSetup) {
+    const { group, compression, contribution } = setup
     this.#context = context
     this.#setup = setup
-    this.#beganAtMs = context.nowMs
+    this.#layout = layOutButterfly(group.members, context.self, contribution.length)
+    this.#segments = new Segments(contribution, this.#layout.bounds, compression)
 
-    const { rows, columns } = arrangeGrid(setup.group.members)
-    const grid = rows.map((row) => row.map(({ peer }) => peer))
-    this.#row = grid.find((row) => row.includes(context.self))!
-    this.#position = this.#row.indexOf(context.self)
-
-    // In a single row, an owner with a faster uplink gets a larger segment. In a grid, all rows
-    // must split the vector identically, so we report no rates, which gives segments of equal size.
-    const owners =
-      rows.length === 1 ? rows[0]! : Array.from({ length: columns }, () => ({ uplinkKbps: 0 }))
-    this.#bounds = segmentBounds(owners, setup.values.length)
-
-    const isOwner = this.#position < columns
-    this.#isOwner = isOwner
-
-    const column = isOwner && rows.length > 1 ? grid.map((row) => row[this.#position]!) : []
+    const { row, owners, column, isOwner, hasSeveralRows } = this.#layout
+    const timing = { estimatedMs: group.estimatedMs, isExact: this.#isExact }
+    const stepCount = hasSeveralRows ? 3 : 2
     this.#steps = {
-      [PARTS_STEP]: { senders: isOwner ? this.#row : [], received: new Map() },
-      [COLUMN_STEP]: { senders: column, received: new Map() },
-      [SEGMENTS_STEP]: { senders: this.#row.slice(0, columns), received: new Map() },
+      [PARTS_STEP]: new Step(context, isOwner ? row : [], { ...timing, earlierSteps: 0 }),
+      [COLUMN_STEP]: new Step(context, column, { ...timing, earlierSteps: 1 }),
+      [RESULTS_STEP]: new Step(context, owners, { ...timing, earlierSteps: stepCount - 1 }),
     }
-    this.#step = isOwner ? PARTS_STEP : SEGMENTS_STEP
 
+    // A member without a segment has nothing to average, and only waits for the results.
+    this.#stepNumber = isOwner ? PARTS_STEP : RESULTS_STEP
     this.#sendParts()
   }
 
-  #sendParts(): void {
-    const { values, compress, contributes } = this.#setup
-    const owners = this.#steps[SEGMENTS_STEP].senders
-    const counted = contributes ? COUNT_PART : SKIP_PART
-
-    for (const [position, owner] of owners.entries()) {
-      const data = encodeValues(this.#segment(values, position), compress)
-      this.#sentParts.push(data)
-      this.#send([owner], { step: PARTS_STEP, counted, data })
-    }
-  }
-
-  /**
-   * The deadline of the current step. With compression, it depends on how long the faster half of
-   * the senders took.
-   */
   get wakeAtMs(): number {
-    const { halfDeliveredAtMs } = this.#steps[this.#step]
-    const { group, compress } = this.#setup
-    const waitFactor = this.#waitFactor
-
-    if (halfDeliveredAtMs === undefined || compress === UNCOMPRESSED) {
-      return stallsAtMs(this.#context, this.#beganAtMs, group.timeMs, waitFactor)
-    }
-
-    const waitMs = waitFactor * Math.max(PARTS_WAIT_MS_MIN, 2 * group.timeMs)
-    return this.#beganAtMs + Math.max(waitMs, 2 * (halfDeliveredAtMs - this.#beganAtMs))
+    return this.#steps[this.#stepNumber].deadlineMs
   }
 
-  /**
-   * Each step waits longer than the previous one, because its senders may themselves have waited
-   * until the previous step's deadline. So the factor is the number of steps that have begun.
-   */
-  get #waitFactor(): number {
-    if (this.#step === SEGMENTS_STEP) {
-      return this.#hasColumn ? 3 : 2
-    }
-
-    return this.#step === COLUMN_STEP ? 2 : 1
+  get #isExact(): boolean {
+    return this.#setup.compression === 'none'
   }
 
-  /** True if we own a segment in a grid. */
-  get #hasColumn(): boolean {
-    return this.#steps[COLUMN_STEP].senders.length > 0
-  }
-
-  receive(from: string, frame: StepValues): boolean {
-    const { counted, data } = frame
-    if (frame.step > SEGMENTS_STEP) {
-      return false
-    }
-
-    const step = this.#steps[frame.step as StepNumber]
-    if (!step.senders.includes(from) || step.received.has(from)) {
+  receive(from: string, { step: stepNumber, contributorMask, data }: StepValues): boolean {
+    const step: Step | undefined = this.#steps[stepNumber as StepNumber]
+    if (step === undefined || !step.missingSenders.includes(from)) {
       return false
     }
 
     // In the last step each owner sends its own segment. Before that, everyone sends ours.
-    const owner = frame.step === SEGMENTS_STEP ? this.#row.indexOf(from) : this.#position
-    const length = this.#bounds[owner + 1]! - this.#bounds[owner]!
-    const values = decodeValues(data, length, this.#setup.compress)
+    const { owners, ownIndex } = this.#layout
+    const segmentIndex = stepNumber === RESULTS_STEP ? owners.indexOf(from) : ownIndex
+    const values = this.#segments.decode(segmentIndex, data)
     if (values === undefined) {
       return false
     }
 
-    step.received.set(from, { values, counted })
-
-    const hasOwn = step.received.has(this.#context.self)
-    const otherCount = hasOwn ? step.received.size - 1 : step.received.size
-    const hasHalfOfOthers = otherCount > 0 && 2 * otherCount >= step.senders.length - 1
-    if (hasHalfOfOthers) {
-      step.halfDeliveredAtMs ??= this.#context.nowMs
-    }
-
+    step.add(from, { values, contributorMask })
     return true
   }
 
-  advance(): Vector | 'running' | 'failed' {
-    for (;;) {
-      const { senders, received } = this.#steps[this.#step]
-      const missing = senders.filter((peer) => !received.has(peer))
-      const isInTime = this.#context.nowMs < this.wakeAtMs
-      const awaited = isInTime ? missing.filter((peer) => this.#isAwaited(peer)) : []
+  advance(): ExchangeStatus {
+    const missing = this.#steps[this.#stepNumber].missingSenders
+    const awaited = missing.filter((peer) => this.#isWorthAwaiting(peer))
 
-      // Without compression the mean must be exact, so the round fails if we give up on any sender.
-      const hasGivenUpOnSender = awaited.length < missing.length
-      if (this.#setup.compress === UNCOMPRESSED && hasGivenUpOnSender) {
-        return 'failed'
-      }
+    // With compression we can go on without a sender, but an exact mean needs them all.
+    if (this.#isExact && awaited.length < missing.length) {
+      return { kind: 'failed' }
+    }
 
-      if (awaited.length > 0) {
-        return 'running'
-      }
+    if (awaited.length > 0) {
+      return { kind: 'running' }
+    }
 
-      if (this.#step === SEGMENTS_STEP) {
-        return this.#joinSegments()
-      }
-
-      if (this.#step === PARTS_STEP) {
+    switch (this.#stepNumber) {
+      case PARTS_STEP:
         this.#averageParts()
-      } else {
+        return this.advance()
+
+      case COLUMN_STEP:
         this.#averageColumn()
-      }
+        return this.advance()
+
+      case RESULTS_STEP:
+        return this.#joinResults()
     }
   }
 
-  /**
-   * Returns true if the peer's values are still worth waiting for. They are not if it has left, or
-   * if we need its segment and it has already failed to send us its part.
-   */
-  #isAwaited(peer: string): boolean {
-    const hasSentPart = this.#steps[PARTS_STEP].received.has(peer)
-    const isSilent = this.#step === SEGMENTS_STEP && this.#isOwner && !hasSentPart
-    return this.#context.peers.has(peer) && !isSilent
+  #isWorthAwaiting(peer: string): boolean {
+    const { nowMs, peers } = this.#context
+    if (nowMs >= this.wakeAtMs || !peers.has(peer)) {
+      return false
+    }
+
+    // We expect no result from a peer that has already failed to send us its part.
+    const owesUsItsPart = this.#steps[PARTS_STEP].missingSenders.includes(peer)
+    return !(this.#stepNumber === RESULTS_STEP && owesUsItsPart)
   }
 
-  /** Averages our segment over our row, and passes the result to the next step. */
+  #sendParts(): void {
+    const contributorMask = this.#setup.contributes ? ONLY_SENDER : NOBODY
+
+    for (const [segmentIndex, owner] of this.#layout.owners.entries()) {
+      const data = this.#segments.takePart(segmentIndex)
+      this.#send(owner, { step: PARTS_STEP, contributorMask, data })
+    }
+  }
+
   #averageParts(): void {
-    const { senders, received } = this.#steps[PARTS_STEP]
-    const parts: Vector[] = []
+    const parts: WeightedSegment[] = []
 
-    for (const [position, peer] of senders.entries()) {
-      const part = received.get(peer)
-      if (part !== undefined && part.counted !== SKIP_PART) {
-        parts.push(part.values)
-        this.#countedMask |= 1 << position
+    for (const [position, peer] of this.#layout.row.entries()) {
+      const part = this.#steps[PARTS_STEP].get(peer)
+      if (part !== undefined && part.contributorMask !== NOBODY) {
+        parts.push({ values: part.values, weight: 1 })
+        this.#contributorMask |= 1 << position
       }
     }
 
-    const equalWeights = parts.map(() => 1)
-    const mean = this.#encodeMean(parts, equalWeights)
-
-    if (this.#hasColumn) {
-      this.#beginStep(COLUMN_STEP, this.#steps[COLUMN_STEP].senders, mean)
-    } else {
-      this.#beginStep(SEGMENTS_STEP, this.#row, mean)
-    }
+    this.#sendMean(parts, this.#layout.hasSeveralRows ? COLUMN_STEP : RESULTS_STEP)
   }
 
-  /** Averages the means of all rows. Each weighs as much as the number of members it includes. */
+  /** Each row's mean weighs as much as the number of members that it includes. */
   #averageColumn(): void {
-    const { senders, received } = this.#steps[COLUMN_STEP]
-    const rowMeans = senders
-      .filter((peer) => received.get(peer)?.counted)
-      .map((peer) => received.get(peer)!)
+    const rowMeans = this.#layout.column
+      .flatMap((peer) => this.#steps[COLUMN_STEP].get(peer) ?? [])
+      .filter(({ contributorMask }) => contributorMask !== NOBODY)
+      .map(({ values, contributorMask }) => ({ values, weight: countBits(contributorMask) }))
 
-    const vectors = rowMeans.map(({ values }) => values)
-    const weights = rowMeans.map(({ counted }) => bitCount(counted))
-    this.#beginStep(SEGMENTS_STEP, this.#row, this.#encodeMean(vectors, weights))
+    this.#sendMean(rowMeans, RESULTS_STEP)
   }
 
-  #beginStep(step: StepNumber, recipients: readonly string[], data: Uint8Array): void {
-    this.#step = step
-    this.#send(recipients, { step, counted: this.#countedMask, data })
+  /** Averages these versions of our segment, and begins the next step by sending their mean. */
+  #sendMean(versions: readonly WeightedSegment[], nextStep: StepNumber): void {
+    const { row, column, ownIndex } = this.#layout
+    const contributorMask = this.#contributorMask
+    const data = this.#segments.averageAndEncode(ownIndex, versions, countBits(contributorMask))
+
+    this.#stepNumber = nextStep
+    for (const peer of nextStep === COLUMN_STEP ? column : row) {
+      this.#send(peer, { step: nextStep, contributorMask, data })
+    }
   }
 
-  /** Averages versions of our segment. With `int8`, it trims outliers and ignores the weights. */
-  #encodeMean(vectors: readonly Vector[], weights: readonly number[]): Uint8Array {
-    const { compress, values } = this.#setup
-    const unsent = this.#segment(values, this.#position)
-    const mean =
-      compress === 'int8'
-        ? robustMean(vectors, unsent.length)
-        : weightedMean(vectors, weights, unsent.length)
-    const data = encodeValues(mean, compress, SEGMENT_ONE_IN)
-
-    // With `top` compression, `encodeValues` has left in `mean` the values that it did not send. We
-    // add them to our next contribution, multiplied by the number of contributors, because the next
-    // average will divide them by that number again.
-    if (compress === 'top') {
-      add(unsent, mean, bitCount(this.#countedMask))
+  #joinResults(): ExchangeStatus {
+    const { owners, ownIndex } = this.#layout
+    const results = owners.map((owner) => this.#steps[RESULTS_STEP].get(owner))
+    const mean = this.#segments.join(results.map((result) => result?.values))
+    if (this.#isExact) {
+      return { kind: 'done', mean }
     }
 
-    return data
-  }
-
-  /**
-   * Joins the segments into one vector. A missing segment counts as no change from the previous
-   * average.
-   */
-  #joinSegments(): Vector {
-    const { compress, values } = this.#setup
-    const { senders, received } = this.#steps[SEGMENTS_STEP]
-
-    if (compress === 'int8') {
-      const segments = [...received.values()].map((segment) => segment.values)
-      clip(segments, SEGMENT_CLIP_FACTOR)
-    }
-
-    const mean = new Float32Array(values.length)
-    for (const [owner, peer] of senders.entries()) {
-      const segment = received.get(peer)
-      if (segment !== undefined) {
-        mean.set(segment.values, this.#bounds[owner])
-      }
-
-      const includesOurPart = segment !== undefined && hasBit(segment.counted, this.#position)
-      if (compress !== UNCOMPRESSED && !includesOurPart) {
-        this.#carryOverPart(owner)
+    for (const [segmentIndex, result] of results.entries()) {
+      const includesOurPart = result !== undefined && hasBit(result.contributorMask, ownIndex)
+      if (!includesOurPart) {
+        this.#segments.putPartBack(segmentIndex)
       }
     }
 
-    return mean
+    return { kind: 'done', mean, residual: this.#segments.residual }
   }
 
-  /** Adds a part that its owner did not count to our values for the next round. */
-  #carryOverPart(owner: number): void {
-    const { compress, values } = this.#setup
-    const unsent = this.#segment(values, owner)
-    const sent = decodeValues(this.#sentParts[owner]!, unsent.length, compress)
-    if (sent !== undefined) {
-      add(unsent, sent)
+  #send(to: string, values: StepValues): void {
+    if (to === this.#context.self) {
+      this.receive(to, values)
+    } else {
+      this.#setup.send(to, values)
     }
-  }
-
-  #send(to: readonly string[], values: StepValues): void {
-    for (const peer of to) {
-      if (peer === this.#context.self) {
-        this.receive(peer, values)
-      } else {
-        this.#setup.send(peer, values)
-      }
-    }
-  }
-
-  #segment(values: Vector, owner: number): Vector {
-    return values.subarray(this.#bounds[owner], this.#bounds[owner + 1])
   }
 }
 
@@ -337,6 +196,6 @@ function hasBit(bits: number, index: number): boolean {
   return (bits & (1 << index)) !== 0
 }
 
-function bitCount(bits: number): number {
+function countBits(bits: number): number {
   return bits.toString(2).replaceAll('0', '').length
 }

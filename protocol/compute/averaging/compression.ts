@@ -1,16 +1,14 @@
 // Encodes vectors in one of three ways: exactly, quantized to 8 bits, or as only their largest
-// values.
+// values. A quantized value is a signed byte, its *level*, which the decoder multiplies by a scale.
 //
-//   false   float32, little-endian
-//   int8    for each 1,024 values: a float32 scale, and one signed byte per value
-//   top     a float32 scale, then for each value: its distance from the previous index,
-//           and a signed byte
+//   none   float32, little-endian
+//   int8   for each 1,024 values: a float32 scale, and one level per value
+//   top    a float32 scale, then for each value: its distance from the previous index in one byte,
+//          and its level. A longer distance is bridged by entries whose level is 0
 
 import { VALUE_MAX } from '../limits.ts'
-import type { Compress, Vector } from './types.ts'
-
-/** The mode that sends exact values. Applications write it as `compress: false`. */
-export const UNCOMPRESSED = false
+import { findLargest } from './largest-values.ts'
+import type { Compression, Vector } from './types.ts'
 
 /** The number of values that share one scale in `int8`. */
 const BLOCK_VALUES = 1_024
@@ -22,27 +20,30 @@ const LEVEL_MAX = 127
 const ENTRY_BYTES = 2
 const DISTANCE_MAX = 255
 
-/**
- * A vector is cut into *segments*, each of which is averaged by one peer, its owner. With `top`
- * compression, the others send 1 in 64 values of their *part* to that owner, and the owner sends
- * back 1 in 16 values of the average. It sends back a larger share because each peer's largest
- * values are at different positions.
- */
-export const PART_ONE_IN = 64
-export const SEGMENT_ONE_IN = 16
+/** Returns the uncompressed encoding, which is a view of the vector's own memory. */
+export function viewAsBytes(values: Vector): Uint8Array {
+  return new Uint8Array(values.buffer, values.byteOffset, values.byteLength)
+}
 
 /**
- * Encodes the values. With compression, it also subtracts the encoded values from `values`, so that
- * the array afterwards holds the compression error. That error is sent in the next round.
+ * Compresses the values, and overwrites them with the *residual*, which is what the compression has
+ * lost. `top` keeps the given fraction of the values. `none` loses nothing, and is `viewAsBytes`.
  */
-export function encodeValues(values: Vector, compress: Compress, oneIn = PART_ONE_IN): Uint8Array {
-  if (compress === UNCOMPRESSED) {
-    return new Uint8Array(values.buffer, values.byteOffset, values.byteLength)
+export function encodeLeavingResidual(
+  values: Vector,
+  compression: Compression,
+  topFraction: number,
+): Uint8Array {
+  switch (compression) {
+    case 'none':
+      return viewAsBytes(values)
+
+    case 'int8':
+      return encodeInt8(values)
+
+    case 'top':
+      return encodeTop(values, Math.ceil(values.length * topFraction))
   }
-
-  return compress === 'int8'
-    ? encodeInt8(values)
-    : encodeTop(values, Math.ceil(values.length / oneIn))
 }
 
 /**
@@ -52,16 +53,16 @@ export function encodeValues(values: Vector, compress: Compress, oneIn = PART_ON
 export function decodeValues(
   bytes: Uint8Array,
   length: number,
-  compress: Compress,
+  compression: Compression,
 ): Vector | undefined {
-  if (compress === UNCOMPRESSED) {
+  if (compression === 'none') {
     const isComplete = bytes.length === length * Float32Array.BYTES_PER_ELEMENT
 
     // The bytes are copied, because a Float32Array must be aligned.
     return isComplete ? new Float32Array(new Uint8Array(bytes).buffer) : undefined
   }
 
-  return compress === 'int8' ? decodeInt8(bytes, length) : decodeTop(bytes, length)
+  return compression === 'int8' ? decodeInt8(bytes, length) : decodeTop(bytes, length)
 }
 
 const toDataView = ({ buffer, byteOffset, length }: Uint8Array) =>
@@ -71,6 +72,9 @@ const int8Bytes = (length: number) => length + SCALE_BYTES * Math.ceil(length / 
 
 /** Checks that a scale is in range. NaN fails the check too. */
 const isScale = (scale: number) => scale >= 0 && scale <= VALUE_MAX
+
+/** Rounds to the nearest level. */
+const quantize = (value: number, scale: number) => Math.floor(value / scale + 0.5)
 
 function chooseScale(values: Vector): number {
   let largest = 0
@@ -94,8 +98,8 @@ function encodeInt8(values: Vector): Uint8Array {
     offset += SCALE_BYTES
 
     for (let i = 0; i < block.length; i++) {
-      const level = Math.floor(block[i]! / scale + 0.5)
-      bytes[offset++] = level
+      const level = quantize(block[i]!, scale)
+      view.setInt8(offset++, level)
       block[i]! -= level * scale
     }
   }
@@ -131,37 +135,33 @@ function decodeInt8(bytes: Uint8Array, length: number): Vector | undefined {
 
 /** Encodes the `count` values with the largest magnitudes, and subtracts them from `values`. */
 function encodeTop(values: Vector, count: number): Uint8Array {
-  const entriesMax = count + Math.ceil(values.length / DISTANCE_MAX)
-  const bytes = new Uint8Array(SCALE_BYTES + ENTRY_BYTES * entriesMax)
+  const bridgeEntriesMax = Math.ceil(values.length / DISTANCE_MAX)
+  const bytes = new Uint8Array(SCALE_BYTES + ENTRY_BYTES * (count + bridgeEntriesMax))
+  const view = toDataView(bytes)
   const scale = chooseScale(values)
-  // Values below half of the scale would be rounded to zero, so they are never worth sending.
-  const threshold = Math.max(scale / 2, selectMagnitude(values, values.length - count))
-  toDataView(bytes).setFloat32(0, scale, true)
+  view.setFloat32(0, scale, true)
 
   let offset = SCALE_BYTES
+  const writeEntry = (distance: number, level: number) => {
+    view.setUint8(offset, distance)
+    view.setInt8(offset + 1, level)
+    offset += ENTRY_BYTES
+  }
+
+  // Values below half of the scale would be rounded to zero, so they are never worth sending.
+  const indexes = findLargest(values, count, scale / 2)
   let previous = 0
-  let remaining = count
 
-  for (let i = 0; i < values.length && remaining > 0; i++) {
-    if (Math.abs(values[i]!) < threshold) {
-      continue
-    }
-
-    // If the distance to the next value does not fit into one byte, insert zero entries to bridge
-    // the gap.
-    while (i - previous > DISTANCE_MAX) {
-      bytes[offset] = DISTANCE_MAX
-      offset += ENTRY_BYTES
+  for (const index of indexes) {
+    while (index - previous > DISTANCE_MAX) {
+      writeEntry(DISTANCE_MAX, 0)
       previous += DISTANCE_MAX
     }
 
-    const level = Math.round(values[i]! / scale)
-    bytes[offset++] = i - previous
-    bytes[offset++] = level
-
-    values[i]! -= level * scale
-    previous = i
-    remaining--
+    const level = quantize(values[index]!, scale)
+    writeEntry(index - previous, level)
+    values[index]! -= level * scale
+    previous = index
   }
 
   return bytes.subarray(0, offset)
@@ -191,54 +191,4 @@ function decodeTop(bytes: Uint8Array, length: number): Vector | undefined {
   }
 
   return values
-}
-
-/**
- * Uses quickselect to find the absolute value that would be at this index if all absolute values
- * were sorted.
- */
-function selectMagnitude(values: Vector, index: number): number {
-  const magnitudes = new Float32Array(values.length)
-  for (let i = 0; i < magnitudes.length; i++) {
-    magnitudes[i] = Math.abs(values[i]!)
-  }
-
-  let low = 0
-  let high = magnitudes.length - 1
-
-  while (low < high) {
-    const pivot = magnitudes[(low + high) >> 1]!
-    let i = low
-    let j = high
-
-    // Move smaller values to the left of the pivot, and larger ones to its right.
-    while (i <= j) {
-      while (magnitudes[i]! < pivot) {
-        i++
-      }
-
-      while (magnitudes[j]! > pivot) {
-        j--
-      }
-
-      if (i > j) {
-        break
-      }
-
-      const larger = magnitudes[i]!
-      magnitudes[i++] = magnitudes[j]!
-      magnitudes[j--] = larger
-    }
-
-    // Continue on the side that holds the index.
-    if (j < index) {
-      low = i
-    }
-
-    if (index < i) {
-      high = j
-    }
-  }
-
-  return magnitudes[index] ?? 0
 }

@@ -2,22 +2,16 @@
 // one that is not averaging itself.
 //
 // A *tag* identifies the vector that a group averages round after round. The *base* is the previous
-// average, to which each round adds the mean change. It is named by its hash, or by an empty string
-// before the first round.
+// average, to which each round adds the mean change.
 
 import { BoundedMap } from '../../core/base/bounded-map.ts'
 import { randomU32 } from '../../core/base/machine-interface.ts'
-import type { Frame } from '../frames.ts'
+import { type Frame, NO_BASE_HASH } from '../frames.ts'
 import { GATHER_MS_MAX } from '../limits.ts'
-import {
-  baseDownloadMs,
-  type Candidate,
-  NO_BASE_HASH,
-  orderByLatency,
-  planRound,
-  rotate,
-} from './plan.ts'
-import type { Context } from './types.ts'
+import { orderMembers } from './grid.ts'
+import { planRound } from './plan.ts'
+import { downloadAllowanceMs } from './timeouts.ts'
+import type { Candidate, Context } from './types.ts'
 import { median } from './vectors.ts'
 
 /**
@@ -38,6 +32,9 @@ const GATHERINGS_PER_PEER_MAX = 256
  */
 const GROUPS_KNOWN_MAX = 1_024
 
+/** What all members are told. Each `group` frame also repeats its recipient's own ticket. */
+type Group = Omit<Frame<'group'>, 'kind' | 'ticket'>
+
 /** The peers that are waiting for the next group of one tag. */
 interface Gathering {
   readonly ready: Map<string, Candidate>
@@ -50,7 +47,7 @@ export class Coordinator {
   readonly #context: Context
   readonly #gatherings = new Map<string, Gathering>()
   /** The most recent group of each tag. */
-  readonly #lastGroups = new BoundedMap<string, Frame<'group'>>(GROUPS_KNOWN_MAX)
+  readonly #lastGroups = new BoundedMap<string, Group>(GROUPS_KNOWN_MAX)
 
   constructor(context: Context) {
     this.#context = context
@@ -64,71 +61,77 @@ export class Coordinator {
     return Math.min(...deadlines)
   }
 
-  /** Adds a peer to those who wait for the next group. Each `wait` frame is a heartbeat. */
+  /** Adds a peer to those who wait for the next group. */
   addReadyPeer(peer: string, frame: Frame<'ready'>): void {
-    const { tag } = frame
+    const { nowMs, emit } = this.#context
+    const { tag, vectorLength } = frame
     const peerGatherings = [...this.#gatherings.values()].filter(({ ready }) => ready.has(peer))
     if (peerGatherings.length >= GATHERINGS_PER_PEER_MAX) {
-      return this.#context.emit({ kind: 'drop', reason: 'rate-limited' })
+      return emit({ kind: 'drop', reason: 'rate-limited' })
     }
 
     const gathering = this.#gatherings.get(tag) ?? {
       ready: new Map(),
-      closesAtMs: this.#context.nowMs + GATHER_MS_MAX + baseDownloadMs(frame.length),
-      heartbeatAtMs: this.#context.nowMs + HEARTBEAT_INTERVAL_MS,
+      closesAtMs: nowMs + GATHER_MS_MAX + downloadAllowanceMs(vectorLength),
+      heartbeatAtMs: nowMs + HEARTBEAT_INTERVAL_MS,
     }
 
     this.#gatherings.set(tag, gathering)
     gathering.ready.set(peer, { ...frame, peer })
-    this.#context.emit({ kind: 'send', to: peer, frame: { kind: 'wait', tag } })
+    this.#sendHeartbeat(peer, tag)
   }
 
-  /**
-   * Withdraws a peer. The peer may have cancelled because we seemed unresponsive, so we reply to
-   * show that it can use us as its coordinator in the next round.
-   */
   removeReadyPeer(peer: string, tag: string): void {
     this.#gatherings.get(tag)?.ready.delete(peer)
-    this.#context.emit({ kind: 'send', to: peer, frame: { kind: 'wait', tag } })
+
+    // The peer may have cancelled because we seemed unresponsive. Show that it can use us again.
+    this.#sendHeartbeat(peer, tag)
   }
 
   /** Groups formed by other coordinators are remembered too, in case this peer has to take over. */
-  rememberGroup(group: Frame<'group'>): void {
+  rememberGroup(group: Group): void {
     this.#lastGroups.set(group.tag, group)
   }
 
+  /** Forms the groups that are complete or out of time, and sends the heartbeats that are due. */
   advance(): void {
-    const { nowMs, emit } = this.#context
     for (const [tag, gathering] of this.#gatherings) {
-      const { ready } = gathering
-      for (const peer of ready.keys()) {
-        if (!this.#isPresent(peer)) {
-          ready.delete(peer)
-        }
-      }
+      this.#removeAbsentPeers(gathering)
 
-      if (ready.size === 0) {
+      if (gathering.ready.size === 0) {
         this.#gatherings.delete(tag)
-        continue
+      } else {
+        this.#advanceGathering(tag, gathering)
       }
+    }
+  }
 
-      const expected = this.#expectedPeers(tag)
-      const readyCount = expected.filter((peer) => ready.has(peer)).length
-
-      // The grace period begins once half are ready. In the first round it begins at once, because
-      // most peers may not be averaging this vector at all.
-      const isFirstRound = this.#lastGroups.get(tag) === undefined
-      if (isFirstRound || 2 * readyCount >= expected.length) {
-        gathering.closesAtMs = Math.min(gathering.closesAtMs, this.#graceEndsAtMs(tag, gathering))
+  #removeAbsentPeers({ ready }: Gathering): void {
+    for (const peer of ready.keys()) {
+      if (!this.#isPresent(peer)) {
+        ready.delete(peer)
       }
+    }
+  }
 
-      if (readyCount === expected.length || nowMs >= gathering.closesAtMs) {
-        this.#formGroup(tag, [...ready.values()])
-      } else if (nowMs >= gathering.heartbeatAtMs) {
-        gathering.heartbeatAtMs = nowMs + HEARTBEAT_INTERVAL_MS
-        for (const to of ready.keys()) {
-          emit({ kind: 'send', to, frame: { kind: 'wait', tag } })
-        }
+  #advanceGathering(tag: string, gathering: Gathering): void {
+    const { nowMs } = this.#context
+    const { ready } = gathering
+    const expected = this.#expectedPeers(tag)
+    const readyCount = expected.filter((peer) => ready.has(peer)).length
+
+    // In the first round we do not wait for half, as most peers may not be averaging this vector.
+    const isFirstRound = !this.#lastGroups.has(tag)
+    if (isFirstRound || 2 * readyCount >= expected.length) {
+      this.#beginGracePeriod(tag, gathering)
+    }
+
+    if (readyCount === expected.length || nowMs >= gathering.closesAtMs) {
+      this.#formGroup(tag, [...ready.values()])
+    } else if (nowMs >= gathering.heartbeatAtMs) {
+      gathering.heartbeatAtMs = nowMs + HEARTBEAT_INTERVAL_MS
+      for (const peer of ready.keys()) {
+        this.#sendHeartbeat(peer, tag)
       }
     }
   }
@@ -138,55 +141,49 @@ export class Coordinator {
     const { self, peers, skippedCoordinators } = this.#context
     const known = this.#lastGroups.get(tag)?.members.map(({ peer }) => peer) ?? [self, ...peers]
 
+    // A peer that has recently failed to answer as our coordinator is not worth waiting for.
     return known.filter((peer) => this.#isPresent(peer) && !skippedCoordinators.has(peer))
   }
 
-  /** New members of the last group may still be downloading its base, and get extra time. */
-  #graceEndsAtMs(tag: string, { ready }: Gathering): number {
+  /** Brings the deadline forward. Calling this again never postpones it. */
+  #beginGracePeriod(tag: string, gathering: Gathering): void {
+    // New members of the last group may still be downloading its base, and get extra time.
     const last = this.#lastGroups.get(tag)
-    const hadBase = last !== undefined && last.base !== NO_BASE_HASH
+    const hadBase = last !== undefined && last.baseHash !== NO_BASE_HASH
     const isDownloading = hadBase && last.members.some(({ hasBase }) => !hasBase)
-    const lengths = [...ready.values()].map(({ length }) => length)
-    const extraMs = isDownloading ? baseDownloadMs(median(lengths)) : 0
+    const lengths = [...gathering.ready.values()].map(({ vectorLength }) => vectorLength)
+    const extraMs = isDownloading ? downloadAllowanceMs(median(lengths)) : 0
 
-    return this.#context.nowMs + GRACE_MS + extraMs
+    const graceEndsAtMs = this.#context.nowMs + GRACE_MS + extraMs
+    gathering.closesAtMs = Math.min(gathering.closesAtMs, graceEndsAtMs)
   }
 
   #formGroup(tag: string, ready: Candidate[]): void {
-    const { random, emit } = this.#context
+    const { self, random, emit } = this.#context
     this.#gatherings.delete(tag)
 
-    const { base, round } = commonBase(ready, this.#context.self)
+    const { baseHash, lastRound } = chooseBase(ready, self)
 
-    // Each member averages the segment of the vector that matches its position. We rotate the order
-    // in every round, so that no peer controls the same segment for long.
+    // Sorting makes the order independent of who was ready first.
     ready.sort((a, b) => (a.peer < b.peer ? -1 : 1))
-    const ordered = orderByLatency(ready, round) ?? rotate(ready, round)
-    const plan = planRound(ordered)
+    const plan = planRound(orderMembers(ready, lastRound))
     const members = plan.members.map((member) => ({
       peer: member.peer,
       uplinkKbps: member.uplinkKbps,
-      hasBase: member.base === base,
+      hasBase: member.baseHash === baseHash,
     }))
 
-    const id = randomU32(random)
-    const group = {
-      ...plan,
-      kind: 'group',
-      tag,
-      // Each recipient's copy gets the random ticket that its own `ready` frame carried.
-      ticket: 0,
-      id,
-      round: round + 1,
-      base,
-      members,
-    } as const
-
+    const groupId = randomU32(random)
+    const group: Group = { ...plan, members, tag, groupId, round: lastRound + 1, baseHash }
     this.rememberGroup(group)
 
     for (const { peer, ticket } of ready) {
-      emit({ kind: 'send', to: peer, frame: { ...group, ticket } })
+      emit({ kind: 'send', to: peer, frame: { kind: 'group', ...group, ticket } })
     }
+  }
+
+  #sendHeartbeat(to: string, tag: string): void {
+    this.#context.emit({ kind: 'send', to, frame: { kind: 'coordinatorAlive', tag } })
   }
 
   #isPresent(peer: string): boolean {
@@ -195,24 +192,29 @@ export class Coordinator {
 }
 
 /**
- * Chooses the previous average that most peers share. If no average is shared by more than a third
- * of the peers that have one, the coordinator prefers its own.
+ * Chooses the base that most peers share. If no base is shared by more than a third of the peers
+ * that have one, the coordinator prefers its own.
  */
-function commonBase(ready: readonly Candidate[], self: string): Pick<Candidate, 'base' | 'round'> {
-  const holders = ready.filter(({ base }) => base !== NO_BASE_HASH)
+function chooseBase(
+  ready: readonly Candidate[],
+  self: string,
+): Pick<Candidate, 'baseHash' | 'lastRound'> {
+  const medianRound = (peers: readonly Candidate[]) => median(peers.map((peer) => peer.lastRound))
+
+  const holders = ready.filter(({ baseHash }) => baseHash !== NO_BASE_HASH)
   if (holders.length === 0) {
-    return { base: NO_BASE_HASH, round: median(ready.map(({ round }) => round)) }
+    return { baseHash: NO_BASE_HASH, lastRound: medianRound(ready) }
   }
 
   const holdersOfSameBase = (candidate: Candidate) =>
-    holders.filter(({ base }) => base === candidate.base)
+    holders.filter(({ baseHash }) => baseHash === candidate.baseHash)
   const mostSharedFirst = (a: Candidate, b: Candidate) =>
-    holdersOfSameBase(b).length - holdersOfSameBase(a).length || b.round - a.round
+    holdersOfSameBase(b).length - holdersOfSameBase(a).length || b.lastRound - a.lastRound
 
   const best = holders.toSorted(mostSharedFirst)[0]!
   const ours = holders.find(({ peer }) => peer === self)
   const isWidelyShared = 3 * holdersOfSameBase(best).length > holders.length
   const chosen = isWidelyShared ? best : (ours ?? best)
 
-  return { base: chosen.base, round: median(holdersOfSameBase(chosen).map(({ round }) => round)) }
+  return { baseHash: chosen.baseHash, lastRound: medianRound(holdersOfSameBase(chosen)) }
 }

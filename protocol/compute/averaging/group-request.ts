@@ -7,7 +7,7 @@
 import { randomU32 } from '../../core/base/machine-interface.ts'
 import type { Frame } from '../frames.ts'
 import { GATHER_MS_MAX, RING_PEERS_MAX, ROUND_TRIP_MS_MAX } from '../limits.ts'
-import { baseDownloadMs } from './plan.ts'
+import { downloadAllowanceMs } from './timeouts.ts'
 import type { Context } from './types.ts'
 
 /** A coordinator is replaced if it sends nothing for this long. */
@@ -21,7 +21,7 @@ const EARLY_FRAME_OVERHEAD_BYTES = 256
 const EARLY_SLACK_BYTES = 4_096
 
 /** What a `ready` frame says about our vector. */
-type VectorDescription = Pick<Frame<'ready'>, 'tag' | 'round' | 'length' | 'isExact' | 'base'>
+type VectorDescription = Pick<Frame<'ready'>, 'tag' | 'lastRound' | 'vectorLength' | 'isExact' | 'baseHash'>
 
 interface EarlyValues {
   readonly from: string
@@ -29,7 +29,6 @@ interface EarlyValues {
 }
 
 export class GroupRequest {
-  readonly kind = 'waiting'
   /** Values from members whose `group` frame arrived before ours. */
   readonly earlyValues: EarlyValues[] = []
   readonly #context: Context
@@ -38,11 +37,11 @@ export class GroupRequest {
   readonly #ticket: number
   /**
    * The coordinators that we sent `ready` to, ending with the current one. An earlier coordinator
-   * may still include us in a group before our `cancel` arrives.
+   * may still include us in a group before our `cancelReady` arrives.
    */
   readonly #contacted: string[] = []
-  /** The coordinators that timed out. We do not use them again, even if they recover. */
-  readonly #timedOut: string[] = []
+  /** Coordinators that have let this request time out. */
+  readonly #failedCoordinators = new Set<string>()
   /** When the coordinator counts as silent, unless it sends another heartbeat. */
   #silentAtMs = Infinity
   /** When we give up on the coordinator even if it keeps sending heartbeats. */
@@ -62,38 +61,54 @@ export class GroupRequest {
     return this.#contacted.at(-1)
   }
 
-  /**
-   * Sends `ready` whenever the coordinator changes. The coordinator is the peer whose id is closest
-   * to the tag, excluding peers that timed out as coordinators.
-   */
+  /** Sends `ready` at first, and again whenever the coordinator changes or times out. */
   advance(): void {
-    const { self, peers, skippedCoordinators, nowMs, emit } = this.#context
-    const current = this.#coordinator
-    const isOverdue = nowMs >= this.wakeAtMs
-
-    if (isOverdue && current !== undefined && current !== self) {
-      this.#timedOut.push(current)
-      skippedCoordinators.skip(current, nowMs < this.#giveUpAtMs ? 'silent' : 'slow', nowMs)
+    const isOverdue = this.#context.nowMs >= this.wakeAtMs
+    if (isOverdue) {
+      this.#excludeCoordinator()
     }
 
-    // We are always a candidate ourselves, so there is a coordinator even if all others time out.
-    const candidates = [...peers].filter(
-      (peer) => !skippedCoordinators.has(peer) && !this.#timedOut.includes(peer),
-    )
-    const nearer = (a: string, b: string) => (isNearer(this.#vector.tag, a, b) ? a : b)
-    const next = candidates.reduce(nearer, self)
-    if (next === current && !isOverdue) {
+    const coordinator = this.#chooseCoordinator()
+    if (coordinator !== this.#coordinator) {
+      this.cancel()
+      this.#ask(coordinator)
+    } else if (isOverdue) {
+      // We are the coordinator ourselves, and are never excluded.
+      this.#ask(coordinator)
+    }
+  }
+
+  #excludeCoordinator(): void {
+    const { self, skippedCoordinators, nowMs } = this.#context
+    const coordinator = this.#coordinator
+    if (coordinator === undefined || coordinator === self) {
       return
     }
 
-    if (next !== current) {
-      this.cancel()
-    }
+    // All requests share `skippedCoordinators`, which forgives a peer when it recovers. This request
+    // never goes back to it, or it could keep us waiting for ever.
+    skippedCoordinators.skip(coordinator, nowMs < this.#giveUpAtMs ? 'silent' : 'slow', nowMs)
+    this.#failedCoordinators.add(coordinator)
+  }
 
-    this.#contacted.push(next)
+  /** Returns the peer whose id is closest to the tag, among ourselves and those not excluded. */
+  #chooseCoordinator(): string {
+    const { self, peers, skippedCoordinators } = this.#context
+    const others = [...peers].filter(
+      (peer) => !skippedCoordinators.has(peer) && !this.#failedCoordinators.has(peer),
+    )
+
+    return others.reduce((a, b) => (isNearer(this.#vector.tag, a, b) ? a : b), self)
+  }
+
+  #ask(coordinator: string): void {
+    const { nowMs, emit } = this.#context
+    const gatherMsMax = GATHER_MS_MAX + downloadAllowanceMs(this.#vector.vectorLength)
+
+    this.#contacted.push(coordinator)
     this.#silentAtMs = nowMs + COORDINATOR_SILENCE_MS
-    this.#giveUpAtMs = this.#silentAtMs + GATHER_MS_MAX + baseDownloadMs(this.#vector.length)
-    emit({ kind: 'send', to: next, frame: this.#readyFrame() })
+    this.#giveUpAtMs = this.#silentAtMs + gatherMsMax
+    emit({ kind: 'send', to: coordinator, frame: this.#readyFrame() })
   }
 
   noteHeartbeat(from: string): void {
@@ -107,8 +122,8 @@ export class GroupRequest {
   }
 
   /** If an earlier coordinator has answered after all, we withdraw from the current one. */
-  cancelUnlessCoordinator(answeredBy: string): void {
-    if (answeredBy !== this.#coordinator) {
+  onAnswered(from: string): void {
+    if (from !== this.#coordinator) {
       this.cancel()
     }
   }
@@ -116,7 +131,7 @@ export class GroupRequest {
   cancel(): void {
     const to = this.#coordinator
     if (to !== undefined) {
-      this.#context.emit({ kind: 'send', to, frame: { kind: 'cancel', tag: this.#vector.tag } })
+      this.#context.emit({ kind: 'send', to, frame: { kind: 'cancelReady', tag: this.#vector.tag } })
     }
   }
 
@@ -126,7 +141,8 @@ export class GroupRequest {
     const sizes = fromSameSender.map(({ frame }) => frame.data.length + EARLY_FRAME_OVERHEAD_BYTES)
     const bytes = sizes.reduce((sum, size) => sum + size, 0)
 
-    const bytesMax = 2 * this.#vector.length * Float32Array.BYTES_PER_ELEMENT + EARLY_SLACK_BYTES
+    const vectorBytes = this.#vector.vectorLength * Float32Array.BYTES_PER_ELEMENT
+    const bytesMax = 2 * vectorBytes + EARLY_SLACK_BYTES
     if (bytes > bytesMax) {
       return false
     }
@@ -137,11 +153,11 @@ export class GroupRequest {
 
   /** Describes our vector and our links, from which the coordinator plans the round. */
   #readyFrame(): Frame<'ready'> {
-    const { peers, linkTo, clusters } = this.#context
+    const { peers, linkTo, reportsRoundTrips } = this.#context
     const links = [...peers].map((peer) => ({ peer, ...linkTo(peer) }))
 
     const slowestMs = Math.max(0, ...links.map(({ roundTripMs }) => roundTripMs))
-    const measured = clusters ? links.filter(({ roundTripMs }) => roundTripMs > 0) : []
+    const measured = reportsRoundTrips ? links.filter(({ roundTripMs }) => roundTripMs > 0) : []
     const roundTrips = measured.map(({ peer, roundTripMs }) => ({
       peer,
       ms: Math.min(ROUND_TRIP_MS_MAX, Math.ceil(roundTripMs)),
@@ -152,8 +168,8 @@ export class GroupRequest {
       ...this.#vector,
       ticket: this.#ticket,
       uplinkKbps: Math.round(links.reduce((sum, { kbps }) => sum + kbps, 0)),
-      roundTripMs: Math.min(ROUND_TRIP_MS_MAX, Math.round(slowestMs)),
-      relayed: links.filter(({ isRelayed }) => isRelayed).slice(0, RING_PEERS_MAX),
+      slowestRoundTripMs: Math.min(ROUND_TRIP_MS_MAX, Math.round(slowestMs)),
+      relayedLinks: links.filter(({ isRelayed }) => isRelayed).slice(0, RING_PEERS_MAX),
       roundTrips,
     }
   }

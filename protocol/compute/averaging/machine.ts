@@ -80,7 +80,7 @@ export class Averaging implements Machine<AveragingInput, AveragingEffect> {
 
       case 'average': {
         const series =
-          this.#series.get(input.tag) ?? new Series(this.#context, input.tag, input.compress)
+          this.#series.get(input.tag) ?? new Series(this.#context, input.tag, input.compression)
         this.#series.set(input.tag, series)
         return series.begin(input.vector)
       }
@@ -89,7 +89,7 @@ export class Averaging implements Machine<AveragingInput, AveragingEffect> {
         return this.#series.get(input.tag)?.abort()
 
       case 'hashed':
-        return this.#series.get(input.tag)?.receiveHash(input.vector, input.hash)
+        return this.#series.get(input.tag)?.onHashComputed(input.vector, input.hash)
     }
   }
 
@@ -102,7 +102,7 @@ export class Averaging implements Machine<AveragingInput, AveragingEffect> {
       return this.#coordinator.addReadyPeer(from, frame)
     }
 
-    if (frame.kind === 'cancel') {
+    if (frame.kind === 'cancelReady') {
       return this.#coordinator.removeReadyPeer(from, frame.tag)
     }
 

@@ -2,13 +2,13 @@
 // neighbours. Each segment travels around the ring once to be summed, and once more to distribute
 // the mean.
 
-import type { Frame } from '../frames.ts'
-import { decodeValues, encodeValues, UNCOMPRESSED } from './compression.ts'
-import { stallsAtMs } from './plan.ts'
-import type { Context, Exchange, ExchangeSetup, Vector } from './types.ts'
-import { add, scale } from './vectors.ts'
+import { decodeValues, viewAsBytes } from './compression.ts'
+import { stallDeadlineMs } from './timeouts.ts'
+import type { Context, Exchange, ExchangeSetup, ExchangeStatus, StepValues, Vector } from './types.ts'
+import { addInPlace, scaleInPlace } from './vectors.ts'
 
 export class Ring implements Exchange {
+  readonly schedule = 'ring'
   readonly #beganAtMs: number
   readonly #context: Context
   readonly #setup: ExchangeSetup
@@ -23,16 +23,18 @@ export class Ring implements Exchange {
     this.#members = setup.group.members.map(({ peer }) => peer)
     this.#position = this.#members.indexOf(context.self)
     // Each member divides its values up front, so that the sum is the mean.
-    this.#mean = scale(setup.values.slice(), 1 / this.#members.length)
+    this.#mean = setup.contribution
+    scaleInPlace(this.#mean, 1 / this.#members.length)
     this.#beganAtMs = context.nowMs
     this.#send()
   }
 
   get wakeAtMs(): number {
-    return stallsAtMs(this.#context, this.#beganAtMs, this.#setup.group.timeMs)
+    return stallDeadlineMs({
+beganAtMs: this.#beganAtMs, estimatedMs: this.#setup.group.estimatedMs, progressAtMs: this.#context.progressAtMs() })
   }
 
-  receive(from: string, { step, data }: Frame<'values'>): boolean {
+  receive(from: string, { step, data }: StepValues): boolean {
     const previous = this.#members.at(this.#position - 1)
     if (from !== previous || step !== this.#step || this.#isDone) {
       return false
@@ -40,14 +42,14 @@ export class Ring implements Exchange {
 
     // What we receive in this step is what we pass on in the next.
     const segment = this.#segment(step + 1)
-    const values = decodeValues(data, segment.length, UNCOMPRESSED)
+    const values = decodeValues(data, segment.length, 'none')
     if (values === undefined) {
       return false
     }
 
     const isFirstLap = step < this.#members.length - 1
     if (isFirstLap) {
-      add(segment, values)
+      addInPlace(segment, values)
     } else {
       segment.set(values)
     }
@@ -61,14 +63,14 @@ export class Ring implements Exchange {
     return true
   }
 
-  advance(): Vector | 'running' | 'failed' {
+  advance(): ExchangeStatus {
     if (this.#isDone) {
-      return this.#mean
+      return { kind: 'done', mean: this.#mean }
     }
 
     const { self, peers, nowMs } = this.#context
     const isBroken = this.#members.some((peer) => peer !== self && !peers.has(peer))
-    return isBroken || nowMs >= this.wakeAtMs ? 'failed' : 'running'
+    return isBroken || nowMs >= this.wakeAtMs ? { kind: 'failed' } : { kind: 'running' }
   }
 
   get #isDone(): boolean {
@@ -77,9 +79,10 @@ export class Ring implements Exchange {
 
   #send(): void {
     const next = this.#members[(this.#position + 1) % this.#members.length]!
-    const data = encodeValues(this.#segment(this.#step).slice(), UNCOMPRESSED)
+    const data = viewAsBytes(this.#segment(this.#step).slice())
 
-    this.#setup.send(next, { step: this.#step, counted: 1, data })
+    // A ring never leaves a member out, so its frames need no real `contributorMask`.
+    this.#setup.send(next, { step: this.#step, contributorMask: 1, data })
   }
 
   /**

@@ -1,18 +1,21 @@
 // Runs this peer's side of all calls of `average` for one vector, which is identified by its *tag*.
 //
-// A call first asks one peer, the coordinator, for a group (group-request.ts). It then runs a
-// *round* with that group (round.ts), and asks for a new group if the round fails. Between calls,
-// the series keeps the *base*, which is the previous average, and serves it to peers that join.
+// A call first asks one peer, the coordinator, for a group (group-request.ts). It then runs a round
+// with that group (round.ts), and asks for a new group if the round fails.
+//
+// With compression, peers exchange only their changes since the previous average, the *base*. The
+// series keeps the base between calls, and serves it to peers that join. Without compression, they
+// exchange whole vectors, and there is no base.
 
 import { NO_BYTES } from '../../core/base/units.ts'
-import type { Frame } from '../frames.ts'
-import { ATTEMPTS_MAX } from '../limits.ts'
-import { encodeValues, UNCOMPRESSED } from './compression.ts'
+import { type Frame, NO_BASE_HASH } from '../frames.ts'
+import { AVERAGE_ATTEMPTS_MAX } from '../limits.ts'
+import { viewAsBytes } from './compression.ts'
 import { GroupRequest } from './group-request.ts'
-import { NO_BASE_HASH } from './plan.ts'
-import { type Base, Round } from './round.ts'
-import type { AveragingFrame, Compress, Context, Vector } from './types.ts'
-import { interleave } from './vectors.ts'
+import { deinterleave, interleave } from './interleave.ts'
+import { Round } from './round.ts'
+import type { Base } from './start-exchange.ts'
+import type { Compression, Context, FrameForMember, Vector } from './types.ts'
 
 interface Call {
   /** The application's vector. If it is to be compressed, its values are interleaved. */
@@ -26,7 +29,7 @@ interface Call {
 export class Series {
   readonly #context: Context
   readonly #tag: string
-  readonly #compress: Compress
+  readonly #compression: Compression
   /**
    * The current base and the previous one. We retain the previous base because a new peer may still
    * request it.
@@ -42,10 +45,10 @@ export class Series {
   #lastRoundNumber = 0
   #call: Call | undefined
 
-  constructor(context: Context, tag: string, compress: Compress) {
+  constructor(context: Context, tag: string, compression: Compression) {
     this.#context = context
     this.#tag = tag
-    this.#compress = compress
+    this.#compression = compression
   }
 
   get wakeAtMs(): number {
@@ -55,7 +58,9 @@ export class Series {
   // ---- inputs -----------------------------------------------------------------------------------
 
   begin(values: Vector): void {
-    const vector = this.#compress === UNCOMPRESSED ? values : interleave(values, 'spread')
+    // Compressed rounds scale down any segment of the vector that changes unusually fast. We mix the
+    // values first, so that the segments of an honest vector all change at a similar rate.
+    const vector = this.#compression === 'none' ? values : interleave(values)
     this.#call = {
       vector,
       beganAtMs: this.#context.nowMs,
@@ -67,7 +72,7 @@ export class Series {
 
   abort(): void {
     const state = this.#call?.state
-    if (state?.kind === 'waiting') {
+    if (state instanceof GroupRequest) {
       state.cancel()
     }
 
@@ -75,56 +80,56 @@ export class Series {
   }
 
   /** Returns false if the frame is stale or unexpected. */
-  receive(from: string, frame: Frame<'wait' | 'group' | 'values' | 'load' | 'base'>): boolean {
+  receive(from: string, frame: FrameForMember): boolean {
     const call = this.#call
-    if (frame.kind === 'load') {
-      this.#serveBase(from, frame.base)
+    if (frame.kind === 'baseRequest') {
+      this.#serveBase(from, frame.baseHash)
       return true
     }
 
-    // Between calls, the only frame that we expect is the `wait` with which a coordinator answers
-    // our `cancel`.
+    // Between calls, we expect only a coordinator's reply to a request that we have cancelled.
     if (call === undefined) {
-      return frame.kind === 'wait'
+      return frame.kind === 'coordinatorAlive'
     }
 
     const { state } = call
     switch (frame.kind) {
-      case 'wait':
-        if (state.kind === 'waiting') {
+      case 'coordinatorAlive':
+        if (state instanceof GroupRequest) {
           state.noteHeartbeat(from)
         }
         return true
 
       case 'group':
-        return state.kind === 'waiting' && this.#joinGroup(call, state, from, frame)
+        return state instanceof GroupRequest && this.#joinGroup(call, state, from, frame)
 
       case 'values':
-        if (state.kind === 'waiting') {
+        if (state instanceof GroupRequest) {
           return state.bufferEarlyValues({ from, frame })
         }
         return state.receiveValues(from, frame)
 
-      case 'base':
-        return state.kind === 'round' && state.receiveBase(from, frame.data)
+      case 'baseData':
+        return state instanceof Round && state.receiveBase(from, frame.data)
     }
   }
 
-  receiveHash(vector: Vector, hash: string): void {
-    if (this.#call?.state.kind === 'round') {
-      this.#call.state.receiveHash(vector, hash)
+  /** Passes on the answer to a `hash` effect, which the current round has emitted. */
+  onHashComputed(vector: Vector, hash: string): void {
+    if (this.#call?.state instanceof Round) {
+      this.#call.state.onHashComputed(vector, hash)
     }
   }
 
   /** Makes whatever progress the latest input or the passage of time allows. */
   advance(): void {
     const call = this.#call
-    if (call?.state.kind === 'round') {
+    if (call?.state instanceof Round) {
       this.#advanceRound(call, call.state)
     }
 
     // This includes the new request after a round that has just failed.
-    if (call?.state.kind === 'waiting') {
+    if (call?.state instanceof GroupRequest) {
       call.state.advance()
     }
   }
@@ -132,10 +137,10 @@ export class Series {
   #requestGroup({ length }: Vector): GroupRequest {
     return new GroupRequest(this.#context, {
       tag: this.#tag,
-      round: this.#lastRoundNumber,
-      length,
-      isExact: this.#compress === UNCOMPRESSED,
-      base: this.#bases[0]?.hash ?? NO_BASE_HASH,
+      lastRound: this.#lastRoundNumber,
+      vectorLength: length,
+      isExact: this.#compression === 'none',
+      baseHash: this.#bases[0]?.hash ?? NO_BASE_HASH,
     })
   }
 
@@ -151,16 +156,16 @@ export class Series {
     }
 
     const hasDuplicates = names.size < group.members.length
-    const discardsOurBase = this.#bases.length > 0 && group.base === NO_BASE_HASH
+    const discardsOurBase = this.#bases.length > 0 && group.baseHash === NO_BASE_HASH
     if (!names.has(self) || hasDuplicates || discardsOurBase) {
       return false
     }
 
-    request.cancelUnlessCoordinator(from)
+    request.onAnswered(from)
 
     const round = new Round(this.#context, {
       group,
-      compress: this.#compress,
+      compression: this.#compression,
       vector: call.vector,
       bases: this.#bases,
       residual: this.#residual,
@@ -187,12 +192,12 @@ export class Series {
       case 'newBase':
         this.#bases = [status.base, ...this.#bases.slice(0, 1)]
         this.#residual = status.residual
-        return this.#resolve(call, round, interleave(status.base.vector, 'gather'))
+        return this.#resolve(call, round, deinterleave(status.base.vector))
     }
   }
 
   #retry(call: Call): void {
-    if (call.attempts < ATTEMPTS_MAX) {
+    if (call.attempts < AVERAGE_ATTEMPTS_MAX) {
       call.attempts++
       call.state = this.#requestGroup(call.vector)
     } else {
@@ -206,10 +211,10 @@ export class Series {
     this.#lastRoundNumber = group.round
 
     const report = {
-      number: group.round,
-      peers: group.members.length,
-      bytes: sentBytes,
-      ms: this.#context.nowMs - beganAtMs,
+      roundNumber: group.round,
+      peerCount: group.members.length,
+      sentBytes,
+      durationMs: this.#context.nowMs - beganAtMs,
       schedule,
     }
 
@@ -223,14 +228,14 @@ export class Series {
 
     this.#servedPeers.add(peer)
     this.#send(peer, {
-      kind: 'base',
+      kind: 'baseData',
       tag: this.#tag,
-      data: base === undefined ? NO_BYTES : encodeValues(base.vector, UNCOMPRESSED),
+      data: base === undefined ? NO_BYTES : viewAsBytes(base.vector),
     })
   }
 
-  #send(to: string, frame: AveragingFrame): void {
-    if (this.#call !== undefined && 'data' in frame) {
+  #send(to: string, frame: Frame<'values' | 'baseData'>): void {
+    if (this.#call !== undefined) {
       this.#call.sentBytes += frame.data.length
     }
 

@@ -1,18 +1,24 @@
 // The inputs and effects of the averaging machine, and the types that its components share.
 //
-// A *tag* identifies one vector across rounds and peers. It is a hash of the vector's name, length
-// and compression. The *coordinator* is the peer that forms the group for a round.
+// In each round, a peer asks one peer, the *coordinator*, for a group. It then exchanges values with
+// that group, and ends up with their average. A *tag* identifies the vector across rounds and peers.
 
 import type { Random } from '../../core/base/machine-interface.ts'
 import type { Frame } from '../frames.ts'
 import type { SkippedCoordinators } from './skipped-coordinators.ts'
 
 /** 8 bits per value, only the largest values, or no compression. See compression.ts. */
-export type Compress = 'int8' | 'top' | false
+export type Compression = 'int8' | 'top' | 'none'
 export type Vector = Float32Array<ArrayBuffer>
-export type AveragingFrame = Frame<
-  'ready' | 'wait' | 'cancel' | 'group' | 'values' | 'load' | 'base'
+
+export type FrameForCoordinator = Frame<'ready' | 'cancelReady'>
+export type FrameForMember = Frame<
+  'coordinatorAlive' | 'group' | 'values' | 'baseRequest' | 'baseData'
 >
+export type AveragingFrame = FrameForCoordinator | FrameForMember
+
+/** A peer that is ready to average, with what it has reported about its vector and links. */
+export type Candidate = Frame<'ready'> & { readonly peer: string }
 
 /** Measurements of the link to a peer. The numbers are 0 until they have been measured. */
 export interface Link {
@@ -29,7 +35,7 @@ export interface AveragingConfig {
    * Whether to report round trips to the coordinator, so that it can have nearby peers
    * exchange values with each other in a large group.
    */
-  readonly clusters?: boolean
+  readonly reportsRoundTrips: boolean
   /**
    * Returns when a chunk of a large frame last arrived. The machine uses this to tell a slow
    * connection from a stalled one.
@@ -46,7 +52,7 @@ export type AveragingInput =
       readonly kind: 'average'
       readonly tag: string
       readonly vector: Vector
-      readonly compress: Compress
+      readonly compression: Compression
     }
   | { readonly kind: 'abort'; readonly tag: string }
   /** The answer to a `hash` effect. */
@@ -58,19 +64,23 @@ export type AveragingInput =
     }
   | { readonly kind: 'wake' }
 
-/** Statistics about one call. `bytes` counts the vector data that we sent. */
+/** Describes a completed round. The bytes and the duration include any failed attempts at it. */
 export interface RoundReport {
-  readonly number: number
-  readonly peers: number
-  readonly bytes: number
-  readonly ms: number
-  readonly schedule: 'butterfly' | 'ring'
+  readonly roundNumber: number
+  readonly peerCount: number
+  /** Counts only vector data. */
+  readonly sentBytes: number
+  readonly durationMs: number
+  readonly schedule: Exchange['schedule']
 }
 
 export type AveragingEffect =
   /** Send the frame. The destination may be this peer itself. */
   | { readonly kind: 'send'; readonly to: string; readonly frame: AveragingFrame }
-  /** Hash the vector, and answer with `hashed`. */
+  /**
+   * Hash an average, and answer with `hashed`. Peers compare these hashes to find out whether they
+   * start the next round from the same average.
+   */
   | { readonly kind: 'hash'; readonly tag: string; readonly vector: Vector }
   | {
       readonly kind: 'resolve'
@@ -92,27 +102,33 @@ export interface Context extends AveragingConfig {
 }
 
 /** What one member sends to another in one step of an exchange. */
-export type StepValues = Pick<Frame<'values'>, 'step' | 'counted' | 'data'>
+export type StepValues = Pick<Frame<'values'>, 'step' | 'contributorMask' | 'data'>
 
 /** The inputs that one member needs for exchanging values with its group. */
 export interface ExchangeSetup {
   readonly group: Frame<'group'>
-  readonly compress: Compress
-  /** Our values. After a compressed exchange, they hold the part that compression left out. */
-  readonly values: Vector
-  /** False for a new peer, which averages the others' values but contributes none of its own. */
+  readonly compression: Compression
+  /** The values that we add to the mean. The exchange takes ownership of the vector. */
+  readonly contribution: Vector
+  /** False for a new peer, which averages the others' values but whose own are left out. */
   readonly contributes: boolean
   send(to: string, values: StepValues): void
 }
 
-/** One member's side of a round: a butterfly (butterfly.ts) or a ring (ring.ts). */
+export type ExchangeStatus =
+  | { readonly kind: 'running' }
+  /** Without compression the mean must be exact, so the exchange fails if any values are missing. */
+  | { readonly kind: 'failed' }
+  /** With compression, `residual` is the part of our contribution that did not reach the mean. */
+  | { readonly kind: 'done'; readonly mean: Vector; readonly residual?: Vector }
+
+/** One member's side of the algorithm with which a group computes the mean of its vectors. */
 export interface Exchange {
-  /** Returns false if the values are invalid, or not expected from this peer. */
-  receive(from: string, frame: Frame<'values'>): boolean
-  /**
-   * Makes as much progress as possible. Returns the mean when finished, or 'failed' if values for
-   * an exact mean are missing.
-   */
-  advance(): Vector | 'running' | 'failed'
+  /** In a butterfly, every member sends to every other. In a ring, each sends to its neighbour. */
+  readonly schedule: 'butterfly' | 'ring'
   readonly wakeAtMs: number
+  /** Returns false if the values are invalid, or not expected from this peer. */
+  receive(from: string, values: StepValues): boolean
+  /** Makes as much progress as possible. */
+  advance(): ExchangeStatus
 }

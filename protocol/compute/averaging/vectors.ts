@@ -1,31 +1,32 @@
-// The vector arithmetic with which peers average their vectors. It includes means that limit the
-// influence of a malicious peer, and the shuffling of values before a vector is cut into segments.
+// The arithmetic with which peers average their vectors, which are typically the weights of a
+// model. It includes means that limit the influence of a malicious peer. Vectors can be large, so
+// the functions whose names end in `InPlace` overwrite their arguments instead of copying them.
 
 import type { Vector } from './types.ts'
 
 /**
  * Returns the median. For an even count, it returns the upper of the two middle values, so that
- * `clip` scales down neither vector in a group of two.
+ * `clipInPlace` scales down neither vector in a group of two.
  */
 export function median(values: readonly number[]): number {
   return values.toSorted((a, b) => a - b)[Math.floor(values.length / 2)] ?? 0
 }
 
-/** Adds the values, multiplied by `factor`, to `to` in place. */
-export function add(to: Vector, values: Vector, factor = 1): Vector {
+/** Adds the values, multiplied by `factor`, to `to`. */
+export function addInPlace(to: Vector, values: Vector, factor = 1): void {
   for (let i = 0; i < to.length; i++) {
     to[i]! += factor * values[i]!
   }
-
-  return to
 }
 
-export function scale(values: Vector, factor: number): Vector {
+export function subtractInPlace(from: Vector, values: Vector): void {
+  addInPlace(from, values, -1)
+}
+
+export function scaleInPlace(values: Vector, factor: number): void {
   for (let i = 0; i < values.length; i++) {
     values[i]! *= factor
   }
-
-  return values
 }
 
 function rootMeanSquare(values: Vector): number {
@@ -41,14 +42,14 @@ function rootMeanSquare(values: Vector): number {
  * Scales each vector down so that its size (root mean square) is at most `factor` times the median
  * size.
  */
-export function clip(vectors: readonly Vector[], factor: number): void {
+export function clipInPlace(vectors: readonly Vector[], factor: number): void {
   const nonEmpty = vectors.filter(({ length }) => length > 0)
   const sizes = nonEmpty.map(rootMeanSquare)
   const limit = factor * median(sizes)
 
   for (const [i, vector] of nonEmpty.entries()) {
     if (sizes[i]! > limit) {
-      scale(vector, limit / sizes[i]!)
+      scaleInPlace(vector, limit / sizes[i]!)
     }
   }
 }
@@ -62,7 +63,7 @@ export function weightedMean(
   const mean = new Float32Array(length)
 
   for (const [i, vector] of vectors.entries()) {
-    add(mean, vector, weights[i]! / total)
+    addInPlace(mean, vector, weights[i]! / total)
   }
 
   return mean
@@ -70,35 +71,44 @@ export function weightedMean(
 
 /**
  * Returns a trimmed mean. It clips the vectors to the median size, and then discards the highest
- * and lowest quarter of the values at each position.
+ * and lowest quarter of the values at each position. The vectors are of no use afterwards.
  */
-export function robustMean(vectors: readonly Vector[], length: number): Vector {
+export function robustMeanInPlace(vectors: readonly Vector[], length: number): Vector {
   const mean = new Float32Array(length)
   const count = vectors.length
   if (count === 0) {
     return mean
   }
 
-  clip(vectors, 1)
+  clipInPlace(vectors, 1)
 
   const trimmedPerEnd = Math.floor(count / 4)
-
-  // At every position, each pass moves the smallest value to one end and the largest to the other.
-  for (let low = 0, high = count - 1; low < trimmedPerEnd; low++, high--) {
-    for (let k = low + 1; k <= high; k++) {
-      sortPairs(vectors[low]!, vectors[k]!)
-    }
-
-    for (let k = low + 1; k < high; k++) {
-      sortPairs(vectors[k]!, vectors[high]!)
-    }
+  let remaining = vectors
+  for (let pass = 0; pass < trimmedPerEnd; pass++) {
+    moveExtremesToEnds(remaining)
+    remaining = remaining.slice(1, -1)
   }
 
-  for (const vector of vectors.slice(trimmedPerEnd, count - trimmedPerEnd)) {
-    add(mean, vector)
+  for (const vector of remaining) {
+    addInPlace(mean, vector)
   }
 
-  return scale(mean, 1 / (count - 2 * trimmedPerEnd))
+  scaleInPlace(mean, 1 / remaining.length)
+  return mean
+}
+
+/** At every position, moves the smallest value to the first vector, and the largest to the last. */
+function moveExtremesToEnds(vectors: readonly Vector[]): void {
+  const first = vectors[0]!
+  const last = vectors.at(-1)!
+
+  for (const vector of vectors.slice(1)) {
+    sortPairs(first, vector)
+  }
+
+  for (const vector of vectors.slice(1, -1)) {
+    sortPairs(vector, last)
+  }
 }
 
 /**
@@ -107,50 +117,15 @@ export function robustMean(vectors: readonly Vector[], length: number): Vector {
  */
 function sortPairs(low: Vector, high: Vector): void {
   // Integer views of the same memory let us swap the floats with XOR.
-  const lows = new Int32Array(low.buffer, low.byteOffset, low.length)
-  const highs = new Int32Array(high.buffer, high.byteOffset, high.length)
+  const lowBits = new Int32Array(low.buffer, low.byteOffset, low.length)
+  const highBits = new Int32Array(high.buffer, high.byteOffset, high.length)
 
-  for (let i = 0; i < lows.length; i++) {
+  for (let i = 0; i < lowBits.length; i++) {
     // The mask has all bits set if the pair is out of order, and none otherwise.
     const mask = -Number(low[i]! > high[i]!)
-    const swapped = (lows[i]! ^ highs[i]!) & mask
+    const bitsToFlip = (lowBits[i]! ^ highBits[i]!) & mask
 
-    lows[i]! ^= swapped
-    highs[i]! ^= swapped
+    lowBits[i]! ^= bitsToFlip
+    highBits[i]! ^= bitsToFlip
   }
 }
-
-/**
- * Spreads adjacent values across the whole vector, or gathers them back. Every segment then
- * contains values from all layers of a model. Without interleaving, `clip` would mistake a rapidly
- * changing layer for an attack.
- */
-export function interleave(values: Vector, direction: 'spread' | 'gather'): Vector {
-  const { length } = values
-  const result = new Float32Array(length)
-
-  // A stride near the golden ratio spreads the values evenly. It must have no common divisor with
-  // the length, or it would not visit every index.
-  let stride = Math.ceil(length * 0.618)
-  while (gcd(stride, length) !== 1) {
-    stride++
-  }
-
-  let strided = 0
-  for (let i = 0; i < length; i++) {
-    if (direction === 'spread') {
-      result[i] = values[strided]!
-    } else {
-      result[strided] = values[i]!
-    }
-
-    strided += stride
-    if (strided >= length) {
-      strided -= length
-    }
-  }
-
-  return result
-}
-
-const gcd = (a: number, b: number): number => (b === 0 ? a : gcd(b, a % b))

@@ -6,7 +6,7 @@ import type { Frame } from '../frames.ts'
 export interface JobConfig {
   readonly self: string
   /** The indices of the tasks that have no result yet. */
-  readonly tasks: readonly number[]
+  readonly taskIndexes: readonly number[]
   /** How many peers must return the same result before it is accepted. */
   readonly copies: number
 }

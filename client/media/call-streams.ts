@@ -1,4 +1,5 @@
-// Tells the application about one call, with the room events `media` and `mediaBlocked`.
+// Tracks the streams that both sides of one call share, and tells the application about them with
+// the room events `media` and `mediaBlocked`.
 //
 // A call is between us and one *endpoint*, a running client of another peer. We may share several
 // rooms with it, but each stream belongs to one. An event waits until the endpoint is in that room.
@@ -17,12 +18,6 @@ interface StreamDetails {
   readonly metadata: unknown
 }
 
-/** Why the call has no path, and the rooms in which the application has been told so. */
-interface CurrentBlockage {
-  readonly blockage: Blockage
-  readonly announcedIn: Set<string>
-}
-
 interface RemoteStream {
   readonly stream: MediaStream
   readonly ended: PromiseWithResolvers<void>
@@ -30,7 +25,7 @@ interface RemoteStream {
   isAnnounced: boolean
 }
 
-export class CallEvents {
+export class CallStreams {
   readonly #endpoint: Endpoint
   readonly #host: FeatureHost
   /** The streams whose tracks have arrived, by id. */
@@ -40,9 +35,13 @@ export class CallEvents {
   #ourStreams: readonly ListedStream[] = []
   /** The names of all rooms in which either side has ever shared a stream. */
   readonly #roomsEverUsed = new Set<string>()
-  #currentBlockage: CurrentBlockage | undefined
+  readonly #getBlockage: () => Blockage | undefined
+  /** The rooms in which the application has been told about a blockage. */
+  readonly #blockageRooms = new WeakMap<Blockage, Set<string>>()
 
-  constructor(endpoint: Endpoint, host: FeatureHost) {
+  /** `getBlockage` returns why the call has had no network path for too long, if that is so. */
+  constructor(endpoint: Endpoint, host: FeatureHost, getBlockage: () => Blockage | undefined) {
+    this.#getBlockage = getBlockage
     this.#endpoint = endpoint
     this.#host = host
   }
@@ -96,21 +95,11 @@ export class CallEvents {
       }
     })
 
-    this.announce()
+    this.emitPendingEvents()
   }
 
-  /** Called when the call has had no network path for too long. */
-  setBlockage(blockage: Blockage): void {
-    this.#currentBlockage = { blockage, announcedIn: new Set() }
-    this.#announceBlockage()
-  }
-
-  clearBlockage(): void {
-    this.#currentBlockage = undefined
-  }
-
-  /** Emits the events that are due. Call it whenever the members of a room have changed. */
-  announce(): void {
+  /** Emits the events that are due. Call it when a room's members change, or a blockage begins. */
+  emitPendingEvents(): void {
     this.#announceStreams()
     this.#announceBlockage()
   }
@@ -149,11 +138,14 @@ export class CallEvents {
 
   /** Emits `mediaBlocked` once in each room in which either side is sharing a stream. */
   #announceBlockage(): void {
-    if (this.#currentBlockage === undefined) {
+    const blockage = this.#getBlockage()
+    if (blockage === undefined) {
       return
     }
 
-    const { blockage, announcedIn } = this.#currentBlockage
+    const announcedIn = this.#blockageRooms.get(blockage) ?? new Set()
+    this.#blockageRooms.set(blockage, announcedIn)
+
     for (const { room: name } of [...this.#ourStreams, ...this.#theirStreams]) {
       const room = this.#findSharedRoom(name)
       if (room === undefined || announcedIn.has(name)) {

@@ -1,0 +1,116 @@
+// The arithmetic of one member in a butterfly all-reduce (butterfly.ts). The vector is cut into
+// segments. The member sends each segment of its contribution, a *part*, to the peer that averages
+// that segment. It averages one segment itself, and finally joins all the results.
+//
+// Compression loses some of each part, and a part can arrive too late. What has not reached the mean
+// is the *residual*, which the member contributes in the next round.
+
+import { decodeValues, encodeLeavingResidual } from './compression.ts'
+import type { Compression, Vector } from './types.ts'
+import { addInPlace, clipInPlace, robustMeanInPlace, weightedMean } from './vectors.ts'
+
+/**
+ * The fraction of its values that a part or a mean keeps with `top` compression. A mean keeps more,
+ * because each peer's largest values are at different positions.
+ */
+const PART_TOP_FRACTION = 1 / 64
+const MEAN_TOP_FRACTION = 1 / 16
+/** With `int8`, a result is scaled down to at most this many times the size of the median result. */
+const RESULT_CLIP_FACTOR = 2
+
+export interface WeightedSegment {
+  readonly values: Vector
+  readonly weight: number
+}
+
+export class Segments {
+  /** At first our whole contribution. With compression, what we send is subtracted from it. */
+  readonly residual: Vector
+  readonly #bounds: readonly number[]
+  readonly #compression: Compression
+  readonly #sentParts = new Map<number, Uint8Array>()
+
+  /** Segment `i` runs from `bounds[i]` to `bounds[i + 1]`. */
+  constructor(contribution: Vector, bounds: readonly number[], compression: Compression) {
+    this.residual = contribution
+    this.#bounds = bounds
+    this.#compression = compression
+  }
+
+  /** Takes a part out of the residual, and returns its encoding. */
+  takePart(index: number): Uint8Array {
+    const data = encodeLeavingResidual(this.#residualOf(index), this.#compression, PART_TOP_FRACTION)
+    this.#sentParts.set(index, data)
+    return data
+  }
+
+  /** Undoes `takePart` for a compressed part that has not been included in the mean. */
+  putPartBack(index: number): void {
+    const part = this.decode(index, this.#sentParts.get(index)!)
+    if (part !== undefined) {
+      addInPlace(this.#residualOf(index), part)
+    }
+  }
+
+  /** Returns undefined unless the data is a valid encoding of this segment. */
+  decode(index: number, data: Uint8Array): Vector | undefined {
+    return decodeValues(data, this.#lengthOf(index), this.#compression)
+  }
+
+  /** Averages versions of one segment, and returns the encoding of their mean. */
+  averageAndEncode(
+    index: number,
+    versions: readonly WeightedSegment[],
+    contributorCount: number,
+  ): Uint8Array {
+    const segment = this.#average(versions, this.#lengthOf(index))
+    const data = encodeLeavingResidual(segment, this.#compression, MEAN_TOP_FRACTION)
+
+    // `top` drops most values of the mean, which are now left in `segment`. We contribute them in the
+    // next round on behalf of all contributors, as that round will divide them by their number again.
+    if (this.#compression === 'top') {
+      addInPlace(this.#residualOf(index), segment, contributorCount)
+    }
+
+    return data
+  }
+
+  /**
+   * Joins the results into one vector. Compressed rounds average the changes since the previous
+   * round, so the zeros that we leave for a missing segment mean that it does not change.
+   */
+  join(results: readonly (Vector | undefined)[]): Vector {
+    if (this.#compression === 'int8') {
+      const received = results.filter((result) => result !== undefined)
+      clipInPlace(received, RESULT_CLIP_FACTOR)
+    }
+
+    const mean = new Float32Array(this.residual.length)
+    for (const [index, result] of results.entries()) {
+      if (result !== undefined) {
+        mean.set(result, this.#bounds[index])
+      }
+    }
+
+    return mean
+  }
+
+  /** `int8` is the mode that resists malicious peers. It trims outliers, and ignores the weights. */
+  #average(versions: readonly WeightedSegment[], length: number): Vector {
+    const vectors = versions.map(({ values }) => values)
+    const weights = versions.map(({ weight }) => weight)
+
+    return this.#compression === 'int8'
+      ? robustMeanInPlace(vectors, length)
+      : weightedMean(vectors, weights, length)
+  }
+
+  #lengthOf(index: number): number {
+    return this.#bounds[index + 1]! - this.#bounds[index]!
+  }
+
+  /** Returns a view, through which the residual can be changed. */
+  #residualOf(index: number): Vector {
+    return this.residual.subarray(this.#bounds[index], this.#bounds[index + 1])
+  }
+}

@@ -1,0 +1,90 @@
+// Works out what this peer contributes to a round of averaging, and starts the algorithm with which
+// the group computes the mean of all contributions.
+//
+// The *base* is the group's previous average. With compression, each peer contributes only the
+// change in its vector since its base. Without compression, or in a group's first round, it
+// contributes its whole vector.
+
+import { type Frame, NO_BASE_HASH } from '../frames.ts'
+import { RING_PEERS_MAX } from '../limits.ts'
+import { Butterfly } from './butterfly.ts'
+import { Ring } from './ring.ts'
+import type { Compression, Context, Exchange, ExchangeSetup, StepValues, Vector } from './types.ts'
+import { addInPlace, subtractInPlace } from './vectors.ts'
+
+export interface Base {
+  readonly vector: Vector
+  readonly hash: string
+}
+
+export interface RoundSetup {
+  readonly group: Frame<'group'>
+  readonly compression: Compression
+  readonly vector: Vector
+  /** The bases that we hold, newest first. */
+  readonly bases: readonly Base[]
+  /** The part of our previous contribution that did not reach the mean. */
+  readonly residual: Vector | undefined
+  send(to: string, frame: Frame<'values'>): void
+}
+
+export function startExchange(context: Context, setup: RoundSetup): Exchange {
+  const { group, vector } = setup
+  if (group.members.length === 1) {
+    return exchangeWithNobody(vector)
+  }
+
+  const { tag, groupId } = group
+  const send = (to: string, values: StepValues) =>
+    setup.send(to, { kind: 'values', tag, groupId, ...values })
+
+  if (setup.compression !== 'none') {
+    return new Butterfly(context, { group, send, ...prepareCompressed(setup) })
+  }
+
+  const exact: ExchangeSetup = {
+    group,
+    send,
+    compression: 'none',
+    contribution: vector.slice(),
+    contributes: true,
+  }
+
+  const isRing = group.isRing && group.members.length <= RING_PEERS_MAX
+  return isRing ? new Ring(context, exact) : new Butterfly(context, exact)
+}
+
+function prepareCompressed(setup: RoundSetup): Omit<ExchangeSetup, 'group' | 'send'> {
+  const { group, compression, vector, bases, residual } = setup
+
+  // `top` sends only the largest values. That suits changes, but would lose most of a whole vector.
+  if (group.baseHash === NO_BASE_HASH) {
+    return { compression: 'int8', contribution: vector.slice(), contributes: true }
+  }
+
+  // A peer that joins late has no base to compare with, so it contributes nothing in this round.
+  const [ownBase] = bases
+  if (ownBase === undefined) {
+    return { compression, contribution: new Float32Array(vector.length), contributes: false }
+  }
+
+  // Our base may differ from the group's, but it is the one from which our vector was derived.
+  const contribution = vector.slice()
+  subtractInPlace(contribution, ownBase.vector)
+
+  if (residual !== undefined) {
+    addInPlace(contribution, residual)
+  }
+
+  return { compression, contribution, contributes: true }
+}
+
+/** In a group of one, the mean is our own vector. That is a butterfly with nothing to send. */
+function exchangeWithNobody(vector: Vector): Exchange {
+  return {
+    schedule: 'butterfly',
+    wakeAtMs: Infinity,
+    receive: () => false,
+    advance: () => ({ kind: 'done', mean: vector }),
+  }
+}
