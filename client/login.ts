@@ -11,6 +11,7 @@ import { WaypostError } from '../protocol/core/base/errors.ts'
 import type { ConnectOptions, IdentitySecret } from './core/api.ts'
 import type { WaypostClient } from './core/client.ts'
 import { LastUser } from './core/edge/last-user.ts'
+import { signedOutError } from './core/edge/login-grants.ts'
 import {
   type Auth,
   allowsOfflineStart,
@@ -19,7 +20,7 @@ import {
   checkAuth,
 } from './core/edge/login-handler.ts'
 import { type FirstRequest, sendFirstRequest } from './core/edge/login-request.ts'
-import { LoginSession, requireSecret, signedOutError } from './core/edge/login-session.ts'
+import { LoginSession, requireSecret } from './core/edge/login-session.ts'
 import { markOutdated } from './core/identity/identity-manager.ts'
 import { toIdentityName } from './core/identity/identity-name.ts'
 
@@ -258,7 +259,7 @@ function followLogin(client: WaypostClient, session: LoginSession, lastUser: Las
 
   // Another tab has seen a different login, so we check ours instead of waiting for the next token.
   const stopWatching = lastUser.watch(() => {
-    session.fresh().catch(failures.reporter('checking the login'))
+    session.tokens.refresh().catch(failures.reporter('checking the login'))
   })
 
   client.api.on('close', (error) => {

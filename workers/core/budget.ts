@@ -5,7 +5,7 @@
 // charged, as in local development.
 
 import { Budget, type Payer } from '../../protocol/core/edge/budget/budget.ts'
-import { PAYERS } from '../../protocol/core/edge/budget/limits.ts'
+import { PAYER_ACCOUNTS } from '../../protocol/core/edge/budget/limits.ts'
 import { type Cost, withReserve } from '../../protocol/core/edge/budget/machine.ts'
 import type { EdgeContext, Env } from './feature.ts'
 import { keyedHash } from './keyed-hash.ts'
@@ -69,7 +69,7 @@ export const payerOfUser = (env: Env, userId: string) => hashToPayer(env, `payer
 /** The hash is keyed, so an attacker cannot choose a name that shares someone else's account. */
 async function hashToPayer(env: Env, name: string): Promise<number> {
   const hash = await keyedHash(env, name)
-  return new DataView(hash.buffer, hash.byteOffset).getUint32(0) % PAYERS
+  return new DataView(hash.buffer, hash.byteOffset).getUint32(0) % PAYER_ACCOUNTS
 }
 
 /**

@@ -135,7 +135,7 @@ function hasRight(links: Links, { connectionId }: Endpoint, right: Right): boole
   const link = links.all.get(connectionId)
 
   // On an edge that restricts access, each room reports what its members are denied.
-  const access = link?.featureAccess
+  const access = link?.rights.forFeatures
   if (access !== undefined) {
     const isDenied = lacks({ access }, DENIED[right])
     return !isDenied
@@ -175,7 +175,7 @@ export function linkTo(
   to: Endpoint | PeerId,
   feature: string,
 ): PeerLink | undefined {
-  return typeof to === 'string' ? links.find(to, feature) : links.to(to)
+  return typeof to === 'string' ? links.findRecipient(to, feature) : links.findByEndpoint(to)
 }
 
 export function unreachableError(to: Endpoint | PeerId): WaypostError {

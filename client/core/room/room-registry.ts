@@ -43,7 +43,7 @@ export class RoomRegistry {
     // edge, which would then close the new socket as superseded. Tell the connection to expect
     // that.
     if (nowMs() < this.#lastRemovedAtMs + LATE_ATTEMPT_MS) {
-      room.connection.dispatch({ kind: 'preceded' })
+      room.connection.dispatch({ kind: 'socketAbandoned' })
     }
   }
 
