@@ -78,3 +78,4 @@ export type { IceServers } from './webrtc/ice-servers.ts'
 export { type NatObservation, observeNat } from './webrtc/node-stun.ts'
 
 // biome-ignore-end assist/source/organizeImports: see above
+export { NO_ROOM } from './channels/messages.ts'

@@ -1,6 +1,6 @@
 // Implements `routes.channel()`. A *private route* carries a message through three other peers, to
 // hide who writes to whom. This file reuses the client's ordinary `Channels`, but has them send
-// through user.ts instead of over links, and feeds them the messages from inbox.ts. Recipients are
+// through sender.ts instead of over links, and feeds them the messages from inbox.ts. Recipients are
 // given by their private addresses. Streams and files are not supported.
 
 import { fromBase64url } from '../../protocol/core/base/encoding.ts'
@@ -20,44 +20,49 @@ import {
   type To,
   type Via,
 } from '../core/index.ts'
-import { Channels, refuseUnknown } from '../core/internals.ts'
+import { Channels, NO_ROOM, refuseUnknown } from '../core/internals.ts'
 import type { PrivateChannel, PrivateSendOptions } from './api.ts'
 import type { RoutesContext } from './context.ts'
-import type { RunningUser } from './user.ts'
+import type { PrivateSender } from './sender.ts'
 
 /**
- * `Channels` addresses requests and replies to an `Endpoint`. A private route has only an address,
- * so we wrap the address in an object of that shape.
+ * `Channels` sends requests and replies to an `Endpoint` that it has got from us. A private route has
+ * only an address, so this class gives the address that shape.
  */
-interface Recipient extends Endpoint {
+class AddressEndpoint implements Endpoint {
+  readonly id: PeerId
+  readonly connectionId: string
   readonly address: PrivateAddress
-  /** What we send to it. A reply never goes to the recipient's mailbox. */
-  readonly kind: 'message' | 'reply'
+  /** How we send to it. Unlike a message, a reply never goes to the recipient's mailbox. */
+  readonly sendsAs: 'message' | 'reply'
+
+  constructor(address: PrivateAddress, sendsAs: 'message' | 'reply') {
+    this.id = address.id
+    this.connectionId = address.id
+    this.address = address
+    this.sendsAs = sendsAs
+  }
 }
 
-const toRecipient = (address: PrivateAddress, kind: Recipient['kind']): Recipient => ({
-  id: address.id,
-  connectionId: address.id,
-  address,
-  kind,
-})
+type OrdinaryChannel = ReturnType<Channels<Contact>['open']>
 
 export class PrivateChannels {
   readonly #context: RoutesContext
-  readonly #user: RunningUser
+  readonly #sender: PrivateSender
   readonly #channels: Channels<Contact>
   readonly #wrappers = new WeakMap<object, PrivateChannel>()
 
-  constructor(context: RoutesContext, user: RunningUser) {
+  constructor(context: RoutesContext, sender: PrivateSender) {
     this.#context = context
-    this.#user = user
+    this.#sender = sender
     this.#channels = new Channels({
-      room: '',
+      room: NO_ROOM,
       // A route carries only one message every few seconds, so we do not spend one on telling the
       // peer that a request was cancelled.
       cancelsSilently: true,
       send: (bytes, options, id) => this.#send(bytes, options, id),
-      findEndpoint: (to) => toRecipient(this.#resolveAddress(to), 'message'),
+      findEndpoint: (to) => new AddressEndpoint(this.#resolveAddress(to), 'message'),
+      // The only right that private routes need is `mail`, which was checked when they were opened.
       checkRight: () => {},
       openStream: () => Promise.reject(new TypeError('private routes have no streams')),
       dropped: context.host.report.dropped,
@@ -73,38 +78,51 @@ export class PrivateChannels {
   ): PrivateChannel {
     // Opening a name twice returns the same ordinary channel, and so the same wrapper.
     const ordinary = this.#channels.open(name, options, handle)
-    const { send, request, on } = ordinary
-    const channel = this.#wrappers.get(ordinary) ?? {
-      send: async (message, sendOptions) => send(message, this.#readOptions('send', sendOptions)),
-      request: async (message, sendOptions) =>
-        request(message, this.#readOptions('request', sendOptions)).catch((error: unknown) => {
-          const isTimeout = error instanceof WaypostError && error.code === 'timeout'
-          // Replace the generic timeout with an error that gives the cause, such as too few hops.
-          throw isTimeout ? this.#user.timeoutError('request') : error
-        }),
+    const channel = this.#wrappers.get(ordinary) ?? this.#wrap(ordinary)
+    this.#wrappers.set(ordinary, channel)
+
+    return channel
+  }
+
+  /** Restricts an ordinary channel to what private routes support. */
+  #wrap({ send, request, on }: OrdinaryChannel): PrivateChannel {
+    // The generic timeout is replaced with an error that gives the cause, such as too few hops.
+    const explainTimeout = (error: unknown) => {
+      const isTimeout = error instanceof WaypostError && error.code === 'timeout'
+      throw isTimeout ? this.#sender.timeoutError('request') : error
+    }
+
+    return {
+      send: async (message, options) => send(message, this.#readOptions('send', options)),
+      request: async (message, options) =>
+        request(message, this.#readOptions('request', options)).catch(explainTimeout),
       on: (event, listener) =>
         event === 'message'
           ? on('message', listener)
           : refuseUnknown('channel.on: unknown event', event, ['message']),
     }
-
-    this.#wrappers.set(ordinary, channel)
-    return channel
   }
 
-  /** Returns a promise if the application handles the message asynchronously. */
-  receive({ from, data }: EnvelopeBody, via: Via): Promise<unknown> | undefined {
+  /** Resolves when the application has finished with the message. */
+  async receive({ from: senderAddress, data }: EnvelopeBody, via: Via): Promise<void> {
     const decoded = decodeMessage(data)
     if (decoded === undefined) {
-      this.#context.host.report.dropped('malformed')
-      return
+      return this.#context.host.report.dropped('malformed')
     }
 
-    const sender = { endpoint: toRecipient(from, 'reply'), from: { id: from.id }, room: '' }
-    const message = { ...decoded, ...sender, via, size: data.length, position: undefined }
+    const message = {
+      ...decoded,
+      from: { id: senderAddress.id },
+      // If the message is a request, its reply goes here.
+      endpoint: new AddressEndpoint(senderAddress, 'reply'),
+      room: NO_ROOM,
+      via,
+      size: data.length,
+      position: undefined,
+    }
 
-    // The sender is never told whether a message was accepted or refused. The inbox only needs to
-    // know when the application has finished with it, so both outcomes resolve the promise.
+    // The peer is never told whether a message was accepted or refused. The inbox only needs to know
+    // when the application has finished with it, so both outcomes resolve the promise.
     return new Promise<void>((finish) => {
       const handling = { isStored: via === 'mailbox', accept() {}, refuse: () => finish(), finish }
       this.#channels.receive({ ...message, handling })
@@ -131,35 +149,33 @@ export class PrivateChannels {
   #send(
     data: Uint8Array,
     { to, ...limits }: SendOptions & { readonly to?: To },
-    id?: Uint8Array,
+    messageId?: Uint8Array,
   ): Promise<Via> {
     if (data.length > PRIVATE_MESSAGE_BYTES_MAX) {
       const problem = `a private message may be at most ${PRIVATE_MESSAGE_BYTES_MAX} bytes including its channel name, but this one is ${data.length} bytes`
       throw new WaypostError('too-large', problem, { hint: 'Send large data over a normal link.' })
     }
 
-    // Only a plain message comes with an id, and with `to` as the application has given it.
-    if (id !== undefined) {
-      const address = this.#resolveAddress(to as To)
-      return this.#user.send({ kind: 'message', id, to: address, data }, limits)
-    }
+    // Requests and replies come without an id, but every item on a private route needs one.
+    const id = messageId ?? this.#context.host.suite.random(BODY_ID_BYTES)
 
-    // For a request or a reply, `Channels` passes back the `Recipient` that it got from us.
-    const { address, kind } = to as Recipient
-    const newId = this.#context.host.suite.random(BODY_ID_BYTES)
-    return this.#user.send({ kind, id: newId, to: address, data }, limits)
+    // For a plain message, `to` is still as the application has given it.
+    const { address, sendsAs } =
+      to instanceof AddressEndpoint ? to : new AddressEndpoint(this.#resolveAddress(to), 'message')
+
+    return this.#sender.send({ kind: sendsAs, id, to: address, data }, limits)
   }
 
   /** Returns the newest address of a recipient, which is given by an address or by its peer id. */
-  #resolveAddress(to: To): PrivateAddress {
-    const text = typeof to === 'string' ? to.trim() : (to as Partial<Contact>).id
+  #resolveAddress(to: To | undefined): PrivateAddress {
+    const text = typeof to === 'string' ? to.trim() : (to as Partial<Contact> | undefined)?.id
     if (typeof text !== 'string') {
       throw new TypeError('`to` must be an address, a peer or its id')
     }
 
     const givenAddress = isPeerId(text) ? this.#findContact(text) : toAddress(text)
-    const address = this.#context.book.newest(givenAddress)
-    if (address.endSeconds * 1_000 < this.#context.clock.time.nowMs()) {
+    const address = this.#context.addressBook.newest(givenAddress)
+    if (address.expiresAtSeconds * 1_000 < this.#context.clock.time.nowMs()) {
       throw new WaypostError('not-found', `the address of ${address.id} has expired`, {
         hint: 'Ask for a new address.',
       })
@@ -169,7 +185,7 @@ export class PrivateChannels {
   }
 
   #findContact(id: PeerId): PrivateAddress {
-    const address = this.#context.book.contacts.get(id)
+    const address = this.#context.addressBook.contacts.get(id)
     if (address === undefined) {
       throw new WaypostError('not-found', `no private address of ${id} is known`, {
         hint: 'Ask the peer for its address.',

@@ -2,10 +2,11 @@
 
 import type { Random } from '../../protocol/core/base/machine-interface.ts'
 import type { FeatureHost } from '../core/index.ts'
-import type { AddressBook } from './address-book.ts'
+import type { AddressBook } from './address-addressBook.ts'
 import type { Directory } from './directory.ts'
 import type { EdgeClock } from './edge-clock.ts'
 import type { HopLinks } from './hop-links.ts'
+import type { OwnAddress } from './own-address.ts'
 
 export interface RoutesContext {
   readonly host: FeatureHost
@@ -14,7 +15,8 @@ export interface RoutesContext {
   readonly clock: EdgeClock
   readonly directory: Directory
   readonly links: HopLinks
-  readonly book: AddressBook
+  readonly ownAddress: OwnAddress
+  readonly addressBook: AddressBook
 }
 
 /**

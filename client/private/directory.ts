@@ -1,10 +1,10 @@
-// This client's copy of the hop directory. *Hops* are the peers that forward private messages, and
-// their *records* are their signed encryption keys. The client polls the whole list at a fixed
-// rate, so its requests reveal nothing about what it sends or receives.
+// This client's copy of the edge's directory of *hops*, the peers that forward private messages. Each
+// hop serves in one layer (entry, middle or delivery), and publishes its encryption keys as signed
+// *records*. The client polls the whole directory at a fixed rate, so its requests reveal nothing
+// about what it sends or receives.
 //
-// The edge serves a *snapshot* of the list, which it renews periodically, so that all peers see the
-// same hops. Each response also has the edge's time, with which we set the clock (edge-clock.ts)
-// that counts *ticks*, the unit of time of private routes.
+// The edge serves a snapshot, which it renews once per polling interval, so that all peers see the
+// same hops. Each response also sets our clock (edge-clock.ts), which counts *ticks* of a few seconds.
 
 import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { fromBase64url } from '../../protocol/core/base/encoding.ts'
@@ -20,7 +20,7 @@ import {
   type ListedHop,
 } from '../../protocol/private/directory.ts'
 import { LAYER_HOPS_MAX, POLL_TICKS, WARM_UP_TICKS } from '../../protocol/private/limits.ts'
-import { type FeatureHost, nowMs } from '../core/index.ts'
+import { type FeatureHost, nowMs as localNowMs } from '../core/index.ts'
 import { watchClock } from '../core/internals.ts'
 import { EdgeClock } from './edge-clock.ts'
 import { requestEdge } from './requests.ts'
@@ -32,8 +32,8 @@ interface KeyedHop extends Hop {
   readonly recordsAtMs: number | undefined
 }
 
-/** One version of the hop list, with the tick at which all users switch to it. */
-interface ListVersion {
+interface Snapshot {
+  /** The tick at which all senders switch to this snapshot. */
   readonly fromTick: number
   readonly hops: readonly KeyedHop[]
   readonly digest: Uint8Array
@@ -41,18 +41,20 @@ interface ListVersion {
 
 interface ListResponse {
   readonly list: HopList
-  readonly requestedAtMs: number
+  readonly localRequestedAtMs: number
 }
 
 const OPEN_RETRY_MS = 1_000
+/** The time that a poll may take before the directory counts as out of date. */
+const POLL_GRACE_TICKS = 2
 /** A hop has one key for the current period, and possibly another for the next. */
 const RECORDS_MAX = 2
 /** Asking for the records since this time returns all of them. */
 const BEGINNING_MS = 0
 /** The shortest tick that an edge may be configured with. */
 const TICK_MS_MIN = 100
-/** How many versions of the list we remember besides the newest. */
-const OLD_VERSIONS_MAX = 3
+/** How many snapshots we remember besides the newest. */
+const OLD_SNAPSHOTS_MAX = 3
 
 export class Directory {
   readonly clock: EdgeClock
@@ -61,11 +63,11 @@ export class Directory {
   readonly #host: FeatureHost
   readonly #closed: AbortSignal
   #hops: readonly KeyedHop[] = []
-  #versions: readonly ListVersion[] = []
-  /** The time of the last snapshot that we read. The edge omits the records from before it. */
-  #sinceMs = BEGINNING_MS
-  #answeredAtMs = 0
-  readonly #storedHandlers: ((ids: readonly string[]) => void)[] = []
+  #snapshots: readonly Snapshot[] = []
+  /** When the edge took the last snapshot that we read. It omits older records from its answers. */
+  #recordsSinceMs = BEGINNING_MS
+  #localAnsweredAtMs = 0
+  readonly #confirmationHandlers: ((ids: readonly string[]) => void)[] = []
 
   /** The edge's first response fixes the length of a tick and the lifetime of keys. */
   private constructor(host: FeatureHost, closed: AbortSignal, { tickMs, keyTicks }: HopList) {
@@ -92,49 +94,51 @@ export class Directory {
           throw error
         }
 
+        host.report.failure('reading the directory')(error)
         await sleep(OPEN_RETRY_MS)
       }
     }
   }
 
-  /** The newest list. Hops use it to set up their links before users start routing by it. */
+  /** The newest snapshot's hops. They link to each other before senders switch to that snapshot. */
   get hops(): readonly Hop[] {
     return this.#hops
   }
 
   /**
-   * Senders are anonymous, so the list also tells them which messages have reached a mailbox. Calls
-   * the handler with the ids of those messages after each poll.
+   * The edge cannot tell an anonymous sender that its message has reached a mailbox. So it publishes
+   * such confirmations to everyone, with the directory. Calls the handler with them after each poll.
    */
-  onStored(handler: (ids: readonly string[]) => void): void {
-    this.#storedHandlers.push(handler)
+  onConfirmations(handler: (ids: readonly string[]) => void): void {
+    this.#confirmationHandlers.push(handler)
   }
 
-  /** False if the edge has not answered for more than one polling interval. */
+  /** False if the edge has not answered our latest poll in time. */
   get isFresh(): boolean {
-    return nowMs() - this.#answeredAtMs < (POLL_TICKS + 2) * this.clock.tickMs
+    const ageMs = localNowMs() - this.#localAnsweredAtMs
+    return ageMs < (POLL_TICKS + POLL_GRACE_TICKS) * this.clock.tickMs
   }
 
   /** Returns the key with which the packets of this tick are encrypted to the hop. */
   findKey(id: PeerId, tick: number): Uint8Array | undefined {
-    const keys = this.#versionAt(tick).hops.find((hop) => hop.id === id)?.keys
+    const keys = this.#snapshotAt(tick).hops.find((hop) => hop.id === id)?.keys
     return keys?.find(({ period }) => period === Math.floor(tick / this.keyTicks))?.key
   }
 
-  /** Returns the hops that every user's copy of the directory lists in this tick. */
+  /** Returns the hops that every sender's copy of the directory lists in this tick. */
   usableHops(tick = this.clock.tick): readonly Hop[] {
-    return this.#versionAt(tick).hops.filter(({ id }) => this.findKey(id, tick) !== undefined)
+    return this.#snapshotAt(tick).hops.filter(({ id }) => this.findKey(id, tick) !== undefined)
   }
 
   /** Returns a hash of the hops and keys in use at this tick. */
   digestAt(tick: number): Uint8Array {
-    return this.#versionAt(tick).digest
+    return this.#snapshotAt(tick).digest
   }
 
-  #versionAt(tick: number): ListVersion {
+  #snapshotAt(tick: number): Snapshot {
     return (
-      this.#versions.findLast(({ fromTick }) => fromTick <= tick) ??
-      (this.#versions[0] as ListVersion)
+      this.#snapshots.findLast(({ fromTick }) => fromTick <= tick) ??
+      (this.#snapshots[0] as Snapshot)
     )
   }
 
@@ -155,39 +159,38 @@ export class Directory {
   }
 
   async #poll(): Promise<void> {
-    const response = await fetchList(this.#host, this.#sinceMs, this.#closed)
+    const response = await fetchList(this.#host, this.#recordsSinceMs, this.#closed)
     await this.#applyList(response)
   }
 
-  async #applyList({ list, requestedAtMs }: ListResponse): Promise<void> {
+  async #applyList({ list, localRequestedAtMs }: ListResponse): Promise<void> {
     if (!this.#hasValidTimes(list)) {
       throw new RangeError('the edge returned an invalid list of hops')
     }
 
-    this.clock.synchronize(list.atMs, requestedAtMs)
-    this.#answeredAtMs = nowMs()
+    const { atMs: edgeNowMs, frozenAtMs: snapshotAtMs, stored: confirmationIds } = list
+    this.clock.synchronize(edgeNowMs, localRequestedAtMs)
+    this.#localAnsweredAtMs = localNowMs()
 
+    await this.#addSnapshot(validHops(list), snapshotAtMs)
+
+    for (const handler of this.#confirmationHandlers) {
+      handler(confirmationIds)
+    }
+  }
+
+  async #addSnapshot(listed: readonly ListedHop[], snapshotAtMs: number): Promise<void> {
     // If the edge has omitted records that we do not have, probably because we have switched edges,
     // we request all records next time.
-    const listed = validHops(list)
     const lacksRecords = listed.some((hop) => hop.records.length === 0 && !this.#findKnown(hop))
-    this.#sinceMs = lacksRecords ? BEGINNING_MS : list.frozenAtMs
+    this.#recordsSinceMs = lacksRecords ? BEGINNING_MS : snapshotAtMs
 
     const hops = await Promise.all(listed.map((hop) => this.#resolveKeys(hop)))
     this.#hops = hops
 
-    const digest = await this.#host.suite.hash.sha256(...digestInput(hops, list.keyTicks))
-
-    // Everyone derives the same tick from the list, so all users switch to it at the same moment.
-    // That is a little after the start of the polling interval in which the snapshot was taken.
-    const pollNumber = Math.floor(list.frozenAtMs / list.tickMs / POLL_TICKS)
-    const snapshotTick = pollNumber * POLL_TICKS
-    const version = { fromTick: snapshotTick + WARM_UP_TICKS, hops, digest }
-    this.#versions = [...this.#versions.slice(-OLD_VERSIONS_MAX), version]
-
-    for (const handler of this.#storedHandlers) {
-      handler(list.stored)
-    }
+    const digest = await this.#host.suite.hash.sha256(...digestInput(hops, this.keyTicks))
+    const fromTick = activationTick(snapshotAtMs, this.clock.tickMs)
+    this.#snapshots = [...this.#snapshots.slice(-OLD_SNAPSHOTS_MAX), { fromTick, hops, digest }]
   }
 
   #hasValidTimes({ tickMs, keyTicks, atMs }: HopList): boolean {
@@ -221,9 +224,18 @@ async function fetchList(
   sinceMs: number,
   signal: AbortSignal,
 ): Promise<ListResponse> {
-  const requestedAtMs = nowMs()
+  const localRequestedAtMs = localNowMs()
   const list = await requestEdge<HopList>(host, `hops?since=${sinceMs}`, signal)
-  return { list, requestedAtMs }
+  return { list, localRequestedAtMs }
+}
+
+/**
+ * Returns the tick at which all senders switch to a snapshot. It is a fixed time after the start of
+ * the polling interval in which the snapshot was taken, so that everyone has fetched it by then.
+ */
+function activationTick(snapshotAtMs: number, tickMs: number): number {
+  const intervalNumber = Math.floor(snapshotAtMs / tickMs / POLL_TICKS)
+  return intervalNumber * POLL_TICKS + WARM_UP_TICKS
 }
 
 /** Returns true if the edge has refused us, so that asking again would not help. */
@@ -240,8 +252,8 @@ function validHops(list: HopList): ListedHop[] {
 }
 
 /**
- * Returns the bytes that identify a version of the list. A user compares their hash with that of
- * its first hop, to check that the edge has shown both of them the same list.
+ * Returns the bytes that identify a snapshot. A sender compares their hash with that of
+ * its first hop, to check that the edge has shown both of them the same one.
  */
 function digestInput(hops: readonly KeyedHop[], keyTicks: number): Uint8Array[] {
   return hops.flatMap(({ id, layer, asn, country, keys }) => {

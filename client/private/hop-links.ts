@@ -1,10 +1,9 @@
-// Manages the links between users and hops. Each hop has a hidden room, which is joined by its
-// users and by the hops of the previous layer. Links are direct where possible, and fall back on
-// the room's relay.
+// Manages this client's links on private routes. *Hops* are the peers that forward private messages,
+// and a client may be a sender, a hop, or both.
 //
-// *Hops* are the peers that forward private messages, and *users* are the peers that send and
-// receive them. A route has one hop from each of three layers: entry, middle and delivery. A client
-// can have both roles, so user.ts and hop.ts each call `setWantedHops`.
+// Each hop has a room that the application does not see. Whoever needs a link to the hop joins that
+// room: the senders that have chosen it, and the hops that come before it on a route. Links are
+// direct where possible, and fall back on the room's relay.
 
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
@@ -18,16 +17,17 @@ interface HopRoom {
    * The hop's endpoint. We remember it because a direct link to the hop keeps working when the
    * room's socket is lost.
    */
-  endpoint?: Endpoint
+  readonly endpoint?: Endpoint
   /** True while we have lost the room's socket, and so cannot tell who is in the room. */
-  isInterrupted: boolean
+  readonly isInterrupted: boolean
 }
 
 export class HopLinks {
   readonly #host: FeatureHost
   readonly #closed: AbortSignal
+  /** The rooms that we are in, by the id of their hop. */
   readonly #rooms = new Map<PeerId, HopRoom>()
-  readonly #hopsByRole = { user: [] as readonly PeerId[], hop: [] as readonly PeerId[] }
+  readonly #wantedRooms = { sender: [] as readonly PeerId[], hop: [] as readonly PeerId[] }
   readonly #hopLeftHandlers: ((hop: PeerId) => void)[] = []
 
   constructor(host: FeatureHost, closed: AbortSignal) {
@@ -35,28 +35,45 @@ export class HopLinks {
     this.#closed = closed
     closed.addEventListener('abort', () => this.#leaveAllExcept([]))
 
-    // Keep our links to the wanted hops open. If we are a hop ourselves, keep all links open: while
-    // the edge is down we cannot tell which peers are our users, so we let them close their links.
-    const release = getLinks(host).holdWhile(
-      ({ id }) => this.#rooms.has(id) || this.#rooms.has(host.self.id),
-    )
+    // Keep our links to the wanted hops open. A hop never closes a link for being unused, because it
+    // cannot tell who still needs it while the edge is down. It leaves that to the other side.
+    const release = getLinks(host).holdWhile(({ id }) => this.#rooms.has(id) || this.#isHop)
     closed.addEventListener('abort', release)
   }
 
-  /**
-   * Sets the hops that this client needs to reach in one of its roles. Each call also repairs any
-   * broken links to them.
-   */
-  setWantedHops(role: 'user' | 'hop', hops: readonly PeerId[]): void {
+  /** Only a hop is in the room that bears its own id. */
+  get #isHop(): boolean {
+    return this.#rooms.has(this.#host.self.id)
+  }
+
+  /** Links to the hops that we use as a sender. Calling it again repairs any broken links. */
+  linkAsSender(hops: readonly PeerId[]): void {
+    this.#setWantedRooms('sender', hops)
+  }
+
+  /** Opens our own room to others, and links to the hops that we forward to, or repairs the links. */
+  linkAsHop(nextHops: readonly PeerId[]): void {
+    this.#setWantedRooms('hop', [this.#host.self.id, ...nextHops])
+  }
+
+  unlinkAsHop(): void {
+    this.#setWantedRooms('hop', [])
+  }
+
+  #setWantedRooms(role: 'sender' | 'hop', hops: readonly PeerId[]): void {
     if (this.#closed.aborted) {
       return
     }
 
-    this.#hopsByRole[role] = hops
-    this.#leaveAllExcept([...this.#hopsByRole.user, ...this.#hopsByRole.hop])
+    this.#wantedRooms[role] = hops
+    this.#leaveAllExcept([...this.#wantedRooms.sender, ...this.#wantedRooms.hop])
 
     for (const hop of hops) {
-      this.#connect(this.#rooms.get(hop) ?? this.#join(hop))
+      if (!this.#rooms.has(hop)) {
+        this.#join(hop)
+      }
+
+      this.#connect(hop)
     }
   }
 
@@ -83,7 +100,8 @@ export class HopLinks {
       return
     }
 
-    // The recipient is either a hop whose room we have joined, or a member of our own hop's room.
+    // The recipient is either a hop whose room we have joined, or a member of our own room. If it is
+    // in neither, we pass its bare id, as a link to it may have outlived the room's socket.
     const ownRoom = this.#rooms.get(this.#host.self.id)?.room
     const endpoint = this.#rooms.get(to)?.endpoint ?? ownRoom?.findEndpoint(to)
 
@@ -100,9 +118,10 @@ export class HopLinks {
     }
   }
 
-  #connect({ room, endpoint }: HopRoom): void {
-    if (endpoint !== undefined) {
-      room.connect(endpoint)
+  #connect(hop: PeerId): void {
+    const hopRoom = this.#rooms.get(hop)
+    if (hopRoom?.endpoint !== undefined) {
+      hopRoom.room.connect(hopRoom.endpoint)
     }
   }
 
@@ -122,34 +141,44 @@ export class HopLinks {
     }
   }
 
-  #join(hop: PeerId): HopRoom {
-    const isOwn = hop === this.#host.self.id
+  #join(hop: PeerId): void {
+    const isOwnRoom = hop === this.#host.self.id
     const room = meet(this.#host, `waypost/private/${hop}`, {
       keepsLinks: true,
-      // In our own hop's room we link to everyone. In another hop's room, only to that hop.
+      // This is called for each member that appears, so it is also where we learn the hop's endpoint.
       accept: async (member) => {
-        if (!isOwn && member.id === hop) {
-          hopRoom.endpoint = member
+        const isTheHop = !isOwnRoom && member.id === hop
+        if (isTheHop) {
+          this.#updateRoom(hop, { endpoint: member })
         }
 
-        return isOwn || member.id === hop
+        // In our own room we link to everyone. In another hop's room, only to that hop.
+        return isOwnRoom || isTheHop
       },
-      joined: () => this.#connect(hopRoom),
-      interrupted: (isInterrupted) => {
-        hopRoom.isInterrupted = isInterrupted
-      },
-      memberLeft: ({ connectionId }) => {
-        if (connectionId === hopRoom.endpoint?.connectionId && !hopRoom.isInterrupted) {
-          for (const handler of this.#hopLeftHandlers) {
-            handler(hop)
-          }
-        }
-      },
-      closed: () => void this.#rooms.delete(hop),
+      joined: () => this.#connect(hop),
+      interrupted: (isInterrupted) => this.#updateRoom(hop, { isInterrupted }),
+      memberLeft: (member) => this.#onMemberLeft(hop, member),
+      closed: () => this.#rooms.delete(hop),
     })
 
-    const hopRoom: HopRoom = { room, isInterrupted: false }
-    this.#rooms.set(hop, hopRoom)
-    return hopRoom
+    this.#rooms.set(hop, { room, isInterrupted: false })
+  }
+
+  #updateRoom(hop: PeerId, changes: Partial<HopRoom>): void {
+    const hopRoom = this.#rooms.get(hop)
+    if (hopRoom !== undefined) {
+      this.#rooms.set(hop, { ...hopRoom, ...changes })
+    }
+  }
+
+  #onMemberLeft(hop: PeerId, member: Endpoint): void {
+    const { endpoint, isInterrupted } = this.#rooms.get(hop) ?? {}
+
+    // When our own socket is lost, all members appear to leave, although the hop may still be there.
+    if (member.connectionId === endpoint?.connectionId && !isInterrupted) {
+      for (const handler of this.#hopLeftHandlers) {
+        handler(hop)
+      }
+    }
   }
 }

@@ -15,12 +15,18 @@ import { signHopRecord } from '../../protocol/private/crypto/hop-record.ts'
 import { privateMailboxId } from '../../protocol/private/crypto/mailbox-id.ts'
 import { hopsIn, LAYERS, type Layer } from '../../protocol/private/directory.ts'
 import type { Cell, RouteFrame } from '../../protocol/private/frames.ts'
-import { type HopEffect, type HopInput, HopMachine } from '../../protocol/private/hop/machine.ts'
+import { HopMachine } from '../../protocol/private/hop/machine.ts'
+import type { HopEffect, HopInput } from '../../protocol/private/hop/types.ts'
 import { HOP_USERS_MAX, OLD_KEY_TICKS, POLL_TICKS } from '../../protocol/private/limits.ts'
 import { MachineRunner } from '../core/index.ts'
 import { isServer } from '../core/internals.ts'
 import { type RoutesContext, secureRandom } from './context.ts'
 import { requestEdge } from './requests.ts'
+
+/** The next period's key is published once this fraction of the current period remains. */
+const PUBLISH_AHEAD_FRACTION = 1 / 6
+/** Even with short periods, a new key needs a few polls of the directory to reach all senders. */
+const PUBLISH_AHEAD_TICKS_MIN = 4 * POLL_TICKS
 
 /** The layer that the directory has assigned to this hop, and the machine that serves it. */
 interface Assignment {
@@ -28,6 +34,8 @@ interface Assignment {
   readonly machine: HopMachine
   readonly runner: MachineRunner<HopInput, HopEffect>
 }
+
+type FrameForHop = Extract<RouteFrame, { kind: 'cell' | 'batchEnd' | 'hello' }>
 
 export class RunningHop {
   readonly #context: RoutesContext
@@ -41,15 +49,9 @@ export class RunningHop {
     this.#context = context
     this.#wantedLayer = wantedLayer
 
-    const { clock, links, host, closed } = context
+    const { clock, closed } = context
     clock.every(POLL_TICKS, () => this.#renew())
-    // Each hop has a room in which others connect to it. In each tick, make sure that we are in our
-    // own, and have links to the hops of the next layer.
-    clock.every(1, () => {
-      const hops = this.layer === undefined ? [] : [host.self.id, ...this.#nextHops()]
-      links.setWantedHops('hop', hops)
-      return undefined
-    })
+    clock.every(1, () => this.#updateLinks())
 
     closed.addEventListener('abort', () => {
       this.#switchLayer(undefined)
@@ -61,16 +63,27 @@ export class RunningHop {
     return this.#assignment?.layer
   }
 
-  async receive(from: PeerId, frame: RouteFrame): Promise<void> {
-    if (frame.kind === 'cell') {
-      this.#assignment?.runner.dispatch({ kind: 'cell', from, cell: frame })
-    } else if (frame.kind === 'end') {
-      this.#assignment?.runner.dispatch({ ...frame, from })
-    } else if (frame.kind === 'hello') {
-      const { hash } = this.#context.host.suite
-      const mailbox = await privateMailboxId(hash, parsePeerId(from), frame.salt)
-      this.#assignment?.runner.dispatch({ kind: 'hello', from, mailbox })
+  async receive(from: PeerId, frame: FrameForHop): Promise<void> {
+    switch (frame.kind) {
+      case 'cell':
+        return this.#dispatch({ kind: 'cell', from, cell: frame })
+
+      // The previous hop has sent us all of its cells for one tick.
+      case 'batchEnd':
+        return this.#dispatch({ kind: 'batchEnd', from, tick: frame.tick })
+
+      // A user has chosen us. Cells are addressed to the id of its mailbox, and not to its peer id.
+      // We derive that id ourselves, so that nobody can claim another user's.
+      case 'hello': {
+        const { hash } = this.#context.host.suite
+        const mailbox = await privateMailboxId(hash, parsePeerId(from), frame.salt)
+        return this.#dispatch({ kind: 'hello', from, mailbox })
+      }
     }
+  }
+
+  #dispatch(input: HopInput): void {
+    this.#assignment?.runner.dispatch(input)
   }
 
   /** Renews our entry in the directory, and starts over if the edge assigns another layer. */
@@ -79,7 +92,7 @@ export class RunningHop {
     const records = await this.#rotateKeys()
     const registration = {
       layer: this.#wantedLayer ?? this.layer,
-      users: this.#assignment?.machine.users ?? 0,
+      users: this.#assignment?.machine.activeUserCount ?? 0,
       records,
     }
 
@@ -91,15 +104,12 @@ export class RunningHop {
     }
   }
 
-  /**
-   * Returns the key records to publish. The next period's key is published ahead of time, by
-   * default ten minutes before that period begins.
-   */
+  /** Returns the records to publish: the current period's key, and towards its end the next one. */
   async #rotateKeys(): Promise<string[]> {
     const { host, clock, directory } = this.#context
     const { tick } = clock
-    const { keyTicks } = directory
-    const periodAt = (someTick: number) => Math.floor(someTick / keyTicks)
+    const { keyTicks: periodTicks } = directory
+    const periodAt = (someTick: number) => Math.floor(someTick / periodTicks)
 
     for (const period of this.#keys.keys()) {
       if (period < periodAt(tick - OLD_KEY_TICKS)) {
@@ -107,7 +117,7 @@ export class RunningHop {
       }
     }
 
-    const aheadTicks = Math.max(keyTicks / 6, 4 * POLL_TICKS)
+    const aheadTicks = Math.max(PUBLISH_AHEAD_FRACTION * periodTicks, PUBLISH_AHEAD_TICKS_MIN)
     const periods = new Set([periodAt(tick), periodAt(tick + aheadTicks)])
     const records: string[] = []
 
@@ -125,6 +135,14 @@ export class RunningHop {
     }
 
     return records
+  }
+
+  #updateLinks(): void {
+    if (this.layer === undefined) {
+      this.#context.links.unlinkAsHop()
+    } else {
+      this.#context.links.linkAsHop(this.#nextHops())
+    }
   }
 
   #nextHops(): PeerId[] {
@@ -152,7 +170,7 @@ export class RunningHop {
       usersMax: isServer() ? HOP_USERS_MAX.server : HOP_USERS_MAX.browser,
       random: secureRandom,
       layerOf: (peer) => directory.hops.find(({ id }) => id === peer)?.layer,
-      listDigest: (tick) => directory.digestAt(tick),
+      directoryDigestAt: (tick) => directory.digestAt(tick),
       nextHops: () => this.#nextHops().filter((hop) => links.canReach(hop)),
     })
 
@@ -172,10 +190,10 @@ export class RunningHop {
         this.#openCell(effect.cell).catch(host.report.failure('opening a cell'))
         return
 
-      case 'put':
+      case 'store':
         // A delivery hop stores a message in its recipient's mailbox. We do not retry, because the
         // sender learns from the edge whether it was stored, and otherwise tries another hop.
-        requestEdge(host, `mailboxes/${effect.mailbox}`, closed, effect.put).catch(
+        requestEdge(host, `mailboxes/${effect.mailbox}`, closed, effect.putBody).catch(
           host.report.failure('storing an envelope'),
         )
         return
@@ -185,7 +203,7 @@ export class RunningHop {
     }
   }
 
-  /** Removes our layer of the cell's encryption, and passes the result to the machine. */
+  /** Decrypts the cell with our key, and passes the result to the machine. */
   async #openCell(cell: Cell): Promise<void> {
     const { host, directory } = this.#context
     const { layer } = this
@@ -193,6 +211,6 @@ export class RunningHop {
 
     const canOpen = key !== undefined && layer !== undefined
     const content = canOpen ? await openBox(host.suite, key.pair, layer, cell) : undefined
-    this.#assignment?.runner.dispatch({ kind: 'opened', tick: cell.tick, content })
+    this.#dispatch({ kind: 'opened', tick: cell.tick, content })
   }
 }

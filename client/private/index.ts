@@ -7,7 +7,7 @@
 // protocol/private/README.md gives an overview.
 
 import { WaypostError } from '../../protocol/core/base/errors.ts'
-import { checkPeerId } from '../../protocol/core/identity/peer-id.ts'
+import { checkPeerId, type PeerId } from '../../protocol/core/identity/peer-id.ts'
 import { LAYERS, type Layer } from '../../protocol/private/directory.ts'
 import {
   checkChoice,
@@ -22,12 +22,12 @@ import {
   type Waypost,
 } from '../core/index.ts'
 import { getEdges, isServer, lockLostError } from '../core/internals.ts'
-import { AddressBook } from './address-book.ts'
+import { AddressBook } from './address-addressBook.ts'
 import type { PrivateRoutes, PrivateRoutesOptions } from './api.ts'
-import type { RoutesContext } from './context.ts'
 import { Directory } from './directory.ts'
 import { HopLinks } from './hop-links.ts'
-import { Inbox } from './inbox.ts'
+import { OwnAddress } from './own-address.ts'
+import { SeenMessages } from './seen-messages.ts'
 import { Routes } from './routes.ts'
 
 export type {
@@ -39,6 +39,13 @@ export type {
 } from './api.ts'
 
 const OPEN_TIMEOUT_MS = 20_000
+
+interface Settings {
+  /** Set if this client also acts as a hop. It may ask for a position on the routes of others. */
+  readonly forwarding: { readonly wantedLayer: Layer | undefined } | undefined
+  readonly trustedHops: readonly PeerId[]
+  readonly sharesAddress: boolean
+}
 
 /**
  * Opens private routes. From then on, the client sends and receives one cell per tick until the
@@ -53,18 +60,21 @@ export async function openPrivateRoutes(
   waypost: Waypost,
   options: PrivateRoutesOptions = {},
 ): Promise<PrivateRoutes> {
-  const { hop, trustedHops, timeoutMs, signal } = readOptions(options)
+  const settings = readSettings(options)
+  const { timeoutMs = OPEN_TIMEOUT_MS, signal } = options
 
   const host = getFeatureHost(waypost, 'private')
   host.peers.requireRight('mail')
   getEdges(host).forgetRefusal() // The user may have signed in since an edge refused us.
 
+  // All calls share one instance of the routes, and each gets a handle of its own on it.
   return openHandle(host, {
     title: 'private routing',
     limits: { timeoutMs, signal },
-    settings: { hop: options.hop, shareAddress: options.shareAddress === true },
-    settingsByValue: { trustedHops },
-    create: (resource) => startRoutes(host, resource, hop, options),
+    // A later call must pass the same values as the first, except that it may omit `hop`.
+    settings: { hop: options.hop, shareAddress: settings.sharesAddress },
+    settingsByValue: { trustedHops: settings.trustedHops },
+    create: (resource) => startRoutes(host, resource, settings),
     api: (routes, handle): Omit<PrivateRoutes, keyof Handle> => ({
       channel: ((name, channelOptions) =>
         routes.channels.open(name, channelOptions, handle)) as PrivateRoutes['channel'],
@@ -78,52 +88,46 @@ export async function openPrivateRoutes(
 async function startRoutes(
   host: FeatureHost,
   resource: Resource<HandleEvents>,
-  hop: boolean | Layer,
-  options: PrivateRoutesOptions,
+  { forwarding, trustedHops, sharesAddress }: Settings,
 ): Promise<Routes> {
   const { closed } = resource
 
-  let hasLock = false
-  resource.timeoutError = () => (hasLock ? noHopListError() : openElsewhereError())
+  // If opening times out, the error names the step that we were waiting for.
+  resource.timeoutError = openElsewhereError
+  await holdTabLock(host, resource)
+  resource.timeoutError = noHopListError
 
-  const onLost = () => void resource.end(lockLostError())
-  const unlock = await host.storage.lock('tab', { onLost })
-
-  // If every caller has given up while we waited, it is too late to leave unlocking to `onEnd`.
-  if (closed.aborted) {
-    unlock()
-    throw closed.reason
-  }
-
-  hasLock = true
-  resource.onEnd = unlock
-
-  const [directory, book, received] = await Promise.all([
+  const [directory, ownAddress, seenMessages] = await Promise.all([
     Directory.open(host, closed),
-    AddressBook.open(host),
-    Inbox.restore(host),
+    OwnAddress.open(host),
+    SeenMessages.open(host.storage),
   ])
+  const addressBook = await AddressBook.open(host, ownAddress)
 
-  const startHop = hop === false ? undefined : await loadHop(hop)
+  // Most clients are not hops, so that code is loaded only on demand.
+  const hopModule = forwarding && (await loadCode(() => import('./hop.ts')))
   closed.throwIfAborted()
 
   const links = new HopLinks(host, closed)
-  const context = { host, closed, clock: directory.clock, directory, book, links }
-  const runningHop = startHop?.(context)
+  const context = { host, closed, clock: directory.clock, directory, ownAddress, addressBook, links }
+  const hop = hopModule && new hopModule.RunningHop(context, forwarding?.wantedLayer)
   resource.setState('connected')
 
-  return new Routes(context, received, runningHop, options)
+  return new Routes(context, { seenMessages, hop, trustedHops, sharesAddress })
 }
 
-/**
- * Loads the code with which this client forwards cells for others, and returns a function that
- * starts it. The application may ask for a *layer*, which is a position on their routes.
- */
-async function loadHop(hop: true | Layer) {
-  const { RunningHop } = await loadCode(() => import('./hop.ts'))
-  const wantedLayer = hop === true ? undefined : hop
+/** Waits for the lock that only one tab can hold, and keeps it until the routes close. */
+async function holdTabLock(host: FeatureHost, resource: Resource<HandleEvents>): Promise<void> {
+  const onLost = () => void resource.end(lockLostError())
+  const unlock = await host.storage.lock('tab', { onLost })
 
-  return (context: RoutesContext) => new RunningHop(context, wantedLayer)
+  // The routes have already closed if the application gave up while we waited.
+  if (resource.closed.aborted) {
+    unlock()
+    throw resource.closed.reason
+  }
+
+  resource.onEnd = unlock
 }
 
 function noHopListError(): WaypostError {
@@ -137,11 +141,11 @@ function openElsewhereError(): WaypostError {
 }
 
 /** Validates the options, and fills in their defaults. */
-function readOptions(options: PrivateRoutesOptions) {
+function readSettings(options: PrivateRoutesOptions): Settings {
   const names = ['hop', 'trustedHops', 'shareAddress', 'timeoutMs', 'signal'] as const
   checkOptions('openPrivateRoutes', options, names)
 
-  const { hop = isServer(), trustedHops = [], timeoutMs = OPEN_TIMEOUT_MS, signal } = options
+  const { hop = isServer(), trustedHops = [], shareAddress } = options
   if (typeof hop !== 'boolean') {
     checkChoice('openPrivateRoutes: hop', hop, LAYERS)
   }
@@ -154,5 +158,10 @@ function readOptions(options: PrivateRoutesOptions) {
     checkPeerId(id)
   }
 
-  return { hop, trustedHops, timeoutMs, signal }
+  const wantedLayer = typeof hop === 'boolean' ? undefined : hop
+  return {
+    forwarding: hop === false ? undefined : { wantedLayer },
+    trustedHops: [...trustedHops],
+    sharesAddress: shareAddress === true,
+  }
 }

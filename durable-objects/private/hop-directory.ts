@@ -4,7 +4,6 @@
 //
 // *Hops* are the peers that forward private messages, each in one of three layers. A hop's
 // *records* are its signed encryption keys. Time is counted in *ticks*, whose length is a setting.
-// A hop's `stored` list has the ids of the messages that it has recently put into mailboxes.
 
 import { eq } from 'drizzle-orm'
 import { fixedLimits } from '../../protocol/core/edge/settings/fixed-limits.ts'
@@ -13,7 +12,7 @@ import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import {
   chooseLayer,
   type Hop,
-  type HopApplication,
+  type HopRegistration,
   type HopDirectoryService,
   type HopList,
   type Layer,
@@ -26,11 +25,13 @@ import {
 } from '../../protocol/private/settings.ts'
 import { Tables } from '../core/tables.ts'
 import { migrations } from './migrations/index.ts'
-import { hops, rounds } from './schema.ts'
+import { hops, snapshots } from './schema.ts'
 
 type Row = typeof hops.$inferSelect
+type Snapshot = typeof snapshots.$inferSelect
+type HopIdentity = Pick<Hop, 'id' | 'asn' | 'country'>
 
-/** The table `rounds` has a single row, and this is its key. */
+/** The table `snapshots` has a single row, and this is its key. */
 const SNAPSHOT_KEY = 1
 
 export class HopDirectory implements HopDirectoryService {
@@ -39,12 +40,13 @@ export class HopDirectory implements HopDirectoryService {
   readonly #entryLifetimeMs: number
   readonly #tables: Tables
   readonly #rows: Map<string, Row>
-  /** The version of the list that everyone gets during the current polling period, or *round*. */
-  #snapshot: typeof rounds.$inferSelect
+  /** The list that everyone gets during the current polling interval. */
+  #snapshot: Snapshot
 
   constructor(ctx: DurableObjectState, env: PrivateSettings) {
     this.#settings = {
       ...readSettings(PRIVATE_SETTINGS, env),
+      // How long a hop's key is valid. This is a constant, which only tests can shorten.
       ...fixedLimits({ PRIVATE_KEY_TICKS }, env),
     }
     this.#entryLifetimeMs = HOP_LIFETIME_TICKS * this.#settings.PRIVATE_TICK_MS
@@ -53,21 +55,23 @@ export class HopDirectory implements HopDirectoryService {
     const db = this.#tables.read()
     const rows = db?.select().from(hops).all() ?? []
     this.#rows = new Map(rows.map((row) => [row.id, row]))
-    this.#snapshot = db?.select().from(rounds).get() ?? { one: SNAPSHOT_KEY, atMs: 0, hops: [] }
+    this.#snapshot = db?.select().from(snapshots).get() ?? { key: SNAPSHOT_KEY, atMs: 0, hops: [] }
   }
 
-  /** Returns the list of hops, without the records and message ids from before `sinceMs`. */
+  /** Returns the list of hops, without the records and deliveries from before `sinceMs`. */
   list(sinceMs: number): HopList {
     this.#removeExpired()
     const rows = [...this.#rows.values()]
 
-    // Everyone gets the same list during one polling period (a round). If the list could change
-    // during a round, a hop could identify users by serving each of them a different key.
-    const roundMs = POLL_TICKS * this.#settings.PRIVATE_TICK_MS
-    const roundAt = (atMs: number) => Math.floor(atMs / roundMs)
-    if (roundAt(Date.now()) !== roundAt(this.#snapshot.atMs)) {
+    // Everyone gets the same snapshot during one polling interval. If the list could change within
+    // an interval, a hop could identify users by serving each of them a different key.
+    const intervalMs = POLL_TICKS * this.#settings.PRIVATE_TICK_MS
+    const intervalAt = (atMs: number) => Math.floor(atMs / intervalMs)
+    if (intervalAt(Date.now()) !== intervalAt(this.#snapshot.atMs)) {
       this.#takeSnapshot(rows)
     }
+
+    const newDeliveries = rows.flatMap((row) => row.deliveries).filter(({ atMs }) => atMs >= sinceMs)
 
     return {
       atMs: Date.now(),
@@ -77,9 +81,7 @@ export class HopDirectory implements HopDirectoryService {
       hops: this.#snapshot.hops.map((hop) =>
         hop.recordsAtMs >= sinceMs ? hop : { ...hop, records: [] },
       ),
-      stored: rows.flatMap(({ stored }) =>
-        stored.filter(({ atMs }) => atMs >= sinceMs).map(({ id }) => id),
-      ),
+      stored: newDeliveries.map(({ id }) => id),
     }
   }
 
@@ -87,9 +89,7 @@ export class HopDirectory implements HopDirectoryService {
    * Registers a hop or renews its entry, and returns its layer. Returns undefined if the peer may
    * not be a hop, or no layer has room for it.
    */
-  renew(peer: Pick<Hop, 'id' | 'asn' | 'country'>, application: HopApplication): Layer | undefined {
-    const { users, records } = application
-
+  renew(peer: HopIdentity, registration: HopRegistration): Layer | undefined {
     // An empty setting allows anyone to be a hop.
     const allowedHops = this.#settings.PRIVATE_HOPS
     if (allowedHops.length > 0 && !allowedHops.includes(peer.id)) {
@@ -98,62 +98,71 @@ export class HopDirectory implements HopDirectoryService {
 
     this.#removeExpired()
 
-    const others = [...this.#rows.values()].map(({ hop }) => hop).filter(({ id }) => id !== peer.id)
-    const row = this.#rows.get(peer.id)
-    const known = row?.hop
-    const stored = row?.stored ?? []
-
-    // A listed hop keeps its layer, unless it wants another or has moved to another network
-    // provider (ASN). Each provider may have only a share of a layer.
-    const wantsOtherLayer = application.layer != null && application.layer !== known?.layer
-    const keepsLayer = known?.asn === peer.asn && !wantsOtherLayer
-    const layer = keepsLayer ? known.layer : chooseLayer(others, peer.asn, application.layer)
-    if (layer === undefined) {
-      return undefined
+    const layer = this.#findLayerFor(peer, registration.layer)
+    if (layer !== undefined) {
+      this.#saveRegistration(peer, layer, registration)
     }
-
-    const nowMs = Date.now()
-    // Readers download the records only if they have changed, so unchanged ones keep their time.
-    const recordsAtMs = known?.records.join() === records.join() ? known.recordsAtMs : nowMs
-    this.#save({
-      id: peer.id,
-      hop: { ...peer, layer, users, records, recordsAtMs },
-      renewedAtMs: nowMs,
-      stored: stored.filter(({ atMs }) => nowMs - atMs < this.#entryLifetimeMs),
-    })
 
     return layer
   }
 
+  #findLayerFor(peer: HopIdentity, wantedLayer: Layer | undefined): Layer | undefined {
+    // A listed hop keeps its layer, unless it wants another or has moved to another network provider
+    // (ASN). Each provider may have only a share of a layer.
+    const listed = this.#rows.get(peer.id)?.hop
+    const wantsOtherLayer = wantedLayer != null && wantedLayer !== listed?.layer
+    if (listed?.asn === peer.asn && !wantsOtherLayer) {
+      return listed.layer
+    }
+
+    const others = [...this.#rows.values()].map(({ hop }) => hop).filter(({ id }) => id !== peer.id)
+    return chooseLayer(others, peer.asn, wantedLayer)
+  }
+
+  #saveRegistration(peer: HopIdentity, layer: Layer, { users, records }: HopRegistration): void {
+    const nowMs = Date.now()
+    const { hop: listed, deliveries = [] } = this.#rows.get(peer.id) ?? {}
+
+    // Readers download the records only if they have changed, so unchanged ones keep their time.
+    const recordsAtMs = listed?.records.join() === records.join() ? listed.recordsAtMs : nowMs
+
+    this.#save({
+      id: peer.id,
+      hop: { ...peer, layer, users, records, recordsAtMs },
+      renewedAtMs: nowMs,
+      deliveries: deliveries.filter(({ atMs }) => nowMs - atMs < this.#entryLifetimeMs),
+    })
+  }
+
   /**
-   * Called when a hop of the last layer has stored a message in its recipient's mailbox. The
+   * Called when a hop of the last layer has put a message into its recipient's mailbox. The
    * message's id is published with the hop list, so that the sender learns of the delivery by
    * polling the same list as everyone else, without revealing which message is theirs.
    */
-  reportStored(hop: PeerId, id: string): void {
+  confirmDelivery(hop: PeerId, id: string): void {
     const row = this.#rows.get(hop)
     if (row?.hop.layer !== 'delivery') {
       return
     }
 
-    const idsMax = HOP_LIFETIME_TICKS * TICK_PUTS_MAX
-    const stored = [...row.stored, { id, atMs: Date.now() }].slice(-idsMax)
-    this.#save({ ...row, stored })
+    // We keep deliveries as long as an entry lives. An honest hop cannot make more in that time.
+    const deliveriesMax = HOP_LIFETIME_TICKS * TICK_PUTS_MAX
+    const deliveries = [...row.deliveries, { id, atMs: Date.now() }].slice(-deliveriesMax)
+    this.#save({ ...row, deliveries })
   }
 
   /**
-   * Fixes the list for this round. The list is stored because the object may be evicted between
-   * requests. An empty list is not stored, so reading the directory of a network without hops
-   * causes no writes.
+   * The snapshot is saved because the object may be evicted between requests. An empty one is not, so
+   * that reading the directory of a network without hops causes no writes.
    */
   #takeSnapshot(rows: readonly Row[]): void {
-    const snapshot = { one: SNAPSHOT_KEY, atMs: Date.now(), hops: rows.map(({ hop }) => hop) }
+    const snapshot = { key: SNAPSHOT_KEY, atMs: Date.now(), hops: rows.map(({ hop }) => hop) }
     if (rows.length > 0) {
       this.#tables
         .write()
-        .insert(rounds)
+        .insert(snapshots)
         .values(snapshot)
-        .onConflictDoUpdate({ target: rounds.one, set: snapshot })
+        .onConflictDoUpdate({ target: snapshots.key, set: snapshot })
         .run()
     }
 

@@ -8,14 +8,14 @@ export const hops = sqliteTable('hops', {
   renewedAtMs: integer().notNull(),
   hop: text({ mode: 'json' }).$type<ListedHop>().notNull(),
   /** Envelopes that the hop has recently stored in mailboxes. */
-  stored: text({ mode: 'json' })
+  deliveries: text('stored', { mode: 'json' })
     .$type<readonly { readonly id: string; readonly atMs: number }[]>()
     .notNull(),
 })
 
-/** A single row with the hop list that is served to everyone during the current round. */
-export const rounds = sqliteTable('rounds', {
-  one: integer().primaryKey(),
+/** A single row with the hop list that is served to everyone in the current polling interval. */
+export const snapshots = sqliteTable('rounds', {
+  key: integer('one').primaryKey(),
   atMs: integer().notNull(),
   hops: text({ mode: 'json' }).$type<readonly ListedHop[]>().notNull(),
 })

@@ -1,7 +1,7 @@
 // A private address contains everything that a sender needs, so the sender never has to look up the
 // recipient at the edge. Numbers are sizes in bytes.
 //
-//   id 32 ‖ mailbox 32 ‖ access key 32 ‖ delivery hop 32 ‖ prekey 1216 ‖ end 4
+//   id 32 ‖ mailbox 32 ‖ access key 32 ‖ delivery hop 32 ‖ prekey 1216 ‖ expiry 4
 
 import * as t from '../core/base/codec.ts'
 import { SIZES } from '../core/crypto/suite.ts'
@@ -15,13 +15,13 @@ export const ADDRESS = t.record({
    */
   mailbox: peerIdCodec,
   accessKey: t.bytes(SIZES.hash),
-  delivery: peerIdCodec,
+  deliveryHop: peerIdCodec,
   prekey: t.bytes(SIZES.kemPublicKey),
   /**
    * The expiry time in seconds since 1970. If two addresses name the same mailbox, the one that
    * expires later is newer.
    */
-  endSeconds: t.u32,
+  expiresAtSeconds: t.u32,
 })
 export type PrivateAddress = t.Infer<typeof ADDRESS>
 

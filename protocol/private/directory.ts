@@ -38,7 +38,7 @@ export interface ListedHop extends Hop {
 }
 
 /** A hop's request to be listed. If `layer` is omitted, the directory chooses the layer. */
-export interface HopApplication {
+export interface HopRegistration {
   readonly layer?: Layer | undefined
   readonly users: number
   readonly records: readonly string[]
@@ -110,7 +110,7 @@ export function takeCensus(listed: readonly Hop[]): Census {
 export interface HopDirectoryService {
   list(sinceMs: number): HopList
   /** Lists a hop or renews its entry. Returns its layer, or undefined if it is not admitted. */
-  renew(peer: Pick<Hop, 'id' | 'asn' | 'country'>, application: HopApplication): Layer | undefined
+  renew(peer: Pick<Hop, 'id' | 'asn' | 'country'>, registration: HopRegistration): Layer | undefined
   /** A delivery hop reports that it has put the message with this id into a mailbox. */
-  reportStored(hop: PeerId, id: string): void
+  confirmDelivery(hop: PeerId, id: string): void
 }

@@ -67,7 +67,7 @@ export const SEND_FRACTION_MIN = 0.05
 export const SEND_FRACTION_MAX = 0.7
 /**
  * Number of cells that a user sends to each delivery hop in one cycle of its schedule (see
- * sender/outbox.ts). Further messages through that hop wait for the next cycle.
+ * sender/delivery-schedule.ts). Further messages through that hop wait for the next cycle.
  */
 export const SLOTS_PER_HOP = 4
 /**

@@ -47,7 +47,7 @@ export const NOT_FUZZED: Readonly<Record<string, readonly string[]>> = {
     'client/mail/prekeys.ts',
     'client/mail/state.ts',
     'client/mail/storage.ts',
-    'client/private/inbox.ts',
+    'client/private/seen-messages.ts',
     'protocol/topics/crypto/relay-keys.ts',
     'durable-objects/dht/sqlite-store.ts',
     'durable-objects/mail/sqlite-store.ts',

@@ -11,7 +11,8 @@ import { ATTACKS } from './simulation/attacks.ts'
 /** The file in protocol/, the code that implements the defence, and the code that replaces it. */
 type Removal = readonly [file: string, defence: string, replacement: string]
 
-const HOP = 'private/hop/machine.ts'
+const HOP = 'private/hop/layers.ts'
+const ENTRY_CHECKS = 'private/sender/entry-checks.ts'
 const SENDER = 'private/sender/machine.ts'
 const LOOPS = 'private/sender/loops.ts'
 
@@ -26,24 +27,24 @@ const DEFENCES: Record<keyof typeof ATTACKS, Removal> = {
     'return sealed.slice(SIZES.kemCiphertext, -SIZES.tag) ?? (',
   ],
   order: ['core/base/random.ts', 'last > 0', 'false'],
-  flood: [HOP, 'isEntry ? 1 : HOP_CELLS_MAX', 'HOP_CELLS_MAX'],
-  crowd: [HOP, 'this.#users.size >= this.#ports.usersMax', 'false'],
-  blockedUsers: [HOP, 'contents.length < TICK_USERS_MIN', 'false'],
+  flood: [HOP, 'cellsPerSenderMax: 1,', 'cellsPerSenderMax: HOP_CELLS_MAX,'],
+  crowd: ['private/hop/users.ts', 'this.#users.size >= this.#usersMax', 'false'],
+  blockedUsers: [HOP, 'batch.contents.length < TICK_USERS_MIN', 'false'],
   blockedEntries: [HOP, '>= TICK_ENTRIES_MIN', '>= 0'],
   droppingMiddle: [SENDER, '!this.#choice.isAvoided(id)', 'true'],
-  droppingEntry: [SENDER, "this.#abandonHop('entry', 'lossy')", ''],
-  droppingDelivery: [SENDER, "this.#abandonHop('delivery', 'lossy')", '{}'],
+  droppingEntry: [SENDER, "this.#ends.abandon('entry', 'lossy', this.#tick)", ''],
+  droppingDelivery: [SENDER, "this.#ends.abandon('delivery', 'lossy', this.#tick)", '{}'],
   drivingAway: [LOOPS, 'lost.length - lostViaWorst', 'lost.length'],
   drivingAwayByFlood: [LOOPS, 'loop.otherEnvelopes++', '{}'],
-  lyingEntry: [SENDER, "Math.max(MIDDLES_MIN, hopsIn(hops, 'middle').length / 2)", '1'],
+  lyingEntry: [ENTRY_CHECKS, "Math.max(MIDDLES_MIN, hopsIn(hops, 'middle').length / 2)", '1'],
   countingDestinations: [
-    'private/sender/outbox.ts',
+    'private/sender/delivery-schedule.ts',
     'this.#slots.filter((slot) => hops.includes(slot))',
     '[]',
   ],
   sybils: ['private/directory.ts', 'sameAsnCount === 0', 'true'],
   operatorsHops: ['private/sender/hop-choice.ts', "end === 'entry' && trusted.length > 0", 'false'],
-  markedKeys: [SENDER, 'equalBytes(digest, ownDigest)', 'true'],
+  markedKeys: [ENTRY_CHECKS, 'equalBytes(digest, ownDigest)', 'true'],
   falseCover: [HOP, 'isCover(envelope)', 'false'],
   walkingThroughEntries: [SENDER, 'if (replacesBothEnds)', 'if (false)'],
   smallCrowd: ['private/directory.ts', 'users >= USERS_MIN', 'true'],

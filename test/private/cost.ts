@@ -22,7 +22,7 @@ export async function tickMs(cells, isNative) {
   const native = await openSuite()
   const suite = isNative ? native : { ...native, hash: pureHash, aead: pureAead, kem: pureKem(native.random) }
   const [key, link, nonce] = [await suite.kem.keyPair(suite.random(32)), await suite.aead.key(suite.random(32)), suite.random(12)]
-  const route = { tick: 1, middleKey: key.publicKey, delivery: peerIdText(suite.random(32)), deliveryKey: key.publicKey }
+  const route = { tick: 1, middleKey: key.publicKey, deliveryHop: peerIdText(suite.random(32)), deliveryKey: key.publicKey }
   const record = await link.seal(nonce, nonce, await sealBoxes(suite, route, { kind: 'cover' }))
   const times = []
   for (let tick = 0; tick < 7; tick++) {

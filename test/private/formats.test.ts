@@ -31,9 +31,9 @@ async function peerOf(number: number) {
     id,
     mailbox,
     accessKey: filled(7),
-    delivery: peerIdText(filled(8)),
+    deliveryHop: peerIdText(filled(8)),
     prekey: pair.publicKey,
-    endSeconds: 1_800_000_000,
+    expiresAtSeconds: 1_800_000_000,
   }
 
   return { id, key, pair, address }
@@ -48,7 +48,7 @@ const tick = 360_000_000
 const route = {
   tick,
   middleKey: middle.pair.publicKey,
-  delivery: delivery.id,
+  deliveryHop: delivery.id,
   deliveryKey: delivery.pair.publicKey,
 }
 const body = {
@@ -59,7 +59,7 @@ const body = {
   data: utf8('Meet at nine'),
 } as const
 const envelope = (await sealPrivateEnvelope(suite, ada.key, bob.address, body)) as Uint8Array
-const payload = { kind: 'user', mailbox: bob.address.mailbox, envelope } as const
+const payload = { kind: 'handOver', mailbox: bob.address.mailbox, envelope } as const
 const box = (await sealBoxes(suite, route, payload)) as Uint8Array
 const record = await signHopRecord(middle.key, { key: middle.pair.publicKey, period: 500_000 })
 
@@ -73,7 +73,7 @@ it('matches the golden bytes of cells, boxes, envelopes, hop records and address
   const inner = await innerOf(box)
   const all = {
     firstCell: encodeRouteFrame({ kind: 'cell', tick, next: middle.id, box }),
-    thirdCell: encodeRouteFrame({ kind: 'cell', tick, box: inner }),
+    thirdCell: encodeRouteFrame({ kind: 'cell', tick, next: undefined, box: inner }),
     middleBox: box,
     deliveryBox: inner,
     envelope,
@@ -102,14 +102,14 @@ it('seals cover traffic, messages and mail into boxes of the same size, which th
   const payloads: Payload[] = [
     { kind: 'cover' },
     payload,
-    { kind: 'mailbox', mailbox: payload.mailbox, put },
+    { kind: 'store', mailbox: payload.mailbox, putBody: put },
   ]
 
   for (const each of payloads) {
     const sealed = (await sealBoxes(suite, route, each)) as Uint8Array
     expect(sealed.length).toBe(18_747)
     const cell = tryDecodeRouteFrame(
-      encodeRouteFrame({ kind: 'cell', tick, box: await innerOf(sealed) }),
+      encodeRouteFrame({ kind: 'cell', tick, next: undefined, box: await innerOf(sealed) }),
     )
     expect(
       await openBox(suite, delivery.pair, 'delivery', cell as { tick: number; box: Uint8Array }),
@@ -173,8 +173,8 @@ it('decodes frames and addresses to what was encoded', () => {
     { kind: 'cell', tick, next: middle.id, box },
     { kind: 'cell', tick, next: undefined, box },
     { kind: 'hello', salt: filled(3, 16) },
-    { kind: 'status', users: 250, digests: [filled(1), filled(2)], middles: [ada.id, bob.id] },
-    { kind: 'end', tick },
+    { kind: 'status', activeUserCount: 250, directoryDigests: [filled(1), filled(2)], reachableMiddles: [ada.id, bob.id] },
+    { kind: 'batchEnd', tick },
     { kind: 'address', address: encodeAddress(ada.address) },
   ]
 

@@ -3,6 +3,7 @@
 import { expect, it, vi } from 'vitest'
 import type { RoutesContext } from '../../client/private/context.ts'
 import { Inbox } from '../../client/private/inbox.ts'
+import { SeenMessages } from '../../client/private/seen-messages.ts'
 import type { EnvelopeBody } from '../../protocol/private/crypto/envelope.ts'
 
 function stubContext() {
@@ -24,7 +25,8 @@ function stubContext() {
     host: { storage, report, edge: { fetch }, peers: { isBlocked: () => false } },
     closed: new AbortController().signal,
     clock: { time: { nowMs: () => 0 } },
-    book: { remember() {}, state: { salt: Uint8Array.of(1), accessKey: Uint8Array.of(2) } },
+    addressBook: { remember() {} },
+    ownAddress: { mailboxSalt: Uint8Array.of(1), accessKey: Uint8Array.of(2) },
   }
 
   return { context: context as unknown as RoutesContext, fetch }
@@ -32,7 +34,7 @@ function stubContext() {
 
 async function openInbox(context: RoutesContext) {
   const listener = { deliver: vi.fn(), sendReceipt: vi.fn(), onReceipt: vi.fn() }
-  return { inbox: new Inbox(context, await Inbox.restore(context.host), listener), listener }
+  return { inbox: new Inbox(context, await SeenMessages.open(context.host.storage), listener), listener }
 }
 
 const copySentAt = (sentAtMs: number) =>

@@ -9,7 +9,7 @@ import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
 import { accessMac, envelopeHash, utcDayNumber } from '../../protocol/mail/crypto/put-proof.ts'
 import { encodePutRequest } from '../../protocol/mail/frames.ts'
 import { HOP_RECORD_BYTES } from '../../protocol/private/crypto/hop-record.ts'
-import { privateMailboxId, storedId } from '../../protocol/private/crypto/mailbox-id.ts'
+import { privateMailboxId, confirmationId } from '../../protocol/private/crypto/mailbox-id.ts'
 import type { HopList } from '../../protocol/private/directory.ts'
 import { fetchEdge } from '../support/edge/request.ts'
 import { newPeer } from '../support/edge/socket.ts'
@@ -180,7 +180,7 @@ it("accepts envelopes only with the mailbox's current access key, and shows them
 
   const ids = (await visit({})).map(({ id }) => id)
   const confirmed = await Promise.all(
-    ids.map((id) => storedId(hash, mailbox, fromBase64url(id) as Uint8Array)),
+    ids.map((id) => confirmationId(hash, mailbox, fromBase64url(id) as Uint8Array)),
   )
   expect([ids.length, (await list('mail')).stored]).toEqual([2, confirmed])
   expect(await visit({ handled: ids }, hop)).toEqual([])

@@ -108,7 +108,7 @@ it('tries twice to reach an offline peer, and sends the message to its mailbox a
   const attempts: { tick: number; way: string; middle: string }[] = []
   network.onCell = (from, _, tick, cell) => {
     if (from === ada.id && typeof cell?.cargo === 'object') {
-      attempts.push({ tick, way: cell.cargo.destination, middle: cell.middle })
+      attempts.push({ tick, way: cell.cargo.destination, middle: cell.middleHop })
     }
   }
 
@@ -164,6 +164,6 @@ it('spreads users over all hops, even if the hops of a new network joined one by
 it('leaves no users on an entry hop that has too few users to forward their cells', () => {
   const network = new SimNetwork({ seed: 1, users: 22, hopsOfLayer: 8 }).warmUp()
   for (const { machine } of network.living('entry')) {
-    expect([1, 2]).not.toContain(machine.users)
+    expect([1, 2]).not.toContain(machine.activeUserCount)
   }
 })

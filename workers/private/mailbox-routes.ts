@@ -1,7 +1,8 @@
 // The routes of the mailboxes for private messages. A private message passes through a chain of
 // peers, and the last of them, the *delivery hop*, puts it into the recipient's mailbox if the
 // sender asks for that. The mailboxes use mail's Durable Objects under separate ids, so ordinary
-// mail never sees a private message and never sends a receipt for one.
+// mail never sees a private message and never sends a receipt for one. An *envelope* is an encrypted
+// message.
 
 import { fromBase64url, toBase64url } from '../../protocol/core/base/encoding.ts'
 import { SIZES } from '../../protocol/core/crypto/suite.ts'
@@ -11,7 +12,7 @@ import { ENVELOPE_ID_BYTES, joinPutBatch } from '../../protocol/mail/frames.ts'
 import { MAIL_TTL_MS } from '../../protocol/mail/limits.ts'
 import { mailboxObjectName } from '../../protocol/mail/mailbox/devices.ts'
 import { MAILBOX_PAGE_ENVELOPES_MAX } from '../../protocol/mail/mailbox/limits.ts'
-import { privateMailboxId, storedId } from '../../protocol/private/crypto/mailbox-id.ts'
+import { privateMailboxId, confirmationId } from '../../protocol/private/crypto/mailbox-id.ts'
 import {
   MAILBOX_SALT_BYTES,
   PRIVATE_ENVELOPE_BYTES,
@@ -36,10 +37,10 @@ const EXPIRY_TOLERANCE_MS = 60_000
 const SYNC_BYTES_MAX = 4_096
 const PUT_BYTES = PUT_HEADER_BYTES + PRIVATE_ENVELOPE_BYTES
 /**
- * A mailbox checks that a sender's proof of work was made for this edge, its `audience`. A put of
- * `PUT_BYTES` has no room for such a proof, so that value is never used.
+ * `mailbox.put` needs the edge's identity, its `audience`, only to check a proof of work. That kind of
+ * proof does not fit into `PUT_BYTES`, and a private mailbox accepts only its access key anyway.
  */
-const WITHOUT_PROOF_OF_WORK = { audience: new Uint8Array(SIZES.hash) }
+const UNUSED_AUDIENCE = { audience: new Uint8Array(SIZES.hash) }
 
 const SyncRequest = s.object({
   salt: s.described(
@@ -75,15 +76,16 @@ export const privateMailboxRoutes: Routes = {
     handler: syncMailbox,
   },
   'POST /v1/private/mailboxes/:id': {
-    summary: 'Put an envelope into a mailbox as a delivery hop, and list its id in the directory',
+    summary: 'Put an envelope into a mailbox as a delivery hop, and confirm that publicly',
     access: { right: 'mail' },
+    // A mailbox's id has the form of a peer id, although it belongs to no peer.
     path: { id: s.peerId },
     query: { network: s.networkName },
     body: s.bytes('Priority, time to live, access proof and an envelope of 16 KiB'),
     bytesMax: PUT_BYTES,
     responses: {
       200: s.json(
-        'Whether the envelope was stored. A refusal is not an error, because the hop only forwards the body',
+        'Whether the envelope was stored for its full lifetime. A refusal is not an error, because the hop only forwards the body',
         s.object({ isStored: s.flag }),
       ),
     },
@@ -98,9 +100,8 @@ function getMailbox(c: EdgeContext, id: string): MailboxStub {
 }
 
 /**
- * Stores an envelope (an encrypted message) that a delivery hop forwards. The sender would reveal
- * itself by asking the edge whether its envelope has arrived. We therefore confirm the delivery by
- * adding an id to the directory, which everyone reads.
+ * Stores an envelope that a delivery hop forwards. The sender would reveal itself by asking whether
+ * it has arrived. We therefore publish a confirmation with the list of hops, which everyone polls.
  */
 async function storeForwardedEnvelope(c: EdgeContext): Promise<Response> {
   const put = c.get('bytes')
@@ -110,44 +111,47 @@ async function storeForwardedEnvelope(c: EdgeContext): Promise<Response> {
 
   const mailboxId = c.req.param('id') ?? ''
   const mailbox = getMailbox(c, mailboxId)
-  const result = await mailbox.put(joinPutBatch([put]), WITHOUT_PROOF_OF_WORK, await getPayer(c))
-  const [stored] = result.ok ? result.stored : []
+  const result = await mailbox.put(joinPutBatch([put]), UNUSED_AUDIENCE, await getPayer(c))
+  const [envelope] = result.ok ? result.stored : []
 
   // The sender does not authenticate the envelope's time to live, so a hop could shorten it to make
   // the message vanish. We confirm the delivery only if the envelope has its full lifetime.
   const expiryMinMs = Date.now() + MAIL_TTL_MS - EXPIRY_TOLERANCE_MS
-  const isStored = stored !== undefined && stored.expiresAtMs > expiryMinMs
-
-  if (isStored) {
-    await pay(c, HOP_ENTRY_COST)
-
-    const hop = peerIdText(c.get('pass').subject)
-    const id = await storedId(hash, mailboxId, stored.id)
-    await getDirectory(c).reportStored(hop, id)
+  if (envelope === undefined || envelope.expiresAtMs <= expiryMinMs) {
+    return c.json({ isStored: false })
   }
 
-  return c.json({ isStored })
+  await confirmDelivery(c, await confirmationId(hash, mailboxId, envelope.id))
+  return c.json({ isStored: true })
+}
+
+/**
+ * Adds the confirmation to the calling hop's row in the list of hops. If the hop cannot pay for that,
+ * the envelope stays unconfirmed, and its sender tries again through another hop.
+ */
+async function confirmDelivery(c: EdgeContext, id: string): Promise<void> {
+  await pay(c, HOP_ENTRY_COST)
+
+  const hop = peerIdText(c.get('pass').subject)
+  await getDirectory(c).confirmDelivery(hop, id)
 }
 
 /** Applies the owner's changes to its mailbox, and returns the next page of envelopes. */
 async function syncMailbox(c: EdgeContext): Promise<Response> {
   const request = getBody(c, SyncRequest)
-  const decodeBytes = (text = '') => fromBase64url(text) ?? new Uint8Array()
-  const salt = decodeBytes(request.salt)
-  const accessKey = decodeBytes(request.accessKey)
-  const handled = request.handled.map(decodeBytes)
-
-  const mailbox = getMailbox(c, await privateMailboxId(hash, c.get('pass').subject, salt))
+  const mailboxId = await privateMailboxId(hash, c.get('pass').subject, toBytes(request.salt))
+  const mailbox = getMailbox(c, mailboxId)
 
   if (request.accessKey !== undefined) {
-    await mailbox.setAccess({ keys: [accessKey], strangers: false }, await getPayer(c))
+    const access = { keys: [toBytes(request.accessKey)], strangers: false }
+    await mailbox.setAccess(access, await getPayer(c))
   }
 
-  if (handled.length > 0) {
-    await mailbox.deleteEnvelopes(handled)
+  if (request.handled.length > 0) {
+    await mailbox.deleteEnvelopes(request.handled.map(toBytes))
   }
 
-  const cursor = request.cursor === undefined ? undefined : decodeBytes(request.cursor)
+  const cursor = request.cursor === undefined ? undefined : toBytes(request.cursor)
   const page = await mailbox.page(cursor, MAILBOX_PAGE_ENVELOPES_MAX, await getPayer(c))
   if (page === undefined) {
     const problem = 'invalid cursor; pass the cursor of the previous response, or none'
@@ -160,4 +164,9 @@ async function syncMailbox(c: EdgeContext): Promise<Response> {
   }))
 
   return c.json({ envelopes, cursor: toBase64url(page.cursor) })
+}
+
+/** Decodes a field whose format the schema has checked. Should that still fail, the result is empty. */
+function toBytes(base64url: string): Uint8Array {
+  return fromBase64url(base64url) ?? new Uint8Array()
 }

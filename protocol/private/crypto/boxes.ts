@@ -1,14 +1,12 @@
-// Encrypts and decrypts the two nested layers ("boxes") of a cell, as in onion routing. Each box is
-// encrypted with HPKE to one hop, and is valid for one *tick* only, which is the interval in which
-// each user sends one cell.
+// On a private route, a packet passes through three peers: an entry, a middle and a delivery hop.
+// As in onion routing, it holds two nested *boxes*. The middle hop opens the outer one, and the
+// delivery hop the inner one. Each is encrypted with HPKE, and opens only in the *tick*, an interval
+// of a few seconds, for which it was made.
 //
-//   middle box     18,747   delivery hop 32 ‖ delivery box
-//   delivery box   17,579   kind 1 ‖ mailbox 32 ‖ put header 26 ‖ envelope 16,384
-//   info                    "waypost/1 private" ‖ layer 1 ‖ tick 4
+// Numbers are sizes in bytes. Encryption adds 1,136 bytes to the content of each box.
 //
-// A *cell* is the fixed-size packet of private routes, and *hops* are the peers that forward it.
-// The middle hop opens the outer box, and the delivery hop the inner one. Numbers are sizes in
-// bytes.
+//   middle box     delivery hop 32 ‖ delivery box 17,579
+//   delivery box   kind 1 ‖ mailbox 32 ‖ put header 26 ‖ envelope 16,384
 
 import { concat, utf8, Writer } from '../../core/base/bytes.ts'
 import * as t from '../../core/base/codec.ts'
@@ -20,20 +18,23 @@ import { LAYERS, type Layer } from '../directory.ts'
 import { DELIVERY_BOX_BYTES, MIDDLE_BOX_BYTES, PUT_HEADER_BYTES, SEAL_BYTES } from '../frames.ts'
 
 /**
- * An envelope for a mailbox is preceded by the header of the request that stores it (the "put
- * header"). An envelope for a connected user needs no header, but gets zeros in its place, so that
- * the envelope always starts at the same offset.
+ * An envelope with zeros in place of the header that a mailbox would need, so that the envelope
+ * always starts at the same offset.
  */
-const BARE_ENVELOPE = t.mapped(
+const PADDED_ENVELOPE = t.mapped(
   t.rest,
-  (put) => put.subarray(PUT_HEADER_BYTES),
+  (padded) => padded.subarray(PUT_HEADER_BYTES),
   (envelope) => concat([new Uint8Array(PUT_HEADER_BYTES), envelope]),
 )
-/** The content of a delivery box. `put` is the body of a request to the mailbox. */
+
+/** The content of a delivery box, which tells the delivery hop what to do. */
 export const PAYLOAD = t.union({
+  /** Do nothing. The sender had nothing to say, but must not reveal that. */
   cover: {},
-  user: { mailbox: peerIdCodec, envelope: BARE_ENVELOPE },
-  mailbox: { mailbox: peerIdCodec, put: t.rest },
+  /** Pass the envelope to a connected user. The hop knows its users by the ids of their mailboxes. */
+  handOver: { mailbox: peerIdCodec, envelope: PADDED_ENVELOPE },
+  /** Store the envelope in this mailbox at the edge. `putBody` is the put header and the envelope. */
+  store: { mailbox: peerIdCodec, putBody: t.rest },
 })
 export type Payload = t.Infer<typeof PAYLOAD>
 /** The content of a middle box. */
@@ -44,12 +45,13 @@ export type BoxContent = Payload | ({ readonly kind: 'forward' } & t.Infer<typeo
 export interface CellRoute {
   readonly tick: number
   readonly middleKey: Uint8Array
-  readonly delivery: PeerId
+  readonly deliveryHop: PeerId
   readonly deliveryKey: Uint8Array
 }
 
 const LABEL = utf8('waypost/1 private')
 
+/** Binds a box to the position of its hop in the route, and to its tick. */
 function hpkeOptions(layer: Layer, tick: number) {
   return { info: new Writer().bytes(LABEL).u8(LAYERS.indexOf(layer)).u32(tick).done() }
 }
@@ -59,7 +61,7 @@ function hpkeOptions(layer: Layer, tick: number) {
  * Resolves to undefined if either hop's key is invalid.
  */
 export async function sealBoxes(suite: Suite, route: CellRoute, payload: Payload) {
-  const { tick, middleKey, delivery, deliveryKey } = route
+  const { tick, middleKey, deliveryHop, deliveryKey } = route
   const plaintext = new Uint8Array(DELIVERY_BOX_BYTES - SEAL_BYTES)
   PAYLOAD.write(payload, new Writer(plaintext))
 
@@ -68,7 +70,7 @@ export async function sealBoxes(suite: Suite, route: CellRoute, payload: Payload
     return undefined
   }
 
-  const forward = t.encode(FORWARD, { to: delivery, box: deliveryBox })
+  const forward = t.encode(FORWARD, { to: deliveryHop, box: deliveryBox })
   return seal(suite, middleKey, forward, hpkeOptions('middle', tick))
 }
 
@@ -89,9 +91,11 @@ export async function openBox(
     return undefined
   }
 
+  // Any bytes of the right size are a valid middle box, so this cannot throw.
   if (layer === 'middle') {
     return { kind: 'forward', ...t.decode(FORWARD, plaintext) }
   }
 
+  // The sender may have chosen an unknown kind. `extensible` skips the zeros after `cover`.
   return t.tryDecode(t.extensible(PAYLOAD), plaintext)
 }

@@ -21,10 +21,10 @@ export async function privateMailboxId(
 }
 
 /**
- * Identifies an envelope within one mailbox. The id depends on the mailbox, so a hop cannot fake a
- * delivery by putting the envelope into a different mailbox.
+ * Derives the id under which the edge confirms that it has stored an envelope. It depends on the
+ * mailbox, so a hop cannot fake a delivery by putting the envelope into a different mailbox.
  */
-export async function storedId(
+export async function confirmationId(
   hash: Hash,
   mailbox: string,
   envelopeId: Uint8Array,

@@ -12,7 +12,8 @@ import {
   type Layer,
 } from '../../../protocol/private/directory.ts'
 import type { Cell } from '../../../protocol/private/frames.ts'
-import { type HopInput, HopMachine } from '../../../protocol/private/hop/machine.ts'
+import { HopMachine } from '../../../protocol/private/hop/machine.ts'
+import type { HopInput } from '../../../protocol/private/hop/types.ts'
 import { Random } from '../../sim/random.ts'
 import { toySuite } from '../../sim/toy-suite.ts'
 import { type SentCell, type SimHop, SimNetwork, type SimUser, TICK_MS } from './network.ts'
@@ -37,7 +38,7 @@ async function hopUnderAttack(layer: 'entry' | 'middle') {
   const machine = new HopMachine({
     ...ports,
     layerOf: () => 'entry',
-    listDigest: () => new Uint8Array(32),
+    directoryDigestAt: () => new Uint8Array(32),
   })
 
   let tick = 100
@@ -66,7 +67,7 @@ async function hopUnderAttack(layer: 'entry' | 'middle') {
       const route = {
         tick: dueTick(),
         middleKey: key.publicKey,
-        delivery: NEXT,
+        deliveryHop: NEXT,
         deliveryKey: key.publicKey,
       }
 
@@ -83,7 +84,7 @@ async function hopUnderAttack(layer: 'entry' | 'middle') {
         await dispatch({ kind: 'cell', from, cell })
 
         if (layer === 'middle') {
-          await dispatch({ kind: 'end', from, tick: cell.tick })
+          await dispatch({ kind: 'batchEnd', from, tick: cell.tick })
         }
       }
 
@@ -254,7 +255,7 @@ export const ATTACKS = {
       SimHop,
     ]
     liar.tamper = (frame) =>
-      frame.kind === 'status' ? { ...frame, middles: [accomplice.id] } : frame
+      frame.kind === 'status' ? { ...frame, reachableMiddles: [accomplice.id] } : frame
     network.run(1)
 
     let steered = 0
@@ -282,7 +283,7 @@ export const ATTACKS = {
     let surplus = 0
     network.onCell = (sender, _, __, cell) => {
       if (sender === from.id) {
-        surplus += Number(cell?.delivery === to.machine.hopAt('delivery')) - 1 / 3
+        surplus += Number(cell?.deliveryHop === to.machine.hopAt('delivery')) - 1 / 3
       }
     }
 
@@ -339,15 +340,15 @@ export const ATTACKS = {
       usersMax: 1,
       random: () => 0,
       nextHops: () => [],
-      listDigest: () => new Uint8Array(),
+      directoryDigestAt: () => new Uint8Array(),
     }
 
     const hop = new HopMachine({ ...ports, layer: 'delivery', layerOf: () => 'middle' })
     const envelope = new Uint8Array(16_384)
     hop.receive({ kind: 'hello', from: HONEST, mailbox: HONEST }, 10)
-    hop.receive({ kind: 'end', from: HOSTILE, tick: 8 }, 10)
+    hop.receive({ kind: 'batchEnd', from: HOSTILE, tick: 8 }, 10)
     hop.receive(
-      { kind: 'opened', tick: 8, content: { kind: 'user', mailbox: HONEST, envelope } },
+      { kind: 'opened', tick: 8, content: { kind: 'handOver', mailbox: HONEST, envelope } },
       10,
     )
 

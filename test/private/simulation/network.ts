@@ -9,7 +9,8 @@ import { type PeerId, peerIdText } from '../../../protocol/core/identity/peer-id
 import type { BoxContent, Payload } from '../../../protocol/private/crypto/boxes.ts'
 import { type Hop, LAYERS, type Layer } from '../../../protocol/private/directory.ts'
 import type { RouteFrame } from '../../../protocol/private/frames.ts'
-import { type HopInput, HopMachine } from '../../../protocol/private/hop/machine.ts'
+import { HopMachine } from '../../../protocol/private/hop/machine.ts'
+import type { HopInput } from '../../../protocol/private/hop/types.ts'
 import {
   HOP_LIFETIME_TICKS,
   POLL_TICKS,
@@ -17,8 +18,7 @@ import {
   WARM_UP_TICKS,
 } from '../../../protocol/private/limits.ts'
 import { SenderMachine } from '../../../protocol/private/sender/machine.ts'
-import type { Outgoing } from '../../../protocol/private/sender/outbox.ts'
-import type { CellOrder, SenderInput } from '../../../protocol/private/sender/types.ts'
+import type { CellOrder, Outgoing, SenderInput } from '../../../protocol/private/sender/types.ts'
 import { Random } from '../../sim/random.ts'
 
 export const TICK_MS = 5_000
@@ -123,7 +123,7 @@ export class SimNetwork {
       tickMs: TICK_MS,
       usersMax: 250,
       random: () => this.random.unit(),
-      listDigest: () => LIST,
+      directoryDigestAt: () => LIST,
       layerOf: (peer) => this.hops.get(peer)?.layer,
       nextHops: () => (next === undefined ? [] : this.living(next).map(({ id }) => id)),
     })
@@ -142,9 +142,9 @@ export class SimNetwork {
       random,
       trusted,
       ranking: [],
-      hops: () => this.#listed,
-      isOnline: () => true,
-      listDigest: () => list,
+      hopsAt: () => this.#listed,
+      isOurConnectionUp: () => true,
+      directoryDigestAt: () => list,
     }
 
     const user = { id, machine: new SenderMachine<Item>(ports), known: new Map(), isOffline: false }
@@ -256,7 +256,7 @@ export class SimNetwork {
     const warm = [...this.hops.values()].filter(
       ({ startTick }) => this.tick - startTick >= WARM_UP_TICKS,
     )
-    this.#listed = warm.map((hop) => ({ ...hop, users: hop.machine.users }))
+    this.#listed = warm.map((hop) => ({ ...hop, users: hop.machine.activeUserCount }))
 
     for (const message of this.#stored.splice(0)) {
       this.#settle(message, 'mailbox')
@@ -270,7 +270,7 @@ export class SimNetwork {
     message?: Message,
     deadlineMs = (this.tick + 24) * TICK_MS,
   ): Item {
-    const item = { kind, to, message, deadlineMs, delivery: () => from.known.get(to) as PeerId }
+    const item = { kind, to, message, deadlineMs, getRecipientHop: () => from.known.get(to) as PeerId }
     this.#dispatch(from, { kind: 'add', item })
     return item
   }
@@ -292,13 +292,13 @@ export class SimNetwork {
     }
 
     for (const effect of user.machine.receive(input, this.tick * TICK_MS)) {
-      if (effect.kind === 'hello') {
+      if (effect.kind === 'sendHello') {
         this.#dispatchToHop(this.hops.get(effect.to), {
           kind: 'hello',
           from: user.id,
           mailbox: user.id,
         })
-      } else if (effect.kind === 'cell') {
+      } else if (effect.kind === 'sendCell') {
         this.#sendCell({ ...effect, user })
       } else if (effect.item.kind === 'message') {
         this.#settle(effect.item.message as Message, 'failed')
@@ -310,14 +310,14 @@ export class SimNetwork {
     const { user, cargo, tick } = cell
     const envelope = this.#label({ cell, delivery: user.machine.hopAt('delivery') })
     let content: Payload =
-      cargo === 'loop' ? { kind: 'user', mailbox: user.id, envelope } : { kind: 'cover' }
+      cargo === 'loop' ? { kind: 'handOver', mailbox: user.id, envelope } : { kind: 'cover' }
 
     if (typeof cargo !== 'string') {
       const mailbox = cargo.item.to.id
       content =
-        cargo.destination === 'user'
-          ? { kind: 'user', mailbox, envelope }
-          : { kind: 'mailbox', mailbox, put: envelope }
+        cargo.destination === 'recipient'
+          ? { kind: 'handOver', mailbox, envelope }
+          : { kind: 'store', mailbox, putBody: envelope }
 
       if (cargo.item.kind === 'message') {
         ;(cargo.item.message as Message).attempts++
@@ -326,9 +326,9 @@ export class SimNetwork {
 
     const box = this.#label({
       cell,
-      content: { kind: 'forward', to: cell.delivery, box: this.#label({ cell, content }) },
+      content: { kind: 'forward', to: cell.deliveryHop, box: this.#label({ cell, content }) },
     })
-    this.#carry(user.id, cell.entry, { kind: 'cell', tick, next: cell.middle, box })
+    this.#carry(user.id, cell.entryHop, { kind: 'cell', tick, next: cell.middleHop, box })
   }
 
   #dispatchToHop(hop: SimHop | undefined, input: HopInput): void {
@@ -345,8 +345,8 @@ export class SimNetwork {
         })
       } else if (effect.kind === 'send') {
         this.#carry(hop.id, effect.to, hop.tamper ? hop.tamper(effect.frame) : effect.frame)
-      } else if (effect.kind === 'put' && hop.tamper === undefined) {
-        this.#put((effect.put as Label).cell as SentCell)
+      } else if (effect.kind === 'store' && hop.tamper === undefined) {
+        this.#put((effect.putBody as Label).cell as SentCell)
       }
     }
   }
@@ -363,12 +363,12 @@ export class SimNetwork {
 
   #carry(from: PeerId, to: PeerId, frame: RouteFrame | undefined): void {
     const [hop, user] = [this.hops.get(to), this.users.get(to)]
-    if (frame?.kind === 'end') {
+    if (frame?.kind === 'batchEnd') {
       this.#dispatchToHop(hop, { ...frame, from })
     }
 
     if (frame?.kind === 'status' && user !== undefined) {
-      this.#dispatch(user, { ...frame, from })
+      this.#dispatch(user, { kind: 'entryStatus', from, status: frame })
     }
 
     if (frame?.kind !== 'cell') {
@@ -383,9 +383,9 @@ export class SimNetwork {
     }
 
     if (cell?.cargo === 'loop') {
-      this.#dispatch(user, { kind: 'loop', from, sentTick: cell.tick })
+      this.#dispatch(user, { kind: 'loopReturned', from, sentTick: cell.tick })
     } else {
-      this.#dispatch(user, { kind: 'cell', from, content: cell ? 'envelope' : 'cover' })
+      this.#dispatch(user, { kind: 'cellReceived', from, hasEnvelope: cell !== undefined })
     }
 
     if (cell !== undefined) {

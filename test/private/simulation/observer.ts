@@ -56,13 +56,13 @@ export class Observer {
     const chanceOf = ({ entry, middle }: SentCell) => {
       if (accomplices === 'none') {
         return middles.reduce(
-          (sum, each) => sum + share(entry, each) * share(each, cell.delivery),
+          (sum, each) => sum + share(entry, each) * share(each, cell.deliveryHop),
           0,
         )
       }
 
-      const isKnown = accomplices === 'entry and delivery' && entry === cell.entry
-      return isKnown ? Number(middle === cell.middle) : share(entry, cell.middle)
+      const isKnown = accomplices === 'entry and delivery' && entry === cell.entryHop
+      return isKnown ? Number(middle === cell.middleHop) : share(entry, cell.middleHop)
     }
 
     return new Map(
