@@ -15,9 +15,13 @@ const RESPONSE_TIMEOUT_MS = 120_000
  * Maximum number of attempts for a failing request. Attempts that were rate limited do not count.
  */
 const ATTEMPTS_MAX = 5
+/** A proxy or firewall may refuse us without saying for how long. These attempts span a minute. */
+const UNEXPLAINED_REFUSALS_MAX = 9
 const RETRY_MS = 250
 
 type Query = Readonly<Record<string, string | number | boolean | undefined>>
+
+type Wait = (ms: number) => Promise<unknown>
 
 interface ResponseBody {
   readonly error?: {
@@ -140,41 +144,81 @@ type Attempt =
  * Sends a request with retries, and resolves to the JSON response. The request must be safe to
  * repeat.
  */
-export async function withRetries<Answer>(
+export function withRetries<Answer>(
   edge: URL,
   send: () => Promise<Response>,
+  wait: Wait = sleep,
 ): Promise<Answer> {
+  return retry(edge, () => sendOnce(edge, send, (response) => judgeJson(edge, response)), wait)
+}
+
+/** Like `withRetries`, for a binary response. Resolves to undefined if there is nothing there. */
+export function downloadWithRetries(
+  edge: URL,
+  send: () => Promise<Response>,
+): Promise<Uint8Array | undefined> {
+  const judge = async (response: Response): Promise<Attempt> => {
+    if (response.status === 404) {
+      await response.body?.cancel()
+      return { kind: 'succeeded', body: undefined }
+    }
+
+    return response.ok
+      ? { kind: 'succeeded', body: new Uint8Array(await response.arrayBuffer()) }
+      : judgeJson(edge, response)
+  }
+
+  return retry(edge, () => sendOnce(edge, send, judge), sleep)
+}
+
+async function retry<Answer>(edge: URL, run: () => Promise<Attempt>, wait: Wait): Promise<Answer> {
   let failures = 0
+  let unexplainedRefusals = 0
 
   for (;;) {
-    const attempt = await sendOnce(edge, send)
+    const attempt = await run()
     if (attempt.kind === 'succeeded') {
       return attempt.body as Answer
     }
 
-    const waitMs = attempt.retryAfterMs ?? RETRY_MS * 2 ** failures
+    const waitMs = attempt.retryAfterMs ?? RETRY_MS * 2 ** (failures + unexplainedRefusals)
 
     if (attempt.kind === 'failed') {
       failures++
       if (!attempt.isTransient || failures === ATTEMPTS_MAX) {
         throw attempt.error
       }
+    } else if (attempt.retryAfterMs === undefined) {
+      unexplainedRefusals++
+      if (unexplainedRefusals === UNEXPLAINED_REFUSALS_MAX) {
+        throw noAnswerError(edge, 'status 429')
+      }
     }
 
-    await sleep(waitMs)
+    await wait(waitMs)
   }
 }
 
-async function sendOnce(edge: URL, send: () => Promise<Response>): Promise<Attempt> {
-  let response: Response
+async function sendOnce(
+  edge: URL,
+  send: () => Promise<Response>,
+  judge: (response: Response) => Promise<Attempt>,
+): Promise<Attempt> {
   try {
-    response = await send()
+    return await judge(await send())
   } catch (error) {
+    // This is a quota that is used up, and not a failure of the network.
+    if (error instanceof CommandError) {
+      throw error
+    }
+
     // `fetch` says only "fetch failed", and has the reason in `cause`.
     const { message, cause } = error as Error & { readonly cause?: { readonly code?: string } }
     return { kind: 'failed', error: noAnswerError(edge, cause?.code ?? message), isTransient: true }
   }
+}
 
+async function judgeJson(edge: URL, response: Response): Promise<Attempt> {
   const body = await readJson(response)
   if (response.ok && body !== undefined) {
     return { kind: 'succeeded', body }

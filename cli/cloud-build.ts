@@ -10,8 +10,12 @@ import { writeWorker } from './worker-config.ts'
 
 /** `site` is the folder of the built site, if there is one. */
 export async function buildForCloud(project: Project, site?: string): Promise<EdgeBuild> {
-  const { path, config } = await writeWorker(project, project.workFolder('dev'), site)
-  const folder = dirname(path)
+  const { configPath, runtimeConfig: config } = await writeWorker(
+    project,
+    project.workFolder('dev'),
+    site,
+  )
+  const folder = dirname(configPath)
   const packaged = packagedBuild()
 
   // wrangler bundles a deployment with this copy of esbuild, and with the same conditions.
@@ -34,7 +38,7 @@ export async function buildForCloud(project: Project, site?: string): Promise<Ed
   return {
     ...packaged,
     config: { ...packaged.config, compatibility_flags: config.compatibility_flags },
-    edge: outputFiles.map(({ text }) => text).join(''),
+    edgeSource: outputFiles.map(({ text }) => text).join(''),
     assetsFolder: join(folder, config.assets.directory),
   }
 }

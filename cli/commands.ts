@@ -77,7 +77,7 @@ export const COMMANDS: Readonly<Record<string, Command>> = {
         isDryRun: values['dry-run'] ?? false,
         isTemporary: values.temporary ?? false,
         withTurn: values.turn ?? false,
-        allowsOpenTurn: values['allow-open-turn'] ?? false,
+        allowsTurnOnOpenEdge: values['allow-open-turn'] ?? false,
       })
     },
   }),

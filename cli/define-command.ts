@@ -61,7 +61,7 @@ function parse(name: string, syntax: Syntax, args: string[]) {
 
   const parsed = parseArgs({ args, options, allowPositionals: true })
 
-  const declaredCount = syntax.args.split(' ').length
+  const declaredCount = syntax.args.split(' ').filter(Boolean).length
   const isLastRepeatable = syntax.args.endsWith('...')
   const extra = parsed.positionals[declaredCount]
   if (extra !== undefined && !isLastRepeatable) {

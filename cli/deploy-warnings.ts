@@ -2,7 +2,7 @@
 // warnings stops a deploy.
 
 import { DEV_VARS, listAddedDevVars } from './dev-vars.ts'
-import { findClosingDevVar, findClosingSetting } from './open-edge.ts'
+import { findAuthDevVar, findAuthSetting } from './open-edge.ts'
 import { say } from './output.ts'
 import type { Project } from './project.ts'
 import { OPEN_TURN_RISK } from './turn-risk.ts'
@@ -23,22 +23,22 @@ What this can cost
     Rate limiting rules, on your domain    https://developers.cloudflare.com/waf/rate-limiting-rules/
   Spending limits do not cover stored data, or messages on open WebSockets. Rate limiting rules do not cover workers.dev.`
 
-/** An edge is open if it requires no token. `command` is the one that sets TOKEN_SECRET. */
+/** Warns if the deployed Worker's vars and secrets let everyone in without an access token. */
 export function warnOfOpenEdge(
-  production: Readonly<Record<string, unknown>>,
-  command: string,
+  deployedVarsAndSecrets: Readonly<Record<string, unknown>>,
+  setTokenSecretCommand: string,
 ): void {
-  if (findClosingSetting(production) !== undefined) {
+  if (findAuthSetting(deployedVarsAndSecrets) !== undefined) {
     return
   }
 
   say(
     '\nWithout the secret TOKEN_SECRET, TOKEN_JWKS_URL or an `authorize` hook, this edge is open: everyone can join its rooms,\n' +
-      `store mail and documents on it, and use up its daily budgets. To close it: ${command}\n` +
+      `store mail and documents on it, and use up its daily budgets. To close it: ${setTokenSecretCommand}\n` +
       'Then deploy again, which disconnects everyone who is still inside.',
   )
 
-  if (production.TURN_KEY_ID) {
+  if (deployedVarsAndSecrets.TURN_KEY_ID) {
     say(`While it is open, ${OPEN_TURN_RISK}.`)
   }
 }
@@ -54,31 +54,33 @@ export function warnOfInvocationLogs({ observability }: WranglerConfig): void {
   }
 }
 
-/**
- * An application that works locally would otherwise lose its secrets without notice. `deployed`
- * names those that the Worker already has.
- */
+/** Warns of secrets that the application has in development, but that the deployed Worker lacks. */
 export function warnOfLocalSecrets(
   project: Project,
-  deployed: readonly string[],
-  command: string,
+  deployedSecretNames: readonly string[],
+  setSecretCommand: string,
 ): void {
-  const names = listAddedDevVars(project.folder).filter((name) => !deployed.includes(name))
+  const names = listAddedDevVars(project.folder).filter(
+    (name) => !deployedSecretNames.includes(name),
+  )
   if (names.length > 0) {
     say(
       `\nA deploy does not upload ${DEV_VARS}, which sets ${names.join(', ')}.\n` +
-        `If the deployed Worker needs one of these, run: ${command}`,
+        `If the deployed Worker needs one of these, run: ${setSecretCommand}`,
     )
   }
 }
 
-/** A dry run does not contact Cloudflare, so it can only warn of what a deploy would refuse. */
-export function warnOfPossibleOpening(
+/**
+ * Warns if the edge requires access tokens in development, but may not once it is deployed. This is
+ * for a dry run, which does not contact Cloudflare, and so knows only the Worker's vars.
+ */
+export function warnIfAuthIsOnlyLocal(
   project: Project,
   vars: Readonly<Record<string, unknown>>,
 ): void {
-  const name = findClosingDevVar(project.folder)
-  if (name !== undefined && findClosingSetting(vars) === undefined) {
+  const name = findAuthDevVar(project.folder)
+  if (name !== undefined && findAuthSetting(vars) === undefined) {
     say(
       `\nWarning: ${name} in ${DEV_VARS} closes this edge only in development.\n` +
         "A dry run cannot see the Worker's secrets. Without TOKEN_SECRET or TOKEN_JWKS_URL\n" +

@@ -1,24 +1,25 @@
 // `npx waypost deploy` publishes the site, its functions, the edge and the dashboard to the
-// developer's Cloudflare account.
+// developer's Cloudflare account. An edge is *open* if it admits everyone without an access token.
 
 import { join } from 'node:path'
 import { CommandError } from './command-error.ts'
 import {
   COST_NOTICE,
+  warnIfAuthIsOnlyLocal,
   warnOfInvocationLogs,
   warnOfLocalSecrets,
   warnOfOpenEdge,
-  warnOfPossibleOpening,
 } from './deploy-warnings.ts'
 import { newSecret } from './dev-vars.ts'
 import { addEarlierReleases } from './earlier-releases.ts'
-import { productionSettings, refuseAccidentalOpening } from './open-edge.ts'
+import { productionSettings, refuseIfAuthIsOnlyLocal } from './open-edge.ts'
 import { say } from './output.ts'
+import { addDashboardToOwnWorker } from './own-worker-dashboard.ts'
 import type { Project } from './project.ts'
 import { setUpTurn } from './turn-setup.ts'
-import { addDashboardToOwnWorker, writeWorker } from './worker-config.ts'
+import { writeWorker } from './worker-config.ts'
 import { listSecrets, requireLogin, runDeploy, upload } from './wrangler.ts'
-import { readConfig } from './wrangler-config.ts'
+import { readWranglerConfig } from './wrangler-config.ts'
 
 export interface DeployOptions {
   /** Builds the site and the Worker, but does not contact Cloudflare. */
@@ -27,37 +28,43 @@ export interface DeployOptions {
   readonly isTemporary: boolean
   /** Sets up Cloudflare's TURN service. */
   readonly withTurn: boolean
-  readonly allowsOpenTurn: boolean
+  /** Sets up TURN even on an open edge, where strangers can use it at the developer's expense. */
+  readonly allowsTurnOnOpenEdge: boolean
 }
 
-/** Deploys the project. If no `folder` is given, Vite builds the site. */
+/** Stands for the name of any secret in a command that we suggest. */
+const SECRET_PLACEHOLDER = 'NAME'
+
+/** Deploys the project. Without a `prebuiltFolder`, Vite builds the site. */
 export async function deploy(
   project: Project,
-  folder: string | undefined,
+  prebuiltFolder: string | undefined,
   options: DeployOptions,
 ): Promise<void> {
   if (options.withTurn && options.isTemporary) {
     throw new CommandError('--turn needs an account of your own.', 'Leave out --temporary.')
   }
 
-  const site = await siteToDeploy(project, folder)
-
   if (project.hasWorker) {
-    await deployOwnWorker(project, folder, options)
+    await deployOwnWorker(project, prebuiltFolder, options)
   } else {
-    await deployGeneratedWorker(project, site, options)
+    await deployGeneratedWorker(project, prebuiltFolder, options)
   }
 }
 
 async function deployOwnWorker(
   project: Project,
-  folder: string | undefined,
+  prebuiltFolder: string | undefined,
   options: DeployOptions,
 ): Promise<void> {
-  const target = {
-    ...(await readTarget(project, undefined, options)),
-    assetFlags: folder === undefined ? [] : ['--assets', folder],
-  }
+  await prepareOwnAssets(project, prebuiltFolder)
+
+  const target = await readTarget(project, options, {
+    configPath: project.wranglerConfig,
+    configFlags: [],
+    nameFlags: [],
+    assetFlags: prebuiltFolder === undefined ? [] : ['--assets', prebuiltFolder],
+  })
 
   if (options.isDryRun) {
     dryRun(project, target, options)
@@ -66,20 +73,43 @@ async function deployOwnWorker(
   }
 }
 
+/** Builds the site of an application's own Worker if necessary, and adds the dashboard to it. */
+async function prepareOwnAssets(project: Project, prebuiltFolder: string | undefined) {
+  if (prebuiltFolder !== undefined) {
+    await addDashboardToOwnWorker(project, project.site(prebuiltFolder))
+  } else if (project.hasWorkerPlugin) {
+    // A build with Cloudflare's plugin takes the dashboard as an input, so we add that first.
+    await addDashboardToOwnWorker(project)
+    await project.buildSite()
+  } else {
+    // Any other build empties the folder, so we add the dashboard afterwards.
+    await project.buildSite()
+    await addDashboardToOwnWorker(project)
+  }
+}
+
 async function deployGeneratedWorker(
   project: Project,
-  site: string | undefined,
+  prebuiltFolder: string | undefined,
   options: DeployOptions,
 ): Promise<void> {
+  const site =
+    prebuiltFolder === undefined ? await project.buildSite() : project.site(prebuiltFolder)
   const workFolder = project.workFolder('deploy')
-  const worker = await writeWorker(project, workFolder, site)
-  const target = await readTarget(project, worker, options)
+  const { name, configPath } = await writeWorker(project, workFolder, site)
+
+  const target = await readTarget(project, options, {
+    configPath,
+    configFlags: ['--config', configPath],
+    nameFlags: ['--name', name],
+    assetFlags: [],
+  })
 
   if (options.isDryRun) {
     dryRun(project, target, options)
 
     const edgePath = project.hasSiteOrFunctions(site) ? '/edge/' : '/'
-    say(`\nA deploy would publish the Worker "${worker.name}", with the edge at ${edgePath}`)
+    say(`\nA deploy would publish the Worker "${name}", with the edge at ${edgePath}`)
     return
   }
 
@@ -89,50 +119,53 @@ async function deployGeneratedWorker(
   release.record()
 }
 
-/** The Worker that is being deployed, and the flags that name it to wrangler. */
-interface Target {
-  readonly name: string
-  readonly accountId: string | undefined
-  readonly vars: Readonly<Record<string, unknown>>
-  readonly workerFlags: readonly string[]
+/** Where a Worker is configured, and the flags for whatever wrangler would not find by itself. */
+interface WorkerLocation {
+  readonly configPath: string | undefined
+  readonly configFlags: readonly string[]
+  /** Identifies the Worker in the commands that we suggest to the user. */
+  readonly nameFlags: readonly string[]
   readonly assetFlags: readonly string[]
-  /** Returns the command with which the user can set a secret of this Worker. */
-  commandToSet(secret: string): string
 }
 
-/** `generated` is the Worker that we wrote, if the application has none of its own. */
+/** The Worker that is being deployed, and the account that it goes to. */
+interface Target extends WorkerLocation {
+  readonly name: string
+  readonly vars: Readonly<Record<string, unknown>>
+  readonly accountId: string | undefined
+  readonly accountFlags: readonly string[]
+}
+
 async function readTarget(
   project: Project,
-  generated: { readonly name: string; readonly path: string } | undefined,
   { isTemporary }: DeployOptions,
+  location: WorkerLocation,
 ): Promise<Target> {
-  const config = await readConfig(project, generated?.path ?? project.wranglerConfig)
+  const config = await readWranglerConfig(project, location.configPath)
   warnOfInvocationLogs(config)
 
   // As in wrangler, CLOUDFLARE_ENV selects one of the configuration's environments.
   const environment = config.env?.[process.env.CLOUDFLARE_ENV ?? ''] ?? config
 
-  const accountFlags = isTemporary ? ['--temporary'] : []
-  const nameFlags = generated === undefined ? [] : ['--name', generated.name]
-  const configFlags = generated === undefined ? [] : ['--config', generated.path]
-
   return {
+    ...location,
     name: environment.name ?? config.name ?? 'edge',
-    accountId: environment.account_id ?? config.account_id ?? process.env.CLOUDFLARE_ACCOUNT_ID,
     vars: { ...environment.vars },
-    workerFlags: [...configFlags, ...accountFlags],
-    assetFlags: [],
-    commandToSet: (secret) =>
-      ['npx waypost wrangler secret put', secret, ...nameFlags, ...accountFlags].join(' '),
+    accountId: environment.account_id ?? config.account_id ?? process.env.CLOUDFLARE_ACCOUNT_ID,
+    accountFlags: isTemporary ? ['--temporary'] : [],
   }
 }
 
-function dryRun(project: Project, target: Target, { withTurn }: DeployOptions): void {
-  const flags = target.workerFlags.filter((flag) => flag !== '--temporary')
-  runDeploy(project, [...flags, ...target.assetFlags, '--dry-run'])
+/** Returns the command with which the user can set a secret of this Worker. */
+function setSecretCommand({ nameFlags, accountFlags }: Target, secret: string): string {
+  return ['npx waypost wrangler secret put', secret, ...nameFlags, ...accountFlags].join(' ')
+}
 
-  warnOfLocalSecrets(project, [], target.commandToSet('NAME'))
-  warnOfPossibleOpening(project, target.vars)
+function dryRun(project: Project, target: Target, { withTurn }: DeployOptions): void {
+  runDeploy(project, [...target.configFlags, ...target.assetFlags, '--dry-run'])
+
+  warnOfLocalSecrets(project, [], setSecretCommand(target, SECRET_PLACEHOLDER))
+  warnIfAuthIsOnlyLocal(project, target.vars)
 
   if (withTurn) {
     say('\nA dry run neither sets up nor checks TURN.')
@@ -141,7 +174,9 @@ function dryRun(project: Project, target: Target, { withTurn }: DeployOptions): 
 
 /** Checks the login and the settings, creates the missing secrets, and uploads the Worker. */
 async function publish(project: Project, target: Target, options: DeployOptions): Promise<void> {
-  const { vars, commandToSet } = target
+  const { vars, configFlags, accountFlags, assetFlags } = target
+  const workerFlags = [...configFlags, ...accountFlags]
+
   if (options.isTemporary) {
     say("With --temporary, you accept Cloudflare's Terms of Service and Privacy Policy.")
   }
@@ -149,14 +184,15 @@ async function publish(project: Project, target: Target, options: DeployOptions)
   const accounts = options.isTemporary ? [] : requireLogin(project)
   const onlyAccountId = accounts.length === 1 ? accounts[0]?.id : undefined
 
-  const existingSecrets = listSecrets(project, target.workerFlags)
+  const existingSecrets = listSecrets(project, workerFlags)
   const production = productionSettings(vars, existingSecrets)
 
   // Stop if the edge restricts access in development, but would admit everyone in production.
-  refuseAccidentalOpening(
+  refuseIfAuthIsOnlyLocal(
     project.folder,
     production,
-    (secret) => `Nothing was deployed. Run \`${commandToSet(secret)}\`, and deploy again.`,
+    (secret) =>
+      `Nothing was deployed. Run \`${setSecretCommand(target, secret)}\`, and deploy again.`,
   )
 
   const turn = options.withTurn
@@ -165,7 +201,7 @@ async function publish(project: Project, target: Target, options: DeployOptions)
         accountId: target.accountId ?? onlyAccountId,
         vars,
         secrets: existingSecrets,
-        allowsOpenEdge: options.allowsOpenTurn,
+        allowsTurnOnOpenEdge: options.allowsTurnOnOpenEdge,
         env: process.env,
       })
     : undefined
@@ -175,7 +211,7 @@ async function publish(project: Project, target: Target, options: DeployOptions)
   }
 
   const secrets = { ...createMissingSecrets(existingSecrets, target), ...turn?.secrets }
-  upload(project, [...target.workerFlags, ...target.assetFlags], secrets)
+  upload(project, [...workerFlags, ...assetFlags], secrets)
 
   say(COST_NOTICE)
 
@@ -188,40 +224,18 @@ async function publish(project: Project, target: Target, options: DeployOptions)
   warnOfLocalSecrets(
     project,
     [...existingSecrets, ...Object.keys(turn?.secrets ?? {})],
-    commandToSet('NAME'),
+    setSecretCommand(target, SECRET_PLACEHOLDER),
   )
-  warnOfOpenEdge({ ...production, ...turn?.secrets }, commandToSet('TOKEN_SECRET'))
+  warnOfOpenEdge({ ...production, ...turn?.secrets }, setSecretCommand(target, 'TOKEN_SECRET'))
 }
 
-/**
- * Builds the site, unless it is already in `folder`. If the application has a Worker of its own,
- * this also adds the dashboard to it.
- */
-async function siteToDeploy(
-  project: Project,
-  folder: string | undefined,
-): Promise<string | undefined> {
-  // With Cloudflare's plugin, the dashboard is an input of the build. Other builds would delete it.
-  if (project.hasWorker && project.hasWorkerPlugin && folder === undefined) {
-    await addDashboardToOwnWorker(project)
-    return project.buildSite()
-  }
-
-  const site = folder === undefined ? await project.buildSite() : project.site(folder)
-  if (project.hasWorker) {
-    await addDashboardToOwnWorker(project, folder)
-  }
-
-  return site
-}
-
-function createMissingSecrets(existing: readonly string[], { commandToSet }: Target) {
+function createMissingSecrets(existing: readonly string[], target: Target) {
   return {
     // The edge could generate this one, but each new isolate would then have to fetch it.
     PASS_SECRET: existing.includes('PASS_SECRET') ? undefined : newSecret(),
     ADMIN_TOKEN: existing.includes('ADMIN_TOKEN')
       ? undefined
-      : newAdminToken(commandToSet('ADMIN_TOKEN')),
+      : newAdminToken(setSecretCommand(target, 'ADMIN_TOKEN')),
   }
 }
 
@@ -229,10 +243,10 @@ function createMissingSecrets(existing: readonly string[], { commandToSet }: Tar
  * Generates an admin token and prints it before the upload, because a deploy can still fail after
  * it has stored the secrets.
  */
-function newAdminToken(commandToSet: string): string | undefined {
+function newAdminToken(setTokenCommand: string): string | undefined {
   if (process.env.CI) {
     say(
-      `Administration is off: a new admin token would end up in the log of this CI run. Deploy once from your own machine, or run: ${commandToSet}\n`,
+      `Administration is off: a new admin token would end up in the log of this CI run. Deploy once from your own machine, or run: ${setTokenCommand}\n`,
     )
     return
   }
@@ -240,7 +254,7 @@ function newAdminToken(commandToSet: string): string | undefined {
   const token = newSecret()
   say(
     `Your admin token is ${token}\nSave it now, because it is shown only once. It opens the dashboard's Administration page.\n` +
-      `If this deploy fails before the upload, the next one prints another token. To replace a lost token: ${commandToSet}\n`,
+      `If this deploy fails before the upload, the next one prints another token. To replace a lost token: ${setTokenCommand}\n`,
   )
 
   return token

@@ -1,25 +1,32 @@
-// Starts the edge of `npx waypost dev` in Miniflare, in bare workerd or with wrangler.
+// Starts the edge of `npx waypost dev`. It runs in Miniflare if Cloudflare is to be simulated, in
+// bare workerd if the project has nothing but the edge, and otherwise in wrangler.
 
 import { mkdirSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
+import type { Controls } from '../protocol/testing/controls.ts'
 import { buildForCloud } from './cloud-build.ts'
 import { CommandError } from './command-error.ts'
 import { startTool } from './dev-tool.ts'
 import { DEV_VARS, readDevVars } from './dev-vars.ts'
-import { type LocalEdge, startLocalEdge } from './local-edge.ts'
+import { type LocalEdge, launchPackagedEdge } from './local-edge.ts'
 import { startMiniflareEdge } from './miniflare-edge.ts'
+import { say } from './output.ts'
 import type { Project } from './project.ts'
 import { writeWorker } from './worker-config.ts'
-import { readSettings } from './wrangler-config.ts'
+import { readConfigForGeneratedWorker } from './wrangler-config.ts'
 
 const WORKER_CHECK_MS = 200
 const METERS_EVERY_MS = 10_000
+/**
+ * Cloudflare can evict a Durable Object from memory at any time, so the simulation does that too.
+ */
+const EVICTIONS_PER_SECOND = 0.3
 
 export interface EdgeMode {
   /** Runs the edge inside a simulation of Cloudflare. */
   readonly isCloud: boolean
-  /** Lets other devices on the network reach the edge directly. */
+  /** Lets other devices on the network reach the edge directly. Only wrangler can offer that. */
   readonly isShared: boolean
 }
 
@@ -31,16 +38,22 @@ export async function startEdge(
   { isCloud, isShared }: EdgeMode,
 ): Promise<LocalEdge> {
   if (isCloud) {
-    return startCloudEdge(project, port, site)
+    return startInMiniflare(project, port, site)
   }
 
   // Bare workerd starts much faster than wrangler, but our launcher knows only the edge's bindings.
-  const isEdgeAlone = !project.hasSiteOrFunctions(site) && project.wranglerConfig === undefined
-  if (isEdgeAlone) {
-    return startBuiltEdge(project, port)
+  // A wrangler configuration may add others, or even a Worker of the application's own.
+  const hasWranglerConfig = project.wranglerConfig !== undefined
+  if (!hasWranglerConfig && !project.hasSiteOrFunctions(site)) {
+    return startInWorkerd(project, port)
   }
 
-  return startWrangler(project, port, await wranglerOptions(project, site, isShared))
+  const hostFlags = isShared ? ['--ip', '0.0.0.0'] : []
+  const workerFlags = project.hasWorker
+    ? await prepareOwnWorker(project, site)
+    : await prepareGeneratedWorker(project, site)
+
+  return startInWrangler(project, port, [...hostFlags, ...workerFlags])
 }
 
 export function reportCrash(): never {
@@ -50,78 +63,90 @@ export function reportCrash(): never {
   )
 }
 
-function startBuiltEdge(project: Project, port: number): Promise<LocalEdge> {
+function startInWorkerd(project: Project, port: number): Promise<LocalEdge> {
   const wrangler = dirname(project.resolve('wrangler/package.json'))
 
   // This is where `wrangler dev --persist-to` keeps objects, so the data survives when the
   // application gains functions.
   const stateFolder = join(project.workFolder('state'), 'v3', 'do')
   const vars = readDevVars(project.folder)
-  return startLocalEdge({ resolveFrom: wrangler, port, stateFolder, name: project.name, vars })
+  return launchPackagedEdge({ resolveFrom: wrangler, port, stateFolder, name: project.name, vars })
 }
 
-async function startCloudEdge(project: Project, port: number, site?: string): Promise<LocalEdge> {
+async function startInMiniflare(project: Project, port: number, site?: string): Promise<LocalEdge> {
   // .dev.vars makes clients report every few seconds. We omit that setting, so that the meters show
   // what a deployment would be billed.
   const { REPORT_EVERY_MS: _, ...devVars } = readDevVars(project.folder)
-  const { vars = {} } = await readSettings(project)
+  const { vars = {} } = await readConfigForGeneratedWorker(project)
   const { controls, close } = await startMiniflareEdge({
     ...(project.hasSiteOrFunctions(site) && { build: await buildForCloud(project, site) }),
     port,
     stateFolder: project.workFolder('state'),
     vars: { ...(vars as Record<string, string>), ...devVars },
-    cloud: { evictionsPerSecond: 0.3 },
+    cloud: { evictionsPerSecond: EVICTIONS_PER_SECOND },
   })
 
-  let lastPrinted = ''
-  const timer = setInterval(async () => {
-    const { workerRequests, objectRequests, rowsWritten } = await controls.meters()
-    const line = `Billed so far: ${workerRequests} Worker requests, ${Math.ceil(objectRequests)} object requests, ${rowsWritten} rows written\n`
-    if (line !== lastPrinted) {
-      process.stdout.write(line)
-    }
-
-    lastPrinted = line
-  }, METERS_EVERY_MS)
-
+  const stopPrinting = printMetersPeriodically(controls)
   const stop = () => {
-    clearInterval(timer)
+    stopPrinting()
     return close()
   }
 
-  // Miniflare restarts workerd if it crashes.
+  // Miniflare restarts workerd if it crashes, so this edge never ends by itself.
   return { port, ended: new Promise(() => {}), stop }
 }
 
-async function wranglerOptions(
-  project: Project,
-  site: string | undefined,
-  isShared: boolean,
-): Promise<string[]> {
-  const hostFlags = isShared ? ['--ip', '0.0.0.0'] : []
-  if (!project.hasWorker) {
-    const { path } = await writeWorker(project, project.workFolder('dev'), site)
-    const secrets = join(project.folder, DEV_VARS)
-    const state = project.workFolder('state')
-    return [...hostFlags, '--config', path, '--env-file', secrets, '--persist-to', state]
+/**
+ * Prints what Cloudflare would have billed whenever that changes. Returns a function that stops.
+ */
+function printMetersPeriodically(controls: Controls): () => void {
+  let lastPrinted = ''
+  const printIfChanged = async () => {
+    const { workerRequests, objectRequests, rowsWritten } = await controls.meters()
+    const line = `Billed so far: ${workerRequests} Worker requests, ${Math.ceil(objectRequests)} object requests, ${rowsWritten} rows written`
+    if (line !== lastPrinted) {
+      say(line)
+    }
+
+    lastPrinted = line
   }
 
+  const timer = setInterval(
+    () => printIfChanged().catch((error) => say(`Could not read the meters: ${error}`)),
+    METERS_EVERY_MS,
+  )
+  return () => clearInterval(timer)
+}
+
+/** Writes a Worker for an application that has none, and returns wrangler's flags for it. */
+async function prepareGeneratedWorker(project: Project, site: string | undefined) {
+  const { configPath } = await writeWorker(project, project.workFolder('dev'), site)
+  const secrets = join(project.folder, DEV_VARS)
+  const state = project.workFolder('state')
+
+  return ['--config', configPath, '--env-file', secrets, '--persist-to', state]
+}
+
+/**
+ * Returns wrangler's flags for the application's own Worker, whose configuration it finds itself.
+ */
+async function prepareOwnWorker(project: Project, site: string | undefined) {
   if (site !== undefined) {
-    return [...hostFlags, '--assets', site]
+    return ['--assets', site]
   }
 
   // wrangler fails to start if its assets folder does not exist.
   mkdirSync(await project.builtFolder('serve'), { recursive: true })
-  return hostFlags
+  return []
 }
 
 /** Starts `wrangler dev`, and resolves once the Worker responds to requests. */
-async function startWrangler(
+async function startInWrangler(
   project: Project,
   port: number,
-  options: readonly string[],
+  flags: readonly string[],
 ): Promise<LocalEdge> {
-  const args = [...options, '--port', `${port}`, '--show-interactive-dev-session=false']
+  const args = [...flags, '--port', `${port}`, '--show-interactive-dev-session=false']
   const tool = startTool(project, 'wrangler', args, EDGE_NOISE)
   const failed = tool.ended.then(reportCrash)
 

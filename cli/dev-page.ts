@@ -5,6 +5,7 @@ import { existsSync } from 'node:fs'
 import { type IncomingMessage, request, type ServerResponse } from 'node:http'
 import { join } from 'node:path'
 import { DEV_VARS } from './dev-vars.ts'
+import { say } from './output.ts'
 import type { Project, Vite } from './project.ts'
 
 /**
@@ -155,6 +156,15 @@ function forwardToFunctions(
     answer.pipe(response)
   })
 
-  forwarded.on('error', () => response.destroy())
+  forwarded.on('error', ({ message }) => {
+    say(`The functions did not answer ${method} ${path}: ${message}`)
+
+    if (response.headersSent) {
+      response.destroy()
+    } else {
+      response.writeHead(502).end()
+    }
+  })
+
   incoming.pipe(forwarded)
 }

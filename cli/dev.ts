@@ -1,25 +1,17 @@
-// `npx waypost dev` runs the edge, its dashboard and the application on this machine.
-//
-// The project decides what runs the edge:
-//
-// - With `--cloud`, Miniflare runs it inside a simulation of Cloudflare.
-// - An application's own Worker is left to one tool if that tool can run all of it: Vite with
-//   Cloudflare's plugin, or wrangler if there is no page. We then start nothing else.
-// - Without a built site, functions or a wrangler configuration, it runs in bare workerd.
-// - Otherwise, wrangler runs it.
-//
-// If the application has a page and no built site is given, Vite serves it in front of the edge.
+// `npx waypost dev` runs the edge, its dashboard and the application on this machine, in one of
+// three ways. `chooseMode` picks among them.
 
 import { CommandError } from './command-error.ts'
 import { reportCrash, startEdge } from './dev-edge.ts'
-import { type Page, servePage } from './dev-page.ts'
+import { servePage } from './dev-page.ts'
 import { startTool } from './dev-tool.ts'
 import { DEV_VARS, ensureDevVars } from './dev-vars.ts'
+import type { LocalEdge } from './local-edge.ts'
 import { say } from './output.ts'
+import { addDashboardToOwnWorker } from './own-worker-dashboard.ts'
 import { choosePort } from './ports.ts'
 import type { Project } from './project.ts'
 import { stopSignal } from './stop-signal.ts'
-import { addDashboardToOwnWorker } from './worker-config.ts'
 
 export interface DevOptions {
   /** A built site to serve the way a deploy would. If it is undefined, Vite serves the sources. */
@@ -30,79 +22,148 @@ export interface DevOptions {
   readonly edgePort: number | undefined
   /** Lets other devices on the network open the application. */
   readonly isShared: boolean
-  /** Runs the edge in the production-like mode. */
+  /** Runs the edge inside a simulation of Cloudflare. */
   readonly isCloud: boolean
 }
 
-export async function dev(project: Project, options: DevOptions): Promise<void> {
-  const { folder, isShared, isCloud } = options
-  const site = folder === undefined ? undefined : project.site(folder)
-  const usesVite = site === undefined && project.hasPage
+type Mode =
+  /**
+   * The application has its own Worker, which includes the edge, and one tool can run all of it.
+   */
+  | { readonly kind: 'singleTool'; readonly tool: 'vite' | 'wrangler' }
+  /** Vite serves the application's sources, and passes the edge's requests on to it. */
+  | { readonly kind: 'viteInFront' }
+  /**
+   * The edge's server also serves the built site and the application's routes, if there are any.
+   */
+  | { readonly kind: 'edgeServer' }
 
-  if (isCloud && project.hasWorker) {
+interface AppUrls {
+  readonly url: string
+  /** The URLs at which other devices can reach the application. */
+  readonly networkUrls: readonly string[]
+}
+
+export async function dev(project: Project, options: DevOptions): Promise<void> {
+  const builtSite = options.folder === undefined ? undefined : project.site(options.folder)
+
+  if (options.isCloud && project.hasWorker) {
     throw new CommandError(
       '`--cloud` cannot serve a Worker of your own.',
       'Run it in an empty folder, and connect your application to the URL that it prints.',
     )
   }
 
-  if (ensureDevVars(project.folder)) {
+  const hasCreatedSecrets = ensureDevVars(project.folder)
+  if (hasCreatedSecrets) {
     say(`The secrets of the local edge are in ${DEV_VARS}, which .gitignore keeps out of git.`)
   }
 
   if (project.hasWorker) {
-    await addDashboardToOwnWorker(project, site)
+    await addDashboardToOwnWorker(project, builtSite)
   }
 
+  const mode = chooseMode(project, builtSite)
+  switch (mode.kind) {
+    case 'singleTool':
+      return runSingleTool(project, mode.tool, options)
+
+    case 'viteInFront':
+      return runViteInFront(project, options)
+
+    case 'edgeServer':
+      return runEdgeServer(project, builtSite, options)
+  }
+}
+
+function chooseMode(project: Project, builtSite: string | undefined): Mode {
+  if (builtSite !== undefined) {
+    return { kind: 'edgeServer' }
+  }
+
+  // With Cloudflare's plugin, Vite runs the Worker too.
+  if (project.hasWorker && project.hasWorkerPlugin) {
+    return { kind: 'singleTool', tool: 'vite' }
+  }
+
+  if (project.hasPage) {
+    return { kind: 'viteInFront' }
+  }
+
+  return project.hasWorker ? { kind: 'singleTool', tool: 'wrangler' } : { kind: 'edgeServer' }
+}
+
+async function runSingleTool(
+  project: Project,
+  name: 'vite' | 'wrangler',
+  { port, isShared }: DevOptions,
+): Promise<void> {
   const stopped = stopSignal()
-  const canOneToolRunAll = project.hasWorkerPlugin || !project.hasPage
-  if (project.hasWorker && site === undefined && canOneToolRunAll) {
-    const tool = startOwnWorker(project, options)
-    await Promise.race([stopped, tool.ended])
-    return tool.stop()
-  }
+  const portFlags = port === undefined ? [] : ['--port', `${port}`]
+  const hostFlags = isShared && name === 'vite' ? ['--host'] : []
+  const tool = startTool(project, name, [...portFlags, ...hostFlags])
 
-  const { pagePort, edgePort } = await choosePorts(options, usesVite)
+  await Promise.race([stopped, tool.ended])
+  await tool.stop()
+}
+
+async function runViteInFront(project: Project, options: DevOptions): Promise<void> {
+  const { port, isShared, isCloud } = options
+  const stopped = stopSignal()
+
+  // Without a port, Vite chooses one itself.
+  const vitePort = port === undefined ? undefined : await choosePort('--port', port)
+  const edgePort = await choosePort('--edge-port', options.edgePort, { reserved: vitePort })
 
   // Behind Vite, other devices need no direct access to the edge.
-  const starting = startEdge(project, edgePort, site, { isCloud, isShared: isShared && !usesVite })
-  const edge = await Promise.race([stopped.then(() => 'stopped' as const), starting])
-  if (edge === 'stopped') {
+  const starting = startEdge(project, edgePort, undefined, { isCloud, isShared: false })
+  const edge = await unlessStopped(starting, stopped)
+  if (edge === undefined) {
     return
   }
 
   const origin = `http://localhost:${edge.port}`
-  const page = usesVite ? await servePage(project, origin, { port: pagePort, isShared }) : undefined
-  const hasApp = project.hasWorker || project.hasSiteOrFunctions(site)
-  const appAtEdge = hasApp ? { url: `${origin}/`, networkUrls: [] } : undefined
-  printAddresses(`${origin}/edge`, page ?? appAtEdge)
+  const viteServer = await servePage(project, origin, { port: vitePort, isShared })
+  printAddresses(`${origin}/edge`, viteServer)
 
   await Promise.race([stopped, edge.ended.then(reportCrash)])
-  await Promise.all([page?.close(), edge.stop()])
+  await Promise.all([viteServer.close(), edge.stop()])
 }
 
-/** Leaves the whole application to Vite with Cloudflare's plugin, or to wrangler. */
-function startOwnWorker(project: Project, { port, isShared }: DevOptions) {
-  const flags = port === undefined ? [] : ['--port', `${port}`]
-  if (!project.hasWorkerPlugin) {
-    return startTool(project, 'wrangler', flags)
+async function runEdgeServer(
+  project: Project,
+  builtSite: string | undefined,
+  options: DevOptions,
+): Promise<void> {
+  const stopped = stopSignal()
+  const port = await choosePort('--port', options.port ?? options.edgePort)
+
+  const edge = await unlessStopped(startEdge(project, port, builtSite, options), stopped)
+  if (edge === undefined) {
+    return
   }
 
-  return startTool(project, 'vite', isShared ? [...flags, '--host'] : flags)
+  const origin = `http://localhost:${edge.port}`
+  const hasApp = project.hasWorker || project.hasSiteOrFunctions(builtSite)
+  printAddresses(`${origin}/edge`, hasApp ? { url: `${origin}/`, networkUrls: [] } : undefined)
+
+  await Promise.race([stopped, edge.ended.then(reportCrash)])
+  await edge.stop()
 }
 
-/** Without a `pagePort`, Vite chooses one itself. */
-async function choosePorts({ port, edgePort }: DevOptions, usesVite: boolean) {
-  if (!usesVite) {
-    return { pagePort: undefined, edgePort: await choosePort('--port', port ?? edgePort) }
-  }
-
-  const pagePort = port === undefined ? undefined : await choosePort('--port', port)
-  return { pagePort, edgePort: await choosePort('--edge-port', edgePort, { reserved: pagePort }) }
+/**
+ * Resolves to undefined if the user stops the command first. The half-started edge needs no
+ * cleanup, because this process then exits, and kills its child processes as it does.
+ */
+function unlessStopped(
+  starting: Promise<LocalEdge>,
+  stopped: Promise<void>,
+): Promise<LocalEdge | undefined> {
+  return Promise.race([stopped.then(() => undefined), starting])
 }
 
-function printAddresses(edge: string, page: Omit<Page, 'close'> | undefined): void {
-  const lines = page === undefined ? describeEdge(edge) : describeApp(edge, page)
+function printAddresses(edge: string, app: AppUrls | undefined): void {
+  const lines = app === undefined ? describeEdge(edge) : describeApp(edge, app)
   say(`\nWaypost is running.\n\n  ${lines.join('\n  ')}\n\nPress Ctrl-C to stop.`)
 }
 
@@ -114,11 +175,11 @@ function describeEdge(edge: string): string[] {
   return [`dashboard  ${edge}/`, ADMIN_LINE, `your code  connect('${edge}')`]
 }
 
-function describeApp(edge: string, page: Omit<Page, 'close'>): string[] {
+function describeApp(edge: string, app: AppUrls): string[] {
   return [
-    `your app   ${page.url}   Open it in two tabs.`,
-    ...page.networkUrls.map((url) => `           ${url}   ${OTHER_DEVICES_NOTE}`),
-    `dashboard  ${page.url}edge/`,
+    `your app   ${app.url}   Open it in two tabs.`,
+    ...app.networkUrls.map((url) => `           ${url}   ${OTHER_DEVICES_NOTE}`),
+    `dashboard  ${app.url}edge/`,
     ADMIN_LINE,
     `your code  connect('/edge') in the app, and connect('${edge}') elsewhere`,
   ]

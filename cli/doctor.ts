@@ -1,5 +1,6 @@
 // `npx waypost doctor` runs the doctor's checks (client/core/doctor) on this machine, and prints
-// their findings. With `--deployed`, it also runs those of doctor-goals.ts.
+// their findings. With `--deployed`, it also checks the *goals* of doctor-goals.ts, which are
+// measurable targets for a deployment, such as a latency. A missed goal is a failed check.
 
 import { runChecks } from '../client/core/doctor/checks.ts'
 import type { Health } from '../client/core/doctor/edge-checks.ts'
@@ -11,7 +12,7 @@ import {
   outcomes,
 } from '../client/core/doctor/finding.ts'
 import { outOfQuota, REQUEST_TIMEOUT_MS } from '../client/core/doctor/request.ts'
-import { observeNat } from '../client/core/webrtc/node-stun.ts'
+import { observeNat as probeNatWithStun } from '../client/core/webrtc/node-stun.ts'
 import { connect, type WaypostError } from '../client/index.ts'
 import { plural } from '../protocol/core/base/format.ts'
 import { DEFAULT_NETWORK } from '../protocol/core/base/names.ts'
@@ -47,8 +48,10 @@ export function doctor(address: string | undefined, options: DoctorOptions = {})
 
 /** Stops at the first problem that would prevent peers from connecting. */
 async function examineConnection(address: string, options: DoctorOptions): Promise<void> {
-  const url = await findEdge(edgeUrl(address, 'npx waypost doctor https://my-app.example/edge'))
-  const findings = await printFindings(await nodePlatform(url, options), ESSENTIAL_CHECKS)
+  const usageExample = 'npx waypost doctor https://my-app.example/edge'
+  const url = await findEdge(edgeUrl(address, usageExample))
+  const platform = await nodePlatform(url, options)
+  const findings = await runAndPrintChecks(platform, { fatalChecks: ESSENTIAL_CHECKS })
 
   say(`\n${describeVerdict('This machine', findings)}`)
   if (!isLocal(url)) {
@@ -58,9 +61,11 @@ async function examineConnection(address: string, options: DoctorOptions): Promi
 
 /** Runs every check, unless the edge does not even answer. */
 async function examineDeployment(address: string | undefined, options: DoctorOptions) {
-  const url = edgeUrl(address, 'npx waypost doctor --deployed https://my-app.example/edge')
+  const usageExample = 'npx waypost doctor --deployed https://my-app.example/edge'
+  const url = edgeUrl(address, usageExample)
   const goalChecks = await prepareGoalChecks(url)
-  const findings = await printFindings(await nodePlatform(url, options, goalChecks), ['edge'])
+  const platform = await nodePlatform(url, options, goalChecks)
+  const findings = await runAndPrintChecks(platform, { fatalChecks: ['edge'] })
 
   const failures = findings.filter(
     ({ id, state }) => state === 'bad' && !DEVICE_CHECKS.includes(id),
@@ -73,7 +78,10 @@ async function examineDeployment(address: string | undefined, options: DoctorOpt
 }
 
 /** Throws as soon as one of the `fatalChecks` fails. */
-async function printFindings(platform: Platform, fatalChecks: readonly string[]) {
+async function runAndPrintChecks(
+  platform: Platform,
+  { fatalChecks }: { fatalChecks: readonly string[] },
+) {
   const findings: Finding[] = []
   for await (const finding of runChecks(platform)) {
     if (finding.state === 'bad' && fatalChecks.includes(finding.id)) {
@@ -124,18 +132,17 @@ async function nodePlatform(
     tokenAdvice: "Put a user's token into WAYPOST_TOKEN, or the edge's secret into TOKEN_SECRET.",
     udp: {
       async observeNat(servers) {
-        const { nat, mapped } = await observeNat(stunUrls(servers))
+        const { nat, mapped } = await probeNatWithStun(stunUrls(servers))
         return { type: nat, publicAddress: mapped[0]?.host }
       },
       testTurn,
     },
     checks: [checkTurnCost, (examination) => checkMessage(examination, options), ...goalChecks],
-    explainSilence: (error) => explainSilence(url, error),
+    explainSilence: (error) => explainMissingResponse(url, error),
   }
 }
 
-/** Explains why a request to the edge got no response. */
-function explainSilence(url: URL, error: Error) {
+function explainMissingResponse(url: URL, error: Error) {
   const { code } = (error.cause ?? {}) as { readonly code?: string }
   if (code === 'ENOTFOUND') {
     return {
@@ -224,6 +231,8 @@ function explainLostMessage({ code, message, hint }: WaypostError, { token }: Pl
     return { what, advice: hint }
   }
 
+  // These two codes do not say who is at fault. But if the edge has answered with an error of its
+  // own, the message quotes that.
   const isEdgeAtFault = /internal|keeps failing/.test(message)
   const advice = isEdgeAtFault
     ? 'The fault is in the edge. Check its log.'

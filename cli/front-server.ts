@@ -1,28 +1,30 @@
 // The server that `waypost serve` puts in front of workerd. It exists to bound the memory that
 // unfinished WebSocket messages can take (unfinished-messages.ts), and passes everything else on.
 //
-// workerd sees only loopback connections, so this server also tells it who has connected.
-// workers/self-hosted.ts decides whether that is the client or a trusted proxy.
-//
-// Strangers reach this code before any of the edge's limits. A client's connection therefore gets
-// one connection to workerd at a time, and an exception costs only the connection that caused it.
+// Strangers reach this server before any of the edge's limits, so this file limits their
+// connections and requests. forward-request.ts and forward-upgrade.ts then pass on those that
+// remain.
 
 import { once } from 'node:events'
-import {
-  type ClientRequest,
-  createServer,
-  type IncomingMessage,
-  type OutgoingHttpHeaders,
-  request,
-  type ServerResponse,
-} from 'node:http'
-import { type AddressInfo, Socket } from 'node:net'
-import { type Duplex, pipeline, type Writable } from 'node:stream'
+import { createServer, type IncomingMessage, type ServerResponse } from 'node:http'
+import type { AddressInfo, Socket } from 'node:net'
+import type { Duplex } from 'node:stream'
 import { CoalescingRequest } from './coalescing-request.ts'
 import { CommandError } from './command-error.ts'
+import { forwardRequest } from './forward-request.ts'
+import { forwardUpgrade } from './forward-upgrade.ts'
+import {
+  DEFAULT_LIMITS,
+  dropOnThrow,
+  type FrontContext,
+  type FrontServerLimits,
+  HEADER_BYTES_MAX,
+  logUnlessDisconnect,
+} from './front-context.ts'
 import { HttpConnections } from './http-connections.ts'
 import { ThrottledLog } from './throttled-log.ts'
 import { MessagePool } from './unfinished-messages.ts'
+import { hasBody } from './workerd-requests.ts'
 
 const SERVER_OPTIONS = {
   IncomingMessage: CoalescingRequest,
@@ -31,72 +33,37 @@ const SERVER_OPTIONS = {
   requestTimeout: 0,
   // This outlasts Caddy's two minutes, so that it never reuses a connection that we are closing.
   keepAliveTimeout: 125_000,
-  // A join needs up to 16 KiB for its pass, its token and its first frame. The rest is for cookies.
-  maxHeaderSize: 32 * 1_024,
+  maxHeaderSize: HEADER_BYTES_MAX,
   shouldUpgradeCallback: ({ headers }: IncomingMessage) =>
     headers.upgrade?.toLowerCase() === 'websocket',
 }
 
-const LIMITS = {
-  connectionsMax: 65_536,
-  /** Connections that are not WebSockets. The edge cannot limit these, as it does not see them. */
-  httpConnectionsMax: 4_096,
-  /** A request with this many headers is refused. */
-  headersTooMany: 200,
-  /** Unanswered requests on one connection. Browsers and proxies send only one at a time. */
-  pipelinedMax: 8,
-  /** How long a client may take to read its last bytes, or to finish a body that was refused. */
-  lingerMs: 5_000,
-  /** How long an answer may wait for the client to read more of it. */
-  unreadMs: 60_000,
-}
-
-export type FrontServerLimits = Readonly<typeof LIMITS>
-
-/** These headers describe one connection, and do not apply to the next. */
-const HOP_BY_HOP = /^(connection|expect|keep-alive|proxy-.*|te|trailer|transfer-encoding)$/i
-/** These errors only mean that the other side has left. */
-const DISCONNECT_CODES = ['ECONNRESET', 'EPIPE', 'ERR_STREAM_PREMATURE_CLOSE']
-
-/**
- * workerd closes the connection as soon as it has refused a large body. A failed write would
- * destroy the socket before we have read that refusal, so we leave it to the reading side to report
- * the end of the connection.
- */
-class WorkerdSocket extends Socket {
-  override _write(chunk: Buffer, encoding: BufferEncoding, done: () => void): void {
-    super._write(chunk, encoding, () => done())
-  }
-
-  override _writev(chunks: { chunk: Buffer; encoding: BufferEncoding }[], done: () => void): void {
-    super._writev?.(chunks, () => done())
-  }
-}
-
 export class FrontServer {
-  readonly #workerdPort: number
   readonly #server = createServer(SERVER_OPTIONS)
-  readonly #limits: FrontServerLimits
   readonly #log = new ThrottledLog()
+  readonly #context: FrontContext
   readonly #pool = new MessagePool((reason) =>
     this.#log.warn(`dropped a WebSocket, because ${reason}`),
   )
   readonly #connections = new Set<Duplex>()
+  /** The connections that have not become WebSockets. */
   readonly #httpConnections: HttpConnections
 
-  constructor(workerdPort: number, proxies: string, limits: Partial<FrontServerLimits> = {}) {
-    this.#workerdPort = workerdPort
-    this.#limits = { ...LIMITS, ...limits }
-    this.#httpConnections = new HttpConnections(proxies)
+  /** `trustedProxies` lists IP addresses and ranges, separated by commas. It may be empty. */
+  constructor(workerdPort: number, trustedProxies: string, overrides?: Partial<FrontServerLimits>) {
+    const limits = { ...DEFAULT_LIMITS, ...overrides }
+    this.#context = { workerdPort, limits, log: this.#log, drop: (...args) => this.#drop(...args) }
+    this.#httpConnections = new HttpConnections(trustedProxies)
 
-    this.#server.maxHeadersCount = this.#limits.headersTooMany
-    this.#server.maxConnections = this.#limits.connectionsMax
+    // Node must keep one header more than we allow, so that we notice a request with too many.
+    this.#server.maxHeadersCount = limits.headersMax + 1
+    this.#server.maxConnections = limits.connectionsMax
     this.#server.on('drop', () => this.#log.warn('refused a connection, because too many are open'))
     this.#server.on('connection', (client) => this.#accept(client))
-    this.#server.on('request', (incoming, response) => this.#enqueue(incoming, response))
-    this.#server.on('checkExpectation', (incoming, response) => this.#enqueue(incoming, response))
-    this.#server.on('upgrade', (incoming, client, head) =>
-      this.#dropOnThrow(client, () => this.#upgrade(incoming, client, head)),
+    this.#server.on('request', (request, response) => this.#enqueue(request, response))
+    this.#server.on('checkExpectation', (request, response) => this.#enqueue(request, response))
+    this.#server.on('upgrade', (request, client, head) =>
+      dropOnThrow(this.#context, client, () => this.#upgrade(request, client, head)),
     )
   }
 
@@ -137,7 +104,9 @@ export class FrontServer {
       return
     }
 
-    client.on('error', (error) => this.#logUnlessDisconnect("a client's connection failed", error))
+    client.on('error', (error) =>
+      logUnlessDisconnect(this.#context, "a client's connection failed", error),
+    )
     client.on('close', () => {
       this.#connections.delete(client)
       this.#httpConnections.delete(client)
@@ -146,9 +115,9 @@ export class FrontServer {
     this.#httpConnections.add(client)
 
     // If we refused the new connection instead, idle ones could lock everybody out.
-    if (this.#httpConnections.size > this.#limits.httpConnectionsMax) {
-      const oldest = this.#httpConnections.oldestOfLargestGroup() ?? client
-      this.#drop(oldest, 'closed an HTTP connection, because too many are open')
+    if (this.#httpConnections.size > this.#context.limits.httpConnectionsMax) {
+      const displaced = this.#httpConnections.chooseOneToClose() ?? client
+      this.#drop(displaced, 'closed an HTTP connection, because too many are open')
     }
   }
 
@@ -158,40 +127,27 @@ export class FrontServer {
     client.destroy()
   }
 
-  #logUnlessDisconnect(message: string, error: NodeJS.ErrnoException | null | undefined): void {
-    if (error && !DISCONNECT_CODES.includes(error.code ?? '')) {
-      this.#log.warn(message, error)
-    }
-  }
+  // ---- requests
 
-  /** Node parses some invalid requests and answers, but throws if we then try to send them on. */
-  #dropOnThrow(client: Duplex, forward: () => void): void {
-    try {
-      forward()
-    } catch (error) {
-      this.#drop(client, 'could not pass on a request or its answer', error)
-    }
-  }
-
-  // ---- HTTP requests
-
-  /** Node emits pipelined requests all at once, but gives their responses the socket in turn. */
-  #enqueue(incoming: IncomingMessage, response: ServerResponse): void {
-    const client = incoming.socket
+  #enqueue(request: IncomingMessage, response: ServerResponse): void {
+    const client = request.socket
     const unanswered = this.#httpConnections.countUnanswered(client)
     if (unanswered === undefined) {
       return // The client has been dropped.
     }
 
-    if (unanswered >= this.#limits.pipelinedMax) {
+    if (unanswered >= this.#context.limits.pipelinedMax) {
       this.#drop(client, 'dropped a client that pipelined too many requests')
       return
     }
 
-    this.#httpConnections.beginRequest(incoming)
-    response.on('finish', () => this.#onAnswered(incoming, client))
+    this.#httpConnections.beginRequest(request)
+    response.on('finish', () => this.#onAnswered(request, client))
 
-    const forward = () => this.#dropOnThrow(client, () => this.#forward(incoming, response))
+    // Node emits pipelined requests all at once, but gives their responses the socket in turn. We
+    // wait for that, so that a client has only one connection to workerd at a time.
+    const forward = () =>
+      dropOnThrow(this.#context, client, () => forwardRequest(this.#context, request, response))
     if (response.socket === null) {
       response.once('socket', forward)
     } else {
@@ -199,186 +155,36 @@ export class FrontServer {
     }
   }
 
-  /** Runs once a request has been answered, which can happen before its whole body has arrived. */
-  #onAnswered(incoming: IncomingMessage, client: Duplex): void {
+  /** Runs once we have answered a request, which can happen before its whole body has arrived. */
+  #onAnswered(request: IncomingMessage, client: Duplex): void {
     this.#httpConnections.endRequest(client)
 
     const dropIfUnfinished = () => {
-      if (!incoming.complete && !client.destroyed) {
+      if (!request.complete && !client.destroyed) {
         this.#drop(client, 'dropped a client that did not finish the body of an answered request')
       }
     }
 
-    if (!incoming.complete) {
-      setTimeout(dropIfUnfinished, this.#limits.lingerMs).unref()
+    if (!request.complete) {
+      setTimeout(dropIfUnfinished, this.#context.limits.lingerMs).unref()
     }
   }
 
-  /** `hopHeaders` are the headers that describe our own connection to workerd. */
-  #createWorkerdRequest(incoming: IncomingMessage, hopHeaders: OutgoingHttpHeaders): ClientRequest {
-    // Some versions of Node silently omit further headers, such as a proxy's X-Forwarded-For.
-    // Without a limit, tiny headers would take many times their size in memory.
-    if (incoming.rawHeaders.length / 2 >= this.#limits.headersTooMany) {
-      throw new RangeError('the request has too many headers')
-    }
-
-    const headers = Object.entries(incoming.headers).filter(([name]) => !HOP_BY_HOP.test(name))
-    const workerdRequest = request({
-      host: '127.0.0.1',
-      port: this.#workerdPort,
-      // workerd may close a connection after it has refused a body, so we never reuse one.
-      createConnection: () => new WorkerdSocket().connect(this.#workerdPort, '127.0.0.1'),
-      maxHeaderSize: SERVER_OPTIONS.maxHeaderSize,
-      method: incoming.method,
-      path: incoming.url,
-      headers: {
-        ...Object.fromEntries(headers),
-        ...hopHeaders,
-        'cf-connecting-ip': incoming.socket.remoteAddress ?? '',
-      },
-    })
-
-    workerdRequest.setNoDelay()
-    return workerdRequest
-  }
-
-  /** Passes one HTTP request to workerd, and streams its answer back. */
-  #forward(incoming: IncomingMessage, response: ServerResponse): void {
-    const client = incoming.socket
-    const isChunked = 'transfer-encoding' in incoming.headers
-    const workerdRequest = this.#createWorkerdRequest(incoming, {
-      connection: 'keep-alive',
-      ...(isChunked && { 'transfer-encoding': 'chunked' }),
-    })
-
-    workerdRequest.on('response', (answer) =>
-      this.#dropOnThrow(client, () => {
-        response.writeHead(answer.statusCode ?? 502, endToEndHeaders(answer)).flushHeaders()
-        this.#sendBody(answer, response, () => workerdRequest.destroy())
-      }),
-    )
-
-    workerdRequest.on('error', (error) => {
-      if (!response.headersSent && !client.destroyed) {
-        this.#log.warn('workerd did not answer a request', error)
-        response.writeHead(502).end()
-      }
-    })
-
-    // If workerd has answered early, the rest of the body is discarded.
-    workerdRequest.on('close', () => incoming.unpipe(workerdRequest).resume())
-    workerdRequest.on('upgrade', (_, workerdSocket) => {
-      workerdSocket.destroy()
-      this.#drop(client, 'workerd upgraded a request that did not ask for it')
-    })
-    response.on('close', () => workerdRequest.destroy())
-
-    // Either call writes the headers now, while an exception is still caught. The edge's deadline
-    // for a body must also run if no byte of it arrives.
-    if (hasBody(incoming)) {
-      workerdRequest.flushHeaders()
-      incoming.pipe(workerdRequest)
-    } else {
-      workerdRequest.end()
-    }
-  }
-
-  /** Streams an answer's body, and drops a client that stops reading it for too long. */
-  #sendBody(answer: IncomingMessage, destination: Writable, onEnd: () => void): void {
-    const dropUnread = () => {
-      this.#log.warn('dropped a client that did not read its answer')
-      destination.destroy()
-    }
-
-    let unreadTimer: NodeJS.Timeout | undefined
-    destination.on('drain', () => clearTimeout(unreadTimer))
-    answer.on('pause', () => {
-      clearTimeout(unreadTimer)
-      if (destination.writableNeedDrain) {
-        unreadTimer = setTimeout(dropUnread, this.#limits.unreadMs)
-      }
-    })
-
-    pipeline(answer, destination, (error) => {
-      clearTimeout(unreadTimer)
-      this.#logUnlessDisconnect('an answer was cut short', error)
-      onEnd()
-    })
-  }
-
-  // ---- WebSockets
-
-  /** Passes a WebSocket upgrade to workerd, which either accepts it or answers with a refusal. */
-  #upgrade(incoming: IncomingMessage, client: Duplex, head: Buffer): void {
+  #upgrade(request: IncomingMessage, client: Duplex, clientHead: Buffer): void {
     // With a body, workerd and we would disagree about where the first frame begins.
     const isIdle = this.#httpConnections.countUnanswered(client) === 0
-    if (hasBody(incoming) || !isIdle) {
+    if (hasBody(request) || !isIdle) {
       this.#drop(client, 'dropped a WebSocket upgrade that was pipelined or had a body')
       return
     }
 
-    this.#httpConnections.beginRequest(incoming)
-    const workerdRequest = this.#createWorkerdRequest(incoming, { connection: 'Upgrade' })
-    const abandon = () => workerdRequest.destroy()
-    client.on('close', abandon)
-    client.on('end', () => client.end(() => client.destroy()))
-    workerdRequest.on('error', (error) => {
-      if (!client.destroyed) {
-        this.#drop(client, 'workerd did not answer a request', error)
-      }
+    this.#httpConnections.beginRequest(request)
+    forwardUpgrade(this.#context, {
+      clientRequest: request,
+      client,
+      clientHead,
+      pool: this.#pool,
+      onAccepted: () => this.#httpConnections.delete(client),
     })
-
-    // Nothing more is read from a refused client, which could otherwise forge a second request.
-    workerdRequest.on('response', (answer) =>
-      this.#dropOnThrow(client, () => {
-        client.write(responseHead(answer, [...endToEndHeaders(answer), 'Connection', 'close']))
-        this.#sendBody(answer, client, () => client.destroy())
-      }),
-    )
-
-    workerdRequest.on('upgrade', (answer, workerdSocket, serverHead) =>
-      this.#dropOnThrow(client, () => {
-        client.off('close', abandon)
-        client.write(Buffer.concat([responseHead(answer, answer.rawHeaders), serverHead]))
-        client.unshift(head)
-        this.#bridgeWebSocket(client, workerdSocket)
-      }),
-    )
-
-    workerdRequest.end()
   }
-
-  /** Joins the two sides of an open WebSocket. Only whole messages reach workerd. */
-  #bridgeWebSocket(client: Duplex, workerdSocket: Duplex): void {
-    this.#httpConnections.delete(client)
-    this.#pool.forward(client, workerdSocket)
-
-    // Without a reader, we would not notice when workerd closes its side.
-    client.on('close', () => workerdSocket.unpipe(client).resume())
-
-    workerdSocket.pipe(client)
-    workerdSocket.on('error', (error) => {
-      this.#logUnlessDisconnect("a WebSocket's connection to workerd failed", error)
-      client.destroy()
-    })
-    workerdSocket.on('close', () =>
-      setTimeout(() => client.destroy(), this.#limits.lingerMs).unref(),
-    )
-  }
-}
-
-function hasBody({ headers }: IncomingMessage): boolean {
-  return Number(headers['content-length'] ?? 0) > 0 || 'transfer-encoding' in headers
-}
-
-/** Returns names and values in turn, like `rawHeaders`. */
-function endToEndHeaders({ rawHeaders }: IncomingMessage): string[] {
-  const nameAt = (index: number) => rawHeaders[index - (index % 2)] ?? ''
-  return rawHeaders.filter((_, index) => !HOP_BY_HOP.test(nameAt(index)))
-}
-
-function responseHead(answer: IncomingMessage, rawHeaders: readonly string[]): Buffer {
-  const status = `HTTP/1.1 ${answer.statusCode} ${answer.statusMessage}`
-  const fields = rawHeaders.map((text, index) => (index % 2 === 0 ? `${text}: ` : `${text}\r\n`))
-  return Buffer.from(`${status}\r\n${fields.join('')}\r\n`, 'latin1')
 }

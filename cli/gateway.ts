@@ -13,7 +13,7 @@ import {
 } from 'node:http'
 import { type AddressInfo, connect, type Socket } from 'node:net'
 import { SOCKET_HEADER } from '../protocol/testing/controls.ts'
-import { createShortTextReader } from './websocket-frames.ts'
+import { createShortTextReader } from './ping-reader.ts'
 
 /** The default for `request.cf`. */
 const LOCATION = {
@@ -98,6 +98,9 @@ export class Gateway {
     const headers: Record<string, string> = {}
     if (address) {
       headers['cf-connecting-ip'] = address
+    }
+
+    if (address || cf) {
       headers['mf-cf-blob'] = JSON.stringify({ ...LOCATION, ...cf })
     }
 

@@ -1,7 +1,8 @@
 // Tracks the front server's HTTP connections, to choose one to close when there are too many.
 //
 // Idle connections form one group, and the busy ones of each address form another. The largest
-// group loses its oldest connection, so that a flood of either kind displaces only itself.
+// group loses its least recently used connection, so that a flood of either kind displaces only
+// itself.
 
 import type { IncomingMessage } from 'node:http'
 import type { Duplex } from 'node:stream'
@@ -14,21 +15,27 @@ import {
 
 /** One subscriber may have a whole /48 of IPv6 addresses, so we ignore the remaining bits. */
 const IPV6_IGNORED_BITS = 80n
+const NO_PROXIES: AddressList = { kind: 'only', ranges: [] }
 
 /** A bigint is the IPv4 address or IPv6 range of a busy connection. */
 type Group = bigint | 'idle' | 'unknown'
 
 export class HttpConnections {
-  readonly #proxies: AddressList
+  readonly #trustedProxies: AddressList
   readonly #states = new Map<Duplex, { readonly group: Group; readonly unanswered: number }>()
+  /** Each set is in the order in which its connections last began or ended a request. */
   readonly #groups = new Map<Group, Set<Duplex>>()
 
-  /** `proxies` lists the addresses and ranges of the trusted proxies, separated by commas. */
-  constructor(proxies: string) {
-    const parsed = parseAddressList(proxies)
+  /** `trustedProxies` lists IP addresses and ranges, separated by commas. It may be empty. */
+  constructor(trustedProxies: string) {
+    const list = trustedProxies === '' ? NO_PROXIES : parseAddressList(trustedProxies)
 
-    // Without an explicit list, no address is trusted.
-    this.#proxies = parsed?.kind === 'only' ? parsed : { kind: 'only', ranges: [] }
+    // The other kinds of list allow everyone, or everyone but a few, which would be unsafe here.
+    if (list?.kind !== 'only') {
+      throw new RangeError(`"${trustedProxies}" is not a list of IP addresses`)
+    }
+
+    this.#trustedProxies = list
   }
 
   get size(): number {
@@ -36,45 +43,45 @@ export class HttpConnections {
   }
 
   /** Returns how many requests await their answer, or undefined for a deleted connection. */
-  countUnanswered(client: Duplex): number | undefined {
-    return this.#states.get(client)?.unanswered
+  countUnanswered(socket: Duplex): number | undefined {
+    return this.#states.get(socket)?.unanswered
   }
 
-  add(client: Duplex): void {
-    this.#moveTo(client, 'idle', 0)
+  add(socket: Duplex): void {
+    this.#moveTo(socket, 'idle', 0)
   }
 
   beginRequest(incoming: IncomingMessage): void {
-    const client = incoming.socket
-    this.#moveTo(client, this.#findGroup(incoming), (this.countUnanswered(client) ?? 0) + 1)
+    const socket = incoming.socket
+    this.#moveTo(socket, this.#findGroup(incoming), (this.countUnanswered(socket) ?? 0) + 1)
   }
 
-  endRequest(client: Duplex): void {
-    const state = this.#states.get(client)
+  endRequest(socket: Duplex): void {
+    const state = this.#states.get(socket)
     if (state === undefined) {
       return
     }
 
     const unanswered = state.unanswered - 1
-    this.#moveTo(client, unanswered > 0 ? state.group : 'idle', unanswered)
+    this.#moveTo(socket, unanswered > 0 ? state.group : 'idle', unanswered)
   }
 
-  delete(client: Duplex): void {
-    const state = this.#states.get(client)
+  delete(socket: Duplex): void {
+    const state = this.#states.get(socket)
     if (state === undefined) {
       return
     }
 
     const members = this.#groups.get(state.group)
-    this.#states.delete(client)
-    members?.delete(client)
+    this.#states.delete(socket)
+    members?.delete(socket)
 
     if (members?.size === 0) {
       this.#groups.delete(state.group)
     }
   }
 
-  oldestOfLargestGroup(): Duplex | undefined {
+  chooseOneToClose(): Duplex | undefined {
     let largest = new Set<Duplex>()
     for (const members of this.#groups.values()) {
       if (members.size > largest.size) {
@@ -82,24 +89,25 @@ export class HttpConnections {
       }
     }
 
-    const [oldest] = largest
-    return oldest
+    const [leastRecentlyUsed] = largest
+    return leastRecentlyUsed
   }
 
-  #moveTo(client: Duplex, group: Group, unanswered: number): void {
-    this.delete(client)
-    this.#states.set(client, { group, unanswered })
+  #moveTo(socket: Duplex, group: Group, unanswered: number): void {
+    this.delete(socket)
+    this.#states.set(socket, { group, unanswered })
 
     const members = this.#groups.get(group) ?? new Set()
-    members.add(client)
+    members.add(socket)
     this.#groups.set(group, members)
   }
 
-  /** Reads X-Forwarded-For from the right, for the same reason as workers/self-hosted.ts. */
   #findGroup({ headers, socket }: IncomingMessage): Group {
+    // Each proxy appends its sender to X-Forwarded-For, but a client can forge the earlier entries.
+    // So we walk from the right, and only for as long as the sender is a trusted proxy.
     const forwarded = headers['x-forwarded-for']?.toString().split(',') ?? []
     let addressText = socket.remoteAddress
-    while (forwarded.length > 0 && isAddressAllowed(this.#proxies, addressText)) {
+    while (forwarded.length > 0 && isAddressAllowed(this.#trustedProxies, addressText)) {
       addressText = forwarded.pop()?.trim()
     }
 
@@ -108,6 +116,7 @@ export class HttpConnections {
       return 'unknown'
     }
 
+    // IPv4 addresses are parsed into ::ffff:0:0/96, where all the bits that we keep are zero.
     const range = address >> IPV6_IGNORED_BITS
     const isIpv4 = range === 0n
     return isIpv4 ? address : range

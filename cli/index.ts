@@ -42,8 +42,14 @@ async function run(): Promise<void> {
   }
 }
 
-// Node prints a warning for every WebCrypto algorithm that it considers experimental.
+// Node warns of every WebCrypto algorithm that it considers experimental, and of deprecated calls
+// in the tools that we load. The user can change neither, so we print only the other warnings.
 process.removeAllListeners('warning')
+process.on('warning', ({ name, message }) => {
+  if (name !== 'ExperimentalWarning' && name !== 'DeprecationWarning') {
+    process.stderr.write(`${name}: ${message}\n`)
+  }
+})
 
 function fail(error: unknown): never {
   if (error instanceof CommandError) {

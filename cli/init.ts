@@ -149,13 +149,20 @@ function packagesImportedBy(code: string): string[] {
   return [...imports].map(([, name = '']) => name).filter((name) => name !== 'waypost')
 }
 
-/** Creates package.json, or adds what is missing to the one that exists. */
+/**
+ * Creates package.json, or adds what is missing to the one that exists. The examples are ES
+ * modules, so `type` is the one field that is overwritten.
+ */
 function writePackageJson(
   { folder, name }: Project,
   packages: readonly string[],
   tools: readonly string[],
 ): void {
-  const existing: PackageJson & { private?: true } = readPackageJson(folder) ?? { private: true }
+  const found = readPackageJson(folder)
+  const existing: PackageJson & { private?: true } = found ?? { private: true }
+  if (found !== undefined && found.type !== 'module') {
+    say('The example consists of ES modules, so package.json now has "type": "module".')
+  }
 
   // Packages that the application already has keep their versions.
   const installed = { ...existing.dependencies, ...existing.devDependencies }

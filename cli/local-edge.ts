@@ -37,7 +37,7 @@ export interface LocalEdge extends Pick<Workerd, 'ended' | 'stop'> {
   readonly port: number
 }
 
-export async function startLocalEdge({
+export async function launchPackagedEdge({
   name,
   vars,
   ...options

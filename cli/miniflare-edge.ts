@@ -31,10 +31,12 @@ const CLOUD_DEFAULTS: Required<CloudOptions> = {
   plan: 'free',
 }
 /** Without `cloud`, there is one long-lived isolate, and no latency or daily quota. */
-const PLAIN_OPTIONS: CloudOptions = {
+const PLAIN_OPTIONS: Required<CloudOptions> = {
   isolates: 1,
   requestsPerIsolate: Number.MAX_SAFE_INTEGER,
   latencyMs: 0,
+  evictionsPerSecond: 0,
+  seed: 1,
   plan: 'paid',
 }
 
@@ -45,14 +47,14 @@ export interface EdgeBuild {
     'compatibility_date' | 'compatibility_flags' | 'durable_objects' | 'vars'
   >
   /** The Worker with its object classes, bundled as CommonJS. */
-  readonly edge: string
+  readonly edgeSource: string
   /** workers/testing/platform.ts, bundled as an ES module. */
-  readonly platform: string
+  readonly platformSource: string
   /** The static assets with the dashboard, if the build has one. */
   readonly assetsFolder?: string
 }
 
-/** The options of `startEdge()` that configure the edge and observe its logs. */
+/** How an edge is configured and observed, wherever it runs. */
 export interface EdgeOptions {
   /** Settings and secrets, in addition to the defaults. */
   readonly vars?: Vars
@@ -70,7 +72,7 @@ export interface EdgeOptions {
   readonly onTail?: (event: Readonly<Record<string, unknown>>) => void
 }
 
-/** The options of `startEdge()`. */
+/** The options of `startEdge()` in `waypost/test`. They add what to run, and where. */
 export interface LaunchOptions extends EdgeOptions {
   /** The build to run. Defaults to the edge that ships with this package. */
   readonly build?: EdgeBuild
@@ -92,27 +94,29 @@ export async function startMiniflareEdge(options: LaunchOptions): Promise<Minifl
 
   try {
     const origin = await miniflare.unsafeGetDirectURL('edge')
-    const platform = new PlatformClient(origin)
+    const platformClient = new PlatformClient(origin)
     const gateway = new Gateway({
       edgePort: Number(origin.port),
       assignsAddresses: Boolean(options.cloud),
-      onPing: (socketId, text) => platform.countPing(socketId, text),
+      onPing: (socketId, text) => platformClient.countPing(socketId, text),
     })
 
     await gateway.listen(options.port ?? 0)
-    void platform.keepTicking()
+
+    // This drives the platform's periodic work until we close, and reports its own failures.
+    void platformClient.keepTicking()
 
     const close = async () => {
-      if (platform.isClosed) {
+      if (platformClient.isClosed) {
         return
       }
 
-      platform.close()
+      platformClient.close()
       gateway.close()
       await miniflare.dispose()
     }
 
-    return { gateway, controls: platform.controls(), close }
+    return { gateway, controls: platformClient.controls(), close }
   } catch (error) {
     await miniflare.dispose()
     throw error
@@ -142,8 +146,8 @@ export function packagedBuild(): EdgeBuild {
   const read = (name: string) => readFileSync(join(BUILT_EDGE, name), 'utf8')
   return {
     config: edgeConfig(),
-    edge: read('test-edge.cjs'),
-    platform: read('test-platform.mjs'),
+    edgeSource: read('test-edge.cjs'),
+    platformSource: read('test-platform.mjs'),
     assetsFolder: BUILT_ASSETS,
   }
 }
@@ -152,14 +156,14 @@ function miniflareOptions(options: LaunchOptions): MiniflareOptions {
   const { build = packagedBuild(), stateFolder, onLog = console.log, onTail } = options
 
   // The direct socket bypasses Miniflare's development proxy, which rewrites errors and headers.
-  const edge = { config: edgeWorker(build, options), dev: { unsafeDirectSockets: [{ port: 0 }] } }
+  const worker = { config: edgeWorker(build, options), dev: { unsafeDirectSockets: [{ port: 0 }] } }
 
   return {
     cf: false,
     enableDevRegistry: false,
     handleStructuredLogs: ({ message }) => onLog(message),
     ...(stateFolder !== undefined && { resourcePersistencePath: stateFolder }),
-    workers: onTail ? [edge, { config: tailWorker(build, onTail) }] : [edge],
+    workers: onTail ? [worker, { config: tailWorker(build, onTail) }] : [worker],
   }
 }
 
@@ -220,35 +224,43 @@ function workerManifest(build: EdgeBuild, mainSource: string) {
     mainModule: 'main.js',
     modules: {
       'main.js': { type: 'esm', contents: mainSource },
-      'platform.js': { type: 'esm', contents: build.platform },
+      'platform.js': { type: 'esm', contents: build.platformSource },
     } as const,
   }
 }
 
 /**
- * Returns the module that runs the edge inside the platform. That module imports `build.platform`
+ * Returns the module that runs the edge inside the platform. That module imports `platformSource`
  * as platform.js, and needs the compatibility flag `unsafe_module`.
  */
-export function mainModule({ config, edge }: EdgeBuild, cloud: EdgeOptions['cloud']): string {
+export function mainModule({ config, edgeSource }: EdgeBuild, cloud: EdgeOptions['cloud']): string {
   const { bindings } = config.durable_objects
   const classes = Object.fromEntries(bindings.map(({ name, class_name }) => [name, class_name]))
-  const overrides = typeof cloud === 'object' ? cloud : {}
-  const mode = cloud ? overrides : PLAIN_OPTIONS
-  const options: PlatformOptions = { ...CLOUD_DEFAULTS, ...mode, classes }
+  const options: PlatformOptions = { ...resolveCloudOptions(cloud), classes }
   const exports = bindings.map(
     ({ name, class_name }) => `export const ${class_name} = platform.objectClass('${name}')`,
   )
 
-  // The edge's code is wrapped in `load()`, so that each simulated isolate gets its own copy.
-  return `import * as workers from 'cloudflare:workers'
-import { Platform } from './platform.js'
-const require = (name) => (name.startsWith('node:') ? process.getBuiltinModule(name) : workers)
-function load() {
-const module = {};
-${withPrivateYjs(edge)}
-return module.exports
+  // Yjs logs an error if it is loaded twice, unless each copy is hidden from the others.
+  const edgeCode = withPrivateYjs(edgeSource)
+
+  return [
+    "import * as workers from 'cloudflare:workers'",
+    "import { Platform } from './platform.js'",
+    // The edge is bundled with everything but Node's modules and `cloudflare:workers`.
+    "const require = (name) => (name.startsWith('node:') ? process.getBuiltinModule(name) : workers)",
+    // Each simulated isolate calls `load()`, and so gets its own copy of the edge.
+    `function load() {\nconst module = {};\n${edgeCode}\nreturn module.exports\n}`,
+    `const platform = new Platform(load, workers.env, ${JSON.stringify(options)})`,
+    ...exports,
+    'export default { fetch: (request, env, context) => platform.fetch(request, context) }',
+  ].join('\n')
 }
-const platform = new Platform(load, workers.env, ${JSON.stringify(options)})
-${exports.join('\n')}
-export default { fetch: (request, env, context) => platform.fetch(request, context) }`
+
+function resolveCloudOptions(cloud: EdgeOptions['cloud']): Required<CloudOptions> {
+  if (!cloud) {
+    return PLAIN_OPTIONS
+  }
+
+  return cloud === true ? CLOUD_DEFAULTS : { ...CLOUD_DEFAULTS, ...cloud }
 }

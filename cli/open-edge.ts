@@ -8,7 +8,7 @@ import { CommandError } from './command-error.ts'
 import { DEV_VARS, readDevVars } from './dev-vars.ts'
 
 /** Either of these settings makes an edge require tokens. */
-const CLOSING_SETTINGS = ['TOKEN_SECRET', 'TOKEN_JWKS_URL']
+const AUTH_SETTINGS = ['TOKEN_SECRET', 'TOKEN_JWKS_URL']
 
 /** Merges a Worker's settings and secrets. We cannot read a secret's value, so `true` stands in. */
 export function productionSettings(
@@ -19,30 +19,30 @@ export function productionSettings(
 }
 
 /** Returns the name of the setting that closes an edge with these settings, if there is one. */
-export function findClosingSetting(vars: Readonly<Record<string, unknown>>): string | undefined {
-  return CLOSING_SETTINGS.find((name) => vars[name])
+export function findAuthSetting(vars: Readonly<Record<string, unknown>>): string | undefined {
+  return AUTH_SETTINGS.find((name) => vars[name])
 }
 
 /** Returns the name of the setting that closes the edge in development, if there is one. */
-export function findClosingDevVar(folder: string): string | undefined {
-  return existsSync(join(folder, DEV_VARS)) ? findClosingSetting(readDevVars(folder)) : undefined
+export function findAuthDevVar(folder: string): string | undefined {
+  return existsSync(join(folder, DEV_VARS)) ? findAuthSetting(readDevVars(folder)) : undefined
 }
 
 /**
  * Throws if the application's edge is closed in development, but would be open with the settings of
  * production. `howToSet` returns the advice for adding a setting there.
  */
-export function refuseAccidentalOpening(
+export function refuseIfAuthIsOnlyLocal(
   folder: string,
   production: Readonly<Record<string, unknown>>,
   howToSet: (name: string) => string,
 ): void {
   // This check comes first, because a service's user is usually not allowed to read the file.
-  if (findClosingSetting(production) !== undefined) {
+  if (findAuthSetting(production) !== undefined) {
     return
   }
 
-  const name = findClosingDevVar(folder)
+  const name = findAuthDevVar(folder)
   if (name === undefined) {
     return
   }

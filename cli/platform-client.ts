@@ -54,7 +54,7 @@ export class PlatformClient {
     void counting.then(() => this.#pendingPings.delete(counting))
   }
 
-  /** Lets the platform do its periodic work until the edge is closed. */
+  /** Lets the platform do its periodic work until the edge is closed. Failures become warnings. */
   async keepTicking(): Promise<void> {
     while (!this.isClosed) {
       await sleep(TICK_MS, undefined, { ref: false })
@@ -66,8 +66,8 @@ export class PlatformClient {
     await Promise.all(this.#pendingPings)
 
     // JSON would turn an omitted argument into null.
-    const given = args.filter((argument) => argument !== undefined)
-    return control(this.#origin, method, given)
+    const givenCount = args.findLastIndex((argument) => argument !== undefined) + 1
+    return control(this.#origin, method, args.slice(0, givenCount))
   }
 
   #callInBackground(method: keyof Housekeeping, args: readonly unknown[]): Promise<unknown> {

@@ -55,6 +55,7 @@ export interface Vite {
 export interface PackageJson {
   readonly name?: string
   readonly version?: string
+  readonly type?: string
   readonly scripts?: Readonly<Record<string, string>>
   readonly dependencies?: Readonly<Record<string, string>>
   readonly devDependencies?: Readonly<Record<string, string>>

@@ -12,11 +12,11 @@ import { BUILT_EDGE } from './local-edge.ts'
 import { say } from './output.ts'
 import type { Project } from './project.ts'
 import { writeWorker } from './worker-config.ts'
-import { importFrom } from './worker-source.ts'
+import { importSpecifier } from './worker-source.ts'
 import {
   importSettingChecks,
-  readConfig,
-  readSettings,
+  readConfigForGeneratedWorker,
+  readWranglerConfig,
   type WranglerConfig,
 } from './wrangler-config.ts'
 
@@ -36,11 +36,31 @@ const GENERATED_SECRETS = ['PASS_SECRET', 'ADMIN_TOKEN']
 const CLOUDFLARE_ONLY =
   /^(account_id|cache|dev|env|keep_names|keep_vars|limits|logpush|minify|observability|placement|preview_urls|routes?|upload_source_maps|workers_dev)$/
 
-/** Resolves to the contents of the settings file, overridden by the environment. */
-export async function readOverrides(
+/**
+ * Resolves to the contents of the settings file, overridden by the environment. On a server's first
+ * start, it also adds new secrets to that file.
+ */
+export async function prepareOverrides(
   file: string,
   { isCluster }: { readonly isCluster: boolean },
 ): Promise<Vars> {
+  const fromEnvironment = await readEnvironment()
+  ensureSecrets(file, fromEnvironment, { isCluster })
+
+  const fromFile = readEnvFile(file)
+  const overrides = { ...fromFile, ...fromEnvironment }
+
+  for (const name of Object.keys(fromFile)) {
+    if (fromFile[name] !== overrides[name]) {
+      say(`${name} in ${file} is ignored, because the environment sets it too.`)
+    }
+  }
+
+  return overrides
+}
+
+/** Returns the environment variables that are meant for the Worker. */
+async function readEnvironment(): Promise<Vars> {
   const { SETTINGS } = await importSettingChecks()
 
   // The rest of the environment is withheld from the Worker, because it includes the keys to the
@@ -51,44 +71,44 @@ export async function readOverrides(
     ...(process.env.WAYPOST_VARS?.match(/\w+/g) ?? []),
   ]
 
-  const fromEnvironment = Object.fromEntries(
-    Object.entries(process.env).filter(([name]) => names.includes(name)),
-  )
+  return Object.fromEntries(Object.entries(process.env).filter(([name]) => names.includes(name)))
+}
 
-  const existing = { ...readSettingsFile(file), ...fromEnvironment }
-  const missing = GENERATED_SECRETS.filter((name) => existing[name] === undefined)
-  if (missing.length > 0 && isCluster) {
+function readEnvFile(file: string) {
+  return existsSync(file) ? parseEnv(readFileSync(file, 'utf8')) : {}
+}
+
+/** Appends the secrets to the settings file that neither it nor the environment has. */
+function ensureSecrets(
+  file: string,
+  fromEnvironment: Vars,
+  { isCluster }: { readonly isCluster: boolean },
+): void {
+  const fromFile = readEnvFile(file)
+  const missing = GENERATED_SECRETS.filter((name) => !(name in fromFile || name in fromEnvironment))
+  if (missing.length === 0) {
+    return
+  }
+
+  if (isCluster) {
     throw new CommandError(
       `All nodes of a cluster need the same ${missing.join(' and ')}, so one node cannot create them.`,
       "Create each once with `openssl rand -base64 32`, and put it in every node's environment.",
     )
   }
 
-  if (missing.length > 0) {
-    createSecrets(file, missing)
-  }
-
-  const stored = readSettingsFile(file)
-  const vars = { ...stored, ...fromEnvironment }
-
-  for (const name of Object.keys(stored)) {
-    if (stored[name] !== vars[name]) {
-      say(`${name} in ${file} is ignored, because the environment sets it too.`)
-    }
-  }
-
-  return vars
-}
-
-function readSettingsFile(file: string) {
-  return existsSync(file) ? parseEnv(readFileSync(file, 'utf8')) : {}
-}
-
-/** Appends new secrets to the settings file, which happens on a server's first start. */
-function createSecrets(file: string, missing: readonly string[]): void {
   const lines = missing.map((name) => `${name}=${newSecret()}\n`)
   appendFileSync(file, `\n${lines.join('')}`, { mode: 0o600, flush: true })
   say(`Created ${missing.join(' and ')} in ${file}.`)
+}
+
+/** A configuration in the subset of wrangler's format that workerd understands. */
+export interface WorkerdConfig {
+  readonly vars: Vars
+  readonly kv_namespaces?: readonly object[]
+  readonly d1_databases?: readonly object[]
+  readonly r2_buckets?: readonly object[]
+  readonly [otherKey: string]: unknown
 }
 
 interface WorkerInputs {
@@ -101,26 +121,26 @@ interface WorkerInputs {
   readonly proxy: string
 }
 
-/**
- * Writes the Worker's files, and returns a configuration in the subset of wrangler's format that
- * workerd understands.
- */
-export async function prepareWorker(project: Project, inputs: WorkerInputs) {
+/** Writes the Worker's files, and returns its configuration. */
+export async function prepareWorker(
+  project: Project,
+  inputs: WorkerInputs,
+): Promise<WorkerdConfig> {
   const { workFolder, overrides, proxy } = inputs
   const { config, entryPoint } = project.hasWorker
     ? await prepareOwnWorker(project, inputs)
     : await generateWorker(project, inputs)
 
   // The entry point wraps the Worker, so that it sees the real address of each client.
-  const fromEntryPoint = importFrom(workFolder, entryPoint)
-  writeFileSync(
-    join(workFolder, 'main.js'),
-    `import { selfHosted } ${importFrom(workFolder, join(BUILT_EDGE, 'self-hosted.js'))}
-import worker ${fromEntryPoint}
-export * ${fromEntryPoint}
-export default selfHosted(worker, ${JSON.stringify(proxy)})
-`,
-  )
+  const workerModule = importSpecifier(workFolder, entryPoint)
+  const wrapperModule = importSpecifier(workFolder, join(BUILT_EDGE, 'self-hosted.js'))
+  const mainLines = [
+    `import { selfHosted } from ${wrapperModule}`,
+    `import worker from ${workerModule}`,
+    `export * from ${workerModule}`,
+    `export default selfHosted(worker, ${JSON.stringify(proxy)})`,
+  ]
+  writeFileSync(join(workFolder, 'main.js'), `${mainLines.join('\n')}\n`)
 
   const vars: Vars = { ...config.vars, ...overrides, SELF_HOSTED: 'true' }
   const supported = Object.entries(config).filter(([key]) => !CLOUDFLARE_ONLY.test(key))
@@ -129,6 +149,7 @@ export default selfHosted(worker, ${JSON.stringify(proxy)})
     ...Object.fromEntries(supported),
     name: WORKER_NAME,
     main: 'main.js',
+    // Of everything under this key, workerd gets only the bindings.
     durable_objects: { bindings: config.durable_objects?.bindings },
     vars,
   }
@@ -140,7 +161,7 @@ interface PreparedWorker {
 }
 
 async function prepareOwnWorker(project: Project, inputs: WorkerInputs): Promise<PreparedWorker> {
-  const appConfig = await readConfig(project, project.wranglerConfig)
+  const appConfig = await readWranglerConfig(project, project.wranglerConfig)
 
   return {
     config: { ...appConfig, assets: ownWorkerAssets(project, appConfig, inputs) },
@@ -152,18 +173,21 @@ async function generateWorker(
   project: Project,
   { workFolder, site, overrides }: WorkerInputs,
 ): Promise<PreparedWorker> {
-  const appConfig = await readSettings(project)
+  const appConfig = await readConfigForGeneratedWorker(project)
 
   // This setting decides which classes the Worker exports, so its override must apply already.
   const vars = { ...appConfig.vars, FEATURES: overrides.FEATURES ?? appConfig.vars?.FEATURES ?? '' }
-  const { config } = await writeWorker(project, workFolder, site, {
+  const { runtimeConfig: config } = await writeWorker(project, workFolder, site, {
     ...appConfig,
     name: WORKER_NAME,
     vars,
   })
 
+  // Tabs that were opened before this start still load the files of earlier releases of the site.
+  // We serve those too, and archive this release's files for the next start.
   const directory = join(workFolder, 'site')
-  addEarlierReleases(directory, join(workFolder, 'releases')).record()
+  const release = addEarlierReleases(directory, join(workFolder, 'releases'))
+  release.record()
 
   return {
     config: { ...config, assets: { ...config.assets, directory } },

@@ -25,7 +25,7 @@ export interface DataFolder {
 }
 
 /** Creates the folder if necessary. Throws if another server is using it. */
-export function openDataFolder(folder: string): DataFolder {
+export function lockDataFolder(folder: string): DataFolder {
   const { path, lock } = lockFolder(folder)
   const state = join(path, 'state')
   refuseOrphan(state)

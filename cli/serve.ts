@@ -17,15 +17,15 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { CommandError } from './command-error.ts'
 import { removeEmptyDatabases } from './empty-databases.ts'
 import { FrontServer } from './front-server.ts'
-import { findClosingSetting, refuseAccidentalOpening } from './open-edge.ts'
+import { findAuthSetting, refuseIfAuthIsOnlyLocal } from './open-edge.ts'
 import { say } from './output.ts'
 import { type Project, readPackageJson } from './project.ts'
-import { prepareWorker, readOverrides, type Vars } from './serve-config.ts'
-import { type DataFolder, openDataFolder } from './serve-data.ts'
+import { prepareOverrides, prepareWorker, type Vars, type WorkerdConfig } from './serve-config.ts'
+import { type DataFolder, lockDataFolder } from './serve-data.ts'
 import { stopSignal } from './stop-signal.ts'
 import { testedVersion, toolFolder } from './tools.ts'
 import { OPEN_TURN_RISK } from './turn-risk.ts'
-import { spawnWorkerd } from './workerd.ts'
+import { spawnWorkerd, type Workerd } from './workerd.ts'
 import { importSettingChecks } from './wrangler-config.ts'
 
 /** The options of the command, which commands.ts describes. */
@@ -53,54 +53,39 @@ const SWEEP_EVERY_MS = 30_000
 
 /** Runs until the process is told to stop. If no `folder` is given, Vite builds the site. */
 export async function serve(project: Project, folder: string | undefined, options: ServeOptions) {
-  const { listen = '127.0.0.1:8787', proxy = '', cluster, node } = options
+  const { listen = '127.0.0.1:8787', proxy = '', cluster } = options
   const isCluster = cluster !== undefined
-  const hasNodeAddress = node !== undefined
-  if (isCluster !== hasNodeAddress) {
-    throw new CommandError(
-      '--cluster and --node must be used together.',
-      'For example: --cluster s3://my-bucket/waypost --node 10.0.0.1:7000',
-    )
-  }
-
+  checkClusterOptions(options)
   await checkAddresses(listen, proxy)
-  const data = openDataFolder(options.data ?? project.workFolder('serve'))
 
+  const data = lockDataFolder(options.data ?? project.workFolder('serve'))
   if (!isCluster) {
-    rmSync(join(data.state, 'cache'), { recursive: true, force: true })
+    clearCache(data)
   }
 
   const site = await siteToServe(project, folder)
-  const overrides = await readOverrides(data.settingsFile, { isCluster })
+  const overrides = await prepareOverrides(data.settingsFile, { isCluster })
   const config = await prepareWorker(project, { workFolder: data.work, site, overrides, proxy })
   await checkSettings(project, config.vars, data.settingsFile)
-
   const wranglerFolder = pinnedWrangler(project)
 
-  // Exiting at a second signal would leave workerd behind.
+  // A server goes on when the script that started it ends. It also ignores a second signal, because
+  // exiting at once would leave workerd behind.
   const stopped = stopSignal({ outlivesParent: true, ignoresRepeats: true })
   const { workerd, workerdPort } = await startWorkerd(wranglerFolder, config, data, options)
-
   const front = new FrontServer(workerdPort, proxy)
-  void workerd.ended.then(() => front.close())
-  const port = await front.listen(listen).catch(async (error) => {
-    await workerd.stop()
-    throw error
-  })
+  const port = await listenInFrontOf(workerd, front, listen)
 
-  const host = listen.replace(/^\*/, 'localhost').replace(/:\d+$/, '')
   const hasApp = project.hasWorker || project.hasSiteOrFunctions(site)
-  printAddresses(`http://${host}:${port}`, data, { hasApp, cluster })
+  printAddresses(`http://${hostOf(listen)}:${port}`, data, { hasApp, cluster })
   printWarnings(config)
 
+  // The sweep has to ask which files workerd has open, which it can do only on Linux.
   if (!isCluster && process.platform === 'linux') {
     void sweepEmptyDatabases(data.state, workerd.child)
   }
 
-  const hasCrashed = await Promise.race([stopped.then(() => false), workerd.ended.then(() => true)])
-  if (hasCrashed) {
-    throw new CommandError('workerd has stopped.', 'See its output above for the cause.')
-  }
+  await waitForStopOrCrash(stopped, workerd)
 
   front.stopListening()
   await workerd.stop(isCluster ? HANDOVER_MS : DRAIN_MS)
@@ -108,10 +93,58 @@ export async function serve(project: Project, folder: string | undefined, option
   say('Waypost has stopped.')
 }
 
+function checkClusterOptions({ cluster, node }: ServeOptions): void {
+  const hasOnlyOne = (cluster === undefined) !== (node === undefined)
+  if (hasOnlyOne) {
+    throw new CommandError(
+      '--cluster and --node must be used together.',
+      'For example: --cluster s3://my-bucket/waypost --node 10.0.0.1:7000',
+    )
+  }
+}
+
+/**
+ * Deletes the responses that workerd has cached, so that none outlives the Worker that made it. The
+ * objects' data is in other folders.
+ */
+function clearCache({ state }: DataFolder): void {
+  rmSync(join(state, 'cache'), { recursive: true, force: true })
+}
+
+/** Resolves to the port. If either of the two servers fails, the other is stopped too. */
+async function listenInFrontOf(
+  workerd: Pick<Workerd, 'ended' | 'stop'>,
+  front: FrontServer,
+  address: string,
+): Promise<number> {
+  void workerd.ended.then(() => front.close())
+
+  try {
+    return await front.listen(address)
+  } catch (error) {
+    await workerd.stop()
+    throw error
+  }
+}
+
+/** Returns a host name for the URLs that we print, from an address such as `[::1]:80` or `*:80`. */
+function hostOf(address: string): string {
+  const host = address.slice(0, address.lastIndexOf(':'))
+  return host === '*' ? 'localhost' : host
+}
+
+/** Resolves when we are told to stop, and throws if workerd ends before that. */
+async function waitForStopOrCrash(stopped: Promise<void>, workerd: Pick<Workerd, 'ended'>) {
+  const hasCrashed = await Promise.race([stopped.then(() => false), workerd.ended.then(() => true)])
+  if (hasCrashed) {
+    throw new CommandError('workerd has stopped.', 'See its output above for the cause.')
+  }
+}
+
 /** Uses the workerd and esbuild that come with the wrangler in `wranglerFolder`. */
 async function startWorkerd(
   wranglerFolder: string,
-  config: object,
+  config: WorkerdConfig,
   { work, state }: DataFolder,
   { cluster, node }: ServeOptions,
 ) {
@@ -145,7 +178,7 @@ async function checkSettings(project: Project, vars: Vars, settingsFile: string)
     throw new CommandError(problems.join('\n'), `Correct this ${where}.`)
   }
 
-  refuseAccidentalOpening(project.folder, vars, (name) => `Set ${name} ${where}.`)
+  refuseIfAuthIsOnlyLocal(project.folder, vars, (name) => `Set ${name} ${where}.`)
 }
 
 async function checkAddresses(listen: string, proxy: string): Promise<void> {
@@ -180,19 +213,15 @@ function printAddresses(
   say(`Waypost is running.\n  ${lines.join('\n  ')}`)
 }
 
-function printWarnings(config: { readonly vars: Vars }): void {
-  const hasBindings = (key: string) => {
-    const bindings = (config as Vars)[key]
-    return Array.isArray(bindings) && bindings.length > 0
-  }
-
-  if (['kv_namespaces', 'd1_databases', 'r2_buckets'].some(hasBindings)) {
+function printWarnings(config: WorkerdConfig): void {
+  const { kv_namespaces = [], d1_databases = [], r2_buckets = [] } = config
+  if (kv_namespaces.length + d1_databases.length + r2_buckets.length > 0) {
     say(
       '`waypost backup` does not include your KV, D1 and R2 data. See "Back up and move" in the guide.',
     )
   }
 
-  if (findClosingSetting(config.vars) === undefined) {
+  if (findAuthSetting(config.vars) === undefined) {
     say(
       'Without TOKEN_SECRET, TOKEN_JWKS_URL or an `authorize` hook, everyone who can reach this edge can use it.',
     )

@@ -71,8 +71,11 @@ export function toolFolder(name: string): string {
       `Fix the problem shown above, or add ${name}@${version} to your application.`,
     )
 
+    renameSync(partial, folder)
+  } catch (error) {
+    // Another command may have installed the same tool in the meantime.
     if (!existsSync(folder)) {
-      renameSync(partial, folder) // Another command may have been faster.
+      throw error
     }
   } finally {
     rmSync(partial, { recursive: true, force: true })

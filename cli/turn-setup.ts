@@ -5,7 +5,7 @@ import { turnFinding } from '../client/core/doctor/udp-checks.ts'
 import type { IceServer } from '../protocol/core/edge/bootstrap.ts'
 import { TURN_API_BASE, turnCredentialsUrl } from '../protocol/core/edge/turn/cloudflare.ts'
 import { CommandError } from './command-error.ts'
-import { findClosingSetting, productionSettings } from './open-edge.ts'
+import { findAuthSetting, productionSettings } from './open-edge.ts'
 import { testTurn } from './turn.ts'
 import { OPEN_TURN_RISK } from './turn-risk.ts'
 
@@ -29,7 +29,7 @@ export interface TurnSetup {
   readonly vars: Readonly<Record<string, unknown>>
   /** The names of the secrets that the Worker already has. */
   readonly secrets: readonly string[]
-  readonly allowsOpenEdge: boolean
+  readonly allowsTurnOnOpenEdge: boolean
   readonly env: Readonly<Record<string, string | undefined>>
 }
 
@@ -108,8 +108,8 @@ function refuseUnsuitableEdge(setup: TurnSetup, production: Record<string, unkno
     )
   }
 
-  const isOpen = findClosingSetting(production) === undefined
-  if (isOpen && !setup.allowsOpenEdge) {
+  const isOpen = findAuthSetting(production) === undefined
+  if (isOpen && !setup.allowsTurnOnOpenEdge) {
     throw new CommandError(
       `Nothing was deployed. Without TOKEN_SECRET or TOKEN_JWKS_URL this edge is open, so\n${OPEN_TURN_RISK}.`,
       'Set one of them. If an `authorize` hook closes your edge, or if you accept the risk, add --allow-open-turn.',

@@ -1,30 +1,31 @@
-// Reads the WebSocket frames that pass through one of our proxies.
-// `MessageScanner` finds the ends of messages for `waypost serve`, and `createShortTextReader`
-// finds pings for the gateway of test edges.
+// Finds the ends of messages in the bytes that a WebSocket client sends to `waypost serve`.
+//
+// A message consists of one or more frames (RFC 6455, section 5.2). Each frame has:
+//
+//   1 byte           whether it is the final one of its message, and its opcode
+//   1 byte           whether it has a mask, and its payload's length, or that a longer field follows
+//   0, 2 or 8 bytes  that longer length, big-endian
+//   0 or 4 bytes     the mask
+//                    the payload
 
-// The frame format is in RFC 6455, section 5.2.
-const FINAL = 0x80
-const CONTROL = 0x08
-const MASKED = 0x80
-const MASK_BYTES = 4
-const LENGTH_BITS = 0x7f
-const LENGTH_IN_2_BYTES = 126
-const LENGTH_IN_8_BYTES = 127
+const FINAL_BIT = 0x80
+const CONTROL_BIT = 0x08
+const MASKED_BIT = 0x80
+export const MASK_BYTES = 4
+export const SHORT_LENGTH_BITS = 0x7f
+export const LENGTH_IN_2_BYTES = 126
+export const LENGTH_IN_8_BYTES = 127
 
-/** Maximum length of a text message that can be a ping. */
-const PING_BYTES_MAX = 32
-/** The first byte of a WebSocket frame that holds a whole text message. */
-const FINAL_TEXT_FRAME = 0x81
-
-/** Finds the ends of messages in the bytes that a client sends. */
+/** An attacker could send a flood of empty frames, so the scanner allocates no memory. */
 export class MessageScanner {
-  /** Our position in a frame's header, and where its length field and the header itself end. */
-  #headerIndex = 0
-  #lengthEnd = 0
-  #headerEnd = 0
-  #payloadBytesRemaining = 0
-  /** True from the first fragment of a message until the header of its last one. */
-  #expectsFragment = false
+  /** What the next byte is part of. The mask and the payload together are the `body`. */
+  #phase: 'firstByte' | 'secondByte' | 'longLength' | 'body' = 'firstByte'
+  /** How many bytes of the long length, or of the body, are still to come. */
+  #bytesLeftInPhase = 0
+  #payloadBytes = 0
+  #maskBytes = 0
+  /** True from the first frame of a message until the header of its final one. */
+  #expectsMoreFrames = false
   #frames = 0
 
   /** How many frames the unfinished message has so far. */
@@ -32,115 +33,90 @@ export class MessageScanner {
     return this.#frames
   }
 
-  /** Returns how many leading bytes of the chunk complete a message, which may be none. */
+  /** Returns the offset just after the last message that ends in this chunk, or 0 if none does. */
   scan(chunk: Buffer): number {
-    let completeBytes = 0
+    let lastMessageEnd = 0
+    let offset = 0
 
-    for (let index = 0; index < chunk.length; ) {
-      const isInPayload = this.#headerIndex === 0 && this.#payloadBytesRemaining > 0
-      if (isInPayload) {
-        const skipped = Math.min(this.#payloadBytesRemaining, chunk.length - index)
-        this.#payloadBytesRemaining -= skipped
-        index += skipped
-      } else {
-        this.#readHeader(chunk.readUInt8(index))
-        index++
-      }
+    while (offset < chunk.length) {
+      offset += this.#consume(chunk, offset)
 
-      const isBetweenFrames = this.#headerIndex === 0 && this.#payloadBytesRemaining === 0
-      if (isBetweenFrames && !this.#expectsFragment) {
-        completeBytes = index
+      const isBetweenFrames = this.#phase === 'firstByte'
+      if (isBetweenFrames && !this.#expectsMoreFrames) {
+        lastMessageEnd = offset
         this.#frames = 0
       }
     }
 
-    return completeBytes
+    return lastMessageEnd
   }
 
-  /** An attacker could send a flood of empty frames, so this must not allocate memory. */
-  #readHeader(byte: number): void {
-    const index = this.#headerIndex++
+  /** Returns how many bytes it has consumed. */
+  #consume(chunk: Buffer, offset: number): number {
+    switch (this.#phase) {
+      case 'firstByte':
+        this.#readFirstByte(chunk.readUInt8(offset))
+        return 1
 
-    if (index === 0) {
-      this.#frames++
+      case 'secondByte':
+        this.#readSecondByte(chunk.readUInt8(offset))
+        return 1
 
-      // A control frame may come between two fragments, and does not end their message.
-      if ((byte & CONTROL) === 0) {
-        this.#expectsFragment = (byte & FINAL) === 0
-      }
+      case 'longLength':
+        this.#readLengthByte(chunk.readUInt8(offset))
+        return 1
 
-      return
-    }
-
-    // The second byte holds a short length, or announces a longer one, which follows big-endian.
-    if (index === 1) {
-      const lengthBytes = extraLengthBytes(byte & LENGTH_BITS)
-      this.#payloadBytesRemaining = lengthBytes === 0 ? byte & LENGTH_BITS : 0
-      this.#lengthEnd = 2 + lengthBytes
-      this.#headerEnd = this.#lengthEnd + (byte & MASKED ? MASK_BYTES : 0)
-    } else if (index < this.#lengthEnd) {
-      this.#payloadBytesRemaining = 256 * this.#payloadBytesRemaining + byte
-    }
-
-    if (this.#headerIndex === this.#headerEnd) {
-      this.#headerIndex = 0
+      case 'body':
+        return this.#skipBody(chunk.length - offset)
     }
   }
-}
 
-/** Returns the size of the length field that follows a header's second byte. */
-function extraLengthBytes(shortLength: number): number {
-  if (shortLength === LENGTH_IN_8_BYTES) {
-    return 8
-  }
+  #readFirstByte(byte: number): void {
+    this.#frames++
+    this.#phase = 'secondByte'
 
-  return shortLength === LENGTH_IN_2_BYTES ? 2 : 0
-}
-
-/**
- * Returns a reader for the bytes that a WebSocket client sends (RFC 6455, section 5.2). The reader
- * calls `onText` for each short text message.
- */
-export function createShortTextReader(onText: (text: string) => void): (chunk: Buffer) => void {
-  let bytes = Buffer.alloc(0)
-
-  return (chunk) => {
-    bytes = Buffer.concat([bytes, chunk])
-
-    for (let frame = parseFrame(bytes); frame !== undefined; frame = parseFrame(bytes)) {
-      const { mask, payload, length } = frame
-      if (bytes[0] === FINAL_TEXT_FRAME && payload.length <= PING_BYTES_MAX) {
-        const unmasked = payload.map((byte, index) => byte ^ mask.readUInt8(index % MASK_BYTES))
-        onText(new TextDecoder().decode(unmasked))
-      }
-
-      bytes = bytes.subarray(length)
+    // A control frame may come between two frames of a message, and does not end that message.
+    if ((byte & CONTROL_BIT) === 0) {
+      this.#expectsMoreFrames = (byte & FINAL_BIT) === 0
     }
   }
-}
 
-/** Returns the first frame in the bytes, or undefined if it has not arrived completely. */
-function parseFrame(bytes: Buffer) {
-  if (bytes.length < 2) {
-    return undefined
+  #readSecondByte(byte: number): void {
+    const shortLength = byte & SHORT_LENGTH_BITS
+    this.#maskBytes = byte & MASKED_BIT ? MASK_BYTES : 0
+
+    if (shortLength < LENGTH_IN_2_BYTES) {
+      this.#payloadBytes = shortLength
+      return this.#beginBody()
+    }
+
+    this.#phase = 'longLength'
+    this.#bytesLeftInPhase = shortLength === LENGTH_IN_8_BYTES ? 8 : 2
+    this.#payloadBytes = 0
   }
 
-  const shortLength = bytes.readUInt8(1) & LENGTH_BITS
-  const maskStart = 2 + extraLengthBytes(shortLength)
-  const payloadStart = maskStart + MASK_BYTES
-  if (bytes.length < payloadStart) {
-    return undefined
+  #readLengthByte(byte: number): void {
+    this.#payloadBytes = 256 * this.#payloadBytes + byte
+    this.#bytesLeftInPhase--
+
+    if (this.#bytesLeftInPhase === 0) {
+      this.#beginBody()
+    }
   }
 
-  // A length of eight bytes always begins with four zeros, because messages are far below 4 GiB.
-  const fieldBytes = Math.min(4, maskStart - 2)
-  const payloadBytes =
-    fieldBytes === 0 ? shortLength : bytes.readUIntBE(maskStart - fieldBytes, fieldBytes)
-  const length = payloadStart + payloadBytes
-  if (bytes.length < length) {
-    return undefined
+  #beginBody(): void {
+    this.#bytesLeftInPhase = this.#maskBytes + this.#payloadBytes
+    this.#phase = this.#bytesLeftInPhase > 0 ? 'body' : 'firstByte'
   }
 
-  const mask = bytes.subarray(maskStart, payloadStart)
-  return { mask, payload: bytes.subarray(payloadStart, length), length }
+  #skipBody(availableBytes: number): number {
+    const skippedBytes = Math.min(this.#bytesLeftInPhase, availableBytes)
+    this.#bytesLeftInPhase -= skippedBytes
+
+    if (this.#bytesLeftInPhase === 0) {
+      this.#phase = 'firstByte'
+    }
+
+    return skippedBytes
+  }
 }

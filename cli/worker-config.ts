@@ -2,7 +2,7 @@
 // `deploy` uploads them, and `dev` and `serve` run them.
 
 import { rmSync, writeFileSync } from 'node:fs'
-import { join, resolve } from 'node:path'
+import { join } from 'node:path'
 import { copyDashboard } from './assets.ts'
 import { withoutClasses } from './edge-classes.ts'
 import { BACKEND_MODULE, BUILT_EDGE, edgeConfig } from './local-edge.ts'
@@ -11,31 +11,42 @@ import { prepareSite } from './site.ts'
 import { dormantSource, workerSource } from './worker-source.ts'
 import {
   importSettingChecks,
-  type ModuleSettings,
-  readConfig,
-  readSettings,
+  type ModuleConfig,
+  readConfigForGeneratedWorker,
   type WranglerConfig,
 } from './wrangler-config.ts'
 
 const EDGE_PATHS = ['/edge', '/edge/*']
 const ASSETS = { directory: 'site', binding: 'ASSETS' }
 
+export interface WrittenWorker {
+  readonly name: string
+  /** The configuration file that we have written for wrangler. */
+  readonly configPath: string
+  /**
+   * The same configuration for other tools, without the keys that only wrangler's bundler knows.
+   */
+  readonly runtimeConfig: Pick<WranglerConfig, 'vars' | 'durable_objects'> & {
+    readonly main: string
+    readonly compatibility_flags: readonly string[]
+    readonly assets: { readonly directory: string }
+  }
+}
+
 /**
- * Writes the Worker into `folder`, and returns its name and configuration. `site` is the folder of
- * the built site, if there is one. `settings` replaces the application's wrangler configuration.
- *
- * The file at `path` is for wrangler. `config` lacks the keys that only wrangler's bundler knows.
+ * Writes the Worker and its configuration into `folder`. `site` is the folder of the built site, if
+ * there is one. `configOverride` is used instead of the application's wrangler configuration.
  */
 export async function writeWorker(
   project: Project,
   folder: string,
   site?: string,
-  settings?: WranglerConfig,
-) {
-  const appConfig = settings ?? (await readSettings(project))
+  configOverride?: WranglerConfig,
+): Promise<WrittenWorker> {
+  const appConfig = configOverride ?? (await readConfigForGeneratedWorker(project))
   const { enabledFeatures } = await importSettingChecks()
   const features: readonly string[] = enabledFeatures(appConfig.vars?.FEATURES)
-  const { edge, dormantClasses } = selectClasses(features, appConfig)
+  const { edgeDefaults, dormantClasses } = selectClasses(features, appConfig)
 
   writeAssets(join(folder, ASSETS.directory), site)
 
@@ -48,25 +59,28 @@ export async function writeWorker(
     // Both options shorten the cold start.
     minify: true,
     keep_names: false,
-    ...edge,
+    ...edgeDefaults,
     ...appConfig,
     main: 'worker.js',
-    compatibility_flags: mergeFlags(edge.compatibility_flags, appConfig.compatibility_flags),
-    vars: { ...edge.vars, ...appConfig.vars },
-    exports: { ...edge.exports, ...appConfig.exports },
+    compatibility_flags: mergeFlags(
+      edgeDefaults.compatibility_flags,
+      appConfig.compatibility_flags,
+    ),
+    vars: { ...edgeDefaults.vars, ...appConfig.vars },
+    exports: { ...edgeDefaults.exports, ...appConfig.exports },
     // Switching logs on must not switch on the invocation logs by accident, because they contain
     // access tokens.
     observability: {
-      ...edge.observability,
+      ...edgeDefaults.observability,
       ...appConfig.observability,
       logs: { invocation_logs: false, ...appConfig.observability?.logs },
     },
     assets: site ? siteAssets(appConfig) : ASSETS,
   }
 
-  const path = join(folder, 'wrangler.json')
-  writeFileSync(path, `${JSON.stringify(withLazyBackend(config), null, 2)}\n`)
-  return { path, name: config.name, config }
+  const configPath = join(folder, 'wrangler.json')
+  writeFileSync(configPath, `${JSON.stringify(withLazyBackend(config), null, 2)}\n`)
+  return { name: config.name, configPath, runtimeConfig: config }
 }
 
 /**
@@ -75,14 +89,17 @@ export async function writeWorker(
  * has declared them deleted.
  */
 function selectClasses(features: readonly string[], appConfig: WranglerConfig) {
-  const { optional: classesByFeature, ...fullEdge } = edgeConfig()
-  const disabledClasses = Object.entries(classesByFeature)
+  // `optional` lists the classes of each optional feature, and is not one of wrangler's keys.
+  const { optional, ...allFeaturesConfig } = edgeConfig()
+  const disabledClasses = Object.entries(optional)
     .filter(([feature]) => !features.includes(feature))
     .flatMap(([, classes]) => classes)
 
+  const { durable_objects } = withoutClasses(allFeaturesConfig, disabledClasses)
   const isDeleted = (name: string) => appConfig.exports?.[name]?.state === 'deleted'
+
   return {
-    edge: { ...withoutClasses(fullEdge, disabledClasses), exports: fullEdge.exports },
+    edgeDefaults: { ...allFeaturesConfig, durable_objects },
     dormantClasses: disabledClasses.filter((name) => !isDeleted(name)),
   }
 }
@@ -110,12 +127,12 @@ function siteAssets({ assets }: WranglerConfig) {
 
 /**
  * The *backend* is a client that runs in the Worker for the application's server. This has wrangler
- * upload it as a module of its own, which the runtime compiles only when it is imported. Otherwise
- * every new isolate would parse it.
+ * upload it as a module of its own. With the flag `new_module_registry`, the runtime compiles that
+ * only when it is imported. Otherwise every new isolate would parse it.
  */
-export function withLazyBackend(config: ModuleSettings): ModuleSettings {
+export function withLazyBackend(config: ModuleConfig): ModuleConfig {
   // wrangler searches only one folder for modules. If the application needs that for itself, the
-  // client is bundled with the rest.
+  // backend is bundled with the rest.
   if (config.base_dir !== undefined || config.find_additional_modules !== undefined) {
     return config
   }
@@ -128,28 +145,6 @@ export function withLazyBackend(config: ModuleSettings): ModuleSettings {
     find_additional_modules: true,
     rules: [rule, ...(config.rules ?? [])],
   }
-}
-
-/**
- * Adds the dashboard to the static assets of an application's own Worker. `site` replaces the
- * folder that its configuration names.
- */
-export async function addDashboardToOwnWorker(project: Project, site?: string): Promise<void> {
-  const settings = await readConfig(project, project.wranglerConfig)
-  const assets = settings.env?.[process.env.CLOUDFLARE_ENV ?? '']?.assets ?? settings.assets
-
-  // Cloudflare's Vite plugin ignores the configured folder, and takes the assets from Vite.
-  const folder =
-    site ?? (project.hasWorkerPlugin ? await project.publicFolder() : assets?.directory)
-  if (folder === undefined || assets?.binding !== 'ASSETS') {
-    process.stdout.write(
-      'This edge has no dashboard, because its Worker has no folder of assets bound as ASSETS.\n' +
-        'To add one, see node_modules/waypost/docs/guides/own-worker.md.\n',
-    )
-    return
-  }
-
-  copyDashboard(resolve(project.folder, folder))
 }
 
 /** The runtime refuses a flag together with its opposite, so the application's choice wins. */

@@ -6,9 +6,9 @@ import { BUILT_EDGE } from './local-edge.ts'
 /** A disabled feature's object postpones its alarm by a week, because each alarm is billed. */
 const DORMANT_ALARM_MS = 7 * 86_400_000
 
-/** Returns the `from` clause with which a module in `folder` imports the file at `path`. */
-export const importFrom = (folder: string, path: string) =>
-  `from ${JSON.stringify(`./${relative(folder, path).replaceAll(sep, '/')}`)}`
+/** Returns the quoted specifier with which a module in `folder` imports the file at `path`. */
+export const importSpecifier = (folder: string, path: string) =>
+  JSON.stringify(`./${relative(folder, path).replaceAll(sep, '/')}`)
 
 interface WorkerParts {
   /** The names of the enabled optional features. */
@@ -21,15 +21,15 @@ interface WorkerParts {
 /** Returns the source of a Worker that will be saved in `folder`. */
 export function workerSource(folder: string, parts: WorkerParts): string {
   const { features, functions } = parts
-  const fromEdge = (name: string) => importFrom(folder, join(BUILT_EDGE, `${name}.js`))
+  const edgeModule = (name: string) => importSpecifier(folder, join(BUILT_EDGE, `${name}.js`))
 
-  const imports = [`import { edge, site } ${fromEdge('index')}`]
+  const imports = [`import { edge, site } from ${edgeModule('index')}`]
   if (functions !== undefined) {
-    imports.push(`import functions ${importFrom(folder, functions)}`)
+    imports.push(`import functions from ${importSpecifier(folder, functions)}`)
   }
 
   const classModules = ['objects', ...features.map((name) => `feature-${name}`)]
-  const classExports = classModules.map((name) => `export * ${fromEdge(name)}`)
+  const classExports = classModules.map((name) => `export * from ${edgeModule(name)}`)
 
   return `// Made by \`npx waypost\`. Changes are lost.
 ${imports.join('\n')}

@@ -1,4 +1,5 @@
-// Reads the application's wrangler configuration, and checks the settings in it.
+// Reads the application's wrangler configuration, and checks it. The edge's *settings* are the
+// `vars` in it.
 
 import { join } from 'node:path'
 import { pathToFileURL } from 'node:url'
@@ -7,15 +8,15 @@ import { BUILT_EDGE } from './local-edge.ts'
 import type { Project } from './project.ts'
 
 /** The keys of a wrangler configuration that decide how modules are uploaded and loaded. */
-export interface ModuleSettings {
+export interface ModuleConfig {
   readonly compatibility_flags?: readonly string[]
   readonly base_dir?: string
   readonly find_additional_modules?: boolean
   readonly rules?: readonly object[]
 }
 
-/** The keys of a wrangler configuration that are merged with ours. Other keys replace ours. */
-export interface WranglerConfig extends ModuleSettings {
+/** The keys of a wrangler configuration that our commands read. It may have others. */
+export interface WranglerConfig extends ModuleConfig {
   readonly name?: string
   readonly main?: string
   readonly account_id?: string
@@ -38,47 +39,58 @@ export interface WranglerConfig extends ModuleSettings {
 export const importSettingChecks = () => import(pathToFileURL(join(BUILT_EDGE, 'settings.js')).href)
 
 /** Reads a wrangler configuration as it is written, without wrangler's defaults. */
-export async function readConfig(
+export async function readWranglerConfig(
   project: Project,
-  config: string | undefined,
+  configPath: string | undefined,
 ): Promise<WranglerConfig> {
-  if (config === undefined) {
+  if (configPath === undefined) {
     return {}
   }
 
   const wrangler = await import(pathToFileURL(project.resolve('wrangler')).href)
   try {
-    return wrangler.experimental_readRawConfig({ config }).rawConfig
+    return wrangler.experimental_readRawConfig({ config: configPath }).rawConfig
   } catch (error) {
     const { message, location } = error as Error & { readonly location?: { readonly line: number } }
     throw new CommandError(
-      `${config} is invalid: ${message}`,
+      `${configPath} is invalid: ${message}`,
       location ? `See line ${location.line}.` : '',
     )
   }
 }
 
-/** Reads and checks the application's wrangler configuration, which has no `main`. */
-export async function readSettings(project: Project): Promise<WranglerConfig> {
-  const config = project.wranglerConfig
-  const settings = await readConfig(project, config)
+/**
+ * Reads and checks the configuration of an application that has no Worker of its own. Call this
+ * only for such a project. worker-config.ts merges the result into the Worker that it generates.
+ */
+export async function readConfigForGeneratedWorker(project: Project): Promise<WranglerConfig> {
+  const configPath = project.wranglerConfig
+  const config = await readWranglerConfig(project, configPath)
 
-  // To delete the data of a disabled feature, the application marks its class as deleted.
-  const addsClass = Object.values(settings.exports ?? {}).some(({ state }) => state !== 'deleted')
-  const keyForOwnWorker = ['durable_objects', 'migrations', 'env'].find((name) => name in settings)
-  const unsupportedKey = addsClass ? 'exports' : keyForOwnWorker
+  const unsupportedKey = findKeyNeedingOwnWorker(config)
   if (unsupportedKey !== undefined) {
     throw new CommandError(
-      `${config} has \`${unsupportedKey}\`, which needs a Worker of your own.`,
+      `${configPath} has \`${unsupportedKey}\`, which needs a Worker of your own.`,
       '`npx waypost init my-app --example own-worker` shows one.',
     )
   }
 
   const { invalidSettings } = await importSettingChecks()
-  const problems: readonly string[] = invalidSettings(settings.vars ?? {})
+  const problems: readonly string[] = invalidSettings(config.vars ?? {})
   if (problems.length > 0) {
-    throw new CommandError(problems.join('\n'), `Correct the vars in ${config}.`)
+    throw new CommandError(problems.join('\n'), `Correct the vars in ${configPath}.`)
   }
 
-  return settings
+  return config
+}
+
+function findKeyNeedingOwnWorker(config: WranglerConfig): string | undefined {
+  // The application cannot add classes to the generated Worker. It may only use `exports` to mark
+  // those of the edge as deleted, which removes the data of a disabled feature.
+  const addsClass = Object.values(config.exports ?? {}).some(({ state }) => state !== 'deleted')
+  if (addsClass) {
+    return 'exports'
+  }
+
+  return ['durable_objects', 'migrations', 'env'].find((key) => key in config)
 }

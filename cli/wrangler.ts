@@ -8,13 +8,14 @@ import type { Project } from './project.ts'
 
 /** Returns the accounts that the user can deploy to. */
 export function requireLogin(project: Project): readonly { readonly id: string }[] {
-  const { status, stdout } = wrangler(project, ['whoami', '--json'], 'pipe')
+  const { status, stdout, stderr } = wrangler(project, ['whoami', '--json'], 'pipe')
   if (status === 0) {
     return JSON.parse(stdout).accounts
   }
 
+  // wrangler fails in the same way without a network, for example, so we pass on what it says.
   throw new CommandError(
-    'You are not logged in to Cloudflare.',
+    `You are not logged in to Cloudflare, or the login could not be checked.\n${stderr}`.trim(),
     'Run `npx waypost wrangler login`, or set CLOUDFLARE_API_TOKEN. You can start with a free account, or try `--temporary` without one.',
   )
 }
@@ -75,10 +76,16 @@ export function runDeploy(project: Project, flags: readonly string[]): void {
 
 export function wrangler(project: Project, args: readonly string[], output: 'inherit' | 'pipe') {
   const folder = dirname(project.resolve('wrangler/package.json'))
-  return spawnSync(process.execPath, [join(folder, 'bin', 'wrangler.js'), ...args], {
+  const result = spawnSync(process.execPath, [join(folder, 'bin', 'wrangler.js'), ...args], {
     cwd: project.folder,
     stdio: ['inherit', output, output],
     encoding: 'utf8',
     env: { ...process.env, WRANGLER_HIDE_BANNER: 'true' },
   })
+
+  if (result.error !== undefined) {
+    throw new CommandError(`wrangler could not be run: ${result.error.message}`)
+  }
+
+  return result
 }

@@ -51,6 +51,7 @@ async function start(edges: readonly string[], options: PeerOptions): Promise<Al
   try {
     return await startPeer(edges, options)
   } catch (error) {
+    // `startPeer` reports invalid options with the first two, and a refusal with the third.
     const isExpected =
       error instanceof TypeError || error instanceof RangeError || error instanceof WaypostError
 

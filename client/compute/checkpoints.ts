@@ -5,10 +5,7 @@
 // checkpoint available after we leave, `save` sends `replicate` frames to other peers in the room.
 // Each of them downloads a *replica*, stores it (checkpoint-store.ts), and answers `replicated`.
 
-import {
-  decodeValues,
-  viewAsBytes,
-} from '../../protocol/compute/averaging/compression.ts'
+import { decodeValues, viewAsBytes } from '../../protocol/compute/averaging/compression.ts'
 import type { Vector } from '../../protocol/compute/averaging/types.ts'
 import type { Frame } from '../../protocol/compute/frames.ts'
 import { equalBytes, utf8, Writer } from '../../protocol/core/base/bytes.ts'
@@ -136,7 +133,8 @@ export class Checkpoints {
   ): Promise<Result> {
     const limits = { timeoutMs: timeoutMs ?? Infinity, signal, closed: this.#peers.closeSignal }
 
-    // The DHT needs the caller's timeout too, or it would apply its own default, which may be shorter.
+    // The DHT needs the caller's timeout too, or it would apply its own default, which may be
+    // shorter.
     const dhtTimeout = timeoutMs === undefined ? {} : { timeoutMs }
     return within(what, limits, (workSignal) => work({ ...dhtTimeout, signal: workSignal }))
   }
@@ -199,7 +197,8 @@ export class Checkpoints {
     const failed: string[] = []
     let storedCount = 0
 
-    // The replicas are made in parallel. Each tries one peer after another, until one has stored it.
+    // The replicas are made in parallel. Each tries one peer after another, until one has stored
+    // it.
     const makeReplica = async () => {
       for (let next = untried.shift(); next !== undefined; next = untried.shift()) {
         if (await this.#requestReplica(next, cid, signal)) {

@@ -90,7 +90,11 @@ export class Jobs {
       options.onResult?.(result, info)
     }
 
-    const limits = { ...options, closed: this.#peers.closeSignal, progressAtMs: () => lastResultAtMs }
+    const limits = {
+      ...options,
+      closed: this.#peers.closeSignal,
+      progressAtMs: () => lastResultAtMs,
+    }
     return within('map', limits, async (signal) => {
       let saved: SavedResults | undefined
       if (jobName !== undefined) {

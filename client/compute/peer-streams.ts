@@ -143,8 +143,8 @@ export class PeerStreams {
   }
 
   /**
-   * Peers that average exchange large vectors in every round, so we keep a direct link to them open.
-   * That also measures its rate, by which the rounds are planned.
+   * Peers that average exchange large vectors in every round, so we keep a direct link to them
+   * open. That also measures its rate, by which the rounds are planned.
    */
   async #holdDirectLink(): Promise<void> {
     this.#directLink = await hold(this.#host.waypost, this.#endpoint)

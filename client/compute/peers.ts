@@ -139,7 +139,9 @@ export class Peers {
     }
 
     const hint = 'Open it again.'
-    this.#closing.abort(new WaypostError('closed', `compute in '${this.roomName}' is closed`, { hint }))
+    this.#closing.abort(
+      new WaypostError('closed', `compute in '${this.roomName}' is closed`, { hint }),
+    )
 
     const closing = [...this.#peers.values()].flatMap(({ streams }) => streams.closeOutgoing())
     const flushed = Promise.allSettled(closing)
@@ -210,7 +212,10 @@ export class Peers {
       })
   }
 
-  #receiveAnnouncement({ id, connectionId }: Endpoint, { purpose, workerCount }: Frame<'announce'>): void {
+  #receiveAnnouncement(
+    { id, connectionId }: Endpoint,
+    { purpose, workerCount }: Frame<'announce'>,
+  ): void {
     const endpoint = this.#members.find(
       (member) => member.connectionId === connectionId && member.id === id,
     )

@@ -343,7 +343,10 @@ export class Call {
     this.#watchBlockage()
 
     if (localDescription !== null) {
-      this.#sendSignal({ description: localDescription.toJSON(), streams: this.#streams.ourStreams })
+      this.#sendSignal({
+        description: localDescription.toJSON(),
+        streams: this.#streams.ourStreams,
+      })
     }
   }
 

@@ -1,5 +1,6 @@
-// Stores the private addresses of this user's contacts. An *address* holds all that we need to write
-// to a peer over a private route. Peers issue new ones regularly, and we keep the newest of each.
+// Stores the private addresses of this user's contacts. An *address* holds all that we need to
+// write to a peer over a private route. Peers issue new ones regularly, and we keep the newest of
+// each.
 
 import { BoundedMap } from '../../protocol/core/base/bounded-map.ts'
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
@@ -65,7 +66,8 @@ export class AddressBook {
       return
     }
 
-    // Keep a copy, because the address refers to the bytes of the whole message in which it arrived.
+    // Keep a copy, because the address refers to the bytes of the whole message in which it
+    // arrived.
     const bytes = encodeAddress(address)
     this.#contacts.set(address.id, tryDecodeAddress(bytes) as PrivateAddress)
     this.#commit(address.id, bytes)

@@ -1,6 +1,6 @@
-// Keeps this user's private address up to date, and sends it to the peers that need it. An *address*
-// holds all that a peer needs in order to write to us over a private route. It changes when we choose
-// another last hop for our route, when we block a contact, and at least once a day.
+// Keeps this user's private address up to date, and sends it to the peers that need it. An
+// *address* holds all that a peer needs in order to write to us over a private route. It changes
+// when we choose another last hop for our route, when we block a contact, and at least once a day.
 //
 // Peers that have recently written to us get it over a private route. If the application has set
 // `shareAddress`, we also exchange addresses directly with the members of its rooms.
@@ -17,8 +17,8 @@ import type { RoutesContext } from './context.ts'
 import type { PrivateSender } from './sender.ts'
 
 /**
- * How many recent correspondents are notified of a new address immediately. The others learn it from
- * whatever we send them next.
+ * How many recent correspondents are notified of a new address immediately. The others learn it
+ * from whatever we send them next.
  */
 const NOTIFIED_MAX = 8
 
@@ -52,8 +52,8 @@ export class AddressSharing {
       return host.report.dropped('unexpected')
     }
 
-    // If its address is new to us, the peer may have opened its routes only now, and missed ours. So
-    // the next `update` sends ours again. Doing that for a known address too would never end.
+    // If its address is new to us, the peer may have opened its routes only now, and missed ours.
+    // So the next `update` sends ours again. Doing that for a known address too would never end.
     if (!isSameAddress(addressBook.contacts.get(from), address)) {
       this.#informedMembers.delete(from)
     }

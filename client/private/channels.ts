@@ -1,7 +1,7 @@
 // Implements `routes.channel()`. A *private route* carries a message through three other peers, to
 // hide who writes to whom. This file reuses the client's ordinary `Channels`, but has them send
-// through sender.ts instead of over links, and feeds them the messages from inbox.ts. Recipients are
-// given by their private addresses. Streams and files are not supported.
+// through sender.ts instead of over links, and feeds them the messages from inbox.ts. Recipients
+// are given by their private addresses. Streams and files are not supported.
 
 import { fromBase64url } from '../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
@@ -26,8 +26,8 @@ import type { RoutesContext } from './context.ts'
 import type { PrivateSender } from './sender.ts'
 
 /**
- * `Channels` sends requests and replies to an `Endpoint` that it has got from us. A private route has
- * only an address, so this class gives the address that shape.
+ * `Channels` sends requests and replies to an `Endpoint` that it has got from us. A private route
+ * has only an address, so this class gives the address that shape.
  */
 class AddressEndpoint implements Endpoint {
   readonly id: PeerId
@@ -121,8 +121,8 @@ export class PrivateChannels {
       position: undefined,
     }
 
-    // The peer is never told whether a message was accepted or refused. The inbox only needs to know
-    // when the application has finished with it, so both outcomes resolve the promise.
+    // The peer is never told whether a message was accepted or refused. The inbox only needs to
+    // know when the application has finished with it, so both outcomes resolve the promise.
     return new Promise<void>((finish) => {
       const handling = { isStored: via === 'mailbox', accept() {}, refuse: () => finish(), finish }
       this.#channels.receive({ ...message, handling })

@@ -1,10 +1,11 @@
-// This client's copy of the edge's directory of *hops*, the peers that forward private messages. Each
-// hop serves in one layer (entry, middle or delivery), and publishes its encryption keys as signed
-// *records*. The client polls the whole directory at a fixed rate, so its requests reveal nothing
-// about what it sends or receives.
+// This client's copy of the edge's directory of *hops*, the peers that forward private messages.
+// Each hop serves in one layer (entry, middle or delivery), and publishes its encryption keys as
+// signed *records*. The client polls the whole directory at a fixed rate, so its requests reveal
+// nothing about what it sends or receives.
 //
 // The edge serves a snapshot, which it renews once per polling interval, so that all peers see the
-// same hops. Each response also sets our clock (edge-clock.ts), which counts *ticks* of a few seconds.
+// same hops. Each response also sets our clock (edge-clock.ts), which counts *ticks* of a few
+// seconds.
 
 import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { fromBase64url } from '../../protocol/core/base/encoding.ts'
@@ -106,8 +107,9 @@ export class Directory {
   }
 
   /**
-   * The edge cannot tell an anonymous sender that its message has reached a mailbox. So it publishes
-   * such confirmations to everyone, with the directory. Calls the handler with them after each poll.
+   * The edge cannot tell an anonymous sender that its message has reached a mailbox. So it
+   * publishes such confirmations to everyone, with the directory. Calls the handler with them after
+   * each poll.
    */
   onConfirmations(handler: (ids: readonly string[]) => void): void {
     this.#confirmationHandlers.push(handler)

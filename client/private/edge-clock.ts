@@ -43,9 +43,9 @@ export class EdgeClock {
   }
 
   /**
-   * Runs `work` after `afterTicks`, and then every `periodTicks` until the routes close. The runs are
-   * not aligned to the beginning of a tick. One is skipped if the previous one has not finished. A
-   * failure is reported, and does not stop later runs.
+   * Runs `work` after `afterTicks`, and then every `periodTicks` until the routes close. The runs
+   * are not aligned to the beginning of a tick. One is skipped if the previous one has not
+   * finished. A failure is reported, and does not stop later runs.
    */
   every(periodTicks: number, work: () => unknown, { afterTicks = 0 } = {}): void {
     let isBusy = false

@@ -1,5 +1,5 @@
-// Manages this client's links on private routes. *Hops* are the peers that forward private messages,
-// and a client may be a sender, a hop, or both.
+// Manages this client's links on private routes. *Hops* are the peers that forward private
+// messages, and a client may be a sender, a hop, or both.
 //
 // Each hop has a room that the application does not see. Whoever needs a link to the hop joins that
 // room: the senders that have chosen it, and the hops that come before it on a route. Links are
@@ -35,8 +35,8 @@ export class HopLinks {
     this.#closed = closed
     closed.addEventListener('abort', () => this.#leaveAllExcept([]))
 
-    // Keep our links to the wanted hops open. A hop never closes a link for being unused, because it
-    // cannot tell who still needs it while the edge is down. It leaves that to the other side.
+    // Keep our links to the wanted hops open. A hop never closes a link for being unused, because
+    // it cannot tell who still needs it while the edge is down. It leaves that to the other side.
     const release = getLinks(host).holdWhile(({ id }) => this.#rooms.has(id) || this.#isHop)
     closed.addEventListener('abort', release)
   }
@@ -51,7 +51,9 @@ export class HopLinks {
     this.#setWantedRooms('sender', hops)
   }
 
-  /** Opens our own room to others, and links to the hops that we forward to, or repairs the links. */
+  /**
+   * Opens our own room to others, and links to the hops that we forward to, or repairs the links.
+   */
   linkAsHop(nextHops: readonly PeerId[]): void {
     this.#setWantedRooms('hop', [this.#host.self.id, ...nextHops])
   }
@@ -100,8 +102,8 @@ export class HopLinks {
       return
     }
 
-    // The recipient is either a hop whose room we have joined, or a member of our own room. If it is
-    // in neither, we pass its bare id, as a link to it may have outlived the room's socket.
+    // The recipient is either a hop whose room we have joined, or a member of our own room. If it
+    // is in neither, we pass its bare id, as a link to it may have outlived the room's socket.
     const ownRoom = this.#rooms.get(this.#host.self.id)?.room
     const endpoint = this.#rooms.get(to)?.endpoint ?? ownRoom?.findEndpoint(to)
 
@@ -145,7 +147,8 @@ export class HopLinks {
     const isOwnRoom = hop === this.#host.self.id
     const room = meet(this.#host, `waypost/private/${hop}`, {
       keepsLinks: true,
-      // This is called for each member that appears, so it is also where we learn the hop's endpoint.
+      // This is called for each member that appears, so it is also where we learn the hop's
+      // endpoint.
       accept: async (member) => {
         const isTheHop = !isOwnRoom && member.id === hop
         if (isTheHop) {
@@ -174,7 +177,7 @@ export class HopLinks {
   #onMemberLeft(hop: PeerId, member: Endpoint): void {
     const { endpoint, isInterrupted } = this.#rooms.get(hop) ?? {}
 
-    // When our own socket is lost, all members appear to leave, although the hop may still be there.
+    // If our own socket is down, the edge may have lost everyone's, while the hop is still running.
     if (member.connectionId === endpoint?.connectionId && !isInterrupted) {
       for (const handler of this.#hopLeftHandlers) {
         handler(hop)

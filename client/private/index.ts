@@ -27,8 +27,8 @@ import type { PrivateRoutes, PrivateRoutesOptions } from './api.ts'
 import { Directory } from './directory.ts'
 import { HopLinks } from './hop-links.ts'
 import { OwnAddress } from './own-address.ts'
-import { SeenMessages } from './seen-messages.ts'
 import { Routes } from './routes.ts'
+import { SeenMessages } from './seen-messages.ts'
 
 export type {
   PrivateChannel,
@@ -109,7 +109,15 @@ async function startRoutes(
   closed.throwIfAborted()
 
   const links = new HopLinks(host, closed)
-  const context = { host, closed, clock: directory.clock, directory, ownAddress, addressBook, links }
+  const context = {
+    host,
+    closed,
+    clock: directory.clock,
+    directory,
+    ownAddress,
+    addressBook,
+    links,
+  }
   const hop = hopModule && new hopModule.RunningHop(context, forwarding?.wantedLayer)
   resource.setState('connected')
 

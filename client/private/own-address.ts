@@ -1,8 +1,8 @@
 // Issues this user's private address, and stores the secrets behind it.
 //
 // A private message travels through three other peers, the hops. An address holds all that a sender
-// needs: our *delivery hop*, which is the last of the three, a public key to encrypt to (a *prekey*),
-// and the mailbox and *access key* with which to leave a message while we are offline.
+// needs: our *delivery hop*, which is the last of the three, a public key to encrypt to (a
+// *prekey*), and the mailbox and *access key* with which to leave a message while we are offline.
 
 import { decodeCbor, encodeCbor } from '../../protocol/core/base/cbor.ts'
 import { SerialQueue } from '../../protocol/core/base/promises.ts'
@@ -123,7 +123,9 @@ export class OwnAddress {
   /** Drops the prekeys that nobody can use any more, and adds one if the newest is too old. */
   async #rotatePrekeys(nowMs: number): Promise<void> {
     const { suite } = this.#host
-    const seeds = this.#stored.prekeys.filter(({ madeAtMs }) => nowMs - madeAtMs < PREKEY_RETENTION_MS)
+    const seeds = this.#stored.prekeys.filter(
+      ({ madeAtMs }) => nowMs - madeAtMs < PREKEY_RETENTION_MS,
+    )
 
     const [newest] = seeds
     if (newest === undefined || nowMs - newest.madeAtMs > MAIL_PREKEY_ROTATION_MS) {
@@ -137,8 +139,8 @@ export class OwnAddress {
   async #issue(deliveryHop: PeerId, nowMs: number): Promise<void> {
     const { suite, self } = this.#host
 
-    // Contacts recognize the newer of two addresses by its later expiry, so the expiry must increase
-    // even if we issue two addresses within a second.
+    // Contacts recognize the newer of two addresses by its later expiry, so the expiry must
+    // increase even if we issue two addresses within a second.
     const usualExpirySeconds = Math.floor((nowMs + ADDRESS_LIFETIME_MS) / 1_000)
     const expiresAtSeconds = Math.max(usualExpirySeconds, this.#stored.endSeconds + 1)
     await this.#save({ endSeconds: expiresAtSeconds })

@@ -1,8 +1,9 @@
 // Assembles the parts of private routes, and passes each incoming frame to the right part.
 //
-// A private message travels in a fixed-size packet, a *cell*, through three other peers: the sender's
-// entry *hop*, a middle hop, and the recipient's delivery hop. Every client sends (sender.ts) and
-// receives (inbox.ts) one cell per *tick* of a few seconds. It may also be a hop for others (hop.ts).
+// A private message travels in a fixed-size packet, a *cell*, through three other peers: the
+// sender's entry *hop*, a middle hop, and the recipient's delivery hop. Every client sends
+// (sender.ts) and receives (inbox.ts) one cell per *tick* of a few seconds. It may also be a hop
+// for others (hop.ts).
 
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
@@ -145,8 +146,8 @@ export class Routes {
   }
 
   /**
-   * Our cells come from our delivery hop. If we are a hop too, that same peer may also give us its own
-   * cells to forward, but those name the next hop.
+   * Our cells come from our delivery hop. If we are a hop too, that same peer may also give us its
+   * own cells to forward, but those name the next hop.
    */
   #isAddressedToUs(from: PeerId, cell: Cell): boolean {
     return from === this.#sender.deliveryHop && cell.next === undefined

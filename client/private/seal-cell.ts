@@ -1,5 +1,5 @@
-// Encrypts the content of a *cell*, the fixed-size packet that a sender on private routes sends at a
-// fixed rate. The content is an *envelope* for the recipient, or nothing (cover traffic). It is
+// Encrypts the content of a *cell*, the fixed-size packet that a sender on private routes sends at
+// a fixed rate. The content is an *envelope* for the recipient, or nothing (cover traffic). It is
 // wrapped in two *boxes*, one for each of the last two hops of the route.
 
 import { NO_BYTES } from '../../protocol/core/base/units.ts'
@@ -26,7 +26,9 @@ export interface SealableItem {
   readonly id: Uint8Array
   readonly to: PrivateAddress
   readonly data: Uint8Array
-  /** For each copy that we seal for the mailbox, we add the id under which the edge will confirm it. */
+  /**
+   * For each copy that we seal for the mailbox, we add the id under which the edge will confirm it.
+   */
   readonly confirmationIds: string[]
 }
 

@@ -1,6 +1,6 @@
 // Remembers which private messages have arrived, also across restarts. A sender resends a message
-// until it is confirmed, and stamps each copy with a later time. A copy whose time is not later than
-// that of one we have seen must have been replayed by someone else.
+// until it is confirmed, and stamps each copy with a later time. A copy whose time is not later
+// than that of one we have seen must have been replayed by someone else.
 
 import { Reader, Writer } from '../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'

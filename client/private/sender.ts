@@ -29,7 +29,9 @@ import { type RoutesContext, secureRandom } from './context.ts'
 import { CellSealer, type SealableItem } from './seal-cell.ts'
 import { explainTimeout } from './timeout-error.ts'
 
-/** After this long, the peer that waits for a receipt has sent its message to our mailbox instead. */
+/**
+ * After this long, the peer that waits for a receipt has sent its message to our mailbox instead.
+ */
 const RECEIPT_LIFETIME_TICKS = 2 * RETRY_TICKS
 
 /** A message, the reply to a request, or a receipt that confirms either of those. */
@@ -42,7 +44,9 @@ export class PrivateSender {
   readonly #machine: SenderMachine<OutboxItem>
   readonly #runner: MachineRunner<SenderInput<OutboxItem>, SenderEffect<OutboxItem>>
   readonly #sealer: CellSealer
-  /** We test our route by sending loops to ourselves. This secret id keeps others from forging one. */
+  /**
+   * We test our route by sending loops to ourselves. This secret id keeps others from forging one.
+   */
   readonly #loopId: Uint8Array
   /** The unconfirmed messages and replies, each with the function that resolves its `send`. */
   readonly #unconfirmed = new Map<OutboxItem, (via: Via) => void>()

@@ -17,26 +17,26 @@ export function explainTimeout(
   method: string,
   { directory, lacksTrustedEntryHop }: Circumstances,
 ): WaypostError {
-    const { hops, users, isEnough } = takeCensus(directory.usableHops())
+  const { hops, users, isEnough } = takeCensus(directory.usableHops())
 
-    if (!directory.isFresh) {
-      const problem = `${method}: the edge is not returning the list of hops`
-      return new WaypostError('edge-unreachable', problem)
-    }
-
-    if (!isEnough) {
-      const problem = `Private routes need ${HOPS_MIN} hops and ${USERS_MIN} users, but the network has ${hops} and ${users}`
-      const hint = 'Set `hop: true` on computers that stay online.'
-      return new WaypostError('too-few-peers', problem, { hint })
-    }
-
-    if (lacksTrustedEntryHop) {
-      const problem = `${method}: none of \`trustedHops\` is currently an entry hop`
-      const hint = "Start one of them with `hop: 'entry'`."
-      return new WaypostError('too-few-peers', problem, { hint })
-    }
-
-    const problem = `${method}: no response arrived in time; the message may still arrive`
-    const hint = 'Try again with a longer `timeoutMs`, or ask the peer for a new address.'
-    return new WaypostError('timeout', problem, { hint })
+  if (!directory.isFresh) {
+    const problem = `${method}: the edge is not returning the list of hops`
+    return new WaypostError('edge-unreachable', problem)
   }
+
+  if (!isEnough) {
+    const problem = `Private routes need ${HOPS_MIN} hops and ${USERS_MIN} users, but the network has ${hops} and ${users}`
+    const hint = 'Set `hop: true` on computers that stay online.'
+    return new WaypostError('too-few-peers', problem, { hint })
+  }
+
+  if (lacksTrustedEntryHop) {
+    const problem = `${method}: none of \`trustedHops\` is currently an entry hop`
+    const hint = "Start one of them with `hop: 'entry'`."
+    return new WaypostError('too-few-peers', problem, { hint })
+  }
+
+  const problem = `${method}: no response arrived in time; the message may still arrive`
+  const hint = 'Try again with a longer `timeoutMs`, or ask the peer for a new address.'
+  return new WaypostError('timeout', problem, { hint })
+}

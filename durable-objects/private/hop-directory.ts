@@ -12,9 +12,9 @@ import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import {
   chooseLayer,
   type Hop,
-  type HopRegistration,
   type HopDirectoryService,
   type HopList,
+  type HopRegistration,
   type Layer,
 } from '../../protocol/private/directory.ts'
 import { HOP_LIFETIME_TICKS, POLL_TICKS, TICK_PUTS_MAX } from '../../protocol/private/limits.ts'
@@ -71,7 +71,9 @@ export class HopDirectory implements HopDirectoryService {
       this.#takeSnapshot(rows)
     }
 
-    const newDeliveries = rows.flatMap((row) => row.deliveries).filter(({ atMs }) => atMs >= sinceMs)
+    const newDeliveries = rows
+      .flatMap((row) => row.deliveries)
+      .filter(({ atMs }) => atMs >= sinceMs)
 
     return {
       atMs: Date.now(),
@@ -107,8 +109,8 @@ export class HopDirectory implements HopDirectoryService {
   }
 
   #findLayerFor(peer: HopIdentity, wantedLayer: Layer | undefined): Layer | undefined {
-    // A listed hop keeps its layer, unless it wants another or has moved to another network provider
-    // (ASN). Each provider may have only a share of a layer.
+    // A listed hop keeps its layer, unless it wants another or has moved to another network
+    // provider (ASN). Each provider may have only a share of a layer.
     const listed = this.#rows.get(peer.id)?.hop
     const wantsOtherLayer = wantedLayer != null && wantedLayer !== listed?.layer
     if (listed?.asn === peer.asn && !wantsOtherLayer) {
@@ -152,8 +154,8 @@ export class HopDirectory implements HopDirectoryService {
   }
 
   /**
-   * The snapshot is saved because the object may be evicted between requests. An empty one is not, so
-   * that reading the directory of a network without hops causes no writes.
+   * The snapshot is saved because the object may be evicted between requests. An empty one is not,
+   * so that reading the directory of a network without hops causes no writes.
    */
   #takeSnapshot(rows: readonly Row[]): void {
     const snapshot = { key: SNAPSHOT_KEY, atMs: Date.now(), hops: rows.map(({ hop }) => hop) }

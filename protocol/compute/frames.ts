@@ -15,7 +15,9 @@ const perPeer = <Value>(item: t.Codec<Value>) => t.list(item, { max: PEERS_MAX, 
 const FRAME = t.union({
   announce: {
     room: text,
-    /** A `request` asks the recipient to announce itself too. After `goodbye`, the sender is gone. */
+    /**
+     * A `request` asks the recipient to announce itself too. After `goodbye`, the sender is gone.
+     */
     purpose: t.oneOf('request', 'response', 'goodbye'),
     /** How many tasks the sender can run at once. */
     workerCount: t.u8,

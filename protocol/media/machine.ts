@@ -160,7 +160,8 @@ export class CallMachine<Outgoing> {
 
   #receiveSignal(signal: Signal): CallEffect<Outgoing>[] {
     const { from: senderCallNumber, to: receiverCallNumber } = signal
-    const isForEndedCall = receiverCallNumber !== undefined && receiverCallNumber !== this.#ourCallNumber
+    const isForEndedCall =
+      receiverCallNumber !== undefined && receiverCallNumber !== this.#ourCallNumber
     if (isForEndedCall) {
       return [{ kind: 'introduce' }]
     }

@@ -8,7 +8,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { newSecret } from '../../cli/dev-vars.ts'
-import { type LocalEdge, startLocalEdge } from '../../cli/local-edge.ts'
+import { type LocalEdge, launchPackagedEdge } from '../../cli/local-edge.ts'
 import { type ConnectionSettings, configure } from '../../client/connections/index.ts'
 import type { Waypost } from '../../client/index.ts'
 import { connect, type NodeOptions, nodeStatus } from '../../client/node.ts'
@@ -101,7 +101,7 @@ export class Network {
       ICE_SERVERS: '[]',
     }
 
-    this.#edge = await startLocalEdge({
+    this.#edge = await launchPackagedEdge({
       resolveFrom: root,
       port: this.port,
       stateFolder,

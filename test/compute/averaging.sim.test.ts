@@ -96,7 +96,9 @@ it('gives a new peer the previous average, and ignores its first vector', () => 
   sim.world.runs(500)
   const [outcome] = sim.round(() => filled(6), sim.all.slice(0, 3))
   sim.world.runs(2_000)
-  expect(newcomer.outcomes).toMatchObject([{ roundNumber: 2, peerCount: 4, vector: outcome!.vector }])
+  expect(newcomer.outcomes).toMatchObject([
+    { roundNumber: 2, peerCount: 4, vector: outcome!.vector },
+  ])
   expect(farthest(outcome!, 6)).toBeLessThan(0.01)
 })
 

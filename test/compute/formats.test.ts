@@ -3,9 +3,12 @@
 import fc from 'fast-check'
 import { expect, it } from 'vitest'
 import { readFrames, writeFrame } from '../../client/compute/stream-frames.ts'
-import { decodeValues, encodeLeavingResidual } from '../../protocol/compute/averaging/compression.ts'
-import { segmentBounds } from '../../protocol/compute/averaging/uplinks.ts'
+import {
+  decodeValues,
+  encodeLeavingResidual,
+} from '../../protocol/compute/averaging/compression.ts'
 import { deinterleave, interleave } from '../../protocol/compute/averaging/interleave.ts'
+import { segmentBounds } from '../../protocol/compute/averaging/uplinks.ts'
 import { robustMeanInPlace } from '../../protocol/compute/averaging/vectors.ts'
 import { encodeFrame, type Frame, tryDecodeFrame } from '../../protocol/compute/frames.ts'
 import { cases } from '../support/cases.ts'
@@ -23,7 +26,11 @@ const lossy = fc.constantFrom('int8' as const, 'top' as const)
 it('splits a vector into decoded values and a residual that add up to the original', () => {
   const property = fc.property(vectors, lossy, (vector, compress) => {
     const error = vector.slice()
-    const decoded = decodeValues(encodeLeavingResidual(error, compress, 1 / 64), vector.length, compress)!
+    const decoded = decodeValues(
+      encodeLeavingResidual(error, compress, 1 / 64),
+      vector.length,
+      compress,
+    )!
     const tolerance = Math.max(...vector.map(Math.abs)) / 1e5 + 1e-37
 
     return vector.every((value, i) => Math.abs(decoded[i]! + error[i]! - value) <= tolerance)
@@ -70,20 +77,13 @@ it('scales an oversized contribution to a robust mean down to the median norm', 
 
 it('restores the original order when an interleaved vector is gathered', () => {
   fc.assert(
-    fc.property(
-      vectors,
-      (vector) => void expect(deinterleave(interleave(vector))).toEqual(vector),
-    ),
+    fc.property(vectors, (vector) => void expect(deinterleave(interleave(vector))).toEqual(vector)),
     { numRuns: 20 },
   )
 })
 
 it('sizes segments by uplink speed, but gives a peer that exaggerates its speed at most twice an equal share', () => {
-  const bounds = (...kbps: number[]) =>
-    segmentBounds(
-      kbps,
-      1_000,
-    )
+  const bounds = (...kbps: number[]) => segmentBounds(kbps, 1_000)
 
   expect(bounds(10_000, 10_000, 20_000)).toEqual([0, 250, 500, 1_000])
   expect(bounds(4e9, 5_000, 5_000, 5_000)[1]).toBeLessThanOrEqual(500)

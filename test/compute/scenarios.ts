@@ -1,12 +1,22 @@
 // Simulated averaging scenarios. Tests run them at a small scale, and long runs and benchmarks at
 // full size.
 
-import { decodeValues, encodeLeavingResidual } from '../../protocol/compute/averaging/compression.ts'
+import {
+  decodeValues,
+  encodeLeavingResidual,
+} from '../../protocol/compute/averaging/compression.ts'
 import { SKIP_COORDINATOR_MS } from '../../protocol/compute/averaging/skipped-coordinators.ts'
 import { Random } from '../sim/random.ts'
 import { expectReleased } from '../support/released.ts'
 import { accuracyOf, Learner } from './model.ts'
-import { type Compress, toCompression, AveragingWorld, hashOf, type Node, type Outcome } from './world.ts'
+import {
+  AveragingWorld,
+  type Compress,
+  hashOf,
+  type Node,
+  type Outcome,
+  toCompression,
+} from './world.ts'
 
 export function randomVector(random: Random, length: number): Float32Array<ArrayBuffer> {
   const vector = new Float32Array(length)

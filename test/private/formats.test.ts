@@ -173,7 +173,12 @@ it('decodes frames and addresses to what was encoded', () => {
     { kind: 'cell', tick, next: middle.id, box },
     { kind: 'cell', tick, next: undefined, box },
     { kind: 'hello', salt: filled(3, 16) },
-    { kind: 'status', activeUserCount: 250, directoryDigests: [filled(1), filled(2)], reachableMiddles: [ada.id, bob.id] },
+    {
+      kind: 'status',
+      activeUserCount: 250,
+      directoryDigests: [filled(1), filled(2)],
+      reachableMiddles: [ada.id, bob.id],
+    },
     { kind: 'batchEnd', tick },
     { kind: 'address', address: encodeAddress(ada.address) },
   ]

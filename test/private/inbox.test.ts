@@ -34,7 +34,10 @@ function stubContext() {
 
 async function openInbox(context: RoutesContext) {
   const listener = { deliver: vi.fn(), sendReceipt: vi.fn(), onReceipt: vi.fn() }
-  return { inbox: new Inbox(context, await SeenMessages.open(context.host.storage), listener), listener }
+  return {
+    inbox: new Inbox(context, await SeenMessages.open(context.host.storage), listener),
+    listener,
+  }
 }
 
 const copySentAt = (sentAtMs: number) =>

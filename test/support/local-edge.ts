@@ -209,7 +209,7 @@ async function buildWorker(options: EdgeOptions): Promise<BuiltWorker> {
     const build = await buildFromSource(entry)
     return {
       config: { ...config, compatibility_flags: [...config.compatibility_flags, 'unsafe_module'] },
-      modules: { 'worker.js': mainModule(build, cloud), 'platform.js': build.platform },
+      modules: { 'worker.js': mainModule(build, cloud), 'platform.js': build.platformSource },
     }
   }
 
@@ -253,7 +253,7 @@ export async function buildFromSource(
     bundle(`export * from './workers/testing/platform.ts'`, 'esm'),
   ])
 
-  return { config, edge, platform }
+  return { config, edgeSource: edge, platformSource: platform }
 }
 
 /**

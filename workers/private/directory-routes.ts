@@ -1,6 +1,6 @@
 // The routes of the hop directory. A private message passes through a chain of peers, the *hops*,
-// and a hop's *layer* is its position in a chain. Hops register here, and every peer reads the whole
-// list, so a request reveals nothing about whom the peer talks to.
+// and a hop's *layer* is its position in a chain. Hops register here, and every peer reads the
+// whole list, so a request reveals nothing about whom the peer talks to.
 
 import { serviceClient } from '../../protocol/core/edge/service-object.ts'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'

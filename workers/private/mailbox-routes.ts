@@ -1,8 +1,8 @@
 // The routes of the mailboxes for private messages. A private message passes through a chain of
 // peers, and the last of them, the *delivery hop*, puts it into the recipient's mailbox if the
 // sender asks for that. The mailboxes use mail's Durable Objects under separate ids, so ordinary
-// mail never sees a private message and never sends a receipt for one. An *envelope* is an encrypted
-// message.
+// mail never sees a private message and never sends a receipt for one. An *envelope* is an
+// encrypted message.
 
 import { fromBase64url, toBase64url } from '../../protocol/core/base/encoding.ts'
 import { SIZES } from '../../protocol/core/crypto/suite.ts'
@@ -12,7 +12,7 @@ import { ENVELOPE_ID_BYTES, joinPutBatch } from '../../protocol/mail/frames.ts'
 import { MAIL_TTL_MS } from '../../protocol/mail/limits.ts'
 import { mailboxObjectName } from '../../protocol/mail/mailbox/devices.ts'
 import { MAILBOX_PAGE_ENVELOPES_MAX } from '../../protocol/mail/mailbox/limits.ts'
-import { privateMailboxId, confirmationId } from '../../protocol/private/crypto/mailbox-id.ts'
+import { confirmationId, privateMailboxId } from '../../protocol/private/crypto/mailbox-id.ts'
 import {
   MAILBOX_SALT_BYTES,
   PRIVATE_ENVELOPE_BYTES,
@@ -37,8 +37,8 @@ const EXPIRY_TOLERANCE_MS = 60_000
 const SYNC_BYTES_MAX = 4_096
 const PUT_BYTES = PUT_HEADER_BYTES + PRIVATE_ENVELOPE_BYTES
 /**
- * `mailbox.put` needs the edge's identity, its `audience`, only to check a proof of work. That kind of
- * proof does not fit into `PUT_BYTES`, and a private mailbox accepts only its access key anyway.
+ * `mailbox.put` needs the edge's identity, its `audience`, only to check a proof of work. That kind
+ * of proof does not fit into `PUT_BYTES`, and a private mailbox accepts only its access key anyway.
  */
 const UNUSED_AUDIENCE = { audience: new Uint8Array(SIZES.hash) }
 
@@ -126,8 +126,8 @@ async function storeForwardedEnvelope(c: EdgeContext): Promise<Response> {
 }
 
 /**
- * Adds the confirmation to the calling hop's row in the list of hops. If the hop cannot pay for that,
- * the envelope stays unconfirmed, and its sender tries again through another hop.
+ * Adds the confirmation to the calling hop's row in the list of hops. If the hop cannot pay for
+ * that, the envelope stays unconfirmed, and its sender tries again through another hop.
  */
 async function confirmDelivery(c: EdgeContext, id: string): Promise<void> {
   await pay(c, HOP_ENTRY_COST)
@@ -166,7 +166,9 @@ async function syncMailbox(c: EdgeContext): Promise<Response> {
   return c.json({ envelopes, cursor: toBase64url(page.cursor) })
 }
 
-/** Decodes a field whose format the schema has checked. Should that still fail, the result is empty. */
+/**
+ * Decodes a field whose format the schema has checked. Should that still fail, the result is empty.
+ */
 function toBytes(base64url: string): Uint8Array {
   return fromBase64url(base64url) ?? new Uint8Array()
 }

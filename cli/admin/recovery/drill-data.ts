@@ -12,14 +12,14 @@ import { connect, type Waypost } from '../../../client/index.ts'
 import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { accessMac, utcDayNumber } from '../../../protocol/mail/crypto/put-proof.ts'
 import { encodePutBatch } from '../../../protocol/mail/frames.ts'
-import { tokenOption, withRetries } from '../../admin-api.ts'
+import { downloadWithRetries, tokenOption, withRetries } from '../../admin-api.ts'
 import { CommandError } from '../../command-error.ts'
 import { showProgress } from '../../output.ts'
 import { inParallel } from './progress.ts'
 
 const MESSAGE_BYTES = 4_096
 const RECORD_BYTES = 1_024
-const MAILBOX_COUNT = 10
+const USER_COUNT = 10
 /**
  * Number of concurrent writes. Messages that reach a mailbox together are stored in one
  * transaction, which is faster.
@@ -37,12 +37,18 @@ const SAMPLED_RECORDS = 100
 
 const sha256 = (bytes: Uint8Array) => createHash('sha256').update(bytes).digest()
 
-interface Mailbox {
-  readonly host: FeatureHost
-  readonly edge: Edge
-  /** The access key, with which a sender may write to this mailbox. */
-  readonly key: Buffer
-  /** The hashes of the envelopes that were written to this mailbox. */
+/** Records are stored under the hash of their content, written in the same format as a peer id. */
+const recordKeyOf = (record: Uint8Array) => peerIdText(sha256(record))
+
+/** A client that writes test data. Its messages go to its own mailbox. */
+interface DrillUser {
+  /** The client's identity and cryptography, and a `fetch` that adds its credentials. */
+  readonly services: FeatureHost
+  /** The client's connection to the edge, for the requests that bypass `fetch`. */
+  readonly edgeConnection: Edge
+  /** The key with which a sender may write to this user's mailbox. */
+  readonly accessKey: Buffer
+  /** The hashes of the messages that were written to that mailbox. */
   readonly messageHashes: Set<string>
 }
 
@@ -54,15 +60,15 @@ interface MessagePage {
 
 export class DrillData {
   readonly #edgeUrl: URL
-  readonly #mailboxes: Mailbox[] = []
+  readonly #users: DrillUser[] = []
   readonly #recordKeys: string[] = []
   readonly #clients: Waypost[] = []
 
-  constructor(edge: URL) {
-    this.#edgeUrl = edge
+  constructor(edgeUrl: URL) {
+    this.#edgeUrl = edgeUrl
   }
 
-  /** Connects one client for each mailbox, and gives the mailbox an access key. */
+  /** Connects the users, and gives each one's mailbox an access key. */
   async open(network: string): Promise<void> {
     const { access } = await withRetries<{ access: string }>(this.#edgeUrl, () =>
       fetch(new URL('v1/bootstrap', this.#edgeUrl)),
@@ -75,24 +81,24 @@ export class DrillData {
       )
     }
 
-    while (this.#mailboxes.length < MAILBOX_COUNT) {
+    while (this.#users.length < USER_COUNT) {
       const client = await connect(this.#edgeUrl.href, options)
       this.#clients.push(client)
 
-      const host = getFeatureHost(client, 'drill')
-      const key = randomBytes(32)
-      const body = JSON.stringify({ keys: [key.toString('base64url')], strangers: false })
+      const services = getFeatureHost(client, 'drill')
+      const accessKey = randomBytes(32)
+      const body = JSON.stringify({ keys: [accessKey.toString('base64url')], strangers: false })
       const headers = { 'Content-Type': 'application/json' }
-      await this.#request(host, `v1/mailboxes/${host.self.id}/access`, {
+      await this.#request(services, `v1/mailboxes/${services.self.id}/access`, {
         method: 'PUT',
         headers,
         body,
       })
 
-      this.#mailboxes.push({
-        host,
-        edge: getClient(client).parts.edges.current,
-        key,
+      this.#users.push({
+        services,
+        edgeConnection: getClient(client).parts.edges.current,
+        accessKey,
         messageHashes: new Set(),
       })
     }
@@ -107,8 +113,8 @@ export class DrillData {
 
         // Concurrent writes go to the same mailbox, so that they can share a transaction.
         const batchNumber = Math.floor(index / PUTS_PARALLEL)
-        const mailbox = this.#mailboxes[batchNumber % MAILBOX_COUNT] as Mailbox
-        return index % 2 === 0 ? this.#putMessage(mailbox) : this.#putRecord(mailbox)
+        const user = this.#users[batchNumber % USER_COUNT] as DrillUser
+        return index % 2 === 0 ? this.#putMessage(user) : this.#putRecord(user)
       },
       PUTS_PARALLEL,
     )
@@ -118,9 +124,9 @@ export class DrillData {
   async countMissing(): Promise<number> {
     let missing = 0
 
-    await inParallel(this.#mailboxes.slice(0, SAMPLED_MAILBOXES), async (mailbox) => {
+    await inParallel(this.#users.slice(0, SAMPLED_MAILBOXES), async (user) => {
       // `missing += await …` would read the sum too early, and lose concurrent additions.
-      const missingHere = await this.#countMissingMessages(mailbox)
+      const missingHere = await this.#countMissingMessages(user)
       missing += missingHere
     })
 
@@ -137,14 +143,14 @@ export class DrillData {
     await Promise.all(this.#clients.map((client) => client.close()))
   }
 
-  async #countMissingMessages({ host, messageHashes }: Mailbox): Promise<number> {
+  async #countMissingMessages({ services, messageHashes }: DrillUser): Promise<number> {
     const unread = new Set(messageHashes)
-    const path = `v1/mailboxes/${host.self.id}/messages`
+    const path = `v1/mailboxes/${services.self.id}/messages`
 
     let page: MessagePage | undefined
     do {
       const query: string = page === undefined ? '' : `?cursor=${page.cursor}`
-      page = await this.#request<MessagePage>(host, path + query, {})
+      page = await this.#request<MessagePage>(services, path + query, {})
 
       for (const { envelope } of page.messages) {
         unread.delete(sha256(Buffer.from(envelope, 'base64url')).toString('hex'))
@@ -154,39 +160,34 @@ export class DrillData {
     return unread.size
   }
 
-  #hasRecord(key: string): Promise<boolean> {
-    const { host } = this.#mailboxes[0] as Mailbox
+  /** Anyone can read a record, so it does not matter which user has written it. */
+  async #hasRecord(key: string): Promise<boolean> {
+    const { services } = this.#users[0] as DrillUser
+    const record = await downloadWithRetries(this.#edgeUrl, () =>
+      services.edge.fetch(`v1/dht/records/${key}`),
+    )
 
-    // A record is binary, but `withRetries` expects JSON, so we hand it the comparison's result.
-    return withRetries<boolean>(this.#edgeUrl, async () => {
-      const response = await host.edge.fetch(`v1/dht/records/${key}`)
-      if (!response.ok && response.status !== 404) {
-        return response
-      }
-
-      const record = new Uint8Array(await response.arrayBuffer())
-      return Response.json(peerIdText(sha256(record)) === key)
-    })
+    return record !== undefined && recordKeyOf(record) === key
   }
 
-  async #putMessage(mailbox: Mailbox): Promise<void> {
-    const { host, key, messageHashes } = mailbox
+  async #putMessage(user: DrillUser): Promise<void> {
+    const { services, accessKey, messageHashes } = mailbox
     const envelope = randomBytes(MESSAGE_BYTES)
     const digest = sha256(envelope)
 
     const day = utcDayNumber(Date.now())
-    const mac = await accessMac(host.suite.hash, key, host.self.bytes, day, digest)
+    const mac = await accessMac(services.suite.hash, accessKey, services.self.bytes, day, digest)
     const proof = { kind: 'access', day, mac } as const
 
     const body = encodePutBatch([{ priority: 'normal', ttlS: TTL_S, proof, envelope }])
-    await this.#put(mailbox, 'POST', `v1/mailboxes/${host.self.id}/messages`, body)
+    await this.#put(user, 'POST', `v1/mailboxes/${services.self.id}/messages`, body)
     messageHashes.add(digest.toString('hex'))
   }
 
-  async #putRecord(mailbox: Mailbox): Promise<void> {
+  async #putRecord(user: DrillUser): Promise<void> {
     const body = randomBytes(RECORD_BYTES)
-    const key = peerIdText(sha256(body))
-    await this.#put(mailbox, 'PUT', `v1/dht/records/${key}?ttl=${TTL_S}`, body)
+    const key = recordKeyOf(body)
+    await this.#put(user, 'PUT', `v1/dht/records/${key}?ttl=${TTL_S}`, body)
     this.#recordKeys.push(key)
   }
 
@@ -195,7 +196,7 @@ export class DrillData {
    * bottleneck.
    */
   async #put(
-    { host, edge }: Mailbox,
+    { services, edgeConnection }: DrillUser,
     method: string,
     path: string,
     body: Uint8Array<ArrayBuffer>,
@@ -206,6 +207,7 @@ export class DrillData {
     const headers = { Authorization: `Bearer ${pass}${token ?? ''}` }
 
     const send = edge.url.protocol === 'https:' ? httpsRequest : httpRequest
+
     // Any failure is left to the second attempt, which retries and reports its cause.
     const isStored = await new Promise((resolve) => {
       const request = send(edge.urlOf(path), { method, headers, timeout: PUT_TIMEOUT_MS })
@@ -216,11 +218,22 @@ export class DrillData {
     })
 
     if (!isStored) {
-      await this.#request(host, path, { method, body })
+      await this.#request(services, path, { method, body })
     }
   }
 
-  #request<Answer>(host: FeatureHost, path: string, init: RequestInit): Promise<Answer> {
-    return withRetries(this.#edgeUrl, () => host.edge.fetch(path, { ...init, withPass: true }))
+  #request<Answer>(services: FeatureHost, path: string, init: RequestInit): Promise<Answer> {
+    return withRetries(this.#edgeUrl, () => services.edge.fetch(path, { ...init, withPass: true }))
   }
+}
+
+/**
+ * Returns the header that the client's own `fetch` would send. It holds the *pass*, with which the
+ * edge has admitted this client, followed by the encoded access token if there is one.
+ */
+async function getAuthorization(edgeConnection: Edge): Promise<string> {
+  const pass = await edgeConnection.pass()
+  const token = await edgeConnection.client.tokens?.cached()
+
+  return `Bearer ${pass}${token ?? ''}`
 }

@@ -1,5 +1,8 @@
 // `npx waypost restore`: writes a backup into an edge, or rolls all objects back to a point in
 // time.
+//
+// An *object* is a Durable Object, and a *store* is one kind of object, such as the mailboxes. A
+// backup holds each object's storage as a run of *pages*, each of which fits into one request.
 
 import { type Outcome, storeName } from '../../../protocol/admin/recovery/pages.ts'
 import { plural } from '../../../protocol/core/base/format.ts'
@@ -32,17 +35,23 @@ export async function restore(
   options: RestoreOptions,
 ): Promise<void> {
   const api = new AdminApi(edge, USAGE)
-  if (options.at !== undefined && file === undefined) {
-    return rollBack(api, options.at, options)
-  }
-
-  if (options.at !== undefined || file === undefined) {
+  const { at } = options
+  const isBothOrNeither = (at === undefined) === (file === undefined)
+  if (isBothOrNeither) {
     throw new CommandError(
       'restore needs either a file or --at.',
       `For example: npx waypost ${USAGE}`,
     )
   }
 
+  if (file !== undefined) {
+    await restoreAndReport(api, file, options)
+  } else if (at !== undefined) {
+    await rollBack(api, at, options)
+  }
+}
+
+async function restoreAndReport(api: AdminApi, file: string, options: RestoreOptions) {
   const startMs = performance.now()
   const { restored, skipped, skippedStores } = await restoreFile(api, file, options)
   say(`Restored ${plural(restored, 'object')} in ${secondsSince(startMs)}.`)
@@ -61,9 +70,12 @@ export async function restoreFile(
   { network, replace, only }: RestoreOptions,
 ) {
   const counts = { restored: 0, skipped: 0, skippedStores: new Set<string>() }
+
+  // With this id, an object tells the pages of this run from those of an earlier one.
   const restoreId = crypto.randomUUID()
 
   const uploadPage = async ({ content, ...page }: FilePage) => {
+    // The query names the object, the page's number, and whether it is the object's last page.
     const query = { ...page, restore: restoreId, replace }
     const { outcome } = await api
       .request<{ outcome: Outcome }>('PUT', STORAGE_ROUTE, query, JSON.stringify(content))
@@ -72,7 +84,7 @@ export async function restoreFile(
         throw new CommandError(`${page.binding} ${page.name}: ${error.message}`, hint)
       })
 
-    // An object only stages its pages until the last one arrives, which decides the outcome.
+    // An object only collects (stages) its pages until the last one, which decides the outcome.
     if (page.last && outcome !== 'staged') {
       counts[outcome]++
     }
@@ -89,9 +101,9 @@ export async function restoreFile(
     return isInNetwork && (only === undefined || storeName(page) === only)
   }
 
-  // The pages of an object must arrive in order, so only its last one is left to run in parallel
-  // with other requests. Most objects have just that one.
-  async function* uploadAllButLastPages() {
+  // The pages of an object must arrive in order, so we wait for each one but its last. Only those
+  // last uploads overlap, which is enough because most objects have a single page.
+  async function* uploadLeadingPagesAndYieldLast() {
     for await (const page of readBackup(file)) {
       if (!isSelected(page)) {
         continue
@@ -105,8 +117,7 @@ export async function restoreFile(
     }
   }
 
-  const lastPages = uploadAllButLastPages()
-  await inParallel(lastPages, uploadPage)
+  await inParallel(uploadLeadingPagesAndYieldLast(), uploadPage)
   return counts
 }
 

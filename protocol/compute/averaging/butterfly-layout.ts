@@ -1,5 +1,5 @@
-// Works out one member's place in a butterfly all-reduce (butterfly.ts). The members are arranged in
-// rows. Each row cuts the vector into segments, and the member that averages one is its *owner*.
+// Works out one member's place in a butterfly all-reduce (butterfly.ts). The members are arranged
+// in rows. Each row cuts the vector into segments, and the member that averages one is its *owner*.
 
 import type { Frame } from '../frames.ts'
 import { arrangeGrid } from './grid.ts'
@@ -36,7 +36,9 @@ export function layOutButterfly(
 
   // An owner with a faster uplink gets a larger segment. Several rows must all cut the vector
   // identically, though, so we then treat every rate as unmeasured, which gives equal segments.
-  const ratesKbps = hasSeveralRows ? owners.map(() => 0) : members.map(({ uplinkKbps }) => uplinkKbps)
+  const ratesKbps = hasSeveralRows
+    ? owners.map(() => 0)
+    : members.map(({ uplinkKbps }) => uplinkKbps)
   const bounds = segmentBounds(ratesKbps, vectorLength)
 
   return { row, ownIndex, owners, isOwner, bounds, hasSeveralRows, column }

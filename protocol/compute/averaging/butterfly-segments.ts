@@ -2,8 +2,8 @@
 // segments. The member sends each segment of its contribution, a *part*, to the peer that averages
 // that segment. It averages one segment itself, and finally joins all the results.
 //
-// Compression loses some of each part, and a part can arrive too late. What has not reached the mean
-// is the *residual*, which the member contributes in the next round.
+// Compression loses some of each part, and a part can arrive too late. What has not reached the
+// mean is the *residual*, which the member contributes in the next round.
 
 import { decodeValues, encodeLeavingResidual } from './compression.ts'
 import type { Compression, Vector } from './types.ts'
@@ -15,7 +15,9 @@ import { addInPlace, clipInPlace, robustMeanInPlace, weightedMean } from './vect
  */
 const PART_TOP_FRACTION = 1 / 64
 const MEAN_TOP_FRACTION = 1 / 16
-/** With `int8`, a result is scaled down to at most this many times the size of the median result. */
+/**
+ * With `int8`, a result is scaled down to at most this many times the size of the median result.
+ */
 const RESULT_CLIP_FACTOR = 2
 
 export interface WeightedSegment {
@@ -39,7 +41,11 @@ export class Segments {
 
   /** Takes a part out of the residual, and returns its encoding. */
   takePart(index: number): Uint8Array {
-    const data = encodeLeavingResidual(this.#residualOf(index), this.#compression, PART_TOP_FRACTION)
+    const data = encodeLeavingResidual(
+      this.#residualOf(index),
+      this.#compression,
+      PART_TOP_FRACTION,
+    )
     this.#sentParts.set(index, data)
     return data
   }
@@ -66,8 +72,9 @@ export class Segments {
     const segment = this.#average(versions, this.#lengthOf(index))
     const data = encodeLeavingResidual(segment, this.#compression, MEAN_TOP_FRACTION)
 
-    // `top` drops most values of the mean, which are now left in `segment`. We contribute them in the
-    // next round on behalf of all contributors, as that round will divide them by their number again.
+    // `top` drops most values of the mean, which are now left in `segment`. We contribute them in
+    // the next round on behalf of all contributors, as that round will divide them by their number
+    // again.
     if (this.#compression === 'top') {
       addInPlace(this.#residualOf(index), segment, contributorCount)
     }
@@ -95,7 +102,9 @@ export class Segments {
     return mean
   }
 
-  /** `int8` is the mode that resists malicious peers. It trims outliers, and ignores the weights. */
+  /**
+   * `int8` is the mode that resists malicious peers. It trims outliers, and ignores the weights.
+   */
   #average(versions: readonly WeightedSegment[], length: number): Vector {
     const vectors = versions.map(({ values }) => values)
     const weights = versions.map(({ weight }) => weight)

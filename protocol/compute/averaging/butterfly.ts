@@ -2,8 +2,8 @@
 // a vector. The members are arranged in rows, and each *owns* one segment of the vector.
 //
 // 1. Every member sends each owner in its row that owner's segment of its own vector, its *part*.
-// 2. Each owner averages the parts. If there are several rows, it exchanges that mean with the other
-//    owners in its column, and averages again.
+// 2. Each owner averages the parts. If there are several rows, it exchanges that mean with the
+//    other owners in its column, and averages again.
 // 3. Each owner sends the result to its row, and every member joins the segments.
 //
 // This file decides who sends what and when. butterfly-segments.ts does the arithmetic.
@@ -19,8 +19,9 @@ const RESULTS_STEP = 2
 
 type StepNumber = typeof PARTS_STEP | typeof COLUMN_STEP | typeof RESULTS_STEP
 
-// Each frame's `contributorMask` says whose values it includes. A mean has one bit for each position
-// in its sender's row. A part has one bit, which a new peer clears to have its values left out.
+// Each frame's `contributorMask` says whose values it includes. A mean has one bit for each
+// position in its sender's row. A part has one bit, which a new peer clears to have its values left
+// out.
 const ONLY_SENDER = 1
 const NOBODY = 0
 

@@ -1,5 +1,5 @@
-// Arranges the peers that average a vector in rows. A member exchanges values mostly within its row,
-// which limits its number of links. A small group is a single row.
+// Arranges the peers that average a vector in rows. A member exchanges values mostly within its
+// row, which limits its number of links. A small group is a single row.
 //
 // The peer that forms the group puts the members in order (`orderMembers`), and each member then
 // derives the same grid from that order (`arrangeGrid`).

@@ -21,7 +21,10 @@ const EARLY_FRAME_OVERHEAD_BYTES = 256
 const EARLY_SLACK_BYTES = 4_096
 
 /** What a `ready` frame says about our vector. */
-type VectorDescription = Pick<Frame<'ready'>, 'tag' | 'lastRound' | 'vectorLength' | 'isExact' | 'baseHash'>
+type VectorDescription = Pick<
+  Frame<'ready'>,
+  'tag' | 'lastRound' | 'vectorLength' | 'isExact' | 'baseHash'
+>
 
 interface EarlyValues {
   readonly from: string
@@ -85,8 +88,8 @@ export class GroupRequest {
       return
     }
 
-    // All requests share `skippedCoordinators`, which forgives a peer when it recovers. This request
-    // never goes back to it, or it could keep us waiting for ever.
+    // All requests share `skippedCoordinators`, which forgives a peer when it recovers. This
+    // request never goes back to it, or it could keep us waiting for ever.
     skippedCoordinators.skip(coordinator, nowMs < this.#giveUpAtMs ? 'silent' : 'slow', nowMs)
     this.#failedCoordinators.add(coordinator)
   }
@@ -131,7 +134,11 @@ export class GroupRequest {
   cancel(): void {
     const to = this.#coordinator
     if (to !== undefined) {
-      this.#context.emit({ kind: 'send', to, frame: { kind: 'cancelReady', tag: this.#vector.tag } })
+      this.#context.emit({
+        kind: 'send',
+        to,
+        frame: { kind: 'cancelReady', tag: this.#vector.tag },
+      })
     }
   }
 

@@ -1,9 +1,9 @@
-// Chooses the schedule by which a group of peers averages a vector, and estimates how long that will
-// take. Both schedules cut the vector into one segment per member.
+// Chooses the schedule by which a group of peers averages a vector, and estimates how long that
+// will take. Both schedules cut the vector into one segment per member.
 //
-// In a *butterfly*, each member receives one segment from all others, and sends its mean back, which
-// takes two steps. In a *ring*, the segments travel twice from neighbour to neighbour. That takes
-// more steps, but needs fewer links, and so can avoid those that go through the slow relay.
+// In a *butterfly*, each member receives one segment from all others, and sends its mean back,
+// which takes two steps. In a *ring*, the segments travel twice from neighbour to neighbour. That
+// takes more steps, but needs fewer links, and so can avoid those that go through the slow relay.
 //
 // Each member reports its own measurements, and may lie. We use medians and bounds, so that one
 // false report cannot slow the group down much.

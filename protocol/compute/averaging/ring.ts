@@ -4,7 +4,14 @@
 
 import { decodeValues, viewAsBytes } from './compression.ts'
 import { stallDeadlineMs } from './timeouts.ts'
-import type { Context, Exchange, ExchangeSetup, ExchangeStatus, StepValues, Vector } from './types.ts'
+import type {
+  Context,
+  Exchange,
+  ExchangeSetup,
+  ExchangeStatus,
+  StepValues,
+  Vector,
+} from './types.ts'
 import { addInPlace, scaleInPlace } from './vectors.ts'
 
 export class Ring implements Exchange {
@@ -31,7 +38,10 @@ export class Ring implements Exchange {
 
   get wakeAtMs(): number {
     return stallDeadlineMs({
-beganAtMs: this.#beganAtMs, estimatedMs: this.#setup.group.estimatedMs, progressAtMs: this.#context.progressAtMs() })
+      beganAtMs: this.#beganAtMs,
+      estimatedMs: this.#setup.group.estimatedMs,
+      progressAtMs: this.#context.progressAtMs(),
+    })
   }
 
   receive(from: string, { step, data }: StepValues): boolean {

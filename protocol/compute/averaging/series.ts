@@ -58,8 +58,8 @@ export class Series {
   // ---- inputs -----------------------------------------------------------------------------------
 
   begin(values: Vector): void {
-    // Compressed rounds scale down any segment of the vector that changes unusually fast. We mix the
-    // values first, so that the segments of an honest vector all change at a similar rate.
+    // Compressed rounds scale down any segment of the vector that changes unusually fast. We mix
+    // the values first, so that the segments of an honest vector all change at a similar rate.
     const vector = this.#compression === 'none' ? values : interleave(values)
     this.#call = {
       vector,

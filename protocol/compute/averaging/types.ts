@@ -1,7 +1,8 @@
 // The inputs and effects of the averaging machine, and the types that its components share.
 //
-// In each round, a peer asks one peer, the *coordinator*, for a group. It then exchanges values with
-// that group, and ends up with their average. A *tag* identifies the vector across rounds and peers.
+// In each round, a peer asks one peer, the *coordinator*, for a group. It then exchanges values
+// with that group, and ends up with their average. A *tag* identifies the vector across rounds and
+// peers.
 
 import type { Random } from '../../core/base/machine-interface.ts'
 import type { Frame } from '../frames.ts'
@@ -117,7 +118,9 @@ export interface ExchangeSetup {
 
 export type ExchangeStatus =
   | { readonly kind: 'running' }
-  /** Without compression the mean must be exact, so the exchange fails if any values are missing. */
+  /**
+   * Without compression the mean must be exact, so the exchange fails if any values are missing.
+   */
   | { readonly kind: 'failed' }
   /** With compression, `residual` is the part of our contribution that did not reach the mean. */
   | { readonly kind: 'done'; readonly mean: Vector; readonly residual?: Vector }

@@ -1,5 +1,6 @@
-// Estimates how fast the members of a group can upload, and divides a vector among them accordingly.
-// Each member reports its own rate, which is 0 until it has been measured, and which may be a lie.
+// Estimates how fast the members of a group can upload, and divides a vector among them
+// accordingly. Each member reports its own rate, which is 0 until it has been measured, and which
+// may be a lie.
 
 import { median } from './vectors.ts'
 

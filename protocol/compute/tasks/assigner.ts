@@ -1,6 +1,6 @@
 // Decides which peer runs which task of a call of `compute.map`. A task needs equal results from
-// `copies` peers, or a single result from our own worker. A task is *open* from its first assignment
-// until it has those.
+// `copies` peers, or a single result from our own worker. A task is *open* from its first
+// assignment until it has those.
 //
 // A peer never has more than two tasks per worker at a time, and never gets the same task twice.
 

@@ -1,5 +1,5 @@
-// The peers that can run the tasks of one call of `compute.map`. They include ourselves if we have a
-// worker, which is a Web Worker or a thread.
+// The peers that can run the tasks of one call of `compute.map`. They include ourselves if we have
+// a worker, which is a Web Worker or a thread.
 
 import type { Task } from './task.ts'
 

@@ -1,6 +1,6 @@
 // The state machine of a *job*, which is one call of `map`. Each input of that call is a *task*.
-// The machine has the tasks assigned to the room's peers, including this one (assigner.ts), compares
-// their results, and decides when the job has succeeded or failed.
+// The machine has the tasks assigned to the room's peers, including this one (assigner.ts),
+// compares their results, and decides when the job has succeeded or failed.
 //
 // Invariants
 // 1. A result is accepted only if our own worker computed it, or if `copies` peers returned the

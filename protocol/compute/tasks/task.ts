@@ -1,5 +1,5 @@
-// One task of `compute.map`: who is working on it, and what each peer has returned for it. Peers may
-// be faulty or hostile, so several of them run the same task, and their results are compared.
+// One task of `compute.map`: who is working on it, and what each peer has returned for it. Peers
+// may be faulty or hostile, so several of them run the same task, and their results are compared.
 
 import { equalBytes } from '../../core/base/bytes.ts'
 
@@ -81,7 +81,9 @@ export class Task {
   }
 
   #setResults(results: readonly PeerResult[]): void {
-    const groups = results.map(({ data }) => results.filter((other) => equalBytes(data, other.data)))
+    const groups = results.map(({ data }) =>
+      results.filter((other) => equalBytes(data, other.data)),
+    )
 
     this.#results = results
     this.#agreeing = groups.reduce((a, b) => (b.length > a.length ? b : a), [])

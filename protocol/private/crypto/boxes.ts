@@ -1,7 +1,7 @@
 // On a private route, a packet passes through three peers: an entry, a middle and a delivery hop.
 // As in onion routing, it holds two nested *boxes*. The middle hop opens the outer one, and the
-// delivery hop the inner one. Each is encrypted with HPKE, and opens only in the *tick*, an interval
-// of a few seconds, for which it was made.
+// delivery hop the inner one. Each is encrypted with HPKE, and opens only in the *tick*, an
+// interval of a few seconds, for which it was made.
 //
 // Numbers are sizes in bytes. Encryption adds 1,136 bytes to the content of each box.
 //
@@ -31,9 +31,13 @@ const PADDED_ENVELOPE = t.mapped(
 export const PAYLOAD = t.union({
   /** Do nothing. The sender had nothing to say, but must not reveal that. */
   cover: {},
-  /** Pass the envelope to a connected user. The hop knows its users by the ids of their mailboxes. */
+  /**
+   * Pass the envelope to a connected user. The hop knows its users by the ids of their mailboxes.
+   */
   handOver: { mailbox: peerIdCodec, envelope: PADDED_ENVELOPE },
-  /** Store the envelope in this mailbox at the edge. `putBody` is the put header and the envelope. */
+  /**
+   * Store the envelope in this mailbox at the edge. `putBody` is the put header and the envelope.
+   */
   store: { mailbox: peerIdCodec, putBody: t.rest },
 })
 export type Payload = t.Infer<typeof PAYLOAD>

@@ -1,8 +1,8 @@
 // What distinguishes the three hops of a private route. Each receives fixed-size packets (*cells*),
 // and passes on those of one *tick* of time together, as a shuffled batch.
 //
-// A cell holds an encrypted *box* for the middle hop, which holds one for the delivery hop. That one
-// holds the envelope with the message, and names the recipient's mailbox.
+// A cell holds an encrypted *box* for the middle hop, which holds one for the delivery hop. That
+// one holds the envelope with the message, and names the recipient's mailbox.
 
 import { toBase64url } from '../../core/base/encoding.ts'
 import type { PeerId } from '../../core/identity/peer-id.ts'
@@ -128,7 +128,9 @@ function forward({ sentTick, contents }: Batch, nextHops: readonly PeerId[]): Ho
   )
 }
 
-/** Queues or stores the envelopes, and sends each user exactly one cell: an envelope or else cover. */
+/**
+ * Queues or stores the envelopes, and sends each user exactly one cell: an envelope or else cover.
+ */
 function deliver({ sentTick, contents }: Batch, users: HopUsers): HopEffect[] {
   const queues = new Map(users.all.map(({ mailbox, queue }) => [mailbox, queue]))
 

@@ -1,5 +1,5 @@
-// The users of private routes that have chosen this peer as their entry hop or delivery hop. Each of
-// them sends a `hello` in every *tick*, an interval of a few seconds.
+// The users of private routes that have chosen this peer as their entry hop or delivery hop. Each
+// of them sends a `hello` in every *tick*, an interval of a few seconds.
 
 import type { PeerId } from '../../core/identity/peer-id.ts'
 import { SILENT_TICKS, USER_IDLE_TICKS } from '../limits.ts'

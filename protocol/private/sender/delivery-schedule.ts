@@ -1,9 +1,9 @@
 // A user of private routes sends one packet in each *tick* of a few seconds. This schedule decides
 // which *delivery hop*, the last peer of a route, each packet may go to.
 //
-// The schedule is a series of cycles. A cycle has the same number of *slots* for every hop, in random
-// order, and each packet uses one slot. So a user sends equally many packets to all hops, whether or
-// not it has messages.
+// The schedule is a series of cycles. A cycle has the same number of *slots* for every hop, in
+// random order, and each packet uses one slot. So a user sends equally many packets to all hops,
+// whether or not it has messages.
 
 import type { Random } from '../../core/base/machine-interface.ts'
 import { shuffled } from '../../core/base/random.ts'

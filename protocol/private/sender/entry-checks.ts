@@ -30,13 +30,17 @@ export function findReachableMiddles(status: EntryStatus, hops: readonly Hop[]):
     .filter((id) => status.reachableMiddles.includes(id))
 }
 
-/** Hops drop our packets unless they can mix them with those of other users and other entry hops. */
+/**
+ * Hops drop our packets unless they can mix them with those of other users and other entry hops.
+ */
 function hasEnoughTraffic(status: EntryStatus, hops: readonly Hop[]): boolean {
   const busyEntryHops = hopsIn(hops, 'entry').filter(({ users }) => users >= TICK_USERS_MIN)
   return status.activeUserCount >= TICK_USERS_MIN && busyEntryHops.length >= TICK_ENTRIES_MIN
 }
 
-/** We require half of all middle hops, so that a hostile entry hop cannot offer only accomplices. */
+/**
+ * We require half of all middle hops, so that a hostile entry hop cannot offer only accomplices.
+ */
 function offersEnoughMiddles(status: EntryStatus, hops: readonly Hop[]): boolean {
   const middlesNeeded = Math.max(MIDDLES_MIN, hopsIn(hops, 'middle').length / 2)
   return findReachableMiddles(status, hops).length >= middlesNeeded

@@ -1,9 +1,10 @@
 // The state machine of a user of private routes. The user sends exactly one fixed-size packet (a
-// *cell*) per *tick* of time, so its traffic pattern does not depend on its messages. A cell carries
-// a message, cover traffic, or a *loop* that returns to the user and so tests the route.
+// *cell*) per *tick* of time, so its traffic pattern does not depend on its messages. A cell
+// carries a message, cover traffic, or a *loop* that returns to the user and so tests the route.
 //
-// A cell passes through three peers from the edge's directory. The user keeps the same entry hop and
-// delivery hop at the ends of its route (route-ends.ts), and picks a new middle hop for each cell.
+// A cell passes through three peers from the edge's directory. The user keeps the same entry hop
+// and delivery hop at the ends of its route (route-ends.ts), and picks a new middle hop for each
+// cell.
 
 import type { Machine } from '../../core/base/machine-interface.ts'
 import { pickOne } from '../../core/base/random.ts'
@@ -20,8 +21,8 @@ import { ENDS, RouteEnds } from './route-ends.ts'
 import type { CellOrder, Outgoing, SenderEffect, SenderInput, SenderPorts } from './types.ts'
 
 /**
- * The users of a useless entry hop leave it at random moments, so that they do not all move at once.
- * This is their average stay, in which the directory is updated twice.
+ * The users of a useless entry hop leave it at random moments, so that they do not all move at
+ * once. This is their average stay, in which the directory is updated twice.
  */
 const USELESS_ENTRY_MEAN_TICKS = 2 * POLL_TICKS
 
@@ -217,7 +218,7 @@ export class SenderMachine<Item extends Outgoing>
       ? this.#outbox.beginAttempt({ tick, listedHops, scheduledHops, pickMiddleHopExcept })
       : undefined
     const deliveryHop = attempt?.deliveryHop ?? (scheduledHops[0] as PeerId)
-    const middleHop = attempt?.middleHop ?? pickOne(middleHops, random) as PeerId
+    const middleHop = attempt?.middleHop ?? (pickOne(middleHops, random) as PeerId)
     this.#schedule.consumeSlot(deliveryHop)
 
     // A cell without a message becomes a loop if it happens to go to our own delivery hop.
@@ -234,8 +235,8 @@ export class SenderMachine<Item extends Outgoing>
   }
 
   /**
-   * Returns the middle hops that our entry hop reaches. Those that lose cells are left out only while
-   * enough others remain, so that an entry hop cannot dictate the route by dropping cells.
+   * Returns the middle hops that our entry hop reaches. Those that lose cells are left out only
+   * while enough others remain, so that an entry hop cannot dictate the route by dropping cells.
    */
   #findGoodMiddleHops(hops: readonly Hop[]): PeerId[] {
     const reachable = this.#entryStatus ? findReachableMiddles(this.#entryStatus, hops) : []

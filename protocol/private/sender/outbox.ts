@@ -1,6 +1,7 @@
 // Holds the items that a user of private routes has to send, until they are confirmed. The user can
-// send one item per *tick* of a few seconds, and this file decides which. Each attempt passes through
-// a middle hop to a *delivery hop*, which hands the item to the recipient or puts it into its mailbox.
+// send one item per *tick* of a few seconds, and this file decides which. Each attempt passes
+// through a middle hop to a *delivery hop*, which hands the item to the recipient or puts it into
+// its mailbox.
 //
 // An item first goes to the recipient's own delivery hop, and again after each `RETRY_TICKS`. If a
 // message is still unconfirmed after two such intervals, it goes to the mailbox from then on.
@@ -127,8 +128,8 @@ function planAttempt<Item extends Outgoing>(
 }
 
 /**
- * Replies and receipts never go to a mailbox, because an observer who saw a prompt answer could link
- * the sender's mailbox to the recipient's.
+ * Replies and receipts never go to a mailbox, because an observer who saw a prompt answer could
+ * link the sender's mailbox to the recipient's.
  */
 function chooseDestination(pending: Pending<Outgoing>, tick: number): Destination {
   const { item, unreachableFromTick = Infinity } = pending

@@ -36,7 +36,9 @@ interface ChosenHop {
   readonly hop: Hop
   readonly isProvisional: boolean
   hasAnswered: boolean
-  /** Ticks since its last frame, or since we chose it. Those in which we were offline do not count. */
+  /**
+   * Ticks since its last frame, or since we chose it. Those in which we were offline do not count.
+   */
   silentTicks: number
 }
 

@@ -1,6 +1,7 @@
 // The inputs and effects of the machine that sends a user's traffic over private routes. In each
-// *tick* of a few seconds, it sends one *cell*, a packet of fixed size. The cell passes through three
-// other peers, which it picks from the edge's directory: an entry, a middle and a delivery *hop*.
+// *tick* of a few seconds, it sends one *cell*, a packet of fixed size. The cell passes through
+// three other peers, which it picks from the edge's directory: an entry, a middle and a delivery
+// *hop*.
 
 import type { PeerId } from '../../core/identity/peer-id.ts'
 import type { Hop } from '../directory.ts'
@@ -14,8 +15,8 @@ export interface SenderPorts extends ChoicePorts {
   /** Returns a hash of those hops and their keys. */
   directoryDigestAt(tick: number): Uint8Array
   /**
-   * We reach each hop through a connection of its own to the edge. Returns false while that is down,
-   * in which case we do not blame the hop for being silent.
+   * We reach each hop through a connection of its own to the edge. Returns false while that is
+   * down, in which case we do not blame the hop for being silent.
    */
   isOurConnectionUp(hop: PeerId): boolean
 }
@@ -23,8 +24,8 @@ export interface SenderPorts extends ChoicePorts {
 /** An item that waits to be sent. The host's own type for it, `Item`, adds the content. */
 export interface Outgoing {
   /**
-   * A reply answers a request. A receipt confirms that a message or a reply has arrived, and is sent
-   * only once, because nothing confirms it in turn.
+   * A reply answers a request. A receipt confirms that a message or a reply has arrived, and is
+   * sent only once, because nothing confirms it in turn.
    */
   readonly kind: 'message' | 'reply' | 'receipt'
   readonly deadlineMs: number

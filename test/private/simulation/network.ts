@@ -270,7 +270,13 @@ export class SimNetwork {
     message?: Message,
     deadlineMs = (this.tick + 24) * TICK_MS,
   ): Item {
-    const item = { kind, to, message, deadlineMs, getRecipientHop: () => from.known.get(to) as PeerId }
+    const item = {
+      kind,
+      to,
+      message,
+      deadlineMs,
+      getRecipientHop: () => from.known.get(to) as PeerId,
+    }
     this.#dispatch(from, { kind: 'add', item })
     return item
   }

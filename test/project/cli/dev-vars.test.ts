@@ -15,7 +15,7 @@ import { join } from 'node:path'
 import { afterEach, beforeEach, expect, it } from 'vitest'
 import { CommandError } from '../../../cli/command-error.ts'
 import { DEV_VARS, ensureDevVars } from '../../../cli/dev-vars.ts'
-import { refuseAccidentalOpening } from '../../../cli/open-edge.ts'
+import { refuseIfAuthIsOnlyLocal } from '../../../cli/open-edge.ts'
 import { secretBytes } from '../../../protocol/core/admission/keys.ts'
 import { findSettingProblems } from '../../../protocol/core/edge/settings/setting-types.ts'
 import { SETTINGS } from '../../../scripts/wrangler-vars.ts'
@@ -88,7 +88,7 @@ it.each(['TOKEN_SECRET', 'TOKEN_JWKS_URL'])(
   'refuses an open edge in production if %s closes it in development',
   (name) => {
     const checking = (production: Record<string, string>) => () =>
-      refuseAccidentalOpening(folder, production, () => '')
+      refuseIfAuthIsOnlyLocal(folder, production, () => '')
     expect(checking({})).not.toThrow()
 
     writeFileSync(path(), `${name}=local\n`)
@@ -103,10 +103,10 @@ it('reports an unreadable file only if the edge would be open in production', ()
   // File modes do not stop root, but nobody can read a folder as a file.
   mkdirSync(path())
 
-  const closed = () => refuseAccidentalOpening(folder, { TOKEN_SECRET: 'deployed' }, () => '')
+  const closed = () => refuseIfAuthIsOnlyLocal(folder, { TOKEN_SECRET: 'deployed' }, () => '')
   expect(closed).not.toThrow()
 
-  const open = () => refuseAccidentalOpening(folder, {}, () => '')
+  const open = () => refuseIfAuthIsOnlyLocal(folder, {}, () => '')
   expect(open).toThrow(CommandError)
   expect(open).toThrow(`Could not read ${path()}`)
 })

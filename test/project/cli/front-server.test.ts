@@ -4,7 +4,8 @@ import { execFileSync } from 'node:child_process'
 import { once } from 'node:events'
 import { type AddressInfo, connect, createServer, type Socket } from 'node:net'
 import { beforeEach, expect, it, onTestFinished, vi } from 'vitest'
-import { FrontServer, type FrontServerLimits } from '../../../cli/front-server.ts'
+import type { FrontServerLimits } from '../../../cli/front-context.ts'
+import { FrontServer } from '../../../cli/front-server.ts'
 
 const UPGRADE = ['Connection: Upgrade', 'Upgrade: websocket']
 const OK = 'HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok'

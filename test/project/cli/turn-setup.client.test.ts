@@ -16,7 +16,7 @@ async function closedEdge(api: CloudflareApi): Promise<TurnSetup> {
     accountId: 'a'.repeat(32),
     vars: {},
     secrets: ['TOKEN_SECRET'],
-    allowsOpenEdge: false,
+    allowsTurnOnOpenEdge: false,
     env,
   }
 }
