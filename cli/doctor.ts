@@ -232,7 +232,8 @@ function explainLostMessage({ code, message, hint }: WaypostError, { token }: Pl
   }
 
   // These two codes do not say who is at fault. But if the edge has answered with an error of its
-  // own, the message quotes that.
+  // own, the message quotes that, such as "keeps failing" from
+  // workers/core/metrics/object-calls.ts.
   const isEdgeAtFault = /internal|keeps failing/.test(message)
   const advice = isEdgeAtFault
     ? 'The fault is in the edge. Check its log.'

@@ -3,7 +3,7 @@
 // A message consists of one or more frames (RFC 6455, section 5.2). Each frame has:
 //
 //   1 byte           whether it is the final one of its message, and its opcode
-//   1 byte           whether it has a mask, and its payload's length, or that a longer field follows
+//   1 byte           whether it has a mask, and the payload's length or a marker for a longer one
 //   0, 2 or 8 bytes  that longer length, big-endian
 //   0 or 4 bytes     the mask
 //                    the payload

@@ -2,7 +2,7 @@
 
 import type { Random } from '../../protocol/core/base/machine-interface.ts'
 import type { FeatureHost } from '../core/index.ts'
-import type { AddressBook } from './address-addressBook.ts'
+import type { AddressBook } from './address-book.ts'
 import type { Directory } from './directory.ts'
 import type { EdgeClock } from './edge-clock.ts'
 import type { HopLinks } from './hop-links.ts'

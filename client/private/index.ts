@@ -22,7 +22,7 @@ import {
   type Waypost,
 } from '../core/index.ts'
 import { getEdges, isServer, lockLostError } from '../core/internals.ts'
-import { AddressBook } from './address-addressBook.ts'
+import { AddressBook } from './address-book.ts'
 import type { PrivateRoutes, PrivateRoutesOptions } from './api.ts'
 import { Directory } from './directory.ts'
 import { HopLinks } from './hop-links.ts'

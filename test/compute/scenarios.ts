@@ -114,7 +114,8 @@ export function withLosses(
       loop(node, [])
     }
 
-    const latest = () => Math.max(...sim.all.map(({ outcomes }) => outcomes.at(-1)?.number ?? 0))
+    const latest = () =>
+      Math.max(...sim.all.map(({ outcomes }) => outcomes.at(-1)?.roundNumber ?? 0))
     const runs = (count: number) => {
       const end = latest() + count
       sim.world.runsUntil(`at round ${end}`, () => latest() >= end, 3_600_000)
@@ -139,7 +140,7 @@ export function withLosses(
 
     const number = latest() - 1
     const last = sim.all.flatMap(
-      ({ outcomes }) => outcomes.findLast((outcome) => outcome.number === number) ?? [],
+      ({ outcomes }) => outcomes.findLast((outcome) => outcome.roundNumber === roundNumber) ?? [],
     )
     if (last.length !== size || distinct(last) !== 1) {
       result.faults.push(
@@ -184,5 +185,5 @@ export function roundMs(
     sim.world.after(killedAfterMs, () => sim.kill(sim.all[seed % size]!))
   }
 
-  return Math.max(...sim.round(() => vector).map(({ ms }) => ms))
+  return Math.max(...sim.round(() => vector).map(({ durationMs }) => durationMs))
 }

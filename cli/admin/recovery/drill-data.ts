@@ -171,7 +171,7 @@ export class DrillData {
   }
 
   async #putMessage(user: DrillUser): Promise<void> {
-    const { services, accessKey, messageHashes } = mailbox
+    const { services, accessKey, messageHashes } = user
     const envelope = randomBytes(MESSAGE_BYTES)
     const digest = sha256(envelope)
 
@@ -201,16 +201,12 @@ export class DrillData {
     path: string,
     body: Uint8Array<ArrayBuffer>,
   ): Promise<void> {
-    const pass = await edge.pass()
-    const token = await edge.client.tokens?.latest(undefined)
-    // The credentials are the edge's pass, followed by the encoded access token if there is one.
-    const headers = { Authorization: `Bearer ${pass}${token ?? ''}` }
-
-    const send = edge.url.protocol === 'https:' ? httpsRequest : httpRequest
+    const headers = { Authorization: await getAuthorization(edgeConnection) }
+    const send = edgeConnection.url.protocol === 'https:' ? httpsRequest : httpRequest
 
     // Any failure is left to the second attempt, which retries and reports its cause.
     const isStored = await new Promise((resolve) => {
-      const request = send(edge.urlOf(path), { method, headers, timeout: PUT_TIMEOUT_MS })
+      const request = send(edgeConnection.urlOf(path), { method, headers, timeout: PUT_TIMEOUT_MS })
       request.on('response', (response) => resolve(response.resume().statusCode === 201))
       request.on('timeout', () => request.destroy())
       request.on('error', () => resolve(false))
@@ -233,7 +229,7 @@ export class DrillData {
  */
 async function getAuthorization(edgeConnection: Edge): Promise<string> {
   const pass = await edgeConnection.pass()
-  const token = await edgeConnection.client.tokens?.cached()
+  const token = await edgeConnection.client.tokens?.latest(undefined)
 
   return `Bearer ${pass}${token ?? ''}`
 }

@@ -53,7 +53,7 @@ export class Observer {
     const share = (from: PeerId, to: PeerId) =>
       this.count(tick, from + to) / (this.count(tick, from) || 1)
     const middles = this.#network.living('middle').map(({ id }) => id)
-    const chanceOf = ({ entry, middle }: SentCell) => {
+    const chanceOf = ({ entryHop: entry, middleHop: middle }: SentCell) => {
       if (accomplices === 'none') {
         return middles.reduce(
           (sum, each) => sum + share(entry, each) * share(each, cell.deliveryHop),
