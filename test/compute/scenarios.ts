@@ -138,7 +138,7 @@ export function withLosses(
     sim.world.runs(SKIP_COORDINATOR_MS)
     runs(4)
 
-    const number = latest() - 1
+    const roundNumber = latest() - 1
     const last = sim.all.flatMap(
       ({ outcomes }) => outcomes.findLast((outcome) => outcome.roundNumber === roundNumber) ?? [],
     )

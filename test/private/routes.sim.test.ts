@@ -89,7 +89,7 @@ it.each(['closes', 'crashes'])('delivers all messages when one hop of each layer
   network.run(30)
 
   for (const user of users) {
-    expectReleased(user.machine, [{ '#outbox': ['#items'] }])
+    expectReleased(user.machine, [{ '#outbox': ['#pending'] }])
     user.isOffline = true
   }
 
@@ -116,8 +116,8 @@ it('tries twice to reach an offline peer, and sends the message to its mailbox a
   expect(
     attempts.map(({ tick, way }) => [((tick - (attempts[0]?.tick ?? 0)) * TICK_MS) / 1_000, way]),
   ).toEqual([
-    [0, 'user'],
-    [60, 'user'],
+    [0, 'recipient'],
+    [60, 'recipient'],
     [120, 'mailbox'],
   ])
 

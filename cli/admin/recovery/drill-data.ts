@@ -229,7 +229,7 @@ export class DrillData {
  */
 async function getAuthorization(edgeConnection: Edge): Promise<string> {
   const pass = await edgeConnection.pass()
-  const token = await edgeConnection.client.tokens?.latest(undefined)
+  const token = await edgeConnection.client.tokens?.latest()
 
   return `Bearer ${pass}${token ?? ''}`
 }
