@@ -66,7 +66,7 @@ export async function deriveMemberKeys(
   // encrypts for the key that the identity has published in the user directory instead.
   const loadPublishedKeyPair = async () => {
     const users = await loadCode(() => import('../users/index.ts'))
-    return users.deriveUserSealingKeys(host, otherIdentity)
+    return users.deriveSealingKeyPair(host, otherIdentity)
   }
 
   // A member signs with its identity's own key.

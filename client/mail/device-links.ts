@@ -10,8 +10,9 @@ import { BoundedMap } from '../../protocol/core/base/bounded-map.ts'
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import type { LinkFrame } from '../../protocol/mail/envelope-content.ts'
 import { MAIL_PEERS_MAX } from '../../protocol/mail/limits.ts'
+import type { DeviceList } from '../../protocol/mail/mailbox/devices.ts'
 import type { FeatureHost } from '../core/index.ts'
-import type { DeviceLists } from './device-lists.ts'
+import type { DeviceLists, ListOptions } from './device-lists.ts'
 import { OrderedTasks } from './ordered-tasks.ts'
 import type { FromLeader, MailLink } from './tab-messages.ts'
 import type { UserLookups } from './user-lookups.ts'
@@ -39,11 +40,11 @@ export class DeviceLinks {
   }
 
   add(link: MailLink): void {
-    this.#links.set(`${link.tab} ${link.endpoint}`, link)
+    this.#links.set(`${link.localTabId} ${link.remoteTabId}`, link)
   }
 
   delete(link: MailLink): void {
-    this.#links.delete(`${link.tab} ${link.endpoint}`)
+    this.#links.delete(`${link.localTabId} ${link.remoteTabId}`)
   }
 
   /** Returns the newest link to the device, or to any device of the peer. */
@@ -60,10 +61,10 @@ export class DeviceLinks {
       return false
     }
 
-    // For a message, as opposed to a frame such as an acknowledgement, a cached list of several
-    // devices is not enough, because one of them may just have removed another.
-    const isMessage = frames[0]?.kind === 'content'
-    const checking = this.#isTrusted(link, { mustSeeRemovals: isMessage })
+    // A message must not go to a device that has just been removed. For other frames, such as
+    // acknowledgements, a list from the last minute is good enough.
+    const isMessage = frames.some(({ kind }) => kind === 'content')
+    const checking = this.#isTrusted(link, { needsFreshList: isMessage })
 
     // Checks run concurrently and can finish in any order, so a queue keeps the frames to each peer
     // in the order of the calls.
@@ -78,29 +79,40 @@ export class DeviceLinks {
   }
 
   /**
-   * Checks a peer's claim that it has no persistent identity, and so no device. A removed device
-   * could claim that to avoid the check in `#isTrusted`, so we believe it only if no device of this
-   * identity was ever removed.
+   * Decides whether to believe a peer's claim that it has no persistent identity, and so no device.
+   * A removed device could claim that to avoid the check in `#isTrusted`.
    */
-  async isEphemeral({ peer }: MailLink): Promise<boolean> {
-    const list = this.hasLogins ? await this.#context.deviceLists.getRecent(peer) : undefined
-    return !list?.hasRemovals
+  async mayBelieveEphemeralClaim({ peer }: MailLink): Promise<boolean> {
+    const listWithRemovals = await this.#findRemovals(peer, { needsFreshList: false })
+    return listWithRemovals === undefined
   }
 
-  async #isTrusted(link: MailLink, options: { mustSeeRemovals: boolean }): Promise<boolean> {
+  /** Resolves to the peer's list of devices if we know that one was ever removed from it. */
+  async #findRemovals(peer: PeerId, options: ListOptions): Promise<DeviceList | undefined> {
+    if (!this.hasLogins) {
+      return undefined
+    }
+
+    // We have no list if the edge has never answered. We then assume that there was no removal, so
+    // that links keep working during an outage.
+    const list = await this.#context.deviceLists.getRecent(peer, options)
+    return list?.hasRemovals ? list : undefined
+  }
+
+  async #isTrusted(link: MailLink, options: ListOptions): Promise<boolean> {
     const { peer, device, userId } = link
-    const { deviceLists, userLookups } = this.#context
+    const { userLookups } = this.#context
 
-    const list = this.hasLogins ? await deviceLists.getRecent(peer, options) : undefined
-
-    // If no device was ever removed, everyone with the identity's key is one of its devices.
-    if (!list?.hasRemovals) {
+    // Without a removal, everyone with the identity's key is one of its devices.
+    const listWithRemovals = await this.#findRemovals(peer, options)
+    if (listWithRemovals === undefined) {
       return true
     }
 
-    // Shortly after a removal (`isMailOnly`), the removed device may still have links on which it
-    // could pose as another device, so we trust none. Later we trust those of listed devices.
-    if (list.isMailOnly || !list.devices.includes(device as PeerId)) {
+    // Shortly after a removal, the removed device may still have links on which it could pose as
+    // another device, so we trust none. Later we trust those of listed devices.
+    const { isMailOnly: hasRecentRemoval, devices } = listWithRemovals
+    if (hasRecentRemoval || device === undefined || !devices.includes(device)) {
       return false
     }
 

@@ -1,11 +1,16 @@
 // Runs the inbox's state machine (protocol/mail/inbox/) and performs its effects. This happens in
-// the *leader*, the one tab of this device that stores mail. Messages come from envelope-reader.ts,
-// pass the check in sender-check.ts, and are then offered to all tabs.
+// the *leader*, the one tab of this device that stores mail. A message goes through these stages:
+//
+// 1. The machine stores it, and releases it with a `deliver` effect when its turn has come.
+// 2. `SenderCheck` admits it once its sender is known, or refuses it.
+// 3. We *offer* it to all tabs. While no tab listens on its channel, later mail may overtake it.
+// 4. A tab finishes it, by handling or refusing it, and the machine deletes it.
 //
 // A message reaches the application, and an acknowledgement its sender, only once the machine's
 // changes are on disk. A *sequence* is the numbered messages from one device at one priority, and
 // each acknowledgement covers a whole sequence.
 
+import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import { InboxMachine } from '../../protocol/mail/inbox/machine.ts'
 import type {
   InboxEffect,
@@ -21,11 +26,11 @@ import type { ToLeader } from './tab-messages.ts'
 
 type AckEffect = Extract<InboxEffect, { kind: 'sendAckByLink' | 'sendAckByMail' }>
 
-/** How many messages that one tab has handled are kept for a late listener in another. */
-const RECENTLY_HANDLED_MAX = 1_000
+/** How many messages that one tab has finished are kept for a late listener in another. */
+const RECENTLY_FINISHED_MAX = 1_000
 
 export class Inbox {
-  readonly machine: InboxMachine
+  readonly #machine: InboxMachine
   readonly #context: LeaderContext
   readonly #runner: MachineRunner<InboxInput, InboxEffect>
   readonly #senderCheck: SenderCheck
@@ -37,18 +42,18 @@ export class Inbox {
    * last.
    */
   readonly #linkAcks = new Map<string, AckEffect>()
-  readonly #recentlyHandled: Pick<InboxMessage, 'from' | 'id'>[] = []
-  /** The number of handled messages whose deletion has not been committed yet. */
+  readonly #recentlyFinished: Pick<InboxMessage, 'from' | 'id'>[] = []
+  /** The number of finished messages whose deletion has not been committed yet. */
   #uncommittedDeletions = 0
 
   /** `onSpaceFreed` is called when a message has left the inbox without reaching a tab. */
   constructor(context: LeaderContext, stored: StoredInbox, onSpaceFreed: () => void) {
     this.#context = context
-    this.machine = new InboxMachine(stored, context.host.edge.clock.dateMs)
-    this.#runner = new MachineRunner(this.machine, (effect) => this.#perform(effect))
+    this.#machine = new InboxMachine(stored, context.host.edge.clock.dateMs)
+    this.#runner = new MachineRunner(this.#machine, (effect) => this.#perform(effect))
     this.#senderCheck = new SenderCheck(context, {
       admit: (message, userId) => this.#offer(message, userId),
-      // The machine lets other mail pass a held message, just like one that has no listener.
+      // While its sender is being looked up, later mail may overtake it, as if it had no listener.
       hold: (message) => this.dispatch({ kind: 'unclaimed', message }),
       refuse: (message) => {
         context.host.report.dropped('stranger')
@@ -60,7 +65,20 @@ export class Inbox {
 
   /** The number of messages that would be delivered again after a crash. */
   get size(): number {
-    return this.machine.size + this.#uncommittedDeletions
+    return this.#machine.size + this.#uncommittedDeletions
+  }
+
+  get hasRoom(): boolean {
+    return this.#machine.hasRoom
+  }
+
+  owesAckTo(peer: PeerId): boolean {
+    return this.#machine.owesAckTo(peer)
+  }
+
+  /** Sends the pending acknowledgements, without waiting to combine them with later ones. */
+  sendAcksNow(): void {
+    this.dispatch({ kind: 'flush' })
   }
 
   dispatch(input: InboxInput): void {
@@ -77,13 +95,13 @@ export class Inbox {
         this.#uncommittedDeletions += 1
         this.#context.state.journal.afterCommit(() => {
           this.#uncommittedDeletions -= 1
-          this.#rememberHandled({ from, id })
+          this.#rememberFinished({ from, id })
         })
       }
     }
   }
 
-  /** A tab has no listener for this message's channel, so other mail may pass the message. */
+  /** A tab has no listener for this message's channel, so later mail may overtake it. */
   markUnclaimed({ from, id }: Extract<ToLeader, { kind: 'messageUnclaimed' }>): void {
     for (const message of this.#offered.keys()) {
       if (message.from === from && message.id === id) {
@@ -92,7 +110,7 @@ export class Inbox {
     }
   }
 
-  /** Offers the unhandled messages again, for a tab that has just opened. */
+  /** Offers the unfinished messages again, for a tab that has just opened. */
   replay(): void {
     for (const [message, userId] of this.#offered) {
       this.#offer(message, userId)
@@ -105,34 +123,38 @@ export class Inbox {
   }
 
   #perform(effect: InboxEffect): void {
-    const { host, state, startAfterCommit, announce } = this.#context
+    const { host, state, startInBackground } = this.#context
 
     switch (effect.kind) {
       case 'saveSequence':
         return IN_SEQUENCES.write(state.journal, effect.key, effect.value)
 
+      case 'deleteSequence':
+        return IN_SEQUENCES.delete(state.journal, effect.key)
+
       case 'savePart':
         return IN_PARTS.write(state.journal, effect.key, effect.value)
+
+      case 'deletePart':
+        return IN_PARTS.delete(state.journal, effect.key)
 
       case 'saveMessage':
         return IN_MESSAGES.write(state.journal, effect.key, effect.value)
 
+      case 'deleteMessage':
+        return IN_MESSAGES.delete(state.journal, effect.key)
+
       case 'deliver':
         return state.journal.afterCommit(() => this.#senderCheck.check(effect.message))
 
-      case 'evict': {
-        const { from, id } = effect.message
-        return state.journal.afterCommit(() => {
-          this.#senderCheck.evict(effect.message)
-          announce({ kind: 'evict', from, id })
-        })
-      }
+      case 'evict':
+        return state.journal.afterCommit(() => this.#refuseIfWaiting(effect.message))
 
       case 'sendAckByLink':
-        return startAfterCommit(() => this.#sendAckByLink(effect))
+        return state.journal.afterCommit(() => this.#queueLinkAck(effect))
 
       case 'sendAckByMail':
-        return startAfterCommit(() => this.#sendAckByMail(effect))
+        return state.journal.afterCommit(() => startInBackground(this.#sendAckByMail(effect)))
 
       case 'dropped':
         return host.report.dropped(effect.reason)
@@ -140,16 +162,26 @@ export class Inbox {
   }
 
   /**
-   * A message that one tab has handled stays in memory in the other tabs, in case they add a
-   * listener. A tab that never does would keep all mail, so we tell the tabs to drop the oldest
-   * messages beyond `RECENTLY_HANDLED_MAX`.
+   * Makes room in a full inbox, unless a listener has taken the message by now. If the tabs have
+   * it, they answer by finishing it as `refused`, which takes it out of `#offered`.
    */
-  #rememberHandled(handled: Pick<InboxMessage, 'from' | 'id'>): void {
-    this.#recentlyHandled.push(handled)
+  #refuseIfWaiting(message: InboxMessage): void {
+    const { from, id } = message
+    this.#senderCheck.refuseIfHeld(message)
+    this.#context.announce({ kind: 'refuseIfUnclaimed', from, id })
+  }
 
-    const excess = Math.max(0, this.#recentlyHandled.length - RECENTLY_HANDLED_MAX)
-    for (const oldest of this.#recentlyHandled.splice(0, excess)) {
-      this.#context.announce({ kind: 'evict', ...oldest })
+  /**
+   * A message that one tab has finished stays in memory in the other tabs, in case they add a
+   * listener. A tab that never does would keep all mail, so we tell the tabs to drop the oldest
+   * messages beyond `RECENTLY_FINISHED_MAX`.
+   */
+  #rememberFinished(finished: Pick<InboxMessage, 'from' | 'id'>): void {
+    this.#recentlyFinished.push(finished)
+
+    const excess = Math.max(0, this.#recentlyFinished.length - RECENTLY_FINISHED_MAX)
+    for (const oldest of this.#recentlyFinished.splice(0, excess)) {
+      this.#context.announce({ kind: 'refuseIfUnclaimed', ...oldest })
     }
   }
 
@@ -158,32 +190,37 @@ export class Inbox {
     this.#offered.set(message, userId)
     this.#context.announce({
       kind: 'deliver',
-      message: { from, userId, id, data, via, isStored: true },
+      mail: { from, userId, id, data, via, isStored: true },
     })
   }
 
-  async #sendAckByLink(effect: AckEffect): Promise<void> {
-    const { sequence, acknowledgement } = effect
-    const { from, device, ackKey } = sequence
+  /** Sends in a microtask, by when the journal has run all other actions of the same commit. */
+  #queueLinkAck(effect: AckEffect): void {
+    const isFirst = this.#linkAcks.size === 0
+    this.#linkAcks.set(effect.sequence.ackKey, effect)
 
-    // Wait until the other acknowledgements of this commit have had a chance to replace this one.
-    this.#linkAcks.set(ackKey, effect)
-    await Promise.resolve()
-
-    if (this.#linkAcks.get(ackKey) !== effect) {
-      return
+    if (isFirst) {
+      this.#context.startInBackground(Promise.resolve().then(() => this.#sendLinkAcks()))
     }
+  }
 
-    this.#linkAcks.delete(ackKey)
-    const frame = { kind: 'acknowledgement', ackKey, acknowledgement } as const
-    await this.#context.links.send({ to: from, device }, [frame])
+  async #sendLinkAcks(): Promise<void> {
+    const acks = [...this.#linkAcks.values()]
+    this.#linkAcks.clear()
+
+    const sending = acks.map(({ sequence: { from, device, ackKey }, acknowledgement }) => {
+      const frame = { kind: 'acknowledgement', ackKey, acknowledgement } as const
+      return this.#context.links.send({ to: from, device }, [frame])
+    })
+    await Promise.all(sending)
   }
 
   async #sendAckByMail({ sequence, acknowledgement }: AckEffect): Promise<void> {
     const { from, id, revision } = sequence
     try {
-      const next = await this.#context.writer.putAcknowledgement(sequence, acknowledgement)
-      if (next === 'done') {
+      // The machine repeats an acknowledgement whose attempt ends without `ackConfirmed`.
+      const outcome = await this.#context.writer.putAcknowledgement(sequence, acknowledgement)
+      if (outcome === 'done') {
         this.dispatch({ kind: 'ackConfirmed', from, sequenceId: id, revision })
       }
     } finally {

@@ -1,11 +1,10 @@
-// Carries out this tab's calls of `send()`. It finds each message's recipient, keeps the messages
-// in order, and performs the effects of the machine in protocol/mail/routing.ts, which chooses
-// between the outbox and a link, and decides how each call ends.
+// Carries out this tab's calls of `send()`. It finds each message's recipient, and performs the
+// effects of the machine in protocol/mail/routing.ts, which chooses between the outbox and a link,
+// and decides how each call ends.
 //
-// A link reaches one tab of a peer that is online. The outbox instead stores a message and retries
-// it, also through the peer's mailbox. It runs in the *leader*, one tab of this device, whose
-// reports mail.ts passes on to this class. Receipts tell the application that a message was
-// `delivered` to the peer, or `handled` by one of its listeners.
+// A *link* reaches one tab (an *endpoint*) of a peer that is online. The outbox instead stores a
+// message and retries it, also through the peer's mailbox. It runs in the *leader*, one tab of this
+// device, whose reports mail.ts passes to `dispatch`.
 
 import { SERVER_USER_ID } from '../../protocol/core/access/server-user.ts'
 import { BoundedMap } from '../../protocol/core/base/bounded-map.ts'
@@ -15,7 +14,6 @@ import { DEFAULT_TIMEOUT_MS } from '../../protocol/core/base/timeouts.ts'
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import { MAIL_TTL_MS } from '../../protocol/mail/limits.ts'
 import {
-  type ChannelReceipt,
   type MessageSummary,
   type RoutingEffect,
   type RoutingInput,
@@ -29,44 +27,37 @@ import {
   sendAbortedError,
 } from '../core/internals.ts'
 import { findUser } from './find-user.ts'
-import { OrderedTasks } from './ordered-tasks.ts'
-import { createOwnCopy } from './own-copy.ts'
+import { LinkSends } from './link-sends.ts'
+import { createOwnCopy, showInOtherTabs } from './own-copy.ts'
 import type { ReceiptEvents } from './receipt-events.ts'
+import { type RecipientName, SendOrder } from './send-order.ts'
 import type { TabContext } from './tab-context.ts'
-import type { OutgoingMessage, UnaddressedMessage } from './tab-messages.ts'
+import type { OutgoingMail, UnaddressedMail } from './tab-messages.ts'
 
-/** How many messages that took a link can wait for their `handled` receipt. */
-const UNHANDLED_MAX = 4_096
 /** How many cancelled messages this tab remembers. */
 const CANCELLED_MAX = 1_024
 
+/** What the application has passed to `send()`. */
+type SendRequest = RoutedMessage
+
 interface Call {
-  /** A message to a user is unaddressed until someone has looked up that user's peer id. */
-  message: OutgoingMessage | UnaddressedMessage
-  readonly options: RoutedMessage['options']
+  /** A message to a user has no `to` until someone has looked up that user's peer id. */
+  message: OutgoingMail | UnaddressedMail
+  readonly options: SendRequest['options']
   readonly result: PromiseWithResolvers<Via>
   /** Aborted when the message has left or failed. */
   readonly ended: AbortController
 }
 
-/** A message that took a link, and that no listener of the peer has handled yet. */
-interface UnhandledMessage {
-  readonly receipt: ChannelReceipt
-  /** Resolves after the `delivered` receipt, which must come before `handled`. */
-  readonly sending: Promise<unknown>
-}
-
 export class SendCalls {
+  readonly linkSends: LinkSends
   readonly #context: TabContext
   readonly #receiptEvents: ReceiptEvents
   readonly #lacksMailbox: (peer: PeerId) => boolean
   readonly #machine: RoutingMachine<Endpoint>
   readonly #runner: MachineRunner<RoutingInput<Endpoint>, RoutingEffect<Endpoint>>
   readonly #calls = new Map<string, Call>()
-  /** These two keep the messages to each recipient in the order of their calls. */
-  readonly #queuesByUser = new OrderedTasks()
-  readonly #queuesByPeer = new OrderedTasks()
-  readonly #awaitingHandled = new BoundedMap<string, UnhandledMessage>(UNHANDLED_MAX)
+  readonly #order = new SendOrder()
   /** A message can be cancelled before its call has begun, or while no tab is the leader. */
   readonly #cancelled = new BoundedMap<string, WaypostError>(CANCELLED_MAX)
 
@@ -78,37 +69,24 @@ export class SendCalls {
     this.#context = context
     this.#receiptEvents = receiptEvents
     this.#lacksMailbox = lacksMailbox
+    this.linkSends = new LinkSends(context.channels, receiptEvents, (input) => this.dispatch(input))
 
     this.#machine = new RoutingMachine<Endpoint>({
-      findEndpoint: (message) => this.#findEndpoint(message),
+      findEndpoint: (message) => this.#findLoggedInEndpoint(message),
       isEphemeral: (endpoint) => context.links.isEphemeral(endpoint),
       lacksMailbox,
     })
     this.#runner = new MachineRunner(this.#machine, (effect) => this.#perform(effect))
   }
 
-  async send(routed: RoutedMessage, deadlineMs: number): Promise<Via> {
-    const { id: peer, userId } = parseRecipient(routed.to)
-    if (userId === SERVER_USER_ID) {
-      throw new WaypostError('not-allowed', "the application's server receives no mail", {
-        hint: 'Call your server over HTTP instead.',
-      })
-    }
+  async send(request: SendRequest, deadlineMs: number): Promise<Via> {
+    const recipient = toRecipientName(request.to)
 
-    const beginning = this.#begin(routed, deadlineMs)
+    // The lookup and the timeout begin at once. Only the choice of a route waits for its turn.
+    const beginning = this.#begin(request, recipient, deadlineMs)
+    const routing = this.#order.run(recipient, async () => this.#route(await beginning, request))
 
-    // A recipient is named by either a user id or a peer id, and until the lookup ends we cannot
-    // tell whether two such names mean the same peer. To preserve the order, a message waits for
-    // earlier ones to the same name, and for all earlier ones that use the other kind of name.
-    const isToUser = peer === undefined
-    const sameKind = isToUser ? this.#queuesByUser : this.#queuesByPeer
-    const otherKind = isToUser ? this.#queuesByPeer : this.#queuesByUser
-    const earlier = otherKind.settled()
-    const routing = sameKind.run(peer ?? (userId as string), async () => {
-      await earlier
-      await this.#route(await beginning, routed.to)
-    })
-
+    // The call can fail or time out while it waits, so we must not await `routing` first.
     const result = beginning.then((call) => call.result.promise)
     const [via] = await Promise.all([result, routing])
     return via
@@ -126,7 +104,7 @@ export class SendCalls {
   }
 
   /** Tells a new leader what to send, and what not to. */
-  handOver(): void {
+  reportToNewLeader(): void {
     for (const id of this.#cancelled.keys()) {
       this.#context.toLeader({ kind: 'cancel', id })
     }
@@ -146,35 +124,24 @@ export class SendCalls {
       return
     }
 
+    // The leader has the user's former identities, and has redirected their mail already.
     const { copyToSelf, ...fields } = call.message
     call.message = { ...fields, to, formerIds: [] }
 
     if (copyToSelf) {
-      this.#showInOtherTabs(createOwnCopy(this.#context.host, call.message))
+      showInOtherTabs(this.#context, createOwnCopy(this.#context.host, call.message))
     }
 
     this.dispatch({ kind: 'recipientFound', id, to })
   }
 
-  /** Called when a listener of the peer has handled a message that took a link. */
-  reportHandledOnLink(peer: PeerId, id: string): void {
-    const unhandled = this.#awaitingHandled.get(id)
-    if (unhandled?.receipt.to !== peer) {
-      return
-    }
-
-    const { receipt, sending } = unhandled
-    this.#awaitingHandled.delete(id)
-    void sending.then(() => this.#receiptEvents.report({ ...receipt, state: 'handled' }))
-  }
-
   // ---- starting a call --------------------------------------------------------------------------
 
   /** Finds the recipient, and starts the call's timeout. */
-  async #begin(routed: RoutedMessage, deadlineMs: number): Promise<Call> {
-    const { host, port } = this.#context
-    const { channel, data, options } = routed
-    const { priority = 'normal', ttlMs = MAIL_TTL_MS, signal } = options
+  async #begin(request: SendRequest, name: RecipientName, deadlineMs: number): Promise<Call> {
+    const { host, channels } = this.#context
+    const { channel, data, options } = request
+    const { priority = 'normal', ttlMs = MAIL_TTL_MS, copyToSelf, signal } = options
 
     // If the edge says that a user has no device, `keepForNextLogin` lets us encrypt to the user's
     // long-term key. A lying edge could thus take away forward secrecy, so the option is off by
@@ -183,37 +150,39 @@ export class SendCalls {
       options.keepForNextLogin ?? getAccount(host).login?.hasServerSecret ?? false
 
     // If the lookup is slow or must be repeated, the leader takes it over and calls `setRecipient`.
-    const { id: peer, userId } = parseRecipient(routed.to)
     const recipient =
-      peer === undefined
-        ? await findUser(this.#context, userId as string, signal, deadlineMs)
-        : { to: peer, userId: undefined, formerIds: [] }
+      name.kind === 'user'
+        ? await findUser(this.#context, name.id, signal, deadlineMs)
+        : { to: name.id, userId: undefined, formerIds: [] }
 
+    // We need only the check, which throws the error of `send()` for an invalid recipient.
     if (recipient !== undefined) {
-      port.checkAndFindEndpoint(recipient.to) // This throws if the recipient is invalid.
+      channels.checkAndFindEndpoint(recipient.to)
     }
 
-    host.signal.throwIfAborted()
+    const id = toBase64url(request.id)
+    this.#throwIfStopped(id, signal)
 
-    if (signal?.aborted) {
-      throw new WaypostError('aborted', 'send was aborted', { cause: signal.reason })
-    }
-
-    const id = toBase64url(routed.id)
-    const cancellation = this.#cancelled.get(id)
-    if (cancellation !== undefined) {
-      throw cancellation
-    }
-
-    const address = recipient ?? {
-      userId: userId as string,
-      copyToSelf: options.copyToSelf === true,
-    }
+    const address = recipient ?? { userId: name.id, copyToSelf: copyToSelf === true }
     const message = { ...address, id, channel, data, priority, ttlMs, keepForNextLogin }
     const call = this.#register(message, options)
     this.dispatch({ kind: 'begin', message: summarize(message), deadlineMs })
 
     return call
+  }
+
+  /** Throws if the client has closed, or the message was aborted or cancelled before it began. */
+  #throwIfStopped(id: string, signal: AbortSignal | undefined): void {
+    this.#context.host.signal.throwIfAborted()
+
+    if (signal?.aborted) {
+      throw new WaypostError('aborted', 'send was aborted', { cause: signal.reason })
+    }
+
+    const cancellation = this.#cancelled.get(id)
+    if (cancellation !== undefined) {
+      throw cancellation
+    }
   }
 
   #register(message: Call['message'], options: Call['options']): Call {
@@ -236,29 +205,36 @@ export class SendCalls {
   }
 
   /** Learns what the machine needs to know about the recipient, and lets it choose a route. */
-  async #route(call: Call, to: RoutedMessage['to']): Promise<void> {
-    const { port, links } = this.#context
+  async #route(call: Call, request: SendRequest): Promise<void> {
     const { message, options } = call
+    const targetTab = this.#findNamedTab(request.to)
 
-    // The caller may have named one particular tab of the peer, by its connection id.
-    const endpoint = port.findEndpoint(to)
-    const isRequestedTab = endpoint?.connectionId === parseRecipient(to).connectionId
-    const namedTab = isRequestedTab ? endpoint : undefined
-
-    // Otherwise the route depends on whether the peer uses mail. If it is connected, we ask it.
-    if (namedTab === undefined && message.to !== undefined) {
-      await links.greet(message.to)
+    // Unless a tab was named, the route depends on whether the peer uses mail. If it is connected,
+    // we ask it.
+    if (targetTab === undefined && message.to !== undefined) {
+      await this.#context.links.greet(message.to)
     }
 
     if (call.ended.signal.aborted) {
       return
     }
 
-    this.dispatch({ kind: 'route', id: message.id, namedTab })
+    this.dispatch({ kind: 'route', id: message.id, targetTab })
 
     if (options.copyToSelf && message.to !== undefined) {
       this.#copyToSelf(message, options)
     }
+  }
+
+  /** Returns the tab that the application has named by its connection id, if it is connected. */
+  #findNamedTab(to: SendRequest['to']): Endpoint | undefined {
+    const { connectionId } = parseRecipient(to)
+    if (connectionId === undefined) {
+      return undefined
+    }
+
+    const endpoint = this.#context.channels.findEndpoint(to)
+    return endpoint?.connectionId === connectionId ? endpoint : undefined
   }
 
   /**
@@ -266,16 +242,16 @@ export class SendCalls {
    * endpoint must also be logged in as that user, because a device that the user has removed still
    * has the user's peer id.
    */
-  #findEndpoint({ to, userId }: MessageSummary): Endpoint | undefined {
-    const endpoint = to && this.#context.port.findEndpoint(to)
+  #findLoggedInEndpoint({ to, userId }: MessageSummary): Endpoint | undefined {
+    const endpoint = to && this.#context.channels.findEndpoint(to)
     return userId === undefined || endpoint?.access?.userId === userId ? endpoint : undefined
   }
 
   /** Shows a sent message in this device's other tabs, and mails a copy to our other devices. */
-  #copyToSelf(original: OutgoingMessage, options: Call['options']): void {
+  #copyToSelf(original: OutgoingMail, options: Call['options']): void {
     const { host } = this.#context
     const copy = createOwnCopy(host, original)
-    this.#showInOtherTabs(copy)
+    showInOtherTabs(this.#context, copy)
 
     this.#register(copy, options).result.promise.catch((error: WaypostError) => {
       // Our own identity is unreachable if this is its only device, and then no copy is needed.
@@ -288,21 +264,6 @@ export class SendCalls {
     this.dispatch({ kind: 'mailCopy', message: summarize(copy) })
   }
 
-  #showInOtherTabs({ to, id, data }: OutgoingMessage): void {
-    const { userLookups, tabs } = this.#context
-    tabs.post({
-      kind: 'deliver',
-      message: {
-        from: to,
-        userId: userLookups.ownUserId,
-        id,
-        data,
-        via: 'mailbox',
-        isStored: false,
-      },
-    })
-  }
-
   // ---- the machine's effects --------------------------------------------------------------------
 
   #perform(effect: RoutingEffect<Endpoint>): void {
@@ -310,11 +271,13 @@ export class SendCalls {
 
     switch (effect.kind) {
       case 'mail':
-        return toLeader({ kind: 'send', message: this.#getCall(effect.id).message })
+        return toLeader({ kind: 'send', mail: this.#getCall(effect.id).message })
       case 'cancelMail':
         return toLeader({ kind: 'cancel', id: effect.id })
-      case 'sendByLink':
-        return this.#sendByLink(this.#getCall(effect.id), effect.endpoint)
+      case 'sendByLink': {
+        const { message, options } = this.#getCall(effect.id)
+        return this.linkSends.send(effect.endpoint, message, options)
+      }
       case 'timeOut':
         return this.#timeOut(this.#getCall(effect.id))
       case 'succeed':
@@ -322,31 +285,10 @@ export class SendCalls {
       case 'fail':
         return this.#endCall(effect.id).result.reject(effect.error)
       case 'reportReceipt':
-        return this.#receiptEvents.report(effect.receipt)
+        return this.#receiptEvents.enqueue(effect.receipt)
       case 'dismissReceipt':
-        return this.#receiptEvents.dismiss(effect.receipt)
+        return this.#receiptEvents.settle(effect.receipt)
     }
-  }
-
-  #sendByLink({ message, options }: Call, endpoint: Endpoint): void {
-    const { id, to, channel, data, ttlMs } = message
-    const userId = endpoint.access?.userId
-    const receipt = { id, to, userId, channel, state: 'delivered' } as const
-
-    const sending = this.#context.port
-      .sendByLink(endpoint, data, { ...options, timeoutMs: ttlMs })
-      .then(
-        (via) => {
-          this.dispatch({ kind: 'sent', id, via })
-          this.#receiptEvents.report(receipt)
-        },
-        (error: WaypostError) => {
-          this.#awaitingHandled.delete(id)
-          this.dispatch({ kind: 'linkFailed', id, error })
-        },
-      )
-
-    this.#awaitingHandled.set(id, { receipt, sending })
   }
 
   /** Rejects the caller's promise. The call itself goes on, because the message may yet arrive. */
@@ -382,6 +324,19 @@ export class SendCalls {
 
     return call
   }
+}
+
+/** Throws unless this is someone who can receive mail. */
+function toRecipientName(to: SendRequest['to']): RecipientName {
+  const { id, userId } = parseRecipient(to)
+  if (userId === SERVER_USER_ID) {
+    throw new WaypostError('not-allowed', "the application's server receives no mail", {
+      hint: 'Call your server over HTTP instead.',
+    })
+  }
+
+  // `parseRecipient` has made sure that there is one of the two ids.
+  return id === undefined ? { kind: 'user', id: userId as string } : { kind: 'peer', id }
 }
 
 function summarize({ id, to, userId, channel, data }: Call['message']): MessageSummary {

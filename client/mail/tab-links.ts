@@ -1,13 +1,10 @@
 // Lets the *leader* (the one tab of this device that runs the outbox and the inbox) send and
-// receive mail over this tab's links. Every tab has one `TabLinks`, which reports its links and
-// incoming frames to the leader, and sends the leader's frames.
+// receive mail over this tab's connections. Every tab has one `TabLinks`, which reports to the
+// leader, and sends the leader's frames.
 //
-// A link leads to an *endpoint*, which is one tab of a peer. Mail is addressed to devices, so
-// before a link can carry it, the two endpoints *greet* each other with a `hello` frame that names
-// their device. They do so only once there is mail between them.
-//
-// An *ephemeral* peer has no stored identity, and so no device and no mailbox. Its `hello` names no
-// device. A device that its user has removed could pretend the same, so the leader checks that.
+// A connection leads to an *endpoint*, which is one tab of a peer. Mail is addressed to devices, so
+// the two endpoints first greet each other with a `hello` frame that names their device. They do so
+// only once there is mail between them. The result is a *link*, on which mail can travel.
 
 import type { Priority } from '../../protocol/core/base/priority-queue.ts'
 import { withDeadline } from '../../protocol/core/base/promises.ts'
@@ -18,22 +15,29 @@ import {
   tryDecodeLinkFrame,
 } from '../../protocol/mail/envelope-content.ts'
 import type { Endpoint, FeatureHost } from '../core/index.ts'
-import { getLinks, type RouterPort } from '../core/internals.ts'
+import { getLinks as getConnections, type RouterPort } from '../core/internals.ts'
 import type { MailLink, ToLeader } from './tab-messages.ts'
 
 /** How long the first message to an endpoint waits for its greeting, before it is mailed. */
 const GREETING_WAIT_MS = 2_000
 
-interface GreetedEndpoint {
+type GreetingState =
+  /** We have no valid `hello` from the endpoint yet. */
+  | { readonly kind: 'unanswered' }
+  | { readonly kind: 'device'; readonly link: MailLink }
+  /**
+   * Its `hello` named no device, as that of a peer without a stored identity does. A removed device
+   * could pose as such a peer, so the state is `ephemeral` only once the leader has checked.
+   */
+  | { readonly kind: 'claimsEphemeral' | 'ephemeral'; readonly link: MailLink }
+
+interface Greeting {
   readonly endpoint: Endpoint
-  /** Resolves when we know the endpoint's device, know that it has none, or have forgotten it. */
-  readonly answered: PromiseWithResolvers<void>
-  /** Like `answered`, but gives up after `GREETING_WAIT_MS`. */
-  answerOrTimeout?: Promise<void>
-  /** Set once the endpoint has greeted us. */
-  link?: MailLink
-  /** True once the leader has confirmed that the peer has no persistent identity. */
-  isEphemeral?: boolean
+  state: GreetingState
+  /** Resolves when the state is `device` or `ephemeral`, or when we forget the endpoint. */
+  readonly completed: PromiseWithResolvers<void>
+  /** All calls of `greet` share this, so that they wait for at most `GREETING_WAIT_MS` in total. */
+  completedOrTimeout?: Promise<void>
 }
 
 export interface LinksListener {
@@ -44,14 +48,16 @@ export interface LinksListener {
 
 export class TabLinks {
   readonly #host: FeatureHost
-  readonly #port: RouterPort
+  /** The application's channels in this tab. */
+  readonly #channels: RouterPort
   readonly #device: PeerId
   readonly #listener: LinksListener
-  readonly #greeted = new Map<string, GreetedEndpoint>()
+  /** By the connection id of the endpoint. */
+  readonly #greetings = new Map<string, Greeting>()
 
-  constructor(host: FeatureHost, port: RouterPort, device: PeerId, listener: LinksListener) {
+  constructor(host: FeatureHost, channels: RouterPort, device: PeerId, listener: LinksListener) {
     this.#host = host
-    this.#port = port
+    this.#channels = channels
     this.#device = device
     this.#listener = listener
   }
@@ -70,18 +76,19 @@ export class TabLinks {
 
   /** Greets the peer if it is connected, and resolves when it has had time to answer. */
   async greet(peer: PeerId): Promise<void> {
-    const endpoint = this.#port.findEndpoint(peer)
+    const endpoint = this.#channels.findEndpoint(peer)
     if (endpoint === undefined) {
       return
     }
 
-    if (!this.#greeted.has(endpoint.connectionId)) {
+    if (!this.#greetings.has(endpoint.connectionId)) {
       this.#sayHello(endpoint, { wantsReply: true })
     }
 
-    const greeted = this.#remember(endpoint)
-    greeted.answerOrTimeout ??= withDeadline(greeted.answered.promise, GREETING_WAIT_MS, () => {})
-    await greeted.answerOrTimeout
+    const greeting = this.#getOrAddGreeting(endpoint)
+    const completed = greeting.completed.promise
+    greeting.completedOrTimeout ??= withDeadline(completed, GREETING_WAIT_MS, () => {})
+    await greeting.completedOrTimeout
   }
 
   /**
@@ -89,47 +96,48 @@ export class TabLinks {
    * resend the frames that the old leader may have dropped.
    */
   reportToNewLeader(): void {
-    for (const { endpoint, link } of this.#greeted.values()) {
-      if (link !== undefined) {
-        this.#listener.toLeader({ kind: 'linkOpened', link })
+    for (const { endpoint, state } of this.#greetings.values()) {
+      if (state.kind !== 'unanswered') {
+        this.#listener.toLeader({ kind: 'linkOpened', link: state.link })
         this.#sayHello(endpoint, { wantsReply: false })
       }
     }
 
-    for (const { endpoint } of getLinks(this.#host).all) {
+    for (const { endpoint } of getConnections(this.#host).all) {
       this.#listener.toLeader({ kind: 'peerConnected', peer: endpoint.id })
     }
   }
 
   hasDevice({ connectionId }: Endpoint): boolean {
-    return this.#greeted.get(connectionId)?.link?.device !== undefined
+    return this.#greetings.get(connectionId)?.state.kind === 'device'
   }
 
   isEphemeral({ connectionId }: Endpoint): boolean {
-    return this.#greeted.get(connectionId)?.isEphemeral === true
+    return this.#greetings.get(connectionId)?.state.kind === 'ephemeral'
   }
 
-  markEphemeral(link: MailLink): void {
-    const greeted = this.#greeted.get(link.endpoint)
-    if (greeted !== undefined) {
-      greeted.isEphemeral = true
-      greeted.answered.resolve()
+  /** Called when the leader has confirmed that the peer has no stored identity. */
+  markEphemeral({ remoteTabId }: MailLink): void {
+    const greeting = this.#greetings.get(remoteTabId)
+    if (greeting?.state.kind === 'claimsEphemeral') {
+      greeting.state = { ...greeting.state, kind: 'ephemeral' }
+      greeting.completed.resolve()
     }
   }
 
   /** Sends the leader's frames, unless the endpoint has left or is now another user's. */
   forward(link: MailLink, frames: readonly LinkFrame[]): void {
-    const endpoint = this.#greeted.get(link.endpoint)?.endpoint
+    const endpoint = this.#greetings.get(link.remoteTabId)?.endpoint
     const isUsable =
       endpoint !== undefined &&
       this.#isReachableByChannels(endpoint) &&
       endpoint.access?.userId === link.userId
     if (!isUsable) {
-      this.#forget(link.endpoint)
+      this.#forget(link.remoteTabId)
       return
     }
 
-    getLinks(this.#host).connect(endpoint)
+    getConnections(this.#host).connect(endpoint)
 
     for (const frame of frames) {
       this.send(endpoint, frame)
@@ -149,7 +157,7 @@ export class TabLinks {
 
   /** Stops using the links to a peer, or all links. */
   release(peer?: PeerId): void {
-    for (const { endpoint } of this.#greeted.values()) {
+    for (const { endpoint } of this.#greetings.values()) {
       if (peer === undefined || endpoint.id === peer) {
         this.#forget(endpoint.connectionId)
       }
@@ -158,39 +166,60 @@ export class TabLinks {
 
   #receive(from: Endpoint, bytes: Uint8Array): void {
     const frame = tryDecodeLinkFrame(bytes)
-    const link = this.#greeted.get(from.connectionId)?.link
-
     if (frame === undefined) {
       this.#host.report.dropped('malformed')
-    } else if (frame.kind === 'hello') {
-      this.#receiveHello(from, frame)
-    } else if (frame.kind === 'handled') {
-      this.#listener.onHandled(from.id, frame.id)
-    } else if (!this.#isReachableByChannels(from)) {
-      this.#host.report.dropped('stranger')
-    } else if (link !== undefined) {
-      // Only a link with a direct path has `directAliveAtMs`.
-      const isDirect = getLinks(this.#host).find(from)?.directAliveAtMs !== undefined
-      const via = isDirect ? 'direct' : 'relay'
-      this.#listener.toLeader({ kind: 'frameReceived', link, via, frame })
-    } else if (!this.#greeted.has(from.connectionId)) {
-      // The endpoint still uses a link that we have forgotten, so we do not know its device. We
-      // drop the frame and greet it again, which makes it resend.
-      this.#remember(from)
-      this.#sayHello(from, { wantsReply: true })
+      return
     }
+
+    switch (frame.kind) {
+      case 'hello':
+        return this.#receiveHello(from, frame)
+
+      // This needs no link. It is ignored unless we have sent that message to that peer.
+      case 'handled':
+        return this.#listener.onHandled(from.id, frame.id)
+
+      default:
+        return this.#passToLeader(from, frame)
+    }
+  }
+
+  #passToLeader(from: Endpoint, frame: LinkFrame): void {
+    if (!this.#isReachableByChannels(from)) {
+      this.#host.report.dropped('stranger')
+      return
+    }
+
+    // The endpoint still uses a link that we have forgotten, so we do not know its device. We drop
+    // the frame and greet it again, which makes it resend.
+    const state = this.#greetings.get(from.connectionId)?.state
+    if (state === undefined) {
+      this.#getOrAddGreeting(from)
+      this.#sayHello(from, { wantsReply: true })
+      return
+    }
+
+    // The same goes for the frames that it has sent before our greeting reached it.
+    if (state.kind === 'unanswered') {
+      return
+    }
+
+    // Only a connection with a direct path has `directAliveAtMs`.
+    const isDirect = getConnections(this.#host).find(from)?.directAliveAtMs !== undefined
+    const via = isDirect ? 'direct' : 'relay'
+    this.#listener.toLeader({ kind: 'frameReceived', link: state.link, via, frame })
   }
 
   #receiveHello(
     from: Endpoint,
     { device, wantsReply }: Extract<LinkFrame, { kind: 'hello' }>,
   ): void {
-    const greeted = this.#remember(from)
+    const greeting = this.#getOrAddGreeting(from)
+    const { state } = greeting
 
     // A device id never equals its identity's id, and an endpoint cannot change its device.
-    const isImpostor =
-      device === from.id || (greeted.link !== undefined && greeted.link.device !== device)
-    if (isImpostor) {
+    const hasChangedDevice = state.kind !== 'unanswered' && state.link.device !== device
+    if (device === from.id || hasChangedDevice) {
       this.#host.report.dropped('malformed')
       return
     }
@@ -199,19 +228,21 @@ export class TabLinks {
       this.#sayHello(from, { wantsReply: false })
     }
 
-    greeted.link = {
-      tab: this.#host.waypost.connectionId,
-      endpoint: from.connectionId,
+    const link = {
+      localTabId: this.#host.waypost.connectionId,
+      remoteTabId: from.connectionId,
       peer: from.id,
       userId: from.access?.userId,
       device,
     }
 
-    this.#listener.toLeader({ kind: 'linkOpened', link: greeted.link })
+    // A repeated `hello` keeps the state that the first one has led to.
+    const firstKind = device === undefined ? 'claimsEphemeral' : 'device'
+    greeting.state = { kind: state.kind === 'unanswered' ? firstKind : state.kind, link }
+    this.#listener.toLeader({ kind: 'linkOpened', link })
 
-    // For an endpoint without a device, we wait until the leader calls `markEphemeral`.
-    if (device !== undefined) {
-      greeted.answered.resolve()
+    if (greeting.state.kind === 'device') {
+      greeting.completed.resolve()
     }
   }
 
@@ -220,30 +251,37 @@ export class TabLinks {
   }
 
   /**
-   * True if the application's channels can reach this endpoint. A link that exists only for another
-   * feature must not carry mail, or strangers could use it to avoid the mailbox's proof of work.
+   * True if the application's channels can reach this endpoint. A connection that exists only for
+   * another feature must not carry mail, or strangers could avoid the mailbox's proof of work.
    */
   #isReachableByChannels(endpoint: Endpoint): boolean {
-    return this.#port.findEndpoint(endpoint)?.connectionId === endpoint.connectionId
+    // The channels may know no tab of that peer, or only another one.
+    const reachable = this.#channels.findEndpoint(endpoint)
+    return reachable?.connectionId === endpoint.connectionId
   }
 
-  #remember(endpoint: Endpoint): GreetedEndpoint {
-    const greeted = this.#greeted.get(endpoint.connectionId) ?? {
+  #getOrAddGreeting(endpoint: Endpoint): Greeting {
+    const greeting = this.#greetings.get(endpoint.connectionId) ?? {
       endpoint,
-      answered: Promise.withResolvers<void>(),
+      state: { kind: 'unanswered' },
+      completed: Promise.withResolvers<void>(),
     }
-    this.#greeted.set(endpoint.connectionId, greeted)
+    this.#greetings.set(endpoint.connectionId, greeting)
 
-    return greeted
+    return greeting
   }
 
   #forget(connectionId: string): void {
-    const greeted = this.#greeted.get(connectionId)
-    this.#greeted.delete(connectionId)
-    greeted?.answered.resolve()
+    const greeting = this.#greetings.get(connectionId)
+    if (greeting === undefined) {
+      return
+    }
 
-    if (greeted?.link !== undefined) {
-      this.#listener.toLeader({ kind: 'linkClosed', link: greeted.link })
+    this.#greetings.delete(connectionId)
+    greeting.completed.resolve()
+
+    if (greeting.state.kind !== 'unanswered') {
+      this.#listener.toLeader({ kind: 'linkClosed', link: greeting.state.link })
     }
   }
 }
@@ -254,5 +292,6 @@ function framePriority(frame: LinkFrame): Priority {
     return 'critical'
   }
 
+  // The format allows content without a part of a message, but we send that only to mailboxes.
   return frame.part?.header.priority ?? 'low'
 }

@@ -96,7 +96,7 @@ it.each(['closes', 'crashes'])('delivers all messages when one hop of each layer
   network.run(60)
 
   for (const hop of LAYERS.flatMap((layer) => network.living(layer))) {
-    expectReleased(hop.machine, ['#users'])
+    expectReleased(hop.machine, [{ '#users': ['#users'] }])
   }
 })
 

@@ -7,7 +7,7 @@ import { getFeatureHost } from '../../client/core/index.ts'
 import { listDocuments, openDocument } from '../../client/documents/index.ts'
 import type { Waypost } from '../../client/index.ts'
 import { getUsers } from '../../client/users/index.ts'
-import { request } from '../../client/users/requests.ts'
+import { requestDirectory } from '../../client/users/requests.ts'
 import { replaceIdentity } from '../../client/users.ts'
 import { deviceHeaders } from '../../protocol/core/access/device-key.ts'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
@@ -50,7 +50,7 @@ it("does not let a device put its login on another one's record", async () => {
   ]
   const body = JSON.stringify({ device: await getUsers(owner).deviceId(), replaces: [] })
 
-  const enrolment = request(getFeatureHost(thief, 'users').edge, 'v1/users/me', {
+  const enrolment = requestDirectory(getFeatureHost(thief, 'users').edge, 'v1/users/me', {
     method: 'PUT',
     body,
   })
@@ -69,7 +69,12 @@ async function drainReserve(thief: Waypost): Promise<void> {
       const device = peerIdText(hash('sha256', key, 'buffer'))
       const body = JSON.stringify({ device, replaces: [] })
       const headers = deviceHeaders({ id: device, key: key.toString('base64url') })
-      await request(host.edge, 'v1/users/me', { method: 'PUT', headers, body, withNewToken })
+      await requestDirectory(host.edge, 'v1/users/me', {
+        method: 'PUT',
+        headers,
+        body,
+        withNewToken,
+      })
       withNewToken = false
     }
   }).rejects.toMatchObject({ code: 'quota' })
@@ -97,7 +102,7 @@ it('removes members without any budget or reserve', async () => {
   const userIds = ['fay', 'gus', 'hal', 'ivy']
   for (const userId of userIds) {
     const member = await (await loggedIn(userId)).connect()
-    await getUsers(member).requireEnrolment()
+    await getUsers(member).enrolUnlessListed()
     await plan.members.add({ userId }, 'write')
 
     const copy = await openDocument(member, plan.url)

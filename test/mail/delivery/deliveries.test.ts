@@ -1,14 +1,17 @@
-// Tests how a tab recognises the messages that the leader offers again.
+// Tests how a tab recognises the messages that the leader offers again, and cancels its own.
 
 import { expect, it, vi } from 'vitest'
+import type { FeatureHost } from '../../../client/core/index.ts'
+import { ChannelRouter } from '../../../client/mail/channel-router.ts'
 import { Deliveries } from '../../../client/mail/deliveries.ts'
+import type { Mail } from '../../../client/mail/mail.ts'
 import { ReceiptEvents } from '../../../client/mail/receipt-events.ts'
 import type { TabContext } from '../../../client/mail/tab-context.ts'
 import type { PeerId } from '../../../protocol/core/identity/peer-id.ts'
 
 it('queues a message once, however many others pass while it waits for a listener', () => {
   const deliver = vi.fn()
-  const context = { host: { self: { id: 'bob' } }, port: { deliver } }
+  const context = { host: { self: { id: 'bob' } }, channels: { deliver } }
   const deliveries = new Deliveries(context as unknown as TabContext)
   const offer = (id: string) =>
     deliveries.deliver({
@@ -36,16 +39,31 @@ it('does not report a stored `delivered` receipt after `handled`', async () => {
   const emitReceipt = vi.fn()
   const context = {
     host: { self: { id: 'ada' }, signal: new AbortController().signal },
-    port: { emitReceipt, channelsWithListener: () => ['chat'] },
+    channels: { emitReceipt, channelsWithListener: () => ['chat'] },
   }
   const receiptEvents = new ReceiptEvents(context as unknown as TabContext)
   const receipt = { id: 'first', to: 'bob' as PeerId, userId: 'bob', channel: 'chat' }
 
-  receiptEvents.report({ ...receipt, state: 'handled' })
-  receiptEvents.report({ ...receipt, state: 'delivered' })
-  receiptEvents.report({ ...receipt, id: 'second', state: 'delivered' })
+  receiptEvents.enqueue({ ...receipt, state: 'handled' })
+  receiptEvents.enqueue({ ...receipt, state: 'delivered' })
+  receiptEvents.enqueue({ ...receipt, id: 'second', state: 'delivered' })
 
   const reported = () => emitReceipt.mock.calls.map(([{ id, state }]) => `${id} ${state}`)
   await expect.poll(reported).toContain('second delivered')
   expect(reported()).toEqual(['first handled', 'second delivered'])
+})
+
+it('cancels a message even if mail at first fails to start', async () => {
+  const cancel = vi.fn()
+  const startMail = vi
+    .fn(async () => ({ cancel }) as unknown as Mail)
+    .mockRejectedValueOnce(new Error('the code did not load'))
+  const host = { report: { failure: () => () => {} } }
+  const router = new ChannelRouter(host as unknown as FeatureHost, startMail)
+
+  router.cancel('first')
+  expect(await router.tryToStartMail()).toBeUndefined()
+  await router.tryToStartMail()
+
+  expect(cancel).toHaveBeenCalledExactlyOnceWith('first')
 })
