@@ -2,7 +2,7 @@
 // store checkpoints.
 
 import { WORKERS_MAX } from '../../protocol/compute/limits.ts'
-import { yieldToChat as yieldToMessages } from '../connections/index.ts'
+import { yieldToReliableMessages } from '../connections/index.ts'
 import {
   type ApplicationRoom,
   checkOptions,
@@ -96,7 +96,7 @@ async function createInstance(
   resource.onEnd = () => peers.close()
 
   // While compute is open, its large transfers must not delay the application's messages.
-  yieldToMessages(room.waypost, peers.closeSignal)
+  yieldToReliableMessages(room.waypost, peers.closeSignal)
 
   const averages = new Averages(host, peers, resource, isClustering)
   const jobs = new Jobs(host, peers, resource)

@@ -1,9 +1,10 @@
-// The middle of a circuit. While this client is the forwarder of two others, it forwards their
-// requests and encrypted records, and shares its bandwidth equally among the senders.
+// The middle of a *circuit*, which connects two peers that have no other path to each other. While
+// this client is their forwarder, it passes on their requests and encrypted records, and shares its
+// bandwidth equally among the senders. Peers are identified by their endpoint keys.
 //
-// A *circuit* connects two peers that have no other path to each other. circuits.ts manages our own
-// ends of circuits, and calls this file for those of others. Peers are identified by their endpoint
-// keys (peer id and connection id), and a *neighbour* is a peer to which we hold a direct link.
+// We forward in two cases: between members of our rooms, along the routes that we have offered
+// them, and between two *neighbours* (peers to which we hold direct links) that we have introduced
+// to each other.
 
 import { ForwardingQueue } from '../../protocol/connections/bandwidth/forwarding-queue.ts'
 import { CIRCUIT_TICK_MS, type ForwarderTable } from '../../protocol/connections/forwarder-table.ts'
@@ -12,7 +13,7 @@ import type { ConnectionSettings } from '../../protocol/connections/settings.ts'
 import { BoundedMap } from '../../protocol/core/base/bounded-map.ts'
 import { KIB, NO_BYTES } from '../../protocol/core/base/units.ts'
 import type { FeatureHost } from '../core/index.ts'
-import { shouldForward } from './device.ts'
+import { deviceCanForward } from './device.ts'
 import type { Traffic } from './traffic.ts'
 
 /**
@@ -28,8 +29,10 @@ const DRAIN_MS = 20
 const INTRODUCTION_BYTES = 64 * KIB
 const INTRODUCED_PAIRS_MAX = 100
 
-/** `content` says what the bytes are: a record, a request for a circuit, or the notice `closed`. */
-interface WaitingFrame extends Pick<CircuitFrame, 'content' | 'bytes'> {
+interface WaitingFrame {
+  /** A record, a request for a circuit, or the notice `closed`. */
+  readonly content: CircuitFrame['content']
+  readonly bytes: Uint8Array
   readonly from: string
   readonly to: string
 }
@@ -43,7 +46,7 @@ export class Forwarder {
   readonly #offered = new Map<string, readonly { readonly peer: string }[]>()
   readonly #queue = new ForwardingQueue<WaitingFrame>()
   /** For each pair that we have introduced, what remains of its `INTRODUCTION_BYTES`. */
-  readonly #urgentBytesLeft = new BoundedMap<string, number>(INTRODUCED_PAIRS_MAX)
+  readonly #introductionBytesLeft = new BoundedMap<string, number>(INTRODUCED_PAIRS_MAX)
   #drainTimer: ReturnType<typeof setTimeout> | undefined
   /** The bytes forwarded since the last offer, from which we compute our load. */
   #forwardedBytes = 0
@@ -110,12 +113,13 @@ export class Forwarder {
   }
 
   get #isWillingToForward(): boolean {
-    return this.#settings.relay === 'on' && shouldForward(this.#settings)
+    const isEnabled = this.#settings.relay === 'on'
+    return isEnabled && deviceCanForward(this.#settings)
   }
 
   /** Sends the records that the limits allow now, and tries again later if any remain. */
   #drain(): void {
-    const shift = () => this.#queue.shift((to) => this.#traffic.mayForward(to))
+    const shift = () => this.#queue.shift((to) => !this.#traffic.mustDelayForwarding(to))
     for (let next = shift(); next !== undefined; next = shift()) {
       void this.#send(next)
     }
@@ -128,6 +132,8 @@ export class Forwarder {
     const frame = { kind: 'forwarded', content, peer: from, bytes } as const
     this.#forwardedBytes += bytes.length
 
+    // The queue limits the unacknowledged bytes per receiver. This frame counts towards them until
+    // it has been delivered or lost. `send` never rejects.
     const priority = this.#takePriority(waiting)
     await this.#traffic.send(parseEndpointKey(to), frame, { forOthers: true, priority })
     this.#queue.settle(waiting)
@@ -137,14 +143,14 @@ export class Forwarder {
   #takePriority({ from, to, content, bytes }: WaitingFrame): 'high' | 'normal' {
     const pair = [from, to].sort().join()
 
-    // Two peers that we have introduced begin with this request, which fills their allowance.
+    // Each attempt of two introduced peers begins with this request, which refills their allowance.
     const isIntroduction = content === 'overlayRequest'
-    const bytesLeft = isIntroduction ? INTRODUCTION_BYTES : this.#urgentBytesLeft.get(pair)
+    const bytesLeft = isIntroduction ? INTRODUCTION_BYTES : this.#introductionBytesLeft.get(pair)
     if (bytesLeft === undefined || bytesLeft < bytes.length) {
       return 'normal'
     }
 
-    this.#urgentBytesLeft.set(pair, bytesLeft - bytes.length)
+    this.#introductionBytesLeft.set(pair, bytesLeft - bytes.length)
     return 'high'
   }
 }

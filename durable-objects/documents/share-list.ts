@@ -8,9 +8,18 @@ import type { Budget, Payer } from '../../protocol/core/edge/budget/budget.ts'
 import { ASSUMED_LIFETIME_DAYS } from '../../protocol/core/edge/budget/limits.ts'
 import { NOTHING } from '../../protocol/core/edge/budget/machine.ts'
 import { documentFrame } from '../../protocol/documents/frames.ts'
-import { mayAddShare, SHARE, type Share, shareKey } from '../../protocol/documents/shares.ts'
+import {
+  mayAddShare,
+  SHARE,
+  type Share,
+  shareKey,
+  sharePrefix,
+} from '../../protocol/documents/shares.ts'
 import { markStored } from '../core/storage-events.ts'
 import { NEW_DOCUMENT_COST } from './log-costs.ts'
+
+/** The budget counts writes of rows: one to store a share, and one to delete it later. */
+const SHARE_ROW_WRITES = 2
 
 export class ShareList {
   readonly #ctx: DurableObjectState
@@ -39,36 +48,26 @@ export class ShareList {
     payer: Payer,
     { isNewObject }: { isNewObject: boolean },
   ): Promise<boolean> {
-    const { storage } = this.#ctx
-    const hasSpace = () => {
-      const all = this.#list()
-      const fromSender = all.filter(({ sender }) => sender === share.sender)
-      return mayAddShare(fromSender.length, all.length)
-    }
-
-    const isAlreadyStored = storage.kv.get(shareKey(share)) !== undefined
-    if (isAlreadyStored) {
-      return true
-    }
-
-    if (!hasSpace()) {
-      return false
+    if (!this.#mayAdd(share)) {
+      return this.#has(share)
     }
 
     const creation = isNewObject ? NEW_DOCUMENT_COST : NOTHING
     await this.#budget.pay(payer, {
-      rows: creation.rows + 2,
+      rows: creation.rows + SHARE_ROW_WRITES,
       bytes: creation.bytes + shareFrame(share).length,
       retentionDays: ASSUMED_LIFETIME_DAYS,
     })
 
-    // Other shares may have arrived while the payment was pending.
-    if (!hasSpace()) {
-      return false
+    // This share or others may have arrived while the payment was pending.
+    if (!this.#mayAdd(share)) {
+      this.#refund(share)
+      return this.#has(share)
     }
 
+    const { storage } = this.#ctx
     storage.kv.put(shareKey(share), share)
-    markStored(storage)
+    markStored(storage) // Registers this object for backups.
     this.#announce(shareFrame(share))
 
     return true
@@ -76,24 +75,45 @@ export class ShareList {
 
   /** Deletes one sender's share of a document, or without `sender`, those of all senders. */
   delete(document: string, sender?: string): void {
-    for (const share of this.#list(`share/${document}/`)) {
+    for (const share of this.#list(document)) {
       if (sender !== undefined && sender !== share.sender) {
         continue
       }
 
       this.#ctx.storage.kv.delete(shareKey(share))
-      this.#ctx.waitUntil(this.#budget.release(shareFrame(share).length))
+      this.#refund(share)
 
       // The devices take a share without content to mean that it has been deleted.
       this.#announce(shareFrame({ ...share, sealed: NO_BYTES }))
     }
   }
 
-  #list(prefix = 'share/'): Share[] {
+  #has(share: Share): boolean {
+    return this.#ctx.storage.kv.get(shareKey(share)) !== undefined
+  }
+
+  /** False if the share is stored already, or too many others are. */
+  #mayAdd(share: Share): boolean {
+    if (this.#has(share)) {
+      return false
+    }
+
+    const all = this.#list()
+    const fromSender = all.filter(({ sender }) => sender === share.sender)
+    return mayAddShare(fromSender.length, all.length)
+  }
+
+  #refund(share: Share): void {
+    this.#ctx.waitUntil(this.#budget.release(shareFrame(share).length))
+  }
+
+  #list(document?: string): Share[] {
+    const prefix = sharePrefix(document)
     return Array.from(this.#ctx.storage.kv.list<Share>({ prefix }), ([, share]) => share)
   }
 }
 
 function shareFrame(share: Share): Uint8Array {
-  return documentFrame('share', 0, encode(SHARE, share))
+  const unusedNumber = 0
+  return documentFrame('share', unusedNumber, encode(SHARE, share))
 }

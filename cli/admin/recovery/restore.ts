@@ -4,7 +4,8 @@
 // An *object* is a Durable Object, and a *store* is one kind of object, such as the mailboxes. A
 // backup holds each object's storage as a run of *pages*, each of which fits into one request.
 
-import { type Outcome, storeName } from '../../../protocol/admin/recovery/pages.ts'
+import { storeName } from '../../../protocol/admin/recovery/catalog.ts'
+import type { Outcome } from '../../../protocol/admin/recovery/pages.ts'
 import { plural } from '../../../protocol/core/base/format.ts'
 import { AdminApi } from '../../admin-api.ts'
 import { CommandError } from '../../command-error.ts'
