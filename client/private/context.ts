@@ -6,6 +6,7 @@ import type { AddressBook } from './address-book.ts'
 import type { Directory } from './directory.ts'
 import type { EdgeClock } from './edge-clock.ts'
 import type { HopLinks } from './hop-links.ts'
+import type { OwnAddress } from './own-address.ts'
 
 export interface RoutesContext {
   readonly host: FeatureHost
@@ -14,7 +15,8 @@ export interface RoutesContext {
   readonly clock: EdgeClock
   readonly directory: Directory
   readonly links: HopLinks
-  readonly book: AddressBook
+  readonly ownAddress: OwnAddress
+  readonly addressBook: AddressBook
 }
 
 /**
