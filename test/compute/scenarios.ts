@@ -1,13 +1,22 @@
 // Simulated averaging scenarios. Tests run them at a small scale, and long runs and benchmarks at
 // full size.
 
-import { decodeValues, encodeValues } from '../../protocol/compute/averaging/compression.ts'
+import {
+  decodeValues,
+  encodeLeavingResidual,
+} from '../../protocol/compute/averaging/compression.ts'
 import { SKIP_COORDINATOR_MS } from '../../protocol/compute/averaging/skipped-coordinators.ts'
-import type { Compress } from '../../protocol/compute/averaging/types.ts'
 import { Random } from '../sim/random.ts'
 import { expectReleased } from '../support/released.ts'
 import { accuracyOf, Learner } from './model.ts'
-import { AveragingWorld, hashOf, type Node, type Outcome } from './world.ts'
+import {
+  AveragingWorld,
+  type Compress,
+  hashOf,
+  type Node,
+  type Outcome,
+  toCompression,
+} from './world.ts'
 
 export function randomVector(random: Random, length: number): Float32Array<ArrayBuffer> {
   const vector = new Float32Array(length)
@@ -41,9 +50,9 @@ export function roundsToLearn(
       }
 
       const length = compress === false ? frame.data.length / 4 : frame.data.length - 4
-      const noise = randomVector(new Random(frame.id), length).map((value) => 100 * value)
-      return decodeValues(frame.data, length, compress)
-        ? { ...frame, data: encodeValues(noise, compress) }
+      const noise = randomVector(new Random(frame.groupId), length).map((value) => 100 * value)
+      return decodeValues(frame.data, length, toCompression(compress))
+        ? { ...frame, data: encodeLeavingResidual(noise, toCompression(compress), 1 / 64) }
         : frame
     }
   }
@@ -105,7 +114,8 @@ export function withLosses(
       loop(node, [])
     }
 
-    const latest = () => Math.max(...sim.all.map(({ outcomes }) => outcomes.at(-1)?.number ?? 0))
+    const latest = () =>
+      Math.max(...sim.all.map(({ outcomes }) => outcomes.at(-1)?.roundNumber ?? 0))
     const runs = (count: number) => {
       const end = latest() + count
       sim.world.runsUntil(`at round ${end}`, () => latest() >= end, 3_600_000)
@@ -128,9 +138,9 @@ export function withLosses(
     sim.world.runs(SKIP_COORDINATOR_MS)
     runs(4)
 
-    const number = latest() - 1
+    const roundNumber = latest() - 1
     const last = sim.all.flatMap(
-      ({ outcomes }) => outcomes.findLast((outcome) => outcome.number === number) ?? [],
+      ({ outcomes }) => outcomes.findLast((outcome) => outcome.roundNumber === roundNumber) ?? [],
     )
     if (last.length !== size || distinct(last) !== 1) {
       result.faults.push(
@@ -175,5 +185,5 @@ export function roundMs(
     sim.world.after(killedAfterMs, () => sim.kill(sim.all[seed % size]!))
   }
 
-  return Math.max(...sim.round(() => vector).map(({ ms }) => ms))
+  return Math.max(...sim.round(() => vector).map(({ durationMs }) => durationMs))
 }
