@@ -5,6 +5,9 @@
 // The handler is a route on the application's server. Its answer for a logged-in user is a *grant*:
 // the user's id, a token for the edge, and the id of the user's identity if there is one yet. With
 // the option `replace: { identity: true }`, the user gets a new identity.
+//
+// A device that does not have the identity yet derives it from a *secret*. The server issues that,
+// unless the page that calls `connect()` passes a function for it in the option `secret`.
 
 import type { LoginGrant } from '../protocol/core/access/login.ts'
 import { WaypostError } from '../protocol/core/base/errors.ts'
@@ -30,7 +33,7 @@ interface LoginOptions extends ConnectOptions {
 }
 
 /**
- * The rest of `connect()`. Its options have the user's `identity` and `token` instead of `auth`.
+ * Opens the client once the user is known. Its options have `identity` and `token`, but no `auth`.
  */
 type OpenClient = (options: ConnectOptions, login: LoginSession) => Promise<WaypostClient>
 
@@ -69,6 +72,7 @@ async function openAsUser(
   const { auth, secret: pageSecret, directory, ...clientOptions } = loginOptions
   const isReplacing = clientOptions.replace?.identity === true
 
+  // Find out who is logged in.
   const lastUser = new LastUser(auth, directory)
   const request = sentRequest ?? sendFirstRequest(auth, loginOptions, await lastUser.get())
   const { userId, firstGrant } = await logIn(lastUser, request, clientOptions.signal)
@@ -76,21 +80,22 @@ async function openAsUser(
     checkServerHasNoSecret(firstGrant)
   }
 
-  // Unless the page passes a secret, we rely on the server to have one.
+  // Decide where the user's identity is stored, and from which secret it is derived.
   const hasServerSecret = pageSecret === undefined
   const session = new LoginSession({ auth, userId, hasServerSecret, grant: firstGrant })
-  const stored = { name: await toIdentityName(userId), directory }
+  const location = { name: await toIdentityName(userId), directory }
   const secret = await chooseSecret(session, { firstGrant, pageSecret, isReplacing })
 
   // An identity that is marked as outdated is derived again when it is opened.
   if (isReplacing) {
-    await markOutdated(stored)
+    await markOutdated(location)
   } else if (firstGrant?.id !== undefined) {
     // The user may have replaced their identity on another device since they were last here.
-    await markOutdated({ ...stored, unlessId: firstGrant.id })
+    await markOutdated({ ...location, unlessId: firstGrant.id })
   }
 
-  const identity = { name: stored.name, secret, ...(directory !== undefined && { directory }) }
+  // Open the client, and make sure that its identity is the one that the server knows.
+  const identity = { name: location.name, secret, ...(directory !== undefined && { directory }) }
   const token = () => requestToken(session)
   const client = await open({ ...clientOptions, identity, token }, session).catch((error) => {
     const isConflict = error instanceof WaypostError && error.cause === 'identity-conflict'
@@ -110,14 +115,15 @@ async function openAsUser(
 }
 
 /**
- * Serves as the option `token`. The client that we open asks its session instead. But
- * `replaceIdentity()` connects a second client with the same options, and that has no session.
+ * Gets a token from the handler, for the option `token`. Only the second client that
+ * `replaceIdentity()` connects uses that option. The first one gets its tokens from the session.
  */
 async function requestToken(session: LoginSession): Promise<string> {
   const grant = await session.request({ action: 'connect' })
   return grant.token
 }
 
+/** Returns false if there is no grant yet, or if the server knows no identity for the user. */
 function serverKnowsOtherIdentity({ grant }: LoginSession, ownId: string): boolean {
   return typeof grant?.id === 'string' && grant.id !== ownId
 }
@@ -130,9 +136,8 @@ interface SecretChoice {
 }
 
 /**
- * A device that does not have the identity yet derives it from a secret. That comes from the
- * server, unless the page passes its own. If the identity is being replaced, this first tells the
- * server.
+ * Returns the function that supplies the identity's secret, from the page or from the server. If
+ * the identity is being replaced, this first begins the replacement on the server.
  */
 async function chooseSecret(
   session: LoginSession,
@@ -160,6 +165,7 @@ function secretFromPage(
   { isReplacing }: { isReplacing: boolean },
 ): IdentitySecret {
   return async () => {
+    // After an offline start, `openAsUser` had no grant to check, so we check here too.
     const grant = session.grant ?? (await session.request({ action: 'connect' }))
     checkServerHasNoSecret(grant)
     return secret({ userId: session.userId, isNew: isReplacing || grant.id === undefined })

@@ -14,10 +14,10 @@
 
 import {
   CIRCUIT_TICK_MS,
-  type Circuit,
   ForwarderTable,
   isChooser,
   type RoomMember,
+  type Circuit as Route,
 } from '../../protocol/connections/forwarder-table.ts'
 import {
   type CircuitFrame,
@@ -46,7 +46,7 @@ const CIRCUITS_PER_NEIGHBOUR_MAX = 4
 interface OpenCircuit {
   readonly kind: RequestKind
   /** The forwarder, and the number of the request that opened the circuit. */
-  readonly route: Circuit
+  readonly route: Route
   /** The path that the circuit adds to our link with the other peer. */
   readonly end: CircuitEnd
 }
@@ -57,14 +57,15 @@ export class Circuits {
   readonly #traffic: Traffic
   /** Returns true if a feature has asked the connection pool to keep this link open. */
   readonly #isHeld: (peer: string) => boolean
+  /** Chooses the route to each room member that needs a circuit. */
   readonly #table: ForwarderTable
   readonly #guard = new RequestGuard()
   /** Forwards for other peers, when we are the middle of their circuit. */
   readonly #ownForwarder: Forwarder
-  /** The open circuits, keyed by the peer at the other end. */
-  readonly #circuits = new Map<string, OpenCircuit>()
+  /** Keyed by the peer at the other end. */
+  readonly #openCircuits = new Map<string, OpenCircuit>()
   /** The requests that are being signed. Our records must not overtake them. */
-  readonly #signing = new WeakMap<Circuit, Promise<void>>()
+  readonly #signing = new WeakMap<Route, Promise<void>>()
   /** The requests that are being verified, by forwarder and peer. Later frames wait for them. */
   readonly #verifying = new Map<string, Promise<void>>()
   /** The neighbour that introduced each link. The entry remains after the circuit has closed. */
@@ -93,11 +94,11 @@ export class Circuits {
   }
 
   get size(): number {
-    return this.#circuits.size
+    return this.#openCircuits.size
   }
 
   has(peer: string): boolean {
-    return this.#circuits.has(peer)
+    return this.#openCircuits.has(peer)
   }
 
   // ---- opening and sending ----------------------------------------------------------------------
@@ -106,9 +107,10 @@ export class Circuits {
    * Opens our end of a circuit by adding a path to the link with the peer. Returns undefined if the
    * peer is blocked, or if the circuit is for an overlay and the peer is already reachable.
    */
-  #openEnd(peer: string, route: Circuit, kind: RequestKind): OpenCircuit | undefined {
-    const send = async (as: 'relay' | 'signal', bytes: Uint8Array) => {
-      if (as === 'signal') {
+  #openEnd(peer: string, route: Route, kind: RequestKind): OpenCircuit | undefined {
+    // The link gives us WebRTC signals, and records to relay through the forwarder.
+    const send = async (purpose: 'relay' | 'signal', bytes: Uint8Array) => {
+      if (purpose === 'signal') {
         // If the signal is lost, the negotiation times out.
         await this.#sendOverLink(peer, { kind: 'signal', bytes })
       } else {
@@ -117,10 +119,11 @@ export class Circuits {
       }
     }
 
+    // A link that still has a path normally refuses a circuit. But room members open one only once
+    // they know that their other paths do not work.
+    const haveOtherPathsFailed = kind === 'roomRequest'
     const links = getLinks(this.#host)
-    // Room members use a circuit only after all their other paths have failed.
-    const isCutOff = kind === 'roomRequest'
-    const end = links.openCircuit(parseEndpointKey(peer), send, isCutOff)
+    const end = links.openCircuit(parseEndpointKey(peer), send, haveOtherPathsFailed)
     const link = links.find(parseEndpointKey(peer))
     if (end === undefined || link === undefined) {
       return undefined
@@ -131,14 +134,17 @@ export class Circuits {
     }
 
     const circuit = { kind, route, end }
-    this.#circuits.set(peer, circuit)
+    this.#openCircuits.set(peer, circuit)
     return circuit
   }
 
-  /** `isCutOff` means that the edge cannot reach the peer either. */
+  /**
+   * Pass `isCutOff` if the peer cannot be reached through the edge. The link then restarts its
+   * handshake, which the failing circuit may have interrupted, unless it has a direct path.
+   */
   #close(peer: string, { isCutOff = false }: { isCutOff?: boolean | undefined } = {}): void {
-    const circuit = this.#circuits.get(peer)
-    this.#circuits.delete(peer)
+    const circuit = this.#openCircuits.get(peer)
+    this.#openCircuits.delete(peer)
     circuit?.end.close(isCutOff)
   }
 
@@ -180,7 +186,7 @@ export class Circuits {
       case 'forwarded':
         return this.#receiveThrough(sender, frame)
       case 'signal':
-        return this.#circuits.get(sender)?.end.receive('signal', frame.bytes)
+        return this.#openCircuits.get(sender)?.end.receive('signal', frame.bytes)
     }
   }
 
@@ -201,7 +207,7 @@ export class Circuits {
       return
     }
 
-    const circuit = this.#circuits.get(peer)
+    const circuit = this.#openCircuits.get(peer)
 
     // We have no circuit to the peer, or ours leads through another forwarder.
     if (circuit?.route.forwarder !== forwarder) {
@@ -231,7 +237,7 @@ export class Circuits {
     }
 
     const pair = forwarder + peer
-    const verifying = this.#verify(kind, forwarder, peer, bytes)
+    const verifying = this.#verifyAndAccept(kind, forwarder, peer, bytes)
       .catch(this.#host.report.failure('accepting a circuit'))
       .finally(() => this.#verifying.delete(pair))
     this.#verifying.set(pair, verifying)
@@ -242,14 +248,13 @@ export class Circuits {
       return this.#table.mayRequest(forwarder, peer)
     }
 
-    const existing = [...this.#circuits.values()].filter(
+    const alreadyIntroduced = [...this.#openCircuits.values()].filter(
       (circuit) => circuit.kind === kind && circuit.route.forwarder === forwarder,
     )
-    return this.#isNeighbour(forwarder) && existing.length < CIRCUITS_PER_NEIGHBOUR_MAX
+    return this.#isNeighbour(forwarder) && alreadyIntroduced.length < CIRCUITS_PER_NEIGHBOUR_MAX
   }
 
-  /** Checks a request's signature, and then accepts the circuit. */
-  async #verify(
+  async #verifyAndAccept(
     kind: RequestKind,
     forwarder: string,
     peer: string,
@@ -270,7 +275,7 @@ export class Circuits {
       this.#table.recordRequest(forwarder, peer, sequence)
     } else if (!this.#guard.acceptOverlayRequest(peer, sequence)) {
       this.#host.report.dropped('replayed')
-    } else if (!this.#circuits.has(peer)) {
+    } else if (!this.#openCircuits.has(peer)) {
       this.#openEnd(peer, { forwarder, sequence }, kind)
     }
   }
@@ -288,11 +293,13 @@ export class Circuits {
   }
 
   findIntroducer(endpoint: Endpoint): string | undefined {
-    return this.#introducers.get(getLinks(this.#host).find(endpoint)?.endpoint ?? endpoint)
+    // The map is keyed by the link's own `endpoint` object, and the caller may have a copy.
+    const link = getLinks(this.#host).find(endpoint)
+    return this.#introducers.get(link?.endpoint ?? endpoint)
   }
 
   closeIntroduced(peer: string): void {
-    if (this.#circuits.get(peer)?.kind === 'overlayRequest') {
+    if (this.#openCircuits.get(peer)?.kind === 'overlayRequest') {
       this.#close(peer)
     }
   }
@@ -302,14 +309,14 @@ export class Circuits {
    * does.
    */
   closeAllIntroduced(): void {
-    for (const peer of [...this.#circuits.keys()]) {
+    for (const peer of [...this.#openCircuits.keys()]) {
       this.closeIntroduced(peer)
     }
   }
 
-  /** Closes a circuit when its ends connect directly, or when the peer or the forwarder is gone. */
+  /** Closes an overlay's circuit once its ends connect directly, or one of its peers is gone. */
   #onLinkChanged(changedPeer: string): void {
-    for (const [peer, { route }] of [...this.#circuits]) {
+    for (const [peer, { route }] of [...this.#openCircuits]) {
       if (peer !== changedPeer && route.forwarder !== changedPeer) {
         continue
       }
@@ -336,6 +343,7 @@ export class Circuits {
 
   // ---- the members of the application's rooms ---------------------------------------------------
 
+  /** Describes each room circuit for the application, which calls a forwarder a *relay*. */
   get roomRelays() {
     return [...this.#table.circuits].map(([peer, { forwarder }]) => {
       const reputation = this.#table.getReputation(forwarder)
@@ -369,9 +377,11 @@ export class Circuits {
    * itself on us as the forwarder by introducing the peer.
    */
   #closeUnchosen(members: ReadonlyMap<string, RoomMember>): void {
-    for (const [peer, { kind, route }] of this.#circuits) {
+    for (const [peer, { kind, route }] of this.#openCircuits) {
       const chosen = this.#table.circuits.get(peer)
       const isGovernedByTable = kind === 'roomRequest' || chosen !== undefined
+
+      // The table creates a new route object for each choice, so we can compare by identity.
       if (isGovernedByTable && chosen !== route) {
         this.#close(peer, { isCutOff: members.get(peer)?.isCutOff })
       }
@@ -380,7 +390,7 @@ export class Circuits {
 
   #openAndProbeChosen(): void {
     for (const [peer, route] of this.#table.circuits) {
-      const alreadyOpen = this.#circuits.get(peer)
+      const alreadyOpen = this.#openCircuits.get(peer)
       const circuit = alreadyOpen ?? this.#openEnd(peer, route, 'roomRequest')
       if (circuit === undefined) {
         continue
@@ -412,7 +422,7 @@ export class Circuits {
 
     // If the circuit was replaced while we waited, the answer may have come through its
     // replacement, and says nothing about this one.
-    if (isAnswered && this.#circuits.get(peer) === circuit) {
+    if (isAnswered && this.#openCircuits.get(peer) === circuit) {
       this.#table.recordProbeAnswer(route)
       end.confirm(() => this.#table.recordStall(route))
     }

@@ -16,14 +16,14 @@ import { shouldForward } from './device.ts'
 import type { Traffic } from './traffic.ts'
 
 /**
- * How often we try again to forward the records that are waiting for bandwidth or for
- * acknowledgements.
+ * How often we try the queue again. It holds a record back while we lack the bandwidth, or while
+ * its receiver has too many unacknowledged bytes from us.
  */
 const DRAIN_MS = 20
 /**
- * On a slow link, only frames of high priority are forwarded. After we have introduced two peers to
- * each other, this many of their bytes get high priority, so that they can still complete their
- * handshake and connect directly.
+ * In an overlay (a mesh of direct links), we *introduce* our neighbours to each other. They then
+ * open a circuit through us with an `overlayRequest`, in order to connect directly. This many of
+ * their bytes get high priority, because a slow link forwards no other frames.
  */
 const INTRODUCTION_BYTES = 64 * KIB
 const INTRODUCED_PAIRS_MAX = 100
@@ -43,7 +43,7 @@ export class Forwarder {
   readonly #offered = new Map<string, readonly { readonly peer: string }[]>()
   readonly #queue = new ForwardingQueue<WaitingFrame>()
   /** For each pair that we have introduced, what remains of its `INTRODUCTION_BYTES`. */
-  readonly #urgentBytesLeft = new BoundedMap<string, number>(INTRODUCED_PAIRS_MAX)
+  readonly #introductionBytesLeft = new BoundedMap<string, number>(INTRODUCED_PAIRS_MAX)
   #drainTimer: ReturnType<typeof setTimeout> | undefined
   /** The bytes forwarded since the last offer, from which we compute our load. */
   #forwardedBytes = 0
@@ -81,7 +81,12 @@ export class Forwarder {
     }
   }
 
-  /** Forwards a frame along a route that we have offered, or between two of our neighbours. */
+  /**
+   * Forwards a frame along a route that we have offered, or between two of our neighbours.
+   *
+   * A frame's `peer` always names the far end of the circuit. So it is the receiver in a frame that
+   * arrives here, and the original sender in the frame that we pass on.
+   */
   forward(from: string, frame: CircuitFrame): void {
     const { content, bytes } = frame
     const to = frame.peer
@@ -115,9 +120,12 @@ export class Forwarder {
 
   /** Sends the records that the limits allow now, and tries again later if any remain. */
   #drain(): void {
-    const shift = () => this.#queue.shift((to) => this.#traffic.mayForward(to))
-    for (let next = shift(); next !== undefined; next = shift()) {
+    const hasBandwidth = (to: string) => this.#traffic.mayForward(to)
+
+    let next = this.#queue.shift(hasBandwidth)
+    while (next !== undefined) {
       void this.#send(next)
+      next = this.#queue.shift(hasBandwidth)
     }
 
     this.#drainTimer = this.#queue.isEmpty ? undefined : setTimeout(() => this.#drain(), DRAIN_MS)
@@ -130,21 +138,22 @@ export class Forwarder {
 
     const priority = this.#takePriority(waiting)
     await this.#traffic.send(parseEndpointKey(to), frame, { forOthers: true, priority })
+
+    // The frame has been acknowledged or lost, so it no longer counts against its receiver.
     this.#queue.settle(waiting)
   }
 
-  /** Returns `high` while the pair's allowance lasts, and deducts the frame from it. */
+  /** Returns `high` while the pair's `INTRODUCTION_BYTES` last, and deducts the frame from them. */
   #takePriority({ from, to, content, bytes }: WaitingFrame): 'high' | 'normal' {
     const pair = [from, to].sort().join()
 
-    // Two peers that we have introduced begin with this request, which fills their allowance.
     const isIntroduction = content === 'overlayRequest'
-    const bytesLeft = isIntroduction ? INTRODUCTION_BYTES : this.#urgentBytesLeft.get(pair)
+    const bytesLeft = isIntroduction ? INTRODUCTION_BYTES : this.#introductionBytesLeft.get(pair)
     if (bytesLeft === undefined || bytesLeft < bytes.length) {
       return 'normal'
     }
 
-    this.#urgentBytesLeft.set(pair, bytesLeft - bytes.length)
+    this.#introductionBytesLeft.set(pair, bytesLeft - bytes.length)
     return 'high'
   }
 }

@@ -1,9 +1,11 @@
 // Joins one *group* on behalf of groups.ts, and reads its roster of members. A group is a hidden
 // room in which the peers of a mesh find candidates for their direct links.
 //
-// A member's metadata consists of its origin (location, network and join time), which the edge
-// writes. One byte of flags and an optional placement follow, which the member writes itself. A
-// *placement* is its network coordinate and its load as a hub.
+// Each member has metadata in the roster, which consists of:
+//
+// 1. Its *origin* (location, network and join time), which the edge writes.
+// 2. One byte of flags, which the member writes.
+// 3. Optionally its *placement* (network coordinate and load), which the member writes too.
 
 import { placementCodec, toEndpointKey } from '../../protocol/connections/frames.ts'
 import type { OverlayMember } from '../../protocol/connections/topology/types.ts'
@@ -38,6 +40,9 @@ interface GroupOptions {
 }
 
 const FLAG = { forwarder: 1, reachable: 2, server: 4, temporary: 8 } as const
+const FLAGS_OFFSET = ORIGIN_BYTES
+const PLACEMENT_OFFSET = FLAGS_OFFSET + 1
+
 const JOIN_TIMEOUT_MS = 15_000
 
 /**
@@ -66,6 +71,7 @@ export class GroupRoom {
     this.#room = meet(host, name, {
       metadata: this.#encodeMetadata(),
       joinTimeoutMs: JOIN_TIMEOUT_MS,
+      // The room calls this for each new or changed member, to ask whether it may connect to us.
       accept: async (member) => this.#recordMember(member),
       joined: () => this.#setState('joined'),
       interrupted: (isInterrupted) => this.#setState(isInterrupted ? 'interrupted' : 'joined'),
@@ -129,29 +135,27 @@ export class GroupRoom {
     this.#notifyChange()
   }
 
-  /** Records a roster entry. Returns true if it is a valid entry of another peer. */
+  /** Records a roster entry. Returns true if that member may connect, as any other peer may. */
   #recordMember(entry: KnownMember): boolean {
     const origin = readOrigin(entry.metadata)
     if (origin === undefined) {
       return false
     }
 
+    // The edge also sends us our own entry, so that we learn our origin. It marks that entry by
+    // blanking its session, so we take our key from `self` instead.
     const { self } = this.#host
     const isOwn = isOwnEntry(entry) && entry.id === self.id
-    const joinedAtMs = origin.joinedAtSeconds * 1_000
+    const peer = toEndpointKey(isOwn ? self : entry)
 
-    // Join times use the edge's clock. Our own entry tells us how that clock relates to ours,
-    // because it first arrives just after we joined. Any delay makes the difference look larger, so
-    // we keep the smallest one.
+    const joinedAtMs = origin.joinedAtSeconds * 1_000
     if (isOwn) {
-      this.#clockOffsetMs = Math.min(
-        this.#clockOffsetMs ?? Number.POSITIVE_INFINITY,
-        nowMs() - joinedAtMs,
-      )
+      this.#updateClockOffset(joinedAtMs)
     }
 
-    const hasFlag = (flag: number) => ((entry.metadata[ORIGIN_BYTES] ?? 0) & flag) !== 0
-    const peer = toEndpointKey(isOwn ? self : entry)
+    const flags = entry.metadata[FLAGS_OFFSET] ?? 0
+    const hasFlag = (flag: number) => (flags & flag) !== 0
+
     this.#members.set(peer, {
       peer,
       cell: origin.cell,
@@ -161,11 +165,20 @@ export class GroupRoom {
       isReachable: hasFlag(FLAG.reachable),
       isServer: hasFlag(FLAG.server),
       isTemporary: hasFlag(FLAG.temporary),
-      placement: tryDecode(placementCodec, entry.metadata.subarray(ORIGIN_BYTES + 1)),
+      placement: tryDecode(placementCodec, entry.metadata.subarray(PLACEMENT_OFFSET)),
     })
 
     this.#notifyChange()
     return !isOwn
+  }
+
+  /**
+   * Our own entry first arrives just after we have joined, so its join time shows the edge's clock.
+   * Any delay makes the offset look larger, so we keep the smallest one.
+   */
+  #updateClockOffset(ownJoinedAtMs: number): void {
+    const offsetMs = nowMs() - ownJoinedAtMs
+    this.#clockOffsetMs = Math.min(this.#clockOffsetMs ?? offsetMs, offsetMs)
   }
 
   #encodeMetadata(): Uint8Array {

@@ -6,6 +6,9 @@
 // *groups* (groups.ts), which are rooms that the application does not see. Each member publishes
 // its *traits* there, such as whether it forwards messages for others. The message `prune` tells a
 // peer that we are no longer its neighbour.
+//
+// While the edge is down, no group can be reached. A neighbour can then *introduce* a peer to us,
+// and forwards between the two of us over a path that is called a *circuit*.
 
 import {
   type OverlayFrame,
@@ -71,7 +74,7 @@ export class ManagedOverlay implements Overlay, JoinedOverlay {
   readonly #leaving = new AbortController()
 
   constructor(name: string, listener: OverlayListener, connections: Connections) {
-    const { host, settings, pool, circuits } = connections
+    const { host, settings, pool } = connections
     host.signal.throwIfAborted()
     this.#name = name
     this.#id = hash(name)
@@ -83,17 +86,9 @@ export class ManagedOverlay implements Overlay, JoinedOverlay {
     connections.addOverlay(this.#id, this, this.#leaving.signal)
     this.#listener = listener
     this.#connections = connections
-    this.#groups = new Groups(host, settings, (input) => {
-      // While the edge is down, each neighbour forwards between us and the peers that it
-      // introduces. Those paths (circuits) are no longer needed once the edge is back.
-      if (input.kind === 'edge' && !input.isOffline) {
-        circuits.closeAllIntroduced()
-      }
+    this.#groups = new Groups(host, settings, (input) => this.#onGroupsInput(input))
 
-      this.#runner.dispatch(input)
-    })
-
-    // Our location (`cell`) and network are placeholders until the member list reports them.
+    // Our location (`cell`) and network are placeholders until we have joined a group.
     this.#machine = new Topology({
       self: {
         peer: toEndpointKey(host.self),
@@ -183,8 +178,10 @@ export class ManagedOverlay implements Overlay, JoinedOverlay {
       return Promise.resolve(false)
     }
 
-    // A message that is too large for a datagram is sent reliably.
-    const reliable = options.reliable !== false || bytes.length > DATAGRAM_BYTES_MAX
+    const wantsDatagram = options.reliable === false
+    const isTooLargeForDatagram = bytes.length > DATAGRAM_BYTES_MAX
+    const reliable = !wantsDatagram || isTooLargeForDatagram
+
     const frame = { kind: 'data', overlay: this.#id, bytes } as const
     return this.#connections.traffic.send(to, frame, { ...options, reliable })
   }
@@ -224,11 +221,16 @@ export class ManagedOverlay implements Overlay, JoinedOverlay {
       return host.report.dropped('rate-limited')
     }
 
-    // Topology messages may come from peers that are not neighbours yet. The machine needs the
-    // sender's roster entry, or the neighbour that introduced it.
+    // Topology messages may come from peers that are not neighbours yet. We tell the machine how
+    // we know the sender: as a member of our groups, or through a neighbour that introduced it.
     if (frame.kind === 'topology') {
-      const sender = { member: this.#groups.member(peer), through: circuits.findIntroducer(from) }
-      return this.#runner.dispatch({ kind: 'message', peer, message: frame.message, ...sender })
+      return this.#runner.dispatch({
+        kind: 'message',
+        peer,
+        message: frame.message,
+        member: this.#groups.member(peer),
+        through: circuits.findIntroducer(from),
+      })
     }
 
     if (neighbour === undefined) {
@@ -258,6 +260,15 @@ export class ManagedOverlay implements Overlay, JoinedOverlay {
     } else {
       this.#listener.recovered?.(neighbour.endpoint)
     }
+  }
+
+  #onGroupsInput(input: TopologyInput): void {
+    const isEdgeBack = input.kind === 'edge' && !input.isOffline
+    if (isEdgeBack) {
+      this.#connections.circuits.closeAllIntroduced()
+    }
+
+    this.#runner.dispatch(input)
   }
 
   #onLinkChanged(endpoint: Endpoint, state: LinkState): void {

@@ -1,7 +1,7 @@
-// The connection pool of a client. It runs the connection manager (protocol/connections/manager),
+// The connection pool of a client. It runs the state machine in protocol/connections/manager,
 // reports the state of the core's links to it, and opens and closes links as it decides.
 //
-// The manager decides which direct links are open. Each feature that needs links gets a *holder*,
+// The machine decides which direct links are open. Each feature that needs links gets a *holder*,
 // and a link stays open while somebody holds it. Peers are identified by their endpoint keys, which
 // combine a peer id and a connection id.
 
@@ -26,12 +26,13 @@ import type { Circuits } from './circuits.ts'
 import type { Traffic } from './traffic.ts'
 import type { Holder, HolderListener } from './types.ts'
 
+/** In some rooms, members are connected only on request. This function makes that request. */
+type RequestConnection = () => void
+
 interface HolderState {
   readonly listener: HolderListener
-  /**
-   * The peers whose links are held open, each with an optional function that starts the connection.
-   */
-  readonly peers: Map<string, (() => void) | undefined>
+  /** The peers whose links are held open. The value is undefined if a peer needs no request. */
+  readonly peers: Map<string, RequestConnection | undefined>
 }
 
 export class Pool {
@@ -56,20 +57,24 @@ export class Pool {
       settings,
       isServer: isServer(),
       links: () => this.#reportLinks(),
-      leastUseful: (holder, peers) => {
-        const listener = this.#holders.get(holder)?.listener
+      leastUseful: (holderId, peers) => {
+        const listener = this.#holders.get(holderId)?.listener
         const endpoint = listener?.leastUseful(peers.map(parseEndpointKey))
         return endpoint && toEndpointKey(endpoint)
       },
     })
 
     this.#runner = new MachineRunner(this.#machine, (effect) => this.#perform(effect))
+
+    // The core closes an unused link once we share no room with its peer. It must leave ours open.
     getLinks(host).holdWhile((endpoint) =>
       this.#machine.keepsOpenWithoutRoom(toEndpointKey(endpoint)),
     )
-    getLinks(host).onChange(oncePerMicrotask(() => this.#runner.dispatch({ kind: 'wake' })))
-    host.signal.addEventListener('abort', () => this.#runner.stop(), { once: true })
 
+    // When a link changes, the machine wakes and reads the new state from `#reportLinks`.
+    getLinks(host).onChange(oncePerMicrotask(() => this.#runner.dispatch({ kind: 'wake' })))
+
+    host.signal.addEventListener('abort', () => this.#runner.stop(), { once: true })
     if (host.signal.aborted) {
       this.#runner.stop()
     }
@@ -88,33 +93,34 @@ export class Pool {
 
   /** Creates a holder. The machine knows it by an id, and its listener is told of each change. */
   createHolder(listener: HolderListener): Holder {
-    const holder = String(++this.#lastHolderId)
+    const holderId = String(++this.#lastHolderId)
     const peers: HolderState['peers'] = new Map()
     const machine = this.#machine
     const release = (peer: string, avoid = false) => {
       peers.delete(peer)
-      this.#runner.dispatch({ kind: 'release', holder, peer, avoid })
+      this.#runner.dispatch({ kind: 'release', holder: holderId, peer, avoid })
     }
-    this.#holders.set(holder, { listener, peers })
+
+    this.#holders.set(holderId, { listener, peers })
 
     return {
-      hold: (endpoint, connect) => {
+      hold: (endpoint, requestConnection) => {
         const peer = toEndpointKey(endpoint)
-        const isClosed = !this.#holders.has(holder)
+        const isClosed = !this.#holders.has(holderId)
         if (peers.has(peer) || isClosed) {
           return
         }
 
-        peers.set(peer, connect)
-        this.#runner.dispatch({ kind: 'hold', holder, peer })
+        peers.set(peer, requestConnection)
+        this.#runner.dispatch({ kind: 'hold', holder: holderId, peer })
       },
       release: (endpoint, options) => release(toEndpointKey(endpoint), options?.avoid),
       get hasCapacity() {
-        return machine.hasCapacity(holder)
+        return machine.hasCapacity(holderId)
       },
       isBackingOff: (endpoint) => machine.isBackingOff(toEndpointKey(endpoint), nowMs()),
       close: () => {
-        this.#holders.delete(holder)
+        this.#holders.delete(holderId)
         for (const peer of [...peers.keys()]) {
           release(peer)
         }
@@ -132,25 +138,25 @@ export class Pool {
   }
 
   /**
-   * Reports the state of each link to the manager. A link that a third peer forwards (a *circuit*)
-   * is never pinged. We report it as if data had just arrived, because the circuit is closed anyway
-   * when the other end is lost.
+   * Reports to the machine each link that has or awaits a direct connection, and each that a third
+   * peer forwards (a *circuit*).
    */
   *#reportLinks(): Iterable<LinkReport> {
     const links = getLinks(this.#host).all
     for (const { endpoint, isReachable, hasOrAwaitsDirect, isUsed, directAliveAtMs } of links) {
       const peer = toEndpointKey(endpoint)
       const isCircuit = this.#circuits.has(peer)
-
-      // `hasOrAwaitsDirect` stays true once the direct connection is open, so this skips only the links
-      // that have neither a circuit nor any attempt at a direct connection.
       if (!hasOrAwaitsDirect && !isCircuit) {
         continue
       }
 
       const hasDirectPath = directAliveAtMs !== undefined
       const isUp = hasDirectPath || (isCircuit && isReachable)
-      yield { peer, isUp, isUsed, receivedAtMs: directAliveAtMs ?? nowMs() }
+
+      // A circuit is never pinged, because it closes anyway when its other end is lost. So without
+      // a direct path, we report the link as if data had just arrived.
+      const receivedAtMs = directAliveAtMs ?? nowMs()
+      yield { peer, isUp, isUsed, receivedAtMs }
     }
   }
 
@@ -160,8 +166,6 @@ export class Pool {
 
     switch (effect.kind) {
       case 'connect':
-        // In some rooms, members are connected only on request. A holder of such a peer has passed
-        // a function that makes the request.
         for (const { peers } of this.#holders.values()) {
           const requestConnection = peers.get(peer)
           requestConnection?.()

@@ -4,6 +4,7 @@
 //
 // Each request to send gets a *ticket*, which the machine answers by granting some bytes from the
 // *share* for that kind of traffic, such as `live` or `bulk`. `exempt` traffic has no limit.
+// The machine's name for a `peer` is the key of its endpoint, a string.
 //
 // A link splits each message into fragments, queues them in one of its lanes, and encrypts them in
 // packets called *records*.
@@ -36,6 +37,8 @@ import type { OverlaySendOptions } from './types.ts'
 const EDGE_PEER = 'edge/'
 /** The size of the largest record, together with the frame in which it is forwarded. */
 const FORWARDED_BYTES_MAX = 66_000
+/** What a request is granted if the machine refuses it, or if the client closes while it waits. */
+const NOTHING_GRANTED = 0
 
 interface LaneCredit {
   bytes: number
@@ -85,7 +88,10 @@ export class Traffic implements StreamShaper {
     }
   }
 
-  /** True during a call, a game or a live stream. Bulk streams then yield. */
+  /**
+   * True during a call, a game or a live stream. Bulk streams then yield. A message does not count
+   * just because it uses the share `live`.
+   */
   get isLive(): boolean {
     return this.#isInteractive() || nowMs() < this.#liveStreamAtMs + LIVE_MS
   }
@@ -108,7 +114,7 @@ export class Traffic implements StreamShaper {
       // Messages that are granted bandwidth at the same time are sent in the same task, so the link
       // can pack them into one record.
       const ticket = this.#newTicket((grantedBytes) => {
-        const isRefused = grantedBytes === 0
+        const isRefused = grantedBytes === NOTHING_GRANTED
         resolve(isRefused ? false : this.#transmit(to, bytes, { priority, reliable }))
       })
 
@@ -155,10 +161,7 @@ export class Traffic implements StreamShaper {
     lane: string,
     options: Parameters<FeatureHost['peers']['send']>[2] = {},
   ): ((bytes: number) => boolean) | undefined {
-    // The application's messages use the lane `messages`, and its replies and presence `replies`.
-    // By default, the other lanes are not limited here.
-    const isApplicationLane = lane === 'messages' || lane === 'replies'
-    const { priority = 'normal', share = isApplicationLane ? 'live' : 'exempt' } = options
+    const { priority = 'normal', share = defaultShareOf(lane) } = options
     const peer = toEndpointKey(link)
 
     // An application's message also counts towards `sendsPerSecond`, but only once.
@@ -171,16 +174,9 @@ export class Traffic implements StreamShaper {
     const credit = this.#getCredit(link, lane)
 
     return (bytes: number) => {
-      // The lane lacks credit for this fragment. It asks for more, and the grant wakes the link,
-      // which then calls the gate again.
-      if (credit.bytes < bytes && !credit.isRequested && !this.#host.signal.aborted) {
-        credit.isRequested = true
-        const ticket = this.#newTicket((grantedBytes) => {
-          credit.bytes += grantedBytes
-          credit.isRequested = false
-          link.wake()
-        })
-
+      const mayRequest = !credit.isRequested && !this.#host.signal.aborted
+      if (credit.bytes < bytes && mayRequest) {
+        const ticket = this.#newCreditTicket(credit, link)
         this.#runner.dispatch({ ...request, ticket, bytes, startsAppMessage })
         startsAppMessage = false
       }
@@ -197,6 +193,17 @@ export class Traffic implements StreamShaper {
     }
   }
 
+  /** Returns a ticket whose grant adds to the credit, and makes the link call its gate again. */
+  #newCreditTicket(credit: LaneCredit, link: { wake(): void }): number {
+    credit.isRequested = true
+
+    return this.#newTicket((grantedBytes) => {
+      credit.bytes += grantedBytes
+      credit.isRequested = false
+      link.wake()
+    })
+  }
+
   #getCredit(link: Endpoint, lane: string): LaneCredit {
     const credits = this.#credits.get(link) ?? {}
     this.#credits.set(link, credits)
@@ -205,7 +212,7 @@ export class Traffic implements StreamShaper {
     return credits[lane]
   }
 
-  /** Resolves when a frame may be sent to the edge. Returns undefined if no limit applies. */
+  /** Resolves when a frame may be sent to the edge. Returns undefined if it need not wait. */
   broadcastTurn(bytes: number): Promise<unknown> | undefined {
     if (
       this.#host.signal.aborted ||
@@ -230,7 +237,7 @@ export class Traffic implements StreamShaper {
   }
 
   /**
-   * Resolves to the number of bytes that a stream may send. Returns undefined if no limit applies.
+   * Resolves to the number of bytes that a stream may send. Returns undefined if it need not wait.
    */
   waitForTurn(to: Endpoint, share: Share, bytes: number): Promise<number> | undefined {
     if (share === 'live') {
@@ -318,7 +325,7 @@ export class Traffic implements StreamShaper {
         return this.#answer(effect.ticket, effect.bytes)
 
       case 'refuse':
-        return this.#answer(effect.ticket, 0)
+        return this.#answer(effect.ticket, NOTHING_GRANTED)
 
       case 'sendProbe': {
         const { peer } = effect
@@ -345,9 +352,18 @@ export class Traffic implements StreamShaper {
     this.#runner.stop()
 
     for (const onGrant of this.#waiting.values()) {
-      onGrant(0)
+      onGrant(NOTHING_GRANTED)
     }
 
     this.#waiting.clear()
   }
+}
+
+/**
+ * The application's messages use the lane `messages`, and its replies and presence use `replies`.
+ * Only these two lanes are limited by default.
+ */
+function defaultShareOf(lane: string): 'live' | 'exempt' {
+  const isApplicationLane = lane === 'messages' || lane === 'replies'
+  return isApplicationLane ? 'live' : 'exempt'
 }

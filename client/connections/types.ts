@@ -1,4 +1,8 @@
 // The public types of `waypost/experimental/network`.
+//
+// A *link* is a direct connection to a peer. The *pool* limits how many links a client has, and
+// keeps open those that are *held*. An *overlay* is a mesh of links, in which each peer is linked
+// to a few others, its *neighbours*. It finds them in hidden rooms called *groups*.
 
 import type { LinkState } from '../../protocol/connections/manager/types.ts'
 import type { Conduct, Role, Shape } from '../../protocol/connections/topology/types.ts'
@@ -9,7 +13,10 @@ import type { Endpoint } from '../core/index.ts'
 /** A direct link that stays open until you release it, as returned by `hold()`. */
 export interface HeldLink extends Disposable {
   readonly peer: Endpoint
-  /** The state is also `connecting` while the link waits to retry. */
+  /**
+   * The state is also `connecting` while the link waits to retry. It is `suspected` if the peer has
+   * stopped responding, but may still recover.
+   */
   readonly state: 'connecting' | 'up' | 'suspected' | 'released'
   readonly roundTripMs: number | undefined
   /**
@@ -76,7 +83,7 @@ export interface OverlayListener {
 /** The options of `overlay.send()`. */
 export interface OverlaySendOptions {
   readonly priority?: Priority
-  /** Default: `live`. */
+  /** The class of traffic whose share of the bandwidth the message uses. Default: `live`. */
   readonly share?: Share
   /**
    * Marks a message that is forwarded on behalf of another peer. Such a message is dropped if it
@@ -90,8 +97,8 @@ export interface OverlaySendOptions {
 /** A mesh of direct links among many peers, as returned by `joinOverlay()`. */
 export interface Overlay {
   /**
-   * Sets the home group, and optionally a second group to join temporarily for links to random
-   * peers. Both names must begin with `waypost/group/`.
+   * Names the hidden rooms in which this peer looks for neighbours. It stays in `home`, and joins
+   * `temporary` only to find random peers. Both names must begin with `waypost/group/`.
    */
   setGroups(home: string, temporary?: string): void
   /**
@@ -99,8 +106,9 @@ export interface Overlay {
    * first call.
    */
   setSize(size: number): void
+  /** How the peers are linked, which depends mainly on their number. */
   readonly shape: Shape
-  /** False for a light peer, which should not forward messages for others. */
+  /** True if this peer should forward messages for others. */
   readonly isRelayPeer: boolean
   readonly neighbours: readonly Endpoint[]
   /**
@@ -126,12 +134,13 @@ export interface Overlay {
 export interface OverlayStatus {
   readonly name: string
   readonly shape: Shape
+  /** A supernode serves the whole overlay, a hub the peers near it, and the rest are leaves. */
   readonly role: Role
   readonly isRelayPeer: boolean
   readonly neighbours: number
   /**
-   * The peer ids in this client's latency cluster, and the mean load of its hubs. Undefined if the
-   * client is in no cluster.
+   * The ids of the nearby peers that form a cluster with this client, and of the hubs that serve
+   * them. `loadPercent` is the mean load of those hubs. Undefined if the client is in no cluster.
    */
   readonly cluster: Readonly<{ members: string[]; hubs: string[]; loadPercent: number }> | undefined
 }

@@ -30,6 +30,7 @@ interface SendingClient extends SenderServices {
 
 export class ClientSender implements ChannelOwner {
   readonly room = NO_ROOM
+  /** Unlike a room's channels, these also accept mail's options in `send()`. */
   readonly extraOptions = ROUTER_OPTIONS
   /** Receipts may arrive much later, so only a client whose identity is stored asks for them. */
   readonly wantsReceipts: boolean
@@ -41,7 +42,8 @@ export class ClientSender implements ChannelOwner {
   }
 
   /**
-   * Requests and replies have no `messageId`, because only plain messages can wait in a mailbox.
+   * Sends a message, and resolves to the path that it took. Only a plain message has a `messageId`,
+   * and can wait in a mailbox. Requests and replies always go over a link.
    */
   async send(
     bytes: Uint8Array,
@@ -94,8 +96,8 @@ export class ClientSender implements ChannelOwner {
     // This throws if the recipient's user has a new key that is not approved yet.
     this.#client.features?.extensions.checkKey?.(to)
 
-    // The right `mail` covers all messages outside rooms, even without the feature of that name. We
-    // learn our rights from rooms, so we consult those that we share with the recipient.
+    // Any message outside a room needs the access right `mail`, even if it goes over a link. Only
+    // rooms tell us our rights, so we check in each room that we share with the recipient.
     for (const room of this.#client.rooms.byName.values()) {
       if (to && room.members.some((member) => belongsTo(member, to))) {
         room.connection.machine.roster.requireRight(this.#client.parts.identity, 'mail')
@@ -111,7 +113,7 @@ export class ClientSender implements ChannelOwner {
 
   /** Returns the link to the endpoint in `to`, or else to another endpoint of its peer or user. */
   findLink(to: To): PeerLink | undefined {
-    return this.#findLink(to, (peer) => this.#client.links.findByPeer(peer))
+    return this.#chooseLink(to, (peer) => this.#client.links.findByPeer(peer))
   }
 
   /**
@@ -119,12 +121,13 @@ export class ClientSender implements ChannelOwner {
    * `callName` goes into the error's message.
    */
   checkAndFindLink(to: To, callName: string): PeerLink | undefined {
-    return this.#findLink(to, (peer) =>
+    return this.#chooseLink(to, (peer) =>
       this.#client.links.findRecipient(peer, callName, adviceForUserId),
     )
   }
 
-  #findLink(to: To, findAnyLink: (peer: PeerId) => PeerLink | undefined): PeerLink | undefined {
+  /** Prefers the endpoint that `to` names. `findByPeer` supplies another link to the same peer. */
+  #chooseLink(to: To, findByPeer: (peer: PeerId) => PeerLink | undefined): PeerLink | undefined {
     const { id, connectionId } = parseRecipient(to)
     const peer = id === undefined ? this.#findPeerOfUser(to) : id
     if (peer === undefined) {
@@ -134,7 +137,10 @@ export class ClientSender implements ChannelOwner {
     const namedLink = connectionId
       ? this.#client.links.findByEndpoint({ id: peer, connectionId })
       : undefined
-    const link = namedLink?.hasRelay ? namedLink : findAnyLink(peer)
+
+    // A link has a relay while we share a room with its endpoint, or a route through other peers.
+    // Without one, that endpoint has gone, and we try another.
+    const link = namedLink?.hasRelay ? namedLink : findByPeer(peer)
 
     // Features have links of their own, to peers that share no room with the application. Those
     // links are not visible, and the application must not use them.

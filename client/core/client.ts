@@ -3,7 +3,7 @@
 //
 // Applications see only `api`. *Features* are the optional parts, such as mail and documents, and
 // reach the client through host/feature-host.ts. A *link* is the connection to one *endpoint* of a
-// peer, such as a browser tab.
+// peer, such as a browser tab. A room's *view* is the part of it that the application sees.
 
 import { DropCounts, type DropReason } from '../../protocol/core/base/drops.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
@@ -77,7 +77,10 @@ export class WaypostClient implements ActiveRoomOwner, LinksListener {
   readonly drops = new DropCounts()
   /** The features that receive streams, by the streams' label. */
   readonly streamHandlers = new Map<string, StreamHandler>()
-  /** The rooms count this up, to number our presence updates and unreliable frames across joins. */
+  /**
+   * Numbers our presence updates and unreliable frames. It belongs to the client, so that the
+   * numbers keep rising if we leave a room and join it again.
+   */
   updateCounter = 0
 
   // The code for the next four parts loads on demand, so they start as undefined.
@@ -208,10 +211,6 @@ export class WaypostClient implements ActiveRoomOwner, LinksListener {
     this.features?.verifyMember(room, member)
   }
 
-  /**
-   * After `edgeSwitched`, the client rejoins its rooms at the new
-   * edge, but keeps its direct connections.
-   */
   #notifyRooms(kind: 'networkChanged' | 'pageHidden' | 'edgeSwitched'): void {
     for (const { connection } of this.rooms.all) {
       connection.dispatch({ kind })
@@ -220,10 +219,15 @@ export class WaypostClient implements ActiveRoomOwner, LinksListener {
 
   // ---- receiving --------------------------------------------------------------------------------
 
+  /** A link calls this with each message for a channel. */
   receive(from: PeerLink, bytes: Uint8Array, via: Via, handling: Handling): void {
     routeMessage(this, from, bytes, via, handling)
   }
 
+  /**
+   * A link calls this with each message of the library's own: a piece of a stream, or a `service`
+   * message, such as one for a feature. Calling `finish` lets the sender send more.
+   */
   receiveService(
     from: PeerLink,
     lane: 'streams' | 'service',
@@ -234,6 +238,7 @@ export class WaypostClient implements ActiveRoomOwner, LinksListener {
       return routeServiceMessage(this, from, bytes, finish)
     }
 
+    // If the client closes before the streams' code has loaded, we only call `finish`.
     void this.#openStreams().then((streams) => {
       finish() // From here on, the streams' own flow control applies.
       streams.receive(from, bytes)
@@ -277,15 +282,14 @@ export class WaypostClient implements ActiveRoomOwner, LinksListener {
 
     this.#scheduleStatusEvent()
 
-    // The endpoint is in none of our rooms, and its last path has now closed too.
+    // A link has a relay while we share a room or a relay peer with its endpoint, and may then
+    // recover. With neither a path nor a relay, the endpoint is gone.
     if (!link.isReachable && !link.hasRelay) {
       this.endpointLeft(link)
     }
   }
 
-  /**
-   * Called when a direct connection has come up or gone down, which rooms count as reachability.
-   */
+  /** Called when a direct connection has come up or gone down. */
   directChanged({ connectionId }: PeerLink): void {
     for (const view of this.rooms.views.values()) {
       view.linkChanged(connectionId)
@@ -329,7 +333,9 @@ export class WaypostClient implements ActiveRoomOwner, LinksListener {
       return
     }
 
+    // If the user has to log in again, `explain` replaces the reason with the error `signed-out`.
     const error = this.parts.login?.explain(reason) ?? reason
+
     this.#isClosed = true
     this.parts.failures.close()
 
@@ -343,7 +349,8 @@ export class WaypostClient implements ActiveRoomOwner, LinksListener {
     const streamsClosed = this.streams?.close()
     await this.rooms.leaveAll(streamsClosed, error)
 
-    // If a feature cannot save its work, we release everything before we report that.
+    // `saved` rejects if a feature cannot save its work. We must still release everything, so we
+    // only wait for it here, and throw its error on the last line.
     const saved = this.features?.close()
     await Promise.allSettled([saved])
 

@@ -2,8 +2,8 @@
 // peer. A message of the application goes to a room, or to one of the client's own channels. A
 // *service message* is internal, and goes to a feature or to the exchange of a room's key.
 //
-// Each message comes with a `Handling`, which acknowledges or refuses it to its sender. `reject`
-// refuses it, and also counts it as dropped.
+// Each message comes with a `Handling`, whose `finish` and `refuse` tell the sender the outcome.
+// `client.dropped` only counts a message in our statistics. `reject` both refuses and counts it.
 
 import { hasContent as isMessageOrRequest } from '../../protocol/core/channels/messages.ts'
 import { SERVICE_FEATURE, SERVICE_ROOM_KEY } from '../../protocol/core/wire/frame-registry.ts'
@@ -32,7 +32,7 @@ interface Receivers extends ClientServices {
   readonly rooms: RoomRegistry
 }
 
-/** Routes a message of the application, or any datagram. */
+/** Routes a message of the application. All datagrams arrive here, including those of features. */
 export function routeMessage(
   client: Receivers,
   from: PeerLink,
@@ -40,7 +40,6 @@ export function routeMessage(
   via: Via,
   handling: Handling,
 ): void {
-  // Features can send datagrams too. Key messages are always reliable, so they never come here.
   if (bytes[0] === SERVICE_FEATURE) {
     routeFeatureMessage(client, from, bytes)
     return handling.finish()
@@ -55,7 +54,7 @@ export function routeMessage(
     return routeToRoom(client, message)
   }
 
-  // A link becomes visible to the application when that shares a room with the sender.
+  // The application hears only from peers with which it has shared a room. Their links are visible.
   if (from.isVisible) {
     routeToClientChannels(client, message, bytes)
   } else if (client.features !== undefined) {
@@ -98,9 +97,10 @@ export function isForClientChannel(message: ReceivedMessage): boolean {
 }
 
 function routeToRoom(client: Receivers, message: ReceivedMessage): void {
+  // A *view* is the application's side of a room that it has joined.
   const view = client.rooms.views.get(message.room)
   if (view === undefined) {
-    // `reject` would count this as coming from a non-member, but it is we who are not in the room.
+    // We are not in this room. `reject` would record that the sender is not, so we don't use it.
     client.dropped('wrong-room')
     message.handling.refuse('not-in-room')
   } else {
@@ -163,8 +163,8 @@ function routeKeyMessage(client: Receivers, from: PeerLink, body: Uint8Array): v
     return client.dropped('malformed')
   }
 
-  // Only the rooms that the application has joined have a key, and those are the ones with a view.
-  // We include those that we are leaving, whose members may need the key for our last messages.
+  // Only a room with a view has a key. `rooms.all` includes the rooms that we are leaving, whose
+  // members may still need the key to read our last messages.
   const newest = [...client.rooms.all].findLast((room) => room.view && room.name === roomName)
   if (newest?.view === undefined) {
     return client.dropped('wrong-room')

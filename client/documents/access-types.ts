@@ -6,12 +6,16 @@ import type { DocumentRole, GroupRole } from '../../protocol/documents/entry.ts'
 /** The id of a document, and the keys that open it. */
 export interface DocumentAccess {
   readonly id: Uint8Array
+  /** The keys with which this client acts as a member. */
   readonly self: MemberKeys
-  /**
-   * Set if this client may create the document. All users of a password share one slot, which has
-   * no admin rights.
-   */
-  readonly creation?: { readonly salt: Uint8Array; readonly role: DocumentRole }
+  /** Set if this client may create the document, in case it does not exist yet. */
+  readonly creation?: {
+    /** The document's id is derived from this salt and the creator's id. */
+    readonly salt: Uint8Array
+    /** The creator's role. Everyone who knows a password is the same member, and is no admin. */
+    readonly role: DocumentRole
+  }
+  /** The keys of an invitation, with which this client can become a member. */
   readonly invitation?: MemberKeys
   /**
    * The keys of identities that this one has replaced. If one of them is still a member, this
@@ -20,7 +24,7 @@ export interface DocumentAccess {
   readonly former?: readonly MemberKeys[]
   /** Set for a room's document. */
   readonly room?: { readonly name: string; readonly password?: string | undefined }
-  /** Set if `self` is the key of a group, which the application's server has supplied. */
+  /** Set if this client shares `self` with the other users of its role. */
   readonly group?: GroupAccess
   /** True for the application's server, which is the only admin of a room's document. */
   readonly isServer?: boolean
@@ -28,6 +32,10 @@ export interface DocumentAccess {
   readonly wantsUndelete?: boolean
 }
 
+/**
+ * In a room's document, all users with the same role get the same keys from the application's
+ * server. Together they are one member of the document, called a *group*.
+ */
 export interface GroupAccess {
   readonly role: GroupRole
   /** Asks the application's server for the current key, because the edge has denied this one. */

@@ -1,6 +1,12 @@
 // Works out what a user's *catalogue* lists. That is the private document with an *item* for each
 // document that the user has opened. A *share* is the edge's notice that someone has added the user
 // to a document. Nothing here changes the catalogue or does any I/O.
+//
+// An item stays in the catalogue when the user loses its document, and is then one or more of:
+//
+//   removed  the user is no longer a member
+//   deleted  one of the user's devices has reported that an admin deleted the document
+//   erased   it is deleted, and this device has no copy of it
 
 import { UNDELETE_PERIOD_MS } from '../../protocol/documents/limits.ts'
 import { type CatalogueItem, isOpenedByName } from './catalogue-items.ts'
@@ -37,12 +43,13 @@ export function buildListing(sources: ListingSources): DocumentListing {
   const namesById = new Map<string, string | undefined>()
 
   for (const [id, item] of allItems) {
-    // A report of a deletion is no proof. While this device has a copy, the document stays listed
-    // and keeps syncing, until we have verified the deletion and erased the copy.
-    const hasUnverifiedDeletion = item.isDeleted && !erasedIds.has(id)
     if (erasedIds.has(id)) {
       erasedItems.set(id, item)
-    } else if (hasUnverifiedDeletion || !item.isRemoved) {
+    } else if (item.isDeleted) {
+      // A report of a deletion is no proof. The document stays listed and keeps syncing, until we
+      // have verified the deletion and erased our copy.
+      items.set(id, item)
+    } else if (!item.isRemoved) {
       items.set(id, item)
     }
 
@@ -51,16 +58,9 @@ export function buildListing(sources: ListingSources): DocumentListing {
     }
   }
 
-  const pendingShares = new Map<string, ReceivedShare>()
-  const spentShares: ReceivedShare[] = []
-  for (const share of shares) {
-    if (!isPendingShare(share, items, erasedItems)) {
-      spentShares.push(share)
-    } else if (!pendingShares.has(share.document)) {
-      pendingShares.set(share.document, share)
-    }
-  }
+  const { pendingShares, spentShares } = splitShares(shares, items, erasedItems)
 
+  // An erased document with a pending share has already been undeleted.
   const recentlyDeleted = new Map(
     [...erasedItems].filter(([id, item]) => !pendingShares.has(id) && mayUndelete(item, dateMs)),
   )
@@ -68,14 +68,30 @@ export function buildListing(sources: ListingSources): DocumentListing {
   return { items, pendingShares, spentShares, erasedIds, recentlyDeleted, namesById }
 }
 
-/** A share that is newer than a deletion shows that the document has been undeleted. */
-function isPendingShare(
-  { document: id, atMs }: ReceivedShare,
+function splitShares(
+  shares: readonly ReceivedShare[],
   items: ReadonlyMap<string, CatalogueItem>,
   erasedItems: ReadonlyMap<string, CatalogueItem>,
-): boolean {
-  const deletedAtMs = erasedItems.get(id)?.deletedAtMs ?? 0
-  return !items.has(id) && atMs > deletedAtMs
+): Pick<DocumentListing, 'pendingShares' | 'spentShares'> {
+  const pendingShares = new Map<string, ReceivedShare>()
+  const spentShares: ReceivedShare[] = []
+
+  for (const share of shares) {
+    const id = share.document
+
+    // A share that is newer than a deletion shows that the document has been undeleted. If there
+    // was no deletion, every share counts as newer.
+    const deletedAtMs = erasedItems.get(id)?.deletedAtMs ?? 0
+    const isPending = !items.has(id) && share.atMs > deletedAtMs
+
+    if (!isPending) {
+      spentShares.push(share)
+    } else if (!pendingShares.has(id)) {
+      pendingShares.set(id, share)
+    }
+  }
+
+  return { pendingShares, spentShares }
 }
 
 function mayUndelete({ deletedAtMs = 0, isRemoved }: CatalogueItem, dateMs: number): boolean {

@@ -5,6 +5,9 @@
 // (catalogue-notes.ts). And when another user adds this one to a document, the edge delivers a
 // *share* (shares.ts). Such a document is listed, but not downloaded until the user opens it, so
 // other users cannot use up this device's storage or bandwidth.
+//
+// The catalogue has one *item* for each document. A share is *spent* once its document has been
+// opened or deleted. We then keep its *details* (the name and the sender), and delete the share.
 
 import * as Y from 'yjs'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
@@ -157,7 +160,8 @@ export class Catalogue {
     const erasedIds = await this.#findErasedIds(allItems)
     const listing = buildListing({ allItems, shares, erasedIds, dateMs: wallClockMs() })
 
-    // We delete a share only when the edge has the item that replaces it.
+    // We delete a share only when the edge has the item and the details that replace it. Details
+    // that we copy below are not at the edge yet, so their share waits for a later refresh.
     if (connection?.synced && connection.saved === 'edge') {
       this.#deleteSpentShares(listing)
     }
@@ -165,11 +169,7 @@ export class Catalogue {
     this.#copyShareDetails(listing)
     await this.#storeSeeds(listing)
 
-    const shareDetails = getShareDetails(doc)
-    const items = new Map(
-      [...listing.items].map(([id, item]) => [id, { ...shareDetails.get(id), ...item }]),
-    )
-
+    const items = withShareDetails(listing, doc)
     const status = connection && describeConnection(connection)
     return { ...listing, items, isInherited: isInherited(doc), status }
   }
@@ -187,7 +187,7 @@ export class Catalogue {
   }
 
   /** True if the user has opened a document, but only its share knows its name and its sender. */
-  #lacksShareDetails({ items }: DocumentListing, id: string): boolean {
+  #needsShareDetails({ items }: DocumentListing, id: string): boolean {
     const item = items.get(id)
     const isNameless = item !== undefined && item.name === undefined
     return isNameless && !getShareDetails(this.replica.doc).has(id)
@@ -195,7 +195,7 @@ export class Catalogue {
 
   #copyShareDetails(listing: DocumentListing): void {
     for (const { document: id, atMs: _, ...details } of listing.spentShares) {
-      if (this.#lacksShareDetails(listing, id)) {
+      if (this.#needsShareDetails(listing, id)) {
         getShareDetails(this.replica.doc).set(id, details)
       }
     }
@@ -207,10 +207,12 @@ export class Catalogue {
 
     for (const { document: id, atMs } of listing.spentShares) {
       const shareId = `${id}${atMs}`
-      if (!this.#lacksShareDetails(listing, id) && !this.#requestedDeletions.has(shareId)) {
-        this.#requestedDeletions.add(shareId)
-        deleteShare(this.#documents, id).catch(report.failure('deleting a share'))
+      if (this.#needsShareDetails(listing, id) || this.#requestedDeletions.has(shareId)) {
+        continue
       }
+
+      this.#requestedDeletions.add(shareId)
+      deleteShare(this.#documents, id).catch(report.failure('deleting a share'))
     }
   }
 
@@ -233,6 +235,12 @@ export class Catalogue {
       await storage.commit(seeds)
     }
   }
+}
+
+/** Returns the listed items, and fills in a missing name or sender from the document's share. */
+function withShareDetails({ items }: DocumentListing, doc: Y.Doc): Map<string, CatalogueItem> {
+  const shareDetails = getShareDetails(doc)
+  return new Map([...items].map(([id, item]) => [id, { ...shareDetails.get(id), ...item }]))
 }
 
 function applyNote(oldItem: CatalogueItem | undefined, { note, day }: StoredNote): CatalogueItem {

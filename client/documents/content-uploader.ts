@@ -1,8 +1,6 @@
 // Encrypts and signs a document's content, and appends it to the edge's log. The content is an
 // edit, or a *checkpoint*: a snapshot that replaces the beginning of the log. If it is too large
 // for an entry, it is uploaded as a *blob*, which the entry names by its hash.
-//
-// Both calls resolve to the edge's answer, which is undefined if we do not know its code.
 
 import { checkpointBody, type LogPosition, largeEditBody } from '../../protocol/documents/entry.ts'
 import type { RequestResult } from '../../protocol/documents/frames.ts'
@@ -21,6 +19,7 @@ export interface MergedLog {
 
 interface Options extends Pick<LogSyncOptions, 'suite' | 'membership' | 'storedCopy' | 'schema'> {
   readonly schemaGuard: Pick<SchemaGuard, 'highestMemberSchema'>
+  /** Remembers our last blob, so that we need not download it when its entry comes back. */
   readonly opener: Pick<EntryOpener, 'rememberUpload'>
 }
 
@@ -31,6 +30,7 @@ export class ContentUploader {
     this.#options = options
   }
 
+  /** Resolves to the edge's answer, or to undefined if that has a code that we do not know. */
   async appendEdit(
     connection: LogConnection,
     update: Uint8Array,
@@ -63,8 +63,9 @@ export class ContentUploader {
 
   /**
    * Without `merged`, the checkpoint is built from this device's copy. The upload can take long, so
-   * `runStep` gives other requests a turn between its parts. There is no answer if no checkpoint
-   * can be built.
+   * `runStep` gives other requests a turn between its parts.
+   *
+   * Resolves like `appendEdit`, and also to undefined if no checkpoint can be built.
    */
   async appendCheckpoint(
     connection: LogConnection,
@@ -114,9 +115,11 @@ export class ContentUploader {
     const hash = await suite.hash.sha256(sealed)
     const body = checkpointBody({ hash, length: sealed.length }, position)
 
-    // Each entry states its `schema`, the version of the application's data model, and a checkpoint
-    // normally carries on the log's highest. Removing a malicious writer must undo its schema. The
-    // application's server is never removed, so it signs with 0, or it would make that permanent.
+    // An entry's `schema` is the version of the application's data model. A page may not write once
+    // a current member has used a higher one, so a checkpoint carries on the log's highest.
+    //
+    // A malicious writer can block a document with a high schema, until that writer is removed. The
+    // application's server is never removed, so it signs with 0 to avoid making a block permanent.
     const schema = membership.isServer ? 0 : schemaGuard.highestMemberSchema
     const entry = await membership.sign('checkpoint', body, { schema })
 

@@ -51,8 +51,8 @@ export class DocBinding {
   }
 
   /**
-   * Returns what the Y.Doc has beyond the edge's log, as one update. This is only a more compact
-   * form of the stored edits, so the caller uses those if we cannot supply it.
+   * Returns what the Y.Doc has beyond the edge's log, as one compact update. Returns undefined if
+   * the Y.Doc is unusable, in which case the caller merges the stored edits instead.
    */
   encodeUnloggedContent(): Uint8Array | undefined {
     const { doc, storedCopy } = this.#options
@@ -104,8 +104,9 @@ export class DocBinding {
   }
 
   /**
-   * Like `apply`, but also tells whether the update may be worth storing. Yjs holds back updates
-   * whose dependencies are missing, so while it holds any, we cannot rule that out.
+   * Like `apply`, but also tells whether the update may be new, and so worth storing. It may be new
+   * if it has changed the Y.Doc, or if Yjs is holding back updates whose dependencies are missing,
+   * because it could be one of those.
    */
   applyOne(update: Uint8Array, source: UpdateSource): { mayBeNew: boolean } {
     const { doc } = this.#options
@@ -151,13 +152,15 @@ export class DocBinding {
     }
 
     if (transactionOrigin === origin) {
-      // Outside of `apply`, only the application can have started a transaction with our origin.
-      onRemoteUpdate(update, this.#applyingFrom ?? 'local')
+      // Normally `apply` has started this transaction. If it is not running, the application has
+      // reused our origin, which it can see in the events of the Y.Doc.
+      const source = this.#applyingFrom ?? 'local'
+      onRemoteUpdate(update, source)
       return
     }
 
-    // Yjs cleans up formatting after a remote update. That is not the user's edit, so we report it
-    // only if we know that this client may write. A client that has no role yet does not.
+    // After a remote update, Yjs cleans up formatting in a transaction that looks like a local
+    // edit. Only a writer reports that. A reader, or a client that has no role yet, ignores it.
     const followsRemoteUpdate = this.#applyingFrom !== undefined
     if (followsRemoteUpdate && !membership.isWriter) {
       return
@@ -186,6 +189,7 @@ export class DocBinding {
     onProblem()
   }
 
+  /** A transaction that fails emits no final event, so we check shortly after each has begun. */
   readonly #detectDamageSoon = oncePerMicrotask(() => this.#detectDamage())
 
   /**

@@ -1,9 +1,9 @@
 // Builds the methods and properties of the object that `openDocument()` returns.
 //
 // The application can get that object before the client has started (early-handle.ts). It can edit
-// the Y.Doc (`doc`) at once, but calls that need the network wait for the *engine*, the parts of
-// the running client that carry them out. The object's *lifetime* holds its listeners, and has the
-// signal that aborts when it closes.
+// the Y.Doc (`doc`) at once, but calls that need the network wait for the *engine*. That consists
+// of `document`, which keeps the Y.Doc in sync, and `registry`, which tracks all open documents.
+// The object's *lifetime* holds its listeners, and has the signal that aborts when it closes.
 //
 // This file runs before the core has loaded, so it may use only those helpers from core/index.ts
 // that are bundled apart from the core. ARCHITECTURE.md lists them under "How a page starts".
@@ -41,22 +41,7 @@ const loadAttachments = () => loadCode(() => import('./attachments.ts'))
 
 export function createDocumentApi(source: DocumentSource, lifetime: Lifetime): DocumentApi {
   const { id, doc, url, presence } = source
-
-  const run: RunCall = async (what, options, call) => {
-    const { engine } = source
-    if (!(engine instanceof Promise)) {
-      return call(engine, options)
-    }
-
-    // The wait for the engine and the call itself each get the full `timeoutMs`.
-    const limits = {
-      timeoutMs: options?.timeoutMs,
-      signal: options?.signal,
-      closed: lifetime.signal,
-    }
-    const startedEngine = await within(what, limits, () => engine)
-    return call(startedEngine, options)
-  }
+  const run = createCallRunner(source, lifetime)
 
   // Most calls are also aborted when the document is closed. `guard` adds that to their `signal`.
   const runAbortable: RunCall = (what, options, call) =>
@@ -101,11 +86,30 @@ export function createDocumentApi(source: DocumentSource, lifetime: Lifetime): D
   }
 }
 
+function createCallRunner(source: DocumentSource, lifetime: Lifetime): RunCall {
+  return async (what, options, call) => {
+    const { engine } = source
+    if (!(engine instanceof Promise)) {
+      return call(engine, options)
+    }
+
+    // The wait for the engine and the call itself each get the full `timeoutMs`.
+    const limits = {
+      timeoutMs: options?.timeoutMs,
+      signal: options?.signal,
+      closed: lifetime.signal,
+    }
+    const startedEngine = await within(what, limits, () => engine)
+    return call(startedEngine, options)
+  }
+}
+
 function forwardPresenceEvents({ events }: DocumentPresence, lifetime: Lifetime): void {
   for (const event of ['join', 'leave', 'update'] as const) {
     lifetime.addCleanup(events.add(event, (peer) => lifetime.listeners.emit(event, peer)))
   }
 
+  // This event carries our own presence rather than a peer, so its type does not fit the loop.
   lifetime.addCleanup(
     events.add('presence', (presence) => lifetime.listeners.emit('presence', presence)),
   )

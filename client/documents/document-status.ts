@@ -13,6 +13,7 @@ import { type DocumentProblem, problemError, unsavedEditsError } from './problem
 import type { Replica } from './replica.ts'
 import { findProblem, findSyncError } from './replica-problems.ts'
 
+/** The base class of `SyncedDocument` (synced-document.ts). */
 export class DocumentStatus {
   /** False if only the background sync has used the document, so the user cannot have edited it. */
   wasOpenedByApplication = false
@@ -67,7 +68,8 @@ export class DocumentStatus {
 
     // If the problem has made the edge refuse our connection, that error has the details.
     const refusalError = logSync.refusal?.error
-    if (problem === 'refused' || problem === refusalError?.code) {
+    const isExplainedByRefusal = problem === 'refused' || problem === refusalError?.code
+    if (isExplainedByRefusal) {
       return refusalError
     }
 
@@ -89,13 +91,17 @@ export class DocumentStatus {
   /** The safest place that everything in the Y.Doc has reached. */
   get saved(): SharedDocument['saved'] {
     const { storedCopy, isDamaged, hasDiverged } = this.#replica
-    const hasUnsavableContent = isDamaged || hasDiverged || this.wasEditedAfterClosing
+
+    // A Y.Doc is *damaged* if a malicious update has broken it. It has *diverged* if it contains
+    // edits that must never be saved, such as those of a user who may only read.
+    const cannotBeSaved = isDamaged || hasDiverged || this.wasEditedAfterClosing
     const hasLostStorage = this.isErased || this.evictionError !== undefined
-    if (hasUnsavableContent || hasLostStorage) {
+    if (cannotBeSaved || hasLostStorage) {
       return 'memory'
     }
 
-    if (storedCopy.pending.size === 0) {
+    const hasEdgeStoredAllUpdates = storedCopy.pending.size === 0
+    if (hasEdgeStoredAllUpdates) {
       return 'edge'
     }
 
@@ -103,13 +109,13 @@ export class DocumentStatus {
   }
 
   /**
-   * True if closing would lose the user's work. This is narrower than `saved === 'memory'`, which
-   * also covers other people's edits, edits after closing, and those that the user has given up.
+   * True if closing would lose the user's own work. Unlike `saved`, this ignores other people's
+   * edits, edits made after closing, and edits that the user has given up.
    */
   get hasEditsAtRisk(): boolean {
     const { storedCopy, isDiscarded, hasUnsentEdits, hasUnsavableEdits } = this.#replica
 
-    // The stored copy is frozen by a deletion, or by `discardUnsent()`.
+    // A *frozen* copy is no longer written to. That follows a deletion, or `discardUnsent()`.
     const areEditsGivenUp = isDiscarded || storedCopy.isFrozen
     if (!this.wasOpenedByApplication || areEditsGivenUp) {
       return false

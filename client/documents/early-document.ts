@@ -4,6 +4,8 @@
 // When the client has started, it opens the same document in the ordinary way. That *successor*
 // takes over our Y.Doc, our stored copy and our presence. If the client is refused, or the user
 // signs out first, there is no successor, and we end.
+//
+// A Y.Doc has *diverged* if it holds edits that will never be saved: a reader's, or discarded ones.
 
 import type { Doc } from 'yjs'
 import type { WaypostError } from '../../protocol/core/base/errors.ts'
@@ -80,7 +82,7 @@ export class EarlyDocument {
       return 'memory'
     }
 
-    // A stored edit is pending until the edge confirms it, which may have been on an earlier visit.
+    // An edit stays pending, even across visits, until the edge has confirmed it.
     if (this.storedCopy.pending.size === 0) {
       return 'edge'
     }
@@ -149,7 +151,9 @@ export class EarlyDocument {
 
   /** True if the successor has taken over and then shut down, so that nobody stores edits. */
   get hasSuccessorShutDown(): boolean {
-    return this.#state === 'handed-over' && this.#successor?.whenReleased !== undefined
+    // A resource gets its `whenReleased` promise at the moment that it ends.
+    const hasSuccessorEnded = this.#successor?.whenReleased !== undefined
+    return this.#state === 'handed-over' && hasSuccessorEnded
   }
 
   // ---- ending -----------------------------------------------------------------------------------
@@ -160,10 +164,17 @@ export class EarlyDocument {
     return this
   }
 
-  /** Drops a reference. Rejects if it was the last one, and an edit exists only in memory. */
+  /**
+   * Drops a reference, and stores the edits so far. Rejects if it was the last reference, and an
+   * edit exists only in memory.
+   */
   async release(): Promise<void> {
     this.#referenceCount--
-    return this.#referenceCount > 0 ? this.storedCopy.commit() : this.#closeLastReference()
+    if (this.#referenceCount > 0) {
+      return this.storedCopy.commit()
+    }
+
+    return this.#closeLastReference()
   }
 
   async #closeLastReference(): Promise<void> {
@@ -173,8 +184,8 @@ export class EarlyDocument {
 
     await Promise.all([this.end(), this.#successorHandle?.close()])
 
-    // If we had ended before, `end()` has not waited for the commit of that earlier call. This one
-    // does. It never rejects, and leaves `saved` at `memory` if the edits could not be stored.
+    // `end()` returns at once if we had already ended, so the last commit may still be running. We
+    // wait for it here. A failed commit does not reject, but leaves `saved` at `memory`.
     await this.storedCopy.commit()
 
     // Edits that the user has given up, by discarding them or by signing out, are no loss.

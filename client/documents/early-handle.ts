@@ -4,7 +4,8 @@
 // 2. The client opens the same document, with the same Y.Doc. That is our *successor*, and from
 //    then on we mirror its state and events, and pass the application's calls to it.
 //
-// If the client cannot open the document, our `state` becomes `closed` instead.
+// If the client cannot open the document, our `state` becomes `closed` instead. That releases
+// nothing: we keep the early document until the application calls `close()` or destroys the Y.Doc.
 
 import type { Doc, Transaction } from 'yjs'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
@@ -34,18 +35,18 @@ export class EarlyHandle implements DocumentSource {
   /** Carries out the calls on `api`. In the first phase it is a promise, for which they wait. */
   engine: SyncEngine | Promise<SyncEngine>
   readonly #early: EarlyDocument
-  /** Sets `api.state` and emits its events. `api.close()` ends this, which runs `#release`. */
+  /** Sets `api.state` and emits its events. Its `end()`, which `api.close()` calls, releases us. */
   readonly #stateAndEvents = new SharedResource<DocumentEvents>(
     'the document',
     DOCUMENT_EVENTS,
     () => this.#release(),
   )
-  /** Its signal aborts when `api.state` becomes `closed`. */
+  /** Gives `api` its `on`, `close` and `signal`. The signal aborts once the state is `closed`. */
   readonly #lifetime = new OpenHandle(this.#stateAndEvents)
   readonly #stopWatchingEarly: () => void
   #successor: SharedDocument | undefined
   /** True if the Y.Doc was edited after it had stopped being saved. */
-  #hasLateEdit = false
+  #hasLostEdit = false
   /** The `#statusFingerprint` at the last `status` event. */
   #reportedFingerprint: string
 
@@ -64,6 +65,8 @@ export class EarlyHandle implements DocumentSource {
     this.#reportedFingerprint = this.#statusFingerprint
     this.#stopWatchingEarly = early.events.add('change', () => this.#mirrorEarlyDocument())
     this.#mirrorEarlyDocument()
+
+    // Destroying the Y.Doc closes the document too.
     early.doc.once('destroy', () => void this.#stateAndEvents.end().catch(reportUncaught))
 
     this.engine = openSuccessor(this.#lifetime.signal).then((successor) =>
@@ -77,7 +80,7 @@ export class EarlyHandle implements DocumentSource {
   }
 
   get saved(): SharedDocument['saved'] {
-    return this.#hasLateEdit ? 'memory' : (this.#successor ?? this.#early).saved
+    return this.#hasLostEdit ? 'memory' : (this.#successor ?? this.#early).saved
   }
 
   #mirrorEarlyDocument(): void {
@@ -87,17 +90,20 @@ export class EarlyHandle implements DocumentSource {
     this.#reportStatus()
 
     if (hasStoppedSaving) {
-      this.doc.on('update', this.#reportLateEdit)
+      this.doc.on('update', this.#reportLostEdit)
     }
   }
 
   async #mirrorSuccessor(successor: SharedDocument): Promise<SyncEngine> {
-    // The client uses another Y.Doc if the early document ended before it could be taken over, or
-    // if the name now leads to a different document. We cannot switch to that one.
+    // We cannot use the successor if we have closed meanwhile, or if it has another Y.Doc than the
+    // one that the application is editing.
     const isSameDoc = successor.doc === this.doc
     if (this.#lifetime.signal.aborted || !isSameDoc) {
       await successor.close()
       this.#lifetime.signal.throwIfAborted()
+
+      // It has another Y.Doc. Either the early document ended before it could be taken over, or the
+      // name now leads to a different document.
       throw this.#early.successorError ?? otherDocumentError()
     }
 
@@ -105,6 +111,7 @@ export class EarlyHandle implements DocumentSource {
     this.engine = engine
     this.#successor = successor
     this.#stopWatchingEarly()
+
     successor.on('state', (state, error) => this.#stateAndEvents.setState(state, error))
     successor.on('status', () => this.#reportStatus())
     successor.on('members', (members) => this.#stateAndEvents.emit('members', members))
@@ -128,21 +135,21 @@ export class EarlyHandle implements DocumentSource {
 
     // The client may have taken over the Y.Doc before it failed. Nothing saves its edits then.
     if (this.#early.hasSuccessorShutDown && !this.#lifetime.signal.aborted) {
-      this.doc.on('update', this.#reportLateEdit)
+      this.doc.on('update', this.#reportLostEdit)
     }
 
     this.#stateAndEvents.setState('closed', error)
   }
 
   /** Listens to a Y.Doc that is no longer saved, and reports the first edit that will be lost. */
-  readonly #reportLateEdit = (
+  readonly #reportLostEdit = (
     _update: unknown,
     _origin: unknown,
     _doc: unknown,
     { local }: Transaction,
   ) => {
-    if (local && !this.#hasLateEdit) {
-      this.#hasLateEdit = true
+    if (local && !this.#hasLostEdit) {
+      this.#hasLostEdit = true
       reportUncaught(this.#stateAndEvents.closedError())
     }
   }
@@ -161,8 +168,8 @@ export class EarlyHandle implements DocumentSource {
   }
 
   async #release(): Promise<void> {
-    // Both keep the client's document open, and only the last to let go is told of lost edits. That
-    // must be the successor. Each lets go synchronously, so the order of the two calls ensures it.
+    // The early document and the successor each have a handle on the client's document. Only the
+    // last handle to close reports lost edits. That must be the successor's, so it closes second.
     const releasing = this.#early.release()
     const closing = this.#successor?.close()
 

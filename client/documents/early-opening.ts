@@ -1,6 +1,7 @@
 // Implements `openDocument()` for a client that is still connecting. If this device has a stored
-// copy, the application gets a handle on that at once (early-handle.ts). Otherwise the call waits
-// for the client, and then opens the document in the ordinary way (calls.ts).
+// copy (an *early document*), the application gets a handle on it at once. That handle switches to
+// the ordinary document when the client is ready. Without a stored copy, the call waits for the
+// client, and then opens the document in the ordinary way.
 
 import { sleep } from '../../protocol/core/base/promises.ts'
 import type { Waypost } from '../core/index.ts'
@@ -19,24 +20,24 @@ export async function openWhileConnecting(
   const target = parseTarget(nameOrUrl)
   const { password } = checkSettings(options, target.url)
 
-  const openStoredCopy = async (givenUp: AbortSignal) => {
+  const tryOpenEarly = async (givenUp: AbortSignal) => {
     // A Y.Doc that the application supplies may already have content and observers, which an early
     // document cannot handle. Such a call waits for the client.
-    const opened = options.doc ? undefined : await openEarlyDocument(connecting, target, password)
+    const early = options.doc ? undefined : await openEarlyDocument(connecting, target, password)
 
-    // If the call has been given up meanwhile, nobody else will release the copy.
+    // If the call has been given up meanwhile, nobody else will release the early document.
     if (givenUp.aborted) {
-      await opened?.release()
+      await early?.release()
     }
 
-    return opened
+    return early
   }
 
-  const reading = await waitWithin('openDocument', options, openStoredCopy)
-  const early = reading.result
+  // `waitWithin` applies the call's timeout and signal to one step. `remaining` is `options`, with
+  // the time that the step took deducted from `timeoutMs`.
+  const { result: early, remaining } = await waitWithin('openDocument', options, tryOpenEarly)
   if (early === undefined) {
-    const remainingOptions = reading.remaining // The time spent is deducted from `timeoutMs`.
-    return openOnceConnected(connecting, nameOrUrl, remainingOptions)
+    return openOnceConnected(connecting, nameOrUrl, remaining)
   }
 
   const url = formatUrl({ id: parseId(early.id), room: target.room })
@@ -56,10 +57,12 @@ async function openOnceConnected(
   nameOrUrl: unknown,
   options: DocumentOptions,
 ): Promise<SharedDocument> {
-  const waiting = await waitWithin('openDocument', options, () => waitForClient(connecting))
-  const [waypost, { openDocument }] = waiting.result
+  const { result, remaining } = await waitWithin('openDocument', options, () =>
+    waitForClient(connecting),
+  )
+  const [waypost, { openDocument }] = result
 
-  return openDocument(waypost, nameOrUrl, waiting.remaining)
+  return openDocument(waypost, nameOrUrl, remaining)
 }
 
 /**

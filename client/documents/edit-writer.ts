@@ -1,9 +1,12 @@
-// Appends this client's *pending* edits, those that it has not yet seen in the document's log at
-// the edge. Several edits are merged into one entry of the log. `appendSchedule` decides when the
-// next entry is due, and this class sets the alarm for it.
+// Appends *pending* edits, those that this client has not yet seen in the document's log at the
+// edge. Several edits are merged into one entry of the log. `appendSchedule` decides when the next
+// entry is due, and this class sets the alarm for it.
 //
-// If another writer's snapshot of the log leaves out content, that content becomes pending again.
-// Appending it is called a *repair*, and has a daily allowance.
+// Not all pending edits are our own. Edits reach other clients before they reach the log, and
+// entries are expensive, so one writer may *take over* the edits of others and append them too.
+//
+// A *checkpoint* is a snapshot of the log. If another writer's checkpoint leaves out content, that
+// content becomes pending again. Appending it is called a *repair*, and has a daily allowance.
 
 import { earliestAppendAtMs } from '../../protocol/documents/append-schedule.ts'
 import type { RequestResult } from '../../protocol/documents/frames.ts'
@@ -75,7 +78,10 @@ export class EditWriter {
     return appendSchedule.isRepairPaused(time.nowMs()) ? 'quota' : state.writeProblem
   }
 
-  /** Call this when the log has grown, as another writer may have stored what the edge refused. */
+  /**
+   * Call this when the log has grown. If the edge refused our edits, and another writer has since
+   * appended them, the refusal no longer matters.
+   */
   clearObsoleteProblem(): void {
     if (this.#editsOfNextEntry.length === 0) {
       this.#options.state.clearWriteProblem()
@@ -106,7 +112,7 @@ export class EditWriter {
 
   /** Appends one entry if it is due, or if the caller or a call of `sync()` makes it urgent. */
   async appendIfDue(connection: LogConnection, options: { isUrgent: boolean }): Promise<void> {
-    const isUrgent = options.isUrgent || this.#isSyncCallWaiting(connection)
+    const isUrgent = options.isUrgent || this.#shouldHurryForSyncCall(connection)
     const isDue = isUrgent || this.#dueAtMs <= this.#options.time.nowMs()
 
     if (isDue && this.#hasWork) {
@@ -121,8 +127,8 @@ export class EditWriter {
   get #dueAtMs(): number {
     const { appendSchedule, time, schemaGuard } = this.#options
 
-    // Writers may leave their edits for another one to append. But outdated members learn of a
-    // newer data model, and stop writing, only from an entry that its user has signed.
+    // If our data model is newer than any in the log, we must not leave our edits to another
+    // writer. Only an entry that we have signed tells outdated members to stop writing.
     const needsOwnEntry = schemaGuard.isNewerThanLog
     return appendSchedule.nextAppendAtMs(time.nowMs(), { needsOwnEntry })
   }
@@ -132,7 +138,8 @@ export class EditWriter {
     return [...this.#options.storedCopy.pending.values()].filter(isInNextEntry)
   }
 
-  #isSyncCallWaiting(connection: LogConnection): boolean {
+  /** True if a call of `sync()` waits for edits, and appending them right now would help. */
+  #shouldHurryForSyncCall(connection: LogConnection): boolean {
     const { state, syncCalls } = this.#options
 
     // Until we have read our last entry back, its edits look unsent and would be appended twice.
@@ -157,7 +164,8 @@ export class EditWriter {
       return
     }
 
-    // The edge keeps one unfinished upload per client, so a large edit waits for our snapshot.
+    // The edge keeps one unfinished upload per client. If we are uploading a checkpoint, an edit
+    // that is large enough to need an upload of its own must wait.
     if (checkpointWriter.wouldBeDisplacedBy(update)) {
       appendSchedule.postpone(time.nowMs())
       return
@@ -180,6 +188,7 @@ export class EditWriter {
     }
   }
 
+  /** `result` is undefined if there is no answer that we know, which is not a refusal. */
   #recordResult(result: RequestResult | undefined): void {
     const { state, appendSchedule, time } = this.#options
     const isRefused = result !== undefined && result in PROBLEM_BY_RESULT

@@ -11,6 +11,11 @@ import { FOLDERS } from './storage-keys.ts'
 import type { StoredCopy } from './stored-copy.ts'
 import { eraseStoredCopy } from './stored-documents.ts'
 
+interface ErasureOptions {
+  /** True if the application has asked for the deletion, or has given up its unsent edits. */
+  readonly isRequested: boolean
+}
+
 export class Erasures {
   readonly #host: FeatureHost
   /** Records each deletion in the user's list of documents. */
@@ -29,6 +34,7 @@ export class Erasures {
 
   /** Resolves to true if this device has seen the document's deletion, and has no copy left. */
   async hasErased(id: string): Promise<boolean> {
+    // `eraseStoredCopy` leaves this mark behind.
     const mark = await this.#host.storage.get(FOLDERS.deleted + id)
     return mark !== undefined && !(await this.hasCopy(id))
   }
@@ -36,7 +42,8 @@ export class Erasures {
   /** Resolves to true if this device has stored the document's roster, or unsent edits of it. */
   async hasCopy(id: string): Promise<boolean> {
     const { storage } = this.#host
-    if (await storage.get(`${FOLDERS.roster}${id}/0`)) {
+    const firstRosterEntry = await storage.get(`${FOLDERS.roster}${id}/0`)
+    if (firstRosterEntry) {
       return true
     }
 
@@ -45,14 +52,13 @@ export class Erasures {
   }
 
   /**
-   * Starts erasing a document whose deletion has been verified, and returns false if its copy must
-   * stay for now. After a failure, the background sync tries again. `isRequested` is true if the
-   * application has asked for the deletion, or has given up its unsent edits.
+   * Starts erasing a document whose deletion has been verified. Returns false if the copy must stay
+   * for now. If erasing fails, the background sync tries again.
    */
   tryToStart(
     access: DocumentAccess,
     storedCopy: StoredCopy,
-    { isRequested }: { readonly isRequested: boolean },
+    { isRequested }: ErasureOptions,
   ): boolean {
     const folders = chooseFolders(storedCopy, isRequested)
     if (folders === undefined) {
@@ -79,7 +85,11 @@ function chooseFolders(storedCopy: StoredCopy, isRequested: boolean): string[] |
   }
 
   // Without a log, this is typically a new device that has opened the document by name, and did not
-  // know yet that it was deleted. Its pending edits are new work, so we keep them. That includes
-  // any that another tab has stored, which this copy does not know about.
-  return storedCopy.pending.size > 0 ? undefined : [FOLDERS.log, FOLDERS.roster]
+  // know yet that it was deleted. Any pending edits are new work, which must not be lost.
+  if (storedCopy.pending.size > 0) {
+    return undefined
+  }
+
+  // Another tab may have stored pending edits that this copy has not seen, so that folder stays.
+  return [FOLDERS.log, FOLDERS.roster]
 }

@@ -2,7 +2,8 @@
 // application has passed to `openDocument()`.
 //
 // The result also has the document's *origin*: how the user has found it. That is recorded in the
-// user's list of documents. A *seed* is the secret that a password yields, and the keys come from.
+// user's list of documents. If the document has a password, its keys come from a *seed*, which is
+// the secret that we derive from that password.
 
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { type FeatureHost, loadCode } from '../core/index.ts'
@@ -51,10 +52,12 @@ async function findInRoom(
   room: string,
   { url, password }: { url: DocumentUrl | undefined; password: string | undefined },
 ): Promise<FoundDocument> {
-  const seed =
-    password === undefined
-      ? url && (await readStoredSeed(host, url))
-      : await derivePasswordSeed(host, { room }, password)
+  let seed: Uint8Array | undefined
+  if (password !== undefined) {
+    seed = await derivePasswordSeed(host, { room }, password)
+  } else if (url !== undefined) {
+    seed = await readStoredPasswordSeed(host, url)
+  }
 
   const { roomAccess } = await loadCode(() => import('./room-document.ts'))
   const documents = OpenDocuments.of(host)
@@ -67,7 +70,7 @@ async function findByUrl(host: FeatureHost, url: DocumentUrl): Promise<FoundDocu
   // `invitedTo` is the name that the URL's author has given the document, or empty if it has none.
   const origin = { invitedTo: url.name ?? '' }
 
-  const seed = await readStoredSeed(host, url)
+  const seed = await readStoredPasswordSeed(host, url)
   if (seed !== undefined) {
     return { access: await derivePasswordAccess(host, seed), origin: { ...origin, seed } }
   }
@@ -76,7 +79,8 @@ async function findByUrl(host: FeatureHost, url: DocumentUrl): Promise<FoundDocu
 }
 
 /** Resolves to the seed if this device has opened the URL's document by its password before. */
-async function readStoredSeed(host: FeatureHost, url: DocumentUrl) {
+async function readStoredPasswordSeed(host: FeatureHost, url: DocumentUrl) {
+  // The `seed` in a URL is the secret of an invitation, and has nothing to do with a password.
   const isInvitation = url.seed !== undefined
   return isInvitation ? undefined : host.storage.get(FOLDERS.seed + toBase64url(url.id))
 }
@@ -86,8 +90,8 @@ async function findPrivate(host: FeatureHost, name: string): Promise<FoundDocume
   const access = await findPrivateAccess(host, name)
   const origin = { name }
 
-  // `creation` lets a device create the document when its name is first opened. That must not bring
-  // back a deleted one. Without it, opening waits for the edge, which knows of any undeletion.
+  // If this device has erased the document after a deletion, opening its name must not create it
+  // again. So we leave out `creation`, and the edge tells us whether the document is still deleted.
   if (await OpenDocuments.of(host).erasures.hasErased(toBase64url(access.id))) {
     const { creation: _creation, ...withoutCreation } = access
     return { access: withoutCreation, origin, wasDeleted: true }
@@ -114,6 +118,7 @@ async function findPrivateAccess(host: FeatureHost, name: string): Promise<Docum
   return findInheritedAccess(OpenDocuments.of(host), name, derived)
 }
 
+/** We may know this from the old identity's keys, from the edge, or from an earlier visit. */
 async function hasReplacedIdentity(host: FeatureHost): Promise<boolean> {
   const hasOldKeys = getReplacement(host).former.length > 0
   const isReportedByEdge = getExtensions(host).hasPredecessor?.()

@@ -3,6 +3,7 @@
 // Loading yields a *replica*, which syncs a Y.Doc with this device's storage, the edge and peers.
 // Connecting wraps that in a `SyncedDocument`, which adds a status and the application's calls. The
 // *resource* is the state that all handles on the document share, and closes with the last of them.
+// The *catalogue* is the user's list of documents.
 
 import type * as Y from 'yjs'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
@@ -26,7 +27,7 @@ import type { SyncedDocument } from './synced-document.ts'
 export interface FoundDocument {
   /** The document's id, and the keys that open it. */
   readonly access: DocumentAccess
-  /** How the user has found the document, for the user's list. */
+  /** How the user has found the document, for the catalogue. */
   readonly origin: DocumentOrigin
   /** True if this device has erased the document, which therefore needs no initial content. */
   readonly wasDeleted?: boolean
@@ -45,27 +46,32 @@ export async function createSyncedDocument(
   await documents.releaseDoc(suppliedDoc)
   resource.closed.throwIfAborted()
 
-  // If the page has shown the stored copy before the client started, we take that *early* document
-  // over. Our reference keeps it from ending while we load.
+  // The page may have shown the stored copy before the client started. We then take that *early*
+  // document over, and its handles later move to `resource`. Claiming it also keeps it open, so we
+  // release it when the replica has loaded.
   const early = claimEarlyDocument(host.waypost, toBase64url(found.access.id))
   early?.setSuccessor(resource)
-  const dropOurReference = () => void early?.release().catch(reportUncaught)
-  const replica = await loadReplica(documents, found, settings, early).finally(dropOurReference)
+  const releaseEarly = () => void early?.release().catch(reportUncaught)
+  const replica = await loadReplica(documents, found, settings, early).finally(releaseEarly)
 
   // If a caller times out, its error should say why the replica is not connected.
-  resource.timeoutError = (timeoutMs) =>
-    callLimits('openDocument', timeoutMs ? { timeoutMs } : {}, host, replica).timeoutError()
+  resource.timeoutError = (timeoutMs) => {
+    const callOptions = timeoutMs ? { timeoutMs } : {}
+    const { timeoutError } = callLimits('openDocument', callOptions, host, replica)
+    return timeoutError()
+  }
 
   // Each caller has its own timeout. If all of them give up, `resource.closed` aborts, and
   // `connect` closes the replica again.
   const limits = { signal: resource.closed, timeoutMs: Infinity }
-  const updateList = createListUpdater(documents, found, settings, replica)
-  const document = await documents.connect(found.access, replica, limits, updateList)
+  const updateCatalogue = createCatalogueUpdater(documents, found, settings, replica)
+  const onClosed = updateCatalogue
+  const document = await documents.connect(found.access, replica, limits, onClosed)
 
   connectHandles(resource, document, { ownsDoc: suppliedDoc === undefined })
   enableSharing(documents, document, found.origin.name)
   void documents.syncWithPeers(document)
-  updateList()
+  updateCatalogue()
 
   if (host.self.isPersistent) {
     syncInBackground(documents)
@@ -83,8 +89,10 @@ async function loadReplica(
 ): Promise<Replica> {
   const { suite, waypost } = documents.host
 
+  // An early document already has a Y.Doc, which the application cannot swap for another.
   const doc = early?.doc ?? suppliedOrNewDoc
-  if (options.doc !== undefined && options.doc !== doc) {
+  const suppliedDoc = options.doc
+  if (suppliedDoc !== undefined && suppliedDoc !== doc) {
     throw new TypeError(
       'the document is already open with another `doc`; pass the same one each time',
     )
@@ -103,10 +111,10 @@ async function loadReplica(
 }
 
 /**
- * Returns the function that updates the document's item in the user's list. It runs when the
+ * Returns the function that updates the document's item in the catalogue. It runs when the
  * document has opened, and again when it has closed, because its size may have changed.
  */
-function createListUpdater(
+function createCatalogueUpdater(
   documents: OpenDocuments,
   { access, origin }: FoundDocument,
   { schema, listed }: DocumentSettings,
@@ -120,6 +128,7 @@ function createListUpdater(
       return
     }
 
+    // `notes` collects the changes that are to be written to the catalogue.
     documents.notes.add(access, {
       ...opening,
       bytes: storedCopy.rows.reduce((sum, { update }) => sum + update.length, 0),
@@ -132,8 +141,8 @@ function createListUpdater(
 }
 
 /**
- * Gives the member list its access to the user directory, and to the document's name for invite
- * URLs. If the document was opened by its URL, `name` is undefined and is looked up.
+ * Tells `document.members` how to load the code for sharing, and how to find the document's name
+ * for invite URLs. If the document was opened by its URL, we look the name up in the catalogue.
  */
 function enableSharing(documents: OpenDocuments, document: SyncedDocument, name?: string): void {
   const loadSharing = lazy(async () => {

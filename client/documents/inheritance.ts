@@ -22,10 +22,11 @@ import { NO_SCHEMA } from './replica-options.ts'
 import { MARK, SUCCESSOR_MARKS } from './storage-keys.ts'
 
 /**
- * Call this only while the catalogue is synced, so that it cannot overwrite what other devices have
- * recorded.
+ * Makes the predecessors' documents available on this device. Call this only while the catalogue is
+ * synced, so that it cannot overwrite what other devices have recorded.
  */
 export async function inherit(documents: OpenDocuments, catalogue: Replica): Promise<void> {
+  // The catalogue may already contain a copy that another of the user's devices has made.
   if (isInherited(catalogue.doc)) {
     await enableNameLookup(documents.host)
   }
@@ -51,8 +52,8 @@ async function copyPredecessorCatalogues(
 ): Promise<void> {
   const { host } = documents
   const predecessors = getReplacement(host).former
-  const hasCopiedKey = SUCCESSOR_MARKS.hasInherited + host.self.id
-  if (predecessors.length === 0 || (await host.storage.get(hasCopiedKey))) {
+  const markKey = SUCCESSOR_MARKS.hasInherited + host.self.id
+  if (predecessors.length === 0 || (await host.storage.get(markKey))) {
     return
   }
 
@@ -65,7 +66,7 @@ async function copyPredecessorCatalogues(
 
   // If the result could not be stored, the next call copies again.
   if (catalogue.storedCopy.isStored) {
-    await host.storage.commit(new Map([[hasCopiedKey, MARK]]))
+    await host.storage.commit(new Map([[markKey, MARK]]))
   }
 }
 
@@ -96,15 +97,17 @@ function copyCatalogue(old: Y.Doc, current: Y.Doc): void {
   }
 
   for (const [id, oldItem] of getItems(old)) {
+    // A document that already has a name in the current catalogue stays as it is.
     const currentItem = items.get(id)
     if (currentItem?.name !== undefined) {
       continue
     }
 
-    // An item's name opens its document, whereas a name in the share details is only displayed. So
-    // if the name already opens another document, we move it there. This one then opens by its URL.
     const { name, ...withoutName } = oldItem
-    if (name !== undefined && isOpenedByName(oldItem) && usedNames.has(name)) {
+    const isNameTaken = name !== undefined && isOpenedByName(oldItem) && usedNames.has(name)
+    if (isNameTaken) {
+      // The name already opens another document, so this one can be opened only by its URL. We keep
+      // its name in the share details, where it is only displayed.
       shareDetails.set(id, { name })
       items.set(id, { ...withoutName, ...currentItem })
     } else {

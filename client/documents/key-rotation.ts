@@ -33,7 +33,7 @@ export async function buildRotation(
   const { suite, roster, oldKeys } = rotation
   const stayingSlots = findStayingSlots(rotation)
   const endingSlots = roster.active.filter((slot) => !stayingSlots.includes(slot))
-  const validEditHashes = listEditsToKeep(rotation, stayingSlots)
+  const retainedHashes = listRetainedHashes(rotation, stayingSlots)
 
   const readAndWriteKeys = suite.random(2 * SIZES.aeadKey)
   const newKeys = await EpochKeys.from(suite, readAndWriteKeys, { isWriter: true })
@@ -46,31 +46,38 @@ export async function buildRotation(
   )
   const envelopesHash = await suite.hash.sha256(concat(envelopes))
 
+  // The body has two lists, each preceded by its length, and then two values of a fixed size.
   const body = new Writer().u16(endingSlots.length)
   for (const { number } of endingSlots) {
     body.u16(number)
   }
 
-  body.u16(validEditHashes.length).bytes(concat(validEditHashes))
+  body.u16(retainedHashes.length).bytes(concat(retainedHashes))
   body.bytes(previousKey).bytes(envelopesHash)
 
   return { body: body.done(), envelopes }
 }
 
 /**
- * Expired invitations end too. And an admin knows the keys of the invitations that it created, so
- * those end with that admin.
+ * Returns the slots that get the new keys. An invitation stays only if it has not expired and the
+ * admin who created it stays too, because that admin knows the invitation's keys.
  */
 function findStayingSlots({ roster, slotsToRemove, nowMs }: Rotation): RosterSlot[] {
-  const isKept = (slot: RosterSlot) => !slotsToRemove.includes(slot)
-  const memberNumbers = roster.members.filter(isKept).map(({ number }) => number)
+  const stayingMembers = roster.members.filter((slot) => !slotsToRemove.includes(slot))
+  const stayingMemberNumbers = stayingMembers.map(({ number }) => number)
 
-  return roster.active.filter(isKept).filter(({ invitation }) => {
+  return roster.active.filter((slot) => {
+    if (slotsToRemove.includes(slot)) {
+      return false
+    }
+
+    const { invitation } = slot
     if (invitation === undefined) {
       return true
     }
 
-    return memberNumbers.includes(invitation.by) && nowMs < invitationExpiresAtMs(invitation)
+    const isCreatorStaying = stayingMemberNumbers.includes(invitation.by)
+    return isCreatorStaying && nowMs < invitationExpiresAtMs(invitation)
   })
 }
 
@@ -78,7 +85,7 @@ function findStayingSlots({ roster, slotsToRemove, nowMs }: Rotation): RosterSlo
  * A removal invalidates all log entries of the departing members, except those whose hashes it
  * lists. This returns that list.
  */
-function listEditsToKeep(
+function listRetainedHashes(
   { roster, storedCopy }: Rotation,
   stayingSlots: readonly RosterSlot[],
 ): Uint8Array[] {
@@ -87,18 +94,23 @@ function listEditsToKeep(
   const isDeparting = (signer: number) =>
     !stayingNumbers.includes(signer) && !roster.isRotatedOut(signer)
 
-  return purgeAndListHarmless(storedCopy)
+  // We do not retain entries that would damage a Y.Doc, so that new devices ignore them too.
+  storedCopy.dropHarmful()
+
+  return listRemainingEntries(storedCopy)
     .filter(({ source }) => isDeparting(source.signer))
     .slice(0, RETAINED_ENTRIES_MAX)
     .map(({ source }) => source.hash)
 }
 
-/** We leave out the entries that would damage a Y.Doc, so that new devices ignore them too. */
-function purgeAndListHarmless(storedCopy: StoredCopy): StoredCopy['rows'] {
-  // This keeps the row of a harmful entry, but empties its update.
-  storedCopy.dropHarmful()
+/** Returns the log entries that `dropHarmful` has not dropped. */
+function listRemainingEntries(storedCopy: StoredCopy): StoredCopy['rows'] {
+  // The application's server may have a copy without any content, in which it cannot recognise
+  // harmful entries. It retains them all, and each device detects the harmful ones by itself.
+  if (storedCopy.isRosterOnly) {
+    return storedCopy.rows
+  }
 
-  // The application's server may have all entries without their content. It then lists them all,
-  // and each device detects the harmful ones.
-  return storedCopy.rows.filter(({ update }) => update.length > 0 || storedCopy.isRosterOnly)
+  // A dropped entry keeps its row, but its update is empty.
+  return storedCopy.rows.filter(({ update }) => update.length > 0)
 }

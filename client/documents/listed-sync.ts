@@ -13,6 +13,7 @@ import type { CatalogueItem, DocumentOrigin } from './catalogue-items.ts'
 import { deriveMemberAccess, derivePasswordAccess } from './document-access.ts'
 import { parseId } from './document-url.ts'
 import type { OpenDocuments } from './open-documents.ts'
+import type { Replica } from './replica.ts'
 import { NO_SCHEMA } from './replica-options.ts'
 import { roomAccess } from './room-document.ts'
 import { runSync } from './run-sync.ts'
@@ -33,7 +34,7 @@ export async function syncListedDocument(
   try {
     const access = await deriveAccess(documents, id, item)
     if (access === undefined) {
-      return await saveCheckDate(documents.host, id)
+      return await giveUp(documents.host, id)
     }
 
     return await syncOnce(documents, access, item.schema ?? NO_SCHEMA)
@@ -53,11 +54,11 @@ async function deriveAccess(
 
   if (room !== undefined) {
     return roomAccess(documents, { name: room }, { id, seed: passwordSeed }).catch((error) => {
-      if (error.code !== 'not-allowed') {
-        throw error
+      if (error.code === 'not-allowed') {
+        return undefined
       }
 
-      return undefined
+      throw error
     })
   }
 
@@ -76,18 +77,11 @@ async function syncOnce(
   // The replica holds this device's copy of the document, and syncs it with the edge.
   const replica = await documents.load(access, { doc: new Y.Doc(), schema })
 
-  // `runSync` calls this just before it closes the replica, with no document if connecting failed.
-  const judge = async (document?: SyncedDocument) => {
-    if (document?.synced && document.saved === 'edge') {
-      return 'synced' as const
-    }
-
-    const { confirmedProblem, refusal } = replica.logSync
-    return judgeFailedSync({ problem: confirmedProblem, refusal })
-  }
-
   const limits = { timeoutMs: SYNC_TIMEOUT_MS, waitsForDownload: true }
-  const verdict = await runSync(documents, access, replica, limits, judge)
+  const verdict = await runSync(documents, access, replica, limits, (document) =>
+    judgeSync(replica, document),
+  )
+
   if (replica.storedCopy.hasFailed) {
     return 'storage-failed'
   }
@@ -102,17 +96,28 @@ async function syncOnce(
       await documents.erasures.finished()
       return 'done'
     case 'give-up':
-      return saveCheckDate(documents.host, replica.id)
+      return giveUp(documents.host, replica.id)
   }
 }
 
-/** Resolves to the check dates in milliseconds, by document id. */
+/** `runSync` calls this before it closes the replica, with no document if connecting failed. */
+async function judgeSync(replica: Replica, document: SyncedDocument | undefined) {
+  if (document?.synced && document.saved === 'edge') {
+    return 'synced' as const
+  }
+
+  const { confirmedProblem, refusal } = replica.logSync
+  return judgeFailedSync({ problem: confirmedProblem, refusal })
+}
+
+/** Resolves to the check dates by document id. Each is stored as one number of milliseconds. */
 export async function listCheckDates(storage: Storage): Promise<Map<string, number>> {
   const entries = await storage.list(FOLDERS.checked)
   return new Map(entries.map(([key, bytes]) => [documentIdOf(key), decodeCbor(bytes)[0] as number]))
 }
 
-async function saveCheckDate({ storage, report }: FeatureHost, id: string): Promise<SyncResult> {
+/** Records the check date of a document that cannot be synced, so that others get their turn. */
+async function giveUp({ storage, report }: FeatureHost, id: string): Promise<SyncResult> {
   try {
     await storage.commit(new Map([[FOLDERS.checked + id, encodeCbor([wallClockMs()], 'date')]]))
     return 'done'

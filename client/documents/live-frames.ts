@@ -54,6 +54,7 @@ export class LiveFrames {
   readonly #options: Options
   readonly #unsentEdits: Uint8Array[] = []
   readonly #sendEditsSoon: () => void
+  /** Periodically asks the edge to *sweep*, which is to look for other clients' dead sockets. */
   readonly #sweeper: SocketSweeper
   #otherClientCount = 0
 
@@ -91,11 +92,15 @@ export class LiveFrames {
 
     this.#send('edit', async (keys) => {
       const update = mergeInHalves(updates)
+
+      // A large edit reaches the others through the log. `mayShareEdits` is false if we may not
+      // write, or while a thief could know the current keys.
       if (update.length > LIVE_BYTES_MAX || !logSync.mayShareEdits) {
         return undefined
       }
 
-      // An edit must prove that it is from a writer. Readers cannot check the usual MAC.
+      // Each edit has a MAC, which proves that it is from a writer. Only writers can check that, so
+      // a document with read-only members needs a signature as well.
       const needsSignature = membership.hasReaders
       return keys.sealLive(update, needsSignature)
     })
@@ -201,6 +206,8 @@ export class LiveFrames {
 
   #handleLeave(address: number): void {
     this.#setOtherClientCount(Math.max(0, this.#otherClientCount - 1))
+
+    // Removes the presence that we have received from this address.
     this.#options.presenceSync.forgetRoute(address)
   }
 
@@ -215,23 +222,29 @@ export class LiveFrames {
 
     // All clients get a `joined` frame when one connects. Only the newcomer's has a payload, which
     // says how the edge identifies it. The others announce their presence for the newcomer.
-    const self = parseSender(payload)
-    if (self === undefined) {
-      this.#options.presenceSync.announce()
+    const ownSender = parseSender(payload)
+    const areWeTheNewcomer = ownSender !== undefined
+    if (areWeTheNewcomer) {
+      this.#options.presenceSync.identifySelf(ownSender)
     } else {
-      this.#options.presenceSync.identifySelf(self)
+      this.#options.presenceSync.announce()
     }
 
-    // Send the joining client the edits that are not in the log yet, because later live edits
-    // depend on them.
-    const edits = this.#options.storedCopy.pending
-    const pending = edits.size > 0 ? mergeOldest(edits.values()) : undefined
-    if (pending !== undefined) {
-      this.#sendEdits([pending])
-    }
-
+    this.#sendUnloggedEdits()
     this.#sweeper.restart()
     this.#options.onChange()
+  }
+
+  /**
+   * A newcomer cannot apply our later live edits without those that are not in the log yet. We send
+   * as many of these as fit into one entry of the log, oldest first.
+   */
+  #sendUnloggedEdits(): void {
+    const { pending } = this.#options.storedCopy
+    const merged = pending.size > 0 ? mergeOldest(pending.values()) : undefined
+    if (merged !== undefined) {
+      this.#sendEdits([merged])
+    }
   }
 
   handleEdgeLoss(): void {

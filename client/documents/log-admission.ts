@@ -6,7 +6,11 @@
 // 3. The edge sends the *roster*, the signed list of members, whose *version* is its number of
 //    entries. If we got in with another key than our own, we now become a member (`ensureKeys`).
 //
-// Each step either sends another `read` frame, or throws a `SyncFailure` to end the connection.
+// Until we are in, each step either sends another `read` frame, or throws a `SyncFailure` to end
+// the connection. Two kinds of documents take a different path:
+//
+// - A room's document has one shared key for each role, which we renew if it is outdated.
+// - A deleted document can be undeleted by an admin (`handleDeletion`).
 
 import { Admission } from '../../protocol/documents/admission.ts'
 import {
@@ -91,8 +95,10 @@ export class LogAdmission {
     const { roster } = membership
 
     // The roster holds the document's keys in one encrypted envelope for each member, but an entry
-    // can travel without its envelopes. If the edge has some that we lack, we read those again.
-    if (page.version === roster.version && page.completeVersion > roster.completeVersion) {
+    // can travel without its envelopes. Up to `completeVersion`, none of them is missing.
+    const hasAllEntries = page.version === roster.version
+    const edgeHasMoreEnvelopes = page.completeVersion > roster.completeVersion
+    if (hasAllEntries && edgeHasMoreEnvelopes) {
       connection.send(this.buildReadFrame(roster.completeVersion))
       return 'requested'
     }
@@ -128,22 +134,25 @@ export class LogAdmission {
   async handleDeletion(connection: LogConnection, edgeVersion: number): Promise<void> {
     const { membership } = this.#options
 
-    // We still take a former identity's place, so that this one can undelete the document later.
+    // The user may still be a member under a former identity. We take its place even now, so that
+    // our current identity can undelete the document later. That needs the envelope with its keys.
     if (!membership.lacksEnvelope) {
       await this.#takeOverFormerMembership(connection, edgeVersion)
     }
 
-    // There is no entry unless this client wants to undelete the document.
+    // There is no entry unless this client is an admin that wants to undelete the document.
     const undeletionEntry = await membership.changes.undelete()
-    const result = undeletionEntry && (await connection.append(undeletionEntry))
+    if (undeletionEntry !== undefined) {
+      const result = await connection.append(undeletionEntry)
 
-    // After `stale`, somebody else has changed the roster, so that is worth reading too.
-    if (result === 'ok' || result === 'stale') {
-      return connection.send(this.buildReadFrame())
-    }
+      // `stale` means that somebody else changed the roster first. Either way, we read it again.
+      if (result === 'ok' || result === 'stale') {
+        return connection.send(this.buildReadFrame())
+      }
 
-    if (result === 'quota') {
-      throw new SyncFailure('quota')
+      if (result === 'quota') {
+        throw new SyncFailure('quota')
+      }
     }
 
     const refusal = { error: problemError('deleted'), isPermanent: true }
@@ -180,7 +189,7 @@ export class LogAdmission {
 
     // There is no entry if the roster no longer offers the invitation.
     const joinEntry = await membership.changes.join()
-    const result = joinEntry && (await connection.append(joinEntry))
+    const result = joinEntry === undefined ? undefined : await connection.append(joinEntry)
 
     const next = this.#machine.handleJoinResult(result)
     if (next === 'quota') {
@@ -194,7 +203,7 @@ export class LogAdmission {
 
   /**
    * If a former identity is still a member, this moves its membership to ours. It then always ends
-   * the connection, because the edge has admitted that with the former identity's key.
+   * the connection, which may have been admitted with the former identity's key.
    */
   async #takeOverFormerMembership(connection: LogConnection, edgeVersion: number): Promise<void> {
     const { membership, rosterWriter } = this.#options
@@ -206,8 +215,17 @@ export class LogAdmission {
     await rosterWriter.upload(connection, edgeVersion)
 
     const result = await connection.append(takeOverEntry)
-    const problem = result === 'not-allowed' ? 'refused' : result && PROBLEM_BY_RESULT[result]
-    throw problem ? new SyncFailure(problem) : SyncFailure.reconnect('our key has changed')
+    if (result === 'not-allowed') {
+      throw new SyncFailure('refused')
+    }
+
+    const problem = result === undefined ? undefined : PROBLEM_BY_RESULT[result]
+    if (problem !== undefined) {
+      throw new SyncFailure(problem)
+    }
+
+    // The entry is stored, or a later attempt may succeed.
+    throw SyncFailure.reconnect('our key has changed')
   }
 
   async #renewGroupKey(connection: LogConnection, group: GroupAccess, rejection: KeyRejection) {

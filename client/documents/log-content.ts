@@ -49,8 +49,8 @@ export class LogContent {
   }
 
   /**
-   * Deletes all rows, so that the log is read again. The stored copy keeps their content until it
-   * finds it in the log, except for updates that would damage a Y.Doc.
+   * Deletes all rows, so that the log is read again. Their edits are kept on this device as
+   * pending until they are found in the log. Updates that would damage a Y.Doc are dropped.
    */
   deleteRows(): void {
     this.#storedCopy.dropHarmful()
@@ -58,8 +58,12 @@ export class LogContent {
   }
 
   /**
-   * Verifies and decrypts a page, and adds it to the stored copy. A page normally continues our
-   * rows. If they are not a prefix of the edge's log, it has `isRestart`, and replaces them.
+   * Verifies and decrypts a page, and adds it to the stored copy. There are two kinds of pages:
+   *
+   * - A normal page continues after our last row. Its checkpoint, if any, replaces only the rows
+   *   that it covers.
+   * - The edge sets `isRestart` if our rows are not a prefix of its log. Such a page replaces all
+   *   our rows. Its edits follow its checkpoint, or the start of the log if it has none.
    */
   async addPage(connection: LogConnection, page: LogPage): Promise<PageContent> {
     const checkpoint =
@@ -135,6 +139,7 @@ export class LogContent {
 
   /** A checkpoint that would damage a Y.Doc counts as empty. */
   async #decryptCheckpoint(connection: LogConnection, seq: number, entry: LogEntry) {
+    // If we have just uploaded this checkpoint ourselves, we still have its content.
     const ownUpdate = this.#opener.takeOwnUpload(entry)
     if (ownUpdate !== undefined) {
       return ownUpdate

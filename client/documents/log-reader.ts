@@ -2,7 +2,8 @@
 // three steps: the *roster* (the signed list of members), then our keys, and then the edits. If a
 // step needs more from the edge, it sends a request and returns, and the next page starts over.
 //
-// A roster's *version* is its number of entries. An edit is *pending* until we see it in the log.
+// A roster's *version* is its number of entries. An edit is *pending* until we see it in the log. A
+// *checkpoint* is a snapshot that a member has written to replace the log's earlier edits.
 
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import type { LogPage } from '../../protocol/documents/frames.ts'
@@ -27,6 +28,7 @@ interface Options extends Pick<LogSyncOptions, 'membership' | 'appendSchedule' |
   /** Settles the differences between our roster and the edge's. */
   readonly rosterWriter: RosterWriter
   readonly editWriter: Pick<EditWriter, 'clearObsoleteProblem'>
+  /** Notices if others write with a newer version of the application's schema than ours. */
   readonly schemaGuard: Pick<SchemaGuard, 'noteSchemasInRoomLog'>
   /** The application's calls of `sync()` that are waiting. */
   readonly syncCalls: Pick<SyncCalls, 'alsoWaitForPendingEdits'>
@@ -92,6 +94,8 @@ export class LogReader {
     }
 
     membership.storedRoster.confirm(page.version)
+
+    // The epoch increases when a member is shut out, which resets our daily limit on repairs.
     appendSchedule.setEpoch(roster.epoch)
     return 'complete'
   }
@@ -99,7 +103,8 @@ export class LogReader {
   async #readEdits(connection: LogConnection, page: LogPage): Promise<void> {
     const { state, content, syncCalls, appendSchedule, editWriter, time } = this.#options
 
-    // The removal of a member has invalidated edits that we had accepted, so we start over.
+    // The removal of a member has invalidated edits that we had accepted. We delete our stored
+    // copy of the log, and read it again from the start.
     if (content.hasVoidedContent) {
       content.deleteRows()
       syncCalls.alsoWaitForPendingEdits()
@@ -109,22 +114,25 @@ export class LogReader {
     const { updates, omittedBytes } = await content.addPage(connection, page)
     state.clearReadProblem()
 
-    // A snapshot of the log may have freed the space for an entry that the edge had refused.
-    const hasSnapshot = page.checkpoint.length > 0
-    if (hasSnapshot) {
+    // A checkpoint may have freed the space for an entry that the edge had refused.
+    const hasCheckpoint = page.checkpoint.length > 0
+    if (hasCheckpoint) {
       appendSchedule.endPause()
     }
 
-    // We append again whatever the snapshot has left out, but only so much per day.
+    // The checkpoint lacks content that the log had before. We will repair that by appending the
+    // content again, and count it here against a daily limit.
     if (omittedBytes > 0) {
       appendSchedule.recordOmission(omittedBytes, time.nowMs())
     }
 
-    // Part of our copy has been replaced, and what the new part lacks has become pending again.
-    if (page.isRestart || hasSnapshot) {
+    // A restart replaces our copy of the log with the edge's, and a checkpoint replaces its start.
+    // Edits that were lost in this way are pending again, so `sync()` must wait for them too.
+    if (page.isRestart || hasCheckpoint) {
       syncCalls.alsoWaitForPendingEdits()
     }
 
+    // Another writer may have stored the edits that the edge had refused from us.
     editWriter.clearObsoleteProblem()
     this.#options.apply(updates)
   }
@@ -144,11 +152,13 @@ export class LogReader {
       return rosterWriter.upload(connection, page.version)
     }
 
-    // A roster entry can travel without the members' encrypted keys, and `completeVersion` counts
-    // the entries before the first such gap. If we can fill the edge's gap, we send that entry.
-    const entryWithGap = roster.entries[page.completeVersion]
-    if (entryWithGap !== undefined && page.completeVersion < roster.completeVersion) {
-      await connection.append(entryWithGap)
+    // A roster entry is *complete* if it has every member's encrypted keys, and `completeVersion`
+    // is the index of the first entry that is not. If ours is complete there, we send it.
+    const firstIncompleteAtEdge = page.completeVersion
+    const ourEntry = roster.entries[firstIncompleteAtEdge]
+    const isOursComplete = firstIncompleteAtEdge < roster.completeVersion
+    if (ourEntry !== undefined && isOursComplete) {
+      await connection.append(ourEntry)
     }
 
     connection.throwIfClosed()

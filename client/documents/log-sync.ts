@@ -37,14 +37,22 @@ export class LogSync {
   /** How the application's server writes, since it has no Y.Doc to edit. */
   readonly serverWriter: ServerWriter
   readonly #options: LogSyncOptions
+  /** `isSynced` means that this connection has read the log, `isCurrent` that we are not behind. */
   readonly #state = new SyncState()
+  /**
+   * Reconnects, and runs all work in one queue. Its `enqueue` ties a task to a connection: the task
+   * is skipped if the connection has closed, and a task that fails ends the connection.
+   */
   readonly #connections: ConnectionManager
+  /** Verifies and decrypts the log's entries. */
   readonly #opener: EntryOpener
+  /** Presents our access keys to the edge, until it accepts one. */
   readonly #admission: LogAdmission
   readonly #reader: LogReader
   readonly #rosterWriter: RosterWriter
   readonly #editWriter: EditWriter
   readonly #checkpointWriter: CheckpointWriter
+  /** The calls of `sync()` that are still waiting. */
   readonly #syncCalls: SyncCalls
 
   constructor(options: LogSyncOptions) {
@@ -56,6 +64,8 @@ export class LogSync {
     this.#syncCalls = new SyncCalls(storedCopy)
     this.#rosterWriter = new RosterWriter(options)
     this.#opener = new EntryOpener(suite.hash, membership, storedCopy)
+
+    // Connecting
     this.#admission = new LogAdmission({ ...options, state, rosterWriter: this.#rosterWriter })
     this.#connections = new ConnectionManager({
       ...options,
@@ -66,6 +76,7 @@ export class LogSync {
       onPermanentRefusal: (error) => this.#rosterWriter.rejectTasks(error),
     })
 
+    // Writing
     const uploader = new ContentUploader({ ...options, schemaGuard, opener: this.#opener })
     this.#checkpointWriter = new CheckpointWriter({
       ...options,
@@ -91,6 +102,7 @@ export class LogSync {
       checkpointWriter: this.#checkpointWriter,
     })
 
+    // Reading
     this.#reader = new LogReader({
       ...options,
       state,
@@ -117,7 +129,7 @@ export class LogSync {
     this.#rosterWriter.rejectTasks(new WaypostError('closed', 'this document is closed'))
   }
 
-  /** Runs a task between our own, so that it never sees a page half read. */
+  /** Queues a task that runs even while disconnected. It never sees a page half read. */
   enqueue<Result>(task: () => Promise<Result>): Promise<Result> {
     return this.#connections.tasks.run(task)
   }
@@ -188,7 +200,13 @@ export class LogSync {
 
   async #sendDueChanges(connection: LogConnection, { isUrgent = false } = {}): Promise<void> {
     // We write only while nothing is left to read. Reading the last page brings us back here.
-    if (!this.#state.isCurrent || !connection.pages.isReadUpToLastStale) {
+    if (!this.#state.isCurrent) {
+      return
+    }
+
+    // The edge answers `stale` to a request that was based on an outdated log. Trying again is
+    // useless until we have read the pages that came before that answer.
+    if (!connection.pages.isReadUpToLastStale) {
       return
     }
 
@@ -199,6 +217,8 @@ export class LogSync {
 
     await this.#editWriter.appendIfDue(connection, { isUrgent })
     this.scheduleAppend()
+
+    // Resolve the `sync()` calls whose edits are now in the log.
     await this.#syncCalls.confirmAndResolve(connection)
   }
 

@@ -1,6 +1,6 @@
 // Connects a document's members to the edge's *user directory*, which knows the logged-in user
-// behind each peer id. Its code (sharing.ts) is loaded on demand, and only for a document that the
-// application has opened. The background sync does without.
+// behind each peer id. The code that calls the directory (sharing.ts) is loaded on demand. A
+// document that is open only for the background sync never uses the directory.
 //
 // A *share* puts the document into the list of a user who has been added to it.
 
@@ -52,7 +52,7 @@ export class MemberDirectory {
     this.#members = members
   }
 
-  /** This is called before the application gets the document, so its calls can rely on it. */
+  /** Allows lookups and shares. Call this before handing the document to the application. */
   enable(source: SharingSource): void {
     this.#source = source
     this.identifyMembers()
@@ -107,8 +107,13 @@ export class MemberDirectory {
     const members = this.#members
 
     for (const { id, userId: listedUserId } of members.list()) {
-      const isKnown = listedUserId !== undefined && this.#lookedUpIds.has(id)
-      if (isKnown || members.isClosing() || !this.#canLookUp) {
+      if (members.isClosing() || !this.#canLookUp) {
+        return
+      }
+
+      // We check a listed user id only once. A member without one is looked up every time.
+      const isIdentified = listedUserId !== undefined && this.#lookedUpIds.has(id)
+      if (isIdentified) {
         continue
       }
 

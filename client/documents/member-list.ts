@@ -2,7 +2,8 @@
 // That is the document's signed list of members and invitations, with a *slot* for each.
 //
 // Each change is a `build` function that returns the next roster entry. `changeRoster` appends that
-// entry at the edge and calls `build` again, until it returns undefined.
+// entry at the edge and calls `build` again, until it returns undefined. Methods such as
+// `changes.leave()` return undefined once the roster shows their change.
 
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { isPeerId, type PeerId, peerIdText } from '../../protocol/core/identity/peer-id.ts'
@@ -64,8 +65,13 @@ export class MemberList implements DocumentMembers {
   list(): DocumentMember[] {
     const { roster, hasPassword, room } = this.#membership
 
+    // The users of a password or a room share their keys, so the roster does not list them.
+    if (hasPassword || room !== undefined) {
+      return []
+    }
+
     // A removed member cannot read the entry that removed it, so its list is out of date.
-    if (hasPassword || room !== undefined || this.#document.hasLostAccess) {
+    if (this.#document.hasLostAccess) {
       return []
     }
 
@@ -110,7 +116,8 @@ export class MemberList implements DocumentMembers {
       throw new TypeError('add: expected { userId } or a peer id')
     }
 
-    // A peer id stands for its user only if it is that user's current identity.
+    // If the peer id is a user's current identity, we add that user. Any other peer must be a
+    // member already.
     const user = await this.directory.findUserOfPeer(who)
     if (user?.id === who) {
       return this.#addUser(user, role, limits)
@@ -135,7 +142,7 @@ export class MemberList implements DocumentMembers {
     }
   }
 
-  /** Without a user, we have only the keys that are in the roster, so we cannot add anyone new. */
+  /** Changes a member's role. Throws for any other peer, because we lack the keys to add it. */
   async #changeRole(peerId: PeerId, role: Role, limits: CallOptions): Promise<void> {
     const { changes, roster } = this.#membership
     const id = parsePeerId(peerId)
@@ -188,21 +195,21 @@ export class MemberList implements DocumentMembers {
 
     // A member can have several slots, and can move to a new one meanwhile by replacing its key. So
     // each `build` looks for the next slot afresh.
-    const targetedSlots = new Set<RosterSlot>()
+    const slotsToRemove = new Set<RosterSlot>()
     const build = async () => {
       const [slot] = ids.flatMap((id) => roster.follow(id))
       if (slot === undefined) {
-        this.#checkRemoved([...targetedSlots])
+        this.#checkRemoved([...slotsToRemove])
         return undefined
       }
 
-      targetedSlots.add(slot)
+      slotsToRemove.add(slot)
       return changes.remove(slot.id, wallClockMs())
     }
 
     await this.#document.changeRoster('remove', build, limits)
 
-    for (const slot of targetedSlots) {
+    for (const slot of slotsToRemove) {
       await this.withdrawShare(slot)
     }
   }
@@ -230,7 +237,10 @@ export class MemberList implements DocumentMembers {
     return [guest.id]
   }
 
-  /** Throws if there was nothing to remove, or if somebody has used the invitation first. */
+  /**
+   * Checks the slots that we have tried to remove. Throws if there were none, or if one was an
+   * invitation that somebody used before our removal reached the edge.
+   */
   #checkRemoved(slots: readonly RosterSlot[]): void {
     const isUsedInvitation = (slot: RosterSlot) =>
       slot.invitation !== undefined && this.#membership.roster.endingEntryOf(slot)?.kind === 'join'

@@ -1,8 +1,9 @@
 // This client's place among a document's members: its role, and the keys that it holds. This class
 // does no networking. log-reader.ts feeds it the entries that arrive.
 //
-// The *roster* is the signed list of members and invitations, with a *slot* for each. Each removal
-// starts a new *epoch*, with new keys for the content, which are encrypted for each remaining slot.
+// The *roster* is the signed list of members and invitations, with a *slot* for each. There are two
+// kinds of keys. *Member keys* identify the holder of a slot, and *content keys* encrypt the
+// document. Each removal starts a new *epoch*, with new content keys for the remaining slots.
 
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import type { Suite } from '../../protocol/core/crypto/suite.ts'
@@ -43,7 +44,7 @@ export class Membership {
   /** The member keys of the identities that the user has replaced, which may still have slots. */
   readonly former: readonly MemberKeys[]
   readonly #suite: Suite
-  #ownKeys: MemberKeys
+  #memberKeys: MemberKeys
   #group: GroupAccess | undefined
   #invitation: MemberKeys | undefined
   #epochs: EpochKeys[] = []
@@ -56,7 +57,7 @@ export class Membership {
     this.isServer = access.isServer ?? false
     this.former = access.former ?? []
     this.#suite = suite
-    this.#ownKeys = access.self
+    this.#memberKeys = access.self
     this.#group = access.group
     this.#invitation = access.invitation
 
@@ -72,7 +73,7 @@ export class Membership {
 
   /** The keys that identify us as a member. */
   get self(): MemberKeys {
-    return this.#ownKeys
+    return this.#memberKeys
   }
 
   /**
@@ -94,7 +95,8 @@ export class Membership {
   }
 
   /**
-   * A new epoch ends a group's slot. Its users keep the group's role while they fetch the next key.
+   * Our role, if we are a member. A group's role comes first, because the group has no slot between
+   * the start of a new epoch and the arrival of its next key.
    */
   get role(): DocumentRole | undefined {
     return this.group?.role ?? this.slot?.role
@@ -110,7 +112,7 @@ export class Membership {
 
   /** True for a password-protected document, whose users all share the creator's slot. */
   get hasPassword(): boolean {
-    // We create every other kind of document with an admin as its creator.
+    // Only such a document has a creator with the role `write`. Any other's creator is an admin.
     const [creatorSlot] = this.roster.slots
     return creatorSlot?.role === 'write'
   }
@@ -120,11 +122,7 @@ export class Membership {
     return this.epochs[this.roster.epoch]
   }
 
-  /**
-   * True if anyone has the role `read`. Edits that are sent straight to other clients then need a
-   * signature, because readers lack the key of the MAC that writers otherwise use. Unused
-   * invitations count, so that edits are already signed when the guest joins.
-   */
+  /** True if a member or an unused invitation has the role `read`. */
   get hasReaders(): boolean {
     return this.roster.active.some(({ role }) => role === 'read')
   }
@@ -140,9 +138,14 @@ export class Membership {
       return false
     }
 
-    const isFormer = ({ number, id }: RosterSlot) =>
-      number === slot.replaces?.slot || former.some((keys) => equalBytes(keys.id, id))
-    return roster.slots.some((other) => !roster.isRotatedOut(other.number) && isFormer(other))
+    // A member that replaces its identity moves to a new slot, which names the one that it left.
+    const previousSlotNumber = slot.replaces?.slot
+    const isFormerId = (id: Uint8Array) => former.some((keys) => equalBytes(keys.id, id))
+    const formerSlots = roster.slots.filter(
+      ({ number, id }) => number === previousSlotNumber || isFormerId(id),
+    )
+
+    return formerSlots.some(({ number }) => !roster.isRotatedOut(number))
   }
 
   /**
@@ -228,8 +231,13 @@ export class Membership {
   async openKeys(): Promise<void> {
     // Unlike `this.slot`, this finds our latest slot even if it has ended.
     const slot = this.roster.slots.findLast(({ id }) => equalBytes(id, this.self.id))
-    const slotAndEpoch = `${slot?.number} ${slot?.envelope?.epoch}`
-    if (slot === undefined || slotAndEpoch === this.#decryptedFor || this.lacksEnvelope) {
+    if (slot === undefined) {
+      return
+    }
+
+    const slotAndEpoch = `${slot.number} ${slot.envelope?.epoch}`
+    const isAlreadyDecrypted = slotAndEpoch === this.#decryptedFor
+    if (isAlreadyDecrypted || this.lacksEnvelope) {
       return
     }
 
@@ -238,14 +246,14 @@ export class Membership {
   }
 
   /**
-   * Replaces the key of this client's group. The old keys are forgotten first, because a user whose
-   * access has ended may know them.
+   * Replaces the member keys of this client's group. The content keys are forgotten first, because
+   * a user whose access has ended may know them.
    */
   async renewGroup(group: GroupAccess): Promise<void> {
     this.#epochs = []
     const next = await group.renew()
 
-    this.#ownKeys = next.self
+    this.#memberKeys = next.self
     this.#group = next.group
     this.#decryptedFor = undefined
   }

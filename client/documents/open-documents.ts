@@ -5,7 +5,9 @@
 // 1. `load` reads it from storage into a *replica*, which holds its Y.Doc and does the syncing.
 // 2. `connect` starts syncing with the edge. It wraps the replica in a `SyncedDocument`, which adds
 //    a status, events and calls. Closing that closes the replica.
-// 3. `syncWithPeers` also syncs it with other tabs and peers. The background sync skips this step.
+// 3. `syncWithPeers` also syncs it with other tabs and peers.
+//
+// The *background sync* briefly opens documents that the application has not, and skips step 3.
 
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
@@ -38,7 +40,7 @@ import { UnsavedEdits } from './unsaved-edits.ts'
 interface Entry {
   readonly id: string
   readonly replica: Replica
-  /** Set by `syncWithPeers`. */
+  /** Set by `syncWithPeers`, unless this client does not have the document's key. */
   links?: PeerLinks | undefined
 }
 
@@ -49,6 +51,7 @@ export class OpenDocuments {
   readonly erasures: Erasures
   readonly unsavedEdits = new UnsavedEdits()
   readonly #entries = new Map<SyncedDocument, Entry>()
+  /** The peers that the client is linked to. `forwardPeerEvents` keeps the set up to date. */
   readonly #linkedPeers: ReadonlySet<Endpoint>
   #onClosedWithUnsentEdits: (() => void) | undefined
 
@@ -155,8 +158,9 @@ export class OpenDocuments {
       return entry.links?.close()
     }
 
+    const isConnected = true
     for (const endpoint of this.#linkedPeers) {
-      entry.links?.updatePeer(endpoint, true)
+      entry.links?.updatePeer(endpoint, isConnected)
     }
 
     entry.links?.joinRoomIfShared()
@@ -164,8 +168,8 @@ export class OpenDocuments {
 
   /** Records on this device what the replica learns from the edge, and reports its status. */
   #followChanges(access: DocumentAccess, document: SyncedDocument, entry: Entry): void {
-    const { storedCopy, logSync } = entry.replica
-    let hasHandledRevocation = false
+    const { storedCopy } = entry.replica
+    let hasHandledLossOfAccess = false
     let wasSynced = false
 
     entry.replica.setChangeListener(() => {
@@ -177,21 +181,37 @@ export class OpenDocuments {
       wasSynced = document.synced
       storedCopy.saveRole(document.role)
 
-      if (logSync.problem === 'deleted' && !hasHandledRevocation) {
-        const hasDiscardedEdits = storedCopy.isFrozen
-        const isRequested = document.isDeleting || hasDiscardedEdits
-        const hasErasureStarted = this.erasures.tryToStart(access, storedCopy, { isRequested })
-        hasHandledRevocation = hasErasureStarted // Otherwise we try again after the next change.
-      }
-
-      if (logSync.problem === 'removed' && !hasHandledRevocation) {
-        hasHandledRevocation = true
-        this.notes.addRemoval(access)
+      if (!hasHandledLossOfAccess) {
+        hasHandledLossOfAccess = this.#tryToHandleLossOfAccess(access, document, entry.replica)
       }
 
       entry.links?.joinRoomIfShared()
       document.reportChanges()
     })
+  }
+
+  /**
+   * Reacts if the document has been deleted, or if we have been removed from it. Returns false if
+   * neither has happened, or if the copy of a deleted document cannot be erased yet.
+   */
+  #tryToHandleLossOfAccess(
+    access: DocumentAccess,
+    document: SyncedDocument,
+    { storedCopy, logSync }: Replica,
+  ): boolean {
+    if (logSync.problem === 'deleted') {
+      // A copy may be kept for the sake of its unsent edits, unless the application has deleted the
+      // document itself or has discarded those edits. Discarding them freezes the copy.
+      const isRequested = document.isDeleting || storedCopy.isFrozen
+      return this.erasures.tryToStart(access, storedCopy, { isRequested })
+    }
+
+    if (logSync.problem === 'removed') {
+      this.notes.addRemoval(access)
+      return true
+    }
+
+    return false
   }
 
   // ---- the open documents -----------------------------------------------------------------------

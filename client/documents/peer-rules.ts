@@ -48,26 +48,30 @@ export class PeerRules {
     entry: LogEntry,
     { isOffline }: { isOffline: boolean },
   ): boolean {
-    // An entry from a peer is provisional until the edge confirms it. A deletion erases this
-    // device's copy, which cannot be undone, so we accept it only from the edge.
+    // A deletion erases this device's copy, which cannot be undone. Only the edge may report one.
     if (entry.kind === 'delete') {
       return false
     }
 
-    // An admin's entry can remove members, which is final as soon as we accept it. It might come
-    // from a device that the admin has since removed, whose entries the edge refuses. So we take
-    // such entries from a peer only while we cannot reach the edge, or if it is one of our tabs.
-    const isAdminEntry = needsSendRight(entry)
-    if (isAdminEntry) {
+    // The entries that manage the document, such as adding or removing a member, need the right to
+    // send. They might come from a device that an admin has since removed, which only the edge
+    // would refuse. So we take them from a peer only while we are offline, or from our own tabs.
+    if (needsSendRight(entry)) {
       const mayBypassEdge = isOffline || isOtherTabs(peer)
       return mayBypassEdge && hasRight(peer, 'send')
     }
 
-    // That leaves the entries that members sign for themselves. A `join` must use an unexpired
-    // invitation, unless an admin passes it on.
+    return this.#acceptsSelfSignedEntry(peer, entry)
+  }
+
+  /**
+   * Checks an entry that a member signs for itself, such as a `join`. If it is signed with an
+   * invitation, that must not have expired, unless the peer that passes it on is an admin.
+   */
+  #acceptsSelfSignedEntry(peer: SyncPeer, entry: LogEntry): boolean {
     const invitation = this.#membership.roster.signerOf(entry)?.invitation
-    const isFromAdmin = this.maySyncWith(peer) && this.#listedRole(peer) === 'admin'
-    if (invitation === undefined || isFromAdmin) {
+    const isPeerAdmin = this.maySyncWith(peer) && this.#listedRole(peer) === 'admin'
+    if (invitation === undefined || isPeerAdmin) {
       return true
     }
 

@@ -1,5 +1,6 @@
 // Syncs a document without going through the edge. This identity's tabs always sync with each other
 // in this way. Linked members do so only while at least one of them is disconnected from the edge.
+// Each linked member is one *peer*, and all our other tabs together count as one more.
 //
 // Two peers greet each other with their Yjs state vectors, send each other what is missing, and
 // then forward every new update. Each message also carries the entries that its receiver lacks of
@@ -43,6 +44,7 @@ interface RemoteState {
   isOffline: boolean
 }
 
+/** How Yjs encodes an update without changes. */
 const EMPTY_UPDATE = Uint8Array.of(0, 0)
 
 export class PeerSync {
@@ -64,7 +66,10 @@ export class PeerSync {
     return this.#receivers.length > 0
   }
 
-  /** The peers that have the document open, and are our tabs or out of reach through the edge. */
+  /**
+   * The peers with which we sync directly right now. They have the document open, and either they
+   * are our other tabs, or one side is disconnected from the edge.
+   */
   get #receivers(): SyncPeer[] {
     const receivers: SyncPeer[] = []
     for (const [peer, { hasGreeted, isOffline }] of this.#peers) {
@@ -140,11 +145,11 @@ export class PeerSync {
 
   /** The caller must pass a local edit only if this client may share it. */
   async forwardUpdate(update: Uint8Array, source: UpdateSource): Promise<void> {
-    // Our other tabs have their own sockets and the same storage, so they get these by themselves.
-    const isKnownToOtherTabs = source === 'log' || source === 'live'
+    // Our other tabs read the edge's log and its live updates themselves.
+    const isFromEdge = source === 'log' || source === 'live'
 
     for (const peer of this.#receivers) {
-      const hasUpdate = peer === source || (isOtherTabs(peer) && isKnownToOtherTabs)
+      const hasUpdate = peer === source || (isOtherTabs(peer) && isFromEdge)
       if (!hasUpdate) {
         await this.#sendUpdate(peer, update)
       }
@@ -167,7 +172,10 @@ export class PeerSync {
     return this.#sendSealed(peer, 'update', (keys) => sealUpdate(membership, keys, update))
   }
 
-  /** The roster entries that go along may contain the peer's next key, or a removal. */
+  /**
+   * Encrypts a payload with our current keys, and sends it with the roster entries that the peer
+   * lacks. The peer may need those to obtain the same keys.
+   */
   async #sendSealed(
     peer: SyncPeer,
     kind: SealedMessage['kind'],
@@ -199,7 +207,7 @@ export class PeerSync {
     const message = decodeSyncMessage(bytes)
     if (isGreeting(message)) {
       remote.hasGreeted = true
-      remote.rosterEntryCount = message.version
+      remote.rosterEntryCount = message.version // A roster's version is its number of entries.
       remote.isOffline = message.isOffline
       await this.#answerGreeting(peer, message)
       return

@@ -3,7 +3,8 @@
 //
 // The documents come from the *catalogue*, the private document that lists all the others. It also
 // lists *pending shares*: documents that somebody has added the user to, and that the user has not
-// opened yet. The new identity has a catalogue of its own, and copies the old one into it.
+// opened yet. The new identity has a catalogue of its own, and copies the old one into it. We
+// change the old catalogue before that, by adding *notes*, which are merged into it later.
 
 import { getFeatureHost, type Waypost } from '../core/index.ts'
 import type { OpenIdentity } from '../core/internals.ts'
@@ -30,7 +31,7 @@ export async function moveAll(waypost: Waypost, newIdentity: OpenIdentity) {
     throw notSyncedError()
   }
 
-  const stack = listDocumentsToMove(catalogue)
+  const stack = stackDocumentsToMove(catalogue)
   const { lost, unrotated } = await moveInParallel(documents, stack, newIdentity)
   giveUpOldDeletions(documents, catalogue)
   keepPendingShares(documents, catalogue, lost)
@@ -52,12 +53,8 @@ async function inheritCatalogue(newClient: Waypost): Promise<void> {
   }
 }
 
-/**
- * Returns the documents as a stack, so the last one moves first. Anyone can send the user a share,
- * so unopened documents are at the bottom. They move last, and cannot use up the edge's quota
- * before the user's own documents have moved.
- */
-function listDocumentsToMove(catalogue: CatalogueContents): DocumentToMove[] {
+/** Returns the documents that have to move. The workers take them from the end of the array. */
+function stackDocumentsToMove(catalogue: CatalogueContents): DocumentToMove[] {
   const { items, recentlyDeleted, pendingShares } = catalogue
 
   // A document with a password (`seed`) or of a room need not move, because its keys do not depend
@@ -71,11 +68,12 @@ function listDocumentsToMove(catalogue: CatalogueContents): DocumentToMove[] {
     isUnopened: true,
   }))
 
-  return [
-    ...listed.filter(({ isUnopened }) => isUnopened),
-    ...shares,
-    ...listed.filter(({ isUnopened }) => !isUnopened),
-  ]
+  const opened = listed.filter(({ isUnopened }) => !isUnopened)
+  const unopened = listed.filter(({ isUnopened }) => isUnopened)
+
+  // Anyone can send the user a share. The opened documents go on top of the stack, so that shares
+  // cannot use up the edge's quota before those have moved.
+  return [...unopened, ...shares, ...opened]
 }
 
 async function moveInParallel(
@@ -97,11 +95,12 @@ async function moveInParallel(
     }
   }
 
-  // A worker that fails empties the stack, so the others stop after their current document. We wait
-  // for all of them before `Promise.all` rethrows, so that nothing moves once the call has
-  // rejected.
+  // A worker ends when the stack is empty, or when a move fails. In the second case, emptying the
+  // stack makes the other workers stop after their current document.
   const emptyStack = () => stack.splice(0)
   const workers = Array.from({ length: PARALLEL_DOCUMENTS }, () => work().finally(emptyStack))
+
+  // We wait for every worker before we rethrow a failure, so that nothing moves after we reject.
   await Promise.allSettled(workers)
   await Promise.all(workers)
 
@@ -109,9 +108,9 @@ async function moveInParallel(
 }
 
 /**
- * We do not move the documents that were deleted too long ago to be undeleted. The new identity is
- * no member of those, so we record that, or it would inherit their names. `moveDocument` has
- * recorded the fate of the others.
+ * `erasedIds` are the deleted documents of which this device has no copy. Those that are too old to
+ * be undeleted have not moved, so the new identity is not a member of them. We mark them as
+ * removed, so that it does not inherit their names.
  */
 function giveUpOldDeletions(
   documents: OpenDocuments,

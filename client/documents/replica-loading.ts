@@ -37,7 +37,7 @@ export async function loadFromStorage(
 ): Promise<LoadedDocument> {
   const { doc } = options
 
-  // The application has passed a Y.Doc with edits that must never be saved.
+  // A Y.Doc has *diverged* if it has edits that we must never save: a reader's, or discarded ones.
   if (diverged.has(doc)) {
     throw problemError('discarded')
   }
@@ -95,7 +95,8 @@ function saveExistingContent(doc: Y.Doc, storedCopy: StoredCopy, membership: Mem
     return
   }
 
-  // A reader cannot save that content. Unless the log has all of it, the Y.Doc must not be shared.
+  // A reader may not save edits. If the Y.Doc has any that the document's log lacks, we mark it as
+  // diverged, so that nothing in it is ever stored or sent.
   const editIds = Coverage.fromUpdate(update) ?? new Coverage()
   if (!storedCopy.coverage.contains(editIds)) {
     diverged.add(doc)
@@ -103,8 +104,9 @@ function saveExistingContent(doc: Y.Doc, storedCopy: StoredCopy, membership: Mem
 }
 
 function createStoredCopy(ports: ReplicaPorts, access: DocumentAccess, options: ReplicaOptions) {
-  // The catalogue is the document that only lists the user's other documents, so `signOut()` need
-  // not wait for its edits. The tab's id is part of the storage key of each unsent edit.
+  // `signOut()` waits for unsent edits, except those with `BOOKKEEPING_MARK` in their storage key.
+  // The catalogue only lists the user's other documents, so its edits are not worth the wait. We
+  // mark them through the tab's id, which is part of each key.
   const isCatalogue = access.creation?.salt === CATALOGUE_SALT
   const tabPrefix = isCatalogue ? BOOKKEEPING_MARK : ''
 
@@ -112,9 +114,7 @@ function createStoredCopy(ports: ReplicaPorts, access: DocumentAccess, options: 
     ...ports,
     name: toBase64url(access.id),
     tab: tabPrefix + toBase64url(ports.suite.random(TAB_ID_BYTES)),
-    // The application's server neither applies nor stores the content. A valid update can take
-    // minutes to apply, which would block the thread that all rooms share. The server is also never
-    // offline, and a stored copy would not count against any storage budget.
+    // The server never applies content, because one update could block its thread for minutes.
     isServerCopy: access.isServer ?? false,
     isRosterOnly: options.isRosterOnly ?? false,
   })

@@ -3,9 +3,11 @@
 // `ports`, so it also runs in the simulator.
 //
 // A local edit takes two paths. It goes to the other connected clients at once, as a *live* frame
-// that is not stored. It also becomes *pending*, until we have appended it to the log. A writer
-// records other clients' live edits as pending too, because its own edits may depend on them. If
-// their author fails to append them, it does so itself.
+// that is not stored. It also becomes *pending*, until we have appended it to the log.
+//
+// A writer records other clients' live edits as pending too, because its own edits may depend on
+// them. If such an edit does not reach the log in time, the writer *adopts* it, which means that it
+// appends the edit in its author's place.
 
 import type * as Y from 'yjs'
 import { WireError } from '../../protocol/core/base/bytes.ts'
@@ -38,6 +40,7 @@ export class Replica {
   readonly logSync: LogSync
   readonly presence: DocumentPresence
   readonly presenceSync: PresenceSync
+  /** It is *active* while there is at least one tab or peer to forward updates to. */
   readonly peers: PeerSync
   readonly #ports: ReplicaPorts
   readonly #appendSchedule: AppendSchedule
@@ -130,14 +133,16 @@ export class Replica {
     return this.hasDiverged || this.#binding.hasEditsSinceDamage
   }
 
-  /** True if the application needs a new Y.Doc. */
+  /**
+   * True if the application needs a new Y.Doc. That is so after `discard()` has finished, and when
+   * a reader who has edited the Y.Doc becomes a writer.
+   */
   get isDiscarded(): boolean {
-    // `discard()` closes `logSync` first, but must not be reported before it has finished.
-    if (this.logSync.isClosed) {
+    const hasStoppedSyncing = this.logSync.isClosed // Both `discard()` and `close()` cause this.
+    if (hasStoppedSyncing) {
       return this.#hasFinishedDiscarding
     }
 
-    // A reader can go on using a diverged Y.Doc until it becomes a writer.
     return this.hasDiverged && this.membership.isWriter
   }
 
@@ -184,7 +189,8 @@ export class Replica {
       this.#live.sendEdit(update)
     }
 
-    if (this.peers.isActive && this.logSync.mayShareEdits) {
+    // We keep our edits from peers while we may not write, or a thief could know the current keys.
+    if (this.logSync.mayShareEdits) {
       this.#forwardToPeers(update, 'local')
     }
 
@@ -199,6 +205,7 @@ export class Replica {
 
   /** For another client's edit, `adoptAtMs` is when we stop waiting for its author to append it. */
   #addPending(update: Uint8Array, adoptAtMs?: number): void {
+    // Another writer can append the edit for us only if it has received it as a live frame.
     const wasSeenLive = this.otherClientCount > 0 && update.length <= LIVE_BYTES_MAX
     const sharedAtMs = wasSeenLive ? this.#ports.time.nowMs() : undefined
 
@@ -236,13 +243,13 @@ export class Replica {
     })
   }
 
-  /**
-   * Applies updates from the edge's log. If the Y.Doc is still empty, they may be the whole
-   * document, which `load` applies faster. However, `load` does not forward them to peers, so we
-   * use it only if there are none.
-   */
   #applyLogged(updates: readonly Uint8Array[]): void {
-    if (!hasContent(this.doc) && !this.peers.isActive && this.#state === 'open') {
+    // `load` is faster for a whole document, but it forwards nothing to peers. It also attaches a
+    // listener to the Y.Doc, which must not happen once we are closing.
+    const mayBeWholeDocument = !hasContent(this.doc)
+    const canUseLoad = !this.peers.isActive && this.#state === 'open'
+
+    if (mayBeWholeDocument && canUseLoad) {
       this.#binding.load(updates)
     } else {
       this.#binding.apply(updates, 'log')
@@ -259,17 +266,8 @@ export class Replica {
       return this.#ports.onDropped('malformed')
     }
 
-    // Appending others' edits uses up our storage budget, so we do only so much of it in a day, and
-    // drop what goes beyond. Our own tabs are exempt, and so are peers while the edge is away.
     const nowMs = this.#ports.time.nowMs()
-    const isFromOwnTab = source !== 'live' && isOtherTabs(source)
-    const isFromPeerWhileOffline = source !== 'live' && !this.logSync.isSynced
-
-    if (isFromPeerWhileOffline) {
-      // Take over the peers' earlier edits that are overdue now. If that happened only when we next
-      // append, they would count towards the day's limit.
-      this.#appendSchedule.adoptOverdue(nowMs)
-    } else if (!isFromOwnTab && !this.#appendSchedule.canAfford(update, nowMs)) {
+    if (!this.#admitUnlogged(update, source, nowMs)) {
       return this.#ports.onDropped('over-window')
     }
 
@@ -278,6 +276,26 @@ export class Replica {
     if (mayBeNew && this.membership.isWriter && !this.isDamaged) {
       this.#addPending(update, this.#appendSchedule.adoptAtMs(nowMs))
     }
+  }
+
+  /**
+   * We may have to adopt any update that we apply, which uses up our storage budget. Adoptions
+   * therefore have a daily allowance. Returns false if this update would exceed it.
+   */
+  #admitUnlogged(update: Uint8Array, source: 'live' | SyncPeer, nowMs: number): boolean {
+    if (source === 'live') {
+      return this.#appendSchedule.canAfford(update, nowMs)
+    }
+
+    // While we are offline, edits can reach us only through peers, so the allowance does not apply.
+    // We adopt the overdue ones now, because they would count towards it at our next append.
+    if (!this.logSync.isSynced) {
+      this.#appendSchedule.adoptOverdue(nowMs)
+      return true
+    }
+
+    const isFromOwnTab = isOtherTabs(source)
+    return isFromOwnTab || this.#appendSchedule.canAfford(update, nowMs)
   }
 
   #handleMembersChange(): void {

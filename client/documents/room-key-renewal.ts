@@ -11,9 +11,9 @@ import { deniedKeyRefusal } from './sync-errors.ts'
 import { SyncFailure } from './sync-failure.ts'
 
 /**
- * Fetches the group's current key, and resolves if it is worth presenting to the edge. Otherwise it
- * throws a `SyncFailure`, which ends the connection. `admission` counts the attempts, and decides
- * when to pause or give up.
+ * Call this when the edge has denied our key. It fetches the current one, and resolves if the
+ * caller should try that. Otherwise it throws a `SyncFailure`, which ends the connection.
+ * `admission` counts the attempts, and decides when to pause or give up.
  */
 export async function renewRoomKey(
   connection: LogConnection,
@@ -21,7 +21,7 @@ export async function renewRoomKey(
   membership: Membership,
   group: GroupAccess,
 ): Promise<void> {
-  // `self` holds the group's key here, so its id changes with that key.
+  // We act as the group, so `membership.self` is the group's key. `renewGroup` replaces it.
   const oldKeyId = membership.self.id
 
   try {
@@ -38,6 +38,7 @@ export async function renewRoomKey(
 
   connection.throwIfClosed()
 
+  // The server may return the key that was just denied. After a few such answers, we pause.
   const isNew = !equalBytes(membership.self.id, oldKeyId)
   if (admission.handleRoomKey({ isNew }) === 'pause') {
     throw new SyncFailure('refused', { refusal: deniedKeyRefusal() })

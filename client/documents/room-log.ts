@@ -8,7 +8,8 @@
 // returns it through `compact`.
 //
 // The `document` gives us `sync()`, `delete()` and `close()`. Its `replica` holds our copy of the
-// log (`storedCopy`), and the connection to the edge (`logSync`).
+// log (`storedCopy`), the list of the document's members (`membership.roster`), and the connection
+// to the edge (`logSync`), whose `serverWriter` uploads our edits and checkpoints.
 
 import { SerialQueue, sleep } from '../../protocol/core/base/promises.ts'
 import { CHUNK_BYTES } from '../../protocol/documents/limits.ts'
@@ -22,7 +23,10 @@ import { mergeInHalves } from './updates.ts'
 
 /** The pause before another attempt to read or append. */
 const RETRY_MS = 100
-/** Concurrent edits share an entry up to this size, or a burst would exceed the socket's rate. */
+/**
+ * With an entry for each edit, a burst of edits would exceed the socket's rate limit. So concurrent
+ * edits share one entry, up to this size.
+ */
 const BATCH_BYTES = CHUNK_BYTES / 2
 
 /** The result of an attempt that has to be repeated, usually because the connection was lost. */
@@ -122,7 +126,8 @@ export class RoomLog {
     const { logSync, membership } = this.#replica
     await this.#document.sync()
 
-    if (membership.roster.version === request.rosterVersion) {
+    const areMembersUnchanged = membership.roster.version === request.rosterVersion
+    if (areMembersUnchanged) {
       const { base, position } = request
       await logSync.serverWriter.offerCheckpoint(base, { update, position })
     }
@@ -140,12 +145,16 @@ export class RoomLog {
     return this.#document.close()
   }
 
-  /** Returns the log's updates. Each of the edge's requests for a checkpoint is included once. */
+  /**
+   * Returns the log's updates. If the edge has asked for a checkpoint, this also takes that request
+   * and returns it, so that later reads do not get it again.
+   */
   #readStoredLog(): DocumentLog {
     const { storedCopy, logSync, membership } = this.#replica
     const updates = storedCopy.rows.map(({ update }) => update)
 
-    if (!logSync.serverWriter.takeCheckpointRequest()) {
+    const isCheckpointWanted = logSync.serverWriter.takeCheckpointRequest()
+    if (!isCheckpointWanted) {
       return { updates }
     }
 

@@ -89,7 +89,7 @@ export class RosterChanges {
       return undefined
     }
 
-    const epochKeys = this.#requireAdmin()
+    const epochKeys = this.#requireAdminKeys()
     this.#checkCapacity()
 
     const record = await memberRecord(this.#suite, guest)
@@ -111,15 +111,16 @@ export class RosterChanges {
     nowMs: number,
     previousIds: readonly Uint8Array[] = [],
   ): Promise<LogEntry | undefined> {
-    const epochKeys = this.#requireAdmin()
+    const epochKeys = this.#requireAdminKeys()
 
     // `follow` returns the active slots of an id, and of every key that has replaced it.
     const currentSlots = this.#roster.follow(identity.id)
     const previousSlots = previousIds.flatMap((id) => this.#roster.follow(id))
 
-    const slotWithWrongRole =
-      currentSlots.find((slot) => slot.role !== role) ??
-      previousSlots.find((slot) => isLowerRole(role, slot.role))
+    const slotToCorrect = currentSlots.find((slot) => slot.role !== role)
+    const slotToDemote = previousSlots.find((slot) => isLowerRole(role, slot.role))
+
+    const slotWithWrongRole = slotToCorrect ?? slotToDemote
     if (slotWithWrongRole !== undefined) {
       return this.#changeRole(slotWithWrongRole, role, epochKeys)
     }
@@ -166,7 +167,7 @@ export class RosterChanges {
     }
 
     const record = await memberRecord(this.#suite, groupKeys)
-    const epochKeys = this.#requireAdmin()
+    const epochKeys = this.#requireAdminKeys()
     const { envelope, envelopeHash } = await this.#encryptKeysFor(record, role, epochKeys)
 
     const body = beginBody(role, record).bytes(envelopeHash).done()
@@ -196,19 +197,19 @@ export class RosterChanges {
    * lower role leaves first.
    */
   async takeOver(): Promise<LogEntry | undefined> {
-    const { roster, slot, self } = this.#me
-    const former = this.#me.former.find(({ id }) => roster.find(id))
-    const formerSlot = former && roster.find(former.id)
-    if (former === undefined || formerSlot === undefined) {
+    const { roster, slot, self, former } = this.#me
+    const formerKeys = former.find(({ id }) => roster.find(id) !== undefined)
+    const formerSlot = formerKeys && roster.find(formerKeys.id)
+    if (formerKeys === undefined || formerSlot === undefined) {
       return undefined
     }
 
     if (slot !== undefined) {
-      const leaver = isLowerRole(slot.role, formerSlot.role) ? self : former
+      const leaver = isLowerRole(slot.role, formerSlot.role) ? self : formerKeys
       return this.#me.sign('leave', NO_BYTES, { signer: leaver })
     }
 
-    return this.#takePlace('replace', formerSlot, former)
+    return this.#takePlace('replace', formerSlot, formerKeys)
   }
 
   /**
@@ -251,7 +252,7 @@ export class RosterChanges {
   // ---- deleting, removing and rotating ----------------------------------------------------------
 
   async delete(): Promise<LogEntry> {
-    this.#requireAdmin('delete the document')
+    this.#requireAdminKeys('delete the document')
     return this.#me.sign('delete', NO_BYTES)
   }
 
@@ -277,12 +278,13 @@ export class RosterChanges {
     return groups.length > 0 ? this.#rotate(groups, nowMs) : undefined
   }
 
+  /** Every rotation is an entry of the kind `remove`, even if it removes nobody. */
   async #rotate(slotsToRemove: readonly RosterSlot[], nowMs: number): Promise<LogEntry> {
     const { body, envelopes } = await buildRotation({
       suite: this.#suite,
       roster: this.#roster,
       storedCopy: this.#storedCopy,
-      oldKeys: this.#requireAdmin(),
+      oldKeys: this.#requireAdminKeys(),
       slotsToRemove,
       nowMs,
     })
@@ -317,7 +319,7 @@ export class RosterChanges {
   }
 
   /** Throws unless we are an admin. Returns the current epoch's keys, which admins hand out. */
-  #requireAdmin(action = 'change the members'): EpochKeys {
+  #requireAdminKeys(action = 'change the members'): EpochKeys {
     if (this.#me.slot?.role === 'admin' && this.#me.keys !== undefined) {
       return this.#me.keys
     }

@@ -17,6 +17,7 @@ type Options = Pick<LogSyncOptions, 'membership' | 'storedCopy' | 'dateMs' | 'on
 
 /** `must-read` means that the caller must read the log's new entries before it calls again. */
 type Progress = 'must-read' | 'idle'
+type TaskProgress = 'must-read' | 'settled'
 
 export class RosterWriter {
   readonly #options: Options
@@ -57,11 +58,14 @@ export class RosterWriter {
     }
   }
 
-  /** Appends the next entry that is due, if any. */
+  /**
+   * Appends the next entry that is due, if any. Two changes are automatic and come first: using our
+   * invitation to the document, and rotating its keys. The application's tasks follow.
+   */
   async appendNextChange(connection: LogConnection): Promise<Progress> {
     const { changes, storedRoster } = this.#options.membership
 
-    // Joining and rotating need no call from the application.
+    // This builds an entry only if we have an invitation that is of use to us.
     const joinEntry = await changes.join()
     const progress = joinEntry
       ? await this.#join(connection, joinEntry)
@@ -70,9 +74,9 @@ export class RosterWriter {
       return 'must-read'
     }
 
-    // Peers can send us roster entries that the edge does not have. A member could thus pretend to
-    // have left, and a call to remove it would then succeed without doing anything. So the
-    // application's changes wait until the edge has confirmed our whole roster.
+    // The tasks wait until the edge has confirmed our whole roster. Otherwise a member could tell
+    // us that it has left, without telling the edge. A task to remove that member would then find
+    // nothing to do and report success, while the member keeps its access.
     if (!storedRoster.isConfirmed) {
       return 'idle'
     }
@@ -88,7 +92,7 @@ export class RosterWriter {
     return 'idle'
   }
 
-  /** Uses an invitation that gives this client a higher role. */
+  /** Appends the entry with which we use our invitation, to join or to get a higher role. */
   async #join(connection: LogConnection, entry: LogEntry): Promise<Progress> {
     const result = await this.#append(connection, entry)
     this.#rotationResult = undefined // This round has not tried to rotate.
@@ -97,7 +101,8 @@ export class RosterWriter {
       return 'must-read'
     }
 
-    // A quota passes. Any other answer, even one that we do not know, would only be repeated.
+    // The edge has refused the entry. An exhausted quota is temporary, so we keep the invitation
+    // for another attempt. Any other refusal is final.
     if (result !== 'quota') {
       this.#options.membership.discardInvitation()
     }
@@ -118,19 +123,19 @@ export class RosterWriter {
     return hasLogGrown(this.#rotationResult) ? 'must-read' : 'idle'
   }
 
-  /** Appends a task's next entry. Resolves to `idle` once the task has succeeded or failed. */
-  async #advanceTask(connection: LogConnection, task: RosterTask): Promise<Progress> {
+  /** Appends a task's next entry. Resolves to `settled` once the task has succeeded or failed. */
+  async #advanceTask(connection: LogConnection, task: RosterTask): Promise<TaskProgress> {
     let entry: LogEntry | undefined
     try {
       entry = await task.build()
     } catch (error) {
       task.reject(error)
-      return 'idle'
+      return 'settled'
     }
 
     if (entry === undefined) {
       task.resolve()
-      return 'idle'
+      return 'settled'
     }
 
     const result = await this.#append(connection, entry)
@@ -139,7 +144,7 @@ export class RosterWriter {
     if (result === 'ok' && entry.kind === 'leave') {
       await this.#options.membership.add([encodeLogEntry(entry)])
       task.resolve()
-      return 'idle'
+      return 'settled'
     }
 
     if (hasLogGrown(result)) {
@@ -147,7 +152,7 @@ export class RosterWriter {
     }
 
     task.reject(refusedChangeError(result && PROBLEM_BY_RESULT[result]))
-    return 'idle'
+    return 'settled'
   }
 
   /**
@@ -177,9 +182,11 @@ export class RosterWriter {
       }
 
       if (result !== 'ok') {
+        // Our rosters cannot be made the same, so the connection has to end.
         const isOutOfSpace = result === 'too-large' || result === 'quota'
         const problem = isOutOfSpace ? PROBLEM_BY_RESULT[result] : undefined
-        throw this.resolveConflict(problem ?? 'refused')
+        const failure = this.resolveConflict(problem ?? 'refused')
+        throw failure
       }
     }
   }

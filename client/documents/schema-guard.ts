@@ -2,12 +2,6 @@
 // of the document's log carries a *schema*, the version of the data model that its author uses. A
 // page is *outdated* once a current member has written with a higher one. Former members do not
 // count, so removing a malicious writer makes the document writable again.
-//
-// A document that belongs to a room needs one more rule. All its writers share one membership,
-// which ends whenever the room's document gets new keys, so every earlier entry then counts as a
-// former member's. A page that has seen a newer schema arrive therefore stays outdated. Only the
-// former members' entries that it finds when it opens the document are ignored, or a malicious
-// writer could block the document forever.
 
 import type { LogRow } from './log-rows.ts'
 import type { LogSyncOptions } from './sync-types.ts'
@@ -21,8 +15,9 @@ function highestSchema(rows: readonly LogRow[]): number {
 export class SchemaGuard {
   readonly #options: Options
   readonly #ownSchema: number
-  /** The highest schema that a room's document may contain without making this page outdated. */
+  /** For a room's document, the highest schema that we accept. Undefined until the first read. */
   #toleratedSchema: number | undefined
+  /** True once a room's document has exceeded that schema. It is never reset. */
   #hasSeenNewerSchema = false
 
   constructor(options: Options) {
@@ -47,24 +42,39 @@ export class SchemaGuard {
     return this.#hasSeenNewerSchema || this.highestMemberSchema > this.#ownSchema
   }
 
-  /** True if no member has written with our schema yet. The default of 0 needs no search. */
+  /** True if all entries by current members have a lower schema than ours. */
   get isNewerThanLog(): boolean {
-    return this.#ownSchema > 0 && this.#ownSchema > this.highestMemberSchema
+    // No schema is lower than 0, so we can skip searching the log.
+    if (this.#ownSchema === 0) {
+      return false
+    }
+
+    return this.#ownSchema > this.highestMemberSchema
   }
 
-  /** Applies the rule for a room's document. Call it whenever that has been read to its end. */
+  /**
+   * Call this whenever the log of a room's document has been read to its end.
+   *
+   * All writers of such a document sign as one member, which is replaced whenever the keys change.
+   * Their earlier entries then look like a former member's, and an outdated page would start to
+   * write again. To prevent that, we remember having seen a newer schema until the document closes.
+   */
   noteSchemasInRoomLog(): void {
-    const { rows } = this.#options.storedCopy
-    const highestOfAnyAuthor = Math.max(this.#ownSchema, highestSchema(rows))
+    const highestInLog = highestSchema(this.#options.storedCopy.rows)
+    this.#toleratedSchema ??= this.#chooseToleratedSchema(highestInLog)
 
-    // This is the first read. If no current member is newer than we are, any newer schema is a
-    // former member's, and we tolerate it. Otherwise we tolerate none.
-    if (this.#toleratedSchema === undefined) {
-      this.#toleratedSchema = this.isOutdated ? this.#ownSchema : highestOfAnyAuthor
-    }
-
-    if (highestOfAnyAuthor > this.#toleratedSchema) {
+    if (highestInLog > this.#toleratedSchema) {
       this.#hasSeenNewerSchema = true
     }
+  }
+
+  #chooseToleratedSchema(highestAtFirstRead: number): number {
+    if (this.isOutdated) {
+      return this.#ownSchema
+    }
+
+    // Any newer schema that is in the log already comes from a former member. We tolerate it, or a
+    // malicious writer could block the document forever.
+    return Math.max(this.#ownSchema, highestAtFirstRead)
   }
 }

@@ -34,12 +34,26 @@ export class ServerWriter {
       return false
     }
 
+    // The edge's answer. It stays undefined if we send nothing, or do not understand the answer.
     let result: RequestResult | undefined
     await connections.enqueue(connection, async () => {
-      const hasReadEverything = state.isCurrent && connection.pages.isReadUpToLastStale
-      if (hasReadEverything && !checkpointWriter.wouldBeDisplacedBy(update)) {
-        result = await uploader.appendEdit(connection, update)
+      if (!state.isCurrent) {
+        return // We have not read the whole log yet.
       }
+
+      // If the edge has refused a request as `stale` (outdated), it would do so again until we have
+      // read everything that it had sent us by then.
+      if (!connection.pages.isReadUpToLastStale) {
+        return
+      }
+
+      // The edge keeps only one unfinished upload per client, so uploading a large edit now would
+      // discard a checkpoint that is on its way.
+      if (checkpointWriter.wouldBeDisplacedBy(update)) {
+        return
+      }
+
+      result = await uploader.appendEdit(connection, update)
     })
 
     const problem = result && PROBLEM_BY_RESULT[result]
@@ -65,6 +79,7 @@ export class ServerWriter {
       checkpointWriter.startUpload(connections.latest, base, merged)
     }
 
+    // Wait for whichever upload is under way, if any. This never rejects.
     await checkpointWriter.upload
   }
 }

@@ -84,7 +84,8 @@ export class StoredCopy {
       this.#pending.restore(key, update)
     }
 
-    // Rows outside the chain either follow a damaged row or belong to a log that the edge has lost.
+    // Each row names the hash of the one before it, and we have kept those that form a chain. The
+    // others either follow a damaged row or belong to a log that the edge has lost.
     const chain = new Set(this.#rows)
     this.#moveToPending(rows.filter((row) => !chain.has(row)))
 
@@ -146,13 +147,16 @@ export class StoredCopy {
     this.#pending.deleteLogged()
   }
 
-  /** Replaces the rows up to a checkpoint. Returns the size of the content that it has left out. */
+  /**
+   * Replaces the rows that a checkpoint covers. If the checkpoint lacks some of their edits, those
+   * become pending again. Returns how many bytes have become pending.
+   */
   compact(checkpoint: LogRow): number {
     const laterRows = this.#rows.filter(({ seq }) => seq > checkpoint.seq)
     return this.#replaceRows(checkpoint, laterRows)
   }
 
-  /** Replaces all rows with a checkpoint, or with nothing. Returns the size of what is left out. */
+  /** Like `compact`, but replaces all rows. Without a checkpoint, the log starts again empty. */
   reset(checkpoint?: LogRow): number {
     return this.#replaceRows(checkpoint, [])
   }
@@ -168,9 +172,15 @@ export class StoredCopy {
     this.#pending.deleteWhere(({ update }) => harmful.includes(update))
 
     // A row is only emptied, because the hash chain needs it.
-    this.#rows = this.#rows.map((row) =>
-      harmful.includes(row.update) ? this.#saveRow({ ...row, update: NO_BYTES }) : row,
-    )
+    this.#rows = this.#rows.map((row) => {
+      if (!harmful.includes(row.update)) {
+        return row
+      }
+
+      const emptied = { ...row, update: NO_BYTES }
+      this.#saveRow(emptied)
+      return emptied
+    })
     this.#coverage = undefined
   }
 
@@ -189,21 +199,27 @@ export class StoredCopy {
     return omittedBytes
   }
 
-  /** Deletes rows, and makes pending what the log lacks without them. Returns the size of that. */
+  /**
+   * Deletes these rows from storage. Their updates become pending, unless the remaining rows
+   * contain them. Returns how many bytes have become pending.
+   */
   #moveToPending(rows: readonly LogRow[]): number {
     const bytesBefore = this.#pending.bytes
 
     for (const row of rows) {
-      this.#writeRow(row, undefined)
+      this.#deleteRow(row)
       this.addPending(row.update)
     }
 
     return this.#pending.bytes - bytesBefore
   }
 
-  #saveRow(row: LogRow): LogRow {
+  #saveRow(row: LogRow): void {
     this.#writeRow(row, encodeCbor([row], 'row'))
-    return row
+  }
+
+  #deleteRow(row: LogRow): void {
+    this.#writeRow(row, undefined)
   }
 
   #writeRow(row: LogRow, value: Uint8Array | undefined): void {

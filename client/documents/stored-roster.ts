@@ -1,10 +1,12 @@
 // This device's copy of a document's *roster*, the signed chain of entries that says who its
-// members are. The roster's *version* is its number of entries. This class verifies new entries,
-// stores them, and tracks how many of them the edge has confirmed.
+// members are. This class verifies new entries, stores them, and tracks how many of them the edge
+// has confirmed.
+//
+// The roster's *version* is its number of entries. An entry's `version` is the one that it builds
+// on, so the first entry has version 0 and creates version 1.
 //
 // Only the edge decides the order of entries. A member could sign two entries for the same version
-// and give one of them to a peer, so an entry from a peer is provisional until the edge confirms
-// it. A removal is final immediately, because only an admin can sign one.
+// and give one of them to a peer, so a peer's entry is provisional until the edge confirms it.
 
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import type { EntrySignatures } from '../../protocol/documents/crypto/signatures.ts'
@@ -56,29 +58,27 @@ export class StoredRoster {
    */
   async add(
     entries: readonly Uint8Array[],
-    isAllowed?: (entry: LogEntry) => boolean,
+    isAllowed: (entry: LogEntry) => boolean = () => true,
   ): Promise<boolean> {
     const roster = this.#roster
     const signatures = this.#signatures
     const parsed = await Promise.all(entries.map((bytes) => signatures.parse(bytes)))
 
-    // An entry states the version that it builds on, and so creates the next one.
-    const isKnown = ({ hash, version }: LogEntry) => equalBytes(hash, roster.hashAt(version + 1))
-
-    // An entry is valid without its *envelopes*, which hold the encrypted keys for the members. So
-    // one that we have may now come with envelopes that we lack.
-    for (const entry of parsed.filter(isKnown)) {
+    // We may have received an entry without its envelopes (the members' encrypted keys). If it now
+    // arrives again with them, we add them.
+    const knownEntries = parsed.filter((entry) => this.#isKnown(entry))
+    for (const entry of knownEntries) {
       if (await signatures.bringsEnvelopes(entry)) {
         this.#save([roster.setEnvelopes(entry.version, entry.envelopes)])
       }
     }
 
-    // A run is a series of entries that are all proven by the signature on the last one.
-    const newEntries = parsed.filter((entry) => !isKnown(entry))
+    // One signature can cover several consecutive entries, so we verify them in such runs.
+    const newEntries = parsed.filter((entry) => !this.#isKnown(entry))
     for (const run of splitIntoRuns(newEntries)) {
       for (const entry of run) {
         const change = await signatures.verifyChange(entry, run)
-        if (change === undefined || isAllowed?.(entry) === false) {
+        if (change === undefined || !isAllowed(entry)) {
           return false
         }
 
@@ -87,6 +87,11 @@ export class StoredRoster {
     }
 
     return true
+  }
+
+  #isKnown({ hash, version }: LogEntry): boolean {
+    const createdVersion = version + 1
+    return equalBytes(hash, this.#roster.hashAt(createdVersion))
   }
 
   #save(entries: readonly LogEntry[]): void {
@@ -106,8 +111,9 @@ export class StoredRoster {
   }
 
   /**
-   * Discards the roster entries that the edge has not confirmed, and returns true if there were
-   * any. Their stored copies are overwritten when the edge's entries arrive.
+   * Discards the entries that the edge has not confirmed, and returns true if it discarded any.
+   * `rewind` never undoes a member's removal, which only an admin can sign. The discarded entries
+   * stay in storage until the edge's entries overwrite them.
    */
   dropProvisional(): boolean {
     return this.#roster.rewind(this.#confirmedVersion)

@@ -1,9 +1,9 @@
 // An open document. The application reaches it through handles (document-handle.ts), while the
 // background sync uses it directly.
 //
-// Its *replica* does the syncing, and `DocumentStatus` derives the status from that. This class
-// adds the events, and the calls that wait for the edge. The *roster* is the document's signed list
-// of members.
+// Its *replica* does the syncing. The base class `DocumentStatus` derives the status from that:
+// `role`, `synced`, `saved`, `problem` and the various errors. This class adds the events, and the
+// calls that wait for the edge. The *roster* is the document's signed list of members.
 
 import type { Doc } from 'yjs'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
@@ -36,6 +36,16 @@ const CLOSE_STORAGE_MS = 9_000
  */
 const WITHDRAW_WAIT_MS = 5_000
 
+/** Texts that summarize parts of the state. When one changes, `reportChanges()` acts on it. */
+interface Fingerprints {
+  /** Causes a `status` event. */
+  readonly status: string
+  /** Causes a `members` event. */
+  readonly members: string
+  /** Causes a lookup of the members' users. */
+  readonly userLookup: string
+}
+
 type SyncedDocumentEvents = { status(): void; members(members: DocumentMember[]): void }
 
 export class SyncedDocument extends DocumentStatus {
@@ -53,7 +63,7 @@ export class SyncedDocument extends DocumentStatus {
   readonly #replica: Replica
   readonly #listeners = new Listeners<SyncedDocumentEvents>('document', ['status', 'members'])
   readonly #onClosed: () => void
-  #reportedFingerprints: Record<'status' | 'members' | 'roster', string>
+  #reportedFingerprints: Fingerprints
   #closing: Promise<void> | undefined
   #isDeleting = false
 
@@ -107,7 +117,7 @@ export class SyncedDocument extends DocumentStatus {
       this.#listeners.emit('members', this.members.list())
     }
 
-    if (before.roster !== this.#reportedFingerprints.roster) {
+    if (before.userLookup !== this.#reportedFingerprints.userLookup) {
       this.members.directory.identifyMembers()
     }
 
@@ -116,17 +126,17 @@ export class SyncedDocument extends DocumentStatus {
     }
   }
 
-  /**
-   * Summaries of the state. `reportChanges()` compares them with their last values to decide which
-   * events to emit and whether to look the members up again.
-   */
-  get #fingerprints() {
-    const problems = `${this.problem} ${this.#replica.logSync.confirmedProblem}`
-    const status = `${this.role} ${this.synced} ${this.saved} ${problems} ${this.hasEnded}`
-    const { version } = this.#replica.membership.roster
-    const members = `${version} ${this.hasLostAccess} ${this.members.directory.userIdsFingerprint}`
+  get #fingerprints(): Fingerprints {
+    const { logSync, membership } = this.#replica
+    const problems = `${this.problem} ${logSync.confirmedProblem}`
+    const rosterVersion = membership.roster.version
+    const { userIdsFingerprint } = this.members.directory
 
-    return { status, members, roster: `${version} ${this.synced}` }
+    return {
+      status: `${this.role} ${this.synced} ${this.saved} ${problems} ${this.hasEnded}`,
+      members: `${rosterVersion} ${this.hasLostAccess} ${userIdsFingerprint}`,
+      userLookup: `${rosterVersion} ${this.synced}`,
+    }
   }
 
   /** Resolves as soon as the condition holds. It is checked now and after every status change. */
@@ -143,6 +153,20 @@ export class SyncedDocument extends DocumentStatus {
 
     const limits = callLimits(what, options, this.#host, this.#replica)
     await within(what, limits, () => promise).finally(stopChecking)
+  }
+
+  /**
+   * Runs the work under the timeout and the signal of `options`. The work is given the options to
+   * pass on to its own steps.
+   */
+  async runCall<Result>(
+    what: string,
+    work: (stepOptions: CallOptions) => Promise<Result>,
+    options: CallOptions = {},
+  ): Promise<Result> {
+    checkOptions(what, options, ['timeoutMs', 'signal'])
+    const limits = callLimits(what, options, this.#host, this.#replica)
+    return within(what, limits, (signal) => work({ ...options, signal }))
   }
 
   async sync(options: CallOptions = {}): Promise<void> {
@@ -175,7 +199,7 @@ export class SyncedDocument extends DocumentStatus {
     await within('sync', { ...limits, closed }, work).finally(stopChecking)
   }
 
-  // ---- versions and deletion --------------------------------------------------------------------
+  // ---- versions, roster and deletion ------------------------------------------------------------
 
   versionAt(date: Date, options?: CallOptions): Promise<DocumentVersion> {
     return downloadVersion(this, this.#replica.logSync, date, options)
@@ -185,9 +209,27 @@ export class SyncedDocument extends DocumentStatus {
     return restoreVersion(this, version, options)
   }
 
+  /** Appends the entries that `build` returns, until it has none left and the edge has them all. */
+  async changeRoster(what: string, build: RosterTask['build'], options?: CallOptions) {
+    const { logSync } = this.#replica
+    if (this.role === undefined) {
+      throw new WaypostError('not-allowed', `${what}: this client is not a member`, {
+        hint: 'Ask an admin for a new invitation.',
+      })
+    }
+
+    if (logSync.refusal?.isPermanent) {
+      throw logSync.refusal.error
+    }
+
+    const { promise, resolve, reject } = Promise.withResolvers<void>()
+    const cancel = logSync.changeRoster({ build, resolve, reject })
+    await this.runCall(what, () => promise, options).finally(cancel)
+  }
+
   async delete(options?: CallOptions): Promise<void> {
-    // A room's document, or one with a password, has no admins among its users, and this throws an
-    // error that says so. Any other client that is not an admin is refused by `changeRoster` below.
+    // Only an admin may delete, which `changeRoster` enforces. A room's document, or one with a
+    // password, lists no members who could be asked, so we throw an error that explains this.
     if (this.role !== 'admin') {
       this.members.requireMemberList('delete')
     }
@@ -209,8 +251,8 @@ export class SyncedDocument extends DocumentStatus {
     }
 
     const withdrawAll = async () => {
-      for (const slot of membership.roster.members) {
-        await this.members.withdrawShare(slot)
+      for (const member of membership.roster.members) {
+        await this.members.withdrawShare(member)
       }
     }
 
@@ -240,39 +282,5 @@ export class SyncedDocument extends DocumentStatus {
     await withDeadline(this.#replica.close(), CLOSE_STORAGE_MS, () => {})
     this.#lifetime.abort(new WaypostError('closed', 'this document is closed'))
     this.#onClosed()
-  }
-
-  // ---- running calls ----------------------------------------------------------------------------
-
-  /** Appends the entries that `build` returns, until it has none left and the edge has them all. */
-  async changeRoster(what: string, build: RosterTask['build'], options?: CallOptions) {
-    const { logSync } = this.#replica
-    if (this.role === undefined) {
-      throw new WaypostError('not-allowed', `${what}: this client is not a member`, {
-        hint: 'Ask an admin for a new invitation.',
-      })
-    }
-
-    if (logSync.refusal?.isPermanent) {
-      throw logSync.refusal.error
-    }
-
-    const { promise, resolve, reject } = Promise.withResolvers<void>()
-    const cancel = logSync.changeRoster({ build, resolve, reject })
-    await this.runCall(what, () => promise, options).finally(cancel)
-  }
-
-  /**
-   * Runs the work under the timeout and the signal of `options`. The work is given the options to
-   * pass on to its own steps.
-   */
-  async runCall<Result>(
-    what: string,
-    work: (stepOptions: CallOptions) => Promise<Result>,
-    options: CallOptions = {},
-  ): Promise<Result> {
-    checkOptions(what, options, ['timeoutMs', 'signal'])
-    const limits = callLimits(what, options, this.#host, this.#replica)
-    return within(what, limits, (signal) => work({ ...options, signal }))
   }
 }

@@ -32,10 +32,9 @@ export async function readVersion(
   try {
     return await readPages(connection, opener, dateMs)
   } catch (error) {
+    // An error without a `problem` only calls for a new connection.
     const { problem } = toInterruption(error)
-
-    const isCuredByReconnecting = problem === undefined
-    if (isCuredByReconnecting) {
+    if (problem === undefined) {
       connections.handleFailure(connection, error)
       return undefined
     }
@@ -46,8 +45,8 @@ export async function readVersion(
 }
 
 /**
- * Unlike the current log, a version keeps all edits of removed members. A removal vouches only for
- * entries of the current log, so their older work would otherwise be missing.
+ * Downloads, verifies and decrypts all pages of a version. It keeps the edits of members that have
+ * been removed since, because their work was part of that version.
  */
 async function readPages(
   connection: LogConnection,
@@ -55,6 +54,9 @@ async function readPages(
   dateMs: number,
 ): Promise<StoredVersion> {
   const updates: Uint8Array[] = []
+
+  // The log's entries are numbered. We ask for those after a number, starting with 0. `page.after`
+  // is the number before the page's first entry, which on the first page is the checkpoint's.
   let page = await connection.readVersion(dateMs, 0)
   let seq = page.after
 
@@ -76,5 +78,6 @@ async function readPages(
     }
   }
 
+  // An update is harmful if applying it would damage a Y.Doc.
   return { updates: opener.withoutHarmful(updates), savedAtMs: page.savedAtMs }
 }

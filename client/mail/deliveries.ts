@@ -1,10 +1,11 @@
 // Passes received messages to this tab's channels, each once and in order.
 //
 // The *leader* is the one tab of this device that runs the inbox. It keeps a *stored* message on
-// disk, and offers it to all tabs until one reports it as `handled` or `refused`. Other messages
-// are only shared by the tab that has them, and nobody waits for their outcome.
+// disk, and offers it to all tabs until one reports it as `handled` or `refused`. A message that
+// one tab merely shows to the others is not stored, and nobody waits for its outcome.
 //
-// A stored message is *unclaimed* while its channel has no listener.
+// A stored message is *unclaimed* while its channel has no listener. The leader then lets later
+// mail overtake it, and may have it refused if the inbox is full.
 
 import { BoundedMap } from '../../protocol/core/base/bounded-map.ts'
 import * as t from '../../protocol/core/base/codec.ts'
@@ -28,6 +29,7 @@ interface Delivery extends MessageRef {
 }
 
 const messageKey = ({ from, id }: MessageRef) => `${from} ${id}`
+const isUnclaimed = (delivery: Delivery) => delivery.refuseUnclaimed !== undefined
 
 export class Deliveries {
   readonly #context: TabContext
@@ -47,6 +49,7 @@ export class Deliveries {
     const earlier = this.#unfinished.get(key) ?? this.#recent.get(key)
     const delivery = earlier ?? { from, id, outcome: Promise.withResolvers() }
 
+    // The leader needs the outcome each time it offers a message, even if that is a repeat.
     if (isStored) {
       void this.#keepUntilFinished(key, delivery).then((status) =>
         this.#context.toLeader({ kind: 'messageFinished', from, id, status }),
@@ -55,24 +58,25 @@ export class Deliveries {
       this.#recent.set(key, delivery)
     }
 
-    // A repeat must not reach the application. It may come from a new leader, though, which does
-    // not know yet that the message is unclaimed here.
     if (earlier === undefined) {
       void this.#passToChannel(message, delivery)
     } else {
+      // A repeat may come from a new leader, which does not know yet if the message is unclaimed.
       this.reportUnclaimed([earlier])
     }
   }
 
-  /**
-   * Tells the leader which of these messages are unclaimed, so that later mail need not wait behind
-   * them. A full inbox may then refuse them. An application that listens on no channel at all may
-   * just be starting, so its tab reports nothing.
-   */
+  /** Tells the leader which of these messages are unclaimed. */
   reportUnclaimed(deliveries: Iterable<Delivery> = this.#unfinished.values()): void {
     const { channels, toLeader } = this.#context
-    const unclaimed = [...deliveries].filter(({ refuseUnclaimed }) => refuseUnclaimed !== undefined)
-    if (unclaimed.length === 0 || channels.channelsWithListener('message').length === 0) {
+    const unclaimed = [...deliveries].filter(isUnclaimed)
+    if (unclaimed.length === 0) {
+      return
+    }
+
+    // An application that listens on no channel at all may still be adding its listeners.
+    const mayBeStarting = channels.channelsWithListener('message').length === 0
+    if (mayBeStarting) {
       return
     }
 

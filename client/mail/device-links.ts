@@ -18,8 +18,10 @@ import type { FromLeader, MailLink } from './tab-messages.ts'
 import type { UserLookups } from './user-lookups.ts'
 
 interface Recipient {
+  /** The identity that all of the recipient's devices share. */
   readonly to: PeerId
   readonly device: PeerId
+  /** If this is set, the link's peer must be logged in as this user. */
   readonly userId?: string | undefined
 }
 
@@ -57,7 +59,12 @@ export class DeviceLinks {
   /** Resolves to false if there is no link that we trust. Delivery is not confirmed. */
   async send({ to, device, userId }: Recipient, frames: readonly LinkFrame[]): Promise<boolean> {
     const link = this.find(to, device)
-    if (link === undefined || (userId !== undefined && userId !== link.userId)) {
+    if (link === undefined) {
+      return false
+    }
+
+    const isOtherUser = userId !== undefined && userId !== link.userId
+    if (isOtherUser) {
       return false
     }
 
@@ -83,12 +90,41 @@ export class DeviceLinks {
    * A removed device could claim that to avoid the check in `#isTrusted`.
    */
   async mayBelieveEphemeralClaim({ peer }: MailLink): Promise<boolean> {
-    const listWithRemovals = await this.#findRemovals(peer, { needsFreshList: false })
+    const listWithRemovals = await this.#getListIfItHasRemovals(peer, { needsFreshList: false })
     return listWithRemovals === undefined
   }
 
+  async #isTrusted(link: MailLink, options: ListOptions): Promise<boolean> {
+    const { peer, device, userId } = link
+    const { userLookups } = this.#context
+
+    // Without a removal, everyone with the identity's key is one of its devices.
+    const listWithRemovals = await this.#getListIfItHasRemovals(peer, options)
+    if (listWithRemovals === undefined) {
+      return true
+    }
+
+    // Shortly after a removal, the removed device may still have links on which it could pose as
+    // another device, so we trust none. The edge marks that period as `isMailOnly`.
+    if (listWithRemovals.isMailOnly) {
+      return false
+    }
+
+    const isListed = device !== undefined && listWithRemovals.devices.includes(device)
+    if (!isListed) {
+      return false
+    }
+
+    // A removed device can no longer log in as its user, but it could log in as another user and
+    // keep the old key. So the link's user must be the one that this key belongs to.
+    return userId !== undefined && userId === (await userLookups.tryFindUserId(peer))
+  }
+
   /** Resolves to the peer's list of devices if we know that one was ever removed from it. */
-  async #findRemovals(peer: PeerId, options: ListOptions): Promise<DeviceList | undefined> {
+  async #getListIfItHasRemovals(
+    peer: PeerId,
+    options: ListOptions,
+  ): Promise<DeviceList | undefined> {
     if (!this.hasLogins) {
       return undefined
     }
@@ -97,28 +133,6 @@ export class DeviceLinks {
     // that links keep working during an outage.
     const list = await this.#context.deviceLists.getRecent(peer, options)
     return list?.hasRemovals ? list : undefined
-  }
-
-  async #isTrusted(link: MailLink, options: ListOptions): Promise<boolean> {
-    const { peer, device, userId } = link
-    const { userLookups } = this.#context
-
-    // Without a removal, everyone with the identity's key is one of its devices.
-    const listWithRemovals = await this.#findRemovals(peer, options)
-    if (listWithRemovals === undefined) {
-      return true
-    }
-
-    // Shortly after a removal, the removed device may still have links on which it could pose as
-    // another device, so we trust none. Later we trust those of listed devices.
-    const { isMailOnly: hasRecentRemoval, devices } = listWithRemovals
-    if (hasRecentRemoval || device === undefined || !devices.includes(device)) {
-      return false
-    }
-
-    // A removed device can no longer log in as its user, but it could log in as another user and
-    // keep the old key. So the link's user must be the one that this key belongs to.
-    return userId !== undefined && userId === (await userLookups.tryFindUserId(peer))
   }
 
   get hasLogins(): boolean {

@@ -1,8 +1,9 @@
-// Encrypts the parts of messages, and acknowledgements, into *envelopes* for envelope-writer.ts.
+// Encrypts mail into *envelopes* for envelope-writer.ts. A message consists of one or more *parts*.
+// Each part gets its own envelope, and so does each acknowledgement.
 //
-// Each part advances the *session*, the ratchet state that we share with the receiving device. An
-// envelope is handed out only together with a stored session, so that no key is used twice. A
-// *bundle* of the device's published keys is needed only if a new session has to be started.
+// Encrypting a part advances the *session*, the ratchet state that we share with the receiving
+// device. We store the advanced session before we return the envelope, so that no key is used
+// twice. A *bundle* of the device's published keys is needed only to start a new session.
 
 import { BoundedMap } from '../../protocol/core/base/bounded-map.ts'
 import * as t from '../../protocol/core/base/codec.ts'
@@ -49,10 +50,13 @@ export class EnvelopeSealer {
       const before = state.getDevice(address).sessionRecord
       const { sealedParts, sessionRecord } = await this.#sealInOrder(address, parts, before, bundle)
 
-      // A device to which we have written is a *contact*, whose session is never evicted.
-      if (sessionRecord !== before) {
+      // The session stays the same if all envelopes were left over from an earlier attempt.
+      const hasSessionAdvanced = sessionRecord !== before
+      if (hasSessionAdvanced) {
         const envelopes = sealedParts.map(({ envelope }) => envelope)
         const envelopeIds = addEnvelopeIds(state.getDevice(address), envelopes)
+
+        // A device to which we have written is a *contact*, whose session is never evicted.
         state.updateDevice(address, { sessionRecord, isContact: true, envelopeIds }, changes)
       }
 
@@ -73,7 +77,10 @@ export class EnvelopeSealer {
     })
   }
 
-  /** Encrypts an envelope without a message, only to advance the session. */
+  /**
+   * A session gets fresh keys only when both sides write. This encrypts an envelope without a
+   * message, for when we have nothing else to send.
+   */
   sealEmptyReply(address: DeviceAddress, bundle: Bundle | undefined): Promise<SealedEnvelope> {
     const state = this.#state
 
@@ -129,7 +136,8 @@ export class EnvelopeSealer {
     const { suite, ownAccessKey, dateMs } = this.#state
     const options = { nowMs: dateMs(), bundle }
 
-    // If we have two sessions with the device, this hash shows it that we are the same in both.
+    // We may have two sessions with the receiver. This hash of their ids proves that both lead to
+    // the same device of ours.
     const sameDeviceProof = await deviceProof(suite, initialRecord, options.nowMs)
 
     const sealedParts: SealedPart[] = []
@@ -138,14 +146,12 @@ export class EnvelopeSealer {
     for (const part of parts) {
       let envelope = this.#envelopesForRetry.get(envelopeKey(address, part))
       if (envelope === undefined) {
-        const fields = { accessKey: ownAccessKey, deviceProof: sameDeviceProof, part }
-        const sealed = await seal(
-          suite,
-          this.#sender,
-          sessionRecord,
-          encodeContent(fields),
-          options,
-        )
+        const content = encodeContent({
+          accessKey: ownAccessKey,
+          deviceProof: sameDeviceProof,
+          part,
+        })
+        const sealed = await seal(suite, this.#sender, sessionRecord, content, options)
         sessionRecord = sealed.sessionRecord
         envelope = await this.#withMetadata(sealed.envelope, part)
       }
@@ -153,8 +159,8 @@ export class EnvelopeSealer {
       sealedParts.push({ part, envelope })
     }
 
-    // We keep the envelopes only now. Had a part failed, the session would not be stored, and the
-    // next attempt would use their keys again.
+    // If a part throws above, the session is not stored, and the same keys will be used again. So
+    // we keep envelopes for a retry only after all parts have succeeded.
     for (const { part, envelope } of sealedParts) {
       this.#envelopesForRetry.set(envelopeKey(address, part), envelope)
     }

@@ -44,7 +44,10 @@ export class EnvelopeWriter {
     this.#sealer.forgetPeer(peer)
   }
 
-  /** Stores the parts of at least one message, and of as many more as fit into the same request. */
+  /**
+   * `allParts` holds the parts of one or more messages, in order. This stores the first message,
+   * and as many more as fit into the same request.
+   */
   async putMessages(batch: Batch, allParts: readonly Part[]): Promise<PutOutcome> {
     const { to, device } = batch
     const address = deviceAddress(to, device)
@@ -52,26 +55,29 @@ export class EnvelopeWriter {
     // The outbox names the identity itself in place of a device if the user has none. Such mail
     // waits for the next login, and is encrypted to the user's long-term key (next-login.ts).
     const isForNextLogin = device === to
-    const keys = isForNextLogin
+    const fetched = isForNextLogin
       ? await this.#fetchLongTermBundle(to)
       : await this.#mailboxes.fetchBundle(address)
-    if (keys.kind !== 'ready') {
-      return explainMissingPrekeys(keys, to)
+    if (fetched.kind !== 'ready') {
+      return explainMissingPrekeys(fetched, to)
     }
 
     // Each of a stranger's envelopes needs its own request, so we then send only the first message.
     const { accessKey } = this.#state.getDevice(address)
-    const firstMessagePartCount = allParts[0]?.count
-    const parts = accessKey === undefined ? allParts.slice(0, firstMessagePartCount) : allParts
+    const isStranger = accessKey === undefined
+    const parts = isStranger ? partsOfFirstMessage(allParts) : allParts
 
     const sealedParts = isForNextLogin
-      ? await this.#sealer.sealForNextLogin(address, parts, keys.bundle)
-      : await this.#sealer.sealParts(address, parts, keys.bundle)
+      ? await this.#sealer.sealForNextLogin(address, parts, fetched.bundle)
+      : await this.#sealer.sealParts(address, parts, fetched.bundle)
 
     return this.#putParts(batch, sealedParts, accessKey)
   }
 
-  /** Puts the parts in order, until a request ends with the last part of some message. */
+  /**
+   * One request may store only the first few envelopes. We go on with the rest until a request ends
+   * with the last part of a message.
+   */
   async #putParts(
     { to, device, listVersion }: Batch,
     sealedParts: readonly SealedPart[],
@@ -92,8 +98,11 @@ export class EnvelopeWriter {
         return explainRefusal(answer, to)
       }
 
-      repeatDateMs ??= this.#findRepeatTime(envelopes[0] as SealedEnvelope, answer.firstExpiresAtMs)
-      storedParts.push(...unsent.splice(0, answer.count).map(({ part }) => part))
+      const firstEnvelope = envelopes[0] as SealedEnvelope
+      repeatDateMs ??= this.#findDateToPutAgain(firstEnvelope, answer.firstExpiresAtMs)
+
+      const justStored = unsent.splice(0, answer.count)
+      storedParts.push(...justStored.map(({ part }) => part))
     }
 
     this.#sealer.forgetParts(address, storedParts)
@@ -107,7 +116,7 @@ export class EnvelopeWriter {
    * the outbox must put the message again when the envelope expires, but no sooner than in a day.
    * A stranger's request has only one envelope, so it is enough to check the first.
    */
-  #findRepeatTime(envelope: SealedEnvelope, keptUntilMs: number): number | undefined {
+  #findDateToPutAgain(envelope: SealedEnvelope, keptUntilMs: number): number | undefined {
     if (keptUntilMs >= envelope.expiresAtMs - EXPIRY_TOLERANCE_MS) {
       return undefined
     }
@@ -132,7 +141,7 @@ export class EnvelopeWriter {
     const answer = await this.#mailboxes.put(address, envelopes, {
       accessKey,
       listVersion: undefined,
-      retriesRefusedProof: false,
+      retriesRefusedProof: false, // A retry would need a proof of work.
     })
 
     const isDone = answer.kind === 'stored' || FINAL_REFUSALS.includes(answer.reason)
@@ -149,8 +158,10 @@ export class EnvelopeWriter {
     }
 
     // Without the device's keys, the reply has to wait for the next acknowledgement.
-    const keys = await this.#mailboxes.fetchBundle(address)
-    return keys.kind === 'ready' ? this.#sealer.sealEmptyReply(address, keys.bundle) : undefined
+    const fetched = await this.#mailboxes.fetchBundle(address)
+    return fetched.kind === 'ready'
+      ? this.#sealer.sealEmptyReply(address, fetched.bundle)
+      : undefined
   }
 
   /** Returns a bundle with the user's long-term key, for mail that waits for the next login. */
@@ -170,6 +181,11 @@ export class EnvelopeWriter {
       throw error
     }
   }
+}
+
+/** Each part has its `index` within its message, and the `count` of that message's parts. */
+function partsOfFirstMessage(parts: readonly Part[]): readonly Part[] {
+  return parts.slice(0, parts[0]?.count)
 }
 
 function endsWithWholeMessage(parts: readonly Part[]): boolean {

@@ -6,9 +6,9 @@
 // 3. We *offer* it to all tabs. While no tab listens on its channel, later mail may overtake it.
 // 4. A tab finishes it, by handling or refusing it, and the machine deletes it.
 //
-// A message reaches the application, and an acknowledgement its sender, only once the machine's
-// changes are on disk. A *sequence* is the numbered messages from one device at one priority, and
-// each acknowledgement covers a whole sequence.
+// A message reaches the application, and an acknowledgement its sender, only once the *journal* has
+// committed the machine's changes to disk. A *sequence* is the numbered messages from one device at
+// one priority, and each acknowledgement covers a whole sequence.
 
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import { InboxMachine } from '../../protocol/mail/inbox/machine.ts'
@@ -34,7 +34,7 @@ export class Inbox {
   readonly #context: LeaderContext
   readonly #runner: MachineRunner<InboxInput, InboxEffect>
   readonly #senderCheck: SenderCheck
-  /** The messages that the tabs have been given, each with its sender's user. */
+  /** The messages that the tabs have been given, each with its sender's user id, if any. */
   readonly #offered = new Map<InboxMessage, string | undefined>()
   /**
    * The newest acknowledgement of each sequence that is about to be sent over a link, by the
@@ -87,26 +87,22 @@ export class Inbox {
 
   /** The first tab that handles or refuses a message decides its outcome. */
   finishMessage({ from, id, status }: Extract<ToLeader, { kind: 'messageFinished' }>): void {
-    for (const message of this.#offered.keys()) {
-      if (message.from === from && message.id === id) {
-        this.#offered.delete(message)
-        this.dispatch({ kind: 'finished', message, status })
+    for (const message of this.#findOffered(from, id)) {
+      this.#offered.delete(message)
+      this.dispatch({ kind: 'finished', message, status })
 
-        this.#uncommittedDeletions += 1
-        this.#context.state.journal.afterCommit(() => {
-          this.#uncommittedDeletions -= 1
-          this.#rememberFinished({ from, id })
-        })
-      }
+      this.#uncommittedDeletions += 1
+      this.#context.state.journal.afterCommit(() => {
+        this.#uncommittedDeletions -= 1
+        this.#rememberFinished({ from, id })
+      })
     }
   }
 
   /** A tab has no listener for this message's channel, so later mail may overtake it. */
   markUnclaimed({ from, id }: Extract<ToLeader, { kind: 'messageUnclaimed' }>): void {
-    for (const message of this.#offered.keys()) {
-      if (message.from === from && message.id === id) {
-        this.dispatch({ kind: 'unclaimed', message })
-      }
+    for (const message of this.#findOffered(from, id)) {
+      this.dispatch({ kind: 'unclaimed', message })
     }
   }
 
@@ -120,6 +116,14 @@ export class Inbox {
   close(): void {
     this.#senderCheck.close()
     this.#runner.stop()
+  }
+
+  *#findOffered(from: PeerId, id: string): Iterable<InboxMessage> {
+    for (const message of this.#offered.keys()) {
+      if (message.from === from && message.id === id) {
+        yield message
+      }
+    }
   }
 
   #perform(effect: InboxEffect): void {
@@ -148,7 +152,7 @@ export class Inbox {
         return state.journal.afterCommit(() => this.#senderCheck.check(effect.message))
 
       case 'evict':
-        return state.journal.afterCommit(() => this.#refuseIfWaiting(effect.message))
+        return state.journal.afterCommit(() => this.#evict(effect.message))
 
       case 'sendAckByLink':
         return state.journal.afterCommit(() => this.#queueLinkAck(effect))
@@ -161,20 +165,21 @@ export class Inbox {
     }
   }
 
-  /**
-   * Makes room in a full inbox, unless a listener has taken the message by now. If the tabs have
-   * it, they answer by finishing it as `refused`, which takes it out of `#offered`.
-   */
-  #refuseIfWaiting(message: InboxMessage): void {
+  /** Refuses a message to make room in a full inbox, unless a listener has taken it by now. */
+  #evict(message: InboxMessage): void {
     const { from, id } = message
+
+    // The message may still be waiting for its sender to be looked up.
     this.#senderCheck.refuseIfHeld(message)
+
+    // Or it may be waiting for a listener in the tabs, which then finish it as `refused`.
     this.#context.announce({ kind: 'refuseIfUnclaimed', from, id })
   }
 
   /**
    * A message that one tab has finished stays in memory in the other tabs, in case they add a
-   * listener. A tab that never does would keep all mail, so we tell the tabs to drop the oldest
-   * messages beyond `RECENTLY_FINISHED_MAX`.
+   * listener. A tab that never does would keep all mail, so we tell the tabs to refuse the oldest
+   * messages. Their outcome is already decided, so this only frees the tabs' copies.
    */
   #rememberFinished(finished: Pick<InboxMessage, 'from' | 'id'>): void {
     this.#recentlyFinished.push(finished)
@@ -194,7 +199,7 @@ export class Inbox {
     })
   }
 
-  /** Sends in a microtask, by when the journal has run all other actions of the same commit. */
+  /** Waits for a microtask, so that the other acknowledgements of this commit are queued first. */
   #queueLinkAck(effect: AckEffect): void {
     const isFirst = this.#linkAcks.size === 0
     this.#linkAcks.set(effect.sequence.ackKey, effect)

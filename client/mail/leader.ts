@@ -1,8 +1,11 @@
 // The *leader* is the one tab of a device that handles mail for all of them. mail.ts creates this
 // class when its tab is elected. It loads all its state from storage, and wires the parts together.
 //
-// Outgoing messages go from `Outbox` through `EnvelopeWriter` to a peer's mailbox, or through
-// `DeviceLinks` over a link. `Unaddressed` holds them first if their user has not been looked up.
+// A message travels through the recipient's mailbox at the edge, or over a *link*, which is a
+// connection to one of the recipient's devices.
+//
+// Outgoing messages wait in `Unaddressed` until we know the recipient's peer id, and then in
+// `Outbox`. From there, `EnvelopeWriter` takes them to a mailbox, or `DeviceLinks` to a link.
 // Incoming ones go from `Mailboxes`, or from a link, through `EnvelopeReader` to `Inbox`.
 //
 // All tabs, including this one, talk to the leader through `receive`, and hear from it through
@@ -70,7 +73,7 @@ export class Leader {
   readonly mailboxes: Mailboxes
   readonly inbox: Inbox
   readonly #context: LeaderContext
-  readonly #access: MailboxAccess
+  readonly #mailboxAccess: MailboxAccess
   readonly #receipts: Receipts
   readonly #outbox: Outbox
   readonly #unaddressed: Unaddressed
@@ -90,7 +93,7 @@ export class Leader {
     const { state } = stored
 
     this.mailboxes = this.#createMailboxes(options, stored)
-    this.#access = new MailboxAccess(host, state, () => this.mailboxes.edges)
+    this.#mailboxAccess = new MailboxAccess(host, state, () => this.mailboxes.edges)
     const context = this.#createContext(options, state)
     this.#context = context
 
@@ -137,10 +140,10 @@ export class Leader {
       deviceLists,
       edges,
       announce,
-      writer: new EnvelopeWriter(host, state, this.#access),
+      writer: new EnvelopeWriter(host, state, this.#mailboxAccess),
       links: new DeviceLinks({ host, userLookups, deviceLists, announce }),
-      startInBackground: (work) => this.#track(work),
-      startAfterCommit: (work) => state.journal.afterCommit(() => this.#track(work())),
+      startInBackground: (work) => this.#trackRequest(work),
+      startAfterCommit: (work) => state.journal.afterCommit(() => this.#trackRequest(work())),
     }
   }
 
@@ -185,7 +188,7 @@ export class Leader {
 
       case 'messageFinished':
         this.inbox.finishMessage(message)
-        return this.#reader.resume()
+        return this.#reader.resume() // The reader pauses while the inbox is full.
 
       case 'messageUnclaimed':
         return this.inbox.markUnclaimed(message)
@@ -236,7 +239,7 @@ export class Leader {
   close(): Promise<void> {
     this.stopReading()
     this.mailboxes.close()
-    this.#access.close()
+    this.#mailboxAccess.close()
     this.#unaddressed.close()
     this.#outbox.close()
     this.inbox.close()
@@ -244,7 +247,7 @@ export class Leader {
     return this.#context.state.journal.close()
   }
 
-  #track(work: Promise<unknown>): void {
+  #trackRequest(work: Promise<unknown>): void {
     const tracked = work
       .catch(this.#context.host.report.failure('sending'))
       .finally(() => this.#requestsInFlight.delete(tracked))
@@ -255,11 +258,13 @@ export class Leader {
     // If the edge has refused our mailbox, the user may have signed in again since.
     this.mailboxes.retryIfRefused()
 
+    // The tab does not know the recipient's peer id, so we have to look it up.
     if (mail.to === undefined) {
       this.#unaddressed.add(mail)
       return
     }
 
+    // Earlier messages to this user may still wait for a lookup. This one must not overtake them.
     const isQueued = this.#unaddressed.queueBehindEarlier(mail)
     if (!isQueued) {
       this.#outbox.add(mail)

@@ -1,6 +1,9 @@
 // Tracks whether this tab is the *leader*, the one tab of a device that runs the outbox and the
 // inbox. It takes part in the election (election.ts), opens a `Leader` when this tab wins, and
 // closes it when the tab steps down. The other tabs are *followers*.
+//
+// Every tab hands its pending work, such as messages to send, to the leader. It does so again
+// whenever we call `onLeaderChanged`.
 
 import { withDeadline } from '../../protocol/core/base/promises.ts'
 import type { Storage } from '../core/index.ts'
@@ -19,7 +22,7 @@ type Role =
 export interface LeadershipListener {
   /** Asks the other tabs whether one of them leads. An answer goes to `recordLeaderAnswer`. */
   ping(): void
-  /** The leader, which may be this tab, is new or may otherwise lack this tab's pending work. */
+  /** This tab must hand its pending work to the leader again. The leader may be this tab. */
   onLeaderChanged(): void
   /** This tab is about to start leading, which the others need to know. */
   onLeading(): void
@@ -43,7 +46,7 @@ export class Leadership {
     this.#election = new Election(options.host.storage, {
       onElected: (storage, term) => this.#onElected(storage, term),
       ping: listener.ping,
-      onFailure: (problem) => this.#fail(problem),
+      onFailure: (problem) => this.#reportFailureToLead(problem),
     })
   }
 
@@ -56,7 +59,10 @@ export class Leadership {
     return this.#role.kind === 'leading' ? this.#role.leader : undefined
   }
 
-  /** In the leader, why the last write failed. In a follower, why it has failed to lead. */
+  /**
+   * The latest error that this tab met while it was leading or trying to. It is cleared when a
+   * write succeeds, when this tab is elected, or when it hears that another tab leads.
+   */
   get storageProblem(): unknown {
     return this.#storageProblem
   }
@@ -72,9 +78,14 @@ export class Leadership {
   recordLeaderAnswer({ isNew }: { readonly isNew: boolean }): void {
     this.#election.recordLeaderAnswer()
 
-    // If we have failed to lead, we may have given our pending work to nobody.
+    if (!this.isFollower) {
+      return
+    }
+
+    // A new leader has not seen our pending work yet. An existing one may have missed it too, if we
+    // handed it over during our own failed attempt to lead.
     const hasFailedToLead = this.#storageProblem !== undefined
-    if (this.isFollower && (isNew || hasFailedToLead)) {
+    if (isNew || hasFailedToLead) {
       this.#storageProblem = undefined
       this.#listener.onLeaderChanged()
     }
@@ -106,7 +117,7 @@ export class Leadership {
     const onFatalError = (problem: unknown) => {
       if (!term.aborted) {
         this.#election.restartLater()
-        this.#fail(problem)
+        this.#reportFailureToLead(problem)
       }
     }
 
@@ -125,8 +136,10 @@ export class Leadership {
       return
     }
 
-    // A client that is closing still gives the leader its last messages, so that they are stored.
     this.#role = { kind: 'leading', leader }
+
+    // This hands our pending messages to the leader. We do that even if the client is closing and
+    // the leader will never start, so that they are stored.
     this.#listener.onLeaderChanged()
 
     if (!this.#isClosing) {
@@ -143,7 +156,7 @@ export class Leadership {
     }
   }
 
-  #fail(problem: unknown): void {
+  #reportFailureToLead(problem: unknown): void {
     this.#storageProblem = problem
     this.#listener.onFailure(problem)
   }

@@ -58,7 +58,10 @@ export type PrekeysAnswer =
 
 export class MailboxApi {
   readonly #http: MailboxHttp
-  /** Each peer's first device, from the last list that we have fetched. See `#pathTo`. */
+  /**
+   * A request that names no device goes to the peer's *first* device. This says which one that is,
+   * according to the last list that we have fetched.
+   */
   readonly #firstDevices = new BoundedMap<PeerId, PeerId | undefined>(MAIL_PEERS_MAX)
 
   constructor(http: MailboxHttp) {
@@ -86,16 +89,12 @@ export class MailboxApi {
     const init = { method: 'POST', body, withPass: false }
     const answer = await this.#http.request(this.#pathTo(mailbox, path), init)
 
-    // The edge echoes the ids of the envelopes that it has stored, from the start of the batch.
     const isSuccess = answer !== undefined && answer.status < 300
     const stored = isSuccess && Array.isArray(answer.body.stored) ? answer.body.stored : []
-    const firstMissing = puts.findIndex(
-      ({ digest }, index) => stored[index]?.id !== toBase64url(toEnvelopeId(digest)),
-    )
 
-    const count = firstMissing < 0 ? puts.length : firstMissing
+    const count = countStored(puts, stored)
     if (count > 0) {
-      // If the edge names no time, we assume that it keeps the envelope for as long as we asked.
+      // If the edge names no time, we assume that it will not delete the envelope early.
       const { expiresAt } = stored[0]
       const firstExpiresAtMs = Number.isSafeInteger(expiresAt) ? expiresAt : Infinity
 
@@ -155,17 +154,24 @@ export class MailboxApi {
     return toDeviceList(devices, answer.body)
   }
 
-  /**
-   * A request that names no device goes to the peer's first one, and saves the edge a lookup. So we
-   * leave out a device that we know to be the first.
-   */
+  /** Leaves out a device that we know to be the first, which saves the edge a lookup. */
   #pathTo(mailbox: DeviceAddress, path: string): string {
     // For an address without a device, `splitAddress` returns the peer's id in its place.
     const { peer, device } = splitAddress(mailbox)
-    const needsDeviceId = device !== peer && device !== this.#firstDevices.get(peer)
+    const namesDevice = device !== peer
+    const needsDeviceId = namesDevice && device !== this.#firstDevices.get(peer)
 
     return mailboxPath(peer, path, needsDeviceId ? device : undefined)
   }
+}
+
+/** The edge echoes the ids of the envelopes that it has stored, from the start of the batch. */
+function countStored(puts: readonly HashedPut[], echoed: readonly { id?: unknown }[]): number {
+  const firstMissing = puts.findIndex(
+    ({ digest }, index) => echoed[index]?.id !== toBase64url(toEnvelopeId(digest)),
+  )
+
+  return firstMissing < 0 ? puts.length : firstMissing
 }
 
 /** Checks and limits the fields of the edge's answer. `DeviceList` documents what they mean. */

@@ -1,12 +1,15 @@
-// Manages this client's mailboxes. The client has a mailbox at each edge that the application
-// configured, and stays connected to all of them. An *envelope* (an encrypted message) is usually
-// stored at only one edge. If two edges store it, the client reads it once and deletes both copies.
+// Manages this client's mailboxes, and stays connected to all of them. There is one at each edge
+// that the application configured, and at any other edge that the client has used since it started.
+// An *envelope* (an encrypted message) is usually stored at only one edge. If two edges store it,
+// the client reads it once and deletes both copies.
 //
 // The leader (the one tab of this device that handles mail) creates this class. own-mailbox.ts runs
 // each mailbox. The *current* edge is the first one that works, or the first configured one if
 // none does.
 //
-// protocol/mail/reopening.ts decides when a mailbox that its edge has refused connects again.
+// When an edge refuses a mailbox's socket, two places remember it. `ReopeningMachine` decides when
+// that mailbox connects again. The client's core fails new sockets without asking the edge, until
+// its record of the refusal is cleared.
 
 import type { DeviceCredentials } from '../../protocol/core/access/device-key.ts'
 import { utf8 } from '../../protocol/core/base/bytes.ts'
@@ -96,7 +99,7 @@ export class Mailboxes {
 
   /** The state of the mailbox at the current edge. */
   get state(): MailboxState {
-    const mailbox = this.#ensureCurrent()
+    const mailbox = this.#currentMailbox()
     if (this.#reopeningMachine.isRefused(mailbox)) {
       return 'failed'
     }
@@ -105,7 +108,7 @@ export class Mailboxes {
   }
 
   get problem(): unknown {
-    return this.#ensureCurrent().problem
+    return this.#currentMailbox().problem
   }
 
   get edges(): ReachableEdges {
@@ -121,7 +124,7 @@ export class Mailboxes {
   }
 
   start(): void {
-    this.#createMissing()
+    this.#createMissingMailboxes()
     this.#refreshKeys()
 
     // From now on, a mailbox connects as soon as it is created.
@@ -135,8 +138,8 @@ export class Mailboxes {
       watchNetwork(() => this.#reconnectRefused()),
       getEdges(this.#host).on('online', (isOnline) => {
         if (isOnline) {
-          // An edge has accepted another socket. The core caches refusals too, and clears its own
-          // only after this event, so an attempt that did not wait would fail at once.
+          // An edge has accepted another socket, so it may accept ours too. We wait a microtask,
+          // because the core clears its refusal only after it has emitted this event.
           queueMicrotask(() => this.#reconnectRefused())
         }
       }),
@@ -145,7 +148,7 @@ export class Mailboxes {
 
   /** Call this when the application sends mail, because the user may have signed in again. */
   retryIfRefused(): void {
-    if (this.#reopeningMachine.isRefused(this.#ensureCurrent())) {
+    if (this.#reopeningMachine.isRefused(this.#currentMailbox())) {
       this.#clearCoreRefusals()
       this.#reconnectRefused()
     }
@@ -161,12 +164,12 @@ export class Mailboxes {
     }
 
     for (const mailbox of this.#mailboxes.values()) {
-      if (mailbox !== this.#ensureCurrent()) {
+      if (mailbox !== this.#currentMailbox()) {
         mailbox.abortRequests()
       }
     }
 
-    this.#createMissing()
+    this.#createMissingMailboxes()
 
     for (const mailbox of this.#mailboxes.values()) {
       mailbox.onNetworkChange()
@@ -210,16 +213,12 @@ export class Mailboxes {
     }
   }
 
-  #ensureCurrent(): OwnMailbox {
+  #currentMailbox(): OwnMailbox {
     const { working, configured } = getEdges(this.#host)
     return this.#ensureMailbox((working[0] ?? configured[0]) as EdgeAccess)
   }
 
-  /**
-   * Creates a mailbox at every edge that is configured or in use. A mailbox at an edge that is not
-   * configured stays connected after the client has left that edge.
-   */
-  #createMissing(): void {
+  #createMissingMailboxes(): void {
     const { working, configured } = getEdges(this.#host)
     for (const edge of [...configured, ...working]) {
       this.#ensureMailbox(edge)
@@ -265,7 +264,7 @@ export class Mailboxes {
   }
 
   #onConnected(mailbox: OwnMailbox): void {
-    if (mailbox === this.#ensureCurrent()) {
+    if (mailbox === this.#currentMailbox()) {
       this.#listener.onConnected()
     }
 
@@ -284,7 +283,6 @@ export class Mailboxes {
     this.#reopeningRunner.dispatch({ kind: 'retryNow' })
   }
 
-  /** While the core remembers a refusal, it fails new sockets without asking the edge again. */
   #clearCoreRefusals(): void {
     getEdges(this.#host).forgetRefusal()
   }

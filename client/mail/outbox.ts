@@ -6,6 +6,8 @@
 // The machine never holds a message's content. `add` stores that separately, and it is read back
 // and split into *parts* for each attempt to send it, over a link or through a mailbox. A
 // *put* writes messages into a device's mailbox at the edge, where they are encrypted *envelopes*.
+//
+// The messages to one identity at one priority form a *sequence*, in which they are numbered.
 
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { SerialQueue } from '../../protocol/core/base/promises.ts'
@@ -37,6 +39,7 @@ export class Outbox {
   readonly acks: AckReader
   readonly #machine: OutboxMachine
   readonly #context: LeaderContext
+  /** Tells the application what became of each message. */
   readonly #receipts: Receipts
   readonly #runner: MachineRunner<OutboxInput, OutboxEffect>
   /** Keeps a link's batches in order while their plaintext is read. */
@@ -98,7 +101,8 @@ export class Outbox {
 
   /**
    * Stores a message and queues it, unless we have it already. If the commit fails, a reload would
-   * lose the message, so we reject it. Turn that off if the message is on disk elsewhere.
+   * lose the message, so we reject it. A caller that has the message on disk elsewhere passes
+   * `rejectIfCommitFails: false`.
    */
   add(mail: OutgoingMail, { rejectIfCommitFails = true } = {}): void {
     const { data, ttlMs, formerIds, ...fields } = mail
@@ -109,7 +113,8 @@ export class Outbox {
     // leader may have stored this one already.
     const known = this.#machine.find(id)
     if (known !== undefined) {
-      // Only `queued` messages have not left yet. We do not store which route the others took.
+      // If it has left, the tab's `send()` can resolve. We do not store which route it took, so we
+      // always report `mailbox`.
       const hasLeft = known.state !== 'queued'
       if (hasLeft) {
         announce({ kind: 'sent', id, via: 'mailbox' })
@@ -208,6 +213,7 @@ export class Outbox {
   }
 
   async #put(batch: Batch): Promise<void> {
+    // The machine waits for `putEnded`, so it must get one even if a step throws.
     let outcome: PutOutcome = TRY_LATER
     try {
       const parts = await this.#readParts(batch)
@@ -230,8 +236,8 @@ export class Outbox {
 
     const parts = await this.#linkBatches.run(() => this.#readParts(batch))
 
-    // Like an envelope, each frame brings the key to our mailbox. A device proof only concerns
-    // encryption sessions, which a link does not use.
+    // Our mailbox's access key lets the recipient answer without a proof of work. Only envelopes
+    // need a device proof.
     const fields = { accessKey: state.ownAccessKey, deviceProof: undefined }
     const frames = parts.map((part) => ({ kind: 'content', ...fields, part }) as const)
 

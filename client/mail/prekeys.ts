@@ -53,16 +53,16 @@ export class PrekeyPublisher {
   readonly #api: OwnMailboxApi
   readonly #restorer: MailboxRestorer
   readonly #queue = new SerialQueue()
-  /** The attempt that has not started yet. All callers share it, which bounds the queue. */
-  #nextAttempt: Promise<void> | undefined
+  /** The run of `publish` that is waiting to start. Callers share it, which bounds the queue. */
+  #waitingRun: Promise<void> | undefined
   /**
-   * Replaced on each connection. An attempt updates only the object that it began with, so it
-   * cannot overwrite what a later connection has reported.
+   * Each connection gets a new object. A run of `publish` updates only the one that it began with,
+   * so it cannot overwrite what a later connection has reported.
    */
   #stock: MailboxStock = { signedPrekey: undefined, oneTimeLeft: 0 }
   /** The upload that is in progress, or has failed. */
   #unconfirmedUpload: Upload | undefined
-  /** By the monotonic clock, whereas prekeys are dated by the calendar (`dateMs`). */
+  /** The earliest time for the next batch of one-time prekeys, on the monotonic clock. */
   #nextBatchAtMs = 0
 
   constructor(state: MailState, api: OwnMailboxApi, restorer: MailboxRestorer) {
@@ -71,7 +71,10 @@ export class PrekeyPublisher {
     this.#restorer = restorer
   }
 
-  /** If the mailbox has a signed prekey, `recordSignedPrekey` follows in the same turn. */
+  /**
+   * Forgets what the previous connection has reported. If the mailbox has a signed prekey, call
+   * `recordSignedPrekey` right after this.
+   */
   beginConnection(oneTimeLeft: number): void {
     this.#stock = { signedPrekey: undefined, oneTimeLeft }
   }
@@ -84,17 +87,21 @@ export class PrekeyPublisher {
     this.#stock.oneTimeLeft = oneTimeLeft
   }
 
+  /** Brings the mailbox up to date. Only one run is in progress at a time. */
   publish(): Promise<void> {
-    this.#nextAttempt ??= this.#queue.run(async () => {
-      this.#nextAttempt = undefined
+    this.#waitingRun ??= this.#queue.run(async () => {
+      this.#waitingRun = undefined
 
-      // A mailbox that has lost our prekeys has lost the rest of what we stored there too.
+      // A mailbox that lacks our newest prekey may have lost our access key and settings too. In
+      // that case, the restorer uploads them again.
       const stock = this.#stock
-      await this.#restorer.restore(await this.#assess(stock))
+      const condition = await this.#assess(stock)
+      await this.#restorer.restore(condition)
+
       await this.#restock(stock)
     })
 
-    return this.#nextAttempt
+    return this.#waitingRun
   }
 
   async #assess(stock: MailboxStock): Promise<MailboxCondition> {
@@ -124,7 +131,7 @@ export class PrekeyPublisher {
   async #prepareUpload(stock: MailboxStock): Promise<Upload | undefined> {
     const { prekeys, dateMs } = this.#state
     if (isRotationDue(prekeys.signed[0], dateMs())) {
-      return this.#withNewSignedPrekey()
+      return this.#rotateSignedPrekey()
     }
 
     // We repeat a failed upload, because generating more prekeys would push older ones out.
@@ -141,11 +148,11 @@ export class PrekeyPublisher {
     }
 
     // If it is too early for another batch, the mailbox gets the signed prekey alone.
-    return this.#withCurrentSignedPrekey(mayMakeBatch ? MAIL_ONE_TIME_PREKEYS_MAX : 0)
+    return this.#replenishOneTimePrekeys(mayMakeBatch ? MAIL_ONE_TIME_PREKEYS_MAX : 0)
   }
 
   /** Generates a signed prekey and a full batch of one-time prekeys. */
-  async #withNewSignedPrekey(): Promise<Upload> {
+  async #rotateSignedPrekey(): Promise<Upload> {
     const { suite, me, prekeys, dateMs } = this.#state
     const generated = await makePrekeys(suite, me, dateMs(), prekeys)
 
@@ -153,7 +160,7 @@ export class PrekeyPublisher {
   }
 
   /** Generates this many one-time prekeys, and adds the signed prekey that we have. */
-  async #withCurrentSignedPrekey(oneTimeCount: number): Promise<Upload> {
+  async #replenishOneTimePrekeys(oneTimeCount: number): Promise<Upload> {
     const { suite, me, prekeys, dateMs } = this.#state
     const generated = await replenish(suite, me, dateMs(), prekeys, oneTimeCount)
 

@@ -80,15 +80,16 @@ export class SendCalls {
   }
 
   async send(request: SendRequest, deadlineMs: number): Promise<Via> {
-    const recipient = toRecipientName(request.to)
+    const name = toRecipientName(request.to)
 
-    // The lookup and the timeout begin at once. Only the choice of a route waits for its turn.
-    const beginning = this.#begin(request, recipient, deadlineMs)
-    const routing = this.#order.run(recipient, async () => this.#route(await beginning, request))
+    // We look up the recipient at once. Lookups finish in any order, so `#order` delays the routing
+    // until the earlier messages to this recipient have been routed.
+    const begun = this.#begin(request, name, deadlineMs)
+    const routed = this.#order.run(name, async () => this.#route(await begun, request))
+    const sent = begun.then((call) => call.result.promise)
 
-    // The call can fail or time out while it waits, so we must not await `routing` first.
-    const result = beginning.then((call) => call.result.promise)
-    const [via] = await Promise.all([result, routing])
+    // The call can fail or time out before it is routed, so we wait for both together.
+    const [via] = await Promise.all([sent, routed])
     return via
   }
 
@@ -128,6 +129,7 @@ export class SendCalls {
     const { copyToSelf, ...fields } = call.message
     call.message = { ...fields, to, formerIds: [] }
 
+    // The leader mails the copy to our other devices, which leaves only this device's tabs to us.
     if (copyToSelf) {
       showInOtherTabs(this.#context, createOwnCopy(this.#context.host, call.message))
     }
@@ -139,17 +141,13 @@ export class SendCalls {
 
   /** Finds the recipient, and starts the call's timeout. */
   async #begin(request: SendRequest, name: RecipientName, deadlineMs: number): Promise<Call> {
-    const { host, channels } = this.#context
+    const { channels } = this.#context
     const { channel, data, options } = request
     const { priority = 'normal', ttlMs = MAIL_TTL_MS, copyToSelf, signal } = options
+    const keepForNextLogin = options.keepForNextLogin ?? this.#keepsForNextLoginByDefault()
 
-    // If the edge says that a user has no device, `keepForNextLogin` lets us encrypt to the user's
-    // long-term key. A lying edge could thus take away forward secrecy, so the option is off by
-    // default, unless the application's server knows the users' secrets anyway.
-    const keepForNextLogin =
-      options.keepForNextLogin ?? getAccount(host).login?.hasServerSecret ?? false
-
-    // If the lookup is slow or must be repeated, the leader takes it over and calls `setRecipient`.
+    // This is undefined if the user could not be looked up in time. The message then carries only
+    // the user id, and the leader repeats the lookup and reports to `setRecipient`.
     const recipient =
       name.kind === 'user'
         ? await findUser(this.#context, name.id, signal, deadlineMs)
@@ -163,12 +161,22 @@ export class SendCalls {
     const id = toBase64url(request.id)
     this.#throwIfStopped(id, signal)
 
+    // Our own copy names the recipient, so without one we leave making it to the leader.
     const address = recipient ?? { userId: name.id, copyToSelf: copyToSelf === true }
     const message = { ...address, id, channel, data, priority, ttlMs, keepForNextLogin }
     const call = this.#register(message, options)
     this.dispatch({ kind: 'begin', message: summarize(message), deadlineMs })
 
     return call
+  }
+
+  /**
+   * `keepForNextLogin` lets us encrypt to a user's long-term key if the edge says that the user has
+   * no device. A lying edge could thus take away forward secrecy. So the option is on by default
+   * only if the application's server knows the users' secrets anyway.
+   */
+  #keepsForNextLoginByDefault(): boolean {
+    return getAccount(this.#context.host).login?.hasServerSecret ?? false
   }
 
   /** Throws if the client has closed, or the message was aborted or cancelled before it began. */
@@ -243,8 +251,16 @@ export class SendCalls {
    * has the user's peer id.
    */
   #findLoggedInEndpoint({ to, userId }: MessageSummary): Endpoint | undefined {
-    const endpoint = to && this.#context.channels.findEndpoint(to)
-    return userId === undefined || endpoint?.access?.userId === userId ? endpoint : undefined
+    if (to === undefined) {
+      return undefined
+    }
+
+    const endpoint = this.#context.channels.findEndpoint(to)
+    if (userId === undefined) {
+      return endpoint
+    }
+
+    return endpoint?.access?.userId === userId ? endpoint : undefined
   }
 
   /** Shows a sent message in this device's other tabs, and mails a copy to our other devices. */
@@ -295,20 +311,20 @@ export class SendCalls {
   #timeOut({ message, options, result }: Call): void {
     const { id, to, userId } = message
     const { timeoutMs = DEFAULT_TIMEOUT_MS } = options
-    const cause = this.#context.host.edge.problem
+    const edgeError = this.#context.host.edge.problem
     const lacksMailbox = to !== undefined && this.#lacksMailbox(to)
-    const reason = lacksMailbox ? 'the peer has no mailbox yet' : cause?.message
+    const reason = lacksMailbox ? 'the peer has no mailbox yet' : edgeError?.message
 
-    const subject =
+    const whatFailed =
       to === undefined
         ? `the user '${userId}' could not be looked up`
         : `neither the peer ${to} nor its mailbox confirmed the message`
-    const explanation = reason ? ` (${reason})` : ''
-    const problem = `${subject} within ${timeoutMs} ms${explanation}`
+    const reasonSuffix = reason ? ` (${reason})` : ''
+    const problem = `${whatFailed} within ${timeoutMs} ms${reasonSuffix}`
     const hint =
       'The client keeps trying, so do not send it again. A `receipt` event reports the outcome.'
 
-    const error = new WaypostError('timeout', problem, { hint, cause })
+    const error = new WaypostError('timeout', problem, { hint, cause: edgeError })
     result.reject(Object.assign(error, { messageId: id }))
   }
 

@@ -18,18 +18,18 @@ import type { Endpoint, FeatureHost } from '../core/index.ts'
 import { getLinks as getConnections, type RouterPort } from '../core/internals.ts'
 import type { MailLink, ToLeader } from './tab-messages.ts'
 
-/** How long the first message to an endpoint waits for its greeting, before it is mailed. */
+/** How long the first message waits for an endpoint's `hello`, before it goes to the mailbox. */
 const GREETING_WAIT_MS = 2_000
 
 type GreetingState =
   /** We have no valid `hello` from the endpoint yet. */
   | { readonly kind: 'unanswered' }
+  /** Its `hello` has named its device. */
   | { readonly kind: 'device'; readonly link: MailLink }
-  /**
-   * Its `hello` named no device, as that of a peer without a stored identity does. A removed device
-   * could pose as such a peer, so the state is `ephemeral` only once the leader has checked.
-   */
-  | { readonly kind: 'claimsEphemeral' | 'ephemeral'; readonly link: MailLink }
+  /** Its `hello` has named no device. It may have no stored identity, or be a removed device. */
+  | { readonly kind: 'claimsEphemeral'; readonly link: MailLink }
+  /** The leader has checked that claim, and the peer really has no stored identity. */
+  | { readonly kind: 'ephemeral'; readonly link: MailLink }
 
 interface Greeting {
   readonly endpoint: Endpoint
@@ -42,7 +42,7 @@ interface Greeting {
 
 export interface LinksListener {
   toLeader(message: ToLeader): void
-  /** The peer's application has handled a message that we sent over a link, without mail. */
+  /** The peer's application has handled a message that bypassed our outbox. */
   onHandled(peer: PeerId, id: string): void
 }
 
@@ -52,7 +52,7 @@ export class TabLinks {
   readonly #channels: RouterPort
   readonly #device: PeerId
   readonly #listener: LinksListener
-  /** By the connection id of the endpoint. */
+  /** By the connection id of the endpoint, which a `MailLink` calls `remoteTabId`. */
   readonly #greetings = new Map<string, Greeting>()
 
   constructor(host: FeatureHost, channels: RouterPort, device: PeerId, listener: LinksListener) {
@@ -175,7 +175,7 @@ export class TabLinks {
       case 'hello':
         return this.#receiveHello(from, frame)
 
-      // This needs no link. It is ignored unless we have sent that message to that peer.
+      // A receipt needs no greeting, because it counts only if we sent that message to that peer.
       case 'handled':
         return this.#listener.onHandled(from.id, frame.id)
 
@@ -236,9 +236,7 @@ export class TabLinks {
       device,
     }
 
-    // A repeated `hello` keeps the state that the first one has led to.
-    const firstKind = device === undefined ? 'claimsEphemeral' : 'device'
-    greeting.state = { kind: state.kind === 'unanswered' ? firstKind : state.kind, link }
+    greeting.state = stateAfterHello(state, link)
     this.#listener.toLeader({ kind: 'linkOpened', link })
 
     if (greeting.state.kind === 'device') {
@@ -286,12 +284,21 @@ export class TabLinks {
   }
 }
 
+function stateAfterHello(state: GreetingState, link: MailLink): GreetingState {
+  // A repeated `hello` only updates the link.
+  if (state.kind !== 'unanswered') {
+    return { ...state, link }
+  }
+
+  return link.device === undefined ? { kind: 'claimsEphemeral', link } : { kind: 'device', link }
+}
+
 /** Greetings and acknowledgements go ahead of all messages. */
 function framePriority(frame: LinkFrame): Priority {
   if (frame.kind !== 'content') {
     return 'critical'
   }
 
-  // The format allows content without a part of a message, but we send that only to mailboxes.
+  // On a link, content always has a `part` of a message. Only content for a mailbox can lack one.
   return frame.part?.header.priority ?? 'low'
 }

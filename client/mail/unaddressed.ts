@@ -146,23 +146,29 @@ export class Unaddressed {
     }
   }
 
-  /** With a `failure`, the machine fails the user's messages. Without one, it retries later. */
   #onLookupError(userId: string, error: unknown): void {
+    const failure = this.#toPermanentFailure(error)
+
+    // With a `failure`, the machine fails the user's messages. Without one, it retries later.
+    this.#runner.dispatch({ kind: 'lookupFailed', userId, failure })
+  }
+
+  /** Returns undefined if the lookup is worth repeating. */
+  #toPermanentFailure(error: unknown) {
     const { host } = this.#context
-    const mayPass = this.#isClosed || host.signal.aborted || isTemporary(error)
+    const isClosing = this.#isClosed || host.signal.aborted
+    if (isClosing || isTemporary(error)) {
+      return undefined
+    }
 
-    if (!mayPass && error instanceof WaypostError) {
+    if (error instanceof WaypostError) {
       const { code, reason, message, hint } = error
-      const failure = { code, reason, message, hint }
-      this.#runner.dispatch({ kind: 'lookupFailed', userId, failure })
-      return
+      return { code, reason, message, hint }
     }
 
-    if (!mayPass) {
-      host.report.failure('looking up a user')(error)
-    }
-
-    this.#runner.dispatch({ kind: 'lookupFailed', userId, failure: undefined })
+    // We do not know this error, so we report it and keep the messages.
+    host.report.failure('looking up a user')(error)
+    return undefined
   }
 
   #moveToOutbox(stored: StoredUnaddressed, user: FoundUser): void {
@@ -171,11 +177,12 @@ export class Unaddressed {
     const ttlMs = stored.expiresAtMs - host.edge.clock.dateMs()
     const mail = { ...user, id, userId, channel, data, priority, ttlMs, keepForNextLogin }
 
-    // A tab may have repeated a message that an earlier leader had moved already. The outbox then
-    // ignores it, but would take a second copy, which has a new id.
+    // `copyToSelf` asks for a copy to our own user. If the outbox has the message already, an
+    // earlier leader has moved it and made that copy, so we must not make another.
     const needsCopy = stored.copyToSelf && !this.#outbox.has(id)
 
-    // The record in our queue stays on disk until the same commit succeeds, so nothing can be lost.
+    // One commit adds the message to the outbox and erases it from our queue. If that fails, the
+    // message is still on disk in our queue, so the outbox need not reject it.
     const options = { rejectIfCommitFails: false }
 
     announce({ kind: 'recipientFound', id, to: user.to })

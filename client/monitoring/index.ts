@@ -39,9 +39,9 @@ export function startReports(waypost: Waypost): void {
     ;(timer as { unref?: () => void }).unref?.()
   }
 
-  // Schedules the next report after this many periods. The edge may change the period at any time,
-  // so we look it up for each report.
-  const schedule = async (periods: number, periodMsMax = Number.POSITIVE_INFINITY) => {
+  // Sets the timer for the next report. `periodMsMax` caps the length of the period for this one.
+  const schedule = async (delayInPeriods: number, periodMsMax = Number.POSITIVE_INFINITY) => {
+    // The edge may change the period at any time. A period of 0, or none, ends the reports.
     const settings: ReportSettings = (await source.edgeInfo()) ?? {}
     const { reportEveryMs = 0 } = settings
     if (reportEveryMs === 0 || source.signal.aborted) {
@@ -49,16 +49,18 @@ export function startReports(waypost: Waypost): void {
     }
 
     reports.configure(settings)
-    setTimer(Math.min(reportEveryMs, periodMsMax) * periods, () => {
+    setTimer(Math.min(reportEveryMs, periodMsMax) * delayInPeriods, () => {
       reports.send()
+
+      // The next report follows after 0.75 to 1.25 periods.
       void schedule(1 + REPORT_SPREAD * (2 * Math.random() - 1))
     })
   }
 
-  // The first period is random, so that clients that started together do not report together.
   let isStarted = false
   const start = () => {
     if (!isStarted) {
+      // The first report comes after 0.25 to 1 period, so that it too is spread out.
       void schedule(REPORT_SPREAD + (1 - REPORT_SPREAD) * Math.random(), FIRST_REPORT_MS_MAX)
     }
 

@@ -1,8 +1,9 @@
 // Builds and sends the reports of one period. In each room, the client reports its links to that
-// room's members. One of these reports also carries the client's message counts and its counters.
+// room's members. The first report also says how many messages were delivered or failed, and
+// carries the client's *counters*, such as its errors and its time offline.
 //
 // telemetry.ts is loaded only when needed. It adds traces, and reports a change in the client's
-// health or backlog without waiting for the next period.
+// *conditions* (its health and its backlog) without waiting for the next period.
 
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
@@ -41,7 +42,7 @@ export class Reports {
   #hasSeenTrouble = false
   #periodNumber = 0
   /** The client's message totals at the last report. */
-  #countsAtLastReport = { delivered: 0, failed: 0 }
+  #totalsAtLastReport = { delivered: 0, failed: 0 }
 
   constructor(source: ReportSource) {
     this.#source = source
@@ -79,23 +80,20 @@ export class Reports {
     const retryWhile = () => !this.#source.signal.aborted
     this.#telemetryLoading ??= loadCode(() => import('./telemetry.ts'), { retryWhile }).then(
       (code) => {
-        this.#telemetry = new code.TelemetryCollector(this.#source, this.#countsAtLastReport)
+        this.#telemetry = new code.TelemetryCollector(this.#source, this.#totalsAtLastReport)
         this.#telemetry.configure(this.#settings)
       },
       () => {}, // The download is given up only when the client has closed.
     )
   }
 
-  /**
-   * Sends one report to each room. Only the first report includes the message counts and the
-   * client's own counters.
-   */
+  /** Sends one report to each room. */
   send(): void {
-    const { counts, suite } = this.#source
+    const { counts: messageTotals, suite } = this.#source
 
-    // Each link is reported only in the first room that has it. The hidden rooms in which a topic's
-    // subscribers meet (groups) are sorted last, so that the application's rooms get all their
-    // links.
+    // A link is reported only in the first room that has it. We sort the rooms by name, so that
+    // both of its ends choose the same room. The application's rooms come before *groups*, the
+    // hidden rooms in which a topic's subscribers meet.
     const sortKey = ({ name }: { name: string }) =>
       (name.startsWith(GROUP_PREFIX) ? '1' : '0') + name
     const rooms = [...this.#source.rooms].sort((a, b) => (sortKey(a) < sortKey(b) ? -1 : 1))
@@ -103,12 +101,12 @@ export class Reports {
       return
     }
 
-    const { delivered, failed } = counts
-    let messages = {
-      delivered: delivered - this.#countsAtLastReport.delivered,
-      failed: failed - this.#countsAtLastReport.failed,
+    const { delivered, failed } = messageTotals
+    let unreported = {
+      delivered: delivered - this.#totalsAtLastReport.delivered,
+      failed: failed - this.#totalsAtLastReport.failed,
     }
-    this.#countsAtLastReport = { delivered, failed }
+    this.#totalsAtLastReport = { delivered, failed }
 
     // An empty report would wake the room for nothing, so it is sent only every few periods.
     const maySkipEmpty = this.#periodNumber % REPORT_SILENT_PERIODS !== 0
@@ -117,10 +115,8 @@ export class Reports {
     // True if the platform provides all of our cryptographic algorithms itself.
     const native = Object.values(suite.status).every((backend) => backend === 'native')
 
-    // Both ends of a link report it in the same room, which is their first shared room in this
-    // order.
     const peersInEarlierRooms = new Set<PeerId>()
-    let isFirst = true
+    let isFirstReport = true
 
     for (const room of rooms) {
       const newLinks = room.links.filter(({ peer }) => !peersInEarlierRooms.has(peer))
@@ -131,18 +127,18 @@ export class Reports {
       }
 
       const telemetry = this.#telemetry?.take(room.name)
-      const isEmpty = reportedLinks.length === 0 && messages.delivered + messages.failed === 0
+      const isEmpty = reportedLinks.length === 0 && unreported.delivered + unreported.failed === 0
       if (isEmpty && telemetry === undefined && maySkipEmpty) {
         continue
       }
 
-      const counters = isFirst ? { counts: this.counters.take() } : {}
+      const counters = isFirstReport ? { counts: this.counters.take() } : {}
       room.sendToEdge(
-        encodeReport({ native, ...messages, ...counters, telemetry, links: reportedLinks }),
+        encodeReport({ native, ...unreported, ...counters, telemetry, links: reportedLinks }),
       )
 
-      isFirst = false
-      messages = { delivered: 0, failed: 0 }
+      isFirstReport = false
+      unreported = { delivered: 0, failed: 0 }
     }
 
     this.#telemetry?.conditions.endPeriod()
@@ -155,7 +151,7 @@ export class Reports {
   #chooseLinks(links: readonly RoomLink[]): ReportedLink[] {
     const { self } = this.#source
     return links
-      .filter(({ via }) => via !== undefined)
+      .filter(({ via }) => via !== undefined) // A link without a path is not connected.
       .map((link) => ({ rank: pairRank(self, parsePeerId(link.peer)), link }))
       .sort((a, b) => a.rank - b.rank)
       .slice(0, REPORT_LINKS_MAX)

@@ -1,10 +1,15 @@
-// One attempt to connect two Node peers over TCP. Each peer dials all of the other's addresses and
-// also tries a simultaneous open. The offerer picks the first socket on which it receives the
-// answerer's hello. See protocol/node/README.md.
+// One attempt to connect two Node peers over TCP (see protocol/node/README.md). The *offerer* and
+// the *answerer* both run this class:
 //
-// Each peer puts a random token into its offer or answer. A hello carries the hash of the
-// receiver's token, which shows that the sender belongs to this attempt. The offerer then sends
-// `chosen` on the socket that both will keep. To "punch" is to try the simultaneous open.
+// 1. Each puts its addresses and a random token into its offer or answer.
+// 2. Each dials all of the other's addresses, and sends `hello`. The answerer also replies with a
+//    hello on the sockets that it accepts.
+// 3. The offerer sends `chosen` on the first socket on which it gets a hello. Both keep that one.
+//
+// Both frames carry the hash of the receiver's token, which shows that they belong to this attempt.
+//
+// In step 2, the peers also *punch*, which is TCP's simultaneous open: both dial each other at once
+// from ports that they have announced, so that each NAT takes the incoming packets for a reply.
 
 import { createHash, randomBytes, randomInt } from 'node:crypto'
 import { connect, isIP } from 'node:net'
@@ -57,8 +62,10 @@ export class TcpAttempt {
         : { host: publicIp, port: randomInt(PUNCH_PORTS.min, PUNCH_PORTS.max) }
     this.#options = options
     this.ownDescription = { token: randomBytes(32).toString('hex'), punch, addresses }
-    this.#stopExpecting = listener.expect('hello', helloKey(this.ownDescription), (socket, key) =>
-      this.#onIncomingSocket(socket, key),
+    this.#stopExpecting = listener.expect(
+      'hello',
+      hashToken(this.ownDescription),
+      (socket, tokenHash) => this.#onIncomingSocket(socket, tokenHash),
     )
   }
 
@@ -75,23 +82,23 @@ export class TcpAttempt {
   }
 
   /** Starts dialling. `knownAddress` is an address at which we have already reached this peer. */
-  start(peer: TcpDescription, knownAddress: Address | undefined): void {
-    this.#peerDescription = peer
+  start(theirs: TcpDescription, knownAddress: Address | undefined): void {
+    this.#peerDescription = theirs
 
     // The answerer's hello may have arrived before its answer did.
     const [early] = this.#socketsWithEarlyHello
     if (early !== undefined) {
-      return this.#choose(early, peer)
+      return this.#choose(early, theirs)
     }
 
-    const allowed = peer.addresses.filter(mayDial)
+    const allowed = theirs.addresses.filter(mayDial)
     for (const { host, port } of knownAddress ? [knownAddress, ...allowed] : allowed) {
       const socket = new FrameSocket(connect({ host, port }))
       this.#addSocket(socket, 'tcp')
-      socket.send('hello', helloKey(peer))
+      socket.send('hello', hashToken(theirs))
     }
 
-    this.#punch(peer, PUNCH_TRIES)
+    this.#punch(theirs, PUNCH_TRIES)
   }
 
   close(): void {
@@ -106,10 +113,8 @@ export class TcpAttempt {
     this.#socketsWithEarlyHello.clear()
   }
 
-  /**
-   * Called when the peer has dialled us, and the listener has read its hello, which carries `key`.
-   */
-  #onIncomingSocket(socket: FrameSocket, key: Uint8Array): void {
+  /** Called when the peer has dialled us, and the listener has read its hello. */
+  #onIncomingSocket(socket: FrameSocket, tokenHash: Uint8Array): void {
     if (this.#sockets.size >= SOCKETS_MAX) {
       return socket.close()
     }
@@ -118,13 +123,13 @@ export class TcpAttempt {
 
     // The offerer handles this hello like one on a socket that it has dialled itself.
     if (this.#options.isOfferer) {
-      return this.#onFrame(socket, 'hello', key)
+      return this.#onFrame(socket, 'hello', tokenHash)
     }
 
     // The answerer returns the hello. It calls `start` as soon as it has sent its token, so it has
     // the peer's description before anyone can dial it.
     if (this.#peerDescription !== undefined) {
-      socket.send('hello', helloKey(this.#peerDescription))
+      socket.send('hello', hashToken(this.#peerDescription))
     }
   }
 
@@ -132,9 +137,9 @@ export class TcpAttempt {
    * Tries a simultaneous open, relying on most NATs to preserve the source port. Node cannot also
    * listen on that port, but a simultaneous open needs no listener.
    */
-  #punch(peer: TcpDescription, triesLeft: number): void {
+  #punch(theirs: TcpDescription, triesLeft: number): void {
     const from = this.ownDescription.punch
-    const to = peer.punch
+    const to = theirs.punch
     if (from === undefined || to === undefined) {
       return
     }
@@ -148,16 +153,16 @@ export class TcpAttempt {
     const socket = new FrameSocket(connect({ host: to.host, port: to.port, localPort: from.port }))
     this.#addSocket(socket, 'tcp-punched', () => {
       if (triesLeft > 1) {
-        this.#punchTimer = setTimeout(() => this.#punch(peer, triesLeft - 1), PUNCH_SPACING_MS)
+        this.#punchTimer = setTimeout(() => this.#punch(theirs, triesLeft - 1), PUNCH_SPACING_MS)
       }
     })
 
-    socket.send('hello', helloKey(peer))
+    socket.send('hello', hashToken(theirs))
   }
 
   #addSocket(socket: FrameSocket, transport: Transport, onFailure?: () => void): void {
     this.#sockets.set(socket, transport)
-    socket.onFrame = (kind, key) => this.#onFrame(socket, kind, key)
+    socket.onFrame = (kind, tokenHash) => this.#onFrame(socket, kind, tokenHash)
     socket.onClose = () => {
       this.#socketsWithEarlyHello.delete(socket)
 
@@ -169,22 +174,22 @@ export class TcpAttempt {
   }
 
   /** Handles a `hello` or a `chosen` frame. Both must carry the hash of our token. */
-  #onFrame(socket: FrameSocket, kind: TcpFrameKind, key: Uint8Array): void {
-    if (!equalBytes(key, helloKey(this.ownDescription))) {
+  #onFrame(socket: FrameSocket, kind: TcpFrameKind, tokenHash: Uint8Array): void {
+    if (!equalBytes(tokenHash, hashToken(this.ownDescription))) {
       return socket.close()
     }
 
     // The answerer sends nothing but hellos, so the offerer need not check the kind. The answerer
     // has no use for a hello here, because it only waits for the offerer's choice.
     if (this.#options.isOfferer) {
-      this.#onHello(socket)
+      this.#chooseOnceAnswered(socket)
     } else if (kind === 'chosen') {
       this.#finish(socket)
     }
   }
 
   /** The offerer chooses once it has both a hello and the answer, which arrive in either order. */
-  #onHello(socket: FrameSocket): void {
+  #chooseOnceAnswered(socket: FrameSocket): void {
     if (this.#peerDescription === undefined) {
       this.#socketsWithEarlyHello.add(socket)
     } else {
@@ -192,8 +197,8 @@ export class TcpAttempt {
     }
   }
 
-  #choose(socket: FrameSocket, peer: TcpDescription): void {
-    socket.send('chosen', helloKey(peer))
+  #choose(socket: FrameSocket, theirs: TcpDescription): void {
+    socket.send('chosen', hashToken(theirs))
     this.#finish(socket)
   }
 
@@ -208,10 +213,9 @@ export class TcpAttempt {
 }
 
 /**
- * Returns the key that `hello` and `chosen` frames carry. The peer chooses both its token and the
- * addresses that we dial. We hash the token, so that the peer cannot make us send bytes of its
- * choice to a host of its choice.
+ * The peer chooses both its token and the addresses that we dial. We send only a hash of the token,
+ * so that the peer cannot make us send bytes of its choice to a host of its choice.
  */
-function helloKey({ token }: TcpDescription): Uint8Array {
+function hashToken({ token }: TcpDescription): Uint8Array {
   return createHash('sha256').update(token).digest().subarray(0, ROUTING_KEY_BYTES)
 }

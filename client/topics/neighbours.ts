@@ -32,6 +32,7 @@ type Membership =
   | { readonly state: 'none' | 'joining' }
   | { readonly state: 'joined'; readonly overlay: Overlay; readonly edgeKey: string }
 
+/** The size from which messages are compressed, until an overlay supplies its own threshold. */
 const COMPRESS_FROM_BYTES = 512
 
 export class Neighbours {
@@ -95,10 +96,7 @@ export class Neighbours {
     }
   }
 
-  /**
-   * Sends frames to a neighbour. A message whose `session` is not the id of our own publisher key
-   * is forwarded for others, and counts towards the forwarding limits.
-   */
+  /** Sends frames to a neighbour. `ownKeyId` identifies the key that signs our own messages. */
   send(to: string, frames: readonly TopicFrame[], ownKeyId: string | undefined): void {
     const endpoint = this.#endpoints.get(to)
     const [first] = frames
@@ -106,16 +104,8 @@ export class Neighbours {
       return
     }
 
-    // The first frame decides how the batch is sent. Control frames are reliable and of high
-    // priority.
-    const message = 'message' in first ? first.message : undefined
-    const priority: Priority = message?.priority ?? 'high'
-    const forOthers = message !== undefined && message.session !== ownKeyId
-    void this.#overlay?.send(endpoint, encodeFrames(frames), {
-      priority,
-      forOthers,
-      reliable: message?.isReliable ?? true,
-    })
+    // The first frame decides how the whole batch is sent.
+    void this.#overlay?.send(endpoint, encodeFrames(frames), chooseSendOptions(first, ownKeyId))
   }
 
   /** Tells the overlay how a neighbour has behaved, so that it can replace bad ones. */
@@ -157,7 +147,7 @@ export class Neighbours {
     this.#membership = { state: 'joining' }
 
     try {
-      this.#membership = { state: 'joined', overlay: await this.#openOverlay(), edgeKey }
+      this.#membership = { state: 'joined', overlay: await this.#openOverlay(edgeKey), edgeKey }
     } catch (error) {
       // We rely on the relay alone for now, and try again at its next `size` or `groups` frame.
       this.#membership = { state: 'none' }
@@ -191,11 +181,11 @@ export class Neighbours {
     this.#overlay.setSize(this.#topicSize)
   }
 
-  #openOverlay(): Promise<Overlay> {
+  #openOverlay(edgeKey: string): Promise<Overlay> {
     const { waypost, name, dispatch, report } = this.#ports
 
-    const isOpenEdge = this.#edgeKey === ''
-    const overlayName = isOpenEdge ? name : `${name}/${this.#edgeKey}`
+    const isOpenEdge = edgeKey === ''
+    const overlayName = isOpenEdge ? name : `${name}/${edgeKey}`
     return joinOverlay(waypost, overlayName, {
       neighbour: (endpoint, isNeighbour) =>
         isNeighbour ? this.#addNeighbour(endpoint) : this.#removeNeighbour(endpoint),
@@ -232,10 +222,27 @@ export class Neighbours {
    * does. The overlay has no event for that, so we poll it whenever something else happens.
    */
   #pollForwarding(): void {
+    // A "relay peer" forwards messages for others. It is unrelated to the topic's relay.
     const isForwarder = this.#overlay?.isRelayPeer
     if (isForwarder !== undefined && isForwarder !== this.#wasForwarder) {
       this.#wasForwarder = isForwarder
       this.#ports.dispatch({ kind: 'forwardingChanged', isForwarder })
     }
   }
+}
+
+function chooseSendOptions(
+  frame: TopicFrame,
+  ownKeyId: string | undefined,
+): { priority: Priority; forOthers: boolean; reliable: boolean } {
+  const message = 'message' in frame ? frame.message : undefined
+  if (message === undefined) {
+    // This is a control frame.
+    return { priority: 'high', forOthers: false, reliable: true }
+  }
+
+  // A message's `session` is the id of its publisher's key. The messages of other publishers count
+  // towards the overlay's limits on forwarding.
+  const forOthers = message.session !== ownKeyId
+  return { priority: message.priority, forOthers, reliable: message.isReliable }
 }

@@ -69,7 +69,7 @@ interface OutgoingMessage {
   onSigned(message: TopicMessage): void
 }
 
-/** A body is a list that holds one value. An announcement (`announceLastMessage`) holds none. */
+/** A message's body is a list with the application's value, or an empty list if it has none. */
 function encodeBody(values: [unknown] | []): Uint8Array {
   return encodeCbor(values, 'message')
 }
@@ -79,7 +79,8 @@ export class Publisher {
   /** The signed messages whose `send` has not settled, by id. */
   readonly #awaitingOutcome = new Map<string, OutgoingMessage>()
   /** The promises of all unsettled `send` calls, including those not yet signed. */
-  readonly #pending = new Set<Promise<void>>()
+  readonly #unsettledCalls = new Set<Promise<void>>()
+  /** Each reliable message names the one before it, so that subscribers can detect gaps. */
   readonly #predecessors = new PredecessorChain()
   readonly #signing = new SerialQueue()
   readonly #limiter = new RateLimiter()
@@ -161,20 +162,22 @@ export class Publisher {
     const confirmationsNeeded = options.confirmations ?? 0
     const progress: Progress = { isAccepted: false, confirmations: 0, confirmationsNeeded }
 
-    // The result follows the outcome, but rejects early on a timeout, an abort or a close.
     const timeoutError = () => sendTimeoutError(timeoutMs, progress)
     const deadline = { timeoutMs, signal, closed, timeoutError }
-    const result: Promise<void> = within('send', deadline, (callSignal) => {
+
+    // The call settles with the outcome, or earlier on a timeout, an abort or a close. Signing is
+    // asynchronous, so `call` is assigned by the time that `onSigned` runs.
+    const call: Promise<void> = within('send', deadline, (callSignal) => {
       const outcome = Promise.withResolvers<void>()
-      const onSigned = (message: TopicMessage): void => trace(message, result)
+      const onSigned = (message: TopicMessage): void => trace(message, call)
       this.#signInTurn({ plain, flags, progress, outcome, callSignal, onSigned })
       return outcome.promise
     })
 
-    this.#pending.add(result)
+    this.#unsettledCalls.add(call)
 
-    await result.finally(() => {
-      this.#pending.delete(result)
+    await call.finally(() => {
+      this.#unsettledCalls.delete(call)
       this.#cancelIfUnsettled(progress)
     })
   }
@@ -229,12 +232,24 @@ export class Publisher {
     dispatch({ kind: 'publish', ...signed })
   }
 
+  /** Throws if this client has exceeded its own rate limit. */
+  #chargeRateLimit(message: TopicMessage): void {
+    const paid = this.#limiter.take(rateFor(PUBLISH_RATE, message), messageCost(message), nowMs())
+    if (!paid.ok) {
+      throw new WaypostError(
+        'rate-limited',
+        `send: each client may send at most ${PUBLISH_RATE.perSecond} messages or kilobytes per second to a topic`,
+        { retryAfterMs: paid.retryAfterMs },
+      )
+    }
+  }
+
   /**
    * Called when the relay has refused a message because of its timestamp, as happens after the
    * device has slept. Signs the message again with the current time, which gives it a new id.
    */
   signAgain(id: string): void {
-    const outgoing = this.#takeFailed(id)
+    const outgoing = this.#takeRefused(id)
     if (outgoing !== undefined) {
       outgoing.progress.originalId ??= id
       this.#signInTurn(outgoing)
@@ -285,7 +300,7 @@ export class Publisher {
   }
 
   #onRefused(refusal: Extract<GossipEffect, { kind: 'refused' }>): void {
-    const outgoing = this.#takeFailed(refusal.id)
+    const outgoing = this.#takeRefused(refusal.id)
     outgoing?.outcome.reject(refusalError(refusal, this.#ports.name))
   }
 
@@ -295,7 +310,7 @@ export class Publisher {
   }
 
   /** Forgets an id that the relay has refused. Returns its message, if the caller still waits. */
-  #takeFailed(id: string): OutgoingMessage | undefined {
+  #takeRefused(id: string): OutgoingMessage | undefined {
     const outgoing = this.#awaitingOutcome.get(id)
     this.#awaitingOutcome.delete(id)
     this.#predecessors.onFailed(id)
@@ -305,18 +320,7 @@ export class Publisher {
 
   /** Resolves once every message sent so far has succeeded or failed. */
   flush(): Promise<unknown> {
-    return Promise.allSettled(this.#pending)
-  }
-
-  #chargeRateLimit(message: TopicMessage): void {
-    const paid = this.#limiter.take(rateFor(PUBLISH_RATE, message), messageCost(message), nowMs())
-    if (!paid.ok) {
-      throw new WaypostError(
-        'rate-limited',
-        `send: each client may send at most ${PUBLISH_RATE.perSecond} messages or kilobytes per second to a topic`,
-        { retryAfterMs: paid.retryAfterMs },
-      )
-    }
+    return Promise.allSettled(this.#unsettledCalls)
   }
 }
 

@@ -40,9 +40,13 @@ interface EnrollerOptions {
 export class Enroller {
   readonly #options: EnrollerOptions
   readonly #host: FeatureHost
-  readonly #own: OwnEntryStore
+  readonly #ownEntryStore: OwnEntryStore
   /** The edges that have ever accepted us, even if a later attempt has failed. */
-  readonly #acceptingEdges = new WeakSet<EdgeAccess>()
+  readonly #enrolledEdges = new WeakSet<EdgeAccess>()
+  /**
+   * Each edge has one `EdgeEnrolment`. It keeps the attempt that is under way or has succeeded
+   * (`hasAttempt`), and reuses it instead of asking the edge again. It forgets a failed attempt.
+   */
   readonly #enrolmentAt = oncePer(
     (edge: EdgeAccess) =>
       new EdgeEnrolment({
@@ -55,7 +59,7 @@ export class Enroller {
   constructor(options: EnrollerOptions) {
     this.#options = options
     this.#host = options.host
-    this.#own = options.own
+    this.#ownEntryStore = options.own
   }
 
   /**
@@ -66,7 +70,7 @@ export class Enroller {
     const { replaceOption, hasToken } = getAccount(this.#host)
     checkOptions('connect: replace', replaceOption, ['identity', 'note'])
 
-    const { hasEnrolledBefore } = await this.#own.load()
+    const { hasEnrolledBefore } = await this.#ownEntryStore.load()
     this.#watchEdges()
 
     if (replaceOption !== undefined) {
@@ -77,15 +81,20 @@ export class Enroller {
   }
 
   /**
-   * Enrols now unless we have an entry, and rejects with the edge's refusal. We start afresh with a
+   * Enrols now unless the directory lists our user, and rejects with the edge's refusal. We use a
    * new token, because the application may have granted more since the last attempt.
    */
   async enrolUnlessListed(): Promise<void> {
-    if (this.#own.entry === undefined) {
+    if (!this.#isListed) {
       const enrolment = this.#enrolmentAt(this.#host.edge)
       enrolment.discardAttempt()
       await enrolment.getOrStartAttempt({ withNewToken: true })
     }
+  }
+
+  /** True once we have the directory's entry for our user. */
+  get #isListed(): boolean {
+    return this.#ownEntryStore.entry !== undefined
   }
 
   get #enrolments(): EdgeEnrolment[] {
@@ -107,10 +116,14 @@ export class Enroller {
     }
   }
 
-  /** We can do without an answer, because the enrolment is retried once the client is online. */
+  /**
+   * Rejects only with a refusal that must fail `connect()`. After a timeout or any other failure we
+   * carry on, because the enrolment is retried once the client is online.
+   */
   async #waitForFirstAnswer(): Promise<void> {
-    await withDeadline(this.#enrolAtAnyEdge(), ENROL_WAIT_MS, () => {})
-    this.#followAttemptsInBackground()
+    const ignoreTimeout = () => {}
+    await withDeadline(this.#enrolAtAnyEdge(), ENROL_WAIT_MS, ignoreTimeout)
+    this.#retryAttemptsIfTheyFail()
   }
 
   /** A replacement must not seem to have succeeded when it has not, so an edge has to accept it. */
@@ -120,12 +133,12 @@ export class Enroller {
       throw outcome.firstError
     }
 
-    if (this.#own.entry === undefined) {
+    if (!this.#isListed) {
       const message = '`replace` needs a closed edge, and a token with a `userId`'
       throw new WaypostError('not-allowed', message)
     }
 
-    this.#followAttemptsInBackground()
+    this.#retryAttemptsIfTheyFail()
   }
 
   #enrolAtAnyEdge(): Promise<FirstOutcome> {
@@ -133,13 +146,14 @@ export class Enroller {
     return waitForAcceptance(attempts)
   }
 
-  /** Some attempts may still be under way, and must be retried if they fail. */
-  #followAttemptsInBackground(): void {
+  /** Starts no new attempt. It adds retries to those that are still under way, should they fail. */
+  #retryAttemptsIfTheyFail(): void {
     for (const enrolment of this.#enrolments.filter(({ hasAttempt }) => hasAttempt)) {
       enrolment.enrolInBackground()
     }
   }
 
+  /** Starts an attempt at each edge where none is under way or has succeeded. */
   #enrolAtRemainingEdges(): void {
     for (const enrolment of this.#enrolments.filter(({ hasAttempt }) => !hasAttempt)) {
       enrolment.enrolInBackground()
@@ -148,7 +162,7 @@ export class Enroller {
 
   /** Enrols again, to find out whether this device has been removed or its identity replaced. */
   #recheckAccess(): void {
-    if (this.#own.entry === undefined) {
+    if (!this.#isListed) {
       return
     }
 
@@ -163,12 +177,14 @@ export class Enroller {
       await this.#sendRequest(edge, options)
     } catch (error) {
       const others = getEdges(this.#host).configured.filter((other) => other !== edge)
-      if (!isOtherIdentityEnrolled(error as WaypostError) || others.length === 0) {
+      const mayHaveMissedReplacement =
+        isOtherIdentityEnrolled(error as WaypostError) && others.length > 0
+      if (!mayHaveMissedReplacement) {
         throw error
       }
 
-      // This edge may have missed a replacement. Enrolling at the others tells us the user's
-      // earlier identities, which our retry then names.
+      // This edge has another identity for our user, which may since have been replaced elsewhere.
+      // Enrolling at the other edges tells us the user's earlier identities, which we then send.
       await Promise.allSettled(others.map((other) => this.#sendRequest(other)))
       await this.#sendRequest(edge)
     }
@@ -179,7 +195,7 @@ export class Enroller {
 
     // We replace the identity only once at each edge. Doing so again could undo a later replacement
     // by another device.
-    const replacement = this.#acceptingEdges.has(edge) ? undefined : replaceOption
+    const replacement = this.#enrolledEdges.has(edge) ? undefined : replaceOption
 
     // An edge that admits everyone has no directory.
     if (!hasToken && (await edge.info())?.checksAccess === false) {
@@ -191,8 +207,8 @@ export class Enroller {
       keys: await encodeOwnKeyRecord(this.#host),
       // `any` replaces whichever identity the user has. Otherwise we pass on the replacements that
       // we know of, in case this edge has missed one.
-      replaces: replacement?.identity ? 'any' : (this.#own.entry?.previousIds ?? []),
-      note: replacement?.note ? toBase64url(replacement.note) : this.#own.entry?.note,
+      replaces: replacement?.identity ? 'any' : (this.#ownEntryStore.entry?.previousIds ?? []),
+      note: replacement?.note ? toBase64url(replacement.note) : this.#ownEntryStore.entry?.note,
     }
 
     const headers = deviceHeaders(await this.#options.deviceCredentials())
@@ -200,11 +216,11 @@ export class Enroller {
 
     const { user } = await requestDirectory<Enrolment>(edge, 'v1/users/me', init)
     if (user !== undefined) {
-      this.#own.accept(user)
+      this.#ownEntryStore.accept(user)
     }
 
-    this.#acceptingEdges.add(edge)
-    await this.#own.storeEnrolment()
+    this.#enrolledEdges.add(edge)
+    await this.#ownEntryStore.storeEnrolment()
   }
 }
 
@@ -229,9 +245,10 @@ function waitForAcceptance(attempts: readonly Promise<void>[]): Promise<FirstOut
     return error
   }
 
-  // This has no effect if the outcome is settled already.
-  const errors = Promise.all(attempts.map((attempt) => attempt.then(onAccepted, onFailed)))
-  void errors.then(([firstError]) => outcome.resolve({ kind: 'allFailed', firstError }))
+  // Once all attempts have ended, the outcome is still open only if none was accepted. In that case
+  // every result is an error. Otherwise, this second `resolve` does nothing.
+  const results = Promise.all(attempts.map((attempt) => attempt.then(onAccepted, onFailed)))
+  void results.then(([firstError]) => outcome.resolve({ kind: 'allFailed', firstError }))
 
   return outcome.promise
 }

@@ -61,12 +61,12 @@ export class Lookups {
     this.#pins = pins
   }
 
-  /** With `bypassCache`, this rejects instead of relying on an earlier answer. */
+  /** With `bypassCache`, this always asks the edge, and rejects if that fails. */
   async findByUser(userId: string, { bypassCache = false } = {}): Promise<Pin | undefined> {
     // Our own user's pin is always up to date.
     if (userId !== this.#host.waypost.userId) {
       const query = { userId }
-      await (bypassCache ? this.#refreshPin(query) : this.#refreshPinUnlessRecent(query))
+      await (bypassCache ? this.#queryAndPin(query) : this.#queryUnlessRecent(query))
     }
 
     return this.#pins.table.get(userId)
@@ -75,11 +75,12 @@ export class Lookups {
   async findByKey(keyId: PeerId): Promise<KeyHolder> {
     // Our own key needs no lookup. It has a pin if we have a user, and otherwise we are a guest.
     const isOwn = keyId === this.#host.self.id
-    const answer = isOwn ? undefined : await this.#refreshPinUnlessRecent({ peer: keyId })
+    const answer = isOwn ? undefined : await this.#queryUnlessRecent({ peer: keyId })
 
     const pin = this.#pins.table.findByKey(keyId)
     if (pin === undefined) {
-      return { kind: isOwn || answer?.kind === 'guest' ? 'guest' : 'unknown' }
+      const isGuest = isOwn || answer?.kind === 'guest'
+      return { kind: isGuest ? 'guest' : 'unknown' }
     }
 
     // The table also finds a pin by a new key that awaits approval.
@@ -90,15 +91,19 @@ export class Lookups {
   async findSender(keyId: PeerId): Promise<Sender> {
     const { table } = this.#pins
     const holder = await this.findByKey(keyId)
-    const isReplaced = holder.kind !== 'guest' && table.findOwnerOfReplacedKey(keyId) !== undefined
+    if (holder.kind === 'guest') {
+      return holder
+    }
+
+    const isReplaced = table.findOwnerOfReplacedKey(keyId) !== undefined
     if (!isReplaced) {
       return holder
     }
 
     const replacedAtMs = await this.#findReplacementTime(keyId)
 
-    // The old key stops counting once the application approves the new one, which it may have done
-    // while we waited.
+    // While we waited, the application may have approved the user's new key. The table may then no
+    // longer attribute the old key to that user, so we ask it again.
     const userId = table.findOwnerOfReplacedKey(keyId)
     if (userId === undefined || replacedAtMs === undefined) {
       return { kind: 'unknown' }
@@ -112,8 +117,8 @@ export class Lookups {
     const query = { peer: keyId }
     const readTime = (answer: Answer) => (answer.kind === 'user' ? answer.replacedAtMs : undefined)
 
-    const cachedTime = readTime(await this.#refreshPinUnlessRecent(query))
-    return cachedTime ?? readTime(await this.#refreshPin(query))
+    const cachedTime = readTime(await this.#queryUnlessRecent(query))
+    return cachedTime ?? readTime(await this.#queryAndPin(query))
   }
 
   /**
@@ -140,44 +145,43 @@ export class Lookups {
    * Reuses a recent answer if there is one. Concurrent callers share one promise, so they resume in
    * the order of their calls, and their messages stay in order.
    */
-  #refreshPinUnlessRecent(query: Query): Promise<Answer> {
+  #queryUnlessRecent(query: Query): Promise<Answer> {
     const cacheKey = JSON.stringify(query)
     const recent = this.#recentLookups.get(cacheKey)
     if (recent !== undefined && leaseClockMs() < recent.reusableUntilMs) {
       return recent.answer
     }
 
-    const answer = this.#refreshPinBestEffort(query)
+    const answer = this.#queryOrRelyOnPin(query)
     const lookup = { reusableUntilMs: leaseClockMs() + FOUND_CACHE_MS, answer }
     this.#recentLookups.set(cacheKey, lookup)
 
-    const reuseOnlyFor = (durationMs: number) => {
-      lookup.reusableUntilMs = leaseClockMs() + durationMs
-    }
-
-    // Only an answer that has left us with a pin is reused for the full time. An unknown key is
-    // cached briefly, and an unknown user or a failure not at all.
-    const onAnswer = () => {
-      if (this.#findPin(query) === undefined) {
-        reuseOnlyFor('peer' in query ? NOT_FOUND_CACHE_MS : 0)
-      }
-    }
-    answer.then(onAnswer, () => reuseOnlyFor(0))
+    // Only an answer that leaves us with a pin is reused for the full time.
+    answer.then(
+      () => {
+        if (this.#findPin(query) === undefined) {
+          lookup.reusableUntilMs = leaseClockMs() + notFoundCacheMs(query)
+        }
+      },
+      () => {
+        lookup.reusableUntilMs = leaseClockMs() // A failure expires at once.
+      },
+    )
 
     return answer
   }
 
   /** If we already have a pin, a slow or unreachable edge is no error. */
-  async #refreshPinBestEffort(query: Query): Promise<Answer> {
+  async #queryOrRelyOnPin(query: Query): Promise<Answer> {
     await this.#pins.refresh() // Another tab may have stored the pin.
 
-    const refreshing = this.#refreshPin(query)
+    const querying = this.#queryAndPin(query)
     if (this.#findPin(query) === undefined) {
-      return refreshing
+      return querying
     }
 
     try {
-      return await withDeadline(refreshing, PIN_FALLBACK_MS, () => ({ kind: 'noAnswer' }) as const)
+      return await withDeadline(querying, PIN_FALLBACK_MS, () => ({ kind: 'noAnswer' }) as const)
     } catch (error) {
       if (error instanceof WaypostError && ['edge-unreachable', 'quota'].includes(error.code)) {
         return { kind: 'noAnswer' }
@@ -188,7 +192,7 @@ export class Lookups {
   }
 
   /** Asks the directory, and updates the pin from its answer. */
-  async #refreshPin(query: Query): Promise<DirectoryAnswer> {
+  async #queryAndPin(query: Query): Promise<DirectoryAnswer> {
     const answer = await queryDirectory(this.#host, query)
     if (answer.kind === 'user') {
       await this.#pins.observe(answer.user)
@@ -201,4 +205,10 @@ export class Lookups {
     const { table } = this.#pins
     return 'peer' in query ? table.findByKey(query.peer) : table.get(query.userId)
   }
+}
+
+/** An unknown key is cached briefly, and an unknown user not at all. */
+function notFoundCacheMs(query: Query): number {
+  const isQueryByKey = 'peer' in query
+  return isQueryByKey ? NOT_FOUND_CACHE_MS : 0
 }

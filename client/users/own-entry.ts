@@ -1,6 +1,8 @@
 // Keeps what the edge's user directory has told this device about itself: the *entry* that says
 // which user our identity belongs to, and whether the device has been removed. Both are stored, so
 // that the client can start offline.
+//
+// The *pins* are the keys that this device has recorded for each user, including its own.
 
 import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
@@ -21,7 +23,6 @@ export interface Enrolment {
 
 export class OwnEntryStore {
   readonly #host: FeatureHost
-  /** The keys that this device has recorded for users, including its own. */
   readonly #pins: Pins
   #entry: OwnEntry | undefined
 
@@ -42,7 +43,8 @@ export class OwnEntryStore {
       this.#pins.open(),
     ])
 
-    // A client with `auth` has a login, which decides instead. A new login admits the device again.
+    // A removed device can be admitted again by logging in. So the stored removal stops only a
+    // client that has no login.
     const { login } = getAccount(this.#host)
     if (login !== undefined) {
       this.#pins.setOwnUser({ userId: login.userId, previousIds: [] })
@@ -58,7 +60,8 @@ export class OwnEntryStore {
   accept(entry: OwnEntry): void {
     this.#checkUserId(entry.userId)
 
-    // An edge that has missed a replacement of the identity knows fewer earlier ones than we do.
+    // `previousIds` lists the identities that the user has replaced. If an edge lists fewer than we
+    // know of, its entry is outdated.
     const knownReplacements = this.#entry?.previousIds.length ?? 0
     if (entry.previousIds.length >= knownReplacements) {
       this.#setEntry(entry)
@@ -75,14 +78,15 @@ export class OwnEntryStore {
   }
 
   /**
-   * The user id must be the one that we already know. If we know none yet, it must not belong to a
-   * user whose key this device has verified. A malicious edge could otherwise get around the pins.
+   * Throws if the edge names another user than the one that we know we are. If we do not know yet,
+   * throws if it names a user whose key we have verified, because a malicious edge could get around
+   * that user's pin by claiming that we are that user.
    */
   #checkUserId(userId: string): void {
     const expectedUserId = this.#entry?.userId ?? getAccount(this.#host).login?.userId
     const isVerifiedUser = this.#pins.table.get(userId)?.isVerified === true
-    const isAcceptable = expectedUserId === undefined ? !isVerifiedUser : expectedUserId === userId
-    if (!isAcceptable) {
+    const isConflict = expectedUserId === undefined ? isVerifiedUser : userId !== expectedUserId
+    if (isConflict) {
       throw new WaypostError('identity-conflict', `this identity is not that of '${userId}'`, {
         hint: "Name the identity after the user's id, and give each user another secret.",
       })

@@ -74,6 +74,8 @@ export async function runReplacement(
 
   // The server first ends the user's other logins, so that a thief cannot interfere.
   const serverAnswer = await account.login?.beginReplacement({ wantsSecret: usesServerSecret })
+
+  // Without `options.secret` there is a login (see the check above), so the server has answered.
   const secret = options.secret ?? (serverAnswer?.secret as IdentitySecret)
   const getSecret = () => orAborted(Promise.resolve(secret()), host.signal)
 
@@ -110,11 +112,11 @@ async function switchTo(
 ): Promise<ReplaceResult> {
   const move = await moveDocuments?.(host.waypost, newIdentity)
 
-  // This step cannot be undone. A client that connects with this `replace` option enters its
-  // identity in the directory in place of the user's old one.
-  const directoryChange = { identity: true, ...(move && { note: DOCUMENTS_MOVED_NOTE }) }
+  // Connecting with the option `replace` enters the new identity in the directory, in place of the
+  // old one. This step cannot be undone.
+  const replaceOption = move ? { identity: true, note: DOCUMENTS_MOVED_NOTE } : { identity: true }
   const { connectAs } = getReplacement(host)
-  const newClient = await connectAs(newIdentity, hasDirectory ? directoryChange : undefined)
+  const newClient = await connectAs(newIdentity, hasDirectory ? replaceOption : undefined)
 
   try {
     await move?.finish(newClient)
@@ -125,7 +127,11 @@ async function switchTo(
   return { id: newIdentity.identity.id, lost: move?.lost ?? [], unrotated: move?.unrotated ?? [] }
 }
 
-/** Rejects unless we are a user with the right to replace the identity, or the edge is open. */
+/**
+ * Rejects unless a replacement is allowed, which it is in two cases:
+ * - The directory lists our user, and our token has the right to replace (`hasDirectory` is true).
+ * - The edge is open (`hasDirectory` is false).
+ */
 async function checkMayReplace(host: FeatureHost): Promise<{ readonly hasDirectory: boolean }> {
   const users = getUsers(host.waypost)
 
@@ -135,7 +141,7 @@ async function checkMayReplace(host: FeatureHost): Promise<{ readonly hasDirecto
     await users.enrolUnlessListed()
   }
 
-  // Even then we have no entry if our token names no user.
+  // We have no entry on an open edge, or if our token names no user.
   const hasEntry = (await users.getOwnEntry()) !== undefined
   if (hasEntry) {
     await requireRightToReplace(host.edge)

@@ -1,5 +1,5 @@
 // This client's view of the *user directory*, the edge's record of which identity and which devices
-// belong to each user. A user's key is that identity's key pair, and its id is their peer id.
+// belong to each user. A user's *key* is that identity's key pair, and a `keyId` is its peer id.
 //
 // `Enroller` *enrols* this device, which means entering it and its identity in the directory.
 // `Lookups` asks the directory about other users. `Pins` stores the answers: a *pin* is the key
@@ -20,6 +20,9 @@ import { Lookups, type Sender } from './lookups.ts'
 import { OwnEntryStore } from './own-entry.ts'
 import { keyChangedError, Pins } from './pins.ts'
 import { requestDirectory } from './requests.ts'
+
+/** The name under which this device's secret is stored, and of the lock for creating it. */
+const DEVICE_SECRET_KEY = 'device'
 
 /** A device has taken over the mailbox of another, as reported by `onDeviceReplaced()`. */
 export interface DeviceReplacement {
@@ -49,14 +52,14 @@ export class Users {
   /** The feature `mail` emits these, because the edge reports them on the mailbox's socket. */
   readonly events = new Listeners<UsersEvents>('users', ['deviceReplaced'])
   /**
-   * `connect()` waits for this promise, and fails if it rejects. It is the result of starting this
-   * device's enrolment, which only a persistent identity does.
+   * Resolves once this device's enrolment has started, or at once if the identity is not persistent
+   * and so does not enrol. `connect()` waits for this promise, and fails if it rejects.
    */
   readonly ready: Promise<void>
   readonly pins: Pins
   readonly #host: FeatureHost
   readonly #lookups: Lookups
-  readonly #own: OwnEntryStore
+  readonly #ownEntryStore: OwnEntryStore
   readonly #enroller: Enroller
   /**
    * True once this device has begun to remove itself from the directory. The edge then refuses it,
@@ -68,10 +71,10 @@ export class Users {
     this.#host = host
     this.pins = new Pins(host)
     this.#lookups = new Lookups(host, this.pins)
-    this.#own = new OwnEntryStore(host, this.pins)
+    this.#ownEntryStore = new OwnEntryStore(host, this.pins)
     this.#enroller = new Enroller({
       host,
-      own: this.#own,
+      own: this.#ownEntryStore,
       deviceId: () => this.deviceId(),
       deviceCredentials: () => this.deviceCredentials(),
       onBackgroundFailure: (error) => {
@@ -83,15 +86,15 @@ export class Users {
     this.ready = host.self.isPersistent ? this.#enroller.start() : Promise.resolve()
     this.ready.catch(() => {}) // `connect()` reports the error.
 
-    this.#answerForCore()
+    this.#registerCoreHooks()
   }
 
   /** The core knows nothing about users, and asks us through these hooks. */
-  #answerForCore(): void {
+  #registerCoreHooks(): void {
     extendCore(this.#host, {
       ready: this.ready,
       hasPredecessor: () => this.#hasReplacedAnIdentity(),
-      isImpostor: (userId, keyId) => this.#checkRoomMember(userId, keyId as PeerId),
+      isImpostor: (userId, keyId) => this.#isImpostor(userId, keyId as PeerId),
       userOfKey: (keyId) => this.pins.table.findUser(keyId as PeerId),
       checkKey: (to) => {
         if (to !== undefined) {
@@ -103,13 +106,13 @@ export class Users {
   }
 
   get userId(): string | undefined {
-    return this.#own.entry?.userId
+    return this.#ownEntryStore.entry?.userId
   }
 
   /** Resolves to undefined if the directory has no entry for us yet. */
   async getOwnEntry(): Promise<OwnUser | undefined> {
     await this.ready
-    const { entry } = this.#own
+    const { entry } = this.#ownEntryStore
     if (entry === undefined) {
       return undefined
     }
@@ -125,7 +128,7 @@ export class Users {
   }
 
   #hasReplacedAnIdentity(): boolean {
-    const { entry } = this.#own
+    const { entry } = this.#ownEntryStore
     return entry !== undefined && entry.previousIds.length > 0
   }
 
@@ -151,14 +154,14 @@ export class Users {
    */
   async #getOrCreateDeviceSecret(): Promise<Uint8Array> {
     const { storage, suite } = this.#host
-    const known = await storage.get('device')
+    const known = await storage.get(DEVICE_SECRET_KEY)
     if (known !== undefined) {
       return known
     }
 
-    return withLock(storage, 'device', async () => {
-      const secret = (await storage.get('device')) ?? suite.random(PEER_ID_BYTES)
-      await storage.commit(new Map([['device', secret]]))
+    return withLock(storage, DEVICE_SECRET_KEY, async () => {
+      const secret = (await storage.get(DEVICE_SECRET_KEY)) ?? suite.random(PEER_ID_BYTES)
+      await storage.commit(new Map([[DEVICE_SECRET_KEY, secret]]))
       return secret
     })
   }
@@ -183,7 +186,7 @@ export class Users {
   }
 
   async #signOutThisDevice(): Promise<void> {
-    if (this.#own.entry !== undefined) {
+    if (this.#ownEntryStore.entry !== undefined) {
       await this.removeDevice(await this.deviceId())
     }
   }
@@ -214,7 +217,7 @@ export class Users {
   /** Closes the client. If this device has been removed, we store that for its next start. */
   close(error: WaypostError): Promise<void> {
     if (error.reason === 'device-removed') {
-      this.#own.storeRemoval().catch(this.#host.report.failure('storing the removal'))
+      this.#ownEntryStore.storeRemoval().catch(this.#host.report.failure('storing the removal'))
     }
 
     return getAccount(this.#host).close(error)
@@ -278,7 +281,7 @@ export class Users {
    * Returns true if the pins show that a member of a room cannot be this user. If its key is new to
    * us, we also ask the directory, and the core checks again once that has changed a pin.
    */
-  #checkRoomMember(userId: string, keyId: PeerId): boolean {
+  #isImpostor(userId: string, keyId: PeerId): boolean {
     this.#lookups.checkUnknownKey(userId, keyId)
     return this.pins.table.contradicts(userId, keyId)
   }

@@ -1,8 +1,8 @@
 // The state of the page: whether it has started, which switches are on, and the current story.
 //
 // The *stage* holds the clients of the two demo users, Ada and Bob. An *experiment* is something to
-// try on them, such as an outage of their connections, and is usually started by a switch or a
-// button. A *story* is one run of an experiment's script, shown step by step.
+// try on them, such as an *outage*, which cuts some of their connections. It is usually started by
+// a switch or a button. A *story* is one run of an experiment's script, shown step by step.
 
 import { sleep } from '../../protocol/core/base/promises.ts'
 import { addKnownPeers } from '../monitoring/known-peers.ts'
@@ -137,7 +137,11 @@ export class Playground {
     }
 
     const ready = this.#state
-    ready.switches.onInterrupted(this.#experiment, experiment)
+
+    // The click interrupts the current story, whose switch may be on without any effect yet. The
+    // switchboard makes that switch and the stage agree.
+    const interrupted = this.#experiment
+    ready.switches.onInterrupted(interrupted, experiment)
 
     if (experiment.offScript !== undefined && ready.switches.isOn(experiment)) {
       this.#stopExperiment(ready, experiment, experiment.offScript)
@@ -157,15 +161,16 @@ export class Playground {
     }
 
     // Normally the script itself starts the outage, and it assumes that everything else works. If
-    // there is another outage already, we start this one ourselves and play a general story.
+    // there is another outage already, we cut the connections ourselves and play a general story.
     if (outage !== undefined && switches.hasOutageOtherThan(outage)) {
       stage.devices.cut(outage)
       void this.#play(ready, SEVERAL_OUTAGES, SEVERAL_OUTAGES.script)
       return
     }
 
-    // Scripts need both users at the edge.
-    const titles = switches.reconnectToEdge().map(({ title }) => `“${title}”`)
+    // Scripts need both users at the edge, so we switch off the outages that keep them from it.
+    const switchedOff = switches.reconnectToEdge()
+    const titles = switchedOff.map(({ title }) => `“${title}”`)
     const notice =
       titles.length > 0
         ? `This needs the edge, so we switched off ${titles.join(' and ')}.`
@@ -203,6 +208,7 @@ export class Playground {
     })
 
     if (this.#story === story) {
+      // If the script has failed before it had any effect, its switch must not stay on.
       switches.turnOffIfIneffective(experiment)
       this.#onChange()
     }

@@ -62,6 +62,7 @@ export class CompatSockets<Data> {
   readonly #sockets: Sockets<CompatState<Data>>
   readonly #limits: SocketLimits
   readonly #grants: GrantChecks
+  /** The rate limits that all sockets from one IP address share. */
   readonly #addressRates: CompatRates
 
   constructor(ctx: DurableObjectState, env: SocketSettings, options: CompatOptions<Data>) {
@@ -105,12 +106,8 @@ export class CompatSockets<Data> {
     const { socket, caller } = upgrade
     this.adoptSettingsOf(caller)
 
-    if (!this.hasRoomFor(caller)) {
-      this.closeDead(this.all.keys())
-
-      if (!this.hasRoomFor(caller)) {
-        return new Response(null, { status: OBJECT_FULL_STATUS })
-      }
+    if (!this.#tryMakeRoomFor(caller)) {
+      return new Response(null, { status: OBJECT_FULL_STATUS })
     }
 
     this.#sockets.add(upgrade, { activeAtMs: Date.now(), grant: caller.grant })
@@ -126,13 +123,26 @@ export class CompatSockets<Data> {
     this.#checkNewSocket(socket)
   }
 
-  /** Closes the sockets that were admitted under other settings than this new caller. */
+  /**
+   * A deployment can change the settings that decide whom the edge admits. If this caller was
+   * admitted under other settings than the open sockets, we close those sockets.
+   */
   adoptSettingsOf(caller: SocketCaller): void {
     this.#sockets.adoptFingerprint(caller.fingerprint)
   }
 
   hasRoomFor(caller: SocketCaller): boolean {
     return this.#sockets.hasRoomFor(caller) && this.all.size < this.#limits.socketsMax
+  }
+
+  /** Returns true if there is room for the caller, if necessary after closing the dead sockets. */
+  #tryMakeRoomFor(caller: SocketCaller): boolean {
+    if (this.hasRoomFor(caller)) {
+      return true
+    }
+
+    this.closeDead(this.all.keys())
+    return this.hasRoomFor(caller)
   }
 
   #checkNewSocket(socket: WebSocket): void {
@@ -183,8 +193,6 @@ export class CompatSockets<Data> {
   /** Counts a frame against the socket's limits. Returns false if the frame must be dropped. */
   charge(socket: WebSocket, length: number): boolean {
     const nowMs = Date.now()
-    const { silenceMs, dropsExcess } = this.#limits
-
     const state = this.#sockets.getState(socket)
     if (state === undefined) {
       return false
@@ -195,32 +203,41 @@ export class CompatSockets<Data> {
       return false
     }
 
-    if (nowMs - state.activeAtMs > silenceMs * ACTIVITY_PRECISION) {
+    if (nowMs - state.activeAtMs > this.#limits.silenceMs * ACTIVITY_PRECISION) {
       state.activeAtMs = nowMs
       this.#sockets.save(socket)
     }
 
-    // Normally a client that exceeds its limits is closed. With `dropsExcess` it only loses frames,
-    // and is closed only for a far larger flood.
-    if (dropsExcess) {
-      const floodRefusal = this.#addressRates.chargeFlood(socket, length, nowMs)
-      if (floodRefusal !== undefined) {
-        this.close(socket, floodRefusal)
-        return false
-      }
-    }
-
-    const limitRefusal = this.#chargeSocketLimits(socket, length, nowMs)
-    if (limitRefusal === undefined) {
+    const isAllowed = this.#limits.dropsExcess
+      ? this.#chargeLeniently(socket, length, nowMs)
+      : this.#chargeStrictly(socket, length, nowMs)
+    if (isAllowed) {
       this.bans.noteActive(socket)
-      return true
     }
 
-    if (!dropsExcess) {
-      this.close(socket, limitRefusal)
+    return isAllowed
+  }
+
+  /** A client that exceeds its socket's limits is closed. */
+  #chargeStrictly(socket: WebSocket, length: number, nowMs: number): boolean {
+    const refusal = this.#chargeSocketLimits(socket, length, nowMs)
+    if (refusal !== undefined) {
+      this.close(socket, refusal)
+      return false
     }
 
-    return false
+    return true
+  }
+
+  /** A client that exceeds its socket's limits loses the frame. Only a flood gets it closed. */
+  #chargeLeniently(socket: WebSocket, length: number, nowMs: number): boolean {
+    const floodRefusal = this.#addressRates.chargeFlood(socket, length, nowMs)
+    if (floodRefusal !== undefined) {
+      this.close(socket, floodRefusal)
+      return false
+    }
+
+    return this.#chargeSocketLimits(socket, length, nowMs) === undefined
   }
 
   #chargeSocketLimits(socket: WebSocket, length: number, nowMs: number): RefusalCode | undefined {

@@ -3,9 +3,11 @@
 // removes them as the machine instructs.
 //
 // A member's *address* is a number that identifies it within the room. It contains the number of
-// the member's *slot*, which is reused after the member has left. Each member's record is saved in
-// its socket's attachment, a small value that survives hibernation, together with a text *note*
-// that belongs to the monitoring feature.
+// the member's *slot*, which is reused after the member has left.
+//
+// Hibernation erases the object's memory, but each socket keeps its fixed *tags* and a small
+// *attachment*. We save the member's record in the attachment, with a text *note* for monitoring.
+// After waking, `sockets` calls `#restore` for a socket when its connection is first needed.
 
 import type { Lease } from '../../protocol/core/access/lease.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
@@ -65,10 +67,7 @@ export class Connections implements MemberDirectory {
     return this.sockets.all
   }
 
-  /**
-   * Returns undefined if the member has left. Nothing needs restoring here, because restoring a
-   * connection is what creates its member.
-   */
+  /** Returns undefined if the member has left. */
   connectionOf(member: ConnectedMember): Connection | undefined {
     const connection = this.connectionInSlotOf(member)
     return connection?.member === member ? connection : undefined
@@ -125,13 +124,13 @@ export class Connections implements MemberDirectory {
     return this.connectionOf(member)?.outbox.unreadBytes ?? 0
   }
 
-  /** Returns the frame that announces the member's rights, or no bytes if it has no lease. */
+  /** Returns the frame that announces the member's rights, or no bytes without access control. */
   getAccess(member: ConnectedMember): Uint8Array {
     const lease = this.leaseOf(member)
     return lease === undefined ? NO_BYTES : encodeAccessFrame(member, lease)
   }
 
-  /** Without access control there are no leases, and everyone may send. */
+  /** Without access control, everyone may send. */
   maySend(member: ConnectedMember): boolean {
     const lease = this.leaseOf(member)
     return lease === undefined || (lease.denied & DENIED.send) === 0
@@ -144,7 +143,7 @@ export class Connections implements MemberDirectory {
 
   // ---- what the Worker has told us about a member
 
-  /** Returns the member's rights. It has no lease if the edge has no access control. */
+  /** Returns the member's time-limited rights, or undefined if the edge has no access control. */
   leaseOf(member: ConnectedMember): Lease | undefined {
     const socket = this.connectionOf(member)?.socket
     return socket && this.sockets.leaseOf(socket)
@@ -168,8 +167,8 @@ export class Connections implements MemberDirectory {
   }
 
   /**
-   * Returns the fixed facts about the member's socket, even after the member has left. They are
-   * those of `add`, and the IP hash and payer that `sockets` records for every client.
+   * Returns the tags of the member's socket, such as its region, IP hash and payer. This works even
+   * after the member has left.
    */
   #tagsOf(member: ConnectedMember): Tags {
     const socket = this.#lastSockets.get(member)
@@ -245,6 +244,7 @@ export class Connections implements MemberDirectory {
       return connection
     }
 
+    // This searches the sockets' tags, and restores the socket that matches.
     const [socket] = this.sockets.find('slot', slot)
     return socket && this.sockets.getState(socket)
   }

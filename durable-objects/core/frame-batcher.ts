@@ -5,6 +5,9 @@
 //
 // A quiet room flushes at the end of each event. A busy one flushes from a timer, and so batches
 // several events. `FlushPolicy` chooses between the two.
+//
+// A large room also pauses between broadcasts (`BroadcastPacer`). Frames that are broadcast during
+// a pause are *held*: they are queued for each member, but do not cause a flush.
 
 import {
   UNREAD_BYTES_CEILING as UNREAD_BYTES_TO_DISCONNECT,
@@ -32,6 +35,7 @@ export class FrameBatcher {
   readonly #onOverflow: (connection: Connection) => void
   readonly #policy = new FlushPolicy()
   readonly #pacer = new BroadcastPacer(() => this.#sendHeldFrames())
+  /** Lets members with the same queued frames share the work of packing them into messages. */
   readonly #packCache = new PackCache()
   /** The connections that the next flush includes. */
   readonly #waiting = new Set<Connection>()
@@ -49,7 +53,10 @@ export class FrameBatcher {
 
   /** Call this at the start of each event. */
   begin(nowMs: number): void {
-    this.#policy.onEvent(nowMs - this.#eventAtMs, this.#waiting.size > 0)
+    const sinceLastEventMs = nowMs - this.#eventAtMs
+    const hasUnsentFrames = this.#waiting.size > 0
+
+    this.#policy.onEvent(sinceLastEventMs, hasUnsentFrames)
     this.#eventAtMs = nowMs
   }
 
@@ -60,13 +67,14 @@ export class FrameBatcher {
   }
 
   /** Sends a frame to all members. Returns the number of members that a lossy frame has skipped. */
-  broadcast(frame: Uint8Array, { except, only, isLossy = false }: BroadcastOptions = {}): number {
+  broadcast(frame: Uint8Array, options: BroadcastOptions = {}): number {
+    const { except, only = () => true, isLossy = false } = options
     const connections = this.#connections.bySocket
     const timing = this.#pacer.scheduleBroadcast(connections.size, this.#eventAtMs)
 
     let skipped = 0
     for (const connection of connections.values()) {
-      if (connection === except || only?.(connection.member) === false) {
+      if (connection === except || !only(connection.member)) {
         continue
       }
 
@@ -75,8 +83,7 @@ export class FrameBatcher {
       } else if (timing === 'now') {
         this.send(connection, frame)
       } else {
-        // A large room holds the frame back. It leaves when the pacer says so, or earlier together
-        // with a frame for this member alone.
+        // The frame is held until the pause ends, or until another frame is sent to this member.
         this.#enqueue(connection, frame)
       }
     }
@@ -169,6 +176,7 @@ export class FrameBatcher {
   }
 
   #flush({ outbox }: Connection): void {
-    this.#policy.onMessagesSent(outbox.flush(this.#packCache))
+    const messageCount = outbox.flush(this.#packCache)
+    this.#policy.onMessagesSent(messageCount)
   }
 }

@@ -26,8 +26,8 @@ export interface HibernationOptions<State> {
   /** Closes a socket and tells its client why. By default, it sends Waypost's refusal frame. */
   sendClose?(socket: WebSocket, refusal: RefusalCode, retryAfterMs?: number): void
   /**
-   * Called before a socket is removed, so it can still send frames or call `remove` itself. Only
-   * `adoptFingerprint` removes its sockets first.
+   * Called before a socket is removed, so the object can still send frames on it or call `remove`.
+   * The exception is `adoptFingerprint`, which has already removed all sockets when it calls this.
    */
   beforeClose?(state: State, closure: Closure): void
   /** Called after a socket has been removed. */
@@ -58,7 +58,7 @@ export class HibernatingSockets<State> {
   readonly #staleCheck: StaleCheck
   readonly #open = new Map<WebSocket, State>()
   readonly #tags = new WeakMap<WebSocket, Tags>()
-  #isRestored = false
+  #hasRestoredAll = false
   #droppedSocketsOnWake = false
 
   constructor(ctx: DurableObjectState, env: object, options: HibernationOptions<State>) {
@@ -89,7 +89,7 @@ export class HibernatingSockets<State> {
     return this.#store.listTagged(name, value).filter((socket) => this.isOpen(socket))
   }
 
-  /** Like `find`, but includes the closed sockets whose clients are still connected. */
+  /** Like `find`, but includes removed sockets whose clients have not disconnected yet. */
   findConnected(name: string, value: string | number): WebSocket[] {
     return this.#store.listTagged(name, value)
   }
@@ -112,8 +112,9 @@ export class HibernatingSockets<State> {
   // ---- accepting sockets
 
   /**
-   * Call this before `add`, with the hash of the settings under which the Worker has admitted the
-   * new client. If the open sockets were admitted under other settings, it closes them.
+   * Call this before `add`. A *fingerprint* is the hash of the settings under which the Worker has
+   * admitted a client. If the new client has one that differs from that of the open sockets, this
+   * closes them all.
    *
    * During a deployment the Worker and an object can have different settings, and neither knows
    * which are newer. Clients that were admitted under different settings must not communicate, so
@@ -231,7 +232,7 @@ export class HibernatingSockets<State> {
   // ---- restoring sockets after hibernation
 
   restoreAll(): void {
-    if (this.#isRestored) {
+    if (this.#hasRestoredAll) {
       return
     }
 
@@ -241,12 +242,12 @@ export class HibernatingSockets<State> {
       }
     }
 
-    this.#isRestored = true
+    this.#hasRestoredAll = true
   }
 
   /** True once `restoreAll` has run. */
   get isRestored(): boolean {
-    return this.#isRestored
+    return this.#hasRestoredAll
   }
 
   /** True if stale sockets have been dropped since the object woke. */
@@ -260,6 +261,7 @@ export class HibernatingSockets<State> {
       return undefined
     }
 
+    // Once one socket has proved fresh, the check no longer reads the tags of the others.
     if (this.#staleCheck.isStale(() => this.tagsOf(socket))) {
       this.#dropUnrestored(socket)
       return undefined

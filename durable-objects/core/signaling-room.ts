@@ -65,7 +65,7 @@ export class SignalingRoom extends SocketObject<Settings> {
       beforeClose: (connection, closure) => this.#beforeClose(connection, closure),
       onPeerBanned: (peer) => this.#dispatch({ kind: 'ban', peer }),
       onAccessChanged: (connection, lease) => this.#rights.announceChange(connection, lease),
-      // The user's connected devices have been closed by now, which leaves the absent ones.
+      // The user's sockets have been dealt with. This bans its members that have none right now.
       onRevoked: (user) => this.#rights.banAbsentDevices(user),
     })
 
@@ -88,7 +88,10 @@ export class SignalingRoom extends SocketObject<Settings> {
 
   // ---- socket events ----------------------------------------------------------------------------
 
-  /** Returns the refusals that need no machine. The machine may still refuse the socket itself. */
+  /**
+   * Checks a new socket, and returns a refusal if it fails. Otherwise the join goes to the machine,
+   * which either accepts the socket or refuses it through `upgrade`.
+   */
   protected accept(upgrade: Upgrade): Refusal | undefined {
     const { headers, lease } = upgrade
     const join = parseJoinHeader(headers)
@@ -106,15 +109,17 @@ export class SignalingRoom extends SocketObject<Settings> {
     }
 
     const access = lease && encodeAccessFrame(join, lease)
-    this.#dispatchJoin({ kind: 'join', join, access, source: this.#getIpLimit(upgrade) }, upgrade)
+    const ipAllowance = this.#getIpAllowance(upgrade)
+    this.#dispatchJoin({ kind: 'join', join, access, source: ipAllowance }, upgrade)
     return undefined
   }
 
   /** Returns how many more sockets the client's IP address may open, if that is limited. */
-  #getIpLimit({ caller }: Upgrade): IpAllowance | undefined {
+  #getIpAllowance({ caller }: Upgrade): IpAllowance | undefined {
     const ipHash = caller.address
     const limit = getSocketsPerAddressMax(this.env)
-    if (ipHash === undefined || limit === 0) {
+    const isLimitDisabled = limit === 0
+    if (ipHash === undefined || isLimitDisabled) {
       return undefined
     }
 
@@ -220,6 +225,7 @@ export class SignalingRoom extends SocketObject<Settings> {
 
     this.#batcher.end()
 
+    // The features that ban peers judge a member's message by the effects that it has had.
     if (input.kind === 'message' || input.kind === 'text') {
       reportConduct(this.sockets.bans.guards, input.from.peer, effects)
     }
@@ -288,7 +294,8 @@ export class SignalingRoom extends SocketObject<Settings> {
   }
 
   #addMember(member: ConnectedMember, upgrade: Upgrade): void {
-    // A member that resumes first gets the frames that were queued for its previous socket.
+    // A member that resumes may still have its previous socket, which `add` is about to close. We
+    // first send the frames that were queued for that socket.
     const previous = this.#connections.connectionInSlotOf(member)
     if (previous !== undefined) {
       this.#batcher.flushBeforeClose(previous)

@@ -6,7 +6,12 @@ import { admissionFingerprint } from '../../protocol/core/admission/fingerprint.
 import type { Tags } from './socket-tags.ts'
 
 export class StaleCheck {
-  /** The fingerprint that the open sockets share. It starts as that of the object's settings. */
+  /**
+   * The fingerprint that a socket must have. At first, it is that of the object's own settings.
+   *
+   * During a deployment, the Worker may admit a client under different settings.
+   * hibernating-sockets.ts then closes all open sockets, and assigns the client's fingerprint here.
+   */
   fingerprint: string
   readonly #env: object
   readonly #version: number
@@ -23,8 +28,8 @@ export class StaleCheck {
   }
 
   /**
-   * All sockets of an object have the same fingerprint and version. So once one of them has proved
-   * fresh, we no longer read the tags of the others.
+   * Stale sockets are closed before a new one is accepted, so an object never has a mix of stale
+   * and fresh ones. Once one socket has proved fresh, we therefore skip reading the others' tags.
    */
   isStale(readTags: () => Tags): boolean {
     if (this.#hasSeenFreshSocket) {

@@ -4,9 +4,6 @@
 //
 // A *put* is a request to store one envelope. A *payer* is the address or user whose budget a write
 // is charged to.
-//
-// Each report of the metrics has a cost too. The price of an envelope includes the reports of its
-// storing and its deletion. Any other report, such as that of a refusal, names its payer.
 
 import type { Budget, Payer } from '../../protocol/core/edge/budget/budget.ts'
 import { findQuotaProblem } from '../../protocol/core/edge/budget/quota.ts'
@@ -74,7 +71,10 @@ type DeletionResult =
   | { readonly ok: true; readonly deletedCount: number }
   | { readonly ok: false; readonly storeError: unknown }
 
-/** Stands in for the payer of a report that was paid for together with an envelope. */
+/**
+ * Reports of the metrics are normally charged to a payer too. We pass this instead when we report
+ * that an envelope was stored or deleted, because the envelope's price already covers that.
+ */
 const PREPAID: Payer = undefined
 
 export class EnvelopeQueue {
@@ -110,14 +110,16 @@ export class EnvelopeQueue {
     const paidPuts = puts.slice(0, paidCount)
 
     sockets.closeExpired()
-    const { stored, refusal, storeError, newPuts } = this.#storeUntilRefused(paidPuts)
+    const result = this.#storeUntilRefused(paidPuts)
+    const { newPuts } = result
 
-    // The others were duplicates, or were refused, or came after a refusal.
+    // A put has stored nothing if it was a duplicate, was refused, or came after a refusal.
     const wastedPuts = paidPuts.filter((put) => !newPuts.includes(put))
     for (const put of wastedPuts) {
       budget.refund(payer, costOf(put))
     }
 
+    // The refund included the price of reporting these puts, so that report is charged separately.
     if (wastedPuts.length > 0) {
       reporter.scheduleReport(payer)
     }
@@ -126,17 +128,7 @@ export class EnvelopeQueue {
       pusher.notify()
     }
 
-    // After a partial success, the sender learns of the refusal when it repeats the rest.
-    if (refusal === undefined || stored.length > 0) {
-      return { ok: true, stored }
-    }
-
-    // The Worker turns an exhausted Cloudflare quota into an error that says so.
-    if (findQuotaProblem(storeError) !== undefined) {
-      throw storeError
-    }
-
-    return refusal
+    return toBatchOutcome(result)
   }
 
   #storeUntilRefused(puts: readonly Put[]): StoringResult {
@@ -244,7 +236,10 @@ export class EnvelopeQueue {
     return this.#loadMachine().wakeAtMs !== undefined
   }
 
-  /** Reads the stored envelopes, unless that has been done. Any open socket counts as restored. */
+  /**
+   * Loads the machine now. Call this before accepting a new socket, because loading assumes that
+   * any open socket has survived hibernation.
+   */
   load(): void {
     this.#loadMachine()
   }
@@ -279,7 +274,10 @@ export class EnvelopeQueue {
     return this.#run(this.#loadMachine(), input)
   }
 
-  /** Passes an input to the machine, and performs its effects. */
+  /**
+   * Passes an input to the machine, performs its effects, and brings the alarm and the metrics up
+   * to date. Returns the effects that answer the input.
+   */
   #run(machine: MailboxMachine, input: MailboxInput): Answer[] {
     const { sockets, alarm, sendToOwner } = this.#parts
     const answers: Answer[] = []
@@ -330,6 +328,20 @@ export class EnvelopeQueue {
 
     this.#reportedChanges = changes
   }
+}
+
+function toBatchOutcome({ stored, refusal, storeError }: StoringResult): BatchOutcome {
+  // After a partial success, the sender learns of the refusal when it repeats the rest.
+  if (refusal === undefined || stored.length > 0) {
+    return { ok: true, stored }
+  }
+
+  // The Worker turns an exhausted Cloudflare quota into an error that says so.
+  if (findQuotaProblem(storeError) !== undefined) {
+    throw storeError
+  }
+
+  return refusal
 }
 
 function findStoreError(answers: readonly Answer[]): unknown {

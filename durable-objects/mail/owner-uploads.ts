@@ -1,5 +1,6 @@
-// Stores what a mailbox's owner uploads, and charges it to a *payer* (an address or a user). That
-// is the rules for who may write, and *prekeys*, the public keys with which senders start sessions.
+// A mailbox's owner uploads two things: the rules for who may write to it, and *prekeys*, the
+// public keys with which senders start sessions. This file stores both, and charges them to a
+// *payer* (an address or a user).
 //
 // Uploading the same thing again is free and changes nothing. So an owner can still connect and
 // read its mail when its budget is used up.
@@ -11,7 +12,7 @@ import type { AccessRules } from '../../protocol/mail/mailbox/owner-store.ts'
 import type { PrekeyDispenser } from '../../protocol/mail/mailbox/prekey-dispenser.ts'
 import type { SqliteOwnerStore } from './sqlite-owner-store.ts'
 
-/** How many bytes of prekeys have already been charged. */
+/** New prekeys replace old ones, so their space is charged only once. This key has the total. */
 const PAID_PREKEY_BYTES_KEY = 'paidPrekeyBytes'
 
 export class OwnerUploads {
@@ -39,7 +40,8 @@ export class OwnerUploads {
       throw new TypeError('the publication of prekeys is malformed')
     }
 
-    if (this.#prekeys.isNewest(parts)) {
+    const isAlreadyStored = this.#prekeys.isNewest(parts)
+    if (isAlreadyStored) {
       return
     }
 
@@ -56,12 +58,17 @@ export class OwnerUploads {
   }
 
   async setAccess(rules: AccessRules, payer: Payer): Promise<void> {
-    const serialize = ({ keys, strangers }: AccessRules) => `${strangers} ${keys}`
-    if (serialize(rules) === serialize(this.#store.access())) {
+    if (areSameRules(rules, this.#store.access())) {
       return
     }
 
-    await this.#budget.pay(payer, ownerCost(1))
+    const rowsWritten = 1
+    await this.#budget.pay(payer, ownerCost(rowsWritten))
     this.#store.setAccess(rules)
   }
+}
+
+function areSameRules(one: AccessRules, other: AccessRules): boolean {
+  // `join` lists every byte of every key, and all keys have the same length.
+  return one.strangers === other.strangers && one.keys.join() === other.keys.join()
 }

@@ -6,6 +6,9 @@ import { NEW_DEVICE_COST, ownerCost } from '../../protocol/mail/cost.ts'
 import type { DeviceRequest, Enrolment } from '../../protocol/mail/mailbox/device-roster.ts'
 import type { DeviceRegistry } from './device-registry.ts'
 
+/** Updating a device's entry writes one row. */
+const UPDATE_COST = ownerCost(1)
+
 interface EnrolmentParts {
   readonly registry: DeviceRegistry
   readonly budget: Budget
@@ -27,19 +30,19 @@ export async function payAndEnrol(
 
   await openMailbox()
 
-  if (preview.kind !== 'known') {
+  const isNewDevice = preview.kind !== 'known'
+  if (isNewDevice) {
     await budget.pay(payer, NEW_DEVICE_COST)
     return registry.enrol(request)
   }
 
-  const hasNewLogin = registry.roster.devices[preview.slot]?.loggedInAtMs !== request.loggedInAtMs
+  const storedDevice = registry.roster.devices[preview.slot]
+  const hasNewLogin = storedDevice?.loggedInAtMs !== request.loggedInAtMs
+  const isUpdatePaid = preview.needsWrite && (await budget.tryToPay(payer, UPDATE_COST))
 
-  if (preview.needsWrite && (await budget.tryToPay(payer, ownerCost(1)))) {
-    return registry.enrol(request)
-  }
-
-  // We store a new login even unpaid, because removing the device must end its current login.
-  if (hasNewLogin) {
+  // Removing a device ends the login that its entry records. The entry must therefore always have
+  // the current login, even if the payer cannot afford the update.
+  if (isUpdatePaid || hasNewLogin) {
     return registry.enrol(request)
   }
 

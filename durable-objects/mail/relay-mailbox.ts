@@ -66,6 +66,9 @@ const STORAGE_KEYS = {
 /** Stands in for the payer where nobody is to be charged. */
 const NO_PAYER: Payer = undefined
 
+/** Increment this when the format of `OwnerState` changes. */
+const ATTACHMENT_VERSION = 1
+
 export class RelayMailbox extends SocketObject<MailboxEnv> {
   protected readonly className = 'RelayMailbox'
   protected readonly sockets: LeasedSockets<OwnerState>
@@ -73,22 +76,26 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
   readonly #name: MailboxName | undefined = parseMailboxName(this.ctx.id.name)
   readonly #budget = new Budget(this.env, Date.now, logFailure)
   readonly #tables = mailboxTables(this.ctx.storage)
+  /** The tables are created by the first write. Only after that can an alarm be pending. */
   readonly #alarm = new Alarm(this.ctx, { mayBePending: this.#tables.read() !== undefined })
-  readonly #registry = new DeviceRegistry(this.ctx.storage)
+  readonly #deviceRegistry = new DeviceRegistry(this.ctx.storage)
   readonly #pusher = new Pusher(this.ctx, this.env)
+  /** Holds the owner's prekeys, and its rules for who may write to the mailbox. */
   readonly #ownerStore = new SqliteOwnerStore(this.#tables, this.ctx.storage.kv)
   readonly #prekeys = new PrekeyDispenser(this.#ownerStore)
-  readonly #uploads = new OwnerUploads(
+  readonly #ownerUploads = new OwnerUploads(
     this.#ownerStore,
     this.#prekeys,
     this.ctx.storage.kv,
     this.#budget,
   )
+  /** The owner's WebSocket. */
   readonly #owner: OwnerSocket
   readonly #reporter: MetricsReporter
   readonly #expiry: MailboxExpiry
   readonly #envelopes: EnvelopeQueue
-  readonly #batches: BatchReceiver
+  /** Checks that a sender may write here, and then passes its envelopes to `#envelopes`. */
+  readonly #batchReceiver: BatchReceiver
   #payingToCreate: Promise<void> | undefined
 
   constructor(ctx: DurableObjectState, env: MailboxEnv) {
@@ -97,7 +104,7 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
 
     this.sockets = new LeasedSockets(ctx, env, {
       binding: 'MAILBOXES',
-      version: 1,
+      version: ATTACHMENT_VERSION,
       silenceMs: 3 * KEEP_ALIVE_MS,
       onClose: (socket) => this.#onOwnerLeft(this.sockets.tagsOf(socket).payer),
     })
@@ -133,12 +140,16 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
       acceptsMail: () => this.acceptsMail(),
       accessRules: () => this.#ownerStore.access(),
     }
-    const proofs = new ProofVerifier(env, name?.ownerId ?? new Uint8Array(SIZES.hash))
-    this.#batches = new BatchReceiver(access, proofs, this.#envelopes)
+
+    // The health check's object has no owner and gets no mail, so an id of zeros will do.
+    const ownerId = name?.ownerId ?? new Uint8Array(SIZES.hash)
+    const proofs = new ProofVerifier(env, ownerId)
+    this.#batchReceiver = new BatchReceiver(access, proofs, this.#envelopes)
   }
 
   // ---- creating and deleting the mailbox --------------------------------------------------------
 
+  /** Any request can start this object, but the mailbox exists only once it has been created. */
   get #exists(): boolean {
     return this.#ownerStore.opened
   }
@@ -172,10 +183,12 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
       return
     }
 
-    const hasActivity = this.#owner.isOpen || this.#batches.isBusy
+    const hasActivity = this.#owner.isOpen || this.#batchReceiver.isBusy
     await this.#expiry.eraseIfAbandoned({ hasActivity }, () => {
       this.#envelopes.unload()
-      return this.#registry.preserveRemovals(() => this.#tables.deleteAll())
+
+      // A device that the user has locked out must stay so, even after the mailbox is deleted.
+      return this.#deviceRegistry.preserveRemovals(() => this.#tables.deleteAll())
     })
   }
 
@@ -211,6 +224,8 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
 
     // Once the owner has left again, the very next message should cause a push notification.
     this.#pusher.endQuietPeriod()
+
+    // The hello says how much mail may be in flight to the owner, and where it has left off.
     this.#envelopes.attachOwner(hello, hello.cursor)
     return undefined
   }
@@ -231,9 +246,7 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
       frames.push(encodeMail({ kind: 'signedPrekey', publicKey }))
     }
 
-    // The Worker adds frames about the devices that were replaced while this one was offline.
-    const announcements = upgrade.headers.get(ANNOUNCEMENTS_HEADER)?.match(/[^,]+/g) ?? []
-    return [...frames, ...announcements.flatMap((text) => fromBase64url(text) ?? [])]
+    return [...frames, ...readAnnouncements(upgrade)]
   }
 
   override webSocketMessage(socket: WebSocket, message: ArrayBuffer | string): void {
@@ -270,7 +283,7 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
   }
 
   put(batch: Uint8Array, context: PutContext, payer: Payer): Promise<BatchOutcome> {
-    return this.#batches.put(batch, context, payer)
+    return this.#batchReceiver.put(batch, context, payer)
   }
 
   /** Hands a sender the prekeys for a new session, and warns the owner if few are left. */
@@ -307,13 +320,13 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
   /** Stores prekeys. Resolves to the number of one-time prekeys that the mailbox now has. */
   async publish(publication: Uint8Array, payer?: Payer): Promise<number> {
     await this.#createOrKeepAlive(payer)
-    await this.#uploads.publish(publication, payer)
+    await this.#ownerUploads.publish(publication, payer)
     return this.#ownerStore.oneTimeLeft
   }
 
   async setAccess(rules: AccessRules, payer?: Payer): Promise<void> {
     await this.#createOrKeepAlive(payer)
-    await this.#uploads.setAccess(rules, payer)
+    await this.#ownerUploads.setAccess(rules, payer)
   }
 
   /** Stores the owner's Web Push subscription, or deletes it. */
@@ -367,7 +380,7 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
   // with its own mailbox. The methods below are called only on that first mailbox.
 
   roster() {
-    return this.#registry.roster
+    return this.#deviceRegistry.roster
   }
 
   devices() {
@@ -376,35 +389,48 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
 
   /** Returns everything that senders are told about the identity. */
   listing() {
-    return this.#registry.listing
+    return this.#deviceRegistry.listing
   }
 
   addDevice(request: DeviceRequest, payer?: Payer): Promise<Enrolment> {
     const openMailbox = () => this.#createOrKeepAlive(payer)
-    const parts = { registry: this.#registry, budget: this.#budget, openMailbox }
+    const parts = { registry: this.#deviceRegistry, budget: this.#budget, openMailbox }
     return payAndEnrol(parts, request, payer)
   }
 
   /** Returns the slot that the device had, if any. */
   removeDevice(removal: DeviceRemoval): number | undefined {
-    return this.#exists ? this.#registry.remove(removal) : undefined
+    return this.#exists ? this.#deviceRegistry.remove(removal) : undefined
   }
 
   /** Records that `clearFor` has succeeded in this device's mailbox. */
   markCleared(device: string): void {
-    this.#registry.markCleared(device)
+    this.#deviceRegistry.markCleared(device)
   }
 
   /** Records envelopes that a device could not decrypt, so that senders start new sessions. */
   async noteUnreadable(ids: readonly string[], payer?: Payer): Promise<void> {
     if (this.#exists && (await this.#budget.tryToPay(payer, ownerCost(1)))) {
-      this.#registry.addUnreadable(ids)
+      this.#deviceRegistry.addUnreadable(ids)
     }
   }
 
   /** Opens the mailbox of a user who has never logged in, so that mail can wait in it. */
   async prepareForFirstDevice(): Promise<void> {
     await this.#createOrKeepAlive(NO_PAYER)
-    this.#registry.markSignedOut()
+
+    // Senders leave mail for a user who has signed out, so we make this user look like one.
+    this.#deviceRegistry.markSignedOut()
   }
+}
+
+/**
+ * Returns the frames about devices that were replaced while the owner was offline. The Worker adds
+ * them to the request as a comma-separated list in base64url.
+ */
+function readAnnouncements(upgrade: Upgrade): Uint8Array[] {
+  const header = upgrade.headers.get(ANNOUNCEMENTS_HEADER) ?? ''
+  const encodedFrames = header.split(',').filter((text) => text !== '')
+
+  return encodedFrames.map((text) => fromBase64url(text)).filter((frame) => frame !== undefined)
 }

@@ -88,6 +88,7 @@ export class MetricsService implements SourceService, MetricsApi {
 
   // ---- reports ----------------------------------------------------------------------------------
 
+  /** Stores a report, or defers it if its payer has no allowance. One without a payer is free. */
   report(source: SourceId, state: SourceState, payer?: Payer): void {
     const nowMs = Date.now()
     const rows = ROWS_PER_SOURCE + (state.counts ? ROWS_PER_ENTRY : 0)
@@ -95,22 +96,27 @@ export class MetricsService implements SourceService, MetricsApi {
     if (this.#allowances.tryCharge(payer, rows, nowMs)) {
       this.#sources.put(source, state, nowMs)
       if (state.counts !== undefined) {
-        this.#writeCounts(source, this.#waitingCounts.addPaid(source.network, state.counts, nowMs))
+        const dueCounts = this.#waitingCounts.addPaid(source.network, state.counts, nowMs)
+        this.#writeCounts(source, dueCounts)
       }
       return
     }
 
     this.#sources.defer(source, state, nowMs)
     if (state.counts !== undefined) {
-      this.#writeCounts(source, this.#waitingCounts.addUnpaid(source.network, state.counts, nowMs))
+      // Unpaid counts wait too. Now and then, all that are waiting become due together.
+      const dueCounts = this.#waitingCounts.addUnpaid(source.network, state.counts, nowMs)
+      this.#writeCounts(source, dueCounts)
     }
 
     this.#stateRow.saveSoon()
   }
 
-  /** `dueCounts` may include the counts of other networks, which have been waiting. */
+  /** Adds counts to the history. They may include waiting counts of other networks. */
   #writeCounts(reporter: SourceId, dueCounts: readonly NetworkCounts[]): void {
     for (const due of dueCounts) {
+      // The history also keeps a sample of the summed gauges of each network's rooms. We renew it
+      // when one of those rooms has reported.
       const shouldSampleRooms = reporter.kind === 'room' && due.network === reporter.network
       this.#historyWriter.write(due, { shouldSampleRooms })
     }
@@ -156,6 +162,8 @@ export class MetricsService implements SourceService, MetricsApi {
   status(network: string) {
     const nowMs = Date.now()
     const untilMs = nowMs + 1 // The end is exclusive, and a minute may have begun just now.
+
+    // There can be very many mailboxes and shards, so their sums come from a cache.
     const mailboxSum = this.#sumCache.getSum('mailbox', network, nowMs)
     const roomSum = this.#sources.sum('room', network, nowMs)
     const healthInputs = {
@@ -166,6 +174,7 @@ export class MetricsService implements SourceService, MetricsApi {
       minutes: this.#history.rows(MINUTE_MS, nowMs - HOUR_MS, untilMs, network),
     }
 
+    // The response says how old the cached metrics of the mailboxes may be.
     const staleMsMax = sumCacheLifetimeMs(countSources(mailboxSum))
     const mail = { ...computeMailStats(mailboxSum, nowMs), staleMsMax }
 

@@ -4,6 +4,9 @@
 // Members send the room two kinds of message: a periodic *report* of their traffic and links, and
 // their *condition*, which is their own view of their health. The room combines these with its own
 // events into a *summary* for the service.
+//
+// Each client may make the service write only so many rows a day. An upload is charged to the
+// client that caused it, which is its *payer*.
 
 import type { Access } from '../../protocol/core/access/access.ts'
 import type { DropReason } from '../../protocol/core/base/drops.ts'
@@ -23,8 +26,8 @@ import { countEffect } from './effect-counts.ts'
 import { NoteStore } from './note-store.ts'
 
 /**
- * In the rate limit on uploads, a change has a weight of one plus the member count divided by this
- * number. Large rooms therefore send their long summaries less often.
+ * Uploads are rate-limited. Large rooms have long summaries and should send them less often, so an
+ * upload counts once more towards that limit for every this many members.
  */
 const MEMBERS_PER_WEIGHT = 50
 
@@ -32,7 +35,10 @@ export class RoomReporter implements RoomObserver {
   readonly #room: ObservedRoom
   readonly #uploader: MetricsReporter
   readonly #monitor: RoomMonitor
-  /** Saves the monitor's state in the members' sockets, so that it survives hibernation. */
+  /**
+   * Lets the monitor's state survive hibernation, in a *note* attached to each member's socket.
+   * Every save stores the room's counts. Given a member, it also stores what that one has reported.
+   */
   readonly #notes: NoteStore
 
   constructor(room: ObservedRoom) {
@@ -51,7 +57,7 @@ export class RoomReporter implements RoomObserver {
     // A room that wakes after the edge's settings have changed closes its sockets. We get no
     // `remove` effects for those members, so nothing else would trigger an upload.
     if (room.droppedSocketsOnWake()) {
-      this.#uploader.scheduleReport(undefined) // No client's allowance is charged.
+      this.#uploader.scheduleReport(undefined) // This upload has no payer.
     }
   }
 
@@ -125,7 +131,7 @@ export class RoomReporter implements RoomObserver {
     }
 
     let joinedOrLeft: ConnectedMember | undefined
-    let hasCounted = false
+    let haveCountsChanged = false
 
     for (const effect of effects) {
       if (effect.kind === 'accept') {
@@ -137,7 +143,7 @@ export class RoomReporter implements RoomObserver {
         joinedOrLeft = effect.member
         this.#recordRemoval(effect, nowMs)
       } else if (countEffect(this.#monitor, effect)) {
-        hasCounted = true
+        haveCountsChanged = true
       }
     }
 
@@ -148,7 +154,7 @@ export class RoomReporter implements RoomObserver {
       this.#schedulePeriodicUpload()
     }
 
-    if (hasCounted || joinedOrLeft !== undefined) {
+    if (haveCountsChanged || joinedOrLeft !== undefined) {
       this.#notes.saveSoon(nowMs)
     }
   }
@@ -163,13 +169,10 @@ export class RoomReporter implements RoomObserver {
 
   // ---- uploads ----------------------------------------------------------------------------------
 
-  /**
-   * Each client may make the metrics service write only so many rows a day. The upload counts
-   * against the allowance of the member that caused it (its *payer*).
-   */
   #scheduleUpload(causedBy: ConnectedMember): void {
     const weight = 1 + Math.floor(this.#room.memberCount / MEMBERS_PER_WEIGHT)
-    this.#uploader.scheduleReport(this.#room.payerOf(causedBy), weight)
+    const payer = this.#room.payerOf(causedBy)
+    this.#uploader.scheduleReport(payer, weight)
   }
 
   /** Nobody has caused a periodic upload, so it is charged to the first member. */

@@ -2,8 +2,8 @@
 // spread. This class hosts the relay machine (protocol/topics/relay/machine.ts), and provides that
 // machine with sockets, calls to other relay objects, and signature verification.
 //
-// If the edge requires tokens (is *closed*), each subscriber's access lasts for a *lease*, and the
-// edge *endorses* the key of each publisher by signing it.
+// If the edge requires tokens, each subscriber has a *lease*, which states its rights and when they
+// expire. Such an edge also *endorses* the key of each publisher by signing it.
 
 import type { Lease } from '../../protocol/core/access/lease.ts'
 import { secretBytes } from '../../protocol/core/admission/keys.ts'
@@ -81,6 +81,12 @@ const TREE_KEY = 'tree'
  */
 const isSweep = (frame: TopicFrame) => frame.kind === 'sweep'
 
+/** A subscriber may publish unless its lease denies it that right. */
+function mayPublish(lease: Lease | undefined): boolean {
+  const deniedRights = lease?.denied ?? 0
+  return (deniedRights & DENIED.send) === 0
+}
+
 export class TopicRelay extends SocketObject<Settings> {
   protected readonly className = 'TopicRelay'
   protected readonly sockets: LeasedSockets<Subscriber>
@@ -153,13 +159,13 @@ export class TopicRelay extends SocketObject<Settings> {
     const nowMs = Date.now()
     this.#closeSilentSockets()
 
-    // This reserves nothing, but closes the sockets that were admitted under outdated settings.
+    // Checks the caller's limits, after closing any sockets admitted under outdated settings.
     const hasRoom = this.sockets.tryAdmit(caller)
 
     // A redirect takes precedence over a refusal, because another object may have room.
     const redirect = this.#machine.placeSubscriber(joining, nowMs)
     if (redirect !== undefined) {
-      // Waking the machine makes it call that object, which then has the recent messages.
+      // The other object must be told to expect the subscriber. The machine calls it on `wake`.
       this.#dispatch({ kind: 'wake' })
       return new Response(null, {
         status: 307,
@@ -185,10 +191,13 @@ export class TopicRelay extends SocketObject<Settings> {
     const { node } = this.#machine.tree
     this.sockets.add(upgrade, subscriber, { leaseId: `${node}:${connectionId}` })
 
-    // An open edge endorses nobody, which it signals with an empty key.
+    // An edge without tokens endorses nobody, which it signals with an empty key.
     const edgeKey = lease === undefined ? new Uint8Array() : keys.edgeKey.publicKey
     sendTo(socket, encodeFrames([{ kind: 'welcome', nowMs, node, edgeKey, pass }]))
-    this.#dispatch({ kind: 'join', socket, subscriber, outside: joining.redirect?.outside })
+
+    // A parent that redirects a subscriber to us also tells us the size of the rest of the tree.
+    const subscribersOutsideSubtree = joining.redirect?.outside
+    this.#dispatch({ kind: 'join', socket, subscriber, outside: subscribersOutsideSubtree })
 
     return undefined
   }
@@ -198,14 +207,14 @@ export class TopicRelay extends SocketObject<Settings> {
     this.sockets.closeExpired()
     this.#closeSilentSockets()
 
-    const earlier = new Set(this.#pendingCalls)
+    const earlierCalls = new Set(this.#pendingCalls)
     this.#dispatch({ kind: 'call', call })
 
     // If an object without subscribers crashes, no socket closes, so nobody would notice that its
     // messages were lost. It therefore responds only after it has forwarded them, so that a crash
     // makes the caller's call fail.
     if (this.#machine.subscribers.size === 0) {
-      const newCalls = [...this.#pendingCalls].filter((pending) => !earlier.has(pending))
+      const newCalls = [...this.#pendingCalls].filter((pending) => !earlierCalls.has(pending))
       await Promise.all(newCalls)
     }
 
@@ -258,8 +267,10 @@ export class TopicRelay extends SocketObject<Settings> {
       }
 
       const lease = this.sockets.leaseOf(socket)
-      const maySend = ((lease?.denied ?? 0) & DENIED.send) === 0
-      for (const effect of this.#run({ kind: 'frame', socket, frame, maySend })) {
+      const maySend = mayPublish(lease)
+      const effects = this.#dispatchAndGetEffects({ kind: 'frame', socket, frame, maySend })
+
+      for (const effect of effects) {
         if (effect.kind === 'verifyMessage') {
           await this.#verifyMessage(socket, effect.publisherKey, effect.message)
         } else if (effect.kind === 'verifyKey') {
@@ -292,7 +303,7 @@ export class TopicRelay extends SocketObject<Settings> {
       return this.sockets.close(socket, 'malformed')
     }
 
-    // Only a closed edge gives out leases.
+    // Without a lease, the edge requires no tokens, and so the key needs no endorsement.
     if (lease === undefined) {
       return this.#dispatch({ kind: 'keyVerified', socket, publisherKey })
     }
@@ -314,11 +325,14 @@ export class TopicRelay extends SocketObject<Settings> {
   // ---- running the machine ----------------------------------------------------------------------
 
   #dispatch(input: RelayInput<WebSocket>): void {
-    this.#run(input)
+    this.#dispatchAndGetEffects(input)
   }
 
-  /** Runs the machine, and performs and returns its effects. */
-  #run(input: RelayInput<WebSocket>): readonly RelayEffect<WebSocket>[] {
+  /**
+   * Passes an input to the machine, and performs all its effects except verifications. Only frames
+   * cause those, and `#handleFrames` takes them from the result, because it must await each one.
+   */
+  #dispatchAndGetEffects(input: RelayInput<WebSocket>): readonly RelayEffect<WebSocket>[] {
     const nowMs = Date.now()
     const effects = this.#machine.receive(input, nowMs)
     for (const effect of effects) {
@@ -328,7 +342,8 @@ export class TopicRelay extends SocketObject<Settings> {
     this.#reportMetrics(input, nowMs)
     this.#timer.set(this.#machine.wakeAtMs, nowMs)
 
-    // An alarm survives a crash. It restarts the object, which then reports its lost messages.
+    // A crash now could lose messages that other objects need. An alarm survives the crash and
+    // restarts this object, which then reports the loss.
     if (this.#machine.needsAlarm) {
       this.#alarm.noLaterThan(nowMs + CRASH_CHECK_MS)
     }
@@ -346,7 +361,7 @@ export class TopicRelay extends SocketObject<Settings> {
 
   #perform(effect: RelayEffect<WebSocket>): void {
     switch (effect.kind) {
-      // Only frames cause these. `#handleFrames` performs them, because it must wait for each.
+      // `#handleFrames` performs these.
       case 'verifyKey':
       case 'verifyMessage':
         return

@@ -44,21 +44,25 @@ export function storeEnrolment(
   request: Omit<EnrolRequest, 'device'>,
 ): UserEntry | EnrolRefusal {
   const { userId, loggedInAtMs } = applicant
+
+  // A token can outlive the login for which it was issued. We can detect that only if the
+  // application says when the login began, because that time identifies it.
   if (loggedInAtMs !== undefined && hasEnded(readLogins(storage, userId), loggedInAtMs)) {
     return 'token-stale'
   }
 
   const existingEntry = readEntry(storage, userId)
   const outcome = applyEnrolment(existingEntry, applicant, request, Date.now())
-  if (isEnrolRefusal(outcome) || outcome === existingEntry) {
+  const isUnchanged = outcome === existingEntry
+  if (isEnrolRefusal(outcome) || isUnchanged) {
     return outcome
   }
 
-  // The application's server may derive the user's identity from a versioned secret. A login that
-  // replaces the identity has reserved the next version, which must become current in the same
-  // transaction as the new identity.
-  const asksForReplacement = request.replaces === 'any'
-  if (asksForReplacement) {
+  // An identity may be derived from a versioned secret, in which case this login has reserved a new
+  // version for the replacement. That version must become current together with the new identity.
+  // `replaces` is 'any' for a new replacement, and a list when repeating one from another edge.
+  const isNewReplacement = request.replaces === 'any'
+  if (isNewReplacement) {
     changeLogins(storage, userId, (logins) => finishReplacement(logins, loggedInAtMs))
   }
 
@@ -66,7 +70,10 @@ export function storeEnrolment(
   return outcome
 }
 
-/** `isKeyExposed` means that someone who is losing access still has the identity's private key. */
+/**
+ * Revokes the user's tokens that were issued before `beforeMs`. `isKeyExposed` means that someone
+ * who is losing access still has the identity's private key.
+ */
 export function storeRevocation(
   storage: DurableObjectStorage,
   userId: string,

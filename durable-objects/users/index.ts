@@ -36,6 +36,7 @@ const SERVER_ROOMS_PREFIX = 'server/rooms/'
 
 class DirectoryShard implements DirectoryService {
   readonly #storage: DurableObjectStorage
+  /** Lists the Durable Objects in which each user has sockets, up to a limit per user. */
   readonly #sockets: SocketIndex
 
   constructor(ctx: DurableObjectState, env: ObjectBindings) {
@@ -101,19 +102,20 @@ class DirectoryShard implements DirectoryService {
     return readLogins(this.#storage, userId)
   }
 
-  /** Decides whether a login that has asked the application for a token may have one. */
+  /** A *visit* is a login's request for a token. This decides whether it may have one. */
   recordVisit(userId: string, visit: Visit): VisitOutcome {
-    const logins = this.logins(userId)
-    const outcome = admitVisit(logins, visit)
-    if (isVisitRefusal(outcome)) {
-      return { kind: 'refused', reason: outcome }
+    const loginsBefore = this.logins(userId)
+    const loginsOrRefusal = admitVisit(loginsBefore, visit)
+    if (isVisitRefusal(loginsOrRefusal)) {
+      return { kind: 'refused', reason: loginsOrRefusal }
     }
 
-    if (outcome !== logins) {
-      writeLogins(this.#storage, userId, outcome)
+    const loginsAfter = loginsOrRefusal
+    if (loginsAfter !== loginsBefore) {
+      writeLogins(this.#storage, userId, loginsAfter)
     }
 
-    return describeVisit(outcome, visit, this.entry(userId)?.id)
+    return describeVisit(loginsAfter, visit, this.entry(userId)?.id)
   }
 
   endLogin(userId: string, login: LoginId): void {
@@ -142,14 +144,14 @@ class DirectoryShard implements DirectoryService {
   /** Checks the token (`grant`) with which a socket was admitted to another Durable Object. */
   async checkGrant(grant: Grant, object: ObjectAddress): Promise<GrantStatus> {
     const status = this.#checkGrantNow(grant, object)
-    if (status !== 'busy') {
-      return status
+
+    // This user's list of objects is full. We drop some that no longer have a socket, and retry.
+    if (status === 'busy') {
+      await this.#sockets.dropUnused(grant.userId)
+      return this.#checkGrantNow(grant, object)
     }
 
-    // We list the Durable Objects in which each user has sockets, and this user's list is full. We
-    // drop some that no longer have a socket, and try again.
-    await this.#sockets.dropUnused(grant.userId)
-    return this.#checkGrantNow(grant, object)
+    return status
   }
 
   /**
@@ -164,11 +166,14 @@ class DirectoryShard implements DirectoryService {
     return this.#sockets.add(grant.userId, object) ? 'valid' : 'busy'
   }
 
-  /** Has the user's sockets checked again. Resolves to the number of unreachable objects. */
+  /**
+   * After a revocation, tells every object in which the user has sockets to check them again.
+   * Resolves to the number of objects that could not be reached.
+   */
   recheckSockets(userId: string): Promise<number> {
     const entry = this.entry(userId)
 
-    // After a replacement, sockets of the previous identity may still be open too.
+    // If the user has replaced their identity, sockets of the previous one may still be open.
     const peerIds = entry === undefined ? [] : [entry.id, ...entry.previousIds.slice(-1)]
     return this.#sockets.recheck({ userId, peerIds })
   }
@@ -176,8 +181,9 @@ class DirectoryShard implements DirectoryService {
   // ---- records that exist once in a network, each in one fixed shard ----------------------------
 
   /**
-   * Counts a voucher, with which a peer spares a newcomer the proof of work, against the daily
-   * quota of each holder. Returns false, and counts nothing, if that would exceed a quota.
+   * With a *voucher*, a peer spares a newcomer the proof of work. Each voucher counts against the
+   * daily quota of all `quotaHolders`: that peer, and its user or IP address. Returns false, and
+   * counts nothing, if that would exceed a quota.
    */
   tryCountVoucher(quotaHolders: string[], quota: number): boolean {
     const { kv } = this.#storage
@@ -190,7 +196,10 @@ class DirectoryShard implements DirectoryService {
     return true
   }
 
-  /** Returns the secret of the client that acts for the application's server. */
+  /**
+   * One client acts for the application's server, and keeps its secret and its list of rooms here.
+   * This stores `secret` unless there is one already, and returns the stored one.
+   */
   getOrSetServerSecret(secret: string): string {
     const stored = this.#storage.kv.get<string>(SERVER_SECRET_KEY)
     if (stored !== undefined) {

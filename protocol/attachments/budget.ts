@@ -8,8 +8,6 @@
 //
 // A *payer* is the network address, or on an edge with logins the user, whom an upload is charged
 // to. It is identified by a number.
-//
-// A file is uploaded in chunks, beginning with its last one, so chunk 0 completes it.
 
 import { type Amount, covers, NOTHING, plus, utcDayNumber } from '../core/edge/budget/machine.ts'
 import { integer } from '../core/edge/settings/setting-types.ts'
@@ -92,7 +90,10 @@ export function uploadCost(fileBytes: number): Amount {
   return costFromChunk(fileBytes, 0)
 }
 
-/** Returns the total cost of an upload so far, once the chunks from this index on have arrived. */
+/**
+ * Returns the cost of an attachment with only its chunks from this index to the end. A file is
+ * uploaded last chunk first, so that is what the upload has cost when this chunk has arrived.
+ */
 export function costFromChunk(fileBytes: number, chunkIndex: number): Amount {
   const chunks = chunkCount(fileBytes) - chunkIndex
   const bytes = fileBytes - chunkIndex * CHUNK_BYTES + chunks * CHUNK_OVERHEAD_BYTES
@@ -145,37 +146,50 @@ export function addStored(
 
 /** Says which budget cannot cover the rest of an upload. Returns undefined if all of them can. */
 function findShortfall(totals: UploadTotals, payer: number, remaining: Amount, scale: number) {
-  const fits = (amount: Amount, { rows, bytes }: Amount, share = 1) =>
-    covers({ rows: rows * scale * share, bytes: bytes * scale * share }, amount)
-
-  if (!fits(remaining, PAYER_UPLOADS)) {
+  if (!covers(scaleLimit(PAYER_UPLOADS, scale), remaining)) {
     return 'the file is larger than the daily attachment budget of one address or user'
   }
 
-  const payerBytes = (totals.storedByPayer.get(payer) ?? 0) + remaining.bytes
+  return (
+    findStorageShortfall(totals, payer, remaining, scale) ??
+    findDailyShortfall(totals, payer, remaining, scale)
+  )
+}
+
+function findStorageShortfall(totals: UploadTotals, payer: number, needed: Amount, scale: number) {
+  const payerBytes = (totals.storedByPayer.get(payer) ?? 0) + needed.bytes
   const payerBytesMax = PAYER_STORED_BYTES_MAX * scale
   if (payerBytes > payerBytesMax) {
     return 'the storage for the attachments of this address or user is full'
   }
 
-  // Only a light payer may use all of the shared storage. The daily budget below is alike.
-  const storageShare =
-    payerBytes <= LIGHT_PAYER_ALLOWANCE_SHARE * payerBytesMax ? 1 : HEAVY_PAYERS_DEPLOYMENT_SHARE
-  if (totals.storedBytes + remaining.bytes > ATTACHMENTS_STORED_BYTES_MAX * scale * storageShare) {
+  const isLightPayer = payerBytes <= LIGHT_PAYER_ALLOWANCE_SHARE * payerBytesMax
+  const usableShare = isLightPayer ? 1 : HEAVY_PAYERS_DEPLOYMENT_SHARE
+  const deploymentBytes = totals.storedBytes + needed.bytes
+  if (deploymentBytes > ATTACHMENTS_STORED_BYTES_MAX * scale * usableShare) {
     return "the edge's storage for attachments is full"
   }
 
-  const spent = plus(totals.payers.get(payer) ?? NOTHING, remaining)
-  if (!fits(spent, PAYER_UPLOADS)) {
+  return undefined
+}
+
+function findDailyShortfall(totals: UploadTotals, payer: number, needed: Amount, scale: number) {
+  const payerTotal = plus(totals.payers.get(payer) ?? NOTHING, needed)
+  if (!covers(scaleLimit(PAYER_UPLOADS, scale), payerTotal)) {
     return 'the daily attachment budget of this address or user is used up'
   }
 
-  const dayShare = fits(spent, PAYER_UPLOADS, LIGHT_PAYER_ALLOWANCE_SHARE)
-    ? 1
-    : HEAVY_PAYERS_DEPLOYMENT_SHARE
-  if (!fits(plus(totals.today, remaining), DEPLOYMENT_UPLOADS, dayShare)) {
+  const lightPayerLimit = scaleLimit(PAYER_UPLOADS, scale, LIGHT_PAYER_ALLOWANCE_SHARE)
+  const isLightPayer = covers(lightPayerLimit, payerTotal)
+  const usableShare = isLightPayer ? 1 : HEAVY_PAYERS_DEPLOYMENT_SHARE
+  const deploymentTotal = plus(totals.today, needed)
+  if (!covers(scaleLimit(DEPLOYMENT_UPLOADS, scale, usableShare), deploymentTotal)) {
     return "the edge's daily attachment budget is used up"
   }
 
   return undefined
+}
+
+function scaleLimit({ rows, bytes }: Amount, scale: number, share = 1): Amount {
+  return { rows: rows * scale * share, bytes: bytes * scale * share }
 }

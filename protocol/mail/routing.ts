@@ -141,14 +141,14 @@ export class RoutingMachine<Endpoint>
       case 'sent':
         return this.#succeed(input.id, input.via)
       case 'outboxRejected':
-        return this.#handleOutboxRejection(input.id, input.failure)
+        return this.#failIfRoutedToOutbox(input.id, input.failure)
       case 'receipt':
         return this.#handleReceipt(input.receipt, input.failure)
       case 'linkFailed':
-        return this.#rejectOrMakeReceipt(input.id, input.error)
+        return this.#failAndReport(input.id, input.error)
       case 'aborted':
         this.#effects.push({ kind: 'cancelMail', id: input.id })
-        return this.#rejectOrMakeReceipt(input.id, input.error)
+        return this.#failAndReport(input.id, input.error)
       case 'peerIsEphemeral':
         return this.#divertToLink(input.peer)
       case 'storageFailed':
@@ -184,8 +184,8 @@ export class RoutingMachine<Endpoint>
       return
     }
 
-    // Messages begin as their lookups finish, in any order. We move this one to the end, so a new
-    // leader gets the messages in the order in which the first one did.
+    // A new leader gets the messages in the order of this map, which must be the order of sending.
+    // They were added as their recipients were found, so we move each to the end as it is routed.
     this.#pending.delete(id)
     this.#pending.set(id, pending)
 
@@ -194,12 +194,16 @@ export class RoutingMachine<Endpoint>
     }
 
     const endpoint = this.#peers.findEndpoint(pending.message)
-    const canBeMailed = fitsMailbox(pending.message) && this.#storageFailure === undefined
-    if (endpoint !== undefined && (!canBeMailed || this.#peers.isEphemeral(endpoint))) {
+    if (endpoint !== undefined && !this.#canMail(pending.message, endpoint)) {
       this.#sendByLink(pending, endpoint)
     } else {
       this.#mailOrFail(pending)
     }
+  }
+
+  #canMail(message: MessageSummary, endpoint: Endpoint): boolean {
+    const hasStorage = this.#storageFailure === undefined
+    return fitsMailbox(message) && hasStorage && !this.#peers.isEphemeral(endpoint)
   }
 
   #mailOrFail(pending: Pending): void {
@@ -207,9 +211,9 @@ export class RoutingMachine<Endpoint>
 
     if (!fitsMailbox(message)) {
       const problem = `a mailed message can have at most ${MAIL_MESSAGE_BYTES_MAX} bytes; use a stream for larger data`
-      this.#rejectOrMakeReceipt(message.id, new WaypostError('too-large', problem))
+      this.#failAndReport(message.id, new WaypostError('too-large', problem))
     } else if (this.#storageFailure !== undefined) {
-      this.#rejectOrMakeReceipt(message.id, toError(this.#storageFailure, message))
+      this.#failAndReport(message.id, toError(this.#storageFailure, message))
     } else {
       pending.route = 'outbox'
       this.#effects.push({ kind: 'mail', id: message.id })
@@ -245,11 +249,11 @@ export class RoutingMachine<Endpoint>
     }
   }
 
-  #handleOutboxRejection(id: string, failure: Failure): void {
-    // The rejection does not matter if the message has meanwhile taken a link.
+  #failIfRoutedToOutbox(id: string, failure: Failure): void {
+    // The outbox's failure does not matter if the message has meanwhile taken a link.
     const pending = this.#pending.get(id)
     if (pending?.route === 'outbox') {
-      this.#rejectOrMakeReceipt(id, toError(failure, pending.message))
+      this.#failAndReport(id, toError(failure, pending.message))
     }
   }
 
@@ -271,7 +275,7 @@ export class RoutingMachine<Endpoint>
   #handleFailureReceipt(pending: Pending, receipt: ChannelReceipt, failure: Failure): void {
     const { id, to } = receipt
 
-    // A peer without a mailbox may be connected to this tab, and only have been slow to say so.
+    // The outbox has given up on a peer without a mailbox, but this tab may have a link to it.
     if (failure.code === 'peer-unreachable' && to !== undefined && this.#peers.lacksMailbox(to)) {
       this.#divertToLink(to)
     }
@@ -285,12 +289,12 @@ export class RoutingMachine<Endpoint>
     // `send()` can still reject, so the application needs no receipt.
     if (this.#isAwaited(id)) {
       this.#effects.push({ kind: 'dismissReceipt', receipt })
-      this.#handleOutboxRejection(id, failure)
+      this.#failIfRoutedToOutbox(id, failure)
       return
     }
 
     // `send()` has timed out, so the outbox's receipt is what reports the failure.
-    this.#rejectAndForget(id, toError(failure, pending.message))
+    this.#fail(id, toError(failure, pending.message))
     this.#effects.push({ kind: 'reportReceipt', receipt })
   }
 
@@ -314,7 +318,7 @@ export class RoutingMachine<Endpoint>
 
     for (const id of this.#pending.keys()) {
       if (this.#isAwaited(id)) {
-        this.#handleOutboxRejection(id, failure)
+        this.#failIfRoutedToOutbox(id, failure)
       }
     }
   }
@@ -343,13 +347,13 @@ export class RoutingMachine<Endpoint>
       'closed before the message was delivered; it may still be sent when this identity is used again'
 
     for (const [id, pending] of this.#pending) {
-      // The outbox keeps the message for the next time that this identity is used. If it cannot be
-      // mailed, it fails with that error instead, and the step below does nothing.
+      // A message that has no route yet goes to the outbox, which sends it the next time that this
+      // identity is used.
       if (pending.route === 'undecided') {
         this.#mailOrFail(pending)
       }
 
-      this.#rejectAndForget(id, new WaypostError('closed', problem))
+      this.#fail(id, new WaypostError('closed', problem))
     }
   }
 
@@ -360,11 +364,11 @@ export class RoutingMachine<Endpoint>
     }
   }
 
-  /** Rejects `send()`. If that has already timed out, we make a receipt to report the failure. */
-  #rejectOrMakeReceipt(id: string, error: WaypostError): void {
+  /** Like `#fail`, but reports the failure in a receipt if no `send()` is waiting. */
+  #failAndReport(id: string, error: WaypostError): void {
     const pending = this.#pending.get(id)
     const wasAwaited = this.#isAwaited(id)
-    this.#rejectAndForget(id, error)
+    this.#fail(id, error)
 
     if (pending !== undefined && !wasAwaited) {
       const { to, userId, channel } = pending.message
@@ -373,7 +377,8 @@ export class RoutingMachine<Endpoint>
     }
   }
 
-  #rejectAndForget(id: string, error: WaypostError): void {
+  /** Forgets a pending message, and rejects its `send()` if that is still waiting. */
+  #fail(id: string, error: WaypostError): void {
     this.#deadlines.delete(id)
     if (this.#pending.delete(id)) {
       this.#effects.push({ kind: 'fail', id, error })

@@ -37,6 +37,10 @@ export class RoomMonitor {
   /** True for the hidden rooms in which a topic's peers meet. Their links also lead outside. */
   readonly #isGroup: boolean
   readonly #reports: MemberReports
+  /**
+   * `reportedAtMs` is the time of the last summary. `wasComplete` is set once all members have
+   * reported, and cleared when fewer than two are left.
+   */
   #state: RoomState = { reportedAtMs: 0, countsSentAtMs: 0, wasComplete: false, counts: {} }
   /** Increases with each note that contains `#state`. */
   #stateVersion = 0
@@ -95,7 +99,7 @@ export class RoomMonitor {
     return isAccepted
   }
 
-  /** Records a member's own view of its health. A change calls for a summary at once. */
+  /** Records a member's own view of its health. After `changed`, the caller sends a summary. */
   receiveCondition(address: number, condition: Condition, nowMs: number): ConditionOutcome {
     return this.#reports.recordCondition(address, condition, nowMs)
   }
@@ -131,12 +135,11 @@ export class RoomMonitor {
    * the caller must then send one.
    */
   claimDueSummary(memberCount: number, nowMs: number): boolean {
-    const { reportedAtMs: lastSummaryAtMs, wasComplete: haveAllReportedBefore } = this.#state
-    const isPeriodOver = memberCount > 0 && nowMs - lastSummaryAtMs >= this.#periodMs
+    const isPeriodOver = memberCount > 0 && nowMs - this.#state.reportedAtMs >= this.#periodMs
 
     // A new room's links are known once all members have reported. We show them without delay.
-    const haveAllReported = memberCount > 1 && this.#reports.reporterCount === memberCount
-    const isFirstFullSummary = haveAllReported && !haveAllReportedBefore
+    const isComplete = memberCount > 1 && this.#reports.reporterCount === memberCount
+    const isFirstFullSummary = isComplete && !this.#state.wasComplete
     if (isFirstFullSummary) {
       this.#state.wasComplete = true
     }
@@ -152,15 +155,20 @@ export class RoomMonitor {
   /** Returns the room's summary, resets the counts that it contains, and restarts the period. */
   takeSummary(members: readonly MonitoredMember[], nowMs: number): SourceState {
     const size = members.length
+    const isEmpty = size === 0
     const detail = this.#buildDetail(members, nowMs)
+
+    // Gauges describe the room as it is now.
     const linkGauges = this.#isGroup ? groupLinkMetrics(detail) : linkMetrics(detail)
     const groupGauges = this.#isGroup ? { groups: 1, groupMembers: size } : {}
     const queueGauges = sumQueues(members, this.#reports, nowMs)
-    const gauges = size === 0 ? undefined : { ...linkGauges, ...groupGauges, ...queueGauges, size }
+    const gauges = isEmpty ? undefined : { ...linkGauges, ...groupGauges, ...queueGauges, size }
 
     // Counts make the service write a second row, so they are sent only once per period. An empty
     // room has no note in which to keep them, so it must send them now.
-    const areCountsDue = size === 0 || nowMs - this.#state.countsSentAtMs >= this.#periodMs
+    const areCountsDue = isEmpty || nowMs - this.#state.countsSentAtMs >= this.#periodMs
+
+    // Counts add up over time. They include one sample of the link gauges for each period.
     const counts = areCountsDue ? addMetrics(this.#takeCounts(nowMs), linkGauges) : undefined
 
     this.#state.reportedAtMs = nowMs

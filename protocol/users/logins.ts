@@ -3,8 +3,13 @@
 // that they all derive the same keys. The functions here are pure, and the user directory stores
 // the `Logins` that they return.
 //
-// A *login* is a session of the application. A *replacement* moves the user to the identity of a
-// new version of the secret, as after a theft.
+// A *login* is a session of the application. Its id is the time at which it began, which is why the
+// fields that hold logins have names that end in `Ms`.
+//
+// A *replacement* gives the user a new identity, for example after a theft. It has three steps:
+// - A login begins it. That ends all other logins, and reserves the next version of the secret.
+// - That login moves the user's documents to the identity that it derives from the new secret.
+// - The directory accepts the new identity, and the reserved version becomes the current one.
 //
 // Invariants
 // 1. A login that has ended never comes back.
@@ -35,15 +40,15 @@ export const ENDED_LOGINS_MAX = 256
  */
 export const ABANDONED_MAX = 16
 
-/** A login is identified by the time at which it began, in milliseconds. */
+/** The time at which the login began, in milliseconds. */
 export type LoginId = number
 
 export interface Logins {
-  /** Logins that began at or before this time have ended, except for the spared one. */
+  /** Logins that began at or before this time have ended, except for `sparedMs`. */
   readonly endedUntilMs: number
-  /** The spared login, which has ended all others by beginning a replacement. */
+  /** The login that has ended all others by beginning a replacement, and is itself still live. */
   readonly sparedMs?: LoginId | undefined
-  /** The later logins that have ended, oldest first. */
+  /** The logins that began after `endedUntilMs` and have ended too, oldest first. */
   readonly endedMs: readonly LoginId[]
   /**
    * True if the application did not identify the login on the user's last visit. We could then not
@@ -56,14 +61,17 @@ export interface Logins {
   readonly replacement?: Replacement | undefined
 }
 
-/** A replacement that the login `loggedInAtMs` has begun. `version` is that of the new secret. */
 export interface Replacement {
+  /** The login that has begun the replacement. */
   readonly loggedInAtMs: LoginId
   readonly beganAtMs: number
+  /** The version that it has reserved for the new secret. */
   readonly version: number
 }
 
 export const NO_LOGINS: Logins = { endedUntilMs: 0, endedMs: [], isUntracked: false, version: 1 }
+
+// ---- ending logins ------------------------------------------------------------------------------
 
 export function hasEnded(logins: Logins, login: LoginId): boolean {
   const { endedUntilMs, sparedMs: sparedLogin, endedMs: endedLogins } = logins
@@ -85,8 +93,14 @@ export function withLoginEnded(logins: Logins, login: LoginId): Logins {
   }
 
   const endedLogins = [...logins.endedMs, login].sort((one, other) => one - other)
-  const droppedLogin = endedLogins.length > ENDED_LOGINS_MAX ? endedLogins.shift() : undefined
-  return { ...logins, endedMs: endedLogins, endedUntilMs: droppedLogin ?? logins.endedUntilMs }
+  if (endedLogins.length <= ENDED_LOGINS_MAX) {
+    return { ...logins, endedMs: endedLogins }
+  }
+
+  // The list is too long, so we drop its oldest login. To keep that one ended, we move the cutoff
+  // up to the time at which it began.
+  const [oldestLogin = logins.endedUntilMs, ...laterLogins] = endedLogins
+  return { ...logins, endedMs: laterLogins, endedUntilMs: oldestLogin }
 }
 
 export function withAllLoginsEnded(logins: Logins, untilMs: number): Logins {
@@ -111,6 +125,8 @@ export function mayEndLogin(
   return isRecent(caller, nowMs) || !isRecent(target, nowMs)
 }
 
+// ---- replacing the identity ---------------------------------------------------------------------
+
 /** True if this login has begun a replacement, and may still finish it. */
 export function isReplacing(logins: Logins, login: LoginId | undefined, nowMs: number): boolean {
   const { replacement } = logins
@@ -126,11 +142,11 @@ export function isReplacing(logins: Logins, login: LoginId | undefined, nowMs: n
  * login has seen, because a thief with a recent login may have begun a replacement first.
  */
 function beginReplacement(logins: Logins, login: LoginId, nowMs: number): Logins {
-  const version = (logins.replacement ?? logins).version + 1
+  const newestVersion = logins.replacement?.version ?? logins.version
   return {
     ...withAllLoginsEnded(logins, nowMs),
     sparedMs: login,
-    replacement: { loggedInAtMs: login, beganAtMs: nowMs, version },
+    replacement: { loggedInAtMs: login, beganAtMs: nowMs, version: newestVersion + 1 },
   }
 }
 
@@ -157,7 +173,9 @@ export function abandonedVersions({ version, replacement }: Logins): number[] {
   return Array.from({ length: count }, (_, index) => firstAbandoned + index)
 }
 
-/** A page asks the application's login handler for a token and the identity secret. */
+// ---- visits -------------------------------------------------------------------------------------
+
+/** In a *visit*, a page asks the application's server for a token and the identity secret. */
 export interface Visit {
   /** Undefined if the application does not say when its logins begin. */
   readonly loggedInAtMs?: LoginId | undefined
@@ -238,7 +256,7 @@ export function describeVisit(logins: Logins, visit: Visit, id: string | undefin
   return {
     kind: 'admitted',
     id,
-    version: (replacement ?? logins).version,
+    version: replacement?.version ?? logins.version,
     abandonedVersions: replacement ? abandonedVersions(logins) : [],
     mayReplace: isReplacing(logins, visit.loggedInAtMs, visit.nowMs),
   }

@@ -62,8 +62,8 @@ export class PinTable {
   readonly #ownId: PeerId
   #ownPin: Pin | undefined
   /**
-   * The pins by user id. One from before we knew our own user may name that user, in which case
-   * `#ownPin` hides it.
+   * The pins by user id. We may have pinned our own user here before we learned who that is. Such
+   * an entry is ignored in favour of `#ownPin`.
    */
   readonly #pins = new Map<string, Pin>()
   /** The user of each pinned or pending key. */
@@ -115,16 +115,16 @@ export class PinTable {
     const pin = this.findByKey(keyId)
 
     // A verified user stays pinned to the old key until the application approves its successor.
-    // Only that key counts, or the edge could backdate mail from a key of its own or a stolen one.
+    // We attribute mail only to that pinned key. If we accepted any key that the edge lists as a
+    // former one, it could forge old mail with a key of its own, or with a stolen one.
     if (pin !== undefined) {
       const isReportedReplaced = pin.id === keyId && pin.change?.previousIds.includes(keyId)
       return isReportedReplaced ? pin.userId : undefined
     }
 
     // An unverified user's pin has moved on to the new key, and lists the earlier ones.
-    return this.#listOthers().find(
-      ({ isVerified, previousIds }) => !isVerified && previousIds.includes(keyId),
-    )?.userId
+    const unverifiedPins = this.#listPinsOfOtherUsers().filter(({ isVerified }) => !isVerified)
+    return unverifiedPins.find(({ previousIds }) => previousIds.includes(keyId))?.userId
   }
 
   /** Returns the pins that have a pending key. Nothing may be sent to their users. */
@@ -190,13 +190,16 @@ export class PinTable {
 
   /**
    * Returns a verified pin for the user's pinned or pending key, or undefined for any other key.
-   * Verifying the pinned key again discards a pending one, which the directory has then made up.
+   * If the application confirms the pinned key again, the pending key was false and is discarded.
    */
   proposeVerification(userId: string, keyId: PeerId): Pin | undefined {
     const pin = this.#pins.get(userId)
-    const record = [pin, pin?.change].find((candidate) => candidate?.id === keyId)
+    const record = pin?.id === keyId ? pin : pin?.change
+    if (record?.id !== keyId) {
+      return undefined
+    }
 
-    return record && { userId, id: keyId, previousIds: record.previousIds, isVerified: true }
+    return { userId, id: keyId, previousIds: record.previousIds, isVerified: true }
   }
 
   /**
@@ -254,7 +257,7 @@ export class PinTable {
     this.#unverifiedWrittenAt.delete(userId)
   }
 
-  #listOthers(): Pin[] {
+  #listPinsOfOtherUsers(): Pin[] {
     return [...this.#pins.values()].filter(({ userId }) => userId !== this.#ownPin?.userId)
   }
 
@@ -268,7 +271,11 @@ export class PinTable {
    * use is not stored again at every use, but only once it is halfway to being evicted.
    */
   #isHalfwayToEviction(userId: string): boolean {
-    const writtenAt = this.#unverifiedWrittenAt.get(userId) ?? this.#writeCount
+    const writtenAt = this.#unverifiedWrittenAt.get(userId)
+    if (writtenAt === undefined) {
+      return false // A verified pin is never evicted.
+    }
+
     return this.#writeCount - writtenAt >= UNVERIFIED_PINS_MAX / 2
   }
 }

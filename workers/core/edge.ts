@@ -72,8 +72,8 @@ interface EdgeParts {
 }
 
 export function createEdge(features: readonly EdgeFeature[], authorize?: Authorize) {
-  // Durable Objects cannot see the hook, but must know of it. When a deployment adds or removes it,
-  // they close the sockets that were admitted before.
+  // Durable Objects need to know whether the application has an `authorize` hook. When a deployment
+  // adds or removes it, they close the sockets that were admitted before.
   if (authorize !== undefined) {
     noteAuthorizeHook()
   }
@@ -84,20 +84,14 @@ export function createEdge(features: readonly EdgeFeature[], authorize?: Authori
   const routes: RouteTable = Object.fromEntries(
     features.flatMap((feature) => Object.entries(feature.routes ?? {})),
   )
-  const findMisconfiguration = settingsChecker(features)
+  const findMisconfiguration = createMisconfigurationFinder(features)
 
-  const notifyFeatures = (exchange: Exchange) => {
-    for (const feature of features) {
-      feature.onResponse?.(exchange)
-    }
-
-    return exchange.response
-  }
-
-  // A request to ourselves skips `shedEarly`, which the client's request behind it has passed.
+  // The edge calls itself only on behalf of a client's request. That has already passed the flood
+  // check in `worker.fetch` below, so this goes straight to the app.
   const fetchSelf: EdgeParts['fetchSelf'] = async (request, env, context) => {
     const response = await app.fetch(request, env, context)
-    return notifyFeatures({ request, response, env, context })
+    notifyFeatures(features, { request, response, env, context })
+    return response
   }
 
   app.use(
@@ -109,19 +103,12 @@ export function createEdge(features: readonly EdgeFeature[], authorize?: Authori
     // Adds the CORS and security headers to any response, including the refusals below.
     responseHeaders,
     // Checks the settings, `REQUEST_CHECKS`, and the number of requests in flight.
-    checkRequests(findMisconfiguration),
+    screenRequests(findMisconfiguration),
     // Records the outcome of an administrator's request.
     completeAudit,
   )
 
-  // The checks that a route declares come last.
-  for (const feature of features) {
-    for (const [methodAndPath, route] of Object.entries<Route>(feature.routes ?? {})) {
-      const [method = '', path = ''] = methodAndPath.split(' ')
-      app.on(method, path, async (c) => (await checkRoute(c, route)) ?? route.handler(c))
-    }
-  }
-
+  addRoutes(app, features)
   refuseUnrouted(app, routes)
   app.onError(errorResponse)
 
@@ -129,13 +116,30 @@ export function createEdge(features: readonly EdgeFeature[], authorize?: Authori
     async fetch(request: Request, env: Env, context: ExecutionContext): Promise<Response> {
       // During a flood, `shedEarly` refuses requests before any of the stages above.
       const response = (await shedEarly(request, env)) ?? (await app.fetch(request, env, context))
-      return notifyFeatures({ request, response, env, context })
+      notifyFeatures(features, { request, response, env, context })
+      return response
     },
   }
 
   serveLocally(worker)
   warmUp(worker, features)
   return worker
+}
+
+/** Registers each route's handler, behind the checks that the route itself declares. */
+function addRoutes(app: Hono<EdgeHonoEnv>, features: readonly EdgeFeature[]): void {
+  for (const feature of features) {
+    for (const [methodAndPath, route] of Object.entries<Route>(feature.routes ?? {})) {
+      const [method = '', path = ''] = methodAndPath.split(' ')
+      app.on(method, path, async (c) => (await checkRoute(c, route)) ?? route.handler(c))
+    }
+  }
+}
+
+function notifyFeatures(features: readonly EdgeFeature[], exchange: Exchange): void {
+  for (const feature of features) {
+    feature.onResponse?.(exchange)
+  }
 }
 
 function setUpContext({ features, routes, authorize, findMisconfiguration, fetchSelf }: EdgeParts) {
@@ -164,6 +168,7 @@ function setUpContext({ features, routes, authorize, findMisconfiguration, fetch
     c.set('fetchSelf', (request) => fetchSelf(request, env, c.executionCtx))
     c.set('priority', route?.priority ?? DEFAULT_PRIORITIES[method] ?? 'low')
 
+    // On a misconfigured edge the settings stay unset, and `screenRequests` refuses the request.
     if (findMisconfiguration(env) === undefined) {
       c.set('settings', settings(env))
     }
@@ -196,7 +201,7 @@ function meterRequests(features: readonly EdgeFeature[]) {
   }
 }
 
-function checkRequests(findMisconfiguration: FindMisconfiguration) {
+function screenRequests(findMisconfiguration: FindMisconfiguration) {
   return async (c: EdgeContext, next: Next) => {
     // Clients show the text after the semicolon as the error's hint, in place of their advice to
     // check the network.
@@ -246,7 +251,7 @@ function assignRequestId(c: EdgeContext, next: Next): ReturnType<MiddlewareHandl
 }
 
 /** Returns a check of all features' settings, which runs again only when one of them changes. */
-function settingsChecker(features: readonly EdgeFeature[]): FindMisconfiguration {
+function createMisconfigurationFinder(features: readonly EdgeFeature[]): FindMisconfiguration {
   const table = Object.assign({}, ...features.map((feature) => feature.settings))
   const names = Object.keys(table) as (keyof Env)[]
 

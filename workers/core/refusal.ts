@@ -24,8 +24,8 @@ export interface RefusalOptions {
   readonly retryAfterMs?: number
   readonly headers?: Readonly<Record<string, string>>
   /**
-   * The text for a Waypost client's socket, which is not sent the `message`. It follows the code in
-   * the close reason. The codes in `AMBIGUOUS_CODES` ignore it, and do send the `message`.
+   * When a Waypost client's socket is refused, this takes the place of `message` in the close
+   * reason. It is not used for the `AMBIGUOUS_CODES`.
    */
   readonly detail?: string
 }
@@ -74,6 +74,15 @@ export type RefusalStyle =
   /** Respond with the HTTP error. */
   | 'status'
 
+/** What `refuseUpgrade` did. Its response alone looks like that of a successful upgrade. */
+interface RefusedUpgrade {
+  readonly code: RefusalCode
+  /** Our end of the socket. A self-hosted edge checks whether the client answers its close. */
+  readonly server: WebSocket
+}
+
+const refusedUpgrades = new WeakMap<Response, RefusedUpgrade>()
+
 const styles = new WeakMap<Request, RefusalStyle>()
 
 /** Called early for the request of a third-party client, in case a later check refuses it. */
@@ -101,13 +110,13 @@ export function refuse(
  * short-lived socket for an upgrade.
  */
 export function refuseWith(c: Context, refusal: RequestRefusal): Response {
-  const { status, code, message, retryAfterMs = 0, headers = {}, detail } = refusal
+  const { status, code, message, retryAfterMs = 0, headers = {} } = refusal
 
   const style = getRefusalStyle(c.req.raw)
   if (isUpgrade(c.req.raw) && style !== 'status') {
     const socketCode = toSocketCode(code)
-    const sendsMessage = style !== 'waypost' || AMBIGUOUS_CODES.includes(socketCode)
-    return refuseUpgrade(c.req.raw, socketCode, retryAfterMs, sendsMessage ? message : detail)
+    const reasonText = chooseReasonText(refusal, socketCode, style)
+    return refuseUpgrade(c.req.raw, socketCode, retryAfterMs, reasonText)
   }
 
   countRefusal(code, 'http')
@@ -118,6 +127,16 @@ export function refuseWith(c: Context, refusal: RequestRefusal): Response {
 
   const retryAfter = { 'Retry-After': `${Math.ceil(retryAfterMs / 1_000)}` }
   return c.json({ error: { code, message, retryAfterMs } }, status, { ...headers, ...retryAfter })
+}
+
+/** A Waypost client understands our codes, so it needs the message only for an ambiguous one. */
+function chooseReasonText(
+  { message, detail }: RequestRefusal,
+  socketCode: RefusalCode,
+  style: RefusalStyle,
+): string | undefined {
+  const isThirdParty = style !== 'waypost'
+  return isThirdParty || AMBIGUOUS_CODES.includes(socketCode) ? message : detail
 }
 
 function toSocketCode(code: string): RefusalCode {
@@ -166,15 +185,7 @@ export function refuseUpgrade(
   return response
 }
 
-/** What `refuseUpgrade` did. Its response alone looks like that of a successful upgrade. */
-interface RefusedUpgrade {
-  readonly code: RefusalCode
-  /** Our end of the socket. A self-hosted edge checks whether the client answers its close. */
-  readonly server: WebSocket
-}
-
-const refusedUpgrades = new WeakMap<Response, RefusedUpgrade>()
-
+// These look up a response that `refuseUpgrade` may have returned.
 export const wasRefused = (response: Response) => refusedUpgrades.has(response)
 export const getRefusedUpgradeCode = (response: Response) => refusedUpgrades.get(response)?.code
 export const getRefusedSocket = (response: Response) => refusedUpgrades.get(response)?.server

@@ -92,6 +92,8 @@ async function requestSlot(c: EdgeContext, owner: PeerId, id: string): Promise<E
 
 async function findOfflineDevices(c: EdgeContext, owner: PeerId): Promise<string[]> {
   const all = await getFirstMailbox(c, owner).devices()
+
+  // To the mailbox in a slot, "the owner" is the one device that has this slot.
   const isOffline = await Promise.all(
     all.map((_, slot) => getMailboxInSlot(c, owner, slot).isOwnerOffline()),
   )
@@ -111,12 +113,12 @@ interface RegisteredDevice {
  */
 export async function registerDevice(c: EdgeContext): Promise<RegisteredDevice | Response> {
   const owner = getOwner(c)
-  const device = c.req.query('device')
-  if (device === undefined) {
+  const deviceId = c.req.query('device')
+  if (deviceId === undefined) {
     return { stub: getFirstMailbox(c, owner), announcements: [] }
   }
 
-  const enrolment = await addDevice(c, owner, device)
+  const enrolment = await addDevice(c, owner, deviceId)
   if (enrolment.kind === 'refused') {
     return refuseWith(c, userRefusal(enrolment.reason))
   }
@@ -127,8 +129,9 @@ export async function registerDevice(c: EdgeContext): Promise<RegisteredDevice |
 }
 
 /**
- * The client itself says whether it is signing out. That gives it no further rights: it only means
- * that the removal may be forgotten once the whole mailbox has been abandoned.
+ * Returns who is removing a device, which decides how long the removal is remembered: for good if a
+ * user does it from another device, and otherwise until the mailbox is deleted. We can trust
+ * `isSelf`, because it gives the client no further rights.
  */
 function whoRemoves(c: EdgeContext): DeviceRemoval['removedBy'] {
   if (c.req.query('isSelf') === '1') {
@@ -138,6 +141,7 @@ function whoRemoves(c: EdgeContext): DeviceRemoval['removedBy'] {
   return c.get('userId') === undefined ? 'peer-without-login' : 'user-on-other-device'
 }
 
+/** The operations that the users feature calls. */
 export const devices: DeviceStore = {
   async list(c, owner) {
     const roster = await getFirstMailbox(c, owner).roster()
@@ -146,18 +150,21 @@ export const devices: DeviceStore = {
     return unremovedDevices(roster).map(({ isRegular: _, ...device }) => device)
   },
 
-  async add(c, owner, device) {
-    const enrolment = await addDevice(c, owner, device)
+  async add(c, owner, deviceId) {
+    const enrolment = await addDevice(c, owner, deviceId)
     return enrolment.kind === 'refused' ? enrolment.reason : undefined
   },
 
+  /** Lets mail wait for a user who has never logged in, and so has no device yet. */
   prepare: (c, owner) => getFirstMailbox(c, owner).prepareForFirstDevice(),
 
-  async remove(c, owner, device, reason) {
+  async remove(c, owner, deviceId, reason) {
+    // The removed device must not return under a new id with its old token. So from now on, the
+    // roster refuses new devices whose token is older than the caller's.
+    const callerTokenIssuedAt = c.get('access')?.issuedAt
     const slot = await getFirstMailbox(c, owner).removeDevice({
-      id: device,
-      // From now on, a new device needs a token as recent as the caller's. 0 sets no such bound.
-      issuedAtMs: c.get('access')?.issuedAt?.getTime() ?? 0,
+      id: deviceId,
+      issuedAtMs: callerTokenIssuedAt?.getTime() ?? 0,
       removedBy: whoRemoves(c),
     })
 

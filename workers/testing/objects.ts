@@ -24,6 +24,7 @@ import { meterStorage } from './storage.ts'
 
 /** Maximum number of Durable Object calls per invocation. */
 const OBJECT_CALLS_MAX = { free: 1_000, paid: 10_000 }
+/** Carries the id of a call that is made with `fetch`. */
 const CALL_HEADER = 'waypost-test-call'
 
 export type Namespaces = Readonly<Record<string, DurableObjectNamespace<ObjectHost>>>
@@ -32,7 +33,10 @@ export type ObjectClass = new (ctx: DurableObjectState, env: object) => Instance
 
 /** The records of all objects, keyed by object id. */
 export const objects = new Map<string, ObjectRecord>()
-/** The calls in progress, keyed by the id that is passed along with each call. */
+/**
+ * The calls in progress, keyed by call id. The caller creates the callee's invocation and sends the
+ * id with the call, so that the object can find that invocation here.
+ */
 export const callsInProgress = new Map<string, Invocation>()
 let lastCallId = 0
 
@@ -43,14 +47,24 @@ let lastCallId = 0
 export const assumedPing = { atMs: 0 }
 
 function getRecord(className: string, binding: string, id: DurableObjectId): ObjectRecord {
-  const service = className === 'ServiceObject' ? parseServiceObjectName(id.name ?? '').service : ''
-  const label = service ? `${className}#${service}` : className
-
+  const label = getLabel(className, id)
   const record = objects.get(`${id}`) ?? new ObjectRecord(label, binding, id)
   objects.set(`${id}`, record)
 
   return record
 }
+
+/** All services share one class, so the label of such an object also names its service. */
+function getLabel(className: string, id: DurableObjectId): string {
+  if (className !== 'ServiceObject') {
+    return className
+  }
+
+  const { service } = parseServiceObjectName(id.name ?? '')
+  return service ? `${className}#${service}` : className
+}
+
+// ---- the caller's end ---------------------------------------------------------------------------
 
 /** Returns the bindings that the edge sees in place of workerd's. */
 export function meteredNamespaces(namespaces: Namespaces, options: PlatformOptions): object {
@@ -110,6 +124,9 @@ async function callObject(
   const name = method === 'run' && typeof args[0] === 'string' ? args[0] : method
   const callee = newInvocation(`${record.label}.${name}`, record, caller.allCalls)
   const { callId, finish } = beginCall(caller, callee)
+
+  // A *chain* lists calls that ran one after another, and so shows how many round trips a request
+  // took. We count the calls that the callee has made by the time it answers, and none if it fails.
   let calleeChain: readonly string[] = []
 
   try {
@@ -145,8 +162,7 @@ function beginCall(caller: Invocation, callee: Invocation) {
   callsInProgress.set(callId, callee)
 
   function finish(calleeChain: readonly string[]): void {
-    // A chain lists calls that ran one after another, and so shows how many round trips a request
-    // took. Parallel calls extend the same chain, and the caller keeps the longest result.
+    // Parallel calls extend the same chain, and the caller keeps the longest result.
     const chain = [...chainBefore, callee.label, ...calleeChain]
     if (chain.length > caller.longestChain.length) {
       caller.longestChain = chain
@@ -164,6 +180,8 @@ function fetchObject(stub: Fetcher, callId: string, args: readonly unknown[]): P
   request.headers.set(CALL_HEADER, callId)
   return stub.fetch(request)
 }
+
+// ---- the object's end ---------------------------------------------------------------------------
 
 /** The class and settings with which the current deployment creates an object. */
 export interface ObjectCode {
@@ -228,6 +246,7 @@ export class ObjectHost extends DurableObject {
     await this.#dispatch('webSocketError', args)
   }
 
+  /** The record tracks the alarm as a time, `none`, or `unknown` if only workerd knows the time. */
   override async alarm(...args: unknown[]): Promise<void> {
     // After the clock has jumped, `runDueAlarm` runs alarms early, but workerd may still fire its
     // own. If our record shows no alarm, this one has already run or been deleted.
@@ -236,7 +255,6 @@ export class ObjectHost extends DurableObject {
     }
   }
 
-  /** The record's `alarm` is a time, `none`, or `unknown` if only workerd knows the time. */
   async #runAlarmHandler(args: readonly unknown[]): Promise<void> {
     this.#record.alarm = 'none'
 

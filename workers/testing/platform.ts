@@ -40,13 +40,13 @@ const HIBERNATE_AFTER_MS = 10_000
  * to a cancelled request.
  */
 const CALLS_TIMEOUT_MS = 2_000
-const REQUESTS_MAX = 1_000
+const RECORDED_REQUESTS_MAX = 1_000
 
 export class Platform implements Controls, Housekeeping {
   readonly #options: PlatformOptions
   readonly #namespaces: Namespaces
   readonly #deployments: Deployments
-  readonly #randomEviction: () => number
+  readonly #random: () => number
   #requests: RequestRecord[] = []
 
   /** Each call of `load` evaluates the edge's bundle again. */
@@ -54,7 +54,7 @@ export class Platform implements Controls, Housekeeping {
     this.#options = options
     this.#namespaces = env as Namespaces
     this.#deployments = new Deployments(load, env, options)
-    this.#randomEviction = createSeededRandom(options.seed)
+    this.#random = createSeededRandom(options.seed)
     ledger.limits = options.plan === 'free' ? FREE_PLAN : {}
 
     installAttributionPatches()
@@ -100,7 +100,7 @@ export class Platform implements Controls, Housekeeping {
 
     const { longestChain: chain, allCalls: calls } = invocation
     this.#requests.push({ method, path, status: response.status, chain, calls })
-    if (this.#requests.length > REQUESTS_MAX) {
+    if (this.#requests.length > RECORDED_REQUESTS_MAX) {
       this.#requests.shift()
     }
 
@@ -114,15 +114,16 @@ export class Platform implements Controls, Housekeeping {
     // The clock stops at each alarm and timer on the way, so that they run in order.
     const targetAheadMs = clock.aheadMs + ms
     do {
-      const untilMs = system.now() + targetAheadMs
-      const alarms = Array.from(objects.values(), ({ alarmDueAtMs }) => alarmDueAtMs)
-      const atMs = Math.min(untilMs, clock.nextTimerAtMs(), ...alarms)
+      // Real time keeps passing while we work, so the target moves with it.
+      const targetMs = system.now() + targetAheadMs
+      const alarmTimesMs = Array.from(objects.values(), ({ alarmDueAtMs }) => alarmDueAtMs)
+      const nextStopMs = Math.min(targetMs, clock.nextTimerAtMs(), ...alarmTimesMs)
 
       if (assumePings) {
-        assumedPing.atMs = atMs
+        assumedPing.atMs = nextStopMs
       }
 
-      await clock.jumpTo(atMs)
+      await clock.jumpTo(nextStopMs)
       await this.#catchUp()
       await waitForCallsOrAbandon()
     } while (clock.aheadMs < targetAheadMs)
@@ -164,17 +165,17 @@ export class Platform implements Controls, Housekeeping {
     ledger.limits = limits
   }
 
-  /** Runs what is due, and sometimes evicts a random object. Returns how many it has so evicted. */
+  /** Runs what is due, and sometimes evicts a random object. Returns 1 if it did, or else 0. */
   async tick(): Promise<number> {
     await this.#catchUp()
 
     const evictionChance = (this.#options.evictionsPerSecond * TICK_MS) / 1_000
-    if (this.#randomEviction() >= evictionChance) {
+    if (this.#random() >= evictionChance) {
       return 0
     }
 
     const idle = [...objects.values()].filter(isIdle)
-    const chosen = idle[Math.floor(this.#randomEviction() * idle.length)]
+    const chosen = idle[Math.floor(this.#random() * idle.length)]
     return this.#hibernate((object) => object === chosen)
   }
 
@@ -203,6 +204,8 @@ export class Platform implements Controls, Housekeeping {
    * alarms.
    */
   async #catchUp(): Promise<void> {
+    // After a deploy, an idle object gets the new code by hibernating. A busy one keeps running the
+    // old code until that version is due for a reset, which the loop below performs.
     await this.#hibernate((object) => {
       const hasIdledLongEnough = object.idleSinceMs + HIBERNATE_AFTER_MS <= Date.now()
       const isOutdated = object.deploymentVersion !== this.#deployments.version

@@ -43,15 +43,15 @@ export async function removeDevice(c: EdgeContext): Promise<Response> {
     return refuse(c, 403, 'not-allowed', `${problem}; log in again, or sign out everywhere`)
   }
 
-  // Removing a listed device was paid for when it was added, so a thief cannot prevent it by using
-  // up the user's storage budget. A request for an unlisted one can write too, and pays now.
+  // A removal writes to storage. For a listed device, that was paid for when it was added, so a
+  // thief cannot prevent the removal by using up the user's storage budget. Any other pays now.
   if (device === undefined) {
-    const recordWithoutData = entryCost(0)
-    await pay(c, recordWithoutData)
+    const emptyEntryCost = entryCost(0)
+    await pay(c, emptyEntryCost)
   }
 
-  // We do not verify this claim. It skips none of the checks above, and only gives up the measures
-  // that protect the caller from a stolen device.
+  // The caller says whether it is removing itself. We need not verify that, because a sign-out
+  // passes the same checks as a lock-out, and only leaves out measures that protect the user.
   const claimsSignOut = c.req.query('isSelf') === '1'
 
   if (user !== undefined && claimsSignOut) {
@@ -81,13 +81,13 @@ async function findCallingUser(c: EdgeContext): Promise<CallingUser | undefined>
  * too. Without the time of both logins, there is nothing to compare.
  */
 function isLoginProtected(c: EdgeContext, device: ListedDevice): boolean {
-  const caller = callerLoginMs(c)
-  const target = device.loggedInAtMs
-  if (!caller || !target) {
+  const callerLoggedInAtMs = callerLoginMs(c)
+  const targetLoggedInAtMs = device.loggedInAtMs
+  if (!callerLoggedInAtMs || !targetLoggedInAtMs) {
     return false
   }
 
-  return !mayEndLogin({ caller, target }, Date.now())
+  return !mayEndLogin({ caller: callerLoggedInAtMs, target: targetLoggedInAtMs }, Date.now())
 }
 
 /** Ends the login of a device that leaves by itself, even if it is no longer listed. */
@@ -113,8 +113,9 @@ async function lockOut(
   await revokeAccess(c, { userId, reason: 'device-removed', beforeMs: issuedAtMs(c), loginToEnd })
   await deleteFromList(c, deviceId)
 
-  // A revocation spares the token that made it, so that token can remove further devices. It gets
-  // no second refill, or a thief could refill the user's reserve repeatedly with one token.
+  // The stolen device may have used up the user's storage budget or caused a ban, so we refill the
+  // part of the budget that is reserved for recovery, and lift the ban. One token can remove
+  // several devices, but only its first removal does this, or a thief could refill repeatedly.
   const isNewerThanLastRevocation = entry !== undefined && issuedAtMs(c) > entry.tokensFromMs
   if (isNewerThanLastRevocation) {
     await refillReserveAndUnban(c, userId, { cause: 'tokens' })

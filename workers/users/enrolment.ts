@@ -69,15 +69,13 @@ export async function enrolCaller(c: EdgeContext, request: EnrolRequest): Promis
     return refuseWith(c, userRefusal(entry))
   }
 
-  // A client sends `replaces: 'any'` until its replacement has succeeded. If the entry names the
-  // new identity already, an earlier request may have been interrupted after writing it.
   const isNewIdentity = existingEntry?.id !== id
-  const asksForReplacement = request.replaces === 'any'
-
   if (isNewIdentity) {
     invalidateCachedUser(c, userId, [id, ...entry.previousIds])
     await retirePreviousIdentity(c, entry)
-  } else if (asksForReplacement) {
+  } else if (request.replaces === 'any') {
+    // The entry already names the new identity, yet the client still asks to replace the old one.
+    // Its earlier request may have been interrupted after writing the entry.
     await resumeRetirement(c, entry)
   }
 
@@ -110,7 +108,8 @@ async function writeEntry(
   await pay(c, entryCost(requestBody.length))
 
   // The identity's shard records its user first, so that two users cannot enrol the same one.
-  const claimant = await getUserShard(c, id).claim(id, userId, request.keys)
+  const identityShard = getUserShard(c, id)
+  const claimant = await identityShard.claim(id, userId, request.keys)
   if (claimant !== userId) {
     return 'identity-foreign'
   }
@@ -141,6 +140,7 @@ async function resumeRetirement(c: EdgeContext, entry: UserEntry): Promise<void>
   }
 
   // The devices are removed after the revocation, so an empty list shows that it has succeeded.
+  // `retire` is still needed then, because it also refuses further mail for the old identity.
   const remainingDevices = await store.list(c, previousId)
   if (remainingDevices.length === 0) {
     await store.retire(c, previousId)
@@ -160,7 +160,8 @@ export async function enrolWithoutDevice(
   await findDeviceStore(c)?.prepare(c, id)
 
   // The server has derived this identity from the user id, so no other user can have claimed it.
-  await getUserShard(c, id).claim(id, userId, keys)
+  const identityShard = getUserShard(c, id)
+  await identityShard.claim(id, userId, keys)
 
   // This is refused only if the user has enrolled in the meantime, and then has an entry already.
   const applicant = { userId, id, issuedAtMs: Date.now(), mayReplace: false }
@@ -174,9 +175,13 @@ export async function enrolWithoutDevice(
  * record, a user could pose as a guest by sending mail with a key that they never enrol.
  */
 async function enrolGuest(c: EdgeContext, id: PeerId): Promise<void> {
-  // A token without a list of rights has all of them.
   const access = c.get('access')
-  const mayMail = access !== undefined && (access.rights?.includes('mail') ?? true)
+  if (access === undefined) {
+    return
+  }
+
+  // A token without a list of rights has all of them.
+  const mayMail = access.rights?.includes('mail') ?? true
   if (!mayMail || (await getUserShard(c, id).isGuest(id))) {
     return
   }

@@ -24,7 +24,7 @@ type RevocationReason =
   /** The user's logins have been ended already, and now their tokens must follow. */
   | {
       readonly reason: 'signed-out-everywhere'
-      /** Set if one login has stayed, because it is about to replace the identity. */
+      /** The id (start time) of a login that stays, because it will replace the identity. */
       readonly sparedLoginMs?: LoginId | undefined
       /** True if the application's server has decided this, and not one of the logins. */
       readonly isByServer?: boolean
@@ -52,6 +52,7 @@ declare module '../core/feature.ts' {
   }
 }
 
+/** How long the caller should wait before it repeats an incomplete revocation. */
 const RETRY_MS = 1_000
 
 /**
@@ -92,8 +93,8 @@ export async function revokeAccess(c: EdgeContext, revocation: Revocation): Prom
 }
 
 /**
- * Says whether a revocation restores the user's storage budget. The budget limits refills per day,
- * and counts separately those for which the `logins` have ended, and those for only the `tokens`.
+ * Returns the refill of the user's storage budget that this revocation earns, if any. Its `cause`
+ * says what has been ended: the user's `logins`, or only their `tokens`.
  */
 function findRefill(revocation: Revocation): Refill | undefined {
   switch (revocation.reason) {
@@ -105,8 +106,8 @@ function findRefill(revocation: Revocation): Refill | undefined {
     case 'user-revoked':
       return { cause: 'tokens' }
 
-    // Someone with a stolen device could cause the others again and again. device-removal.ts
-    // refills by itself, after a further check.
+    // Signing out, removing a device and replacing the identity earn no refill here, because a
+    // thief could repeat them. (For a removal, device-removal.ts grants one refill per token.)
     default:
       return undefined
   }
@@ -115,7 +116,7 @@ function findRefill(revocation: Revocation): Refill | undefined {
 /**
  * Someone with a stolen device may have used up the user's storage budget, or got the identity
  * banned, which would keep the user from recovering. This refills the *reserve*, the part of that
- * budget that is kept for recovery, and lets the features lift an automatic ban.
+ * budget that is kept for recovery, and calls the features' `pardon` to lift an automatic ban.
  */
 export async function refillReserveAndUnban(
   c: EdgeContext,

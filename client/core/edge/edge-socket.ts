@@ -54,12 +54,13 @@ export interface EdgeSocketOptions extends AdmissionOptions {
   readonly dispatch: (input: EdgeSocketInput) => void
 }
 
-/** How far the current attempt has come. */
+/** How far the current attempt has come. We need this only to say how it has failed. */
 type Phase =
   /** It has no socket yet, because it is waiting for its credentials or has failed to get them. */
   | 'admitting'
   /** Nothing has come from the edge yet. */
   | 'opening'
+  /** The edge has sent a message or a close code, which may be a refusal. */
   | 'answered'
   /** The machine has given up on the socket, for example because its pings went unanswered. */
   | 'abandoned'
@@ -77,10 +78,14 @@ export class EdgeSocket {
   /** The edge of the current attempt, or of the next one. Only this class changes it. */
   edge: Edge
   readonly #options: EdgeSocketOptions
-  /** What kind of background work this socket does. Undefined if it is the application's own. */
+  /**
+   * Set if a feature, and not the application, has opened this socket. It is a name such as
+   * `waypost/group`. Once the edge denies one socket of a kind, the others fail without trying.
+   */
   readonly #backgroundKind: string | undefined
   #phase: Phase = 'admitting'
   #socket: WebSocket | TunnelSocket | undefined
+  /** True from `onAccepted` until the socket is lost or stopped. */
   #isAccepted = false
   #hasEverBeenAccepted = false
   /** Cleared by the first `open`. */
@@ -101,7 +106,7 @@ export class EdgeSocket {
     this.#unusedEarlyJoin = options.earlyJoin
   }
 
-  /** The most likely reason why the socket is not connected. Earlier steps of an attempt come first. */
+  /** The most likely reason why the socket is not connected: the error of the earliest step. */
   get cause(): unknown {
     const { client, infoError } = this.edge
     const isAwaitingToken = this.#credentialsRequest !== undefined
@@ -113,6 +118,73 @@ export class EdgeSocket {
   setBan(error: WaypostError): void {
     this.#closeError = error
   }
+
+  /** Stores a new pass that the edge sent on this socket. */
+  setPass(pass: string): void {
+    this.edge.setPass(pass)
+    this.#options.dispatch({ kind: 'pass', pass, renewAtMs: this.edge.renewAtMs })
+  }
+
+  perform(effect: EdgeSocketEffect): void {
+    switch (effect.kind) {
+      case 'obtainPass':
+        void this.#obtainCredentials()
+        return
+      case 'passRefused':
+        return this.edge.dropPass(effect.pass, effect.challenge)
+      case 'closeSocket':
+        return this.#close(effect.isLeaving ? CLOSE_NORMAL : CLOSE_RECONNECTING)
+      case 'sendText':
+        return this.#send(effect.text)
+      case 'sendMessage':
+        return this.#send(effect.message as Uint8Array<ArrayBuffer>)
+    }
+  }
+
+  // ---- step 1: getting the credentials ----------------------------------------------------------
+
+  /** Begins an attempt: gets a pass and a token, and reports `pass` or `noPass` to the machine. */
+  async #obtainCredentials(): Promise<void> {
+    const { edges, edge = edges.current, earlyJoin, dispatch } = this.#options
+    this.edge = edge
+    this.#phase = 'admitting'
+
+    this.#credentialsRequest?.abort()
+    this.#credentialsRequest = new AbortController()
+    const { signal } = this.#credentialsRequest
+
+    const kind = this.#backgroundKind
+    const earlierDenial = kind === undefined ? undefined : edge.deniedWork.get(kind)
+
+    try {
+      // We may still be investigating why the last socket failed. Wait for the result, which may be
+      // that we need a tunnel, or that the edge refuses us.
+      await edges.getDiagnosis(edge)
+
+      if (earlierDenial !== undefined) {
+        throw earlierDenial
+      }
+
+      const credentials = await getCredentials(edge, this.#options, signal)
+      if (!signal.aborted) {
+        this.#credentialsRequest = undefined
+        this.#attemptError = undefined
+
+        // The machine calls the credentials a pass, even if they include a token.
+        dispatch({ kind: 'pass', pass: credentials, renewAtMs: edge.renewAtMs })
+      }
+    } catch (error) {
+      earlyJoin?.abandon()
+
+      if (!signal.aborted) {
+        this.#attemptError = error
+        const isPermanent = error === earlierDenial || isPermanentFailure(error, this.#options)
+        dispatch({ kind: 'noPass', isPermanent })
+      }
+    }
+  }
+
+  // ---- step 2: opening the socket ---------------------------------------------------------------
 
   /** Opens a socket, which the machine knows as `socketId`. The subprotocols carry the pass. */
   open(socketId: number, subprotocols: string[]): void {
@@ -194,38 +266,7 @@ export class EdgeSocket {
     this.#options.dispatch({ kind: 'socketClosed', socket: socketId, code, reason })
   }
 
-  /** Handles the edge's notice of when to renew the lease, which replaces any earlier one. */
-  #planLeaseRenewal(socketId: number, notice: string): void {
-    this.#leaseRenewal.abort()
-    this.#leaseRenewal = new AbortController()
-
-    // If the renewal is refused, close the socket at once. The attempt to reconnect then reports
-    // the cause.
-    const onRefused = () => {
-      this.#close(CLOSE_REVOKED)
-      this.#onClosed(socketId, { code: CLOSE_CODE_BASE + REFUSAL['lease-ended'], reason: '' })
-    }
-
-    const { signal } = this.#leaseRenewal
-    const leasedSocket = { ...this.#options, edge: this.edge, signal, onRefused }
-    void followLeaseNotice(notice, this.#options.edges, leasedSocket)
-  }
-
-  perform(effect: EdgeSocketEffect): void {
-    switch (effect.kind) {
-      case 'obtainPass':
-        void this.#obtainCredentials()
-        return
-      case 'passRefused':
-        return this.edge.dropPass(effect.pass, effect.challenge)
-      case 'closeSocket':
-        return this.#close(effect.isLeaving ? CLOSE_NORMAL : CLOSE_RECONNECTING)
-      case 'sendText':
-        return this.#send(effect.text)
-      case 'sendMessage':
-        return this.#send(effect.message as Uint8Array<ArrayBuffer>)
-    }
-  }
+  // ---- step 3: using the socket -----------------------------------------------------------------
 
   /** Called when the edge has accepted the socket. */
   onAccepted(): void {
@@ -249,6 +290,31 @@ export class EdgeSocket {
     }
   }
 
+  #send(message: Uint8Array<ArrayBuffer> | string): void {
+    if (this.#socket?.readyState === WebSocket.OPEN) {
+      this.#socket.send(message)
+    }
+  }
+
+  /** Handles the edge's notice of when to renew the lease, which replaces any earlier one. */
+  #planLeaseRenewal(socketId: number, notice: string): void {
+    this.#leaseRenewal.abort()
+    this.#leaseRenewal = new AbortController()
+
+    // If the renewal is refused, close the socket at once. The attempt to reconnect then reports
+    // the cause.
+    const onRefused = () => {
+      this.#close(CLOSE_REVOKED)
+      this.#onClosed(socketId, { code: CLOSE_CODE_BASE + REFUSAL['lease-ended'], reason: '' })
+    }
+
+    const { signal } = this.#leaseRenewal
+    const leasedSocket = { ...this.#options, edge: this.edge, signal, onRefused }
+    void followLeaseNotice(notice, this.#options.edges, leasedSocket)
+  }
+
+  // ---- ending an attempt ------------------------------------------------------------------------
+
   /** Called when an attempt has failed, or an accepted socket has broken. */
   onLost(): void {
     const outcome = this.#describeFailure()
@@ -258,17 +324,14 @@ export class EdgeSocket {
 
   #describeFailure() {
     const isEdgeSilent = this.#phase === 'opening' || this.#phase === 'abandoned'
+
+    // The socket was working. Then the edge stopped answering, or the socket closed.
     if (this.#isAccepted) {
       return isEdgeSilent ? 'silent' : 'lost'
     }
 
+    // The socket never worked. A failure to get the credentials also counts as `refused`.
     return isEdgeSilent ? 'unanswered' : 'refused'
-  }
-
-  /** Stores a new pass that the edge sent on this socket. */
-  setPass(pass: string): void {
-    this.edge.setPass(pass)
-    this.#options.dispatch({ kind: 'pass', pass, renewAtMs: this.edge.renewAtMs })
   }
 
   /**
@@ -305,55 +368,7 @@ export class EdgeSocket {
     }
   }
 
-  /** Begins an attempt: gets a pass and a token, and reports `pass` or `noPass` to the machine. */
-  async #obtainCredentials(): Promise<void> {
-    const { edges, edge = edges.current, earlyJoin, dispatch } = this.#options
-    this.edge = edge
-    this.#phase = 'admitting'
-
-    this.#credentialsRequest?.abort()
-    this.#credentialsRequest = new AbortController()
-    const { signal } = this.#credentialsRequest
-
-    const kind = this.#backgroundKind
-    const earlierDenial = kind === undefined ? undefined : edge.deniedWork.get(kind)
-
-    try {
-      // We may still be investigating why the last socket failed. Wait for the result, which may be
-      // that we need a tunnel, or that the edge refuses us.
-      await edges.getDiagnosis(edge)
-
-      if (earlierDenial !== undefined) {
-        throw earlierDenial
-      }
-
-      const credentials = await getCredentials(edge, this.#options, signal)
-      if (!signal.aborted) {
-        this.#credentialsRequest = undefined
-        this.#attemptError = undefined
-        dispatch({ kind: 'pass', pass: credentials, renewAtMs: edge.renewAtMs })
-      }
-    } catch (error) {
-      earlyJoin?.abandon()
-
-      if (!signal.aborted) {
-        this.#attemptError = error
-        const isPermanent = error === earlierDenial || isPermanentFailure(error, this.#options)
-        dispatch({ kind: 'noPass', isPermanent })
-      }
-    }
-  }
-
-  #send(message: Uint8Array<ArrayBuffer> | string): void {
-    if (this.#socket?.readyState === WebSocket.OPEN) {
-      this.#socket.send(message)
-    }
-  }
-
-  /**
-   * Closes a socket that the machine has abandoned. The machine ignores any later events from that
-   * socket.
-   */
+  /** Closes the socket from our side, because the machine or a refused lease has ended it. */
   #close(code: number): void {
     if (this.#socket !== undefined) {
       this.edge.closeSocket(this.#socket, code)

@@ -3,7 +3,7 @@
 //
 // A *pass* is a credential that the edge issues in exchange for a signed request. The request
 // answers a *challenge*, which may demand proof of work. A *token* comes from the application
-// instead, and says what the user may do. The edge receives both in one string, as `pass.token`.
+// instead, and says what the user may do. Both are sent in one string, joined by a dot.
 
 import {
   PASS_LIFETIME_MS,
@@ -68,9 +68,12 @@ export class Edge extends EdgeServer {
   }
 
   /**
-   * Resolves to the pass that we hold. If there is none, it resolves to a signed request for a
-   * `room`, and otherwise requests a pass over HTTP. Rejects with `aborted`, `edge-unreachable` or
-   * `not-allowed`.
+   * Resolves to the first of these that applies:
+   * 1. The pass that we hold, if it is still usable.
+   * 2. If `room` is given, a signed request, which the room accepts in place of a pass.
+   * 3. A new pass, which we request over HTTP.
+   *
+   * Rejects with `aborted`, `edge-unreachable` or `not-allowed`.
    */
   async pass({ room, signal }: PassOptions = {}): Promise<string> {
     // `get` never rejects, because it treats a failed read as a missing pass.
@@ -102,9 +105,11 @@ export class Edge extends EdgeServer {
    * any.
    *
    * @param tokenScope The room or document that the token must cover.
-   * @param socketKey Any object that stays the same across one socket's attempts.
+   * @param socketKey Any object that stays the same across one socket's attempts. It lets `tokens`
+   * recognize a first attempt, for which a recent token may do.
    */
   async credentials(options: PassOptions, tokenScope: string | undefined, socketKey: object) {
+    // `refresh` returns the token with the separating dot already in front.
     const [pass, dotAndToken = ''] = await Promise.all([
       this.pass(options),
       this.client.tokens?.refresh(tokenScope, socketKey),
@@ -166,7 +171,7 @@ export class Edge extends EdgeServer {
     }
   }
 
-  /** Records that this server cannot serve the client. For a while, `pass` rejects with the error. */
+  /** Records that this server cannot serve the client. For a while, `pass` then rejects. */
   setFatalError(error: WaypostError): void {
     this.#fatalError = error
     this.#fatalUntilMs = nowMs() + FATAL_ERROR_LIFETIME_MS
@@ -175,11 +180,12 @@ export class Edge extends EdgeServer {
   #holdPass(held: HeldPass): void {
     this.#heldPass = held
 
-    // `untilMs` is when we stop using the pass, whereas the renewal is planned by its real expiry.
-    // The jitter keeps clients that joined together from renewing together.
+    // `setPass` has subtracted the margin from `untilMs`. Adding it back gives the real expiry.
     const expiresInMs = held.untilMs + EXPIRY_MARGIN_MS - Date.now()
-    const leadMs = PASS_RENEWAL_MS * (1 - Math.random() / 2)
-    this.renewAtMs = nowMs() + expiresInMs - leadMs
+
+    // We renew early by a random time, so that clients that joined together do not renew together.
+    const earlyByMs = PASS_RENEWAL_MS * (1 - Math.random() / 2)
+    this.renewAtMs = nowMs() + expiresInMs - earlyByMs
   }
 
   #persistPass(): void {

@@ -52,9 +52,11 @@ export class LoginSession implements Login {
     return this.#grants.request(request)
   }
 
-  /** Returns the error that the application sees when the client closes with this one. */
+  /**
+   * Translates the error with which the client closes. If the user has to log in again, the
+   * application gets a `signed-out` error instead.
+   */
   explain(error: WaypostError | undefined): WaypostError | undefined {
-    // After these errors the user has to log in, or the client to connect, again.
     const needsNewLogin =
       error?.code === 'identity-conflict' ||
       error?.reason === 'device-removed' ||
@@ -78,19 +80,20 @@ export class LoginSession implements Login {
 
   /** Rejects if `signOut` would, because the handler is unreachable or cannot end this login. */
   async assertCanSignOut(): Promise<void> {
-    await this.#findEndableLogin().catch(explainIfUnreachable)
+    await this.#requestGrantForSignOut().catch(explainIfUnreachable)
   }
 
   /** Ends the login. `removeDevice` runs first, while it can still get tokens for the edge. */
   async signOut(removeDevice: () => Promise<unknown>): Promise<void> {
+    // Normally the client closes when its login ends. Now it must first delete the user's data.
     this.#grants.isSigningOut = true
 
     try {
-      const login = await this.#findEndableLogin().catch(explainIfUnreachable)
+      const grant = await this.#requestGrantForSignOut().catch(explainIfUnreachable)
       await removeDevice()
 
       // Removing the device usually ends the login too, but that request may not have arrived.
-      if (login !== undefined) {
+      if (grant !== undefined) {
         await this.#endLogin()
       }
     } catch (error) {
@@ -103,7 +106,7 @@ export class LoginSession implements Login {
    * Resolves to a new grant, or to undefined if the user is not logged in any more. Rejects if the
    * handler would be unable to end the login.
    */
-  async #findEndableLogin(): Promise<LoginGrant | undefined> {
+  async #requestGrantForSignOut(): Promise<LoginGrant | undefined> {
     const knownLoggedInAtMs = this.grant?.loggedInAtMs
     const grant = await this.#grants.requestIfLoggedIn()
     if (grant === undefined) {
@@ -122,8 +125,9 @@ export class LoginSession implements Login {
       return grant
     }
 
-    // The time has changed, perhaps through a new login in another tab. But if it changes again,
-    // the handler wrongly names a new time in each answer, and no login can ever be ended.
+    // The login time differs from the one that we knew. Either the user has logged in again in
+    // another tab, or the handler is faulty and reports a new time in every answer, so that its
+    // logins cannot be ended. A second request tells the two apart.
     const nextGrant = await this.#grants.requestIfLoggedIn()
     if (nextGrant !== undefined && nextGrant.loggedInAtMs !== grant.loggedInAtMs) {
       throw changingLoginError()
@@ -136,8 +140,8 @@ export class LoginSession implements Login {
   async #endLogin(): Promise<void> {
     await this.#grants.callHandler({ action: 'sign-out' })
 
-    const remainingLogin = await this.#grants.requestIfLoggedIn()
-    if (remainingLogin !== undefined) {
+    const remainingGrant = await this.#grants.requestIfLoggedIn()
+    if (remainingGrant !== undefined) {
       throw changingLoginError()
     }
   }
@@ -147,10 +151,12 @@ export class LoginSession implements Login {
     await this.requireRevocable('signing out everywhere')
 
     const answer = await this.#grants.callHandler({ action: 'sign-out-everywhere' })
+
+    // The client closes whatever the answer is.
     const error = loginEndedError(answer)
     this.#grants.reportLoginEnd(error)
 
-    // If this login had already ended, the handler has ended no other one, so the call has failed.
+    // Any other answer means that we were no longer logged in, so the handler has ended nothing.
     if (answer !== 'done') {
       throw error
     }

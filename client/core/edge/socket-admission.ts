@@ -13,9 +13,9 @@ export interface AdmissionOptions {
   readonly path: string
   /** The room, topic or document that the socket is for, if any. The token must cover it. */
   readonly room?: string | undefined
-  /** True if the route has no join frame, and so cannot issue a first pass during the upgrade. */
+  /** True if we must have a pass before we connect, because this route cannot issue one. */
   readonly needsPass?: boolean
-  /** The first attempt, if the page's first script has begun it. */
+  /** The socket's first attempt, if the page began it while this code was still downloading. */
   readonly earlyJoin?: EarlyJoin | undefined
 }
 
@@ -29,34 +29,35 @@ export function getCredentials(
     return earlyJoin.edgeCredentials
   }
 
-  // If we have no pass yet, naming the room gets us a signed request for one instead, which the
-  // room's route accepts in its place. That saves an HTTP request.
+  // A room's route can issue a pass itself, which saves a new client an HTTP request. Given `room`,
+  // `credentials` therefore returns a signed request for a pass if we have no pass yet.
   const passOptions = needsPass ? { signal } : { room, signal }
   const tokenScope = room
 
-  // The token's provider recognizes a socket's retries by this object.
+  // The token's provider tells a retry from a first attempt by whether it has seen this object
+  // before. An early join has used itself as the key, so we keep that one.
   const socketKey = earlyJoin ?? options
   return edge.credentials(passOptions, tokenScope, socketKey)
 }
 
 /** Returns true if another call of `getCredentials` would fail in the same way. */
 export function isPermanentFailure(error: unknown, { edges, room }: AdmissionOptions): boolean {
-  // Other exceptions, such as those from WebCrypto, would recur on every retry.
+  // An unreachable edge or an exhausted quota may recover. Any other error would recur there.
   if (isTemporaryError(error)) {
     return false
   }
 
-  // Another edge may admit a client that this edge refuses, but failover cannot help if the
-  // application itself refuses the user. There is a status only if the client knows several edges.
-  const hasOtherEdges = edges.status !== undefined
+  // Another edge may still admit us, unless the application itself has refused us a token. In that
+  // case, the error is the very one that the token's provider has recorded as its `problem`.
+  const hasOtherEdges = edges.status !== undefined // A client with a single edge has no `status`.
   const isRefusedByApplication = error === edges.client.tokens?.problem(room)
   return !hasOtherEdges || isRefusedByApplication
 }
 
 /**
  * Features open sockets in the background. If the edge denies access to one, the others of the same
- * kind fail without trying. This returns that kind, or undefined for the application's own rooms and
- * topics, which always get to try.
+ * kind fail without trying. This returns that kind, or undefined for the application's own rooms
+ * and topics, which always get to try.
  */
 export function backgroundKindOf({ path, room }: AdmissionOptions): string | undefined {
   if (room === undefined) {

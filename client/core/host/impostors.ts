@@ -14,25 +14,21 @@ import type { RoomRelay } from '../link/relay.ts'
 import type { RoomView } from '../room/room-view.ts'
 
 /**
- * For each access that we have given to an impostor, the one that the edge had stated. This cannot
- * be a field, because a malicious edge can put any field into an access, even `isImpostor`.
+ * Maps each access that we have given to an impostor to the one that the edge had stated. To tell
+ * whether we have replaced an access, we look here, because the edge could forge `isImpostor`.
  */
 const statedAccessOfImpostor = new WeakMap<MemberAccess, MemberAccess>()
 
 export function verifyAllMembers(client: WaypostClient): void {
-  for (const { members, connection } of client.rooms.all) {
+  for (const { members, connection: relay } of client.rooms.all) {
     for (const member of members) {
-      verifyMember(client, connection, member)
+      verifyMember(client, relay, member)
     }
   }
 }
 
 /** Takes away the rights of a member that is not the user it claims to be, or restores them. */
-export function verifyMember(
-  client: WaypostClient,
-  connection: RoomRelay,
-  member: KnownMember,
-): void {
+export function verifyMember(client: WaypostClient, relay: RoomRelay, member: KnownMember): void {
   const { access } = member
   if (access === undefined) {
     return
@@ -47,17 +43,17 @@ export function verifyMember(
   }
 
   member.access = isImpostor ? toImpostorAccess(stated) : stated
-  connection.machine.roster.access.set(member.connectionId, member.access)
+  relay.machine.roster.access.set(member.connectionId, member.access)
 
   // Update which members the application sees. We defer that, because the room may be in the middle
   // of announcing its members.
-  queueMicrotask(() => client.rooms.views.get(connection.name)?.refilter())
+  queueMicrotask(() => client.rooms.views.get(relay.name)?.refilter())
 }
 
 function mayBeUser(client: WaypostClient, member: KnownMember, userId: string): boolean {
-  // Our connection (or link) to a peer finds its user through the connection id. By listing this
-  // member under the connection id of another peer, a malicious edge could pass that peer off as
-  // this member's user. An unverified link is no evidence of that, as its peer id is only a claim.
+  // We look up a peer's user by its connection id. A malicious edge could list this member under
+  // another peer's connection id, and that peer would then pass for this user. So if we have a
+  // verified link with that connection id, it must lead to this member.
   const link = client.links.all.get(member.connectionId)
   const linkedPeerId = link?.isUnverified ? undefined : link?.id
   if (linkedPeerId !== undefined && linkedPeerId !== member.id) {
@@ -69,8 +65,8 @@ function mayBeUser(client: WaypostClient, member: KnownMember, userId: string): 
 }
 
 /**
- * `user`, the edge's JSON text with the user's id and claims, stays empty. `statedUserId` is only
- * for showing to the application.
+ * Returns an access with no rights and no user, and remembers the one that it replaces. It keeps
+ * the user id that the edge has stated only so that `room.unapproved` can show it.
  */
 function toImpostorAccess(stated: MemberAccess): MemberAccess {
   const access = { denied: ALL_DENIED, user: '', isImpostor: true, statedUserId: stated.userId }
@@ -89,16 +85,16 @@ export function updateUnapproved(
 ): void {
   const view = client.rooms.views.get(roomName)
   if (view !== undefined && (member.access?.isImpostor || view.unapproved.length > 0)) {
-    const scheduleUpdate = getUpdater(view)
+    const scheduleUpdate = getUpdateScheduler(view)
     scheduleUpdate()
   }
 }
 
 /**
- * Returns the function that updates `view.unapproved`, which the application reads as
- * `room.unapproved`. However often that function is called, it runs once per microtask.
+ * Returns the function that schedules an update of `view.unapproved`, which the application reads
+ * as `room.unapproved`. Each view has one such function, so a burst of calls causes one update.
  */
-const getUpdater = /* @__PURE__ */ oncePer((view: RoomView) =>
+const getUpdateScheduler = /* @__PURE__ */ oncePer((view: RoomView) =>
   oncePerMicrotask(() => {
     const unapproved = view.active.members
       .filter(({ access }) => access?.isImpostor)

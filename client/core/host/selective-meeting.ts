@@ -1,8 +1,9 @@
-// A meeting in which the feature chooses the members that get a *link*, the encrypted connection to
-// one member. meet.ts creates it.
+// A *meeting* is a feature's stay in a room. In a selective one, the feature chooses the members
+// that get a *link*, the encrypted connection to one member. meet.ts creates it.
 //
-// A room creates a link for each member whose arrival its socket reports. This class sits between
-// the two, and withholds that event until we connect to the member, or an accepted member writes.
+// Normally, the room's socket emits `arrived` for each member, and the room then creates a link.
+// This class filters the socket's events before the room gets them. It withholds `arrived` until we
+// connect to the member, or the member writes to us and the feature has accepted it.
 
 import type {
   EndReason,
@@ -24,7 +25,7 @@ export interface MemberSelection {
   readonly metadata?: Uint8Array
   /**
    * The meeting closes if the first join takes longer than this. Default: 30 seconds. A call of
-   * `wait` gives up after 30 seconds in any case.
+   * `Meeting.wait` gives up after 30 seconds in any case.
    */
   readonly joinTimeoutMs?: number
   /**
@@ -127,8 +128,8 @@ export class SelectiveMeeting extends Meeting {
   }
 
   #requestAcceptance(member: KnownMember): void {
-    // On this event, the room verifies the member's user without creating a link. That has to
-    // happen before the feature sees the member.
+    // The room must verify the member's user before the feature sees the member. Even for a new
+    // member we pass on `entryChanged`, which does that too, but unlike `arrived` creates no link.
     this.#passToRoom({ kind: 'entryChanged', member })
 
     const reportFailure = this.client.parts.failures.reporter('accepting a member')
@@ -159,6 +160,7 @@ export class SelectiveMeeting extends Meeting {
     // On the first join, wait until the feature has decided about everyone who is there.
     await Promise.all(this.members.map((member) => this.#acceptance.get(member)))
 
+    // While we waited, the meeting may have ended, or the room itself may have closed.
     if (this.state !== 'closed') {
       this.#selection.joined?.()
     }

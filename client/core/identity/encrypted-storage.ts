@@ -2,8 +2,10 @@
 // and writes them as rows to a `Database`.
 //
 // A key is a path such as `outbox/carol/17`. Its *row key* hides the names in that path, but keeps
-// its folders and the order of its numbers, so a range of keys is also a range of rows. A *fence*
-// lets only the tab that has set it most recently write.
+// its folders and the order of its numbers, so a range of keys is also a range of rows.
+//
+// A tab that takes over a job from another tab sets a named *fence*. The database then refuses the
+// commits that carry an earlier fence of that name.
 
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
@@ -32,10 +34,10 @@ export async function encryptedStorage(
   const locks = new HeldLocks(database, closing.signal)
 
   /** Commits take effect in the order they are called, and each read sees the commits before it. */
-  const commits = new SerialQueue()
+  const commitQueue = new SerialQueue()
   const read = async <Result>(work: () => Promise<Result>): Promise<Result> => {
     closing.signal.throwIfAborted()
-    await commits.settled()
+    await commitQueue.settled()
     return work().catch((problem) => {
       closing.signal.throwIfAborted() // The database was closed meanwhile.
       throw problem
@@ -43,13 +45,13 @@ export async function encryptedStorage(
   }
 
   /** Resolves to false if the database has refused the changes, because the fence is outdated. */
-  const commit = async (changes: Changes, fence?: Fence): Promise<boolean> => {
+  const tryCommit = async (changes: Changes, fence?: Fence): Promise<boolean> => {
     closing.signal.throwIfAborted()
 
     // Encryption starts at once, and overlaps with the earlier commits. We await it here too, or a
     // failure before its turn would count as an unhandled rejection.
     const encrypting = encryptChanges(encryption, changes)
-    const writing = commits.run(async () => database.write(await encrypting, fence))
+    const writing = commitQueue.run(async () => database.write(await encrypting, fence))
     const [, isAccepted] = await Promise.all([encrypting, writing])
 
     return isAccepted
@@ -60,9 +62,9 @@ export async function encryptedStorage(
     get: (key) => read(() => readEntry(database, encryption, key)),
     list: (folder, range) => read(() => readFolder(database, encryption, folder, range)),
     commit: async (changes) => {
-      await commit(changes)
+      await tryCommit(changes)
     },
-    // Returns a `commit` that works until any tab or process sets a new fence of this name.
+    // Sets a fence, and returns a function that commits changes under it.
     fence: async (name, onLost) => {
       const fence = {
         name: await encryption.hidePath(name),
@@ -70,10 +72,10 @@ export async function encryptedStorage(
       }
 
       closing.signal.throwIfAborted()
-      await commits.run(() => database.setFence(fence))
+      await commitQueue.run(() => database.setFence(fence))
 
       return async (changes) => {
-        const isAccepted = await commit(changes, fence)
+        const isAccepted = await tryCommit(changes, fence)
         if (!isAccepted) {
           onLost()
           const problem = `the commit was refused because another tab has taken over '${name}'`
@@ -88,7 +90,7 @@ export async function encryptedStorage(
       }
 
       closing.abort(new WaypostError('closed', 'this identity was closed'))
-      await commits.settled()
+      await commitQueue.settled()
       locks.releaseAll()
       database.close()
     },
@@ -135,12 +137,12 @@ async function readEntry(
 ): Promise<Uint8Array | undefined> {
   const rowKey = await encryption.hidePath(key)
   const [row] = await database.read(rowKey, nextRowKey(rowKey), 1)
-  const entry = row && (await encryption.open(rowKey, row.bytes))
-  if (entry === undefined) {
+  const plaintext = row && (await encryption.open(rowKey, row.bytes))
+  if (plaintext === undefined) {
     return undefined
   }
 
-  const [, value] = decodeEntry(entry)
+  const [, value] = decodeEntry(plaintext)
   return value
 }
 
@@ -165,7 +167,7 @@ async function readRange(
 ): Promise<readonly StorageEntry[]> {
   const rows = await database.read(from, to, limit)
   const opened = await Promise.all(rows.map(({ rowKey, bytes }) => encryption.open(rowKey, bytes)))
-  const entries = opened.filter((entry) => entry !== undefined).map(decodeEntry)
+  const entries = opened.filter((plaintext) => plaintext !== undefined).map(decodeEntry)
 
   const damagedCount = rows.length - entries.length
   const lastRow = rows.at(-1)
@@ -174,7 +176,8 @@ async function readRange(
     return entries
   }
 
-  // Fill up the page, because the caller would take a short one for the last.
+  // A caller that gets fewer than `limit` entries assumes that there are no more. So we read one
+  // further row for each damaged one.
   const rest = { from: nextRowKey(lastRow.rowKey), to, limit: damagedCount }
   return [...entries, ...(await readRange(database, encryption, rest))]
 }
@@ -185,12 +188,12 @@ async function readRange(
  */
 async function encryptChanges(encryption: EntryEncryption, changes: Changes): Promise<Changes> {
   // An undefined value is a deletion, which needs only the encrypted key.
-  const entries = [...changes].map(
+  const plaintexts = [...changes].map(
     ([key, value]) => [key, value && encodeEntry(key, value)] as const,
   )
-  const encrypted = entries.map(async ([key, entry]) => {
+  const encrypted = plaintexts.map(async ([key, plaintext]) => {
     const rowKey = await encryption.hidePath(key)
-    return [rowKey, entry && (await encryption.seal(rowKey, entry))] as const
+    return [rowKey, plaintext && (await encryption.seal(rowKey, plaintext))] as const
   })
 
   return new Map(await Promise.all(encrypted))

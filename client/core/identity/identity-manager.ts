@@ -1,9 +1,10 @@
 // Opens a persistent identity for `connect()`. The device has one *database* for each identity. To
-// *unlock* the identity is to decrypt its secrets, which yields a `storage`, the decrypted view of
-// that database. Closing the storage closes the database.
+// *unlock* the identity is to decrypt its `secrets` (its root and its storage key). That yields a
+// `storage`, the decrypted view of the database. Closing the storage closes the database.
 //
-// The identity's key is random, or is derived from the application's `secret()`. A key that the
-// edge has refused is marked as *outdated*, and is derived again the next time.
+// The identity's key comes from a seed called the *root*. The root is random, or is derived from
+// the result of the application's `secret()` callback. A key that the edge has refused is marked as
+// *outdated*, so that the next `connect()` calls `secret()` again.
 
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { orAborted } from '../../../protocol/core/base/promises.ts'
@@ -37,18 +38,21 @@ import {
 // A page downloads all code for persistent identities at once, by importing this file.
 export { identitiesIn } from './identities.ts'
 
-/** Opens the chosen identity, and creates it if its name is new. */
+/**
+ * Opens the chosen identity, and creates it if its name is new. A client that runs neither in a
+ * browser nor in Node, such as one in a Durable Object, passes its own storage as `hostedDevice`.
+ */
 export async function openPersistentIdentity(
   choice: IdentityChoice | Successor,
   signal = new AbortController().signal,
-  device?: Device,
+  hostedDevice?: Device,
 ): Promise<OpenIdentity> {
   if (isAlreadyOpen(choice)) {
     return choice
   }
 
   const { name, passphrase, secret, directory } = checkIdentityChoice('connect: identity', choice)
-  const location = { ...(await openDevice(directory, device)), name, passphrase }
+  const location = { ...(await openDevice(directory, hostedDevice)), name, passphrase }
   const database = await location.device.open(name)
   let unlocked: UnlockedIdentity | undefined
 
@@ -72,7 +76,7 @@ export async function openPersistentIdentity(
   }
 }
 
-/** While a key is being replaced, a second client connects with the new one, which is open already. */
+/** While a key is being replaced, a second client is given the new identity, already open. */
 function isAlreadyOpen(choice: IdentityChoice | Successor): choice is Successor {
   return (choice as Partial<Successor> | null)?.isSuccessor === true
 }
@@ -107,7 +111,7 @@ function createLifecycle(
   return { lifecycle, release }
 }
 
-/** True if a client has closed because its key is no longer, or has never been, that of its user. */
+/** True if a client has closed because the edge does not accept its key as its user's. */
 function isKeyRefusal({ code, reason }: WaypostError): boolean {
   const wasReplaced = reason === 'identity-replaced'
   const conflictsWithUser = code === 'identity-conflict'
@@ -177,7 +181,7 @@ async function unlockIfCurrent(
   return unlocked
 }
 
-/** Stores the seed of a derived key, either as a new identity or in place of the outdated key. */
+/** Stores a derived root, either as a new identity or in place of the outdated root. */
 async function storeRoot(
   location: IdentityLocation,
   database: Database,
@@ -191,6 +195,7 @@ async function storeRoot(
 
   const unlocked = await unlock(location, database, stored)
   try {
+    // The new root may come from a wrong secret, so the old key's data is kept.
     await switchRootTentatively({ location, database, unlocked }, root)
   } finally {
     wipeSecrets(unlocked.secrets)
@@ -198,9 +203,11 @@ async function storeRoot(
 }
 
 /**
- * Makes the next `connect()` derive this identity from its secret again, unless it has the id
- * `unlessId`. This is for the identity of a logged-in user, which has no passphrase. Does nothing if
- * the device has no such identity.
+ * Marks a logged-in user's stored identity as outdated, so that it is derived again when it is next
+ * opened. The login calls this if the identity is being replaced, or may have been replaced on
+ * another device. Such an identity has no passphrase.
+ *
+ * Does nothing if no identity is stored, or if its id is `unlessId`, the user's current one.
  */
 export async function markOutdated(options: {
   readonly name: string

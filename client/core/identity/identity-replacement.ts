@@ -1,8 +1,10 @@
-// Replaces the key of a persistent identity, and keeps its name and its storage. The *root* is the
-// seed of that key, and is derived from a secret that the application supplies.
+// Replaces the key of a persistent identity, and keeps its name and its storage. The application
+// supplies a *secret*. It yields a seed called the *root*, which yields the key and its id.
 //
-// A replaced root stays in the storage as a *former* root. While documents are being moved to a new
-// root, it is stored as *attempted*, in case we are interrupted. root-history.ts keeps both.
+// A replacement has three steps:
+// 1. Store the new root as *attempted*, in case we are interrupted.
+// 2. Let the caller move the user's documents to the new identity, the *successor*.
+// 3. Make the new root the stored one. The old root stays in the storage as a *former* root.
 
 import { equalBytes } from '../../../protocol/core/base/bytes.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
@@ -61,7 +63,7 @@ interface Key {
   readonly signer: Signer
 }
 
-/** Replaces the key `oldId`, and resolves to the result of `handOver`. */
+/** Replaces the key whose id is `oldId`, and resolves to the result of `handOver`. */
 export function replaceIdentity<Result>(
   location: IdentityLocation,
   oldId: PeerId,
@@ -94,7 +96,8 @@ export function replaceIdentity<Result>(
     await storeAttemptedRoot(storage, newKey.id, newKey.root)
     const result = await handOver(successor)
 
-    // The edge has accepted the new key by now, so the data of earlier keys can go.
+    // Each key has its own folder in the storage. The handover has succeeded, so we will never go
+    // back to an earlier key, and can delete the other folders.
     const deletions = await leftoverDeletions(storage, newKey.id)
     await storeNewKey({ location, database, unlocked }, newKey, deletions)
     return result
@@ -110,7 +113,8 @@ export async function switchRootTentatively(old: OldIdentity, root: Uint8Array):
   const newKey = await keyFromRoot(old.location.cryptography.suite, root)
 
   if (newKey.id === old.unlocked.id) {
-    // The secret has not changed, so the stored key gets another chance.
+    // The edge's refusal has marked the stored key as outdated. The secret still yields that key,
+    // so it gets another chance.
     await deleteOutdatedMark(old.unlocked.storage, newKey.id)
   } else {
     await storeNewKey(old, newKey)
@@ -164,7 +168,10 @@ async function storeNewKey(
   announceNewId(location.device, location.name, newKey.id)
 }
 
-/** Keeps the key that encrypts the storage. Only a root generated on this device is *original*. */
+/**
+ * Returns the identity's stored key material with a new root. `isOriginal` is true only for a root
+ * that this device has generated, and this one comes from a secret.
+ */
 function secretsWithRoot({ secrets }: UnlockedIdentity, root: Uint8Array) {
   return { ...secrets, root, isOriginal: false }
 }

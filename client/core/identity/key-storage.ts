@@ -22,14 +22,15 @@ const keyFolder = (id: string) => `key ${id}/`
 
 /** Resolves to the storage of the identity's key with this peer id. */
 export async function storageOfKey(storage: Storage, id: string): Promise<Storage> {
+  // We keep the *root* (the secret seed) of each key that has been replaced.
   const formerRoots = await readFormerRoots(storage)
   return formerRoots.length === 0 ? storage : storageAfterReplacement(storage, id)
 }
 
 /** Like `storageOfKey`, for an identity that is known to have more than one key. */
 export async function storageAfterReplacement(storage: Storage, id: string): Promise<Storage> {
-  // Keys are derived from a secret that the application supplies. If it once supplies a wrong one,
-  // the first key is replaced for a while, and is back as soon as the secret is right again.
+  // The first key can come back into use. Keys are derived from the application's secret, so a
+  // wrong secret displaces the first key, and the right one restores it.
   if (await isFirstKey(storage, id)) {
     return storage
   }
@@ -38,14 +39,14 @@ export async function storageAfterReplacement(storage: Storage, id: string): Pro
 }
 
 /**
- * Returns the changes that delete the data of all other keys, once a replacement has finished. A
- * replacement never leads back to an earlier key, so the key `newId` always has a folder.
+ * Returns the changes that delete the data of all other keys, once the user has deliberately
+ * replaced their key. `newId` is then never the first key, so it has a folder of its own.
  */
 export async function leftoverDeletions(storage: Storage, newId: string): Promise<Changes> {
   const isStillNeeded = (path: string) => {
-    // The records of unfinished replacements are shared, but end with this one.
-    const isLasting = SHARED_PATH.test(path) && !path.startsWith(ATTEMPTED_PREFIX)
-    return isLasting || path.startsWith(keyFolder(newId))
+    // Shared data stays, except for the records of attempted replacements, which are now obsolete.
+    const isSharedAndCurrent = SHARED_PATH.test(path) && !path.startsWith(ATTEMPTED_PREFIX)
+    return isSharedAndCurrent || path.startsWith(keyFolder(newId))
   }
 
   const entries = await storage.list('')

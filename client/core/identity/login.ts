@@ -1,40 +1,59 @@
 // What the core and its features need from the login of a client that was connected with `auth`.
-// client/login.ts, which implements it, is loaded only for such a client.
+// The implementation (edge/login-session.ts) is loaded only for such a client.
+//
+// A *login* is the user's session in the application. The *login handler* is the route on the
+// application's server that says who is logged in, and issues their tokens for the edge. It can
+// also issue the *secret* from which the user's identity (their keys) is derived.
 
 import type { WaypostError } from '../../../protocol/core/base/errors.ts'
 import type { IdentitySecret } from '../api.ts'
 
-/** The secrets that the login handler has issued for a replacement. */
+/** What the login handler issues when a user replaces their identity with a new one. */
 export interface NextSecrets {
-  /** Fails if the application's server has no IDENTITY_SECRET. */
+  /** Returns the new identity's secret, or throws if the server has no IDENTITY_SECRET. */
   readonly secret: IdentitySecret
-  /** Unfinished replacements may have moved documents to the identities of these. */
+  /**
+   * The secrets of earlier attempts to replace the identity that never finished. Such an attempt
+   * may already have moved some of the user's documents to the identity that it created.
+   */
   readonly abandoned: readonly string[]
 }
 
 export interface Login {
-  /** The user whom the application's server has named. */
+  /** The user who is logged in. */
   readonly userId: string
   /** True if the application's server derives this user's identity, and so holds its keys. */
   readonly hasServerSecret: boolean
-  /** Returns the error that the application sees when the client closes with this one. */
-  explain(error: WaypostError | undefined): WaypostError | undefined
+
   /**
-   * Asks the application's server to enrol a user who has never logged in, which it may decline.
+   * Takes the error that has closed the client, and returns the one to show the application. That
+   * is `signed-out` if the user has to log in or connect again, and otherwise the same error.
    */
+  explain(error: WaypostError | undefined): WaypostError | undefined
+
+  /** Asks the handler to enrol another user, who has never logged in. It may decline. */
   addUser(userId: string): Promise<void>
-  /** Rejects unless the application's logins can be ended. `action` describes what needs that. */
-  requireRevocable(action: string): Promise<void>
-  /** Rejects if `signOut` would, because the login handler cannot be reached or cannot end it. */
-  assertCanSignOut(): Promise<void>
+
   /**
-   * Ends this login. `removeDevice` runs while the login still gets tokens. Neither happens if the login
-   * handler cannot be reached, or cannot end the login. Resolves only once the handler has
-   * confirmed that the user is no longer logged in.
+   * Some actions, such as replacing the identity, are safe only if the handler can end logins.
+   * This rejects if it cannot, and names `action` in the error.
+   */
+  requireRevocable(action: string): Promise<void>
+
+  /** Rejects if the handler is unreachable, or is unable to end this login. */
+  assertCanSignOut(): Promise<void>
+
+  /**
+   * Signs out in three steps:
+   * 1. Makes the same check as `assertCanSignOut`.
+   * 2. Calls `removeDevice`, which can still get tokens for the edge at this point.
+   * 3. Ends the login, and resolves once the handler has confirmed that.
    */
   signOut(removeDevice: () => Promise<unknown>): Promise<void>
+
   /** Ends all of the user's logins, and closes the client. */
   signOutEverywhere(): Promise<void>
+
   /** Ends the user's other logins, and lets this one replace the identity. */
   beginReplacement(options: { readonly wantsSecret: boolean }): Promise<NextSecrets>
 }

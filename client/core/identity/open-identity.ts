@@ -26,7 +26,7 @@ export type IdentityChoice =
 /** An identity that this client uses until `release`. Other tabs may use the same key. */
 export interface IdentityInUse {
   readonly identity: Identity
-  /** Keeps the edges' credentials for the next page. Undefined unless the identity is persistent. */
+  /** Keeps the edges' credentials for the next page. Undefined for an ephemeral identity. */
   readonly passes?: PassStore
   /** The identities that this one has replaced on this device. */
   readonly former?: readonly Identity[]
@@ -36,6 +36,7 @@ export interface IdentityInUse {
   release(reason?: WaypostError): Promise<void>
 }
 
+/** What opening an identity returns: everything above, and its storage. */
 export interface OpenIdentity extends IdentityInUse {
   /** Storage that has the same lifetime as the identity. */
   readonly storage: Storage
@@ -46,11 +47,15 @@ export interface IdentityLifecycle {
   readonly ended: Promise<WaypostError>
   signOut(client: SignOutClient, options?: SignOutOptions): Promise<void>
   /**
-   * Derives the next identity from what `getSecret` returns, and stores it in place of this one once `handOver` has
-   * moved the user's documents to it. `next` can be passed to `connect()` as its `identity`.
+   * Replaces this identity with a new one, in three steps:
    *
-   * Other devices may have begun a replacement and never finished it. Pass their secrets as
-   * `abandonedSecrets`, so that the next identity can reach the documents that they have already moved.
+   * 1. Derives the new identity from the secret that `getSecret` returns.
+   * 2. Calls `handOver`, which moves the user's documents to the new identity. To do so, it can
+   *    pass its argument to `connect()` as the option `identity`.
+   * 3. Stores the new identity in place of this one.
+   *
+   * `abandonedSecrets` are from replacements that other devices began and never finished. They let
+   * the new identity reach the documents that those devices have already moved.
    */
   replace<Result>(
     getSecret: IdentitySecret,
@@ -61,7 +66,7 @@ export interface IdentityLifecycle {
 
 /** The extension points through which features take part in signing out. */
 export interface SignOutHooks {
-  /** Sends stored work now, instead of at its usual time. */
+  /** Sends what is waiting on this device, such as edits to documents, without the usual delay. */
   flush?(): Promise<unknown>
   /**
    * Sends the receipts that this device owes. Signing out waits for them, but goes on if they
@@ -79,9 +84,13 @@ export interface SignOutHooks {
 
 /** The part of a client that signing out needs. */
 export interface SignOutClient {
-  /** `login` is set if the client was connected with the option `auth`. */
-  readonly parts: { readonly network: string; readonly login?: Login | undefined }
+  readonly parts: {
+    readonly network: string
+    /** Set if the client was connected with the option `auth`. */
+    readonly login?: Login | undefined
+  }
   readonly isClosed: boolean
+  /** Undefined until the first feature opens. */
   readonly features: { readonly extensions: SignOutHooks } | undefined
   close(reason?: WaypostError): Promise<void>
 }

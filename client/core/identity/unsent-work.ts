@@ -17,7 +17,7 @@ const SIGN_OUT_TIMEOUT_MS = 7_000
 const OFFLINE_TIMEOUT_MS = 300
 const UNSENT_POLL_MS = 100
 
-// This page may not have loaded the features whose work is unsent, so we read their folders directly.
+// This page may not have loaded the features with unsent work, so we read their folders directly.
 
 /** The feature `mail` keeps the content of each outgoing message here until it is confirmed. */
 const OUTGOING_MAIL_FOLDER = 'plaintext/'
@@ -37,28 +37,27 @@ export async function waitUntilSent(
   const hooks = client.features?.extensions
   const getStorage = (feature: string) => storageOfFeature(storage, feature, client.parts.network)
 
-  // If this page has the mail feature, it describes the unsent mail. Otherwise, another page of the
-  // site may have left some. We cannot tell which of those messages were sent, so we count every
-  // stored one as unconfirmed.
   const describeMail = async () => {
     if (hooks?.describeUnsentMail !== undefined) {
       return hooks.describeUnsentMail(getStorage)
     }
 
+    // This page has no mail feature, but another page of the site may have left messages behind.
     const { length } = await getStorage('mail').list(OUTGOING_MAIL_FOLDER)
     return length > 0 ? pluralize(length, 'unconfirmed message') : undefined
   }
 
   const deadlineMs = nowMs() + timeoutMs
 
-  // Make the features send what they have. We need not wait long for stored work, because the loop
-  // below watches it. That loop does not see receipts, so they get the whole time here.
+  // `flush` sends stored work. We need not wait long for it, because the loop below watches the
+  // storage. `flushReceipts` tells other peers that their mail has arrived. The loop cannot see
+  // that, so it gets the whole timeout here.
   await Promise.all([
     waitBestEffort(hooks?.flush?.(), Math.min(OPTIONAL_STEP_TIMEOUT_MS, timeoutMs)),
     waitBestEffort(hooks?.flushReceipts?.(), timeoutMs),
   ])
 
-  let unsent: string
+  let description: string
   do {
     // The first pause lets the features store what the application did just before signing out.
     await sleep(UNSENT_POLL_MS)
@@ -66,22 +65,23 @@ export async function waitUntilSent(
     const edits = await describeUnsentEdits(getStorage('documents'))
     const mail = await describeMail()
     const uploads = await describeQueuedUploads(getStorage('attachments'))
-    unsent = new Intl.ListFormat('en').format(
+    description = new Intl.ListFormat('en').format(
       [...edits, mail, uploads].filter((part) => part !== undefined),
     )
-    if (unsent === '') {
+    if (description === '') {
       return
     }
   } while (nowMs() < deadlineMs && !client.isClosed)
 
-  throw new WaypostError('unsent-work', `this device has not yet sent ${unsent}`, {
+  throw new WaypostError('unsent-work', `this device has not yet sent ${description}`, {
     hint: 'Ask the user whether to wait for a connection, or to lose them with `signOut({ discardUnsent: true })`.',
   })
 }
 
 /** Reads the documents' storage directly, because this page may not have loaded their code. */
 async function describeUnsentEdits(documents: Storage): Promise<string[]> {
-  // Unsent edits are stored below `pending/<document id>/`.
+  // Unsent edits are stored below `pending/<document id>/`. Those that a feature has marked as its
+  // own bookkeeping are not worth waiting for.
   const pending = await documents.list('pending/')
   const edits = pending.filter(([key]) => !key.includes(BOOKKEEPING_MARK))
   const documentIds = new Set(edits.map(([key]) => key.split('/')[1]))

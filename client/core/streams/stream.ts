@@ -2,10 +2,10 @@
 // (protocol/core/streams/machine.ts) does the framing and the flow control. This class turns reads
 // and writes into inputs for that machine, and link-streams.ts calls it with the machine's events.
 //
-// The two directions normally end separately. Our side can also end both at once, and tell the
-// peer:
+// The two directions normally end separately. These methods end them early:
 //
-//   abort     fails both directions, but incoming data stays readable if all of it has arrived
+//   fail      makes our own reads or writes reject, without telling the peer
+//   abort     fails both and tells the peer. Incoming data stays readable if it has all arrived
 //   discard   does the same, and drops that data too
 //   reset     is the application's way to `discard`
 //   refuse    is an `abort` in answer to a stream that the peer has opened
@@ -75,7 +75,7 @@ export class PeerStream implements WaypostStream {
   #readable: ReadableStream<Uint8Array<ArrayBuffer>>
   #room: string | undefined
   /** Undefined unless the application has chosen a timeout. */
-  #timeoutMs: number | undefined
+  #chosenTimeoutMs: number | undefined
   /** False for the streams of features and of files, whose writers have deadlines of their own. */
   #writesTimeOut = false
   /** Called when the stream ends, because the caller's signal may outlive many streams. */
@@ -122,11 +122,14 @@ export class PeerStream implements WaypostStream {
     return this.#room
   }
 
-  /** Called for the streams of the application's channels, and not for those of features. */
+  /**
+   * Marks this as a stream of the application, and not of a feature. Unless it carries a file, its
+   * writes can then time out. A file's writes need no copy, because an upload never changes them.
+   */
   bindToRoom(room: string, { isFile }: { readonly isFile: boolean }): void {
     this.#room = room
     this.#writesTimeOut = !isFile
-    this.#sending.copiesWrites = !isFile // An upload never changes what it has written.
+    this.#sending.copiesWrites = !isFile
   }
 
   /**
@@ -151,12 +154,12 @@ export class PeerStream implements WaypostStream {
   }
 
   get timeoutMs(): number {
-    return this.#timeoutMs ?? DEFAULT_TIMEOUT_MS
+    return this.#chosenTimeoutMs ?? DEFAULT_TIMEOUT_MS
   }
 
   set timeoutMs(timeoutMs: number) {
     checkOptions('stream', { timeoutMs }, ['timeoutMs'])
-    this.#timeoutMs = timeoutMs
+    this.#chosenTimeoutMs = timeoutMs
   }
 
   /** Why the incoming direction has failed, or undefined if it has not. */
@@ -177,24 +180,24 @@ export class PeerStream implements WaypostStream {
 
   /** Applies a call's timeout and signal to the stream for the rest of its lifetime. */
   applyCallLimits({ timeoutMs, signal }: Pick<CallLimits, 'timeoutMs' | 'signal'>): void {
-    this.#timeoutMs = timeoutMs
+    this.#chosenTimeoutMs = timeoutMs
 
     if (signal === undefined) {
       return
     }
 
-    const abort = () => this.discard(abortedError(signal))
+    const discardStream = () => this.discard(abortedError(signal))
 
     if (signal.aborted) {
-      return abort()
+      return discardStream()
     }
 
     if (this.#hasEnded) {
       return
     }
 
-    signal.addEventListener('abort', abort)
-    this.#removeAbortListener = () => signal.removeEventListener('abort', abort)
+    signal.addEventListener('abort', discardStream)
+    this.#removeAbortListener = () => signal.removeEventListener('abort', discardStream)
   }
 
   /**
@@ -210,8 +213,8 @@ export class PeerStream implements WaypostStream {
 
       // While the peer is reconnecting, we extend the default timeout. Otherwise the stream would
       // fail before the peer's grace period ends.
-      const isReconnecting = this.#timeoutMs === undefined && !this.#port.isReachable()
-      const limitMs = this.timeoutMs + (isReconnecting ? RECONNECT_GRACE_MS : 0)
+      const extendsTimeout = this.#chosenTimeoutMs === undefined && !this.#port.isReachable()
+      const limitMs = this.timeoutMs + (extendsTimeout ? RECONNECT_GRACE_MS : 0)
       if (nowMs() < progressAtMs + limitMs) {
         alarm = setAlarm(progressAtMs + limitMs, check)
       } else {
@@ -251,6 +254,7 @@ export class PeerStream implements WaypostStream {
 
   /** The peer gets `code`, and our own reads and writes get `error`. */
   abort(error: unknown, code = NO_REASON): void {
+    // For the machine, `reset` ends only our writing, and `stop` ends our reading.
     this.#port.dispatch({ kind: 'reset', stream: this.id, code })
     this.#port.dispatch({ kind: 'stop', stream: this.id, code })
     this.fail('both', error)

@@ -2,7 +2,9 @@
 // our network, and the limit on their number. link/links.ts loads this while the first room is
 // being joined, and each link calls `negotiate` when it first wants a direct connection.
 //
-// A *link* is the connection to one remote client, over any route.
+// A *link* is the connection to one remote client, over any route. It becomes *visible* when the
+// application first shares a room with that client, and stays so after the client has left. Until
+// then, only Waypost's own features use it.
 
 import { FEATURE_LINKS_MAX } from '../../../protocol/core/webrtc/negotiation/limits.ts'
 import type { NatType } from '../../../protocol/core/webrtc/paths/nat.ts'
@@ -23,7 +25,7 @@ export { checkedIceServers } from './ice-servers.ts'
 export interface ConnectableLink extends NegotiationLink {
   /** True if a direct connection is open or is being opened. Either counts towards the limit. */
   readonly hasDirectConnection: boolean
-  /** True while the peer is in a room of the application. `isVisible` stays true after it left. */
+  /** True while the peer is in a room of the application. */
   readonly isInAppRoom: boolean
   closeDirect(): void
 }
@@ -44,7 +46,7 @@ export interface DirectOptions extends IceSource {
   readonly failures: Failures
 }
 
-/** The client. Its features may load after this code has. */
+/** The part of the client that holds its features. They are undefined until they have loaded. */
 interface FeatureSource {
   readonly features: { readonly extensions: DirectExtensions } | undefined
 }
@@ -149,19 +151,19 @@ export class DirectConnections {
       return this.#disabledReason
     }
 
-    // A blocked peer is told that we have no space, so that it does not learn of the block.
     const isFull = this.#isAtLimit(link) && this.#findReplaceable(link) === undefined
+
+    // A blocked peer gets the same answer as if we were full, so it does not learn of the block.
     return isFull || this.#links.blocked.has(link.id) ? 'too-many' : undefined
   }
 
-  /**
-   * Returns true if there are too many direct connections for this link to get one. The
-   * application's links have a separate limit, so that features cannot crowd them out.
-   */
-  #isAtLimit({ isVisible: isUsedByApp }: ConnectableLink): boolean {
-    const connected = [...this.#links.all.values()].filter((link) => link.hasDirectConnection)
-    if (isUsedByApp) {
-      return connected.filter((link) => link.isVisible).length >= this.#connector.connectionsMax
+  /** Returns true if there are too many direct connections for this link to get one. */
+  #isAtLimit({ isVisible }: ConnectableLink): boolean {
+    const connected = [...this.#links.all.values()].filter((other) => other.hasDirectConnection)
+
+    // A visible link competes only with other visible ones, so that features cannot crowd it out.
+    if (isVisible) {
+      return connected.filter((other) => other.isVisible).length >= this.#connector.connectionsMax
     }
 
     // A link that only features use competes with all others.

@@ -1,5 +1,5 @@
 // The ICE servers of a client's direct connections. They come from the edge, unless the application
-// has its own. protocol/core/edge/turn/renewal.ts decides when to request TURN credentials.
+// has its own. A state machine, `TurnRenewal`, decides when to request TURN credentials.
 //
 // The servers are needed for *links*, which carry messages between peers, and for audio and video
 // *calls*. Links use TURN only if its price is within the limit that the edge has set.
@@ -40,7 +40,9 @@ export interface IceSource {
 type Prices = Pick<PathInfo, 'turnCents' | 'centsMax'>
 
 interface Credentials {
+  /** All ICE servers in the edge's answer. */
   readonly servers: readonly IceServer[]
+  /** The operator's own TURN servers, if any, among which two peers can choose. */
   readonly turnServers: readonly TurnServer[]
 }
 
@@ -59,7 +61,7 @@ export class IceServers {
   /** One for each connection that needs valid credentials. */
   readonly #renewalHandlers = new Set<() => void>()
   readonly #renewal = new TurnRenewal({
-    hasTurn: () => this.#usesEdgeTurn,
+    hasTurn: () => this.#hasEdgeTurn,
     random: () => Math.random(),
   })
   readonly #runner = new MachineRunner<RenewalInput, RenewalEffect>(
@@ -68,7 +70,7 @@ export class IceServers {
     () => {
       this.#pendingRequest = this.#renewCredentials()
     },
-    // Credentials expire while the device sleeps too, and unlike the usual clock, this counts that.
+    // Credentials also expire while the device sleeps, so we need a clock that keeps running then.
     { nowMs: leaseClockMs, setAlarm: setLeaseAlarm },
   )
   #credentials: Credentials | undefined
@@ -86,8 +88,8 @@ export class IceServers {
    * credentials, or else only the edge's STUN servers.
    */
   get current(): readonly IceServer[] {
-    const { iceServers: custom } = this.#source
-    return custom ?? this.#validCredentials?.servers ?? this.#edgeInfo?.iceServers ?? []
+    const { iceServers: ownServers } = this.#source
+    return ownServers ?? this.#validCredentials?.servers ?? this.#edgeInfo?.iceServers ?? []
   }
 
   /**
@@ -96,7 +98,7 @@ export class IceServers {
    */
   forLinks(turnHost?: string): readonly IceServer[] {
     const stun = this.#edgeInfo?.iceServers ?? []
-    if (this.#usesEdgeTurn && !this.#isEdgeTurnAffordable) {
+    if (this.#hasEdgeTurn && !this.#linksMayUseEdgeTurn) {
       return stun
     }
 
@@ -106,19 +108,19 @@ export class IceServers {
 
   /** True if links can fall back on TURN. We assume that the application's servers include it. */
   get hasTurnForLinks(): boolean {
-    return this.#isCustom || this.#isEdgeTurnAffordable
+    return this.#hasOwnServers || this.#linksMayUseEdgeTurn
   }
 
   /** True if gathering candidates for a link cannot allocate a port on any TURN server. */
   get hasOnlyStunForLinks(): boolean {
     // The edge's TURN servers are missing from this list until we have credentials for them.
     const urls = this.forLinks().flatMap((server) => server.urls)
-    return !this.#isEdgeTurnAffordable && urls.every((url) => url.startsWith('stun:'))
+    return !this.#linksMayUseEdgeTurn && urls.every((url) => url.startsWith('stun:'))
   }
 
   /** The price of TURN, and the most that a link may pay for a route. Both are in cents per GB. */
   get prices(): Prices {
-    const edgePrices = this.#isCustom ? undefined : this.#edgeInfo?.paths
+    const edgePrices = this.#hasOwnServers ? undefined : this.#edgeInfo?.paths
     return edgePrices ?? DEFAULT_PATH_INFO
   }
 
@@ -129,7 +131,7 @@ export class IceServers {
 
   /** Undefined if this client never requests credentials. */
   get status(): TurnStatus | undefined {
-    if (!this.#usesEdgeTurn) {
+    if (!this.#hasEdgeTurn) {
       return undefined
     }
 
@@ -147,7 +149,7 @@ export class IceServers {
    * already are. The wait has a timeout, because a connection may succeed without TURN.
    */
   ready(purpose: 'link' | 'call' = 'call'): Promise<void> | undefined {
-    if (this.#isCustom) {
+    if (this.#hasOwnServers) {
       return undefined
     }
 
@@ -155,7 +157,7 @@ export class IceServers {
       return this.#withTimeout(this.#readyAfterEdgeInfo(purpose))
     }
 
-    const needsTurn = purpose === 'link' ? this.#isEdgeTurnAffordable : this.#usesEdgeTurn
+    const needsTurn = purpose === 'link' ? this.#linksMayUseEdgeTurn : this.#hasEdgeTurn
     if (!needsTurn) {
       return undefined
     }
@@ -181,7 +183,7 @@ export class IceServers {
   /** Resolves when the edge has named its ICE servers, or has failed to. */
   async requestEdgeInfo(): Promise<void> {
     // If the request fails, `edge.infoError` records the error.
-    if (!this.#isCustom) {
+    if (!this.#hasOwnServers) {
       await this.#source.edges.current.fetchInfo().catch(() => {})
     }
   }
@@ -217,17 +219,17 @@ export class IceServers {
     return this.#source.edges.current.info
   }
 
-  get #isCustom(): boolean {
+  get #hasOwnServers(): boolean {
     return this.#source.iceServers !== undefined
   }
 
-  get #usesEdgeTurn(): boolean {
-    return !this.#isCustom && this.#edgeInfo?.turn === true
+  get #hasEdgeTurn(): boolean {
+    return !this.#hasOwnServers && this.#edgeInfo?.turn === true
   }
 
-  /** Links use the edge's TURN only if this is true, whereas calls use it at any price. */
-  get #isEdgeTurnAffordable(): boolean {
-    return this.#usesEdgeTurn && this.prices.turnCents <= this.prices.centsMax
+  /** True if the edge has TURN at a price that links may pay. Calls use it at any price. */
+  get #linksMayUseEdgeTurn(): boolean {
+    return this.#hasEdgeTurn && this.prices.turnCents <= this.prices.centsMax
   }
 
   get #validCredentials(): Credentials | undefined {

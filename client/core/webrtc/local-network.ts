@@ -2,8 +2,9 @@
 // of the client share the results. profile-exchange.ts sends them to peers as our *profile*, so
 // that both sides can skip WebRTC connections that would fail.
 //
-// The *site* is a keyed hash of our public address. The *ticket* is signed by the edge, and names
-// our internet provider for the statistics of direct connection attempts.
+// The profile also has two values that we copy from the edge's info (its bootstrap response):
+// - `site` is a keyed hash of our public address, so peers can tell that they share an address.
+// - `ticket` names our internet provider, for the edge's statistics of direct connections.
 
 import type { IceServer } from '../../../protocol/core/edge/bootstrap.ts'
 import { PROBE_VALID_MS } from '../../../protocol/core/webrtc/paths/limits.ts'
@@ -39,7 +40,7 @@ export class LocalNetwork {
   readonly #getConnector: () => Connector
   #knowledge: Knowledge = { kind: 'initial' }
   /** The latest measurement of the NAT, which may still be running. */
-  #measurement: Measurement<void> | undefined
+  #natMeasurement: Measurement<void> | undefined
   /** Keyed by the host of the TURN server. */
   readonly #turnTimes = new Map<string, Measurement<number | undefined>>()
 
@@ -51,7 +52,7 @@ export class LocalNetwork {
 
   /**
    * The description of our network that we send to peers. It is empty if we have a TURN server,
-   * because that can connect any two peers, and so there is no attempt to skip.
+   * because that can connect any two peers, and so every connection is worth trying.
    */
   get profile(): Profile {
     const knowledge = this.#knowledge
@@ -59,7 +60,7 @@ export class LocalNetwork {
       return {}
     }
 
-    // Only Node's connector detects the NAT itself. Browsers leave this field out of their profile.
+    // The field is either true or absent. Only Node's connector has a `detectNat` method.
     const isNode = this.#getConnector().detectNat === undefined ? undefined : true
 
     if (knowledge.kind === 'initial') {
@@ -73,7 +74,7 @@ export class LocalNetwork {
     return { nat, site: info?.paths.site, ticket, isNode }
   }
 
-  /** The kinds of attempts that seldom succeed, according to the edge's statistics. */
+  /** The kinds of direct connection that seldom succeed, according to the edge's statistics. */
   get rarelyWorking(): readonly string[] {
     const info = this.#knowledge.kind === 'measured' ? this.#knowledge.info : undefined
     return info?.attempts?.rarelyWorking ?? []
@@ -81,12 +82,12 @@ export class LocalNetwork {
 
   /** Measures the NAT, unless there is a recent measurement. Never rejects. */
   measure(): Promise<void> {
-    if (isFresh(this.#measurement)) {
-      return this.#measurement.done
+    if (isFresh(this.#natMeasurement)) {
+      return this.#natMeasurement.done
     }
 
-    const done: Promise<void> = this.#detect().then((result) => {
-      if (this.#measurement?.done !== done) {
+    const done: Promise<void> = this.#detectNatAndGetInfo().then((result) => {
+      if (this.#natMeasurement?.done !== done) {
         return // The network has changed meanwhile.
       }
 
@@ -94,14 +95,14 @@ export class LocalNetwork {
       this.lastKnownNat = result.nat
     })
 
-    this.#measurement = { atMs: nowMs(), done }
+    this.#natMeasurement = { atMs: nowMs(), done }
     return done
   }
 
   /** Discards all measurements, because the device may be in another network now. */
   forget(): void {
     this.#knowledge = { kind: 'moved' }
-    this.#measurement = undefined
+    this.#natMeasurement = undefined
     this.#turnTimes.clear()
   }
 
@@ -121,26 +122,26 @@ export class LocalNetwork {
     return done
   }
 
-  /** Resolves to the type of our NAT, and to the edge's description with our site and ticket. */
-  async #detect() {
-    // An attempt may start before the edge has named its STUN servers. Measuring then would leave
-    // the NAT unknown until the result expires.
+  /** Resolves to the type of our NAT, and to the edge's info with our site and ticket. */
+  async #detectNatAndGetInfo() {
+    // We may be asked to measure before the edge has named its STUN servers. Without them, the NAT
+    // would stay unknown until the result expires.
     await this.#servers.requestEdgeInfo()
 
     const servers = this.#servers.forLinks()
-    const detecting =
+    const pendingNat =
       this.#getConnector().detectNat?.(stunUrls(servers)) ?? gather(servers).then(inferNatType)
 
     // The site and the ticket depend on our public address, which may have changed since the edge
     // issued them. So we request them again, unless they are new or our profile does not use them.
     const edge = this.#edges.current
     const needsFreshInfo = this.#knowledge.kind !== 'initial' && !this.#servers.hasTurnForLinks
-    const locating = needsFreshInfo
+    const pendingInfo = needsFreshInfo
       ? edge.refreshInfo().catch(this.#reporter('locating this client'))
       : edge.info
 
-    const nat = await detecting.catch(this.#reporter('detecting the NAT'))
-    return { nat: nat ?? 'unknown', info: await locating }
+    const nat = await pendingNat.catch(this.#reporter('detecting the NAT'))
+    return { nat: nat ?? 'unknown', info: await pendingInfo }
   }
 
   /** Returns an error handler that records the failure of an activity for `status()`. */

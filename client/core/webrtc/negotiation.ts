@@ -5,6 +5,9 @@
 // performs its effects. It also sorts the peer's *signals*, the messages that set a connection up
 // and travel through a room. They are offers, answers and candidates for the machine, key exchange
 // messages for bound-path.ts, or descriptions of the peer's network for profile-exchange.ts.
+//
+// Such a description is a *profile*. If the two profiles show that an attempt to connect is likely
+// to fail, the peers *skip* it.
 
 import type { LinkSettings } from '../../../protocol/core/link/limits.ts'
 import { PathMonitor } from '../../../protocol/core/link/path-monitor.ts'
@@ -52,9 +55,13 @@ export class Negotiation {
   readonly #options: NegotiationOptions
   readonly #machine: NegotiationMachine
   readonly #runner: MachineRunner<NegotiationInput, NegotiationEffect>
+  /** Decides whether to skip an attempt and which TURN server to use, and reports the outcome. */
   readonly #profiles: ProfileExchange
   #connection: DirectPath | undefined
-  /** Gets keys for `#connection`, and then passes the link's data through it. */
+  /**
+   * Agrees with the peer on keys for `#connection`, which are derived from the link's own keys. It
+   * then passes the link's data through the connection.
+   */
   #boundPath: BoundPath | undefined
 
   constructor(link: NegotiationLink, options: NegotiationOptions) {
@@ -111,8 +118,8 @@ export class Negotiation {
   }
 
   /**
-   * Called when the link has got its keys. A request from the peer to extend them to the
-   * connection can now be processed.
+   * Called when the link has got its keys. The peer may already have asked to derive the
+   * connection's keys from them, and `#boundPath` can now answer.
    */
   onSecured(): void {
     this.#boundPath?.dispatch({ kind: 'wake' })
@@ -150,7 +157,8 @@ export class Negotiation {
   }
 
   #receiveOffer(offer: FrameOf<'offer'>): void {
-    // The machine itself declines an unwanted offer, so we check only those that it would answer.
+    // The machine declines an offer that we don't want. One that we do want must first pass two
+    // checks: our connector must support it, and the profiles must not tell us to skip the attempt.
     if (!this.#wouldDecline) {
       if (!this.#options.connector.accepts(offer.sdp)) {
         return this.#link.sendSignal(
@@ -227,8 +235,8 @@ export class Negotiation {
         return
 
       case 'signal': {
-        // We describe our network before the offer or answer, so that the peer can skip the
-        // attempt.
+        // `beginAttempt` sends our profile. The peer needs it before the offer or answer, in order
+        // to decide whether to skip the attempt.
         const isOfferOrAnswer = 'sdp' in effect.frame
         if (isOfferOrAnswer && this.#machine.state.kind === 'attempting') {
           this.#profiles.beginAttempt()

@@ -52,7 +52,7 @@ export class ProfileExchange {
    * The edge keeps statistics on which kinds of networks can connect to each other. A small share
    * of links ignore them and try anyway, so that the statistics stay current.
    */
-  readonly #triesUnlikelyAttempts = Math.random() < EXPLORED_SHARE
+  readonly #ignoresStatistics = Math.random() < EXPLORED_SHARE
   #peerProfile: Profile = {}
   #lastSentProfile: Profile | undefined
   /** Whether the first attempt succeeded. Undefined until it has ended. */
@@ -67,6 +67,8 @@ export class ProfileExchange {
     this.#network = options.network
     this.#reportAttempt = options.reportAttempt
     this.#isLeader = !options.polite
+
+    // The callback runs once we have timed the TURN servers, and the peer needs those times.
     this.#turnChoice = new TurnChoice(options.servers, options.network, () => {
       this.#sendProfile()
       this.#actOnProfiles()
@@ -143,6 +145,7 @@ export class ProfileExchange {
   receive(profile: Profile): void {
     this.#peerProfile = profile
 
+    // A peer that has decided to skip the attempt puts its reason in its profile.
     if (profile.skip !== undefined) {
       return this.#host.skip(profile.skip)
     }
@@ -164,9 +167,9 @@ export class ProfileExchange {
       return false
     }
 
-    // Either side may skip an attempt that cannot work. The leading side also skips those that
+    // Either side may skip an attempt that cannot work. The leader also skips those that
     // rarely work according to the edge's statistics.
-    const usesStatistics = this.#isLeader && !this.#triesUnlikelyAttempts
+    const usesStatistics = this.#isLeader && !this.#ignoresStatistics
     const rarelyWorking = usesStatistics ? this.#network.rarelyWorking : []
     const reason = skipReason(this.#network.profile, this.#peerProfile, rarelyWorking)
     if (reason === undefined) {
@@ -194,6 +197,7 @@ export class ProfileExchange {
       this.#reportAttempt(this.#network.profile, this.#peerProfile, connectionId, hasOpened)
     }
 
+    // A TURN server is chosen once both profiles have the scores and the times of the servers.
     const hasChosenTurn = this.#turnChoice.advance(this.#peerProfile)
     if (hasChosenTurn && this.#isLeader) {
       this.#host.onTurnChosen()
@@ -203,9 +207,10 @@ export class ProfileExchange {
   #sendProfile(skip?: SkipReason): void {
     const profile = { ...this.#network.profile, skip, ...this.#turnChoice.profile }
 
-    // Without a site, neither peer can skip an attempt, so such a profile matters only for its TURN
-    // scores. But after a change of network, even an empty one has to replace what the peer has.
+    // The peer needs our site to skip an attempt, and our scores to choose a TURN server.
     const isUseful = profile.site !== undefined || profile.turnScores !== undefined
+
+    // If the peer has an earlier profile, even an empty one must replace it, as it may be outdated.
     if (isUseful || this.#lastSentProfile !== undefined) {
       this.#link.sendSignal(encodeProfile(profile))
       this.#lastSentProfile = profile

@@ -1,5 +1,6 @@
-// Chooses which files of a mail history to copy (file-copies.ts). Copies count against the user's
-// own storage budget at the edge, so no sender may cause too many of them.
+// A file that is sent by mail expires. To keep it, file-copies.ts attaches a *copy* to the user's
+// *history*, the document that stores their messages. This module chooses which files to copy.
+// Copies count against the user's own storage budget, so no sender may cause too many of them.
 //
 // A *contact* is a user to whom this user has written, and has an allowance of their own. Everyone
 // else is a *stranger*. Strangers share one allowance, because anyone can register many accounts.
@@ -39,34 +40,42 @@ export function planCopies(messages: readonly ListedMessage[], history: History)
   const own = newestFirst.filter(({ isOwn }) => isOwn)
   const received = newestFirst.filter(({ isOwn }) => !isOwn)
 
-  const messagesByContact = new Map<string, ListedMessage[]>()
-  for (const { userId: recipient } of own) {
-    if (recipient !== undefined) {
-      messagesByContact.set(recipient, [])
-    }
-  }
-
-  const fromStrangers: ListedMessage[] = []
-  for (const message of received) {
-    const sender = message.userId
-    const fromContact = sender === undefined ? undefined : messagesByContact.get(sender)
-    const group = fromContact ?? fromStrangers
-    group.push(message)
-  }
+  // `userId` is the other party: the recipient of our own message, or the sender of a received one.
+  const contacts = new Set(own.flatMap(({ userId }) => userId ?? []))
+  const { fromEachContact, fromStrangers } = groupBySender(received, contacts)
 
   // The files of our own message may not be at the edge until it has been sent.
   const sent = own.filter(({ state }) => state !== 'pending' && state !== 'failed')
 
-  return [
-    ...listExpiringFiles(sent, history).filter(({ file }) => !history.hasCopy(file)),
-    ...[...messagesByContact.values()].flatMap((each) =>
-      selectWithin(each, CONTACT_ALLOWANCE, history),
-    ),
-    ...selectWithin(fromStrangers, STRANGERS_ALLOWANCE, history),
-  ]
+  const ownFiles = listExpiringFiles(sent, history).filter(({ file }) => !history.hasCopy(file))
+  const contactFiles = fromEachContact.flatMap((fromContact) =>
+    selectWithin(fromContact, CONTACT_ALLOWANCE, history),
+  )
+  const strangerFiles = selectWithin(fromStrangers, STRANGERS_ALLOWANCE, history)
+
+  return [...ownFiles, ...contactFiles, ...strangerFiles]
 }
 
-/** Returns the files that have no copy yet, and fit into the allowance beside those that have. */
+/** Splits received messages into one list for each contact, and one list for all strangers. */
+function groupBySender(received: readonly ListedMessage[], contacts: ReadonlySet<string>) {
+  const byContact = new Map<string, ListedMessage[]>()
+  for (const contact of contacts) {
+    byContact.set(contact, [])
+  }
+
+  const fromStrangers: ListedMessage[] = []
+  for (const message of received) {
+    if (message.userId !== undefined && contacts.has(message.userId)) {
+      byContact.get(message.userId)?.push(message)
+    } else {
+      fromStrangers.push(message)
+    }
+  }
+
+  return { fromEachContact: [...byContact.values()], fromStrangers }
+}
+
+/** Charges the existing copies to the allowance, and returns the other files that still fit. */
 function selectWithin(
   messages: readonly ListedMessage[],
   { bytesMax, fileBytesMin }: Allowance,

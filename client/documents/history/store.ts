@@ -4,9 +4,15 @@
 // so the history has it only once. Everything that changes later is kept in separate maps.
 // Otherwise a device that receives the message late would overwrite those changes.
 //
-// What happens to an outgoing mail is recorded under `sentKey(mailId)`, which is normally the key
-// of its message too. But a message with files is listed before it has a mail id, so it has a
-// `queuedKey`, and `#sentKeyByQueuedKey` leads from there to its mail.
+// A *message* is an entry of the history, and a *mail* is what carries it to its recipient. Each
+// message has one of three keys:
+//
+//   receivedKey  a message from someone else
+//   sentKey      an own message, named after the id of its mail
+//   queuedKey    an own message with files, which is listed before it has a mail
+//
+// What happens to a mail is always recorded under its `sentKey`, even if its message has a
+// `queuedKey`.
 
 import type * as Y from 'yjs'
 import { decodeCbor, encodeCbor } from '../../../protocol/core/base/cbor.ts'
@@ -57,7 +63,11 @@ function decodeContent(bytes: Uint8Array): DecodedContent {
 export class HistoryStore {
   readonly #doc: Y.Doc
   readonly #messages: Y.Map<StoredMessage>
-  /** `read` or `failed` under a message's key, and a mail's receipt under its `sentKey`. */
+  /**
+   * Holds two kinds of state:
+   * - under a message's key, `read`, or `failed` if we could not send it;
+   * - under a `sentKey`, the mail's receipt: `delivered`, `failed` or `expired`.
+   */
   readonly #states: Y.Map<State>
   /**
    * The `sentKey` of each mail that the edge has stored. This is not part of `#states`, where one
@@ -66,6 +76,7 @@ export class HistoryStore {
   readonly #storedAtEdge: Y.Map<true>
   readonly #errors: Y.Map<HistoryMessage['error']>
   readonly #deletedKeys: Y.Map<true>
+  /** Leads from a message with files to its mail, once the files have been uploaded. */
   readonly #sentKeyByQueuedKey: Y.Map<string>
   /** Each message is decoded once, so its content stays the same object from list to list. */
   readonly #decoded = new WeakMap<StoredMessage, DecodedContent>()
@@ -110,8 +121,8 @@ export class HistoryStore {
 
   /** Returns undefined for a received message, and for one that still waits for its files. */
   getMailId(key: string): string | undefined {
-    const mailKey = this.#toMailKey(key)
-    return mailKey.startsWith(SENT_PREFIX) ? mailKey.slice(SENT_PREFIX.length) : undefined
+    const keyOfMail = this.#resolveSentKey(key)
+    return keyOfMail.startsWith(SENT_PREFIX) ? keyOfMail.slice(SENT_PREFIX.length) : undefined
   }
 
   /** Does nothing if the history has, or once had, a message with this key. */
@@ -128,22 +139,22 @@ export class HistoryStore {
 
   /** Records that a mail is at the edge. Returns false if no pending message was waiting for it. */
   markSent(mailId: string): boolean {
-    const mailKey = sentKey(mailId)
+    const keyOfMail = sentKey(mailId)
     const isListed =
-      this.#messages.has(mailKey) || [...this.#sentKeyByQueuedKey.values()].includes(mailKey)
-    if (!isListed || this.#getMailState(mailKey) !== 'pending') {
+      this.#messages.has(keyOfMail) || [...this.#sentKeyByQueuedKey.values()].includes(keyOfMail)
+    if (!isListed || this.#getMailState(keyOfMail) !== 'pending') {
       return false
     }
 
-    this.#storedAtEdge.set(mailKey, true)
+    this.#storedAtEdge.set(keyOfMail, true)
     return true
   }
 
   /** Records a receipt. `delivered` is final. */
   setOutcome(mailId: string, state: 'delivered' | 'failed' | 'expired'): void {
-    const mailKey = sentKey(mailId)
-    if (!this.isDeleted(mailKey) && this.#states.get(mailKey) !== 'delivered') {
-      this.#states.set(mailKey, state)
+    const keyOfMail = sentKey(mailId)
+    if (!this.isDeleted(keyOfMail) && this.#states.get(keyOfMail) !== 'delivered') {
+      this.#states.set(keyOfMail, state)
     }
   }
 
@@ -167,7 +178,7 @@ export class HistoryStore {
   }
 
   delete(key: string): void {
-    const mailKey = this.#toMailKey(key)
+    const keyOfMail = this.#resolveSentKey(key)
 
     this.#doc.transact(() => {
       this.#deletedKeys.set(key, true)
@@ -176,24 +187,29 @@ export class HistoryStore {
       this.#errors.delete(key)
 
       this.#sentKeyByQueuedKey.delete(key)
-      this.#states.delete(mailKey)
-      this.#storedAtEdge.delete(mailKey)
+      this.#states.delete(keyOfMail)
+      this.#storedAtEdge.delete(keyOfMail)
     })
   }
 
-  /** Returns the key under which we record what happens to a message's mail. */
-  #toMailKey(key: string): string {
+  /** Returns the `sentKey` of a queued message that has been mailed, and any other key as it is. */
+  #resolveSentKey(key: string): string {
     return this.#sentKeyByQueuedKey.get(key) ?? key
   }
 
   /** A queued message can fail on this device, whatever the state of its mail. */
   #getOwnState(key: string): State {
-    return this.#states.get(key) ?? this.#getMailState(this.#toMailKey(key))
+    const messageState = this.#states.get(key)
+    return messageState ?? this.#getMailState(this.#resolveSentKey(key))
   }
 
-  #getMailState(mailKey: string): State {
-    const receipt = this.#states.get(mailKey)
-    return receipt ?? (this.#storedAtEdge.has(mailKey) ? 'sent' : 'pending')
+  #getMailState(keyOfMail: string): State {
+    const receipt = this.#states.get(keyOfMail)
+    if (receipt !== undefined) {
+      return receipt
+    }
+
+    return this.#storedAtEdge.has(keyOfMail) ? 'sent' : 'pending'
   }
 
   #decode(message: StoredMessage): DecodedContent {

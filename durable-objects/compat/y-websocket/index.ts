@@ -61,9 +61,9 @@ interface BufferedUpdates {
   readonly isOpenEdge: boolean
   readonly updates: Uint8Array[]
   /**
-   * True if one of the updates is a live edit. If a live edit depends on edits that the room lacks,
-   * the room requests the missing edits from the client. If a sync reply has such a gap, the room
-   * requests nothing, because the client lacks those edits too.
+   * True if one of them came in an `update` frame, as live edits do. If those depend on edits that
+   * we lack, we request them from the client. A `difference` frame with such a gap shows that the
+   * client lacks them too.
    */
   hasLiveUpdate: boolean
 }
@@ -73,14 +73,17 @@ type Settings = SocketSettings & ServiceEnv
 export class YWebsocketRoom extends SocketObject<Settings> {
   protected readonly className = 'YWebsocketRoom'
   #document = new StoredYDoc(this.ctx.storage)
-  readonly #expiry = new Expiry(this.ctx.storage)
+  readonly #documentExpiry = new Expiry(this.ctx.storage)
   readonly #budget = new Budget(this.env, Date.now, logFailure)
   readonly #buffered = new Map<WebSocket, BufferedUpdates>()
   #bufferedBytes = 0
   /** A timer that holds back further writes for `WRITE_INTERVAL_MS` after each write. */
   #writeTimer: ReturnType<typeof setTimeout> | null = null
   readonly #awareness = new AwarenessTable<WebSocket>()
-  /** Each socket's data is the awareness clocks of its clients, which survive hibernation there. */
+  /**
+   * An awareness *clock* counts the changes to a client's state. We save the clocks as each
+   * socket's data, so that they survive hibernation.
+   */
   protected readonly sockets = new CompatSockets<readonly AwarenessClock[]>(this.ctx, this.env, {
     binding: 'Y_WEBSOCKET_ROOMS',
     limits: Y_WEBSOCKET_LIMITS,
@@ -98,9 +101,9 @@ export class YWebsocketRoom extends SocketObject<Settings> {
     return this.sockets.acceptOrRefuse(upgrade, (socket) => {
       // Opening an empty document must not write anything, so its first edit starts the expiry.
       if (!this.#isOpenEdge(socket)) {
-        this.#expiry.cancel()
+        this.#documentExpiry.cancel()
       } else if (!this.#document.isEmpty) {
-        this.#expiry.startOrRenew()
+        this.#documentExpiry.startOrRenew()
       }
 
       this.#requestDifference(socket)
@@ -147,7 +150,7 @@ export class YWebsocketRoom extends SocketObject<Settings> {
   }
 
   override async alarm(): Promise<void> {
-    const outcome = this.#expiry.handleAlarm({ hasClients: this.sockets.all.size > 0 })
+    const outcome = this.#documentExpiry.handleAlarm({ hasClients: this.sockets.all.size > 0 })
     if (outcome === 'kept') {
       return
     }
@@ -161,12 +164,12 @@ export class YWebsocketRoom extends SocketObject<Settings> {
     return { sockets: this.sockets.all.size }
   }
 
-  /** The Worker gives a socket an expiry time exactly if the edge has access control. */
+  /** Only an edge with access control limits how long a socket may stay (`untilMs`). */
   #isOpenEdge(socket: WebSocket): boolean {
     return this.sockets.tagsOf(socket).untilMs === undefined
   }
 
-  /** Unlike after an ordinary `close`, the client does not reconnect after one of these codes. */
+  /** Closes a socket with one of our own codes, after which the client does not reconnect. */
   #closeForGood(socket: WebSocket, code: number, reason: string): void {
     this.sockets.handleClose(socket, code, reason)
   }
@@ -241,7 +244,7 @@ export class YWebsocketRoom extends SocketObject<Settings> {
 
     if (applied.change !== undefined) {
       if (isOpenEdge && isNew) {
-        this.#expiry.startOrRenew()
+        this.#documentExpiry.startOrRenew()
       }
 
       // The sender receives the change too, because Yjs may have removed redundant formatting.
@@ -253,7 +256,6 @@ export class YWebsocketRoom extends SocketObject<Settings> {
     }
   }
 
-  /** Awareness is the short-lived state of each Yjs client, such as its name and cursor. */
   #receiveAwareness(socket: WebSocket, entries: readonly AwarenessEntry[]): void {
     const isFirstFrame = this.sockets.getData(socket) === undefined
     const changed = this.#awareness.receive(socket, entries, Date.now())
@@ -267,13 +269,19 @@ export class YWebsocketRoom extends SocketObject<Settings> {
       this.#broadcast(awarenessFrame(changed))
     }
 
-    // A reconnecting client reuses its old awareness clock, so the others would ignore its updates.
-    // We therefore answer its first update by telling it that its state was removed, which makes it
-    // increment the clock and send the state again. With several entries, we could not tell which
-    // is the client's own.
+    // With several entries, we could not tell which is the client's own.
     if (isFirstFrame && changed.length === 1) {
-      this.sockets.send(socket, awarenessFrame(changed.map((entry) => ({ ...entry, state: null }))))
+      this.#makeClientAdvanceClock(socket, changed)
     }
+  }
+
+  /**
+   * A reconnecting client reuses its old awareness clock, so the others would ignore its state. If
+   * we tell it that its state was removed, it increments the clock and sends the state again.
+   */
+  #makeClientAdvanceClock(socket: WebSocket, ownEntries: readonly AwarenessEntry[]): void {
+    const removals = ownEntries.map((entry) => ({ ...entry, state: null }))
+    this.sockets.send(socket, awarenessFrame(removals))
   }
 
   /** Tells the others that the clients of a closed socket have left. */

@@ -24,14 +24,11 @@ export interface Membership {
   /** When this peer id first announced. Used to order sockets that claim the same id. */
   readonly sinceMs: number
   readonly isSeeder: boolean
-  /**
-   * The number of announces so far. After the warm-up, those that change nothing are not counted.
-   */
+  /** The number of announces that we have saved. It tells us when the warm-up is over. */
   readonly announces: number
   /**
-   * A position in the list of the other members, at which the offers of the last announce began. It
-   * advances by the number of offers in each counted announce. A client that sends one offer at a
-   * time during its warm-up thus reaches a different member each time.
+   * The `cursor` of the last announce that we saved. The next one moves on from here, so that a
+   * client that sends one offer at a time during its warm-up reaches a different member each time.
    */
   readonly cursor: number
 }
@@ -76,7 +73,8 @@ export function readTrackerRequest(
 
   // A scrape without hashes lists no swarms, because anyone who learns a hash can join its swarm.
   if (action === 'scrape') {
-    const hashes = [hash].flat().slice(0, TRACKER_SWARMS_MAX).filter(isId)
+    const requested: readonly unknown[] = Array.isArray(hash) ? hash : [hash]
+    const hashes = requested.slice(0, TRACKER_SWARMS_MAX).filter(isId)
     return { kind: 'scrape', hashes: [...new Set(hashes)] }
   }
 
@@ -117,17 +115,22 @@ function createAnnounce(
   // `left` is the number of bytes that the client has yet to download.
   const isSeeder = fields.left === 0 || fields.event === 'completed'
 
-  // Any large number will do, because a cursor wraps around the list of members.
+  // A cursor wraps around the list of members, so any number will do. We use only 28 bits, which
+  // leaves it room to grow.
   const randomCursor = randomU32(random) >>> 4
 
-  // After the warm-up, most announces change nothing. Their offers start at a random member.
+  // After the warm-up, most announces change nothing. Their offers start at a random member, so
+  // that there is no new cursor to save.
   const isSamePeer = previous?.peerId === peerId
   const isUnchanged = isSamePeer && previous.isSeeder === isSeeder
   if (isUnchanged && previous.announces >= TRACKER_WARM_UP.announces) {
     return { kind: 'announce', hash, membership: previous, offers, cursor: randomCursor }
   }
 
-  const cursor = (previous?.cursor ?? randomCursor) + offers.length
+  // A client tends to send as many offers as last time, so this skips the members that got those.
+  const lastCursor = previous?.cursor ?? randomCursor
+  const cursor = lastCursor + offers.length
+
   const membership = {
     peerId,
     sinceMs: isSamePeer ? previous.sinceMs : nowMs,

@@ -40,8 +40,7 @@ const FAST_GROWTH = 0.05
 const SLOW_GROWTH = 0.007
 /**
  * The minimum increase per probe while the rate is growing slowly. A busy page can be mistaken for
- * congestion, and with smaller steps the rate would take seconds to recover. At low rates even a
- * fast step is smaller than this, and is used instead.
+ * congestion, and with smaller steps the rate would take seconds to recover.
  */
 const STEP_KBPS_MIN = 10
 /**
@@ -102,7 +101,7 @@ export class Pacer {
    * True if a stream has had to wait since the last probe. If no stream has waited, the current
    * rate is untested and must not grow.
    */
-  #wasLimiting = false
+  #hasStreamWaited = false
 
   constructor(roundTripMs = Number.POSITIVE_INFINITY) {
     this.#previousShortestMs = roundTripMs
@@ -121,7 +120,7 @@ export class Pacer {
   /** Returns when the bytes may be sent. */
   reserve(bytes: number, nowMs: number): number {
     const atMs = this.#bucket.reserve(bytes, this.#kbps, BURST_MS, nowMs)
-    this.#wasLimiting ||= atMs > nowMs
+    this.#hasStreamWaited ||= atMs > nowMs
     return atMs
   }
 
@@ -159,28 +158,26 @@ export class Pacer {
     this.#isProbeInFlight = false
     this.#recordRoundTrip(nowMs - this.#probeSentAtMs, nowMs)
 
-    // While the delay is between these two thresholds, the rate stays as it is.
-    const slowDownAboveMs = ALLOWED_DELAY_MS + CONGESTION_JITTER_FACTOR * this.#jitterMs
-    const speedUpBelowMs = Math.max(ALLOWED_DELAY_MS, this.#jitterMs)
-
-    const queueDelaysMs = this.#recentProbes.map(
+    const delaysMs = this.#recentProbes.map(
       ({ roundTripMs }) => roundTripMs - this.#baseRoundTripMs,
     )
-    const queueMs = Math.min(...queueDelaysMs)
 
-    // We slow down only if a full set of probes was delayed, and speed up only if the last one was
-    // not.
-    const isCongested = queueDelaysMs.length === FILTER_PROBES && queueMs > slowDownAboveMs
-    const lastDelayMs = queueDelaysMs.at(-1) as number
-    const isQueueShort = lastDelayMs < speedUpBelowMs
+    // The link is congested if every probe of a full set was delayed.
+    const shortestDelayMs = Math.min(...delaysMs)
+    const congestedAboveMs = ALLOWED_DELAY_MS + CONGESTION_JITTER_FACTOR * this.#jitterMs
+    const isCongested = delaysMs.length === FILTER_PROBES && shortestDelayMs > congestedAboveMs
+
+    // It has room for more if the latest probe came back promptly.
+    const latestDelayMs = delaysMs.at(-1) as number
+    const isQueueShort = latestDelayMs < Math.max(ALLOWED_DELAY_MS, this.#jitterMs)
 
     if (isCongested) {
-      this.#slowDown(this.#bottleneckKbps(), queueMs, nowMs)
-    } else if (this.#wasLimiting && isQueueShort) {
+      this.#slowDown(this.#bottleneckKbps(), shortestDelayMs, nowMs)
+    } else if (this.#hasStreamWaited && isQueueShort) {
       this.#speedUp()
     }
 
-    this.#wasLimiting = false
+    this.#hasStreamWaited = false
   }
 
   /** Updates the base round trip, the jitter and the list of recent probes. */
@@ -210,28 +207,36 @@ export class Pacer {
     const first = this.#recentProbes[0] as Probe
     const last = this.#recentProbes.at(-1) as Probe
     const sentOverMs = last.sentAtMs - first.sentAtMs
+    const addedDelayMs = last.roundTripMs - first.roundTripMs
+    const answeredOverMs = sentOverMs + addedDelayMs
 
-    // The lower bound caps the estimate at twice our rate when the queue is shrinking.
-    const addedDelayMs = Math.max(-sentOverMs / 2, last.roundTripMs - first.roundTripMs)
-
-    return (this.#kbps * sentOverMs) / (sentOverMs + addedDelayMs)
+    // While the queue shrinks, answers bunch up. We cap the estimate at twice our rate.
+    return (this.#kbps * sentOverMs) / Math.max(answeredOverMs, sentOverMs / 2)
   }
 
   #speedUp(): void {
-    const ratio = this.#kbps / (this.#lastCongestion?.kbps ?? Number.POSITIVE_INFINITY)
-    const isNearCongestion = ratio > NEAR_CONGESTION_RATIO.min && ratio < NEAR_CONGESTION_RATIO.max
-
     const fastStepKbps = this.#kbps * FAST_GROWTH
     const slowStepKbps = Math.max(STEP_KBPS_MIN, this.#kbps * SLOW_GROWTH)
-    this.#kbps += isNearCongestion ? Math.min(slowStepKbps, fastStepKbps) : fastStepKbps
+
+    // At low rates, `STEP_KBPS_MIN` makes the slow step the larger one, so we take the smaller.
+    this.#kbps += this.#isNearCongestion ? Math.min(slowStepKbps, fastStepKbps) : fastStepKbps
+  }
+
+  get #isNearCongestion(): boolean {
+    if (this.#lastCongestion === undefined) {
+      return false
+    }
+
+    const ratio = this.#kbps / this.#lastCongestion.kbps
+    return ratio > NEAR_CONGESTION_RATIO.min && ratio < NEAR_CONGESTION_RATIO.max
   }
 
   /** Drops below the link's rate, by up to half, so that the queue can drain. */
-  #slowDown(bottleneckKbps: number, queueMs: number, nowMs: number): void {
+  #slowDown(bottleneckKbps: number, delayMs: number, nowMs: number): void {
     this.#recentProbes = []
     this.#lastCongestion = { kbps: bottleneckKbps, atMs: nowMs }
 
-    const drainingKbps = bottleneckKbps * (1 - Math.min(0.5, queueMs / DRAIN_MS))
+    const drainingKbps = bottleneckKbps * (1 - Math.min(0.5, delayMs / DRAIN_MS))
     this.#kbps = Math.max(FLOOR_KBPS, Math.min(this.#kbps, drainingKbps))
   }
 

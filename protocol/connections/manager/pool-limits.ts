@@ -8,6 +8,7 @@ import { CONNECTING_MAX } from '../limits.ts'
 import type { PooledLink } from './pooled-link.ts'
 import type { ManagerConfig } from './types.ts'
 
+/** Links of the pool, oldest first. */
 type Links = readonly PooledLink[]
 
 export class PoolLimits {
@@ -42,9 +43,11 @@ export class PoolLimits {
    */
   mayConnect(link: PooledLink, links: Links): boolean {
     const started = links.filter(({ state, isNeeded }) => state !== 'waiting' && isNeeded)
-    const ownAttempts = started.filter(({ state, isHeld }) => state === 'connecting' && isHeld)
 
-    return ownAttempts.length < CONNECTING_MAX && this.#hasSpace(started, [...link.holders])
+    // Opening a link blocks the main thread briefly, so holders may open only a few at a time.
+    const heldAttempts = started.filter(({ state, isHeld }) => state === 'connecting' && isHeld)
+
+    return heldAttempts.length < CONNECTING_MAX && this.#hasSpace(started, [...link.holders])
   }
 
   /**
@@ -59,9 +62,11 @@ export class PoolLimits {
 
     const unused = open.filter(({ isUsed }) => !isUsed)
     const unheld = unused.filter(({ isHeld }) => !isHeld)
-    const unwanted = unheld.find(({ isHeldByPeer }) => !isHeldByPeer)
+    const heldByNeitherSide = unheld.find(({ isHeldByPeer }) => !isHeldByPeer)
 
-    return unwanted ?? unheld[0] ?? this.#askLargestHolder(unused, links)
+    // We prefer the oldest link that neither side holds, and then the oldest that only the peer
+    // holds. Failing that, one of our own holders must give up a link.
+    return heldByNeitherSide ?? unheld[0] ?? this.#askLargestHolder(unused, links)
   }
 
   /** Lets the holder with the most links choose one of the candidates to give up. */
@@ -86,11 +91,13 @@ export class PoolLimits {
     return undefined
   }
 
-  #hasSpace(counted: Links, holders: readonly string[]): boolean {
-    return (
-      counted.length < this.linksMax ||
-      holders.some((holder) => countHeldBy(holder, counted) < this.#guaranteedPerHolder)
-    )
+  /** A new link fits if the pool is not full, or if one of its holders is below its guarantee. */
+  #hasSpace(existing: Links, holders: readonly string[]): boolean {
+    if (existing.length < this.linksMax) {
+      return true
+    }
+
+    return holders.some((holder) => countHeldBy(holder, existing) < this.#guaranteedPerHolder)
   }
 }
 

@@ -1,4 +1,6 @@
-// Finds a peer for an empty slot of a mesh, and asks for more peers to choose from if necessary.
+// Finds a peer to link to in a mesh, and asks for more peers to choose from if necessary. Each link
+// fills a *slot*, which is for a nearby peer, a random one, or a *supernode* (`super`), a peer that
+// serves the whole mesh. In a small mesh, whose shape is `complete`, everyone links to everyone.
 //
 // Candidates are the members of hidden rooms called *groups*. We always know the members of our
 // home group. To find a random peer we first join a temporary group, and wait for its member list
@@ -20,7 +22,7 @@ export class CandidateSearch {
   readonly #emit: (effect: TopologyEffect) => void
   readonly #temporary = new TemporaryGroup()
   #isEdgeOffline = false
-  #nextPeerRequestAtMs = 0
+  #mayRequestIntroductionsAtMs = 0
 
   constructor(
     slots: Slots,
@@ -46,7 +48,10 @@ export class CandidateSearch {
     this.#temporary.setRoster(members)
   }
 
-  /** Each join costs a request to the edge, so we join only once until this is called. */
+  /**
+   * Called before each periodic review of our links (a *round*). We join the temporary group at
+   * most once per round, because each join costs a request to the edge.
+   */
   allowNextJoin(): void {
     this.#temporary.onRoundStarted()
   }
@@ -73,7 +78,7 @@ export class CandidateSearch {
       return this.#candidates.pickNearest(vacancy, nowMs)
     }
 
-    this.#joinTemporaryGroup(meshSize, nowMs)
+    this.#joinTemporaryGroupIfUseful(meshSize, nowMs)
     if (this.awaitsRoster(nowMs)) {
       return undefined
     }
@@ -95,10 +100,10 @@ export class CandidateSearch {
   }
 
   /** Joins the temporary group, if it may have candidates that the home group lacks. */
-  #joinTemporaryGroup(meshSize: number, nowMs: number): void {
+  #joinTemporaryGroupIfUseful(meshSize: number, nowMs: number): void {
     const { shape, home } = this.#slots
-    const isOnlyGroup = shape === 'complete' || home.members.length >= meshSize
-    if (isOnlyGroup || !this.#temporary.mayJoin) {
+    const isEveryoneInHomeGroup = shape === 'complete' || home.members.length >= meshSize
+    if (isEveryoneInHomeGroup || !this.#temporary.mayJoin) {
       return
     }
 
@@ -124,11 +129,11 @@ export class CandidateSearch {
   #requestIntroductions(meshSize: number, nowMs: number): void {
     const { shape, occupants, neighbours } = this.#slots
     const isLinkedToEveryone = shape === 'complete' && occupants.size >= meshSize - 1
-    if (isLinkedToEveryone || nowMs < this.#nextPeerRequestAtMs) {
+    if (isLinkedToEveryone || nowMs < this.#mayRequestIntroductionsAtMs) {
       return
     }
 
-    this.#nextPeerRequestAtMs = nowMs + ANSWER_WAIT_MS
+    this.#mayRequestIntroductionsAtMs = nowMs + ANSWER_WAIT_MS
 
     for (const { member } of neighbours) {
       this.#emit({ kind: 'send', peer: member.peer, message: { kind: 'requestPeers' } })

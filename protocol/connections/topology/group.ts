@@ -1,10 +1,11 @@
-// A *group* is a hidden room in which the peers of a mesh find each other. Every member derives the
-// same roles from the room's member list, without coordination.
+// An *overlay* is a mesh of direct links, and a *group* is a hidden room in which its peers find
+// each other. Every member derives the same roles from the room's roster, without coordination.
 //
-// A *supernode* serves the whole mesh, and a *hub* serves the peers near it. Both roles go to the
-// best-ranked of the reachable peers that forward messages for others. Everyone else is a leaf.
-// Hubs are normally chosen by rank in the whole group (`getRole`). With the setting `clusters`, the
-// group is divided into clusters of nearby peers, and each has its own hubs instead (`clusters`).
+// A *supernode* serves the whole overlay, and a *hub* serves the peers near it. Both roles go to
+// the best-ranked of the reachable peers that forward messages for others. Everyone else is a leaf.
+//
+// Hubs are normally chosen from the whole group. With the setting `clusters`, the group is instead
+// divided into clusters of nearby peers, each with its own hubs.
 
 import { MINUTE_MS } from '../../core/base/units.ts'
 import { parseEndpointKey } from '../frames.ts'
@@ -12,10 +13,7 @@ import type { ConnectionSettings } from '../settings.ts'
 import { byJoinTime, type Cluster, findClusters } from './clusters.ts'
 import type { OverlayMember, Role, Shape } from './types.ts'
 
-/**
- * The fractions of a group that become supernodes and hubs. Reachable forwarders are ranked by join
- * time. The oldest become supernodes, and the next oldest become hubs.
- */
+/** The best-ranked 10% of a group become supernodes, and the next 20% become hubs. */
 const SUPER_FRACTION = 0.1
 const HUB_FRACTION = 0.2
 /**
@@ -70,19 +68,20 @@ export class Group {
   }
 
   getRole(peer: string, settings: ConnectionSettings): Role {
-    const rank = this.#ranks(settings).get(peer) ?? Number.POSITIVE_INFINITY
-    const fraction = rank / this.members.length
-    if (fraction < SUPER_FRACTION) {
+    const rank = this.#ranks(settings).get(peer)
+    if (rank === undefined) {
+      return 'leaf'
+    }
+
+    const fractionAhead = rank / this.members.length
+    if (fractionAhead < SUPER_FRACTION) {
       return 'super'
     }
 
-    return fraction < SUPER_FRACTION + HUB_FRACTION ? 'hub' : 'leaf'
+    return fractionAhead < SUPER_FRACTION + HUB_FRACTION ? 'hub' : 'leaf'
   }
 
-  /**
-   * Returns the cluster of each member. Only a star has supernodes. They already serve the whole
-   * mesh, so they cannot also be hubs.
-   */
+  /** Returns the cluster of each member. */
   clusters(settings: ConnectionSettings, shape: Shape): ReadonlyMap<string, Cluster> {
     const isStar = shape === 'star'
     const { clusterDiameterMs, clusterSizeMin, hubsMin, hubsMax, supernodes } = settings
@@ -90,6 +89,9 @@ export class Group {
 
     return this.#lastClusters.get(key, () => {
       const ranked = [...this.#ranks(settings).keys()]
+
+      // In a star, the supernodes already serve the whole overlay, so they cannot also be hubs.
+      // Other shapes have no use for supernodes, so every ranked peer is a candidate.
       const isSupernode = (peer: string) => isStar && this.getRole(peer, settings) === 'super'
       const hubCandidates = ranked.filter((peer) => !isSupernode(peer))
 

@@ -3,6 +3,7 @@
 // A *forwarder* passes on the messages of others, and a *light peer*, such as a phone, does not. A
 // *regular link* leads to a forwarder that was picked for being near or at random. The other links
 // lead to light peers, or connect a supernode (which serves the whole mesh) with a peer it serves.
+// A peer's *degree* is its number of links.
 
 import { DEGREE_MAX } from '../limits.ts'
 import type { ConnectionSettings } from '../settings.ts'
@@ -45,9 +46,13 @@ export function limitsFor(
 ): LinkLimits {
   const limits = self.isServer ? serverLimits(settings) : browserLimits(self, role, settings)
 
-  // Light peers may take all of the total, except for an ordinary browser's number of forwarders.
-  const totalMax = Math.max(limits.forwardersMax, DEGREE_MAX + LIGHT_LINKS_MAX)
-  return { ...limits, totalMax, lightPeersMax: totalMax - DEGREE_MAX }
+  const ordinaryTotalMax = DEGREE_MAX + LIGHT_LINKS_MAX
+  const totalMax = Math.max(limits.forwardersMax, ordinaryTotalMax)
+
+  // `DEGREE_MAX` links are reserved for forwarders. Light peers may take the rest.
+  const lightPeersMax = totalMax - DEGREE_MAX
+
+  return { ...limits, totalMax, lightPeersMax }
 }
 
 function serverLimits(settings: ConnectionSettings): ForwarderLimits {
@@ -65,11 +70,14 @@ function browserLimits(
   role: Role,
   settings: ConnectionSettings,
 ): ForwarderLimits {
+  // A forwarder aims for `degree` links, between a low and a high mark. A light peer opens fewer.
+  const { degree, degreeLow, degreeHigh, linksMin: lightPeerDegree } = settings
+
   return {
-    forwardersMin: self.isForwarder ? settings.degreeLow : settings.linksMin,
+    forwardersMin: self.isForwarder ? degreeLow : lightPeerDegree,
     forwardersMax: role === 'super' ? SUPER_DEGREE_MAX : DEGREE_MAX,
-    regularTarget: self.isForwarder ? settings.degree : settings.linksMin,
-    regularMax: role === 'hub' ? DEGREE_MAX : settings.degreeHigh,
+    regularTarget: self.isForwarder ? degree : lightPeerDegree,
+    regularMax: role === 'hub' ? DEGREE_MAX : degreeHigh,
   }
 }
 
@@ -77,10 +85,10 @@ function browserLimits(
  * Returns the maximum number of links to the peers of one internet provider. It is higher if the
  * candidates have only a few providers, so that the peers in one classroom can still form a mesh.
  */
-export function perNetworkLimit(networkCount: number, { degreeHigh }: ConnectionSettings): number {
-  if (networkCount <= 1) {
+export function perNetworkLimit(providerCount: number, { degreeHigh }: ConnectionSettings): number {
+  if (providerCount <= 1) {
     return Number.POSITIVE_INFINITY
   }
 
-  return Math.max(PER_NETWORK_LIMIT_MIN, Math.ceil(degreeHigh / networkCount))
+  return Math.max(PER_NETWORK_LIMIT_MIN, Math.ceil(degreeHigh / providerCount))
 }

@@ -1,8 +1,9 @@
 // Chooses the neighbours of one peer in one *overlay*, a mesh of direct links. The peer has *slots*
 // for links to nearby peers, to random peers, and to supernodes, which serve the whole overlay.
 //
-// To fill a slot, the peer finds a candidate (candidate-search.ts). That peer becomes the slot's
-// *occupant*, and goes through three states:
+// Candidates for a slot are the members of hidden rooms called *groups*: our home group, and a
+// temporary one that we join to meet random peers. A group's member list is its *roster*. The
+// chosen candidate becomes the slot's *occupant*, and goes through three states:
 //
 //   connecting  the link is being opened
 //   grafting    we have sent `graft` ("be my neighbour"), to which it answers `accept` or `prune`
@@ -88,13 +89,14 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
       emit,
       prune: (neighbour) => this.#prune(neighbour, 'retryLater'),
       replace: ({ slot, member }, candidate) =>
-        this.#hold(candidate, { slot, isOpenedByUs: true, replaces: member.peer }),
+        this.#occupySlot(candidate, { slot, isOpenedByUs: true, replaces: member.peer }),
       rotate: (neighbour) => {
         this.#rotating = neighbour
       },
     })
   }
 
+  /** How the overlay is laid out for its size. In a `complete` one, everyone links to everyone. */
   get shape(): Shape {
     return this.#slots.shape
   }
@@ -193,7 +195,7 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
 
     if (this.#nowMs >= this.#rounds.wakeAtMs) {
       this.#refusals = 0
-      this.#search.allowNextJoin()
+      this.#search.allowNextJoin() // We may join the temporary group once per round.
       this.#rounds.run({ isEdgeOffline: this.#search.isEdgeOffline }, this.#nowMs)
     }
   }
@@ -307,20 +309,21 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
     }
 
     const role = this.#slots.roleIn(this.#slots.home, member.peer)
-    const occupant = this.#hold({ member, role }, { slot: graft.slot, isOpenedByUs: false })
+    const occupant = this.#occupySlot({ member, role }, { slot: graft.slot, isOpenedByUs: false })
     this.#accept(occupant)
   }
 
   /**
-   * We know a sender from a member list, or because one of our neighbours has introduced it. That
+   * We know a sender from a roster, or because one of our neighbours has introduced it. That
    * is how peers find each other while the edge is unreachable.
    */
-  #identifySender({ peer, member, through }: MessageInput): OverlayMember | undefined {
+  #identifySender(input: MessageInput): OverlayMember | undefined {
+    const { peer, member, through: introducerId } = input
     if (member !== undefined) {
       return member
     }
 
-    const introducer = this.#slots.neighbours.find((other) => other.member.peer === through)
+    const introducer = this.#slots.neighbours.find((other) => other.member.peer === introducerId)
     return introducer && this.#introductions.toMember(peer, introducer, this.#nowMs)
   }
 
@@ -359,7 +362,7 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
     const overlaySize = this.#overlaySize
     const { home } = this.#slots
 
-    // The first shape depends on the size, and on the members of our home room.
+    // We cannot choose the first shape until we know the size and the home group's members.
     const awaitsMembers = this.#shapeChoice.shape === undefined && home.members.length === 0
     if (overlaySize === undefined || awaitsMembers) {
       return
@@ -383,7 +386,7 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
     }
   }
 
-  /** A rotation gets one attempt, unless that attempt is still waiting for a member list. */
+  /** A rotation gets one attempt, unless that attempt is still waiting for a roster. */
   #advanceRotation(overlaySize: number): void {
     if (this.#rotating === undefined) {
       return
@@ -396,7 +399,7 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
     }
   }
 
-  /** We meet random peers in a temporary room, and must stay there until they have all answered. */
+  /** We meet random peers in the temporary group, and must stay there until all have answered. */
   #leaveTemporaryGroupIfDone(): void {
     const pendingLinks = this.#slots.count(({ state }) => state !== 'accepted')
     if (pendingLinks === 0 && !this.#search.awaitsRoster(this.#nowMs)) {
@@ -421,13 +424,14 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
     }
 
     const { slot, replaced } = vacancy
-    this.#hold(candidate, { slot, isOpenedByUs: true, replaces: replaced?.member.peer })
+    this.#occupySlot(candidate, { slot, isOpenedByUs: true, replaces: replaced?.member.peer })
     return true
   }
 
   // ---- effects ----------------------------------------------------------------------------------
 
-  #hold(candidate: Candidate, purpose: LinkPurpose): Occupant {
+  /** Gives the candidate a slot, and tells the host to hold a link to it. */
+  #occupySlot(candidate: Candidate, purpose: LinkPurpose): Occupant {
     const occupant = new Occupant(candidate, purpose, this.#nowMs)
     this.#slots.fill(occupant)
     this.#effects.push({ kind: 'hold', peer: candidate.member.peer, through: candidate.through })

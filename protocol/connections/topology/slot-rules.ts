@@ -1,10 +1,13 @@
 // Decides when a peer in a mesh opens a link, accepts one, or has one too many. link-limits.ts has
 // the numbers. In a small mesh (of the shape `complete`) everyone links to everyone, so only the
-// total is limited.
+// total is limited. Only a large one of the shape `star` has supernodes.
 //
 // Each link fills a *slot*: `near` for low latency, `random` for connectivity, or `super` for a
-// supernode, which serves the whole mesh. A *forwarder* passes on the messages of others. Links to
-// forwarders in near and random slots are *regular*.
+// supernode, which serves the whole mesh. The peer in a slot is its *occupant*, and becomes a
+// *neighbour* once both sides have accepted the link.
+//
+// A *forwarder* passes on the messages of others, and a *light peer* does not. Links to forwarders
+// in near and random slots are *regular*.
 
 import { OWN_RANDOM_LINKS, perNetworkLimit } from './link-limits.ts'
 import { minBy, type Occupant } from './occupant.ts'
@@ -18,7 +21,8 @@ export function wantsLink(slots: Slots, slot: Slot): boolean {
     return slot === 'random' && hasSpace(slots, { isForwarder: true })
   }
 
-  // Incoming links never replace these, so attackers cannot isolate us with a flood of requests.
+  // Attackers could fill all our slots by connecting first. So we always open a few random links
+  // ourselves, even if we have no space.
   if (slot === 'random' && slots.countOpenedByUs('random') < OWN_RANDOM_LINKS) {
     return true
   }
@@ -36,8 +40,9 @@ function wantsSupernodeLink(slots: Slots): boolean {
 }
 
 function wantsRegularLink(slots: Slots, slot: 'near' | 'random'): boolean {
-  // A supernode keeps its remaining slots free for the ordinary peers that connect to it.
-  if (slots.role === 'super' && !slots.self.isServer) {
+  // A browser has few slots, so as a supernode it keeps them for the peers that connect to it.
+  const isBrowserSupernode = slots.role === 'super' && !slots.self.isServer
+  if (isBrowserSupernode) {
     return false
   }
 
@@ -97,8 +102,14 @@ export function findSurplus(slots: Slots, nowMs: number): Occupant | undefined {
   }
 
   const { neighbours, limits } = slots
+
+  // First come the neighbours that we would not link to again if their own slot were free.
+  const unsuitable = neighbours.filter((other) => !isSuitable(slots, other.member, other))
+  if (unsuitable.length > 0) {
+    return findLeastUseful(unsuitable, nowMs)
+  }
+
   const quotas = [
-    { counted: neighbours.filter((other) => !isSuitable(slots, other.member, other)), max: 0 },
     { counted: neighbours, max: limits.totalMax },
     { counted: neighbours.filter(({ member }) => member.isForwarder), max: limits.forwardersMax },
     { counted: neighbours.filter(isRegularLink), max: limits.regularMax },
@@ -117,10 +128,11 @@ export function findLeastUseful(
   return minBy(inbound.length > 0 ? inbound : occupants, (other) => other.score(nowMs))
 }
 
-/** Forwarders and other peers each have a limit of their own, within the total. */
+/** Forwarders and light peers each have a limit of their own, within the total. */
 function hasSpace(slots: Slots, { isForwarder }: Pick<OverlayMember, 'isForwarder'>): boolean {
   const { forwardersMax, lightPeersMax, totalMax } = slots.limits
   if (slots.shape === 'complete') {
+    // A complete mesh treats all peers alike, and counts them against the limit for forwarders.
     return slots.occupants.size < forwardersMax
   }
 

@@ -1,9 +1,10 @@
 // One peer's view of an *overlay*, a mesh of direct links: its own place in it, and the peers that
 // occupy its slots for links. slot-rules.ts decides who may fill a slot.
 //
-// Peers find each other in hidden rooms called *groups*, and each peer has a home group. From a
-// group's members follow their roles: a supernode (`super`) serves the whole overlay, a `hub`
-// serves the peers near it, and every other peer is a `leaf`.
+// Peers find each other in hidden rooms called *groups*, and each peer has a home group. Each
+// member of a group has a role: a supernode (`super`) serves the whole overlay, a `hub` serves the
+// peers near it, and every other peer is a `leaf`. A *forwarder* is a peer that passes on the
+// messages of others.
 
 import type { ConnectionSettings } from '../settings.ts'
 import type { Cluster } from './clusters.ts'
@@ -34,6 +35,7 @@ export class Slots {
     return this.#self
   }
 
+  /** How the overlay is linked, which depends on its size. Only a `star` has supernodes. */
   get shape(): Shape {
     return this.#shape
   }
@@ -71,16 +73,19 @@ export class Slots {
   }
 
   /**
-   * Returns the role of a member of this group. Only in a star does a member's rank give it a role.
-   * Clusters choose their own hubs instead, so we then know no hubs outside the home group.
+   * Returns the role of a member of this group. In a star, the group ranks its members, and the
+   * best ones become supernodes and hubs.
    */
   roleIn(group: Group, peer: string): Role {
-    const role = this.#shape === 'star' ? group.getRole(peer, this.settings) : 'leaf'
-    if (this.#clusterByPeer === undefined || role === 'super') {
-      return role
+    const roleByRank = this.#shape === 'star' ? group.getRole(peer, this.settings) : 'leaf'
+    if (this.#clusterByPeer === undefined || roleByRank === 'super') {
+      return roleByRank
     }
 
-    return this.#clusterByPeer.get(peer)?.hubs.some((hub) => hub.peer === peer) ? 'hub' : 'leaf'
+    // Each cluster chooses its own hubs. We know only the clusters of our home group.
+    const cluster = this.#clusterByPeer.get(peer)
+    const isHub = cluster?.hubs.some((hub) => hub.peer === peer)
+    return isHub ? 'hub' : 'leaf'
   }
 
   get limits(): LinkLimits {
@@ -91,17 +96,15 @@ export class Slots {
     return this.#clusterByPeer?.get(this.#self.peer)
   }
 
-  /**
-   * How full this peer is as a hub. It is 0 if it has room but serves no leaves over near links,
-   * and 100 if it has no free slots for forwarders.
-   */
+  /** How full this peer is as a hub: the nearby leaves that it serves, out of those it could. */
   get loadPercent(): number {
-    const served = this.count(
+    const servedLeaves = this.count(
       ({ slot, member }) => slot === 'near' && this.roleIn(this.#home, member.peer) === 'leaf',
     )
-    const free = this.limits.forwardersMax - this.count(({ member }) => member.isForwarder)
+    const freeSlots = this.limits.forwardersMax - this.count(({ member }) => member.isForwarder)
+    const capacity = servedLeaves + freeSlots
 
-    return free > 0 ? Math.round((100 * served) / (served + free)) : 100
+    return freeSlots > 0 ? Math.round((100 * servedLeaves) / capacity) : 100
   }
 
   // ---- the peers in our slots -------------------------------------------------------------------
@@ -135,6 +138,7 @@ export class Slots {
     return count
   }
 
+  /** Counts the links that we have opened in one kind of slot: `near`, `random` or `super`. */
   countOpenedByUs(slot: Slot): number {
     return this.count((occupant) => occupant.slot === slot && occupant.isOpenedByUs)
   }

@@ -4,7 +4,11 @@
 //
 // An edge starts as `untried`. When it loses a socket, it becomes `suspect` and is tested. After
 // three failures it has `failed`, and the client moves to the next one. Once it answers again, it
-// is `recovering`: not *trusted* yet, but better than a failed one. edge-health.ts has the details.
+// is `recovering`, and must keep answering for a while (its *probation*). An edge is *trusted*
+// unless it has failed or is recovering. edge-health.ts has the details.
+//
+// An edge's *rank* is its place in our order of preference. A discovered edge that is no longer
+// recommended is *withdrawn*, and is not used as a fallback.
 //
 // Invariants
 // 1. Exactly one edge is in use at any time, and a `use` effect always names a different edge than
@@ -71,6 +75,7 @@ export class FailoverMachine implements Machine<FailoverInput, FailoverEffect> {
   #dispatch(input: FailoverInput, nowMs: number): void {
     switch (input.kind) {
       case 'start':
+        // This has the first edge tested at once, so we need not wait for a socket to time out.
         return this.#suspect(this.#currentEdge, nowMs)
       case 'tested':
         return input.answered
@@ -136,7 +141,8 @@ export class FailoverMachine implements Machine<FailoverInput, FailoverEffect> {
     const edge = new EdgeHealth({ index, isDiscovered: true, rank }, this.#random)
     this.#edges[index] = edge
 
-    // If no other edge works, we use this one as soon as it answers.
+    // The current edge does not work, so we want to use the new one as soon as it answers. We treat
+    // it as failed, because `#onTestAnswered` switches only to an edge that is recovering.
     if (!this.#currentEdge.isTrusted) {
       edge.markFailedAndTestNow(nowMs)
     }
@@ -158,11 +164,15 @@ export class FailoverMachine implements Machine<FailoverInput, FailoverEffect> {
       return
     }
 
-    // If we prefer the recovered edge, we schedule our return, and keep testing it until then.
-    const isReturnScheduled = edge.scheduledReturnAtMs !== NEVER
+    // The edge is stable again, but we have a better one, so it only becomes a fallback.
     if (!edge.isPreferredTo(this.#currentEdge)) {
       edge.endRecovery()
-    } else if (!isReturnScheduled) {
+      return
+    }
+
+    // We want to go back to it. It stays `recovering`, and is still tested, until we do.
+    const isReturnScheduled = edge.scheduledReturnAtMs !== NEVER
+    if (!isReturnScheduled) {
       edge.scheduleReturn(this.#nextReturnAtMs(nowMs))
     }
   }
@@ -237,7 +247,7 @@ export class FailoverMachine implements Machine<FailoverInput, FailoverEffect> {
     }
   }
 
-  /** Returns the most preferred of the other edges that are still recommended and have not failed. */
+  /** Returns the most preferred of the other edges that are neither withdrawn nor failed. */
   #findFallback(): EdgeHealth | undefined {
     let best: EdgeHealth | undefined
 
@@ -280,12 +290,13 @@ export class FailoverMachine implements Machine<FailoverInput, FailoverEffect> {
   }
 
   #returnIfDue(nowMs: number): void {
-    for (const edge of this.#edges.filter(
-      ({ scheduledReturnAtMs }) => scheduledReturnAtMs <= nowMs,
-    )) {
+    const dueEdges = this.#edges.filter((edge) => edge.scheduledReturnAtMs <= nowMs)
+
+    for (const edge of dueEdges) {
       if (edge.isPreferredTo(this.#currentEdge)) {
         this.#switchTo(edge, nowMs)
       } else {
+        // The edge in use has become the better choice since we scheduled this return.
         edge.markHealthyWithoutReturn()
       }
     }

@@ -3,8 +3,9 @@
 // itself.
 //
 // A *pass* is the short-lived ticket that the edge requires for a socket. To get one, the client
-// signs a *challenge*, which is valid for one attempt. A *refusal* is the edge's reason for closing
-// a socket, which it sends as the close code.
+// signs a *challenge*, which is valid for one attempt. Before the pass expires, we ask for the next
+// one over the open socket. A *refusal* is the edge's reason for closing a socket, which it sends
+// as the close code.
 //
 //   idle → admitting → connecting → joined     `admitting` waits for a pass
 //              ↑            ↓          ↓
@@ -42,7 +43,7 @@ export const JOIN_TIMEOUT_MS = 10_000
  */
 const STEADY_MS = 5_000
 
-/** Delay before a client retries a request for a new pass from the same room. */
+/** Delay before we ask for the next pass again, if the first request has brought none. */
 export const PASS_RENEWAL_RETRY_MS = 60_000
 /**
  * Maximum number of consecutive refused passes before a client that has never been accepted gives
@@ -89,16 +90,13 @@ export class ReconnectingSocket {
 
   // What decides whether a refusal is permanent.
   #hasEverJoined = false
-  /**
-   * The number of consecutive refused passes. Each refusal brings a challenge for the next attempt.
-   * If that attempt fails for another reason, the challenge is lost, so we count from 0 again.
-   */
+  /** Number of refused passes since a socket was last accepted, or ended for another reason. */
   #passRefusalCount = 0
   /** Number of expired tokens that the edge has refused since it last accepted a socket. */
   #expiredTokenCount = 0
   /**
-   * Until this time, an abandoned connection attempt can still reach the edge and replace our newer
-   * socket.
+   * An attempt that we have abandoned can reach the edge late, and replace our newer socket. Until
+   * this time, we assume that this is the cause of a `superseded` refusal, and reconnect.
    */
   #lateAttemptUntilMs = 0
 
@@ -359,7 +357,8 @@ export class ReconnectingSocket {
       return nowMs >= this.#lateAttemptUntilMs
     }
 
-    // Others may have taken our place while we were disconnected, so we wait for a free one.
+    // A newcomer gives up on a full room. A client that has lost its place while it was
+    // disconnected keeps trying until one is free.
     if (refusal === 'room-full') {
       return !this.#hasEverJoined
     }
@@ -371,8 +370,8 @@ export class ReconnectingSocket {
     this.#owner.emit({ kind: 'passRefused', pass: this.#pass, challenge })
     this.#passRefusalCount++
 
-    // If the edge has accepted us before, it is probably rotating its secret. The new secret takes
-    // a while to reach all of the edge's servers.
+    // We give up only if the edge has never accepted us. Otherwise it is probably rotating its
+    // secret, which takes a while to reach all of its servers.
     if (this.#passRefusalCount > PASS_REFUSALS_MAX && !this.#hasEverJoined) {
       return this.#end('pass-refused')
     }

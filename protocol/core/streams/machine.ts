@@ -10,6 +10,9 @@
 // has restarted and lost its streams. stream.ts holds the state of one stream, stream-table.ts
 // numbers the streams, and message-builder.ts decides what goes into each message.
 //
+// A message names the instances of its sender and its receiver. While we are unsure of the peer's
+// number, we address our messages to `ANY_INSTANCE`.
+//
 // Invariants
 // 1. The bytes of a stream are sent once and in order.
 // 2. A stream never has more unread bytes than its window.
@@ -108,12 +111,12 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
       return Number.NEGATIVE_INFINITY
     }
 
-    const sentAtMs = this.#inFlight.progressAtMs(stream)
+    const acknowledgedAtMs = this.#inFlight.progressAtMs(stream)
 
     // If it is waiting for data, an `accept` or a `confirm`, that may be queued behind the peer's
     // other streams. Any full-sized message from the peer then counts as its progress too.
-    const isInTheirQueue = expectsData || !stream.isAccepted || stream.sending === 'unconfirmed'
-    return isInTheirQueue ? Math.max(sentAtMs, this.#peerBusyAtMs) : sentAtMs
+    const isWaitingForPeer = expectsData || !stream.isAccepted || stream.sending === 'unconfirmed'
+    return isWaitingForPeer ? Math.max(acknowledgedAtMs, this.#peerBusyAtMs) : acknowledgedAtMs
   }
 
   receive(input: StreamsInput, nowMs: number): readonly StreamsEffect[] {
@@ -224,7 +227,8 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
       return
     }
 
-    // Our streams are lost only if their frames were addressed to the peer's earlier instance.
+    // After `restarted`, our streams are lost, because we addressed them to the earlier instance.
+    // After `new`, they survive, because we addressed them to `ANY_INSTANCE`.
     if (change === 'restarted') {
       this.#failAllAsLost()
     }
@@ -339,17 +343,18 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
 
   /** The peer has abandoned its streams, so we fail every stream that it knew at the time. */
   #receiveAbandon(frame: Extract<StreamFrame, { kind: 'abandon' }>): void {
-    // What the frame says about the streams that we opened may refer to an earlier instance of us.
-    const nextLocalId = frame.receiverInstance === this.#instance ? frame.receiverNextId : 0
-    const nextRemoteId = frame.senderNextId
+    // Stream ids only grow, so the peer knew the streams whose ids are below these two. If the
+    // frame is about an earlier instance of us, it knew none of the streams that we have opened.
+    const localIdLimit = frame.receiverInstance === this.#instance ? frame.receiverNextId : 0
+    const remoteIdLimit = frame.senderNextId
 
     for (const stream of this.#streams.values()) {
-      if (stream.id < (stream.isLocal ? nextLocalId : nextRemoteId)) {
+      if (stream.id < (stream.isLocal ? localIdLimit : remoteIdLimit)) {
         this.#failAsLost(stream)
       }
     }
 
-    this.#streams.skipRemoteIds(nextRemoteId)
+    this.#streams.skipRemoteIds(remoteIdLimit)
   }
 
   /**
@@ -371,6 +376,7 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
       })
     }
 
+    // The peer may restart meanwhile, so we address `ANY_INSTANCE` until we hear from it again.
     this.#peerInstance.doubt()
   }
 
@@ -438,6 +444,7 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
       this.#emit({ kind: 'drained', stream: stream.id })
     }
 
+    // A control frame, such as `confirm`, may be the last thing that a stream had to send.
     for (const stream of controlSenders) {
       this.#forgetIfFinished(stream)
     }

@@ -4,6 +4,9 @@
 //
 // The *streams lane* is the ordered part of a link that all streams share. Each message begins with
 // the *instance numbers* of both sides, by which they notice each other's restarts.
+//
+// A stream's `pendingBytes` wait to be sent, and its `sendableBytes` are the part that the peer
+// has room for. A stream is *full* when so much is pending that its writer should pause.
 
 import { Writer } from '../base/bytes.ts'
 import { Queue } from '../base/queue.ts'
@@ -35,14 +38,14 @@ const SMALL_BUFFER_BYTES = 256
 
 export interface BuiltMessage {
   readonly message: Uint8Array
-  /** The streams with an `open`, `data` or `end` frame. Its delivery counts as their progress. */
+  /**
+   * The streams with an `open`, `data` or `end` frame in the message. When the peer acknowledges
+   * the message, the caller records that these streams have made progress.
+   */
   readonly senders: readonly Stream[]
   /** The streams that were full and now have space, so their writers must be woken. */
   readonly drained: readonly Stream[]
-  /**
-   * The streams with control frames, which may have been the last thing that they had to do. An
-   * `end` frame never is, because its stream then waits for the peer's `confirm`.
-   */
+  /** The streams with control frames in the message. The caller forgets those that are finished. */
   readonly controlSenders: readonly Stream[]
 }
 
@@ -112,12 +115,12 @@ export class MessageBuilder {
 
   /** Returns the next message, if there is anything to send. */
   next(ownInstance: number, peerInstance: number, options: BuildOptions): BuiltMessage | undefined {
-    const [head] = this.#dataQueue
-    const isAlone = head !== undefined && this.#dataQueue.size === 1
-    const isCoalescing = options.mayCoalesce && isAlone && hasSmallWrite(head)
+    const [first] = this.#dataQueue
+    const isAlone = first !== undefined && this.#dataQueue.size === 1
+    const holdsDataBack = options.mayCoalesce && isAlone && hasSmallWrite(first)
 
     // A message that will be large gets its whole buffer at once, so that it is not copied.
-    const isLarge = !isCoalescing && head !== undefined && head.pendingBytes > TURN_BYTES / 2
+    const isLarge = !holdsDataBack && first !== undefined && first.pendingBytes > TURN_BYTES / 2
     const writer = new Writer(isLarge ? STREAMS_MESSAGE_BYTES_MAX : SMALL_BUFFER_BYTES)
     const draft: Draft = { writer, senders: [], drained: [], controlSenders: [] }
 
@@ -129,7 +132,7 @@ export class MessageBuilder {
 
     this.#writeRefusals(draft)
     const wroteAllControlFrames = this.#writeControlFrames(draft)
-    if (wroteAllControlFrames && !isCoalescing) {
+    if (wroteAllControlFrames && !holdsDataBack) {
       this.#writeTurns(draft)
     }
 

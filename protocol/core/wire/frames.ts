@@ -98,23 +98,31 @@ export const rosterMember = t.record({
   metadata: t.sized(t.rest),
 })
 
+/** A message on a link that its receiver will not deliver. */
 const rejectedMessage = t.record({ seq: t.u32, reason: t.code(REJECTION) })
-/** The address is the receiver's on the way to the room, and the sender's on the way from it. */
+/** A payload for the room to pass on. The room replaces the receiver's address by the sender's. */
 const forwarded = { address: t.u32, payload: t.rest }
 /** A client picks this number for a request, and recognizes the answer by it. */
 const requestId = t.u32
+/** A WebRTC offer or answer. */
 const sessionDescription = { connection: t.u32, round: t.u32, sdp: t.text }
 
-// `Join` in join-request.ts describes the fields of these two parts of a join.
+/** `hello` is the client's first handshake message, which a small room passes to its members. */
 const joinStart = t.record({ version: t.u8, peer, session, hello: t.sized(t.rest) })
+
+/** What a room needs in order to begin or resume a membership. */
 const membership = t.record({
+  /** The room replays this log from after `position`. The id 0 asks for no replay. */
   logId: t.u48,
   position: t.u32,
+  /** A hash of the room's password, or 0. Broadcasts pass only between equal values. */
   audience: t.u48,
+  /** The highest `connectedAtMs` that the client has seen. */
   term: t.u48,
   credentials: t.rest,
 })
 
+/** The encoded `membership`. It is empty if the socket is for another object than a room. */
 const membershipBytes = t.sized(t.rest, t.u8)
 
 /** join-request.ts writes the frame, so that a page's first script does not need these codecs. */
@@ -148,7 +156,7 @@ const welcome = t.record({
   bytesPerSecond: t.u32,
   bytesBurst: t.u32,
   logId: t.u48,
-  /** The position of the newest entry. The replay ends there, and the roster is as of then. */
+  /** The position of the log's newest entry. The `roster` frames list the members at that point. */
   position: t.u32,
   joinPosition: t.u32,
   connectedAtMs: t.u48,
@@ -157,7 +165,9 @@ const welcome = t.record({
 
 const FRAMES = t.union(
   {
+    /** Several frames in one WebSocket message. */
     batch: { frames: t.list(t.sized(t.rest)) },
+    /** The edge refuses a frame of type `refusedType`, or the whole connection. */
     refusal: { code: t.code(REFUSAL), refusedType: t.u8, retryAfterMs: t.u32 },
 
     // Joining a room, and who is in it.
@@ -173,6 +183,7 @@ const FRAMES = t.union(
     returned: { member: rosterMember },
     /** After a restart, a client names the members that it knew and that have not returned. */
     awaiting: { members: t.list(t.record({ peer, session })) },
+    /** Someone who is no longer in the room has lost access. */
     revoked: { position: t.u32, peer, session },
     metadata: { address: t.u32, metadata: t.rest },
 

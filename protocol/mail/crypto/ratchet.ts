@@ -5,6 +5,10 @@
 // secrets from a key encapsulation, and each message gets a new key from a hash chain. An attacker
 // who steals the state can read the rest of the current turn. Earlier messages stay secret, and
 // later ones are secret again once both sides have begun a new turn.
+//
+// A message's *header* carries the sender's new public key (its *ratchet key*), and the ciphertext
+// that encapsulates the turn's secret. Turn 0 starts the session, so its messages carry an
+// *introduction* instead, which tells the recipient who is writing.
 
 import { type Hash, SIZES, type Suite } from '../../core/crypto/suite.ts'
 import { MAIL_GAP_MAX, MAIL_LATE_ARRIVAL_MS, MAIL_SKIPPED_KEYS_MAX } from '../limits.ts'
@@ -30,7 +34,10 @@ interface TurnKeys {
   readonly chainKey: Uint8Array
 }
 
-/** Derives the keys of turn 0 from the session's secret. */
+/**
+ * Derives the keys of turn 0 from the session's secret. `transcript` is a hash that ties them to
+ * the introduction and to the recipient's keys.
+ */
 export async function firstTurn(
   hash: Hash,
   secret: Uint8Array,
@@ -86,16 +93,16 @@ export async function turnSecrets(
   sharedSecret: Uint8Array,
   header: { readonly turnCiphertext: Uint8Array; readonly ratchetKey: Uint8Array },
 ): Promise<TurnKeys> {
-  const prk = await hash.extract(rootKey, sharedSecret)
+  const mixedSecret = await hash.extract(rootKey, sharedSecret)
   const headerHash = await hash.sha256(header.turnCiphertext, header.ratchetKey)
   const context = [id, u32(turn), headerHash]
   const keys = {
-    rootKey: await expand(hash, prk, TURN_ROOT, context),
-    chainKey: await expand(hash, prk, TURN_CHAIN, context),
+    rootKey: await expand(hash, mixedSecret, TURN_ROOT, context),
+    chainKey: await expand(hash, mixedSecret, TURN_CHAIN, context),
   }
 
   sharedSecret.fill(0)
-  prk.fill(0)
+  mixedSecret.fill(0)
 
   return keys
 }
@@ -138,7 +145,7 @@ export interface SendingStep {
 
 /** Returns the key for our next message, starting a new turn if the last message was the peer's. */
 export async function nextSendingKey(suite: Suite, before: Session): Promise<SendingStep> {
-  const session = await beginTurn(suite, before)
+  const session = await ensureOurTurn(suite, before)
   const number = session.phase.nextNumber
   const { messageKey, chainKey } = await stepChain(suite.hash, session.phase.chainKey)
   const phase = { ...session.phase, chainKey, nextNumber: number + 1 }
@@ -147,7 +154,7 @@ export async function nextSendingKey(suite: Suite, before: Session): Promise<Sen
 }
 
 /** Begins a turn of ours, unless one is already in progress. */
-async function beginTurn(suite: Suite, session: Session): Promise<SendingSession> {
+async function ensureOurTurn(suite: Suite, session: Session): Promise<SendingSession> {
   const { phase } = session
   if (phase.kind === 'sending') {
     return { ...session, phase }
@@ -198,8 +205,8 @@ type OngoingChain = ReceivingChain & { readonly chainKey: Uint8Array }
 const isOngoing = (chain: ReceivingChain): chain is OngoingChain => chain.chainKey !== undefined
 
 /**
- * Advances the chain to a message number, and adds the keys of the messages that this skips.
- * skipped-keys.ts later erases those that have expired, or that exceed the limit for the peer.
+ * Advances the chain to a message number. The keys of the messages before it go into `skipped`, in
+ * case those arrive late.
  */
 async function advanceTo(
   hash: Hash,
@@ -211,8 +218,9 @@ async function advanceTo(
   let chainKey: Uint8Array = chain.chainKey
   let nextNumber = chain.nextNumber
 
-  // If the gap alone exceeds that limit, we step over its first part without deriving message keys.
-  for (; nextNumber < number - MAIL_SKIPPED_KEYS_MAX; nextNumber++) {
+  // We keep only a limited number of skipped keys, so we derive none for the start of a longer gap.
+  const firstKeptNumber = number - MAIL_SKIPPED_KEYS_MAX
+  for (; nextNumber < firstKeptNumber; nextNumber++) {
     chainKey = await expand(hash, chainKey, CHAIN_STEP, [])
   }
 

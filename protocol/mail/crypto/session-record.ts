@@ -4,7 +4,11 @@
 // A record holds several sessions, because both sides may begin one at the same time, or lose their
 // state. The most recently used comes first. The side that begins a session repeats an
 // *introduction* in each message until it gets a reply. A *turn* is a run of messages that one side
-// sends before the other replies, and a session's `phase` says whose turn it is.
+// sends before the other replies, and a session's `phase` says whose turn it is. Turns are
+// numbered from 0, so turn 1 is the first reply.
+//
+// All of a user's devices share one key. A session is *verified* if we know which of them is at its
+// other end, namely the one that owns the mailbox.
 
 import { equalBytes } from '../../core/base/bytes.ts'
 import { PEER_ID_BYTES } from '../../core/identity/peer-id.ts'
@@ -36,14 +40,14 @@ export function sessionToSendOn(record: SessionRecord, nowMs: number): Session |
     ? record.sessions.filter((session) => session.isDeviceVerified)
     : record.sessions
 
-  const answered = allowed.filter(hasHeardFromPeer)
-  if (answered.length === 0) {
+  const heardFrom = allowed.filter(hasHeardFromPeer)
+  if (heardFrom.length === 0) {
     return allowed.find((session) => hasValidIntroduction(session, nowMs))
   }
 
   // A peer that has lost its state creates a new record, and no longer has the older sessions.
-  const newestRecordAtMs = Math.max(...answered.map((session) => session.peerRecordCreatedAtMs))
-  const inNewestRecord = answered.filter(
+  const newestRecordAtMs = Math.max(...heardFrom.map((session) => session.peerRecordCreatedAtMs))
+  const inNewestRecord = heardFrom.filter(
     (session) => session.peerRecordCreatedAtMs === newestRecordAtMs,
   )
 
@@ -72,9 +76,9 @@ function isLess(one: Uint8Array, other: Uint8Array): boolean {
 }
 
 /**
- * Stops sending in the existing sessions, after the peer has failed to decrypt a message. We can no
- * longer be sure that the device is in them, so they lose their verification, and we insist on a
- * verified session from now on. Their keys are kept for messages that are still on their way to us.
+ * Called when the peer has failed to decrypt a message, and so may have lost our sessions. To stop
+ * sending in them, we mark them all as unverified, and send only in verified ones from now on.
+ * Their keys are kept for messages that are still on their way to us.
  */
 export function abandonSessions(record: SessionRecord, nowMs: number): SessionRecord {
   const sessions = record.sessions.map((session) => ({ ...session, isDeviceVerified: false }))
@@ -110,8 +114,8 @@ export function needsEmptyReply(record: SessionRecord): boolean {
 }
 
 /**
- * Keeps only the most recently used session, if both sides write in it. Call this once no other has
- * been used for as long as a message can be late.
+ * Drops all sessions but the most recently used one, provided that both sides have settled on it.
+ * The caller must first wait until no late message can still arrive in the others.
  */
 export function forgetOtherSessions(record: SessionRecord, nowMs: number): SessionRecord {
   const session = lastUsedSession(record)

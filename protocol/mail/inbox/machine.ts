@@ -163,7 +163,7 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
 
   #receivePart(arrival: Arrival, dateMs: number): void {
     const { from, via, part, storedAtMs } = arrival
-    const { number, oldestNumber: oldestUnacknowledged, expiresAtMs } = part.header
+    const { number, oldestNumber, expiresAtMs } = part.header
     const known = this.#sequences.find(from, part.header.sequenceId)
     const isNew = known === undefined || !hasStatus(known, number)
 
@@ -173,11 +173,7 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
     }
 
     const sequence = this.#sequences.recordArrival(arrival, dateMs)
-
-    // We can forget the statuses that the sender no longer needs. Forgetting beyond the last
-    // accepted message would skip some that are still to come.
-    const nextExpected = lastNumber(sequence.ranges) + 1
-    sequence.ranges = forgetBefore(sequence.ranges, Math.min(oldestUnacknowledged, nextExpected))
+    forgetOldStatuses(sequence, oldestNumber)
 
     // A blocked sender's message is skipped, so that it holds up no later one. It is not
     // acknowledged.
@@ -214,11 +210,12 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
         continue
       }
 
+      // One part is enough to accept the whole message. Its others then get the verdict `drop`.
       if (verdict.kind === 'accept') {
         this.#accept(verdict.sequence, held, verdict.assembled)
       }
 
-      this.#dropPart(held)
+      this.#removePart(held)
     }
 
     this.#reviewHeldAtMs = nowMs + (nextReviewDateMs - dateMs)
@@ -232,6 +229,7 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
       return { kind: 'drop' }
     }
 
+    // A header lists the earlier messages with their expiry times, so we know how long to wait.
     const awaitedExpiries = missingPredecessors(header, sequence)
       .map(({ expiresAtMs }) => expiresAtMs)
       .filter((expiresAtMs) => expiresAtMs > dateMs)
@@ -247,8 +245,8 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
       return { kind: 'drop' }
     }
 
-    const turnDateMs = isItsTurn ? NEVER : Math.max(...awaitedExpiries)
-    return { kind: 'wait', untilDateMs: Math.min(turnDateMs, dropDateMs) }
+    const allExpiredDateMs = isItsTurn ? NEVER : Math.max(...awaitedExpiries)
+    return { kind: 'wait', untilDateMs: Math.min(allExpiredDateMs, dropDateMs) }
   }
 
   #accept(
@@ -273,7 +271,7 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
   #limitHeld(): void {
     while (this.#heldParts.isOverLimit) {
       const held = this.#heldParts.chooseEviction()
-      this.#dropPart(held)
+      this.#removePart(held)
       this.#effects.push({ kind: 'dropped', reason: 'too-much-held' })
 
       const sequence = this.#sequences.find(held.from, held.part.header.sequenceId)
@@ -283,7 +281,7 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
     }
   }
 
-  #dropPart(held: HeldPart): void {
+  #removePart(held: HeldPart): void {
     this.#heldParts.delete(held)
     this.#effects.push({ kind: 'deletePart', key: partKey(held) })
   }
@@ -337,6 +335,16 @@ function hasStatus({ ranges }: InboxSequence, messageNumber: number): boolean {
   return messageNumber <= lastNumber(ranges)
 }
 
+/**
+ * Each message names the oldest one for which its sender still wants an acknowledgement. We forget
+ * the statuses before that, but never skip a message that we have yet to accept.
+ */
+function forgetOldStatuses(sequence: InboxSequence, oldestWanted: number): void {
+  const nextExpected = lastNumber(sequence.ranges) + 1
+  sequence.ranges = forgetBefore(sequence.ranges, Math.min(oldestWanted, nextExpected))
+}
+
+/** Returns true if the message is overdue, unless our own clock is the likelier cause. */
 function hasExpiredInMailbox(expiresAtMs: number, dateMs: number): boolean {
   const overdueMs = dateMs - expiresAtMs
 

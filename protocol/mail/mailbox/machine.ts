@@ -3,8 +3,11 @@
 // verifies that a sender may write before the machine sees the request.
 //
 // A *put* is a sender's request to store an envelope. Only an envelope's metadata, its *entry*,
-// stays in memory. A *cursor* lets the owner resume reading. It holds a read position and the
-// machine's incarnation, a random number that makes it invalid after a restart.
+// stays in memory. Each envelope gets the next sequence number (`seq`), and a *read position* has
+// the last number that the owner has read at each priority.
+//
+// A *cursor* lets the owner resume reading. It holds a read position and the machine's
+// *incarnation*, a random number that makes the cursor invalid after a restart.
 //
 // Invariants
 // 1. A put succeeds only if its envelope is stored, or was stored earlier and has since been
@@ -80,8 +83,8 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
   /** The envelopes that have been counted as delivered, so that a repeat is not counted again. */
   readonly #delivered = new WeakSet<EnvelopeEntry>()
   /**
-   * The highest sequence number in the store when this machine started. Higher ones may have been
-   * used before the restart and will be used again, so an older read position is capped at this.
+   * The highest sequence number in the store when this machine started. Numbering continues from
+   * here, so a read position from before the restart is capped at this, or it would skip new mail.
    */
   readonly #seqAtStart: number
   #lastSeq = 0
@@ -91,7 +94,7 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
    * deleted.
    */
   #retryAtMs: number | undefined
-  /** `page` returns no effects, so a loss that it notices is reported with the next input. */
+  /** The effects collected so far. `receive` returns and clears them, including any of `page`. */
   readonly #effects: MailboxEffect[] = []
   /** True if the current input may have moved the owner's read position, which is then saved. */
   #hasPositionMoved = false
@@ -257,7 +260,9 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
   // ---- storing ----------------------------------------------------------------------------------
 
   #put(put: Put, nowMs: number): void {
-    const outcome = checkSizes(put) ?? this.#outcomeIfKnown(put) ?? this.#insert(put, nowMs)
+    // A put of the wrong size is refused, and a repeated one is confirmed without storing it again.
+    const outcomeWithoutStoring = checkSizes(put) ?? this.#outcomeIfKnown(put)
+    const outcome = outcomeWithoutStoring ?? this.#insert(put, nowMs)
     this.#effects.push({ kind: 'outcome', outcome })
 
     if (!outcome.ok) {
@@ -407,10 +412,14 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
       ...PRIORITIES.map((priority) => firstUnread(priority)?.seq ?? Infinity),
     )
 
-    return position.next((priority) => {
+    const findCandidate = (priority: Priority) => {
       const entry = firstUnread(priority)
-      return entry !== undefined && entry.seq <= oldestSeq + OVERTAKEN_MAX ? entry : undefined
-    })
+      const isEligible = entry !== undefined && entry.seq <= oldestSeq + OVERTAKEN_MAX
+      return isEligible ? entry : undefined
+    }
+
+    // The position knows whose turn it is among the priorities that have a candidate.
+    return position.next(findCandidate)
   }
 
   #countDelivery(entry: EnvelopeEntry): void {
@@ -425,20 +434,23 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
   // ---- deleting ---------------------------------------------------------------------------------
 
   #ack(ids: readonly Uint8Array[], nowMs: number): void {
-    const deleted = new Set(ids.flatMap((id) => this.#index.get(id) ?? []))
-    if (this.#deleteFromStore([...deleted], 'acknowledged', nowMs)) {
-      for (const entry of deleted) {
-        this.#retire(entry)
-      }
+    const acknowledged = new Set(ids.flatMap((id) => this.#index.get(id) ?? []))
 
-      this.#effects.push({ kind: 'deleted', envelopes: deleted.size })
-      return this.#deliver(nowMs)
+    const isDeleted = this.#deleteFromStore([...acknowledged], 'acknowledged', nowMs)
+    if (!isDeleted) {
+      // The owner cannot know that the deletion failed. We push the envelopes again after the retry
+      // delay, so that it acknowledges them again.
+      this.#owner?.rewind(acknowledged, this.#index)
+      this.#hasPositionMoved = true
+      return
     }
 
-    // The deletion failed, but the owner has no way of knowing that. Push the envelopes again after
-    // the retry delay, so that the owner acknowledges them again.
-    this.#owner?.rewind(deleted, this.#index)
-    this.#hasPositionMoved = true
+    for (const entry of acknowledged) {
+      this.#retire(entry)
+    }
+
+    this.#effects.push({ kind: 'deleted', envelopes: acknowledged.size })
+    this.#deliver(nowMs)
   }
 
   /**

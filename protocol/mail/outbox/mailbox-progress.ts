@@ -28,10 +28,12 @@ interface Refusal {
 }
 
 export class MailboxProgress {
+  /** Zero if the mailbox counts as having none of our messages. */
   #storedThrough: number
   /** The mailbox may have these messages, from a put to which we got no answer. */
   #maybeStoredThrough = 0
   #repeatDateMs: number | undefined
+  /** Mailing the whole backlog is costly, so it takes a permit from a rate limit to begin. */
   #needsPermit: boolean
 
   /** The put in flight. It becomes obsolete if we decide meanwhile to repeat earlier messages. */
@@ -85,7 +87,6 @@ export class MailboxProgress {
 
   // ---- puts -------------------------------------------------------------------------------------
 
-  /** Mailing the whole backlog is costly, so it takes a permit from a rate limit to begin. */
   get needsPermit(): boolean {
     return this.#needsPermit
   }
@@ -110,8 +111,8 @@ export class MailboxProgress {
     this.#put = { ...put, isObsolete: false }
   }
 
-  /** A refusal applies to all that is in the outbox by now, which is up to `newestNow`. */
-  onPutEnded(outcome: PutOutcome, newestNow: number, nowMs: number, random: Random): void {
+  /** Records the outcome of a put. `newestNumber` is the newest message in the outbox by now. */
+  onPutEnded(outcome: PutOutcome, newestNumber: number, nowMs: number, random: Random): void {
     const put = this.#put
     this.#put = undefined
     this.#refusal = undefined
@@ -125,7 +126,8 @@ export class MailboxProgress {
         break
 
       case 'refused':
-        this.markRefused({ failure: outcome.failure, refusedThrough: newestNow })
+        // The refusal also applies to the messages that were not part of this put.
+        this.markRefused({ failure: outcome.failure, refusedThrough: newestNumber })
         this.#retryAtMs = nowMs + REFUSED_RETRY_MS
         break
 
@@ -139,7 +141,8 @@ export class MailboxProgress {
         break
 
       case 'devicesChanged':
-        // The outbox fetches the recipient's devices again. That is pause enough the first time.
+        // The outbox fetches the recipient's devices again before it retries. We add a delay only
+        // if the previous put has failed too.
         if (this.hasLastPutFailed) {
           this.#backOff(0, nowMs, random)
         }
@@ -181,8 +184,9 @@ export class MailboxProgress {
     }
   }
 
-  #backOff(requestedMs: number, nowMs: number, random: Random): void {
+  #backOff(retryAfterMs: number, nowMs: number, random: Random): void {
     const delayMs = backoffMs(this.#failedPuts, MAIL_RETRY_BASE_MS, MAIL_RETRY_MAX_MS, random)
-    this.#retryAtMs = nowMs + Math.max(delayMs, Math.min(requestedMs, MAIL_RETRY_MAX_MS))
+    const requestedByEdgeMs = Math.min(retryAfterMs, MAIL_RETRY_MAX_MS)
+    this.#retryAtMs = nowMs + Math.max(delayMs, requestedByEdgeMs)
   }
 }

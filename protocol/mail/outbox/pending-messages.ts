@@ -20,7 +20,9 @@ import { type Failure, hasBeenDelivered, type OutboxEffect, type OutboxMessage }
 /** How long after its expiry a delivered message can still be reported as handled. */
 const HANDLED_WAIT_MS = MAIL_TTL_MS
 
+/** What `review` needs to know about the sending of these messages. */
 interface Progress {
+  /** The current date. */
   readonly dateMs: number
   /** All of the recipient's devices have acknowledged these messages. */
   readonly onAllDevicesThrough: number
@@ -138,8 +140,9 @@ export class PendingMessages {
         break
       }
 
-      if (message.state !== 'finished') {
-        this.#applyStatus(message, findStatus(ranges, message.number) ?? 'skipped', via)
+      const status = findStatus(ranges, message.number)
+      if (status !== undefined && message.state !== 'finished') {
+        this.#applyStatus(message, status, via)
       }
     }
   }
@@ -147,8 +150,12 @@ export class PendingMessages {
   /** One acknowledgement can move a message through several states, and each is reported. */
   #applyStatus(message: OutboxMessage, status: MessageStatus, via: Path): void {
     // `skipped` only says that the device no longer waits for the message.
+    if (status === 'skipped') {
+      return
+    }
+
     const isRepeat = status === 'delivered' && message.state === 'delivered'
-    if (status === 'skipped' || isRepeat) {
+    if (isRepeat) {
       return
     }
 
@@ -168,7 +175,7 @@ export class PendingMessages {
         break
 
       case 'refused':
-        // `send()` has resolved by now, so this receipt needs no error to reject it with.
+        // A receipt's `failure` serves to reject `send()`. That has resolved, so we give none.
         message.state = 'finished'
         this.#emit({ kind: 'receipt', message, state: 'failed' })
     }
@@ -203,18 +210,21 @@ export class PendingMessages {
       } else if (message.state === 'finished') {
         this.delete(message)
       } else {
-        this.#awaitLastReceipt(message, progress)
+        this.#releasePlaintext(message)
+        this.#deleteIfOverdue(message, progress)
       }
     }
   }
 
-  /** The message will not be sent again. It stays only while an acknowledgement can still count. */
-  #awaitLastReceipt(message: OutboxMessage, progress: Progress): void {
+  #releasePlaintext(message: OutboxMessage): void {
     if (message.hasPlaintext) {
       this.#erasePlaintext(message)
       this.#save(message)
     }
+  }
 
+  /** The message will not be sent again. It stays only while an acknowledgement can still count. */
+  #deleteIfOverdue(message: OutboxMessage, progress: Progress): void {
     const isDelivered = message.state === 'delivered'
     const deadlineMs = message.expiresAtMs + (isDelivered ? HANDLED_WAIT_MS : 0)
     if (progress.dateMs < deadlineMs) {
@@ -222,9 +232,10 @@ export class PendingMessages {
       return
     }
 
-    const mayHaveUnreadAck =
-      message.number <= progress.confirmableThrough && progress.acksCompleteDateMs < deadlineMs
-    if (mayHaveUnreadAck) {
+    // An acknowledgement may have arrived in time, and still be waiting in our mailbox.
+    const hasLeftDevice = message.number <= progress.confirmableThrough
+    const mayHaveUnreadAcks = progress.acksCompleteDateMs < deadlineMs
+    if (hasLeftDevice && mayHaveUnreadAcks) {
       this.#needsAckFetch = true
       return
     }

@@ -58,14 +58,19 @@ export class RecipientDevices {
     return device.id === this.#recipient
   }
 
-  /** Returns the number of the last message to which the edge's answer applies. */
+  /**
+   * Adds and removes devices to match the edge's list. Returns the number of the last message that
+   * was added before we asked for the list, which may be out of date for later ones.
+   */
   onListFetched(listing: Listing, nowMs: number): number {
-    const listedIds = isSignedOut(listing) ? [this.#recipient] : listing.devices
+    const placeholderId = this.#recipient
+    const listedIds = isSignedOut(listing) ? [placeholderId] : listing.devices
 
     for (const device of this.all) {
       // A new identity's first device can have a link before the edge lists it.
-      const isNotListedYet = device.link.state !== 'closed' && !listing.hadDevices
-      if (!listedIds.includes(device.id) && !isNotListedYet) {
+      const isNewIdentity = !listing.hadDevices
+      const shouldKeep = listedIds.includes(device.id) || (isNewIdentity && hasOpenLink(device))
+      if (!shouldKeep) {
         this.#remove(device)
       }
     }
@@ -131,10 +136,11 @@ export class RecipientDevices {
   #onLinkOpened(id: PeerId, nowMs: number): void {
     const device = this.#devices.get(id)
 
-    // Each new link makes us send the backlog again, so we limit how often a peer can reopen one or
-    // claim to be a new device. Beyond the limit, it gets what it has missed through its mailbox.
-    const isReopenedOrUnknown = device === undefined || device.link.state !== 'closed'
-    const needsPermit = isReopenedOrUnknown && this.#messages.hasContentToSend
+    // Each new link makes us send the backlog again. A peer could abuse that by claiming to be a
+    // new device, or by announcing a link that is already open, so both are rate-limited. Beyond
+    // the limit, the device gets what it has missed through its mailbox.
+    const isRateLimited = device === undefined || hasOpenLink(device)
+    const needsPermit = isRateLimited && this.#messages.hasContentToSend
     if (needsPermit && !this.resendLimits.takeForLink(nowMs).ok) {
       return
     }
@@ -166,19 +172,22 @@ export class RecipientDevices {
   }
 
   /**
-   * A removed device may have been stolen, and may know the acknowledgement keys of the others. So
-   * we retire all keys. We learn of a removal late, and therefore trust them only for the messages
-   * from before our last check of the list, and for those that were already acknowledged.
+   * Stops tracking a device. It may have been stolen, and may know the acknowledgement keys of the
+   * others, so we retire all keys.
    */
   #remove(removed: DeviceProgress): void {
+    // The device was removed at some time since we last checked the list. An old key may therefore
+    // confirm only the messages from before that check, and those that its device has acknowledged.
     const { listedThrough } = this.list.record
-    const retiredKeys = this.ackKeys.retireAll((id) =>
-      Math.max(listedThrough, this.#devices.get(id)?.acknowledgedThrough ?? 0),
-    )
+    const trustedThrough = (id: PeerId) => {
+      const acknowledgedThrough = this.#devices.get(id)?.acknowledgedThrough ?? 0
+      return Math.max(listedThrough, acknowledgedThrough)
+    }
 
+    const retiredKeys = this.ackKeys.retireAll(trustedThrough)
     this.#devices.delete(removed.id)
 
-    // A device whose key no longer covers what we have mailed needs that again, with a new key.
+    // If a device can no longer confirm all that we have mailed it, we resend that with a new key.
     for (const key of retiredKeys) {
       const device = this.#devices.get(key.device)
       if (device !== undefined && mailedThrough(device) > key.confirmsThrough) {
@@ -191,6 +200,10 @@ export class RecipientDevices {
 /** Returns true if the recipient has had devices, but has none now. */
 export function isSignedOut({ devices, hadDevices }: Listing): boolean {
   return devices.length === 0 && hadDevices
+}
+
+function hasOpenLink({ link }: DeviceProgress): boolean {
+  return link.state !== 'closed'
 }
 
 /** Returns the last message that is in the device's mailbox, or on its way there. */

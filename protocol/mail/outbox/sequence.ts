@@ -2,6 +2,9 @@
 // identity's devices. A device gets them over a *link* (a live connection) if it has one, and
 // otherwise by a *put*, a request that stores them in its mailbox.
 //
+// The edge gives us the *list* of those devices. If we suspect that our copy is wrong, it is
+// *stale*, and we make no puts until we have fetched it again.
+//
 // The outbox machine drives a sequence in three steps. First it reports a fact, such as the end of
 // a put. `review` then derives the outcomes of the messages, and `advance` starts the work that is
 // due.
@@ -177,13 +180,15 @@ export class OutboxSequence {
 
     // A message that was added during the request must not fail because of this answer.
     const lastNumberBeforeFetch = this.devices.onListFetched(listing, nowMs)
-    const isCovered = ({ number }: OutboxMessage) => number <= lastNumberBeforeFetch
+    const wasAddedBeforeFetch = ({ number }: OutboxMessage) => number <= lastNumberBeforeFetch
 
     if (isSignedOut(listing)) {
-      const cannotWait = (message: OutboxMessage) => isCovered(message) && !message.keepForNextLogin
+      // The recipient has signed out everywhere. Only messages that may wait for a login are kept.
+      const cannotWait = (message: OutboxMessage) =>
+        wasAddedBeforeFetch(message) && !message.keepForNextLogin
       this.#failQueuedIf(cannotWait, signedOut(this.to))
     } else if (this.devices.list.hasNoMailbox) {
-      this.#failQueuedIf(isCovered, noMailbox(this.to))
+      this.#failQueuedIf(wasAddedBeforeFetch, noMailbox(this.to))
     }
   }
 
@@ -234,6 +239,7 @@ export class OutboxSequence {
       return
     }
 
+    // If the message is undeliverable, all mailboxes have refused it. We report the first reason.
     const refusal = devices[0]?.mailbox.refusal
     if (refusal !== undefined && !list.isStale && this.#isUndeliverable(message)) {
       this.messages.fail(message, refusal.failure)
@@ -261,23 +267,11 @@ export class OutboxSequence {
     const dateMs = this.#context.toDateMs(nowMs)
     const toMonotonic = (otherDateMs: number) => otherDateMs - (dateMs - nowMs)
 
-    for (const device of this.devices.all) {
-      device.checkTimers(nowMs, dateMs)
+    this.#sendToDevices(nowMs, dateMs)
 
-      if (device.link.state === 'working') {
-        this.#sendByLink(device, nowMs)
-      } else if (device.mailbox.isReadyForPut(nowMs) && !this.devices.list.isStale) {
-        this.#put(device, nowMs)
-      }
-    }
-
-    const fetchAtMs = this.messages.hasContentToSend
-      ? this.devices.list.nextFetchAtMs(toMonotonic(this.#listRefreshDateMs()))
-      : NEVER
-    if (fetchAtMs <= nowMs && this.#context.tryToStartRequest(this)) {
-      const userId = findUserId(this.messages.queued)
-      this.devices.list.onFetchStarted(this.messages.newestNumber)
-      this.#context.emit({ kind: 'fetchDevices', sequenceId: this.id, to: this.to, userId })
+    const fetchAtMs = this.#nextListFetchAtMs(toMonotonic)
+    if (fetchAtMs <= nowMs) {
+      this.#fetchList()
     }
 
     // A timer in the past belongs to work that waits for a request to end, and must not wake us.
@@ -287,6 +281,36 @@ export class OutboxSequence {
     this.#wakeAtMs = Math.min(toMonotonic(deadlineDateMs), ...timers)
   }
 
+  #sendToDevices(nowMs: number, dateMs: number): void {
+    for (const device of this.devices.all) {
+      device.checkTimers(nowMs, dateMs)
+
+      if (device.link.state === 'working') {
+        this.#sendByLink(device, nowMs)
+      } else if (device.mailbox.isReadyForPut(nowMs) && !this.devices.list.isStale) {
+        this.#put(device, nowMs)
+      }
+    }
+  }
+
+  #fetchList(): void {
+    if (this.#context.tryToStartRequest(this)) {
+      const userId = findUserId(this.messages.queued)
+      this.devices.list.onFetchStarted(this.messages.newestNumber)
+      this.#context.emit({ kind: 'fetchDevices', sequenceId: this.id, to: this.to, userId })
+    }
+  }
+
+  #nextListFetchAtMs(toMonotonic: (dateMs: number) => number): number {
+    if (!this.messages.hasContentToSend) {
+      return NEVER
+    }
+
+    const refreshAtMs = toMonotonic(this.#listRefreshDateMs())
+    return this.devices.list.nextFetchAtMs(refreshAtMs)
+  }
+
+  /** Returns when to fetch the list again, even if nothing suggests that it is wrong. */
   #listRefreshDateMs(): number {
     const { all: devices, list } = this.devices
 
@@ -304,7 +328,8 @@ export class OutboxSequence {
   }
 
   #sendByLink(device: DeviceProgress, nowMs: number): void {
-    // The link's limits count from the last acknowledged message, so some may be on their way.
+    // `LINK_BATCH` limits how much may be unacknowledged at a time. We select that much, and then
+    // leave out the messages that we have already sent.
     const withinLimits = this.#select(device, device.acknowledgedThrough, LINK_BATCH, nowMs)
     const selected = withinLimits.filter(({ message }) => message.number > device.link.sentThrough)
     const lastInBatch = selected.at(-1)?.message.number
@@ -326,16 +351,8 @@ export class OutboxSequence {
       return
     }
 
-    // Mailing a device its whole backlog is costly, and is therefore rate limited.
-    if (mailbox.needsPermit) {
-      const backlog = [...this.messages].filter(
-        ({ number, hasPlaintext }) => hasPlaintext && number > device.acknowledgedThrough,
-      )
-      const permit = this.devices.resendLimits.takeForMailbox(backlog, nowMs)
-      mailbox.onPermitAnswer(permit, nowMs)
-      if (!permit.ok) {
-        return
-      }
+    if (mailbox.needsPermit && !this.#tryTakePermit(device, nowMs)) {
+      return
     }
 
     if (this.#context.tryToStartRequest(this)) {
@@ -343,6 +360,20 @@ export class OutboxSequence {
       mailbox.onPutStarted({ carriesThrough: lastInBatch, newestAtStart })
       this.#context.emit({ kind: 'put', batch: this.#prepareBatch(device, selected, lastInBatch) })
     }
+  }
+
+  /**
+   * A mailbox that is new, or that we fill again, must be sent all unacknowledged messages. That is
+   * costly, so it takes a *permit* from a rate limit. Returns false if we have to wait for one.
+   */
+  #tryTakePermit(device: DeviceProgress, nowMs: number): boolean {
+    const backlog = [...this.messages].filter(
+      ({ number, hasPlaintext }) => hasPlaintext && number > device.acknowledgedThrough,
+    )
+    const permit = this.devices.resendLimits.takeForMailbox(backlog, nowMs)
+    device.mailbox.onPermitAnswer(permit, nowMs)
+
+    return permit.ok
   }
 
   #select(device: DeviceProgress, afterNumber: number, limits: BatchLimits, nowMs: number) {

@@ -15,7 +15,6 @@
 // *welcome* is the relay's first frame on each socket, and *neighbours* are the subscribers to
 // which we have direct links.
 
-import { NEVER } from '../../core/base/units.ts'
 import { REPLAY_MS } from '../limits.ts'
 import { LossReports } from './loss-reports.ts'
 import { ReplayCursor } from './replay-cursor.ts'
@@ -40,12 +39,14 @@ const TIMESTAMP_LEAD_MS = 1_000
 
 export class Continuity {
   readonly #emit: Emit
+  /** Spaces out the `missed` events. */
   readonly #reports = new LossReports()
   /** Undefined until the first welcome. */
   #cursor: ReplayCursor | undefined
   #relayState: 'interrupted' | 'replaying' | 'live' = 'interrupted'
   /** When the relay last became live. */
   #liveSinceMs = 0
+  /** True from a switch to another edge until that edge's welcome. */
   #hasSwitchedEdge = false
   /**
    * The ids of messages that we know to be missing, oldest first, each with the time at which we
@@ -69,12 +70,19 @@ export class Continuity {
 
     const oldestGapAtMs = this.#missing.values().next().value as number
 
-    // While the relay is disconnected, wait longer, because its replay can still fill the gap.
-    const repairedByMs = this.isLive
-      ? Math.max(oldestGapAtMs, this.#liveSinceMs) + REPAIR_MS
-      : NEVER
-    const replayableUntilMs = oldestGapAtMs + REPLAY_MS
-    return Math.min(this.#reports.dueAtMs, repairedByMs, replayableUntilMs)
+    return Math.min(this.#reports.dueAtMs, this.#giveUpAtMs(oldestGapAtMs))
+  }
+
+  /** Returns when we stop waiting for a message that has been missing since `gapAtMs`. */
+  #giveUpAtMs(gapAtMs: number): number {
+    // Until the relay is live again, its replay can still fill the gap, but only for this long.
+    const replayableUntilMs = gapAtMs + REPLAY_MS
+    if (!this.isLive) {
+      return replayableUntilMs
+    }
+
+    const waitingSinceMs = Math.max(gapAtMs, this.#liveSinceMs)
+    return Math.min(waitingSinceMs + REPAIR_MS, replayableUntilMs)
   }
 
   /**
@@ -97,6 +105,7 @@ export class Continuity {
     const sinceMs = this.#cursor.replayFromMs
     this.#emit({ kind: 'send', to: RELAY, frames: [{ kind: 'resume', sinceMs }] })
 
+    // Another edge's relay cannot know what the previous one delivered, so we assume a loss.
     if (hasSwitchedEdge) {
       this.scheduleLossReport(nowMs)
     }
@@ -120,10 +129,7 @@ export class Continuity {
     this.#relayState = 'interrupted'
   }
 
-  /**
-   * Called when the client switches to another edge. The new relay cannot know what the previous
-   * relay delivered.
-   */
+  /** Called when the client switches to another edge. */
   onEdgeSwitched(): void {
     this.#hasSwitchedEdge = true
   }
@@ -147,7 +153,13 @@ export class Continuity {
    * predecessor, and `edgeMs` is when it was sent.
    */
   expectPredecessor(id: string, edgeMs: number, nowMs: number): void {
-    if (this.#cursor !== undefined && edgeMs > this.#cursor.expectedSinceMs + TIMESTAMP_LEAD_MS) {
+    if (this.#cursor === undefined) {
+      return
+    }
+
+    // An older message is no gap: it predates our subscription, or we have reported its loss.
+    const shouldHaveArrived = edgeMs > this.#cursor.expectedSinceMs + TIMESTAMP_LEAD_MS
+    if (shouldHaveArrived) {
       this.expect(id, nowMs)
     }
   }

@@ -6,8 +6,6 @@
 // subscriber whose relay fails asks them for the messages' bodies instead. Its *mode* says which of
 // the two it wants, and whether it forwards messages.
 //
-// A message's id contains its timestamp, and its `session` is the id of its publisher key.
-//
 // A neighbour is not trusted. The work that its frames cause is charged to its rate limit, and a
 // new message is only passed on for verification. The gossip machine (machine.ts) delivers it.
 
@@ -37,14 +35,16 @@ type ModeFrame = Extract<TopicFrame, { kind: 'hello' | 'mode' }>
 interface Ports {
   readonly settings: GossipSettings
   readonly neighbours: ReadonlyMap<string, Neighbour>
+  /** Judges the timestamp that each message's id contains. */
   readonly clock: TopicClock
   readonly mode: Mode
   /** The messages that we have seen. */
   readonly store: MessageStore
   /** The messages and keys that neighbours have announced, and that we still lack. */
   readonly wants: Wants
+  /** Each key is identified by its `session`. */
   readonly publisherKeys: PublisherKeys
-  /** Our own messages. An *echo* is a sign that one of them has reached a neighbour. */
+  /** Our own messages. `recordEcho` notes that a neighbour has one, and ignores other ids. */
   readonly outbox: Outbox
   readonly confirmations: Confirmations
   readonly emit: Emit
@@ -145,7 +145,10 @@ export class NeighbourFrames {
     this.#ports.publisherKeys.receiveKey(from, publisherKey, nowMs)
   }
 
-  /** Records a neighbour's mode. A new neighbour is also sent the ids of our recent messages. */
+  /**
+   * Records a neighbour's mode. It sends `hello` on a new link, which we answer with our own mode,
+   * and `mode` otherwise. A new neighbour is also sent the ids of our recent messages.
+   */
   #onMode(from: string, neighbour: Neighbour, frame: ModeFrame, nowMs: number): void {
     const isNew = frame.kind === 'hello' || !neighbour.hasSentMode
     neighbour.setMode({ wantsBodies: frame.wantsBodies, isForwarder: frame.isForwarder })
@@ -157,16 +160,6 @@ export class NeighbourFrames {
     const reply = frame.kind === 'hello' ? [this.#ports.mode.toFrame('mode')] : []
     const recentIds = idFrames('have', this.#ports.store.recentIds())
     this.#send(from, ...reply, ...recentIds)
-  }
-
-  /** Charges a neighbour's rate limit. Returns false, and counts a drop, if it is exceeded. */
-  #tryCharge(neighbour: Neighbour, cost: number, nowMs: number, rate = MESH_RATE): boolean {
-    const { ok } = neighbour.limiter.take(rate, cost, nowMs)
-    if (!ok) {
-      this.#ports.emit({ kind: 'drop', reason: 'rate-limited' })
-    }
-
-    return ok
   }
 
   /**
@@ -181,12 +174,9 @@ export class NeighbourFrames {
   ): void {
     const { id } = message
 
-    // Ignore a forgery of a message that we have. It would not be verified again, and so would
-    // count as a good answer to our request.
-    const ourCopy = this.#ports.store.getCached(id)
-    const isForgedCopy =
-      ourCopy !== undefined && ourCopy !== message && !equalBytes(ourCopy.bytes, message.bytes)
-    if (isForgedCopy) {
+    // We do not verify a message that we already have. Without this check, a neighbour could answer
+    // our request with a forgery under the same id, and be rated as having delivered it.
+    if (this.#differsFromOurCopy(message)) {
       return
     }
 
@@ -211,6 +201,16 @@ export class NeighbourFrames {
 
     const isUnrelayed = kind === 'unrelayed'
     this.#ports.publisherKeys.verifyOnceKeyIsKnown({ from, message, isUnrelayed }, nowMs)
+  }
+
+  #differsFromOurCopy(message: MessageFrame['message']): boolean {
+    const ourCopy = this.#ports.store.getCached(message.id)
+    if (ourCopy === undefined) {
+      return false
+    }
+
+    const isSame = ourCopy === message || equalBytes(ourCopy.bytes, message.bytes)
+    return !isSame
   }
 
   /**
@@ -240,6 +240,16 @@ export class NeighbourFrames {
     }
 
     this.#send(to, ...frames)
+  }
+
+  /** Charges a neighbour's rate limit. Returns false, and counts a drop, if it is exceeded. */
+  #tryCharge(neighbour: Neighbour, cost: number, nowMs: number, rate = MESH_RATE): boolean {
+    const { ok } = neighbour.limiter.take(rate, cost, nowMs)
+    if (!ok) {
+      this.#ports.emit({ kind: 'drop', reason: 'rate-limited' })
+    }
+
+    return ok
   }
 
   #send(to: string, ...frames: readonly TopicFrame[]): void {

@@ -4,10 +4,12 @@
 // would be worthless if they all left before reaching the relay.
 //
 // Direct links to other subscribers, our neighbours, speed up delivery, and keep it working without
-// the relay. In a small topic, we send each message to all neighbours at once. In a topic of any
-// size, we *flood* a message, which also asks the neighbours to forward it, if it is critical, if
-// the relay does not accept it in time, or if there is no echo. An *echo* is a neighbour's
-// announcement of our own message, which shows that the relay has distributed it.
+// the relay. In a small topic, we send each message to all neighbours at once. To *flood* a message
+// is to also ask them to forward it. In a topic of any size, we flood a message if:
+// - it is critical,
+// - the relay is disconnected, or does not accept it in time, or
+// - no *echo* arrives. That is a neighbour's announcement of our own message, which shows that the
+//   relay has distributed it.
 //
 // A message's `session` is the id of the publisher key with which it is verified.
 
@@ -49,7 +51,7 @@ interface OutboxEntry {
   isEchoed: boolean
   /** A relay that has lost our socket may have lost the message too, so we then send it again. */
   acceptance: 'none' | 'on an earlier socket' | 'on this socket'
-  /** When `#review` next looks at this entry. */
+  /** When we next check whether the acceptance or echo is overdue, or the entry has expired. */
   reviewAtMs: number
   wasSentToNeighbours: boolean
 }
@@ -64,9 +66,9 @@ export class Outbox {
   /** The number of subscribers, as the relay last counted them. */
   #topicSize = 0
   /** The id of the publisher key that we have sent on this socket. */
-  #keyIdSentToRelay: string | undefined
+  #sessionSentToRelay: string | undefined
   /** The id of the publisher key of our last accepted message. */
-  #acceptedKeyId: string | undefined
+  #acceptedSession: string | undefined
   /** When we last answered the relay's request for our publisher key. */
   #keyResentAtMs = 0
 
@@ -132,15 +134,20 @@ export class Outbox {
 
     // The relay decides whether we may publish, so we do not overtake it until it has accepted a
     // message with this key.
-    const isKeyAccepted = message.session === this.#acceptedKeyId
+    const isKeyAccepted = message.session === this.#acceptedSession
     if (this.#topicSize < SMALL_TOPIC_BELOW && isKeyAccepted) {
-      // Earlier messages go first, so that they stay in order.
-      const earlier = [...this.#entries.values()].filter(
-        (other) => other !== entry && !other.isEchoed,
-      )
-      for (const next of [...earlier, entry]) {
-        this.#sendToNeighboursOnce(next, 'message')
-      }
+      this.#sendToNeighboursInOrder(entry)
+    }
+  }
+
+  /** Sends the entry after any earlier ones that the neighbours may lack, to keep them in order. */
+  #sendToNeighboursInOrder(entry: OutboxEntry): void {
+    const earlier = [...this.#entries.values()].filter(
+      (other) => other !== entry && !other.isEchoed,
+    )
+
+    for (const next of [...earlier, entry]) {
+      this.#sendToNeighboursOnce(next, 'message')
     }
   }
 
@@ -157,7 +164,7 @@ export class Outbox {
 
   onRelayConnected(): void {
     this.#isRelayConnected = true
-    this.#sendToRelay(this.#unacceptedMessages())
+    this.#sendToRelay(this.#messagesToResend())
   }
 
   /**
@@ -165,7 +172,7 @@ export class Outbox {
    */
   onRelayLost(): void {
     this.#isRelayConnected = false
-    this.#keyIdSentToRelay = undefined
+    this.#sessionSentToRelay = undefined
     this.#keyResentAtMs = 0
 
     for (const entry of this.#entries.values()) {
@@ -193,7 +200,7 @@ export class Outbox {
     }
 
     entry.acceptance = 'on this socket'
-    this.#acceptedKeyId = entry.message.session
+    this.#acceptedSession = entry.message.session
     this.#ports.forwarder.pushOwnWhereWanted(entry.message)
     this.#scheduleReview(entry, nowMs + this.#ports.settings.echoTimeoutMs)
   }
@@ -241,9 +248,9 @@ export class Outbox {
       return
     }
 
-    this.#keyIdSentToRelay = undefined
+    this.#sessionSentToRelay = undefined
     this.#keyResentAtMs = nowMs
-    this.#sendToRelay(this.#unacceptedMessages())
+    this.#sendToRelay(this.#messagesToResend())
   }
 
   /** Records that a neighbour has received this message. */
@@ -273,7 +280,7 @@ export class Outbox {
 
   /** Floods a message whose acceptance or echo is overdue, and removes it once it has expired. */
   #review(entry: OutboxEntry, nowMs: number): void {
-    this.#floodUnlessDistributed(entry)
+    this.#floodIfOverdue(entry)
 
     const lifetimeMs = entry.acceptance === 'on this socket' ? RESEND_WINDOW_MS : RELAYED_AGE_MAX_MS
     const expiresAtMs = entry.publishedAtMs + lifetimeMs
@@ -290,11 +297,14 @@ export class Outbox {
     }
   }
 
-  /** We can expect an echo only if some neighbour forwards the messages of others. */
-  #floodUnlessDistributed(entry: OutboxEntry): void {
-    const neighbours = [...this.#ports.neighbours.values()]
-    const isEchoMissing = !entry.isEchoed && neighbours.some(({ isForwarder }) => isForwarder)
-    if (entry.acceptance !== 'on this socket' || isEchoMissing) {
+  #floodIfOverdue(entry: OutboxEntry): void {
+    const isAcceptanceMissing = entry.acceptance !== 'on this socket'
+
+    // We can expect an echo only if some neighbour forwards the messages of others.
+    const expectsEcho = [...this.#ports.neighbours.values()].some(({ isForwarder }) => isForwarder)
+    const isEchoMissing = expectsEcho && !entry.isEchoed
+
+    if (isAcceptanceMissing || isEchoMissing) {
       this.#flood(entry)
     }
   }
@@ -307,21 +317,24 @@ export class Outbox {
 
     const frames: TopicFrame[] = []
     for (const message of messages) {
-      const isKeySent = message.session === this.#keyIdSentToRelay
+      const isKeySent = message.session === this.#sessionSentToRelay
       const publisherKey = isKeySent ? undefined : this.#ports.getPublisherKey(message.session)
       if (publisherKey !== undefined) {
         frames.push({ kind: 'publisherKey', publisherKey })
       }
 
-      this.#keyIdSentToRelay = message.session
+      this.#sessionSentToRelay = message.session
       frames.push({ kind: 'message', message })
     }
 
     this.#ports.emit({ kind: 'send', to: RELAY, frames })
   }
 
-  /** Returns the newest unaccepted messages that fit into one burst of the relay's rate limit. */
-  #unacceptedMessages(): TopicMessage[] {
+  /**
+   * Returns the messages that the relay has not accepted on this socket, oldest first. If they
+   * exceed one burst of the relay's rate limit, the oldest are left out.
+   */
+  #messagesToResend(): TopicMessage[] {
     const messages: TopicMessage[] = []
     let cost = 0
 

@@ -10,15 +10,18 @@ const LONG_AGO = Number.NEGATIVE_INFINITY
 
 export class ReplayCursor {
   #expectedSinceMs: number
-  #welcomeMs: number
+  #latestWelcomeMs: number
   /** We have received everything that the relay wrote up to this time. */
   #receivedUpToMs: number
-  /** When we sent the last ping that the relay has answered. */
-  #pingMs = LONG_AGO
+  /**
+   * When we sent the last ping that the relay has answered. This is only our estimate of the edge's
+   * time, so it counts towards `#receivedUpToMs` only once the next welcome has corrected it.
+   */
+  #answeredPingMs = LONG_AGO
 
   constructor(firstWelcomeMs: number) {
     this.#expectedSinceMs = firstWelcomeMs
-    this.#welcomeMs = firstWelcomeMs
+    this.#latestWelcomeMs = firstWelcomeMs
     this.#receivedUpToMs = firstWelcomeMs
   }
 
@@ -39,25 +42,28 @@ export class ReplayCursor {
   }
 
   recordPong(pingedAtMs: number): void {
-    this.#pingMs = pingedAtMs
+    this.#answeredPingMs = pingedAtMs
   }
 
   /** `clockAdjustmentMs` is negative if the welcome has set our estimate of the clock back. */
   onReconnected(welcomeMs: number, clockAdjustmentMs: number): void {
     // We timed the ping with the old estimate. If that was ahead, so is the ping's time.
     const aheadByMs = Math.max(0, -clockAdjustmentMs)
-    this.#receivedUpToMs = Math.max(this.#receivedUpToMs, this.#pingMs - aheadByMs)
-    this.#pingMs = LONG_AGO
-    this.#welcomeMs = welcomeMs
+    this.#receivedUpToMs = Math.max(this.#receivedUpToMs, this.#answeredPingMs - aheadByMs)
+    this.#answeredPingMs = LONG_AGO
+    this.#latestWelcomeMs = welcomeMs
   }
 
-  /** The relay has stated the welcome's time itself, so that replaces even a later estimate. */
+  /**
+   * The replay has brought us up to the welcome. That time comes from the relay itself, so it
+   * replaces our estimate even if the estimate is later.
+   */
   onReplayEnded(): void {
-    this.#receivedUpToMs = this.#welcomeMs
+    this.#receivedUpToMs = this.#latestWelcomeMs
   }
 
   /** Stops expecting the messages from before the latest welcome. */
   skipOutage(): void {
-    this.#expectedSinceMs = this.#welcomeMs
+    this.#expectedSinceMs = this.#latestWelcomeMs
   }
 }

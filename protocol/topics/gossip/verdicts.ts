@@ -52,7 +52,7 @@ export class Verdicts {
   readonly #ports: Ports
   readonly #references: References
   /** Limits the messages whose first copy arrives from a neighbour. */
-  readonly #meshRate = new FairRate(MESH_RATE)
+  readonly #neighbourRate = new FairRate(MESH_RATE)
   readonly #submitLimiter = new RateLimiter()
 
   constructor(ports: Ports) {
@@ -95,8 +95,7 @@ export class Verdicts {
     const { from, publisherKey, message } = check
     const { id } = message
 
-    // A neighbour's copy may have been verified while this one waited, and made us expect it from
-    // the relay.
+    // Even a duplicate shows that the relay has not lost this message.
     if (from === RELAY) {
       mode.onRelayDelivered(id)
     }
@@ -110,7 +109,8 @@ export class Verdicts {
     }
 
     // The relay has already applied its own rate limit.
-    if (from !== RELAY && !this.#tryChargeMeshRate(check, nowMs)) {
+    if (from !== RELAY && !this.#tryChargeNeighbourRate(check, nowMs)) {
+      // If no other copy of a reliable message arrives, the application must learn of the loss.
       if (message.isReliable) {
         continuity.expect(id, nowMs)
       }
@@ -123,7 +123,9 @@ export class Verdicts {
     continuity.markFound(id)
 
     // The id is new, but a publisher that had to sign a message again has sent it under two ids.
-    const content = this.#references.checkDuplicate(publisherKey, message, nowMs)
+    const isNewContent = this.#references.checkDuplicate(publisherKey, message, nowMs) === 'new'
+
+    // A message names the one before it, which lets us notice a gap.
     this.#references.checkPredecessor(publisherKey, message, nowMs)
 
     // An unacceptable message is authentic, but fails another check, such as the application's
@@ -133,7 +135,7 @@ export class Verdicts {
       return this.#drop('malformed')
     }
 
-    if (content === 'new') {
+    if (isNewContent) {
       emit({ kind: 'deliver', publisherKey, message, from, value })
     }
 
@@ -141,8 +143,9 @@ export class Verdicts {
     this.#propagate(check, nowMs)
   }
 
-  #tryChargeMeshRate({ publisherKey, message }: MessageCheck, nowMs: number): boolean {
-    return this.#meshRate.take(publisherKey.peer, message, messageCost(message), nowMs).ok
+  #tryChargeNeighbourRate({ publisherKey, message }: MessageCheck, nowMs: number): boolean {
+    const cost = messageCost(message)
+    return this.#neighbourRate.take(publisherKey.peer, message, cost, nowMs).ok
   }
 
   #drop(reason: string): void {
@@ -151,30 +154,30 @@ export class Verdicts {
 
   /** Offers a valid message to the relay and the neighbours that may lack it. */
   #propagate(check: MessageCheck, nowMs: number): void {
+    const { neighbours, outbox, clock, mode, forwarder, prober } = this.#ports
     const { from, publisherKey, message, isUnrelayed } = check
     const { id } = message
-    const isFromPublisher = this.#ports.neighbours.get(from)?.peer === publisherKey.peer
+    const isFromPublisher = neighbours.get(from)?.peer === publisherKey.peer
 
     // A *repair* is a message that a neighbour delivered although the relay should have been first.
-    // If the relay does not follow shortly, we conclude that it is losing messages.
     const isRepair = from !== RELAY && !isUnrelayed && !isFromPublisher
-    if (
-      isRepair &&
-      this.#ports.outbox.isRelayConnected &&
-      this.#ports.clock.isSinceConnection(id, nowMs)
-    ) {
-      this.#ports.mode.expectFromRelay(id, nowMs)
+
+    // The relay owes us every message that was sent while we were connected to it. If it does not
+    // deliver this one shortly, we conclude that it is losing messages.
+    const isOwedByRelay = isRepair && outbox.isRelayConnected && clock.isSinceConnection(id, nowMs)
+    if (isOwedByRelay) {
+      mode.expectFromRelay(id, nowMs)
     }
 
     if (isUnrelayed && isFromPublisher) {
       this.#submitForNeighbour(publisherKey, message, nowMs)
     }
 
-    if (this.#ports.mode.isForwarder) {
-      this.#ports.forwarder.forward(from, message, { isUnrelayed, isRepair }, nowMs)
+    if (mode.isForwarder) {
+      forwarder.forward(from, message, { isUnrelayed, isRepair }, nowMs)
     }
 
-    this.#ports.prober.consider(message, nowMs)
+    prober.consider(message, nowMs)
   }
 
   /**

@@ -1,7 +1,8 @@
 // Lets a relay object (a Durable Object that distributes a topic) notice that it has crashed, and
 // so may have lost messages. While a crash could lose any, the object is *active*, and stores a row
 // that says so. Hibernation keeps an object's sockets, and a crash closes them. An object that
-// starts with such a row but without sockets must therefore have crashed.
+// starts with such a row but without sockets has therefore crashed, unless it was woken by the
+// closing of its last socket.
 
 interface Workload {
   readonly hasSubscribers: boolean
@@ -38,16 +39,20 @@ export class CrashDetector {
   }
 
   /**
-   * An object without subscribers need not be active, because its caller notices a crash and tries
-   * again. Once the caller has used that one retry, the object must detect a crash itself.
+   * Another object has timed out while passing us messages, and has sent them again. It retries
+   * only once, so from now on we must notice for ourselves if a crash loses them.
    */
   onRetriedCall(): void {
     this.#state = 'active'
   }
 
-  /** Call this after each input. An active object stays so until it has finished forwarding. */
+  /** Call this after each input. */
   update({ hasSubscribers, hasLossNotices, isForwarding }: Workload): void {
-    const isActive = hasSubscribers || hasLossNotices || (this.isActive && isForwarding)
+    // Forwarding alone does not make us active: if we crash, the object that passed us the messages
+    // sees its call fail, and retries. But once active, we stay so until the forwarding is done.
+    const isFinishingForwarding = this.isActive && isForwarding
+
+    const isActive = hasSubscribers || hasLossNotices || isFinishingForwarding
     this.#state = isActive ? 'active' : 'inactive'
   }
 }

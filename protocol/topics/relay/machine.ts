@@ -1,6 +1,7 @@
 // The state machine of one Durable Object that distributes a topic's messages
 // (durable-objects/topics/topic-relay.ts). It admits messages, forwards them to the other nodes of
-// the topic's tree (see tree.ts), and writes them to its subscribers' sockets.
+// the topic's tree (see tree.ts), and writes them to its subscribers' sockets. The object is the
+// machine's *host*: it dispatches the inputs, and performs the effects that `receive` returns.
 //
 // A *publisher key* is the short-lived record with which a peer's messages are verified. When the
 // object hibernates, it loses everything except one stored row, which holds its place in the tree,
@@ -74,8 +75,8 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
   readonly #calls: OutgoingCalls
   readonly #crashDetector: CrashDetector
   /**
-   * True if the last input triggered a message verification. The host already sets the alarm at
-   * that point, so that the alarm is stored before the publisher receives its acknowledgement.
+   * True if the last input asked the host to verify a message. `needsAlarm` counts that message
+   * already, so that the alarm is stored before the publisher receives its acknowledgement.
    */
   #isVerifying = false
   #messageCount = 0
@@ -124,7 +125,7 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
       hasSockets: this.subscribers.size > 0,
     })
 
-    this.#updateCompleteness(nowMs)
+    this.#updateLogCompleteness(nowMs)
   }
 
   /**
@@ -156,6 +157,8 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
     const wasEmpty = this.tree.isEmpty
     this.#isVerifying = false
 
+    // Only the first input after a start can reveal a crash. A crash closes all sockets, so if that
+    // input is the closing of a socket, the object was only hibernating.
     const hasCrashed = this.#crashDetector.detectCrash({ isSocketClosing: input.kind === 'leave' })
     if (hasCrashed) {
       this.#reportLoss(undefined, nowMs)
@@ -167,12 +170,13 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
       this.#flush(input, nowMs)
     }
 
-    this.#countSockets()
+    this.#updateTreeSize()
 
+    // Our subtree may have gained its first subscriber, or lost its last one.
     if (wasEmpty !== this.tree.isEmpty) {
       // A new subscriber expects the messages since its welcome, which was sent a moment ago.
       const sinceMs = input.kind === 'join' ? input.subscriber.joinedAtMs : nowMs
-      this.#updateCompleteness(sinceMs)
+      this.#updateLogCompleteness(sinceMs)
     }
 
     this.#persist(nowMs)
@@ -208,29 +212,6 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
     }
   }
 
-  /** Saves what the object needs after hibernation or a crash, if that has changed. */
-  #persist(nowMs: number): void {
-    const { hasMessages } = this.#batcher
-
-    // While messages are queued, the object cannot hibernate, so the log need not be saved yet.
-    const save = hasMessages ? undefined : this.#savedLog.save(nowMs)
-    if (save !== undefined) {
-      this.#effects.push(save)
-    }
-
-    this.#crashDetector.update({
-      hasSubscribers: this.subscribers.size > 0,
-      hasLossNotices: this.#calls.hasLossNotices,
-      isForwarding: hasMessages || this.#calls.hasPendingReliableCalls,
-    })
-
-    // The row comes first among the effects, so that it is stored before anything is sent.
-    const store = this.tree.updateRow({ isActive: this.#crashDetector.isActive })
-    if (store !== undefined) {
-      this.#effects.unshift(store)
-    }
-  }
-
   // ---- subscribers that join and leave ----------------------------------------------------------
 
   /**
@@ -243,8 +224,9 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
 
   #onJoin({ socket, subscriber, outside }: JoinInput<Socket>): void {
     this.#subscribers.add(socket, subscriber)
-    this.#countSockets()
+    this.#updateTreeSize()
 
+    // If our parent has redirected the subscriber here, it has counted those outside our subtree.
     if (outside !== undefined) {
       this.tree.setOutsideSize(outside)
     }
@@ -275,42 +257,7 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
     }
   }
 
-  /** Recovers the log and keys from a closed socket, and has them saved on another one. */
-  #rescueAttachment(attachment: Subscriber, nowMs: number): void {
-    this.#restore(attachment)
-    this.#savedLog.onAttachmentLost(attachment)
-
-    if (attachment.log !== undefined) {
-      this.#updateCompleteness(nowMs)
-    }
-  }
-
-  /**
-   * Updates the time since which our log has every message. All messages pass through the root, but
-   * they bypass a child that has no subscribers, so the log of such a child counts as incomplete.
-   */
-  #updateCompleteness(sinceMs: number): void {
-    const isBypassed = this.tree.node !== ROOT && this.tree.isEmpty
-    if (isBypassed) {
-      this.#log.markIncomplete()
-    } else {
-      this.#log.markCompleteSince(sinceMs)
-    }
-  }
-
-  /** Recovers the publisher keys and the log from a socket's attachment. */
-  #restore({ publisherKey, absentPublisherKeys = [], log }: Subscriber): void {
-    const keys = publisherKey ? [publisherKey, ...absentPublisherKeys] : absentPublisherKeys
-    for (const key of keys) {
-      this.#publisherKeys.restore(key)
-    }
-
-    if (log !== undefined) {
-      this.#log.restore(log)
-    }
-  }
-
-  #countSockets(): void {
+  #updateTreeSize(): void {
     this.tree.setLocalSize(this.subscribers.size)
   }
 
@@ -395,9 +342,8 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
 
     subscriber.publisherKey = publisherKey
 
-    // This attachment may also hold the keys of logged messages from publishers that are not
-    // connected here. We clear those to make space, and save the log again. That also stores the
-    // subscriber's previous key, if logged messages still need it.
+    // The attachment has limited space, so we drop the other publishers' keys that were saved in it
+    // for the log. Saving the log again stores all keys that its messages still need.
     subscriber.absentPublisherKeys = []
     this.#savedLog.markOutdated()
 
@@ -433,7 +379,7 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
 
   // ---- calls from other objects -----------------------------------------------------------------
 
-  /** Returns the reply to a call, after `receive` has handled it. */
+  /** Returns our counts of subscribers and objects, as the reply to a call after `receive`. */
   replyTo({ from }: RelayCall, nowMs: number): Tally {
     return this.tree.takeTallyFor(from, nowMs)
   }
@@ -442,9 +388,9 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
   #onCall(call: RelayCall, nowMs: number): void {
     this.tree.onTallyReceived(call.from, call, nowMs)
 
-    // Our parent has room for all our subscribers, so we make them reconnect to it.
-    const hasChildren = this.tree.subtreeObjects !== 1
-    if (call.mustMerge && !hasChildren) {
+    // `mustMerge` means that our parent has room for our subscribers, so they should move there.
+    const isOnlyObjectInSubtree = this.tree.subtreeObjects === 1
+    if (call.mustMerge && isOnlyObjectInSubtree) {
       this.#disconnectSubscribers()
     }
 
@@ -488,20 +434,6 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
     this.#savedLog.markOutdated()
   }
 
-  /**
-   * Notifies every subscriber and object that would have received the lost messages through this
-   * object. `origin` is undefined if this object itself crashed.
-   */
-  #reportLoss(origin: Origin | undefined, nowMs: number): void {
-    this.#log.markLossBefore(nowMs)
-    this.#savedLog.markOutdated()
-    this.#subscribers.writeAll([{ kind: 'missed' }])
-
-    for (const node of this.tree.nextHops(origin?.from, origin?.regions ?? [])) {
-      this.#calls.addLossNotice(node, nowMs)
-    }
-  }
-
   // ---- sending messages -------------------------------------------------------------------------
 
   /** Queues a message that one of our own subscribers has sent. */
@@ -527,20 +459,21 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
   }
 
   #shouldFlush(input: RelayInput<Socket>, nowMs: number): boolean {
-    // A `sweep` frame only wakes the host, and each silent socket that it finds is a separate
-    // `leave` input. Unless waking has left something to send, such as the report of a crash, we
-    // skip the flush. The first flush after hibernation would otherwise wake the whole tree.
+    // A subscriber sends `sweep` only to wake this object, so that it removes silent subscribers.
+    // The first flush after hibernation wakes the whole tree, so we avoid it if nothing happened.
     const isSweep = input.kind === 'frame' && input.frame.kind === 'sweep'
-    const isIdleSweep = isSweep && this.#effects.length === 0
-    const isPaused = this.#batcher.hasMessages && nowMs < this.#batcher.pausedUntilMs
+    if (isSweep && this.#effects.length === 0) {
+      return false
+    }
 
-    return !isIdleSweep && !isPaused
+    const isPaused = this.#batcher.hasMessages && nowMs < this.#batcher.pausedUntilMs
+    return !isPaused
   }
 
   /** Sends the queued messages to other objects and to our subscribers, and starts a pause. */
   #flush(cause: RelayInput<Socket>, nowMs: number): void {
     const batch = this.#batcher.takeBatch()
-    this.#countSockets()
+    this.#updateTreeSize()
 
     const calls = this.#calls.send(batch, cause, nowMs)
     const frames = this.#batcher.buildFrames(batch, this.tree.topicSize, nowMs)
@@ -551,6 +484,80 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
     const sockets = this.subscribers.size
     if (batch.length > 0 && sockets > 0) {
       this.#batcher.pause({ sockets, calls }, nowMs)
+    }
+  }
+
+  // ---- surviving hibernation and crashes --------------------------------------------------------
+
+  /** Saves what the object needs after hibernation or a crash, if that has changed. */
+  #persist(nowMs: number): void {
+    const { hasMessages } = this.#batcher
+
+    // While messages are queued, the object cannot hibernate, so the log need not be saved yet.
+    const save = hasMessages ? undefined : this.#savedLog.save(nowMs)
+    if (save !== undefined) {
+      this.#effects.push(save)
+    }
+
+    this.#crashDetector.update({
+      hasSubscribers: this.subscribers.size > 0,
+      hasLossNotices: this.#calls.hasLossNotices,
+      isForwarding: hasMessages || this.#calls.hasPendingReliableCalls,
+    })
+
+    // The row comes first among the effects, so that it is stored before anything is sent.
+    const store = this.tree.updateRow({ isActive: this.#crashDetector.isActive })
+    if (store !== undefined) {
+      this.#effects.unshift(store)
+    }
+  }
+
+  /** Recovers the publisher keys and the log from a socket's attachment. */
+  #restore({ publisherKey, absentPublisherKeys = [], log }: Subscriber): void {
+    const keys = publisherKey ? [publisherKey, ...absentPublisherKeys] : absentPublisherKeys
+    for (const key of keys) {
+      this.#publisherKeys.restore(key)
+    }
+
+    if (log !== undefined) {
+      this.#log.restore(log)
+    }
+  }
+
+  /** Recovers the log and keys from a closed socket, and has them saved on another one. */
+  #rescueAttachment(attachment: Subscriber, nowMs: number): void {
+    this.#restore(attachment)
+    this.#savedLog.onAttachmentLost(attachment)
+
+    if (attachment.log !== undefined) {
+      this.#updateLogCompleteness(nowMs)
+    }
+  }
+
+  /**
+   * Updates the time since which our log has every message. All messages pass through the root, but
+   * they bypass a child that has no subscribers, so the log of such a child counts as incomplete.
+   */
+  #updateLogCompleteness(sinceMs: number): void {
+    const isBypassed = this.tree.node !== ROOT && this.tree.isEmpty
+    if (isBypassed) {
+      this.#log.markIncomplete()
+    } else {
+      this.#log.markCompleteSince(sinceMs)
+    }
+  }
+
+  /**
+   * Notifies every subscriber and object that would have received the lost messages through this
+   * object. `origin` is undefined if this object itself crashed.
+   */
+  #reportLoss(origin: Origin | undefined, nowMs: number): void {
+    this.#log.markLossBefore(nowMs)
+    this.#savedLog.markOutdated()
+    this.#subscribers.writeAll([{ kind: 'missed' }])
+
+    for (const node of this.tree.nextHops(origin?.from, origin?.regions ?? [])) {
+      this.#calls.addLossNotice(node, nowMs)
     }
   }
 }

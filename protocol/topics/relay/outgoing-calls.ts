@@ -17,8 +17,8 @@ import type { QueuedMessage, RelayCall, RelayInput } from './types.ts'
 /** Interval between attempts to notify another object that messages for it were lost. */
 const LOSS_NOTICE_EVERY_MS = 5_000
 
-/** Returns true if subscribers would miss something if this call failed. */
-function mustArrive({ hasLost, messages }: RelayCall): boolean {
+/** A call is *reliable* if it carries a loss notice or a reliable message. */
+function isReliableCall({ hasLost, messages }: RelayCall): boolean {
   return hasLost || messages.some(({ isReliable }) => isReliable)
 }
 
@@ -38,7 +38,6 @@ export class OutgoingCalls {
   readonly #newChildren = new Set<string>()
   /** The objects that still need a loss notice, each with the time of our next attempt. */
   readonly #lossNotices = new Map<string, number>()
-  /** The number of pending calls whose failure would lose messages. */
   #pendingReliableCalls = 0
 
   constructor({ tree, log, publisherKeys, emit }: OutgoingCallsOptions) {
@@ -74,7 +73,7 @@ export class OutgoingCalls {
     { from: callee, call, tally }: Extract<RelayInput<unknown>, { kind: 'reply' }>,
     nowMs: number,
   ): void {
-    if (mustArrive(call)) {
+    if (isReliableCall(call)) {
       this.#pendingReliableCalls--
     }
 
@@ -84,7 +83,7 @@ export class OutgoingCalls {
 
     this.#tree.onCallFailed(callee)
 
-    if (mustArrive(call) && !this.#lossNotices.has(callee)) {
+    if (isReliableCall(call) && !this.#lossNotices.has(callee)) {
       this.#lossNotices.set(callee, nowMs + LOSS_NOTICE_EVERY_MS)
     }
   }
@@ -116,20 +115,18 @@ export class OutgoingCalls {
     }
 
     for (const queued of queue) {
-      for (const node of this.#tree.nextHops(queued.origin?.from, queued.origin?.regions ?? [])) {
+      // A message has an origin if another object sent it to us. That object may have sent it to
+      // some regions of the tree itself, and we leave those out.
+      const sender = queued.origin?.from
+      const reachedRegions = queued.origin?.regions ?? []
+
+      for (const node of this.#tree.nextHops(sender, reachedRegions)) {
         planCall(node, queued)
       }
     }
 
-    // An object that has just called us needs no separate call, because our reply carries the
-    // subscriber count. After a failed call, we wait for a later event before we send counts again.
-    const hasFailed = cause.kind === 'reply' && cause.tally === undefined
-    const caller = cause.kind === 'call' ? cause.call.from : undefined
-    const needingTally = hasFailed ? [] : this.#tree.nodesNeedingTally(nowMs)
-    for (const node of needingTally) {
-      if (node !== caller) {
-        planCall(node)
-      }
+    for (const node of this.#nodesToSendTally(cause, nowMs)) {
+      planCall(node)
     }
 
     for (const [node, atMs] of this.#lossNotices) {
@@ -145,6 +142,19 @@ export class OutgoingCalls {
     return batches
   }
 
+  /** Returns the objects that need our new counts, even if we have no messages for them. */
+  #nodesToSendTally(cause: RelayInput<unknown>, nowMs: number): string[] {
+    // A call has just failed. We wait for a later event, instead of trying again at once.
+    const hasCallFailed = cause.kind === 'reply' && cause.tally === undefined
+    if (hasCallFailed) {
+      return []
+    }
+
+    // An object that has just called us gets the counts in our reply.
+    const caller = cause.kind === 'call' ? cause.call.from : undefined
+    return this.#tree.nodesNeedingTally(nowMs).filter((node) => node !== caller)
+  }
+
   /** Calls one object with its messages, their keys, our counts, and any notice that is pending. */
   #sendCall(to: string, batch: readonly QueuedMessage[], nowMs: number): void {
     // A new child also gets our replay log. If that call fails, the child knows that its own log
@@ -152,10 +162,12 @@ export class OutgoingCalls {
     const isNewChild = this.#newChildren.has(to)
     this.#newChildren.delete(to)
 
-    const log = isNewChild ? this.#log.snapshot(nowMs) : undefined
-    const logged = isNewChild ? this.#log.since(0, nowMs) : []
+    const logSnapshot = isNewChild ? this.#log.snapshot(nowMs) : undefined
+
+    // The receiver needs the publishers' keys for the messages in both the log and the batch.
+    const messagesInLog = isNewChild ? this.#log.since(0, nowMs) : []
     const publisherKeys = new Set([
-      ...this.#cachedKeysOf(logged),
+      ...this.#cachedKeysOf(messagesInLog),
       ...batch.map(({ cachedKey }) => cachedKey.publisherKey),
     ])
 
@@ -173,10 +185,10 @@ export class OutgoingCalls {
       // child costs nothing while no messages flow, so an idle one is left alone.
       mustMerge: messages.length > 0 && to === this.#tree.childToMerge(nowMs),
       hasLost: hasLossNotice,
-      log,
+      log: logSnapshot,
     }
 
-    if (mustArrive(call)) {
+    if (isReliableCall(call)) {
       this.#pendingReliableCalls++
     }
 

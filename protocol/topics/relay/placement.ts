@@ -1,6 +1,8 @@
 // Decides where a new subscriber of a topic goes. A large topic is distributed by a tree of Durable
 // Objects (tree.ts), each of which is named by its *node*. The Worker offers the subscriber to one
 // of them, which either keeps it or redirects it to another.
+//
+// The root can have one child for each region, whose node is the name of that region.
 
 import type { Region } from '../../core/edge/regions.ts'
 import { ROOT } from '../address.ts'
@@ -40,9 +42,7 @@ export class Placement<Socket> {
       return this.#isFull || tree.localSize === 0 ? { node: ROOT } : undefined
     }
 
-    const isRegionKnown = region !== ''
-    const regionalNode = isRegionKnown ? this.#placeInRegion(region) : undefined
-    const node = regionalNode ?? (this.#isFull ? tree.childWithCapacity() : undefined)
+    const node = this.#chooseChild(region)
     if (node === undefined) {
       return undefined
     }
@@ -52,7 +52,21 @@ export class Placement<Socket> {
     }
 
     tree.expectSubscriber(node, nowMs)
-    return { node, outside: tree.takeTallyFor(node, nowMs).size }
+
+    // The child adds its own subscribers to this count, to learn the size of the whole topic.
+    const subscribersOutsideChild = tree.takeTallyFor(node, nowMs).size
+    return { node, outside: subscribersOutsideChild }
+  }
+
+  /** Returns the child that takes a subscriber from this region, or undefined if we keep it. */
+  #chooseChild(region: Applicant['region']): string | undefined {
+    const isRegionKnown = region !== ''
+    const regionalChild = isRegionKnown ? this.#chooseRegionalChild(region) : undefined
+    if (regionalChild !== undefined) {
+      return regionalChild
+    }
+
+    return this.#isFull ? this.#ports.tree.childWithCapacity() : undefined
   }
 
   get #isFull(): boolean {
@@ -60,23 +74,28 @@ export class Placement<Socket> {
     return tree.localSize >= settings.TOPIC_SOCKETS_MAX
   }
 
-  /** Once a topic is no longer small, the root sends subscribers to an object in their region. */
-  #placeInRegion(region: Region): string | undefined {
+  /**
+   * Once a topic is no longer small, the root sends subscribers to a child in or near their region.
+   * Returns undefined if no regional child is to take this one.
+   */
+  #chooseRegionalChild(region: Region): string | undefined {
     const { tree, settings, subscribers, onNewRegion } = this.#ports
-    if (tree.node !== ROOT || tree.topicSize + 1 < SMALL_TOPIC_BELOW) {
+    const topicSizeWithApplicant = tree.topicSize + 1
+    if (tree.node !== ROOT || topicSizeWithApplicant < SMALL_TOPIC_BELOW) {
       return undefined
     }
 
     // The root runs near its first subscriber, so it serves that subscriber's region itself. An
     // unknown region is an empty string.
     const [firstSubscriber] = subscribers.all.values()
-    const regionSize = subscribers.countInRegion(region) + 1
+    const regionSizeWithApplicant = subscribers.countInRegion(region) + 1
     const node = tree.regionFor(region, {
       rootRegion: firstSubscriber?.region || undefined,
-      deservesObject: this.#isFull || regionSize >= settings.TOPIC_REGION_MIN,
+      deservesObject: this.#isFull || regionSizeWithApplicant >= settings.TOPIC_REGION_MIN,
     })
 
-    if (node === region && !tree.regions.includes(region)) {
+    const isNewRegionalChild = node === region && !tree.regions.includes(region)
+    if (isNewRegionalChild) {
       onNewRegion(region)
     }
 

@@ -5,9 +5,9 @@
 // Each object has a name, its *node*. The root can have children that are named after regions, and
 // any object can have numbered children, such as `weur.1` and `weur.2` below the region `weur`.
 //
-// Subscriber counts are exchanged only between parents and children. Messages also go directly
-// from region to region, because a detour through the root could cross an ocean twice. A *size* is
-// always a number of subscribers.
+// A *size* is always a number of subscribers. Parents and children tell each other their sizes in
+// *tallies*. Messages travel along the tree too, but also go directly from region to region,
+// because a detour through the root could cross an ocean twice.
 
 import { isRegion, milesBetween, type Region } from '../../core/edge/regions.ts'
 import { parentNode, ROOT } from '../address.ts'
@@ -114,7 +114,7 @@ export class Tree {
   /** The number of subscribers outside our subtree, as the parent last reported it. */
   #outsideSize: number
   /** For a regional node, the other regions as the root last listed them. */
-  #siblings: readonly string[]
+  #otherRegions: readonly string[]
   /** For each child, the size that the topic had when we last sent that child a tally. */
   readonly #topicSizeAtLastTally = new Map<string, number>()
   /** The size of our subtree that we last sent to the parent. Hibernation erases it. */
@@ -130,7 +130,7 @@ export class Tree {
     this.#parent = parentNode(node)
     this.#stored = stored
     this.#outsideSize = stored?.outside ?? 0
-    this.#siblings = stored?.regions ?? []
+    this.#otherRegions = stored?.regions ?? []
 
     for (const [child, size, objects] of stored?.children ?? []) {
       this.#children.set(child, { size, objects, retainedUntilMs: 0 })
@@ -169,9 +169,9 @@ export class Tree {
     return objects
   }
 
-  /** The regional nodes to which we forward messages: the root's children, or a region's peers. */
+  /** The regional nodes to which we forward messages directly. */
   get regions(): readonly string[] {
-    return this.node === ROOT ? [...this.#children.keys()].filter(isRegion) : this.#siblings
+    return this.node === ROOT ? [...this.#children.keys()].filter(isRegion) : this.#otherRegions
   }
 
   get #subtreeSize(): number {
@@ -201,7 +201,8 @@ export class Tree {
   nextHops(from: string | undefined, reachedRegions: readonly string[]): string[] {
     // A message from our own subtree also goes to the parent, and directly to the other regions.
     const isFromBelow = from === undefined || this.#isParentOf(from)
-    const above = isFromBelow && this.#parent !== undefined ? [this.#parent, ...this.#siblings] : []
+    const above =
+      isFromBelow && this.#parent !== undefined ? [this.#parent, ...this.#otherRegions] : []
 
     const below = [...this.#children.keys()].filter(
       (child) => child !== from && !reachedRegions.includes(child),
@@ -253,6 +254,7 @@ export class Tree {
       this.#repeatAtMs = nowMs + COUNT_REPEAT_MS
     }
 
+    // The node is our parent, or another region.
     return { size: this.#subtreeSize, objects, regions }
   }
 
@@ -261,7 +263,7 @@ export class Tree {
     if (node === this.#parent) {
       this.#outsideSize = size
       if (isRegion(this.node)) {
-        this.#siblings = regions.filter((region) => region !== this.node)
+        this.#otherRegions = regions.filter((region) => region !== this.node)
       }
     } else if (this.#isParentOf(node)) {
       const retainedUntilMs = this.#children.get(node)?.retainedUntilMs ?? 0
@@ -299,7 +301,8 @@ export class Tree {
     }
 
     const regions = this.regions as readonly Region[]
-    if (regions.length + 1 < REGIONS_MAX) {
+    const regionCount = regions.length + 1 // The root serves one region itself.
+    if (regionCount < REGIONS_MAX) {
       return region
     }
 
@@ -372,23 +375,33 @@ export class Tree {
   /** Returns the effect that brings the stored row up to date, unless it is so already. */
   updateRow({ isActive }: Pick<StoredTree, 'isActive'>): StoreEffect | undefined {
     const oldRow = this.#stored
-    const hasRow = oldRow !== undefined
+
+    // A root without children, or a leaf that is idle, has nothing to remember.
     const needsRow = this.#children.size > 0 || (this.#parent !== undefined && isActive)
     if (!needsRow) {
-      this.#stored = undefined
-      return hasRow ? { kind: 'saveTree', stored: undefined } : undefined
+      return this.#deleteRow()
     }
 
-    const isCurrent = oldRow?.isActive === isActive && !this.#differsFrom(oldRow)
-    if (isCurrent) {
+    const hasChanged =
+      oldRow === undefined || oldRow.isActive !== isActive || this.#differsFrom(oldRow)
+    if (!hasChanged) {
       return undefined
     }
 
     const children = [...this.#children].map(
       ([node, { size, objects }]) => [node, size, objects] as const,
     )
-    this.#stored = { children, outside: this.#outsideSize, regions: this.#siblings, isActive }
+    this.#stored = { children, outside: this.#outsideSize, regions: this.#otherRegions, isActive }
     return { kind: 'saveTree', stored: this.#stored }
+  }
+
+  #deleteRow(): StoreEffect | undefined {
+    if (this.#stored === undefined) {
+      return undefined
+    }
+
+    this.#stored = undefined
+    return { kind: 'saveTree', stored: undefined }
   }
 
   /** True if the children or regions have changed, or a count has drifted from the stored one. */
@@ -402,7 +415,7 @@ export class Tree {
       children.length !== this.#children.size ||
       children.some(hasChildChanged) ||
       hasDrifted(this.#outsideSize, outside) ||
-      regions.join() !== this.#siblings.join()
+      regions.join() !== this.#otherRegions.join()
     )
   }
 }

@@ -42,6 +42,7 @@ export async function checkAccess(c: EdgeContext, route: Route): Promise<Respons
       return toResponse(c, await admitServer(c))
   }
 
+  // This rule is for third-party (*compat*) clients, such as PeerJS, which have no pass.
   if ('roomToAuthorize' in rule) {
     return toResponse(c, await admitCompatClient(c, rule))
   }
@@ -88,9 +89,10 @@ async function admitPeer(
   const { pass, token } = authentication
   const peer = pass.subject
 
-  // 2. The application decides what the peer may do in the request's room or document.
-  const { right, scope: findDocumentScope } = rule
-  const room = c.req.param('room') ?? (await findDocumentScope?.(c, peer))
+  // 2. The application decides what the peer may do in the request's room. For a request about a
+  // document, that is a reserved room name which stands for the document.
+  const { right, scope: findRoomOfDocument } = rule
+  const room = c.req.param('room') ?? (await findRoomOfDocument?.(c, peer))
   const lease = isOpenEdge ? undefined : await issueLease(c, { subject: peer, token, right, room })
   if (lease instanceof Denial) {
     return refuseDenied(c, peer, lease, route)
@@ -103,11 +105,13 @@ async function admitPeer(
   }
 
   // 4. The rate limit and the blacklist come last, so that a caller without a genuine token cannot
-  // cause any write. Someone who has stolen the peer's key could trigger both, so neither applies
-  // to the routes with which a user locks out such a thief.
-  const limitRefusal = rule.isForRecovery ? undefined : await limitPeer(c, peer)
-  if (limitRefusal !== undefined) {
-    return limitRefusal
+  // cause any write. Recovery routes skip both: a user needs them to lock out a thief who has the
+  // peer's key, and the thief could use up the limit or get the peer banned.
+  if (!rule.isForRecovery) {
+    const refusal = await checkRateLimitAndBan(c, peer)
+    if (refusal !== undefined) {
+      return refusal
+    }
   }
 
   recordAdmission(c, pass, lease)
@@ -137,8 +141,8 @@ function recordAdmission(c: EdgeContext, pass: Pass, lease: Lease | undefined): 
     counters.passesIssued.add(NO_LABELS)
   }
 
-  // `findRevocation` sets `grant`, which identifies the token, if that can be revoked later. With
-  // it, the Durable Object can close the socket after a revocation.
+  // If the token can be revoked later, `findRevocation` has put its identifier in `grant`. The
+  // lease carries it to the Durable Object, which can then close the socket after a revocation.
   const grant = c.get('grant')
   c.set('lease', lease && grant ? { ...lease, grant } : lease)
   c.set('pass', pass)
@@ -161,7 +165,7 @@ async function refuseDenied(
   // against the peer's rate limit.
   const isStranger = accessMode(c) === 'token' && !hadGenuineToken(c, denial)
   if (onDenied !== undefined && !isStranger) {
-    const limitRefusal = await limitPeer(c, peer)
+    const limitRefusal = await checkRateLimitAndBan(c, peer)
     if (limitRefusal === undefined) {
       onDenied(c)
     }
@@ -170,8 +174,10 @@ async function refuseDenied(
   return { status: 403, code: 'not-allowed', message: reason, detail: reason }
 }
 
-/** Applies the peer's rate limit, and then the blacklist. */
-async function limitPeer(c: EdgeContext, peer: Uint8Array): Promise<RequestRefusal | undefined> {
+async function checkRateLimitAndBan(
+  c: EdgeContext,
+  peer: Uint8Array,
+): Promise<RequestRefusal | undefined> {
   const retryAfterMs = takePeerToken(c, peer)
   if (retryAfterMs > 0) {
     const message = 'too many requests from this peer; try again later'

@@ -1,5 +1,6 @@
-// Computes the size of today's budgets for the ledger (machine.ts). They start at the amounts in
-// limits.ts, multiplied by the operator's `scale`, and shrink for two reasons:
+// Computes how much may be written today: by the whole deployment, and by each *payer*, which is an
+// IP address or a user who has logged in. These budgets start at the amounts in limits.ts,
+// multiplied by the operator's `scale`, and shrink for two reasons:
 //
 // - Full storage must not block all writes for months. As storage fills up, all byte budgets
 //   therefore shrink to a sustainable rate.
@@ -64,7 +65,8 @@ export class DailyBudgets {
     const unusedFraction = Math.max(0, 1 - usedFraction)
     const headroom = Math.min(1, unusedFraction / (1 - SHRINK_THRESHOLD))
 
-    // Every payer keeps a small amount, which does not grow with the scale.
+    // Every payer keeps a small fixed amount. The budget that this factor multiplies has already
+    // been scaled up, so we divide by the scale to cancel that.
     const factorMin = PAYER_SHARE_MIN / Math.max(1, this.#scale)
 
     // The square makes budgets fall quickly at first, so that more is left for light payers.
@@ -73,8 +75,11 @@ export class DailyBudgets {
 }
 
 /**
- * Today may use the storage that is free outside the rationed part, plus one ration. For example,
- * with 2,000 MB stored, only the ration of 5.5 MB is left of the usual 400 MB, a factor of 0.014.
+ * Returns the fraction of the usual daily bytes that storage can take today.
+ *
+ * The last `RATIONED_BYTES` of storage are set aside and handed out in equal daily *rations*. Today
+ * may use one ration, plus whatever is free in the rest of storage. For example, once that rest is
+ * full, only the ration of 5.5 MB is left of the usual 400 MB, which is a factor of 0.014.
  * All amounts here are those of a deployment with a scale of 1.
  */
 function computeStorageFactor(earlierBytes: number): number {

@@ -93,6 +93,7 @@ export class Ledger {
   draw(payer: number, cost: Cost, wantedAdvance: Amount, nowMs: number): Draw {
     this.#advanceDay(nowMs)
 
+    // The number `payer` encodes both the id of the payer's account and this write's permission.
     const { accountId, mayUseReserve } = splitPayer(payer)
     const needed = plus(cost, LEDGER_ROW)
 
@@ -137,8 +138,9 @@ export class Ledger {
   }
 
   /**
-   * Refills an account's reserve after a revocation, or grants a credit if the application's server
-   * has made it. Returns true if the state has changed.
+   * Call this after access has been revoked, since a thief may have used up the account's reserve.
+   * A user's revocation may earn a refill, and one by the application's server earns a credit.
+   * Returns true if the state has changed.
    */
   refillReserve(accountId: number, refill: Refill, nowMs: number): boolean {
     this.#advanceDay(nowMs)
@@ -189,7 +191,10 @@ export class Ledger {
     return [...this.state.expiring.values()].reduce((sum, bytes) => sum + bytes, 0)
   }
 
-  /** Returns the fraction of its usual rows or bytes that a payer gets, whichever is smaller. */
+  /**
+   * Each payer's budget shrinks as the deployment's runs out. Returns the fraction that a payer
+   * still gets, of its usual rows or of its usual bytes, whichever is smaller.
+   */
   payerShare(nowMs: number): number {
     this.#advanceDay(nowMs)
     return this.#computeBudgets().payerShare(this.state.total)
@@ -224,6 +229,7 @@ export class Ledger {
       return usedUp + storageNote
     }
 
+    // The payer's full budget would do, but it shrinks as the deployment's total grows.
     if (!covers(budgets.payerBudget(total), used)) {
       return `${usedUp}; it has been reduced because the edge's own is running out`
     }

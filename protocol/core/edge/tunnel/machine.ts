@@ -24,7 +24,7 @@ import type { TunnelEffect, TunnelInput, TunnelRequest } from './types.ts'
 
 /** Minimum interval between a socket's posts. All clients behind one proxy share a rate limit. */
 export const POST_PERIOD_MS = 50
-/** Timeout for a request. It allows for the longest one on a connection of 64 kbit/s. */
+/** Timeout for a request. It is long enough to upload the largest body at 64 kbit/s. */
 export const POST_TIMEOUT_MS = 45_000
 /** Delay after a rate-limited request, unless the edge asks for a shorter one. */
 export const RETRY_MS = 1_000
@@ -42,7 +42,7 @@ const EVENT_PREFIX = 'data: '
 
 type SocketState =
   | 'opening'
-  /** We have closed the socket before the edge has opened it. Once that happens, it is `closing`. */
+  /** We have closed the socket before the edge has opened it. Once it opens, it is `closing`. */
   | 'cancelled'
   | 'open'
   /** We have closed the socket, and the edge has yet to confirm that. */
@@ -67,6 +67,7 @@ interface Socket {
   nextPostAtMs: number
 }
 
+/** A socket is *wanted* until either we or the edge close it. */
 const isWanted = ({ state }: Socket) => state === 'opening' || state === 'open'
 const isOpenAtEdge = ({ state }: Socket) => state === 'open' || state === 'closing'
 
@@ -110,7 +111,8 @@ export class TunnelMachine implements Machine<TunnelInput, TunnelEffect> {
   }
 
   receive(input: TunnelInput, nowMs: number): readonly TunnelEffect[] {
-    // The edge may not have noticed yet that the tunnel has ended, so we say goodbye even then.
+    // When the page closes, one last request closes all our sockets at the edge. We send it even if
+    // the tunnel has ended, because the edge may not have noticed that yet.
     if (input.kind === 'pageHidden') {
       return this.#hasSocketsOpenAtEdge ? [{ kind: 'sayGoodbye', key: this.#key }] : []
     }
@@ -167,6 +169,7 @@ export class TunnelMachine implements Machine<TunnelInput, TunnelEffect> {
     }
     this.#sockets.push(socket)
 
+    // The request that opens the stream also opens the first socket. Later ones need a POST.
     if (socket.number === 0) {
       this.#effects.push({ kind: 'openStream', body })
     } else {
@@ -222,6 +225,7 @@ export class TunnelMachine implements Machine<TunnelInput, TunnelEffect> {
     if (answer.status === 204) {
       socket.posting = { kind: 'idle' }
     } else if (answer.status === 429 && posting.kind === 'inFlight') {
+      // `retryAfterMs` is 0 if the edge names no delay. We never wait longer than `RETRY_MS`.
       const retryAtMs = nowMs + Math.min(answer.retryAfterMs || RETRY_MS, RETRY_MS)
       socket.posting = { kind: 'rateLimited', request: posting.request, retryAtMs }
     } else {
@@ -245,8 +249,8 @@ export class TunnelMachine implements Machine<TunnelInput, TunnelEffect> {
       }
     }
 
-    // While a long message for one socket is arriving, the others' pongs queue behind it. An empty
-    // message shows each owner that the connection is alive, so that it does not time out.
+    // While a long message for one socket is arriving, the other sockets' pongs queue behind it. We
+    // deliver an empty message on each socket, so that the code using it does not time out.
     if (this.#lines.bufferedLength > 0) {
       for (const { number } of this.#sockets.filter(isOpenAtEdge)) {
         this.#effects.push({ kind: 'deliver', socket: number, event: { message: '' } })
@@ -266,6 +270,8 @@ export class TunnelMachine implements Machine<TunnelInput, TunnelEffect> {
 
     if (isOpenedEvent(event)) {
       this.#key = event.key
+
+      // If we cancelled the socket while it was opening, its queued close can now be sent.
       socket.state = isWanted(socket) ? 'open' : 'closing'
     } else if (isClosedEvent(event)) {
       socket.state = 'closed'
@@ -319,7 +325,7 @@ export class TunnelMachine implements Machine<TunnelInput, TunnelEffect> {
     return this.#sockets.some(isOpenAtEdge)
   }
 
-  /** The host names only sockets that it has added. */
+  /** Inputs refer only to sockets that an earlier `add` has created. */
   #getSocket(socketNumber: number): Socket {
     return this.#sockets[socketNumber] as Socket
   }
@@ -329,7 +335,7 @@ function timeoutAtMs({ posting }: Socket): number {
   return posting.kind === 'inFlight' ? posting.timeoutAtMs : NEVER
 }
 
-/** Returns when the socket's next request is due, if only time stands in its way. */
+/** Returns when the socket's next request is due, or `NEVER` if it has none or cannot send yet. */
 function postDueAtMs(socket: Socket): number {
   const { posting, unsent, nextPostAtMs } = socket
   if (posting.kind === 'rateLimited') {

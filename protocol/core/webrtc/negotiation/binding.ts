@@ -9,6 +9,9 @@
 // 2. One side signals a join, and the other signals its accept.
 // 3. The first side holds that accept until the connection opens, and then delivers it.
 //
+// A signal can be lost or slow. So when the connection opens, each side repeats its last signal on
+// it, unless the peer has answered. The receiver ignores that repeat if it delivered the original.
+//
 // Invariants
 // 1. The ends never change once they are known. A connection that shows other ends is given up.
 // 2. An accept reaches the key exchange only after the connection has opened. We therefore never
@@ -40,13 +43,13 @@ export type BindingInput =
   | { readonly kind: 'send'; readonly bytes: Uint8Array }
   /** The peer has sent a join or an accept. */
   | ReceivedMessage
-  /** The key exchange has stopped using this path. */
+  /** The key exchange has stopped using this connection. */
   | { readonly kind: 'abandoned' }
   /** The peers may have finished their handshake. */
   | { readonly kind: 'wake' }
 
 export type BindingEffect =
-  /** Announce the connection to the key exchange, which then starts or awaits a join. */
+  /** Announce the connection (a *path*) to the key exchange, which then starts or awaits a join. */
   | { readonly kind: 'addPath'; readonly ends: Ends }
   | { readonly kind: 'removePath' }
   | { readonly kind: 'send'; readonly bytes: Uint8Array; readonly via: ReceivedMessage['via'] }
@@ -68,12 +71,11 @@ export class BindingMachine implements Machine<BindingInput, BindingEffect> {
   readonly #isHandshakeDone: () => boolean
   #phase: Phase = 'unannounced'
   #ends: Ends | undefined
-  /** Our last signal. It is repeated when the connection opens, in case it is lost or slow. */
-  #lastSignal: Uint8Array | undefined
+  #ourLastSignal: Uint8Array | undefined
   /** The peer's last message. `#deliverIfReady` passes it on after this input or a later one. */
   #heldMessage: ReceivedMessage | undefined
-  /** A signal that we have delivered, and that the peer may repeat on the connection. */
-  #expectedCopy: Uint8Array | undefined
+  /** The peer's last signal that we have delivered, kept so that we recognize its repeat. */
+  #deliveredSignal: Uint8Array | undefined
   #effects: BindingEffect[] = []
 
   constructor(isHandshakeDone: () => boolean) {
@@ -92,7 +94,7 @@ export class BindingMachine implements Machine<BindingInput, BindingEffect> {
     switch (input.kind) {
       case 'negotiated':
       case 'opened':
-        return this.#onEndsShown(input.ends, input.kind === 'opened')
+        return this.#onNegotiatedOrOpened(input.ends, input.kind === 'opened')
       case 'send':
         return this.#send(input.bytes)
       case 'received':
@@ -105,11 +107,11 @@ export class BindingMachine implements Machine<BindingInput, BindingEffect> {
   }
 
   /**
-   * Checks that the ends are the same as before, and announces the connection if necessary.
-   * Checking only on open would not be enough, because the signalling server could put its own
-   * certificate in for the DTLS handshake, and then restore the peer's.
+   * Checks the ends, and advances the phase. The ends are checked after every negotiation, and not
+   * only on open. A malicious signaling server could otherwise substitute its own certificate for
+   * the DTLS handshake, and restore the peer's before we look.
    */
-  #onEndsShown(ends: Ends | undefined, hasOpened: boolean): void {
+  #onNegotiatedOrOpened(ends: Ends | undefined, hasOpened: boolean): void {
     const earlier = this.#ends
     if (ends === undefined || (earlier !== undefined && !areSameEnds(ends, earlier))) {
       this.#heldMessage = undefined
@@ -133,8 +135,8 @@ export class BindingMachine implements Machine<BindingInput, BindingEffect> {
     this.#phase = 'open'
 
     // Repeat our last signal on the connection, unless the peer has already answered it.
-    if (this.#lastSignal !== undefined && !this.#isHoldingAccept) {
-      this.#send(this.#lastSignal)
+    if (this.#ourLastSignal !== undefined && !this.#isHoldingAccept) {
+      this.#send(this.#ourLastSignal)
     }
   }
 
@@ -145,8 +147,8 @@ export class BindingMachine implements Machine<BindingInput, BindingEffect> {
     }
 
     if (this.#isHoldingAccept) {
-      // The key exchange repeats its join because we have not passed on the answer.
-      if (this.#lastSignal !== undefined && equalBytes(bytes, this.#lastSignal)) {
+      // The key exchange has not seen the accept, so it retries a join that the peer has.
+      if (this.#ourLastSignal !== undefined && equalBytes(bytes, this.#ourLastSignal)) {
         return
       }
 
@@ -154,7 +156,7 @@ export class BindingMachine implements Machine<BindingInput, BindingEffect> {
       this.#heldMessage = undefined
     }
 
-    this.#lastSignal = bytes
+    this.#ourLastSignal = bytes
 
     // The room may overwrite what it sends, so it gets a copy.
     this.#effects.push({ kind: 'send', bytes: bytes.slice(), via: 'signal' })
@@ -162,7 +164,7 @@ export class BindingMachine implements Machine<BindingInput, BindingEffect> {
 
   #onMessage(message: ReceivedMessage): void {
     if (message.via === 'signal' && this.#phase === 'open') {
-      return // The peer repeats its last signal on the connection, so we wait for that copy.
+      return // The peer repeats its last signal on the connection, so we wait for that.
     }
 
     if (message.via === 'signal') {
@@ -170,11 +172,12 @@ export class BindingMachine implements Machine<BindingInput, BindingEffect> {
       return
     }
 
-    // Ignore the peer's repetition of a signal that we have already delivered.
-    const isCopy = this.#expectedCopy !== undefined && equalBytes(message.bytes, this.#expectedCopy)
-    this.#expectedCopy = undefined
+    // The message came over the connection. Only the first such message can repeat a signal.
+    const isRepeat =
+      this.#deliveredSignal !== undefined && equalBytes(message.bytes, this.#deliveredSignal)
+    this.#deliveredSignal = undefined
 
-    if (!isCopy) {
+    if (!isRepeat) {
       this.#heldMessage = message
     }
   }
@@ -190,7 +193,7 @@ export class BindingMachine implements Machine<BindingInput, BindingEffect> {
     }
 
     this.#phase = 'unannounced'
-    this.#lastSignal = undefined
+    this.#ourLastSignal = undefined
     this.#heldMessage = undefined
     this.#effects.push({ kind: 'removePath' })
   }
@@ -202,17 +205,18 @@ export class BindingMachine implements Machine<BindingInput, BindingEffect> {
       return
     }
 
-    // Before the connection opens, an accept must wait (invariant 2). So must a join that arrives
-    // while we are still verifying the end of the handshake, or the key exchange would drop it.
-    const isEarly = this.#isHoldingAccept || !this.#isHandshakeDone()
-    if (this.#phase === 'signaling' && isEarly) {
+    // While the connection is still opening, a message can be too early in two ways:
+    // - An accept must wait for the connection (invariant 2).
+    // - A join must wait until we have finished the handshake, or the key exchange would drop it.
+    const isTooEarly = this.#isHoldingAccept || !this.#isHandshakeDone()
+    if (this.#phase === 'signaling' && isTooEarly) {
       return
     }
 
     this.#heldMessage = undefined
 
     if (message.via === 'signal') {
-      this.#expectedCopy = message.bytes
+      this.#deliveredSignal = message.bytes
     }
 
     this.#effects.push({ kind: 'deliver', bytes: message.bytes })

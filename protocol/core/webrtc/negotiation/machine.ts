@@ -3,9 +3,11 @@
 // *polite* withdraws its own.
 //
 // Signals travel through the room and can be lost, so offers and candidates are resent until they
-// are answered. Each signal carries its connection id and its offer-answer round, so that we can
-// ignore outdated signals. When an open connection stops working, the machine first tries an ICE
-// restart, and then a new connection with backoff. See README.md.
+// are answered. When an open connection stops working, the machine first tries an ICE restart, and
+// then a new connection with backoff. See README.md.
+//
+// A *round* is one offer and its answer. The first round opens a connection, and each ICE restart
+// takes the next number. We recognise outdated signals by their connection id and their round.
 //
 // Invariants
 // 1. There is at most one current connection, and inputs about any other connection are ignored.
@@ -51,7 +53,7 @@ interface Connection {
   isSilent: boolean
   /** True if the connection is open but ICE reports it as disconnected. */
   isDisconnected: boolean
-  /** When the attempt or the ICE restart fails. Undefined while neither is in progress. */
+  /** When the attempt or the ICE restart times out. It is set only while we are negotiating. */
   deadlineMs: number | undefined
   /** ICE restarts at this time, unless the connection recovers. */
   restartAtMs: number | undefined
@@ -77,11 +79,11 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
   #isPostponed = false
   /** The number of failed attempts since a connection last opened. */
   #failureCount = 0
-  /** When an open connection last failed. The backoff is shorter for a while after that. */
-  #lastOpenAtMs = Number.NEGATIVE_INFINITY
+  /** When an open connection, or its ICE restart, last failed. Backoff is shorter soon after. */
+  #failedWhileOpenAtMs = Number.NEGATIVE_INFINITY
   /** The ids of recently closed connections, which late frames must not reopen. */
   #closedIds: number[] = []
-  /** Limits how often the peer may start a connection. */
+  /** Limits how often the peer may start a connection. The value is when it will be full again. */
   #offerBucket = FULL
   #effects: NegotiationEffect[] = []
 
@@ -328,13 +330,13 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
     // No attempt has failed here, so we emit no `failed` effect, and retry soon without backoff.
     const jitterMs = this.#config.random() * RECONNECT_JITTER_MS
     const retryAtMs = nowMs + RECONNECT_DELAY_MS + jitterMs + this.#politeDelayMs()
-    this.#lastOpenAtMs = nowMs
+    this.#failedWhileOpenAtMs = nowMs
     this.#endConnection({ kind: 'failed', reason: 'no-path', retryAtMs })
   }
 
   /** Ends the attempt, and schedules the next with backoff. */
   #fail(reason: FailureReason, nowMs: number): void {
-    const delayMs = retryDelayMs(this.#failureCount, nowMs - this.#lastOpenAtMs)
+    const delayMs = retryDelayMs(this.#failureCount, nowMs - this.#failedWhileOpenAtMs)
     this.#failureCount++
     this.#retryAfter(delayMs, reason, nowMs)
   }
@@ -377,7 +379,7 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
     if (hasPassed(connection.deadlineMs, nowMs)) {
       // The attempt or the ICE restart has run out of time.
       if (this.#isOpen) {
-        this.#lastOpenAtMs = nowMs
+        this.#failedWhileOpenAtMs = nowMs
       }
 
       const isWorking = this.#isOpen && !connection.isSilent && !connection.isDisconnected
@@ -457,7 +459,8 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
       return this.#emit({ kind: 'signal', frame })
     }
 
-    // Both peers started a connection. The polite one gives up its own.
+    // If both peers have started a connection, the impolite one keeps its own and ignores the
+    // offer. The polite one goes on, and replaces its own.
     const haveOffersCrossed = connection !== undefined && !connection.hasPeerDescription
     if (haveOffersCrossed && !this.#config.polite) {
       this.#markClosed(offer.connection)
@@ -485,8 +488,8 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
       return signals.resendAnswer(nowMs)
     }
 
-    // An offer with the current round number is outdated, unless we are offering in that round too.
-    // Then the offers have crossed, and the impolite peer ignores the other's.
+    // An offer must begin a new round, unless it has crossed our own offer for the current round.
+    // While our offer is unanswered, we accept the peer's only if we are the polite one.
     const { isOffering, round } = signals
     const isOutdated = isOffering ? offer.round < round : offer.round <= round
     const doesOurOfferWin = isOffering && !this.#config.polite

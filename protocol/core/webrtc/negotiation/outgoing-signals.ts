@@ -27,10 +27,13 @@ interface SignalsOwner {
   isNegotiating(): boolean
 }
 
-/** Our latest description of one kind: there is none, the browser is creating it, or it is sent. */
-type Progress<Kind extends 'offer' | 'answer'> =
+/** The state of our latest offer, or of our latest answer. */
+type DescriptionState<Kind extends 'offer' | 'answer'> =
+  /** There is none. */
   | undefined
+  /** The browser is still creating it. */
   | { readonly kind: 'creating'; readonly round: number }
+  /** We have sent it in this frame, whose `kind` is 'offer' or 'answer'. */
   | FrameOf<Kind>
 
 export class OutgoingSignals {
@@ -38,10 +41,10 @@ export class OutgoingSignals {
   readonly #owner: SignalsOwner
   #round = 0
   /** Our offer in this round, until the peer has answered it. */
-  #offer: Progress<'offer'>
-  #offerDueAtMs: number | undefined
+  #offer: DescriptionState<'offer'>
+  #resendAtMs: number | undefined
   /** Our latest answer. It outlasts its round, because the peer may still ask for it again. */
-  #answer: Progress<'answer'>
+  #answer: DescriptionState<'answer'>
   /** Our candidates of this round. */
   #candidates: string[] = []
   #sentCandidateCount = 0
@@ -68,7 +71,7 @@ export class OutgoingSignals {
 
   /** When to call `resendAll`, because our offer is still unanswered. */
   get resendAtMs(): number | undefined {
-    return this.#offerDueAtMs
+    return this.#resendAtMs
   }
 
   /** True if our latest answer belongs to this round, even if it is still being created. */
@@ -84,7 +87,7 @@ export class OutgoingSignals {
   /** Stops waiting for an answer to our offer. */
   endOffer(): void {
     this.#offer = undefined
-    this.#offerDueAtMs = undefined
+    this.#resendAtMs = undefined
   }
 
   /** If we were offering too, the browser rolls back our offer when it accepts the peer's. */
@@ -107,7 +110,7 @@ export class OutgoingSignals {
     }
 
     this.#offer = { kind: 'offer', connection: this.#connection, round, sdp }
-    this.#offerDueAtMs = nowMs + SIGNAL_RESEND_MS
+    this.#resendAtMs = nowMs + SIGNAL_RESEND_MS
     this.#owner.send(this.#offer)
     this.sendCandidates(nowMs)
   }
@@ -129,11 +132,11 @@ export class OutgoingSignals {
       this.#owner.send(this.#answer)
     }
 
-    // The answer's candidates were probably lost with it. If we have begun a newer round since,
-    // they are gone, and those of that round need no repetition.
     if (this.isOffering) {
+      // We have begun a newer round since, and no longer have the answer's candidates.
       this.sendCandidates(nowMs)
     } else {
+      // The answer's candidates were probably lost together with it.
       this.#resendCandidates(nowMs)
     }
   }
@@ -148,15 +151,15 @@ export class OutgoingSignals {
   }
 
   /**
-   * Sends the candidates that are new. Candidates are not acknowledged, so if there are none, this
-   * repeats all of them for as long as ICE is trying to connect.
+   * Sends the candidates that we have not sent yet. The peer does not acknowledge candidates, so
+   * while we are negotiating, a timer calls this again. If none is new by then, all are resent.
    */
   sendCandidates(nowMs: number): void {
     this.#candidatesDueAtMs = undefined
 
     const description = this.#offer ?? this.#answer
     if (description?.kind === 'creating') {
-      return
+      return // `sendOffer` or `sendAnswer` will send the candidates.
     }
 
     const isNegotiating = this.#owner.isNegotiating()
@@ -180,7 +183,10 @@ export class OutgoingSignals {
     this.sendCandidates(nowMs)
   }
 
-  /** Repeats everything that the peer may have missed, unless the connection is established. */
+  /**
+   * Repeats this round's offer or answer, and its candidates. That is needed only while an offer
+   * that we have sent is unanswered, or while we are negotiating.
+   */
   resendAll(nowMs: number): void {
     const offer = this.#offer
     const answer = this.#answer
@@ -189,7 +195,7 @@ export class OutgoingSignals {
     }
 
     if (offer?.kind === 'offer') {
-      this.#offerDueAtMs = nowMs + SIGNAL_RESEND_MS
+      this.#resendAtMs = nowMs + SIGNAL_RESEND_MS
       this.#owner.send(offer)
     } else if (answer?.kind === 'answer' && answer.round === this.#round) {
       this.#owner.send(answer)

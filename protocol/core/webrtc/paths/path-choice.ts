@@ -16,28 +16,21 @@ import {
 import { LossEstimator, type PerPath } from './loss-estimator.ts'
 
 /** One percent of packet loss counts as this much additional round-trip time. */
-const LOSS_PERCENT_MS = 20
+const PENALTY_MS_PER_LOSS_PERCENT = 20
 /** The cheaper path is preferred as long as it is slower by no more than this margin. */
 const CHEAPER_WITHIN_MS = 20
-/**
- * A link switches to the more expensive path only if that path is faster by the fraction
- * `SWITCH_GAIN`, and by more than `CHEAPER_WITHIN_MS` + `SWITCH_GAIN_MS`.
- */
-const SWITCH_GAIN = 0.2
-const SWITCH_GAIN_MS = 10
-/**
- * Number of consecutive comparisons that the unused path must win before the link switches to it.
- */
+/** A path that is not cheaper must be faster by this much more, so that links do not flap. */
+const HYSTERESIS_MS = 10
+/** After the link's first choice, such a path must also be faster by this fraction. */
+const MIN_GAIN_FRACTION = 0.2
+/** The unused path must win this many comparisons in a row before the link switches to it. */
 const SWITCH_WINS = 3
-/**
- * The intervals between comparisons. The shortest interval applies before the first comparison, and
- * after the unused path has won one. The middle interval applies to a busy link that uses the relay
- * or is likely to switch to it. The longest interval applies to other links that carry at least
- * `COMPARE_AFTER_MESSAGES` messages. No comparisons run on idle links, or on direct paths that the
- * relay cannot beat.
- */
+
+/** The interval between comparisons until the first choice, and while the unused path wins. */
 const COMPARE_SOON_MS = 300
+/** The interval for a busy link that uses the relay, or is likely to switch to it. */
 const COMPARE_OFTEN_MS = 2_000
+/** The interval for other links, provided that they carry enough messages. */
 export const COMPARE_EVERY_MS = 30_000
 /**
  * Minimum number of messages that a quiet link must carry between comparisons. A comparison costs
@@ -95,8 +88,8 @@ export class PathChoice {
   #lastRoundTripMs: PerPath | undefined
   /** How many comparisons in a row the unused path has won. */
   #consecutiveWins = 0
-  /** False from the opening of a direct path until the comparisons have first favoured a path. */
-  #hasDecided = false
+  /** True once comparisons have chosen a path, since the current direct path opened. */
+  #hasMadeFirstChoice = false
 
   // The link's traffic, which determines how often comparing is worth its cost
   #messagesSinceComparison = 0
@@ -113,12 +106,16 @@ export class PathChoice {
   }
 
   get wakeAtMs(): number {
-    return Math.min(this.#relaySilentAtMs(), this.#timeoutAtMs(), this.#nextComparisonAtMs())
+    return Math.min(
+      this.#relaySilentAtMs(),
+      this.#comparisonDeadlineMs(),
+      this.#nextComparisonAtMs(),
+    )
   }
 
   /** Records that a new direct path has opened. */
   onOpen(): void {
-    this.#hasDecided = false
+    this.#hasMadeFirstChoice = false
   }
 
   /** Records application data that was sent or received. */
@@ -200,7 +197,7 @@ export class PathChoice {
     }
 
     // A comparison that has timed out ends with the pongs that have arrived.
-    if (this.#comparison !== undefined && nowMs >= this.#timeoutAtMs()) {
+    if (this.#comparison !== undefined && nowMs >= this.#comparisonDeadlineMs()) {
       this.#finishComparison(this.#comparison)
     }
   }
@@ -249,13 +246,14 @@ export class PathChoice {
     }
 
     // Either the current path has won, or we have just switched.
-    this.#hasDecided ||= this.#consecutiveWins === 0
+    this.#hasMadeFirstChoice ||= this.#consecutiveWins === 0
   }
 
   /** Returns true if the unused path is the better choice, given these round-trip times. */
   #doesOtherPathWin(roundTripMs: PerPath): boolean {
+    // Loss, a fraction from 0 to 1, counts as additional delay.
     const effectiveMs = (path: PathName) =>
-      roundTripMs[path] + 100 * this.#loss.get(path) * LOSS_PERCENT_MS
+      roundTripMs[path] + 100 * this.#loss.get(path) * PENALTY_MS_PER_LOSS_PERCENT
 
     const other = otherPath(this.path)
     const gainMs = effectiveMs(this.path) - effectiveMs(other)
@@ -267,12 +265,14 @@ export class PathChoice {
     }
 
     // Requiring a relative gain keeps a link from flapping between paths. That margin does not
-    // apply to the first decision after the direct path has opened.
-    const relativeMarginMs = this.#hasDecided ? SWITCH_GAIN * effectiveMs(this.path) : 0
-    return gainMs > CHEAPER_WITHIN_MS + SWITCH_GAIN_MS && gainMs >= relativeMarginMs
+    // apply to the first choice after the direct path has opened.
+    const relativeMarginMs = this.#hasMadeFirstChoice
+      ? MIN_GAIN_FRACTION * effectiveMs(this.path)
+      : 0
+    return gainMs > CHEAPER_WITHIN_MS + HYSTERESIS_MS && gainMs >= relativeMarginMs
   }
 
-  #timeoutAtMs(): number {
+  #comparisonDeadlineMs(): number {
     return this.#comparison === undefined ? NEVER : this.#comparedAtMs + COMPARE_TIMEOUT_MS
   }
 
@@ -298,8 +298,8 @@ export class PathChoice {
       return NEVER
     }
 
-    const isUndecided = this.#consecutiveWins > 0 || !this.#hasDecided
-    if (isUndecided) {
+    const needsQuickAnswer = this.#consecutiveWins > 0 || !this.#hasMadeFirstChoice
+    if (needsQuickAnswer) {
       return COMPARE_SOON_MS
     }
 
