@@ -288,6 +288,25 @@ describe('a member', () => {
     expect(room.records.at(-1)?.by.entry.slot).toBe(next.entry.slot)
   })
 
+  it('cannot escape the blame by announcing its key just after another member', () => {
+    const room = KeyRoom.of(8)
+    const [first, eve] = [room.at(0), room.at(1)]
+    first.behaviour = 'frozen'
+    eve.behaviour = 'frozen'
+    room.leave(room.at(-1), { isRevoked: true })
+    room.run(70)
+
+    room.announce(first)
+    room.run(100)
+    room.announce(eve)
+    room.run(45_000)
+
+    const { requests } = room
+    room.announce(eve)
+    room.run(1_000)
+    expect(room.requests).toBe(requests)
+  })
+
   it('cannot keep the others from their turn with the records of sixteen connections', () => {
     const room = KeyRoom.of(21)
     const connections = room.members.slice(0, 16)

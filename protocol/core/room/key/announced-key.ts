@@ -30,10 +30,11 @@ export class AnnouncedKey {
   #announcement: Announcement | undefined
   #fetch: Fetch | undefined
   /**
-   * Since when we have been fetching, and on whose word. A new announcement continues the wait,
-   * because a member could otherwise keep us waiting by announcing one key after another.
+   * Since when we have been fetching. A new announcement continues the wait, because a member could
+   * otherwise keep us waiting by announcing one key after another. `suspects` are the members that
+   * announced a key in the first half of the wait, and so have had enough time to supply it.
    */
-  #wait: { readonly sinceMs: number; readonly announcer: ObservedMember } | undefined
+  #wait: { readonly sinceMs: number; readonly suspects: Set<ObservedMember> } | undefined
 
   constructor(members: MemberTable) {
     this.#members = members
@@ -93,7 +94,7 @@ export class AnnouncedKey {
         return
       }
 
-      this.#startFetch(announcement, nowMs)
+      this.#startFetch(announcement, slowdown, nowMs)
     }
 
     if (this.#overdueAtMs(slowdown) <= nowMs) {
@@ -109,7 +110,11 @@ export class AnnouncedKey {
     return Math.min(this.#overdueAtMs(slowdown), this.#failsAtMs(slowdown))
   }
 
-  #startFetch({ record, announcer, isBeforeOurJoin }: Announcement, nowMs: number): void {
+  #startFetch(
+    { record, announcer, isBeforeOurJoin }: Announcement,
+    slowdown: number,
+    nowMs: number,
+  ): void {
     // The first key goes to its *founders*: the members whose joins the announcer had `seen`.
     const options = {
       wanted: record.keyId,
@@ -120,12 +125,15 @@ export class AnnouncedKey {
     }
 
     this.#fetch = new Fetch(options, nowMs)
-    this.#wait ??= { sinceMs: nowMs, announcer }
+    this.#wait ??= { sinceMs: nowMs, suspects: new Set() }
+
+    if (nowMs < this.#wait.sinceMs + (ANNOUNCEMENT_TIMEOUT_MS * slowdown) / 2) {
+      this.#wait.suspects.add(announcer)
+    }
   }
 
   #markOverdue({ announcer }: Announcement, nowMs: number): void {
-    // An announcer that has inherited another member's wait has not had its full time.
-    if (announcer === this.#wait?.announcer) {
+    if (this.#wait?.suspects.has(announcer)) {
       announcer.distrustedUntilMs = nowMs + DISTRUST_MS
     }
 
