@@ -209,8 +209,8 @@ export class WaypostClient implements ActiveRoomOwner, LinksListener {
   }
 
   /**
-   * After `edgeSwitched`, the client rejoins its rooms at the new
-   * edge, but keeps its direct connections.
+   * After `edgeSwitched`, the client rejoins its rooms at the new edge, but keeps its direct
+   * connections.
    */
   #notifyRooms(kind: 'networkChanged' | 'pageHidden' | 'edgeSwitched'): void {
     for (const { connection } of this.rooms.all) {

@@ -49,6 +49,7 @@ export { watchNetwork } from './base/page-events.ts'
 
 // Carrying the application's messages over another transport.
 export { Channels } from './channels/channels.ts'
+export { NO_ROOM } from './channels/messages.ts'
 export { distinctRecipients, sendToEach } from './channels/recipients.ts'
 export { compress, decompress } from './base/deflate.ts'
 export { refuseUnknown } from './base/options.ts'
@@ -77,4 +78,3 @@ export type { IceServers } from './webrtc/ice-servers.ts'
 export { type NatObservation, observeNat } from './webrtc/node-stun.ts'
 
 // biome-ignore-end assist/source/organizeImports: see above
-export { NO_ROOM } from './channels/messages.ts'
