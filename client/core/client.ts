@@ -211,6 +211,10 @@ export class WaypostClient implements ActiveRoomOwner, LinksListener {
     this.features?.verifyMember(room, member)
   }
 
+  /**
+   * After `edgeSwitched`, the client rejoins its rooms at the new edge, but keeps its direct
+   * connections.
+   */
   #notifyRooms(kind: 'networkChanged' | 'pageHidden' | 'edgeSwitched'): void {
     for (const { connection } of this.rooms.all) {
       connection.dispatch({ kind })
