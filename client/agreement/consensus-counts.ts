@@ -3,10 +3,23 @@
 import { type FeatureHost, oncePer } from '../core/index.ts'
 import { extendCore } from '../core/internals.ts'
 
-class ConsensusCounts {
-  #counts = { ballots: 0, votes: 0, decisions: 0, decisionMs: 0 }
+type Counts = {
+  /** How many decisions this client was entitled to vote on. */
+  ballots: number
+  /** How many of those it did vote on. */
+  votes: number
+  /** How many of its own proposals became final. */
+  decisions: number
+  /** The total time that those proposals took. */
+  decisionMs: number
+}
 
-  /** Counts a decision that was made while this client was one of its voters. */
+const zeroCounts = (): Counts => ({ ballots: 0, votes: 0, decisions: 0, decisionMs: 0 })
+
+class ConsensusCounts {
+  #counts = zeroCounts()
+
+  /** Counts a chance to vote, and whether this client took it. */
   countBallot(hasVoted: boolean): void {
     this.#counts.ballots++
     if (hasVoted) {
@@ -20,13 +33,15 @@ class ConsensusCounts {
     this.#counts.decisionMs += durationMs
   }
 
-  take() {
+  /** Returns the counts, and starts again from zero. */
+  take(): Counts {
     const counts = this.#counts
-    this.#counts = { ballots: 0, votes: 0, decisions: 0, decisionMs: 0 }
+    this.#counts = zeroCounts()
     return counts
   }
 }
 
+/** Returns the client's counts. The core takes them each time it builds a report. */
 export const getConsensusCounts = oncePer((host: FeatureHost) => {
   const counts = new ConsensusCounts()
   extendCore(host, { takeConsensusCounts: () => counts.take() })
@@ -57,7 +72,8 @@ export class Participation {
   /** Called for each decision that is made while this tab is entitled to vote. */
   recordDecision(decisionNumber: number): void {
     if (this.#isCaughtUp) {
-      getConsensusCounts(this.#host).countBallot(this.#lastVotedNumber === decisionNumber)
+      const hasVoted = this.#lastVotedNumber === decisionNumber
+      getConsensusCounts(this.#host).countBallot(hasVoted)
     }
   }
 }

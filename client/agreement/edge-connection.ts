@@ -82,7 +82,10 @@ export class EdgeConnection {
     return this.#socket.cause as WaypostError | undefined
   }
 
-  /** Connects, and resolves to the verified founding proposal. */
+  /**
+   * Connects, and resolves to the verified founding proposal. This never rejects. A failure goes to
+   * `lifetime.end` instead, which closes the agreement with that error.
+   */
   open(): Promise<SignedProposal> {
     this.#socket.start()
     return this.#opening.promise
@@ -115,6 +118,8 @@ export class EdgeConnection {
       return this.#enqueue(() => this.#receiveBatch(frame.messages))
     }
 
+    // A welcome means that the edge has let us in, so the socket starts to ping. It may also hold a
+    // new *pass*, with which we prove our id on later connections.
     this.#socket.markAccepted(AGREEMENT_PING_MS, frame.pass)
     this.#enqueue(() => this.#receiveWelcome(frame))
   }
@@ -129,10 +134,12 @@ export class EdgeConnection {
 
   async #receiveWelcome(welcome: Welcome): Promise<void> {
     const edgeHasAgreement = welcome.founding.length > 0
-    if (!edgeHasAgreement && this.#expectedId === undefined) {
+    const mayFound = this.#expectedId === undefined
+    if (!edgeHasAgreement && mayFound) {
       return this.#sendFounding(welcome.edge)
     }
 
+    // If the edge lacks the agreement that we expect, the proposal is empty and does not decode.
     const { hash } = this.#host.suite
     const founding = await decodeProposal(hash, welcome.founding).catch(ignoreMalformed)
     if (founding === undefined) {
@@ -148,12 +155,13 @@ export class EdgeConnection {
     this.#opening.resolve(founding)
   }
 
-  /** If we are still opening, that fails. An open agreement carries on over direct links. */
   #rejectWelcome(error: WaypostError): void {
-    if (this.#acceptedId === undefined) {
-      throw error
+    const isStillOpening = this.#acceptedId === undefined
+    if (isStillOpening) {
+      throw error // `#enqueue` closes the agreement.
     }
 
+    // An agreement that is already open carries on without the edge, over direct links.
     this.#setConnected(false)
     this.#listener?.onMismatch(error)
   }
@@ -177,16 +185,25 @@ export class EdgeConnection {
   }
 
   async #isExpected(founding: SignedProposal): Promise<boolean> {
-    const hasExpectedId = this.#expectedId === undefined || founding.id === this.#expectedId
+    if (this.#expectedId !== undefined && founding.id !== this.#expectedId) {
+      return false
+    }
 
-    return (
-      hasExpectedId &&
-      founding.key === 'founding' &&
-      (await hasExpectedFounders(this.#host, founding, this.#options)) &&
-      // The edge founds the network's agreement, and must not found any other.
-      isFoundedByEdge(founding) === (this.#scope.name === NETWORK_ROOM) &&
-      isSignedFor(this.#host.suite, await this.#hashRoom(), founding)
-    )
+    if (founding.key !== 'founding') {
+      return false
+    }
+
+    if (!(await hasExpectedFounders(this.#host, founding, this.#options))) {
+      return false
+    }
+
+    // The edge founds the network's agreement, and must not found any other.
+    const shouldBeFoundedByEdge = this.#scope.name === NETWORK_ROOM
+    if (isFoundedByEdge(founding) !== shouldBeFoundedByEdge) {
+      return false
+    }
+
+    return isSignedFor(this.#host.suite, await this.#hashRoom(), founding)
   }
 
   #hashRoom(): Promise<string> {
@@ -200,6 +217,7 @@ export class EdgeConnection {
     this.#listener?.onConnectionChange()
   }
 
+  /** Runs a task after the earlier ones. If it throws, the agreement closes with that error. */
   #enqueue(task: () => unknown): void {
     void this.#events.run(async () => {
       if (this.#lifetime.closed.aborted) {

@@ -64,11 +64,16 @@ export class RunningMember {
   readonly #host: FeatureHost
   readonly #owner: MemberOwner
   readonly #store: MemberStore
+  /** Counts our votes, for the metrics that the client reports to the edge. */
   readonly #participation: Participation
-  /** Undefined while this peer is not one of the members who vote. */
-  #votingDevice: VotingDevice | undefined
+  /**
+   * The ledger's voting device as we last checked it, since `owner.isThisDevice` is asynchronous.
+   * Undefined while this peer is not one of the members who vote.
+   */
+  #checkedDevice: VotingDevice | undefined
   /** The decisions up to this number came from storage, so we need not write them back. */
   #lastLoadedNumber = 0
+  /** Limits how many frames from each peer may wait in the queue. */
   readonly #unverifiedFrames = new UnverifiedFrames()
   readonly #queue = new SerialQueue()
   #alarm: Alarm | undefined
@@ -86,7 +91,7 @@ export class RunningMember {
     this.machine = new MemberMachine(host.self.id, new Ledger(founding), Math.random)
 
     this.#enqueue(async () => {
-      await this.#updateVotingDevice()
+      await this.#checkVotingDevice()
       await this.#loadDecisions()
     })
     this.#store
@@ -96,7 +101,7 @@ export class RunningMember {
 
   /** True if this device holds the member's vote. */
   get canVote(): boolean {
-    return this.#votingDevice?.isThisDevice === true
+    return this.#checkedDevice?.isThisDevice === true
   }
 
   /** True in the one tab that signs this member's votes. */
@@ -105,7 +110,7 @@ export class RunningMember {
   }
 
   /** The device from which, according to the decisions so far, this member votes. */
-  get #votingDeviceName(): string | undefined {
+  get #deviceInLedger(): string | undefined {
     return this.machine.ledger.votingDevice(this.machine.self)
   }
 
@@ -142,6 +147,8 @@ export class RunningMember {
     this.#releaseTabLock?.()
   }
 
+  // ---- running the machine ----------------------------------------------------------------------
+
   /** Runs the task after all earlier ones. Any failure stops this member for good. */
   #enqueue(task: () => Promise<void>): void {
     void this.#queue.run(async () => {
@@ -156,33 +163,6 @@ export class RunningMember {
         this.#owner.onFailure(cause)
       }
     })
-  }
-
-  /**
-   * Called once this tab has the tab lock. We may have waited a long time for it, so we load the
-   * decisions that its last holder has stored.
-   */
-  #takeOver(unlock: () => void): void {
-    if (this.#isStopped) {
-      return unlock()
-    }
-
-    this.#releaseTabLock = unlock
-    this.#enqueue(async () => {
-      // From here on, storing our votes fails as soon as another tab takes over.
-      await this.#store.fenceVotingRecord(this.#owner.onLockLost)
-      await this.#loadDecisions()
-      await this.#startVotingIfOurs()
-    })
-  }
-
-  /** Lets the machine vote, if this is the tab that signs the member's votes. */
-  async #startVotingIfOurs(): Promise<void> {
-    const device = this.#votingDevice
-    if (this.isVotingTab && device !== undefined) {
-      const record = await this.#store.loadVotingRecord()
-      await this.#runMachine({ kind: 'startVoting', record, device: device.name })
-    }
   }
 
   async #verifyAndRun(from: string, bytes: Uint8Array): Promise<void> {
@@ -211,14 +191,14 @@ export class RunningMember {
 
   /** Passes an input to the machine, and performs its effects. Only a queued task calls this. */
   async #runMachine(input: MemberInput): Promise<void> {
-    const deviceBefore = this.#votingDeviceName
+    const deviceBefore = this.#deviceInLedger
     for (const effect of this.machine.receive(input, nowMs())) {
       await this.#perform(effect)
     }
 
     // A decision may have moved our vote to this device. If it has moved the vote away, the machine
     // has stopped voting by itself.
-    if (this.#votingDeviceName !== deviceBefore) {
+    if (this.#deviceInLedger !== deviceBefore) {
       await this.#startVotingIfOurs()
     }
 
@@ -239,6 +219,8 @@ export class RunningMember {
     this.#alarm = undefined
     this.dispatch({ kind: 'wake' })
   }
+
+  // ---- the machine's effects --------------------------------------------------------------------
 
   #perform(effect: MemberEffect): Promise<void> | void {
     switch (effect.kind) {
@@ -275,15 +257,6 @@ export class RunningMember {
     }
   }
 
-  async #applyDecision(certificate: Certificate): Promise<void> {
-    if (this.isVotingTab) {
-      this.#participation.recordDecision(certificate.number)
-    }
-
-    await Promise.all([this.#saveDecision(certificate), this.#updateVotingDevice()])
-    this.#owner.report({ kind: 'decided', certificate })
-  }
-
   #send(to: string, message: Message): void {
     if (to === EDGE) {
       return this.#owner.send(EDGE, encodeMessage(message))
@@ -305,20 +278,61 @@ export class RunningMember {
     }
   }
 
-  async #updateVotingDevice(): Promise<void> {
-    const name = this.#votingDeviceName
-    if (name === undefined) {
-      this.#votingDevice = undefined
-    } else if (name !== this.#votingDevice?.name) {
-      this.#votingDevice = { name, isThisDevice: await this.#owner.isThisDevice(name) }
-    }
-  }
-
   async #vote(to: string, ballot: Ballot): Promise<void> {
     const { self } = this.#host
     const { founding, epoch } = this.machine.ledger
     const keyAndSignature = await signBallot(self.key, founding.id, epoch, ballot)
     this.#send(to, { kind: 'vote', ...ballot, signer: self.id, keyAndSignature })
+  }
+
+  // ---- which tab votes --------------------------------------------------------------------------
+
+  /**
+   * Called once this tab has the tab lock. We may have waited a long time for it, so we load the
+   * decisions that its last holder has stored.
+   */
+  #takeOver(unlock: () => void): void {
+    if (this.#isStopped) {
+      return unlock()
+    }
+
+    this.#releaseTabLock = unlock
+    this.#enqueue(async () => {
+      // The browser may take the lock away. The fence makes our later writes to the voting record
+      // fail once another tab has taken over.
+      await this.#store.fenceVotingRecord(this.#owner.onLockLost)
+      await this.#loadDecisions()
+      await this.#startVotingIfOurs()
+    })
+  }
+
+  /** Lets the machine vote, if this is the tab that signs the member's votes. */
+  async #startVotingIfOurs(): Promise<void> {
+    const device = this.#checkedDevice
+    if (this.isVotingTab && device !== undefined) {
+      const record = await this.#store.loadVotingRecord()
+      await this.#runMachine({ kind: 'startVoting', record, device: device.name })
+    }
+  }
+
+  async #checkVotingDevice(): Promise<void> {
+    const name = this.#deviceInLedger
+    if (name === undefined) {
+      this.#checkedDevice = undefined
+    } else if (name !== this.#checkedDevice?.name) {
+      this.#checkedDevice = { name, isThisDevice: await this.#owner.isThisDevice(name) }
+    }
+  }
+
+  // ---- decisions --------------------------------------------------------------------------------
+
+  async #applyDecision(certificate: Certificate): Promise<void> {
+    if (this.isVotingTab) {
+      this.#participation.recordDecision(certificate.number)
+    }
+
+    await Promise.all([this.#saveDecision(certificate), this.#checkVotingDevice()])
+    this.#owner.report({ kind: 'decided', certificate })
   }
 
   async #saveDecision(certificate: Certificate): Promise<void> {
@@ -332,9 +346,9 @@ export class RunningMember {
     const { ledger } = this.machine
 
     for await (const certificate of this.#store.decisionsAfter(ledger.lastNumber)) {
-      // The machine takes only the decision that comes next, except from the edge while a new peer
-      // skips ahead. Another tab may have stored certificates from before or after such a skip.
-      // Those for the skip have the edge's single vote, so the number of votes tells them apart.
+      // Each tab stores the decisions that it receives. Most have the votes of a quorum of members,
+      // but those with which a new peer skips ahead have only the edge's. Our ledger expects one
+      // kind at a time, so we stop at a certificate with another number of votes.
       const fitsOurLedger = certificate.votes.length === ledger.epoch.quorum
       if (!fitsOurLedger) {
         return
@@ -342,7 +356,7 @@ export class RunningMember {
 
       this.#lastLoadedNumber = certificate.number
 
-      // We name the edge as the sender, so that a stored skip is repeated.
+      // The machine skips ahead only for the edge, so we name the edge as the sender.
       await this.#runMachine({ kind: 'message', from: EDGE, message: certificate })
     }
   }

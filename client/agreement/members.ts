@@ -116,13 +116,18 @@ export async function matchesMembers(
   expected: MemberList,
   peers: readonly string[],
 ): Promise<boolean> {
-  const candidates = await findMemberIds(waypost, expected)
-  const findListedId = ({ id, previousIds }: MemberIds) =>
-    [id, ...previousIds].find((candidate) => peers.includes(candidate))
+  const listedIds = new Set<string>()
 
-  const found = new Set(candidates.map(findListedId))
-  const areAllListed = !found.has(undefined)
-  return areAllListed && found.size === peers.length
+  for (const member of await findMemberIds(waypost, expected)) {
+    const listedId = [member.id, ...member.previousIds].find((id) => peers.includes(id))
+    if (listedId === undefined) {
+      return false
+    }
+
+    listedIds.add(listedId)
+  }
+
+  return listedIds.size === peers.length
 }
 
 /** `others` are the other endpoints in the room. A new agreement has no `ledger` yet. */
@@ -133,23 +138,20 @@ export async function resolveMembership(
   ledger?: Ledger,
 ): Promise<ResolvedMembership> {
   const members = await toSortedIds(host.waypost, membership.members)
-  const named = membership.validators
+  const namedValidators = membership.validators
     ? await toSortedIds(host.waypost, membership.validators)
     : remainingValidators(members, ledger)
 
-  const validators = named ?? members
-  if (validators.length === 0 || validators.some((peer) => !members.includes(peer))) {
+  // If no validators are named, all members vote.
+  const voters = namedValidators ?? members
+  if (voters.length === 0 || voters.some((peer) => !members.includes(peer))) {
     throw new RangeError('the validators must be one or more of the members')
   }
 
-  checkValidatorCount(validators)
+  checkValidatorCount(voters)
 
-  const devices = await Promise.all(
-    validators.map((peer) => chooseDevice(host, peer, others, ledger)),
-  )
-  const doAllVote = named === undefined
-
-  return { members, validators: doAllVote ? [] : validators, devices }
+  const devices = await Promise.all(voters.map((peer) => chooseDevice(host, peer, others, ledger)))
+  return { members, validators: namedValidators ?? [], devices }
 }
 
 async function toSortedIds(waypost: Waypost, list: MemberList): Promise<string[]> {
@@ -157,6 +159,18 @@ async function toSortedIds(waypost: Waypost, list: MemberList): Promise<string[]
   return sortPeers(found.map(({ id }) => id))
 }
 
+/**
+ * Chooses the validators when the caller changes the members without naming any. If the current
+ * list names validators, those who remain members are kept, so that a new member does not get a
+ * vote by accident. Otherwise returns undefined, which means that all members vote.
+ */
+function remainingValidators(members: readonly string[], ledger?: Ledger): string[] | undefined {
+  return ledger?.epoch.namesValidators
+    ? ledger.epoch.validators.filter((peer) => members.includes(peer))
+    : undefined
+}
+
+/** Prefers the device that votes now, then one in the room, then the one that was used last. */
 async function chooseDevice(
   { waypost, self, edge }: FeatureHost,
   validator: string,
@@ -178,17 +192,7 @@ async function chooseDevice(
   return deviceId === undefined ? ORIGINAL_DEVICE : toDeviceName(deviceId)
 }
 
-/**
- * Chooses the validators when the caller changes the members without naming any. If the current
- * list names validators, those who remain members are kept, so that a new member does not get a
- * vote by accident. Otherwise returns undefined, which means that all members vote.
- */
-function remainingValidators(members: readonly string[], ledger?: Ledger): string[] | undefined {
-  return ledger?.epoch.namesValidators
-    ? ledger.epoch.validators.filter((peer) => members.includes(peer))
-    : undefined
-}
-
+/** Resolves to true if the device that a member list names is the one on which we run. */
 export async function isThisDevice(
   { waypost, self }: FeatureHost,
   name: DeviceName,
@@ -208,7 +212,8 @@ export async function isThisDevice(
 }
 
 /**
- * Names whose first bit is 0 belong to the original device, so we set that bit to avoid a mix-up.
+ * Shortens a device id to a name. The original device takes every name whose first bit is 0 for one
+ * of its own connection ids, so we set that bit.
  */
 function toDeviceName(deviceId: string): DeviceName {
   const [first = 0, ...rest] = parsePeerId(deviceId).subarray(0, DEVICE_NAME_BYTES)

@@ -1,5 +1,5 @@
 // An agreement that this client has open: a numbered log of decisions on which some of its members,
-// the *validators*, vote. All handles for one room share it.
+// the *validators*, vote. Each decision sets the value of a key. All handles for one room share it.
 //
 // This class connects the parts. It passes the messages from the edge (edge-connection.ts) and from
 // peers to `RunningMember` (member.ts), which votes, and turns that one's reports into events.
@@ -43,13 +43,17 @@ export class OpenAgreement {
   readonly #ledger: Ledger
   readonly #proposals: Proposals
   readonly #approvals: ApprovalRequests
-  /** Other features, such as the DAG, take the application's place for the keys they claim. */
+  /**
+   * Another feature, such as the DAG, can *claim* keys that begin with `waypost/`. It then gets
+   * their proposals and decisions, which the application never sees.
+   */
   readonly #claims: Claims
   readonly #caughtUp = Promise.withResolvers<void>()
   /** The newest decision for each key. */
   readonly #newestDecisions = new Map<string, Decision>()
   /** The validators who cannot be reached at the moment. */
   #missingValidators: readonly string[] = []
+  /** True while the edge is at its storage limit for this agreement. */
   #isEdgeFull = false
 
   /** Loads or founds the agreement, and resolves once all decisions at the edge are verified. */
@@ -61,6 +65,7 @@ export class OpenAgreement {
   ): Promise<OpenAgreement> {
     resource.closed.throwIfAborted()
 
+    // The router passes messages from peers, and changes of links, to each open agreement.
     const router = getRouter(host)
     const edge = new EdgeConnection(host, scope, options, resource)
     resource.timeoutError = (timeoutMs = DEFAULT_TIMEOUT_MS) =>
@@ -128,7 +133,7 @@ export class OpenAgreement {
       missingValidators: () => this.#missingValidators,
     })
 
-    // The application passes this object to other features, which use it to find their access.
+    // The application may pass `api` to another feature, which then looks up our internals by it.
     const parts = { member: this.#localMember, proposals: this.#proposals, claims: this.#claims }
     accessByHandle.set(api, createAccess(this.#host, this.#scope, parts))
 
@@ -152,14 +157,7 @@ export class OpenAgreement {
     }
 
     const { epoch, edgeId } = this.#ledger
-    // Through the edge, every member in the room is reachable. Without it, we need a link.
-    const reachable = endpointsWithSendRight(this.#scope).filter(
-      (endpoint) => this.#edge.isConnected || getLinks(this.#host).find(endpoint)?.isReachable,
-    )
-    const present = new Set<string>(reachable.map(({ id }) => id))
-    if (this.#localMember.canVote) {
-      present.add(this.#host.self.id)
-    }
+    const present = this.#findPresentPeers()
 
     // A network's agreement lists the edge as its validator until it has real members.
     const missing = epoch.validators.filter((peer) => !present.has(peer) && peer !== edgeId)
@@ -173,6 +171,21 @@ export class OpenAgreement {
     const isSameError = error?.message === this.#resource.error?.message
     const state = this.#edge.isConnected ? 'connected' : 'reconnecting'
     this.#resource.setState(state, isSameError ? this.#resource.error : error)
+  }
+
+  /** Returns the ids of the peers that we can reach, and our own if we can vote. */
+  #findPresentPeers(): Set<string> {
+    // Through the edge, every member in the room is reachable. Without it, we need a link.
+    const reachable = endpointsWithSendRight(this.#scope).filter(
+      (endpoint) => this.#edge.isConnected || getLinks(this.#host).find(endpoint)?.isReachable,
+    )
+
+    const present = new Set<string>(reachable.map(({ id }) => id))
+    if (this.#localMember.canVote) {
+      present.add(this.#host.self.id)
+    }
+
+    return present
   }
 
   #applyEdgeConnection(): void {
@@ -295,6 +308,7 @@ export class OpenAgreement {
     this.#proposals.resolveCall(decision)
     this.#approvals.abortObsolete()
 
+    // The event comes last, so that its listeners see all effects of the decision.
     if (isForApplication) {
       this.#resource.emit('decision', decision)
     }

@@ -1,5 +1,8 @@
 // `waypost/experimental/compute`: lets the peers in a room average vectors, distribute tasks and
 // store checkpoints.
+//
+// All calls of `openCompute` for the same room share one *instance*. Each caller gets a *handle* of
+// its own on that instance, which it can close without affecting the others.
 
 import { WORKERS_MAX } from '../../protocol/compute/limits.ts'
 import { yieldToReliableMessages } from '../connections/index.ts'
@@ -49,20 +52,20 @@ export async function openCompute<Presence extends object>(
   options: ComputeOptions = {},
 ): Promise<Compute> {
   const applicationRoom = getApplicationRoom(room, 'openCompute')
-  const settings = readOptions(options)
+  const resolvedOptions = readOptions(options)
   const host = getFeatureHost(applicationRoom.waypost, 'compute')
   const { timeoutMs, signal, worker, workers, clusters } = options
 
-  // All calls for the same room share one instance, and each gets a handle of its own on it.
   return openHandle(host, {
     title: `compute in '${room.name}'`,
     key: room.name,
     events: ['round', 'peers', 'mismatch'],
     limits: { timeoutMs, signal },
-    // A later call must pass the same values as the first, or omit them. So these have no defaults.
+    // `openHandle` checks that a later call repeats the first call's values, or omits them. It
+    // therefore gets them as the caller gave them, without our defaults.
     settings: { worker, workers, clusters },
     parent: room,
-    create: (resource) => createInstance(host, applicationRoom, resource, settings),
+    create: (resource) => createInstance(host, applicationRoom, resource, resolvedOptions),
     api: (instance, handle) => {
       followRoom(room, instance, handle)
       return createHandleApi(instance, handle)
@@ -70,7 +73,7 @@ export async function openCompute<Presence extends object>(
   })
 }
 
-interface Settings {
+interface ResolvedOptions {
   readonly startWorker: ComputeOptions['worker']
   readonly workersMax: number
   readonly isClustering: boolean
@@ -89,7 +92,7 @@ async function createInstance(
   host: FeatureHost,
   room: ApplicationRoom,
   resource: Resource<ComputeEvents>,
-  { startWorker, workersMax, isClustering }: Settings,
+  { startWorker, workersMax, isClustering }: ResolvedOptions,
 ): Promise<Instance> {
   const offeredWorkers = startWorker === undefined ? 0 : workersMax
   const peers = new Peers(host, room, offeredWorkers)
@@ -103,7 +106,7 @@ async function createInstance(
   const checkpoints = new Checkpoints(host, peers)
 
   if (startWorker !== undefined) {
-    // The pool subscribes to the peers' tasks, and stops when they close.
+    // We keep no reference, because the pool listens for tasks by itself until compute closes.
     new WorkerPool(peers, startWorker, workersMax)
   }
 
@@ -113,8 +116,8 @@ async function createInstance(
 }
 
 /**
- * Passes on the room's state and members for as long as this handle is open. Each handle does this
- * with its own `Room`, because the first caller may close its one while others go on.
+ * Keeps the instance up to date with the room's state and members while this handle is open. Every
+ * handle does this, because each caller may have its own `Room` object, and may close it early.
  */
 function followRoom<Presence extends object>(
   room: Room<Presence>,
@@ -159,7 +162,7 @@ function createHandleApi(
 }
 
 /** Validates the options, and fills in their defaults. */
-function readOptions(options: ComputeOptions): Settings {
+function readOptions(options: ComputeOptions): ResolvedOptions {
   checkOptions('openCompute', options, ['worker', 'workers', 'clusters', 'timeoutMs', 'signal'])
 
   const cores = globalThis.navigator?.hardwareConcurrency ?? 2

@@ -1,9 +1,11 @@
 // Tracks which members of a room have opened the compute feature, and carries frames between them.
 //
 // A *member* is any other client in the room that may send, and a *peer* is a member that has
-// announced itself to us. Both are identified by their connection ids. Announcements are ordinary
-// messages: a `request` gets a `response`, and a `goodbye` ends the contact. All other frames go on
-// streams (peer-streams.ts).
+// announced itself to us. Both are identified by their connection ids.
+//
+// We *greet* each new member by sending it an announcement with the purpose `request`. If it has
+// opened compute, it announces itself with a `response`, and later leaves with a `goodbye`.
+// Announcements are ordinary messages. All other frames go on streams (peer-streams.ts).
 
 import type { Link } from '../../protocol/compute/averaging/types.ts'
 import { encodeFrame, type Frame } from '../../protocol/compute/frames.ts'
@@ -51,7 +53,7 @@ export class Peers {
   readonly #host: FeatureHost
   readonly #room: ApplicationRoom
   readonly #peers = new Map<string, Peer>()
-  /** The members that we have greeted, which is to send them a `request`. */
+  /** The members that we have greeted, whether or not they have answered. */
   readonly #greeted = new Set<string>()
   readonly #frameHandlers: ((from: string, frame: Frame) => void)[] = []
   readonly #changeHandlers: ((peer: string, isPresent: boolean) => void)[] = []
@@ -79,7 +81,7 @@ export class Peers {
     const timer = setInterval(() => this.update(), HEARTBEAT_MS)
 
     // A frozen page runs no code, so it sends a goodbye first to keep other peers from waiting for
-    // it. It greets them again when it resumes.
+    // it. When the page resumes, the timer above greets them again.
     globalThis.document?.addEventListener('freeze', () => this.#sayGoodbye(), {
       signal: this.closeSignal,
     })
@@ -116,15 +118,16 @@ export class Peers {
     return this.#peers.get(connectionId)?.info
   }
 
+  /** Returns the measured quality of our connection to a peer. Unknown numbers are 0. */
   linkTo(connectionId: string): Link {
     const peer = this.#peers.get(connectionId)
-    const link = peer && getLinks(this.#host).find(peer.endpoint)
+    const connection = peer && getLinks(this.#host).find(peer.endpoint)
     const kbps = Math.round(peer?.streams.rateKbps ?? 0)
 
     return {
       // `directAliveAtMs` is undefined unless a direct connection is open.
-      isRelayed: link?.directAliveAtMs === undefined,
-      roundTripMs: link?.roundTripMs ?? 0,
+      isRelayed: connection?.directAliveAtMs === undefined,
+      roundTripMs: connection?.roundTripMs ?? 0,
       kbps,
     }
   }
@@ -216,38 +219,37 @@ export class Peers {
     { id, connectionId }: Endpoint,
     { purpose, workerCount }: Frame<'announce'>,
   ): void {
-    const endpoint = this.#members.find(
-      (member) => member.connectionId === connectionId && member.id === id,
-    )
-    const known = this.#peers.get(connectionId)
-
     if (this.closeSignal.aborted) {
       return
     }
 
-    if (endpoint === undefined) {
+    const sender = this.#members.find(
+      (member) => member.connectionId === connectionId && member.id === id,
+    )
+    if (sender === undefined) {
       return this.#host.report.dropped('not-a-member')
     }
 
+    const existingPeer = this.#peers.get(connectionId)
     if (purpose === 'goodbye') {
-      if (known !== undefined) {
-        this.#remove(known)
+      if (existingPeer !== undefined) {
+        this.#remove(existingPeer)
       }
       return
     }
 
-    // The limit includes ourselves.
-    const isFull = this.#peers.size + 1 >= PEERS_MAX
-    if (known === undefined && isFull) {
+    const isNewPeer = existingPeer === undefined
+    const countWithSelf = this.#peers.size + 1
+    if (isNewPeer && countWithSelf >= PEERS_MAX) {
       return this.#host.report.dropped('too-large')
     }
 
     if (purpose === 'request') {
-      this.#announce(endpoint, 'response')
+      this.#announce(sender, 'response')
     }
 
-    if (known === undefined) {
-      this.#add(endpoint, workerCount)
+    if (isNewPeer) {
+      this.#add(sender, workerCount)
     }
   }
 

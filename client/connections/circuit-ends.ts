@@ -5,7 +5,7 @@
 //
 // Peers are identified by their endpoint keys, which combine a peer id and a connection id.
 
-import type { Circuit } from '../../protocol/connections/forwarder-table.ts'
+import type { Circuit as Route } from '../../protocol/connections/forwarder-table.ts'
 import {
   type CircuitFrame,
   encodeFrame,
@@ -19,9 +19,13 @@ import type { Traffic } from './traffic.ts'
 import { trySend } from './try-send.ts'
 
 export interface OpenCircuit {
+  /**
+   * A `room` circuit joins two members of a room who have lost every other path to each other. An
+   * `introduced` one lets two peers of an overlay meet while the edge is unreachable.
+   */
   readonly kind: 'room' | 'introduced'
   /** The forwarder, and the number of the request that opened the circuit. */
-  readonly route: Circuit
+  readonly route: Route
   /** The path that the circuit adds to our link with the other peer. */
   readonly end: CircuitEnd
 }
@@ -31,7 +35,7 @@ export class CircuitEnds {
   readonly #traffic: Traffic
   readonly #byPeer = new Map<string, OpenCircuit>()
   /** The requests that are being signed. Our packets must not overtake them. */
-  readonly #signing = new WeakMap<Circuit, Promise<void>>()
+  readonly #signing = new WeakMap<Route, Promise<void>>()
 
   constructor(host: FeatureHost, traffic: Traffic) {
     this.#host = host
@@ -47,9 +51,9 @@ export class CircuitEnds {
    * Opens our end of a circuit by adding a path to the link with the peer. Returns undefined if the
    * peer is blocked, or if it was introduced and is already reachable.
    */
-  open(peer: string, route: Circuit, kind: OpenCircuit['kind']): OpenCircuit | undefined {
-    // The link hands us its packets, and the WebRTC signals with which it tries to connect
-    // directly.
+  open(peer: string, route: Route, kind: OpenCircuit['kind']): OpenCircuit | undefined {
+    // The link hands us its encrypted packets (`relay`), which travel in `record` frames. It also
+    // hands us the WebRTC signals with which it tries to connect directly.
     const send = async (content: 'relay' | 'signal', bytes: Uint8Array) => {
       if (content === 'signal') {
         // If the signal is lost, the negotiation times out.
@@ -61,9 +65,15 @@ export class CircuitEnds {
     }
 
     const links = getLinks(this.#host)
-    const haveOtherPathsFailed = kind === 'room'
-    const end = links.openCircuit(parseEndpointKey(peer), send, haveOtherPathsFailed)
-    if (end === undefined || links.find(parseEndpointKey(peer)) === undefined) {
+    const endpoint = parseEndpointKey(peer)
+    const isCutOff = kind === 'room'
+    const end = links.openCircuit(endpoint, send, isCutOff)
+    if (end === undefined) {
+      return undefined
+    }
+
+    const isLinkGone = links.find(endpoint) === undefined
+    if (isLinkGone) {
       return undefined
     }
 
@@ -84,6 +94,7 @@ export class CircuitEnds {
 
   /** Asks the peer to open its end too. The request is signed, so the forwarder cannot forge it. */
   sendRequest(peer: string, { kind, route }: OpenCircuit): void {
+    // On the wire, an introduced circuit is named after the overlay that it serves.
     const requestKind = kind === 'room' ? 'roomRequest' : 'overlayRequest'
     const signing = signRequest(this.#host, requestKind, peer, route)
       .then((request) => this.sendThrough(route.forwarder, peer, requestKind, request))

@@ -66,18 +66,22 @@ export class RoomCircuits {
     this.#openAndProbeChosen()
   }
 
-  /**
-   * Closes the room circuits that the table no longer wants. If the table has chosen a route to a
-   * peer, that also replaces an introduced circuit (introduced-circuits.ts). Otherwise a neighbour
-   * could force itself on us as the forwarder by introducing the peer.
-   */
+  /** Closes the circuits whose route the table has given up or replaced. */
   #closeUnchosen(members: ReadonlyMap<string, RoomMember>): void {
     const { ends, table } = this.#parts
     for (const [peer, { kind, route }] of ends.byPeer) {
-      // The table keeps the same route object for as long as it stands by that choice.
       const chosenRoute = table.circuits.get(peer)
-      const isGovernedByTable = kind === 'room' || chosenRoute !== undefined
-      if (isGovernedByTable && chosenRoute !== route) {
+
+      // A neighbour can also set up a circuit, by introducing a peer (introduced-circuits.ts). We
+      // leave that open only while the table has no route, or the neighbour could force itself on
+      // us as the forwarder.
+      if (kind === 'introduced' && chosenRoute === undefined) {
+        continue
+      }
+
+      // The table keeps the same route object for as long as it stands by that choice.
+      if (chosenRoute !== route) {
+        // If the edge cannot reach the peer either (`isCutOff`), the link restarts its handshake.
         ends.close(peer, { isCutOff: members.get(peer)?.isCutOff })
       }
     }
@@ -89,12 +93,14 @@ export class RoomCircuits {
       const alreadyOpen = ends.byPeer.get(peer)
       const circuit = alreadyOpen ?? ends.open(peer, route, 'room')
       if (circuit === undefined) {
-        continue
+        continue // The peer is blocked, or our link to it is gone.
       }
+
+      // The table sets `probedAtMs` when we send a probe, and clears it when the answer arrives.
+      const isProbeUnanswered = route.probedAtMs !== undefined
 
       // Only one of the two ends chooses the forwarder. It asks the other to open the circuit, and
       // repeats that for as long as a probe is unanswered.
-      const isProbeUnanswered = route.probedAtMs !== undefined
       const needsRequest = alreadyOpen === undefined || isProbeUnanswered
       if (needsRequest && isChooser(toEndpointKey(host.self), peer)) {
         ends.sendRequest(peer, circuit)

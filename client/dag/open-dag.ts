@@ -34,25 +34,30 @@ import { agreementKey, toFinalVertices, toPublicVertex } from './vertices.ts'
 const DEFAULT_BATCH_MS = 250
 
 export class OpenDag {
-  readonly #machine: DagMachine
-  readonly #runner: MachineRunner<Input, Effect>
-  readonly #messenger: Messenger
-  #data = new Map<string, unknown>()
   readonly #host: FeatureHost
   readonly #agreement: AgreementAccess
-  /** Carries our state and events to all handles, and closes them when it ends. */
-  readonly #resource: Resource<DagEvents>
   /** The key in the agreement under which our batches are decided. */
   readonly #agreementKey: string
   /** The hash that identifies this DAG in vertices, messages and storage. */
   readonly #scope: string
+  /** Carries our state and events to all handles, and closes them when it ends. */
+  readonly #resource: Resource<DagEvents>
+
+  readonly #machine: DagMachine
+  readonly #runner: MachineRunner<Input, Effect>
+  readonly #messenger: Messenger
+  readonly #store: DagStore
   readonly #rules: ApplicationRules
+
+  #data = new Map<string, unknown>()
+  /** Resolves once we have the newest checkpoint. `start` waits for it if we are behind. */
   readonly #caughtUp = Promise.withResolvers<OpenDag>()
   /** The agreement's decision for each checkpoint number, from which proofs are made. */
   readonly #decisions = new Map<number, Decision>()
+
   /** Pending `append` calls, keyed by vertex id. */
   readonly #appends = new Map<string, PromiseWithResolvers<FinalVertex>>()
-  readonly #store: DagStore
+  /** We sign one vertex at a time, because its parents depend on the one before it. */
   readonly #signing = new SerialQueue()
   /** The id of the last vertex that we have appended. */
   #lastAppendedId: string | undefined
@@ -83,6 +88,8 @@ export class OpenDag {
       apply: (vertex, data) => this.#rules.apply(vertex, data),
       hasBacklog: () => this.#messenger.hasBacklog(),
       isOpening: () => resource.state === 'connecting',
+      // Of a member's tabs, only the one that signs its votes proposes. Nobody does while the
+      // agreement has halted, which it reports as `too-few-peers`.
       mayPropose: () => agreement.isVotingTab() && resource.error?.code !== 'too-few-peers',
     })
 
@@ -125,7 +132,7 @@ export class OpenDag {
   }
 
   #receiveDecision(decision: Decision): void {
-    // The machine ignores a malformed summary too, so each batch that it applies is in this map.
+    // The decided value is the *summary* of a batch. We and the machine ignore a malformed one.
     const summary = wire.decodeValue(wire.SUMMARY, decision.value)
     if (summary !== undefined) {
       this.#decisions.set(summary.checkpointNumber, decision)
@@ -295,14 +302,7 @@ export class OpenDag {
 
     const finalVertices = batch === undefined ? [] : this.#toFinalVertices(batch)
     for (const vertex of finalVertices) {
-      const append = this.#appends.get(vertex.id)
-      if (vertex.isAccepted) {
-        append?.resolve(vertex)
-      } else {
-        append?.reject(dagError('declined'))
-      }
-
-      this.#appends.delete(vertex.id)
+      this.#settleAppend(vertex)
       this.#resource.emit('final', vertex)
     }
 
@@ -312,27 +312,47 @@ export class OpenDag {
       isSkipped: batch === undefined,
     })
 
-    // The machine may already be several checkpoints further, and the effects for those are still
-    // to come. They may settle more calls of `append`, so the steps below wait for the last one.
-    if (checkpoint !== this.#machine.checkpoint) {
+    // The machine can pass several checkpoints at once, and then reports them one by one. A later
+    // one may still settle calls of `append`, so the remaining steps wait for the newest.
+    const isNewest = checkpoint === this.#machine.checkpoint
+    if (!isNewest) {
       return
     }
 
-    // A vertex that is no longer pending, but was in no batch that we saw, has either expired or
-    // become final in a batch that we skipped.
-    for (const [id, append] of this.#appends) {
-      if (this.#machine.pool.isSettled(id)) {
-        this.#appends.delete(id)
-        append.reject(dagError('not-found'))
-      }
-    }
+    this.#rejectLostAppends()
 
     if (!this.#machine.isBehind) {
       this.#caughtUp.resolve(this)
     }
   }
 
+  /** Settles the call of `append` that made this vertex, if the vertex is ours. */
+  #settleAppend(vertex: FinalVertex): void {
+    const call = this.#appends.get(vertex.id)
+    if (vertex.isAccepted) {
+      call?.resolve(vertex)
+    } else {
+      call?.reject(dagError('declined'))
+    }
+
+    this.#appends.delete(vertex.id)
+  }
+
+  /**
+   * A vertex is lost if it is no longer pending, but was in no batch that we saw. It has either
+   * expired, or become final in a batch that we skipped.
+   */
+  #rejectLostAppends(): void {
+    for (const [id, call] of this.#appends) {
+      if (this.#machine.pool.isSettled(id)) {
+        this.#appends.delete(id)
+        call.reject(dagError('not-found'))
+      }
+    }
+  }
+
   #toFinalVertices(batch: Batch): FinalVertex[] {
+    // The machine applies a batch only after `#receiveDecision` has recorded its decision.
     return toFinalVertices(batch, this.#decisions.get(batch.number) as Decision)
   }
 }

@@ -3,8 +3,10 @@
 // answer is verified, which yields a *verdict*: `ok`, `nothing`, `refused`, `invalid` or
 // `unreachable`.
 //
-// An `ok` from either source wins, and the edge's wins a tie. Otherwise the edge's verdict counts,
-// or the mesh's if the edge is unreachable. If that verdict is not `nothing`, the call throws.
+// A read uses the edge's value if that arrives in time, and otherwise the mesh's. If neither has a
+// value, the edge's verdict says why, or the mesh's if the edge is unreachable. Any verdict other
+// than `ok` or `nothing` makes the read throw. `#write` describes how the result of a write is
+// chosen.
 
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
@@ -122,24 +124,15 @@ export class DhtQueries {
 
   /** Stores a record. Resolves to its expiry time, or to `stale` if the DHT has a newer version. */
   async put(key: Key, record: Uint8Array, signal: AbortSignal): Promise<number | 'stale'> {
-    const stored = await this.#write({ kind: 'put', key, record }, signal)
-    const isStale = stored.kind === 'refused' && stored.reason === 'stale'
-    return isStale ? 'stale' : this.#expiryOrThrow(stored)
+    const verdict = await this.#write({ kind: 'put', key, record }, signal)
+    const isStale = verdict.kind === 'refused' && verdict.reason === 'stale'
+    return isStale ? 'stale' : expiryOrThrow(verdict)
   }
 
   /** Stores a provider list, and resolves to its expiry time. */
   async provide(list: Uint8Array, signal: AbortSignal): Promise<number> {
-    const stored = await this.#write({ kind: 'provide', list }, signal)
-    return this.#expiryOrThrow(stored)
-  }
-
-  #expiryOrThrow(stored: Verdict<number>): number {
-    const expiresAtMs = valueOrThrow(stored)
-    if (expiresAtMs === undefined) {
-      throw new WaypostError('unverified', 'the answer does not match the request')
-    }
-
-    return expiresAtMs
+    const verdict = await this.#write({ kind: 'provide', list }, signal)
+    return expiryOrThrow(verdict)
   }
 
   /**
@@ -158,62 +151,7 @@ export class DhtQueries {
     return valueOrThrow(await awaitBestVerdict(edgeVerdict, meshVerdict)) ?? []
   }
 
-  async #checkRecord(answer: DhtAnswer, key: Key): Promise<Verdict<FoundRecord>> {
-    if (answer.kind !== 'record') {
-      return this.#dropUnexpected()
-    }
-
-    const dateMs = this.#host.edge.clock.dateMs()
-    const record = await verifyRecord(this.#host.suite, answer.bytes, key, dateMs)
-
-    if (isDhtRefusal(record)) {
-      return this.#dropInvalid(record)
-    }
-
-    const expiresAtMs = Math.min(answer.expiresAtMs, signedExpiryMs(record))
-    return { kind: 'ok', value: { record, expiresAtMs } }
-  }
-
-  /**
-   * Verifies a list of *providers*, which are peers that claim to have the content with this key.
-   * Each has signed a *head*, which covers all the keys that it provides. An entry is valid if its
-   * peer signed that head, and its Merkle path shows that the head covers this key.
-   */
-  async #checkProviders(
-    answer: DhtAnswer,
-    key: Key,
-    limit: number,
-  ): Promise<Verdict<readonly Provider[]>> {
-    if (answer.kind !== 'providers') {
-      return this.#dropUnexpected()
-    }
-
-    const nowMs = this.#host.edge.clock.dateMs()
-    const heads = await Promise.all(
-      answer.heads
-        .slice(0, limit)
-        .map((bytes) => verifyProviderListHead(this.#host.suite, bytes, nowMs)),
-    )
-
-    const found = new Map<string, Provider>()
-    let verdictIfNoneValid: Verdict<never> = NOTHING_FOUND
-
-    for (const entry of answer.providers.slice(0, limit)) {
-      const { peer, index, path, expiresAtMs } = entry
-      const head = heads[entry.headIndex]
-      if (head === undefined || isDhtRefusal(head)) {
-        verdictIfNoneValid = this.#dropInvalid(head ?? 'malformed')
-      } else if (!equalBytes(head.peer, peer) || !isProvided(head, { key, index, path })) {
-        verdictIfNoneValid = this.#dropInvalid('wrong-key')
-      } else {
-        const id = peerIdText(peer)
-        const expiresAt = Math.min(expiresAtMs, recordExpiryMs(head))
-        found.set(id, { peer: id, region: head.region, expiresAt })
-      }
-    }
-
-    return found.size > 0 ? { kind: 'ok', value: [...found.values()] } : verdictIfNoneValid
-  }
+  // ---- querying the sources ---------------------------------------------------------------------
 
   #queryBoth<Value>(request: SourceRequest, check: Check<Value>, options: QueryOptions) {
     const edgeVerdict = this.#verify(this.#queryEdge(request, options.signal), check)
@@ -282,6 +220,8 @@ export class DhtQueries {
     return hasEdgeFailed ? this.#mesh.query(request, { ...options, isThorough: true }) : answer
   }
 
+  // ---- verifying their answers ------------------------------------------------------------------
+
   /**
    * Turns a source's answer into a verdict. Any error, even an abort or one of our own, becomes an
    * `unreachable` verdict that carries it, so that the other source's answer can still be used.
@@ -308,6 +248,77 @@ export class DhtQueries {
     } catch (error) {
       return { kind: 'unreachable', error }
     }
+  }
+
+  async #checkRecord(answer: DhtAnswer, key: Key): Promise<Verdict<FoundRecord>> {
+    if (answer.kind !== 'record') {
+      return this.#dropUnexpected()
+    }
+
+    const dateMs = this.#host.edge.clock.dateMs()
+    const record = await verifyRecord(this.#host.suite, answer.bytes, key, dateMs)
+
+    if (isDhtRefusal(record)) {
+      return this.#dropInvalid(record)
+    }
+
+    const expiresAtMs = Math.min(answer.expiresAtMs, signedExpiryMs(record))
+    return { kind: 'ok', value: { record, expiresAtMs } }
+  }
+
+  /**
+   * Verifies a list of *providers*, which are peers that claim to have the content with this key.
+   * Each has signed a *head*, which covers all the keys that it provides. An entry is valid if its
+   * peer signed that head, and its Merkle path shows that the head covers this key.
+   */
+  async #checkProviders(
+    answer: DhtAnswer,
+    key: Key,
+    limit: number,
+  ): Promise<Verdict<readonly Provider[]>> {
+    if (answer.kind !== 'providers') {
+      return this.#dropUnexpected()
+    }
+
+    const nowMs = this.#host.edge.clock.dateMs()
+    const heads = await Promise.all(
+      answer.heads
+        .slice(0, limit)
+        .map((bytes) => verifyProviderListHead(this.#host.suite, bytes, nowMs)),
+    )
+
+    const found = new Map<string, Provider>()
+    let lastFailure: Verdict<never> | undefined
+
+    for (const { peer, headIndex, index, path, expiresAtMs } of answer.providers.slice(0, limit)) {
+      const head = heads[headIndex]
+      if (head === undefined) {
+        lastFailure = this.#dropInvalid('malformed')
+        continue
+      }
+
+      // If a head has failed verification, we have the reason in its place.
+      if (isDhtRefusal(head)) {
+        lastFailure = this.#dropInvalid(head)
+        continue
+      }
+
+      const providesKey = equalBytes(head.peer, peer) && isProvided(head, { key, index, path })
+      if (!providesKey) {
+        lastFailure = this.#dropInvalid('wrong-key')
+        continue
+      }
+
+      const id = peerIdText(peer)
+      const expiresAt = Math.min(expiresAtMs, recordExpiryMs(head))
+      found.set(id, { peer: id, region: head.region, expiresAt })
+    }
+
+    if (found.size > 0) {
+      return { kind: 'ok', value: [...found.values()] }
+    }
+
+    return lastFailure ?? NOTHING_FOUND
   }
 
   /**
@@ -341,6 +352,18 @@ export class DhtQueries {
     this.#host.report.dropped(toDropReason(reason))
     return { kind: 'invalid', error: invalidAnswerError(reason) }
   }
+}
+
+/** Returns the expiry time from the verdict of a write. */
+function expiryOrThrow(verdict: Verdict<number>): number {
+  const expiresAtMs = valueOrThrow(verdict)
+
+  // The source has answered "nothing found", which makes no sense for a write.
+  if (expiresAtMs === undefined) {
+    throw new WaypostError('unverified', 'the answer does not match the request')
+  }
+
+  return expiresAtMs
 }
 
 function toDropReason(reason: DhtRefusal): DhtDrop {

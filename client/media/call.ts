@@ -3,7 +3,8 @@
 // party can intercept the call.
 //
 // protocol/media/machine.ts decides how to negotiate. This class passes it the connection's events
-// and the peer's signals, and performs its effects.
+// and the peer's signals, and performs its effects. Most changes to the connection are
+// *operations*, which the machine queues and has us start one at a time.
 
 import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
@@ -77,6 +78,7 @@ export class Call {
       isPolite: host.self.connectionId < endpoint.connectionId,
     })
 
+    // The machine starts no operation until the connection has been created, or that has failed.
     void this.#open()
       .catch(host.report.failure('starting a call'))
       .then(() => this.#dispatch({ kind: 'openingSettled' }))
@@ -93,6 +95,7 @@ export class Call {
     return { ...endpoint, state: isConnected ? 'connected' : 'connecting' }
   }
 
+  /** True if we send a track to the endpoint, or receive a stream from it. */
   get isActive(): boolean {
     return !this.#tracks.isEmpty || this.#streams.isReceiving
   }
@@ -317,6 +320,10 @@ export class Call {
     this.#sendDescription(connection)
   }
 
+  /**
+   * Used when both sides have made their first offer at once. Answering would roll back ours, after
+   * which Chromium sometimes never connects, so we replace the connection instead.
+   */
   async #answerOnNewConnection(
     old: RTCPeerConnection,
     offer: RTCSessionDescriptionInit,
@@ -391,7 +398,16 @@ function toSnapshot(connection: RTCPeerConnection): ConnectionSnapshot {
 /** Checks only what the machine relies on. The browser checks the rest when it applies it. */
 function decodeSignal(bytes: Uint8Array): Signal | undefined {
   const signal: Signal | undefined = unlessThrown(() => JSON.parse(new TextDecoder().decode(bytes)))
-  const hasCallNumber = Number.isSafeInteger(signal?.from)
 
-  return hasCallNumber && signal?.description !== null ? signal : undefined
+  // `from` is the number of the sender's call.
+  if (!Number.isSafeInteger(signal?.from)) {
+    return undefined
+  }
+
+  // A signal may omit the description, but the machine cannot handle one that is null.
+  if (signal?.description === null) {
+    return undefined
+  }
+
+  return signal
 }

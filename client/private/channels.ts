@@ -61,7 +61,7 @@ export class PrivateChannels {
       // peer that a request was cancelled.
       cancelsSilently: true,
       send: (bytes, options, id) => this.#send(bytes, options, id),
-      findEndpoint: (to) => new AddressEndpoint(this.#resolveAddress(to), 'message'),
+      findEndpoint: (to) => this.#findEndpoint(to),
       // The only right that private routes need is `mail`, which was checked when they were opened.
       checkRight: () => {},
       openStream: () => Promise.reject(new TypeError('private routes have no streams')),
@@ -84,25 +84,6 @@ export class PrivateChannels {
     return channel
   }
 
-  /** Restricts an ordinary channel to what private routes support. */
-  #wrap({ send, request, on }: OrdinaryChannel): PrivateChannel {
-    // The generic timeout is replaced with an error that gives the cause, such as too few hops.
-    const explainTimeout = (error: unknown) => {
-      const isTimeout = error instanceof WaypostError && error.code === 'timeout'
-      throw isTimeout ? this.#sender.timeoutError('request') : error
-    }
-
-    return {
-      send: async (message, options) => send(message, this.#readOptions('send', options)),
-      request: async (message, options) =>
-        request(message, this.#readOptions('request', options)).catch(explainTimeout),
-      on: (event, listener) =>
-        event === 'message'
-          ? on('message', listener)
-          : refuseUnknown('channel.on: unknown event', event, ['message']),
-    }
-  }
-
   /** Resolves when the application has finished with the message. */
   async receive({ from: senderAddress, data }: EnvelopeBody, via: Via): Promise<void> {
     const decoded = decodeMessage(data)
@@ -121,12 +102,37 @@ export class PrivateChannels {
       position: undefined,
     }
 
-    // The peer is never told whether a message was accepted or refused. The inbox only needs to
-    // know when the application has finished with it, so both outcomes resolve the promise.
-    return new Promise<void>((finish) => {
-      const handling = { isStored: via === 'mailbox', accept() {}, refuse: () => finish(), finish }
+    return new Promise<void>((resolve) => {
+      // `Channels` reports the message's fate through these callbacks. We send the peer no verdict,
+      // so we only wait until the message has been refused or the application is done with it.
+      const handling = {
+        isStored: via === 'mailbox',
+        accept() {},
+        refuse: () => resolve(),
+        finish: resolve,
+      }
+
       this.#channels.receive({ ...message, handling })
     })
+  }
+
+  /** Restricts an ordinary channel to what private routes support. */
+  #wrap({ send, request, on }: OrdinaryChannel): PrivateChannel {
+    // The generic timeout is replaced with an error that gives the cause, such as too few hops.
+    const explainTimeout = (error: unknown) => {
+      const isTimeout = error instanceof WaypostError && error.code === 'timeout'
+      throw isTimeout ? this.#sender.timeoutError('request') : error
+    }
+
+    return {
+      send: async (message, options) => send(message, this.#readOptions('send', options)),
+      request: async (message, options) =>
+        request(message, this.#readOptions('request', options)).catch(explainTimeout),
+      on: (event, listener) =>
+        event === 'message'
+          ? on('message', listener)
+          : refuseUnknown('channel.on: unknown event', event, ['message']),
+    }
   }
 
   /** Validates the options of `send` or `request`, and fills in the default timeout. */
@@ -159,21 +165,28 @@ export class PrivateChannels {
     // Requests and replies come without an id, but every item on a private route needs one.
     const id = messageId ?? this.#context.host.suite.random(BODY_ID_BYTES)
 
-    // For a plain message, `to` is still as the application has given it.
-    const { address, sendsAs } =
-      to instanceof AddressEndpoint ? to : new AddressEndpoint(this.#resolveAddress(to), 'message')
+    // Requests and replies are addressed to one of our endpoints. A plain message is addressed to
+    // whatever the application has passed as `to`.
+    const { address, sendsAs } = to instanceof AddressEndpoint ? to : this.#findEndpoint(to)
 
     return this.#sender.send({ kind: sendsAs, id, to: address, data }, limits)
   }
 
+  #findEndpoint(to: To | undefined): AddressEndpoint {
+    return new AddressEndpoint(this.#resolveAddress(to), 'message')
+  }
+
   /** Returns the newest address of a recipient, which is given by an address or by its peer id. */
   #resolveAddress(to: To | undefined): PrivateAddress {
-    const text = typeof to === 'string' ? to.trim() : (to as Partial<Contact> | undefined)?.id
-    if (typeof text !== 'string') {
+    const idOrAddress =
+      typeof to === 'string' ? to.trim() : (to as Partial<Contact> | undefined)?.id
+    if (typeof idOrAddress !== 'string') {
       throw new TypeError('`to` must be an address, a peer or its id')
     }
 
-    const givenAddress = isPeerId(text) ? this.#findContact(text) : toAddress(text)
+    const givenAddress = isPeerId(idOrAddress)
+      ? this.#findContact(idOrAddress)
+      : toAddress(idOrAddress)
     const address = this.#context.addressBook.newest(givenAddress)
     if (address.expiresAtSeconds * 1_000 < this.#context.clock.time.nowMs()) {
       throw new WaypostError('not-found', `the address of ${address.id} has expired`, {

@@ -3,9 +3,12 @@
 // signed *records*. The client polls the whole directory at a fixed rate, so its requests reveal
 // nothing about what it sends or receives.
 //
-// The edge serves a snapshot, which it renews once per polling interval, so that all peers see the
-// same hops. Each response also sets our clock (edge-clock.ts), which counts *ticks* of a few
-// seconds.
+// The edge serves a snapshot, which it renews once per polling interval. Senders do not use a new
+// snapshot at once. They all switch to it at the same later time, so that they see the same hops.
+// To save traffic, the edge omits a hop's records if they have not changed since our last poll.
+//
+// Time is counted in *ticks* of a few seconds on the edge's clock (edge-clock.ts), which each
+// response sets. Times named `local` are on this device's own clock.
 
 import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { fromBase64url } from '../../protocol/core/base/encoding.ts'
@@ -63,7 +66,8 @@ export class Directory {
   readonly keyTicks: number
   readonly #host: FeatureHost
   readonly #closed: AbortSignal
-  #hops: readonly KeyedHop[] = []
+  #newestHops: readonly KeyedHop[] = []
+  /** Oldest first. There is at least one as soon as `open` has resolved. */
   #snapshots: readonly Snapshot[] = []
   /** When the edge took the last snapshot that we read. It omits older records from its answers. */
   #recordsSinceMs = BEGINNING_MS
@@ -101,9 +105,9 @@ export class Directory {
     }
   }
 
-  /** The newest snapshot's hops. They link to each other before senders switch to that snapshot. */
+  /** The newest snapshot's hops, which may not be in use yet. Hops need them to connect early. */
   get hops(): readonly Hop[] {
-    return this.#hops
+    return this.#newestHops
   }
 
   /**
@@ -137,6 +141,7 @@ export class Directory {
     return this.#snapshotAt(tick).digest
   }
 
+  /** Returns the snapshot in use at this tick, or our oldest if we have none from that time. */
   #snapshotAt(tick: number): Snapshot {
     return (
       this.#snapshots.findLast(({ fromTick }) => fromTick <= tick) ??
@@ -184,11 +189,13 @@ export class Directory {
   async #addSnapshot(listed: readonly ListedHop[], snapshotAtMs: number): Promise<void> {
     // If the edge has omitted records that we do not have, probably because we have switched edges,
     // we request all records next time.
-    const lacksRecords = listed.some((hop) => hop.records.length === 0 && !this.#findKnown(hop))
+    const lacksRecords = listed.some(
+      (hop) => areRecordsOmitted(hop.records) && !this.#findKnown(hop),
+    )
     this.#recordsSinceMs = lacksRecords ? BEGINNING_MS : snapshotAtMs
 
     const hops = await Promise.all(listed.map((hop) => this.#resolveKeys(hop)))
-    this.#hops = hops
+    this.#newestHops = hops
 
     const digest = await this.#host.suite.hash.sha256(...digestInput(hops, this.keyTicks))
     const fromTick = activationTick(snapshotAtMs, this.clock.tickMs)
@@ -202,14 +209,14 @@ export class Directory {
 
   /** Returns our copy of a hop, unless its records have changed since. */
   #findKnown(hop: Pick<ListedHop, 'id' | 'recordsAtMs'>): KeyedHop | undefined {
-    return this.#hops.find(
+    return this.#newestHops.find(
       ({ id, recordsAtMs }) => id === hop.id && recordsAtMs === hop.recordsAtMs,
     )
   }
 
   /** Verifies a hop's records, or reuses the keys that we have if the edge has omitted them. */
   async #resolveKeys({ records, ...hop }: ListedHop): Promise<KeyedHop> {
-    if (records.length === 0) {
+    if (areRecordsOmitted(records)) {
       const known = this.#findKnown(hop)
       return { ...hop, recordsAtMs: known?.recordsAtMs, keys: known?.keys ?? [] }
     }
@@ -229,6 +236,10 @@ async function fetchList(
   const localRequestedAtMs = localNowMs()
   const list = await requestEdge<HopList>(host, `hops?since=${sinceMs}`, signal)
   return { list, localRequestedAtMs }
+}
+
+function areRecordsOmitted(records: ListedHop['records']): boolean {
+  return records.length === 0
 }
 
 /**

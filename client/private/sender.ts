@@ -100,6 +100,10 @@ export class PrivateSender {
 
   // ---- queueing and confirming ------------------------------------------------------------------
 
+  /**
+   * Queues a message or a reply. Resolves to `relay` once the recipient's receipt has arrived, or
+   * to `mailbox` once the edge has confirmed that the recipient's mailbox holds it.
+   */
   async send(content: Content, limits: CallOptions): Promise<Via> {
     const { clock, closed } = this.#context
     const { timeoutMs = SEND_TIMEOUT_TICKS * clock.tickMs, signal } = limits
@@ -163,11 +167,14 @@ export class PrivateSender {
 
   #createItem(content: Content, deadlineMs: number): OutboxItem {
     const getRecipientHop = () => this.#context.addressBook.newest(content.to).deliveryHop
+
+    // The sealer adds a confirmation id each time that it encrypts the item for the mailbox.
     return { ...content, deadlineMs, confirmationIds: [], getRecipientHop }
   }
 
   // ---- signs that our route works ---------------------------------------------------------------
 
+  /** Called with the report that our entry hop sends in every tick. */
   onEntryStatus(from: PeerId, status: EntryStatus): void {
     this.#runner.dispatch({ kind: 'entryStatus', from, status })
   }
@@ -177,11 +184,15 @@ export class PrivateSender {
   }
 
   onLoopReturned(from: PeerId, { sentAtMs }: EnvelopeBody): void {
+    // The sealer dates each cell at the start of its tick, so this is a whole number.
     const sentTick = sentAtMs / this.#context.clock.tickMs
     this.#runner.dispatch({ kind: 'loopReturned', from, sentTick })
   }
 
-  /** Called for each cell from our delivery hop, other than our own loops. */
+  /**
+   * Called for each cell from our delivery hop, other than our own loops. A cell without an
+   * envelope is empty.
+   */
   onCellReceived(from: PeerId, { hasEnvelope }: { readonly hasEnvelope: boolean }): void {
     this.#runner.dispatch({ kind: 'cellReceived', from, hasEnvelope })
   }
@@ -206,6 +217,8 @@ export class PrivateSender {
   /** Tells our entry hop or our delivery hop that we use it. */
   #sendHello(to: PeerId, role: 'entry' | 'delivery'): void {
     const { links, ownAddress } = this.#context
+
+    // This opens the links to both hops, or repairs them.
     const ourHops = [this.#machine.hopAt('entry'), this.#machine.hopAt('delivery')]
     links.linkAsSender(ourHops.filter((hop) => hop !== undefined))
 
@@ -219,7 +232,8 @@ export class PrivateSender {
     const { tick, sendAtMs, entryHop, middleHop, cargo } = order
 
     // A receipt is sent only once.
-    if (typeof cargo === 'object' && cargo.item.kind === 'receipt') {
+    const carriesItem = cargo !== 'cover' && cargo !== 'loop'
+    if (carriesItem && cargo.item.kind === 'receipt') {
       this.#unsentReceipts.delete(cargo.item)
     }
 

@@ -1,5 +1,8 @@
 // Owns one *handle*, such as a room or a document, for a mounted component. It opens the handle,
 // retries after temporary failures, and closes it in the end. use-handle.ts renders its state.
+//
+// A handle is opened on a *parent*, such as the client for a room, which may still be a promise.
+// Its `HandleKind` supplies the functions that open it.
 
 import type { CallOptions, Handle } from '../core/index.ts'
 import { closeSoon, openOrRetryAfterCloses } from './deferred-close.ts'
@@ -14,7 +17,7 @@ export interface OpenState<Opened> {
   readonly handle?: Opened
   /** Why the handle has failed for good or, while it is opening, why the last attempt has. */
   readonly error?: HookError | undefined
-  /** The promise that the kind's `open` has returned, if the kind asks for it to be reported. */
+  /** The promise from `open`, for hooks that hand it to the component (`reportsAttempts`). */
   readonly currentAttempt?: Promise<Opened> | undefined
 }
 
@@ -80,6 +83,10 @@ export class HandleOwner<
       return currentAttempt
     }
 
+    // An unmounted component's handle may still be closing, and be in the way. If the attempt fails
+    // then, this waits for the close and tries once more before it counts as a failure.
+    const attemptDespiteCloses = () => openOrRetryAfterCloses(attempt)
+
     const onTemporaryFailure = async (error: HookError) => {
       // `openEarly` also fails if the parent's promise has rejected, and no retry can help then.
       // Awaiting that promise throws its error, which ends `keepTrying`.
@@ -87,7 +94,7 @@ export class HandleOwner<
       this.#update({ error, currentAttempt: undefined })
     }
 
-    return keepTrying(() => openOrRetryAfterCloses(attempt), signal, onTemporaryFailure)
+    return keepTrying(attemptDespiteCloses, signal, onTemporaryFailure)
   }
 
   /** Waits for the parent, unless this kind of handle can be opened on the promise of one. */

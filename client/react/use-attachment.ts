@@ -25,6 +25,13 @@ type DownloadState =
   /** `location` is the fingerprint of the place from which we tried to download the file. */
   | { readonly kind: 'failed'; readonly error: HookError; readonly location: string }
 
+/** A state, together with the download that it belongs to. */
+interface DownloadReport {
+  readonly waypost: Waypost
+  readonly id: string
+  readonly state: DownloadState
+}
+
 const STARTING: DownloadState = { kind: 'loading', progress: 0 }
 
 /** The fields of an attachment that say which file it is, and those that say where it is stored. */
@@ -55,13 +62,16 @@ export function useAttachment(
   })
 
   const failure = download.kind === 'failed' ? download : undefined
-  const isUnfinished = download.kind === 'loading' || failure?.error.code === 'timeout'
-  const isWaitingForEdge = Boolean(attachment && isOffline && isUnfinished)
+  const hasTimedOut = failure?.error.code === 'timeout'
+  const isStillTrying = download.kind === 'loading' || hasTimedOut
+  const isWaitingForEdge = Boolean(attachment && isOffline && isStillTrying)
 
-  // A failed download starts again if an outage has caused it, or if the same file has since been
-  // passed with a new location. That puts it back into `loading`.
+  // A timeout while we are offline is due to the outage, so we start again. We also do so if a file
+  // that has failed is now passed with a new location.
+  const hasFailedInOutage = hasTimedOut && isWaitingForEdge
   const location = fingerprint(attachment, LOCATION_FIELDS)
-  const mustRetry = failure !== undefined && (isWaitingForEdge || failure.location !== location)
+  const hasMovedSinceFailure = failure !== undefined && failure.location !== location
+  const mustRetry = hasFailedInOutage || hasMovedSinceFailure
   useEffect(() => {
     if (mustRetry) {
       retry()
@@ -83,13 +93,13 @@ function useDownload(
   attachment: Attachment | null | undefined,
   { attempt, maxBytes }: { attempt: number; maxBytes: number | undefined },
 ): DownloadState {
-  const downloadId =
-    attachment && `${attempt} ${maxBytes} ${fingerprint(attachment, CONTENT_FIELDS)}`
-  const [latest, setLatest] = useState<{ waypost: Waypost; id: string; state: DownloadState }>()
+  const content = attachment ? fingerprint(attachment, CONTENT_FIELDS) : 'no attachment'
+  const downloadId = `${attempt} ${maxBytes} ${content}`
+  const [report, setReport] = useState<DownloadReport>()
 
   // biome-ignore lint/correctness/useExhaustiveDependencies: `downloadId` stands for the attachment, which may be a new object in each render
   useEffect(() => {
-    if (waypost === undefined || !downloadId || !attachment) {
+    if (waypost === undefined || !attachment) {
       return
     }
 
@@ -97,7 +107,7 @@ function useDownload(
     const { signal } = controller
     const show = (state: DownloadState) => {
       if (!signal.aborted) {
-        setLatest({ waypost, id: downloadId, state })
+        setReport({ waypost, id: downloadId, state })
       }
     }
 
@@ -117,7 +127,7 @@ function useDownload(
 
     return () => {
       controller.abort()
-      setLatest(undefined)
+      setReport(undefined)
 
       if (url !== undefined) {
         URL.revokeObjectURL(url)
@@ -125,9 +135,9 @@ function useDownload(
     }
   }, [waypost, downloadId])
 
-  // Until the effect has run, `latest` may still belong to the previous download.
-  const isCurrent = latest !== undefined && latest.waypost === waypost && latest.id === downloadId
-  return isCurrent ? latest.state : STARTING
+  // Until the effect has run, `report` may still belong to the previous download.
+  const isCurrent = report !== undefined && report.waypost === waypost && report.id === downloadId
+  return isCurrent ? report.state : STARTING
 }
 
 /**

@@ -1,9 +1,11 @@
 // `useChannel`, which returns a channel of a room or of the client.
 //
-// An application can declare the message and reply types of its channels once, by name. `Name` is
-// then inferred from the `name` argument, and `DeclaredMessage` and `DeclaredReply` look the types
-// up. Otherwise they fall back to the type arguments `Message` and `Reply`. TypeScript infers
-// nothing once a caller passes a type argument, so `Name` defaults to `never`, for "no lookup".
+// The types of a channel's messages and replies come from one of two places:
+//
+// - `useChannel(room, 'chat')` infers `Name` as 'chat'. `DeclaredMessage` and `DeclaredReply` then
+//   look up the types that the application has declared for that name.
+// - `useChannel<string, number>(room, 'chat')` gives them as `Message` and `Reply`. `Name` then
+//   keeps its default, `never`, for which nothing is looked up.
 
 import type {
   ChannelName,
@@ -16,9 +18,11 @@ import type { Channel, ChannelOptions, Peer, Room, RoomChannel, Waypost } from '
 import type { HookError, Pending } from './types.ts'
 import { useResolved } from './values.ts'
 
+type ChannelResult<Opened> = [Opened | undefined, { readonly error: HookError | undefined }]
+
 /**
- * Returns a channel of a room, or one of the client's own channels, which carry mail. Use
- * `useListener` to receive its messages.
+ * Returns one of the client's own channels, which carry mail. Use `useListener` to receive its
+ * messages.
  *
  * @example
  * const [mail] = useChannel(waypost, 'mail')
@@ -28,11 +32,9 @@ export function useChannel<Message = unknown, Reply = unknown, Name extends Chan
   owner: Pending<Waypost>,
   name: NameArgument<Name> | null | undefined,
   options?: ChannelOptions<DeclaredMessage<Name, Message>>,
-): [
-  Channel<DeclaredMessage<Name, Message>, DeclaredReply<Name, Reply>> | undefined,
-  { readonly error: HookError | undefined },
-]
+): ChannelResult<Channel<DeclaredMessage<Name, Message>, DeclaredReply<Name, Reply>>>
 
+/** Returns a channel of a room. Use `useListener` to receive its messages. */
 export function useChannel<
   Message = unknown,
   Reply = unknown,
@@ -42,13 +44,9 @@ export function useChannel<
   owner: Room<Presence> | undefined,
   name: NameArgument<Name> | null | undefined,
   options?: ChannelOptions<DeclaredMessage<Name, Message>>,
-): [
-  (
-    | RoomChannel<DeclaredMessage<Name, Message>, DeclaredReply<Name, Reply>, Peer<Presence>>
-    | undefined
-  ),
-  { readonly error: HookError | undefined },
-]
+): ChannelResult<
+  RoomChannel<DeclaredMessage<Name, Message>, DeclaredReply<Name, Reply>, Peer<Presence>>
+>
 
 export function useChannel(
   pending: Pending<{ channel(name: string, options?: object): unknown }>,

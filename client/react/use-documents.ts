@@ -23,6 +23,7 @@ export type DocumentDetails = Pick<SharedDocument, 'role' | 'saved'> & {
 }
 
 type JoinedRoom = Pick<Room, 'name' | 'state'>
+/** `{ room }` refers to a room's document by the name of that room. */
 type DocumentName = string | { readonly room: string }
 
 /** A document is opened either on a client, by its name, or on a room, which has only one. */
@@ -35,6 +36,8 @@ async function loadAndOpenDocument(
   options: DocumentOptions,
 ): Promise<SharedDocument> {
   const { openDocument } = await loadDocuments()
+
+  // `openDocument` accepts the promise of a client, but a room must already have been joined.
   return target.kind === 'of-room'
     ? openDocument((await parent) as JoinedRoom, options)
     : openDocument(parent as Waypost | Promise<Waypost>, target.name, options)
@@ -54,7 +57,8 @@ const documentKind: HandleKind<Parent, Target, DocumentOptions, SharedDocument, 
     members: members.list(),
   }),
   isReadableWhenClosed: true,
-  reopensAfter: 'discarded', // The code of the error with which the old copy closes.
+  // A document whose edits have been discarded closes with this error, and we open a fresh copy.
+  reopensAfter: 'discarded',
 }
 
 /**
@@ -101,9 +105,15 @@ type LaterArguments = [
   optionsAfterName?: DocumentOptions | undefined,
 ]
 
-/** The parent may still be a promise, so we go by the other arguments wherever we can. */
+/**
+ * Tells the room form, `useDocument(room, options?)`, from the named form,
+ * `useDocument(waypost, name, options?)`. The parent may still be a promise, so we go by the other
+ * arguments wherever we can.
+ */
 function useIsRoomForm(parent: Pending<Parent>, rest: LaterArguments): boolean {
   const [second] = rest
+
+  // The only object that is a name, and not options, is `{ room }`.
   const isSecondOptions = typeof second === 'object' && second !== null && !('room' in second)
 
   // A lone `undefined` may be missing options, or a name that is not known yet. So we have to wait

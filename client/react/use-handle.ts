@@ -14,7 +14,7 @@ import type { HandleStatus, HookError, Pending } from './types.ts'
 import { useSelected } from './values.ts'
 
 interface StatusWithAttempt<Opened> extends HandleStatus {
-  /** See `HandleKind.reportsAttempts`. Undefined between attempts. */
+  /** The pending promise of `kind.open`. It is only set if the kind has `reportsAttempts`. */
   readonly currentAttempt?: Promise<Opened>
 }
 
@@ -24,6 +24,9 @@ const CLIENT_END_CODES: WaypostError['code'][] = ['closed', 'signed-out', 'ident
 /**
  * Opens a handle on its parent, such as a room on a client, and returns it with its status. Nothing
  * is opened while the parent or the name is missing.
+ *
+ * `kind` says how to open this type of handle, and how to read and watch its `Details`, the fields
+ * that it adds to the status.
  */
 export function useHandle<
   Parent,
@@ -43,6 +46,7 @@ export function useHandle<
   const { phase, handle, error, currentAttempt } = useOpenState(kind, request)
   const details = useSelected(handle, { watch: kind.watch, select: kind.read })
 
+  // A kind can name one error code after which the closed handle is replaced with a new one.
   const mustReopen = details?.error !== undefined && details.error.code === kind.reopensAfter
   useEffect(() => {
     if (mustReopen) {
@@ -50,12 +54,14 @@ export function useHandle<
     }
   }, [mustReopen, retry])
 
-  // Once the handle is open, its own `state` and `error` in `details` replace these.
-  const state = phase === 'failed' ? 'closed' : 'connecting'
+  const stateUntilOpen = phase === 'failed' ? 'closed' : 'connecting'
   const status = useMemo(() => {
-    const fields = { state, error, ...(currentAttempt && { currentAttempt }), ...details, retry }
+    const attempt = currentAttempt && { currentAttempt }
+
+    // Once the handle is open, `details` overrides `state` and `error` with the handle's own.
+    const fields = { state: stateUntilOpen, error, ...attempt, ...details, retry }
     return fields as StatusWithAttempt<Opened> & Partial<Details>
-  }, [state, error, currentAttempt, details, retry])
+  }, [stateUntilOpen, error, currentAttempt, details, retry])
 
   if (status.state !== 'closed') {
     return [handle, status]

@@ -1,4 +1,7 @@
 // `useMailHistory`, which imports the code for documents when it is first used.
+//
+// The messages have the type that the application has declared for the channel `Name`, or else the
+// type `Content`. `DeclaredMessage` chooses between the two.
 
 import type { ChannelName, DeclaredMessage, NameArgument, Waypost } from '../core/index.ts'
 import type { MailHistory, MailHistoryOptions } from '../documents/index.ts'
@@ -42,7 +45,7 @@ export function useMailHistory<Content = unknown, Name extends ChannelName = nev
   MailHistory<DeclaredMessage<Name, Content>> | undefined,
   HandleStatus & Partial<Pick<MailHistory<DeclaredMessage<Name, Content>>, 'messages' | 'unread'>>,
 ] {
-  return useHandle(historyKind, waypost, name, options) as ReturnType<
-    typeof useMailHistory<Content, Name>
-  >
+  // `historyKind` serves all channels, so its messages are `unknown`. The cast restores their type.
+  type Result = ReturnType<typeof useMailHistory<Content, Name>>
+  return useHandle(historyKind, waypost, name, options) as Result
 }

@@ -34,7 +34,7 @@ const clientKind: HandleKind<typeof NO_PARENT, EdgeUrls, ConnectOptions, Waypost
 
     return connecting
   },
-  reportsAttempts: true, // Puts the promise that `open` returns into the status.
+  reportsAttempts: true, // Adds `currentAttempt` to the status.
   watch: (waypost, onChange) => [waypost.on('close', onChange), waypost.on('status', onChange)],
   read: (waypost) =>
     closedClients.has(waypost)
@@ -82,16 +82,18 @@ export function useWaypost(
     edge,
     options,
   )
+
+  // `currentAttempt` is the promise that `connect` has returned in `clientKind.open`.
   const connecting = rawStatus.state === 'closed' ? undefined : (currentAttempt as Connecting)
 
-  // When the user changes, this opens a new client, and reports `connecting` instead of `closed`.
+  // When the user changes, the client closes. This opens a new one, and hides the closed state.
   const status = useReconnection(rawStatus)
   useLoginOfOtherTabs(options?.auth !== undefined, waypost, status)
 
-  // With `auth`, only the client knows whose identity it has opened. So we sign out through the
-  // latest client, even if that has closed.
-  const latestClient = useLastClient(waypost)
-  const clientToSignOut = options?.auth ? latestClient : waypost
+  // With `auth`, only the client knows the name of the user's identity, so we sign out through it
+  // even after it has closed. Without `auth`, we can fall back on the name in `options.identity`.
+  const lastClient = useLastClient(waypost)
+  const clientToSignOut = options?.auth ? lastClient : waypost
 
   const signOut: Waypost['signOut'] = async (signOutOptions) => {
     if (clientToSignOut !== undefined) {
@@ -135,8 +137,7 @@ async function signOutWithoutClient(
   }
 
   // Without an open client, we cannot check for unsent work, so the caller has to confirm with
-  // `discardUnsent`. That holds even if the edge has reported this device as removed, because an
-  // edge's word alone must not delete the user's data.
+  // `discardUnsent`. An edge's claim that this device was removed does not replace that.
   if (signOutOptions?.discardUnsent) {
     return identities.forget(name)
   }

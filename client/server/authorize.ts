@@ -48,8 +48,18 @@ const LOGIN_ENDING_ACTIONS: readonly LoginRequest['action'][] = [
   'sign-out-everywhere',
 ]
 
+interface Login {
+  readonly network: string
+  readonly userId: string
+  readonly loggedInAtMs: number | undefined
+}
+
 type AdmittedVisit = Extract<VisitOutcome, { kind: 'admitted' }>
 
+/**
+ * Performs the page's action for the login that `loginAccess` describes, if there is one. The two
+ * sign-out actions get an empty response. `connect`, `add-user` and `replace` get a token.
+ */
 export async function authorize(
   transport: Transport,
   secrets: Secrets,
@@ -82,7 +92,8 @@ export async function authorize(
     return refuseLogin('untracked')
   }
 
-  const waitMs = takeOrWaitMs({ network: transport.network, userId, loggedInAtMs }, action, nowMs)
+  const login: Login = { network: transport.network, userId, loggedInAtMs }
+  const waitMs = applyRateLimit(login, action, nowMs)
   if (waitMs > 0) {
     return tooManyRequests(waitMs)
   }
@@ -104,7 +115,8 @@ export async function authorize(
     return noContent()
   }
 
-  // The page wants to reach a user who has never logged in. If it may, we publish that user's keys.
+  // The page wants to reach a user who has never logged in, and so has no published keys. We
+  // publish them if the application allows that contact through `knownUsers`.
   if (action === 'add-user' && missingUserId && (await isKnownUser(knownUsers, missingUserId))) {
     await addUsers({ transport, identitySecret: secrets.IDENTITY_SECRET }, [missingUserId])
   }
@@ -141,11 +153,11 @@ function restrictToUser(request: LoginRequest, userId: string): LoginRequest {
 }
 
 /**
- * Counts a request against its rate limit, or returns how long it must wait. Each action has its
- * own limit. Otherwise someone who has stolen the session's cookie could use up the limit with
- * other requests, and so keep the user from signing out.
+ * Counts a request against its rate limit. Returns 0 if it may proceed, or else the milliseconds to
+ * wait. Each action has its own limit, so that someone who has stolen the session's cookie cannot
+ * keep the user from signing out by making other requests.
  */
-function takeOrWaitMs(login: object, action: LoginRequest['action'], nowMs: number): number {
+function applyRateLimit(login: Login, action: LoginRequest['action'], nowMs: number): number {
   const rate = action === 'replace' ? REPLACEMENT_RATE : LOGIN_RATE
   return requestsByLogin.takeOrWaitMs(JSON.stringify([login, action]), rate, nowMs)
 }

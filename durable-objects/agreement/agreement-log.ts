@@ -59,6 +59,8 @@ const FRAME_OVERHEAD_BYTES = 16 * KIB
 const AGREEMENT_SOCKETS_MAX = 1_000
 /** A client whose socket closes with this code tries again later. */
 const PLEASE_RECONNECT = 'edge-busy'
+/** A *pass* proves a peer's id. A welcome holds one only if the Worker has just issued it. */
+const NO_NEW_PASS = ''
 
 interface LogSettings extends RawValuesOf<typeof AGREEMENT_SETTINGS>, SocketSettings, ServiceEnv {
   readonly ROOMS: Rooms
@@ -74,11 +76,22 @@ export class AgreementLog extends SocketObject<LogSettings> {
   readonly #name = this.ctx.id.name ?? ''
   readonly #limits = fixedLimits(AGREEMENT_LOG_LIMITS, this.env)
   readonly #alarm = new Alarm(this.ctx, { mayBePending: true })
+
+  // The log and its members
   readonly #store = new LogStore(this.ctx.storage.kv, this.#limits.AGREEMENT_BYTES_MAX)
+  /**
+   * Opened by the first task that needs it. Its `ledger` is the agreement's current state, and is
+   * undefined until the agreement is founded.
+   */
+  #log: StoredLog | undefined
+  /** All work on the log runs as a *task* in this queue. */
+  readonly #queue = new SerialQueue()
   /** Undefined in the agreement of a room, whose members choose their own successors. */
   readonly #networkMembers = isNetworkAgreement(this.#name)
     ? new NetworkMembers(this.ctx.storage.kv, this.#alarm, this.#limits.AGREEMENT_MEMBER_AGE_MS)
     : undefined
+
+  // The peers' sockets
   protected readonly sockets = new LeasedSockets<Attachment>(this.ctx, this.env, {
     binding: 'AGREEMENT_LOGS',
     version: 1,
@@ -87,19 +100,16 @@ export class AgreementLog extends SocketObject<LogSettings> {
     silenceMs: 5 * AGREEMENT_PING_MS,
   })
   readonly #outbox = new Outbox({
-    findSource: (socket) => this.#findSource(socket),
+    findSource: (socket) => this.#findAddressOrPeer(socket),
     send: (socket, frame) => this.sockets.send(socket, frame),
     onOverflow: (socket) => this.sockets.close(socket, 'slow-reader'),
   })
-  /**
-   * Frames for all sockets, held until the current task ends. By then, `#receive` has forwarded any
-   * new ban to the room, which thus enforces it before the members learn of it.
-   */
+  /** Frames for all sockets, which `#enqueue` sends when the current task ends. */
   readonly #broadcasts: Uint8Array[] = []
+
+  // The room and the storage budget, which are in other objects
   readonly #bans = new BanForwarder(this.ctx, this.env.ROOMS, this.#alarm)
   readonly #budget = new Budget(this.env, Date.now, logFailure)
-  #log: StoredLog | undefined
-  readonly #queue = new SerialQueue()
 
   /** Answers GET /health. */
   probe(): number {
@@ -120,16 +130,7 @@ export class AgreementLog extends SocketObject<LogSettings> {
         return { code: 'not-allowed', retryAfterMs: 0 }
       }
 
-      // Make room by closing this peer's oldest sockets, and any that have stopped pinging.
-      this.#closeSurplusSockets(attachment.peer)
-      this.sockets.sweep()
-
-      if (!this.sockets.tryAdmit(upgrade.caller)) {
-        return BUSY
-      }
-
-      const isCrowded = this.sockets.all.size >= AGREEMENT_SOCKETS_MAX
-      if (isCrowded && !log.ledger?.epoch.isMember(attachment.peer)) {
+      if (!this.#tryMakeRoom(upgrade, attachment.peer, log)) {
         return BUSY
       }
 
@@ -205,19 +206,15 @@ export class AgreementLog extends SocketObject<LogSettings> {
   // ---- the log ----------------------------------------------------------------------------------
 
   /**
-   * Runs tasks one at a time. Without this queue, other events could interleave while a signature
-   * is being checked.
+   * Runs a task once the earlier ones have ended, and then sends what it has broadcast. Without the
+   * queue, other events could change the log while a signature is being checked.
    */
   #enqueue<Result>(task: (log: StoredLog) => Promise<Result>): Promise<Result> {
     return this.#queue.run(async () => {
       try {
         const log = this.#log ?? (await this.#openLog())
         const result = await task(log)
-
-        for (const frame of this.#broadcasts.splice(0)) {
-          this.#outbox.add(frame, [...this.sockets.all.keys()])
-        }
-
+        this.#sendBroadcasts()
         return result
       } catch (error) {
         // After a failure, memory may differ from storage, so the next task reloads the log.
@@ -226,6 +223,12 @@ export class AgreementLog extends SocketObject<LogSettings> {
         throw error
       }
     })
+  }
+
+  #sendBroadcasts(): void {
+    for (const frame of this.#broadcasts.splice(0)) {
+      this.#outbox.add(frame, [...this.sockets.all.keys()])
+    }
   }
 
   async #openLog(): Promise<StoredLog> {
@@ -242,6 +245,7 @@ export class AgreementLog extends SocketObject<LogSettings> {
       await this.#networkMembers?.createAgreement(this.#log)
     }
 
+    // Rooms are not backed up, so after a restore the room may have lost its copy of the bans.
     await this.#bans.resendAll()
     return this.#log
   }
@@ -252,7 +256,6 @@ export class AgreementLog extends SocketObject<LogSettings> {
       return
     }
 
-    // The *ledger* is the agreement's current state, which exists once it has been founded.
     if (log.ledger === undefined) {
       return this.#receiveFounding(log, socket, peer, bytes)
     }
@@ -281,6 +284,8 @@ export class AgreementLog extends SocketObject<LogSettings> {
       this.#reply(socket, outcome.frame)
     }
 
+    // The decision may be a ban. It is broadcast only when this task ends, so the room gets the ban
+    // before the members learn of it.
     const hasDecided = log.ledger.nextNumber > numberBefore
     if (hasDecided) {
       await this.#bans.forwardUnsent()
@@ -304,16 +309,13 @@ export class AgreementLog extends SocketObject<LogSettings> {
     }
 
     for (const waiting of this.sockets.all.keys()) {
-      this.#welcome(waiting, log, '')
+      this.#welcome(waiting, log, NO_NEW_PASS)
     }
   }
 
   // ---- sockets ----------------------------------------------------------------------------------
 
-  /**
-   * Greets a client with the edge's id, and with the founding proposal if there is one. `pass` is
-   * empty unless the Worker has just issued the peer a new pass, which proves its peer id.
-   */
+  /** Greets a client with the edge's id, and with the founding proposal if there is one. */
   #welcome(socket: WebSocket, { signer, ledger }: StoredLog, pass: string): void {
     const edge = signer.id
     const founding = ledger?.founding.bytes ?? NO_BYTES
@@ -332,6 +334,20 @@ export class AgreementLog extends SocketObject<LogSettings> {
     return (deniedRights & DENIED.send) === 0
   }
 
+  /** Returns true if the new socket fits within the limits. */
+  #tryMakeRoom(upgrade: Upgrade, peer: string, log: StoredLog): boolean {
+    this.#closeSurplusSockets(peer)
+    this.sockets.sweep() // Closes the sockets that have stopped pinging.
+
+    // These are the limits that all objects with sockets have.
+    if (!this.sockets.tryAdmit(upgrade.caller)) {
+      return false
+    }
+
+    const hasFreePlaces = this.sockets.all.size < AGREEMENT_SOCKETS_MAX
+    return hasFreePlaces || log.ledger?.epoch.isMember(peer) === true
+  }
+
   /** Closes the peer's oldest sockets, so that one more fits within its limit. */
   #closeSurplusSockets(peer: string): void {
     const peerSockets = [...this.sockets.all].filter(([, attachment]) => attachment.peer === peer)
@@ -346,7 +362,7 @@ export class AgreementLog extends SocketObject<LogSettings> {
    * The outbox shares its memory among IP addresses, or among peers if it knows no address. Returns
    * undefined if the socket is closed.
    */
-  #findSource(socket: WebSocket): string | undefined {
+  #findAddressOrPeer(socket: WebSocket): string | undefined {
     const attachment = this.sockets.getState(socket)
     if (attachment === undefined) {
       return undefined

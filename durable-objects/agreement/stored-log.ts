@@ -5,7 +5,8 @@
 // decision that a client receives has been stored.
 //
 // A *proposal* is a signed request to set a key to a value. The *founding* proposal creates the
-// agreement, and the *ledger* is the state that the decisions since then have produced.
+// agreement, and the *ledger* is the state that the decisions since then have produced. The edge
+// puts a proposal to the vote by signing an *offer*, which is a ballot that names it.
 
 import { costOfFounding, costOfMessage } from '../../protocol/agreement/cost.ts'
 import { checkMessage, isSignedFor, roomHash } from '../../protocol/agreement/crypto/signatures.ts'
@@ -53,7 +54,7 @@ export class StoredLog {
   static async open(owner: LogOwner): Promise<StoredLog> {
     const signer = await EdgeSigner.fromSeed(owner.store.loadOrCreateSeed())
     const log = new StoredLog(owner, signer)
-    await log.#restoreMachine()
+    await log.#loadMachine()
 
     return log
   }
@@ -112,7 +113,7 @@ export class StoredLog {
   /** Creates the agreement from a proposal that needs no further checks. */
   adoptFounding(founding: SignedProposal): Promise<void> {
     this.#store.saveFounding(founding)
-    return this.#restoreMachine()
+    return this.#loadMachine()
   }
 
   // ---- messages ---------------------------------------------------------------------------------
@@ -141,18 +142,17 @@ export class StoredLog {
       return { kind: 'done' }
     }
 
+    // Only proposals and uploaded decisions have a cost, which is paid before they are stored.
     const { budget } = this.#owner
     const cost = costOfMessage(message, bytes.length, machine.ledger.epoch)
     if (cost !== undefined) {
       await budget.pay(payer, cost)
     }
 
-    // A duplicate, or a proposal that the rules forbid, stores nothing and so costs nothing.
     const effects = await this.#dispatch(from, message)
-    const wasStored = effects.some(
-      ({ kind }) => kind === 'storeProposal' || kind === 'storeOffer' || kind === 'storeDecision',
-    )
-    if (cost !== undefined && !wasStored) {
+
+    // A duplicate, or a proposal that the rules forbid, stores nothing and so costs nothing.
+    if (cost !== undefined && !effects.some(addsToStorage)) {
       budget.refund(payer, cost)
     }
 
@@ -166,25 +166,26 @@ export class StoredLog {
 
   // ---- the machine ------------------------------------------------------------------------------
 
-  /** Does nothing if the agreement has not been founded yet. */
-  async #restoreMachine(): Promise<void> {
+  /** Builds the machine from storage. Does nothing if the agreement has not been founded yet. */
+  async #loadMachine(): Promise<void> {
     const ledger = this.#store.loadLedger()
     if (ledger === undefined) {
       return
     }
 
-    const offer = this.#store.loadOffer()
-    this.#machine = new LogMachine(ledger, offer)
+    const lastOffer = this.#store.loadOffer()
+    this.#machine = new LogMachine(ledger, lastOffer)
 
     // Votes are not stored, so we have lost them if the object has hibernated with its sockets
     // open. The members send them again when we announce which decision we are working on.
-    if (ledger.open.size > 0) {
+    const hasUndecidedProposals = ledger.open.size > 0
+    if (hasUndecidedProposals) {
       this.#broadcastHead()
     }
 
-    // We may have been in the middle of a vote. Its offer is stored without the signature.
-    if (offer?.ballot.number === ledger.nextNumber) {
-      await this.#signOffer(offer.ballot)
+    // If the last offer is still undecided, we sign it again, as its signature is not stored.
+    if (lastOffer?.ballot.number === ledger.nextNumber) {
+      await this.#signOffer(lastOffer.ballot)
     }
   }
 
@@ -208,10 +209,9 @@ export class StoredLog {
     return effects
   }
 
-  /** The edge puts a proposal to the vote by signing an *offer* of it. */
-  async #signOffer(offer: Ballot): Promise<void> {
+  async #signOffer(ballot: Ballot): Promise<void> {
     const { founding } = this.#foundedMachine.ledger
-    await this.submitOwn(await this.signer.signBallot(founding, offer))
+    await this.submitOwn(await this.signer.signBallot(founding, ballot))
   }
 
   #perform(effect: Exclude<LogEffect, { kind: 'signOffer' }>): void {
@@ -242,4 +242,8 @@ export class StoredLog {
   #broadcastHead(): void {
     this.#owner.broadcast(encodeBatch([encodeHead(this.#store)]))
   }
+}
+
+function addsToStorage({ kind }: LogEffect): boolean {
+  return kind === 'storeProposal' || kind === 'storeOffer' || kind === 'storeDecision'
 }

@@ -78,10 +78,14 @@ export class DhtShard extends EdgeObject<Settings> {
     this.#config = fixedLimits(SHARD_LIMITS, env)
     this.#address = parseShardName(ctx.id.name) ?? NO_ADDRESS
     this.#store = new SqliteShardStore(ctx.storage)
+
+    // A shard that has stored something may still have an alarm from an earlier instance.
     this.#alarm = new Alarm(ctx, { mayBePending: this.#store.hasBeenWritten })
 
     const { network, region, prefix } = this.#address
-    const isReplica = region !== '' // Shards in the first region have no region in their names.
+
+    // The DHT can be copied to further regions. Only those copies have a region in their names.
+    const isReplica = region !== ''
     const source = { kind: 'shard', network, name: `${region}/${prefix}` } as const
     this.#reporter = new MetricsReporter(env, source, () => {
       const { machine, monitor } = this.#loadOnce()
@@ -178,8 +182,7 @@ export class DhtShard extends EdgeObject<Settings> {
 
   /**
    * Passes an input to the machine and performs its effects. `payer` is the account whose budget is
-   * charged for the resulting metrics report. A sweep of expired rows has no payer, because its
-   * report was paid for when the records were stored.
+   * charged for the resulting metrics report, if there is one.
    */
   #dispatch(input: ShardInput<ReplyToWorker, ReplyToChild>, payer?: Payer): void {
     const { machine, monitor } = this.#loadOnce()
@@ -208,12 +211,24 @@ export class DhtShard extends EdgeObject<Settings> {
     }
   }
 
-  /** Performs the effects of one input. A failed write comes before the answer that it affects. */
+  /** Performs the effects of one input. */
   #perform(effects: readonly ShardEffect<ReplyToWorker, ReplyToChild>[]): void {
+    // If Cloudflare has refused a write, `storeFailed` comes first, and we pass its error on with
+    // the answers that follow.
     let quotaError: unknown
 
     for (const effect of effects) {
       switch (effect.kind) {
+        case 'storeFailed':
+          this.#storeFailures++
+
+          if (findQuotaProblem(effect.error) === undefined) {
+            logFailure('could not use its storage', effect.error)
+          } else {
+            quotaError = effect.error
+          }
+          break
+
         case 'answer':
           effect.to(effect.answers, quotaError)
           break
@@ -228,16 +243,6 @@ export class DhtShard extends EdgeObject<Settings> {
 
         case 'reportSplit':
           void this.#reportSplit(effect.parent, effect.prefixes)
-          break
-
-        case 'storeFailed':
-          this.#storeFailures++
-
-          if (findQuotaProblem(effect.error) === undefined) {
-            logFailure('could not use its storage', effect.error)
-          } else {
-            quotaError = effect.error
-          }
           break
       }
     }

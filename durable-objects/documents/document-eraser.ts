@@ -31,6 +31,8 @@ export class DocumentEraser {
 
   async eraseWhatIsDue(): Promise<void> {
     const { budget, server } = this.#options
+
+    // This erases the content if the deletion is final, and does nothing otherwise.
     const freedBytes = await server().eraseIfDue()
     await budget.release(freedBytes)
 
@@ -38,7 +40,8 @@ export class DocumentEraser {
       this.scheduleErasure()
     }
 
-    // We check again, because the deletion may just have become final, and no alarm is set then.
+    // This is not an `else`, because the getter reads the clock. If the deletion has become final
+    // since the check above, no alarm may have been set, so we must start on the attachments now.
     if (this.#hasAttachmentsToErase) {
       return this.#eraseAttachmentBatch()
     }
@@ -50,9 +53,13 @@ export class DocumentEraser {
   scheduleErasure(): void {
     const { log, isDeletionFinal } = this.#options.server()
     const hasContent = log.head.seq > 0
-    if (hasContent || !isDeletionFinal) {
-      this.#options.alarm.noLaterThan(log.rosterStore.erasesAtMs)
+    const isAlreadyErased = isDeletionFinal && !hasContent
+    if (isAlreadyErased) {
+      return
     }
+
+    // `erasesAtMs` is undefined unless the document is deleted, and then no alarm is set.
+    this.#options.alarm.noLaterThan(log.rosterStore.erasesAtMs)
   }
 
   get #hasAttachmentsToErase(): boolean {
@@ -64,7 +71,7 @@ export class DocumentEraser {
   async #eraseIfIdle(): Promise<void> {
     const { alarm, attachments, idleExpiry, server } = this.#options
 
-    // Only members who have opened the document get live frames.
+    // `getsLiveFrames` marks the sockets of members who have the document open.
     const isInUse = [...server().clients].some(({ record }) => record.getsLiveFrames)
     if (idleExpiry.isDisabled || isInUse) {
       idleExpiry.postpone()
@@ -75,13 +82,19 @@ export class DocumentEraser {
       return alarm.noLaterThan(expiresAtMs)
     }
 
-    return attachments.isEmpty ? this.#options.eraseEverything() : this.#eraseAttachmentBatch()
+    // Attachments are stored in other objects. They go first, while we still have their list.
+    if (!attachments.isEmpty) {
+      return this.#eraseAttachmentBatch()
+    }
+
+    return this.#options.eraseEverything()
   }
 
   async #eraseAttachmentBatch(): Promise<void> {
     const { alarm, attachments } = this.#options
 
-    // This alarm stands if the batch throws. Otherwise we bring it forward, for the next batch.
+    // We set the alarm for a retry first, in case the batch throws. If the batch succeeds, we bring
+    // the alarm forward to continue with the next one.
     alarm.noLaterThan(Date.now() + ATTACHMENTS_RETRY_MS)
     await attachments.deleteBatch()
     alarm.noLaterThan(Date.now() + SECOND_MS)

@@ -1,7 +1,11 @@
-// The Durable Object of one shared document. log-server.ts implements the document's protocol, and
-// this class provides it with sockets and storage. It also answers the Worker's calls about the
-// document's attachments. If the document is a user's private list of documents, the object keeps
-// the *shares* too, which announce the documents that this user has not opened yet.
+// The Durable Object of one shared document. It owns the sockets and the storage, and connects them
+// to the parts that do the work:
+//
+// - `LogServer` implements the document's protocol, and gets the clients' frames.
+// - `AttachmentList` keeps track of the document's attachments, for the Worker.
+// - `ShareList` is used only if the document is a user's private list of documents. It keeps the
+//   *shares*, which announce the documents that this user has not opened yet.
+// - `IdleExpiry` and `DocumentEraser` erase the document once it is unused or deleted.
 //
 // Cloudflare's output gate holds back messages until earlier writes are durable, so any entry that
 // a client receives has been stored.
@@ -86,6 +90,8 @@ export class DocumentLog extends SocketObject<LogSettings> {
 
   constructor(ctx: DurableObjectState, env: LogSettings) {
     super(ctx, env)
+
+    // Sockets stay open while the object hibernates, so a new instance may already have some.
     for (const socket of this.sockets.all.keys()) {
       this.#idleExpiry.recordSocket({ hasLogin: this.sockets.leaseOf(socket) !== undefined })
     }
@@ -124,6 +130,7 @@ export class DocumentLog extends SocketObject<LogSettings> {
     const { sockets } = this
     sockets.sweep()
 
+    // One caller may have only so many sockets and unread bytes.
     if (!sockets.tryAdmit(upgrade.caller)) {
       return BUSY
     }
@@ -143,7 +150,7 @@ export class DocumentLog extends SocketObject<LogSettings> {
 
     const record = {
       id: documentId,
-      address: randomU32(Math.random),
+      address: randomU32(Math.random), // Names this socket in the frames that the others get.
       connectionId: upgrade.headers.get(DOCUMENT_HEADERS.connectionId) ?? '',
     }
     this.#idleExpiry.recordSocket({ hasLogin: upgrade.lease !== undefined })
@@ -161,7 +168,9 @@ export class DocumentLog extends SocketObject<LogSettings> {
     socket: WebSocket,
     message: ArrayBuffer | string,
   ): Promise<void> | undefined {
-    return this.#receive(socket, typeof message === 'string' ? NO_BYTES : new Uint8Array(message))
+    // All frames are binary. Text becomes an empty frame, which is refused as malformed.
+    const bytes = typeof message === 'string' ? NO_BYTES : new Uint8Array(message)
+    return this.#receive(socket, bytes)
   }
 
   #receive(socket: WebSocket, bytes: Uint8Array): Promise<void> | undefined {
@@ -194,30 +203,40 @@ export class DocumentLog extends SocketObject<LogSettings> {
       return
     }
 
-    // We only relay an `edit`, but the members who receive it may then append it to the log. A
-    // device whose token was revoked could write in that way. So an edit on a new socket waits
-    // until that socket's token has been checked.
-    const tokenCheck = frame.kind === 'edit' ? this.sockets.getPendingCheck(socket) : undefined
-    if (tokenCheck !== undefined) {
-      return tokenCheck.then(() => this.#passToServer(socket, client, frame))
+    if (frame.kind === 'edit') {
+      return this.#receiveEdit(socket, client, frame)
     }
 
-    return this.#passToServer(socket, client, frame)
+    return this.#passToServer(client, frame)
   }
 
-  #passToServer(
+  /**
+   * We only relay an `edit`, but the members who receive it may then append it to the log. A device
+   * whose token was revoked could write in that way, so we relay edits only for a valid token.
+   */
+  #receiveEdit(
     socket: WebSocket,
     client: LogClient,
-    frame: DocumentFrame,
+    edit: DocumentFrame,
   ): Promise<void> | undefined {
-    // A socket is "in doubt" from the revocation of one of its user's tokens until it has shown a
-    // valid one. Its live edits are dropped during that time.
-    const mayBeRevoked =
-      this.sockets.getState(socket) === undefined || this.sockets.isInDoubt(socket)
-    if (frame.kind === 'edit' && mayBeRevoked) {
-      return undefined
+    const relayIfAllowed = () => {
+      const hasClosed = this.sockets.getState(socket) === undefined
+
+      // A socket is "in doubt" from the revocation of one of its user's tokens until it has shown a
+      // valid one.
+      if (hasClosed || this.sockets.isInDoubt(socket)) {
+        return undefined
+      }
+
+      return this.#passToServer(client, edit)
     }
 
+    // The token of a new socket may still be being checked.
+    const tokenCheck = this.sockets.getPendingCheck(socket)
+    return tokenCheck === undefined ? relayIfAllowed() : tokenCheck.then(relayIfAllowed)
+  }
+
+  #passToServer(client: LogClient, frame: DocumentFrame): Promise<void> | undefined {
     // After a failed write, memory may no longer match storage, so restart the object.
     return this.#server.receive(client, frame)?.catch((error) => this.ctx.abort(String(error)))
   }
@@ -230,27 +249,32 @@ export class DocumentLog extends SocketObject<LogSettings> {
     return client
   }
 
-  /**
-   * Makes room for a new socket by closing one that is unauthenticated or belongs to the member
-   * with the most sockets. This keeps one member from locking out the admin.
-   */
+  /** Makes room for a new socket if it can, so that one member cannot lock out the admin. */
   #evictSocket(): void {
-    // Sockets that have not authenticated have no slot, so they are grouped under `undefined`.
-    const bySlot = Map.groupBy(this.sockets.all, ([, { record }]) => record.slot)
-    let candidates = bySlot.get(undefined)
-
-    // A document that is shared by password never gets a second entry in its roster. Its one
-    // member's sockets are not evicted, since they would only replace each other.
-    const hasRosterGrown = this.#server.log.roster.entries.length > 1
-    if (candidates === undefined && hasRosterGrown) {
-      const largestFirst = [...bySlot.values()].sort((one, other) => other.length - one.length)
-      candidates = largestFirst[0]
-    }
-
-    const [socket] = candidates?.at(-1) ?? []
+    const socket = this.#findEvictableSockets().at(-1)
     if (socket !== undefined) {
       this.sockets.close(socket, 'edge-busy')
     }
+  }
+
+  /** Returns the unauthenticated sockets, or else those of the member who has the most. */
+  #findEvictableSockets(): WebSocket[] {
+    // Sockets that have not authenticated have no slot, so they are grouped under `undefined`.
+    const bySlot = Map.groupBy(this.sockets.all, ([, client]) => client.record.slot)
+    const unauthenticated = bySlot.get(undefined)
+    if (unauthenticated !== undefined) {
+      return unauthenticated.map(([socket]) => socket)
+    }
+
+    // The users of a document that is shared by password count as one member, and its roster never
+    // changes. Their sockets are not evicted, since they would only replace each other.
+    const isRosterUnchanged = this.#server.log.roster.entries.length <= 1
+    if (isRosterUnchanged) {
+      return []
+    }
+
+    const [largestGroup = []] = [...bySlot.values()].sort((a, b) => b.length - a.length)
+    return largestGroup.map(([socket]) => socket)
   }
 
   // ---- attachments ------------------------------------------------------------------------------

@@ -18,9 +18,15 @@ export interface SocketRecord {
   readonly id: Uint8Array
   /** The number of the socket's slot, once it has sent a valid request to read the log. */
   slot?: number | undefined
-  /** Set when the socket has read the whole log, and cleared whenever it must read again. */
+  /**
+   * True if we push each new entry to the socket. That starts when it has read the whole log, and
+   * stops whenever it falls behind.
+   */
   getsNewEntries?: boolean
-  /** Set when the socket has first read the whole log, and cleared only if it loses access. */
+  /**
+   * True if the socket gets the frames that are not stored, such as who has joined or left. That
+   * starts when it has first read the whole log, and continues even if it falls behind.
+   */
   getsLiveFrames?: boolean
   /** True if this socket uploaded the roster's first entry, to create or restore the document. */
   hasUploadedFirstEntry?: boolean
@@ -45,10 +51,14 @@ export interface Caller {
 
 /** The daily storage budget that a socket's writes count against. */
 export interface StorageBudget {
-  /** Rejects with `quota` if the budget is used up. */
+  /**
+   * Rejects with `quota` if the budget is used up. The *reserve* is an extra budget for recovering
+   * from a theft.
+   */
   pay(amount: Amount, options?: { readonly mayUseReserve: boolean }): Promise<void>
   /** Gives back bytes that the document no longer occupies. */
   refund(bytes: number): void
+  /** The account that this budget belongs to. */
   payer(): Payer
 }
 
@@ -73,15 +83,15 @@ export function hasRight(client: LogClient, right: 'send' | 'presence'): boolean
 
 /**
  * In a room's document, all writers share one *group* slot and its key, and all readers another.
- * Returns true if the client has used the key of the group that its token does not put it in, such
- * as one stored before its rights changed.
+ * Returns true if the client's slot does not match its token. For example, a user who has lost the
+ * right to send may still have the writers' key.
  */
 export function hasWrongRole(client: LogClient, { isGroup, role }: RosterSlot): boolean {
   if (!isGroup) {
     return false
   }
 
-  const expectedRole = hasRight(client, 'send') ? 'write' : 'read'
-  const usedRole = role === 'write' ? 'write' : 'read'
-  return usedRole !== expectedRole
+  const isWritersSlot = role === 'write'
+  const tokenAllowsWriting = hasRight(client, 'send')
+  return isWritersSlot !== tokenAllowsWriting
 }

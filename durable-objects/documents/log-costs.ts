@@ -16,7 +16,7 @@ import {
   type LogEntry,
   parseLogEntry,
 } from '../../protocol/documents/entry.ts'
-import type { RosterChange, RosterSlot } from '../../protocol/documents/roster-slot.ts'
+import type { KeyRotation, RosterChange, RosterSlot } from '../../protocol/documents/roster-slot.ts'
 import { storedBytes } from './entry-rows.ts'
 import type { LogStore } from './log-store.ts'
 
@@ -35,8 +35,8 @@ const REMOVAL_BYTES = SIZES.signature + 256
 const WRITES_PER_ROW = 2
 
 /**
- * Each entry takes one row. Content that is too large for it takes one more for each of its parts,
- * and `storedBytes` includes the size of that content.
+ * Each entry takes one row. Content that does not fit in an entry is stored in *parts*, which take
+ * one more row each. `storedBytes` already includes the size of the parts.
  */
 export function storageCost(
   entries: readonly LogEntry[],
@@ -62,8 +62,9 @@ export function envelopeBytes({ envelopes }: LogEntry): number {
 }
 
 /**
- * Returns the size of a rotation's envelopes that nobody has paid for. That includes any which the
- * entry has left out, because a later prepaid `remove` could add them for free.
+ * Returns the size of all envelopes that a rotation needs, less the `paidBytes` that its writer was
+ * charged for them. An entry may arrive without its envelopes. They count even then, because a
+ * later prepaid `remove` could store a full set for free.
  */
 export function unpaidEnvelopeBytes({ rotation }: RosterChange, paidBytes: number): number {
   const allEnvelopeBytes = (rotation?.envelopes.size ?? 0) * KEY_ENVELOPE_BYTES
@@ -74,9 +75,8 @@ export function unpaidEnvelopeBytes({ rotation }: RosterChange, paidBytes: numbe
  * Returns true if this is a `remove` that has been paid for in advance, and so is free. Call this
  * before the change is applied.
  *
- * Each `remove` needs a slot that has ended, so there cannot be more of them than prepayments, and
- * its envelopes only replace older ones. However, an admin could pad one to store data for free. It
- * is therefore free only if it is no larger than an honest one.
+ * An admin could pad a `remove` to store data for free, so it counts as prepaid only if it is no
+ * larger than an honest one. Its envelopes are not counted, because they replace older ones.
  */
 export function isPrepaidRemoval(log: LogStore, entry: LogEntry, change: RosterChange): boolean {
   const { ended = [], rotation } = change
@@ -86,21 +86,33 @@ export function isPrepaidRemoval(log: LogStore, entry: LogEntry, change: RosterC
 
   // A `remove` that ends no slot itself rotates the keys for one that has ended earlier.
   const prepaidBytes = Math.max(1, ended.length) * REMOVAL_BYTES
-  let excessBytes = storedBytes([entry]) - envelopeBytes(entry) - prepaidBytes
+  const bytesWithoutEnvelopes = storedBytes([entry]) - envelopeBytes(entry)
 
-  // A slot loses the keys now if it had the last ones, and gets no envelope with the new ones.
-  const losesKeysNow = (slotNumber: number) =>
-    !log.roster.isRotatedOut(slotNumber) &&
-    !rotation.envelopes.has(log.roster.slots[slotNumber] as RosterSlot)
+  // Anything beyond that must be the hashes of edits that stay valid.
+  const hashCount = Math.ceil((bytesWithoutEnvelopes - prepaidBytes) / SIZES.hash)
+  return hasEditsToRetain(log, rotation, hashCount)
+}
 
-  // Each edit by such a slot justifies one hash. We read only as many pages as we have to.
+/** True if the slots that lose the keys in this rotation have at least `count` edits in the log. */
+function hasEditsToRetain(log: LogStore, rotation: KeyRotation, count: number): boolean {
+  const losesKeys = (slotNumber: number) => {
+    const hasLostKeysEarlier = log.roster.isRotatedOut(slotNumber)
+    if (hasLostKeysEarlier) {
+      return false
+    }
+
+    const slot = log.roster.slots[slotNumber] as RosterSlot
+    return !rotation.envelopes.has(slot)
+  }
+
+  // We read only as many pages as we have to.
+  let found = 0
   let seq = log.checkpoint.seq
-  while (excessBytes > 0 && seq < log.head.seq) {
+  while (found < count && seq < log.head.seq) {
     const page = log.entriesAfter(seq)
-    const editsToList = page.filter((bytes) => losesKeysNow(parseLogEntry(bytes).signer))
-    excessBytes -= editsToList.length * SIZES.hash
+    found += page.filter((bytes) => losesKeys(parseLogEntry(bytes).signer)).length
     seq += page.length
   }
 
-  return excessBytes <= 0
+  return found >= count
 }

@@ -3,6 +3,9 @@
 //
 // Each reader has a *slot* in the signed roster of members. Entries are numbered by `seq`, and a
 // *checkpoint* is a snapshot that replaces the oldest ones.
+//
+// A client says how far it has read, and gets a page with the entries that follow the seq `after`.
+// It asks again until a page is marked `isLast`. From then on, new entries are pushed to it.
 
 import { NO_BYTES } from '../../protocol/core/base/units.ts'
 import {
@@ -49,10 +52,11 @@ export class LogFeed {
       return this.#buildPage({ roster: rosterEntries, after: request.seq })
     }
 
-    // If the client's checkpoint is newer than ours, or its position is not in this log, it has to
-    // start again from our checkpoint.
+    // A client whose log is not a prefix of ours has to start again from our checkpoint.
     const checkpointSeq = log.checkpoint.seq
-    const isRestart = request.checkpointSeq > checkpointSeq || !log.has(request)
+    const position = { seq: request.seq, digest: request.digest }
+    const hasUnknownCheckpoint = request.checkpointSeq > checkpointSeq
+    const isRestart = hasUnknownCheckpoint || !log.has(position)
     const needsCheckpoint = isRestart || request.checkpointSeq < checkpointSeq
 
     const after = isRestart ? checkpointSeq : request.seq
@@ -136,9 +140,10 @@ export class LogFeed {
         continue
       }
 
-      client.record.slot = this.#options.log.roster.find(ended.id)?.number
+      const newSlot = this.#options.log.roster.find(ended.id)
+      client.record.slot = newSlot?.number
 
-      if (client.record.slot === undefined) {
+      if (newSlot === undefined) {
         this.deny(client, this.#options.access.explainDenial(ended))
       } else {
         client.save()

@@ -114,9 +114,10 @@ export class LogServer {
 
   /** Erases the content if the document was deleted a week ago. Resolves to the bytes freed. */
   eraseIfDue(): Promise<number> {
-    return this.#requests.run(async () =>
-      this.isDeletionFinal && this.log.head.seq > 0 ? this.log.deleteContent() : 0,
-    )
+    return this.#requests.run(async () => {
+      const hasContent = this.log.head.seq > 0
+      return this.isDeletionFinal && hasContent ? this.log.deleteContent() : 0
+    })
   }
 
   /** Checks write access for a request that has no socket, such as an attachment's upload. */
@@ -136,12 +137,12 @@ export class LogServer {
       return
     }
 
-    // Leaving makes the others forget the presence that this client may no longer have.
+    // The client has no right to show its presence. Leaving makes the others forget what it showed.
     if (!hasRight(client, 'presence')) {
       this.#live.leave(client)
     }
 
-    // It joins anew in either case, to go on getting live frames and to show its new claims.
+    // Whether or not it has left, it joins again, to get live frames and to show its new claims.
     this.#live.join(client)
   }
 
@@ -189,6 +190,7 @@ export class LogServer {
           return respond('not-allowed')
         }
 
+        // If we have no content as old as the requested date, the answer is `ok` without a page.
         const afterSeq = frame.number
         const page = this.log.pageAsOf(decode(u64, payload), afterSeq)
         return respond('ok', page && encode(VERSION_PAGE, page))
@@ -207,16 +209,17 @@ export class LogServer {
    */
   async #read(client: LogClient, request: ReadRequest): Promise<void> {
     const { record } = client
-    const slot = await this.#access.authenticate(request.accessKey, client, record.slot)
+    const outcome = await this.#access.authenticate(request.accessKey, client, record.slot)
 
     if (!this.clients.has(client)) {
       return
     }
 
-    if (isLogDenial(slot)) {
-      return this.#feed.deny(client, slot)
+    if (isLogDenial(outcome)) {
+      return this.#feed.deny(client, outcome)
     }
 
+    const slot = outcome
     if (hasWrongRole(client, slot)) {
       return this.#feed.deny(client, 'wrong-role')
     }
@@ -256,11 +259,11 @@ export class LogServer {
     this.#options.onUse(client)
 
     if (this.#access.isAdmin(client)) {
-      this.#protectAdminsRead(page)
+      this.#onAdminRead(page)
     }
   }
 
-  #protectAdminsRead(page: LogPage): void {
+  #onAdminRead(page: LogPage): void {
     // The oldest backup is kept until an admin has had time to notice any damage.
     this.log.startBackupRetention(this.#options.nowMs())
 

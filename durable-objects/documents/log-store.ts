@@ -5,7 +5,8 @@
 // the entries after it, whose rows we have not deleted, so keeping one copies nothing and cannot
 // fail.
 //
-// Entries are numbered by `seq`. Content that is too large for an entry is stored as a *blob*.
+// Entries are numbered by `seq`. Content that is too large for an entry is stored as a *blob*,
+// with one row for each of its *parts*.
 
 import { firstIndex } from '../../protocol/core/base/binary-search.ts'
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
@@ -142,7 +143,8 @@ export class LogStore {
 
   /**
    * Returns a page of the document as it was at `dateMs`, from the current log or from a backup.
-   * Returns undefined if we have nothing that old.
+   * `afterSeq` is the last entry that the caller got from earlier pages. Returns undefined if we
+   * have nothing that old.
    */
   pageAsOf(dateMs: number, afterSeq: number): VersionPage | undefined {
     const span = this.#spans.findLast(({ checkpoint }) => checkpoint.atMs <= dateMs)
@@ -150,23 +152,27 @@ export class LogStore {
       return undefined
     }
 
-    // Find the last entry that had been stored by then, with a binary search.
-    const { checkpoint } = span
-    const entryCount = span.lastSeq - checkpoint.seq
-    const isTooNew = (index: number) => this.#entryRow(checkpoint.seq + index + 1).atMs > dateMs
-    const lastSeq = checkpoint.seq + firstIndex(entryCount, isTooNew)
-
-    const wasEmpty = lastSeq === 0
+    const lastSeqThen = this.#findLastSeqAsOf(span, dateMs)
+    const wasEmpty = lastSeqThen === 0
     if (wasEmpty) {
       return undefined
     }
 
-    // The page continues after `afterSeq`, but does not go beyond that date.
-    const after = Math.min(Math.max(afterSeq, checkpoint.seq), lastSeq)
+    // The page starts where the caller left off, but within the entries that existed then.
+    const { checkpoint } = span
+    const after = Math.min(Math.max(afterSeq, checkpoint.seq), lastSeqThen)
     const { atMs } = after === checkpoint.seq ? checkpoint : this.#entryRow(after)
-    const entries = this.entriesAfter(after, lastSeq)
+    const entries = this.entriesAfter(after, lastSeqThen)
 
     return { checkpoint: checkpoint.entry, after, savedAtMs: Math.floor(atMs), entries }
+  }
+
+  /** Finds the span's last entry that had been stored by `dateMs`, with a binary search. */
+  #findLastSeqAsOf({ checkpoint, lastSeq }: LogSpan, dateMs: number): number {
+    const entryCount = lastSeq - checkpoint.seq
+    const isTooNew = (index: number) => this.#entryRow(checkpoint.seq + index + 1).atMs > dateMs
+
+    return checkpoint.seq + firstIndex(entryCount, isTooNew)
   }
 
   blobPart(kind: BlobKind, seq: number, index: number): Uint8Array | undefined {
@@ -187,7 +193,7 @@ export class LogStore {
    * Replaces the start of the log with a checkpoint, and returns the number of bytes freed.
    * Cloudflare commits all writes of one event atomically.
    */
-  compact(entry: LogEntry, parts: readonly Uint8Array[], nowMs: number): number {
+  compact(checkpointEntry: LogEntry, parts: readonly Uint8Array[], nowMs: number): number {
     const spansBefore = this.#spans
 
     // Backups protect an admin from other members. They are needless if all users share one place
@@ -196,14 +202,15 @@ export class LogStore {
       this.#saveBackups(afterCheckpoint(this.#backups, this.#currentSpan, nowMs))
     }
 
-    const { seq, digest, total } = this.#entryRow(readLogPosition(entry).seq)
-    const { length } = readBlobName(entry)
+    const lastReplaced = readLogPosition(checkpointEntry)
+    const { seq, digest, total } = this.#entryRow(lastReplaced.seq)
+    const { length } = readBlobName(checkpointEntry)
     this.#checkpoint = {
       seq,
       digest,
       total,
       length,
-      entry: encodeLogEntry(entry).slice(),
+      entry: encodeLogEntry(checkpointEntry).slice(),
       atMs: nowMs,
     }
 
@@ -230,29 +237,35 @@ export class LogStore {
     return { checkpoint: this.#checkpoint, lastSeq: this.#head.seq }
   }
 
-  /**
-   * The backups and the current log, oldest first. Two of them share entries if the later one's
-   * checkpoint ends before the earlier one's last entry.
-   */
+  /** The backups and the current log, oldest first. An entry can belong to several of them. */
   get #spans(): LogSpan[] {
     return [...this.#backups.logs, this.#currentSpan]
   }
 
   /** Deletes the rows of these spans that no remaining span needs, and returns their size. */
   #deleteUnusedRows(spansBefore: readonly LogSpan[]): number {
-    const remaining = this.#spans
-    const dropped = spansBefore.filter((span) =>
-      remaining.every(({ checkpoint }) => checkpoint.seq !== span.checkpoint.seq),
-    )
+    return this.#deleteUnusedCheckpoints(spansBefore) + this.#deleteUnusedEntries(spansBefore)
+  }
 
+  #deleteUnusedCheckpoints(spansBefore: readonly LogSpan[]): number {
+    const needed = new Set(this.#spans.map(({ checkpoint }) => checkpoint.seq))
     let freedBytes = 0
-    for (const { checkpoint } of dropped) {
-      const { entry: encodedEntry, length: blobBytes } = checkpoint
-      freedBytes += encodedEntry.length + blobBytes
-      this.#deleteBlob('checkpoint', checkpoint.seq)
+
+    for (const { checkpoint } of spansBefore) {
+      if (!needed.has(checkpoint.seq)) {
+        const { entry: encodedEntry, length: blobBytes } = checkpoint
+        freedBytes += encodedEntry.length + blobBytes
+        this.#deleteBlob('checkpoint', checkpoint.seq)
+      }
     }
 
-    const needed = new Set(remaining.flatMap(entrySeqs))
+    return freedBytes
+  }
+
+  #deleteUnusedEntries(spansBefore: readonly LogSpan[]): number {
+    const needed = new Set(this.#spans.flatMap(entrySeqs))
+    let freedBytes = 0
+
     for (const seq of new Set(spansBefore.flatMap(entrySeqs))) {
       if (!needed.has(seq)) {
         freedBytes += storedBytes([fromRow(this.#entryRow(seq))])

@@ -14,25 +14,28 @@ import { storedBytes } from './entry-rows.ts'
 
 const withoutSignature = (entry: LogEntry): LogEntry => ({ ...entry, signature: NO_BYTES })
 
-/** Encodes as many of the next `count` edits as fit into a page. It loads only those. */
+/** Identifies an entry in a map. A map compares byte arrays by identity, so the key is text. */
+const entryKey = (signer: LogEntry['signer'], hash: Uint8Array) => `${signer} ${hash}`
+
+/** Encodes as many of the log's next `count` entries as fit into a page. It loads only those. */
 export function packLogPage(count: number, loadEntry: (index: number) => LogEntry): Uint8Array[] {
   const page: LogEntry[] = []
-  /** The index of each entry in `page`, by its signer and its hash. */
-  const indexes = new Map<string, number>()
+  const pageIndexByKey = new Map<string, number>()
   let pageBytes = 0
 
   while (page.length < count && pageBytes < CHUNK_BYTES) {
     const entry = loadEntry(page.length)
     pageBytes += entry.content.length + entry.signature.length
 
-    const coveredIndex = indexes.get(`${entry.signer} ${entry.previous}`)
-    if (coveredIndex !== undefined) {
-      const covered = page[coveredIndex] as LogEntry
-      page[coveredIndex] = withoutSignature(covered)
-      pageBytes -= covered.signature.length
+    // If the signer's previous entry is on this page too, the new signature proves it as well.
+    const previousIndex = pageIndexByKey.get(entryKey(entry.signer, entry.previous))
+    if (previousIndex !== undefined) {
+      const previous = page[previousIndex] as LogEntry
+      page[previousIndex] = withoutSignature(previous)
+      pageBytes -= previous.signature.length
     }
 
-    indexes.set(`${entry.signer} ${entry.hash}`, page.length)
+    pageIndexByKey.set(entryKey(entry.signer, entry.hash), page.length)
     page.push(entry)
   }
 
@@ -40,8 +43,8 @@ export function packLogPage(count: number, loadEntry: (index: number) => LogEntr
 }
 
 /**
- * Encodes as many of these entries of the list of members as fit into a page. A *run* is a series
- * of entries of which only the last is signed, so a page never ends within one.
+ * Encodes as many entries of the *roster*, the list of members, as fit into a page. A *run* is a
+ * series of entries of which only the last is signed, so a page never ends within one.
  */
 export function packRosterPage(entries: readonly LogEntry[]): Uint8Array[] {
   const page: LogEntry[] = []
@@ -53,7 +56,8 @@ export function packRosterPage(entries: readonly LogEntry[]): Uint8Array[] {
     page.push(...run)
   }
 
-  // We merge runs only where the next entry carries no encrypted keys (`envelopes`).
+  // An entry loses its signature if the next one proves it too. The exception is when that next
+  // entry carries encrypted keys (`envelopes`).
   return page.map((entry, index) => {
     const next = page[index + 1]
     const isSignedByNext = next?.envelopes.length === 0 && isCoveredBy(entry, next)

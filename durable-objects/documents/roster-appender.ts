@@ -62,8 +62,10 @@ export class RosterAppender {
 
   /**
    * Appends a run of roster entries. Any socket may upload a validly signed run, because an edge
-   * that has lost its data does not know who the members are. If the client has only just made the
-   * entry, `firstUnreadSeq` says how much of the log it had read.
+   * that has lost its data does not know who the members are.
+   *
+   * `firstUnreadSeq` says how far the client had read the log when it made the entry. It is
+   * undefined if the client merely passes on existing entries that the edge lacks.
    */
   async append(
     client: LogClient,
@@ -76,8 +78,8 @@ export class RosterAppender {
       return 'not-allowed'
     }
 
-    // An entry names the version that it builds on. An older one is useful only if we have stored
-    // it without its envelopes, and this upload brings them.
+    // An entry that does not build on the current roster cannot be appended. But we may have stored
+    // it earlier without its envelopes, and this upload may bring them.
     if (first.version !== this.#log.roster.version) {
       return this.#addMissingEnvelopes(client, first, signatures)
     }
@@ -89,10 +91,8 @@ export class RosterAppender {
       return 'not-allowed'
     }
 
-    // A removal lists which of the removed member's edits stay valid, so its author must have read
-    // the whole log. If it has not, we pause other writers so that it can catch up.
-    const isNewRemoval = first.kind === 'remove' && firstUnreadSeq !== undefined
-    if (isNewRemoval && !this.#hasReadWholeLog(client, firstUnreadSeq)) {
+    if (this.#isOutdatedRemoval(client, first, firstUnreadSeq)) {
+      // We pause the other writers, so that the admin can catch up and try again.
       this.#options.pauses.pauseForRemoval(this.#options.nowMs())
       return 'stale'
     }
@@ -134,15 +134,29 @@ export class RosterAppender {
     return 'ok'
   }
 
-  #hasReadWholeLog({ record }: LogClient, firstUnreadSeq: number): boolean {
+  /**
+   * A removal lists which of the removed member's edits stay valid. So a new one is outdated unless
+   * its author has read the whole log.
+   */
+  #isOutdatedRemoval(
+    { record }: LogClient,
+    entry: LogEntry,
+    firstUnreadSeq: number | undefined,
+  ): boolean {
+    const isNewRemoval = entry.kind === 'remove' && firstUnreadSeq !== undefined
+    if (!isNewRemoval) {
+      return false
+    }
+
     // A socket gets new entries only while it has caught up with the log.
-    return record.getsNewEntries === true && firstUnreadSeq > this.#log.head.seq
+    const hasReadWholeLog = record.getsNewEntries === true && firstUnreadSeq > this.#log.head.seq
+    return !hasReadWholeLog
   }
 
   /**
    * A writer must not be able to block its own removal by filling the log with edits. So the whole
    * log counts against the limit only for entries that admit somebody. For the others, only the
-   * roster counts, and it may grow to about twice the limit.
+   * roster counts, and only by half, so that it may grow to about twice the limit.
    */
   #exceedsSizeLimit(kind: EntryKind, run: readonly LogEntry[]): boolean {
     if (kind === 'undelete') {
@@ -150,18 +164,24 @@ export class RosterAppender {
     }
 
     const { bytesMax } = this.#options
+    const runBytes = storedBytes(run)
+
     const admitsSomebody = kind === 'create' || kind === 'invite' || kind === 'add'
     if (admitsSomebody) {
-      return this.#log.bytes + storedBytes(run) > bytesMax
+      return this.#log.bytes + runBytes > bytesMax
     }
 
-    const rosterBytesMax = 2 * (bytesMax - storedBytes(run))
-    return this.#log.rosterStore.bytes > rosterBytesMax
+    const halfOfRosterBytes = this.#log.rosterStore.bytes / 2
+    return halfOfRosterBytes + runBytes > bytesMax
   }
 
   /** Charges for a run of roster entries. Demotions and `RESERVE_KINDS` may use the reserve. */
   #payForRun(client: LogClient, run: readonly LogEntry[], change: RosterChange) {
-    const extra = run[0]?.kind === 'create' ? NEW_DOCUMENT_COST : prepaymentFor(run)
+    // Besides its own storage, a run pays for setting up a new document, or else in advance for
+    // removing the members that it adds.
+    const isNewDocument = run[0]?.kind === 'create'
+    const extra = isNewDocument ? NEW_DOCUMENT_COST : prepaymentFor(run)
+
     const isDemotion = run.length === 1 && change.added?.isDemoted === true
     const mayUseReserve = isDemotion || run.every(({ kind }) => RESERVE_KINDS.includes(kind))
 
@@ -237,12 +257,13 @@ export class RosterAppender {
   ): void {
     const replacedBytes = this.#log.rosterStore.append(entry, change, this.#options.nowMs())
 
-    // A removal replaces the members' envelopes. We refund the old ones, except for the space that
-    // the new ones take without having been charged.
-    const chargedBytes = isPrepaid ? 0 : envelopeBytes(entry)
-    const freedBytes = replacedBytes - unpaidEnvelopeBytes(change, chargedBytes)
-    if (freedBytes > 0) {
-      client.budget?.refund(freedBytes)
+    // A removal replaces the members' envelopes, which frees the space of the old ones. That space
+    // first covers any new envelopes that the client has not paid for, and we refund the rest.
+    const paidBytes = isPrepaid ? 0 : envelopeBytes(entry)
+    const unpaidBytes = unpaidEnvelopeBytes(change, paidBytes)
+    const refundBytes = replacedBytes - unpaidBytes
+    if (refundBytes > 0) {
+      client.budget?.refund(refundBytes)
     }
 
     const endedSlots = change.ended ?? []

@@ -11,6 +11,8 @@ import type { RosterChange, RosterSlot } from '../../protocol/documents/roster-s
 import { fromRow, type Rows, type StoredEntry, storedBytes, toRow } from './entry-rows.ts'
 import { packRosterPage } from './page-packing.ts'
 
+const NO_CHANGE: RosterChange = {}
+
 export class RosterStore {
   readonly roster = new DocumentRoster()
   readonly #rows: Rows
@@ -19,11 +21,17 @@ export class RosterStore {
   constructor(rows: Rows) {
     this.#rows = rows
 
-    // The entries were verified when they were stored. Should the rules refuse one now, it still
-    // takes its place in the chain, but changes no member.
-    for (let row = this.#row(0); row; row = this.#row(this.roster.version)) {
+    for (let index = 0; ; index++) {
+      const row = this.#row(index)
+      if (!row) {
+        break
+      }
+
+      // The entry was verified when it was stored. If the rules refuse it now, it still takes its
+      // place in the list, but changes no member.
       const entry = fromRow(row)
-      this.roster.apply(entry, this.roster.planChange(entry) ?? {})
+      const change = this.roster.planChange(entry) ?? NO_CHANGE
+      this.roster.apply(entry, change)
     }
 
     this.#bytes = storedBytes(this.roster.entries)
@@ -40,17 +48,21 @@ export class RosterStore {
   }
 
   /** Returns when the edge stored the entry that added this member or invitation. */
-  addedAtMs({ since: firstVersion }: RosterSlot): number {
-    return this.#storedAtMs(firstVersion - 1)
+  addedAtMs(slot: RosterSlot): number {
+    // `since` is the roster's version just after that entry, which was then its last row.
+    return this.#storedAtMs(slot.since - 1)
   }
 
-  /** Applies and stores an entry. Returns the bytes of the envelopes that it makes obsolete. */
+  /**
+   * Applies and stores an entry. If it replaces the document's key, earlier entries lose their
+   * obsolete envelopes, and are stored again. Returns how many bytes that has freed.
+   */
   append(entry: LogEntry, change: RosterChange, nowMs: number): number {
-    const bytesWithEntry = this.#bytes + storedBytes([entry])
+    const bytesIfNothingFreed = this.#bytes + storedBytes([entry])
     const changedEntries = this.roster.apply(entry, change)
     this.#save(changedEntries, nowMs)
 
-    return bytesWithEntry - this.#bytes
+    return bytesIfNothingFreed - this.#bytes
   }
 
   /** Adds the envelopes to an entry that was stored without them. */
@@ -71,7 +83,7 @@ export class RosterStore {
     return this.#row(index)?.atMs ?? 0
   }
 
-  /** A row that is written again keeps its date. */
+  /** Writes the rows, and recounts `#bytes`. A row that is written again keeps its date. */
   #save(entries: readonly LogEntry[], nowMs: number): void {
     for (const entry of entries) {
       const atMs = this.#row(entry.version)?.atMs ?? nowMs

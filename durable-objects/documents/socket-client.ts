@@ -27,32 +27,39 @@ interface SocketHost {
   readonly budget: Budget
 }
 
+/** `deniedRights` is a bit mask. A socket without a lease is denied nothing. */
+const NO_DENIED_RIGHTS = 0
+
 export function createSocketClient(
   host: SocketHost,
   socket: WebSocket,
   record: StoredRecord,
 ): LogClient {
   const { ctx, env, sockets } = host
-  const peerId = () => fromBase64url(sockets.tagsOf(socket).peer ?? '')
+  const getPeerId = () => fromBase64url(sockets.tagsOf(socket).peer ?? '')
 
   return {
     record,
-    peerId,
+    peerId: getPeerId,
     save: () => sockets.save(socket, record),
     send: (frame) => void sockets.send(socket, frame),
     close: (refusal) => sockets.close(socket, refusal),
     sender: () => ({
-      id: peerIdText(peerId() ?? NO_BYTES),
+      id: peerIdText(getPeerId() ?? NO_BYTES),
       connectionId: record.connectionId,
       ...describeUser(sockets.leaseOf(socket)),
     }),
-    deniedRights: () => sockets.leaseOf(socket)?.denied ?? 0,
+    deniedRights: () => sockets.leaseOf(socket)?.denied ?? NO_DENIED_RIGHTS,
     confirmAccess: () => sockets.confirmAccess(socket),
-    lookUpKeyStatus: (id) => lookUpKeyStatus(ctx, env, id, sockets.leaseOf(socket)),
+    lookUpKeyStatus: (keyId) => lookUpKeyStatus(ctx, env, keyId, sockets.leaseOf(socket)),
     budget: budgetOf(host, socket),
   }
 }
 
+/**
+ * Charges the socket's writes to its *payer*, the storage account of its user or address. Documents
+ * have no expiry date, so we charge for an assumed lifetime.
+ */
 function budgetOf({ ctx, sockets, budget }: SocketHost, socket: WebSocket): StorageBudget {
   const payer = () => sockets.tagsOf(socket).payer
 
@@ -67,15 +74,18 @@ function budgetOf({ ctx, sockets, budget }: SocketHost, socket: WebSocket): Stor
 }
 
 /**
- * `lease.user` is the JSON that a room shows to its other peers, so only a room's document has
- * claims. Elsewhere we show just the user whose token the socket was opened with.
+ * Returns what the other members see of the socket's user. In a room's document, that is the id and
+ * the claims in `lease.user`. Elsewhere it is only the user id from the socket's token.
  */
 function describeUser(lease: Lease | undefined): Pick<Sender, 'userId' | 'claims'> {
   const shown: Pick<Sender, 'userId' | 'claims'> = JSON.parse(lease?.user || '{}')
   return { userId: shown.userId ?? lease?.grant?.userId, claims: shown.claims }
 }
 
-/** Checks in the user directory whether the lease's user may use this identity's key. */
+/**
+ * Checks in the user directory whether the lease's user may use this identity's key. Another user's
+ * key is `foreign`, or `exposed` if it may have been stolen from them.
+ */
 export async function lookUpKeyStatus(
   ctx: DurableObjectState,
   env: ServiceEnv,
@@ -93,6 +103,8 @@ export async function lookUpKeyStatus(
     return 'usable'
   }
 
+  // The directory also finds the owners of earlier keys. `owner.id` is that of the current one.
   const wasReplaced = owner.id !== id
-  return owner.isKeyExposed || wasReplaced ? 'exposed' : 'foreign'
+  const mayBeStolen = owner.isKeyExposed || wasReplaced
+  return mayBeStolen ? 'exposed' : 'foreign'
 }

@@ -5,6 +5,9 @@
 //
 // An agreement belongs to a room, whose members choose their successors, or to a whole network,
 // whose members the edge proposes.
+//
+// *Housekeeping* keys are those that a member sets about itself: `device/…` moves its vote to
+// another of its devices, and `withdrawn/…` withdraws one of its proposals.
 
 import { Epoch, edgeOfFounding, listedMembers } from './epoch.ts'
 import {
@@ -124,7 +127,8 @@ export class Ledger {
    * devices agree on it without communicating.
    */
   votingDevice(peer: string): string | undefined {
-    // The member list names a device. A move that the list's proposer had not seen overrides it.
+    // The member list names each validator's device, but the validator can move its vote with a
+    // `device/…` decision. That move counts if the list's proposer had not seen it yet.
     const move = this.#entries.get(`device/${peer}`)
     const isNewerThanList = move !== undefined && move.number > this.epoch.seen
     if (isNewerThanList && this.epoch.isValidator(peer)) {
@@ -136,7 +140,7 @@ export class Ledger {
 
   /** Returns the reason why the proposal may not be decided now, or undefined if it may. */
   objection(proposal: SignedProposal): Objection | undefined {
-    const { proposer, key, value, seen } = proposal
+    const { key, value, seen } = proposal
     if (this.#entries.get(withdrawalKey(proposal)) !== undefined) {
       return 'withdrawn'
     }
@@ -153,6 +157,13 @@ export class Ledger {
       return 'invalid'
     }
 
+    return this.#objectionToProposer(proposal)
+  }
+
+  /** Returns the reason why this proposer may not make this change, or undefined if it may. */
+  #objectionToProposer(proposal: SignedProposal): Objection | undefined {
+    const { proposer, key } = proposal
+
     const isAboutOtherMember = isHousekeepingKey(key) && memberInKey(key) !== proposer
     if (isAboutOtherMember) {
       return 'restricted'
@@ -162,6 +173,7 @@ export class Ledger {
       return 'conflict'
     }
 
+    // A network's lists come from the edge, which need not be a validator.
     if (key === 'members' && this.isNetworkWide) {
       return this.#isAllowedNetworkList(proposal) ? undefined : 'restricted'
     }
@@ -189,6 +201,7 @@ export class Ledger {
       return { isAdded: true }
     }
 
+    // Age goes by the proposer's clock, so the oldest may be the one that we have just added.
     this.#open.delete(evicted.id)
     return { isAdded: evicted !== proposal, evicted }
   }
@@ -225,6 +238,7 @@ export class Ledger {
    * forbid.
    */
   append(proposal: SignedProposal): readonly SignedProposal[] {
+    // We keep only the values that our own rules read, such as bans and roles.
     const value = isRuleKey(proposal.key) ? proposal.value : undefined
     this.#entries.set(proposal.key, { number: this.#nextNumber, value })
     this.#nextNumber++
@@ -282,8 +296,8 @@ export class Ledger {
   }
 
   /**
-   * Only the edge proposes a network's members. So that it cannot take over the vote at once, all
-   * members must vote, and each list may add and remove only a few of them.
+   * Only the edge proposes a network's members. So that it cannot take over the vote at once, a
+   * list may not single out some members as validators, and may add and remove only a few.
    */
   #isAllowedNetworkList(list: SignedProposal): boolean {
     const namesValidators = (list.validators ?? []).length > 0

@@ -1,7 +1,11 @@
-// Converts the value that a proposal gives to a key. A value has three forms: the one that the
-// application sees, its bytes on the wire, and `SignedProposal.value`. In the last, the values of
-// built-in keys are decoded, because the agreement's rules read them. The application's values stay
-// encoded, because decoding can make a hostile value many times larger.
+// A proposal asks the members of an agreement to set a key to a value. This file converts that
+// value between the application, the wire, and the field `SignedProposal.value`.
+//
+// What that field holds depends on the kind of key:
+// - A *member list* key (`founding` or `members`) has an array of peer ids.
+// - A *rule* key, such as `owner`, has a small decoded value that the agreement's rules read.
+// - An application's key has the encoded bytes, because decoding can make a hostile value many
+//   times larger.
 
 import { decodeCbor, encodeCbor } from '../core/base/cbor.ts'
 import * as t from '../core/base/codec.ts'
@@ -27,20 +31,44 @@ export function encodeValue(key: string, value: unknown): Uint8Array {
 /** Converts bytes to `SignedProposal.value`. Throws a WireError if they are malformed. */
 export function toProposalValue(key: string, bytes: Uint8Array): unknown {
   if (isMemberListKey(key)) {
-    const peers = t.decode(PEER_LIST, bytes)
-    const members = listedMembers({ key, value: peers })
-    const isValid = members.length > 0 && members.length <= MEMBERS_MAX && isSorted(members)
-
-    return isValid ? peers : t.badValue()
+    return decodeMemberList(key, bytes)
   }
 
-  const values = decodeCbor(bytes)
-  const isTooLarge = isRuleKey(key) && bytes.length > RULE_VALUE_BYTES_MAX
-  if (values.length !== 1 || isTooLarge) {
+  if (isRuleKey(key)) {
+    const value = decodeSingleValue(bytes)
+    if (bytes.length > RULE_VALUE_BYTES_MAX) {
+      t.badValue()
+    }
+
+    return value
+  }
+
+  // An application's value is decoded only to check that it is well-formed.
+  decodeSingleValue(bytes)
+  return bytes
+}
+
+/** Like the decoders, `t.badValue` throws a WireError. */
+function decodeMemberList(key: string, bytes: Uint8Array): unknown {
+  const ids = t.decode(PEER_LIST, bytes)
+
+  // In a `founding` list, the first id is the edge's, which is not a member.
+  const members = listedMembers({ key, value: ids })
+  const isValid = members.length > 0 && members.length <= MEMBERS_MAX && isSorted(members)
+  if (!isValid) {
     t.badValue()
   }
 
-  return isRuleKey(key) ? values[0] : bytes
+  return ids
+}
+
+function decodeSingleValue(bytes: Uint8Array): unknown {
+  const values = decodeCbor(bytes)
+  if (values.length !== 1) {
+    t.badValue()
+  }
+
+  return values[0]
 }
 
 /** Returns a proposal's value for the application, as a copy that it may modify. */

@@ -15,7 +15,8 @@ export const VALUE_BYTES_MAX = 15 * KIB
 export const PARENTS_MAX = 8
 /**
  * Maximum number of a batch's tips, which are its vertices without children. The validators vote on
- * a list of them, at up to 55 bytes each, which must fit into 16 KiB. Further vertices wait.
+ * a list of them, at up to 55 bytes each, which must fit into 16 KiB. Vertices that do not fit
+ * wait for a later batch.
  */
 export const TIPS_MAX = 280
 /**
@@ -23,11 +24,6 @@ export const TIPS_MAX = 280
  * of its post-quantum public key and signature.
  */
 export const BATCH_BYTES_MAX = 8 * MIB
-/**
- * Maximum size of one validator's messages that wait for verification: a burst of its own vertices
- * and one batch, with as much again as a batch to spare. Further ones are dropped.
- */
-const UNVERIFIED_BYTES_MAX = 3 * BATCH_BYTES_MAX
 /**
  * Maximum encoded size of the application's data. An author's vertices in a batch are declined if
  * they would make the data larger.
@@ -44,12 +40,6 @@ export const LIFETIME_CHECKPOINTS = 32
  */
 export const HISTORY_BYTES_MAX = 16 * MIB
 
-/** Maximum size of the pending vertices of all members who do not vote, taken together. */
-const NON_VALIDATORS_PENDING_BYTES_MAX = 2 * BATCH_BYTES_MAX
-/** The bytes per second with which we answer one member, and all who do not vote taken together. */
-const MEMBER_ANSWER_RATE = MIB
-const NON_VALIDATORS_ANSWER_RATE = 8 * MIB
-
 /** Returns how many hostile validators an agreement tolerates. */
 export const hostileMax = (validatorCount: number): number => Math.ceil(validatorCount / 3) - 1
 
@@ -59,11 +49,14 @@ export interface Roles {
   validators(): readonly string[]
 }
 
+/** Maximum size of the pending vertices of all members who do not vote, taken together. */
+const NON_VALIDATORS_PENDING_BYTES_MAX = 2 * BATCH_BYTES_MAX
+
 /**
  * Returns how many bytes of one author's pending vertices a validator holds. Further ones are
  * dropped, and `append` rejects.
  *
- * The shares bound the memory that attackers can use. Fewer than a third of the validators are
+ * This limit bounds the memory that attackers can use. Fewer than a third of the validators are
  * hostile, and together they can fill one batch. The members who do not vote may all be hostile,
  * so they share a total.
  */
@@ -80,13 +73,24 @@ export function pendingBytesMax(author: string, roles: Roles): number {
 }
 
 /**
- * Returns how many bytes of one member's messages may wait for verification. A member who does not
- * vote gets twice its share of pending vertices.
+ * Maximum size of one validator's messages that wait for verification. We allow one batch's worth
+ * each for a burst of its own vertices, for a batch that it sends us, and as a margin.
+ */
+const UNVERIFIED_BYTES_MAX = 3 * BATCH_BYTES_MAX
+
+/**
+ * Returns how many bytes of one member's messages may wait for verification. Further ones are
+ * dropped.
  */
 export function unverifiedBytesMax(sender: string, roles: Roles): number {
   const isValidator = roles.validators().includes(sender)
   return isValidator ? UNVERIFIED_BYTES_MAX : 2 * pendingBytesMax(sender, roles)
 }
+
+/** Maximum bytes per second for our answers to any one member. */
+const MEMBER_ANSWER_RATE = MIB
+/** Maximum bytes per second for our answers to all members who do not vote, taken together. */
+const NON_VALIDATORS_ANSWER_RATE = 8 * MIB
 
 /**
  * Returns the bytes per second with which we answer one member's requests. The members that do not

@@ -2,7 +2,8 @@
 // all members apply in the same order. The members who vote, called validators, fix that order in
 // an agreement (protocol/agreement). The host verifies signatures and connects us to that vote.
 //
-// Each decision makes a *batch* of vertices final, and the state after it is a *checkpoint*.
+// Each decision makes a *batch* of vertices final, and the state after it is a *checkpoint*. Until
+// then, a vertex waits in the *pool*. It is *ready* to be proposed once we have all its ancestors.
 //
 // An author sends each vertex to all validators, who hold it in their pools. They take turns to
 // propose a summary of the next batch, and approve a proposal once they have computed the same
@@ -43,10 +44,15 @@ export class DagMachine implements Machine<Input, Effect> {
   readonly #unappliedDecisions = new Map<number, BatchSummary>()
   /** The batches that may follow our checkpoint. */
   #candidates: Candidates
+  /** Whose turn it is to propose the next batch. */
   #turns: Turns
+  /** The proposals that wait for our approval. */
   readonly #review = new ProposalReview()
+  /** When we next request the vertices that we lack. */
   readonly #requests = new RequestSchedule()
+  /** Chooses whom we send those requests to. */
   readonly #syncClient: SyncClient
+  /** Answers the requests of other members. */
   readonly #syncServer: SyncServer
 
   constructor(context: Context) {
@@ -79,27 +85,24 @@ export class DagMachine implements Machine<Input, Effect> {
     const checkpointBefore = this.#checkpoint
     this.#handle(input, nowMs)
 
-    // Any input may complete a decision, so these steps run after each. Vertices are validated only
-    // after the replay, because a quorum has already validated those that are decided.
-    const received = input.kind === 'vertices' ? input.vertices : []
-    this.#replayDecisions(this.#findInPoolOr(received))
-    const valid = this.#admitVertices(received)
+    // Any input may let us apply a decision. A quorum has already validated the decided vertices,
+    // so we use those that have just arrived before we validate them ourselves.
+    const arrived = input.kind === 'vertices' ? input.vertices : []
+    this.#applyDecisions(this.#createVertexLookup(arrived))
+
+    const validArrivals = this.#admitVertices(arrived)
     this.#review.forgetClosed((id) => this.#context.isOpen(id))
 
     const hasAdvanced = this.#checkpoint !== checkpointBefore
     if (!this.isBehind) {
       this.#propose(nowMs)
-      this.#approveProposals(this.#findInPoolOr(valid), nowMs)
+      this.#approveProposals(this.#createVertexLookup(validArrivals), nowMs)
     } else if (hasAdvanced && 'from' in input && this.#isValidator(input.from.id)) {
       // This validator has supplied one batch, so it probably has the next one too.
       this.#sendRequest(input.from, 'behind')
     }
 
-    // A request waits while received messages are still unverified, as they may hold what we lack.
-    if (this.#requests.tryBeginRequest(nowMs, () => this.#context.hasBacklog())) {
-      this.#requestMissing()
-    }
-
+    this.#requestMissingIfDue(nowMs)
     this.#planWake(nowMs)
     return this.#effects.splice(0)
   }
@@ -136,7 +139,7 @@ export class DagMachine implements Machine<Input, Effect> {
         return this.#receiveSummary(input.kind, input.proposal, nowMs)
 
       case 'membersChanged':
-        return this.#beginTurns()
+        return this.#restartProposing()
 
       case 'proposalFailed':
         return this.#turns.scheduleRetry(nowMs)
@@ -149,7 +152,10 @@ export class DagMachine implements Machine<Input, Effect> {
 
     const hasWork = this.#review.waiting.length > 0 || pool.pending.size > 0 || this.isBehind
     if (hasWork) {
+      // If the work is still unfinished after this wait, we may lack vertices, and request them.
       requests.scheduleBy(nowMs + requests.waitMs)
+
+      // With vertices to propose, we wake often to see whether our turn has begun.
       this.wakeAtMs = pool.readyCount > 0 ? nowMs + TICK_MS : requests.dueAtMs
     } else {
       requests.cancel()
@@ -160,12 +166,11 @@ export class DagMachine implements Machine<Input, Effect> {
   // ---- vertices and batches ---------------------------------------------------------------------
 
   /**
-   * Batches are checked against the message that has just arrived, as well as the pool. A hostile
-   * author can fill its share of two members' pools with different vertices, but that does not stop
-   * them from approving each other's proposals.
+   * The pool holds only a limited amount from each author, so a vertex that a batch needs may not
+   * fit into it. We therefore also look among the vertices that have just arrived.
    */
-  #findInPoolOr(vertices: readonly wire.Vertex[]): FindVertex {
-    const byId = new Map(vertices.map((vertex) => [vertex.id, vertex]))
+  #createVertexLookup(arrived: readonly wire.Vertex[]): FindVertex {
+    const byId = new Map(arrived.map((vertex) => [vertex.id, vertex]))
     return (id) => this.pool.pending.get(id) ?? byId.get(id)
   }
 
@@ -231,7 +236,7 @@ export class DagMachine implements Machine<Input, Effect> {
 
   // ---- proposing and approving ------------------------------------------------------------------
 
-  /** Proposes the *ready* vertices, whose ancestors we all have, once it is our turn. */
+  /** Proposes the ready vertices once it is our turn. */
   #propose(nowMs: number): void {
     if (this.pool.readyCount === 0 || this.#turns.hasProposed) {
       return
@@ -245,6 +250,7 @@ export class DagMachine implements Machine<Input, Effect> {
       this.#turns.schedule(nowMs + (isOverdue ? 0 : batchMs))
 
       if (isOverdue) {
+        // The others may lack that vertex, so we invite one validator to fetch it from us.
         this.#syncClient.gossip()
       }
     }
@@ -274,11 +280,11 @@ export class DagMachine implements Machine<Input, Effect> {
   }
 
   /**
-   * Resets the turns, so that everyone may propose again. This happens after each checkpoint, and
-   * also when the members change, because the new members would reject a batch that holds the
-   * vertices of a former one.
+   * Drops the vertices that can no longer be proposed, and lets everyone propose again. This
+   * happens after each checkpoint. It also happens when the members change, because the new members
+   * would reject a batch that holds the vertices of a former one.
    */
-  #beginTurns(): void {
+  #restartProposing(): void {
     this.pool.prune(this.#checkpoint, this.#context.members())
     this.#review.resetLimits()
     this.#turns = this.#createTurns()
@@ -297,40 +303,31 @@ export class DagMachine implements Machine<Input, Effect> {
   }
 
   /** Applies the decisions in order, as far as we have their vertices. */
-  #replayDecisions(find: FindVertex): void {
-    let hasApplied = true
-    while (hasApplied) {
-      hasApplied = this.#replayNext(find)
+  #applyDecisions(findVertex: FindVertex): void {
+    for (let decided = this.#nextDecision; decided !== undefined; decided = this.#nextDecision) {
+      const outcome = this.#candidates.reproduce(decided, findVertex)
+      if (outcome === undefined) {
+        return
+      }
+
+      if (outcome.batch.digest !== decided.digest) {
+        this.#effects.push({ kind: 'mismatch' })
+        return
+      }
+
+      this.#addToHistory(outcome.batch)
+      this.#adoptCheckpoint(outcome.checkpoint)
+      this.#effects.push({ kind: 'checkpoint', ...outcome })
     }
   }
 
-  /** Applies the next decision, and returns true if that was possible. */
-  #replayNext(find: FindVertex): boolean {
-    const decided = this.#nextDecision
-    if (decided === undefined) {
-      return false
-    }
-
-    const outcome = this.#candidates.reproduce(decided, find)
-    if (outcome === undefined) {
-      return false
-    }
-
-    if (outcome.batch.digest !== decided.digest) {
-      this.#effects.push({ kind: 'mismatch' })
-      return false
-    }
-
-    this.#history.push(outcome.batch)
+  #addToHistory(batch: Batch): void {
+    this.#history.push(batch)
 
     const historyBytes = () => totalBytes(this.#history.flatMap(({ vertices }) => vertices))
     while (this.#history.length > LIFETIME_CHECKPOINTS || historyBytes() > HISTORY_BYTES_MAX) {
       this.#history.shift()
     }
-
-    this.#adoptCheckpoint(outcome.checkpoint)
-    this.#effects.push({ kind: 'checkpoint', ...outcome })
-    return true
   }
 
   /**
@@ -347,8 +344,9 @@ export class DagMachine implements Machine<Input, Effect> {
       return
     }
 
-    // Skipping hides changes from the application, so we first ask other validators for the batch.
-    // While the DAG is still opening, the application is not listening, and we skip at once.
+    // Skipping hides changes from the application. So `considerSkipping` asks other validators for
+    // the batch, and returns true only once we should give up. While the DAG is still opening, the
+    // application is not listening, and we skip at once.
     const shouldSkip = this.#context.isOpening() || this.#syncClient.considerSkipping(from, nowMs)
     if (!shouldSkip) {
       return
@@ -370,12 +368,18 @@ export class DagMachine implements Machine<Input, Effect> {
 
     this.#candidates = new Candidates(checkpoint, this.pool, this.#context.apply)
     this.#syncClient.forgetSkipping()
-    this.#beginTurns()
+    this.#restartProposing()
   }
 
   // ---- requests (sync-client.ts explains their reasons) -----------------------------------------
 
-  #requestMissing(): void {
+  #requestMissingIfDue(nowMs: number): void {
+    // A request waits while received messages are still unverified, as they may hold what we lack.
+    const hasUnverifiedMessages = () => this.#context.hasBacklog()
+    if (!this.#requests.tryBeginRequest(nowMs, hasUnverifiedMessages)) {
+      return
+    }
+
     if (this.isBehind) {
       return this.#syncClient.requestDecidedBatch()
     }

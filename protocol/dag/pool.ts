@@ -4,9 +4,8 @@
 // identified by its *tips*, the vertices that have no child in it.
 //
 // A vertex is *settled* if it is final, or has expired by staying pending for too many checkpoints.
-// It is *ready* once we have reached its author's checkpoint, and each of its parents is settled or
-// ready. An expired parent does not hold up its children, so a hostile author cannot take honest
-// vertices down with its own.
+// Its field `seen` is the newest checkpoint that its author knew when making it. It is *ready* once
+// we have reached that checkpoint too, and each of its parents is settled or ready.
 //
 // The methods scan the pool instead of keeping indexes, because the pool is bounded, and each
 // vertex costs a signature check anyway.
@@ -51,9 +50,7 @@ export class Pool {
     this.#pending.set(vertex.id, vertex)
   }
 
-  /**
-   * An id begins with its author's checkpoint number, so it tells whether the vertex has expired.
-   */
+  /** An id begins with the vertex's `seen`, so the id alone tells whether it has expired. */
   isSettled(id: string): boolean {
     return this.#recentFinalIds.has(id) || isExpired(id, this.#checkpointNumber)
   }
@@ -102,11 +99,14 @@ export class Pool {
       }
     }
 
-    this.#dropOrphans()
+    this.#pruneReady()
   }
 
-  /** One pass is enough, because `#ready` lists parents before their children. */
-  #dropOrphans(): void {
+  /**
+   * Forgets each ready vertex that has been pruned, or has lost a parent. One pass is enough,
+   * because `#ready` lists parents before their children.
+   */
+  #pruneReady(): void {
     for (const id of this.#ready.keys()) {
       const vertex = this.#pending.get(id)
       if (vertex === undefined || !this.#meetsReadyConditions(vertex)) {
@@ -127,8 +127,10 @@ export class Pool {
     }
 
     // If no vertex is ready, the newest final one keeps the graph connected.
-    const tips =
-      this.#ready.size > 0 ? findTips(this.#readyVertices()) : [...this.#recentFinalIds].slice(-1)
+    const ready = this.#readyVertices()
+    const newestFinal = [...this.#recentFinalIds].slice(-1)
+    const tips = ready.length > 0 ? findTips(ready) : newestFinal
+
     for (const tip of tips.toReversed()) {
       parents.add(tip)
     }
@@ -148,17 +150,22 @@ export class Pool {
       return fairBatch
     }
 
-    // Even one vertex per author has too many ancestors, so we take the oldest vertices.
+    // Even one vertex per author has too many ancestors, so we take the oldest from one queue.
     return this.#fitBatch([ready]) ?? []
   }
 
   /** Returns the largest batch we find that takes the same number of vertices from each queue. */
   #fitBatch(queues: readonly Vertex[][]): Vertex[] | undefined {
-    for (let share = this.#ready.size; share > 0; share = Math.floor(SHARE_SHRINK_FACTOR * share)) {
-      const batch = this.#completeBatch(queues.flatMap((queue) => queue.slice(0, share)))
+    let perQueue = this.#ready.size
+
+    while (perQueue > 0) {
+      const selected = queues.flatMap((queue) => queue.slice(0, perQueue))
+      const batch = this.#completeBatch(selected)
       if (batch !== undefined) {
         return batch
       }
+
+      perQueue = Math.floor(SHARE_SHRINK_FACTOR * perQueue)
     }
 
     return undefined
@@ -189,16 +196,16 @@ export class Pool {
    * large for a batch.
    */
   ancestry(tips: readonly string[], find: FindVertex): Vertex[] | undefined {
-    const entered = new Map<string, Vertex>()
+    const visited = new Map<string, Vertex>()
     const ordered = new Set<Vertex>()
     const stack = tips.toReversed()
 
-    // Each id comes off the stack twice. The first time, we push it back with its parents on top.
-    // The second time, those parents are in `ordered`, so it can follow them.
+    // When we first meet an id, we push it back with its parents on top. When it comes up again,
+    // those parents are in `ordered`, so it can follow them. The set ignores any further repeats.
     for (let id = stack.pop(); id !== undefined; id = stack.pop()) {
-      const known = entered.get(id)
-      if (known !== undefined) {
-        ordered.add(known)
+      const revisited = visited.get(id)
+      if (revisited !== undefined) {
+        ordered.add(revisited)
         continue
       }
 
@@ -206,13 +213,12 @@ export class Pool {
         continue
       }
 
-      // `seen` is the checkpoint that the vertex's author had reached. We must have reached it too.
       const vertex = find(id)
       if (vertex === undefined || vertex.seen > this.#checkpointNumber) {
         return undefined
       }
 
-      entered.set(id, vertex)
+      visited.set(id, vertex)
       stack.push(id, ...vertex.parents)
     }
 
@@ -224,7 +230,10 @@ export class Pool {
     return [...this.#ready.keys()].map((id) => this.#pending.get(id) as Vertex)
   }
 
-  /** `seen` is the number of the author's checkpoint. */
+  /**
+   * An expired parent does not hold up its children, so a hostile author cannot take honest
+   * vertices down with its own.
+   */
   #meetsReadyConditions({ seen, parents }: Vertex): boolean {
     return (
       seen <= this.#checkpointNumber &&

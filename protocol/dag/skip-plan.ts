@@ -3,10 +3,13 @@
 // the resulting state. This class decides for sync-client.ts when to give up on the batch, and skip
 // to such a checkpoint.
 //
-// If we skip, the application misses `final` events and the outcomes of our own changes. We
-// therefore wait until so many validators have made an offer that one of them must be honest. That
-// one may lack the batch only because it has restarted, so the others then get time to supply it,
-// unless they have all made an offer too.
+// Skipping is a last resort, because the application then misses `final` events and the outcomes of
+// our own changes. There are three stages:
+//
+// 1. While the offers are so few that all could be from hostile validators, we ask another one.
+// 2. Beyond that, an honest validator lacks the batch. It may just have restarted, so we ask all
+//    the remaining ones, and schedule the skip for a little later.
+// 3. We skip once that time has come, or once the remaining ones have all made an offer too.
 
 import { NEVER } from '../core/base/units.ts'
 import { hostileMax } from './limits.ts'
@@ -27,6 +30,10 @@ export class SkipPlan {
   /** The validators who have offered a checkpoint. */
   readonly #offeredBy = new Set<string>()
   #skipAtMs = NEVER
+
+  get #isSkipScheduled(): boolean {
+    return this.#skipAtMs !== NEVER
+  }
 
   /** True if we now accept a checkpoint in place of the batch. */
   isDue(nowMs: number): boolean {
@@ -59,7 +66,7 @@ export class SkipPlan {
     }
 
     // The others have been asked already, and their time is running.
-    if (this.#isPlanned) {
+    if (this.#isSkipScheduled) {
       return { kind: 'ask-nobody' }
     }
 
@@ -67,22 +74,19 @@ export class SkipPlan {
     return { kind: 'ask-all', peers: mayHaveBatch }
   }
 
-  /**
-   * Returns the validators to which a retry may go. Once a skip is planned, the others have had
-   * their `ask-all`. We can skip only when a checkpoint arrives, so retries go to those who offer
-   * one.
-   */
+  /** Returns the validators to which a repeated request for the batch may go. */
   choosePeers(present: readonly Peer[]): readonly Peer[] {
-    const preferred = this.#isPlanned ? present.filter(({ id }) => this.#offeredBy.has(id)) : []
-    return preferred.length > 0 ? preferred : present
+    if (!this.#isSkipScheduled) {
+      return present
+    }
+
+    // We do not keep the checkpoints that we are offered. To skip, we need one to be sent again.
+    const withCheckpoint = present.filter(({ id }) => this.#offeredBy.has(id))
+    return withCheckpoint.length > 0 ? withCheckpoint : present
   }
 
   reset(): void {
     this.#offeredBy.clear()
     this.#skipAtMs = NEVER
-  }
-
-  get #isPlanned(): boolean {
-    return this.#skipAtMs !== NEVER
   }
 }

@@ -15,7 +15,7 @@ import type { Sync } from './sync-server.ts'
 import { TURN_MS } from './turns.ts'
 import type { BatchSummary, Context } from './types.ts'
 
-/** If the wait between our requests has grown beyond this, nothing is being decided. */
+/** The wait between our requests doubles with each one. Beyond this, we consider the DAG stuck. */
 const STUCK_WAIT_MS = 2 * TURN_MS
 
 export interface SyncOwner {
@@ -29,6 +29,7 @@ export class SyncClient {
   readonly #context: Context
   readonly #schedule: RequestSchedule
   readonly #owner: SyncOwner
+  /** Decides when to give up on a decided batch, and *skip* to a later checkpoint instead. */
   readonly #skipPlan = new SkipPlan()
 
   constructor(context: Context, schedule: RequestSchedule, owner: SyncOwner) {
@@ -47,8 +48,9 @@ export class SyncClient {
   requestProposedBatch(lacking: readonly BatchSummary[]): void {
     const peers = this.#owner.validatorPeers()
     const findBatchOf = ({ id }: Peer) => lacking.find(({ proposer }) => proposer === id)
+    const proposers = peers.filter((peer) => findBatchOf(peer) !== undefined)
 
-    const proposer = this.#schedule.choosePeer(peers.filter(findBatchOf), this.#context.random)
+    const proposer = this.#schedule.choosePeer(proposers, this.#context.random)
     if (proposer !== undefined) {
       this.#owner.sendRequest(proposer, 'fetch', findBatchOf(proposer)?.digest)
     }
@@ -64,17 +66,14 @@ export class SyncClient {
   }
 
   /**
-   * Called when a validator has sent a checkpoint in place of a batch. Asks others for the batch if
-   * that may help, and returns true once we should give up and take the checkpoint.
+   * Called when a validator has offered a checkpoint in place of the batch that we asked for. If we
+   * skip to it, the application misses events, so we first ask other validators for the batch.
+   * Returns true once we should take the checkpoint.
    */
   considerSkipping(sender: Peer, nowMs: number): boolean {
     const validatorCount = this.#context.validators().length
-    const next = this.#skipPlan.addOffer(
-      sender,
-      this.#owner.validatorPeers(),
-      validatorCount,
-      nowMs,
-    )
+    const present = this.#owner.validatorPeers()
+    const next = this.#skipPlan.addOffer(sender, present, validatorCount, nowMs)
 
     if (next.kind === 'ask-one') {
       this.#requestFromOne(next.peers, 'behind')

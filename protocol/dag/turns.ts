@@ -2,13 +2,16 @@
 // so that their proposals rarely compete. This class times the turns for one decision, on behalf of
 // the DAG's state machine (machine.ts). If a validator's proposal is not decided within its turn,
 // the next validator makes its own.
+//
+// The turns decide two things: when we may propose, and when we may approve another's proposal.
+// Each is timed from its own start, because others may have something to propose before we do.
 
 /** How long a validator has to get its proposal decided, before the next one makes its own. */
 export const TURN_MS = 3_000
 /**
- * Turns last this many times longer while messages await verification, or once we have approved a
- * proposal, because the vote is then probably just slow. Turns still end, because a hostile
- * proposer may have shown its batch to too few validators.
+ * We wait this many times longer for our own turn while the vote is probably just slow: when
+ * messages await verification, or we have approved a proposal. We do not wait forever, because a
+ * hostile proposer may have shown its batch to too few validators.
  */
 const TURN_STRETCH = 4
 
@@ -19,12 +22,9 @@ export class Turns {
   readonly #self: string
   readonly #earlierDecisions: number
   readonly #listOthers: () => readonly string[]
-  /** Our own turn counts from this time, which is set once we have something to propose. */
+  /** When the first turn starts, for proposing. It is set once we have something to propose. */
   #firstTurnAtMs: number | undefined
-  /**
-   * The turns of others count from this time, when we had applied the previous decision. They may
-   * have something to propose before we do.
-   */
+  /** When the first turn starts, for approving: once we have applied the previous decision. */
   #caughtUpAtMs: number | undefined
 
   /** `listOthers` returns the other validators that are present. */
@@ -34,6 +34,8 @@ export class Turns {
     this.#listOthers = listOthers
   }
 
+  // ---- proposing --------------------------------------------------------------------------------
+
   get hasProposed(): boolean {
     return this.#hasProposed
   }
@@ -42,6 +44,7 @@ export class Turns {
     return this.#firstTurnAtMs !== undefined
   }
 
+  /** Starts the wait for our turn. Call this once we have something to propose. */
   schedule(firstTurnAtMs: number): void {
     this.#firstTurnAtMs = firstTurnAtMs
   }
@@ -60,29 +63,29 @@ export class Turns {
     this.#hasProposed = true
   }
 
-  recordApproval(): void {
-    this.#hasApproved = true
-  }
-
   /** Lets us propose again after a pause, because our proposal has failed. */
   scheduleRetry(nowMs: number): void {
     this.#hasProposed = false
     this.schedule(nowMs + TURN_MS)
   }
 
-  /** Only the first call has an effect. */
+  // ---- approving --------------------------------------------------------------------------------
+
+  /** Notes that we have applied the previous decision. Only the first call has an effect. */
   markCaughtUp(nowMs: number): void {
     this.#caughtUpAtMs ??= nowMs
   }
 
   /**
    * Returns true once the proposer's turn has come. If we approved proposals out of turn, a quick
-   * hostile proposer could win every decision, and omit a change until it expires. This wait is
-   * never stretched, because the stretch only keeps us from competing with a vote that is under
-   * way.
+   * hostile proposer could win every decision, and omit a change until it expires.
    */
   mayApprove(proposer: string, nowMs: number): boolean {
     return this.#caughtUpAtMs !== undefined && nowMs >= this.#caughtUpAtMs + this.#waitMs(proposer)
+  }
+
+  recordApproval(): void {
+    this.#hasApproved = true
   }
 
   /** Returns how long a validator must wait for its turn. One that is not here comes last. */

@@ -4,7 +4,7 @@
 //
 // Each edit is first sent *live*, which means that it is relayed to the other clients but not
 // stored. A writer batches its own edits for the log. It also keeps the live edits of other writers
-// until it sees them in the log, and appends them itself in two cases:
+// until it sees them in the log. It *takes over* these edits, and appends them, in two cases:
 //
 // - In a crowded document, each entry *carries* everybody's edits. The author of the newest entry
 //   is the leader, and goes on appending while it types. The others wait a little longer than its
@@ -30,12 +30,16 @@ const LEADER_WAIT_MS = APPEND_PERIOD_MS + 2_000
 const LEADER_JITTER_MS = 4_000
 /** No leader can carry an edit that was never sent live, so it counts as having waited already. */
 const LONG_AGO_MS = 0
-const ANY_TIME = Number.POSITIVE_INFINITY
+/** As the deadline for `takeOverEdits`, this selects even the edits that are not overdue. */
+const ALL_EDITS = Number.POSITIVE_INFINITY
 
 export class AppendSchedule {
-  /** Limits how much we carry and adopt, since each entry uses up our storage budget. */
+  /**
+   * Each entry uses up our storage budget. So there are daily limits on the bytes that we carry,
+   * on the bytes that we adopt, and on the number of entries with adopted edits.
+   */
   readonly allowances = new DailyAllowances()
-  /** The edits that are not in the log yet: ours, and those that we watch for their authors. */
+  /** The edits that are not in the log yet: ours, and the live edits of other writers. */
   readonly #edits: ReadonlyMap<string, WaitingEdit>
   readonly #jitter: number
   #isCrowded = false
@@ -62,7 +66,9 @@ export class AppendSchedule {
    */
   nextAppendAtMs(nowMs: number, { needsOwnEntry }: { needsOwnEntry: boolean }): number {
     const { oldestSentAtMs, firstAdoptionAtMs } = this.#findEarliestTimes()
-    const areOthersWriting = firstAdoptionAtMs !== NEVER || nowMs < this.#othersWriteUntilMs
+    const hasEditsOfOthers = firstAdoptionAtMs !== NEVER
+    const isNewestEntryRecent = nowMs < this.#othersWriteUntilMs
+    const areOthersWriting = hasEditsOfOthers || isNewestEntryRecent
     const isFollower = this.#isCrowded && areOthersWriting && !this.#isLeader && !needsOwnEntry
 
     // A follower gives the leader time to carry its edits. One that may carry nothing more today
@@ -71,12 +77,15 @@ export class AppendSchedule {
     const waitMs = isFollower ? LEADER_WAIT_MS + jitter * LEADER_JITTER_MS : 0
 
     const dueAtMs = Math.min(oldestSentAtMs + waitMs, firstAdoptionAtMs)
-    return Math.max(this.#pausedUntilMs, this.allowances.repairsPausedUntilMs, dueAtMs)
+
+    // If a snapshot of the log omits content, our next entry *repairs* it by appending that content
+    // again. After too many repairs in a day, that entry has to wait.
+    return Math.max(dueAtMs, this.#pausedUntilMs, this.allowances.repairsPausedUntilMs)
   }
 
   /**
-   * Returns when the oldest edit of our next entry was sent live, and when the first of the edits
-   * that we only watch is to be adopted.
+   * Returns when the oldest edit of our next entry was sent live, and when we must first adopt an
+   * edit of another writer. Each is `NEVER` if there is no such edit.
    */
   #findEarliestTimes() {
     let oldestSentAtMs = NEVER
@@ -96,15 +105,18 @@ export class AppendSchedule {
   /** Chooses the edits of other writers for the entry that is about to be appended. */
   fillEntry(nowMs: number, { isUrgent }: { isUrgent: boolean }): void {
     const edits = [...this.#edits.values()]
-    if (this.#isCrowded && this.allowances.mayCarry && edits.some(isInNextEntry)) {
-      this.allowances.recordCarried(takeOverEdits(edits, ANY_TIME).bytes)
+    const shouldCarry = this.#isCrowded && this.allowances.mayCarry && edits.some(isInNextEntry)
+
+    if (shouldCarry) {
+      const carried = takeOverEdits(edits, ALL_EDITS)
+      this.allowances.recordCarried(carried.bytes)
       return
     }
 
-    // Otherwise we adopt only the edits whose authors are overdue, or all if the entry is urgent.
-    const { bytes } = takeOverEdits(edits, isUrgent ? ANY_TIME : nowMs)
-    if (bytes > 0) {
-      this.allowances.recordAdopted(bytes)
+    // We adopt only the edits that are overdue, unless the entry is urgent.
+    const adopted = takeOverEdits(edits, isUrgent ? ALL_EDITS : nowMs)
+    if (adopted.bytes > 0) {
+      this.allowances.recordAdopted(adopted.bytes)
     }
   }
 
@@ -134,8 +146,8 @@ export class AppendSchedule {
   }
 
   /**
-   * Returns true if the allowance covers this live edit and all others that may still have to be
-   * adopted. Otherwise the client ignores the edit until it arrives through the log.
+   * We may have to adopt every live edit that we accept. Returns true if today's limit on adopted
+   * bytes allows for one more. Otherwise the client ignores it until it arrives through the log.
    */
   canAfford(update: Uint8Array, nowMs: number): boolean {
     let bytes = update.length
@@ -153,7 +165,8 @@ export class AppendSchedule {
    * The delay is longer than its author would wait before appending the edit itself.
    */
   chooseAdoptionTime(nowMs: number): number {
-    // Beyond the daily allowance, edits wait for the next batch, so that they share one entry.
+    // Once we reach today's limit on entries with adopted edits, we round the time up. All edits
+    // that arrive in the same `ADOPT_BATCH_MS` then share one entry.
     const nextBatchAtMs = Math.ceil(nowMs / ADOPT_BATCH_MS) * ADOPT_BATCH_MS
     const waitFromMs = this.allowances.hasAdoptionEntriesLeft ? Math.ceil(nowMs) : nextBatchAtMs
 
@@ -163,7 +176,10 @@ export class AppendSchedule {
     return waitFromMs + delayMs
   }
 
-  /** Adopts the overdue edits without counting them against the daily allowance. */
+  /**
+   * Adopts the overdue edits without counting them against the daily limits. This is for edits that
+   * peers send us directly while we are offline.
+   */
   adoptOverdue(nowMs: number): void {
     takeOverEdits(this.#edits.values(), nowMs)
   }

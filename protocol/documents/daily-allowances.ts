@@ -5,6 +5,9 @@
 // - We *adopt* an edit that its author has failed to append.
 // - We *repair* a snapshot of the log from which a dishonest writer has left content out, by
 //   appending that content again. It can be the whole document.
+//
+// All three allowances are renewed together, by the first call of `mayAdopt` or `recordOmission`
+// after a day has passed.
 
 import { DAY_MS, MIB } from '../core/base/units.ts'
 import { ADOPTED_PER_DAY } from './limits.ts'
@@ -19,6 +22,8 @@ export class DailyAllowances {
   /** The number of key rotations that we have seen. */
   #epoch = 0
 
+  // ---- carrying
+
   get mayCarry(): boolean {
     return this.#today.carriedBytes < CARRIED_BYTES_PER_DAY
   }
@@ -26,6 +31,8 @@ export class DailyAllowances {
   recordCarried(bytes: number): void {
     this.#today.carriedBytes += bytes
   }
+
+  // ---- adopting, which is limited both in entries and in bytes
 
   get hasAdoptionEntriesLeft(): boolean {
     return this.#today.adoptedEntries < ADOPTED_PER_DAY.entries
@@ -42,7 +49,9 @@ export class DailyAllowances {
     this.#today.adoptedEntries += 1
   }
 
-  /** No entry at all is appended before this time, because it would also contain the repair. */
+  // ---- repairing
+
+  /** A repair is part of our next entry, so the writer appends nothing at all until this time. */
   get repairsPausedUntilMs(): number {
     return this.#repairsPausedUntilMs
   }
@@ -51,11 +60,14 @@ export class DailyAllowances {
     return nowMs < this.#repairsPausedUntilMs
   }
 
-  /** Called when a snapshot lacks `bytes` of content that the log had before it. */
+  /**
+   * Call this when a snapshot has left out `bytes` of content. It counts their repair against the
+   * allowance, and pauses repairs for the rest of the day if that was already used up.
+   */
   recordOmission(bytes: number, nowMs: number): void {
     this.#startDayIfDue(nowMs)
 
-    // The repair that crosses the limit is still made, so that one of any size is possible.
+    // We check before we count, so that even a repair larger than the whole allowance is possible.
     if (this.#today.repairedBytes >= REPAIRED_BYTES_PER_DAY) {
       this.#repairsPausedUntilMs = this.#today.sinceMs + DAY_MS
     }

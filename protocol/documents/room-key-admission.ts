@@ -2,8 +2,9 @@
 // has one key for each role, which the client requests from the application's server.
 // client/documents/room-key-renewal.ts makes those requests.
 //
-// Each round begins with `handleOutdatedRoomKey`. If that asks for a request, the round ends with
-// `handleRoomKey` or `handleRoomKeyFailure`. The *roster* is the document's signed list of members.
+// The client first calls `handleOutdatedRoomKey`. If that returns `request-key`, it makes the
+// request, and passes the result to `handleRoomKey` or `handleRoomKeyFailure`. The *roster* is the
+// document's signed list of members.
 
 import { backoffMs } from '../core/base/backoff.ts'
 import type { WaypostError } from '../core/base/errors.ts'
@@ -13,8 +14,8 @@ import { DOCUMENT_RETRY_MS } from './limits.ts'
 
 /** The pause after the first failed request for a room's key. It doubles with each failure. */
 const KEY_RETRY_MS = 1_000
-/** If the server returns the denied key this many times in a row, we pause before asking again. */
-const SAME_KEY_ANSWERS_MAX = 4
+/** While the server keeps returning the denied key, we pause after this many requests. */
+const REQUESTS_BETWEEN_PAUSES = 4
 
 export class RoomKeyAdmission {
   /** How often we have asked for the key since we got a new one, or the edge accepted ours. */
@@ -28,7 +29,11 @@ export class RoomKeyAdmission {
     versions: RosterVersions,
     { isWriter, denial }: { isWriter: boolean; denial: Denial | undefined },
   ): 'upload-roster' | 'request-key' {
-    if (versions.edge < versions.own && isWriter && denial !== 'wrong-role') {
+    const isEdgeBehind = versions.edge < versions.own
+    // `wrong-role` means that our token has another role than our key, which no roster can fix.
+    const needsOtherKey = denial === 'wrong-role'
+
+    if (isEdgeBehind && isWriter && !needsOtherKey) {
       return 'upload-roster'
     }
 
@@ -44,21 +49,16 @@ export class RoomKeyAdmission {
     }
 
     // It is the key that was denied. We try it again, but pause after every few such answers.
-    const isPauseDue = this.#keyRequestCount % SAME_KEY_ANSWERS_MAX === 0
+    const isPauseDue = this.#keyRequestCount % REQUESTS_BETWEEN_PAUSES === 0
     return isPauseDue ? 'pause' : 'try-key'
   }
 
   /** The request for a key has failed. Unless that is permanent, ask again after `waitMs`. */
   handleRoomKeyFailure(error: WaypostError): { isPermanent: boolean; waitMs: number } {
-    // Revoking a user's access invalidates the tokens issued until then, which can include one that
-    // we have only just fetched. So `token-expired` is worth another attempt.
-    const hasTokenExpired = error.cause === 'token-expired'
-    const isRefused = error.code === 'not-allowed' && !hasTokenExpired
-    const isUnavailable = error.code === 'deleted' || error.code === 'version-mismatch'
     const earlierRequests = this.#keyRequestCount - 1
 
     return {
-      isPermanent: isRefused || isUnavailable || error.reason === 'identity-replaced',
+      isPermanent: isPermanentFailure(error),
       waitMs: backoffMs(earlierRequests, KEY_RETRY_MS, DOCUMENT_RETRY_MS),
     }
   }
@@ -67,4 +67,18 @@ export class RoomKeyAdmission {
   recordAdmission(): void {
     this.#keyRequestCount = 0
   }
+}
+
+function isPermanentFailure(error: WaypostError): boolean {
+  if (error.reason === 'identity-replaced') {
+    return true
+  }
+
+  if (error.code === 'not-allowed') {
+    // Revoking a user's access invalidates the tokens issued until then, which can include one that
+    // we have only just fetched. So an expired token is worth another attempt.
+    return error.cause !== 'token-expired'
+  }
+
+  return error.code === 'deleted' || error.code === 'version-mismatch'
 }

@@ -61,6 +61,12 @@ export interface RosterState {
 }
 
 /**
+ * True for the entries that a document accepts while it stays deleted. If a thief has deleted it
+ * with an admin's key, that admin must be able to give up the stolen key before undeleting it.
+ */
+export const isAllowedWhileDeleted = (kind: EntryKind) => kind === 'replace' || kind === 'leave'
+
+/**
  * Applies the rules for the entry's signer and kind. The change is empty for an entry that is
  * allowed but affects no slot. Throws a WireError if `body` is malformed.
  */
@@ -79,7 +85,7 @@ export function decideChange(
     return undefined
   }
 
-  // Apart from `replace` and `leave`, a deleted document accepts only an admin's `undelete`.
+  // Before anything else can happen to a deleted document, an admin has to undelete it.
   if (roster.isDeleted && !isAllowedWhileDeleted(kind)) {
     const isAdmin = signer.role === 'admin' && signer.invitation === undefined
     return kind === 'undelete' && isAdmin ? {} : undefined
@@ -144,7 +150,9 @@ function decideAdminChange(
 
 function create(body: Reader): RosterChange {
   const added = { role: readRole(body), ...readMemberRecord(body) }
-  const salt = body.bytes(SIZES.hash) // The document's id is derived from this and the creator's.
+
+  // The document's id is derived from the creator's id and this salt.
+  const salt = body.bytes(SIZES.hash)
   return { added, salt }
 }
 
@@ -157,7 +165,7 @@ function invite(roster: RosterState, signer: RosterSlot, body: Reader): RosterCh
   }
 
   const isFull = roster.active.length >= DOCUMENT_MEMBERS_MAX || roster.slots.length >= SLOTS_MAX
-  return isFull || roster.find(added.id) ? undefined : { added }
+  return isFull || isIdInUse(roster, added.id) ? undefined : { added }
 }
 
 /** Adds a member, or changes the role of a member other than the signer. */
@@ -182,8 +190,10 @@ function add(roster: RosterState, signer: RosterSlot, body: Reader): RosterChang
   const isDemoted = existing !== undefined && isLowerRole(added.role, existing.role)
   const ended = existing ? [existing] : []
 
-  // The proof is the member's signature on its public key. An earlier slot makes it unnecessary.
-  const proof = body.bytes(body.remaining > 0 ? SIZES.signature : 0)
+  // The member signs the public key that its envelopes are encrypted to. That proof may be missing
+  // if an earlier slot of the member had the same key. crypto/member-proofs.ts checks this.
+  const hasProof = body.remaining > 0
+  const proof = body.bytes(hasProof ? SIZES.signature : 0)
 
   return { added: { ...added, isAddedByAdmin: true, isDemoted }, ended, proof }
 }
@@ -202,11 +212,14 @@ function addGroup(roster: RosterState, body: Reader): RosterChange | undefined {
   }
 
   // A roster that has grown beyond its `create` entry without a group is one of individual members.
-  const hasMemberList = roster.version > 1 && !roster.hasGroups
+  const hasIndividualMembers = roster.version > 1 && !roster.hasGroups
   const hasGroupForRole = roster.active.some(({ role }) => role === added.role)
   const isFull = roster.slots.length >= SLOTS_MAX
+  if (hasIndividualMembers || hasGroupForRole || isFull || isIdInUse(roster, added.id)) {
+    return undefined
+  }
 
-  return hasMemberList || hasGroupForRole || isFull || roster.find(added.id) ? undefined : { added }
+  return { added }
 }
 
 /**
@@ -249,7 +262,7 @@ function replaceKey(
 
   const isTooOften = role !== 'admin' && count > REPLACEMENTS_MAX
   const isFull = roster.slots.length >= SLOTS_MAX
-  if (isTooOften || isFull || roster.find(added.id)) {
+  if (isTooOften || isFull || isIdInUse(roster, added.id)) {
     return undefined
   }
 
@@ -262,15 +275,15 @@ function removeAndRotate(
   signer: RosterSlot,
   body: Reader,
 ): RosterChange | undefined {
-  const numbers = Array.from({ length: body.u16() }, () => body.u16())
-  const ended = roster.active.filter(({ number }) => numbers.includes(number))
+  const slotNumbers = readList(body, () => body.u16())
+  const ended = roster.active.filter(({ number }) => slotNumbers.includes(number))
   const isPointless = ended.length === 0 && !roster.needsNewKeys
   if (ended.includes(signer) || isPointless) {
     return undefined
   }
 
   // The hashes of the removed members' edits that stay valid.
-  const retained = Array.from({ length: body.u16() }, () => body.bytes(SIZES.hash))
+  const retained = readList(body, () => body.bytes(SIZES.hash))
   const previousKey = body.bytes(PREVIOUS_KEY_BYTES)
 
   // The new epoch has one envelope for each slot that stays.
@@ -281,17 +294,22 @@ function removeAndRotate(
   return { ended, rotation: { previousKey, envelopes, retained } }
 }
 
-/** The body has only the hash of the key envelopes, which travel beside the signed content. */
-function readEnvelopeLocation(roster: RosterState, body: Reader): EnvelopeLocation {
-  return { epoch: roster.epoch, entryIndex: roster.version, index: 0, hash: body.bytes(SIZES.hash) }
+function isIdInUse(roster: RosterState, id: Uint8Array): boolean {
+  return roster.find(id) !== undefined
+}
+
+function readList<Item>(body: Reader, readItem: () => Item): Item[] {
+  const length = body.u16()
+  return Array.from({ length }, readItem)
 }
 
 /**
- * True for the entries that even a deleted document accepts. If someone steals an admin's key and
- * deletes the document, that admin must be able to move to a new key and then undelete it. If both
- * keys are members already, one of them moves by leaving.
+ * Returns the location of this entry's first envelope. The envelopes are attached to the entry
+ * outside its signed body, which contains only their hash.
  */
-export const isAllowedWhileDeleted = (kind: EntryKind) => kind === 'replace' || kind === 'leave'
+function readEnvelopeLocation(roster: RosterState, body: Reader): EnvelopeLocation {
+  return { epoch: roster.epoch, entryIndex: roster.version, index: 0, hash: body.bytes(SIZES.hash) }
+}
 
 /**
  * The edge recognizes a member by the `accessHash` in its slot. True if the change adds a slot with

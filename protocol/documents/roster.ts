@@ -1,7 +1,8 @@
 // A document's *roster*: the hash chain of signed entries that says who its members are. The edge
 // and the client both use this class, so they reach the same decisions.
 //
-// Each member or invitation has a numbered *slot*, which holds its public keys and role. Every
+// Each member or invitation has a numbered *slot*, which holds its public keys and role. A slot is
+// active from the version `since`, and ends at `until`, which is infinite while it is active. Every
 // removal rotates the keys. That starts a new epoch, whose keys are encrypted for each slot in an
 // *envelope*.
 //
@@ -52,8 +53,9 @@ export class DocumentRoster {
     return this.deletion !== undefined
   }
 
-  /** The entry that has deleted the document. Members may still replace their key or leave. */
+  /** The entry that has deleted the document, or undefined if it is not deleted. */
   get deletion(): LogEntry | undefined {
+    // Members can still replace their key or leave after a deletion, so we look past such entries.
     const last = this.entries.findLast(({ kind }) => !isAllowedWhileDeleted(kind))
     return last?.kind === 'delete' ? last : undefined
   }
@@ -108,7 +110,9 @@ export class DocumentRoster {
    * this number to fill their gaps.
    */
   get envelopesCompleteUpTo(): number {
-    return Math.min(this.version, ...this.missingEnvelopes.map(({ entryIndex }) => entryIndex))
+    // An entry's index is the last version that does not include it.
+    const versionsBeforeGaps = this.missingEnvelopes.map(({ entryIndex }) => entryIndex)
+    return Math.min(this.version, ...versionsBeforeGaps)
   }
 
   get missingEnvelopes(): EnvelopeLocation[] {
@@ -237,6 +241,8 @@ export class DocumentRoster {
     }
 
     body.end()
+
+    // The edge recognizes a member by its access hash, so a new slot must not copy another's.
     return copiesAccessHash(this, change) ? undefined : change
   }
 
@@ -285,7 +291,7 @@ export class DocumentRoster {
   /** Returns the entries that have lost their envelopes. */
   #dropEnvelopesExceptOf(newest: LogEntry): LogEntry[] {
     const obsolete = this.entries.filter((entry) => entry !== newest && entry.envelopes.length > 0)
-    return obsolete.map(({ version }) => this.setEnvelopes(version, []))
+    return obsolete.map(({ version: entryIndex }) => this.setEnvelopes(entryIndex, []))
   }
 
   /**
@@ -296,7 +302,8 @@ export class DocumentRoster {
   rewind(version: number): boolean {
     let length = Math.max(version, 1, this.epochSince)
 
-    // An admin need sign only the last of several entries in a row, so we keep that one too.
+    // An admin may add several entries at once, and sign only the last. We never cut such a run,
+    // because the rest of it would be left without a signature.
     while (this.#entryThatCreated(length)?.signature.length === 0) {
       length++
     }

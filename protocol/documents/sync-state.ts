@@ -1,6 +1,9 @@
 // Tracks how far a client has read a document's *log* (the encrypted edits that the edge stores),
 // and what keeps it from reading or writing. It decides whether and when the client reconnects
 // after a failure. client/documents/log-sync.ts owns the socket and the timer.
+//
+// When the client ends a connection, it records an `Interruption`. Its `problem` is a short name
+// for the cause, and its `refusal` holds the error that the application gets, if there is one.
 
 import type { WaypostError } from '../core/base/errors.ts'
 import type { RequestResult } from './frames.ts'
@@ -17,7 +20,7 @@ export type SyncProblem =
   | WriteProblem
   /** The edge does not let us in. The accompanying error says whether that can change. */
   | 'refused'
-  /** We are no longer a member. This is the only problem that ends the retries by itself. */
+  /** We are no longer a member, so we never reconnect. */
   | 'removed'
   | 'deleted'
   /** The edge has sent something malformed or forged. */
@@ -26,7 +29,10 @@ export type SyncProblem =
   | 'version-mismatch'
   | 'internal'
 
-/** The other results mean that the entry is stored, or that a later attempt may succeed. */
+/**
+ * The edge's answers that keep us from writing. Any other answer means that the entry is stored, or
+ * that a later attempt may succeed.
+ */
 export const PROBLEM_BY_RESULT: Partial<Record<RequestResult, WriteProblem>> = {
   'too-large': 'too-large',
   quota: 'quota',
@@ -79,7 +85,7 @@ export class SyncState {
     return this.#phase === 'current'
   }
 
-  /** Why the last connection was ended, until a later one has read some of the log. */
+  /** Why the last connection was ended. It is cleared once a new one has read some of the log. */
   get connectionProblem(): SyncProblem | undefined {
     return this.#connectionProblem
   }
@@ -89,7 +95,7 @@ export class SyncState {
     return this.#refusal
   }
 
-  /** Why the edge refused our last edits, for as long as they wait. */
+  /** Why the edge refused our last edits. It is cleared once no edit is left to send. */
   get writeProblem(): WriteProblem | undefined {
     return this.#writeProblem
   }
@@ -146,7 +152,8 @@ export class SyncState {
 
   /** The edge has answered our edits. `result` is undefined for a code that is new to us. */
   recordAppendResult(result: RequestResult | undefined): void {
-    this.#writeProblem = result && PROBLEM_BY_RESULT[result]
+    // A result that is not in the table clears the previous problem.
+    this.#writeProblem = result === undefined ? undefined : PROBLEM_BY_RESULT[result]
   }
 
   /** Call this when no edit is left to append. Another writer may have stored the refused ones. */

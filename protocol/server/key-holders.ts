@@ -4,17 +4,18 @@
 // keys between two rotations.
 //
 // A rotation costs every other user of the room a request, and permanently adds about 7 kB to the
-// document's member list, so one user must not be able to cause many. Each rotation therefore takes
-// one *credit* from the user's bucket in that room, which refills slowly. Across rooms, the limit
-// is the user's daily storage budget, which is charged when the user asks for the next key.
+// document's member list, so one user must not be able to cause many. Each rotation therefore adds
+// to the user's *debt* in that room, which the passing of time pays off. Too much debt first delays
+// the rotations that can wait, and then the user's next key. Across rooms, the limit is the user's
+// daily storage budget, which is charged when the user asks for the next key.
 
 import { DAY_MS, HOUR_MS } from '../core/base/units.ts'
 import type { GroupRole } from '../documents/entry.ts'
 import type { RoomKeyName } from '../documents/room-key.ts'
 
-/** The bucket regains one credit in this time. */
+/** The time that pays off the debt of one rotation. */
 export const ROTATION_INTERVAL_MS = 6 * HOUR_MS
-/** How many rotations in a row happen at once because a user's new token allows less. */
+/** When a user's new tokens allow less, this many rotations in a row happen without delay. */
 export const NARROWINGS_BURST = 3
 /** After more rotations in a row than this, the user gets `rate-limited` instead of the key. */
 export const ROTATIONS_BURST = 10
@@ -24,16 +25,15 @@ export const PRECAUTION_DELAY_MS = 7 * DAY_MS
 /** One user's record in one room. `role` is the highest that it was given in that generation. */
 export interface KeyHolder extends RoomKeyName {
   /**
-   * Set once this user has caused that generation to be rotated. A `rotation` has taken a credit. A
-   * `precaution` is free, and waits for `PRECAUTION_DELAY_MS`.
+   * Set once this user has caused that generation to be rotated. A `rotation` adds to its debt.
+   * A `precaution` is free, and waits for `PRECAUTION_DELAY_MS`.
    */
   readonly caused: 'precaution' | 'rotation' | undefined
-  /** The user's bucket, stored as the time at which it is full again. */
+  /** The user's debt, stored as the time at which it is paid off. */
   readonly paidUntilMs: number
   /**
-   * True from when all the user's logins were ended until the bucket is full again. Someone who had
-   * stolen a login may have emptied the bucket, so the real user is allowed a second burst during
-   * this time. The long-term rate stays the same.
+   * Someone who has stolen a login may run up the user's debt. Once all logins have been ended, the
+   * real user may therefore owe twice as much as usual. This is true until that debt is paid off.
    */
   readonly isRecovering: boolean
 }
@@ -51,12 +51,12 @@ export type AccessChange =
    */
   | { readonly kind: 'readOnlyClient' }
 
-/** Returns the time from which at most `burst` credits are missing from the bucket. */
-function withinBurstAtMs(bucketFullAtMs: number, burst: number): number {
-  return bucketFullAtMs - burst * ROTATION_INTERVAL_MS
+/** Returns the time at which the debt has fallen to that of this many rotations. */
+function debtFallsToAtMs(paidUntilMs: number, rotations: number): number {
+  return paidUntilMs - rotations * ROTATION_INTERVAL_MS
 }
 
-function takeCredit(holder: KeyHolder, nowMs: number): KeyHolder {
+function chargeRotation(holder: KeyHolder, nowMs: number): KeyHolder {
   const paidUntilMs = Math.max(holder.paidUntilMs, nowMs) + ROTATION_INTERVAL_MS
   return { ...holder, caused: 'rotation', paidUntilMs }
 }
@@ -76,20 +76,25 @@ export function afterGrant(before: KeyHolder | undefined, key: RoomKeyName): Key
 /** Returns how long the user must wait for a key, or 0. */
 export function grantWaitMs(holder: KeyHolder | undefined, nowMs: number): number {
   const burst = holder?.isRecovering ? 2 * ROTATIONS_BURST : ROTATIONS_BURST
-  const allowedAtMs = withinBurstAtMs(holder?.paidUntilMs ?? 0, burst)
+  const allowedAtMs = debtFallsToAtMs(holder?.paidUntilMs ?? 0, burst)
   return Math.max(0, allowedAtMs - nowMs)
 }
 
-/** True if a key of this generation follows a rotation that the user has caused. */
-export function owesStorageCharge(holder: KeyHolder | undefined, generation: string | undefined) {
-  return holder?.caused !== undefined && holder.generation !== generation
+/** True if the user has caused a rotation, and that rotation has since taken place. */
+export function owesStorageCharge(
+  holder: KeyHolder | undefined,
+  currentGeneration: string | undefined,
+) {
+  return holder?.caused !== undefined && holder.generation !== currentGeneration
 }
 
-/**
- * True if the record can be deleted, because its key is out of use and its bucket is full again.
- */
-export function isObsolete(holder: KeyHolder, generation: string | undefined, nowMs: number) {
-  return holder.generation !== generation && holder.paidUntilMs <= nowMs
+/** True if the record can be deleted, because its key is out of use and its debt is paid off. */
+export function isObsolete(
+  holder: KeyHolder,
+  currentGeneration: string | undefined,
+  nowMs: number,
+) {
+  return holder.generation !== currentGeneration && holder.paidUntilMs <= nowMs
 }
 
 export interface ChangeOutcome {
@@ -99,48 +104,70 @@ export interface ChangeOutcome {
   readonly rotateAtMs?: number
 }
 
-/** Decides what a change of the user's access means for a room whose key is of `generation`. */
+/**
+ * Decides whether a change of the user's access makes a rotation due, and when. `currentGeneration`
+ * is that of the room's key, or undefined if the server has none on record.
+ */
 export function afterChange(
   before: KeyHolder,
   change: AccessChange,
-  generation: string | undefined,
+  currentGeneration: string | undefined,
   nowMs: number,
 ): ChangeOutcome {
-  const cause = change.kind === 'revoked' ? change.cause : undefined
-  const isBucketRefilling = before.paidUntilMs > nowMs
-  const isRecovering = isBucketRefilling && (before.isRecovering || cause === 'logins-ended')
-  const holder = isRecovering === before.isRecovering ? before : { ...before, isRecovering }
+  const holder = updateRecovery(before, change, nowMs)
 
-  const hasCurrentKey = holder.generation === generation
+  const hasCurrentKey = holder.generation === currentGeneration
   if (!hasCurrentKey || mayKeepKey(holder, change)) {
     return { holder }
   }
 
-  // An honest client forgets its key when it signs out, and a read-only one has no writer's key.
-  // We cannot verify either, so we schedule a precaution, unless a rotation is planned already.
-  if (cause === 'signed-out' || change.kind === 'readOnlyClient') {
-    if (holder.caused !== undefined) {
-      return { holder }
-    }
-
-    return { holder: { ...holder, caused: 'precaution' }, rotateAtMs: nowMs + PRECAUTION_DELAY_MS }
+  switch (change.kind) {
+    case 'revoked':
+      return change.cause === 'signed-out'
+        ? rotateAsPrecaution(holder, nowMs)
+        : rotateAtOnce(holder, nowMs)
+    case 'newToken':
+      return rotateWhenAffordable(holder, nowMs)
+    case 'readOnlyClient':
+      return rotateAsPrecaution(holder, nowMs)
   }
+}
 
-  const hasTakenCredit = holder.caused === 'rotation'
-  const charged = hasTakenCredit ? holder : takeCredit(holder, nowMs)
+/** Returns the same object if `isRecovering` does not change. */
+function updateRecovery(holder: KeyHolder, change: AccessChange, nowMs: number): KeyHolder {
+  const endsAllLogins = change.kind === 'revoked' && change.cause === 'logins-ended'
+  const isInDebt = holder.paidUntilMs > nowMs
+  const isRecovering = isInDebt && (holder.isRecovering || endsAllLogins)
 
-  // A thief may have the key, so we rotate at once, even if that overdraws the bucket. The user
-  // then has to wait for the next key instead (see `grantWaitMs`).
-  if (change.kind === 'revoked') {
-    return { holder: charged, rotateAtMs: nowMs }
-  }
+  return isRecovering === holder.isRecovering ? holder : { ...holder, isRecovering }
+}
 
-  // The new token merely allows less, so the rotation can wait until the bucket allows it.
-  if (hasTakenCredit) {
+/**
+ * An honest client forgets its key when it signs out, and a read-only one has no writer's key. We
+ * cannot verify either, so we rotate eventually, unless a rotation is planned already.
+ */
+function rotateAsPrecaution(holder: KeyHolder, nowMs: number): ChangeOutcome {
+  if (holder.caused !== undefined) {
     return { holder }
   }
 
-  const affordableAtMs = withinBurstAtMs(charged.paidUntilMs, NARROWINGS_BURST)
+  return { holder: { ...holder, caused: 'precaution' }, rotateAtMs: nowMs + PRECAUTION_DELAY_MS }
+}
+
+/** A thief may have the key, so we rotate however large the user's debt is. */
+function rotateAtOnce(holder: KeyHolder, nowMs: number): ChangeOutcome {
+  const isAlreadyCharged = holder.caused === 'rotation'
+  return { holder: isAlreadyCharged ? holder : chargeRotation(holder, nowMs), rotateAtMs: nowMs }
+}
+
+/** The new token merely allows less, so the rotation can wait until the debt is small enough. */
+function rotateWhenAffordable(holder: KeyHolder, nowMs: number): ChangeOutcome {
+  if (holder.caused === 'rotation') {
+    return { holder }
+  }
+
+  const charged = chargeRotation(holder, nowMs)
+  const affordableAtMs = debtFallsToAtMs(charged.paidUntilMs, NARROWINGS_BURST)
   return { holder: charged, rotateAtMs: Math.max(nowMs, affordableAtMs) }
 }
 

@@ -72,15 +72,22 @@ export function queryShards(
     return run()
   }
 
-  // The budget refunds a write that certainly stored nothing. With several sites we cannot tell,
-  // because the others may lack a record that the nearest one already had.
-  const isReplicated = sites.length > 1
-  // Nor can we for a `provide`, whose keys go to many shards, of which some may have stored theirs.
-  const hasProvide = requests.some(({ kind }) => kind === 'provide')
-  const mayHaveWritten = (answers: readonly ShardAnswer[]) =>
-    isReplicated || hasProvide || answers.some((answer) => answer.kind === 'stored' && answer.isNew)
+  return paidWrite(c, cost, run, (answers) => mayHaveWritten(sites, requests, answers))
+}
 
-  return paidWrite(c, cost, run, mayHaveWritten)
+/** The budget refunds a write only if it has certainly stored nothing. */
+function mayHaveWritten(
+  sites: readonly ShardSite[],
+  requests: readonly ShardRequest[],
+  answers: readonly ShardAnswer[],
+): boolean {
+  // The other sites may lack a record that the nearest one already had.
+  const isReplicated = sites.length > 1
+  // The keys of a `provide` go to many shards, some of which may have stored theirs.
+  const hasProvide = requests.some(({ kind }) => kind === 'provide')
+  const hasNewRecord = answers.some((answer) => answer.kind === 'stored' && answer.isNew)
+
+  return isReplicated || hasProvide || hasNewRecord
 }
 
 /** Asks one site after another until all requests are settled. */
@@ -91,6 +98,8 @@ async function querySites(
 ): Promise<readonly ShardAnswer[]> {
   const siteAt = (index: number) => sites[index] as ShardSite
   const treeOf = (site: ShardSite) => trees.get(c.get('network'), site)
+
+  // The first site is listed separately, because the type requires a non-empty list.
   const query = new RegionQuery([treeOf(siteAt(0)), ...sites.slice(1).map(treeOf)], requests)
 
   let answers = query.answers()
@@ -172,10 +181,9 @@ async function callShard(
 }
 
 /**
- * Asks a shard for the peers closest to a key, through a cache. In a small network, such a search
- * has to query every shard to find enough peers, so one anonymous request would cost 16 object
- * requests. However, a shard with fewer peers than the limit returns all of them for any target, so
- * the isolate can reuse that answer. `ShardQuery` sorts the peers, and applies the request's limit.
+ * Asks a shard for the peers closest to a key. A shard with few peers returns all of them for any
+ * key, so we reuse that answer. Otherwise, each search in a small network would cost a request to
+ * every shard. `ShardQuery` sorts the peers afterwards, and applies the request's limit.
  */
 async function queryClosest(
   name: string,
@@ -193,7 +201,16 @@ async function queryClosest(
   })
 
   const { answer } = cached
-  const isOwnAnswer = cached.request === request
-  const listsAllPeers = answer?.kind === 'closest' && answer.records.length < DHT_CLOSEST_MAX
-  return answer !== undefined && (isOwnAnswer || listsAllPeers) ? [answer] : send([request])
+  if (answer === undefined) {
+    return send([request])
+  }
+
+  const wasLoadedForThisRequest = cached.request === request
+  const listsAllPeers = answer.kind === 'closest' && answer.records.length < DHT_CLOSEST_MAX
+  if (wasLoadedForThisRequest || listsAllPeers) {
+    return [answer]
+  }
+
+  // The cached answer is for another search, and may lack the peers closest to our key.
+  return send([request])
 }

@@ -46,7 +46,8 @@ export function attachmentRoutes(documentRoute: DocumentRoute): Routes {
     query: { ...documentRoute.query, ...base.query },
   })
 
-  // Restoring and detaching both name a whole attachment, and have an empty response.
+  // Restoring and detaching both reuse the description of the plain DELETE route, because they too
+  // name a whole attachment and have an empty response.
   const { put: chunkUpload, get: chunkDownload, delete: wholeAttachment } = ATTACHMENT_ROUTES
 
   return {
@@ -55,35 +56,12 @@ export function attachmentRoutes(documentRoute: DocumentRoute): Routes {
       summary: "Upload a chunk of a document's attachment, as a writer",
       headers,
       errors: { ...chunkUpload.errors, 403: ['not-allowed'] },
-      async handler(c) {
-        const refusal =
-          (await refuseUnlessWriter(c, getRequestedLog(c))) ??
-          (await putChunk(c, requestedAttachment(c), UPLOAD_LIFETIME_MS))
-        if (refusal !== undefined) {
-          return refusal
-        }
-
-        // Chunk 0 is uploaded last.
-        const isComplete = Number(c.req.param('index')) === 0
-        if (!isComplete) {
-          return c.body(null, 204)
-        }
-
-        const isAdopted = await getRequestedLog(c).adoptAttachment(attachmentId(c))
-        return isAdopted ? c.body(null, 204) : refuseLostUpload(c)
-      },
+      handler: uploadChunk,
     },
     'GET /v1/documents/:id/attachments/:attachment/:index': {
       ...inDocument(chunkDownload),
       summary: "Download a chunk of a document's attachment",
-      async handler(c) {
-        if (await getRequestedLog(c).exists()) {
-          return readChunk(c, requestedAttachment(c))
-        }
-
-        const advice = 'its attachments are gone too, unless the deletion is undone'
-        return refuse(c, 404, 'not-found', `the attachment's document was deleted; ${advice}`)
-      },
+      handler: downloadChunk,
     },
     'PUT /v1/documents/:id/attachments/:attachment': {
       ...inDocument(wholeAttachment),
@@ -97,17 +75,39 @@ export function attachmentRoutes(documentRoute: DocumentRoute): Routes {
       summary: "Detach a document's attachment, as a writer, which erases it after a week",
       headers,
       errors: { 403: ['not-allowed'] },
-      async handler(c) {
-        const refusal = await refuseUnlessWriter(c, getRequestedLog(c))
-        if (refusal !== undefined) {
-          return refusal
-        }
-
-        await getRequestedLog(c).detachAttachment(attachmentId(c))
-        return c.body(null, 204)
-      },
+      handler: detach,
     },
   }
+}
+
+async function uploadChunk(c: EdgeContext): Promise<Response> {
+  const accessRefusal = await refuseUnlessWriter(c, getRequestedLog(c))
+  if (accessRefusal !== undefined) {
+    return accessRefusal
+  }
+
+  const chunkRefusal = await putChunk(c, requestedAttachment(c), UPLOAD_LIFETIME_MS)
+  if (chunkRefusal !== undefined) {
+    return chunkRefusal
+  }
+
+  // A client uploads the chunks beginning with the last one, so chunk 0 completes the file.
+  const isComplete = Number(c.req.param('index')) === 0
+  if (!isComplete) {
+    return c.body(null, 204)
+  }
+
+  const isAdopted = await getRequestedLog(c).adoptAttachment(attachmentId(c))
+  return isAdopted ? c.body(null, 204) : refuseLostUpload(c)
+}
+
+async function downloadChunk(c: EdgeContext): Promise<Response> {
+  if (await getRequestedLog(c).exists()) {
+    return readChunk(c, requestedAttachment(c))
+  }
+
+  const advice = 'its attachments are gone too, unless the deletion is undone'
+  return refuse(c, 404, 'not-found', `the attachment's document was deleted; ${advice}`)
 }
 
 async function restore(c: EdgeContext, log: LogStub): Promise<Response> {
@@ -123,6 +123,16 @@ async function restore(c: EdgeContext, log: LogStub): Promise<Response> {
   }
 
   return refuse(c, 404, 'not-found', 'the attachment has been erased; attach the file again')
+}
+
+async function detach(c: EdgeContext): Promise<Response> {
+  const refusal = await refuseUnlessWriter(c, getRequestedLog(c))
+  if (refusal !== undefined) {
+    return refusal
+  }
+
+  await getRequestedLog(c).detachAttachment(attachmentId(c))
+  return c.body(null, 204)
 }
 
 function requestedAttachment(c: EdgeContext) {

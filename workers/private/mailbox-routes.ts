@@ -38,8 +38,8 @@ const EXPIRY_TOLERANCE_MS = 60_000
 const SYNC_BYTES_MAX = 4_096
 const PUT_BYTES = PUT_HEADER_BYTES + PRIVATE_ENVELOPE_BYTES
 /**
- * `mailbox.put` needs the edge's identity, its `audience`, only to check a proof of work. That kind
- * of proof does not fit into `PUT_BYTES`, and a private mailbox accepts only its access key anyway.
+ * A placeholder for the edge's identity, which `mailbox.put` needs only to check a proof of work.
+ * Senders to a private mailbox show its access key instead of such a proof.
  */
 const UNUSED_AUDIENCE = { audience: new Uint8Array(SIZES.hash) }
 
@@ -105,25 +105,32 @@ function getMailbox(c: EdgeContext, id: string): MailboxStub {
  * it has arrived. We therefore publish a confirmation with the list of hops, which everyone polls.
  */
 async function storeForwardedEnvelope(c: EdgeContext): Promise<Response> {
-  const put = c.get('bytes')
-  if (put.length !== PUT_BYTES) {
+  const body = c.get('bytes')
+  if (body.length !== PUT_BYTES) {
     return refuse(c, 400, 'malformed', `the body must have ${PUT_BYTES} bytes`)
   }
 
   const mailboxId = c.req.param('id') ?? ''
   const mailbox = getMailbox(c, mailboxId)
-  const result = await mailbox.put(joinPutBatch([put]), UNUSED_AUDIENCE, await getPayer(c))
-  const [envelope] = result.ok ? result.stored : []
+  const batchOfOne = joinPutBatch([body])
+  const result = await mailbox.put(batchOfOne, UNUSED_AUDIENCE, await getPayer(c))
 
-  // The sender does not authenticate the envelope's time to live, so a hop could shorten it to make
-  // the message vanish. We confirm the delivery only if the envelope has its full lifetime.
-  const expiryMinMs = Date.now() + MAIL_TTL_MS - EXPIRY_TOLERANCE_MS
-  if (envelope === undefined || envelope.expiresAtMs <= expiryMinMs) {
+  const stored = result.ok ? result.stored[0] : undefined
+  if (stored === undefined || hasShortenedLifetime(stored.expiresAtMs)) {
     return c.json({ isStored: false })
   }
 
-  await confirmDelivery(c, await confirmationId(hash, mailboxId, envelope.id))
+  await confirmDelivery(c, await confirmationId(hash, mailboxId, stored.id))
   return c.json({ isStored: true })
+}
+
+/**
+ * The sender does not authenticate an envelope's time to live, so a hop could shorten it to make
+ * the message vanish. Such a delivery must not be confirmed.
+ */
+function hasShortenedLifetime(expiresAtMs: number): boolean {
+  const expectedExpiryMs = Date.now() + MAIL_TTL_MS
+  return expiresAtMs <= expectedExpiryMs - EXPIRY_TOLERANCE_MS
 }
 
 /**

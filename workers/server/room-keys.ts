@@ -35,7 +35,10 @@ const Hash = s.base64urlBytes(SIZES.hash)
 /** These name a key without revealing it. The generation changes with each rotation. */
 const KEY_NAME_FIELDS = { generation: Hash, role: s.oneOf(GROUP_ROLES) }
 
-/** A client names its old key if the document has refused it, so the backend can check its own. */
+/**
+ * `denied` names the client's previous key, if the document has refused it. That lets the backend
+ * notice when the key that it hands out is out of date.
+ */
 const KeyRequest = s.object({ denied: s.optional(s.object(KEY_NAME_FIELDS)) })
 
 /** `id` is the document's, and `seed` is the secret that all users with this role share. */
@@ -60,7 +63,8 @@ export const roomKeyRoute: Route = {
 
 export const roomKeyHooks: Pick<EdgeFeature, 'onAccessRevoked' | 'onRoomDenied'> = {
   async onAccessRevoked(c, { userId, reason }) {
-    // The backend treats the other reasons alike: all of the user's tokens have stopped working.
+    // The backend knows two reasons by name. All others reach it as `logins-ended`, which means
+    // that all of the user's tokens have stopped working.
     const cause = reason === 'signed-out' || reason === 'device-removed' ? reason : 'logins-ended'
 
     // One job rotates only a limited number of keys.
@@ -86,6 +90,7 @@ async function grantKey(c: EdgeContext): Promise<Response> {
     return refuse(c, 400, 'bad-name', 'an internal room has no document')
   }
 
+  // This is a bit mask of the rights that the token does not give.
   const withheldRights = lease.denied
   const maySend = (withheldRights & DENIED.send) === 0
 
@@ -105,8 +110,8 @@ async function grantKey(c: EdgeContext): Promise<Response> {
  * the user has caused, we charge the user's storage budget and ask again.
  */
 async function requestKey(c: EdgeContext, room: string, role: RoomKey['role']): Promise<RoomKey> {
-  const { denied } = getBody(c, KeyRequest)
-  const request = { room, userId: c.get('userId'), role, denied }
+  const { denied: refusedKey } = getBody(c, KeyRequest)
+  const request = { room, userId: c.get('userId'), role, denied: refusedKey }
 
   const answer = await runJob(c, 'grantRoomKey', { ...request, isPaid: false })
   if (!('mustPayFor' in answer)) {
@@ -127,10 +132,11 @@ async function requestKey(c: EdgeContext, room: string, role: RoomKey['role']): 
 }
 
 /**
- * Checks the caller's access a second time, before we hand over the key. The first check may have
- * used a stale cache entry. The user may also have been revoked since then, with a rotation that
- * finished before we fetched the key. The backend has now recorded that the user holds the key, so
- * any revocation after this second check rotates it again.
+ * Checks the caller's access a second time, without the cache, before we hand over the key.
+ *
+ * If the user was revoked just before we fetched the key, the rotation may already be over, and we
+ * would give them the new key. This check catches that. A later revocation is safe, because the
+ * backend now knows that the user holds this key, and will rotate it.
  */
 async function checkAccessAgain(
   c: EdgeContext,

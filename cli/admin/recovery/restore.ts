@@ -37,18 +37,16 @@ export async function restore(
 ): Promise<void> {
   const api = new AdminApi(edge, USAGE)
   const { at } = options
-  const isBothOrNeither = (at === undefined) === (file === undefined)
-  if (isBothOrNeither) {
+
+  if (file !== undefined && at === undefined) {
+    await restoreAndReport(api, file, options)
+  } else if (at !== undefined && file === undefined) {
+    await rollBack(api, at, options)
+  } else {
     throw new CommandError(
       'restore needs either a file or --at.',
       `For example: npx waypost ${USAGE}`,
     )
-  }
-
-  if (file !== undefined) {
-    await restoreAndReport(api, file, options)
-  } else if (at !== undefined) {
-    await rollBack(api, at, options)
   }
 }
 
@@ -85,7 +83,8 @@ export async function restoreFile(
         throw new CommandError(`${page.binding} ${page.name}: ${error.message}`, hint)
       })
 
-    // An object only collects (stages) its pages until the last one, which decides the outcome.
+    // An object answers `staged` while it collects its pages. We count it once, by the outcome of
+    // its last page.
     if (page.last && outcome !== 'staged') {
       counts[outcome]++
     }
@@ -102,9 +101,21 @@ export async function restoreFile(
     return isInNetwork && (only === undefined || storeName(page) === only)
   }
 
-  // The pages of an object must arrive in order, so we wait for each one but its last. Only those
-  // last uploads overlap, which is enough because most objects have a single page.
-  async function* uploadLeadingPagesAndYieldLast() {
+  await uploadPages(file, isSelected, uploadPage)
+  return counts
+}
+
+/**
+ * The pages of an object must arrive in order, so we upload them one at a time. Only an object's
+ * last page overlaps with other uploads, which is enough because most objects have a single page.
+ */
+async function uploadPages(
+  file: string,
+  isSelected: (page: FilePage) => boolean,
+  uploadPage: (page: FilePage) => Promise<void>,
+): Promise<void> {
+  // Yields each object's last page, once it has uploaded the pages before it.
+  async function* lastPages() {
     for await (const page of readBackup(file)) {
       if (!isSelected(page)) {
         continue
@@ -118,8 +129,7 @@ export async function restoreFile(
     }
   }
 
-  await inParallel(uploadLeadingPagesAndYieldLast(), uploadPage)
-  return counts
+  await inParallel(lastPages(), uploadPage)
 }
 
 /** Rolls every object back to the state that it had at `time`. */

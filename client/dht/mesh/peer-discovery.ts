@@ -5,8 +5,8 @@
 // Each room is identified by the prefix that the node ids of its members share. A crowded room
 // splits in two, and a few members stay behind as *markers* to tell new arrivals so.
 //
-// Our `Holder` asks the client's connection pool to keep links open. A connected peer becomes a
-// *neighbour* once it has sent its `hello`.
+// The client's connection pool opens a link, and keeps it open, while we *hold* it through our
+// `Holder`. A connected peer becomes a *neighbour* once it has sent its `hello`.
 
 import * as t from '../../../protocol/core/base/codec.ts'
 import type { PeerId } from '../../../protocol/core/identity/peer-id.ts'
@@ -45,6 +45,7 @@ export class PeerDiscovery implements HolderListener {
   readonly #localNode: LocalNode
   readonly #machine: DiscoveryMachine
   readonly #runner: MachineRunner<DiscoveryInput, DiscoveryEffect>
+  /** Our membership of each room that we have joined, by the room's prefix. */
   readonly #meetings = new Map<Bits, SelectiveMeeting>()
   readonly #heldLinks = new Map<PeerId, HeldLink>()
   #holder: Holder | undefined
@@ -91,7 +92,9 @@ export class PeerDiscovery implements HolderListener {
 
   /** Keeps the link to the new neighbour open, unless that link is only relayed. */
   onNeighbourAdded(peer: PeerId, nodeId: Uint8Array): void {
-    const link = getLinks(this.#host).find(this.#heldLinks.get(peer)?.endpoint ?? peer)
+    // If the peer has connected to us, we hold no link to it yet, and look one up by its id.
+    const heldEndpoint = this.#heldLinks.get(peer)?.endpoint
+    const link = getLinks(this.#host).find(heldEndpoint ?? peer)
     if (link?.hasOrAwaitsDirect === true) {
       this.#heldLinks.set(peer, { endpoint: link.endpoint, isNeighbour: true })
       this.#holder?.hold(link.endpoint)
@@ -118,11 +121,15 @@ export class PeerDiscovery implements HolderListener {
 
   /** Called by the pool when the state of a held link changes. */
   changed({ id }: Endpoint, state: 'up' | 'suspected' | 'failed'): void {
-    const heldLink = this.#heldLinks.get(id)
     if (state === 'failed') {
       this.#heldLinks.delete(id)
       this.#runner.dispatch({ kind: 'failed', peer: id })
-    } else if (heldLink?.isNeighbour === false) {
+      return
+    }
+
+    // In both other states the link is open, so the peer's hello is due.
+    const heldLink = this.#heldLinks.get(id)
+    if (heldLink !== undefined && !heldLink.isNeighbour) {
       this.#releaseUnlessHelloArrives(id, heldLink)
     }
   }
@@ -172,8 +179,8 @@ export class PeerDiscovery implements HolderListener {
 
     this.#heldLinks.set(peer, { endpoint, isNeighbour: false })
 
-    // The members of these rooms are connected only on request, which the pool makes when it is
-    // ready.
+    // Joining one of these rooms does not connect us to its members. The pool calls this function
+    // once it has capacity for another link.
     const requestConnection = () => this.#meetings.get(prefix)?.connect(endpoint)
     this.#holder?.hold(endpoint, requestConnection)
   }

@@ -4,7 +4,8 @@
 //
 // Concurrent jobs share one open client, the *session*, which is closed soon after the last of
 // them. Cloudflare may stop the object at any moment, with mail still unsent, so an alarm is
-// pending whenever a session is open. Closing the session moves that alarm to when it is needed.
+// pending whenever a session is open. Once it has closed, the alarm stays only if mail is left,
+// or a job has been stored for later.
 
 import { decodeCbor, encodeCbor } from '../../../protocol/core/base/cbor.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
@@ -87,7 +88,7 @@ export class BackendClient implements JobRunner {
 
     if (isMailDue) {
       await this.#context
-        .withSession((session) => this.#waitForOutbox(session))
+        .withSession((session) => this.#sendMailAndResetBackoff(session))
         .catch(logFailure('sending its stored mail'))
     }
 
@@ -104,17 +105,17 @@ export class BackendClient implements JobRunner {
   }
 
   /**
-   * Waits for the outbox to empty, and then resets the count of attempts that determines the
-   * backoff. We cannot leave that to `#closeSession`, because a busy session may never close, and
-   * would look like one that keeps failing.
+   * An open session sends its mail by itself, so we only wait for that. `#closeSession` resets the
+   * backoff too, but a busy session may never close.
    */
-  async #waitForOutbox(session: Session): Promise<void> {
+  async #sendMailAndResetBackoff(session: Session): Promise<void> {
     await session.waitForOutbox()
 
     if (session.backlog === 'unsent') {
       return
     }
 
+    // The session is still open and may store more mail, so we start a fresh schedule.
     this.#mailSchedule = NO_MAIL
     this.#armMailRetry()
   }
@@ -131,8 +132,8 @@ export class BackendClient implements JobRunner {
   }
 
   /**
-   * Makes sure that a retry lies in the future. Only replacing one that was due counts as an
-   * attempt, so calling this twice in a row counts once.
+   * Makes sure that the alarm will retry any mail if the object is stopped now. If the previous
+   * retry has come due, the next one gets a longer delay. Otherwise the backoff stays as it is.
    */
   #armMailRetry(): void {
     this.#reschedule(scheduleWhileOpen(this.#mailSchedule, wallClockMs()))

@@ -5,6 +5,12 @@
 // All users with one role in a room share a key. The time between two rotations is an *epoch*, and
 // its `generation` is the hash that names it. No key is handed out while a rotation is due, or
 // before its user has been recorded as a holder.
+//
+// A rotation is first stored as an *intent*, and later written to the document's *roster*, its list
+// of members. `syncRoster` reads the roster, and carries out any rotation that is due.
+//
+// If our storage has been restored from a backup, a key may have holders that we do not know of.
+// `scheduleAllIfRestored` notices that, and makes a rotation of every room due.
 
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
@@ -28,6 +34,9 @@ import { ROTATIONS_PER_JOB, RoomRotations, type RotationPorts } from './room-rot
  * often.
  */
 const REREAD_INTERVAL_MS = 10_000
+
+/** The user's token is valid, but allows no role in the room. */
+const TOKEN_WITHOUT_ACCESS: AccessChange = { kind: 'newToken', role: 'none' }
 
 export interface RoomKeyPorts extends RotationPorts {
   /** Resolves to the secret from which the users with this role derive their keys. */
@@ -90,12 +99,9 @@ export class RoomKeys {
     return { isDone: rooms.length <= ROTATIONS_PER_JOB }
   }
 
-  /**
-   * Call this when the user has been refused access to the room. It goes by our records alone. If a
-   * restore has left those incomplete, the next `grant` or `revokeEverywhere` rotates all rooms.
-   */
+  /** Call this when the user has been refused access to the room. It goes by our records alone. */
   async revokeInRoom(userId: string, room: string): Promise<void> {
-    const dueRooms = this.#scheduleRotationsFor(userId, { kind: 'newToken', role: 'none' }, room)
+    const dueRooms = this.#scheduleRotationsFor(userId, TOKEN_WITHOUT_ACCESS, room)
     await this.#rotations.rotateAll(dueRooms)
   }
 
@@ -114,7 +120,10 @@ export class RoomKeys {
     })
   }
 
-  /** Brings a room's document back with `undelete`. Its key could not be rotated until now. */
+  /**
+   * Brings a room's document back with `undelete`, and rotates its key. Users may have lost access
+   * while it was deleted, and a deleted document's key cannot be rotated.
+   */
   undeleteAndRotate(room: string, undelete: () => Promise<void>): Promise<void> {
     return this.#rotations.runExclusively(room, async () => {
       const intent = { room, atMs: this.#ports.nowMs(), hasUnknownHolders: true }
@@ -132,15 +141,11 @@ export class RoomKeys {
   }
 
   async #grantToUser(userId: string, request: GrantRequest): Promise<GrantResult> {
-    const { room, role, denied: previousKey, isPaid } = request
+    const { room, role, isPaid } = request
     this.#checkRate(userId, room)
 
     // The user may hold a key that allows more than this role does, which must then be rotated.
-    const isReadOnlyClient = role === 'read' && previousKey?.role === 'read'
-    const change: AccessChange = isReadOnlyClient
-      ? { kind: 'readOnlyClient' }
-      : { kind: 'newToken', role }
-    this.#scheduleRotationsFor(userId, change, room)
+    this.#scheduleRotationsFor(userId, accessShownBy(request), room)
 
     const epoch = await this.#ensureCurrentEpoch(request)
     const holder = this.#records.holder(userId, room)
@@ -199,7 +204,7 @@ export class RoomKeys {
   }
 
   /**
-   * Updates the user's records, and stores the *intent* to rotate each key that the user must lose.
+   * Updates the user's records, and stores the intent to rotate each key that the user must lose.
    * Returns the rooms whose rotation is due now.
    */
   #scheduleRotationsFor(userId: string, change: AccessChange, onlyRoom?: string): string[] {
@@ -227,4 +232,15 @@ export class RoomKeys {
 
     return intents.filter(({ atMs }) => atMs <= nowMs).map(({ room }) => room)
   }
+}
+
+/**
+ * Returns what a request shows about the user's access. `denied` is the client's previous key, if
+ * the edge has refused it.
+ */
+function accessShownBy({ role, denied }: GrantRequest): AccessChange {
+  // A client that was already a reader has lost nothing. If its user holds the writer's key, that
+  // went to another client, such as a second tab.
+  const isStillReader = role === 'read' && denied?.role === 'read'
+  return isStillReader ? { kind: 'readOnlyClient' } : { kind: 'newToken', role }
 }

@@ -15,8 +15,8 @@ import type { Intent, RoomKeyRecords } from './room-key-records.ts'
 /** Each rotation holds a roster in memory, and a socket. */
 const PARALLEL_ROTATIONS = 4
 /**
- * Maximum number of rotations in one job. Each takes a few calls to other Durable Objects, and
- * Cloudflare allows a request only 1,000 of those.
+ * Maximum number of rotations in one request or alarm. Each takes a few calls to other Durable
+ * Objects, and Cloudflare allows a request only 1,000 of those.
  */
 export const ROTATIONS_PER_JOB = 100
 /** An intent that is still stored after this time has been interrupted, and is tried again. */
@@ -57,8 +57,8 @@ export class RoomRotations {
   }
 
   /**
-   * After the storage has been lost or restored from a backup, anyone may have a key without being
-   * on record. This then makes a rotation of every room due, once.
+   * If the storage has been lost or restored from a backup, our records may omit users who were
+   * given a key. So we schedule an immediate rotation of every room, once for each such restore.
    */
   async scheduleAllIfRestored(): Promise<void> {
     const { safeguard, restoreId } = this.#ports.host
@@ -67,7 +67,7 @@ export class RoomRotations {
       return
     }
 
-    // Another job may do this work while we wait for the list of rooms.
+    // A concurrent call may do this work while we wait for the list of rooms.
     const safeguardedRooms = await safeguard.rooms()
     if (isRestoreHandled()) {
       return
@@ -91,9 +91,12 @@ export class RoomRotations {
    */
   scheduleWakeUp(intents: readonly Intent[]): void {
     const nowMs = this.#ports.nowMs()
-    const times = intents.map(({ atMs }) => (atMs > nowMs ? atMs : nowMs + ROTATION_RETRY_MS))
-    if (times.length > 0) {
-      this.#ports.wakeAt(times.reduce((earliest, atMs) => Math.min(earliest, atMs)))
+    const retryAtMs = nowMs + ROTATION_RETRY_MS
+    const wakeTimes = intents.map(({ atMs }) => (atMs > nowMs ? atMs : retryAtMs))
+
+    if (wakeTimes.length > 0) {
+      const earliestMs = wakeTimes.reduce((a, b) => Math.min(a, b))
+      this.#ports.wakeAt(earliestMs)
     }
   }
 
@@ -155,8 +158,10 @@ export class RoomRotations {
         await this.#ports.host.safeguard.addRoom(room)
       }
 
-      // Without a record of the roster's current keys, we cannot know who has them.
-      const mustRotate = recorded?.generation !== roster.epoch.generation || this.isDue(room)
+      // Each rotation starts an *epoch* with new keys, which its `generation` identifies. If we
+      // have no record of the current epoch, we cannot know who has its keys.
+      const isEpochUnknown = recorded?.generation !== roster.epoch.generation
+      const mustRotate = isEpochUnknown || this.isDue(room)
       if (mustRotate) {
         await roster.rotate()
       }
@@ -165,9 +170,10 @@ export class RoomRotations {
         await roster.addGroup(role)
       }
 
+      // `roster.epoch` now reflects the changes above.
       const record = { ...roster.epoch, readAtMs: this.#ports.nowMs() }
       if (mustRotate) {
-        this.#records.saveRotatedRoom(room, record)
+        this.#records.saveRotatedRoom(room, record) // This also deletes the intent.
       } else {
         this.#records.saveRoom(room, record)
       }

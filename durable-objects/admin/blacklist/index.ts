@@ -57,6 +57,7 @@ class BlacklistGuard implements PeerGuard {
   checkPeer(peer: Uint8Array): Refusal | undefined | Promise<Refusal | undefined> {
     const refusal = this.#findRefusal(peer)
     if (!this.#needsFetch(SHORT_COPY_AGE_MS)) {
+      // The copy may miss a very recent ban of this peer, so `onPeerActive` will refresh it sooner.
       this.#hasJoinSinceFetch = true
       return refusal
     }
@@ -90,15 +91,20 @@ class BlacklistGuard implements PeerGuard {
   /** Counts a dropped frame against its sender, and reports the peer once its offences add up. */
   onDropped(peer: Uint8Array, reason: string): void {
     const offence = toOffence(reason)
-    const report = offence && this.#offences.count(peer, offence)
+    if (offence === undefined) {
+      return
+    }
+
+    const report = this.#offences.count(peer, offence)
     if (report !== undefined) {
-      void this.#applyList(() => this.#service.reportOffences(report, this.#copy.version))
+      // The service answers a report with the current list, so this also serves as a refresh.
+      void this.#fetchAndEnforce(() => this.#service.reportOffences(report, this.#copy.version))
     }
   }
 
   /** Fetches the list, and closes the sockets of banned peers. */
   refresh(): Promise<void> {
-    return this.#applyList(() => this.#service.getListIfChanged(this.#copy.version))
+    return this.#fetchAndEnforce(() => this.#service.getListIfChanged(this.#copy.version))
   }
 
   get #service() {
@@ -106,14 +112,14 @@ class BlacklistGuard implements PeerGuard {
   }
 
   /**
-   * Makes a call whose answer is the list, or undefined if that has not changed, and enforces the
-   * result. A failed call is not repeated, and the old copy stays in force.
+   * Updates our copy and enforces it. `fetchList` resolves to undefined if the list is unchanged.
+   * If it fails, it is not repeated, and the old copy stays in force.
    */
-  async #applyList(call: () => Promise<BanList | undefined>): Promise<void> {
+  async #fetchAndEnforce(fetchList: () => Promise<BanList | undefined>): Promise<void> {
     this.#pausedUntilMs = Date.now() + FETCH_PAUSE_MS
 
     try {
-      const list = await call()
+      const list = await fetchList()
 
       this.#copy.update(list, Date.now())
       this.#messagesSinceFetch = 0
@@ -153,7 +159,7 @@ class BlacklistGuard implements PeerGuard {
   }
 }
 
-/** All guards of an isolate share their copy of the list, so a temporary one will do. */
+/** All guards of an isolate share their copy of the list, so a temporary guard can refresh it. */
 function enforceNewList(object: SocketHost): Promise<void> {
   return new BlacklistGuard(object).refresh()
 }

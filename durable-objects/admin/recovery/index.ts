@@ -2,9 +2,8 @@
 // requests to read, restore, rewind or erase the object's storage. After its storage has been
 // replaced, an object restarts to discard its stale memory.
 //
-// A backup is read and written in pages (protocol/admin/recovery/pages.ts). The *catalog* lists the
-// objects that have data. `RESTORE_KEY` holds the id of the last operation that replaced the
-// storage, or that is about to rewind it.
+// A *restore* writes a backup into the storage, one page at a time. A *rewind* has Cloudflare
+// return the storage to an earlier time. The *catalog* lists the objects that have data.
 
 import { BACKED_UP_STORES, storeName } from '../../../protocol/admin/recovery/catalog.ts'
 import type {
@@ -67,17 +66,13 @@ function findBinding(id: DurableObjectId, name: string, env: object): string | u
 class Recovery implements ObjectPart {
   readonly #ctx: DurableObjectState
   /** Keeps this object listed in the catalog while it has data. */
-  readonly #entry: CatalogEntry
-  /**
-   * Each page carries a version, which shows whether the object was written to between two pages.
-   * The version is based on a count of writes that restarts at zero with the object, so it also
-   * includes this random id.
-   */
+  readonly #catalogEntry: CatalogEntry
+  /** A random id that tells this run of the object from those before a restart. */
   #instanceId: string | undefined
 
-  constructor(ctx: DurableObjectState, entry: CatalogEntry) {
+  constructor(ctx: DurableObjectState, catalogEntry: CatalogEntry) {
     this.#ctx = ctx
-    this.#entry = entry
+    this.#catalogEntry = catalogEntry
   }
 
   async onWorkerRequest(request: RecoveryRequest): Promise<RecoveryAnswers[keyof RecoveryAnswers]> {
@@ -87,9 +82,12 @@ class Recovery implements ObjectPart {
         this.#instanceId ??= crypto.randomUUID()
         const alarmAtMs = await storage.getAlarm()
 
-        // SQLite counts every write since the object started, including those to key-value storage.
+        // A page's version shows whether the object was written to since the previous page. SQLite
+        // counts all writes, including those to key-value storage, but from zero after a restart.
         const { writes } = storage.sql.exec('SELECT total_changes() AS writes').one()
-        return readPage(storage, request.cursor, alarmAtMs, `${this.#instanceId}.${writes}`)
+        const version = `${this.#instanceId}.${writes}`
+
+        return readPage(storage, request.cursor, alarmAtMs, version)
       }
 
       case 'write':
@@ -117,7 +115,7 @@ class Recovery implements ObjectPart {
    */
   async #readState(): Promise<StorageState> {
     const { storage } = this.#ctx
-    const isRegistered = await this.#entry.renew()
+    const isRegistered = await this.#catalogEntry.renew()
     if (!isRegistered) {
       throw new Error('the catalog does not answer')
     }
@@ -126,13 +124,13 @@ class Recovery implements ObjectPart {
   }
 
   async #erase(): Promise<undefined> {
-    // Our earlier calls to the catalog finish first, while other events can still run.
-    await this.#entry.settled
+    // `#restartAfter` blocks all other events, so we first let pending calls to the catalog finish.
+    await this.#catalogEntry.settled
 
     return this.#restartAfter(async () => {
       // The entry notices the deletion, and tells the catalog. The restart must not cut that off.
       await deleteEverything(this.#ctx.storage)
-      await this.#entry.settled
+      await this.#catalogEntry.settled
     })
   }
 
@@ -140,8 +138,8 @@ class Recovery implements ObjectPart {
   #write(write: PageWrite): Outcome | Promise<undefined> {
     const { storage } = this.#ctx
 
-    // The client resends the last page if our response was lost, and the repeated page must not
-    // overwrite data written since the restore.
+    // A finished restore leaves its id under `RESTORE_KEY`. The client resends the last page if our
+    // response was lost, and that page must not overwrite data written since the restore.
     if (storage.kv.get(RESTORE_KEY) === write.operationId) {
       return 'restored'
     }

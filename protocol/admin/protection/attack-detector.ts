@@ -59,16 +59,16 @@ interface PenalizedAttack extends Attack {
   untilMs: number
 }
 
-/** The requests of one pattern in the current window. */
+/**
+ * The requests of one pattern in the current window. `requestsMin` is the number of requests from
+ * which a pattern can count as an attack.
+ */
 class Tally {
   requests = 0
   refused = 0
-  /** Like `refused`, but it leaves out the refusals of a source that is over its share. */
+  /** The sum of all sources' refusals, with each source counted only up to a cap. */
   #cappedRefusals = 0
-  /**
-   * When the table is full, a new tally replaces the smallest one and inherits its requests.
-   * Otherwise the new pattern would start from zero, and always be the next to be evicted.
-   */
+  /** The count of the tally that this one has evicted. It affects only the next eviction. */
   readonly inheritedRequests: number
   readonly #refusalsBySource = new Map<string, number>()
 
@@ -80,7 +80,8 @@ class Tally {
     const earlierRefusals = this.#refusalsBySource.get(source) ?? 0
     this.refused++
 
-    if (earlierRefusals < requestsMin * ATTACK_SOURCE_SHARE) {
+    const capPerSource = requestsMin * ATTACK_SOURCE_SHARE
+    if (earlierRefusals < capPerSource) {
       this.#cappedRefusals++
     }
 
@@ -108,8 +109,8 @@ export class AttackDetector {
 
   /**
    * Counts a request. Returns an attack if the request's pattern has occurred at least
-   * `requestsMin` times in this window, and nearly all of those requests were refused. An attack
-   * that deserves a penalty is also stored, and is ignored if the table has no room for it.
+   * `requestsMin` times in this window, and nearly all of those requests were refused. If they came
+   * from many sources, the pattern is also penalized.
    */
   count(request: CountedRequest, requestsMin: number, nowMs: number): Attack | undefined {
     const { pattern, isRefused, source } = request
@@ -134,13 +135,7 @@ export class AttackDetector {
       return { ...pattern, penalty: 'none' }
     }
 
-    const attack = this.#activeAttack(key, nowMs)
-    if (attack === undefined) {
-      return this.#beginAttack(key, pattern, nowMs)
-    }
-
-    extendOrBlock(attack, nowMs)
-    return attack
+    return this.#penalize(key, pattern, nowMs)
   }
 
   /** Returns how many more milliseconds the pattern is blocked for, or 0 if it is not blocked. */
@@ -164,8 +159,14 @@ export class AttackDetector {
     return attack !== undefined && nowMs < attack.untilMs ? attack : undefined
   }
 
-  /** Returns undefined if we already track as many attacks as we can. */
-  #beginAttack(key: string, pattern: Pattern, nowMs: number): PenalizedAttack | undefined {
+  /** Starts or continues a penalty. Returns undefined if too many other patterns have one. */
+  #penalize(key: string, pattern: Pattern, nowMs: number): PenalizedAttack | undefined {
+    const ongoing = this.#activeAttack(key, nowMs)
+    if (ongoing !== undefined) {
+      extendOrBlock(ongoing, nowMs)
+      return ongoing
+    }
+
     if (this.#penalized.size >= PATTERNS_MAX && !this.#penalized.has(key)) {
       return undefined
     }
@@ -192,8 +193,8 @@ export class AttackDetector {
   }
 
   /**
-   * Adds a tally using the Space-Saving algorithm, which never evicts a pattern that has more than
-   * one in `PATTERNS_MAX` of all requests.
+   * We keep at most `PATTERNS_MAX` tallies. Beyond that, a new tally evicts the smallest one and
+   * inherits its count, or it would always be the next to go (the Space-Saving algorithm).
    */
   #addTally(key: string): Tally {
     let inheritedRequests = 0

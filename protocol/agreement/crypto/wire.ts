@@ -24,8 +24,8 @@ const VERSION = 1
 /** The size of the public key and the signature with which proposals and votes end. */
 export const KEY_AND_SIGNATURE_BYTES = SIZES.signaturePublicKey + SIZES.signature
 /**
- * The most proposals that one `status` message can approve. Each validator may have a full set of
- * open proposals, and as many again that withdraw a proposal or move its vote to another device.
+ * The most proposals that one `status` message can approve. Each validator has two quotas of open
+ * proposals: one for ordinary ones, and one for housekeeping, such as withdrawing a proposal.
  */
 const APPROVALS_MAX = 2 * OPEN_PROPOSALS_MAX * VALIDATORS_MAX
 
@@ -47,7 +47,10 @@ const DRAFT_FIELDS = t.record({
   devices: t.sized(t.list(t.base64url(SESSION_BYTES), { max: VALIDATORS_MAX })),
 })
 const DRAFT = t.prefixed(VERSION, DRAFT_FIELDS)
-/** A draft, followed by its proposer's public key and signature. */
+/**
+ * A draft, followed by its proposer's public key and signature. A parsed proposal keeps these
+ * `bytes`, so encoding it just writes them again.
+ */
 const PROPOSAL = t.mapped(t.sized(t.rest), parseProposal, ({ bytes }) => bytes)
 
 const SIGNED = { keyAndSignature: t.bytes(KEY_AND_SIGNATURE_BYTES) }
@@ -57,7 +60,7 @@ const VOTING_STEP = {
   phase: t.oneOf('offer', 'prepare', 'commit'),
   round: t.u32,
 }
-/** What a vote signs. */
+/** What a vote signs. `scope` is the id of the member list, or of the agreement in an offer. */
 const BALLOT = t.record({ scope: ID, ...VOTING_STEP, proposal: ID })
 /** A whole proposal, with the votes that complete one step. */
 const CERTIFICATE = t.record({
@@ -73,9 +76,9 @@ const MESSAGE_KINDS = {
   proposal: { proposal: PROPOSAL },
   vote: { ...VOTING_STEP, proposal: ID, ...SIGNED },
   certificate: CERTIFICATE,
-  /** Which round the sender has requested, and which proposals it approves. */
+  /** Which round of voting the sender wants to move to, and which proposals it approves. */
   status: { number: t.u32, round: t.u32, approved: t.list(ID, { max: APPROVALS_MAX }) },
-  /** Requests the decisions from `number` on. */
+  /** Requests the decisions from `number` on. A checkpoint omits those that were replaced. */
   sync: { number: t.u32, acceptsCheckpoint: t.flag },
   /** Which decision the sender is working on, and whether the edge's storage is full. */
   head: { number: t.u32, isFull: t.flag },
@@ -139,11 +142,11 @@ function parseProposal(source: Uint8Array): Omit<SignedProposal, 'id' | 'propose
 }
 
 function checkValidators(validators: readonly string[], members: readonly string[]): void {
-  // If no validators are named, all members vote.
-  const hasTooManyValidators = validators.length === 0 && members.length > VALIDATORS_MAX
-  const areAllMembers = validators.every((peer) => members.includes(peer))
+  // If no validators are named, all members vote, so the limit applies to them.
+  const hasTooManyVoters = validators.length === 0 && members.length > VALIDATORS_MAX
+  const namesNonMember = validators.some((peer) => !members.includes(peer))
 
-  if (hasTooManyValidators || !areAllMembers || !isSorted(validators)) {
+  if (hasTooManyVoters || namesNonMember || !isSorted(validators)) {
     t.badValue()
   }
 }

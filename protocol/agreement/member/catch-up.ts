@@ -52,10 +52,9 @@ export class CatchUp {
   }
 
   /**
-   * Called for each decision from the edge. A new peer of a network's agreement starts from a
-   * *checkpoint*, which holds only the newest decision for each key. Its numbers have gaps, so we
-   * move the ledger ahead to each one that arrives. It ends with the member list, after which the
-   * ledger accepts no more gaps.
+   * Called for each decision from the edge. In an agreement of a whole network, a new peer does not
+   * get the full history. It gets a *checkpoint*: the newest decision for each key, and finally the
+   * member list. Until that list arrives, we let the ledger skip the numbers that are left out.
    */
   followCheckpoint(number: number): void {
     if (this.#ledger.acceptsCheckpoint && number >= this.#ledger.nextNumber) {
@@ -73,6 +72,8 @@ export class CatchUp {
 
     this.#lastUploadStart = first
     this.#sendDecisions(EDGE, first)
+
+    // The edge answers with its new decision number, which triggers the next batch if it lacks any.
     this.syncWithEdge()
   }
 
@@ -146,7 +147,7 @@ export class CatchUp {
 
   /** Sends a batch of decisions from the number `first` on. */
   #sendDecisions(to: string, first: number): void {
-    // Only new peers accept the certificates of a checkpoint, so we never forward them.
+    // If we started from a checkpoint, we lack the full history up to its end.
     if (first <= this.#checkpointEnd) {
       return
     }

@@ -37,6 +37,9 @@ import type { MemberContext, MemberEffect, MemberInput, Send, VotingRecord } fro
  */
 const EDGE_GRACE_MS = 1_000
 
+/** A snapshot of how far the voting on one decision has come. */
+type Progress = TwoPhase['progress']
+
 /** What a tab starts with when it becomes responsible for voting. */
 interface VotingTab {
   /** How this device had voted before the tab took over. */
@@ -52,15 +55,15 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Member
   /** The ids of the open proposals that our application has approved. */
   readonly approved = new Set<string>()
   /**
-   * All decisions, ordered by number. If this peer started from a checkpoint, decisions before the
-   * end of that checkpoint may be missing.
+   * All decisions, ordered by number. A new peer may start from a *checkpoint*, which has only the
+   * newest decision for each key, so the early numbers can have gaps.
    */
   readonly decisions: Certificate[] = []
   readonly #effects: MemberEffect[] = []
   /** Undefined while another tab of this peer is responsible for voting. */
   #votingTab: VotingTab | undefined
-  /** The vote on the current decision. Undefined if this tab takes no part in it. */
-  #currentVote: TwoPhase | undefined
+  /** The rounds of voting on the current decision. Undefined if this tab only follows it. */
+  #voting: TwoPhase | undefined
   readonly #answers: Answers
   readonly #edgeWatch: EdgeWatch
   readonly #catchUp: CatchUp
@@ -88,7 +91,7 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Member
       this.#timer.dueAtMs,
       this.#edgeWatch.wakeAtMs,
       this.#catchUp.wakeAtMs,
-      this.#currentVote?.wakeAtMs ?? NEVER,
+      this.#voting?.wakeAtMs ?? NEVER,
     )
 
     return atMs === NEVER ? undefined : atMs
@@ -105,7 +108,7 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Member
 
   receive(input: MemberInput, nowMs: number): readonly MemberEffect[] {
     this.#handle(input, nowMs)
-    this.#currentVote?.advance(nowMs)
+    this.#voting?.advance(nowMs)
     this.#catchUp.askNextPeer(nowMs)
 
     return this.#effects.splice(0)
@@ -130,6 +133,8 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Member
 
       case 'edgeChanged':
         this.#isEdgeConnected = input.isConnected
+
+        // Any decisions that we were uploading to the edge may have been lost with the socket.
         this.#catchUp.forgetUploads()
 
         if (input.isConnected) {
@@ -171,7 +176,7 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Member
       this.#route = 'direct'
 
       if (this.approved.size > 0) {
-        this.#sendStatusOrSync(VALIDATORS)
+        this.#updatePeers(VALIDATORS)
       }
     }
 
@@ -188,12 +193,12 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Member
       return
     }
 
-    if (this.#currentVote !== undefined) {
+    if (this.#voting !== undefined) {
       this.emit({ kind: 'requestApproval', proposal })
     }
 
     if (proposal.proposer === this.self) {
-      this.#expectProgress(nowMs)
+      this.#armTimeout(nowMs)
     }
   }
 
@@ -207,22 +212,22 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Member
     const isApproved = answer === 'approved'
     this.#answers.recordOwn(proposal, isApproved)
     this.#sendAnswer(proposal)
-    this.#expectProgress(nowMs)
+    this.#armTimeout(nowMs)
 
     if (!isApproved) {
       return this.emit({ kind: 'saveRefusal', proposal })
     }
 
     this.approved.add(id)
-    this.#sendStatusOrSync(EDGE)
+    this.#sendStatus(EDGE)
     if (this.#route === 'direct') {
-      this.#sendStatusOrSync(VALIDATORS)
+      this.#updatePeers(VALIDATORS)
     }
   }
 
   #sendAnswer(proposal: SignedProposal): void {
     const isApproved = this.#answers.findOwn(proposal)
-    if (isApproved === undefined || this.#currentVote === undefined) {
+    if (isApproved === undefined || this.#voting === undefined) {
       return
     }
 
@@ -299,7 +304,7 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Member
       this.#edgeWatch.compareOffer(from, certificate)
     }
 
-    // The edge may let a new peer skip ahead to this decision.
+    // If we are starting from a checkpoint, this skips the gap before the decision.
     if (phase === 'commit' && from === EDGE) {
       this.#catchUp.followCheckpoint(number)
     }
@@ -320,9 +325,9 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Member
     this.#dispatchToVoting(from, certificate, nowMs)
   }
 
-  /** Passes a message to the voting protocol, and adjusts our timeout to the progress it brings. */
+  /** Passes a message to two-phase.ts, and reacts to the progress that it brings. */
   #dispatchToVoting(from: string, message: Message, nowMs: number): void {
-    const voting = this.#currentVote
+    const voting = this.#voting
     if (voting === undefined) {
       return
     }
@@ -334,9 +339,13 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Member
     // Enough validators want a new leader that we have joined them, so we tell the others.
     if (after.requestedRound > before.requestedRound) {
       this.#route = 'direct'
-      this.#sendStatusOrSync(VALIDATORS)
+      this.#updatePeers(VALIDATORS)
     }
 
+    this.#adjustTimeout(before, after, message, nowMs)
+  }
+
+  #adjustTimeout(before: Progress, after: Progress, cause: Message, nowMs: number): void {
     // A new round is progress. So is a new lock (a quorum of `prepare` votes), because a slow
     // device may have spent its whole timeout verifying those votes.
     if (after.round > before.round || after.lock !== before.lock) {
@@ -348,13 +357,13 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Member
       return
     }
 
-    // There is now something to decide. If a status caused that, the approvals that we received
-    // over direct links have only just reached a quorum, so the edge gets a moment to make its
+    // If a status has only just completed a quorum of approvals, the edge gets a moment to make its
     // offer.
-    if (message.kind === 'status' && before.round === EDGE_ROUND) {
-      this.#expectProgress(nowMs, EDGE_GRACE_MS)
+    const isLateQuorum = cause.kind === 'status' && before.round === EDGE_ROUND
+    if (isLateQuorum) {
+      this.#armTimeout(nowMs, EDGE_GRACE_MS)
     } else {
-      this.#expectProgress(nowMs)
+      this.#armTimeout(nowMs)
     }
   }
 
@@ -384,7 +393,7 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Member
     if (from !== EDGE) {
       this.#catchUp.syncWithEdge()
     } else if (this.approved.size > 0) {
-      this.#sendStatusOrSync(EDGE)
+      this.#sendStatus(EDGE)
     }
 
     this.#edgeWatch.planGossip(nowMs)
@@ -392,25 +401,25 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Member
 
   /** Resets the state that belongs to one decision, and starts voting on the next if we may. */
   #beginDecision(nowMs: number): void {
-    const wasVoting = this.#currentVote !== undefined
-    this.#currentVote = this.#createVote()
+    const wasVoting = this.#voting !== undefined
+    this.#voting = this.#createVoting()
     this.#route = 'edge'
     this.#timer = new ProgressTimer()
 
     // Proposals that arrived while we were not voting have not been put to the application.
-    if (this.#currentVote !== undefined && !wasVoting) {
+    if (this.#voting !== undefined && !wasVoting) {
       for (const proposal of this.ledger.open.values()) {
         this.emit({ kind: 'requestApproval', proposal })
       }
     }
 
     if (this.#expectsDecision()) {
-      this.#expectProgress(nowMs)
+      this.#armTimeout(nowMs)
     }
   }
 
   /** Returns undefined if this tab must not vote on the next decision. */
-  #createVote(): TwoPhase | undefined {
+  #createVoting(): TwoPhase | undefined {
     if (this.#votingTab === undefined) {
       return undefined
     }
@@ -427,21 +436,27 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Member
   }
 
   /**
-   * Tells others which decision we are working on, so that those who are ahead help us. A tab that
-   * votes does so with its status. Any other tab has no status, and asks peers for later decisions.
+   * Tells peers which decision we are working on, so that those who are ahead help us. A tab that
+   * only follows has no status, and asks them for later decisions instead.
    */
-  #sendStatusOrSync(to: string): void {
-    if (this.#currentVote === undefined) {
-      if (to !== EDGE) {
-        this.#catchUp.requestFrom(to)
-      }
+  #updatePeers(to: string): void {
+    if (this.#voting === undefined) {
+      this.#catchUp.requestFrom(to)
+    } else {
+      this.#sendStatus(to)
+    }
+  }
+
+  /** If this tab votes, sends the round that it wants and the proposals that it approves. */
+  #sendStatus(to: string): void {
+    if (this.#voting === undefined) {
       return
     }
 
     this.#send(to, {
       kind: 'status',
       number: this.ledger.nextNumber,
-      round: this.#currentVote.requestedRound,
+      round: this.#voting.requestedRound,
       approved: [...this.approved],
     })
   }
@@ -449,7 +464,7 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Member
   // ---- timeouts ---------------------------------------------------------------------------------
 
   /** Sets the timeout to fire within `withinMs`, unless it is due sooner already. */
-  #expectProgress(nowMs: number, withinMs = LEADER_TIMEOUT_MS): void {
+  #armTimeout(nowMs: number, withinMs = LEADER_TIMEOUT_MS): void {
     // Waiting for a disconnected edge is pointless, so we time out at once, which asks for a new
     // leader. After that we wait normally, or we would do nothing but time out.
     const dependsOnLostEdge = this.#route === 'edge' && !this.#isEdgeConnected
@@ -460,7 +475,7 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Member
   #expectsDecision(): boolean {
     return (
       this.#answers.hasAnsweredOpenProposal() ||
-      this.#currentVote?.hasSomethingToDecide === true ||
+      this.#voting?.hasSomethingToDecide === true ||
       this.#ownProposals().length > 0
     )
   }
@@ -475,12 +490,13 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Member
     }
 
     this.#timer.backOff(nowMs)
-    this.#currentVote?.requestNextLeader()
+    this.#voting?.requestNextLeader()
 
     for (const proposal of this.ledger.open.values()) {
       this.#sendAnswer(proposal)
     }
 
+    // The vote may be stuck because the edge has made different offers to different members.
     this.#edgeWatch.shareOffer()
     this.#route = 'direct'
 
@@ -490,7 +506,7 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Member
       }
     }
 
-    this.#sendStatusOrSync(VALIDATORS)
+    this.#updatePeers(VALIDATORS)
   }
 
   // ---- the edge ---------------------------------------------------------------------------------
@@ -512,10 +528,10 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Member
     }
 
     if (this.approved.size > 0) {
-      this.#sendStatusOrSync(EDGE)
+      this.#sendStatus(EDGE)
     }
 
-    this.#currentVote?.resendVotes()
+    this.#voting?.resendVotes()
     this.#edgeWatch.planGossip(nowMs)
   }
 
@@ -525,7 +541,7 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Member
    */
   #gossip(): void {
     for (const peer of this.#edgeWatch.beginGossip()) {
-      this.#sendStatusOrSync(peer)
+      this.#updatePeers(peer)
     }
 
     if (this.#timer.hasTimedOut) {

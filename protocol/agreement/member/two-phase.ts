@@ -62,12 +62,13 @@ export class TwoPhase {
   #lock: Certificate | undefined
   /** The newest round to whose leader we have sent our lock. */
   #lockSentForRound = 0
+  /** The leader's offer. It may be left over from an earlier round. */
   #offer: Certificate | undefined
-  /**
-   * Which proposals the other validators approve, and which round each has requested. They report
-   * this over links only when decisions through the edge have stalled. It is undefined until then.
-   */
-  #statuses: { readonly approvals: Approvals; readonly rounds: Map<string, number> } | undefined
+
+  // When decisions through the edge stall, validators send each other `status` messages, which say
+  // what proposals they approve and what round they request.
+  readonly #approvals = new Approvals()
+  readonly #requestedRoundByValidator = new Map<string, number>()
 
   /** Continues from the stored record, so that we never contradict an earlier vote. */
   constructor(context: MemberContext, { number, round, preparedId, lock }: VotingRecord) {
@@ -116,7 +117,8 @@ export class TwoPhase {
 
   /** Takes any protocol steps that have become possible. */
   advance(nowMs: number): void {
-    if (nowMs >= this.wakeAtMs) {
+    const isLockWaitOver = this.#role.kind === 'awaitingLocks' && nowMs >= this.#role.untilMs
+    if (isLockWaitOver) {
       this.#role = { kind: 'choosingProposal' }
     }
 
@@ -171,9 +173,7 @@ export class TwoPhase {
 
   #receiveOffer(offer: Certificate, nowMs: number): void {
     const { round, votes } = offer
-    const leaderId =
-      round === EDGE_ROUND ? this.#context.ledger.edgeId : this.#leadingValidator(round)
-    const isFromLeader = votes[0]?.signer === leaderId
+    const isFromLeader = votes[0]?.signer === this.#leaderSignerId(round)
 
     // A leader cannot pull us into a round that we have not asked for.
     const isAcceptableRound = round >= this.#round && round <= this.#requestedRound
@@ -183,7 +183,8 @@ export class TwoPhase {
 
     this.#enterRound(round, nowMs)
 
-    if (this.#offer?.round !== round) {
+    const isFirstOfferOfRound = this.#offer?.round !== round
+    if (isFirstOfferOfRound) {
       this.#offer = offer
     }
   }
@@ -212,15 +213,14 @@ export class TwoPhase {
    */
   #receiveStatus(from: string, { round, approved }: Status, nowMs: number): void {
     const { validators, quorum } = this.#context.ledger.epoch
-    this.#statuses ??= { approvals: new Approvals(), rounds: new Map() }
-    this.#statuses.approvals.set(from, approved)
-    this.#statuses.rounds.set(from, round)
+    this.#approvals.set(from, approved)
+    this.#requestedRoundByValidator.set(from, round)
 
     if (round <= this.#round) {
       return
     }
 
-    const latestFirst = [...this.#statuses.rounds.values()].sort((a, b) => b - a)
+    const latestFirst = [...this.#requestedRoundByValidator.values()].sort((a, b) => b - a)
     const latestRoundRequestedBy = (count: number) => latestFirst[count - 1] ?? EDGE_ROUND
 
     const hostileMax = validators.length - quorum
@@ -314,7 +314,7 @@ export class TwoPhase {
 
   /** Returns the open proposals that a quorum has approved. */
   #candidates(): readonly SignedProposal[] {
-    return this.#statuses?.approvals.candidates(this.#context.ledger) ?? []
+    return this.#approvals.candidates(this.#context.ledger)
   }
 
   #leadingValidator(round: number): string {
@@ -322,6 +322,11 @@ export class TwoPhase {
     return validators[(this.#decisionNumber + round) % validators.length] as string
   }
 
+  #leaderSignerId(round: number): string {
+    return round === EDGE_ROUND ? this.#context.ledger.edgeId : this.#leadingValidator(round)
+  }
+
+  /** A validator is addressed by the id with which it signs, but the edge has a fixed address. */
   #leaderAddress(round: number): string {
     return round === EDGE_ROUND ? EDGE : this.#leadingValidator(round)
   }

@@ -1,9 +1,11 @@
 // The arithmetic of one member in a butterfly all-reduce (butterfly.ts). The vector is cut into
 // segments. The member sends each segment of its contribution, a *part*, to the peer that averages
-// that segment. It averages one segment itself, and finally joins all the results.
+// that segment. It averages one segment itself, and finally joins the *results*, which are the
+// final means of all segments.
 //
-// Compression loses some of each part, and a part can arrive too late. What has not reached the
-// mean is the *residual*, which the member contributes in the next round.
+// Compression loses some of each part: `int8` rounds the values to 8 bits, and `top` keeps only the
+// largest. A part can also arrive too late. What has not reached the mean is the *residual*, which
+// the member contributes in the next round.
 
 import { decodeValues, encodeLeavingResidual } from './compression.ts'
 import type { Compression, Vector } from './types.ts'
@@ -63,20 +65,20 @@ export class Segments {
     return decodeValues(data, this.#lengthOf(index), this.#compression)
   }
 
-  /** Averages versions of one segment, and returns the encoding of their mean. */
+  /** Averages the versions of one segment that peers have sent us, and encodes their mean. */
   averageAndEncode(
     index: number,
     versions: readonly WeightedSegment[],
     contributorCount: number,
   ): Uint8Array {
-    const segment = this.#average(versions, this.#lengthOf(index))
-    const data = encodeLeavingResidual(segment, this.#compression, MEAN_TOP_FRACTION)
+    const mean = this.#average(versions, this.#lengthOf(index))
+    const data = encodeLeavingResidual(mean, this.#compression, MEAN_TOP_FRACTION)
 
-    // `top` drops most values of the mean, which are now left in `segment`. We contribute them in
-    // the next round on behalf of all contributors, as that round will divide them by their number
-    // again.
+    // Encoding has overwritten `mean` with what the compression lost, which for `top` is most of
+    // it. We contribute that in the next round. That round will divide it by the number of
+    // contributors again, so we multiply it by that number now.
     if (this.#compression === 'top') {
-      addInPlace(this.#residualOf(index), segment, contributorCount)
+      addInPlace(this.#residualOf(index), mean, contributorCount)
     }
 
     return data

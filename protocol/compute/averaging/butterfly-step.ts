@@ -1,5 +1,7 @@
-// Collects what a member receives in one step of a butterfly all-reduce (butterfly.ts), and decides
-// how long to wait for the rest.
+// In a *round* of a butterfly all-reduce (butterfly.ts), a group averages a vector by exchanging
+// segments of it in two or three *steps*. This class collects the segments that a member receives
+// in one step, and decides how long to wait for the rest. Unless the mean must be exact, we can go
+// on without the slowest senders once half of the others have delivered.
 
 import { stallDeadlineMs } from './timeouts.ts'
 import type { Context, Vector } from './types.ts'
@@ -18,6 +20,7 @@ interface StepTiming {
   readonly estimatedMs: number
   /** True if the mean needs the values of every sender. */
   readonly isExact: boolean
+  /** The number of steps that come before this one in the round. */
   readonly earlierSteps: number
 }
 
@@ -50,8 +53,10 @@ export class Step {
     const { self, nowMs } = this.#context
     this.#received.set(from, segment)
 
-    const otherCount = [...this.#received.keys()].filter((peer) => peer !== self).length
-    const hasHalfOfOthers = otherCount > 0 && 2 * otherCount >= this.#senders.length - 1
+    // This assumes that we are one of the senders. Otherwise it is one too low.
+    const othersExpected = this.#senders.length - 1
+    const othersDelivered = [...this.#received.keys()].filter((peer) => peer !== self).length
+    const hasHalfOfOthers = othersDelivered > 0 && othersDelivered >= othersExpected / 2
     if (hasHalfOfOthers) {
       this.#halfDeliveredAfterMs ??= nowMs - this.#roundBeganAtMs
     }
@@ -65,14 +70,16 @@ export class Step {
     // The senders may themselves have waited for the deadline of each earlier step.
     const waitFactor = earlierSteps + 1
 
-    // As long as we cannot do without the missing values, we wait until data stops arriving.
+    // We still need more values, so we give up only when data stops arriving.
     if (isExact || this.#halfDeliveredAfterMs === undefined) {
       const progressAtMs = this.#context.progressAtMs()
       return stallDeadlineMs({ beganAtMs, estimatedMs, progressAtMs, waitFactor })
     }
 
-    // The estimate may be too low, so the slower half gets at least twice the faster half's time.
-    const stragglerWaitMs = waitFactor * Math.max(STRAGGLER_WAIT_MS_MIN, 2 * estimatedMs)
-    return beganAtMs + Math.max(stragglerWaitMs, 2 * this.#halfDeliveredAfterMs)
+    // We have enough values, so the slow senders get a limited time. In case the estimate is too
+    // low, that is at least twice as long as the faster half has taken.
+    const estimatedWaitMs = waitFactor * Math.max(STRAGGLER_WAIT_MS_MIN, 2 * estimatedMs)
+    const measuredWaitMs = 2 * this.#halfDeliveredAfterMs
+    return beganAtMs + Math.max(estimatedWaitMs, measuredWaitMs)
   }
 }

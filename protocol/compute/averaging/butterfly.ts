@@ -19,10 +19,10 @@ const RESULTS_STEP = 2
 
 type StepNumber = typeof PARTS_STEP | typeof COLUMN_STEP | typeof RESULTS_STEP
 
-// Each frame's `contributorMask` says whose values it includes. A mean has one bit for each
-// position in its sender's row. A part has one bit, which a new peer clears to have its values left
-// out.
+// A frame's `contributorMask` says whose values count. For a mean, it has one bit for each position
+// in the sender's row. For a part, it is one of these two constants.
 const ONLY_SENDER = 1
+/** Sent by a peer that is new to the group, whose values are left out of the mean. */
 const NOBODY = 0
 
 export class Butterfly implements Exchange {
@@ -44,10 +44,13 @@ export class Butterfly implements Exchange {
     this.#segments = new Segments(contribution, this.#layout.bounds, compression)
 
     const { row, owners, column, isOwner, hasSeveralRows } = this.#layout
+    const partSenders = isOwner ? row : []
+
+    // Each step collects the values of its senders. The more steps precede it, the longer it waits.
     const timing = { estimatedMs: group.estimatedMs, isExact: this.#isExact }
     const stepCount = hasSeveralRows ? 3 : 2
     this.#steps = {
-      [PARTS_STEP]: new Step(context, isOwner ? row : [], { ...timing, earlierSteps: 0 }),
+      [PARTS_STEP]: new Step(context, partSenders, { ...timing, earlierSteps: 0 }),
       [COLUMN_STEP]: new Step(context, column, { ...timing, earlierSteps: 1 }),
       [RESULTS_STEP]: new Step(context, owners, { ...timing, earlierSteps: stepCount - 1 }),
     }
@@ -88,7 +91,8 @@ export class Butterfly implements Exchange {
     const awaited = missing.filter((peer) => this.#isWorthAwaiting(peer))
 
     // With compression we can go on without a sender, but an exact mean needs them all.
-    if (this.#isExact && awaited.length < missing.length) {
+    const hasGivenUpOnSender = awaited.length < missing.length
+    if (this.#isExact && hasGivenUpOnSender) {
       return { kind: 'failed' }
     }
 
@@ -116,9 +120,13 @@ export class Butterfly implements Exchange {
       return false
     }
 
+    if (this.#stepNumber !== RESULTS_STEP) {
+      return true
+    }
+
     // We expect no result from a peer that has already failed to send us its part.
     const owesUsItsPart = this.#steps[PARTS_STEP].missingSenders.includes(peer)
-    return !(this.#stepNumber === RESULTS_STEP && owesUsItsPart)
+    return !owesUsItsPart
   }
 
   #sendParts(): void {
@@ -174,6 +182,7 @@ export class Butterfly implements Exchange {
       return { kind: 'done', mean }
     }
 
+    // Whatever has not reached the mean is our *residual*, which we contribute in the next round.
     for (const [segmentIndex, result] of results.entries()) {
       const includesOurPart = result !== undefined && hasBit(result.contributorMask, ownIndex)
       if (!includesOurPart) {

@@ -1,6 +1,7 @@
 // Before each round of averaging, a peer asks one peer of the room, the *coordinator*, to put it in
 // a group. This class is one such request, which series.ts makes. It sends `ready`, and turns to
 // another coordinator if the first stays silent or takes too long. The answer is a `group` frame.
+// Until that arrives, the request also buffers the values that other members already send us.
 //
 // A *tag* identifies the vector, and all peers derive the same coordinator from it.
 
@@ -43,7 +44,7 @@ export class GroupRequest {
    * may still include us in a group before our `cancelReady` arrives.
    */
   readonly #contacted: string[] = []
-  /** Coordinators that have let this request time out. */
+  /** Coordinators that have let this request time out. We never ask them again. */
   readonly #failedCoordinators = new Set<string>()
   /** When the coordinator counts as silent, unless it sends another heartbeat. */
   #silentAtMs = Infinity
@@ -76,7 +77,7 @@ export class GroupRequest {
       this.cancel()
       this.#ask(coordinator)
     } else if (isOverdue) {
-      // We are the coordinator ourselves, and are never excluded.
+      // Any other peer would have been replaced, so we are the coordinator ourselves. Try again.
       this.#ask(coordinator)
     }
   }
@@ -88,9 +89,11 @@ export class GroupRequest {
       return
     }
 
-    // All requests share `skippedCoordinators`, which forgives a peer when it recovers. This
-    // request never goes back to it, or it could keep us waiting for ever.
-    skippedCoordinators.skip(coordinator, nowMs < this.#giveUpAtMs ? 'silent' : 'slow', nowMs)
+    const reason = nowMs < this.#giveUpAtMs ? 'silent' : 'slow'
+    skippedCoordinators.skip(coordinator, reason, nowMs)
+
+    // That list is shared by all requests, and forgives a peer that recovers. We also keep our own,
+    // so that a peer that fails again and again cannot keep this request waiting for ever.
     this.#failedCoordinators.add(coordinator)
   }
 
@@ -144,9 +147,12 @@ export class GroupRequest {
 
   /** Returns false if this would buffer more than two whole vectors of one sender. */
   bufferEarlyValues(early: EarlyValues): boolean {
-    const fromSameSender = [...this.earlyValues.filter(({ from }) => from === early.from), early]
-    const sizes = fromSameSender.map(({ frame }) => frame.data.length + EARLY_FRAME_OVERHEAD_BYTES)
-    const bytes = sizes.reduce((sum, size) => sum + size, 0)
+    let bytes = chargedBytes(early)
+    for (const buffered of this.earlyValues) {
+      if (buffered.from === early.from) {
+        bytes += chargedBytes(buffered)
+      }
+    }
 
     const vectorBytes = this.#vector.vectorLength * Float32Array.BYTES_PER_ELEMENT
     const bytesMax = 2 * vectorBytes + EARLY_SLACK_BYTES
@@ -170,16 +176,23 @@ export class GroupRequest {
       ms: Math.min(ROUND_TRIP_MS_MAX, Math.ceil(roundTripMs)),
     }))
 
+    // From these, the coordinator decides whether a small group should pass its values in a ring.
+    const relayedLinks = links.filter(({ isRelayed }) => isRelayed).slice(0, RING_PEERS_MAX)
+
     return {
       kind: 'ready',
       ...this.#vector,
       ticket: this.#ticket,
       uplinkKbps: Math.round(links.reduce((sum, { kbps }) => sum + kbps, 0)),
       slowestRoundTripMs: Math.min(ROUND_TRIP_MS_MAX, Math.round(slowestMs)),
-      relayedLinks: links.filter(({ isRelayed }) => isRelayed).slice(0, RING_PEERS_MAX),
+      relayedLinks,
       roundTrips,
     }
   }
+}
+
+function chargedBytes({ frame }: EarlyValues): number {
+  return frame.data.length + EARLY_FRAME_OVERHEAD_BYTES
 }
 
 /** Returns true if `a` is closer to the tag than `b` is, by XOR distance. */

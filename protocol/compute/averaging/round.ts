@@ -24,6 +24,7 @@ type Phase =
   | { readonly kind: 'hashing'; readonly result: Vector; readonly residual: Vector | undefined }
   | { readonly kind: 'ended'; readonly status: RoundStatus }
 
+/** The group's base. Its download runs alongside the phases, and only `awaitingBase` needs it. */
 type BaseState =
   | { readonly kind: 'unneeded' }
   | { readonly kind: 'downloading'; readonly download: BaseDownload }
@@ -72,15 +73,25 @@ export class Round {
   /** Answers the effect `hash`, which is emitted for our result and for each downloaded base. */
   onHashComputed(vector: Vector, hash: string): void {
     const phase = this.#phase
+    const isOurResult = phase.kind === 'hashing' && vector === phase.result
 
-    if (phase.kind === 'hashing' && vector === phase.result) {
+    if (isOurResult) {
       this.#end({ kind: 'newBase', base: { vector, hash }, residual: phase.residual })
-    } else if (this.#download?.isChecking(vector)) {
-      // If the peer has sent a wrong base, the download goes on to ask the next one.
-      this.#download.endAttempt()
-      if (hash === this.group.baseHash) {
-        this.#baseState = { kind: 'held', vector }
-      }
+    } else {
+      this.#checkDownloadedBase(vector, hash)
+    }
+  }
+
+  /** Keeps the base if it is the group's. Otherwise the download goes on to ask the next peer. */
+  #checkDownloadedBase(vector: Vector, hash: string): void {
+    const download = this.#download
+    if (!download?.isChecking(vector)) {
+      return
+    }
+
+    download.endAttempt()
+    if (hash === this.group.baseHash) {
+      this.#baseState = { kind: 'held', vector }
     }
   }
 
@@ -94,12 +105,14 @@ export class Round {
       return this.#phase.status
     }
 
-    if (this.#download?.advance() === 'failed') {
+    const downloadStatus = this.#download?.advance()
+    if (downloadStatus === 'failed') {
       return { kind: 'failed' }
     }
 
-    if (this.#phase.kind === 'awaitingBase' && this.#baseState.kind !== 'downloading') {
-      this.#addBaseAndHash(this.#phase.mean, this.#phase.residual)
+    const isBaseMissing = this.#baseState.kind === 'downloading'
+    if (this.#phase.kind === 'awaitingBase' && !isBaseMissing) {
+      this.#startHashingResult(this.#phase.mean, this.#phase.residual)
     }
 
     return { kind: 'running' }
@@ -120,14 +133,15 @@ export class Round {
     }
   }
 
-  /** Turns the mean into the result, in place, and has that hashed. */
-  #addBaseAndHash(vector: Vector, residual: Vector | undefined): void {
+  /** The result is the mean plus the base, if there is one. It reuses the mean's memory. */
+  #startHashingResult(mean: Vector, residual: Vector | undefined): void {
+    const result = mean
     if (this.#baseState.kind === 'held') {
-      addInPlace(vector, this.#baseState.vector)
+      addInPlace(result, this.#baseState.vector)
     }
 
-    this.#phase = { kind: 'hashing', result: vector, residual }
-    this.#context.emit({ kind: 'hash', tag: this.group.tag, vector })
+    this.#phase = { kind: 'hashing', result, residual }
+    this.#context.emit({ kind: 'hash', tag: this.group.tag, vector: result })
   }
 
   #end(status: RoundStatus): void {

@@ -1,6 +1,6 @@
 // Decides which peer runs which task of a call of `compute.map`. A task needs equal results from
 // `copies` peers, or a single result from our own worker. A task is *open* from its first
-// assignment until it has those.
+// assignment until it has those. It is *disputed* if its results differ, or it has thrown.
 //
 // A peer never has more than two tasks per worker at a time, and never gets the same task twice.
 
@@ -32,8 +32,9 @@ export class Assigner {
   /** Assigns tasks round-robin, so that even a small job is spread across all peers. */
   assignTasks(nowMs: number): JobEffect[] {
     const effects: JobEffect[] = []
-    const queue = this.#peers.all
 
+    // A peer that gets a task goes to the back of the queue. One that gets none drops out.
+    const queue = [...this.#peers.all]
     for (let peer = queue.shift(); peer !== undefined; peer = queue.shift()) {
       const task = this.#hasCapacity(peer, nowMs) ? this.#chooseTask(peer, nowMs) : undefined
       if (task !== undefined) {
@@ -85,10 +86,12 @@ export class Assigner {
     }
 
     // If our own worker can settle a dispute, we do not spend other peers on it.
-    if (task.isDisputed && this.#peers.has(self) && !task.errors.has(self)) {
+    const canSettleOurselves = this.#peers.has(self) && !task.errors.has(self)
+    if (task.isDisputed && canSettleOurselves) {
       return peer.id === self
     }
 
+    // A disputed task can have enough equal results and still be open, and then needs one more.
     const missingResults = Math.max(1, copies - task.agreeingCount)
     const responsiveAssignees = [...task.assignees.keys()].filter(
       (id) => this.#peers.silenceMs(id, nowMs) < SUSPECTED_AFTER_MS,
@@ -105,9 +108,9 @@ export class Assigner {
     }
 
     const slowMs = this.#meanTaskMs === undefined ? SUSPECTED_AFTER_MS : 2 * this.#meanTaskMs
-    return candidates.find(({ assignees }) => {
-      const lastAssignedAtMs = Math.max(...assignees.values())
-      return assignees.size > 0 && nowMs - lastAssignedAtMs > slowMs
+    return candidates.find((task) => {
+      const assignmentTimesMs = [...task.assignees.values()]
+      return assignmentTimesMs.length > 0 && nowMs - Math.max(...assignmentTimesMs) > slowMs
     })
   }
 }

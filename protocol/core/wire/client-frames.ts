@@ -102,12 +102,15 @@ const forwarded = { address: t.u32, payload: t.rest }
 const requestId = t.u32
 const sessionDescription = { connection: t.u32, round: t.u32, sdp: t.text }
 
-/** The room's first frame on a new socket: its limits, and the member's place in its log. */
+/**
+ * The room's first frame on a new socket: its limits, and the member's place in its log. The log
+ * entries that the member has missed follow, and then the `roster`.
+ */
 const welcome = t.record({
   version: t.u8,
   /** True if the socket continues an existing membership. */
   resumed: t.flag,
-  /** True if the room forwarded our `hello` to the other members. */
+  /** True if the others got our *hello*, the first message of our handshake with each of them. */
   greeted: t.flag,
   address: t.u32,
   keepAliveMs: t.u32,
@@ -118,8 +121,9 @@ const welcome = t.record({
   tokensBurst: t.u32,
   bytesPerSecond: t.u32,
   bytesBurst: t.u32,
+  /** Identifies the log to which the positions refer. */
   logId: t.u48,
-  /** The position of the newest entry. The replay ends there, and the roster is as of then. */
+  /** The position of the log's newest entry. */
   position: t.u32,
   joinPosition: t.u32,
   connectedAtMs: t.u48,
@@ -128,21 +132,24 @@ const welcome = t.record({
 
 /** The fields of each kind of frame, in the order in which they are written. */
 export const CLIENT_LAYOUTS = {
+  /** Packs several frames into one WebSocket message. */
   batch: { frames: t.list(t.sized(t.rest)) },
+  /** The edge refuses a frame, or the whole connection. */
   refusal: { code: t.code(REFUSAL), refusedType: t.u8, retryAfterMs: t.u32 },
 
   // Joining a room, and who is in it.
   welcome: t.extensible(welcome),
   /** The room lists its members in one or more of these frames, and marks the `last`. */
   roster: { last: t.flag, members: t.list(rosterMember) },
-  /** `hello` is empty in large rooms. */
+  /** `hello` starts the newcomer's handshake with us. It is empty in large rooms. */
   joined: { member: rosterMember, hello: t.rest },
   left: { position: t.u32, address: t.u32, reason: t.code(LEFT) },
   reconnecting: { address: t.u32, graceMs: t.u32 },
   /** A reconnecting member has a new socket. */
   returned: { member: rosterMember },
-  /** After a restart, a client names the members that it knew and that have not returned. */
+  /** After the room has restarted, a client names the members that have not returned yet. */
   awaiting: { members: t.list(t.record({ peer, session })) },
+  /** Someone who is no longer in the room has lost access. */
   revoked: { position: t.u32, peer, session },
   metadata: { address: t.u32, metadata: t.rest },
 
@@ -159,9 +166,9 @@ export const CLIENT_LAYOUTS = {
   access: { session, denied: t.u8, user: t.text },
 
   // Payloads that the room forwards to other members, or appends to its log.
-  relay: forwarded,
-  broadcast: forwarded,
-  signal: forwarded,
+  relay: forwarded, // a link's frame, for one member
+  broadcast: forwarded, // unreliable data, for all members
+  signal: forwarded, // a step in setting up a connection to one member
   /** The room confirms an `append` with `appended`, and sends it to the others as `logged`. */
   append: { token: requestId, payload: t.rest },
   appended: { position: t.u32, token: requestId },

@@ -34,6 +34,10 @@ export const CONTENT = t.record({
   value: t.rest,
 })
 
+/**
+ * A signed change. `seen` is the number of the newest checkpoint that its author knew, and `bytes`
+ * is the whole vertex as it is sent.
+ */
 export interface Vertex
   extends t.Infer<typeof CONTENT>,
     Pick<SignedProposal, 'seen' | 'timeMs' | 'bytes'> {
@@ -45,7 +49,7 @@ export interface Vertex
 export const CHECKPOINT = t.record({
   /** How many batches have been decided. */
   number: t.u32,
-  /** The final vertices that are young enough to be proposed again, which must not apply twice. */
+  /** Final vertices, remembered until they expire so that none is applied twice. */
   recent: t.list(VERTEX_ID, { count: t.u32 }),
   /** The application's state, as a CBOR map. */
   data: BYTES,
@@ -56,7 +60,7 @@ export type Checkpoint = t.Infer<typeof CHECKPOINT>
 export const ORDER = t.list(t.record({ id: VERTEX_ID, isAccepted: t.flag }))
 /** The vertices of a batch that have no child in it. All others are their ancestors. */
 const TIPS = t.list(VERTEX_ID, { max: TIPS_MAX })
-/** What the agreement votes on: a batch's tips, and the hashes of what follows from them. */
+/** What the agreement votes on: a batch's tips, and the hashes of its `ORDER` and `CHECKPOINT`. */
 export const SUMMARY = t.record({
   checkpointNumber: t.u32,
   orderHash: HASH,
@@ -68,6 +72,7 @@ export const SUMMARY = t.record({
  */
 export const PROOF = t.record({ vertex: BYTES, encodedOrder: BYTES, decisionProof: t.rest })
 
+/** The `digest` of a `sync` message that asks for no particular batch. */
 export const NO_BATCH = ''
 
 export const MESSAGE = t.union({
@@ -77,8 +82,9 @@ export const MESSAGE = t.union({
   /** Requests vertices: those of one batch, or else those that are not final yet. */
   sync: {
     /**
-     * `fetch`: the sender lacks a proposed batch, or some vertices. `behind`: it lacks a decided
-     * batch. `gossip`: it wants both sides to fetch what the other has.
+     * - `fetch`: the sender lacks a proposed batch, or some vertices.
+     * - `gossip`: the sender wants both sides to fetch what the other has.
+     * - `behind`: the sender lacks a decided batch.
      */
     reason: t.oneOf('fetch', 'gossip', 'behind'),
     /** The sender's newest checkpoint. */

@@ -52,7 +52,7 @@ export class LookupPaths implements OwnLookup {
   readonly #pathTimeout: PathTimeout
   /** The random id that all paths carry, so that a node forwards only one of them. */
   readonly #wireId: bigint
-  readonly #firstHops = new Set<Neighbour>()
+  readonly #usedFirstHops = new Set<Neighbour>()
   #startedCount = 0
   #runningCount = 0
   #longestHops = 0
@@ -123,6 +123,7 @@ export class LookupPaths implements OwnLookup {
     const startedAtMs = this.#state.nowMs
     const listener: PathListener = {
       onAnswer: (answer, answeredBy) => {
+        // The answer has counted the hops beyond our neighbour, so we add the first one.
         const hops = incrementHops(answer.hops)
         this.#runningCount--
         this.#longestHops = Math.max(this.#longestHops, hops)
@@ -152,31 +153,34 @@ export class LookupPaths implements OwnLookup {
     return this.#send(search, listener)
   }
 
+  /** Stops waiting for the answers of all paths. */
   abandon(): void {
     this.#router.abandonPaths(this)
   }
 
+  /** The router calls this and `addFirstHop`, to start each path at a different neighbour. */
   hasUsedFirstHop(neighbour: Neighbour): boolean {
-    return this.#firstHops.has(neighbour)
+    return this.#usedFirstHops.has(neighbour)
   }
 
   addFirstHop(neighbour: Neighbour): void {
-    this.#firstHops.add(neighbour)
+    this.#usedFirstHops.add(neighbour)
   }
 
-  #send({ kind, lookup, bytes, detours }: PathRequest, listener: PathListener): boolean {
+  #send({ kind, lookup: wireId, bytes, detours }: PathRequest, listener: PathListener): boolean {
     const message = {
       kind,
       token: 0, // The router assigns the real token when it sends the request.
-      lookup,
-      hops: MESH_HOPS_MAX,
+      lookup: wireId,
+      hops: MESH_HOPS_MAX, // In a request, this counts the hops that are left.
       detours,
       withinMs: Math.min(MESH_PATH_TIMEOUT_MS, this.deadlineMs - this.#state.nowMs),
       key: this.plan.key,
       bytes,
     }
 
-    return this.#router.startPath(message, { kind: 'own', lookup: this, ...listener })
+    const path: OwnPath = { kind: 'own', lookup: this, ...listener }
+    return this.#router.startPath(message, path)
   }
 
   /** The router learns the id, so that it refuses the request if that loops back to this node. */

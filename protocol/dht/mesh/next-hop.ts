@@ -1,8 +1,9 @@
 // Chooses the neighbour to which the mesh's router (router.ts) sends a request next, and works out
 // what remains of the request's budget of time, hops and detours.
 //
-// A *detour* is a hop to a node that is no nearer to the key than we are, or a retry after a
-// neighbour has let us down. To *hedge* is to ask a second neighbour while waiting for the first.
+// A request may take only a few *detours*. It spends one on a hop that leads away from the key, and
+// on a retry after a neighbour has let us down. To *hedge* is to ask a second neighbour while
+// waiting for the first.
 
 import { compareDistance } from '../key-space.ts'
 import {
@@ -51,12 +52,13 @@ export function chooseNextHop(
 
   // Our own paths may begin anywhere for free, because each needs a different first hop.
   const isForwarded = origin.kind === 'neighbour'
-  const isDetour = isForwarded && compareDistance(to.node, self, message.key) >= 0
+  const leadsAway = isForwarded && compareDistance(to.node, self, message.key) >= 0
 
-  // A hop that is both a retry and a step away from the key is paid for only once.
-  const detoursSpent = Math.max(request.paidRetries, isDetour ? 1 : 0)
-  const detours = message.detours - detoursSpent
-  if (detours < 0) {
+  // The router has counted the retries that cost a detour. If one of them also leads away from the
+  // key, that costs nothing extra.
+  const detoursSpent = Math.max(request.paidRetries, leadsAway ? 1 : 0)
+  const detoursLeft = message.detours - detoursSpent
+  if (detoursLeft < 0) {
     return 'dead-end'
   }
 
@@ -64,20 +66,27 @@ export function chooseNextHop(
   // key. A neighbour there usually refuses because another path of this lookup has reached it, and
   // a search would find nothing new farther away.
   const isSearch = !isPut(message.kind)
-  if (isSearch && isDetour && tried.length > 0) {
+  if (isSearch && leadsAway && tried.length > 0) {
     return 'dead-end'
   }
 
   // Our own lookups start another path instead of hedging.
-  const mayHedge = isSearch && isForwarded && detours > 0
+  const mayHedge = isSearch && isForwarded && detoursLeft > 0
+
+  // The wait shrinks with the hops that are left, so that nodes near the end of a path hedge first.
+  const hedgeAfterMs = message.hops * MESH_SILENCE_MS
+
   return {
     to,
-    budget: { hops: message.hops - 1, detours, withinMs },
-    hedgeAtMs: mayHedge ? nowMs + message.hops * MESH_SILENCE_MS : undefined,
+    budget: { hops: message.hops - 1, detours: detoursLeft, withinMs },
+    hedgeAtMs: mayHedge ? nowMs + hedgeAfterMs : undefined,
   }
 }
 
-/** Returns true if a search has more detours left than a normal one starts with. */
+/**
+ * True if a search has more detours left than a normal one starts with. The router spends those on
+ * asking another neighbour when one has found nothing.
+ */
 export function isThorough({ message, paidRetries }: RoutedRequest): boolean {
   return message.detours - paidRetries > MESH_DETOURS
 }

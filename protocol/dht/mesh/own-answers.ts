@@ -1,6 +1,8 @@
 // The answers that a mesh node gives by itself, as opposed to those that its router (router.ts)
 // relays from a neighbour. A node answers a search from its own store if it can, and it answers any
 // request that can go no further.
+//
+// An answer repeats the `token` of its request. Its `hops` is 0, as nobody has relayed it yet.
 
 import { MESH_NODES_MAX } from './limits.ts'
 import type { MeshAnswer, MeshRequest } from './messages.ts'
@@ -35,7 +37,8 @@ export function answerAtPathEnd(
 ): MeshAnswer {
   const { kind, key, token } = message
 
-  // Running out of time is a refusal, unless this node has a stored copy to report.
+  // We refuse a request that has run out of time. The exception is a write that this node has
+  // stored itself, which has succeeded with one copy.
   if (cause === 'out-of-time' && !isStoredHere) {
     return { kind: 'refused', token, reason: 'late' }
   }
@@ -44,7 +47,8 @@ export function answerAtPathEnd(
     return { kind: 'stored', token, hops: 0, copies: isStoredHere ? 1 : 0 }
   }
 
-  // We were sent a record, so we must not claim that there is none.
+  // A neighbour answered with a record, but we were too busy to verify it and discarded it. The
+  // record may well exist, so we must not answer that nothing was found.
   if (hasDiscardedAnswer) {
     return { kind: 'refused', token, reason: 'busy' }
   }

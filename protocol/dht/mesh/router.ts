@@ -1,9 +1,11 @@
 // Routes requests through the mesh, both for neighbours and for the *paths* of our own lookups. A
 // request is forwarded to the neighbour closest to its key, and the answer is relayed back.
 //
-// If that neighbour fails, the router tries another. This is free if the failure is quick: a
-// refusal, an answer of the wrong kind, or a lost link. After silence, a forged record or a
-// doubtful "not found", it costs one of the request's few *detours*. next-hop.ts keeps that budget.
+// If that neighbour refuses, answers wrongly or disconnects, the router tries another. If it stays
+// silent, the router may *hedge*: it asks another neighbour too, and takes the first good answer.
+//
+// Each request carries a small budget of *detours*, which next-hop.ts enforces. A hedge costs one,
+// and so does a retry after a forged record or a doubtful "not found". Other retries are free.
 
 import { BoundedMap } from '../../core/base/bounded-map.ts'
 import { randomU32 } from '../../core/base/machine-interface.ts'
@@ -72,13 +74,13 @@ export class RequestRouter {
 
   // ---- requests from neighbours -----------------------------------------------------------------
 
-  onRequest(entry: RoutingEntry, message: MeshRequest): void {
+  onRequest(requester: RoutingEntry, message: MeshRequest): void {
     const { nowMs } = this.#state
     const refuse = (reason: MeshRefusal) =>
-      this.#state.send(entry, { kind: 'refused', token: message.token, reason })
+      this.#state.send(requester, { kind: 'refused', token: message.token, reason })
 
-    if (!entry.admitRequest(nowMs)) {
-      this.#state.drop('rate-limited', entry.neighbour)
+    if (!requester.admitRequest(nowMs)) {
+      this.#state.drop('rate-limited', requester.neighbour)
       return refuse('busy')
     }
 
@@ -87,13 +89,14 @@ export class RequestRouter {
     // id first.
     const localAnswer = answerFromStore(message, this.#state)
     if (localAnswer !== undefined) {
-      return this.#state.send(entry, localAnswer)
+      return this.#state.send(requester, localAnswer)
     }
 
-    if (!this.#pending.canForward(entry)) {
+    if (!this.#pending.canForward(requester)) {
       return refuse('busy')
     }
 
+    // The lookup has passed through this node before, on this path or another.
     if (this.#forwardedLookups.has(message.lookup)) {
       return refuse('served')
     }
@@ -102,7 +105,7 @@ export class RequestRouter {
 
     const request = createRequest(
       message,
-      { kind: 'neighbour', entry, token: message.token },
+      { kind: 'neighbour', entry: requester, token: message.token },
       nowMs,
     )
 
@@ -115,7 +118,7 @@ export class RequestRouter {
       return refuse('busy')
     }
 
-    this.#verify(message, message.bytes, (item) => this.#storeAndForward(request, entry, item))
+    this.#verify(message, message.bytes, (item) => this.#storeAndForward(request, requester, item))
   }
 
   /**
@@ -124,14 +127,14 @@ export class RequestRouter {
    */
   #storeAndForward(
     request: RoutedRequest,
-    entry: RoutingEntry,
+    requester: RoutingEntry,
     item: VerifiedItem | undefined,
   ): void {
     const { kind, key, token } = request.message
 
     if (item === undefined) {
-      this.#state.penalize(entry, 'unverified')
-      this.#state.send(entry, { kind: 'refused', token, reason: 'invalid' })
+      this.#state.penalize(requester, 'unverified')
+      this.#state.send(requester, { kind: 'refused', token, reason: 'invalid' })
       return
     }
 
@@ -151,6 +154,7 @@ export class RequestRouter {
     }
   }
 
+  /** Retries at the cost of one detour. If the request has none left, it goes no further. */
   #spendDetourAndForward(request: RoutedRequest): void {
     if (!request.isOver) {
       request.paidRetries++
@@ -172,26 +176,26 @@ export class RequestRouter {
 
   // ---- answers ----------------------------------------------------------------------------------
 
-  onAnswer(entry: RoutingEntry, answer: MeshAnswer): void {
-    const match = this.#pending.take(answer.token, entry.neighbour)
+  onAnswer(responder: RoutingEntry, answer: MeshAnswer): void {
+    const match = this.#pending.take(answer.token, responder.neighbour)
 
     // We never sent this neighbour a request with that token.
     if (match === 'unexpected') {
-      return this.#state.penalize(entry, 'unexpected')
+      return this.#state.penalize(responder, 'unexpected')
     }
 
     // The answer is of no use any more, but it shows that the neighbour works.
     if (match === 'late') {
-      entry.forgiveFault()
-      return this.#state.drop('stale', entry.neighbour)
+      responder.forgiveFault()
+      return this.#state.drop('stale', responder.neighbour)
     }
 
-    this.#onAwaitedAnswer(match, entry, answer)
+    this.#onAwaitedAnswer(match, responder, answer)
   }
 
-  #onAwaitedAnswer(request: RoutedRequest, entry: RoutingEntry, answer: MeshAnswer): void {
+  #onAwaitedAnswer(request: RoutedRequest, responder: RoutingEntry, answer: MeshAnswer): void {
     if (!EXPECTED_ANSWERS[request.message.kind].includes(answer.kind)) {
-      this.#state.penalize(entry, 'unexpected')
+      this.#state.penalize(responder, 'unexpected')
       return this.#forward(request)
     }
 
@@ -199,21 +203,22 @@ export class RequestRouter {
       return this.#forward(request)
     }
 
-    entry.forgiveFault()
+    responder.forgiveFault()
 
     if (request.origin.kind === 'own') {
       this.#markAnswered(request)
-      return request.origin.onAnswer(answer, entry)
+      return request.origin.onAnswer(answer, responder)
     }
 
-    // A thorough search does not take one neighbour's word for it that there is nothing to find.
+    // A search for a record or for providers is answered with `nodes` if it has found nothing. A
+    // thorough search, which has extra detours, does not take one neighbour's word for that.
     const hasFoundNothing = answer.kind === 'nodes' && request.message.kind !== 'findNode'
     if (hasFoundNothing && isThorough(request)) {
       return this.#spendDetourAndForward(request)
     }
 
     if (answer.kind === 'record') {
-      return this.#verifyAnswer(request, entry, answer)
+      return this.#verifyAnswer(request, responder, answer)
     }
 
     this.#relayAnswer(request, answer)
@@ -226,10 +231,11 @@ export class RequestRouter {
    */
   #verifyAnswer(
     request: RoutedRequest,
-    entry: RoutingEntry,
+    responder: RoutingEntry,
     answer: MeshAnswer & { readonly kind: 'record' },
   ): void {
     // An unverified record is never relayed, so a node that is too busy treats it as a refusal.
+    // If the path then ends here, the flag makes us answer `busy` rather than "not found".
     if (this.#isTooBusyToVerify) {
       request.hasDiscardedAnswer = true
       return this.#forward(request)
@@ -240,7 +246,7 @@ export class RequestRouter {
       request.unverifiedAnswers--
 
       if (item === undefined) {
-        this.#state.penalize(entry, 'unverified')
+        this.#state.penalize(responder, 'unverified')
         return this.#spendDetourAndForward(request)
       }
 
@@ -260,17 +266,18 @@ export class RequestRouter {
 
     this.#markAnswered(request)
 
-    const { entry: to, token } = request.origin
+    const { entry: requester, token } = request.origin
     const hops = incrementHops(answer.hops)
 
     if (answer.kind !== 'stored') {
-      return this.#state.send(to, { ...answer, token, hops })
+      return this.#state.send(requester, { ...answer, token, hops })
     }
 
-    // A path cannot have stored more copies than it has hops.
-    const copiesBeyond = Math.min(answer.copies, request.message.hops)
+    // The neighbour may exaggerate. Each hop after us can have stored only one copy.
+    const hopsLeft = request.message.hops
+    const copiesBeyond = Math.min(answer.copies, hopsLeft)
     const copies = request.isStoredHere ? copiesBeyond + 1 : copiesBeyond
-    this.#state.send(to, { kind: 'stored', token, hops, copies })
+    this.#state.send(requester, { kind: 'stored', token, hops, copies })
   }
 
   /**
@@ -332,6 +339,7 @@ export class RequestRouter {
 
   // ---- timeouts and lost neighbours -------------------------------------------------------------
 
+  /** Ends the requests that have expired, and hedges those whose neighbour is slow to answer. */
   onWake(): void {
     const { links, nowMs } = this.#state
     for (const { kind, request, to } of this.#pending.takeDue(nowMs)) {

@@ -79,8 +79,10 @@ export class ShardMachine<Origin, Child>
   readonly #selection: ProviderSelection
   readonly #load: ShardLoad
   readonly #sweeper: ExpirySweeper
+  /** Our row count, and whether our parent's state is `unknown`, `split` or `drained`. */
   readonly #summary: ShardSummary
   readonly #splits: KnownSplits
+  /** The calls that are waiting for an answer from the parent. */
   readonly #heldCalls = new HeldCalls<Origin, Child>()
   readonly #splitPolicy: SplitPolicy
   #effects: ShardEffect<Origin, Child>[] = []
@@ -153,14 +155,14 @@ export class ShardMachine<Origin, Child>
         this.#addSplits(input.prefixes, nowMs)
         break
       case 'splitReported':
-        this.#onParentNotified(input.prefixes, input.ok, nowMs)
+        this.#onSplitsReported(input.prefixes, input.ok, nowMs)
         break
       case 'wake':
         this.#sweep(nowMs)
         break
     }
 
-    this.#notifyParentOfSplits(nowMs)
+    this.#reportSplitsToParent(nowMs)
     return this.#effects
   }
 
@@ -205,7 +207,11 @@ export class ShardMachine<Origin, Child>
     this.#splitIfDue(nowMs)
   }
 
-  /** Answers the call, or holds it while the parent is asked for the rows that it needs. */
+  /**
+   * A call is answered from a view of our own rows and those `inherited` from the parent. A lookup
+   * is *missing* if the parent has yet to answer it. We then hold the call, ask the parent, and
+   * come back here with its rows.
+   */
   #answerOrHold(pending: PendingCall<Origin, Child>, nowMs: number): void {
     const { call, inherited } = pending
     const mayParentHaveRows = !this.#isParentDrained
@@ -254,8 +260,8 @@ export class ShardMachine<Origin, Child>
       return this.#queryParent(pending, missing)
     }
 
-    // The child reads our ancestors' rows through us, so it must keep asking until those are gone
-    // too.
+    // Our rows are gone once a sweep has found none, or the last has expired. The child also reads
+    // our ancestors' rows through us, so it must keep asking until those are gone too.
     const areOwnRowsGone = this.#summary.isDrained || this.#splits.rowsExpireAtMs <= nowMs
     const answer = {
       kind: 'split',
@@ -371,19 +377,21 @@ export class ShardMachine<Origin, Child>
 
   #markParentDrained(): void {
     this.#summary.onParentDrained()
+
+    // The first write creates the store's tables, which is not worth doing for this alone.
     if (this.#store.hasBeenWritten) {
       this.#tryWrite(() => this.#summary.save())
     }
   }
 
-  #notifyParentOfSplits(nowMs: number): void {
+  #reportSplitsToParent(nowMs: number): void {
     const prefixes = this.#splits.takeDueReport(nowMs)
     if (prefixes.length > 0) {
       this.#effects.push({ kind: 'reportSplit', parent: this.#parentPrefix, prefixes })
     }
   }
 
-  #onParentNotified(prefixes: readonly string[], ok: boolean, nowMs: number): void {
+  #onSplitsReported(prefixes: readonly string[], ok: boolean, nowMs: number): void {
     if (!ok) {
       return this.#splits.onReportFailed(nowMs)
     }

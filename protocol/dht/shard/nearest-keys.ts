@@ -20,17 +20,19 @@ export type Scan = (from: Key, to: Key, direction: 'up' | 'down', limit: number)
  */
 export function nearestKeys(prefix: string, target: Key, limit: number, scan: Scan): Key[] {
   const found: Key[] = []
-  let depth = prefix.length
-  // The scans start at `pivot`, and stay among the keys that share its first `depth` bits. It
+
+  // The scans start at `pivot`, and stay among the keys that share its first `fixedBits` bits. It
   // begins as the target, with its first bits replaced by the prefix.
   let pivot = replacePrefix(target, prefix)
-  let missingCount = limit
+  let fixedBits = prefix.length
 
-  while (missingCount > 0) {
+  while (found.length < limit) {
+    const missingCount = limit - found.length
+
     // We scan in both directions from the pivot. That finds the keys that share the longest
     // prefixes with it, but among keys that share equally many bits, the sort order is not the
     // order of distance. One round may therefore not find all of the nearest keys.
-    const { lowest, highest } = rangeSharingBits(pivot, depth)
+    const { lowest, highest } = rangeSharingBits(pivot, fixedBits)
     const above = scan(pivot, highest, 'up', missingCount)
     const below = scan(pivot, lowest, 'down', missingCount)
     const candidates = [...above, ...below].sort((a, b) => compareDistance(a, b, pivot))
@@ -42,22 +44,23 @@ export function nearestKeys(prefix: string, target: Key, limit: number, scan: Sc
     }
 
     // One of the scans was full, so `best` is not empty.
-    const sharedBitCount = sharedBits(best.at(-1) as Key, pivot)
-    const isExactMatch = sharedBitCount === KEY_BITS
-    if (isExactMatch) {
+    const farthest = best.at(-1) as Key
+    const farthestSharedBits = sharedBits(farthest, pivot)
+
+    // If even the farthest of `best` is the pivot itself, no key can be nearer.
+    if (farthestSharedBits === KEY_BITS) {
       return [...found, ...best]
     }
 
-    // Keys that share more than `sharedBitCount` bits with `pivot` are all in this scan, and are
-    // closer than any others.
-    const nearer = candidates.filter((key) => sharedBits(key, pivot) > sharedBitCount)
+    // The scans have found every key that shares more bits with the pivot than `farthest` does.
+    // Those are certain to be the nearest.
+    const nearer = candidates.filter((key) => sharedBits(key, pivot) > farthestSharedBits)
     found.push(...nearer)
-    missingCount -= nearer.length
 
     // The remaining keys differ from `pivot` in the next bit. Flipping that bit in `pivot` does not
     // change their order by distance, and moves the next scan into their range.
-    pivot = withFlippedBit(pivot, sharedBitCount)
-    depth = sharedBitCount + 1
+    pivot = withFlippedBit(pivot, farthestSharedBits)
+    fixedBits = farthestSharedBits + 1
   }
 
   return found

@@ -1,13 +1,12 @@
-// Gives one call to a DHT shard a single view of the shard's own rows and its parent's. When a
-// shard splits, it keeps its rows until they expire, and new writes go to its two children. A child
-// must therefore overlay its own rows on the parent's. Even an expired row of its own hides the
-// parent's row, so a row's `deleteAtMs` can be later than its `expiresAtMs`.
+// A *shard* stores the DHT's keys that have one prefix. When it splits, it keeps its rows until
+// they expire, and new writes go to its two children. This file lets one call to a child read both
+// sets of rows as one: the child's own row if it has one, and otherwise the parent's.
+//
+// If a child deleted its row too early, the parent's older row would reappear. So an expired row
+// stays until its `deleteAtMs`, and reads as if there were no record.
 //
 // The shard's machine (machine.ts) first calls `listMissingLookups`, asks the parent for those, and
 // puts the results in `InheritedRows`. After that, the view can answer every read synchronously.
-//
-// A key has one *slot* for each kind of record (see `SLOTS`). A *provider* is a peer that offers a
-// key's content, and a *head* is the signed part of a provider's list of keys.
 
 import { NO_BYTES } from '../../core/base/units.ts'
 import { compareDistance, keyText } from '../key-space.ts'
@@ -26,6 +25,8 @@ import {
 } from './types.ts'
 
 type RecordLookup = Extract<ShardLookup, { kind: 'record' }>
+
+const NO_ROWS: FoundRows = { records: [], providers: [], heads: [] }
 
 /** The rows that the parent has returned for this call's lookups. */
 export class InheritedRows {
@@ -46,10 +47,11 @@ export class InheritedRows {
   }
 }
 
+/** Returns a map key that is the same for equal lookups. */
 function lookupId(lookup: ShardLookup): string {
   switch (lookup.kind) {
     case 'record':
-      return `${lookup.slot}${lookup.withBytes ? '+' : '-'}${keyText(lookup.key)}`
+      return `${lookup.slot}/${lookup.withBytes}/${keyText(lookup.key)}`
     case 'providers':
       return `providers${keyText(lookup.key)}`
     case 'provider':
@@ -59,6 +61,16 @@ function lookupId(lookup: ShardLookup): string {
   }
 }
 
+/** A key can hold one record of each kind, each in its own *slot*. */
+function recordId(slot: Slot, key: Key): string {
+  return slot + keyText(key)
+}
+
+/** A *provider* row says that a peer offers a key's content. */
+function providerId(key: Key, peer: Uint8Array): string {
+  return keyText(key) + keyText(peer)
+}
+
 export class RecordView {
   readonly #store: ShardStore
   /** The bits with which all keys of this shard begin. */
@@ -66,9 +78,9 @@ export class RecordView {
   readonly #inherited: InheritedRows
   readonly #mayParentHaveRows: boolean
   readonly #nowMs: number
-  /** The shard's own rows that this call has read or written. */
-  readonly #records = new Map<string, RecordRow | undefined>()
-  readonly #providerRows = new Map<string, ProviderRow | undefined>()
+  /** The shard's own rows that this call has read or written. Undefined means there is none. */
+  readonly #recordCache = new Map<string, RecordRow | undefined>()
+  readonly #providerCache = new Map<string, ProviderRow | undefined>()
 
   constructor(
     store: ShardStore,
@@ -125,8 +137,7 @@ export class RecordView {
   *#lookupsFor(request: ShardRequest): Iterable<ShardLookup> {
     switch (request.kind) {
       case 'get':
-        // A key can hold one record of each kind, each in its own slot. The slots are in order of
-        // preference, so once we have a live row of our own, the later ones do not matter.
+        // The slots are in order of preference, so a live row of our own ends the search.
         for (const slot of SLOTS_BY_KIND[request.of ?? 'any']) {
           if (isLive(this.localRecord(slot, request.key), this.#nowMs)) {
             return
@@ -161,36 +172,36 @@ export class RecordView {
 
   /** Returns this shard's own row for the key, even if the row has expired. */
   localRecord(slot: Slot, key: Key): RecordRow | undefined {
-    const cacheKey = slot + keyText(key)
-    if (!this.#records.has(cacheKey)) {
-      this.#records.set(cacheKey, this.#store.record(slot, key))
+    const cacheKey = recordId(slot, key)
+    if (!this.#recordCache.has(cacheKey)) {
+      this.#recordCache.set(cacheKey, this.#store.record(slot, key))
     }
 
-    return this.#records.get(cacheKey)
+    return this.#recordCache.get(cacheKey)
   }
 
   localProvider(key: Key, peer: Uint8Array): ProviderRow | undefined {
-    const cacheKey = keyText(key) + keyText(peer)
-    if (!this.#providerRows.has(cacheKey)) {
-      this.#providerRows.set(cacheKey, this.#store.provider(key, peer))
+    const cacheKey = providerId(key, peer)
+    if (!this.#providerCache.has(cacheKey)) {
+      this.#providerCache.set(cacheKey, this.#store.provider(key, peer))
     }
 
-    return this.#providerRows.get(cacheKey)
+    return this.#providerCache.get(cacheKey)
   }
 
   putRecord(row: RecordRow): void {
     this.#store.putRecord(row)
-    this.#records.set(row.slot + keyText(row.key), row)
+    this.#recordCache.set(recordId(row.slot, row.key), row)
   }
 
   putProvider(row: ProviderRow): void {
     this.#store.putProvider(row)
-    this.#providerRows.set(keyText(row.key) + keyText(row.peer), row)
+    this.#providerCache.set(providerId(row.key, row.peer), row)
   }
 
   removeProvider({ key, peer }: ProviderRow): void {
     this.#store.removeProvider(key, peer)
-    this.#providerRows.set(keyText(key) + keyText(peer), undefined)
+    this.#providerCache.set(providerId(key, peer), undefined)
   }
 
   // ---- our rows and the parent's together -------------------------------------------------------
@@ -201,10 +212,10 @@ export class RecordView {
       case 'record': {
         const row = this.#findRecord(lookup)
         if (row === undefined) {
-          return NOTHING
+          return NO_ROWS
         }
 
-        return { ...NOTHING, records: [lookup.withBytes ? row : { ...row, bytes: NO_BYTES }] }
+        return { ...NO_ROWS, records: [lookup.withBytes ? row : { ...row, bytes: NO_BYTES }] }
       }
 
       case 'providers':
@@ -212,11 +223,11 @@ export class RecordView {
 
       case 'provider': {
         const row = this.provider(lookup.key, lookup.peer)
-        return { ...NOTHING, providers: row === undefined ? [] : [row] }
+        return { ...NO_ROWS, providers: row === undefined ? [] : [row] }
       }
 
       case 'nearest':
-        return { ...NOTHING, records: this.#findNearest(lookup) }
+        return { ...NO_ROWS, records: this.#findNearest(lookup) }
     }
   }
 
@@ -302,20 +313,24 @@ export class RecordView {
   #findProviders(lookup: ShardLookup & { readonly kind: 'providers' }): FoundRows {
     const localRows = this.#store.providers(lookup.key)
     const peers = new Set(localRows.map(({ peer }) => keyText(peer)))
-    const inherited = this.#inherited.get(lookup) ?? NOTHING
+    const inherited = this.#inherited.get(lookup) ?? NO_ROWS
     const notOverridden = inherited.providers.filter(({ peer }) => !peers.has(keyText(peer)))
     const providers = [...localRows, ...notOverridden].filter((row) => isLive(row, this.#nowMs))
 
-    return { ...NOTHING, providers, heads: this.#findHeads(providers, inherited.heads) }
+    return { ...NO_ROWS, providers, heads: this.#findHeads(providers, inherited.heads) }
   }
 
-  /** Returns the heads that these providers refer to, from the parent's answer or our own store. */
+  /**
+   * A peer signs one list of all the keys that it provides, and its rows refer by id to the signed
+   * part, the *head*. Returns each of those heads once, from the parent's answer or our own store.
+   */
   #findHeads(providers: readonly ProviderRow[], inheritedHeads: readonly HeadRow[]): HeadRow[] {
     const inheritedById = new Map(inheritedHeads.map((head) => [keyText(head.id), head]))
-    const neededIds = new Map(providers.map(({ head: id }) => [keyText(id), id]))
+    const headIds = providers.map((provider) => provider.head)
+    const distinctIds = new Map(headIds.map((id) => [keyText(id), id]))
     const heads: HeadRow[] = []
 
-    for (const [idText, id] of neededIds) {
+    for (const [idText, id] of distinctIds) {
       const head = inheritedById.get(idText) ?? this.#store.head(id)
       if (head !== undefined) {
         heads.push({ id: head.id, peer: head.peer, bytes: head.bytes })
@@ -328,6 +343,20 @@ export class RecordView {
   /** Finds the peers nearest to a key. Each peer's announcement is stored under its id. */
   #findNearest(lookup: ShardLookup & { readonly kind: 'nearest' }): RecordRow[] {
     const { target, prefix } = lookup
+    const localRows = this.#localNearest(prefix, target)
+
+    const inherited = this.#inherited.get(lookup) ?? NO_ROWS
+    const notOverridden = inherited.records
+      .filter((row) => isLive(row, this.#nowMs))
+      .filter((row) => this.#store.record('announcement', row.key) === undefined)
+
+    const rows = [...localRows, ...notOverridden]
+    rows.sort((a, b) => compareDistance(a.key, b.key, target))
+    return rows.slice(0, DHT_CLOSEST_MAX)
+  }
+
+  /** `prefix` is that of the shard that wants to know, which may be a child of this one. */
+  #localNearest(prefix: string, target: Key): RecordRow[] {
     const scan = (from: Key, to: Key, direction: 'up' | 'down', limit: number) =>
       this.#store.announcedKeys(from, to, direction, limit, this.#nowMs)
     const rows: RecordRow[] = []
@@ -339,19 +368,9 @@ export class RecordView {
       }
     }
 
-    // Add the parent's announcements, except those that a row of our own has replaced.
-    for (const row of this.#inherited.get(lookup)?.records ?? []) {
-      if (isLive(row, this.#nowMs) && this.#store.record('announcement', row.key) === undefined) {
-        rows.push(row)
-      }
-    }
-
-    rows.sort((a, b) => compareDistance(a.key, b.key, target))
-    return rows.slice(0, DHT_CLOSEST_MAX)
+    return rows
   }
 }
-
-const NOTHING: FoundRows = { records: [], providers: [], heads: [] }
 
 function lookupForGet(slot: Slot, key: Key): RecordLookup {
   return { kind: 'record', slot, key, withBytes: true }

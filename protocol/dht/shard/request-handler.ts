@@ -3,9 +3,10 @@
 // fetched everything that the request needs from the shard's parent.
 //
 // A shard is created when its *parent* splits, and the parent still holds the rows from before
-// that. The *view* shows both sets of rows, and a row of ours hides the parent's. A *provider* is a
-// peer that has signed a list of the keys whose content it serves, and the *head* is the signed
-// part of that list.
+// that. The *view* shows both sets of rows, and a row of ours hides the parent's.
+//
+// `get`, `put` and `closest` work on records. A key holds one record of each kind, each in its own
+// *slot*. `provide` and `providers` work on the lists of peers that serve a key's content.
 
 import { equalBytes } from '../../core/base/bytes.ts'
 import { isAddressTag, regionOfAddressTag } from '../address-tag.ts'
@@ -70,21 +71,6 @@ export function executeRequest(context: ShardContext, request: ShardRequest): Sh
   }
 }
 
-function findClosest(
-  { view, prefix }: ShardContext,
-  request: ShardRequest & { readonly kind: 'closest' },
-): ShardAnswer {
-  const { records } = view.find({ kind: 'nearest', target: request.target, prefix })
-  const limit = Math.min(request.limit, DHT_CLOSEST_MAX)
-
-  return { kind: 'closest', records: records.slice(0, limit).map(toClosestEntry) }
-}
-
-/** If the row is charged to a client's address, that also tells us its region. */
-function toClosestEntry({ key, bytes, owner }: RecordRow): ClosestEntry {
-  return isAddressTag(owner) ? { key, bytes, region: regionOfAddressTag(owner) } : { key, bytes }
-}
-
 /**
  * If a key in the request does not belong to this shard, returns a redirect to the key's root, the
  * shard that held the key before any split.
@@ -114,6 +100,23 @@ function* requestKeys(request: ShardRequest): Iterable<Uint8Array> {
   }
 }
 
+// ---- records ------------------------------------------------------------------------------------
+
+function findClosest(
+  { view, prefix }: ShardContext,
+  request: ShardRequest & { readonly kind: 'closest' },
+): ShardAnswer {
+  const { records } = view.find({ kind: 'nearest', target: request.target, prefix })
+  const limit = Math.min(request.limit, DHT_CLOSEST_MAX)
+
+  return { kind: 'closest', records: records.slice(0, limit).map(toClosestEntry) }
+}
+
+/** If the row is charged to a client's address, that also tells us its region. */
+function toClosestEntry({ key, bytes, owner }: RecordRow): ClosestEntry {
+  return isAddressTag(owner) ? { key, bytes, region: regionOfAddressTag(owner) } : { key, bytes }
+}
+
 function get(
   { view }: ShardContext,
   request: ShardRequest & { readonly kind: 'get' },
@@ -130,7 +133,7 @@ function put(
 ): ShardAnswer {
   const { quota, view, nowMs } = context
 
-  // Some records count against the quota of the sender's IP address, for which the tag stands.
+  // A row's `owner` is whoever pays for it: the sender, or for some records its IP address.
   const chargedTo = addressTag ?? owner
   const newRow = toRecordRow(record, chargedTo, nowMs)
   if (newRow.expiresAtMs <= nowMs) {
@@ -138,13 +141,15 @@ function put(
   }
 
   const visibleRow = view.recordForPut(newRow.slot, newRow.key)
-  const verdict = visibleRow === undefined ? 'write' : compareRows(newRow, visibleRow, nowMs)
-  if (verdict === 'stale') {
-    return refusal('stale')
-  }
+  if (visibleRow !== undefined) {
+    const verdict = compareRows(newRow, visibleRow, nowMs)
+    if (verdict === 'stale') {
+      return refusal('stale')
+    }
 
-  if (verdict === 'unchanged' && visibleRow !== undefined) {
-    return { kind: 'stored', expiresAtMs: visibleRow.expiresAtMs, isNew: false }
+    if (verdict === 'unchanged') {
+      return { kind: 'stored', expiresAtMs: visibleRow.expiresAtMs, isNew: false }
+    }
   }
 
   // The visible row may be the parent's. Only a row of our own, even an expired one, is overwritten
@@ -154,11 +159,7 @@ function put(
     return refusal('busy', SHARD_FULL_RETRY_MS)
   }
 
-  // For the same owner, a replacement costs only the difference in size.
-  const isSameOwner = ownRow !== undefined && equalBytes(ownRow.owner, newRow.owner)
-  const addedRows = isSameOwner ? 0 : 1
-  const addedBytes = chargedRecordBytes(newRow) - (isSameOwner ? chargedRecordBytes(ownRow) : 0)
-  if (!quota.canStore(newRow.owner, addedRows, addedBytes)) {
+  if (!fitsQuota(quota, newRow, ownRow)) {
     return refusal('over-quota')
   }
 
@@ -176,6 +177,25 @@ function put(
   return { kind: 'stored', expiresAtMs: newRow.expiresAtMs, isNew: true }
 }
 
+/** Replacing a row of the same owner costs only the difference in size. */
+function fitsQuota(
+  quota: Quota,
+  newRow: ReturnType<typeof toRecordRow>,
+  replaced: RecordRow | undefined,
+): boolean {
+  const newBytes = chargedRecordBytes(newRow)
+  if (replaced !== undefined && equalBytes(replaced.owner, newRow.owner)) {
+    return quota.canStore(newRow.owner, 0, newBytes - chargedRecordBytes(replaced))
+  }
+
+  return quota.canStore(newRow.owner, 1, newBytes)
+}
+
+// ---- providers ----------------------------------------------------------------------------------
+//
+// A *provider* is a peer that has signed a list of the keys whose content it serves. The *head* is
+// the signed part of that list. It is stored once, and the row of each key holds the head's id.
+
 function findProviders(
   { view, selection }: ShardContext,
   request: ShardRequest & { readonly kind: 'providers' },
@@ -184,8 +204,8 @@ function findProviders(
   const limit = Math.min(request.limit, SHARD_PROVIDERS_MAX)
   const chosen = selection.sample(found.providers, limit, request.near)
 
-  // Providers refer to their signed head by its index, so that each head is sent only once.
-  const heads: Uint8Array[] = []
+  // Each head is sent only once, and the entries refer to it by its position in `encodedHeads`.
+  const encodedHeads: Uint8Array[] = []
   const headIndexes = new Map<string, number>()
   const entries: ProviderEntry[] = []
 
@@ -199,17 +219,17 @@ function findProviders(
         continue
       }
 
-      headIndex = heads.length
-      heads.push(headRow.bytes)
+      headIndex = encodedHeads.length
+      encodedHeads.push(headRow.bytes)
       headIndexes.set(headId, headIndex)
     }
 
-    // The index and the Merkle path prove to the reader that the head covers the key.
+    // `index` and `path` are the Merkle proof that the key is in the provider's signed list.
     const { peer, index, path, expiresAtMs } = provider
     entries.push({ peer, headIndex, index, path, expiresAtMs })
   }
 
-  return { kind: 'providers', heads, providers: entries }
+  return { kind: 'providers', heads: encodedHeads, providers: entries }
 }
 
 interface PlannedWrite {
@@ -220,10 +240,7 @@ interface PlannedWrite {
   readonly evicted: ProviderRow | undefined
 }
 
-/**
- * Records that a peer provides the given keys. Each key gets its own row, and the signed head is
- * stored only once.
- */
+/** Records that a peer provides the given keys. */
 function provide(
   context: ShardContext,
   request: ShardRequest & { readonly kind: 'provide' },
@@ -234,30 +251,7 @@ function provide(
     return refusal('expired')
   }
 
-  const planned: PlannedWrite[] = []
-  let accepted = 0
-  let earliestExpiryMs = Number.POSITIVE_INFINITY
-
-  for (const provided of distinctKeys(request.keys)) {
-    const existing = context.view.provider(provided.key, head.peer)
-    const hasNewerList = existing !== undefined && existing.createdMs > head.createdMs
-    if (hasNewerList) {
-      continue
-    }
-
-    accepted++
-
-    // An early refresh is accepted without being written, because writes are expensive.
-    const hasEnoughLifetime =
-      existing !== undefined && !isWorthWriting(expiresAtMs, existing.expiresAtMs, context.nowMs)
-    if (hasEnoughLifetime) {
-      earliestExpiryMs = Math.min(earliestExpiryMs, existing.expiresAtMs)
-    } else {
-      earliestExpiryMs = Math.min(earliestExpiryMs, expiresAtMs)
-      planned.push(planWrite(context, head, provided, expiresAtMs))
-    }
-  }
-
+  const { planned, accepted, earliestExpiryMs } = planProvide(context, request, expiresAtMs)
   if (accepted === 0) {
     return refusal('stale')
   }
@@ -279,6 +273,47 @@ function provide(
   return { kind: 'stored', expiresAtMs: earliestExpiryMs, isNew: true, accepted }
 }
 
+interface ProvidePlan {
+  readonly planned: readonly PlannedWrite[]
+  /** How many keys are accepted, including those that need no write. */
+  readonly accepted: number
+  /** When the first of the accepted keys will expire. */
+  readonly earliestExpiryMs: number
+}
+
+/** Decides for each key whether to ignore it, keep its existing row, or write a new one. */
+function planProvide(
+  context: ShardContext,
+  { head, keys }: ShardRequest & { readonly kind: 'provide' },
+  expiresAtMs: number,
+): ProvidePlan {
+  const planned: PlannedWrite[] = []
+  let accepted = 0
+  let earliestExpiryMs = Number.POSITIVE_INFINITY
+
+  for (const provided of distinctKeys(keys)) {
+    const existing = context.view.provider(provided.key, head.peer)
+    const hasNewerList = existing !== undefined && existing.createdMs > head.createdMs
+    if (hasNewerList) {
+      continue
+    }
+
+    accepted++
+
+    // An early refresh is accepted without being written, because writes are expensive.
+    const hasEnoughLifetime =
+      existing !== undefined && !isWorthWriting(expiresAtMs, existing.expiresAtMs, context.nowMs)
+    if (hasEnoughLifetime) {
+      earliestExpiryMs = Math.min(earliestExpiryMs, existing.expiresAtMs)
+    } else {
+      earliestExpiryMs = Math.min(earliestExpiryMs, expiresAtMs)
+      planned.push(planWrite(context, head, provided, expiresAtMs))
+    }
+  }
+
+  return { planned, accepted, earliestExpiryMs }
+}
+
 /** Works out the row for one key and what it displaces, without writing anything yet. */
 function planWrite(
   { store, view, selection, nowMs }: ShardContext,
@@ -292,7 +327,7 @@ function planWrite(
   if (replaced === undefined) {
     const others = store.providers(key)
     if (others.length >= SHARD_PROVIDERS_MAX) {
-      // An expired row is evicted even though it may still be hiding an older row in the parent.
+      // The key has no room for another provider. We evict one, preferably one that has expired.
       const byPeer = new Map(others.map((row) => [keyText(row.peer), row]))
       evicted = byPeer.get(selection.chooseEviction(byPeer, nowMs))
     }

@@ -4,6 +4,9 @@
 // *epoch*. Each epoch has a read key, which all members get, and a write key, which only writers
 // and admins get. They reach each member in an *envelope* in the document's roster of members,
 // which is encrypted to that member's public *sealing key*.
+//
+// The content of an envelope is the member's *secret*: the read key, followed by the write key or,
+// for a reader, by a public *verify key* with which it can check that an edit is a writer's.
 
 import { concat, equalBytes, utf8 } from '../../core/base/bytes.ts'
 import { NO_BYTES } from '../../core/base/units.ts'
@@ -98,9 +101,8 @@ export async function memberRecord(suite: Suite, member: MemberKeys): Promise<Me
 type Recipient = Pick<RosterSlot, 'id' | 'sealingKey' | 'role'>
 
 /**
- * Returns the HPKE context that binds an envelope to its recipient, the recipient's role and its
- * place in the roster. The hash of the roster entry before the one that holds the envelope
- * identifies the document and the epoch.
+ * Returns the HPKE context that binds an envelope to its recipient and the recipient's role. The
+ * hash of the preceding roster entry also binds it to one document and epoch.
  */
 function envelopeContext({ id, role }: Recipient, previousEntryHash: Uint8Array) {
   const roleCode = Uint8Array.of(ROLES.indexOf(role))
@@ -109,7 +111,7 @@ function envelopeContext({ id, role }: Recipient, previousEntryHash: Uint8Array)
 
 type WriteAccess =
   | { readonly kind: 'writer'; readonly writeKey: Uint8Array }
-  /** `verifyKey` checks live edits. It is empty in an earlier epoch, which has none. */
+  /** In past epochs every member is a reader. Nobody edits there, so `verifyKey` is empty. */
   | { readonly kind: 'reader'; readonly verifyKey: Uint8Array }
 
 /** The keys that one member has for one epoch. */
@@ -120,7 +122,7 @@ export class EpochKeys {
   readonly #access: WriteAccess
   readonly #proofs: WriteKeyProofs
 
-  /** `secret` is the read key, followed by a writer's `writeKey` or a reader's `verifyKey`. */
+  /** Splits a member's secret into its keys. The secret of a past epoch is only the read key. */
   static async from(
     suite: Suite,
     secret: Uint8Array,
@@ -142,7 +144,8 @@ export class EpochKeys {
     this.#cipher = cipher
     this.#access = access
 
-    // A reader has no write key, so every receiver rejects the proofs that it would make.
+    // A reader has no write key, so its verify key is only a placeholder here. Every receiver would
+    // reject a proof that was made with it.
     const proofKey = access.kind === 'writer' ? access.writeKey : access.verifyKey
     this.#proofs = new WriteKeyProofs(suite, proofKey)
   }
@@ -237,12 +240,12 @@ export async function openEpochs(
   member: MemberKeys,
 ): Promise<EpochKeys[]> {
   const epochs: EpochKeys[] = []
-  const newest = slot.envelope?.epoch ?? 0
+  const newestEpoch = slot.envelope?.epoch ?? 0
   let secret = await openSecret(suite, roster, slot, member)
 
-  for (let epoch = newest; secret !== undefined; epoch--) {
+  for (let epoch = newestEpoch; secret !== undefined; epoch--) {
     // Only the newest secret comes from an envelope. The earlier ones are read keys alone.
-    const isWriter = epoch === newest && slot.role !== 'read'
+    const isWriter = epoch === newestEpoch && slot.role !== 'read'
     const keys = await EpochKeys.from(suite, secret, { isWriter })
     epochs[epoch] = keys
 
@@ -263,10 +266,9 @@ async function openSecret(
 ) {
   const { envelope, sealingKey } = slot
   if (envelope === undefined) {
-    const derivations = ['read', 'write'].map((label) =>
-      deriveDocumentKey(suite, member.seed, label),
-    )
-    return concat(await Promise.all(derivations))
+    const readKey = deriveDocumentKey(suite, member.seed, 'read')
+    const writeKey = deriveDocumentKey(suite, member.seed, 'write')
+    return concat(await Promise.all([readKey, writeKey]))
   }
 
   const sealed = roster.envelopeAt(envelope)
@@ -278,13 +280,13 @@ async function openSecret(
   // adds us directly cannot know that key, and uses the one that our identity has published
   // instead.
   const derived = await deriveSealingKeys(suite, member)
-  const keys = equalBytes(derived.publicKey, sealingKey)
-    ? derived
-    : await member.loadPublishedKeyPair?.()
-  if (keys === undefined) {
+  const isForDerivedKey = equalBytes(derived.publicKey, sealingKey)
+  const keyPair = isForDerivedKey ? derived : await member.loadPublishedKeyPair?.()
+  if (keyPair === undefined) {
     return undefined
   }
 
-  const context = envelopeContext(slot, roster.hashAt(envelope.entryIndex))
-  return hpke.open(suite, keys, sealed, context)
+  // `hashAt(n)` is the hash of the last of the roster's first n entries.
+  const previousEntryHash = roster.hashAt(envelope.entryIndex)
+  return hpke.open(suite, keyPair, sealed, envelopeContext(slot, previousEntryHash))
 }

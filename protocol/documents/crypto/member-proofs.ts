@@ -27,7 +27,10 @@ type TakeOverKind = 'join' | 'replace'
 
 const takeOverContext = (kind: TakeOverKind) => utf8(`waypost/1 document ${kind}`)
 
-/** Binds the new member's claim to a position in the roster, and to the slot that it takes over. */
+/**
+ * Returns what the new member signs. `claim` is its member record and the hash of its envelope. The
+ * other fields bind that to one position in the roster, and to the slot that it takes over.
+ */
 function takeOverMessage(previousEntryHash: Uint8Array, oldSlot: number, claim: Uint8Array) {
   return new Writer().bytes(previousEntryHash).u16(oldSlot).bytes(claim).done()
 }
@@ -65,6 +68,7 @@ export async function isNewSlotGenuine(
   }
 
   switch (entry.kind) {
+    // The document's id is derived from its creator's id, so nobody else can pose as the creator.
     case 'create':
       return equalBytes(await documentId(hash, added.id, salt), document.id)
 
@@ -73,14 +77,16 @@ export async function isNewSlotGenuine(
     case 'group':
       return true
 
-    // An admin adds a member who takes no part in that.
+    // The member is absent, so the admin copies the signature published with its sealing key.
     case 'add':
       return ownsSealingKey(document, added, memberSignature)
 
     case 'join':
     case 'replace': {
+      // The body is the claim followed by the signature (see `buildJoinBody`).
       const claim = entry.body.subarray(0, entry.body.length - memberSignature.length)
-      const message = takeOverMessage(entry.previous, entry.signer, claim)
+      const oldSlot = entry.signer
+      const message = takeOverMessage(entry.previous, oldSlot, claim)
       const context = takeOverContext(entry.kind)
       return signatures.verify(added.signingKey, context, message, memberSignature)
     }

@@ -3,8 +3,11 @@
 // signer is allowed to do, and this file checks that the signer really signed it.
 //
 // The *roster* is the document's signed list of members, and has a *slot* for each. An *envelope*
-// holds the document's keys, encrypted for one slot. A *run* is a series of roster entries by one
-// admin, of which only the last is signed.
+// holds the document's keys, encrypted for one slot.
+//
+// An entry is *covered* by a later entry of the same signer that contains its hash, so that one
+// signature proves both. A *run* is a series of roster entries in which each is covered by the
+// next, and only the last is signed.
 
 import { concat, equalBytes, utf8 } from '../../core/base/bytes.ts'
 import { toBase64url } from '../../core/base/encoding.ts'
@@ -29,7 +32,7 @@ export class EntrySignatures {
   readonly #id: Uint8Array
   readonly #roster: DocumentRoster
   /** The entries of the runs whose signature we have verified. */
-  readonly #signedInRun = new WeakSet<LogEntry>()
+  readonly #entriesOfVerifiedRuns = new WeakSet<LogEntry>()
 
   constructor(suite: PlatformSuite, id: Uint8Array, roster: DocumentRoster) {
     this.#suite = suite
@@ -101,7 +104,7 @@ export class EntrySignatures {
 
   /**
    * Resolves to the change that the entry makes, or to undefined if it is forged or not allowed.
-   * Go through a `run` in order, and apply each change before verifying the next entry.
+   * For a run, call this with each entry in order, and apply each change before the next call.
    */
   async verifyChange(
     entry: LogEntry,
@@ -112,19 +115,23 @@ export class EntrySignatures {
       return undefined
     }
 
-    const isSigned = entry === run[0] ? await this.#verifyRun(run) : this.#signedInRun.has(entry)
+    // The call for a run's first entry verifies the whole run. Later calls look up the result.
+    const startsRun = entry === run[0]
+    const isSigned = startsRun ? await this.#verifyRun(run) : this.#entriesOfVerifiedRuns.has(entry)
     if (!isSigned) {
       return undefined
     }
 
-    // An entry's signature covers only the hash of its envelopes, so they may be left out. If they
-    // are present, they must match that hash.
+    // An entry's signature includes only the hash of its envelopes, so they may be left out. If
+    // they are present, they must match that hash.
     const hasEnvelopes = entry.envelopes.length > 0
-    if (hasEnvelopes && !(await this.#hasEnvelopes(entry, expectedEnvelopes(change)))) {
+    if (hasEnvelopes && !(await this.#matchesEnvelopes(entry, expectedEnvelopes(change)))) {
       return undefined
     }
 
-    return (await isNewSlotGenuine(this.#document, entry, change)) ? change : undefined
+    // If the entry adds a slot, its keys must really belong to the member that it names.
+    const isGenuine = await isNewSlotGenuine(this.#document, entry, change)
+    return isGenuine ? change : undefined
   }
 
   /** Resolves to true if the signature of the run's last entry proves all of its entries. */
@@ -135,7 +142,7 @@ export class EntrySignatures {
       return false
     }
 
-    const isChain = run.slice(1).every((next, index) => {
+    const isEachCovered = run.slice(1).every((next, index) => {
       const entry = run[index] as LogEntry
       return entry.signature.length === 0 && isCoveredBy(entry, next)
     })
@@ -144,12 +151,12 @@ export class EntrySignatures {
     const signer =
       first.kind === 'create' ? this.#roster.planChange(first)?.added : this.#roster.signerOf(first)
 
-    if (!isChain || signer === undefined || !(await this.#isSignedBy(signer, last))) {
+    if (!isEachCovered || signer === undefined || !(await this.#isSignedBy(signer, last))) {
       return false
     }
 
     for (const entry of run) {
-      this.#signedInRun.add(entry)
+      this.#entriesOfVerifiedRuns.add(entry)
     }
 
     return true
@@ -160,17 +167,18 @@ export class EntrySignatures {
    * of the entry supplies the right ones.
    */
   suppliesMissingEnvelopes(entry: LogEntry): Promise<boolean> {
+    // A roster entry's `version` counts the entries before it, so it is also the entry's index.
     const missing = this.#roster.missingEnvelopes.filter(
       ({ entryIndex }) => entryIndex === entry.version,
     )
-    return this.#hasEnvelopes(entry, missing)
+    return this.#matchesEnvelopes(entry, missing)
   }
 
   /**
-   * Resolves to true if the entry carries exactly the envelopes that the roster expects. One signed
-   * hash covers all envelopes of an entry, so every location has the same hash.
+   * Resolves to true if the entry carries exactly the expected envelopes. The roster knows each one
+   * by its location, which has the signed hash of all of that entry's envelopes together.
    */
-  async #hasEnvelopes(
+  async #matchesEnvelopes(
     { envelopes }: LogEntry,
     locations: readonly EnvelopeLocation[],
   ): Promise<boolean> {
@@ -193,7 +201,7 @@ export class EntrySignatures {
   }
 }
 
-/** Returns the entries whose hash is not named by a later entry of the same signer. */
+/** Returns the entries that no later entry covers, which need a signature of their own. */
 function findUncovered(entries: readonly LogEntry[]): LogEntry[] {
   const covered = new Set<string>()
   const uncovered: LogEntry[] = []

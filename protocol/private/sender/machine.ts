@@ -30,9 +30,10 @@ export class SenderMachine<Item extends Outgoing>
   implements Machine<SenderInput<Item>, SenderEffect<Item>>
 {
   readonly #ports: SenderPorts
+  /** Ranks the hops, and remembers which ones to avoid. */
   readonly #choice: HopChoice
   readonly #ends: RouteEnds
-  readonly #schedule: DeliverySchedule
+  readonly #deliverySchedule: DeliverySchedule
   readonly #loops = new Loops()
   readonly #outbox = new PrivateOutbox<Item>()
   /** The most recent report of our current entry hop. */
@@ -44,7 +45,7 @@ export class SenderMachine<Item extends Outgoing>
 
   constructor(ports: SenderPorts) {
     this.#ports = ports
-    this.#schedule = new DeliverySchedule(ports.random)
+    this.#deliverySchedule = new DeliverySchedule(ports.random)
     this.#choice = new HopChoice(ports)
     this.#ends = new RouteEnds({
       choice: this.#choice,
@@ -141,6 +142,7 @@ export class SenderMachine<Item extends Outgoing>
       return to === undefined ? [] : ({ kind: 'sendHello', to, end } as const)
     })
 
+    // A cell must leave within a fixed part of its tick. If we woke up after that, we send none.
     const isTooLate = nowMs > (tick + SEND_FRACTION_MAX) * this.#ports.tickMs
     const cell = isTooLate ? undefined : this.#planCell(hops, isReady)
     return cell === undefined ? hellos : [...hellos, cell]
@@ -197,12 +199,12 @@ export class SenderMachine<Item extends Outgoing>
 
   /** Chooses the route, the content and the moment of the cell, unless there is no route at all. */
   #planCell(hops: readonly Hop[], isReady: boolean): CellOrder<Item> | undefined {
-    const { random, tickMs } = this.#ports
+    const { random } = this.#ports
     const tick = this.#tick
     const entryHop = this.hopAt('entry')
     const middleHops = isReady ? this.#findGoodMiddleHops(hops) : idsIn(hops, 'middle')
-    const listedHops = idsIn(hops, 'delivery')
-    if (entryHop === undefined || middleHops.length === 0 || listedHops.length === 0) {
+    const deliveryHops = idsIn(hops, 'delivery')
+    if (entryHop === undefined || middleHops.length === 0 || deliveryHops.length === 0) {
       return undefined
     }
 
@@ -211,15 +213,15 @@ export class SenderMachine<Item extends Outgoing>
       return pickOne(choices, random) as PeerId
     }
 
-    // The schedule spreads our cells evenly over all delivery hops. A message may take any hop that
-    // is scheduled, and a cell without one takes the first.
-    const scheduledHops = this.#schedule.advanceTo(tick, listedHops)
-    const attempt = isReady
-      ? this.#outbox.beginAttempt({ tick, listedHops, scheduledHops, pickMiddleHopExcept })
-      : undefined
+    // The schedule spreads our cells evenly over all delivery hops. The outbox tries to send a
+    // message through one of those that are scheduled. A cell without a message takes the first.
+    const scheduledHops = this.#deliverySchedule.advanceTo(tick, deliveryHops)
+    const routes = { tick, listedHops: deliveryHops, scheduledHops, pickMiddleHopExcept }
+    const attempt = isReady ? this.#outbox.beginAttempt(routes) : undefined
+
     const deliveryHop = attempt?.deliveryHop ?? (scheduledHops[0] as PeerId)
     const middleHop = attempt?.middleHop ?? (pickOne(middleHops, random) as PeerId)
-    this.#schedule.consumeSlot(deliveryHop)
+    this.#deliverySchedule.consumeSlot(deliveryHop)
 
     // A cell without a message becomes a loop if it happens to go to our own delivery hop.
     const isLoop = attempt === undefined && isReady && deliveryHop === this.hopAt('delivery')
@@ -228,10 +230,18 @@ export class SenderMachine<Item extends Outgoing>
     }
 
     const cargo = attempt ?? (isLoop ? 'loop' : 'cover')
-    const sendAtMs =
-      (tick + SEND_FRACTION_MIN + random() * (SEND_FRACTION_MAX - SEND_FRACTION_MIN)) * tickMs
+    const sendAtMs = this.#pickSendTimeMs()
 
     return { kind: 'sendCell', tick, sendAtMs, entryHop, middleHop, deliveryHop, cargo }
+  }
+
+  /** Returns a random moment in the part of this tick in which cells may leave. */
+  #pickSendTimeMs(): number {
+    const { random, tickMs } = this.#ports
+    const earliest = this.#tick + SEND_FRACTION_MIN
+    const span = SEND_FRACTION_MAX - SEND_FRACTION_MIN
+
+    return (earliest + random() * span) * tickMs
   }
 
   /**

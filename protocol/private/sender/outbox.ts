@@ -3,8 +3,9 @@
 // through a middle hop to a *delivery hop*, which hands the item to the recipient or puts it into
 // its mailbox.
 //
-// An item first goes to the recipient's own delivery hop, and again after each `RETRY_TICKS`. If a
-// message is still unconfirmed after two such intervals, it goes to the mailbox from then on.
+// An item is a message, a reply to a request, or a receipt that confirms one of those. It first
+// goes to the recipient's own delivery hop, and again after each `RETRY_TICKS`. If a message is
+// still unconfirmed after two such intervals, it goes to the mailbox from then on.
 
 import type { PeerId } from '../../core/identity/peer-id.ts'
 import { RETRY_TICKS } from '../limits.ts'
@@ -35,8 +36,8 @@ interface Pending<Item> {
   readonly item: Item
   /** The latest attempt, unless we know that it was lost. */
   lastAttempt?: Attempt<Item> | undefined
-  /** From this tick on, we no longer expect to reach the recipient itself. It is set only once. */
-  unreachableFromTick?: number
+  /** From this tick on, a message goes to the mailbox instead. It is set only once. */
+  mailboxFromTick?: number
 }
 
 export class PrivateOutbox<Item extends Outgoing> {
@@ -77,9 +78,10 @@ export class PrivateOutbox<Item extends Outgoing> {
   /** Starts an attempt for the oldest item that is due, and for which there is a route. */
   beginAttempt(choices: RouteChoices): Attempt<Item> | undefined {
     for (const pending of this.#pending.values()) {
-      // Without a listed hop there is no first attempt, so we wait one interval for it to appear.
+      // We cannot reach a recipient whose hop is missing from the directory. We give that hop one
+      // interval to appear before we turn to the mailbox.
       if (!choices.listedHops.includes(pending.item.getRecipientHop())) {
-        pending.unreachableFromTick ??= choices.tick + RETRY_TICKS
+        pending.mailboxFromTick ??= choices.tick + RETRY_TICKS
       }
 
       const attempt = planAttempt(pending, choices)
@@ -94,7 +96,7 @@ export class PrivateOutbox<Item extends Outgoing> {
 
   #record(pending: Pending<Item>, attempt: Attempt<Item>): void {
     pending.lastAttempt = attempt
-    pending.unreachableFromTick ??= attempt.tick + 2 * RETRY_TICKS
+    pending.mailboxFromTick ??= attempt.tick + 2 * RETRY_TICKS
 
     // Nothing confirms a receipt, so it is sent only once.
     if (pending.item.kind === 'receipt') {
@@ -114,17 +116,27 @@ function planAttempt<Item extends Outgoing>(
     return undefined
   }
 
-  // Any delivery hop can reach the mailbox. Where we have the choice, we avoid the hops of the last
-  // attempt, because one of them may have dropped it.
-  const deliveryHop = scheduledHops.find((hop) =>
-    destination === 'mailbox' ? hop !== lastAttempt?.deliveryHop : hop === item.getRecipientHop(),
-  )
+  const deliveryHop = chooseDeliveryHop(pending, destination, scheduledHops)
   if (deliveryHop === undefined) {
     return undefined
   }
 
+  // We avoid the hops of the last attempt, because one of them may have dropped it.
   const middleHop = pickMiddleHopExcept(lastAttempt?.middleHop)
   return { item, destination, tick, middleHop, deliveryHop }
+}
+
+function chooseDeliveryHop(
+  { item, lastAttempt }: Pending<Outgoing>,
+  destination: Destination,
+  scheduledHops: readonly PeerId[],
+): PeerId | undefined {
+  if (destination === 'recipient') {
+    return scheduledHops.find((hop) => hop === item.getRecipientHop())
+  }
+
+  // Any delivery hop can reach the mailbox, so we try a different one than last time.
+  return scheduledHops.find((hop) => hop !== lastAttempt?.deliveryHop)
 }
 
 /**
@@ -132,8 +144,8 @@ function planAttempt<Item extends Outgoing>(
  * link the sender's mailbox to the recipient's.
  */
 function chooseDestination(pending: Pending<Outgoing>, tick: number): Destination {
-  const { item, unreachableFromTick = Infinity } = pending
-  return item.kind === 'message' && tick >= unreachableFromTick ? 'mailbox' : 'recipient'
+  const { item, mailboxFromTick = Infinity } = pending
+  return item.kind === 'message' && tick >= mailboxFromTick ? 'mailbox' : 'recipient'
 }
 
 /** An attempt that would go the same way as the last one has to wait for the retry interval. */

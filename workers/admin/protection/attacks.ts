@@ -28,6 +28,14 @@ import { raiseAlert } from '../../monitoring/index.ts'
 import { wasOverCap } from './cap.ts'
 import { protectionSettings } from './settings.ts'
 
+/** A rate limit that allows `count` requests in each period. */
+const ratePer = (count: number, periodMs: number) => ({
+  perSecond: (count * 1_000) / periodMs,
+  burst: count,
+})
+
+// ---- detection ----------------------------------------------------------------------------------
+
 /**
  * The attack threshold for each sensitivity, as a number of requests with the same pattern within
  * one window.
@@ -42,22 +50,6 @@ const ATTACK_REQUESTS = {
  * they have no common pattern.
  */
 const FLOOD_FACTOR = 4
-/** How often an isolate repeats the alert for an ongoing attack. */
-const ALERT_REPEAT_MS = 30_000
-/** How long an alert stays active after it was last raised. */
-const ALERT_ACTIVE_MS = 120_000
-/** A rate limit that allows `count` requests in each period. */
-const ratePer = (count: number, periodMs: number) => ({
-  perSecond: (count * 1_000) / periodMs,
-  burst: count,
-})
-/**
- * Honest users may share an attack's pattern, so during a block each address can still make eight
- * requests, which is enough for two page loads.
- */
-const BLOCKED_ADDRESS_RATE = ratePer(8, ATTACK_BLOCK_MS)
-/** Maximum retry delay that is sent to a blocked caller. */
-const BLOCKED_RETRY_MS = 30_000
 
 const USER_AGENT_LENGTH_MAX = 160
 /**
@@ -68,33 +60,17 @@ const ROUTE_PREFIX = /^\w+:\/\/[^/]+(\/(?:v1|network|routing|compat)\/[a-z][a-z1
 /** Socket refusal codes that indicate a fault of the edge rather than of the client. */
 const EDGE_FAULTS = ['internal', 'misconfigured', 'edge-busy']
 
-const ALERT_RATE = ratePer(1, ALERT_REPEAT_MS)
-/** A flood has no pattern that could serve as its alert's subject. */
-const FLOOD_SUBJECT = ''
-const ANY_PATTERN = { client: '', route: '' }
-const FLOOD_TEXT =
-  'A flood with no common pattern is under way, so only the rate limits can stop it. The Operations page shows the refusals and their regions.'
-const PENALTY_TEXTS = {
-  none: 'So far it comes from few addresses, and their rate limits stop it.',
-  'proof-of-work': 'It must solve the hardest proofs of work. Peers with a pass are exempt.',
-  block: 'It is blocked for 10 minutes. Peers with a pass are exempt.',
-}
-
 /** Shared by all requests of this isolate. */
 const detector = new AttackDetector()
-/** A second detector that counts all requests together, regardless of their pattern. */
+/** A second detector that counts all requests together, under `ANY_PATTERN`. */
 const floodDetector = new AttackDetector()
-/** The requests that each address may still make while its pattern is blocked. */
-const blockedAddressLimits = new BucketTable(RATE_BUCKETS_MAX)
-/** Limits how often each alert is repeated. */
-const alertLimits = new BucketTable(PATTERNS_MAX)
-let attackSeenAtMs = Number.NEGATIVE_INFINITY
+const ANY_PATTERN = { client: '', route: '' }
 
 /** Counts a finished request, and raises an alert if it is part of an attack or a flood. */
 export function countRequest(exchange: Exchange): void {
   const { request, response, env } = exchange
-  const requestsMin = attackThreshold(request, env)
-  if (requestsMin === undefined) {
+  const threshold = attackThreshold(request, env)
+  if (threshold === undefined) {
     return
   }
 
@@ -104,18 +80,19 @@ export function countRequest(exchange: Exchange): void {
     return
   }
 
-  // A request that hit the network's cap on connections gets a 429, but its sender did no wrong.
-  const countsAsAbuse = isCallersFault(response) && !wasOverCap(request)
+  // Only refusals that are the caller's fault count. Reaching the network's cap on connections
+  // also gets a 429, but is not the caller's fault.
+  const isRefused = isCallersFault(response) && !wasOverCap(request)
   const nowMs = Date.now()
 
   // A single customer may control a whole IPv6 /48, so such a range counts as one source.
   const { range: source } = splitSubnet(addressToLimit(request, env) ?? '')
 
-  const counted = { pattern: requestPattern(request), isRefused: countsAsAbuse, source }
-  const attack = detector.count(counted, requestsMin, nowMs)
+  const counted = { pattern: requestPattern(request), isRefused, source }
+  const attack = detector.count(counted, threshold, nowMs)
 
-  const floodMin = FLOOD_FACTOR * requestsMin
-  const flood = floodDetector.count({ ...counted, pattern: ANY_PATTERN }, floodMin, nowMs)
+  const floodThreshold = FLOOD_FACTOR * threshold
+  const flood = floodDetector.count({ ...counted, pattern: ANY_PATTERN }, floodThreshold, nowMs)
 
   // The requests of an attack also count towards a flood. To avoid two alerts for one cause, we
   // report a flood only if no attack has been seen recently.
@@ -127,11 +104,58 @@ export function countRequest(exchange: Exchange): void {
   }
 }
 
-function alertUnlessRecent(exchange: Exchange, subject: string, text: string): void {
-  if (alertLimits.take(subject, ALERT_RATE, Date.now()).ok) {
-    raiseAlert(exchange, { name: 'attack', subject, text, forMs: ALERT_ACTIVE_MS })
+/**
+ * Returns the attack threshold for a request, or undefined if detection is off. Local requests,
+ * which are not rate limited, never count as an attack.
+ */
+function attackThreshold(request: Request, env: Env): number | undefined {
+  try {
+    const isLimited = addressToLimit(request, env) !== undefined
+    const sensitivity = isLimited ? protectionSettings(env).ATTACK_SENSITIVITY : 'off'
+    return sensitivity === 'off' ? undefined : ATTACK_REQUESTS[sensitivity]
+  } catch (error) {
+    if (error instanceof RangeError) {
+      return undefined // A setting is invalid, and the error response names it.
+    }
+
+    throw error
   }
 }
+
+function isCallersFault(response: Response): boolean {
+  const code = getRefusedUpgradeCode(response)
+  if (code !== undefined) {
+    return !EDGE_FAULTS.includes(code)
+  }
+
+  return response.status >= 400 && response.status < 500
+}
+
+function requestPattern(request: Request): Pattern {
+  return {
+    client: clientFingerprint(request),
+    route: ROUTE_PREFIX.exec(request.url)?.[1] ?? 'other paths',
+  }
+}
+
+function clientFingerprint(request: Request): string {
+  const { country = '?', asn = '?', tlsCipher = '?', httpProtocol = '?' } = getCfProperties(request)
+  const agent = request.headers.get('User-Agent')?.slice(0, USER_AGENT_LENGTH_MAX) ?? '?'
+  return `country ${country}, ASN ${asn}, cipher ${tlsCipher}, ${httpProtocol}, agent ${agent}`
+}
+
+// ---- penalties ----------------------------------------------------------------------------------
+
+/**
+ * Honest users may share an attack's pattern, so during a block each address can still make eight
+ * requests, which is enough for two page loads.
+ */
+const BLOCKED_ADDRESS_RATE = ratePer(8, ATTACK_BLOCK_MS)
+/** Maximum retry delay that is sent to a blocked caller. */
+const BLOCKED_RETRY_MS = 30_000
+
+/** The requests that each address may still make while its pattern is blocked. */
+const blockedAddressLimits = new BucketTable(RATE_BUCKETS_MAX)
 
 /**
  * Returns the minimum difficulty of the caller's proof of work. It is the maximum if the caller's
@@ -144,7 +168,7 @@ export function minProofOfWorkBits(c: EdgeContext): number {
 }
 
 /**
- * Refuses a request whose pattern is blocked. Other requests pass without waiting for a promise.
+ * Refuses a request whose pattern is blocked. For other requests, it returns synchronously.
  */
 export function refuseAttack(c: EdgeContext): undefined | Promise<Response | undefined> {
   if (!detector.hasPenalties) {
@@ -188,44 +212,32 @@ async function refuseUnlessExempt(
   return refuse(c, 429, 'rate-limited', message, { retryAfterMs })
 }
 
-/**
- * Returns the attack threshold for a request, or undefined if detection is off. Local requests,
- * which are not rate limited, never count as an attack.
- */
-function attackThreshold(request: Request, env: Env): number | undefined {
-  try {
-    const isLimited = addressToLimit(request, env) !== undefined
-    const sensitivity = isLimited ? protectionSettings(env).ATTACK_SENSITIVITY : 'off'
-    return sensitivity === 'off' ? undefined : ATTACK_REQUESTS[sensitivity]
-  } catch (error) {
-    if (error instanceof RangeError) {
-      return undefined // A setting is invalid, and the error response names it.
-    }
+// ---- alerts -------------------------------------------------------------------------------------
 
-    throw error
-  }
+/** How often an isolate repeats the alert for an ongoing attack. */
+const ALERT_REPEAT_MS = 30_000
+/** How long an alert stays active after it was last raised. */
+const ALERT_ACTIVE_MS = 120_000
+const ALERT_RATE = ratePer(1, ALERT_REPEAT_MS)
+/** A flood has no pattern that could serve as its alert's subject. */
+const FLOOD_SUBJECT = ''
+const FLOOD_TEXT =
+  'A flood with no common pattern is under way, so only the rate limits can stop it. The Operations page shows the refusals and their regions.'
+const PENALTY_TEXTS = {
+  none: 'So far it comes from few addresses, and their rate limits stop it.',
+  'proof-of-work': 'It must solve the hardest proofs of work. Peers with a pass are exempt.',
+  block: 'It is blocked for 10 minutes. Peers with a pass are exempt.',
 }
 
-function isCallersFault(response: Response): boolean {
-  const code = getRefusedUpgradeCode(response)
-  if (code !== undefined) {
-    return !EDGE_FAULTS.includes(code)
+/** Limits how often each alert is repeated. */
+const alertLimits = new BucketTable(PATTERNS_MAX)
+/** When this isolate last counted a request that was part of an attack. */
+let attackSeenAtMs = Number.NEGATIVE_INFINITY
+
+function alertUnlessRecent(exchange: Exchange, subject: string, text: string): void {
+  if (alertLimits.take(subject, ALERT_RATE, Date.now()).ok) {
+    raiseAlert(exchange, { name: 'attack', subject, text, forMs: ALERT_ACTIVE_MS })
   }
-
-  return response.status >= 400 && response.status < 500
-}
-
-function requestPattern(request: Request): Pattern {
-  return {
-    client: clientFingerprint(request),
-    route: ROUTE_PREFIX.exec(request.url)?.[1] ?? 'other paths',
-  }
-}
-
-function clientFingerprint(request: Request): string {
-  const { country = '?', asn = '?', tlsCipher = '?', httpProtocol = '?' } = getCfProperties(request)
-  const agent = request.headers.get('User-Agent')?.slice(0, USER_AGENT_LENGTH_MAX) ?? '?'
-  return `country ${country}, ASN ${asn}, cipher ${tlsCipher}, ${httpProtocol}, agent ${agent}`
 }
 
 /**

@@ -1,15 +1,17 @@
 // Finds other nodes of the mesh, the peer-to-peer half of the DHT, through rooms at the edge. The
 // machine decides which rooms to join and which members to connect to, and its host does both.
 //
-// Each room is named after a prefix of node ids. The nodes with that prefix are the room's
-// "residents", and the room is their "neighbourhood". residence.ts moves the node between
-// neighbourhoods as they split and merge. This file connects it to the nearest residents, and has
-// it briefly join other rooms to fill the distant buckets of its routing table. Bucket n holds the
-// nodes whose ids share exactly n leading bits with ours. README.md has the details.
+// Each room is named after a prefix of node ids. A node lives in one room whose prefix matches its
+// own id, its *neighbourhood*, which residence.ts chooses. A room's members are its *residents*,
+// whose ids have the prefix, and visitors from elsewhere.
+//
+// This file has two jobs. It connects the node to the nearest residents of its neighbourhood. It
+// also fills the empty *buckets* of the routing table, for which it may visit other rooms. Bucket n
+// holds the nodes whose ids share exactly n leading bits with ours. README.md has the details.
 //
 // Invariants
-// 1. A node is in at most three rooms: its neighbourhood, a split room in which it has stayed
-//    behind as a marker to direct new arrivals, and a room that it has joined temporarily.
+// 1. A node is in at most three rooms: its neighbourhood, one that it is visiting, and one that has
+//    split, where it stays to tell new arrivals so (`markedRoom`).
 // 2. Every `connect` ends with `linked` or `failed`. The pool in the `connections` feature creates
 //    the links and limits their number.
 // 3. `failed` never causes a `connect` to the same peer, so a host may report it synchronously.
@@ -62,13 +64,13 @@ export class DiscoveryMachine implements Machine<DiscoveryInput, DiscoveryEffect
       return undefined
     }
 
-    // We wait for a member that has just joined to connect to us, and wake sooner in case it does
-    // not.
     const isBusy = this.#search !== undefined || isAboutToMove
-    const hasRecentJoins = neighbourhood?.hasRecentJoins(this.#nowMs) === true
-    return (
-      this.#nowMs + (isBusy || hasRecentJoins ? DISCOVERY_BUSY_WAKE_MS : DISCOVERY_IDLE_WAKE_MS)
-    )
+
+    // A member that has just joined should connect to us. If it does not, we soon connect to it.
+    const expectsConnection = neighbourhood?.hasRecentJoins(this.#nowMs) === true
+
+    const delayMs = isBusy || expectsConnection ? DISCOVERY_BUSY_WAKE_MS : DISCOVERY_IDLE_WAKE_MS
+    return this.#nowMs + delayMs
   }
 
   /** The prefix of this node's neighbourhood, or undefined if it has not joined one. */
@@ -120,19 +122,8 @@ export class DiscoveryMachine implements Machine<DiscoveryInput, DiscoveryEffect
       case 'memberLeft':
         return this.#findRoom(input.room)?.removeMember(input.peer)
 
-      case 'linked': {
-        const { peer, node } = input
-
-        // A link that we already know keeps its direction.
-        let isInbound = this.#linkedPeers.get(peer)?.isInbound
-        if (isInbound === undefined) {
-          const wasConnecting = this.#prefixByConnectingPeer.delete(peer)
-          isInbound = !wasConnecting
-        }
-
-        this.#linkedPeers.set(peer, { peer, node, isInbound })
-        return
-      }
+      case 'linked':
+        return this.#onLinked(input.peer, input.node)
 
       case 'unlinked':
         this.#linkedPeers.delete(input.peer)
@@ -163,6 +154,18 @@ export class DiscoveryMachine implements Machine<DiscoveryInput, DiscoveryEffect
     }
   }
 
+  #onLinked(peer: string, node: Uint8Array): void {
+    const known = this.#linkedPeers.get(peer)
+    if (known !== undefined) {
+      this.#linkedPeers.set(peer, { ...known, node })
+      return
+    }
+
+    const isInbound = !this.#prefixByConnectingPeer.has(peer)
+    this.#prefixByConnectingPeer.delete(peer)
+    this.#linkedPeers.set(peer, { peer, node, isInbound })
+  }
+
   #onRoomLost(prefix: Bits, isFull: boolean): void {
     if (this.#search?.room.bits === prefix) {
       this.#search = undefined
@@ -173,13 +176,12 @@ export class DiscoveryMachine implements Machine<DiscoveryInput, DiscoveryEffect
 
   // ---- choosing neighbours ----------------------------------------------------------------------
 
-  /**
-   * Makes sure that we are linked to the nearest residents, passing over those that failed lately.
-   */
+  /** Connects to the `DISCOVERY_NEAREST` nearest residents that we can reach. */
   #connectToNearest(neighbourhood: RoomView): void {
-    let nearCount = 0
+    let reachableCount = 0
     for (const { peer } of neighbourhood.residentsByDistance) {
-      if (!this.#linkedPeers.has(peer) && this.#isBackingOff(peer)) {
+      const isUnreachable = !this.#linkedPeers.has(peer) && this.#isBackingOff(peer)
+      if (isUnreachable) {
         continue
       }
 
@@ -188,8 +190,8 @@ export class DiscoveryMachine implements Machine<DiscoveryInput, DiscoveryEffect
         this.#connect(neighbourhood, peer)
       }
 
-      nearCount++
-      if (nearCount === DISCOVERY_NEAREST) {
+      reachableCount++
+      if (reachableCount === DISCOVERY_NEAREST) {
         return
       }
     }
@@ -202,6 +204,7 @@ export class DiscoveryMachine implements Machine<DiscoveryInput, DiscoveryEffect
   #fillBuckets(neighbourhood: RoomView): void {
     this.#continueSearch()
 
+    // The nodes of these buckets share the room's whole prefix with us, so they are residents.
     const isWithinNeighbourhood = (bucket: number) => bucket >= neighbourhood.bits.length
 
     for (const bucket of this.#wantedBuckets) {
@@ -254,7 +257,8 @@ export class DiscoveryMachine implements Machine<DiscoveryInput, DiscoveryEffect
 
     this.#endSearch(search)
 
-    // If the room had nobody to try, that part of the key space may not have split so deeply.
+    // We have only guessed how long the prefixes are in that bucket. If the room had nobody to try,
+    // the bucket's nodes may live in a room with a shorter prefix.
     const largerRoomPrefix = shorterPrefixInBucket(room.bits, bucket)
     if (largerRoomPrefix !== undefined && !search.hasTriedMember && this.#config.hasCapacity()) {
       this.#beginSearch(bucket, largerRoomPrefix)
