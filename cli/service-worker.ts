@@ -57,7 +57,7 @@ async function networkFirst(request, path) {
     return response
   }
 
-  return (await readCache(path)) ?? response
+  return (await readCache(path)) ?? response ?? Response.error()
 }
 
 function readCache(path) {

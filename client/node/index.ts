@@ -129,7 +129,7 @@ function checkConnect(edge: string | readonly string[], options: NodeOptions): v
     )
   }
 
-  checkOptions('connect', options, [...CONNECT_OPTIONS, 'secret', ...OWN_OPTIONS])
+  checkOptions('connect', options, [...CONNECT_OPTIONS, 'secret', 'onSignedOut', ...OWN_OPTIONS])
 
   const { port = 0, portMapping = false, tcp = true, relayOnly } = options
   for (const name of ['portPrediction', 'tcp', 'webrtc'] as const) {

@@ -213,3 +213,8 @@ it('explains what is wrong with invalid options to connect', async () => {
   )
   await expect(connect('/edge')).rejects.toThrow('must be an absolute URL')
 })
+
+it('passes `onSignedOut` on to the login', async () => {
+  const options = { auth: `${edge.url}/login`, onSignedOut: 'no' } as unknown as NodeOptions
+  await expect(connect(edge.url, options)).rejects.toThrow('onSignedOut must be a function')
+})
