@@ -1,4 +1,5 @@
-// The HTTP client of the admin commands. It retries requests while the edge is busy or unreachable.
+// The HTTP client of the admin commands. It checks the edge's address, finds the secrets for it,
+// and retries requests while the edge is busy or unreachable.
 
 import { existsSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -140,6 +141,9 @@ type Attempt =
       readonly retryAfterMs?: number | undefined
     }
 
+/** Reads a response, and decides how the attempt has ended. */
+type Judge = (response: Response) => Promise<Attempt>
+
 /**
  * Sends a request with retries, and resolves to the JSON response. The request must be safe to
  * repeat.
@@ -149,7 +153,8 @@ export function withRetries<Answer>(
   send: () => Promise<Response>,
   wait: Wait = sleep,
 ): Promise<Answer> {
-  return retry(edge, () => sendOnce(edge, send, (response) => judgeJson(edge, response)), wait)
+  const judge: Judge = (response) => judgeJson(edge, response)
+  return retry(edge, send, judge, wait)
 }
 
 /** Like `withRetries`, for a binary response. Resolves to undefined if there is nothing there. */
@@ -168,15 +173,20 @@ export function downloadWithRetries(
       : judgeJson(edge, response)
   }
 
-  return retry(edge, () => sendOnce(edge, send, judge), sleep)
+  return retry(edge, send, judge, sleep)
 }
 
-async function retry<Answer>(edge: URL, run: () => Promise<Attempt>, wait: Wait): Promise<Answer> {
+async function retry<Answer>(
+  edge: URL,
+  send: () => Promise<Response>,
+  judge: Judge,
+  wait: Wait,
+): Promise<Answer> {
   let failures = 0
   let unexplainedRefusals = 0
 
   for (;;) {
-    const attempt = await run()
+    const attempt = await sendOnce(edge, send, judge)
     if (attempt.kind === 'succeeded') {
       return attempt.body as Answer
     }
@@ -188,7 +198,10 @@ async function retry<Answer>(edge: URL, run: () => Promise<Attempt>, wait: Wait)
       if (!attempt.isTransient || failures === ATTEMPTS_MAX) {
         throw attempt.error
       }
-    } else if (attempt.retryAfterMs === undefined) {
+    }
+
+    // If a rate limit says how long to wait, we keep trying. Otherwise, we give up eventually.
+    if (attempt.kind === 'rate-limited' && attempt.retryAfterMs === undefined) {
       unexplainedRefusals++
       if (unexplainedRefusals === UNEXPLAINED_REFUSALS_MAX) {
         throw noAnswerError(edge, 'status 429')
@@ -199,15 +212,11 @@ async function retry<Answer>(edge: URL, run: () => Promise<Attempt>, wait: Wait)
   }
 }
 
-async function sendOnce(
-  edge: URL,
-  send: () => Promise<Response>,
-  judge: (response: Response) => Promise<Attempt>,
-): Promise<Attempt> {
+async function sendOnce(edge: URL, send: () => Promise<Response>, judge: Judge): Promise<Attempt> {
   try {
     return await judge(await send())
   } catch (error) {
-    // This is a quota that is used up, and not a failure of the network.
+    // `readJson` throws a CommandError if the edge has used up a quota. We do not retry that.
     if (error instanceof CommandError) {
       throw error
     }

@@ -1,5 +1,8 @@
-// Prepares a built site for Cloudflare: a copy of its folder with cache rules, early hints, and a
-// service worker.
+// Prepares a built site for Cloudflare: a copy of its folder with cache rules, preload links, and
+// a service worker.
+//
+// A *hashed* file has a hash of its content in its name, so it never changes. Files are named by
+// their URL paths, such as `/index.html`.
 
 import { createHash } from 'node:crypto'
 import { cpSync, existsSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs'
@@ -8,12 +11,10 @@ import { serviceWorkerSource } from './service-worker.ts'
 import { hashedFiles, hashedFolders, listFiles } from './site-files.ts'
 
 const IMMUTABLE = 'Cache-Control: public, max-age=31536000, immutable'
-/**
- * Cloudflare allows 100 rules of up to 2,000 characters per line. We leave half of the rules to the
- * application.
- */
+/** Cloudflare allows 100 rules in `_headers`. We leave half of them to the application. */
 const RULES_MAX = 50
-const HINTS_MAX = 10
+/** A page's preload links share one line, which Cloudflare limits to 2,000 characters. */
+const PRELOADS_PER_PAGE_MAX = 10
 /**
  * Larger files are not precached for offline use, because every visitor would have to download
  * them.
@@ -63,22 +64,26 @@ function writeHeaders(site: string, files: readonly string[]): void {
 /** Writes sw.js with a version that changes whenever one of its cached files does. */
 function writeServiceWorker(site: string, files: readonly string[]): void {
   const hashed = hashedFiles(files)
-  const unhashed = findPreloads(readIfExists(site, '/index.html'), '/index.html', files)
-    .map(({ file }) => file)
-    .filter((file) => !hashed.includes(file))
+
+  // To start offline, the index page also needs those of its scripts and styles that have no hash.
+  const indexPreloads = findPreloads(readIfExists(site, '/index.html'), '/index.html', files)
+  const indexAssets = indexPreloads.map(({ file }) => file)
+  const unhashedAssets = indexAssets.filter((file) => !hashed.includes(file))
 
   // The name of a hashed file already stands for its content.
-  const contents = ['/index.html', ...unhashed].map((file) => readIfExists(site, file))
+  const contents = ['/index.html', ...unhashedAssets].map((file) => readIfExists(site, file))
   const hash = createHash('sha256').update(contents.join()).update(hashed.join())
   const version = hash.digest('hex').slice(0, 16)
 
-  const toPrecache = (list: readonly string[]) =>
-    list.filter((file) => isPrecached(site, file)).map(encodeURI)
-  const source = serviceWorkerSource(version, toPrecache(hashed), ['/', ...toPrecache(unhashed)])
-  writeFileSync(join(site, 'sw.js'), source)
+  const urlsToPrecache = (list: readonly string[]) =>
+    list.filter((file) => shouldPrecache(site, file)).map(encodeURI)
+  const hashedUrls = urlsToPrecache(hashed)
+  const unhashedUrls = ['/', ...urlsToPrecache(unhashedAssets)]
+
+  writeFileSync(join(site, 'sw.js'), serviceWorkerSource(version, hashedUrls, unhashedUrls))
 }
 
-function isPrecached(site: string, file: string): boolean {
+function shouldPrecache(site: string, file: string): boolean {
   if (/\.(map|html)$/.test(file)) {
     return false
   }
@@ -146,8 +151,8 @@ function headersFile(
   }
 
   if (!appSetsHeader('Link')) {
-    for (const [path, files] of preloads) {
-      const links = files.slice(0, HINTS_MAX).map(({ link }) => link)
+    for (const [path, pagePreloads] of preloads) {
+      const links = pagePreloads.slice(0, PRELOADS_PER_PAGE_MAX).map(({ link }) => link)
       if (links.length > 0) {
         rules.push(`${encodeURI(path)}\n  Link: ${links.join(', ')}\n`)
       }

@@ -2,9 +2,8 @@
 //
 // workerd buffers up to 32 MiB of an unfinished message for every socket, and has no setting
 // against that. So `serve` lets it see only whole messages, and keeps the unfinished ones in one
-// pool of a fixed size. When the pool is full, the socket with the largest product of bytes and
-// waiting time is dropped. By time alone, large messages could displace a slow user's small one. By
-// size alone, small ones that never end could keep out every larger one.
+// pool of a fixed size. When the pool is full, the client that has held the most bytes for the
+// longest time is dropped.
 
 import type { Duplex } from 'node:stream'
 import { MessageScanner } from './websocket-frames.ts'
@@ -40,6 +39,7 @@ export class MessagePool {
     }
 
     client.on('data', (chunk: Buffer) => {
+      // The chunk's bytes up to the end of the last message that ends in it, or 0 if none does.
       const completeBytes = scanner.scan(chunk)
       if (scanner.frames > FRAMES_MAX) {
         client.destroy()
@@ -47,8 +47,7 @@ export class MessagePool {
         return
       }
 
-      const completesMessage = completeBytes > 0
-      if (!completesMessage) {
+      if (completeBytes === 0) {
         holdBack(chunk)
         return
       }
@@ -78,7 +77,8 @@ export class MessagePool {
       unfinished = []
       this.#release(client)
 
-      // Otherwise, a server that does not read would keep bytes that nobody is charged for.
+      // Bytes that the server has not taken yet no longer count against the pool. Ending the socket
+      // gracefully would keep them in memory, so we destroy it.
       if (server.writableLength > 0) {
         server.destroy()
       } else {
@@ -106,13 +106,20 @@ export class MessagePool {
     }
   }
 
+  /**
+   * Returns the client with the largest product of bytes and waiting time. If only time counted, an
+   * attacker's large messages could push out a slow user's small one. If only size counted, many
+   * small messages that never end could keep out every larger one.
+   */
   #costliestHolder(): Duplex | undefined {
     const nowMs = performance.now()
     let costliest: Duplex | undefined
     let highestCost = 0
 
     for (const [client, { bytes, sinceMs }] of this.#holders) {
-      const cost = bytes * (nowMs - sinceMs + 1)
+      // The extra millisecond gives a cost to bytes that have only just arrived.
+      const heldMs = nowMs - sinceMs + 1
+      const cost = bytes * heldMs
       if (cost > highestCost) {
         costliest = client
         highestCost = cost

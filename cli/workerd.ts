@@ -1,7 +1,5 @@
 // Runs a Worker directly in the workerd binary that comes with wrangler. Miniflare could do this
-// too, but just importing it takes twice as long as this entire startup. Most local edges start
-// here. The exceptions are `waypost/test` and `waypost dev --cloud`, which use Miniflare, and
-// applications with functions or their own Worker, which `waypost dev` runs with wrangler.
+// too, but just importing it takes twice as long as this entire startup.
 
 import { type ChildProcess, spawn } from 'node:child_process'
 import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
@@ -53,11 +51,12 @@ export function launchWorker(options: WorkerOptions): Workerd {
   try {
     const workerd = launchFrom(folder, options)
 
-    // Windows may refuse to delete files that a running process has mapped. For the same reason,
-    // our exit listener comes after the one that kills workerd.
+    // Windows may refuse to delete files that a running process has mapped.
     const filesReleased: Promise<unknown> =
       process.platform === 'win32' ? workerd.ended : workerd.listening
     void filesReleased.then(removeFolder, removeFolder)
+
+    // If we exit first, this runs after the listener with which `spawnWorkerd` kills workerd.
     process.once('exit', removeFolder)
 
     return workerd
@@ -104,11 +103,7 @@ export function spawnWorkerd(
   const kill = () => child.kill('SIGKILL')
   process.once('exit', kill)
 
-  const ended = new Promise<void>((resolve) => {
-    child.once('error', () => resolve())
-    // Unlike 'exit', 'close' comes after the last output has been delivered.
-    child.once(onLog === undefined ? 'exit' : 'close', () => resolve())
-  }).then(() => {
+  const ended = waitForEnd(child, output).then(() => {
     process.off('exit', kill)
   })
 
@@ -126,17 +121,29 @@ export function spawnWorkerd(
   return { child, listening, ended, stop }
 }
 
-/** workerd reports the port of each socket on its fourth file descriptor, as a line of JSON. */
+/** Resolves when the process has ended, or could not be started. */
+function waitForEnd(child: ChildProcess, output: 'inherit' | 'pipe'): Promise<void> {
+  // Piped output may still arrive after 'exit', but not after 'close'.
+  const lastEvent = output === 'pipe' ? 'close' : 'exit'
+
+  return new Promise((resolve) => {
+    child.once('error', () => resolve())
+    child.once(lastEvent, () => resolve())
+  })
+}
+
+/** workerd reports the port of each socket as a line of JSON on file descriptor 3. */
 function waitForPorts(child: ChildProcess, socketCount: number): Workerd['listening'] {
   return new Promise((resolve, reject) => {
-    const timer = setTimeout(
-      () => fail(`no answer in ${START_TIMEOUT_MS / 1_000} s`),
-      START_TIMEOUT_MS,
-    )
     const fail = (reason: string) => {
       clearTimeout(timer)
       reject(new CommandError(`The edge did not start: ${reason}.`))
     }
+
+    const timer = setTimeout(
+      () => fail(`no answer in ${START_TIMEOUT_MS / 1_000} s`),
+      START_TIMEOUT_MS,
+    )
     child.once('error', (error) => fail(error.message))
     child.once('exit', (code, signal) => fail(`workerd ended with ${signal ?? `code ${code}`}`))
 

@@ -1,7 +1,8 @@
 // The Worker that `npx waypost deploy` publishes. It routes requests to the edge, to the
-// application's functions, or to a fallback page. Cloudflare serves static files itself, before it
-// calls the Worker.
+// application's functions, or to a fallback page. Cloudflare normally serves static files itself,
+// without calling the Worker.
 
+/** `env` has the type `never`, so that a handler with any type of environment fits. */
 interface Handler {
   fetch(request: Request, env: never, context: ExecutionContext): Response | Promise<Response>
 }
@@ -45,8 +46,9 @@ export function site(edge: Handler, functions?: Handler) {
       }
 
       const response = (await functions?.fetch(request, env as never, context)) ?? notFound()
-      const isUnanswered = response.status === 404 && !API_PATH.test(pathname) && !isHtml(response)
-      const fallback = isUnanswered ? await findFallback(request, env) : undefined
+      const fallback = needsFallback(pathname, response)
+        ? await findFallback(request, env)
+        : undefined
 
       // Cloudflare may cache a response that has no Cache-Control header.
       return fallback ?? withDefaultHeaders(response, NO_STORE)
@@ -56,6 +58,16 @@ export function site(edge: Handler, functions?: Handler) {
 
 function notFound(): Response {
   return new Response('Not found', { status: 404 })
+}
+
+/** A 404 stands if it comes from an API, or if the functions have sent their own error page. */
+function needsFallback(pathname: string, response: Response): boolean {
+  if (response.status !== 404) {
+    return false
+  }
+
+  const shouldKeep404 = API_PATH.test(pathname) || isHtml(response)
+  return !shouldKeep404
 }
 
 function isHtml({ headers }: Response): boolean {
@@ -72,7 +84,8 @@ async function findFallback(request: Request, { ASSETS }: SiteEnv): Promise<Resp
     return undefined
   }
 
-  // With `run_worker_first`, requests for existing files reach the Worker too.
+  // The file may exist, because wrangler's `run_worker_first` setting can send a request to the
+  // Worker before Cloudflare has looked for a file.
   const file = await ASSETS.fetch(request)
   if (file.status !== 404) {
     return file
@@ -103,7 +116,8 @@ function withDefaultHeaders(
   response: Response,
   defaults: Readonly<Record<string, string>>,
 ): Response {
-  if (response.status === 101) {
+  const isWebSocketUpgrade = response.status === 101
+  if (isWebSocketUpgrade) {
     return response
   }
 

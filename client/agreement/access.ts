@@ -3,7 +3,6 @@
 //
 // Keys that begin with `waypost/` are reserved for features. The application never sees their
 // proposals or decisions, and a member abstains on such a key unless a feature has claimed it.
-// A *certificate* holds the votes that decided a proposal.
 
 import type { Endpoint, FeatureHost, Waypost } from '../core/index.ts'
 import type { Decision, Proposal } from './api.ts'
@@ -20,7 +19,7 @@ export interface AgreementAccess {
   members(): readonly string[]
   /** The members that vote and are not banned. */
   validators(): readonly string[]
-  /** The other endpoints of those members that are in the room and may send. */
+  /** The tabs and devices in the room, except this one, of unbanned members who may send. */
   endpoints(): readonly Endpoint[]
   /** Throws if this user has read-only access. */
   assertMaySend(): void
@@ -32,7 +31,8 @@ export interface AgreementAccess {
   /** Resolves once the proposal is decided. There is no timeout. */
   propose(key: string, value: unknown, signal: AbortSignal): Promise<Decision>
   /**
-   * Reports the key's past decisions and open proposals, and then new ones until the signal aborts.
+   * Reports the key's past and future decisions to the claimant, until the signal aborts. In the
+   * voting tab, it also asks the claimant to approve the key's proposals.
    */
   claim(key: string, signal: AbortSignal, claimant: Claimant): void
 }
@@ -61,22 +61,33 @@ export class Claims {
   }
 
   /**
-   * Registers a claimant until the signal aborts, and tells it what has happened so far. A key has
-   * one claimant at a time: all handles of a DAG share one, which ends before the DAG can reopen.
+   * Registers a claimant until the signal aborts, and tells it what has happened so far. The caller
+   * must end any earlier claim on this key first.
    */
   add(key: string, signal: AbortSignal, claimant: Claimant): void {
     signal.throwIfAborted()
     this.#claimants.set(key, claimant)
     signal.addEventListener('abort', () => this.#claimants.delete(key))
 
-    const { ledger, decisions } = this.#member.machine
-    for (const certificate of decisions) {
+    this.#reportPastDecisions(key, claimant)
+    this.#requestApprovals(key, claimant)
+  }
+
+  #reportPastDecisions(key: string, claimant: Claimant): void {
+    // Each decision is stored as a certificate, which holds the proposal and the votes for it.
+    const { ledger, decisions: certificates } = this.#member.machine
+    for (const certificate of certificates) {
       if (certificate.proposal.key === key) {
-        claimant.onDecision(toDecision(ledger.founding, decisions, certificate))
+        const decision = toDecision(ledger.founding, certificates, certificate)
+        claimant.onDecision(decision)
       }
     }
+  }
 
-    for (const proposal of ledger.open.values()) {
+  /** Asks for approval of the key's open proposals. Only the voting tab can approve them. */
+  #requestApprovals(key: string, claimant: Claimant): void {
+    const openProposals = this.#member.machine.ledger.open
+    for (const proposal of openProposals.values()) {
       if (proposal.key === key && this.#member.isVotingTab) {
         claimant.requestApproval(toPublicProposal(proposal))
       }
@@ -116,7 +127,7 @@ export function createAccess(
 
   return {
     waypost,
-    id: ledger.founding.id,
+    id: ledger.founding.id, // The founding is the record that created the agreement.
     members: () => ledger.epoch.members.filter(isUnbannedMember),
     validators: () => ledger.epoch.validators.filter(isUnbannedMember),
     endpoints: () => endpointsWithSendRight(scope).filter(({ id }) => isUnbannedMember(id)),

@@ -1,8 +1,11 @@
 // The public types of `waypost/experimental/agreement`.
 //
-// An agreement decides values for keys. A few keys have built-in meanings: `members`, `owner`,
-// `role/<peer id>` and `ban/<peer or user id>` say who takes part and who moderates, and a
-// network's `supernodes` lists the peers that are preferred as hubs.
+// An agreement decides values for keys. The edge puts each proposal to the vote, and it becomes
+// final if more than two thirds of the voting members, the *validators*, support it.
+//
+// A few keys have built-in meanings. `members`, `owner`, `role/<peer id>` and
+// `ban/<peer or user id>` say who takes part and who moderates, and a network's `supernodes` lists
+// the peers that are preferred as hubs.
 
 import type { WaypostError } from '../../protocol/core/base/errors.ts'
 import type { CallOptions, Handle, HandleEvents, On, PeerId } from '../core/index.ts'
@@ -26,9 +29,9 @@ export interface AgreementOptions<Value = unknown> extends CallOptions {
    */
   readonly members?: MemberList
   /**
-   * The initial members who propose and vote, up to 64. The other members append to DAGs and verify
-   * every decision. An agreement that was founded with different validators is refused. By default,
-   * all members vote.
+   * The initial members who propose and vote, up to 64. The other members still verify every
+   * decision. An agreement that was founded with different validators is refused. By default, all
+   * members vote.
    */
   readonly validators?: MemberList
   /**
@@ -72,8 +75,9 @@ export interface Agreement<Value = unknown> extends Handle {
   /** The validators who cannot be reached at the moment. */
   readonly missing: readonly PeerId[]
   /**
-   * True if you are a validator and your vote is on this device. Your other devices can read and
-   * propose, but get no calls of `approve`.
+   * A validator may have several devices, but only one of them holds its vote. This is true if you
+   * are a validator and this is that device. Your other devices can read and propose, but get no
+   * calls of `approve`.
    */
   readonly canVote: boolean
   /**
@@ -157,8 +161,9 @@ export interface Decision<Value = unknown> extends VerifiedDecision<Value> {
   /** A proof that anyone can check offline with `verifyDecision(proof, agreement.id)`. */
   readonly proof: Uint8Array<ArrayBuffer>
   /**
-   * Returns a shorter proof that starts at the earlier `members` decision that `id` identifies.
-   * Check it with `verifyDecision(proof, id)`.
+   * `proof` includes every change of members since the agreement was founded. If the verifier
+   * already trusts one of those `members` decisions, pass its `id` to get a shorter proof that
+   * starts there. Check it with `verifyDecision(proof, id)`.
    */
   proofSince(id: string): Uint8Array<ArrayBuffer>
 }

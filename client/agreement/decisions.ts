@@ -1,5 +1,6 @@
 // Converts an agreement's internal records into the objects that the application sees.
-// A *certificate* holds the votes that decided a proposal.
+// A *certificate* holds the votes that decided a proposal. The *founding* proposal lists the first
+// members, and its id is the id of the agreement.
 
 import { encodeProof } from '../../protocol/agreement/crypto/wire.ts'
 import type { Certificate, SignedProposal } from '../../protocol/agreement/types.ts'
@@ -22,23 +23,7 @@ export function toDecision(
 ): Decision {
   const { number, proposal } = certificate
 
-  const proofSince = (id: string) => {
-    const memberChanges = history.filter(
-      (earlier) => earlier.number < number && earlier.proposal.key === 'members',
-    )
-    const index = memberChanges.findIndex((change) => change.proposal.id === id)
-    if (index < 0 && id !== founding.id) {
-      throw new RangeError(
-        'proofSince: expected the id of the agreement, or of an earlier `members` decision',
-      )
-    }
-
-    // A verifier trusts only the *anchor*, which is the member list with the given id. The proof
-    // has one certificate for each later change of members, so that the verifier can follow who was
-    // entitled to vote.
-    const anchor = memberChanges[index]?.proposal ?? founding
-    return encodeProof(anchor, [...memberChanges.slice(index + 1), certificate])
-  }
+  const proofSince = (anchorId: string) => buildProof(founding, history, certificate, anchorId)
 
   return {
     ...toPublicProposal(proposal),
@@ -48,4 +33,33 @@ export function toDecision(
       return proofSince(founding.id)
     },
   }
+}
+
+/**
+ * Proves a decision to a verifier that trusts only one member list, the *anchor*. The proof
+ * includes each later change of members, so that the verifier can follow who was entitled to vote.
+ */
+function buildProof(
+  founding: SignedProposal,
+  history: readonly Certificate[],
+  certificate: Certificate,
+  anchorId: string,
+) {
+  const memberChanges = history.filter(
+    ({ number, proposal }) => number < certificate.number && proposal.key === 'members',
+  )
+
+  const anchor = memberChanges.find(({ proposal }) => proposal.id === anchorId)
+  if (anchor !== undefined) {
+    const laterChanges = memberChanges.slice(memberChanges.indexOf(anchor) + 1)
+    return encodeProof(anchor.proposal, [...laterChanges, certificate])
+  }
+
+  if (anchorId === founding.id) {
+    return encodeProof(founding, [...memberChanges, certificate])
+  }
+
+  throw new RangeError(
+    'proofSince: expected the id of the agreement, or of an earlier `members` decision',
+  )
 }

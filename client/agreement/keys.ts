@@ -1,8 +1,11 @@
 // An *agreement* is a map of keys and values that its members change by voting. This file says
 // which keys have a special meaning, and checks the keys and values that the application proposes.
 //
-// The agreement's own rules depend on the *rule keys*: `owner`, `ban/…`, `role/…`, and the
-// *housekeeping keys* `device/…` and `withdrawn/…`, which an application cannot propose.
+// - `founding` creates the agreement, and `members` replaces its list of members.
+// - The *rule keys* have small values that the agreement's own rules read. They are `owner`,
+//   `ban/…`, `role/…`, and the *housekeeping keys* `device/…` and `withdrawn/…`.
+// - Keys that begin with `waypost/` belong to other features, such as the DAG.
+// - In a network's agreement, `supernodes` lists the peers that are preferred as hubs.
 
 import { isHousekeepingKey, isRuleKey } from '../../protocol/agreement/keys.ts'
 import type { Ledger } from '../../protocol/agreement/ledger.ts'
@@ -15,7 +18,6 @@ import { objectionError } from './errors.ts'
 
 const KEY_BYTES_MAX = 255
 
-/** In a network's agreement, the key `supernodes` lists the peers that are preferred as hubs. */
 export const isSupernodesKey = (key: string, ledger: Ledger): boolean =>
   key === 'supernodes' && ledger.isNetworkWide
 
@@ -26,9 +28,10 @@ export const isPrivilegedKey = (key: string, ledger: Ledger): boolean =>
 export const isPeerList = (value: unknown): value is string[] =>
   Array.isArray(value) && value.every(isPeerId)
 
-/** Returns true if the key is reserved for another feature. See access.ts. */
+/** Returns true if the key belongs to another feature, and is hidden from the application. */
 export const isFeatureKey = (key: string): boolean => key.startsWith('waypost/')
 
+/** Throws if the key is malformed or reserved, or if the value is too large. */
 export function checkProposal(key: string, value: unknown): void {
   if (typeof key !== 'string') {
     throw new TypeError('propose: the key must be a string')
@@ -48,12 +51,14 @@ export function checkProposal(key: string, value: unknown): void {
     )
   }
 
-  const { length } = encodeValue(key, value)
-  if (isRuleKey(key) && length > RULE_VALUE_BYTES_MAX) {
+  const valueBytes = encodeValue(key, value).length
+
+  // No valid value of a rule key is this large, so the error lists what these keys accept.
+  if (isRuleKey(key) && valueBytes > RULE_VALUE_BYTES_MAX) {
     throw objectionError('invalid', key)
   }
 
-  if (length > VALUE_BYTES_MAX) {
+  if (valueBytes > VALUE_BYTES_MAX) {
     throw new WaypostError('too-large', `the value is larger than ${VALUE_BYTES_MAX} bytes`, {
       hint: 'Store it with `dht.put`, and propose its CID.',
     })

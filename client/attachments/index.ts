@@ -5,6 +5,11 @@
 // An upload returns a *reference*: a JSON object with the file's key, the hash of its first chunk,
 // and its *address* (its id, and the document and room that it belongs to, if any). Anyone who
 // downloads the file needs that reference.
+//
+// Each encrypted chunk contains the hash of the next one. A file is therefore encrypted and
+// uploaded from its last chunk to its first, but downloaded and verified from first to last.
+//
+// Transfers run inside `withinLimits`, which applies the caller's `timeoutMs` and `signal`.
 
 import {
   ATTACHMENT_BYTES_MAX,
@@ -58,6 +63,7 @@ export interface OwningDocument {
 const CALL_OPTIONS = ['timeoutMs', 'signal']
 const TRANSFER_OPTIONS = [...CALL_OPTIONS, 'onProgress']
 
+/** Implements `attachments.upload()`, or `document.attach()` if a `document` is given. */
 export async function upload(
   waypost: Waypost,
   file: Blob,
@@ -135,12 +141,12 @@ export async function stream(
   })
 
   const cancelled = new AbortController()
-  const signal = AbortSignal.any([cancelled.signal, options.signal ?? cancelled.signal])
-  const limits = { ...options, signal }
+  const signals = options.signal ? [cancelled.signal, options.signal] : [cancelled.signal]
+  const chunkOptions = { ...options, signal: AbortSignal.any(signals) }
 
   return new ReadableStream({
     async pull(controller) {
-      const { bytes } = await withinLimits(host, 'stream', limits, (chunkSignal) =>
+      const { bytes } = await withinLimits(host, 'stream', chunkOptions, (chunkSignal) =>
         reader.readNext(chunkSignal),
       )
       controller.enqueue(bytes)
@@ -153,6 +159,7 @@ export async function stream(
   })
 }
 
+/** Implements `attachments.delete()`, or `document.detach()` if a `document` is given. */
 export async function remove(
   waypost: Waypost,
   attachment: Attachment,
@@ -198,8 +205,7 @@ export async function attachReference(
 
 /**
  * Stores the same encrypted chunks under an address in the document, and resolves to that address.
- * Chunks are verified from first to last but uploaded from last to first, so all are held in
- * memory.
+ * The upload starts with the chunk that is downloaded last, so all chunks are held in memory.
  */
 async function copy(
   host: FeatureHost,

@@ -2,7 +2,6 @@
 
 import { encodeFrame, type Frame, tryDecodeFrame } from '../../protocol/compute/frames.ts'
 import { DATA_BYTES_MAX } from '../../protocol/compute/limits.ts'
-import { badValue } from '../../protocol/core/base/basic-codecs.ts'
 import { Reader, WireError, Writer } from '../../protocol/core/base/bytes.ts'
 import { FrameSplitter } from '../../protocol/core/base/frame-splitter.ts'
 import { KIB, NO_BYTES } from '../../protocol/core/base/units.ts'
@@ -25,6 +24,8 @@ export async function writeFrame(
   frame: Frame,
 ): Promise<void> {
   const data = 'data' in frame ? frame.data : NO_BYTES
+
+  // The kinds of frame that have no `data` field ignore the empty one that we add here.
   const head = encodeFrame({ ...frame, data: NO_BYTES } as Frame)
   const prefixedHead = new Writer().u32(head.length + data.length).bytes(head)
 
@@ -37,23 +38,16 @@ export async function writeFrame(
 
 /**
  * Yields frames until the stream ends, and throws if the stream fails or a frame is invalid.
- * `onProgress` is called for each chunk of a large frame except the first.
+ *
+ * A large frame arrives in many chunks. `onProgress` is called for each chunk that continues a
+ * frame, so that the caller can tell a slow stream from one that has stalled.
  */
 export async function* readFrames(
   readable: ReadableStream<Uint8Array>,
   onProgress = () => {},
 ): AsyncGenerator<Frame, void> {
   const reader = readable.getReader()
-  // The callback returns the size of the whole frame, or undefined if its prefix is incomplete.
-  // `badValue()` throws a `WireError`.
-  const splitter = new FrameSplitter(LENGTH_BYTES, (header) => {
-    if (header.length < LENGTH_BYTES) {
-      return undefined
-    }
-
-    const length = new Reader(header).u32()
-    return length <= FRAME_BYTES_MAX ? LENGTH_BYTES + length : badValue()
-  })
+  const splitter = new FrameSplitter(LENGTH_BYTES, readFrameSize)
 
   for (let next = await reader.read(); !next.done; next = await reader.read()) {
     if (splitter.hasPartialFrame) {
@@ -61,11 +55,30 @@ export async function* readFrames(
     }
 
     for (const bytes of splitter.push(next.value)) {
-      yield tryDecodeFrame(bytes.subarray(LENGTH_BYTES)) ?? badValue()
+      const frame = tryDecodeFrame(bytes.subarray(LENGTH_BYTES))
+      if (frame === undefined) {
+        throw new WireError('bad-value')
+      }
+
+      yield frame
     }
   }
 
   if (splitter.hasPartialFrame) {
     throw new WireError('truncated')
   }
+}
+
+/** Returns the size of a frame with its length prefix, or undefined if the prefix is incomplete. */
+function readFrameSize(prefix: Uint8Array): number | undefined {
+  if (prefix.length < LENGTH_BYTES) {
+    return undefined
+  }
+
+  const length = new Reader(prefix).u32()
+  if (length > FRAME_BYTES_MAX) {
+    throw new WireError('bad-value')
+  }
+
+  return LENGTH_BYTES + length
 }

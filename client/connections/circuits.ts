@@ -32,9 +32,11 @@ export class Circuits {
   readonly #host: FeatureHost
   /** Returns true if a feature has asked the connection pool to keep this link open. */
   readonly #isHeld: (peer: string) => boolean
+  /** Records the offers and requests of room members, and chooses the forwarders in rooms. */
   readonly #table: ForwarderTable
   /** Limits the rate of requests, and detects replayed ones. */
   readonly #guard = new RequestGuard()
+  /** Our ends of the open circuits of both kinds. There is at most one for each peer. */
   readonly #ends: CircuitEnds
   /** Forwards for other peers, when we are the middle of their circuit. */
   readonly #ownForwarder: Forwarder
@@ -102,8 +104,8 @@ export class Circuits {
     const isPacket = content === 'record'
     const circuit = this.#ends.byPeer.get(peer)
 
-    // We have no circuit to the peer, or ours leads through another forwarder. Introduced circuits
-    // are not probed, so their other end finds that out only if we tell it.
+    // We have no circuit to the peer, or ours leads through another forwarder. We answer a packet
+    // with `closed`, because the other end of an introduced circuit would not notice by itself.
     if (circuit?.route.forwarder !== forwarder) {
       if (isPacket && this.#isNeighbour(forwarder)) {
         this.#ends.sendThrough(forwarder, peer, 'closed', NO_BYTES)
@@ -115,6 +117,7 @@ export class Circuits {
     if (isPacket) {
       circuit.end.receive('relay', bytes)
     } else {
+      // This leaves a room's circuit open. Its ends test it regularly, and notice if it has failed.
       this.introduced.close(peer)
     }
   }
@@ -149,6 +152,7 @@ export class Circuits {
     peer: string,
     bytes: Uint8Array,
   ): Promise<void> {
+    // A peer numbers its requests, so that we can recognize one that a forwarder has replayed.
     const sequence = await verifyRequest(this.#host, kind, peer, forwarder, bytes)
     if (sequence === undefined) {
       return this.#host.report.dropped('malformed')

@@ -32,10 +32,7 @@ export interface JoinedOverlay {
 
 export class Connections {
   readonly host: FeatureHost
-  /**
-   * The pool, bandwidth and topology machines all read this object, so a changed setting applies to
-   * their next decision.
-   */
+  /** Shared with `pool`, `traffic` and `circuits`, so `configure` changes it in place. */
   readonly settings: ConnectionSettings = { ...DEFAULTS }
   readonly pool: Pool
   readonly traffic: Traffic
@@ -47,9 +44,10 @@ export class Connections {
   readonly #overlays = new Map<number, JoinedOverlay>()
   #areLinksConfigured = false
 
-  constructor(host: FeatureHost, isLive: () => boolean) {
+  /** `isInteractive` returns true while the application's traffic is sensitive to latency. */
+  constructor(host: FeatureHost, isInteractive: () => boolean) {
     this.host = host
-    this.traffic = new Traffic(host, this.settings, isLive)
+    this.traffic = new Traffic(host, this.settings, isInteractive)
     this.circuits = new Circuits(host, this.settings, this.traffic, (peer) =>
       this.pool.isHeld(peer),
     )
@@ -58,7 +56,9 @@ export class Connections {
     host.report.status(() => ({
       held: this.#countHeldLinks(),
       circuits: this.circuits.size,
+      // The peers that forward our circuits to other members of a room.
       relays: this.circuits.inRooms.status,
+      // During a call, a game or a live stream, bulk streams yield to that traffic.
       isLive: this.traffic.shouldBulkYield,
       supernodes: this.settings.supernodes,
       overlays: [...this.#overlays.values()].map(({ status }) => status),
@@ -104,7 +104,8 @@ export class Connections {
   }
 
   /**
-   * Implements `hold()`. A peer may have several connections, and an endpoint names one of them.
+   * Implements `hold()`, which keeps a direct link to the peer open. The peer may be connected
+   * more than once. An `Endpoint` selects one of its connections, whereas an id matches any.
    */
   hold(peer: Contact | string): HeldLink {
     this.host.signal.throwIfAborted()
@@ -115,7 +116,8 @@ export class Connections {
     }
 
     const isEndpoint = typeof peer !== 'string' && 'connectionId' in peer
-    const link = getLinks(this.host).find(isEndpoint ? (peer as Endpoint) : (id as PeerId))
+    const target = isEndpoint ? (peer as Endpoint) : (id as PeerId)
+    const link = getLinks(this.host).find(target)
     if (link === undefined) {
       throw new WaypostError('peer-unreachable', `the peer ${id} shares no room with this client`)
     }
@@ -176,7 +178,8 @@ export class Connections {
       return overlay.receive(from, frame)
     }
 
-    // We have not joined that overlay, so a request to become our neighbour is refused.
+    // We have not joined that overlay, so if the peer asks to become our neighbour (`graft`), we
+    // refuse (`prune`).
     if (frame.kind === 'topology' && frame.message.kind === 'graft') {
       void this.traffic.sendNow(from, { ...frame, message: { kind: 'prune' } })
     } else {

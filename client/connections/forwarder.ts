@@ -1,6 +1,7 @@
 // The middle of a *circuit*, which connects two peers that have no other path to each other. While
-// this client is their forwarder, it passes on their requests and encrypted records, and shares its
-// bandwidth equally among the senders. Peers are identified by their endpoint keys.
+// this client is their forwarder, it passes on their requests and *records* (encrypted packets),
+// and shares its bandwidth equally among the senders. Peers are identified by their endpoint keys,
+// which combine a peer id and a connection id.
 //
 // We forward in two cases: between members of our rooms, along the routes that we have offered
 // them, and between two *neighbours* (peers to which we hold direct links) that we have introduced
@@ -119,9 +120,12 @@ export class Forwarder {
 
   /** Sends the records that the limits allow now, and tries again later if any remain. */
   #drain(): void {
-    const shift = () => this.#queue.shift((to) => !this.#traffic.mustDelayForwarding(to))
-    for (let next = shift(); next !== undefined; next = shift()) {
+    const canSendTo = (peer: string) => !this.#traffic.mustDelayForwarding(peer)
+
+    let next = this.#queue.shift(canSendTo)
+    while (next !== undefined) {
       void this.#send(next)
+      next = this.#queue.shift(canSendTo)
     }
 
     this.#drainTimer = this.#queue.isEmpty ? undefined : setTimeout(() => this.#drain(), DRAIN_MS)
@@ -129,6 +133,8 @@ export class Forwarder {
 
   async #send(waiting: WaitingFrame): Promise<void> {
     const { from, to, content, bytes } = waiting
+
+    // A frame's `peer` is the far end of the circuit. For the receiver, that is the sender.
     const frame = { kind: 'forwarded', content, peer: from, bytes } as const
     this.#forwardedBytes += bytes.length
 
@@ -141,9 +147,10 @@ export class Forwarder {
 
   /** Returns `high` while the pair's allowance lasts, and deducts the frame from it. */
   #takePriority({ from, to, content, bytes }: WaitingFrame): 'high' | 'normal' {
-    const pair = [from, to].sort().join()
+    const pair = [from, to].sort().join() // Both directions share one allowance.
 
-    // Each attempt of two introduced peers begins with this request, which refills their allowance.
+    // Two peers that we have introduced begin each attempt to connect with an `overlayRequest`.
+    // That refills their allowance.
     const isIntroduction = content === 'overlayRequest'
     const bytesLeft = isIntroduction ? INTRODUCTION_BYTES : this.#introductionBytesLeft.get(pair)
     if (bytesLeft === undefined || bytesLeft < bytes.length) {

@@ -55,12 +55,14 @@ export class Groups {
 
   /** Joins the home group. The temporary one is only remembered, until `joinTemporary`. */
   set(home: string, temporary: string | undefined): void {
-    for (const name of [home, temporary ?? home]) {
-      if (!name.startsWith(GROUP_PREFIX)) {
-        throw new RangeError(`setGroups: '${name}' must begin with '${GROUP_PREFIX}'`)
-      }
+    checkGroupName(home)
+
+    // Untyped callers may pass null for no temporary group.
+    if (temporary !== undefined && temporary !== null) {
+      checkGroupName(temporary)
     }
 
+    // Groups serve only to open direct links, which the platform or the application may forbid.
     if (!getConnectivity(this.#host).canConnect) {
       return
     }
@@ -77,11 +79,6 @@ export class Groups {
     }
 
     this.#joinHome(home)
-  }
-
-  leaveTemporary(): void {
-    this.#temporary?.leave()
-    this.#temporary = undefined
   }
 
   /** Joins the second group, and reports its roster to the topology machine. */
@@ -101,10 +98,9 @@ export class Groups {
     })
   }
 
-  #onTemporaryChanged(room: GroupRoom): void {
-    if (room === this.#temporary && room.state !== 'joining') {
-      this.#dispatch({ kind: 'group', group: 'temporary', members: room.permanentMembers })
-    }
+  leaveTemporary(): void {
+    this.#temporary?.leave()
+    this.#temporary = undefined
   }
 
   connect(endpoint: Endpoint): void {
@@ -150,11 +146,7 @@ export class Groups {
     })
   }
 
-  /**
-   * Reports a change of the home group to the topology machine, and rejoins later if the room has
-   * closed. While the edge is unreachable, we report only that fact. The machine then keeps the
-   * last list of members, so it still knows their roles and networks.
-   */
+  /** Reports a change of the home group to the topology machine, and rejoins a closed room. */
   #onHomeChanged(room: GroupRoom): void {
     // A room that we have left may still report a change.
     if (room !== this.#home || room.state === 'joining') {
@@ -162,21 +154,42 @@ export class Groups {
     }
 
     if (room.state === 'joined') {
-      const member = room.member(toEndpointKey(this.#host.self))
-      if (member !== undefined) {
-        this.#dispatch({ kind: 'self', member })
-      }
-
-      this.#dispatch({ kind: 'group', group: 'home', members: room.permanentMembers })
+      this.#reportHomeRoster(room)
     } else if (room.state === 'closed') {
       this.#rejoinAlarm?.cancel()
       this.#rejoinAlarm = setAlarm(nowMs() + RETRY_MS, () => this.#joinHome(room.name))
     }
 
-    const isOffline = room.state !== 'joined'
+    // If we are not in the room, the edge counts as unreachable. The machine gets no new roster
+    // then, and keeps the last one, so it still knows the members' roles and networks.
+    this.#reportEdge({ isOffline: room.state !== 'joined' })
+  }
+
+  #onTemporaryChanged(room: GroupRoom): void {
+    if (room === this.#temporary && room.state !== 'joining') {
+      this.#dispatch({ kind: 'group', group: 'temporary', members: room.permanentMembers })
+    }
+  }
+
+  #reportHomeRoster(room: GroupRoom): void {
+    const member = room.member(toEndpointKey(this.#host.self))
+    if (member !== undefined) {
+      this.#dispatch({ kind: 'self', member })
+    }
+
+    this.#dispatch({ kind: 'group', group: 'home', members: room.permanentMembers })
+  }
+
+  #reportEdge({ isOffline }: { readonly isOffline: boolean }): void {
     if (isOffline !== this.#isOffline) {
       this.#isOffline = isOffline
       this.#dispatch({ kind: 'edge', isOffline })
     }
+  }
+}
+
+function checkGroupName(name: string): void {
+  if (!name.startsWith(GROUP_PREFIX)) {
+    throw new RangeError(`setGroups: '${name}' must begin with '${GROUP_PREFIX}'`)
   }
 }

@@ -1,10 +1,12 @@
 // Implements `joinOverlay`. An *overlay* is a mesh of direct links among the peers that joined the
 // same name. The topology machine (protocol/connections/topology) decides which few of them become
 // our neighbours. This file runs it, and connects it to the client's rooms and connection pool. The
-// machine identifies peers by their endpoint keys. types.ts documents the public members.
+// machine identifies each running client by its *endpoint key*, a string made of its peer id and
+// its connection id. types.ts documents the public members.
 //
 // Candidates normally come from *groups* (groups.ts), which are hidden rooms at the edge. While the
 // edge is down, a neighbour can *introduce* a peer instead, and forwards our packets to it.
+// We publish our *traits* in those groups, such as whether this device can forward for others.
 
 import {
   type OverlayFrame,
@@ -82,7 +84,8 @@ export class ManagedOverlay implements Overlay, JoinedOverlay {
   #createMachine(): Topology {
     const { host, settings } = this.#connections
 
-    // Our location (`cell`) and network are placeholders until the member list reports them.
+    // Our location (`cell`) and internet provider (`network`) are 0, which means unknown, until a
+    // group's member list reports them.
     const self = { peer: toEndpointKey(host.self), cell: 0, network: 0, joinedAtMs: nowMs() }
     return new Topology({
       self: { ...self, ...this.#groups.traits },
@@ -203,7 +206,7 @@ export class ManagedOverlay implements Overlay, JoinedOverlay {
     }
 
     // Topology messages may come from peers that are not neighbours yet. The machine needs the
-    // sender's roster entry, or the neighbour that introduced it.
+    // sender's entry in a group's member list, or the neighbour that introduced it.
     if (frame.kind === 'topology') {
       return this.#runner.dispatch({
         kind: 'message',
@@ -234,13 +237,16 @@ export class ManagedOverlay implements Overlay, JoinedOverlay {
     return endpointKey === undefined ? undefined : parseEndpointKey(endpointKey)
   }
 
+  /**
+   * A link is `up`, `suspected` (open but silent) or `failed`. The machine is not told of a
+   * suspicion, so it keeps the neighbour until the link fails.
+   */
   #onLinkChanged(endpoint: Endpoint, state: LinkState): void {
     const endpointKey = toEndpointKey(endpoint)
     if (state !== 'failed') {
       this.#neighbours.setSuspected(endpointKey, state === 'suspected')
     }
 
-    // Only the listener hears of a suspicion. The machine keeps the neighbour until its link fails.
     if (state === 'suspected') {
       return
     }

@@ -22,6 +22,7 @@ const READ_BYTES_MAX = 200_000
 export interface RankedEdge {
   readonly url: string
   readonly score: number
+  /** The time that the fastest request took. It is Infinity if the edge never answered. */
   readonly latencyMs: number
   /** This is 0 if it could not be measured, and `error` then says why. */
   readonly bandwidthMbps: number
@@ -80,23 +81,37 @@ async function measure(url: string, network: string): Promise<RankedEdge> {
 
   const results = await Promise.all(requests.map((request) => request.catch(recordError)))
   const answers = results.filter((result) => result !== undefined)
-  const latencyMs = Math.min(...answers.map(({ ms }) => ms))
+  const hasAnswered = answers.length > 0
 
   // The OpenAPI document is the largest response that an edge gives to anyone. It may be
-  // compressed, so this is a rough estimate.
-  const largeResponse =
-    answers.length > 0 ? await timedFetch(url, '/openapi.json').catch(recordError) : undefined
-  const bandwidthMbps = largeResponse
-    ? (8 * largeResponse.text.length) / Math.max(1, largeResponse.ms) / 1_000
-    : 0
+  // compressed, so the bandwidth is a rough estimate.
+  const largeResponse = hasAnswered
+    ? await timedFetch(url, '/openapi.json').catch(recordError)
+    : undefined
 
-  // An edge publishes no load, but it demands more proof of work as it gets busier.
-  const difficulty = Math.max(0, answers[0]?.difficulty ?? 0)
-  const load = Math.min(1, difficulty / PROOF_OF_WORK_BITS_MAX)
-  const measurements = { latencyMs, bandwidthMbps, load, reliability: answers.length / SAMPLES }
-  const score = answers.length === 0 ? 0 : relayScore(measurements, undefined)
+  const measurements = {
+    latencyMs: Math.min(...answers.map(({ ms }) => ms)),
+    bandwidthMbps: largeResponse ? toMbps(largeResponse.text.length, largeResponse.ms) : 0,
+    load: estimateLoad(answers[0]?.difficulty ?? 0),
+    reliability: answers.length / SAMPLES,
+  }
+
+  // Without our own region, every edge gets the same points for distance.
+  const ownRegion = undefined
+  const score = hasAnswered ? relayScore(measurements, ownRegion) : 0
 
   return { url, ...measurements, score, error: errors.pop() }
+}
+
+function toMbps(bytes: number, ms: number): number {
+  const bitsPerMs = (8 * bytes) / Math.max(1, ms)
+  return bitsPerMs / 1_000
+}
+
+/** An edge publishes no load, but it demands a more difficult proof of work as it gets busier. */
+function estimateLoad(difficulty: number): number {
+  const fraction = Math.max(0, difficulty) / PROOF_OF_WORK_BITS_MAX
+  return Math.min(1, fraction)
 }
 
 /**

@@ -42,7 +42,8 @@ export class ClientSender implements ChannelOwner {
   }
 
   /**
-   * Requests and replies have no `mailable`, because only plain messages can wait in a mailbox.
+   * Sends an encoded message, and resolves to the route that it took. `mailable` has the id and
+   * channel of a message that may wait in a mailbox. Requests and replies may not, and have none.
    */
   async send(
     bytes: Uint8Array,
@@ -94,8 +95,8 @@ export class ClientSender implements ChannelOwner {
     // This throws if the recipient's user has a new key that is not approved yet.
     this.#client.features?.extensions.checkKey?.(to)
 
-    // The right `mail` covers all messages outside rooms, even without the feature of that name. We
-    // learn our rights from rooms, so we consult those that we share with the recipient.
+    // To send outside a room, our user needs the right named `mail`, whichever features we use.
+    // Only rooms tell us our rights, so we check in each room that we share with the recipient.
     for (const room of this.#client.rooms.byName.values()) {
       if (to && room.members.some((member) => belongsTo(member, to))) {
         room.connection.machine.roster.requireRight(this.#client.parts.identity, 'mail')
@@ -111,7 +112,7 @@ export class ClientSender implements ChannelOwner {
 
   /** Returns the link to the endpoint in `to`, or else to another endpoint of its peer or user. */
   findLink(to: To): PeerLink | undefined {
-    return this.#findLink(to, (peer) => this.#client.links.findByPeer(peer))
+    return this.#findVisibleLink(to, (peer) => this.#client.links.findByPeer(peer))
   }
 
   /**
@@ -119,22 +120,27 @@ export class ClientSender implements ChannelOwner {
    * `callName` goes into the error's message.
    */
   checkAndFindLink(to: To, callName: string): PeerLink | undefined {
-    return this.#findLink(to, (peer) =>
+    return this.#findVisibleLink(to, (peer) =>
       this.#client.links.findRecipient(peer, callName, adviceForUserId),
     )
   }
 
-  #findLink(to: To, findAnyLink: (peer: PeerId) => PeerLink | undefined): PeerLink | undefined {
+  /** Prefers the endpoint that `to` names, and otherwise lets `findByPeer` choose a link. */
+  #findVisibleLink(
+    to: To,
+    findByPeer: (peer: PeerId) => PeerLink | undefined,
+  ): PeerLink | undefined {
     const { id, connectionId } = parseRecipient(to)
     const peer = id === undefined ? this.#findPeerOfUser(to) : id
     if (peer === undefined) {
       return undefined
     }
 
+    // `hasRelay` is false once we no longer share a room or another route with that endpoint.
     const namedLink = connectionId
       ? this.#client.links.findByEndpoint({ id: peer, connectionId })
       : undefined
-    const link = namedLink?.hasRelay ? namedLink : findAnyLink(peer)
+    const link = namedLink?.hasRelay ? namedLink : findByPeer(peer)
 
     // Features have links of their own, to peers that share no room with the application. Those
     // links are not visible, and the application must not use them.

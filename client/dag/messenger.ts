@@ -1,6 +1,8 @@
 // Carries the messages of one DAG between this client and the other members, for open-dag.ts. It
 // verifies the signed changes (*vertices*) in incoming messages, and limits how much verification
-// time and upload bandwidth one member can use. *Validators* are the members who vote.
+// time and upload bandwidth one member can use.
+//
+// The DAG's *agreement* says who the members are, and which of them vote (the *validators*).
 
 import { concat, equalBytes, utf8 } from '../../protocol/core/base/bytes.ts'
 import * as t from '../../protocol/core/base/codec.ts'
@@ -27,7 +29,7 @@ export interface MessengerOwner {
   readonly verifiedVertices: ReadonlyMap<string, wire.Vertex>
   readonly closed: AbortSignal
   onMessage(from: Endpoint, message: wire.Message): void
-  /** Verifying or handling a message has thrown. The DAG closes, and its inboxes go with it. */
+  /** Called if verifying or handling a message throws. The owner must then close the DAG. */
   onFailure(error: WaypostError): unknown
 }
 
@@ -70,7 +72,8 @@ export class Messenger {
       return
     }
 
-    if (!this.#agreement.endpoints().some(({ id }) => id === from.id)) {
+    const isMember = this.#agreement.endpoints().some(({ id }) => id === from.id)
+    if (!isMember) {
       return this.#host.report.dropped('not-a-member')
     }
 
@@ -83,28 +86,40 @@ export class Messenger {
     this.#inboxes.set(from.id, inbox)
     inbox.bytes += cost
 
-    const verifyAndDeliver = async () => {
-      const verify = () => this.verify(bytes.subarray(this.#prefix.length))
-      const isValidator = this.#agreement.validators().includes(from.id)
-      const message = await (isValidator ? verify() : this.#nonValidatorQueue.run(verify))
+    const handleMessage = async () => {
+      const message = await this.#verifyInTurn(from, bytes.subarray(this.#prefix.length))
 
       inbox.bytes -= cost
       if (inbox.bytes === 0) {
         this.#inboxes.delete(from.id)
       }
 
-      if (this.#owner.closed.aborted) {
-        return
-      }
-
-      if (message === undefined) {
-        this.#host.report.dropped('malformed')
-      } else {
-        this.#owner.onMessage(from, message)
-      }
+      this.#deliver(from, message)
     }
 
-    inbox.queue.run(verifyAndDeliver).catch(this.#owner.onFailure)
+    inbox.queue.run(handleMessage).catch(this.#owner.onFailure)
+  }
+
+  /** Verifies a validator's message at once. Those of other members wait in a shared queue. */
+  #verifyInTurn(from: Endpoint, bytes: Uint8Array): Promise<wire.Message | undefined> {
+    const isValidator = this.#agreement.validators().includes(from.id)
+    if (isValidator) {
+      return this.verify(bytes)
+    }
+
+    return this.#nonValidatorQueue.run(() => this.verify(bytes))
+  }
+
+  #deliver(from: Endpoint, message: wire.Message | undefined): void {
+    if (this.#owner.closed.aborted) {
+      return
+    }
+
+    if (message === undefined) {
+      this.#host.report.dropped('malformed')
+    } else {
+      this.#owner.onMessage(from, message)
+    }
   }
 
   /**

@@ -10,17 +10,21 @@ import {
 import { checkDuration } from '../core/index.ts'
 import type { ContentProgress, FindOptions } from './api.ts'
 
-/** Returns the TTL rounded up to whole seconds. The default is the maximum for this kind. */
+/**
+ * Returns the TTL in milliseconds, rounded up to a multiple of 1,000. The default is the maximum
+ * for this kind of record.
+ */
 export function parseTtl(
   method: string,
   ttlMs: number | undefined,
   kind: keyof typeof DHT_TTL_SECONDS_MAX,
 ): number {
+  const minMs = DHT_TTL_SECONDS_MIN * 1_000
   const maxMs = DHT_TTL_SECONDS_MAX[kind] * 1_000
   checkDuration(`${method}: ttlMs`, ttlMs, maxMs)
 
-  if (ttlMs !== undefined && ttlMs < DHT_TTL_SECONDS_MIN * 1_000) {
-    throw new RangeError(`${method}: ttlMs must be at least ${DHT_TTL_SECONDS_MIN * 1_000}`)
+  if (ttlMs !== undefined && ttlMs < minMs) {
+    throw new RangeError(`${method}: ttlMs must be at least ${minMs}`)
   }
 
   return toTtlSeconds(kind, ttlMs ?? maxMs) * 1_000
@@ -91,8 +95,7 @@ export function wrapProgressCallback(
   }
 
   return (progress) => {
-    // Empty content is complete at once. While the size is unknown, the fraction is 0.
-    const fraction = progress.total === 0 ? 1 : progress.bytes / (progress.total ?? Infinity)
+    const fraction = completedFraction(progress)
 
     try {
       onProgress(fraction, progress)
@@ -103,4 +106,14 @@ export function wrapProgressCallback(
       })
     }
   }
+}
+
+function completedFraction({ bytes, total }: ContentProgress): number {
+  // The size is not known yet.
+  if (total === undefined) {
+    return 0
+  }
+
+  // Empty content is complete at once.
+  return total === 0 ? 1 : bytes / total
 }

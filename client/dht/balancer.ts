@@ -29,16 +29,17 @@ import { TIMER_MAX_MS } from '../core/internals.ts'
 import type { BalancerRequestOptions, DhtCalls, FoundPeer } from './api.ts'
 import { skipMissingOrInvalid } from './errors.ts'
 
-/** A request renews the list of capable members once it is this old. */
-const REFRESH_MS = 30_000
-/** After a join or a failed lookup, or while no member is capable, this age applies instead. */
-const REFRESH_MIN_MS = 1_000
+/** A request refreshes the list of capable members once it is this old. */
+const LIST_AGE_MAX_MS = 30_000
+/** A list that may be missing someone, for example after a join, is refreshed much sooner. */
+const INCOMPLETE_LIST_AGE_MAX_MS = 1_000
+/** In a room with at most this many members, we read each one's announcement, and miss nobody. */
+const SMALL_ROOM_MEMBERS_MAX = 20
 /**
- * In a room with at most this many members, we read each member's announcement, which misses
- * nobody. In a larger room, we search the DHT for this many peers with the capability instead,
- * although some of them may be offline or in other rooms.
+ * In a larger room, we search the DHT for this many peers with the capability, although some of
+ * them may be offline or in other rooms.
  */
-const LOOKUPS_MAX = 20
+const SEARCH_RESULTS_MAX = 20
 const ATTEMPT_TIMEOUT_MS = 10_000
 
 interface BalancerSetup {
@@ -107,20 +108,9 @@ export class RoomBalancer {
     message: unknown,
     options: BalancerRequestOptions = {},
   ): Promise<unknown> {
-    const { attemptTimeoutMs, ...commonOptions } = options
-    checkOptions('request', commonOptions, ['key', 'idempotent', 'timeoutMs', 'signal'])
-    checkDuration('request: attemptTimeoutMs', attemptTimeoutMs, TIMER_MAX_MS)
-
-    const { key, idempotent = false, timeoutMs, signal } = options
     const { capability, strategy, closed } = this.#setup
-
-    if (typeof idempotent !== 'boolean') {
-      throw new TypeError('request: idempotent must be true or false')
-    }
-
-    if (strategy === 'consistent-hash' && typeof key !== 'string') {
-      throw new TypeError("request: the strategy 'consistent-hash' needs a string as `key`")
-    }
+    checkRequestOptions(options, strategy)
+    const { key, idempotent = false, attemptTimeoutMs, timeoutMs, signal } = options
 
     // A request that cannot be repeated gains nothing from giving up on its peer early.
     const peerTimeoutMs = attemptTimeoutMs ?? (idempotent ? ATTEMPT_TIMEOUT_MS : TIMER_MAX_MS)
@@ -149,7 +139,9 @@ export class RoomBalancer {
 
       const attempt = this.#machine.begin(request, this.#candidates(), nowMs())
       if (attempt === undefined) {
-        throw lastError ?? this.#refreshFailure?.error ?? noCapablePeerError(this.#setup.capability)
+        // No peer is left to try. If there never was one, a failed lookup may be the reason.
+        const knownCause = lastError ?? this.#refreshFailure?.error
+        throw knownCause ?? noCapablePeerError(this.#setup.capability)
       }
 
       try {
@@ -175,7 +167,7 @@ export class RoomBalancer {
   async #refreshIfStale(): Promise<void> {
     const isEmpty = this.#candidates().length === 0
     const isIncomplete = isEmpty || this.#hasNewMembers || this.#refreshFailure !== undefined
-    const ageMaxMs = isIncomplete ? REFRESH_MIN_MS : REFRESH_MS
+    const ageMaxMs = isIncomplete ? INCOMPLETE_LIST_AGE_MAX_MS : LIST_AGE_MAX_MS
     if (nowMs() < this.#refreshedAtMs + ageMaxMs) {
       return
     }
@@ -193,8 +185,8 @@ export class RoomBalancer {
 
     const members = [...new Set(roomAccess.members.map(({ id }) => id))]
     const announcements =
-      members.length > LOOKUPS_MAX
-        ? await dht.peers({ capability, limit: LOOKUPS_MAX, signal: closed })
+      members.length > SMALL_ROOM_MEMBERS_MAX
+        ? await dht.peers({ capability, limit: SEARCH_RESULTS_MAX, signal: closed })
         : await Promise.all(members.map((peer) => this.#findAnnouncement(peer)))
 
     const edgeInfo = await host.edge.info()
@@ -209,6 +201,7 @@ export class RoomBalancer {
     }
   }
 
+  /** Returns a peer's announcement with its id added, as in the results of `dht.peers()`. */
   async #findAnnouncement(peer: PeerId): Promise<(FoundPeer & { peer: PeerId }) | undefined> {
     const { dht, closed } = this.#setup
     const announcement = await dht.findPeer(peer, { signal: closed }).catch(skipMissingOrInvalid)
@@ -236,6 +229,21 @@ export class RoomBalancer {
   }
 }
 
+function checkRequestOptions(options: BalancerRequestOptions, strategy: BalancerStrategy): void {
+  const { attemptTimeoutMs, ...otherOptions } = options
+  checkOptions('request', otherOptions, ['key', 'idempotent', 'timeoutMs', 'signal'])
+  checkDuration('request: attemptTimeoutMs', attemptTimeoutMs, TIMER_MAX_MS)
+
+  const { key, idempotent = false } = options
+  if (typeof idempotent !== 'boolean') {
+    throw new TypeError('request: idempotent must be true or false')
+  }
+
+  if (strategy === 'consistent-hash' && typeof key !== 'string') {
+    throw new TypeError("request: the strategy 'consistent-hash' needs a string as `key`")
+  }
+}
+
 function parseRegion(name = ''): Region | undefined {
   return isRegion(name) ? name : undefined
 }
@@ -246,6 +254,7 @@ function classifyFailure(error: unknown): AttemptOutcome {
     return 'cancelled'
   }
 
+  // Either we had no room to queue the request, or the peer rejected it before any listener ran.
   if (error.code === 'queue-full' || error.cause === 'overloaded') {
     return 'unsent'
   }

@@ -3,9 +3,9 @@
 // version. The numbers of our own records are stored separately, so that reading many other records
 // cannot evict them.
 //
-// The numbers are stored in pages with this layout, with sizes in bytes:
-//
-//   a page  1 version ‖ (32 key ‖ 8 sequence) each, the last used at the end
+// The numbers are grouped into *pages*, each of which is one value in storage. A page consists of a
+// version byte and a list of entries, with the most recently used last. An entry is a record's key
+// (32 bytes) and its sequence number (8 bytes).
 
 import { BoundedMap } from '../../protocol/core/base/bounded-map.ts'
 import * as t from '../../protocol/core/base/codec.ts'
@@ -18,7 +18,7 @@ import { withLock } from '../core/index.ts'
 
 /**
  * Maximum number of entries in a 10 KiB storage page. When a page is full, its least recently used
- * entry is evicted. The store has sixteen pages for other peers' names, and sixteen for our own.
+ * entry is evicted. There are sixteen pages for other peers' records, and sixteen for our own.
  */
 export const SEQUENCES_PER_PAGE_MAX = 256
 
@@ -57,11 +57,13 @@ export class SequenceStore {
     // Setting an unchanged entry still marks it as recently used.
     page.set(keyText, { key: key.slice(), sequence: isNewer ? sequence : known.sequence })
 
-    // Even a known number waits its turn, because its own save may be pending or may have failed.
+    // An earlier call may have recorded the same number, and its save may still be running or may
+    // have failed. So even a call that changes nothing waits in the queue, and saves if necessary.
     await this.#saving.run(async () => {
       if (isNewer || this.#unsavedPages.has(page)) {
+        // If the save throws, the page stays marked as unsaved.
         this.#unsavedPages.add(page)
-        await this.#save(storageKey(origin, key), page)
+        await this.#save(pageKeyFor(origin, key), page)
         this.#unsavedPages.delete(page)
       }
     })
@@ -69,7 +71,7 @@ export class SequenceStore {
 
   /** Reads a page only once. A failed read is not cached. */
   #loadPage(origin: SequenceOrigin, key: Uint8Array): Promise<Page> {
-    const pageKey = storageKey(origin, key)
+    const pageKey = pageKeyFor(origin, key)
     const page = this.#pages.get(pageKey) ?? this.#readPage(pageKey)
     this.#pages.set(pageKey, page)
     page.catch(() => this.#pages.delete(pageKey))
@@ -113,6 +115,6 @@ export class SequenceStore {
 }
 
 /** The first four bits of a key select one of the sixteen pages. */
-function storageKey(origin: SequenceOrigin, key: Uint8Array): string {
+function pageKeyFor(origin: SequenceOrigin, key: Uint8Array): string {
   return `${origin}/${(key[0] as number) >> 4}`
 }

@@ -54,31 +54,51 @@ export function parseUrl(text: string): DocumentUrl | undefined {
   // Email clients may percent-encode the equals sign.
   const payload = text.replace('#waypost%3D', FRAGMENT_PREFIX).split(FRAGMENT_PREFIX)[1]
 
-  // Reject other URLs and fragments below, instead of opening an empty document with that name.
+  if (payload !== undefined) {
+    return parsePayload(payload.trim())
+  }
+
+  // Any other URL is a mistake. Treating it as a name would open an empty document.
   const looksLikeUrl = /^(#|https?:\/\/)/.test(text)
-  if (payload === undefined && !looksLikeUrl) {
-    return undefined
+  if (looksLikeUrl) {
+    throw incompleteUrlError()
   }
 
-  const [code = '', roomCode = ''] = payload?.trim().split('.') ?? []
-  const bytes = fromBase64url(code)
-  const roomBytes = fromBase64url(roomCode)
+  return undefined
+}
 
-  // An id alone names a document. Anything longer is an invitation.
-  if (bytes?.length === SIZES.hash && roomBytes !== undefined) {
-    const room = new TextDecoder().decode(roomBytes)
-    return room === '' ? { id: bytes } : { id: bytes, room }
+/** Parses what follows `#waypost=`. The length of the part before any dot tells the forms apart. */
+function parsePayload(payload: string): DocumentUrl {
+  const [encodedDocument = '', encodedRoom = ''] = payload.split('.')
+  const bytes = fromBase64url(encodedDocument)
+  if (bytes === undefined) {
+    throw incompleteUrlError()
   }
 
-  if (bytes === undefined || bytes.length < ID_AND_SEED_BYTES) {
-    throw new WaypostError('invalid-url', 'the document URL is incomplete', {
-      hint: `Ask for the whole URL, which ends in ${FRAGMENT_PREFIX} followed by a long code.`,
-    })
+  const isInvitation = bytes.length >= ID_AND_SEED_BYTES
+  if (isInvitation) {
+    return parseInvitation(bytes)
   }
 
+  const roomBytes = fromBase64url(encodedRoom)
+  if (bytes.length !== SIZES.hash || roomBytes === undefined) {
+    throw incompleteUrlError()
+  }
+
+  const room = new TextDecoder().decode(roomBytes)
+  return room === '' ? { id: bytes } : { id: bytes, room }
+}
+
+function parseInvitation(bytes: Uint8Array): DocumentUrl {
   const id = bytes.slice(0, SIZES.hash)
   const seed = bytes.slice(SIZES.hash, ID_AND_SEED_BYTES)
   const name = new TextDecoder().decode(bytes.subarray(ID_AND_SEED_BYTES))
 
   return { id, seed, name: name.slice(0, NAME_LENGTH_MAX) }
+}
+
+function incompleteUrlError(): WaypostError {
+  return new WaypostError('invalid-url', 'the document URL is incomplete', {
+    hint: `Ask for the whole URL, which ends in ${FRAGMENT_PREFIX} followed by a long code.`,
+  })
 }

@@ -39,9 +39,11 @@ interface KeyRejection {
   readonly denial?: Denial | undefined
 }
 
-/** A frame without a reason counts as the first one, `unknown`. */
-function toRejection({ number, payload: [denialCode = 0] }: DocumentFrame): KeyRejection {
-  return { edgeVersion: number, denial: DENIALS[denialCode] }
+/** A `denied` frame has the edge's roster version as its number, and a reason in its first byte. */
+function readRejection(frame: DocumentFrame): KeyRejection {
+  const denialCode = frame.payload[0]
+  const denial = denialCode === undefined ? 'unknown' : DENIALS[denialCode]
+  return { edgeVersion: frame.number, denial }
 }
 
 export class LogAdmission {
@@ -73,12 +75,12 @@ export class LogAdmission {
   /** Handles the edge's `denied` frame, by trying the next key if there is one. */
   async handleDenial(connection: LogConnection, frame: DocumentFrame): Promise<void> {
     const { membership, state } = this.#options
-    const rejection = toRejection(frame)
+    const rejection = readRejection(frame)
     state.markCatchingUp()
 
-    // In a room's document, all users with the same role share the key of one `group`.
+    // In a room's document, all users with the same role share one key, the *room key*.
     if (membership.group !== undefined) {
-      await this.#renewGroupKey(connection, membership.group, rejection)
+      await this.#recoverRoomKey(connection, membership.group, rejection)
     } else {
       await this.#prepareNextKey(connection, rejection)
     }
@@ -114,7 +116,8 @@ export class LogAdmission {
       return 'requested'
     }
 
-    await this.#takeOverFormerMembership(connection, page.rosterVersion)
+    // This throws if we got in as a former identity, because we must then connect again.
+    await this.#takeOverIfFormerMember(connection, page.rosterVersion)
 
     if (membership.keys !== undefined) {
       this.#roomKeyMachine.recordAdmission()
@@ -126,7 +129,7 @@ export class LogAdmission {
       throw new SyncFailure('removed')
     }
 
-    await this.#renewGroupKey(connection, membership.group, { edgeVersion: page.rosterVersion })
+    await this.#recoverRoomKey(connection, membership.group, { edgeVersion: page.rosterVersion })
     connection.send(this.buildReadFrame())
     return 'requested'
   }
@@ -135,9 +138,9 @@ export class LogAdmission {
   async handleDeletion(connection: LogConnection, edgeVersion: number): Promise<void> {
     const { membership } = this.#options
 
-    // We still take a former identity's place, so that this one can undelete the document later.
+    // We take a former identity's place even now, so that we can undelete the document later.
     if (!membership.lacksEnvelope) {
-      await this.#takeOverFormerMembership(connection, edgeVersion)
+      await this.#takeOverIfFormerMember(connection, edgeVersion)
     }
 
     // There is no entry unless this client wants to undelete the document.
@@ -201,9 +204,9 @@ export class LogAdmission {
 
   /**
    * If a former identity is still a member, this moves its membership to ours. It then always ends
-   * the connection, because the edge has admitted that with the former identity's key.
+   * the connection by throwing, because that connection was opened with the former identity's key.
    */
-  async #takeOverFormerMembership(connection: LogConnection, edgeVersion: number): Promise<void> {
+  async #takeOverIfFormerMember(connection: LogConnection, edgeVersion: number): Promise<void> {
     const { membership, rosterWriter } = this.#options
     const takeOverEntry = await membership.changes.takeOver()
     if (takeOverEntry === undefined) {
@@ -213,11 +216,20 @@ export class LogAdmission {
     await rosterWriter.upload(connection, edgeVersion)
 
     const result = await connection.append(takeOverEntry)
-    const problem = result === 'not-allowed' ? 'refused' : result && PROBLEM_BY_RESULT[result]
-    throw problem ? new SyncFailure(problem) : SyncFailure.reconnect('our key has changed')
+    if (result === 'not-allowed') {
+      throw new SyncFailure('refused')
+    }
+
+    const problem = result && PROBLEM_BY_RESULT[result]
+    if (problem !== undefined) {
+      throw new SyncFailure(problem)
+    }
+
+    // The entry is stored, or another attempt may succeed.
+    throw SyncFailure.reconnect('our key has changed')
   }
 
-  async #renewGroupKey(connection: LogConnection, group: GroupAccess, rejection: KeyRejection) {
+  async #recoverRoomKey(connection: LogConnection, group: GroupAccess, rejection: KeyRejection) {
     const { membership, state, rosterWriter } = this.#options
     const { edgeVersion, denial } = rejection
 

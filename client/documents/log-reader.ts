@@ -72,7 +72,10 @@ export class LogReader {
     }
   }
 
-  /** Catches up with the edge's roster. Throws if ours conflicts with it. */
+  /**
+   * Catches up with the edge's roster. If ours conflicts with it, `resolveConflict` drops our
+   * unconfirmed entries, and returns the error with which we end the connection.
+   */
   async #readRoster(page: LogPage): Promise<'complete' | 'incomplete'> {
     const { membership, rosterWriter, appendSchedule } = this.#options
     const { roster } = membership
@@ -92,6 +95,9 @@ export class LogReader {
     }
 
     membership.storedRoster.confirm(page.rosterVersion)
+
+    // A new *epoch* begins when a member is shut out. That member may have written the incomplete
+    // snapshots, so it renews our daily allowance for repairing them.
     appendSchedule.allowances.setEpoch(roster.epoch)
     return 'complete'
   }
@@ -120,8 +126,10 @@ export class LogReader {
       appendSchedule.allowances.recordOmission(omittedBytes, time.nowMs())
     }
 
-    // Part of our copy has been replaced, and what the new part lacks has become pending again.
-    if (page.isRestart || hasSnapshot) {
+    // A snapshot replaces part of our copy of the log, and a restart replaces all of it. Those of
+    // our edits that the replacement lacks are pending again.
+    const hasReplacedLog = page.isRestart || hasSnapshot
+    if (hasReplacedLog) {
       syncCalls.alsoWaitForPendingEdits()
     }
 
@@ -134,6 +142,7 @@ export class LogReader {
     const { membership, state, rosterWriter, schemaGuard } = this.#options
     const { roster } = membership
 
+    // A room's document must remember whether a newer version of the application has written to it.
     const isRoomDocument = membership.group !== undefined
     if (isRoomDocument) {
       schemaGuard.noteSchemasInRoomLog()
@@ -144,12 +153,12 @@ export class LogReader {
       return rosterWriter.upload(connection, page.rosterVersion)
     }
 
-    // A roster entry can travel without the members' encrypted keys, and `envelopesCompleteUpTo`
-    // counts the entries before the first such gap. If we can fill the edge's gap, we send that
-    // entry.
-    const entryWithGap = roster.entries[page.envelopesCompleteUpTo]
-    if (entryWithGap !== undefined && page.envelopesCompleteUpTo < roster.envelopesCompleteUpTo) {
-      await connection.append(entryWithGap)
+    // A roster entry can travel without its *envelopes*, which hold the members' encrypted keys. If
+    // the edge lacks envelopes that we have, we send it the first such entry again.
+    const firstIncompleteIndex = page.envelopesCompleteUpTo
+    const entryToResend = roster.entries[firstIncompleteIndex]
+    if (entryToResend !== undefined && roster.envelopesCompleteUpTo > firstIncompleteIndex) {
+      await connection.append(entryToResend)
     }
 
     connection.throwIfClosed()

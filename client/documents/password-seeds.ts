@@ -1,9 +1,10 @@
 // Caches the *seeds* of documents' passwords. A seed is the secret from which a document's keys
 // come, and deriving it from the password is slow on purpose.
 //
-// To find a stored seed quickly, we would need a fast hash of its password. Whoever reads the
-// storage could test guesses against that hash, and so avoid the slow derivation. We therefore do
-// this only for a password that cannot be guessed. Any other is derived once by each client.
+// There are two caches. Each client keeps the seeds that it has derived in memory. The device's
+// storage also keeps seeds across page loads, under a fast hash of the password. Whoever reads the
+// storage could test guesses against that hash, so we store a seed only if its password cannot be
+// guessed.
 //
 // This file runs before the core has loaded, so it may use only those helpers from core/ that are
 // bundled apart from the core. ARCHITECTURE.md lists them under "How a page starts".
@@ -24,6 +25,7 @@ import { FOLDERS } from './storage-keys.ts'
 const SEEDS_IN_MEMORY_MAX = 256
 
 type SeedStore = Pick<EarlyStorage, 'storage' | 'suite' | 'network'>
+/** A promise stands for a client that is still connecting. It can already open documents. */
 type Client = Waypost | Promise<Waypost>
 
 export interface DocumentPassword {
@@ -46,11 +48,11 @@ export async function loadOrDeriveSeed(
   }
 
   const seeds = seedsInMemory(client)
-  const name = JSON.stringify([scope, password])
+  const memoryKey = JSON.stringify([scope, password])
   const derive = () =>
     passwordSeed(requireSubtle('document passwords'), store.network, scope, password)
-  const getSeed = seeds.get(name) ?? lazy(derive)
-  seeds.set(name, getSeed)
+  const getSeed = seeds.get(memoryKey) ?? lazy(derive)
+  seeds.set(memoryKey, getSeed)
 
   return getSeed()
 }
@@ -58,16 +60,16 @@ export async function loadOrDeriveSeed(
 /** Stores the seed for the next page load, unless its password could be guessed. */
 export async function saveSeed(
   store: SeedStore,
-  password: DocumentPassword,
+  documentPassword: DocumentPassword,
   seed: Uint8Array,
 ): Promise<void> {
-  const key = await storageKey(store, password)
+  const key = await storageKey(store, documentPassword)
   if (key !== undefined && (await store.storage.get(key)) === undefined) {
     await store.storage.commit(new Map([[key, seed]]))
   }
 }
 
-/** Resolves to undefined for a password of which we must store no fast hash. */
+/** Resolves to the key under which the seed is stored, or undefined if it must not be stored. */
 async function storageKey({ suite }: SeedStore, { scope, password }: DocumentPassword) {
   if (!isUnguessable(password)) {
     return undefined
@@ -86,8 +88,8 @@ function seedsInMemory(client: Client): Map<string, Lazy<Uint8Array>> {
   const seeds = new BoundedMap<string, Lazy<Uint8Array>>(SEEDS_IN_MEMORY_MAX)
   seedsByClient.set(client, seeds)
 
-  // A client inherits what was derived while it was connecting. If it fails to connect, the callers
-  // of `openDocument()` get that error.
+  // Once the client has connected, callers pass it instead of the promise, so both must lead to the
+  // same cache. A failure to connect is ignored here, because `openDocument()` reports it.
   if (client instanceof Promise) {
     client.then((waypost) => seedsByClient.set(waypost, seeds)).catch(() => {})
   }

@@ -8,6 +8,9 @@ import type { WaitingEdit } from '../../protocol/documents/waiting-edit.ts'
 import { Coverage } from './coverage.ts'
 import { mergeInHalves } from './updates.ts'
 
+/** A batch becomes one entry of the log. It stays well below the size limit of an entry. */
+const BATCH_BYTES_MAX = BLOB_BYTES_MAX / 2
+
 export interface PendingUpdate extends WaitingEdit {
   /** The ids of the Yjs edits that the update contains. */
   readonly coverage: Coverage
@@ -16,34 +19,38 @@ export interface PendingUpdate extends WaitingEdit {
 }
 
 /**
- * Merges as many of the updates as fit into one entry of the log, oldest first. `unloggedContent`
- * is Yjs's own encoding of what the Y.Doc has beyond the log. It is returned instead if it contains
- * those updates and is smaller.
+ * Returns one update that contains a batch of the oldest updates. It returns undefined only if
+ * there are no updates.
+ *
+ * The caller may offer an alternative to merging. `unloggedContent` is everything that the Y.Doc
+ * has beyond the log, encoded as one compact update. We use it if it is smaller than the merge.
  */
 export function mergeOldest(
-  pending: Iterable<PendingUpdate>,
+  updates: Iterable<PendingUpdate>,
   unloggedContent?: Uint8Array,
 ): Uint8Array | undefined {
-  const batch = selectBatch(pending)
+  const batch = selectBatch(updates)
   const merged = mergeBatch(batch)
-  const containsBatch = unloggedContent !== undefined && containsAll(unloggedContent, batch)
 
-  if (containsBatch && (merged === undefined || unloggedContent.length < merged.length)) {
-    return unloggedContent
+  if (unloggedContent !== undefined && containsAll(unloggedContent, batch)) {
+    const isBetterThanMerge = merged === undefined || unloggedContent.length < merged.length
+    if (isBetterThanMerge) {
+      return unloggedContent
+    }
   }
 
-  // If the merge has failed, we append the oldest update alone.
+  // If the merge has failed, we return the oldest update alone.
   return merged ?? batch[0]?.update
 }
 
-/** Returns the updates that fit into one entry of the log, and always at least the first. */
-function selectBatch(all: Iterable<PendingUpdate>): PendingUpdate[] {
+/** Returns the oldest updates that fit into a batch, and always at least the first. */
+function selectBatch(updates: Iterable<PendingUpdate>): PendingUpdate[] {
   const batch: PendingUpdate[] = []
   let bytes = 0
 
-  for (const pending of all) {
+  for (const pending of updates) {
     bytes += pending.update.length
-    if (batch.length === 0 || bytes < BLOB_BYTES_MAX / 2) {
+    if (batch.length === 0 || bytes < BATCH_BYTES_MAX) {
       batch.push(pending)
     }
   }

@@ -42,20 +42,22 @@ export async function putShare(
     throw new WaypostError('unverified', `'${to.userId}' has published an invalid key`)
   }
 
+  // `room` selects the token for the request, which must be the one that covers this document.
   const init = { method: 'PUT', body: body.slice(), room: DOCUMENT_SCOPE + document }
   await requestDirectory(edge, `v1/documents/${document}/shares/${to.id}`, init)
 }
 
 /**
- * Withdraws this user's share for another peer, or deletes all shares of the document that this
- * identity has received.
+ * Given another peer as `recipient`, withdraws the share that this user has sent to it. Without
+ * one, deletes all shares of the document that this identity has received.
  */
 export async function deleteShare(
   { host, edge }: OpenDocuments,
   document: string,
-  peer = host.self.id,
+  recipient = host.self.id,
 ) {
-  await requestDirectory(edge, `v1/documents/${document}/shares/${peer}`, { method: 'DELETE' })
+  const path = `v1/documents/${document}/shares/${recipient}`
+  await requestDirectory(edge, path, { method: 'DELETE' })
 }
 
 /**
@@ -80,6 +82,7 @@ export class ShareInbox {
   readonly intercept = (listener: SocketListener): SocketListener => ({
     ...listener,
     beginAttempt: () => {
+      // The edge sends all shares again on each new connection.
       this.#sharesByKey.clear()
       return listener.beginAttempt()
     },
@@ -101,12 +104,13 @@ export class ShareInbox {
   })
 
   /**
-   * Resolves to the shares, oldest first. The socket has sent all of them only if the catalogue
-   * `isSynced`, so otherwise we return the stored ones.
+   * Resolves to the shares, oldest first. Once the catalogue `isSynced`, the socket has delivered
+   * all of them, so we decrypt their names and update the stored list. Until then, we return the
+   * stored list as it is.
    */
   async read({ isSynced }: { isSynced: boolean }): Promise<ReceivedShare[]> {
     const { storage, suite } = this.#host
-    const received = [...this.#sharesByKey.values()].sort((a, b) => a.atMs - b.atMs)
+    const encryptedShares = [...this.#sharesByKey.values()].sort((a, b) => a.atMs - b.atMs)
     const bytes = await storage.get(SHARES_KEY)
     const stored = bytes ? (decodeCbor(bytes) as ReceivedShare[]) : []
 
@@ -117,13 +121,12 @@ export class ShareInbox {
     const keys = lazy(() => deriveSealingKeyPair(this.#host))
     const shares: ReceivedShare[] = []
 
-    for (const { document, sender, atMs, sealed } of received) {
-      // A share that we have stored need not be decrypted again.
-      const known = stored.find(
+    for (const { document, sender, atMs, sealed } of encryptedShares) {
+      const alreadyDecrypted = stored.find(
         (share) => share.document === document && share.atMs === atMs && share.sharedBy === sender,
       )
-      if (known !== undefined) {
-        shares.push(known)
+      if (alreadyDecrypted !== undefined) {
+        shares.push(alreadyDecrypted)
         continue
       }
 
@@ -133,9 +136,9 @@ export class ShareInbox {
       shares.push(name?.length ? { ...share, name: new TextDecoder().decode(name) } : share)
     }
 
-    const hasChanged =
-      shares.length !== stored.length || shares.some((share) => !stored.includes(share))
-    if (hasChanged) {
+    // The loop has reused the objects in `stored`, so any other object is a new share.
+    const hasNewShare = shares.some((share) => !stored.includes(share))
+    if (hasNewShare || shares.length !== stored.length) {
       await storage.commit(new Map([[SHARES_KEY, encodeCbor(shares, 'shares')]]))
     }
 

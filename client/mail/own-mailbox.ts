@@ -63,10 +63,11 @@ export class OwnMailbox {
   readonly #edge: EdgeAccess
   readonly #device: DeviceCredentials
   readonly #listener: OwnMailboxListener
+  /** Uploads our access key and push subscription again if the mailbox may have lost them. */
   readonly #restorer: MailboxRestorer
   readonly #prekeys: PrekeyPublisher
   #connection: { readonly socket: FeatureSocket; readonly client: MailboxClient } | undefined
-  #nextPublication: Alarm | undefined
+  #publishRetry: Alarm | undefined
   #status: Status = { kind: 'disconnected' }
 
   constructor(
@@ -109,6 +110,8 @@ export class OwnMailbox {
 
   /** Opens a new socket, which reconnects by itself until the edge refuses it. */
   connect(): void {
+    // The socket and its `client` need each other. No callback runs before `socket.start()`, so the
+    // callbacks can use the client that is created below.
     const socket: FeatureSocket = this.#edge.createSocket({
       path: `v1/mailboxes/${this.#host.self.id}?device=${this.#device.id}`,
       subprotocols: (pass) => [
@@ -125,7 +128,6 @@ export class OwnMailbox {
       },
     })
 
-    // The callbacks above use this client, and none of them runs before `start`.
     const client = this.#createClient(socket)
     this.#connection = { socket, client }
     socket.start()
@@ -167,16 +169,16 @@ export class OwnMailbox {
 
   close(): void {
     this.#status = { kind: 'closed' }
-    this.#nextPublication?.cancel()
+    this.#publishRetry?.cancel()
     this.#connection?.socket.close()
     this.#http.close()
   }
 
   #createClient(socket: FeatureSocket): MailboxClient {
     return new MailboxClient(socket, {
-      onReady: (_envelopeCount, oneTimeLeft) => this.#onConnected(oneTimeLeft),
-      onPrekeysLow: (oneTimeLeft) => {
-        this.#prekeys.recordOneTimeLeft(oneTimeLeft)
+      onReady: (_envelopeCount, prekeysLeft) => this.#onConnected(prekeysLeft),
+      onPrekeysLow: (prekeysLeft) => {
+        this.#prekeys.recordOneTimeLeft(prekeysLeft)
         void this.#publish()
       },
       onSignedPrekey: (publicKey) => this.#prekeys.recordSignedPrekey(publicKey),
@@ -186,21 +188,22 @@ export class OwnMailbox {
     })
   }
 
-  #onConnected(oneTimeLeft: number): void {
+  /** `prekeysLeft` is the number of one-time prekeys that the mailbox still has. */
+  #onConnected(prekeysLeft: number): void {
     this.#listener.onConnected()
     this.#setStatus({ kind: 'publishing', problem: this.problem })
-    this.#prekeys.beginConnection(oneTimeLeft)
+    this.#prekeys.beginConnection(prekeysLeft)
     void this.#publish()
   }
 
   #onDisconnected(problem: unknown): void {
-    this.#nextPublication?.cancel()
+    this.#publishRetry?.cancel()
     this.#setStatus({ kind: 'disconnected', problem })
   }
 
   /** Publishes the prekeys, and retries with backoff for as long as the socket is connected. */
   async #publish(retries = 0): Promise<void> {
-    this.#nextPublication?.cancel()
+    this.#publishRetry?.cancel()
 
     const status = await this.#prekeys.publish().then(
       (): Status => ({ kind: 'ready' }),
@@ -211,11 +214,13 @@ export class OwnMailbox {
     }
 
     this.#setStatus(status)
-    this.#nextPublication?.cancel()
+
+    // Another call may have scheduled a retry while we were waiting. Our result is newer.
+    this.#publishRetry?.cancel()
 
     if (status.kind !== 'ready') {
       const delayMs = backoffMs(retries, MAIL_RETRY_BASE_MS, MAIL_RETRY_MAX_MS)
-      this.#nextPublication = setAlarm(nowMs() + delayMs, () => void this.#publish(retries + 1))
+      this.#publishRetry = setAlarm(nowMs() + delayMs, () => void this.#publish(retries + 1))
     }
   }
 

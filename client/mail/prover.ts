@@ -43,7 +43,10 @@ export class Prover {
     this.#network = network
   }
 
-  /** Returns a proof that this client may write to the mailbox, or the reason why there is none. */
+  /**
+   * Returns the proof for one encrypted message, whose hash is `digest`. Returns a refusal if we
+   * need a challenge and cannot get one.
+   */
   async prove(
     api: MailboxApi,
     mailbox: DeviceAddress,
@@ -79,6 +82,8 @@ export class Prover {
     }
 
     const answer = await api.getPrekeys(mailbox, 'challenge only')
+    // We have not offered the message yet, so any refusal other than a missing mailbox is reported
+    // as a failure to reach the mailbox.
     if (answer.kind === 'refused') {
       return answer.reason === 'no-such-mailbox' ? NO_MAILBOX : { ...answer, reason: 'unreachable' }
     }
@@ -105,6 +110,9 @@ export class Prover {
   ): Promise<Uint8Array> {
     const { hash } = this.#state.suite
     const owner = parsePeerId(splitAddress(mailbox).peer)
+
+    // Each hash includes the one before it. Together they tie the work to this edge and network,
+    // this mailbox and this content, so that it cannot be reused for anything else.
     const audience = await hashAudience(hash, api.origin, this.#network)
     const resource = await mailResource(hash, audience, owner)
     const binding = await proofOfWorkBinding(hash, resource, digest)

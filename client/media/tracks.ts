@@ -28,13 +28,14 @@ export class OutgoingTracks {
   async update(connection: RTCPeerConnection, { streams, receiverCount }: Outgoing): Promise<void> {
     for (const [stream, senders] of this.#senders) {
       const isShared = streams.includes(stream)
-      await replaceOrRemoveTracks(connection, isShared ? stream.getTracks() : [], senders)
+      const wantedTracks = isShared ? stream.getTracks() : []
+      await replaceOrRemoveTracks(connection, wantedTracks, senders)
 
       if (!isShared) {
         this.#senders.delete(stream)
       }
 
-      if (connection.signalingState === 'closed') {
+      if (hasClosed(connection)) {
         return
       }
     }
@@ -66,6 +67,11 @@ export class OutgoingTracks {
   }
 }
 
+/** A connection can close during any `await`. Adding or removing a track would then throw. */
+function hasClosed(connection: RTCPeerConnection): boolean {
+  return connection.signalingState === 'closed'
+}
+
 function isBeingSent(track: MediaStreamTrack, senders: Iterable<RTCRtpSender>): boolean {
   return [...senders].some((sender) => sender.track === track)
 }
@@ -91,33 +97,34 @@ function addTracks(
 }
 
 /**
- * Stops sending whatever is not in `tracks`. A new track of the same kind takes over the sender,
- * which needs no negotiation.
+ * Stops sending the tracks that are no longer wanted. If there is a new track of the same kind,
+ * it takes over the sender, which needs no negotiation. Otherwise the sender is removed.
  */
 async function replaceOrRemoveTracks(
   connection: RTCPeerConnection,
-  tracks: readonly MediaStreamTrack[],
+  wantedTracks: readonly MediaStreamTrack[],
   senders: Set<RTCRtpSender>,
 ): Promise<void> {
   for (const sender of senders) {
-    if (tracks.some((track) => track === sender.track)) {
+    if (wantedTracks.some((track) => track === sender.track)) {
       continue
     }
 
-    const replacement = tracks.find(
+    const replacement = wantedTracks.find(
       (track) => track.kind === sender.track?.kind && !isBeingSent(track, senders),
     )
 
-    // If the browser refuses, for whatever reason, the track gets a new sender instead.
+    // If the browser refuses, the sender keeps its old track and is removed below. `addTracks`
+    // later gives the replacement a sender of its own.
     if (replacement !== undefined) {
       await sender.replaceTrack(replacement).catch(() => {})
     }
 
-    if (connection.signalingState === 'closed') {
+    if (hasClosed(connection)) {
       return
     }
 
-    const isReplaced = sender.track === replacement
+    const isReplaced = replacement !== undefined && sender.track === replacement
     if (isReplaced) {
       continue
     }

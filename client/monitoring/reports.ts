@@ -19,7 +19,7 @@ const NO_MESSAGES: MessageCounts = { delivered: 0, failed: 0 }
 
 export class Reports {
   readonly counters: ClientCounters
-  /** Adds traces and the client's health to the reports, if it has been needed. */
+  /** Adds traces and the client's health. Its `collector` is downloaded only when needed. */
   readonly telemetry: LazyTelemetry
   readonly #source: ReportSource
   #periodNumber = 0
@@ -38,8 +38,8 @@ export class Reports {
       return
     }
 
-    const messages = this.#takeMessageCounts()
-    const hasMessages = messages.delivered + messages.failed > 0
+    const messageCounts = this.#takeMessageCounts()
+    const hasMessages = messageCounts.delivered + messageCounts.failed > 0
 
     // An empty report would wake the room for nothing, so it is sent only every few periods.
     const isEmptyReportDue = this.#periodNumber % REPORT_SILENT_PERIODS === 0
@@ -47,15 +47,17 @@ export class Reports {
 
     // True if the platform provides all of our cryptographic algorithms itself.
     const native = Object.values(this.#source.suite.status).every((backend) => backend === 'native')
-    let isFirst = true
+    let isFirstReport = true
 
     for (const { room, links } of rooms) {
       const telemetry = this.telemetry.collector?.take(room.name)
-      const hasNews = links.length > 0 || telemetry !== undefined || (isFirst && hasMessages)
+      const hasNews = links.length > 0 || telemetry !== undefined || (isFirstReport && hasMessages)
       if (hasNews || isEmptyReportDue) {
-        const aboutClient = isFirst ? { ...messages, counts: this.counters.take() } : NO_MESSAGES
+        const aboutClient = isFirstReport
+          ? { ...messageCounts, counts: this.counters.take() }
+          : NO_MESSAGES
         room.sendToEdge(encodeReport({ native, ...aboutClient, telemetry, links }))
-        isFirst = false
+        isFirstReport = false
       }
     }
 
@@ -72,6 +74,9 @@ export class Reports {
   }
 
   /**
+   * Returns the rooms, each with the links to report there. While it visits the links, it also lets
+   * `telemetry` check each one for trouble.
+   *
    * Each link is reported only in the first room that has it. Rooms are sorted by name, so that
    * both ends choose the same one. The hidden rooms of topics (groups) come last, so that the
    * application's rooms get all their links.

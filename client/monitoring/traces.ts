@@ -16,9 +16,14 @@ import type { SpanOutcome, SpanStart, Tracer } from '../core/internals.ts'
 /** Maps an id to a number from 0 to 1. The first byte is skipped, because it may contain flags. */
 const sampleRank = (id: Uint8Array) => new DataView(id.buffer, id.byteOffset).getUint32(1) / 2 ** 32
 
+type FinishedSpan = Omit<ReportedSpan, 'agoMs'> & {
+  /** When the span started. A report states this as an age, `agoMs`. */
+  readonly atMs: number
+}
+
 export class Traces implements Tracer {
   #sampleFraction = 0
-  #spans: (Omit<ReportedSpan, 'agoMs'> & { readonly atMs: number })[] = []
+  #spans: FinishedSpan[] = []
 
   /** Sets the fraction of messages and tasks to trace, from 0 to 1. */
   setSampleFraction(fraction: number): void {
@@ -44,23 +49,26 @@ export class Traces implements Tracer {
     }
   }
 
-  readonly traceMessage: Tracer['traceMessage'] = ({ kind, channel, id }, bytes, outcome) => {
+  /**
+   * Records the whole span of a message. `route` says how the message travels, such as 'direct'. A
+   * receiver already knows that, while a sender passes a promise of it.
+   */
+  readonly traceMessage: Tracer['traceMessage'] = ({ kind, channel, id }, sizeBytes, route) => {
     if (isReservedName(channel)) {
       return
     }
 
-    // A receiver already knows the message's path. A sender passes a promise of that path.
-    const isSender = typeof outcome !== 'string'
-    const end = this.start({ type: kind, id, bytes, isSender })
+    const isSender = typeof route !== 'string'
+    const end = this.start({ type: kind, id, bytes: sizeBytes, isSender })
     if (end === undefined) {
       return
     }
 
-    const endWithPath = (via: string) => end(via === 'direct' ? 'direct' : 'relay')
+    const endWithRoute = (via: string) => end(via === 'direct' ? 'direct' : 'relay')
     if (isSender) {
-      outcome.then(endWithPath, () => end('failed'))
+      route.then(endWithRoute, () => end('failed'))
     } else {
-      endWithPath(outcome)
+      endWithRoute(route)
     }
   }
 

@@ -3,7 +3,8 @@
 //
 // An endpoint is one running client of a peer, and a link is our encrypted connection to it. An
 // endpoint is a "candidate" until its proof arrives, and "found" from then until its link breaks.
-// Each proof begins with the group's tag, which identifies the group without revealing its name.
+//
+// A message is `tag ‖ kind ‖ proof`. The tag identifies the group without revealing its name.
 
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import type { WaypostError } from '../../protocol/core/base/errors.ts'
@@ -12,7 +13,7 @@ import { type Endpoint, type FeatureHost, nowMs } from '../core/index.ts'
 import { getLinks } from '../core/internals.ts'
 import type { NodePeer } from './api.ts'
 import type { GroupKey } from './group-key.ts'
-import { ROUTING_KEY_BYTES } from './tcp-listener.ts'
+import { ROUTING_KEY_BYTES as TAG_BYTES } from './tcp-listener.ts'
 
 /** Maximum number of peers per finder. Further peers are ignored. */
 const FOUND_PEERS_MAX = 256
@@ -23,13 +24,14 @@ const FOUND_PEERS_MAX = 256
  */
 interface Candidate {
   readonly endpoint: Endpoint
+  /** The name of the source that found it, such as 'edge'. */
   readonly source: string
   /** When to give up on the candidate. */
   readonly expiresAtMs: number
   isProofSent: boolean
 }
 
-/** The byte between a message's tag and its proof says whether it is a request or a reply. */
+/** The kinds of message. Both carry the sender's proof, and a request also asks for one back. */
 const REQUEST = 0
 const REPLY = 1
 
@@ -84,15 +86,15 @@ export class GroupMembers {
   addCandidate({ id, connectionId }: Endpoint, source: string, expiresAtMs: number): void {
     const endpoint = { id, connectionId }
     const existing = this.#candidates.get(connectionId)
-    if (existing === undefined || existing.expiresAtMs <= expiresAtMs) {
+    if (existing !== undefined && existing.expiresAtMs > expiresAtMs) {
+      existing.isProofSent = false
+    } else {
       this.#candidates.set(connectionId, {
         endpoint,
         source: existing?.source ?? source,
         expiresAtMs,
         isProofSent: false,
       })
-    } else {
-      existing.isProofSent = false
     }
 
     getLinks(this.#host).connect(endpoint)
@@ -133,20 +135,28 @@ export class GroupMembers {
       return
     }
 
-    const isReachable = getLinks(this.#host).find(endpoint)?.isReachable === true
-    if (isReachable && candidate?.isProofSent === false) {
-      this.#sendProof(endpoint, REQUEST)
+    if (this.#isReachable(endpoint)) {
+      if (candidate !== undefined && !candidate.isProofSent) {
+        this.#sendProof(endpoint, REQUEST)
+        candidate.isProofSent = true
+      }
+
+      return
     }
 
-    // A link that breaks and comes back needs the proof again.
+    // The link is down. If it comes back, both sides must prove their membership again.
     if (candidate !== undefined) {
-      candidate.isProofSent = isReachable
+      candidate.isProofSent = false
     }
 
-    if (!isReachable && found !== undefined) {
+    if (found !== undefined) {
       this.#found.delete(connectionId)
       this.#owner.onLeave(found)
     }
+  }
+
+  #isReachable(endpoint: Endpoint): boolean {
+    return getLinks(this.#host).find(endpoint)?.isReachable === true
   }
 
   #sendProof(to: Endpoint, kind: typeof REQUEST | typeof REPLY): void {
@@ -166,9 +176,9 @@ export class GroupMembers {
 
   /** Every group sees every message, and ignores those with the tag of another group. */
   receive(from: Endpoint, message: Uint8Array): void {
-    const tag = message.subarray(0, ROUTING_KEY_BYTES)
-    const kind = message[ROUTING_KEY_BYTES]
-    const proof = message.subarray(ROUTING_KEY_BYTES + 1)
+    const tag = message.subarray(0, TAG_BYTES)
+    const kind = message[TAG_BYTES]
+    const proof = message.subarray(TAG_BYTES + 1)
     if (!equalBytes(tag, this.#key.tag)) {
       return
     }
@@ -184,7 +194,7 @@ export class GroupMembers {
       this.#sendProof(from, REPLY)
     }
 
-    if (!this.isFound(from) && getLinks(this.#host).find(from)?.isReachable) {
+    if (!this.isFound(from) && this.#isReachable(from)) {
       this.#addPeer(from)
     }
   }
@@ -195,8 +205,11 @@ export class GroupMembers {
 
     this.#found.set(connectionId, peer)
     this.#owner.onVerified(peer)
+
+    // Let the application use the link, and start a direct connection if it is still relayed.
     getLinks(this.#host).reveal(peer)
     getLinks(this.#host).connect(peer)
+
     this.#owner.onJoin(peer)
   }
 }

@@ -31,7 +31,7 @@ declare module '../core/index.ts' {
   }
 }
 
-const OWN_OPTIONS = ['directory', 'port', 'portMapping', 'portPrediction', 'tcp', 'webrtc']
+const NODE_OPTIONS = ['directory', 'port', 'portMapping', 'portPrediction', 'tcp', 'webrtc']
 
 /** Bundle size does not matter in Node, so every feature that works there is on by default. */
 const DEFAULT_FEATURES = [connections, failover, mail, peerExchange]
@@ -67,21 +67,21 @@ export async function connect(
 /** Leaves out the options of Node's transports, and puts `directory` where the client reads it. */
 function toClientOptions(options: NodeOptions): ConnectOptions {
   const { directory, identity, port, portMapping, portPrediction, tcp, webrtc, ...shared } = options
-  const result: Record<string, unknown> = { features: DEFAULT_FEATURES, ...shared }
+  const clientOptions: Record<string, unknown> = { features: DEFAULT_FEATURES, ...shared }
 
   const identityOptions = typeof identity === 'string' ? { name: identity } : identity
   if (identityOptions) {
-    result.identity =
-      directory === undefined ? { ...identityOptions } : { ...identityOptions, directory }
+    const location = directory === undefined ? {} : { directory }
+    clientOptions.identity = { ...identityOptions, ...location }
   }
 
   // With `auth`, the login chooses the identity, so there is no `identity` option to carry the
   // directory. It is passed as an option of its own instead.
   if (shared.auth) {
-    result.directory = directory
+    clientOptions.directory = directory
   }
 
-  return result as ConnectOptions
+  return clientOptions as ConnectOptions
 }
 
 /**
@@ -129,11 +129,18 @@ function checkConnect(edge: string | readonly string[], options: NodeOptions): v
     )
   }
 
-  checkOptions('connect', options, [...CONNECT_OPTIONS, 'secret', ...OWN_OPTIONS])
+  // `CONNECT_OPTIONS` leaves out `secret`, because it is allowed only together with `auth`.
+  checkOptions('connect', options, [...CONNECT_OPTIONS, 'secret', ...NODE_OPTIONS])
+  checkTransportOptions(options)
+}
 
+function checkTransportOptions(options: NodeOptions): void {
   const { port = 0, portMapping = false, tcp = true, relayOnly } = options
+
   for (const name of ['portPrediction', 'tcp', 'webrtc'] as const) {
-    if (typeof (options[name] ?? true) !== 'boolean') {
+    const value = options[name]
+    const isGiven = value !== undefined && value !== null
+    if (isGiven && typeof value !== 'boolean') {
       throw new TypeError(`connect: ${name} must be a boolean`)
     }
   }
@@ -160,4 +167,8 @@ function checkConnect(edge: string | readonly string[], options: NodeOptions): v
 }
 
 /** Accepts an IPv4 address, with or without a port. */
-const isGateway = (text: string) => isIPv4(parseAddress(text)?.host ?? String(text))
+function isGateway(gateway: unknown): boolean {
+  const addressWithPort = parseAddress(gateway)
+  const host = addressWithPort?.host ?? String(gateway)
+  return isIPv4(host)
+}

@@ -1,5 +1,8 @@
 // Observes a Node peer's NAT, both to report its type and to predict its ports.
-// protocol/node/port-prediction.ts explains the prediction.
+//
+// A *symmetric* NAT assigns a new public port for every destination, so the port that a STUN server
+// sees is useless to a peer. If the ports follow a pattern, we can offer the next ones instead
+// (protocol/node/port-prediction.ts).
 
 import { withDeadline } from '../../protocol/core/base/promises.ts'
 import type { NatType } from '../../protocol/core/webrtc/paths/nat.ts'
@@ -13,14 +16,19 @@ import { type NatObservation, observeNat } from '../core/internals.ts'
 const PREDICTION_TIMEOUT_MS = 1_000
 
 export class NatProbe {
+  /** The result of the last `detect`. */
   #observation: NatObservation | undefined
 
   /** The distance between the ports that the NAT assigns, or undefined if they have no pattern. */
   get portStep(): number | undefined {
-    return findPortStep(this.#observation?.mapped ?? [])
+    const publicAddresses = this.#observation?.mapped ?? []
+    return findPortStep(publicAddresses)
   }
 
-  /** Rejects if the type stays unknown and a server's name could not be resolved. */
+  /**
+   * Asks the STUN servers for the NAT's type. Rejects if the type stays unknown and a server's name
+   * could not be resolved.
+   */
   async detect(stunUrls: readonly string[]): Promise<NatType> {
     this.#observation = await observeNat(stunUrls)
 
@@ -34,23 +42,31 @@ export class NatProbe {
 
   /**
    * Resolves to ICE candidates for the ports that our NAT will probably assign next, or to none if
-   * they cannot be predicted. Every connection from our network uses up one of the NAT's ports, so
-   * each prediction needs a fresh STUN observation. We skip it if we already know that the NAT is
-   * not symmetric and that its ports follow no pattern.
+   * they cannot be predicted. The two peers must try the ports in different orders, and
+   * `isOfferer` selects ours.
    */
   async predict(stunUrls: readonly string[], isOfferer: boolean): Promise<string[]> {
-    const mayBeSymmetric = this.#observation === undefined || this.#observation.nat === 'symmetric'
-    const mayBePredictable = mayBeSymmetric || this.portStep !== undefined
-    if (stunUrls.length === 0 || !mayBePredictable) {
+    if (stunUrls.length === 0 || !this.#isWorthPredicting()) {
       return []
     }
 
+    // Every connection from our network uses up a port, so we need a fresh observation.
     const observed = await withDeadline(
       observeNat(stunUrls),
       PREDICTION_TIMEOUT_MS,
       () => undefined,
     )
 
-    return predictedCandidates(observed?.mapped ?? [], isOfferer)
+    const publicAddresses = observed?.mapped ?? []
+    return predictedCandidates(publicAddresses, isOfferer)
+  }
+
+  #isWorthPredicting(): boolean {
+    // Until we know the NAT, it may be symmetric.
+    if (this.#observation === undefined) {
+      return true
+    }
+
+    return this.#observation.nat === 'symmetric' || this.portStep !== undefined
   }
 }

@@ -1,6 +1,7 @@
 // The calls with which the application's server acts as a member of its network: it sends messages,
-// reads and edits documents, and adds users. They check their arguments here, and send most of the
-// work as jobs to the backend's Durable Object (member/), which runs a Waypost client.
+// reads and edits documents, and adds users. They check their arguments here. Most of the work is
+// done by the backend's Durable Object (member/), which runs a Waypost client: `transport.run`
+// sends it a *job*, whereas `transport.call` only requests a route of the edge.
 
 import type { Doc } from 'yjs'
 import { accessProblem } from '../../protocol/core/access/access.ts'
@@ -116,6 +117,7 @@ export interface MemberCalls {
   addUsers(userIds: readonly string[]): Promise<void>
 }
 
+/** What the application's server needs to reach the edge, and to derive its users' keys. */
 interface Server {
   readonly transport: Transport
   readonly identitySecret: string | undefined
@@ -129,7 +131,7 @@ export function memberCalls(transport: Transport, env: object): MemberCalls {
     readDocument: (room, options) => readDocument(transport, room, options),
     editDocument: (room, edit) => editDocument(transport, room, edit),
     restoreDocument: (room, options) => restoreDocument(transport, room, options),
-    deleteDocument: async (room) => transport.run('deleteDocument', checkDocumentVersion(room)),
+    deleteDocument: async (room) => transport.run('deleteDocument', parseDocumentArguments(room)),
     addUsers: (userIds) => addUsers(server, userIds),
   }
 }
@@ -177,13 +179,18 @@ async function sendToUser(server: Server, mail: JobInput<'sendToUser'>): Promise
   return server.transport.run('sendToUser', mail)
 }
 
-function checkDocumentVersion(
-  room: string,
-  options: BackendVersionOptions = {},
-): JobInput<'readDocument'> {
+function checkRoomName(room: string): void {
   if (typeof room !== 'string' || !isRoomName(room) || isReservedName(room)) {
     throw new TypeError(`invalid room name: ${JSON.stringify(room)}`)
   }
+}
+
+/** Validates the arguments that name a document and, optionally, one of its earlier versions. */
+function parseDocumentArguments(
+  room: string,
+  options: BackendVersionOptions = {},
+): JobInput<'readDocument'> {
+  checkRoomName(room)
 
   // We check the options strictly. If a caller passed a Date in place of `{ at }`, or misspelled
   // `at`, the call would otherwise silently use the latest version.
@@ -206,7 +213,7 @@ async function readDocument(
   room: string,
   options?: BackendVersionOptions,
 ): Promise<Doc> {
-  const version = checkDocumentVersion(room, options)
+  const version = parseDocumentArguments(room, options)
   const documents = await loadDocuments()
   return documents.read(transport, version)
 }
@@ -220,9 +227,9 @@ async function editDocument<Result>(
     throw new TypeError('editDocument: pass a function that changes the document')
   }
 
-  const latest = checkDocumentVersion(room)
+  checkRoomName(room)
   const documents = await loadDocuments()
-  return documents.edit(transport, latest.room, edit)
+  return documents.edit(transport, room, edit)
 }
 
 async function restoreDocument(
@@ -230,7 +237,7 @@ async function restoreDocument(
   room: string,
   options?: BackendVersionOptions,
 ): Promise<void> {
-  const { at } = checkDocumentVersion(room, options)
+  const { at } = parseDocumentArguments(room, options)
   await transport.run('undeleteDocument', { room })
 
   if (at !== undefined) {
@@ -252,6 +259,8 @@ export async function addUsers(server: Server, userIds: readonly string[]): Prom
   for (let start = 0; start < distinct.length; start += USERS_PER_JOB_MAX) {
     const batch = distinct.slice(start, start + USERS_PER_JOB_MAX)
     const unknownIds = await server.transport.run('findUnknownUsers', { userIds: batch })
+
+    // The answer comes from the edge, so we ignore any id that we did not ask about.
     const newUserIds = batch.filter((userId) => unknownIds.includes(userId))
     if (newUserIds.length > 0) {
       await enrol(server, newUserIds)

@@ -25,15 +25,20 @@ const SLEEP_MIN_MS = 5_000
  * How long a publisher waits for the edge's time after a sleep, before it falls back on its own
  * estimate.
  */
-const TIME_WAIT_MS = 10_000
+const WELCOME_TIMEOUT_MS = 10_000
+
+/** Returns the wall clock minus the monotonic clock. It jumps if the latter stops during sleep. */
+function readClockSkewMs(): number {
+  return wallClockMs() - nowMs()
+}
 
 export class RelaySocket {
   readonly socket: FeatureSocket
   readonly #listener: RelayListener
-  /** The wall clock minus the monotonic clock, as of the last welcome. */
-  #skewMs = wallClockMs() - nowMs()
+  /** The clock skew at the last welcome, or when we last noticed a sleep. */
+  #lastSkewMs = readClockSkewMs()
   /** Set while we wait for a welcome to tell us the edge's time. */
-  #timeWait: PromiseWithResolvers<void> | undefined
+  #nextWelcome: PromiseWithResolvers<void> | undefined
 
   constructor(host: FeatureHost, name: string, tag: string, listener: RelayListener) {
     this.#listener = listener
@@ -48,7 +53,7 @@ export class RelaySocket {
     })
   }
 
-  /** Frames are dropped while the socket is not connected. */
+  /** Drops the frames unless the relay has accepted the socket, which it does with a welcome. */
   send(frames: readonly TopicFrame[]): void {
     if (this.socket.isAccepted) {
       this.socket.send(encodeFrames(frames))
@@ -61,31 +66,33 @@ export class RelaySocket {
    * reconnect, because the welcome carries the edge's time. Calls must not overlap.
    */
   async waitForEdgeTime(): Promise<void> {
-    const skewMs = wallClockMs() - nowMs()
-    const hasSlept = Math.abs(skewMs - this.#skewMs) >= SLEEP_MIN_MS
+    const skewMs = readClockSkewMs()
+    const hasSlept = Math.abs(skewMs - this.#lastSkewMs) >= SLEEP_MIN_MS
     if (hasSlept) {
-      this.#skewMs = skewMs
+      this.#lastSkewMs = skewMs
       this.reconnectToSyncClock()
     }
 
-    if (this.#timeWait !== undefined) {
-      await withDeadline(this.#timeWait.promise, TIME_WAIT_MS, () => this.#endTimeWait())
+    if (this.#nextWelcome !== undefined) {
+      await withDeadline(this.#nextWelcome.promise, WELCOME_TIMEOUT_MS, () =>
+        this.#stopAwaitingWelcome(),
+      )
     }
   }
 
   /** Reconnects, and makes `waitForEdgeTime` wait for the next welcome. */
   reconnectToSyncClock(): void {
-    this.#timeWait ??= Promise.withResolvers<void>()
+    this.#nextWelcome ??= Promise.withResolvers<void>()
     this.socket.reconnect()
   }
 
-  #endTimeWait(): void {
-    this.#timeWait?.resolve()
-    this.#timeWait = undefined
+  #stopAwaitingWelcome(): void {
+    this.#nextWelcome?.resolve()
+    this.#nextWelcome = undefined
   }
 
   close(): void {
-    this.#endTimeWait()
+    this.#stopAwaitingWelcome()
     this.socket.close()
   }
 
@@ -111,8 +118,8 @@ export class RelaySocket {
   }
 
   #onWelcome(welcome: Extract<TopicFrame, { kind: 'welcome' }>): void {
-    this.#skewMs = wallClockMs() - nowMs()
-    this.#endTimeWait()
+    this.#lastSkewMs = readClockSkewMs()
+    this.#stopAwaitingWelcome()
     this.socket.markAccepted(TOPIC_PING_MS, welcome.pass)
   }
 }

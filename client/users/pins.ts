@@ -1,6 +1,6 @@
 // Stores this device's pins, and keeps them in sync between its tabs. A *pin* is the key that the
-// device has recorded for a user. `PinTable` (protocol/users/pins.ts) decides how pins change, and
-// this class does the reading and writing.
+// device has recorded for a user. `PinTable` (protocol/users/pins.ts) decides how pins change: its
+// `propose…` methods return the new pin without applying it. This class stores and applies it.
 //
 // Each pin is stored as one numbered row, and a changed pin moves to a new, higher number. A tab
 // therefore catches up by reading the rows after the last one that it knows. It does so under a
@@ -31,11 +31,11 @@ export class Pins {
   readonly #host: FeatureHost
   readonly #queue = new SerialQueue()
   /** The storage key of each user's pin. */
-  readonly #rowByUser = new Map<string, string>()
+  readonly #rowKeyByUser = new Map<string, string>()
   /** The rows of evicted pins, which the next commit deletes. */
-  readonly #obsoleteRows = new Set<string>()
+  readonly #obsoleteRowKeys = new Set<string>()
   /** The number of the newest row that this tab has read or written. */
-  #lastRow = 0
+  #lastRowNumber = 0
   #otherTabs: BroadcastChannel | undefined
 
   constructor(host: FeatureHost) {
@@ -84,14 +84,20 @@ export class Pins {
 
   setOwnUser(user: Omit<UserRecord, 'id'>): void {
     this.table.setOwnUser(user)
-    this.#emitChange()
+    this.#onPinsChanged()
   }
 
   /** Returns a `key-changed` error if the recipient's user has a new key that awaits approval. */
   findRefusal(to: To): WaypostError | undefined {
-    const { id, userId = '' } = parseRecipient(to)
-    const pin = id === undefined ? this.table.get(userId) : this.table.findByKey(id)
-    return pin?.change === undefined ? undefined : keyChangedError(pin.userId)
+    const { id, userId } = parseRecipient(to) // A recipient always has one of the two.
+    const pin = id === undefined ? this.table.get(userId as string) : this.table.findByKey(id)
+
+    const pendingKey = pin?.change
+    if (pin === undefined || pendingKey === undefined) {
+      return undefined
+    }
+
+    return keyChangedError(pin.userId)
   }
 
   /**
@@ -99,20 +105,23 @@ export class Pins {
    * change applies to this tab alone.
    */
   async observe(record: UserRecord): Promise<void> {
+    // The result depends on the pins that we know, so it is computed anew after each wait.
+    const computePin = () => this.table.proposeFromDirectory(record)
+
     // Most answers change nothing, and need no lock.
-    if (this.table.proposeFromDirectory(record) === undefined) {
+    if (computePin() === undefined) {
       return
     }
 
     try {
-      await this.#updateUnderLock(() => this.table.proposeFromDirectory(record))
+      await this.#updateUnderLock(computePin)
     } catch (problem) {
       this.#host.report.failure('storing a pin')(problem)
 
-      const pin = this.table.proposeFromDirectory(record)
+      const pin = computePin()
       if (pin !== undefined) {
         this.#setInTable(pin)
-        this.#emitChange()
+        this.#onPinsChanged()
       }
     }
   }
@@ -145,36 +154,37 @@ export class Pins {
   }
 
   async #store(pin: Pin): Promise<void> {
-    const row = FOLDER + (this.#lastRow + 1)
-    const changes = new Map<string, Uint8Array | undefined>([[row, utf8(JSON.stringify(pin))]])
+    const rowKey = FOLDER + (this.#lastRowNumber + 1)
+    const changes = new Map<string, Uint8Array | undefined>([[rowKey, utf8(JSON.stringify(pin))]])
 
-    for (const obsolete of [this.#rowByUser.get(pin.userId), ...this.#obsoleteRows]) {
+    for (const obsolete of [this.#rowKeyByUser.get(pin.userId), ...this.#obsoleteRowKeys]) {
       if (obsolete !== undefined) {
         changes.set(obsolete, undefined)
       }
     }
 
     await this.#host.storage.commit(changes)
-    this.#obsoleteRows.clear()
-    this.#setFromRow(row, pin)
-    this.#emitChange()
+    this.#obsoleteRowKeys.clear()
+    this.#setFromRow(rowKey, pin)
+    this.#onPinsChanged()
     this.#otherTabs?.postMessage('changed')
   }
 
   async #readNewRows(): Promise<void> {
-    const rows = await this.#host.storage.list(FOLDER, { after: FOLDER + this.#lastRow })
-    for (const [row, bytes] of rows) {
-      this.#setFromRow(row, JSON.parse(new TextDecoder().decode(bytes)))
+    // The storage sorts numbered keys numerically, so 'pins/10' comes after 'pins/9'.
+    const rows = await this.#host.storage.list(FOLDER, { after: FOLDER + this.#lastRowNumber })
+    for (const [rowKey, bytes] of rows) {
+      this.#setFromRow(rowKey, JSON.parse(new TextDecoder().decode(bytes)))
     }
 
     if (rows.length > 0) {
-      this.#emitChange()
+      this.#onPinsChanged()
     }
   }
 
-  #setFromRow(row: string, pin: Pin): void {
-    this.#lastRow = Number(row.slice(FOLDER.length))
-    this.#rowByUser.set(pin.userId, row)
+  #setFromRow(rowKey: string, pin: Pin): void {
+    this.#lastRowNumber = Number(rowKey.slice(FOLDER.length))
+    this.#rowKeyByUser.set(pin.userId, rowKey)
     this.#setInTable(pin)
   }
 
@@ -188,14 +198,15 @@ export class Pins {
       return
     }
 
-    const evictedRow = this.#rowByUser.get(evicted)
-    if (evictedRow !== undefined) {
-      this.#rowByUser.delete(evicted)
-      this.#obsoleteRows.add(evictedRow)
+    const evictedRowKey = this.#rowKeyByUser.get(evicted)
+    if (evictedRowKey !== undefined) {
+      this.#rowKeyByUser.delete(evicted)
+      this.#obsoleteRowKeys.add(evictedRowKey)
     }
   }
 
-  #emitChange(): void {
+  #onPinsChanged(): void {
+    // The pins decide whether the members of our rooms are the users that they claim to be.
     getAccount(this.#host).verifyAllMembers()
     this.events.emit('change')
   }

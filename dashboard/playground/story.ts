@@ -1,5 +1,6 @@
-// Acts for Ada and Bob after a click, and keeps the list of what happened. A step is marked as done
-// only once its effect has been observed in the clients.
+// The playground shows two users, Ada and Bob. When the visitor starts an experiment, a script acts
+// for them. A *story* gives that script its actions, and keeps the list of steps that the visitor
+// sees. A step is marked as done only once its effect has been observed in the clients.
 
 import { orAborted, sleep } from '../../protocol/core/base/promises.ts'
 import type { ChatMessage, User } from './device/user.ts'
@@ -40,7 +41,10 @@ export class Story {
     this.#onChange()
   }
 
-  /** Shows the activity while the work runs, and then the outcome that it returns, if any. */
+  /**
+   * Shows `activity` as a running step until `work` has finished. The text that `work` resolves to
+   * then replaces it. If there is no such text, the step disappears.
+   */
   async step(activity: string, work: () => Promise<string | undefined>): Promise<void> {
     this.signal.throwIfAborted()
     this.steps.push({ text: activity, state: 'running' })
@@ -68,7 +72,10 @@ export class Story {
     throw new Error(`it did not happen within ${WAIT_MAX_MS / 1_000} seconds`)
   }
 
-  /** Adds an item that the notes do not have yet to the user's line, and resolves to it. */
+  /**
+   * The users share a text, the notes, in which each has a line. This picks one of `items` that is
+   * not in the notes yet, types it at the end of the user's line, and resolves to it.
+   */
   async type(
     { notes }: User,
     items: readonly string[],
@@ -78,15 +85,19 @@ export class Story {
 
     const item = findUnused(items, notes.text)
     const text = `, ${item}`
-    const inputs = isPasted ? [text] : [...text]
+    const keystrokesLeft = isPasted ? [text] : [...text]
     notes.moveToOwnLine()
 
-    // An interrupted story finishes its word before the next story can begin another.
-    const finish = () => notes.insertAtCaret(inputs.splice(0).join(''))
+    // If the story is aborted, we insert the rest at once, so that it cannot mix with the next
+    // story's typing. Emptying the list also ends the loop below.
+    const finish = () => {
+      const rest = keystrokesLeft.splice(0)
+      notes.insertAtCaret(rest.join(''))
+    }
     this.signal.addEventListener('abort', finish)
 
-    while (inputs.length > 0) {
-      notes.insertAtCaret(inputs.shift() as string)
+    while (keystrokesLeft.length > 0) {
+      notes.insertAtCaret(keystrokesLeft.shift() as string)
       await sleep(KEYSTROKE_MS)
     }
 
@@ -114,7 +125,7 @@ export class Story {
   }
 }
 
-/** Once the text has all the items, they get a number. */
+/** Returns the first item that is not in the text. If all are, it tries "ITEM no. 2", and so on. */
 function findUnused(items: readonly string[], text: string): string {
   for (let round = 1; ; round++) {
     const candidates = round === 1 ? items : items.map((item) => `${item} no. ${round}`)

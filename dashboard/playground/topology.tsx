@@ -1,4 +1,5 @@
-// The playground's diagram, which shows how Ada, Bob and their guests are connected.
+// The playground's diagram, which shows how Ada, Bob and their guests are connected. The edge is
+// not part of it: the two wires that leave at the top lead to the card above, which shows the edge.
 
 import { latency } from '../format.ts'
 import type { User } from './device/user.ts'
@@ -22,7 +23,7 @@ export const reachesEdge = (user: User | undefined) => user?.room.state === 'con
 export function Topology({ stage }: { stage: Stage | undefined }) {
   const { path, label } = describePath(stage)
 
-  // A connection to the edge carries the chat, unless that has a direct path.
+  // A wire to the edge is idle while Ada and Bob chat over their direct link.
   const edgeWireState = (user: User | undefined) => {
     if (!reachesEdge(user)) {
       return 'cut'
@@ -31,19 +32,15 @@ export function Topology({ stage }: { stage: Stage | undefined }) {
     return path === 'direct' ? 'idle' : 'relay'
   }
 
-  const guests = GUEST_PLACES.flatMap((place, index) => {
-    const guest = stage?.ada.guests[index]
-    const viaBob = stage?.bob.guests.find(({ key }) => key === guest?.key)?.via
-    return guest === undefined ? [] : [{ ...guest, ...place, viaBob }]
-  })
+  const guests = placeGuests(stage)
 
   return (
     <svg class="topology" data-path={path} viewBox="0 0 340 176" role="img" aria-label={label}>
       <g class="guest-wires">
-        {guests.map(({ key, x, y, via, viaBob }) => (
+        {guests.map(({ key, x, y, wireToAda, wireToBob }) => (
           <g key={key}>
-            <path data-wire={via ?? 'cut'} d={`M${ADA.x} ${ADA.y} L${x} ${y}`} />
-            <path data-wire={viaBob ?? 'cut'} d={`M${BOB.x} ${BOB.y} L${x} ${y}`} />
+            <path data-wire={wireToAda} d={`M${ADA.x} ${ADA.y} L${x} ${y}`} />
+            <path data-wire={wireToBob} d={`M${BOB.x} ${BOB.y} L${x} ${y}`} />
           </g>
         ))}
       </g>
@@ -77,8 +74,24 @@ export function Topology({ stage }: { stage: Stage | undefined }) {
   )
 }
 
+/** Gives a place to each guest that Ada sees, and finds how it is connected to her and to Bob. */
+function placeGuests(stage: Stage | undefined) {
+  return GUEST_PLACES.flatMap((place, index) => {
+    const guest = stage?.ada.guests[index]
+    if (guest === undefined) {
+      return []
+    }
+
+    const seenByBob = stage?.bob.guests.find(({ key }) => key === guest.key)
+    const wireToAda = guest.via ?? 'cut'
+    const wireToBob = seenByBob?.via ?? 'cut'
+    return [{ key: guest.key, name: guest.name, ...place, wireToAda, wireToBob }]
+  })
+}
+
 /** Returns the path that a message from Ada to Bob would take now. */
 function describePath(stage: Stage | undefined) {
+  // Ada's `friend` is Bob, as long as she can reach him in the room.
   const via = stage?.ada.friend?.via
   if (via === undefined) {
     return reachesEdge(stage?.ada)

@@ -3,8 +3,9 @@
 // each ban here after its votes have been verified, and the room stores it, so that a join needs
 // no call to another object.
 //
-// The edge cannot tell who knows a room's password, so it enforces bans only in rooms without
-// passwords.
+// The edge cannot tell who knows a room's password, so two settings list the rooms with agreements.
+// In AGREEMENT_ROOMS, passwords are refused and bans are enforced. In AGREEMENT_PASSWORD_ROOMS,
+// passwords are allowed and the edge enforces no bans.
 
 import { findRoomSetting, type RoomLists } from '../../protocol/agreement/settings.ts'
 import type { Lease } from '../../protocol/core/access/lease.ts'
@@ -19,7 +20,7 @@ import type { BanTest, ObservedRoom, Refusal, RoomObserver } from '../core/featu
 export type BanChanges = readonly (readonly [key: string, isBanned: boolean])[]
 
 const BANNED: Refusal = { code: 'not-allowed', retryAfterMs: 0 }
-const NO_PASSWORDS: Refusal = {
+const PASSWORD_REFUSED: Refusal = {
   ...BANNED,
   detail:
     'this room cannot have a password; add it to the setting AGREEMENT_PASSWORD_ROOMS of the edge',
@@ -38,7 +39,6 @@ export function enforceBans(room: ObservedRoom): RoomObserver | undefined {
   // The object's name is the network, a separator, and the room's name.
   const roomName = (room.ctx.id.name ?? '').slice(room.network.length + 1)
 
-  // This setting lists the rooms that may have an agreement, and may not have a password.
   if (findRoomSetting(room.env as RoomLists, roomName) !== 'AGREEMENT_ROOMS') {
     return undefined
   }
@@ -49,12 +49,18 @@ export function enforceBans(room: ObservedRoom): RoomObserver | undefined {
     return ids.some((id) => id !== undefined && kv.get(`ban/${id}`) === true)
   }
 
+  // A ban may arrive more than once, and a read is cheaper than a write.
+  const storeBan = (key: string) => {
+    if (kv.get(key) !== true) {
+      kv.put(key, true)
+    }
+  }
+
   return {
     observe() {}, // Bans do not depend on what happens in the room.
     checkJoin({ peer, membership }, lease) {
-      // Bans must apply to everyone in this room, so nobody may join it with a password.
       if (membership && hasPasswordProof(membership.credentials)) {
-        return NO_PASSWORDS
+        return PASSWORD_REFUSED
       }
 
       return isBanned(peer, lease) ? BANNED : undefined
@@ -62,10 +68,10 @@ export function enforceBans(room: ObservedRoom): RoomObserver | undefined {
     // The agreement's object calls this with new decisions, and repeats all bans when it starts.
     onObjectMessage(changes) {
       for (const [key, isImposed] of changes as BanChanges) {
-        if (!isImposed) {
+        if (isImposed) {
+          storeBan(key)
+        } else {
           kv.delete(key)
-        } else if (kv.get(key) !== true) {
-          kv.put(key, true)
         }
       }
 

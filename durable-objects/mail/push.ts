@@ -44,23 +44,30 @@ export class Pusher {
    * push. The Worker has already checked the caller and the endpoint.
    */
   subscribe(subscription: Subscription | null): void {
-    if (!this.#settings.PUSH_SECRET) {
+    if (!this.#isEnabled) {
       return
     }
 
     const { kv } = this.#ctx.storage
     const quietUntilMs = kv.get<StoredSubscription>(SUBSCRIPTION_KEY)?.quietUntilMs ?? 0
     const isQuiet = quietUntilMs > Date.now()
-
     const current = this.#subscription
-    const isChanged =
-      current?.endpoint !== subscription?.endpoint || current?.contact !== subscription?.contact
+
+    if (subscription !== null) {
+      const isUnchanged =
+        current?.endpoint === subscription.endpoint && current?.contact === subscription.contact
+      if (!isUnchanged) {
+        this.#store(subscription, quietUntilMs)
+      }
+
+      return
+    }
 
     // The row must outlast the quiet period, or subscribing again would allow another push at once.
-    if (subscription === null && !isQuiet) {
+    if (!isQuiet) {
       kv.delete(SUBSCRIPTION_KEY)
-    } else if (isChanged) {
-      this.#store(subscription ?? UNSUBSCRIBED, quietUntilMs)
+    } else if (current !== undefined) {
+      this.#store(UNSUBSCRIBED, quietUntilMs)
     }
   }
 
@@ -98,8 +105,13 @@ export class Pusher {
     }
   }
 
+  /** Pushes are signed with a key from PUSH_SECRET, so an edge without it sends none. */
+  get #isEnabled(): boolean {
+    return Boolean(this.#settings.PUSH_SECRET)
+  }
+
   get #subscription(): StoredSubscription | undefined {
-    if (!this.#settings.PUSH_SECRET) {
+    if (!this.#isEnabled) {
       return undefined
     }
 
@@ -113,7 +125,8 @@ export class Pusher {
 
   /** Sends a push. If that fails, it deletes a dead subscription or shortens the quiet period. */
   async #push(subscription: Subscription): Promise<void> {
-    // Any failure is treated like a refusal by the push service: the next message tries again.
+    // There is no status if the request failed, or if the settings forbid it. Both are treated like
+    // a temporary refusal by the push service, so a later message tries again.
     const status = await this.#send(subscription).catch((error) => {
       logFailure('a push notification could not be sent', error)
       return undefined
@@ -143,10 +156,10 @@ export class Pusher {
     const key = await vapidKey(crypto.subtle as unknown as VapidSubtle, secret)
     const response = await fetch(endpoint, {
       method: 'POST',
-      // The push service replaces an undelivered push that has the same topic.
       headers: {
         Authorization: await key.authorization(origin, contact, Date.now()),
         TTL: `${PUSH_TTL_S}`,
+        // The push service replaces an undelivered push that has the same topic.
         Topic: 'mail',
       },
       body: new Uint8Array(),

@@ -9,23 +9,24 @@ import { KIB, MIB } from '../core/base/units.ts'
  */
 export const MEMBERS_MAX = 500
 /**
- * Maximum number of members that vote. A certificate holds the signatures of over two thirds of
- * them, which is 226 kB at this size, and every peer downloads it.
+ * Maximum number of validators. Every peer downloads each decision's *certificate*, which holds the
+ * signatures of over two thirds of the validators. With 64 of them, that is 226 kB.
  */
 export const VALIDATORS_MAX = 64
 
+/** Maximum encoded size of the value that a proposal sets for a key. */
 export const VALUE_BYTES_MAX = 16 * KIB
 /**
- * Maximum encoded size of an owner, ban or role value. These values are held in memory in decoded
- * form, which can be 200 times larger.
+ * A stricter limit for the keys that hold a room's rules: its owner, bans and roles. Their values
+ * are held in memory in decoded form, which can be 200 times larger.
  */
 export const RULE_VALUE_BYTES_MAX = 128
 /** Maximum number of open proposals per validator. A further proposal replaces its oldest. */
 export const OPEN_PROPOSALS_MAX = 8
 
 /**
- * How long members wait for the leader of a round. This is enough for many round trips, but is
- * still a tolerable delay for a user.
+ * Each round of voting has a leader. After this long without progress, the validators move on to
+ * the next round. This is enough for many round trips, but is still a tolerable delay for a user.
  */
 export const LEADER_TIMEOUT_MS = 5_000
 /** The leader timeout grows while no progress is made, up to this maximum. */
@@ -36,7 +37,11 @@ export const LEADER_TIMEOUT_MAX_MS = 60_000
  * socket that sends a larger frame, and clients drop such frames.
  */
 export const AGREEMENT_FRAME_BYTES_MAX = 600 * KIB
-/** Number of checkpoint decisions in one `sync` response. Each decision can be up to 27 kB. */
+/**
+ * A new peer can download a *checkpoint*, the newest decision for each key, instead of the whole
+ * log. It arrives in pages of this many decisions. The edge certifies them in place of the
+ * validators, so each takes at most 27 kB, and a page fits into one frame.
+ */
 export const CHECKPOINT_PAGE_DECISIONS = 16
 /**
  * Maximum number of sockets per peer. A peer opens one socket per tab, and exceeding the limit
@@ -48,4 +53,5 @@ export const PEER_SOCKETS_MAX = 8
  * half of a Durable Object's memory.
  */
 export const AGREEMENT_UNREAD_BYTES_MAX = 64 * MIB
+/** How often a client pings the edge, which closes sockets that stay silent. */
 export const AGREEMENT_PING_MS = 20_000

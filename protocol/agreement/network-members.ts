@@ -26,14 +26,14 @@ export interface Applicant {
 
 /**
  * Returns the next member list, or undefined if it should not change. `members` is empty before the
- * first list.
+ * first list. A peer must have been connected for `connectedMinMs` to become a member.
  */
 export function nextMembers(
   members: readonly string[],
   connected: readonly Applicant[],
-  ageMinMs: number,
+  connectedMinMs: number,
 ): readonly string[] | undefined {
-  const chosen = chooseApplicants(members, connected, ageMinMs)
+  const chosen = chooseApplicants(members, connected, connectedMinMs)
 
   if (members.length === 0) {
     return chosen.size < NETWORK_MEMBERS_MIN ? undefined : [...chosen]
@@ -47,13 +47,14 @@ export function nextMembers(
   const joining = [...chosen].filter((peer) => !members.includes(peer))
 
   // Only a few members may change at once, so some of these have to wait for the next list.
-  const changes = [...leaving, ...joining].slice(0, memberChangesMax(members.length))
-  if (changes.length === 0) {
+  const changesMax = memberChangesMax(members.length)
+  const removed = leaving.slice(0, changesMax)
+  const added = joining.slice(0, changesMax - removed.length)
+  if (removed.length === 0 && added.length === 0) {
     return undefined
   }
 
-  const staying = members.filter((peer) => !changes.includes(peer))
-  const added = joining.filter((peer) => changes.includes(peer))
+  const staying = members.filter((peer) => !removed.includes(peer))
   return [...staying, ...added]
 }
 
@@ -61,33 +62,42 @@ export function nextMembers(
 function chooseApplicants(
   members: readonly string[],
   connected: readonly Applicant[],
-  ageMinMs: number,
+  connectedMinMs: number,
 ): Set<string> {
   // Current members come first, so that they do not lose their membership by reconnecting.
   const oldestFirst = connected.toSorted((a, b) => b.connectedForMs - a.connectedForMs)
   const current = oldestFirst.filter(({ peer }) => members.includes(peer))
   const newcomers = oldestFirst.filter(
-    ({ peer, connectedForMs }) => !members.includes(peer) && connectedForMs >= ageMinMs,
+    ({ peer, connectedForMs }) => !members.includes(peer) && connectedForMs >= connectedMinMs,
   )
 
   const chosen = new Set<string>()
-  const groupSizes = new Map<string, number>()
+  const applicantsByQuota = new Map<string, number>()
 
-  for (const { peer, userId, block } of [...current, ...newcomers]) {
-    if (chosen.has(peer) || chosen.size === VALIDATORS_MAX) {
+  for (const applicant of [...current, ...newcomers]) {
+    const isListFull = chosen.size === VALIDATORS_MAX
+    if (isListFull || chosen.has(applicant.peer)) {
       continue
     }
 
-    // A peer with neither a user nor a known address is in a group of its own.
-    const group = userId === undefined ? `block/${block || peer}` : `user/${userId}`
-    const groupSize = groupSizes.get(group) ?? 0
-    const groupSizeMax = userId === undefined ? BLOCK_MEMBERS_MAX : 1
-    if (groupSize < groupSizeMax) {
-      chosen.add(peer)
+    const quota = quotaOf(applicant)
+    const earlierApplicants = applicantsByQuota.get(quota.key) ?? 0
+    if (earlierApplicants < quota.membersMax) {
+      chosen.add(applicant.peer)
     }
 
-    groupSizes.set(group, groupSize + 1)
+    applicantsByQuota.set(quota.key, earlierApplicants + 1)
   }
 
   return chosen
+}
+
+/** Applicants with the same key share a quota: that of their user, or else of their block. */
+function quotaOf({ peer, userId, block }: Applicant): { key: string; membersMax: number } {
+  if (userId !== undefined) {
+    return { key: `user/${userId}`, membersMax: 1 }
+  }
+
+  // A peer whose address is unknown counts as a block of its own.
+  return { key: `block/${block || peer}`, membersMax: BLOCK_MEMBERS_MAX }
 }

@@ -1,9 +1,8 @@
-// Computes what a decision means. A *batch* is the set of vertices that one decision makes final.
-// Its order, the outcome of each vertex and the next checkpoint depend only on the tips, the
-// previous checkpoint and the application's `apply`, so all members get the same result.
+// Applies a batch of changes to the DAG's data, and computes the next checkpoint.
 //
-// A *vertex* is one signed change. The *tips* of a batch are its vertices without children, from
-// which all others can be found. A *checkpoint* is the state of the data after a batch.
+// A *vertex* is one signed change. The members vote to make a *batch* of vertices final, and the
+// state of the data after that batch is a *checkpoint*. The result depends only on the vertices,
+// the previous checkpoint and the application's `apply`, so it is the same for all members.
 
 import { decodeCbor, encodeCbor } from '../core/base/cbor.ts'
 import * as t from '../core/base/codec.ts'
@@ -25,9 +24,9 @@ export interface Batch {
   readonly number: number
   /** In their final order. */
   readonly vertices: readonly Vertex[]
-  /** The encoded `ORDER`. */
+  /** The encoded list of the vertices' ids, and whether each vertex was accepted. */
   readonly order: Uint8Array
-  /** The encoded `SUMMARY`, which is the value that the agreement decides. */
+  /** The encoded value that the members vote on: the tips, and hashes of the results. */
   readonly summary: Uint8Array
   /** The hash of the summary, which names the batch in requests. */
   readonly digest: string
@@ -51,8 +50,8 @@ export const totalBytes = (vertices: readonly Vertex[]): number =>
 export const copyData = ({ data }: Checkpoint) => decodeCbor(data)[0] as Map<string, unknown>
 
 /**
- * Returns true if no decision after the checkpoint with this number may include the vertex. The id
- * alone tells that.
+ * Returns true if the vertex is too old for any batch after this checkpoint. A vertex must become
+ * final within `LIFETIME_CHECKPOINTS` of the checkpoint on which it was written.
  */
 export const isExpired = (id: string, checkpointNumber: number): boolean =>
   authorCheckpoint(id) + LIFETIME_CHECKPOINTS <= checkpointNumber
@@ -60,7 +59,7 @@ export const isExpired = (id: string, checkpointNumber: number): boolean =>
 /** An id begins with the number of the newest checkpoint that its author knew. */
 const authorCheckpoint = (id: string): number => Number.parseInt(id, 10)
 
-/** Returns the ids of those vertices that have no child among them. */
+/** Returns the ids of the *tips*: the vertices without a child, from which all others are found. */
 export function findTips(vertices: readonly Vertex[]): string[] {
   const parents = new Set(vertices.flatMap(({ parents }) => parents))
   return vertices.map(({ id }) => id).filter((id) => !parents.has(id))
@@ -74,15 +73,15 @@ export function computeOutcome(
 ): Outcome {
   const applied = applyWhatFits(before, vertices, apply)
 
-  // Final ids are remembered until they expire, so that no vertex is applied twice.
+  // A checkpoint lists the ids of final vertices until they expire, so that none is applied twice.
   const number = before.number + 1
   const finalIds = [...before.recent, ...vertices.map(({ id }) => id)]
   const recent = finalIds.filter((id) => !isExpired(id, number))
-  const checkpoint: Checkpoint = { number, recent, data: applied?.data ?? before.data }
+  const checkpoint: Checkpoint = { number, recent, data: applied.data }
 
   const entries = vertices.map(({ id }, index) => ({
     id,
-    isAccepted: applied?.results[index] ?? false,
+    isAccepted: applied.results[index] ?? false,
   }))
   const order = t.encode(ORDER, entries)
   const summary = t.encode(SUMMARY, {
@@ -103,12 +102,9 @@ interface Applied {
   readonly data: Uint8Array
 }
 
-/** Returns undefined if no author's vertices can be applied without making the data too large. */
-function applyWhatFits(
-  before: Checkpoint,
-  vertices: readonly Vertex[],
-  apply: Apply,
-): Applied | undefined {
+/** Applies the vertices, but declines those of authors who would make the data too large. */
+function applyWhatFits(before: Checkpoint, vertices: readonly Vertex[], apply: Apply): Applied {
+  // Returns undefined if the vertices of these authors make the data too large.
   const applyFor = (authors: readonly string[]): Applied | undefined => {
     const map = copyData(before)
     const results = vertices.map((vertex) => authors.includes(vertex.author) && apply(vertex, map))
@@ -125,10 +121,12 @@ function applyWhatFits(
 
   // Together, the vertices make the data too large. We add one author at a time and skip those who
   // do not fit, so that a hostile author cannot get the vertices of the others declined.
-  let applied: Applied | undefined
+  let applied: Applied = { authors: [], results: vertices.map(() => false), data: before.data }
   for (const author of authors) {
-    const fitting = applied?.authors ?? []
-    applied = applyFor([...fitting, author]) ?? applied
+    const withAuthor = applyFor([...applied.authors, author])
+    if (withAuthor !== undefined) {
+      applied = withAuthor
+    }
   }
 
   return applied

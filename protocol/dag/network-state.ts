@@ -6,9 +6,7 @@
 import { encodeCbor } from '../core/base/cbor.ts'
 import { isPeerId } from '../core/identity/peer-id.ts'
 
-/**
- * Maximum encoded size of a change. It keeps a hostile member's capabilities from filling the data.
- */
+/** Maximum encoded size of a change, so that no member can announce a huge list of capabilities. */
 const CHANGE_BYTES_MAX = 1_024
 
 /** A change of the topology. A link leads from the author of the vertex to `peer`. */
@@ -54,7 +52,7 @@ export function isValidChange({ author, value }: Report): boolean {
       return isOwn && isTextList(value.capabilities)
 
     case 'node-left':
-      return value.isGraceful === isOwn
+      return isOwn ? value.isGraceful === true : value.isGraceful === false
 
     case 'link-established':
       return !isOwn && Number.isFinite(value.roundTripMs) && value.roundTripMs >= 0
@@ -68,59 +66,69 @@ export function isValidChange({ author, value }: Report): boolean {
 }
 
 /**
- * Returns true if the change is accepted, and false if it does not fit the state. The report of a
- * departure is also not accepted until enough nodes have confirmed it, but it is kept in
- * `missedBy`, and ends its author's link to that node.
+ * Applies a change to `nodes`. Returns true if the reported change has taken effect, and false if
+ * it does not fit the state or still needs confirmation from other nodes.
  */
 export function applyChange({ author, value }: Report, nodes: Map<string, NetworkNode>): boolean {
   const { peer } = value
-  const links = nodes.get(author)?.links
-  const missedBy = nodes.get(peer)?.missedBy
+  const authorNode = nodes.get(author)
+  const peerNode = nodes.get(peer)
 
   if (value.type === 'node-joined') {
-    nodes.set(peer, { capabilities: value.capabilities, links: links ?? {}, missedBy: new Set() })
+    // A node reports its own join. If it has joined before, it keeps its links.
+    const links = authorNode?.links ?? {}
+    nodes.set(peer, { capabilities: value.capabilities, links, missedBy: new Set() })
     return true
   }
 
   // All other changes need both nodes to have joined.
-  if (!links || !missedBy) {
+  if (authorNode === undefined || peerNode === undefined) {
     return false
   }
 
   switch (value.type) {
     case 'link-established':
-      if (peer in links) {
+      if (peer in authorNode.links) {
         return false
       }
 
-      links[peer] = value.roundTripMs
+      authorNode.links[peer] = value.roundTripMs
       // A node that links to the peer takes back its report that the peer has vanished.
-      missedBy.delete(author)
+      peerNode.missedBy.delete(author)
       return true
 
     case 'link-failed':
-      if (!(peer in links)) {
+      if (!(peer in authorNode.links)) {
         return false
       }
 
-      delete links[peer]
+      delete authorNode.links[peer]
       return true
 
-    case 'node-left': {
-      delete links[peer]
-      if (!value.isGraceful) {
-        missedBy.add(author)
-      }
-
-      // Over a third must report it, so that hostile nodes alone cannot remove an honest one.
-      const isConfirmed = value.isGraceful || 3 * missedBy.size > nodes.size
-      if (isConfirmed) {
+    case 'node-left':
+      if (value.isGraceful) {
         removeNode(peer, nodes)
+        return true
       }
 
-      return isConfirmed
-    }
+      // The author says that the peer has vanished. That ends their link, and counts as one vote.
+      delete authorNode.links[peer]
+      peerNode.missedBy.add(author)
+      return removeIfConfirmed(peer, peerNode.missedBy.size, nodes)
   }
+}
+
+/**
+ * Removes a vanished node once over a third of all nodes have reported it, so that a few hostile
+ * nodes cannot remove an honest one. Returns true if it was removed.
+ */
+function removeIfConfirmed(peer: string, votes: number, nodes: Map<string, NetworkNode>): boolean {
+  const isConfirmed = 3 * votes > nodes.size
+  if (isConfirmed) {
+    removeNode(peer, nodes)
+  }
+
+  return isConfirmed
 }
 
 function removeNode(peer: string, nodes: Map<string, NetworkNode>): void {

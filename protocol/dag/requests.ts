@@ -3,7 +3,7 @@
 //
 // A slow member has a *backlog* of messages whose signatures it has not verified yet. The vertices
 // that it lacks are usually among them, and an answer would only add to them. So it works off the
-// backlog first, asks one peer at a time, and doubles the wait after each request.
+// backlog first, asks one peer at a time, and waits longer after each request.
 
 import type { Random } from '../core/base/machine-interface.ts'
 import { pickOne } from '../core/base/random.ts'
@@ -22,8 +22,8 @@ export type Peer = { readonly id: string; readonly connectionId: string }
 export class RequestSchedule {
   #dueAtMs = NEVER
   #waitMs = VERTEX_WAIT_MS
-  /** Since when a due request has been held back, because messages still await verification. */
-  #backlogSinceMs = NEVER
+  /** When a request was first held back by a backlog. It is cleared once a request begins. */
+  #heldBackSinceMs: number | undefined
   /** How often we have asked each peer since the last `reset`, by connection id. */
   readonly #timesAsked = new Map<string, number>()
 
@@ -32,7 +32,10 @@ export class RequestSchedule {
     return this.#dueAtMs
   }
 
-  /** The current wait between two requests, which doubles with each of them until `reset`. */
+  /**
+   * How long to wait before the next request. At first, this is the short wait for vertices that
+   * are on their way. After a request, it is the wait for an answer, which doubles each time.
+   */
   get waitMs(): number {
     return this.#waitMs
   }
@@ -46,22 +49,28 @@ export class RequestSchedule {
     this.#dueAtMs = NEVER
   }
 
-  /** Returns true if it is time for a request, and then lengthens the next wait. */
+  /**
+   * Returns true if it is time for a request, and then lengthens `waitMs`. No further request is
+   * due until the machine schedules one with `scheduleBy`.
+   */
   tryBeginRequest(nowMs: number, hasBacklog: () => boolean): boolean {
     if (nowMs < this.#dueAtMs) {
       return false
     }
 
-    this.#backlogSinceMs = Math.min(this.#backlogSinceMs, nowMs)
-
-    if (hasBacklog() && nowMs < this.#backlogSinceMs + BACKLOG_WAIT_MAX_MS) {
+    const heldBackSinceMs = Math.min(this.#heldBackSinceMs ?? nowMs, nowMs)
+    const mayWaitLonger = nowMs < heldBackSinceMs + BACKLOG_WAIT_MAX_MS
+    if (hasBacklog() && mayWaitLonger) {
+      this.#heldBackSinceMs = heldBackSinceMs
       this.#dueAtMs = nowMs + VERTEX_WAIT_MS
       return false
     }
 
     this.#dueAtMs = NEVER
-    this.#backlogSinceMs = NEVER
-    this.#waitMs = Math.min(Math.max(2 * this.#waitMs, ANSWER_WAIT_MIN_MS), ANSWER_WAIT_MAX_MS)
+    this.#heldBackSinceMs = undefined
+
+    const longerWaitMs = Math.max(2 * this.#waitMs, ANSWER_WAIT_MIN_MS)
+    this.#waitMs = Math.min(longerWaitMs, ANSWER_WAIT_MAX_MS)
     return true
   }
 
@@ -79,9 +88,10 @@ export class RequestSchedule {
     return chosen
   }
 
+  /** Starts afresh. The machine calls this after a checkpoint, and when the members change. */
   reset(): void {
     this.#dueAtMs = NEVER
-    this.#backlogSinceMs = NEVER
+    this.#heldBackSinceMs = undefined
     this.#waitMs = VERTEX_WAIT_MS
     this.#timesAsked.clear()
   }

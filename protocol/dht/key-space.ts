@@ -49,13 +49,17 @@ export function parseShardName(name: string | null | undefined): ShardAddress | 
   }
 
   // The rest is either `prefix` or `region/prefix`.
-  const [prefix = '', region = ''] = path.toReversed()
-  const isValidPath = path.length === 1 || (path.length === 2 && isRegion(region))
-  if (!isValidPath || !isPrefix(prefix)) {
+  const prefix = path.at(-1) ?? ''
+  if (!isPrefix(prefix)) {
     return undefined
   }
 
-  return { network, region: region as Region | '', prefix }
+  if (path.length === 1) {
+    return { network, region: '', prefix }
+  }
+
+  const region = path[0] ?? ''
+  return path.length === 2 && isRegion(region) ? { network, region, prefix } : undefined
 }
 
 export function isPrefix(text: string): boolean {
@@ -126,8 +130,7 @@ export function sharedBits(a: Key, b: Key): number {
  * all 0, all 1, or copied from the key `rest`.
  */
 export function keyWithPrefix(prefixKey: Key, bitCount: number, rest: 0 | 1 | Key): Uint8Array {
-  const fillByte = rest === 0 ? 0 : 0xff
-  const key = typeof rest === 'number' ? new Uint8Array(KEY_BYTES).fill(fillByte) : rest.slice()
+  const key = typeof rest === 'number' ? keyFilledWith(rest) : rest.slice()
 
   const wholeBytes = bitCount >>> 3
   key.set(prefixKey.subarray(0, wholeBytes))
@@ -136,10 +139,16 @@ export function keyWithPrefix(prefixKey: Key, bitCount: number, rest: 0 | 1 | Ke
   const extraBits = bitCount & 7
   if (extraBits > 0) {
     const mask = 0xff << (8 - extraBits)
-    key[wholeBytes] = ((prefixKey[wholeBytes] ?? 0) & mask) | ((key[wholeBytes] ?? 0) & ~mask)
+    const upperBits = (prefixKey[wholeBytes] ?? 0) & mask
+    const lowerBits = (key[wholeBytes] ?? 0) & ~mask
+    key[wholeBytes] = upperBits | lowerBits
   }
 
   return key
+}
+
+function keyFilledWith(bit: 0 | 1): Uint8Array {
+  return new Uint8Array(KEY_BYTES).fill(bit === 0 ? 0 : 0xff)
 }
 
 /** Returns the lowest key that has the given prefix. */
@@ -147,7 +156,9 @@ export function lowestKey(prefix: string): Uint8Array {
   const key = new Uint8Array(KEY_BYTES)
   for (let index = 0; index < prefix.length; index++) {
     if (prefix[index] === '1') {
-      key[index >>> 3] = (key[index >>> 3] ?? 0) | (0x80 >>> (index & 7))
+      const byteIndex = index >>> 3
+      const bitMask = 0x80 >>> (index & 7)
+      key[byteIndex] = (key[byteIndex] ?? 0) | bitMask
     }
   }
 

@@ -22,9 +22,9 @@ export class RegionQuery {
   readonly #trees: readonly ShardTree[]
   readonly #requests: readonly ShardRequest[]
   readonly #answers: ShardAnswer[] = []
-  /** The site that stored each write. */
+  /** The index of the site that stored each write. */
   readonly #siteByWrite = new Map<ShardRequest, number>()
-  #site = 0
+  #siteIndex = 0
   #query: ShardQuery
   /** Indexes of the requests that are being sent to the current site. */
   #unsettled: readonly number[]
@@ -40,7 +40,7 @@ export class RegionQuery {
 
   /** Index of the site to call now. */
   get siteIndex(): number {
-    return this.#site
+    return this.#siteIndex
   }
 
   takeCalls(): readonly ShardCall[] {
@@ -66,10 +66,10 @@ export class RegionQuery {
     const writes = [...this.#siteByWrite.keys()]
     const copies: PendingCopies[] = []
 
-    for (const site of this.#trees.keys()) {
-      const requests = writes.filter((write) => this.#siteByWrite.get(write) !== site)
+    for (const siteIndex of this.#trees.keys()) {
+      const requests = writes.filter((write) => this.#siteByWrite.get(write) !== siteIndex)
       if (requests.length > 0) {
-        copies.push({ siteIndex: site, requests })
+        copies.push({ siteIndex, requests })
       }
     }
 
@@ -83,25 +83,15 @@ export class RegionQuery {
       return
     }
 
-    const unsettled: number[] = []
-    for (const [position, index] of this.#unsettled.entries()) {
-      const request = this.#requests[index] as ShardRequest
-      const answer = siteAnswers[position] as ShardAnswer
-      this.#recordAnswer(index, request, answer)
-
-      if (!isSettled(request, answer)) {
-        unsettled.push(index)
-      }
-    }
-
-    const nextTree = this.#trees[this.#site + 1]
+    const unsettled = this.#recordSiteAnswers(siteAnswers)
+    const nextTree = this.#trees[this.#siteIndex + 1]
     if (unsettled.length === 0 || nextTree === undefined) {
       this.#unsettled = []
       return
     }
 
     const requests = unsettled.map((index) => this.#requests[index] as ShardRequest)
-    this.#site++
+    this.#siteIndex++
     this.#unsettled = unsettled
     this.#query = new ShardQuery(nextTree, requests)
 
@@ -109,16 +99,34 @@ export class RegionQuery {
     this.#advance()
   }
 
+  /** Returns the indexes of the requests that the current site has not settled. */
+  #recordSiteAnswers(siteAnswers: readonly ShardAnswer[]): number[] {
+    const stillUnsettled: number[] = []
+
+    // The site was sent only the unsettled requests, and has answered them in that order.
+    for (const [answerIndex, requestIndex] of this.#unsettled.entries()) {
+      const request = this.#requests[requestIndex] as ShardRequest
+      const answer = siteAnswers[answerIndex] as ShardAnswer
+      this.#recordAnswer(requestIndex, request, answer)
+
+      if (!isSettled(request, answer)) {
+        stillUnsettled.push(requestIndex)
+      }
+    }
+
+    return stillUnsettled
+  }
+
   #recordAnswer(index: number, request: ShardRequest, answer: ShardAnswer): void {
     // Keep the first answer that is not a refusal, even if it is `nothing`. A later site's answer
     // replaces it only if that site finds or stores the record.
     const previous = this.#answers[index]
-    if (previous === undefined || previous.kind === 'refused' || isSuccess(answer)) {
+    if (previous === undefined || previous.kind === 'refused' || isFoundOrStored(answer)) {
       this.#answers[index] = answer
     }
 
     if (isWrite(request) && answer.kind === 'stored') {
-      this.#siteByWrite.set(request, this.#site)
+      this.#siteByWrite.set(request, this.#siteIndex)
     }
   }
 }
@@ -128,10 +136,10 @@ export class RegionQuery {
  * this site's copy may lag. A write moves on only if the shard failed.
  */
 function isSettled(request: ShardRequest, answer: ShardAnswer): boolean {
-  return isWrite(request) ? !isFailure(answer) : isSuccess(answer)
+  return isWrite(request) ? !isShardFailure(answer) : isFoundOrStored(answer)
 }
 
-function isSuccess(answer: ShardAnswer): boolean {
+function isFoundOrStored(answer: ShardAnswer): boolean {
   return answer.kind === 'stored' || hasResult(answer)
 }
 
@@ -139,6 +147,6 @@ function isSuccess(answer: ShardAnswer): boolean {
  * Returns true if the shard itself failed, as opposed to refusing the request for a reason that any
  * site would give.
  */
-function isFailure(answer: ShardAnswer): boolean {
+function isShardFailure(answer: ShardAnswer): boolean {
   return answer.kind === 'refused' && (answer.reason === 'internal' || answer.reason === 'busy')
 }

@@ -4,13 +4,15 @@
 // - A background sync (client/documents/closed-documents.ts).
 // - A *move*. When a user's identity is replaced, as after a theft, each of the user's documents
 //   must make the new identity a member instead of the old one (client/documents/replacement.ts).
+//   The old identity still knows the document's keys, so they must then be *rotated* (replaced).
 
 import type { ConnectionError, SyncProblem } from './sync-state.ts'
 
 /** What keeps the document from syncing, if anything. */
 export interface SyncObstacle {
+  /** The kind of failure, such as `quota` or `removed`. */
   readonly problem: SyncProblem | undefined
-  /** The error that ended the last connection, if there was one. */
+  /** The error that ended the last connection, if any. It adds details to `problem`. */
   readonly refusal: ConnectionError | undefined
 }
 
@@ -20,8 +22,8 @@ export function judgeFailedSync({
   refusal,
 }: SyncObstacle): 'retry' | 'deleted' | 'give-up' {
   const isCauseUnknown = problem === undefined
-  const isTemporary = problem === 'quota' || refusal?.isPermanent === false
-  if (isCauseUnknown || isTemporary) {
+  const isRefusedForNow = refusal !== undefined && !refusal.isPermanent
+  if (isCauseUnknown || isRefusedForNow || problem === 'quota') {
     return 'retry'
   }
 
@@ -44,11 +46,12 @@ export interface MoveProgress extends SyncObstacle {
   /** True while a former identity knows the document's current keys. */
   readonly needsNewKeys: boolean
   readonly isDeleted: boolean
-  /** True if this client is going to replace those keys. */
+  /** True if this client is going to rotate those keys. */
   readonly willRotate: boolean
 }
 
 export type MoveStatus =
+  /** The move is complete, and there are no keys to rotate now. */
   | 'moved'
   /** The document has moved, but keeps keys that the old identity knows. */
   | 'unrotated'
@@ -64,9 +67,9 @@ export type MoveStatus =
 export function judgeMove(progress: MoveProgress): MoveStatus {
   const { hasMoved, needsNewKeys, isDeleted, willRotate, problem, refusal } = progress
 
-  // A deleted document gets new keys when it is undeleted.
-  const areKeysSettled = !needsNewKeys || isDeleted
-  if (hasMoved && areKeysSettled) {
+  // A deleted document needs no rotation now, because it gets new keys if it is ever undeleted.
+  const needsRotation = needsNewKeys && !isDeleted
+  if (hasMoved && !needsRotation) {
     return 'moved'
   }
 

@@ -1,8 +1,8 @@
 // A *share* tells a user that an admin has added them to a document. It holds no key: the
-// document's roster already has one for that user, so a share never expires and is useless to
+// document's member list already has one for that user, so a share never expires and is useless to
 // anyone else.
 //
-// The recipient's *catalogue* is the private document that lists all of its other documents.
+// The recipient's *catalogue* is a private document that lists that user's other documents.
 // The edge stores a share beside that catalogue, and sends it on the catalogue's socket.
 // The recipient deletes the share once the catalogue lists the document, so the limits below apply
 // only to documents that have never been opened.
@@ -13,7 +13,7 @@ import { SIZES } from '../core/crypto/suite.ts'
 
 /** Longer names are shortened in a share. */
 export const SHARE_NAME_LENGTH_MAX = 128
-/** Each of the name's characters takes up to three bytes. */
+/** Maximum size of the encrypted name (`sealed`). Each character takes up to three bytes. */
 export const SHARE_BYTES_MAX = SIZES.kemCiphertext + 3 * SHARE_NAME_LENGTH_MAX + SIZES.tag
 /**
  * Maximum number of shares for one user. All of them are sent at once, and must stay below the 1
@@ -23,9 +23,10 @@ const SHARES_MAX = 400
 
 /**
  * Returns true if a sender may add another share for a user. `fromSender` counts that sender's
- * shares, and `total` all of the user's. A sender may hold at most a third as many shares as there
- * are free places, which is 100 for the first sender, so one sender can never take all places. A
- * share that does not fit is refused, and never replaces another.
+ * shares, and `total` all of the user's.
+ *
+ * So that one sender cannot take all places, it must stop once it holds a third as many shares as
+ * there are places left. For example, a lone sender stops at 100 shares, with 300 places left.
  */
 export function mayAddShare(fromSender: number, total: number): boolean {
   const freePlaces = SHARES_MAX - total
@@ -38,8 +39,8 @@ export const SHARE = t.record({
   sender: t.sized(t.text),
   atMs: t.u48,
   /**
-   * The document's name, encrypted with HPKE for the recipient's published key. It is empty if the
-   * share has been deleted.
+   * The document's name, encrypted with HPKE for the recipient's published key. The edge announces
+   * that a share has been deleted by sending it again with this field empty.
    */
   sealed: t.rest,
 })

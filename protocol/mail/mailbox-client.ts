@@ -1,18 +1,16 @@
-// The owner's side of the mailbox socket protocol. The host provides a socket that reconnects by
-// itself.
+// Receives mail from the user's own mailbox, over a socket that reconnects by itself.
 //
-// The mailbox pushes *envelopes* (encrypted messages) up to a flow control *window*, and deletes
-// each one when it is acknowledged. The client never sends a *cursor* (a position to resume from),
-// so on every new connection the mailbox resends all stored envelopes. This also recovers from lost
-// acknowledgements, which the client cannot detect because they get no reply. If an acknowledged
-// envelope arrives again, the client acknowledges it again and does not deliver it twice.
+// The mailbox pushes *envelopes* (encrypted messages), and deletes each one when we acknowledge it.
+// The flow control *window* limits how many it sends ahead of our acknowledgements. We pass each
+// envelope to the listener, and count it as *held* until `ack` is called for it.
 //
-// An envelope is *held* from when it is passed to the host until the host acknowledges it.
+// On every new connection, the mailbox resends all envelopes that it still stores. If one of our
+// acknowledgements was lost, its envelope therefore arrives again, and we acknowledge it again.
 //
 // Invariants
 // 1. An envelope is not delivered again while it is held or remembered as acknowledged.
 // 2. Nothing is sent on a connection before its `ready` frame, and an envelope is only acknowledged
-//    after the host has called `ack`.
+//    after `ack` has been called for it.
 // 3. The number and size of held envelopes are limited, even if the mailbox ignores the window.
 //    Envelopes beyond the limit are dropped, and the client reconnects to get them again once it
 //    has room.
@@ -80,14 +78,18 @@ export const MAILBOX_HELD_WINDOWS = 2
 /**
  * How many acknowledged ids a client remembers (about 500 KB). `ack` frames get no reply, so a
  * broken socket can lose a whole window's acknowledgements and cause redelivery. An envelope whose
- * id has been forgotten is passed to the host again.
+ * id has been forgotten is passed to the listener again.
  */
 export const MAILBOX_ACKED_IDS_MAX = 4_096
 
 export class MailboxClient {
+  /** The size in bytes of each held envelope, by its id. */
   readonly #held = new Map<string, number>()
   #heldBytes = 0
-  /** The ids of recently acknowledged envelopes, in case an acknowledgement is lost. */
+  /**
+   * The ids of recently acknowledged envelopes, in case an acknowledgement is lost. An id that is
+   * evicted from here also leaves `#unsentAcks`, which keeps that set bounded while we are offline.
+   */
   readonly #acked = new BoundedMap<string, true>(MAILBOX_ACKED_IDS_MAX, (_, key) =>
     this.#unsentAcks.delete(key),
   )
@@ -107,7 +109,7 @@ export class MailboxClient {
     this.#window = window
   }
 
-  /** The size of each envelope that the host has not acknowledged yet, by its id in base64url. */
+  /** The size of each envelope that has not been acknowledged yet, by its id in base64url. */
   get held(): ReadonlyMap<string, number> {
     return this.#held
   }
@@ -115,6 +117,8 @@ export class MailboxClient {
   /** Call this for each attempt to connect. Returns the frame to send in the upgrade request. */
   beginConnection(): HelloFrame {
     this.#hasDroppedEnvelope = false
+
+    // An empty cursor asks for all stored envelopes, instead of resuming from a position.
     return { kind: 'hello', version: WIRE_VERSION, ...this.#window, cursor: new Uint8Array() }
   }
 
@@ -130,6 +134,7 @@ export class MailboxClient {
 
     const newEnvelopes: ReceivedEnvelope[] = []
     for (const encoded of frames) {
+      // Besides mail frames, the mailbox sends general ones, such as `pass` and `refusal`.
       const frame = tryDecodeMail(encoded) ?? tryDecode(encoded)
       if (frame === undefined) {
         this.#listener.onDrop('malformed')
@@ -149,7 +154,7 @@ export class MailboxClient {
     this.#socket.send(encode({ kind: 'passWanted' }))
   }
 
-  /** Queues acknowledgements for envelopes that the host has stored. `flush` sends them. */
+  /** Queues acknowledgements for envelopes that the caller has stored. `flush` sends them. */
   ack(ids: readonly Uint8Array[]): void {
     for (const id of ids) {
       const key = toBase64url(id)
@@ -158,7 +163,8 @@ export class MailboxClient {
       this.#acked.set(key, true)
       this.#unsentAcks.add(key)
 
-      if (this.#unsentAcks.size >= MAILBOX_ACK_IDS_MAX) {
+      const isAckFrameFull = this.#unsentAcks.size >= MAILBOX_ACK_IDS_MAX
+      if (isAckFrameFull) {
         this.#sendAcks()
       }
     }
@@ -178,7 +184,7 @@ export class MailboxClient {
     }
   }
 
-  /** Handles one frame, and adds an envelope that the host has not seen yet to `newEnvelopes`. */
+  /** Handles one frame, and adds an envelope that we have not seen yet to `newEnvelopes`. */
   #receiveFrame(frame: MailFrame | ClientFrame, newEnvelopes: ReceivedEnvelope[]): void {
     if (frame.kind === 'refusal') {
       // We can ignore this frame. If the refusal is fatal, the mailbox also closes the socket, and
@@ -219,9 +225,10 @@ export class MailboxClient {
     // The mailbox has missed our acknowledgement, so we repeat it.
     if (this.#acked.has(key)) {
       this.#unsentAcks.add(key)
+      return this.#listener.onDrop('duplicate')
     }
 
-    if (this.#acked.has(key) || this.#held.has(key)) {
+    if (this.#held.has(key)) {
       return this.#listener.onDrop('duplicate')
     }
 

@@ -1,6 +1,8 @@
-// Finds the pairs of network providers and NAT types between which direct connections almost never
-// succeed, so that clients can skip those attempts. Clients can lie, so their reports count as
-// votes: each address prefix has one vote per pair, whichever end of the attempt it was on.
+// Finds out which direct connections almost never succeed, so that clients can skip those attempts.
+//
+// Each of an attempt's two *ends* has an internet provider and a NAT type. Attempts that agree in
+// these at both ends belong to the same *pair*. Clients can lie, so their reports count as *votes*:
+// each address prefix has one vote per pair, whichever end of the attempt it was on.
 
 import type { Payer } from '../core/edge/budget/budget.ts'
 import type { NatType } from '../core/webrtc/paths/nat.ts'
@@ -49,10 +51,7 @@ export interface Vote {
   readonly atMs: number
 }
 
-/**
- * Returns the key of the attempt's row in the table. The key is the same whichever end reports the
- * attempt.
- */
+/** Returns the key of the attempt's pair, which is the same whichever end reports the attempt. */
 export function attemptPairKey({ ends }: Attempt): PairKey {
   return ends
     .map(({ provider, nat }) => `${provider} ${nat}`)
@@ -61,16 +60,16 @@ export function attemptPairKey({ ends }: Attempt): PairKey {
 }
 
 /**
- * Returns the kinds of attempt that each provider's clients should skip. A kind consists of the
- * client's own NAT type, and the peer's provider and NAT type, as in `attemptKind`.
+ * Takes the pairs that rarely work, and returns the kinds of attempt that each provider's clients
+ * should skip. Each pair is listed twice, once as each of its ends sees it.
  */
 export function kindsByProvider(
   pairs: readonly PairKey[],
 ): ReadonlyMap<number, ReadonlySet<AttemptKind>> {
-  const kinds = new Map<number, Set<string>>()
-  const add = (asn: number, kind: string) => {
-    const known = kinds.get(asn) ?? new Set()
-    kinds.set(asn, known.add(kind))
+  const kinds = new Map<number, Set<AttemptKind>>()
+  const add = (provider: number, kind: AttemptKind) => {
+    const known = kinds.get(provider) ?? new Set()
+    kinds.set(provider, known.add(kind))
   }
 
   for (const pair of pairs) {
@@ -83,8 +82,8 @@ export function kindsByProvider(
 }
 
 /**
- * Adds a vote, replacing earlier votes from the same prefixes. A recent success is never replaced,
- * because one prefix could otherwise erase all successes.
+ * Adds a vote for the attempt, which replaces the earlier votes of its prefixes. If one of those is
+ * a recent success, the attempt is ignored instead, so that one prefix cannot erase all successes.
  */
 export function withVote(
   votes: readonly Vote[],
@@ -92,14 +91,16 @@ export function withVote(
   nowMs: number,
 ): readonly Vote[] {
   const prefixes = ends.map(({ prefix }) => prefix)
-  const isReplaced = (vote: Vote) => vote.prefixes.some((prefix) => prefixes.includes(prefix))
+  const sharesPrefix = (vote: Vote) => vote.prefixes.some((prefix) => prefixes.includes(prefix))
   const isRecentSuccess = (vote: Vote) => vote.opened && nowMs - vote.atMs < ATTEMPT_HALF_LIFE_MS
-  if (votes.filter(isReplaced).some(isRecentSuccess)) {
+
+  const earlierVotes = votes.filter(sharesPrefix)
+  if (earlierVotes.some(isRecentSuccess)) {
     return votes
   }
 
-  const remaining = votes.filter((vote) => !isReplaced(vote))
-  return [...remaining, { prefixes, opened, atMs: nowMs }].slice(-ATTEMPT_VOTES_MAX)
+  const otherVotes = votes.filter((vote) => !sharesPrefix(vote))
+  return [...otherVotes, { prefixes, opened, atMs: nowMs }].slice(-ATTEMPT_VOTES_MAX)
 }
 
 /**

@@ -27,9 +27,11 @@ export interface Observations {
 }
 
 interface HealthLimits {
-  /** The lowest fraction of messages that must be delivered. The other two limits are maximums. */
+  /** The lowest fraction of messages that must be delivered. */
   readonly success: number
+  /** A link counts as bad if its round trip is longer than this. */
   readonly roundTripMs: number
+  /** A link also counts as bad if its loss is higher than this. */
   readonly loss: number
 }
 
@@ -44,14 +46,17 @@ export const SUCCESS_MESSAGES_MIN = 20
 
 /** A backlog is reported again once it has grown or shrunk by this fraction. */
 const BACKLOG_CHANGE = 0.25
-/** A client may send this many conditions in each period, and as many at once. */
+/** A client may send this many conditions per reporting period, even in a single burst. */
 const CONDITIONS_PER_PERIOD = 6
 
 export const EMPTY_QUEUES: QueueDepth = { critical: 0, high: 0, normal: 0, low: 0 }
 /** The condition of a member that has sent none. */
 export const NORMAL: Condition = { status: 'healthy', queueDepth: EMPTY_QUEUES }
 
-/** The first byte of a condition. The first byte of a periodic report is always lower. */
+/**
+ * A room receives both conditions and periodic reports from its members, and tells them apart by
+ * their first byte. A condition starts with this value, and a report with a lower one.
+ */
 const CONDITION_TAG = 8
 
 export const conditionCodec: t.Codec<Condition> = t.mapped(
@@ -68,6 +73,7 @@ export function tryDecodeCondition(bytes: Uint8Array): Condition | undefined {
   return bytes[0] === CONDITION_TAG ? t.tryDecode(conditionCodec, bytes) : undefined
 }
 
+/** Returns the rate limit for conditions. `everyMs` is the length of the reporting period. */
 export function conditionRate(everyMs: number): Rate {
   return { perSecond: (CONDITIONS_PER_PERIOD * 1_000) / everyMs, burst: CONDITIONS_PER_PERIOD }
 }
@@ -111,29 +117,31 @@ function hasChanged(sent: Condition, current: Condition): boolean {
 export class ConditionUpdates {
   /** The condition that was last sent to the edge. */
   #lastSent = NORMAL
-  /** The state of the token bucket that limits how often conditions are sent. */
-  #paidUntilMs = FULL
+  /** The token bucket that limits how often we send. It is stored as the time when it is full. */
+  #bucket = FULL
 
   /**
-   * Returns `wait` if a change must wait for the rate limit. With `shouldRepeat`, any condition but
-   * the normal one is sent again, because the room may have lost it.
+   * Returns `send` if the condition should be sent now, and records it as sent. Returns `wait` if
+   * the rate limit holds it back. With `shouldRepeat`, an abnormal condition is sent even if it has
+   * not changed, because the room may have lost it.
    */
   decide(
     current: Condition,
     nowMs: number,
     { everyMs, shouldRepeat = false }: { everyMs: number; shouldRepeat?: boolean },
   ): 'send' | 'wait' | 'unchanged' {
-    const needsRepeating = shouldRepeat && hasChanged(NORMAL, current)
-    if (!needsRepeating && !hasChanged(this.#lastSent, current)) {
+    const isAbnormal = hasChanged(NORMAL, current)
+    const needsSending = hasChanged(this.#lastSent, current) || (shouldRepeat && isAbnormal)
+    if (!needsSending) {
       return 'unchanged'
     }
 
-    const token = take(this.#paidUntilMs, conditionRate(everyMs), 1, nowMs)
+    const token = take(this.#bucket, conditionRate(everyMs), 1, nowMs)
     if (!token.ok) {
       return 'wait'
     }
 
-    this.#paidUntilMs = token.paidUntilMs
+    this.#bucket = token.paidUntilMs
     this.#lastSent = current
     return 'send'
   }

@@ -9,6 +9,7 @@ export const GOAL_STATES = ['met', 'missed', 'unknown'] as const
 
 export interface Goal {
   readonly name: string
+  /** The target, as text for the operator. */
   readonly goal: string
   /** The measured value, as text. Empty if there were no samples. */
   readonly value: string
@@ -22,15 +23,22 @@ export interface Goal {
 
 /** Compares the metrics with every goal. */
 export function evaluateGoals(metrics: Metrics): Goal[] {
-  return Object.entries(CHECKS).map(
-    ([name, { goal, advice, needsCloudflare = false, evaluate }]) => {
-      const finding = evaluate(metrics)
-      const { value = '', isAlarming = false } = finding ?? {}
-      return { name, goal, value, state: goalState(finding), advice, isAlarming, needsCloudflare }
-    },
-  )
+  return Object.entries(CHECKS).map(([name, check]) => {
+    const finding = check.evaluate(metrics)
+
+    return {
+      name,
+      goal: check.goal,
+      value: finding?.value ?? '',
+      state: goalState(finding),
+      advice: check.advice,
+      isAlarming: finding?.isAlarming ?? false,
+      needsCloudflare: check.needsCloudflare ?? false,
+    }
+  })
 }
 
+/** A check has no finding if there were no samples. */
 function goalState(finding: Finding | undefined): Goal['state'] {
   if (finding === undefined) {
     return 'unknown'
@@ -46,20 +54,20 @@ function goalState(finding: Finding | undefined): Goal['state'] {
 export const isOutage = (minute: Metrics) => readMetric(minute, 'interrupted') >= ALERT_EVENTS_MIN
 
 /**
- * Returns the alerts to raise. Availability is evaluated over `minutes` (the last hour), and
- * everything else over `recent`.
+ * Returns the alerts to raise. Most goals are judged by `recent`, the total of the last few
+ * minutes. Availability is judged over the last hour, and only if that hour had an outage.
  */
-export function thresholdAlerts(recent: Metrics, minutes: readonly Metrics[]) {
-  const wasOutage = minutes.some(isOutage)
+export function thresholdAlerts(recent: Metrics, lastHourByMinute: readonly Metrics[]) {
+  const hadOutage = lastHourByMinute.some(isOutage)
   const alerts: { name: string; text: string }[] = []
 
   for (const [name, { goal, advice, evaluate }] of Object.entries(CHECKS)) {
-    const isHourly = name === 'availability'
-    if (isHourly && !wasOutage) {
+    const isAvailability = name === 'availability'
+    if (isAvailability && !hadOutage) {
       continue
     }
 
-    const finding = evaluate(isHourly ? sumMetrics(minutes) : recent)
+    const finding = evaluate(isAvailability ? sumMetrics(lastHourByMinute) : recent)
     if (finding?.isAlarming) {
       alerts.push({ name, text: `${finding.value}. The goal is ${goal}. ${advice}` })
     }

@@ -1,5 +1,6 @@
-// Collects the links between peers that are in different *groups*, the hidden rooms in which the
-// peers of a topic meet, for the network view.
+// The peers of a topic meet in hidden rooms, called *groups*, and can also have links to peers in
+// other groups. Each room knows only its own end of such a link. This file joins the two ends for
+// the network view.
 
 import { type Path, type RoomDetail, shorterRoundTrip } from './room-detail.ts'
 
@@ -13,39 +14,50 @@ export interface GroupLink {
   readonly oneSided: boolean
 }
 
-/**
- * Merges the two reports of each link between groups, which come from two different rooms. It
- * follows the rules by which a room merges the reports of its own links (merge-links.ts).
- */
+/** Collects the rooms' reports, and yields one link for each pair of peers. */
 export class LinksBetweenGroups {
   readonly #links = new Map<string, GroupLink>()
 
-  /** Adds those of a room's links whose ends pass the test. */
+  /** Adds the links from a room's members to peers outside it, if `isWanted` accepts them. */
   add({ members, outsideLinks = [] }: RoomDetail, isWanted: (from: string, to: string) => boolean) {
-    for (const { member: reporterIndex, peer: to, path, rttMs } of outsideLinks) {
-      const from = members[reporterIndex]?.[0] // A member is a tuple that starts with its id.
-      if (from === undefined || from === to || !isWanted(from, to)) {
-        continue
-      }
-
-      const key = [from, to].sort().join()
-      const firstReport = this.#links.get(key)
-      if (firstReport === undefined) {
-        this.#links.set(key, { from, to, path, rttMs, oneSided: true })
-      } else if (firstReport.from === to) {
-        // This is the other end's report, which confirms the link. If it is not direct for this
-        // end, it counts as relayed.
-        this.#links.set(key, {
-          ...firstReport,
-          path: path === 'direct' ? firstReport.path : 'relay',
-          rttMs: shorterRoundTrip(firstReport.rttMs, rttMs),
-          oneSided: false,
-        })
+    for (const { member: memberIndex, peer, path, rttMs } of outsideLinks) {
+      const reporter = members[memberIndex]?.[0] // A member is a tuple that starts with its id.
+      if (reporter !== undefined && reporter !== peer && isWanted(reporter, peer)) {
+        this.#addReport({ from: reporter, to: peer, path, rttMs, oneSided: true })
       }
     }
   }
 
   [Symbol.iterator]() {
     return this.#links.values()
+  }
+
+  #addReport(report: GroupLink): void {
+    const pair = [report.from, report.to].sort().join()
+    const first = this.#links.get(pair)
+    if (first === undefined) {
+      this.#links.set(pair, report)
+      return
+    }
+
+    const isFromOtherEnd = report.to === first.from
+    if (isFromOtherEnd) {
+      this.#links.set(pair, mergeReports(first, report))
+    }
+  }
+}
+
+/**
+ * Merges the reports of a link's two ends. The link counts as direct only if both say so.
+ * merge-links.ts applies the same rules to the links within a room.
+ */
+function mergeReports(first: GroupLink, second: GroupLink): GroupLink {
+  const isDirect = first.path === 'direct' && second.path === 'direct'
+
+  return {
+    ...first,
+    path: isDirect ? 'direct' : 'relay',
+    rttMs: shorterRoundTrip(first.rttMs, second.rttMs),
+    oneSided: false,
   }
 }

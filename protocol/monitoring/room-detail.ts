@@ -6,74 +6,12 @@ import type { Region } from '../core/edge/regions.ts'
 import type { LinkQuality } from '../core/link/link-meter.ts'
 import type { QueueDepth } from './condition.ts'
 
-export type RegionName = Region | 'unknown'
-export type Path = 'direct' | 'relay'
-
 /**
- * A peer with several endpoints or rooms has the first of these statuses that applies to any of
- * them.
- */
-export const PEER_STATUSES = [
-  'unhealthy',
-  'degraded',
-  'healthy',
-  'unknown',
-  'disconnected',
-] as const
-export type PeerStatus = (typeof PEER_STATUSES)[number]
-
-/**
- * `traffic` counts what the peer has reported since it joined. Each field is absent if it is
- * unknown.
- */
-export interface PeerFacts {
-  status?: PeerStatus
-  traffic?: Metrics
-  /** Absent unless the peer has a backlog. */
-  queueDepth?: QueueDepth
-  /** The user that the peer's token names. Only administrators may see it. */
-  userId?: string
-}
-
-/**
- * `a` and `b` are indexes of members, the lower one first. `oneSided` means that only one end has
- * reported the link.
- */
-export type Link = readonly [
-  a: number,
-  b: number,
-  path: Path,
-  rttMs: number | null,
-  oneSided: boolean,
-  quality?: LinkQuality,
-]
-
-/** One end of a link between two groups of a topic. `member` is the index of the reporter. */
-export interface OutsideLink {
-  readonly member: number
-  readonly peer: string
-  readonly path: Path
-  readonly rttMs: number | null
-}
-
-/**
- * `native` is true if all of the peer's cryptography uses native implementations. It is null until
- * the peer has reported.
- */
-export type ReportedMember = readonly [
-  id: string,
-  region: RegionName,
-  sinceMs: number,
-  native: boolean | null,
-  facts?: PeerFacts,
-]
-
-/**
- * What a room reports besides its gauges. It uses tuples, because a large room has thousands of
- * links.
+ * The members of a room and the links between them. Both are tuples rather than objects, because a
+ * large room has thousands of links.
  */
 export interface RoomDetail {
-  /** The total number of members, including those that are not listed. */
+  /** The total number of members. In a very large room, `members` lists only some of them. */
   readonly size: number
   readonly members: readonly ReportedMember[]
   readonly links: readonly Link[]
@@ -90,6 +28,70 @@ export interface ReportedRoom {
   readonly reportedAtMs: number
   readonly detail: RoomDetail
 }
+
+export type RegionName = Region | 'unknown'
+export type Path = 'direct' | 'relay'
+
+/**
+ * A peer with several endpoints or rooms has the first of these statuses that applies to any of
+ * them.
+ */
+export const PEER_STATUSES = [
+  'unhealthy',
+  'degraded',
+  'healthy',
+  'unknown',
+  'disconnected',
+] as const
+export type PeerStatus = (typeof PEER_STATUSES)[number]
+
+/** What a room knows about one of its peers. Each field is absent if it is unknown. */
+export interface PeerFacts {
+  status?: PeerStatus
+  /** The total of what the peer has reported since it joined. */
+  traffic?: Metrics
+  /** Absent unless the peer has a backlog. */
+  queueDepth?: QueueDepth
+  /** The user that the peer's token names. Only administrators may see it. */
+  userId?: string
+}
+
+/**
+ * `a` and `b` are indexes into `RoomDetail.members`, the lower one first. `oneSided` means that
+ * only one end has reported the link.
+ */
+export type Link = readonly [
+  a: number,
+  b: number,
+  path: Path,
+  rttMs: number | null,
+  oneSided: boolean,
+  quality?: LinkQuality,
+]
+
+/**
+ * A link from a member to a peer outside the room. The subscribers of a topic meet in several
+ * hidden rooms, and only those rooms report such links.
+ */
+export interface OutsideLink {
+  /** The index of the member in `RoomDetail.members`. */
+  readonly member: number
+  readonly peer: string
+  readonly path: Path
+  readonly rttMs: number | null
+}
+
+/**
+ * `sinceMs` is the time at which the member joined. `native` is true if all of its cryptography
+ * uses native implementations, and null until it has reported.
+ */
+export type ReportedMember = readonly [
+  id: string,
+  region: RegionName,
+  sinceMs: number,
+  native: boolean | null,
+  facts?: PeerFacts,
+]
 
 export function toMemberFields([id, region, sinceMs, native, facts]: ReportedMember) {
   return { id, region, sinceMs, native, facts }

@@ -1,6 +1,6 @@
-// The optional part of a client's monitoring report (client-report.ts). It holds trace spans, and
-// the client's links to peers in other *groups*, the hidden rooms in which the peers of a topic
-// meet. It has a codec of its own, so that a page that uses neither does not download it.
+// The optional part of a client's monitoring report (client-report.ts). It holds trace spans and
+// *outside links*, which lead to fellow subscribers of a topic who share no room with the client.
+// It has a codec of its own, so that a page without tracing or topics does not download it.
 
 import * as t from '../core/base/codec.ts'
 import { peerIdCodec } from '../core/identity/peer-id-codec.ts'
@@ -27,7 +27,7 @@ const spanCodec = t.record({
   durationMs: counterCodec,
 })
 
-/** A link to a topic's neighbour that shares no room with the client, and so has no address. */
+/** Other links name their peer by its address in the room. An outside link needs the full id. */
 const outsideLinkCodec = t.record({
   peer: peerIdCodec,
   direct: t.flag,

@@ -7,6 +7,9 @@ import type { Machine, Random } from '../core/base/machine-interface.ts'
 import { type Address, parseAddress } from './addresses.ts'
 import { REDIAL_MS, SOURCE_ADDRESSES_MAX, SOURCE_PERIOD_MS } from './limits.ts'
 
+/** An address is retried at least as often as the sources are queried. */
+const BACKOFF_MS_MAX = SOURCE_PERIOD_MS
+
 /** The host returns this object with the outcome of the attempt. */
 export interface DialAttempt {
   readonly address: Address
@@ -48,6 +51,7 @@ interface Target<Peer> {
 }
 
 export class Dialler<Peer> implements Machine<DiallerInput<Peer>, DiallerEffect> {
+  /** The machine requests no timer, because the host sends `wake` at a fixed interval. */
   readonly wakeAtMs = undefined
   readonly #options: DiallerOptions<Peer>
   readonly #targets = new Map<string, Target<Peer>>()
@@ -121,21 +125,34 @@ export class Dialler<Peer> implements Machine<DiallerInput<Peer>, DiallerEffect>
     const effects: DiallerEffect[] = []
 
     for (const target of this.#targets.values()) {
-      // While the peer at this address is connected, we reset the backoff for when it is lost.
-      const isAlreadyFound = target.peer !== undefined && !this.#options.isWanted(target.peer)
-      if (isAlreadyFound) {
+      if (this.#isFound(target)) {
+        // If the peer is lost later, the backoff starts from the beginning.
         target.attemptCount = 0
       } else if (!target.isDialling && nowMs >= target.dueAtMs) {
-        const [source = ''] = target.sources
-        const attempt = { address: target.address, source }
-
-        target.isDialling = true
-        this.#attempts.set(attempt, target)
-        effects.push({ kind: 'dial', attempt })
+        effects.push({ kind: 'dial', attempt: this.#startAttempt(target) })
       }
     }
 
     return effects
+  }
+
+  /** Returns true if a peer has answered at this address, and we need not look for it now. */
+  #isFound({ peer }: Target<Peer>): boolean {
+    if (peer === undefined) {
+      return false
+    }
+
+    return !this.#options.isWanted(peer)
+  }
+
+  #startAttempt(target: Target<Peer>): DialAttempt {
+    // There is always a source, because a target is deleted with its last one.
+    const [firstSource = ''] = target.sources
+    const attempt = { address: target.address, source: firstSource }
+
+    target.isDialling = true
+    this.#attempts.set(attempt, target)
+    return attempt
   }
 
   #endAttempt(attempt: DialAttempt, nowMs: number): Target<Peer> {
@@ -145,7 +162,7 @@ export class Dialler<Peer> implements Machine<DiallerInput<Peer>, DiallerEffect>
 
     // The jitter keeps two peers from dialling each other at the same moment again.
     const delayMs = REDIAL_MS * 2 ** target.attemptCount * (0.5 + this.#options.random())
-    target.dueAtMs = nowMs + Math.min(SOURCE_PERIOD_MS, delayMs)
+    target.dueAtMs = nowMs + Math.min(BACKOFF_MS_MAX, delayMs)
     target.attemptCount++
 
     return target

@@ -6,13 +6,6 @@
 // the NAT then announces the following ports as ordinary ICE candidates. Its own connectivity
 // checks open those ports, and the other peer's checks find the one that was opened towards it. The
 // other peer predicts nothing, so it can be a browser.
-//
-// If both peers are behind such NATs, every check uses up a port. Two checks meet only if each is
-// aimed at the port from which the other one leaves. If both peers went through their lists in the
-// same order, a single unrelated flow would shift one side's ports, and every pair of checks would
-// miss. So the answerer announces every second port first, which makes one side catch up with the
-// other. If unrelated flows have used up `a` ports of the offerer and `b` of the answerer, the
-// offerer's check number a + b meets the answerer's check number 2a + b, counting from zero.
 
 import type { Address } from './addresses.ts'
 
@@ -34,10 +27,10 @@ const PRIORITY = 100 * 2 ** 24
 
 /**
  * Returns the step between the public ports of consecutive flows, or undefined unless the NAT
- * assigns them in a regular pattern. `mapped` lists the public addresses that STUN servers saw.
+ * assigns them in a regular pattern. `observed` lists the public addresses that STUN servers saw.
  */
-export function findPortStep(mapped: readonly Address[]): number | undefined {
-  const [previous, last] = mapped.slice(-2)
+export function findPortStep(observed: readonly Address[]): number | undefined {
+  const [previous, last] = observed.slice(-2)
   if (previous === undefined || last === undefined || previous.host !== last.host) {
     return undefined
   }
@@ -50,25 +43,42 @@ export function findPortStep(mapped: readonly Address[]): number | undefined {
  * Returns ICE candidates for the ports that follow the observed ones, in the order in which the
  * peer should check them.
  */
-export function predictedCandidates(mapped: readonly Address[], isOfferer: boolean): string[] {
-  const step = findPortStep(mapped)
-  const last = mapped.at(-1)
+export function predictedCandidates(observed: readonly Address[], isOfferer: boolean): string[] {
+  const step = findPortStep(observed)
+  const last = observed.at(-1)
   if (step === undefined || last === undefined) {
     return []
   }
 
-  // The answerer lists every second port first, for the reason at the top of this file.
-  const flows = [...Array(PREDICTED_PORTS).keys()]
-  if (!isOfferer) {
-    flows.sort((one, other) => (one % 2) - (other % 2))
-  }
-
-  const ports = flows
-    .map((flow) => last.port + (flow + 1) * step)
+  const ports = stepsAhead(isOfferer)
+    .map((steps) => last.port + steps * step)
     .filter((port) => port > 0 && port <= 65_535)
 
   return ports.map(
     (port, rank) =>
       `candidate:p${rank} 1 UDP ${PRIORITY - rank} ${last.host} ${port} typ srflx raddr 0.0.0.0 rport 0`,
   )
+}
+
+/**
+ * Returns how many steps each announced port lies past the last observed one. The peer that sent
+ * the WebRTC offer announces 1, 2, 3, …, and the one that answers announces 1, 3, 5, …, 2, 4, 6, ….
+ *
+ * The orders differ for the case that both peers are behind symmetric NATs. Each check then leaves
+ * from a new port, and two checks meet only if each is aimed at the port from which the other one
+ * leaves. With equal orders, one unrelated flow would shift a side's ports, and all checks would
+ * miss. Skipping ports lets one side catch up. For example, if the offerer has lost its port 1:
+ *
+ *   offerer's checks (from → to)    2 → 1   3 → 3
+ *   answerer's checks (from → to)   1 → 1   2 → 2   3 → 3, which meets the offerer's second check
+ */
+function stepsAhead(isOfferer: boolean): number[] {
+  const ascending = Array.from({ length: PREDICTED_PORTS }, (_, index) => index + 1)
+  if (isOfferer) {
+    return ascending
+  }
+
+  const odd = ascending.filter((steps) => steps % 2 === 1)
+  const even = ascending.filter((steps) => steps % 2 === 0)
+  return [...odd, ...even]
 }

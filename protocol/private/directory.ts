@@ -23,18 +23,18 @@ export interface Hop {
    */
   readonly asn: number
   readonly country: string
-  /** The number of users, as reported by the hop itself. */
+  /** The number of active users that are connected to this hop, as reported by the hop itself. */
   readonly users: number
 }
 
 export interface ListedHop extends Hop {
-  /** When the hop last changed its records. */
-  readonly recordsAtMs: number
   /**
    * The hop's signed keys, in base64url. The list is empty if they have not changed since the
    * reader last polled.
    */
   readonly records: readonly string[]
+  /** When `records` last changed. */
+  readonly recordsAtMs: number
 }
 
 /** A hop's request to be listed. If `layer` is omitted, the directory chooses the layer. */
@@ -68,27 +68,32 @@ export function hopsIn<SomeHop extends Hop>(hops: readonly SomeHop[], layer: Lay
 }
 
 /**
- * Returns the smallest layer with a free slot for a new hop. One autonomous system may hold up to a
- * third of a layer, but its first hop in a layer is exempt from that limit.
+ * Returns the smallest layer with a free slot for a new hop, or undefined if there is none. If the
+ * hop has asked for a layer, only that one is considered.
  */
 export function chooseLayer(hops: readonly Hop[], asn: number, wanted?: Layer): Layer | undefined {
-  const hasSlot = (layer: Layer) => {
-    const listed = hopsIn(hops, layer)
-    const sameAsnCount = listed.filter((hop) => asn !== UNKNOWN_ASN && hop.asn === asn).length
-    const wouldHoldAtMostAThird = 3 * (sameAsnCount + 1) <= listed.length + 1
-    const isWithinShare = sameAsnCount === 0 || wouldHoldAtMostAThird
+  const candidates: readonly Layer[] = wanted === undefined ? LAYERS : [wanted]
+  const layersWithSlot = candidates.filter((layer) => hasSlot(hopsIn(hops, layer), asn))
 
-    return listed.length < LAYER_HOPS_MAX && isWithinShare
-  }
-
-  const layersWithSlot = (wanted === undefined ? LAYERS : [wanted]).filter(hasSlot)
   return layersWithSlot.sort((a, b) => hopsIn(hops, a).length - hopsIn(hops, b).length)[0]
+}
+
+/**
+ * So that no single network provider controls a layer, an autonomous system may hold at most a
+ * third of it. Its first hop in the layer is exempt from that limit.
+ */
+function hasSlot(layerHops: readonly Hop[], asn: number): boolean {
+  const sameAsnCount = layerHops.filter((hop) => asn !== UNKNOWN_ASN && hop.asn === asn).length
+  const wouldHoldAtMostAThird = 3 * (sameAsnCount + 1) <= layerHops.length + 1
+  const isWithinShare = sameAsnCount === 0 || wouldHoldAtMostAThird
+
+  return layerHops.length < LAYER_HOPS_MAX && isWithinShare
 }
 
 export interface Census {
   /**
-   * Number of hops that count towards the network's minimum size. At most three hops of each layer
-   * count.
+   * Number of hops that count towards the network's minimum size. Each layer counts only up to
+   * `LAYER_HOPS_MIN`, because a surplus in one layer cannot make up for a shortage in another.
    */
   readonly hops: number
   readonly users: number
@@ -101,6 +106,8 @@ export const HOPS_MIN = LAYERS.length * LAYER_HOPS_MIN
 export function takeCensus(listed: readonly Hop[]): Census {
   const countHops = (layer: Layer) => Math.min(LAYER_HOPS_MIN, hopsIn(listed, layer).length)
   const hops = LAYERS.reduce((sum, layer) => sum + countHops(layer), 0)
+
+  // Users send through an entry hop, so that is the layer in which we count them.
   const users = hopsIn(listed, 'entry').reduce((sum, hop) => sum + hop.users, 0)
 
   return { hops, users, isEnough: hops === HOPS_MIN && users >= USERS_MIN }

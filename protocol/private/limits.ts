@@ -1,8 +1,12 @@
-// The parameters of private routes. Times are in ticks, so that they keep their proportions when a
-// test shortens the tick.
+// The parameters of private routes, which hide who writes to whom.
 //
-// A *tick* is the time in which each user sends one *cell*, a packet of fixed size. A cell passes
-// through three peers, called *hops*, one from each *layer*: entry, middle and delivery.
+// In every *tick*, each user sends one *cell*, a packet of fixed size. A cell passes through three
+// peers, called *hops*, one from each layer: entry, middle and delivery. The last hop delivers the
+// *envelope* inside it, which is the message encrypted for its recipient.
+//
+// Times are in ticks, so that they keep their proportions when a test shortens the tick.
+
+// ---- the size of the network --------------------------------------------------------------------
 
 /**
  * Minimum number of hops per layer and of users in the network. Below either minimum, messages wait
@@ -21,18 +25,22 @@ export const LAYER_HOPS_MAX = 8
  */
 export const HOP_USERS_MAX = { browser: 50, server: 250 } as const
 
+// ---- the directory, in which the edge lists the hops --------------------------------------------
+
 /** Interval at which every peer reads the directory and every hop renews its entry. */
 export const POLL_TICKS = 6
 /** The directory removes a hop that has missed three renewals. */
 export const HOP_LIFETIME_TICKS = 3 * POLL_TICKS
 /**
- * The edge freezes the hop list for `POLL_TICKS` at a time. Users wait this long after the start of
- * a list's period before they use the list, so that its hops can connect to each other. All users
- * switch in the same tick, so that a hop cannot tell them apart by their lists.
+ * The edge publishes one list of hops per polling interval. The list takes effect this long after
+ * that interval began, so that everyone has fetched it and its hops can connect to each other. All
+ * users switch in the same tick, so that a hop cannot tell them apart by their lists.
  */
 export const WARM_UP_TICKS = POLL_TICKS + 2
 /** A hop retains its previous key for this long, to open cells that are still in transit. */
 export const OLD_KEY_TICKS = 4
+
+// ---- forwarding by hops -------------------------------------------------------------------------
 
 /**
  * Minimum number of senders per tick. An entry hop drops a tick's cells if they come from too few
@@ -58,6 +66,8 @@ export const USER_QUEUE_MAX = 6
  */
 export const TICK_PUTS_MAX = 16
 
+// ---- sending and retrying -----------------------------------------------------------------------
+
 /**
  * A cell is sent at a random moment between these fractions of its tick. The margin at the start
  * allows for encryption, which takes longer for a message than for cover traffic. The margin at the
@@ -80,11 +90,14 @@ export const RETRY_TICKS = 12
  * recipient's mailbox.
  */
 export const SEND_TIMEOUT_TICKS = 4 * RETRY_TICKS
+
+// ---- detecting bad hops -------------------------------------------------------------------------
+
 /** A user replaces an entry or delivery hop that has sent nothing for more than this many ticks. */
 export const SILENT_TICKS = 3
 /**
- * A loop is a cell that a user sends to itself. It counts as lost if it has not returned after this
- * long.
+ * A user tests the hops by sending cells to itself, called *loops*. A loop counts as lost if it has
+ * not returned after this long.
  */
 export const LOOP_TICKS = 4
 /** A user avoids a hop if more than 4 of the last 20 loops through that hop were lost. */
@@ -96,6 +109,8 @@ export const LOOPS_LOST_MAX = 4
  */
 export const AVOID_TICKS = { lossy: 720, absent: 24 } as const
 
+// ---- messages and addresses ---------------------------------------------------------------------
+
 /**
  * Maximum size of a message, measured as CBOR together with its channel name. Sending a larger
  * message fails with `too-large`.
@@ -106,7 +121,7 @@ export const PRIVATE_MESSAGE_BYTES_MAX = 7_000
  * with `queue-full`. Receipts have a separate queue of the same size.
  */
 export const PRIVATE_OUTBOX_MAX = 100
-/** How long an address stays valid after it was issued. */
+/** How long a private address, which tells senders how to reach a user, stays valid. */
 export const ADDRESS_DAYS = 30
 /**
  * Maximum number of envelopes that a user deletes in one mailbox request. The rest wait for the

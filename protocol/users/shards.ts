@@ -1,6 +1,7 @@
-// The user directory is divided among Durable Objects called *shards*. A user's entry lies in the
-// shard of the user id. The *claim*, which leads from an identity back to its user, lies in the
-// shard of the peer id.
+// The user directory is divided among Durable Objects called *shards*. It has two kinds of record:
+//
+// - An *entry* describes a user, and is stored in the shard for the user id.
+// - A *claim* maps a peer id to the id of its user, and is stored in the shard for the peer id.
 
 import { type ServiceEnv, serviceClient } from '../core/edge/service-object.ts'
 import type { PeerId } from '../core/identity/peer-id.ts'
@@ -25,18 +26,31 @@ export function directoryShard(env: ServiceEnv, network: string, key: string) {
   return serviceClient<DirectoryService>(env, 'users', shardName(network, key))
 }
 
-/** Resolves to the entry of the user whose current or replaced identity this is. */
+/** Resolves to the entry of the user who has this peer id, or had it earlier. */
 export function findOwner(
   env: ServiceEnv,
   network: string,
   id: PeerId,
 ): Promise<UserEntry | undefined> {
-  const readEntry = (userId: string | undefined) =>
-    userId === undefined ? undefined : directoryShard(env, network, userId).entry(userId)
+  return directoryShard(env, network, id)
+    .claimant(id)
+    .then((userId) => readEntry(env, network, userId))
+    .then((entry) => (confirmsClaim(entry, id) ? entry : undefined))
+}
 
-  // A claim counts only if the claimant's own entry confirms it.
-  const ifConfirmed = (entry: UserEntry | undefined) =>
-    entry?.id === id || entry?.previousIds.includes(id) ? entry : undefined
+function readEntry(env: ServiceEnv, network: string, userId: string | undefined) {
+  if (userId === undefined) {
+    return undefined
+  }
 
-  return directoryShard(env, network, id).claimant(id).then(readEntry).then(ifConfirmed)
+  return directoryShard(env, network, userId).entry(userId)
+}
+
+/** A claim counts only if the user's own entry lists the same peer id. */
+function confirmsClaim(entry: UserEntry | undefined, id: PeerId): boolean {
+  if (entry === undefined) {
+    return false
+  }
+
+  return entry.id === id || entry.previousIds.includes(id)
 }

@@ -1,11 +1,7 @@
 // Records each use of the admin token in the audit log, and serves that log.
 //
-// `refuseUnlessAdmin` records a request before its handler runs, so no admin route can bypass the
-// log. An admin route fails if its audit entry cannot be stored, except for a read while a quota is
-// exhausted. Other routes that accept the token, such as the metrics, are recorded in the
-// background, because they must work during an outage. An entry contains only the parameters that
-// its route declares. Headers and bodies are never recorded whole, because they hold tokens and
-// users' data.
+// `refuseUnlessAdmin` calls `recordAdminRequest` before a request's handler runs, so no admin route
+// can bypass the log. A *read* is a GET or HEAD request, and any other request is a *write*.
 
 import type { Next } from 'hono'
 import { routePath } from 'hono/route'
@@ -24,8 +20,11 @@ import { logFailure } from './metrics/log.ts'
 import { getAddressOrPrefix } from './middleware/client-address.ts'
 import * as s from './schema.ts'
 
+/** The part of an audit entry that describes the request. */
+type RequestEntry = Parameters<AuditService['record']>[0]
+
 /** The audit entries of write requests that are still being handled. */
-const pendingWrites = new WeakMap<EdgeContext, { readonly atMs: number; details: AuditDetails }>()
+const pendingWrites = new WeakMap<EdgeContext, { readonly id: number; details: AuditDetails }>()
 /**
  * When each kind of read was last recorded, keyed by its audit entry. This saves an object call for
  * every repeated read.
@@ -34,24 +33,18 @@ const recordedReads = new BoundedMap<string, number>(256)
 
 const getAuditLog = (c: EdgeContext) => serviceClient<AuditService>(c.env, 'audit')
 
-/** Records a write before it runs. Identical reads are recorded at most once in each interval. */
+/** Records a request. If a write cannot be recorded, this rejects, and the write does not run. */
 export async function recordAdminRequest(c: EdgeContext): Promise<void> {
-  const { access, query = {} } = c.get('route') ?? {}
-  const declared = Object.entries(c.req.query()).filter(([name]) => Object.hasOwn(query, name))
-  const details = toAuditDetails(c, { ...c.req.param(), ...Object.fromEntries(declared) })
-  const entry = {
-    action: `${c.req.method} ${routePath(c)}`,
-    details,
-    address: getAddressOrPrefix(c.req.raw) ?? null,
-  }
+  const entry = describeRequest(c)
 
   const isRead = c.req.method === 'GET' || c.req.method === 'HEAD'
   if (!isRead) {
-    const atMs = await getAuditLog(c).record(entry, isRead)
-    pendingWrites.set(c, { atMs, details })
+    const id = await getAuditLog(c).record(entry, isRead)
+    pendingWrites.set(c, { id, details: entry.details })
     return
   }
 
+  // Monitoring tools poll constantly, so we skip a read if we have recently recorded the same one.
   const key = JSON.stringify(entry)
   const lastRecordedAtMs = recordedReads.get(key) ?? 0
   if (Date.now() - lastRecordedAtMs < AUDIT_DUPLICATE_WINDOW_MS) {
@@ -64,8 +57,9 @@ export async function recordAdminRequest(c: EdgeContext): Promise<void> {
       recordedReads.set(key, atMs)
     })
 
-  // Only admin routes wait for the entry. The others must also work while the log is unreachable.
-  if (access === 'admin') {
+  // An admin route waits for its entry. Other routes that accept the token, such as the metrics,
+  // are recorded in the background, because they must also work while the log is unreachable.
+  if (c.get('route')?.access === 'admin') {
     await recorded.catch((error: unknown) => logInsteadOfStoring(entry, error))
   } else {
     c.executionCtx.waitUntil(recorded.catch(logFailure('auditing a read')))
@@ -73,8 +67,24 @@ export async function recordAdminRequest(c: EdgeContext): Promise<void> {
 }
 
 /**
+ * An entry contains only the parameters that the route declares. Headers and bodies are never
+ * recorded whole, because they hold tokens and users' data.
+ */
+function describeRequest(c: EdgeContext): RequestEntry {
+  const declaredQuery = c.get('route')?.query ?? {}
+  const query = Object.entries(c.req.query()).filter(([name]) => Object.hasOwn(declaredQuery, name))
+  const details = toAuditDetails(c, { ...c.req.param(), ...Object.fromEntries(query) })
+
+  return {
+    action: `${c.req.method} ${routePath(c)}`,
+    details,
+    address: getAddressOrPrefix(c.req.raw) ?? null,
+  }
+}
+
+/**
  * An exhausted quota must not prevent the administrator from making a backup or reading the audit
- * log, so in that case the entry goes to the Worker's log instead.
+ * log, so in that case the entry goes to the Worker's log instead. Any other error is rethrown.
  */
 function logInsteadOfStoring(entry: object, error: unknown): void {
   if (findQuotaProblem(error) === undefined) {
@@ -103,7 +113,7 @@ export async function completeAudit(c: EdgeContext, next: Next): Promise<void> {
   const write = pendingWrites.get(c)
   if (write !== undefined) {
     await getAuditLog(c)
-      .complete(write.atMs, c.res.status, write.details)
+      .complete(write.id, c.res.status, write.details)
       .catch(logFailure('completing an audit entry'))
   }
 }

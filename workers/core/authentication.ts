@@ -2,6 +2,9 @@
 // credential that confirms that the caller owns a peer id. access/route-access.ts calls this for
 // every route that needs a pass, and admission.ts issues the passes.
 //
+// A client gets its pass with a *pass request*, which is its signed answer to a challenge. When it
+// joins a room, a new client may send that request in place of a pass, and we issue the pass here.
+//
 // A pass always travels in a header and never in a URL, because URLs end up in logs and browser
 // histories.
 
@@ -68,8 +71,8 @@ const PASS_REQUEST_LENGTHS = [PASS_REQUEST_BYTES, EPHEMERAL_PASS_REQUEST_BYTES].
 )
 
 /**
- * Checks the pass in the Authorization header. If there is an `owner`, the pass must belong to that
- * peer.
+ * Checks the pass in the Authorization header. If the route is reserved for one peer, `owner` is
+ * that peer's id, and the pass must belong to it.
  */
 export async function authenticateRequest(
   c: EdgeContext,
@@ -77,6 +80,7 @@ export async function authenticateRequest(
 ): Promise<Caller | RequestRefusal> {
   const presented = readBearer(c.req.raw)
   if (presented === undefined) {
+    // `BEARER` adds the WWW-Authenticate header to a refusal.
     return {
       status: 401,
       code: 'pass-missing',
@@ -85,13 +89,13 @@ export async function authenticateRequest(
     }
   }
 
-  const { pass, token } = splitCredentials(presented)
-  return authenticate(c, pass, token, owner)
+  const { pass: passText, token } = splitCredentials(presented)
+  return authenticate(c, passText, token, owner)
 }
 
 /**
- * Checks the pass that a WebSocket upgrade carries in its subprotocols. It must belong to the peer
- * that joins the `room`, or on any other socket to the `owner`, if there is one.
+ * Checks the pass that a WebSocket upgrade carries in its subprotocols. On a room's socket, the
+ * pass must belong to the peer that joins. On any other, `owner` works as in `authenticateRequest`.
  */
 export async function authenticateSocket(
   c: EdgeContext,
@@ -107,10 +111,12 @@ export async function authenticateSocket(
     }
   }
 
-  const { pass, token } = splitCredentials(offeredPass(offered) ?? '')
-  return room === undefined
-    ? authenticate(c, pass, token, owner)
-    : authenticateJoin(c, room, pass, token)
+  const { pass: passText, token } = splitCredentials(offeredPass(offered) ?? '')
+  if (room === undefined) {
+    return authenticate(c, passText, token, owner)
+  }
+
+  return authenticateJoin(c, room, passText, token)
 }
 
 /**
@@ -180,25 +186,26 @@ async function passRequestRefusal(
   reason: AdmissionRefusal,
 ): Promise<RequestRefusal> {
   const code = toPassErrorCode(reason)
-  if (code !== 'pass-expired' && code !== 'pass-forged') {
+  const needsNewChallenge = code === 'pass-expired' || code === 'pass-forged'
+  if (!needsNewChallenge) {
     return passRefusal(code)
   }
 
-  // The refusal includes a fresh challenge, so that the client can retry without another round
-  // trip.
+  // For a pass request, these two codes mean that the challenge it answers is no longer accepted,
+  // or is not ours. We include a fresh one, so that the client can retry without fetching it.
   const { challenge } = await passChallenge(c)
   return { status: 401, code, message: PASS_ERROR_MESSAGES[code], detail: challenge }
 }
 
 async function authenticate(
   c: EdgeContext,
-  presented: string,
+  passText: string,
   token: string | undefined,
   owner: Uint8Array | undefined,
 ): Promise<Caller | RequestRefusal> {
   const ring = await getKeyRing(c.env)
   const expected = { network: c.get('network'), subject: owner }
-  const pass = await checkPass(hash, ring, presented, expected, Date.now())
+  const pass = await checkPass(hash, ring, passText, expected, Date.now())
 
   return isAdmissionRefusal(pass) ? passRefusal(toPassErrorCode(pass)) : { pass, token }
 }

@@ -28,7 +28,9 @@ export function checkParameters(c: EdgeContext, route: Route): Response | undefi
   for (const [name, schema] of Object.entries(query)) {
     const problem = findParameterProblem(schema, c.req.queries(name) ?? [], name)
     if (problem !== undefined) {
-      return refuse(c, 400, name === 'network' ? 'bad-name' : 'malformed', problem)
+      // The network is a name, like the parameters in the path, so it gets the same code.
+      const code = name === 'network' ? 'bad-name' : 'malformed'
+      return refuse(c, 400, code, problem)
     }
   }
 
@@ -86,8 +88,8 @@ export async function checkBody(c: EdgeContext, route: Route): Promise<Response 
 
   const types = Object.keys(body.content)
 
-  // Routes that do not declare status 415 accept any content type, so that browsers can call them
-  // without a preflight request.
+  // A route asks for this check by listing status 415 among its errors. The others accept any
+  // content type, so that browsers can call them without a preflight request.
   const checksMediaType = 415 in errors
   if (checksMediaType && !types.includes(getMediaType(c))) {
     const message = `the Content-Type must be ${types.join(' or ')}`
@@ -160,10 +162,11 @@ type Upload =
 
 /** Never rejects, because an upload that breaks off is the client's fault and not the edge's. */
 function receiveBody(request: Request, bytesMax: number): Promise<Upload> {
-  return readStream(openBody(request), bytesMax).then<Upload, Upload>(
-    (bytes) => (bytes === undefined ? { kind: 'too-large' } : { kind: 'complete', bytes }),
-    (error) => ({ kind: 'broken', cause: String(error) }),
-  )
+  const onRead = (bytes: Uint8Array | undefined): Upload =>
+    bytes === undefined ? { kind: 'too-large' } : { kind: 'complete', bytes }
+  const onError = (error: unknown): Upload => ({ kind: 'broken', cause: String(error) })
+
+  return readStream(openBody(request), bytesMax).then(onRead, onError)
 }
 
 /**
@@ -183,15 +186,17 @@ type WorkerdReader = ReadableStreamBYOBReader & {
  */
 function openBody({ body, headers }: Request): ByteStream | null {
   const isLong = Number(headers.get('Content-Length')) > CHUNK_BYTES
-
-  // A stream that an application's own Worker has created may not support this kind of reader.
-  const reader = isLong
-    ? unlessThrown(() => body?.getReader({ mode: 'byob' }) as WorkerdReader | undefined)
-    : undefined
-  if (reader === undefined) {
+  if (!isLong || !body) {
     return body
   }
 
+  // A stream that an application's own Worker has created may not support this kind of reader.
+  const reader = unlessThrown(() => body.getReader({ mode: 'byob' }) as WorkerdReader | undefined)
+  return reader === undefined ? body : toLargeChunkStream(reader)
+}
+
+/** Wraps workerd's reader in the interface that `readStream` expects. */
+function toLargeChunkStream(reader: WorkerdReader): ByteStream {
   const read = async () => {
     const { value } = await reader.readAtLeast(CHUNK_BYTES, new Uint8Array(CHUNK_BYTES))
     return value?.length ? { value } : {} // A result without a value ends the stream.

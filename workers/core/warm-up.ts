@@ -42,9 +42,15 @@ const REHEARSAL_NAME = 'warm-up'
  * the rate limits.
  */
 const HEADERS = { Upgrade: 'websocket', 'CF-Connecting-IP': '2001:db8::1' }
-const SETTINGS = { PASS_SECRET: 'A'.repeat(43), NETWORKS: REHEARSAL_NAME, REPORT_EVERY_MS: '0' }
+const REHEARSAL_SETTINGS = {
+  PASS_SECRET: 'A'.repeat(43),
+  NETWORKS: REHEARSAL_NAME,
+  REPORT_EVERY_MS: '0',
+}
+/** The stand-ins answer with this status, so it shows that a request has reached an object. */
+const STAND_IN_STATUS = 204
 const STAND_IN_NAMESPACE = {
-  getByName: () => ({ fetch: async () => new Response(null, { status: 204 }) }),
+  getByName: () => ({ fetch: async () => new Response(null, { status: STAND_IN_STATUS }) }),
 }
 const REHEARSAL_CONTEXT = { waitUntil() {} } as unknown as ExecutionContext
 
@@ -58,16 +64,13 @@ export function warmUp(worker: Worker, features: readonly EdgeFeature[]): void {
 }
 
 async function rehearseAtStartup(worker: Worker, features: readonly EdgeFeature[]): Promise<void> {
-  // At startup, the check below throws. If that happened while the module's top level is still on
-  // the stack, V8 would compile the whole script again to locate the error, which costs more than
-  // the rehearsal. Awaiting once lets the top level finish first.
+  // Let the module's top level finish first. At startup, `isInRequest` provokes an error. With the
+  // top level still on the stack, V8 would compile the whole script again to locate that error.
   await Promise.resolve()
 
   // An application may create the edge inside a request. A rehearsal there would use up that
-  // request's CPU time and erase real counts. No API tells us whether we are in a request, so we
-  // ask for a random number, which Workers allow only there.
-  const isInRequest = unlessThrown(() => crypto.randomUUID()) !== undefined
-  if (isInRequest) {
+  // request's CPU time and erase real counts.
+  if (isInRequest()) {
     return
   }
 
@@ -75,26 +78,37 @@ async function rehearseAtStartup(worker: Worker, features: readonly EdgeFeature[
   await cacheSettings()
 }
 
-/** Rejects unless the join reaches the room. */
-async function rehearseJoin(worker: Worker, features: readonly EdgeFeature[]): Promise<void> {
+/** No API tells us this, so we ask for a random number, which Workers allow only in a request. */
+function isInRequest(): boolean {
+  return unlessThrown(() => crypto.randomUUID()) !== undefined
+}
+
+/** Returns the rehearsal's settings, and a stand-in for each Durable Object binding. */
+function createRehearsalEnv(features: readonly EdgeFeature[]): Env {
   const bindings = features.flatMap(({ objects = {} }) => Object.keys(objects))
   const standIns = Object.fromEntries(bindings.map((name) => [name, STAND_IN_NAMESPACE]))
-  const env = { ...SETTINGS, ...standIns } as unknown as Env
+  return { ...REHEARSAL_SETTINGS, ...standIns } as unknown as Env
+}
+
+/** Rejects unless the join reaches the room. */
+async function rehearseJoin(worker: Worker, features: readonly EdgeFeature[]): Promise<void> {
+  const env = createRehearsalEnv(features)
   const ring = await getKeyRing(env)
 
-  const ids = { peer: zeros(32), session: zeros(SESSION_BYTES) }
   const join = {
     kind: 'join',
     version: WIRE_VERSION,
-    ...ids,
+    peer: zeros(32),
+    session: zeros(SESSION_BYTES),
     hello: zeros(0),
     metadata: zeros(0),
   } as const
 
   const claims = { subject: join.peer, expiresAtMs: Date.now() + PASS_LIFETIME_MS }
   const pass = await mintPass(hash, ring.current, REHEARSAL_NAME, claims)
-  const offered = joinSubprotocols(join, pass)
-  const headers = { ...HEADERS, 'Sec-WebSocket-Protocol': offered.join() }
+
+  const subprotocols = joinSubprotocols(join, pass)
+  const headers = { ...HEADERS, 'Sec-WebSocket-Protocol': subprotocols.join() }
   const request = new Request(
     `http://localhost/v1/rooms/${REHEARSAL_NAME}?network=${REHEARSAL_NAME}`,
     { headers },
@@ -105,7 +119,7 @@ async function rehearseJoin(worker: Worker, features: readonly EdgeFeature[]): P
   const { status } = await worker
     .fetch(request, env, REHEARSAL_CONTEXT)
     .finally(resetCountersAndBreakers)
-  if (status !== 204) {
+  if (status !== STAND_IN_STATUS) {
     throw new Error(`the join did not reach its room, and ended with status ${status}`)
   }
 }
@@ -125,7 +139,10 @@ async function rehearsePassRequest(
   for (const length of [EPHEMERAL_PASS_REQUEST_BYTES, PASS_REQUEST_BYTES]) {
     // The detour through base64url makes V8 compile that code too.
     const passRequest = fromBase64url(toBase64url(zeros(length))) as Uint8Array
-    passRequest.set(makeClientChallenge(Date.now(), zeros).bytes)
+
+    // `zeros` replaces the source of random bytes, which is not available at startup.
+    const challenge = makeClientChallenge(Date.now(), zeros)
+    passRequest.set(challenge.bytes)
     await issuePass(c, passRequest)
   }
 
@@ -142,6 +159,7 @@ async function cacheSettings(): Promise<void> {
     return
   }
 
+  // This call caches a hash of the settings, which requests will need.
   admissionFingerprint(env)
 
   // Without PASS_SECRET, the edge generates a secret and stores it in a Durable Object. We cannot

@@ -1,4 +1,5 @@
 // Makes sure that many readers of a network's metrics cost no more than one.
+//
 // A response from the metrics service is shared by all requests of an isolate, including those that
 // arrive while it loads. Through the Cache API it is also shared with the other isolates of a data
 // centre. The Cache API has no effect on workers.dev, where each isolate makes its own call.
@@ -14,6 +15,8 @@ import { reportPeriodMs } from './isolate-report.ts'
  * hibernates, so that readers do not keep the metrics service awake.
  */
 export const CACHE_LIFETIME_MS = 15_000
+/** A cached response lasts for at most 1/12 of the interval at which clients and rooms report. */
+const LIFETIMES_PER_REPORT_PERIOD = 12
 /** Maximum number of responses that an isolate caches. The oldest is evicted first. */
 const RESPONSES_MAX = 64
 /**
@@ -31,9 +34,14 @@ const loadsByRequest = new WeakMap<EdgeContext, number>()
  * short, as in development.
  */
 export function cacheLifetimeMs(c: EdgeContext): number {
-  const twelfthOfPeriodMs = Math.round(reportPeriodMs(c.env) / 12)
-  const isReportingOff = twelfthOfPeriodMs === 0
-  return isReportingOff ? CACHE_LIFETIME_MS : Math.min(CACHE_LIFETIME_MS, twelfthOfPeriodMs)
+  const lifetimeMs = Math.round(reportPeriodMs(c.env) / LIFETIMES_PER_REPORT_PERIOD)
+
+  // The period is 0 if reporting is turned off.
+  if (lifetimeMs === 0) {
+    return CACHE_LIFETIME_MS
+  }
+
+  return Math.min(CACHE_LIFETIME_MS, lifetimeMs)
 }
 
 export function getNetworkStatus(c: EdgeContext, network: string): Promise<NetworkStatus> {
@@ -62,10 +70,8 @@ async function loadThroughCache(
   key: string,
   maxAgeMs: number,
   load: () => Promise<unknown>,
-) {
-  const loads = (loadsByRequest.get(c) ?? 0) + 1
-  loadsByRequest.set(c, loads)
-
+): Promise<Loaded<unknown>> {
+  const loads = countLoad(c)
   if (loads > CACHED_LOADS_MAX) {
     return { atMs: Date.now(), value: await load() }
   }
@@ -81,21 +87,42 @@ async function loadThroughCache(
     .match(url)
     .then((hit) => hit?.json() as Promise<Loaded<unknown>> | undefined)
     .catch(logCacheFailure('reading the cache'))
-  if (cached !== undefined && Math.abs(Date.now() - cached.atMs) < maxAgeMs) {
+  if (cached !== undefined && isRecent(cached, maxAgeMs)) {
     return cached
   }
 
-  const response = { atMs: Date.now(), value: await load() }
+  const loaded = { atMs: Date.now(), value: await load() }
   const headers = { 'Cache-Control': `max-age=${Math.ceil(maxAgeMs / 1_000)}` }
   await cache
-    .put(url, Response.json(response, { headers }))
+    .put(url, Response.json(loaded, { headers }))
     .catch(logCacheFailure('writing the cache'))
 
-  return response
+  return loaded
+}
+
+/** Returns how many loads this request has made, including this one. */
+function countLoad(c: EdgeContext): number {
+  const loads = (loadsByRequest.get(c) ?? 0) + 1
+  loadsByRequest.set(c, loads)
+  return loads
+}
+
+function isRecent({ atMs }: Loaded<unknown>, maxAgeMs: number): boolean {
+  // The age is negative if the entry was written by a machine whose clock is ahead of ours.
+  const ageMs = Date.now() - atMs
+  return Math.abs(ageMs) < maxAgeMs
 }
 
 /** Logs a cache error, unless the edge has no cache at all, which is normal for a local edge. */
 function logCacheFailure(what: string): (error: unknown) => undefined {
-  return (error) =>
-    /No Cache was configured/.test(String(error)) ? undefined : logFailure(what)(error)
+  const log = logFailure(what)
+
+  return (error) => {
+    const hasNoCache = String(error).includes('No Cache was configured')
+    if (!hasNoCache) {
+      log(error)
+    }
+
+    return undefined
+  }
 }

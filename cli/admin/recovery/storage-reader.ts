@@ -73,12 +73,15 @@ export async function* readObjects(
   }
 }
 
-/** Yields the pages of one object, and starts over if it changes in the meantime. */
+/**
+ * Yields the pages of one object, numbered from 0. If the object changes in the meantime, this
+ * starts again with page 0, which tells the consumer to discard the object's earlier pages.
+ */
 async function* readObject(
   api: AdminApi,
   object: StoredObject,
   firstPage: Page,
-  readsLeft = READS_MAX - 1,
+  attempt = 1,
 ): AsyncGenerator<FilePage, ObjectReport> {
   let page = firstPage
   let rows = 0
@@ -86,18 +89,22 @@ async function* readObject(
 
   for (let pageNumber = 0; ; pageNumber++) {
     const { content, next: cursor } = page
-    yield { ...object, page: pageNumber, last: cursor === null, content }
+    const isLastPage = cursor === null
+
+    yield { ...object, page: pageNumber, last: isLastPage, content }
     rows += content.rows.length + content.entries.length
 
-    if (cursor === null) {
+    if (isLastPage) {
       return { object, rows, isSnapshot }
     }
 
     page = await fetchPage(api, object, cursor)
 
-    if (page.version !== firstPage.version) {
-      if (readsLeft > 0) {
-        return yield* readObject(api, object, await fetchPage(api, object), readsLeft - 1)
+    const hasChanged = page.version !== firstPage.version
+    if (hasChanged) {
+      if (attempt < READS_MAX) {
+        const newFirstPage = await fetchPage(api, object)
+        return yield* readObject(api, object, newFirstPage, attempt + 1)
       }
 
       isSnapshot = false

@@ -5,6 +5,9 @@
 // message. `finish()` does so too, and also lets the sender send more, so slow listeners slow the
 // sender down. A channel without a listener must not block the link in that way. It therefore
 // *buffers* its valid messages: it finishes them at once, and counts them against a memory budget.
+//
+// Some transports, such as mail, store a message themselves until we finish it
+// (`handling.isStored`). Such a message is never buffered, and simply waits for a listener.
 
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
@@ -82,17 +85,17 @@ export class ChannelInbox<From extends Contact> {
     const waiting = { message, bufferedBytes: 0 }
     this.#waiting.add(waiting)
 
-    // While a message waits for a listener, a transport such as mail may take it back.
+    // The transport may take back a stored message while it waits for a listener.
     if (!this.#hasListener()) {
       const withdraw = () => this.#reject(waiting, 'overloaded')
       message.handling.onNoListener?.(withdraw)
     }
 
-    // A message `isStored` if such a transport keeps it until we have finished it. The transport's
-    // limits measure the compressed size, so we decompress it only once there is a listener.
+    // The transport's limits measure the compressed size of a stored message, so we decompress it
+    // only once there is a listener.
     const staysCompressed = message.handling.isStored && message.isCompressed
     if (!staysCompressed) {
-      this.#validate(waiting)
+      this.#ensureValidation(waiting)
     }
 
     this.deliverWaiting()
@@ -112,7 +115,7 @@ export class ChannelInbox<From extends Contact> {
       }
 
       // Later messages must not overtake one whose validation is still running.
-      const { result } = this.#validate(waiting)
+      const { result } = this.#ensureValidation(waiting)
       if (result === undefined) {
         break
       }
@@ -143,7 +146,7 @@ export class ChannelInbox<From extends Contact> {
    * Returns the message's validation against the current schema, and starts that if necessary. The
    * application may open the channel with its schema only after the message has arrived.
    */
-  #validate(waiting: WaitingMessage<From>): Validation {
+  #ensureValidation(waiting: WaitingMessage<From>): Validation {
     const { schema } = this.#channel
     if (waiting.validation !== undefined && waiting.validation.schema === schema) {
       return waiting.validation
@@ -176,14 +179,17 @@ export class ChannelInbox<From extends Contact> {
     return validation
   }
 
-  /** Resolves to undefined if the client closes first. The message then stays unanswered. */
+  /**
+   * Downloads the code for decompression if necessary, and retries that until the client closes. In
+   * that case it resolves to undefined, and the message stays unanswered.
+   */
   #validateCompressed(
     message: ReceivedContent<From>,
     schema: Schema<unknown> | undefined,
   ): Promise<SchemaResult | undefined> {
     return loadCode(loadCompression, { retryWhile: () => !this.#port.isClosed() }).then(
       (code) => code.validateCompressed(message, (value) => runSchema(schema, value)),
-      () => undefined, // The download is retried until then, so it fails in no other case.
+      () => undefined,
     )
   }
 
@@ -191,6 +197,7 @@ export class ChannelInbox<From extends Contact> {
     const isBuffered = waiting.bufferedBytes > 0
 
     if (issues !== undefined) {
+      // We may have buffered the message before the application gave the channel its schema.
       if (isBuffered) {
         this.#reportInvalid(waiting.message, issues)
       }

@@ -42,7 +42,10 @@ export class ChannelSender {
     this.#requests = requests
   }
 
-  /** This cannot be undone, or a plain message could overtake one that is being compressed. */
+  /**
+   * Compression stays on once it is enabled. Otherwise a later message could overtake one that is
+   * still being compressed.
+   */
   enableCompression(channel: string): void {
     if (!this.#compressionQueues.has(channel)) {
       this.#compressionQueues.set(channel, new SerialQueue())
@@ -60,16 +63,18 @@ export class ChannelSender {
   }
 
   async #sendToList(channel: string, value: unknown, options: SendOptions, list: readonly To[]) {
-    const sendTo = (to: To) => this.#sendOne(channel, value, { ...options, to })
+    const sendOnce = (to: To) => this.#sendOne(channel, value, { ...options, to })
+
+    // This is the tab that we run in, if the list names it.
     const ownTab = list.map((to) => this.#owner.findOwnEndpoint?.(to)).find(Boolean)
 
-    const sendToListed = async (to: To) => {
+    const sendToListEntry = async (to: To) => {
       // As with any peer or user, it is enough if one of its tabs confirms the message.
-      const sendings = withOwnTab(to, ownTab).map(sendTo)
+      const sendings = withOwnTab(to, ownTab).map(sendOnce)
       return { ...(await firstSuccess(sendings)), to }
     }
 
-    return sendToEach(list, sendToListed, this.#owner.isSelf)
+    return sendToEach(list, sendToListEntry, this.#owner.isSelf)
   }
 
   /** Sends to one recipient, or to everyone. The promise has the message's `id` as a property. */
@@ -91,6 +96,7 @@ export class ChannelSender {
     return result
   }
 
+  /** `mailable` is the message's id and channel, which the owner needs to put it in a mailbox. */
   async #encodeAndSend(
     mailable: Mailable,
     value: unknown,
@@ -164,8 +170,10 @@ export class ChannelSender {
 }
 
 /**
- * A message to our own peer or user reaches only its other tabs. If a list names this tab as well,
- * the two entries are merged into the broader one, which must then include this tab.
+ * Returns the recipients for one entry of a list, which is normally just that entry.
+ *
+ * Given `[ourUser, ownTab]`, `sendToEach` leaves out the tab, because the user includes it. But a
+ * message to our own user or peer reaches only its other tabs, so we add our tab back here.
  */
 function withOwnTab(to: To, ownTab: Endpoint | undefined): To[] {
   const isPeerOrUser = !parseRecipient(to).connectionId

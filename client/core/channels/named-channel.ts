@@ -97,8 +97,8 @@ export class NamedChannel<From extends Contact> {
   }
 
   /**
-   * Each message is validated only once, so this throws if another open scope has asked for a
-   * different schema. A scope may replace its own, as React components do in each render.
+   * All scopes share one schema, so this throws if another open scope has asked for a different
+   * one. A scope may replace its own, as React components do in each render.
    */
   setSchema(schema: Schema<unknown>, scope: CallerScope | undefined): void {
     const isUsedByOthers = [...this.#schemaUsers].some((other) => other !== scope)
@@ -127,18 +127,22 @@ export class NamedChannel<From extends Contact> {
     const on: typeof api.on = (event, listener) => {
       // Two scopes may add the same function, which the set of listeners would store only once.
       // Each adds a copy made with `bind`, so that closing one scope leaves the other's listener.
+      // Anything but a function is passed on as it is, and `api.on` throws a TypeError for it.
       const copy = typeof listener === 'function' ? (listener.bind(undefined) as never) : listener
+
+      // Like `api.on`, `addCleanup` returns a function that removes the listener at once.
       return scope.addCleanup(api.on(event, copy))
     }
 
+    // `guard` adds a signal to the options, which aborts the call soon after the scope has closed.
     const scoped = allowEmptyRequests<typeof api>({
       send: (message, options) =>
-        scope.guard('send', options, (guarded) => api.send(message, guarded)),
+        scope.guard('send', options, (withSignal) => api.send(message, withSignal)),
       request: (message, options) =>
-        scope.guard('request', options, (guarded) => api.request(message, guarded)),
+        scope.guard('request', options, (withSignal) => api.request(message, withSignal)),
       open: (options) => scope.guard('open', options, api.open),
       sendFile: (file, options) =>
-        scope.guard('sendFile', options, (guarded) => api.sendFile(file, guarded)),
+        scope.guard('sendFile', options, (withSignal) => api.sendFile(file, withSignal)),
       on,
     })
     this.#scopedApis.set(scope, scoped)
@@ -147,12 +151,15 @@ export class NamedChannel<From extends Contact> {
   }
 }
 
-/** Makes `request({ to })` mean `request(undefined, { to })`. */
+/**
+ * Lets the application leave out the message of a request. A request needs `to`, so a lone argument
+ * that has `to` must be the options: `request({ to })` means `request(undefined, { to })`.
+ */
 function allowEmptyRequests<Calls extends ChannelCalls>(calls: Calls): Calls {
-  const request = (message?: RequestOptions, options?: RequestOptions) =>
-    options === undefined && message?.to
-      ? calls.request(undefined, message)
-      : calls.request(message, options)
+  const request = (messageOrOptions?: RequestOptions, options?: RequestOptions) =>
+    options === undefined && messageOrOptions?.to
+      ? calls.request(undefined, messageOrOptions)
+      : calls.request(messageOrOptions, options)
 
   return { ...calls, request }
 }

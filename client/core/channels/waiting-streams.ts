@@ -20,6 +20,7 @@ interface StreamChannel<From> {
   watchListeners(callback: () => void): void
 }
 
+/** Returns the channel's queue, and creates it on first use. */
 const getWaitingStreams = oncePer((channel: StreamChannel<never>) => new WaitingStreams(channel))
 
 /** Passes a stream to the channel that it names. The sender's rights must have been checked. */
@@ -38,49 +39,50 @@ export function passToChannel<From extends Contact>(
     return incoming.stream.refuse('too-many-waiting')
   }
 
+  // `oncePer` cannot carry the type parameter `From`, so we cast it away and back.
   const waiting = getWaitingStreams(channel as StreamChannel<never>) as WaitingStreams<From>
   waiting.receive(incoming, from)
 }
 
 class WaitingStreams<From> {
   readonly #listeners: Listeners<ChannelEvents<unknown, unknown, From>>
-  readonly #streams: { readonly incoming: IncomingStream; readonly from: From }[] = []
+  readonly #queue: { readonly incoming: IncomingStream; readonly from: From }[] = []
 
   constructor(channel: StreamChannel<From>) {
     this.#listeners = channel.listeners
-    channel.watchListeners(() => this.#deliver())
+    channel.watchListeners(() => this.#deliverOrDiscard())
   }
 
   /**
    * Accepts a stream or a file offer, and holds it until the channel has a listener. Flow control
-   * limits the data that it can buffer.
+   * limits how much data a waiting stream buffers.
    */
   receive(incoming: IncomingStream, from: From): void {
     // Discard cancelled streams first, so that they do not count against the limit.
-    this.#deliver()
+    this.#deliverOrDiscard()
 
     const hasListener = this.#listeners.has(incoming.file ? 'file' : 'stream')
-    if (!hasListener && this.#streams.length >= WAITING_STREAMS_MAX) {
+    if (!hasListener && this.#queue.length >= WAITING_STREAMS_MAX) {
       return incoming.stream.refuse('too-many-waiting')
     }
 
     incoming.stream.accept()
-    this.#streams.push({ incoming, from })
-    this.#deliver()
+    this.#queue.push({ incoming, from })
+    this.#deliverOrDiscard()
   }
 
   /**
-   * Delivers waiting streams and file offers, and discards those that their senders have cancelled
-   * in the meantime.
+   * Empties the queue, and handles each stream in it. One that its sender has cancelled is
+   * discarded, one without a listener goes back into the queue, and any other is delivered.
    */
-  #deliver(): void {
-    for (const waiting of this.#streams.splice(0)) {
+  #deliverOrDiscard(): void {
+    for (const waiting of this.#queue.splice(0)) {
       const { incoming, from } = waiting
       const { stream, file } = incoming
       if (stream.readError !== undefined) {
         stream.reset()
       } else if (!this.#listeners.has(file ? 'file' : 'stream')) {
-        this.#streams.push(waiting)
+        this.#queue.push(waiting)
       } else if (file) {
         this.#listeners.emit('file', file, { from })
       } else {

@@ -1,15 +1,15 @@
 // Keeps track of the rooms that the application joins before its client exists. Each gets an
 // `EarlyJoin`, a socket that opens while the rest of the client is still downloading.
+//
+// A join needs an `Edge`, which exists only once the client's identity has been loaded. Rooms that
+// are added before then wait until `start` provides it.
 
 import { EarlyJoin } from './early-join.ts'
 import type { Edge } from './edge.ts'
 
 export class EarlyJoins {
-  /**
-   * The value is undefined for a room that waits for `start`, because a join needs the client's
-   * identity.
-   */
-  readonly #byRoom = new Map<string, EarlyJoin | undefined>()
+  /** Every room that was added. Its value is undefined until its join has begun. */
+  readonly #joinByRoom = new Map<string, EarlyJoin | undefined>()
   readonly #onJoin: (edge: Edge) => void
   #edge: Edge | undefined
   #isAccepting = true
@@ -19,32 +19,32 @@ export class EarlyJoins {
     this.#onJoin = onJoin
   }
 
-  /** Starts joining the room, or remembers it for `start` if the identity is not open yet. */
+  /** Begins to join the room, or leaves it waiting for `start`. A join never begins twice. */
   add(room: string): void {
-    if (!this.#isAccepting || this.#byRoom.get(room) !== undefined) {
+    if (!this.#isAccepting || this.#joinByRoom.get(room) !== undefined) {
       return
     }
 
     const edge = this.#edge
     if (edge === undefined) {
-      this.#byRoom.set(room, undefined)
+      this.#joinByRoom.set(room, undefined)
     } else {
-      this.#byRoom.set(room, new EarlyJoin(edge, room))
+      this.#joinByRoom.set(room, new EarlyJoin(edge, room))
       this.#onJoin(edge)
     }
   }
 
-  /** Called when the identity is open. */
+  /** Begins the joins of the rooms that have been waiting for the edge. */
   start(edge: Edge): void {
     this.#edge = edge
-    for (const room of this.#byRoom.keys()) {
+    for (const room of this.#joinByRoom.keys()) {
       this.add(room)
     }
   }
 
   /**
-   * Called before the client is created. The client opens its own sockets from then on, and the
-   * edge could close one of those in favour of a later early socket to the same room.
+   * Called before the client is created. The client opens its own sockets from then on. If we
+   * opened a second socket to the same room, the edge could close the client's in favour of ours.
    */
   stopAccepting(): void {
     this.#isAccepting = false
@@ -52,8 +52,8 @@ export class EarlyJoins {
 
   /** The caller becomes responsible for adopting or abandoning the join. */
   take(room: string): EarlyJoin | undefined {
-    const join = this.#byRoom.get(room)
-    this.#byRoom.delete(room)
+    const join = this.#joinByRoom.get(room)
+    this.#joinByRoom.delete(room)
     return join
   }
 
@@ -62,9 +62,9 @@ export class EarlyJoins {
    * still reach the room, and a later connection to that room has to expect that.
    */
   cancel(room: string): void {
-    const join = this.#byRoom.get(room)
+    const join = this.#joinByRoom.get(room)
     if (join === undefined) {
-      this.#byRoom.delete(room)
+      this.#joinByRoom.delete(room)
     } else {
       join.abandon()
     }

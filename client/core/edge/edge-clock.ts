@@ -23,7 +23,7 @@ import type { Edges } from './edges.ts'
 const CORRECTION_MIN_MS = 30_000
 /**
  * Maximum clock correction. It covers any wrong time zone, and a date that is off by one day. A
- * larger offset is not corrected, but error messages then mention the device's clock.
+ * larger skew is not corrected, but error messages then mention the device's clock.
  */
 const CORRECTION_MAX_MS = 48 * HOUR_MS
 /** How long the first call waits for the edge's time before it falls back on the device's clock. */
@@ -32,11 +32,11 @@ const FIRST_SYNC_TIMEOUT_MS = 1_000
 export class EdgeClock {
   readonly #edges: Pick<Edges, 'configured' | 'current'>
   readonly #handlers = new Set<() => void>()
-  /** The offset that converts monotonic time to a date. */
-  #offsetMs = wallClockMs() - nowMs()
+  /** The date at which monotonic time was zero, including the correction. */
+  #originDateMs = wallClockMs() - nowMs()
   /** How far the edge's clock was ahead of the device's clock at the last synchronization. */
   #skewMs = 0
-  /** Undefined until a feature has asked for the edge's time. */
+  /** The wait for the first synchronization. Undefined until a feature has called `ready`. */
   #ready: Promise<void> | undefined
   #synchronizing: Promise<void> | undefined
 
@@ -64,7 +64,7 @@ export class EdgeClock {
    * Returns the current date in milliseconds since 1970, or converts a reading of monotonic time to
    * a date.
    */
-  readonly dateMs = (atMs = nowMs()): number => atMs + this.#offsetMs
+  readonly dateMs = (atMs = nowMs()): number => atMs + this.#originDateMs
 
   /**
    * Like `dateMs`, but never too early. Monotonic time may stand still while the device sleeps, so
@@ -112,8 +112,9 @@ export class EdgeClock {
   async #requestTime(): Promise<void> {
     const { configured, current } = this.#edges
     const edge = configured.includes(current) ? current : configured[0]
-    // The time is part of the edge's description of itself. A cached description has an old time,
-    // so we request a new one. If there is none yet, we share the client's first request for it.
+
+    // The edge states its time in its `info`. If that is cached already, its time is old, so we
+    // refresh it. Otherwise we share the client's first request for it.
     const request = edge?.info ? edge.refreshInfo() : edge?.fetchInfo()
 
     // If the request fails, `edge.infoError` records the error, and the last known correction still
@@ -124,14 +125,17 @@ export class EdgeClock {
     }
   }
 
-  /** What to add to the device's date: the skew, unless it is too small or too large. */
+  /**
+   * What to add to the device's date. This is the skew, or 0 if the skew is too small to measure
+   * or so large that it is reported as a `problem`.
+   */
   get #correctionMs(): number {
     const isCorrected = Math.abs(this.#skewMs) > CORRECTION_MIN_MS && this.problem === undefined
     return isCorrected ? this.#skewMs : 0
   }
 
   #setClock(): void {
-    this.#offsetMs = wallClockMs() - nowMs() + this.#correctionMs
+    this.#originDateMs = wallClockMs() - nowMs() + this.#correctionMs
     for (const handler of this.#handlers) {
       handler()
     }

@@ -1,7 +1,8 @@
-// Holds messages from peers that the application cannot see yet. A sender may learn that we are in
-// the same room before we learn it, and its link may already exist because a feature uses it. The
-// feature registry releases such messages when the sender appears in one of the application's
-// rooms. If that takes too long, they are rejected.
+// Holds messages that arrive before the application knows their sender. A sender becomes *visible*
+// to the application when it appears in one of the application's rooms. But the sender may learn of
+// that shared room before we do, and write to us at once over a link that a feature has opened.
+//
+// We deliver such messages when the sender becomes visible, or reject them if that takes too long.
 
 import { LINK_OVERHEAD_BYTES, STRANGER_WAIT_MS } from '../../../protocol/core/link/limits.ts'
 import type { Via } from '../api.ts'
@@ -10,8 +11,8 @@ import type { WaypostClient } from '../client.ts'
 import type { Handling } from '../link/handling.ts'
 import type { PeerLink } from '../link/peer-link.ts'
 
-/** Maximum size of the messages that wait for their sender to join one of our rooms. */
-const HELD_BYTES_MAX = 65_536
+/** Maximum total size of the messages that we hold for one sender. */
+const BYTES_PER_SENDER_MAX = 65_536
 
 interface HeldMessages {
   readonly messages: { bytes: Uint8Array; via: Via; handling: Handling }[]
@@ -42,7 +43,7 @@ export class EarlyMessages {
     this.#held.set(from, held)
     held.totalBytes += bytes.length + LINK_OVERHEAD_BYTES
 
-    if (held.totalBytes > HELD_BYTES_MAX) {
+    if (held.totalBytes > BYTES_PER_SENDER_MAX) {
       reject(this.#client, { handling }, 'unwanted')
     } else {
       held.messages.push({ bytes: bytes.slice(), via, handling })
@@ -50,8 +51,8 @@ export class EarlyMessages {
   }
 
   /**
-   * Delivers the held messages if the endpoint has appeared in one of the application's rooms, and
-   * rejects them otherwise.
+   * Ends the wait for a sender, because it has become visible, its time is up, or we are closing.
+   * Its messages are delivered if it is visible, and rejected otherwise.
    */
   release(from: PeerLink): void {
     const held = this.#held.get(from)

@@ -3,8 +3,7 @@
 // The few features that change how the client itself works also use ../internals.ts.
 //
 // An *endpoint* is one running client of a peer, such as a tab. It has the peer's `id`, and a
-// `connectionId` of its own. A *link* is the encrypted connection to it. A *closed* edge checks
-// each user's rights.
+// `connectionId` of its own. A *link* is the encrypted connection to it.
 
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
 import type { DENIED } from '../../../protocol/core/wire/frame-registry.ts'
@@ -54,8 +53,8 @@ export interface FeatureHost {
 }
 
 /**
- * A client's identity. Its key signs what the feature publishes, and refuses to sign passes and
- * handshakes.
+ * A client's identity. Its key signs what the feature publishes. It refuses to sign a handshake or
+ * a request for admission to the edge, so that a feature cannot pose as the client's core.
  */
 export interface FeatureIdentity extends Omit<Identity, 'sessionSecret' | 'featureKey'> {
   readonly network: string
@@ -75,15 +74,14 @@ export interface FeatureIdentity extends Omit<Identity, 'sessionSecret' | 'featu
 export interface FeaturePeers {
   /**
    * Calls the handler when an endpoint connects or disconnects, and at once for each endpoint that
-   * is already connected. An endpoint that shares no room with the application counts as connected
-   * while the link to it is direct.
+   * is already connected. An endpoint is connected while there is a link to it. If it shares no
+   * room with the application, that link must be direct, so that features cause no relay costs.
    */
   onChange(handler: (endpoint: Endpoint, isConnected: boolean) => void): void
   /**
    * Sends bytes to the same feature on a connected peer: to one endpoint, or to the peer's latest
    * endpoint. Resolves when the endpoint has them, even if it has not opened the feature.
-   * Rejects with `queue-full` if too many messages wait for the peer. The members of a large room
-   * are not connected unless you pass `mayHandshake`.
+   * Rejects with `queue-full` if too many messages wait for the peer.
    */
   send(to: Endpoint | PeerId, bytes: Uint8Array, options?: PeerSendOptions): Promise<void>
   /**
@@ -97,21 +95,25 @@ export interface FeaturePeers {
    */
   onStream(handler: (stream: WaypostStream, from: Endpoint) => void): void
   /**
-   * Ignores the messages and streams of peers that lack this right on a closed edge. A feature must
-   * call this if such peers could use a link to get a service that the edge would deny them.
+   * If the edge checks its users' rights, this ignores the messages and streams of peers that lack
+   * the given right. A feature must call it if such peers could otherwise use a link to get a
+   * service that the edge would deny them.
    */
   requireRight(right: keyof typeof DENIED): void
   /** Returns true if the application has blocked the peer. */
   isBlocked(peer: PeerId): boolean
 }
 
-/** Under a bandwidth limit, a reliable message uses `share`, which is `live` by default. */
+/**
+ * When the bandwidth is limited, each class of traffic gets a part of it. `share` is the class that
+ * a reliable message counts as. Default: `live`.
+ */
 interface PeerSendOptions extends Pick<LinkSendOptions, 'priority' | 'share'> {
   /** Default: true. */
   readonly reliable?: boolean
   /**
-   * Hidden and large rooms do not create links automatically. Pass true to establish a link through
-   * the room first.
+   * Large rooms, and rooms that are hidden from the application, do not link their members in
+   * advance. Pass true to reach such a member anyway, by first setting up a link through the room.
    */
   readonly mayHandshake?: boolean
 }

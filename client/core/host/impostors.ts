@@ -55,15 +55,16 @@ export function verifyMember(
 }
 
 function mayBeUser(client: WaypostClient, member: KnownMember, userId: string): boolean {
-  // Our connection (or link) to a peer finds its user through the connection id. By listing this
-  // member under the connection id of another peer, a malicious edge could pass that peer off as
-  // this member's user. An unverified link is no evidence of that, as its peer id is only a claim.
+  // A link takes its user from the member with the same connection id. A malicious edge could list
+  // Alice under the connection id of our link to Mallory, whose messages would then appear to come
+  // from Alice. So if the link has proved its peer id, that id must be the member's.
   const link = client.links.all.get(member.connectionId)
-  const linkedPeerId = link?.isUnverified ? undefined : link?.id
-  if (linkedPeerId !== undefined && linkedPeerId !== member.id) {
+  const provenPeerId = link?.isUnverified ? undefined : link?.id
+  if (provenPeerId !== undefined && provenPeerId !== member.id) {
     return false
   }
 
+  // Until the feature `users` has loaded, we know no keys, and every member passes this check.
   const hasWrongKey = client.features?.extensions.isImpostor?.(userId, member.id)
   return !hasWrongKey
 }
@@ -89,16 +90,16 @@ export function updateUnapproved(
 ): void {
   const view = client.rooms.views.get(roomName)
   if (view !== undefined && (member.access?.isImpostor || view.unapproved.length > 0)) {
-    const scheduleUpdate = getUpdater(view)
+    const scheduleUpdate = getUpdateScheduler(view)
     scheduleUpdate()
   }
 }
 
 /**
- * Returns the function that updates `view.unapproved`, which the application reads as
- * `room.unapproved`. However often that function is called, it runs once per microtask.
+ * Each view has one function that schedules an update of `view.unapproved`, which the application
+ * reads as `room.unapproved`. Calls in quick succession share one update, in a microtask.
  */
-const getUpdater = /* @__PURE__ */ oncePer((view: RoomView) =>
+const getUpdateScheduler = /* @__PURE__ */ oncePer((view: RoomView) =>
   oncePerMicrotask(() => {
     const unapproved = view.activeRoom.members
       .filter(({ access }) => access?.isImpostor)

@@ -7,6 +7,19 @@ import { identityError } from '../../../protocol/core/base/identity-errors.ts'
 import type { SubtleKey } from '../../../protocol/core/crypto/subtle-crypto.ts'
 import type { Changes, LockOptions, Processes } from './storage.ts'
 
+/** Where identities are stored: in a browser's IndexedDB, or in a directory under Node. */
+export interface Device {
+  /** The location for error messages, such as "in this browser" or "in /a/directory". */
+  readonly where: string
+  /** True if keys must be extractable, because they are written to a file. */
+  readonly extractable: boolean
+  names(): Promise<readonly string[]>
+  /** Opens the database of this name, or creates it. */
+  open(name: string): Promise<Database>
+  /** Deletes the database, even if other tabs are using it. */
+  erase(name: string): Promise<void>
+}
+
 /**
  * An identity as it is stored on a device. Decrypting `sealed` requires `key`, which browsers do
  * not let scripts export.
@@ -21,6 +34,20 @@ export interface StoredIdentity {
   readonly key: SubtleKey
 }
 
+export interface Row {
+  readonly rowKey: string
+  readonly bytes: Uint8Array
+}
+
+/**
+ * Keeps a tab that has lost a lock without noticing from overwriting its successor's data. Each new
+ * holder sets a new token under the same name, and writes that carry an older token are refused.
+ */
+export interface Fence {
+  readonly name: string
+  readonly token: string
+}
+
 /**
  * The storage of one identity on this device. Calls fail with `storage-evicted` if it has been
  * deleted, and otherwise with `storage-failed`.
@@ -28,7 +55,9 @@ export interface StoredIdentity {
 export interface Database {
   /** Called when the database turns out to have been deleted, before any call fails for that. */
   onEvicted?: (error: WaypostError) => void
+  /** Set only in Node, where it lets the processes that share this database coordinate. */
   readonly processes?: Processes
+  /** Resolves to undefined if no identity is stored, and to `damaged` if it cannot be read. */
   identity(): Promise<StoredIdentity | 'damaged' | undefined>
   /**
    * Stores the identity. Resolves to false if another tab or process stored one first, unless
@@ -42,7 +71,7 @@ export interface Database {
    * changes nothing, if the fence is outdated.
    */
   write(changes: Changes, fence?: Fence): Promise<boolean>
-  /** Makes this the only valid fencing token with its name. */
+  /** Stores the fence, which makes all earlier fences with the same name outdated. */
   setFence(fence: Fence): Promise<void>
   /**
    * Acquires a lock, waiting until no other tab or process holds it. Rejects when the signal is
@@ -54,7 +83,7 @@ export interface Database {
 
 /**
  * The row key of the identity, and the prefix for the row keys of fences. They begin with '~',
- * which sorts after the keys of all entries.
+ * which sorts after the keys of the ordinary rows that `write` stores.
  */
 export const IDENTITY_ROW = '~identity'
 export const FENCE_ROW = '~fence '
@@ -76,28 +105,4 @@ export function throwDeleted(database: Database): never {
   const error = identityError('storage-evicted', 'the data stored on this device has been deleted')
   database.onEvicted?.(error)
   throw error
-}
-
-/** A fencing token. Only the latest token of each name may write. See `Storage.fence`. */
-export interface Fence {
-  readonly name: string
-  readonly token: string
-}
-
-/** Where identities are stored: in a browser's IndexedDB, or in a directory under Node. */
-export interface Device {
-  /** The location for error messages, such as "in this browser" or "in /a/directory". */
-  readonly where: string
-  /** True if keys must be extractable, because they are written to a file. */
-  readonly extractable: boolean
-  names(): Promise<readonly string[]>
-  /** Opens the database of this name, or creates it. */
-  open(name: string): Promise<Database>
-  /** Deletes the database, even if other tabs are using it. */
-  erase(name: string): Promise<void>
-}
-
-export interface Row {
-  readonly rowKey: string
-  readonly bytes: Uint8Array
 }

@@ -20,10 +20,11 @@ export interface Storage {
    */
   lock(name: string, options?: LockOptions): Promise<() => void>
   /**
-   * Resolves to a `commit` function that works until any tab or process calls `fence` with this
-   * name again. The database checks the fence in the same transaction as each commit, so a tab that
-   * lost a lock without noticing cannot overwrite the data of its successor. A refused commit calls
-   * `onLost`, and then rejects with `storage-failed`.
+   * A tab can lose a lock without noticing, and must then not overwrite its successor's data. To
+   * prevent that, the holder writes through the `commit` function that this method resolves to.
+   * Once any tab or process calls `fence` with the same name again, the earlier function writes
+   * nothing: it calls `onLost`, and rejects with `storage-failed`. The check and the write must
+   * happen in one transaction.
    */
   fence(name: string, onLost: () => void): Promise<Storage['commit']>
   /**
@@ -58,8 +59,8 @@ export interface LockOptions {
 }
 
 /**
- * The key is a path such as `outbox/carol/17`. On disk, everything in it except numbers is
- * encrypted.
+ * The key is a path such as `outbox/carol/17`. On disk, its numeric segments are readable, and the
+ * other segments are encrypted.
  */
 export type StorageEntry = readonly [key: string, value: Uint8Array]
 export type Changes = ReadonlyMap<string, Uint8Array | undefined>
@@ -83,7 +84,9 @@ export function storageBelow(
 ): Storage {
   const { processes } = storage
   const prefixFor = (key: string) => (except?.test(key) ? '' : folder)
-  const withPrefixes = (commit: Storage['commit']) => (changes: Changes) =>
+
+  // Wraps a `commit` function, so that it receives each key with its prefix.
+  const scopeCommit = (commit: Storage['commit']) => (changes: Changes) =>
     commit(new Map([...changes].map(([key, value]) => [prefixFor(key) + key, value])))
 
   return {
@@ -98,9 +101,9 @@ export function storageBelow(
 
       return entries.map(([key, value]) => [key.slice(prefix.length), value])
     },
-    commit: withPrefixes((changes) => storage.commit(changes)),
+    commit: scopeCommit((changes) => storage.commit(changes)),
     lock: (name, options) => storage.lock(folder + name, options),
-    fence: async (name, onLost) => withPrefixes(await storage.fence(folder + name, onLost)),
+    fence: async (name, onLost) => scopeCommit(await storage.fence(folder + name, onLost)),
     // Only the locks are scoped. `watch` still reports the commits to any folder.
     processes: processes && { ...processes, tryLock: (name) => processes.tryLock(folder + name) },
   }
@@ -110,12 +113,6 @@ export function storageBelow(
 export function storageOfFeature(storage: Storage, feature: string, network: string): Storage {
   return storageBelow(storage, `${feature}/${network}/`)
 }
-
-/**
- * The feature `users` stores this key when the device has been removed from its user's account. The
- * core reads it too, so that it shows no stored data on such a device.
- */
-export const DEVICE_REMOVED_KEY = 'removed'
 
 /**
  * Runs `work` while holding the lock `name`, which excludes the other tabs and processes of this
@@ -134,8 +131,13 @@ export async function withLock<Result>(
   }
 }
 
+// Conventions for keys that features write and the core reads.
+
+/** Stored when the device is removed from its user's account. The core then hides its data. */
+export const DEVICE_REMOVED_KEY = 'removed'
+
 /**
- * `signOut()` waits until a device's pending edits have been sent. A feature puts this mark in the
- * key of an edit that is only bookkeeping, and not worth the wait. It never occurs in base64url.
+ * `signOut()` waits for unsent edits, except those that have this mark in their key. It is not a
+ * base64url character, so an id cannot contain it by accident.
  */
 export const BOOKKEEPING_MARK = '~'

@@ -2,7 +2,10 @@
 //
 // A *closed* edge restricts access, and states each member's rights in each room. An *open* edge
 // admits everyone and states nothing. A link can span several rooms and outlive them all, so this
-// file decides which statement applies, once for the application and once for features.
+// file decides which statement applies. Of several shared rooms, the newest counts.
+//
+// It decides separately for the application and for the library's optional *features*. Those have
+// rooms of their own, which give an endpoint no rights in the application.
 
 import type { MemberAccess } from '../../../protocol/core/room/client/roster.ts'
 import { isAppRoom, listRooms, type Relay, type RoomRelay, type SharedRelays } from './relay.ts'
@@ -13,16 +16,16 @@ export const ALL_DENIED = 255
 /** No room vouches for the endpoint's user any more, so the user is empty. */
 const NO_RIGHTS: MemberAccess = { denied: ALL_DENIED, user: '' }
 
-/** The rights that are denied to an endpoint, and its user. Undefined if no room has stated any. */
+/** An endpoint's denied rights and its user. Undefined if no room states any: nothing is denied. */
 type StatedAccess = MemberAccess | undefined
 
 export class EndpointRights {
   readonly #connectionId: string
   readonly #relays: SharedRelays
-  #hasLeftClosedAppRoom = false
+  #hasLeftAppRoomOnClosedEdge = false
   #accessAtLastDeparture: StatedAccess
 
-  /** The link keeps `relays` up to date. */
+  /** `relays` are the rooms and relaying peers that we share. The link keeps them up to date. */
   constructor(connectionId: string, relays: SharedRelays) {
     this.#connectionId = connectionId
     this.#relays = relays
@@ -38,7 +41,7 @@ export class EndpointRights {
       return this.#statedBy(room)
     }
 
-    return this.#hasLeftClosedAppRoom ? NO_RIGHTS : undefined
+    return this.#hasLeftAppRoomOnClosedEdge ? NO_RIGHTS : undefined
   }
 
   /**
@@ -70,7 +73,7 @@ export class EndpointRights {
       return false
     }
 
-    this.#hasLeftClosedAppRoom = true
+    this.#hasLeftAppRoomOnClosedEdge = true
     return this.forApplication === NO_RIGHTS
   }
 

@@ -98,7 +98,10 @@ export class PeerLink implements Endpoint, ConnectableLink {
   readonly rights: EndpointRights
 
   // Only this class changes these four fields.
-  /** True once the application shares a room with the endpoint. Before, only features use it. */
+  /**
+   * True once the application shares a room with the endpoint. Until then, the link serves only
+   * *features*, the optional modules that plug into the client.
+   */
   isVisible = false
   /** True while we know the endpoint's id only from circuits, whose third peer could lie. */
   isUnverified = true
@@ -130,6 +133,7 @@ export class PeerLink implements Endpoint, ConnectableLink {
     this.#direct = new DirectConnector(this, options)
     this.rights = new EndpointRights(this.connectionId, this.#relays)
 
+    // With `needsVerdicts`, the application can reject a message before it is acknowledged.
     const { resumeAt, settings } = options
     this.#machine = new LinkMachine(++lastEpoch, { needsVerdicts: true, resumeAt, settings })
     this.#runner = new MachineRunner(this.#machine, (effect) => this.#perform(effect))
@@ -298,8 +302,13 @@ export class PeerLink implements Endpoint, ConnectableLink {
   // ---- sending ----------------------------------------------------------------------------------
 
   /**
-   * Queues a message on a `lane`, one of the link's independently ordered queues. Resolves when the
-   * endpoint has the message. Rejects with `queue-full` if too many messages are queued.
+   * Queues a message, and resolves when the endpoint has it. Rejects with `queue-full` if too many
+   * messages are queued. Each `lane` is a queue with its own order:
+   *
+   * - `messages`: the application's messages
+   * - `replies`: replies to requests, and presence
+   * - `streams`: the data of byte streams
+   * - `service`: internal messages, for features and room keys
    */
   async send(lane: Lane, bytes: Uint8Array, options: LinkSendOptions = {}): Promise<LinkVia> {
     if (this.isClosed) {
@@ -308,15 +317,14 @@ export class PeerLink implements Endpoint, ConnectableLink {
 
     const { priority = 'normal', timeoutMs = LINK_TTL_MS, signal: abortSignal } = options
 
-    // The settings may lower the queue limit, but only for the application's messages. Internal
-    // ones, such as replies, presence and reports of missed messages, must still get through.
+    // The settings may lower the queue limit only for the application's messages, so that internal
+    // ones still get through. Streams have their own flow control, and need no limit here.
     const queueMax = lane === 'messages' ? this.settings.queueMessagesMax : LINK_QUEUE_MESSAGES_MAX
     if (lane !== 'streams' && this.waitingMessages >= queueMax) {
       throw new WaypostError('queue-full', `${queueMax} messages to ${this.id} are waiting`)
     }
 
-    // The lane `service` carries the client's internal messages and those of features. They need a
-    // handshake, but are no reason to open a direct connection.
+    // Service messages need a handshake, but are no reason to open a direct connection.
     if (lane !== 'service') {
       this.connect()
     } else if (!this.isReachable) {
@@ -512,8 +520,8 @@ export class PeerLink implements Endpoint, ConnectableLink {
   }
 
   /**
-   * Nothing gets through, so the two sides may have different keys, and we start a new handshake.
-   * If we depend on a circuit, we have that replaced first, which would interrupt a handshake.
+   * Nothing gets through to the endpoint. The two sides may have different keys, so we start a new
+   * handshake. If we use a circuit, we ask for another circuit instead.
    */
   #onUnanswered(): void {
     const circuit = this.confirmedCircuit
@@ -526,16 +534,19 @@ export class PeerLink implements Endpoint, ConnectableLink {
 
   #deliver({ lane, data, via, ticket }: Extract<LinkEffect, { kind: 'deliver' }>): void {
     this.#options.counts.received++
-    const bytes = data.length // Read the length now, so that the closures do not retain the data.
-    const finish = () => this.#runner.dispatch({ kind: 'consumed', lane, bytes })
+    const size = data.length // Read the length now, so that the closures do not retain the data.
+
+    // The receiver calls `finish` once it has used the message. The sender may then send more.
+    const finish = () => this.#runner.dispatch({ kind: 'consumed', lane, bytes: size })
 
     if (lane === 'streams' || lane === 'service') {
       return this.#listener.receiveService(this, lane, data, finish)
     }
 
-    this.settings.shaper?.countMessage(this, bytes)
+    this.settings.shaper?.countMessage(this, size)
 
-    // The acknowledgement waits until the application has accepted or rejected the message.
+    // The machine acknowledges the message only after the application's *verdict*, which accepts
+    // or rejects it. The `ticket` tells the machine which message a verdict is for.
     const onVerdict = (rejection?: Rejection) =>
       this.#runner.dispatch({ kind: 'verdict', ticket, rejection })
     this.#listener.receive(this, data, via, createHandling(onVerdict, finish))

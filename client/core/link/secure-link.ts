@@ -133,8 +133,8 @@ export class SecureLink {
   }
 
   /**
-   * Call this if the peer may have lost its keys. The handshake begins once a relay is available,
-   * unless the machine finds that a busy room or a recent handshake explains the silence.
+   * Call this when the peer does not answer, because it may have lost its keys. A new handshake
+   * begins once a relay is available, unless a busy room or a recent handshake explains the delay.
    */
   restartHandshake(): void {
     this.#runner.dispatch({ kind: 'unanswered' })
@@ -262,7 +262,8 @@ export class SecureLink {
     }
 
     // The peer starts sending on this path only once it has decrypted a record from us. If it is
-    // our turn to go first, we send an empty one.
+    // our turn to go first, we send an empty one. We look the keys up again, because the listener
+    // may have just removed the path.
     if (effect.sendsFirst) {
       this.#paths.get(path)?.keys?.sender.getWriter('control').sendEmpty()
     }
@@ -310,8 +311,8 @@ export class SecureLink {
       .catch(this.#onFailure)
   }
 
-  /** Erases old keys when they expire, even if no more records arrive. */
-  #eraseOldKeys(layer: RecordLayer): void {
+  /** Sets an alarm that erases old keys when they expire, even if no more records arrive. */
+  #scheduleKeyErasure(layer: RecordLayer): void {
     const atMs = layer.isClosed ? undefined : layer.wakeAtMs
     if (atMs === undefined || this.#eraseAlarm !== undefined) {
       return
@@ -319,7 +320,7 @@ export class SecureLink {
 
     this.#eraseAlarm = this.#time.setAlarm(atMs, () => {
       this.#eraseAlarm = undefined
-      layer.sweep(this.#time.nowMs()).then(() => this.#eraseOldKeys(layer), this.#onFailure)
+      layer.sweep(this.#time.nowMs()).then(() => this.#scheduleKeyErasure(layer), this.#onFailure)
     })
   }
 
@@ -342,14 +343,14 @@ export class SecureLink {
     }
 
     const { session, pathNumber } = keys.sender
-    const from = toRecordChannel(path, pathNumber, channel)
+    const recordChannel = toRecordChannel(path, pathNumber, channel)
 
     this.#decryptingBytes += cost
     const result = await session.records
-      .open(from, bytes, this.#time.nowMs())
+      .open(recordChannel, bytes, this.#time.nowMs())
       .catch(this.#onFailure)
     this.#decryptingBytes -= cost
-    this.#eraseOldKeys(session.records)
+    this.#scheduleKeyErasure(session.records)
 
     if (result === undefined) {
       return
@@ -369,7 +370,7 @@ export class SecureLink {
     // A record that cannot be decrypted breaks an ordered channel. The exception is a path that had
     // other keys before: until the channel's first valid record, a bad one may just be a late one.
     const isLeftOver = state.isReused && !keys.receivedOn.has(channel)
-    if (from.ordered && !isLeftOver) {
+    if (recordChannel.ordered && !isLeftOver) {
       this.#runner.dispatch({ kind: 'pathBroken', pathId: state.id })
     }
   }
@@ -388,7 +389,7 @@ export class SecureLink {
       this.#runner.dispatch({ kind: 'firstRecord', sessionId: session.id, pathId: state.id })
     }
 
-    // A record that has no data belongs to a key update.
+    // All other types of record are steps of a key update.
     if (type !== 'data') {
       return this.#continueRekey(sender, session.updater.receive(type, body, this.#time.nowMs()))
     }

@@ -188,7 +188,8 @@ export class ActiveRoom {
         const message = `joining '${this.name}' was aborted`
         reject(new WaypostError(reason, message, { cause: signal?.reason }))
       } else if (this.#state === 'connected') {
-        // Only some members' presence is missing. They will cause `join` events instead.
+        // We have entered, but the view still waits for some members' presence. The join succeeds
+        // without them, and each causes a `join` event when its presence arrives.
         resolve()
       } else {
         reject(this.#timeoutError(timeoutMs))
@@ -217,6 +218,8 @@ export class ActiveRoom {
   /** A join that has timed out was held up either by its password or by the edge. */
   #timeoutError(timeoutMs: number): WaypostError {
     const { disconnectCause, edge } = this.connection
+
+    // Deriving the password's key takes time, but a known failure of the socket explains more.
     const isPreparingPassword = this.password !== undefined && this.#passwordFilter === undefined
     if (isPreparingPassword && !disconnectCause) {
       return slowPasswordError(this.name)
@@ -229,8 +232,9 @@ export class ActiveRoom {
   // ---- leaving ----------------------------------------------------------------------------------
 
   /**
-   * Leaves the room once our last messages have been delivered and `sending` has settled, or after
-   * one second at the latest.
+   * Leaves the room once our last messages have been delivered, or after one second at the latest.
+   * `sending` is further work for which the socket must stay open, such as a closing client's
+   * notices that its streams have ended.
    */
   leave(sending?: Promise<unknown>): Promise<void> {
     if (this.#leaving === undefined) {
@@ -244,11 +248,14 @@ export class ActiveRoom {
   /** Called when the client joins the same room again while we are leaving. */
   markReplaced(): void {
     this.#isReplaced = true
-    this.#avoidReconnectingIfReplaced()
+    this.#leaveNowIfReplacedAndOffline()
   }
 
-  /** If we reconnected, the edge would close the socket of the room that has replaced us. */
-  #avoidReconnectingIfReplaced(): void {
+  /**
+   * A replaced room may finish leaving on the socket that it has. Without one it leaves at once,
+   * because reconnecting would make the edge close the socket of the room that has replaced it.
+   */
+  #leaveNowIfReplacedAndOffline(): void {
     const hasSocket = this.connection.machine.state === 'joined'
     if (this.#isReplaced && !hasSocket) {
       this.connection.dispatch({ kind: 'leave' })
@@ -256,6 +263,7 @@ export class ActiveRoom {
   }
 
   async #leave(sending?: Promise<unknown>): Promise<void> {
+    // With nothing to deliver, we leave at once. Otherwise we wait, and a timeout is no error.
     if (this.#view !== undefined || sending !== undefined) {
       await withDeadline(Promise.all([sending, this.#closeStreams()]), CLOSE_TIMEOUT_MS, () => {})
     }
@@ -303,7 +311,7 @@ export class ActiveRoom {
   }
 
   #onInterrupted(): void {
-    this.#avoidReconnectingIfReplaced()
+    this.#leaveNowIfReplacedAndOffline()
     this.#owner.links.refreshPaths()
 
     if (this.#state === 'connected') {

@@ -110,8 +110,11 @@ export class KeySession {
   }
 
   /**
-   * Waits for a key that we may send under. Resolves to undefined if the session closes or the
-   * signal aborts first, and for an unreliable frame that would have to wait.
+   * Seals a frame as soon as there is a usable key. With the option `withoutFormerMembers`, that
+   * must be a key that no former member holds.
+   *
+   * Resolves to undefined if the session closes or the signal aborts first, and for an unreliable
+   * frame that would have to wait.
    */
   async seal(content: FrameContent, options: SealOptions): Promise<Uint8Array | undefined> {
     if (content.plaintext.length > ROOM_PLAINTEXT_BYTES_MAX) {
@@ -131,8 +134,9 @@ export class KeySession {
   }
 
   /**
-   * Appends an empty frame that tells members that one of our messages is lost. It is sealed with a
-   * random key that nobody has, because only its signed header matters.
+   * Tells the members that our message number `counter` in this stream is lost, by appending an
+   * empty frame with that number to the log. Only the frame's signed header matters, so it is
+   * sealed with a random key that nobody has.
    */
   async reportLoss(stream: number, counter: number): Promise<void> {
     const key = { id: NO_KEY, secret: this.#client.parts.suite.random(SECRET_BYTES) }
@@ -164,6 +168,8 @@ export class KeySession {
       this.#keyWaiters.get(token)?.(undefined)
     }
 
+    // The machine answers `keyToSeal`, now or later, with a `sealWith` effect that has the same
+    // token. `#perform` passes that effect to this callback.
     this.#keyWaiters.set(token, (choice) => {
       this.#keyWaiters.delete(token)
       signal?.removeEventListener('abort', cancel)
@@ -219,8 +225,7 @@ export class KeySession {
     const bytes = concat([Uint8Array.of(SERVICE_ROOM_KEY), envelope])
 
     try {
-      // By this timeout the asker has given up, so it only clears the message from the link's
-      // queue.
+      // Nobody waits longer than this for a key, so the link may then discard the message.
       const options = { timeoutMs: FETCH_DURATION_MAX_MS, signal: this.#closing.signal }
       await link.send('service', bytes, options)
       return true

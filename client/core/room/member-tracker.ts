@@ -26,8 +26,10 @@ import type { MessageReceiver } from './message-receiver.ts'
 import type { SealedFrames } from './sealed-frames.ts'
 
 /**
- * The application sees only `visible` members. A member that it has `blocked` still shares the
- * room's key. An `excluded` one does not: its key contradicts its user, or a feature keeps it out.
+ * - `visible`: the application sees the member.
+ * - `blocked`: the application has blocked the member, which still shares the room's key.
+ * - `excluded`: the member is hidden, and does not get the room's key. Either a feature keeps it
+ *   out, or it is an *impostor*, whose identity does not belong to the user that the edge names.
  */
 type Standing = 'visible' | 'blocked' | 'excluded'
 
@@ -102,6 +104,9 @@ export class MemberTracker {
 
   onArrived(member: KnownMember): void {
     const { name, state, hostTracker, delivery, receiver } = this.#room
+
+    // The application finds impostors in `room.unapproved`, so each arrival and departure may
+    // change that list.
     this.#client.features?.updateUnapproved(name, member)
 
     // A member has no link if a malicious edge has given it another peer's connection id.
@@ -122,7 +127,7 @@ export class MemberTracker {
     delivery.setBlocked(member, isBlocked)
 
     if (isBlocked) {
-      receiver.forget(member, { isBlocked })
+      receiver.forget(member, { isBlocked }) // Stop waiting for its missing messages.
       return this.#addKeyHolder(member)
     }
 
@@ -145,7 +150,8 @@ export class MemberTracker {
     const { id: peerId, connectionId } = member
 
     // The member may have left and come back before we have emitted all events of its last visit.
-    // Those events read its old entry, so the machine must emit them before we replace that.
+    // Those events read its old entry, so `rejoining` makes the membership machine emit them before
+    // we replace the entry. For a new member, it does nothing.
     room.dispatch({ kind: 'rejoining', member: connectionId })
     room.members.add(member)
     room.dispatch({
@@ -173,7 +179,7 @@ export class MemberTracker {
       keys.onMemberLeft(member, departure)
     }
 
-    delivery.setBlocked(member, false)
+    delivery.setBlocked(member, false) // It no longer counts as a blocked member of this room.
     this.#removeVisible(member, departure)
   }
 

@@ -56,9 +56,7 @@ export class MessageDelivery {
   readonly #awaitedByFlush = new Set<Promise<unknown>>()
   /** The connection ids of the members that hold the room key although we have blocked them. */
   readonly #blocked = new Set<string>()
-  /**
-   * Aborts the attempts that are waiting for the room's key. Closing that key's session does too.
-   */
+  /** Aborts the attempts that are waiting for the room's key. */
   #sealAborter = new AbortController()
   /** Set by `flush`, which waits until the outbox has no message left. */
   #onIdle: (() => void) | undefined
@@ -162,7 +160,7 @@ export class MessageDelivery {
       this.#dispatch({ kind: 'cancel', token })
     })
 
-    return this.#track(sending).finally(cancelDeadline)
+    return this.#includeInFlush(sending).finally(cancelDeadline)
   }
 
   /**
@@ -179,8 +177,7 @@ export class MessageDelivery {
     return call
   }
 
-  /** Makes `flush` wait for the send. */
-  #track<Result>(sending: Promise<Result>): Promise<Result> {
+  #includeInFlush<Result>(sending: Promise<Result>): Promise<Result> {
     const finished = () => this.#awaitedByFlush.delete(sending)
     this.#awaitedByFlush.add(sending)
     sending.then(finished, finished)
@@ -239,7 +236,7 @@ export class MessageDelivery {
    */
   #sendCopy(message: LinkMessage, bytes: Uint8Array): void {
     const call = this.#callsByToken.get(message.token)
-    const options = this.#defaultOptions(message, call)
+    const options = this.#linkOptionsFor(message, call)
 
     this.#sendByLink(message.member, 'messages', bytes, options).then(
       (via) => {
@@ -247,14 +244,14 @@ export class MessageDelivery {
           call.via = via
         }
 
-        this.#reportOutcome(message, 'delivered')
+        this.#reportToOutbox(message, 'delivered')
       },
       (error: WaypostError) => {
         if (call !== undefined) {
           call.error = error
         }
 
-        this.#reportOutcome(message, toLinkOutcome(error))
+        this.#reportToOutbox(message, toLinkOutcome(error))
       },
     )
   }
@@ -264,16 +261,16 @@ export class MessageDelivery {
     const call = this.#takeCall(message.token)
 
     // The call is gone only if `end` has rejected it in the meantime.
-    const options = call?.options ?? this.#defaultOptions(message)
+    const options = call?.options ?? this.#linkOptionsFor(message)
 
     this.#sendByLink(message.member, 'messages', bytes, options).then(
       (via) => {
         call?.resolve(via)
-        this.#reportOutcome(message, 'delivered')
+        this.#reportToOutbox(message, 'delivered')
       },
       (error: WaypostError) => {
         call?.reject(error)
-        this.#reportOutcome(message, toLinkOutcome(error))
+        this.#reportToOutbox(message, toLinkOutcome(error))
       },
     )
   }
@@ -284,18 +281,18 @@ export class MessageDelivery {
       return Promise.reject(new WaypostError('peer-unreachable', 'the peer has left'))
     }
 
-    return this.#track(link.send(lane, bytes, options))
+    return this.#includeInFlush(link.send(lane, bytes, options))
   }
 
-  /** A message gets the link's usual lifetime, or more if its caller is going to wait longer. */
-  #defaultOptions({ stream }: LinkMessage, call?: SendCall): LinkSendOptions {
+  /** The timeout is the link's usual one, or that of the `send()` call if that is longer. */
+  #linkOptionsFor({ stream }: LinkMessage, call?: SendCall): LinkSendOptions {
     return {
       priority: PRIORITIES[stream] ?? 'normal',
       timeoutMs: Math.max(this.#links.settings.messageTtlMs, call?.options.timeoutMs ?? 0),
     }
   }
 
-  #reportOutcome(message: LinkMessage, outcome: LinkOutcome): void {
+  #reportToOutbox(message: LinkMessage, outcome: LinkOutcome): void {
     this.#dispatch({ kind: 'linkSettled', message, outcome })
   }
 
@@ -323,15 +320,16 @@ export class MessageDelivery {
   // ---- closing ----------------------------------------------------------------------------------
 
   /**
-   * Appends the messages that members have not acknowledged yet to the room's log. Resolves when
-   * every pending send has either been delivered or failed.
+   * Prepares to leave the room. Resolves when every pending send has been delivered or has failed.
    */
   async flush(): Promise<void> {
+    // On `closing`, the outbox appends the messages that members have not acknowledged to the log.
     await new Promise<void>((resolve) => {
       this.#onIdle = resolve
       this.#dispatch({ kind: 'closing' })
     })
 
+    // More sends may begin while we wait, so we check again each time.
     while (this.#awaitedByFlush.size > 0 && !this.#hasEnded) {
       await Promise.allSettled(this.#awaitedByFlush)
     }

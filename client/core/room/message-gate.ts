@@ -70,15 +70,16 @@ export class MessageGate {
       return item.refuse('unwanted')
     }
 
-    // A link can be faster than the edge's notice that its sender has joined. What the edge itself
-    // has passed on never precedes that notice, so there an unknown sender has already left.
+    // An item on a link can overtake the edge's notice that its sender has joined. An item that
+    // came through the edge cannot, so if we do not know its sender, that sender has already left.
     const senderState = this.#membership.stateOf(from.connectionId)
     const mayBeJoining = senderState === undefined && !item.cameViaEdge
     if (mayBeJoining) {
-      // Or the notice is missing because our socket has died, so the connection should test that.
+      // The notice could also be missing because our socket has died, so we have it tested.
       room.connection.dispatch({ kind: 'mayBeDead' })
     }
 
+    // An 'arriving' member is in the roster, but the application has not had its `join` event yet.
     const precedesJoinEvent = senderState === 'arriving' && item.waitsForJoinEvent
     if (mayBeJoining || precedesJoinEvent) {
       const { connectionId } = from
@@ -161,6 +162,7 @@ export class MessageGate {
     const { shared, state } = this.#room
 
     // A gap can occur before `join()` resolves, when the application cannot have a listener yet.
+    // We then remember the gap, and `onListener` reports it again.
     const hasListener = [...shared.handles].some(({ listeners }) => listeners.has('missed'))
     this.#hasUnreportedGap = !hasListener
 
@@ -169,7 +171,7 @@ export class MessageGate {
     }
   }
 
-  /** Called when the application adds a listener, which may be the first for `missed`. */
+  /** Called when the application adds any listener. Repeats a report that nobody has received. */
   onListener(): void {
     if (this.#hasUnreportedGap) {
       this.reportGap()

@@ -2,8 +2,8 @@
 // over the link to its sender, or in a *frame* that the edge passes to everyone and that
 // sealed-frames.ts has decrypted.
 //
-// Either way, it takes three steps. The sender's presence, if the message has it, is reported at
-// once. The *gate* (message-gate.ts) then holds the rest until the sender's `join` event. Finally,
+// Either way, it takes three steps. The sender's presence, if the message has it, is reported
+// first. The *gate* (message-gate.ts) then holds the rest until the sender's `join` event. Finally,
 // the *inbox* (protocol/core/room/delivery/inbox.ts) holds it until its turn. For that, a sender
 // numbers its messages, with a separate stream of numbers for each priority.
 
@@ -65,8 +65,13 @@ export class MessageReceiver {
 
   // ---- over links -------------------------------------------------------------------------------
 
+  /**
+   * A message waits for its sender's `join` event, but that event waits for the sender's presence.
+   * A message that carries presence therefore passes the gate twice: first to report the presence,
+   * as soon as the edge has listed the sender, and then to wait for the event like any other.
+   */
   receiveByLink(message: ReceivedMessage): void {
-    const item: IncomingItem = {
+    const content: IncomingItem = {
       from: message.endpoint,
       size: message.size,
       waitsForJoinEvent: true,
@@ -74,28 +79,26 @@ export class MessageReceiver {
       refuse: (reason) => reject(this.#client, message, reason),
     }
 
-    const update = message.kind === 'presence' ? message : message.senderPresence
-    if (update === undefined) {
-      return this.#gate.admit(item)
+    const presence = message.kind === 'presence' ? message : message.senderPresence
+    if (presence === undefined) {
+      return this.#gate.admit(content)
     }
 
-    const takePresence = () => {
-      this.#receivePresence(message.endpoint, update, 'link')
+    const onSenderListed = () => {
+      this.#receivePresence(message.endpoint, presence, 'link')
 
       if (message.kind === 'presence') {
         message.handling.finish()
       } else {
-        this.#gate.admit(item)
+        this.#gate.admit(content)
       }
     }
 
-    // The `join` event is emitted only once we know the member's presence. So the presence waits
-    // just until the edge has named its sender as a member, and the rest then waits for the event.
-    this.#gate.admit({ ...item, waitsForJoinEvent: false, proceed: takePresence })
+    this.#gate.admit({ ...content, waitsForJoinEvent: false, proceed: onSenderListed })
   }
 
   #addLinkMessage(message: ReceivedMessage): void {
-    // The position is the message's place in its stream. Some, such as replies, have no order.
+    // A message without a position in a stream, such as a reply, need not wait for its turn.
     const { position } = message
     if (position === undefined) {
       return this.#gate.deliver(message)
@@ -156,6 +159,7 @@ export class MessageReceiver {
   }
 
   #receivePresenceFrame(from: Endpoint, { counter, plaintext }: FrameContent): void {
+    // Decoding returns a list of values, which is empty if the bytes are malformed.
     const [presence] = tryDecodeCbor(plaintext)
     if (typeof presence !== 'object' || presence === null) {
       return this.#client.dropped('malformed')
@@ -191,8 +195,11 @@ export class MessageReceiver {
   ): void {
     const { stream } = frame
     const number = frame.counter
-    const followsLaterMessage = logged.previous > number
-    if (!isStream(stream) || followsLaterMessage) {
+
+    // `previous` is the number of the frame before this one in the stream. A frame that names
+    // itself there reports that its message is lost.
+    const isPreviousInvalid = logged.previous > number
+    if (!isStream(stream) || isPreviousInvalid) {
       return this.#client.dropped('malformed')
     }
 

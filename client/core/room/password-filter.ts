@@ -112,16 +112,20 @@ export class PasswordFilter implements EventFilter {
     return this.#standings.get(member) === 'visible'
   }
 
-  /** Returns the error for a join that has timed out, unless the edge is to blame. */
+  /**
+   * Returns the error for a join that has timed out because of the password. Otherwise it returns
+   * undefined, and the caller reports that the edge is unreachable.
+   */
   explainTimeout(timeoutMs: number): WaypostError | undefined {
     const { machine, name, disconnectCause } = this.#room.connection
     if (machine.state === 'joined') {
       return new WaypostError('timeout', `the members of '${name}' did not confirm the password`)
     }
 
-    // The edge is contacted only after the key is derived, which may have left it little time.
-    const hasEdgeHadLittleTime = nowMs() - this.#keyDerivedAtMs < timeoutMs / 2
-    return hasEdgeHadLittleTime && !disconnectCause ? slowPasswordError(name) : undefined
+    // We contact the edge only after deriving the key. If that left it less than half of the time,
+    // we blame the derivation, unless the socket is known to have failed.
+    const wasKeyDerivedLate = nowMs() - this.#keyDerivedAtMs < timeoutMs / 2
+    return wasKeyDerivedLate && !disconnectCause ? slowPasswordError(name) : undefined
   }
 
   /** Called when a link wants to send. If it must wait, this starts the exchange of link proofs. */
@@ -196,7 +200,8 @@ export class PasswordFilter implements EventFilter {
     const { member } = event
     this.#standings.set(member, this.#classify(member))
 
-    // Here the machine comes first, because the listener may ask for the member's link at once.
+    // The listener may ask for the member's link at once, so the password machine must know the
+    // member before we pass the event on.
     this.#reportMember(member)
     this.#passIfVisible(member, event)
   }
@@ -211,7 +216,10 @@ export class PasswordFilter implements EventFilter {
     }
   }
 
-  /** The listener is not told yet. The machine first decides whether our password is the room's. */
+  /**
+   * The edge has let us in. We hold this event back until the password machine has decided that
+   * our password is the room's, which it reports with the effect `enter`.
+   */
   #onEntered(): void {
     const { roster, self } = this.#room.connection.machine
     for (const member of roster.members()) {
@@ -272,6 +280,7 @@ export class PasswordFilter implements EventFilter {
       return this.#pass(event)
     }
 
+    // We verify the signal, and any link proof in it, by building what the member should have sent.
     const expected = this.#encodeSignal(signal, from, this.#self)
     if (!equalMacs(payload, expected)) {
       return this.#owner.dropped('mac')
@@ -311,9 +320,10 @@ export class PasswordFilter implements EventFilter {
     return link !== undefined && !link.isUnverified && link.id !== peerId
   }
 
-  /** Tells the machine about a member, whether or not it has our password. */
+  /** Tells the password machine about a member, whether or not it has our password. */
   #reportMember(member: KnownMember): void {
-    // We cannot exchange proofs with such a member, but it does not have another password either.
+    // An unlinkable member fits neither case. We cannot exchange link proofs with it, but it must
+    // not count as having a different password.
     if (this.#standings.get(member) === 'unlinkable') {
       return
     }

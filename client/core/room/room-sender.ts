@@ -70,9 +70,9 @@ export class RoomSender implements ChannelOwner {
     // The feature `connections` reads this, to learn that the application is active.
     this.#client.links.messageAtMs = nowMs()
 
-    const limits = { ...options, timeoutMs: options.timeoutMs ?? DEFAULT_TIMEOUT_MS }
+    const timedOptions = { ...options, timeoutMs: options.timeoutMs ?? DEFAULT_TIMEOUT_MS }
     if (to !== undefined && this.findOwnEndpoint(to)) {
-      const sending = this.#sendToSelf(bytes, limits)
+      const sending = this.#sendToSelf(bytes, timedOptions)
 
       // The sender of an unreliable message never learns that it was rejected.
       return options.reliable === false ? sending.catch(() => 'direct') : sending
@@ -83,42 +83,43 @@ export class RoomSender implements ChannelOwner {
     }
 
     if (to === undefined) {
-      return this.#sendReliable(bytes, limits)
+      return this.#sendReliable(bytes, timedOptions)
     }
 
     // The message goes to all endpoints that `to` names, and the first confirmation is enough.
-    const sending = this.#requireRecipients(to).map((member) =>
-      this.#sendReliable(bytes, limits, member),
+    const sends = this.#requireRecipients(to).map((member) =>
+      this.#sendReliable(bytes, timedOptions, member),
     )
-    return firstSuccess(sending)
+    return firstSuccess(sends)
   }
 
   /**
    * Sends to one member or to everyone.
    *
    * A member must see our current presence before our message, but presence updates travel
-   * separately and may be slower. So we attach our presence to each message until the member has
-   * confirmed one. Messages stay in order only within one priority, and we track this only for
-   * `normal`. Messages of any other priority always carry our presence.
+   * separately and may be slower. So we attach our presence to each message until one of them has
+   * been sent successfully. Later messages of the same priority cannot overtake that one.
    */
   async #sendReliable(
     message: Uint8Array,
     options: OwnerSendOptions & TimedOptions,
-    to?: KnownMember,
+    recipient?: KnownMember,
   ): Promise<Via> {
     const { delivery, members, self, state } = this.#view
     const { presence, presenceVersion, knowOurPresence } = self
-    const recipients = to === undefined ? members.current : [to]
+    const recipients = recipient === undefined ? members.current : [recipient]
 
-    const isTracked = state === 'connected' && (options.priority ?? 'normal') === 'normal'
-    const isPresenceKnown = isTracked && recipients.every((member) => knowOurPresence.has(member))
-    const bytes = isPresenceKnown ? message : withPresence(presenceVersion, presence, message)
+    // We omit our presence only from messages of normal priority, and only while we are connected.
+    const mayOmitPresence = state === 'connected' && (options.priority ?? 'normal') === 'normal'
+    const omitsPresence =
+      mayOmitPresence && recipients.every((member) => knowOurPresence.has(member))
+    const bytes = omitsPresence ? message : withPresence(presenceVersion, presence, message)
 
-    const via = await (to !== undefined && options.isUnordered
-      ? delivery.sendUnordered(bytes, options, to.connectionId)
-      : delivery.send(bytes, options, to?.connectionId))
+    const via = await (recipient !== undefined && options.isUnordered
+      ? delivery.sendUnordered(bytes, options, recipient.connectionId)
+      : delivery.send(bytes, options, recipient?.connectionId))
 
-    if (isTracked) {
+    if (mayOmitPresence) {
       for (const member of recipients) {
         knowOurPresence.add(member)
       }

@@ -66,7 +66,7 @@ export class RoomView implements ApplicationView {
   readonly frames: SealedFrames
   readonly keys: DeferredKeySession
 
-  /** This changes before the parts are updated, and `shared.state` only afterwards. */
+  /** The state as the parts see it. The application sees `shared.state`, which changes last. */
   state: HandleState = 'connecting'
   /** The members whose key is not the one known for their user. ../host/impostors.ts sets it. */
   unapproved: Room['unapproved'] = []
@@ -81,9 +81,12 @@ export class RoomView implements ApplicationView {
    * Schedules an `endOfTurn` input after a batch of other inputs. The machine waits for it before
    * it sends our presence, so several changes in a row result in one message.
    */
-  readonly #endTurn = oncePerMicrotask(() => this.#runner.dispatch({ kind: 'endOfTurn' }))
-  /** How far we have sent and received. The client keeps this object in case we join again. */
-  readonly #progress: FormerRoom
+  readonly #scheduleEndOfTurn = oncePerMicrotask(() => this.#runner.dispatch({ kind: 'endOfTurn' }))
+  /**
+   * What a later join of this room continues from: our message numbers and unconfirmed messages
+   * (`handover`), and how far we have received (`inbox`). The client keeps it after we close.
+   */
+  readonly #rejoinState: FormerRoom
 
   constructor(activeRoom: ActiveRoom, client: ViewServices, presence: Fields) {
     const { name, connection } = activeRoom
@@ -111,12 +114,15 @@ export class RoomView implements ApplicationView {
     })
     this.keys = this.frames.keys
 
-    this.#progress = getFormerRooms(client).takeOrCreate(name, client.parts.identity.connectionId)
+    this.#rejoinState = getFormerRooms(client).takeOrCreate(
+      name,
+      client.parts.identity.connectionId,
+    )
     this.sender = new RoomSender(this, client)
     this.channels = new Channels(this.sender)
-    this.delivery = new MessageDelivery(connection, this.frames, client, this.#progress.handover)
+    this.delivery = new MessageDelivery(connection, this.frames, client, this.#rejoinState.handover)
     this.gate = new MessageGate(this, client, this.#machine)
-    this.receiver = new MessageReceiver(this.gate, client, this.#progress.inbox, name)
+    this.receiver = new MessageReceiver(this.gate, client, this.#rejoinState.inbox, name)
 
     this.#ready.promise.catch(() => {}) // The error is reported to each caller of `join()`.
     this.self.changePresence(presence)
@@ -204,7 +210,9 @@ export class RoomView implements ApplicationView {
     this.hostTracker.onSelfEntered()
     this.frames.onSelfEntered()
     this.dispatch({ kind: 'entered' })
-    this.#runner.dispatch({ kind: 'endOfTurn' }) // Our presence precedes our waiting messages.
+
+    // End the turn now, so that our presence is sent before the messages that have been waiting.
+    this.#runner.dispatch({ kind: 'endOfTurn' })
     this.delivery.setOnline(true)
     this.receiver.setOnline(true)
   }
@@ -225,6 +233,7 @@ export class RoomView implements ApplicationView {
    * because it may be next in line. If this fails, they learn it from the edge, only later.
    */
   #resign(): void {
+    // A host's term is identified by the time at which its socket connected.
     const term = this.hostTracker.connectedAtMs
     const bytes = encodeMessage(this.name, { kind: 'resignation', term })
 
@@ -297,9 +306,10 @@ export class RoomView implements ApplicationView {
 
   // ---- the membership machine -------------------------------------------------------------------
 
+  /** Passes an input to the machine, and schedules the `endOfTurn` that must follow it. */
   dispatch(input: Input): void {
     this.#runner.dispatch(input)
-    this.#endTurn()
+    this.#scheduleEndOfTurn()
   }
 
   #perform(effect: Effect): void {
@@ -307,6 +317,7 @@ export class RoomView implements ApplicationView {
       case 'ready':
         return this.#ready.resolve()
       case 'release':
+        // The machine has stopped holding this message, so we treat it as if it had just arrived.
         return this.gate.admit(effect.message)
       case 'refuse':
         return effect.message.refuse(effect.reason)
@@ -380,6 +391,9 @@ export class RoomView implements ApplicationView {
   }
 
   // ---- closing ----------------------------------------------------------------------------------
+  //
+  // A room closes in two steps. `#onClosed` stops receiving at once, while our last messages are
+  // still being sent. `onSocketEnded` then stops sending too.
 
   /**
    * Closes the room for the application at once. The socket stays open for up to a second more,
@@ -402,7 +416,6 @@ export class RoomView implements ApplicationView {
     }
   }
 
-  /** Stops receiving. Our last messages may still be on their way until `onSocketEnded`. */
   #onClosed(error: WaypostError): void {
     this.hostTracker.onSocketLost()
     this.members.clear()
@@ -410,8 +423,8 @@ export class RoomView implements ApplicationView {
     queueMicrotask(() => this.#runner.stop())
     this.receiver.close()
 
-    this.#progress.handover = this.delivery.handOver()
-    getFormerRooms(this.#client).store(this.name, this.#progress)
+    this.#rejoinState.handover = this.delivery.handOver()
+    getFormerRooms(this.#client).store(this.name, this.#rejoinState)
 
     this.#ready.reject(error)
     this.channels.close(error)
@@ -423,8 +436,8 @@ export class RoomView implements ApplicationView {
     this.delivery.end(error)
     this.keys.close()
 
-    // Update the object that `#onClosed` stores, so that our next join does not repeat what has
-    // been confirmed since. Storing it again could overwrite the progress of a later join.
-    this.#progress.handover = this.delivery.handOver()
+    // More messages may have been confirmed since `#onClosed`, and our next join must not repeat
+    // them. We update the stored object in place, because a later join may have stored its own.
+    this.#rejoinState.handover = this.delivery.handOver()
   }
 }

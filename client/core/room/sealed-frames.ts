@@ -67,11 +67,12 @@ export class SealedFrames {
   readonly #connection: RoomConnection
   readonly #client: FramesClient
   readonly #room: FramesRoom
-  /** The senders whose frames from the log are being opened. */
+  /** The frames from the log that are being opened, by their sender's connection id. */
   readonly #opening = new Map<string, OpeningFrames>()
   /**
-   * We send each append to the log with a token, which the edge returns in its confirmation. This
-   * maps each unconfirmed message's token to the id that the caller of `appendMessage` has chosen.
+   * An *attempt* is one call of `appendMessage`, and has an id that the caller has chosen. The edge
+   * confirms it by our own *token*, which also numbers the frames that `keys` appends. This maps
+   * the token of each unconfirmed attempt to its id.
    */
   readonly #attemptsByToken = new Map<number, number>()
   #lastToken = 0
@@ -151,7 +152,7 @@ export class SealedFrames {
 
   async #openLogged(sender: KnownMember, frame: Uint8Array, position: number): Promise<void> {
     const result = await this.keys.open(sender, frame, position)
-    const unreadable = this.#handleResult('reliable', sender, result)
+    const unreadable = this.#tryDeliver('reliable', sender, result)
     if (unreadable !== undefined) {
       this.#room.onUnreadable(sender, unreadable, unreadable.outcome !== 'not-for-us')
     }
@@ -164,15 +165,15 @@ export class SealedFrames {
   }
 
   async openBroadcast(sender: KnownMember, frame: Uint8Array): Promise<void> {
-    this.#handleResult('unreliable', sender, await this.keys.open(sender, frame))
+    this.#tryDeliver('unreliable', sender, await this.keys.open(sender, frame))
   }
 
   async openPresence(sender: KnownMember): Promise<void> {
     const frame = sender.metadata
-    const unreadable = this.#handleResult('presence', sender, await this.keys.open(sender, frame))
+    const unreadable = this.#tryDeliver('presence', sender, await this.keys.open(sender, frame))
 
-    // `keys.open` has waited for the key until its fetch failed, perhaps because the member was
-    // unreachable. We try again for as long as this presence matters.
+    // If the frame is unreadable, `keys.open` has already spent time trying to fetch its key. We
+    // start another try, unless the member has replaced this presence or no longer shares our key.
     const isLatestPresence = sender.metadata === frame
     if (unreadable !== undefined && isLatestPresence && this.#room.isKeyHolder(sender)) {
       void this.openPresence(sender)
@@ -180,10 +181,11 @@ export class SealedFrames {
   }
 
   /**
-   * Passes an opened frame to the room, or counts a dropped one. Returns the result only if the key
-   * was missing. `expectedKind` is the kind of frame that belongs on the path by which it came.
+   * Delivers an opened frame to the room, or counts it as dropped. A frame whose key we lack is
+   * returned instead, for the caller to deal with. `expectedKind` is the kind of frame that belongs
+   * on the path by which this one came.
    */
-  #handleResult(
+  #tryDeliver(
     expectedKind: FrameKind,
     sender: KnownMember,
     result: OpenResult,

@@ -1,5 +1,8 @@
 // Lets a file transfer watch the endpoint (such as a browser tab) at the other end of its stream.
 // A transfer outlives outages, so this keeps working after the stream and even its link have ended.
+//
+// A *link* is our connection to one endpoint. Its `id` names the peer, and its `connectionId` the
+// endpoint. It has a *relay* while we share a room, or a route through a third peer, with it.
 
 import type { Endpoint } from '../base/endpoint.ts'
 import type { Links } from '../link/links.ts'
@@ -26,7 +29,7 @@ export class RemoteEndpoint {
 
   /**
    * Sends an empty message. Resolves to true when the endpoint has acknowledged it, and to false if
-   * the endpoint is in none of our rooms or the link gives up.
+   * the link has no relay or gives up.
    */
   async probe(): Promise<boolean> {
     const link = this.#refreshLink()
@@ -39,12 +42,12 @@ export class RemoteEndpoint {
     return status === 'fulfilled'
   }
 
-  /** Returns all endpoints of the same peer that are in one of our rooms, with the newest last. */
+  /** Returns the peer's endpoints that have a relay, which may include this one. Newest last. */
   siblings(): readonly Endpoint[] {
     return [...this.#links.all.values()].filter(({ id, hasRelay }) => id === this.#peer && hasRelay)
   }
 
-  /** After a long absence, an endpoint returns with a new link. */
+  /** Returns the endpoint's latest link. After a long absence, it comes back with a new one. */
   #refreshLink(): PeerLink {
     this.#link = this.#links.all.get(this.#link.connectionId) ?? this.#link
     return this.#link

@@ -1,10 +1,11 @@
-// Presents a direct connection to the *secure link* (link/secure-link.ts), which encrypts
-// everything that we exchange with the peer. negotiation.ts creates one for each connection.
+// Wraps a direct connection as a `Path`, which is one of the routes that our link to a peer can
+// use. The *secure link* (link/secure-link.ts) encrypts everything that travels on those routes.
 //
-// A new connection needs no handshake of its own. The peers exchange two *binding messages*, which
-// derive its keys from the link's existing session, and authenticate the DTLS fingerprints of its
-// two *ends*. These messages travel through a room until the connection has opened, and the binding
-// machine chooses their route. All other bytes pass straight through.
+// A new connection needs no handshake of its own. Instead, the peers exchange two *binding
+// messages*, which derive its keys from the link's existing session.
+//
+// This class hands the binding messages to a `BindingMachine`, which sends them through a room
+// until the connection has opened. All other bytes pass straight between link and connection.
 
 import type { DropReason } from '../../../protocol/core/base/drops.ts'
 import type { PathChannel } from '../../../protocol/core/link/machine.ts'
@@ -47,6 +48,7 @@ export class BoundPath {
     this.#runner = new MachineRunner(machine, (effect) => this.#perform(effect))
   }
 
+  /** negotiation.ts calls this with the connection's progress and the peer's binding signals. */
   dispatch(input: BindingInput): void {
     this.#runner.dispatch(input)
   }
@@ -56,7 +58,7 @@ export class BoundPath {
     if (channel === 'control' && isBindingMessage(bytes)) {
       this.dispatch({ kind: 'received', bytes: bytes.slice(), via: 'connection' })
     } else {
-      this.#deliver(channel, bytes)
+      this.#passToSecureLink(channel, bytes)
     }
   }
 
@@ -76,7 +78,7 @@ export class BoundPath {
           ? this.#link.sendSignal(effect.bytes)
           : this.#connection.send('control', effect.bytes)
       case 'deliver':
-        return this.#deliver('control', effect.bytes)
+        return this.#passToSecureLink('control', effect.bytes)
       case 'giveUp':
         return this.#connection.giveUp()
       case 'drop':
@@ -88,8 +90,10 @@ export class BoundPath {
   #addPath({ ours, theirs }: Ends): void {
     this.#path = {
       via: 'direct',
+      // Both DTLS fingerprints go into the keys, labelled by each side's role in the key exchange.
       binding: (role) => ({ kind: 'dtls', ...bothEnds(role, ours, theirs) }),
-      send: (channel, bytes) => this.#send(channel, bytes),
+      send: (channel, bytes) => this.#sendForSecureLink(channel, bytes),
+      // The secure link calls this when it has stopped using the connection.
       giveUp: () => this.dispatch({ kind: 'abandoned' }),
     }
 
@@ -109,7 +113,7 @@ export class BoundPath {
    * Handles everything that the secure link sends. The machine chooses the route of a binding
    * message.
    */
-  #send(channel: PathChannel, bytes: Uint8Array): void {
+  #sendForSecureLink(channel: PathChannel, bytes: Uint8Array): void {
     if (channel === 'control' && isBindingMessage(bytes)) {
       this.dispatch({ kind: 'send', bytes })
     } else {
@@ -117,7 +121,7 @@ export class BoundPath {
     }
   }
 
-  #deliver(channel: PathChannel, bytes: Uint8Array): void {
+  #passToSecureLink(channel: PathChannel, bytes: Uint8Array): void {
     if (this.#path === undefined) {
       this.#link.dropped('stale')
     } else {

@@ -13,16 +13,16 @@ function readDtlsRole(description: Description): string | undefined {
 }
 
 /**
- * Writes the peer's current DTLS role into its offer. The first offer on a connection is returned
- * unchanged.
+ * Keeps the DTLS roles the same across a restart. One side of a connection is `active` and the
+ * other `passive`. An offer normally says `actpass`, which lets the answer choose.
  *
- * Firefox ESR 153 may change its role when it answers a restart (2026-12-25). Chromium refuses that
- * answer with "Failed to set SSL role for the transport". If the offer specifies a role, the answer
- * must take the opposite one (RFC 4145, section 4.1).
+ * Firefox may choose a different role than before (seen in ESR 153 on 2026-12-25), and Chromium
+ * refuses that answer with "Failed to set SSL role for the transport". So we write the peer's
+ * current role into its offer, which leaves the answer no choice (RFC 4145, section 4.1). The first
+ * offer on a connection is returned unchanged.
  */
 export function withCurrentRole(offer: string, connection: Negotiated): string {
-  // If the peer's last description was an offer, it may name no role. It then has the opposite of
-  // ours.
+  // If the peer's last description said `actpass`, we infer its role from ours.
   const ours = readDtlsRole(connection.currentLocalDescription)
   const oppositeOfOurs = ours && (ours === 'active' ? 'passive' : 'active')
   const theirs = readDtlsRole(connection.currentRemoteDescription) ?? oppositeOfOurs
@@ -35,16 +35,18 @@ export function withCurrentRole(offer: string, connection: Negotiated): string {
  * just below the 110 of peer-reflexive candidates (RFC 8445, section 5.1.2.2).
  */
 const HOST_TYPE_PREFERENCE = 109
-const TYPE_UNIT = 2 ** 24
+const TOP_BYTE_UNIT = 2 ** 24
 
 /**
- * In Firefox, ranks our UDP host candidates just below peer-reflexive ones. `text` is anything that
- * we signal and that contains candidates.
+ * Keeps Chromium from choosing Firefox's old port after a restart.
  *
- * After a restart, Chromium 156 also tries Firefox's old port, where Firefox ESR 153 answers checks
- * but discards data (2026-12-26). If a check from the new port arrives before its candidate,
- * Chromium knows that port only as peer-reflexive. It would then prefer the old host candidate, and
- * never try the new one again. See decision 7.
+ * A *host* candidate is an address that Firefox has signaled. A *peer-reflexive* one is an address
+ * from which Chromium has received a check before it was signaled, and normally ranks lower. If the
+ * new port becomes known in that way, Chromium stays with the old one, where Firefox answers checks
+ * but discards data (seen with Chromium 156 and Firefox ESR 153 on 2026-12-26).
+ *
+ * So in Firefox, we rank our UDP host candidates just below peer-reflexive ones. `text` is any
+ * outgoing signal that contains candidates. See docs/decisions/0007-paths.md.
  */
 export function withLowHostPriority(text: string): string {
   if (!globalThis.navigator?.userAgent?.includes('Firefox/')) {
@@ -53,6 +55,6 @@ export function withLowHostPriority(text: string): string {
 
   // The pattern matches the priority of a UDP host candidate, of which we replace the top byte.
   return text.replace(/(?<=candidate:\S+ \d+ UDP )\d+(?= \S+ \d+ typ host)/gi, (priority) =>
-    String(HOST_TYPE_PREFERENCE * TYPE_UNIT + (Number(priority) % TYPE_UNIT)),
+    String(HOST_TYPE_PREFERENCE * TOP_BYTE_UNIT + (Number(priority) % TOP_BYTE_UNIT)),
   )
 }

@@ -1,9 +1,12 @@
-// The peers of the DHT store records, and also provider entries, which each say that a peer has the
-// content with some key. Their state machine treats both as *items*: bytes with an expiry time and
-// a version. This file verifies and converts them.
+// Verifies what the peers of the DHT store, and converts it to and from *items*. An item is what
+// the DHT's state machine works with: bytes with an expiry time. Of two versions of an item,
+// the one with the higher `sequence` wins, and `digest` breaks a tie.
 //
-// A peer signs the list of all keys that it provides at once. An entry consists of that list's
-// signed *head*, and a Merkle path which proves that the key is in the list.
+// An item holds either a record or a *provider entry*, which says that a peer has the content with
+// some key.
+//
+// A peer signs the list of all keys that it provides at once. A provider entry consists of that
+// list's signed *head*, and a Merkle path which proves that the key is in the list.
 
 import { equalBytes } from '../../../protocol/core/base/bytes.ts'
 import { NO_BYTES } from '../../../protocol/core/base/units.ts'
@@ -45,9 +48,11 @@ export async function verifyItem(
   return isDhtRefusal(head) ? undefined : providedKeyToItem(head, entry.provided)
 }
 
-/** A value has no version, because it never changes, and its lifetime starts when it is stored. */
 export function recordToItem(record: Verified<StoredRecord>, nowMs: number): VerifiedItem {
   const { bytes } = record
+
+  // A `value` record is stored under the hash of its content, so it has only one version. It has no
+  // timestamp, so its lifetime starts now.
   if (record.kind === 'value') {
     const expiresAtMs = nowMs + record.ttlSeconds * 1_000
     return {
@@ -60,6 +65,7 @@ export function recordToItem(record: Verified<StoredRecord>, nowMs: number): Ver
     }
   }
 
+  // An IPNS record states when it expires. The others state their creation time and lifetime.
   const expiresAtMs = record.kind === 'ipns' ? record.expiresAtMs : recordExpiryMs(record)
   const { sequence, digest } = record
   return { bytes, expiresAtMs, isImmutable: false, sequence, digest, peer: undefined }
@@ -90,8 +96,8 @@ export function toRecordAnswer({ items: [best] }: LookupResult): DhtAnswer {
 }
 
 /**
- * Converts a lookup's result to an answer. Each provider gets its own entry in `heads`, because
- * each has signed its own list.
+ * Converts a lookup's result to an answer with up to `limit` providers. The answer lists the signed
+ * heads separately, and each provider refers to its head by `headIndex`.
  */
 export function toProvidersAnswer({ items }: LookupResult, limit: number): DhtAnswer {
   const heads: Uint8Array[] = []

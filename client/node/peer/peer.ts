@@ -32,11 +32,9 @@ export async function startPeer(
 ): Promise<AlwaysOnPeer> {
   checkPeerOptions(options)
 
-  // `connect` refuses options that it does not know, so we take out all of our own.
-  const { hop, relay, password, uploadKbps, downloadKbps, diskMb = DISK_MB, ...others } = options
-  const { rooms, topics, documents, content, admins = [], log = () => {}, ...nodeOptions } = others
+  const { diskMb = DISK_MB, admins = [], log = () => {} } = options
 
-  const waypost = await connect(edge, { identity: 'peer', ...nodeOptions })
+  const waypost = await connect(edge, { identity: 'peer', ...withoutPeerOptions(options) })
   try {
     await limitBandwidth(waypost, options)
 
@@ -71,6 +69,14 @@ export async function startPeer(
     await waypost.close()
     throw error
   }
+}
+
+/** `connect` refuses options that it does not know, so we take out the peer's duties and limits. */
+function withoutPeerOptions(options: PeerOptions) {
+  const { rooms, topics, documents, content, hop, relay, ...withoutDuties } = options
+  const { uploadKbps, downloadKbps, diskMb, password, admins, log, ...forConnect } = withoutDuties
+
+  return forConnect
 }
 
 function limitBandwidth(waypost: Waypost, options: PeerOptions) {
@@ -175,12 +181,13 @@ function hopTask(
     return { check, stop: routes.close }
   }
 
+  // A task's title is its kind followed by its name: "hop of private routes".
   return { kind: 'hop', name: 'of private routes', start }
 }
 
 /**
- * Stays in an announced room where other peers can download our content. The room is hidden, so
- * those peers cannot reach our channels through it.
+ * Stays in a room where other peers can download our content, and publishes its name in the DHT.
+ * We enter it with `meet` instead of `join`, so those peers cannot reach our channels through it.
  */
 function downloadRoomTask(waypost: Waypost): Task {
   const name = `downloads ${waypost.id.slice(-16)}`
@@ -214,7 +221,9 @@ function checkPeerOptions(options: PeerOptions): void {
     }
   }
 
-  if (typeof (options.hop ?? false) !== 'boolean') {
+  // `hop` is either a switch or the name of a layer.
+  const hop = options.hop ?? false
+  if (typeof hop !== 'boolean') {
     checkChoice('startPeer: the layer of a hop', options.hop, LAYERS)
   }
 
@@ -226,6 +235,7 @@ function checkPeerOptions(options: PeerOptions): void {
     }
   }
 
+  // Parsing throws if a document's URL or a CID is invalid.
   for (const document of documents) {
     parseKeepRequest({ document })
   }
@@ -235,7 +245,11 @@ function checkPeerOptions(options: PeerOptions): void {
   }
 
   for (const name of ['uploadKbps', 'downloadKbps', 'diskMb'] as const) {
-    const value = options[name] ?? 1
+    const value = options[name]
+    if (value === undefined || value === null) {
+      continue
+    }
+
     if (!Number.isFinite(value) || value <= 0) {
       throw new RangeError(`startPeer: ${name} must be a number above 0`)
     }

@@ -1,11 +1,7 @@
-// The *backend* is a client that runs in a Durable Object, and acts for the application's server.
-// A client keeps its identity and data in a `Database`, which a browser implements with IndexedDB.
-// This one uses the object's storage, and stores the key that encrypts the data beside that data.
+// Stores a client's identity and data in a Durable Object, as IndexedDB does in a browser. That
+// client is the *backend*, which acts for the application's server.
 //
-// Cloudflare runs one instance of an object at a time, so locks and fences can live in memory.
-//
-// A *fence* is a named token. Raising it with a new token makes all writes fail that still carry
-// the old one, which stops a writer that has lost its lock.
+// Cloudflare runs one instance of an object at a time, so locks can live in memory.
 
 import { orAborted } from '../../../protocol/core/base/promises.ts'
 import type { BackendStore } from '../../../protocol/server/backend-host.ts'
@@ -23,10 +19,12 @@ import {
 
 const PREFIX = 'device/'
 
+/** The backend has one permanent identity, so identities cannot be listed or erased. */
 export function objectDevice(store: BackendStore): Device {
   const unsupported = () => Promise.reject(new TypeError("the backend's identity is permanent"))
   return {
     where: "in the backend's Durable Object",
+    // The key that encrypts the identity is exported, and stored beside it.
     extractable: true,
     open: async () => new ObjectDatabase(store),
     names: unsupported,
@@ -37,10 +35,13 @@ export function objectDevice(store: BackendStore): Device {
 class ObjectDatabase implements Database {
   readonly #store: BackendStore
   readonly #subtle = requireSubtle('identities')
-  /** The valid token of each fence. */
+  /**
+   * The current token of each fence, by name. A *fence* stops a writer that has lost its lock: the
+   * next holder sets a new token, and writes that still carry the old one fail.
+   */
   readonly #fences = new Map<string, string>()
   /** For each lock, a promise that resolves when everyone who has asked for it so far is done. */
-  readonly #locks = new Map<string, Promise<unknown>>()
+  readonly #lockQueues = new Map<string, Promise<unknown>>()
 
   constructor(store: BackendStore) {
     this.#store = store
@@ -85,19 +86,22 @@ class ObjectDatabase implements Database {
 
   /** Resolves to the function that releases the lock, once all earlier holders have released it. */
   async lock(name: string, { signal }: { readonly signal: AbortSignal }): Promise<() => void> {
-    const earlier = this.#locks.get(name) ?? Promise.resolve()
+    const ourTurn = this.#lockQueues.get(name) ?? Promise.resolve()
     const { promise: released, resolve: release } = Promise.withResolvers<void>()
-    const queueEnd = earlier.then(() => released)
-    this.#locks.set(name, queueEnd)
 
+    // The next caller waits for everyone before us, and then for our release.
+    const queueEnd = ourTurn.then(() => released)
+    this.#lockQueues.set(name, queueEnd)
+
+    // Forget the lock once it is free, unless someone has queued behind us.
     void queueEnd.then(() => {
-      if (this.#locks.get(name) === queueEnd) {
-        this.#locks.delete(name)
+      if (this.#lockQueues.get(name) === queueEnd) {
+        this.#lockQueues.delete(name)
       }
     })
 
     try {
-      await orAborted(earlier, signal)
+      await orAborted(ourTurn, signal)
       return release
     } catch (error) {
       // A caller that gives up must not block those that are queued behind it.

@@ -10,6 +10,9 @@ const LABEL_SCALE_MIN = 1.6
 /** About half the width of a character, in pixels. */
 const HALF_CHAR_WIDTH = 3.4
 const LABEL_HEIGHT = 15
+/** How many pixels a label is below a peer's circle, or above a room's outline. */
+const PEER_LABEL_GAP = 18
+const ROOM_LABEL_GAP = 6
 /** A label whose centre is this many pixels off screen may still be partly visible. */
 const MARGIN_X = 40
 const MARGIN_Y = 20
@@ -25,12 +28,14 @@ export function drawLabels({ context, scene, view, emphasis, palette }: Drawing)
   context.strokeStyle = palette.background
 
   const write = createLabelWriter(context, view)
+  const peerRadiusOnScreen = radiusAt(view.scale) * view.scale
   const writePeer = (index: number) => {
-    const offsetY = radiusAt(view.scale) * view.scale + 18
+    const offsetY = peerRadiusOnScreen + PEER_LABEL_GAP
     write(peerLabel(topology.peers[index]), peerPosition(positions, index), offsetY, palette.ink)
   }
 
-  // Earlier labels displace later ones, so the most important come first.
+  // A label is skipped if it would overlap an earlier one, so we write the most important first:
+  // the highlighted peer, then the named peers, and then the rooms' outlines (`hulls`).
   if (emphasis.peer !== undefined) {
     writePeer(emphasis.peer)
   }
@@ -42,9 +47,10 @@ export function drawLabels({ context, scene, view, emphasis, palette }: Drawing)
   }
 
   for (const { label, x, top } of hulls) {
-    write(label, [x, top - HULL_PADDING], -6, palette.muted)
+    write(label, [x, top - HULL_PADDING], -ROOM_LABEL_GAP, palette.muted)
   }
 
+  // Last come the remaining peers. One that already has its label overlaps it, and is skipped.
   if (view.scale >= LABEL_SCALE_MIN) {
     for (const index of topology.peers.keys()) {
       writePeer(index)

@@ -1,6 +1,6 @@
-// Restores a backup into an object. Pages are staged in a temporary table, and the last page
-// replaces all data in one transaction, so an interrupted restore changes nothing. The staging
-// table has no migrations because it exists only during a restore.
+// Restores a backup into an object. The backup arrives in numbered pieces of JSON, called *pages*.
+// They are staged in a temporary table, and the last page replaces all data in one transaction, so
+// an interrupted restore changes nothing.
 
 import {
   type Outcome,
@@ -15,11 +15,10 @@ import { fromJsonSafe } from './values.ts'
 const STAGING_TABLE = `${RECOVERY_PREFIX}pages`
 const CREATE_STAGING_TABLE = `CREATE TABLE IF NOT EXISTS ${STAGING_TABLE} (restore TEXT NOT NULL, page INTEGER NOT NULL, part BLOB NOT NULL)`
 
-/**
- * The result of writing a page. After a complete restore, the caller must set or clear the alarm.
- */
+/** The result of writing a page. */
 export interface Written {
   readonly outcome: Outcome
+  /** Present once `restored`: the alarm that the caller must set, or null to clear the alarm. */
   readonly alarmAtMs?: number | null | undefined
 }
 
@@ -31,19 +30,16 @@ export function writePage(storage: DurableObjectStorage, write: PageWrite): Writ
   const { sql } = storage
 
   return storage.transactionSync((): Written => {
-    // An object that has data is skipped, unless the request allows replacing it. When we skip it,
-    // or begin a new restore with page 0, we discard the pages that an earlier attempt has staged.
-    const isSkipped = !write.mayReplace && hasData(storage)
-    if (write.number === 0 || isSkipped) {
-      sql.exec(`DROP TABLE IF EXISTS ${STAGING_TABLE}`)
-    }
-
-    if (isSkipped) {
+    if (!write.mayReplace && hasData(storage)) {
+      discardStagedPages(sql)
       return { outcome: 'skipped' }
     }
 
-    if (write.number > 0) {
-      prepareForLaterPage(sql, write)
+    if (write.number === 0) {
+      // An earlier restore may have been interrupted.
+      discardStagedPages(sql)
+    } else if (write.number > 0) {
+      continueRestore(sql, write)
     }
 
     if (write.isLast) {
@@ -53,6 +49,30 @@ export function writePage(storage: DurableObjectStorage, write: PageWrite): Writ
     stagePage(sql, write)
     return { outcome: 'staged' }
   })
+}
+
+function discardStagedPages(sql: SqlStorage): void {
+  sql.exec(`DROP TABLE IF EXISTS ${STAGING_TABLE}`)
+}
+
+/**
+ * Checks that the previous page is staged, and discards any earlier copy of the current page. Such
+ * a copy exists if our response was lost and the client resent the page.
+ */
+function continueRestore(sql: SqlStorage, { operationId, number: pageNumber }: PageWrite): void {
+  sql.exec(CREATE_STAGING_TABLE)
+
+  const previousPage = sql.exec(
+    `SELECT 1 FROM ${STAGING_TABLE} WHERE restore = ? AND page = ?`,
+    operationId,
+    pageNumber - 1,
+  )
+
+  if (previousPage.toArray().length === 0) {
+    throw new RangeError(`page ${pageNumber - 1} is missing; is another restore running?`)
+  }
+
+  sql.exec(`DELETE FROM ${STAGING_TABLE} WHERE page >= ?`, pageNumber)
 }
 
 /** Stores a page in parts, because it may be larger than a row can be. */
@@ -83,34 +103,11 @@ function applyPages(storage: DurableObjectStorage, lastPage: PageWrite): Written
     insertPage(storage, content)
   }
 
-  sql.exec(`DROP TABLE IF EXISTS ${STAGING_TABLE}`)
+  discardStagedPages(sql)
   storage.kv.put(RESTORE_KEY, lastPage.operationId)
 
   const hasAlarm = typeof alarmAtMs === 'number' && alarmAtMs > 0
   return { outcome: 'restored', alarmAtMs: hasAlarm ? alarmAtMs : null }
-}
-
-/**
- * Checks that the previous page is staged, and discards any earlier copy of the current page. Such
- * a copy exists if our response was lost and the client resent the page.
- */
-function prepareForLaterPage(
-  sql: SqlStorage,
-  { operationId, number: pageNumber }: PageWrite,
-): void {
-  sql.exec(CREATE_STAGING_TABLE)
-
-  const previousPage = sql.exec(
-    `SELECT 1 FROM ${STAGING_TABLE} WHERE restore = ? AND page = ?`,
-    operationId,
-    pageNumber - 1,
-  )
-
-  if (previousPage.toArray().length === 0) {
-    throw new RangeError(`page ${pageNumber - 1} is missing; is another restore running?`)
-  }
-
-  sql.exec(`DELETE FROM ${STAGING_TABLE} WHERE page >= ?`, pageNumber)
 }
 
 function readStagedPage(sql: SqlStorage, page: number): string {

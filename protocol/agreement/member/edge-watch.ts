@@ -1,10 +1,14 @@
 // Detects an edge that lies to the members of an agreement, on behalf of the member machine
-// (machine.ts). The edge could hide a decision from some members, so each member regularly tells a
-// few others how far it has got. We call that *gossip*.
+// (machine.ts). The edge could hide a decision from some members, so members tell a few others
+// how far they have got. We call that *gossip*. The machine plans and sends it, and this class
+// keeps its due time and picks the recipients. A decision that arrives first cancels it.
 //
 // For each decision, the edge also signs an *offer*, which names the proposal to vote on. An honest
 // edge offers the same proposal to all members, so two different offers with its signature prove
 // that it misbehaves. Members therefore compare their offers when a vote does not go smoothly.
+//
+// A decision may take several *rounds*. The edge makes the offer of round 0, and members make the
+// later ones.
 
 import { NEVER } from '../../core/base/units.ts'
 import { LEADER_TIMEOUT_MS } from '../limits.ts'
@@ -85,10 +89,10 @@ export class EdgeWatch {
     this.#gossipAtMs = NEVER
   }
 
+  /** Keeps an offer only if it is the edge's offer for the decision in progress. */
   #remember(offer: Certificate): void {
-    // A decision may take several rounds, and members make the offers after round 0. Only the
-    // edge's offer for the current decision is evidence against it.
-    if (offer.round === 0 && offer.number === this.#context.ledger.nextNumber) {
+    const isSignedByEdge = offer.round === 0
+    if (isSignedByEdge && offer.number === this.#context.ledger.nextNumber) {
       this.#currentOffer = offer
     }
   }
@@ -106,7 +110,7 @@ export class EdgeWatch {
     }
   }
 
-  /** Draws a few of the other voting members at random. */
+  /** Draws `GOSSIP_PEERS` other voting members at random, or all of them if there are fewer. */
   #pickPeers(): readonly string[] {
     const { self, ledger, random } = this.#context
     const others = ledger.epoch.validators.filter((peer) => peer !== self)

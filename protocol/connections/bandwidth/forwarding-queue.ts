@@ -5,9 +5,8 @@
 // each record that we forward for it. The next record to go is the one after which its sender's
 // position would be lowest.
 //
-// Unlike in the usual algorithm, a record is not given a position when it is queued. If it were,
-// traffic to a fast receiver would move the clock past all records that wait for a slow receiver,
-// and a new sender would have to wait behind that whole backlog.
+// Positions belong to senders, not to queued records. Otherwise the records that wait for a slow
+// receiver would keep their old, low positions, and a new sender would wait behind all of them.
 //
 // When a receiver's buffer is full, the sender with the longest backlog loses its newest records.
 // An honest sender has only a small window in flight (see client/core/link/circuit.ts), so the
@@ -31,8 +30,8 @@ type Forwarded = { readonly from: string; readonly to: string; readonly bytes: U
 type Flow<Item> = {
   readonly from: string
   readonly to: string
-  readonly items: Item[]
-  /** The sum of `recordCost` over the items. */
+  readonly records: Item[]
+  /** The sum of `recordCost` over the records. */
   cost: number
 }
 
@@ -56,26 +55,26 @@ export class ForwardingQueue<Item extends Forwarded> {
   }
 
   /** Adds a record. Returns false if this record or others had to be dropped. */
-  push(item: Item): boolean {
-    const { from, to } = item
+  push(record: Item): boolean {
+    const { from, to } = record
     const existing = this.#flowsTo(to).find((flow) => flow.from === from)
-    const flow = existing ?? { from, to, items: [], cost: 0 }
+    const flow = existing ?? { from, to, records: [], cost: 0 }
 
-    flow.items.push(item)
-    flow.cost += recordCost(item)
+    flow.records.push(record)
+    flow.cost += recordCost(record)
     this.#flows.add(flow)
 
     if (!this.#positions.has(from)) {
       this.#positions.set(from, this.#clock)
     }
 
-    const fits = !this.#isOverfull(to)
+    const mustDrop = this.#isOverfull(to)
     while (this.#isOverfull(to)) {
       const longest = this.#flowsTo(to).reduce((a, b) => (b.cost > a.cost ? b : a))
-      this.#remove(longest, longest.items.length - 1)
+      this.#remove(longest, longest.records.length - 1)
     }
 
-    return fits
+    return !mustDrop
   }
 
   /**
@@ -83,6 +82,28 @@ export class ForwardingQueue<Item extends Forwarded> {
    * once it is acknowledged or lost.
    */
   shift(hasBandwidth: (to: string) => boolean): Item | undefined {
+    const next = this.#chooseFlow(hasBandwidth)
+    if (next === undefined) {
+      return undefined
+    }
+
+    // Advance the sender, and move the flow behind the others.
+    this.#clock = Math.max(this.#clock, this.#nextPosition(next))
+    this.#positions.set(next.from, this.#clock)
+    this.#flows.delete(next)
+    this.#flows.add(next)
+
+    const record = this.#remove(next, 0)
+    addToTotal(this.#unacknowledgedBytes, record.to, recordCost(record))
+    return record
+  }
+
+  settle(record: Item): void {
+    addToTotal(this.#unacknowledgedBytes, record.to, -recordCost(record))
+  }
+
+  /** Returns the flow to serve next, or undefined if no receiver is ready. */
+  #chooseFlow(hasBandwidth: (to: string) => boolean): Flow<Item> | undefined {
     const isReady = (to: string) =>
       (this.#unacknowledgedBytes.get(to) ?? 0) < UNACKNOWLEDGED_BYTES_MAX && hasBandwidth(to)
 
@@ -94,26 +115,15 @@ export class ForwardingQueue<Item extends Forwarded> {
       }
     }
 
-    const nextPosition = ({ from, items }: Flow<Item>) =>
-      (this.#positions.get(from) ?? 0) + recordCost(items[0] as Item)
-    const [next] = [...ready.values()].sort((one, other) => nextPosition(one) - nextPosition(other))
-    if (next === undefined) {
-      return undefined
-    }
-
-    // Advance the sender, and move the flow behind the others.
-    this.#clock = Math.max(this.#clock, nextPosition(next))
-    this.#positions.set(next.from, this.#clock)
-    this.#flows.delete(next)
-    this.#flows.add(next)
-
-    const item = this.#remove(next, 0)
-    addToTotal(this.#unacknowledgedBytes, item.to, recordCost(item))
-    return item
+    const [lowest] = [...ready.values()].sort(
+      (a, b) => this.#nextPosition(a) - this.#nextPosition(b),
+    )
+    return lowest
   }
 
-  settle(item: Item): void {
-    addToTotal(this.#unacknowledgedBytes, item.to, -recordCost(item))
+  /** Returns the position that the flow's sender would reach by sending the flow's first record. */
+  #nextPosition({ from, records }: Flow<Item>): number {
+    return (this.#positions.get(from) ?? 0) + recordCost(records[0] as Item)
   }
 
   #flowsTo(receiver: string): Flow<Item>[] {
@@ -126,10 +136,10 @@ export class ForwardingQueue<Item extends Forwarded> {
   }
 
   #remove(flow: Flow<Item>, index: number): Item {
-    const [item] = flow.items.splice(index, 1) as [Item]
-    flow.cost -= recordCost(item)
+    const [record] = flow.records.splice(index, 1) as [Item]
+    flow.cost -= recordCost(record)
 
-    if (flow.items.length === 0) {
+    if (flow.records.length === 0) {
       this.#flows.delete(flow)
     }
 
@@ -138,7 +148,7 @@ export class ForwardingQueue<Item extends Forwarded> {
       this.#positions.delete(flow.from)
     }
 
-    return item
+    return record
   }
 }
 

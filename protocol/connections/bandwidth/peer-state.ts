@@ -18,14 +18,20 @@ export class PeerState {
   /** Limits what we forward to this peer on behalf of others. */
   readonly forwardingBucket = new Bucket()
   readonly #settings: ConnectionSettings
+
+  // What we send to the peer counts against both our upload limit and its download limit.
   readonly #uploadBucket = new Bucket()
   readonly #downloadBucket = new Bucket()
   /** Each priority has its own bucket for `sendsPerSecond`. */
   readonly #sendBuckets = PRIORITIES.map(() => new Bucket())
-  #pacer: Pacer | undefined
-  #limitKbps = UNLIMITED
-  #liveUntilMs = Number.NEGATIVE_INFINITY
   #batchEndsAtMs = 0
+  #pacer: Pacer | undefined
+
+  // What the peer has told us about itself.
+  #downloadLimitKbps = UNLIMITED
+  #liveUntilMs = Number.NEGATIVE_INFINITY
+
+  // The measurement of throughput: the last result, and the sample in progress.
   #measuredKbps: number | undefined
   #sample: { readonly startMs: number; lastAckMs: number; bytes: number } | undefined
 
@@ -35,7 +41,7 @@ export class PeerState {
 
   /** The download limit that the peer has asked us to observe. */
   get limitKbps(): number {
-    return this.#limitKbps
+    return this.#downloadLimitKbps
   }
 
   /** The throughput of our streams in the last complete sample, if there has been one. */
@@ -43,7 +49,7 @@ export class PeerState {
     return this.#measuredKbps
   }
 
-  /** Undefined until a bulk stream has had to slow down for a call or a game. */
+  /** Slows bulk streams down to make way for a call or a game. Undefined until that is needed. */
   get pacer(): Pacer | undefined {
     return this.#pacer
   }
@@ -59,7 +65,7 @@ export class PeerState {
   }
 
   setLimit({ kbps, isLive }: Limit, nowMs: number): void {
-    this.#limitKbps = kbps
+    this.#downloadLimitKbps = kbps
     this.#liveUntilMs = nowMs + (isLive ? LIVE_MS : 0)
   }
 
@@ -74,18 +80,26 @@ export class PeerState {
     return this.#uploadBucket.reserve(bytes, peerUploadKbps, burstMs, nowMs)
   }
 
-  /** Charges the peer's download limit. */
+  /** Charges bytes that we send to the peer's download limit. */
   reserveDownload(bytes: number, nowMs: number): number {
-    return this.#downloadBucket.reserve(bytes, this.#limitKbps, this.#settings.burstMs, nowMs)
+    return this.#downloadBucket.reserve(
+      bytes,
+      this.#downloadLimitKbps,
+      this.#settings.burstMs,
+      nowMs,
+    )
   }
 
   /** Charges one message to `sendsPerSecond`. */
   reserveSend(priority: Priority, nowMs: number): number {
     const { sendsPerSecond, priorityRatio, burstMs } = this.#settings
 
-    // Each priority may send `priorityRatio` times as many messages as the next lower one.
+    // `PRIORITIES` lists the highest priority first.
     const rank = PRIORITIES.indexOf(priority)
-    const perSecond = sendsPerSecond * priorityRatio ** (PRIORITIES.indexOf('normal') - rank)
+    const levelsAboveNormal = PRIORITIES.indexOf('normal') - rank
+
+    // Each priority may send `priorityRatio` times as many messages as the next lower one.
+    const perSecond = sendsPerSecond * priorityRatio ** levelsAboveNormal
 
     // `Bucket` takes its rate in kilobits per second. Charging each message as one kilobit turns
     // that into messages per second.

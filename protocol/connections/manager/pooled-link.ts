@@ -39,7 +39,7 @@ export class PooledLink {
   #isHeldByPeer = false
   /** Whether we last told the peer that we hold the link. */
   #isAnnouncedAsHeld = false
-  /** Set while the link is open, but neither held by either side nor used. */
+  /** Since when neither side has needed the link. Undefined while one of them does. */
   #idleSinceMs: number | undefined
 
   constructor(peer: string, settings: ConnectionSettings) {
@@ -101,7 +101,10 @@ export class PooledLink {
     return this.#idleSinceMs === undefined ? NEVER : this.#idleSinceMs + this.#settings.idleMs
   }
 
-  /** An open link that nobody needs counts only once features have had time to claim it. */
+  /**
+   * True if the link counts towards the pool's limit on open links. A link can open before any
+   * feature holds it, so one that we do not need yet gets a grace period.
+   */
   countsTowardsLimit(nowMs: number): boolean {
     const open = this.#openState
     return open !== undefined && (this.isNeeded || nowMs >= open.openedAtMs + ANSWER_WAIT_MS)
@@ -131,21 +134,29 @@ export class PooledLink {
    * `failed` if the link has closed, fallen silent, or not opened in time.
    */
   update(report: LinkReport | undefined, nowMs: number): LinkState | undefined {
-    const { connectTimeoutMs, suspectMs } = this.#settings
-    const previous = this.#state
     this.#isUsed = report?.isUsed ?? this.#isUsed
 
-    if (!report?.isUp || !this.#hasRecentTraffic(report, nowMs)) {
-      const hasTimedOut =
-        previous.kind === 'connecting' && nowMs >= previous.sinceMs + connectTimeoutMs
-      return this.isOpen || hasTimedOut ? 'failed' : undefined
+    if (report?.isUp && this.#hasRecentTraffic(report, nowMs)) {
+      return this.#onWorking(report, nowMs)
     }
 
-    const { receivedAtMs } = report
-    const kind = nowMs - receivedAtMs >= suspectMs ? 'suspected' : 'up'
-    this.#state = { kind, receivedAtMs, openedAtMs: this.#openState?.openedAtMs ?? nowMs }
+    // The link does not work. That is a failure if it did before, or if it should by now.
+    const hasFailed = this.isOpen || this.#hasConnectTimedOut(nowMs)
+    return hasFailed ? 'failed' : undefined
+  }
 
-    return kind === previous.kind ? undefined : kind
+  #onWorking({ receivedAtMs }: LinkReport, nowMs: number): LinkState | undefined {
+    const previousKind = this.#state.kind
+    const kind = nowMs - receivedAtMs >= this.#settings.suspectMs ? 'suspected' : 'up'
+    const openedAtMs = this.#openState?.openedAtMs ?? nowMs
+    this.#state = { kind, receivedAtMs, openedAtMs }
+
+    return kind === previousKind ? undefined : kind
+  }
+
+  #hasConnectTimedOut(nowMs: number): boolean {
+    const state = this.#state
+    return state.kind === 'connecting' && nowMs >= state.sinceMs + this.#settings.connectTimeoutMs
   }
 
   #hasRecentTraffic({ receivedAtMs }: LinkReport, nowMs: number): boolean {

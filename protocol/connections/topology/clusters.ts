@@ -4,13 +4,6 @@
 // No peer coordinates this. Every member publishes a *placement* in the group's roster (its member
 // list). The placement holds its network coordinate (coordinates.ts) and, for a hub, its load. All
 // members derive the same clusters and hubs from that roster.
-//
-// The members that may be hubs are ranked, with the application's preferred peers first and the
-// rest from oldest to youngest (group.ts). The best `hubsMin` of a cluster are always hubs. While
-// the mean load of the hubs is high, the next in rank promotes itself by saying so in its
-// placement. While it is low, the last hub steps down in the same way. Such a claim counts only if
-// the member's rank is within half the cluster's size, so a newcomer cannot appoint itself. A hub
-// that steps down keeps its links until the topology machine's periodic rounds replace them.
 
 import { clusterByRoundTrip } from '../clustering.ts'
 import type { Placement } from '../frames.ts'
@@ -36,47 +29,62 @@ export interface Cluster {
 }
 
 /**
- * Returns the cluster of each member that has one. `ranked` lists the members that are eligible as
- * hubs, best first. Members that are too far from the others to form a cluster of `clusterSizeMin`
- * belong to none.
+ * Returns each member's cluster, by peer. Members that are too far from the others to form a
+ * cluster of `clusterSizeMin` belong to none.
+ *
+ * `rankedPeers` lists the peers that are eligible as hubs, best first: the application's preferred
+ * peers, and then the rest from oldest to youngest.
  */
 export function findClusters(
-  all: readonly OverlayMember[],
-  ranked: readonly string[],
-  { clusterDiameterMs, clusterSizeMin, hubsMin, hubsMax }: ConnectionSettings,
+  roster: readonly OverlayMember[],
+  rankedPeers: readonly string[],
+  settings: ConnectionSettings,
 ): ReadonlyMap<string, Cluster> {
   // Sorting makes all members break ties in the same way, whatever the order of their rosters.
-  const placed = all
+  const placed = roster
     .filter((member): member is PlacedMember => member.placement !== undefined)
     .sort(byJoinTime)
     .slice(0, CLUSTERED_MAX)
   const distanceMs = (a: PlacedMember, b: PlacedMember) =>
     estimateMs(a.placement.coordinate, b.placement.coordinate)
 
-  const clusters = new Map<string, Cluster>()
-  for (const members of clusterByRoundTrip(placed, distanceMs, clusterDiameterMs)) {
-    if (members.length < clusterSizeMin) {
+  const clusterByPeer = new Map<string, Cluster>()
+  for (const members of clusterByRoundTrip(placed, distanceMs, settings.clusterDiameterMs)) {
+    if (members.length < settings.clusterSizeMin) {
       continue
     }
 
-    // Only the better half of the cluster may be hubs, within the configured range.
-    const candidatesMax = Math.max(hubsMin, Math.min(hubsMax, members.length / 2))
-    const candidates = ranked
-      .flatMap((peer) => members.find((member) => member.peer === peer) ?? [])
-      .slice(0, candidatesMax)
-    const hubs = candidates.filter(({ placement }, rank) => rank < hubsMin || placement.isHub)
-    const loadPercent = hubs.reduce(
-      (sum, { placement }) => sum + placement.loadPercent / hubs.length,
-      0,
-    )
-    const cluster = { members, candidates, hubs, loadPercent }
-
+    const cluster = buildCluster(members, rankedPeers, settings)
     for (const { peer } of members) {
-      clusters.set(peer, cluster)
+      clusterByPeer.set(peer, cluster)
     }
   }
 
-  return clusters
+  return clusterByPeer
+}
+
+function buildCluster(
+  members: readonly PlacedMember[],
+  rankedPeers: readonly string[],
+  { hubsMin, hubsMax }: ConnectionSettings,
+): Cluster {
+  const rankedMembers = rankedPeers
+    .map((peer) => members.find((member) => member.peer === peer))
+    .filter((member) => member !== undefined)
+
+  // Only the better half of the cluster may be hubs, so that a newcomer cannot appoint itself.
+  const halfSize = Math.floor(members.length / 2)
+  const candidatesMax = Math.max(hubsMin, Math.min(hubsMax, halfSize))
+  const candidates = rankedMembers.slice(0, candidatesMax)
+
+  // The first `hubsMin` candidates are always hubs. The others are hubs if their placement says so.
+  const hubs = candidates.filter(({ placement }, rank) => rank < hubsMin || placement.isHub)
+  const meanLoadPercent = hubs.reduce(
+    (sum, { placement }) => sum + placement.loadPercent / hubs.length,
+    0,
+  )
+
+  return { members, candidates, hubs, loadPercent: meanLoadPercent }
 }
 
 /** Sorts the oldest members first, and breaks ties by their keys. */
@@ -85,8 +93,9 @@ export function byJoinTime(a: OverlayMember, b: OverlayMember): number {
 }
 
 /**
- * Returns whether a member should be a hub from now on. Only one member of a cluster is promoted or
- * released at a time.
+ * Returns whether a member should be a hub from now on, which it then publishes in its placement.
+ * While the hubs' load is high, the next candidate is promoted. While it is low, the last hub is
+ * released.
  */
 export function shouldBeHub(peer: string, cluster: Cluster, settings: ConnectionSettings): boolean {
   const { candidates, hubs, loadPercent } = cluster
@@ -97,6 +106,6 @@ export function shouldBeHub(peer: string, cluster: Cluster, settings: Connection
   }
 
   const isSpare = hubs.length > settings.hubsMin && hubs.at(-1)?.peer === peer
-  const shouldStepDown = isSpare && loadPercent < settings.hubReleasePercent
-  return !shouldStepDown
+  const isReleased = isSpare && loadPercent < settings.hubReleasePercent
+  return !isReleased
 }

@@ -34,13 +34,19 @@ const HALF_WEIGHT_MS = 50
  */
 export function coordinateAt(cell: number): Coordinate {
   // Each axis runs from the globe's centre through a point on its surface. Our position along the
-  // axis is the radius times the cosine of the angle between that point and our location.
-  const project = (latitude: number, longitude: number) => {
+  // axis is the radius times the cosine of the angle between that point and our location. An
+  // unknown location counts as 90° away from every point, which gives 0 on each axis.
+  const alongAxisThrough = (latitude: number, longitude: number) => {
     const angle = distanceKm(cell, toGridCell(latitude, longitude)) / EARTH_RADIUS_KM
     return (Math.cos(angle) * EARTH_RADIUS_KM) / KM_PER_MS
   }
 
-  return { x: project(0, 0), y: project(0, 90), z: project(90, 0), height: INITIAL_HEIGHT_MS }
+  return {
+    x: alongAxisThrough(0, 0),
+    y: alongAxisThrough(0, 90),
+    z: alongAxisThrough(90, 0),
+    height: INITIAL_HEIGHT_MS,
+  }
 }
 
 /** Estimates the round-trip time between the peers at two coordinates. */
@@ -61,7 +67,8 @@ export function estimateMemberMs(a: OverlayMember, b: OverlayMember): number {
  * Returns how much an estimate can change at most when a peer moves from one coordinate to another.
  */
 export function displacementMs(from: Coordinate, to: Coordinate): number {
-  // `estimateMs` includes the sum of both heights, and this leaves only their difference.
+  // We want the distance between the points plus the difference of the heights. `estimateMs` adds
+  // the sum of the heights instead, which is larger by twice the lower one.
   return estimateMs(from, to) - 2 * Math.min(from.height, to.height)
 }
 
@@ -74,26 +81,48 @@ export function refine(
   let current = start
   for (let pass = 0; pass < PASSES; pass++) {
     for (const { other, roundTripMs } of samples) {
-      const estimate = estimateMs(current, other)
-
-      // A positive force pushes us away from the other peer, because the estimate was too short.
-      // It is relative to the estimate, to which we add 1 ms so that we never divide by zero.
-      const correctionMs = STEP * (roundTripMs - estimate)
-      const damping = 1 + roundTripMs / HALF_WEIGHT_MS
-      const force = correctionMs / (1 + estimate) / damping
-
-      const moved = (axis: 'x' | 'y' | 'z') => {
-        // The noise separates peers that start at the same point.
-        const offsetMs = current[axis] - other[axis] + random() - 0.5
-        return clamp(current[axis] + force * offsetMs, -COORDINATE_MS_MAX)
-      }
-
-      const height = clamp(current.height + force * (current.height + other.height), HEIGHT_MS_MIN)
-      current = { x: moved('x'), y: moved('y'), z: moved('z'), height }
+      const force = springForce(estimateMs(current, other), roundTripMs)
+      current = pushAway(current, other, force, random)
     }
   }
 
   return current
 }
 
-const clamp = (ms: number, min: number) => Math.max(min, Math.min(COORDINATE_MS_MAX, ms))
+/**
+ * Returns the fraction by which the distance between two peers should grow. It is negative if the
+ * estimate was too long.
+ */
+function springForce(estimatedMs: number, measuredMs: number): number {
+  const correctionMs = STEP * (measuredMs - estimatedMs)
+  const relativeCorrection = correctionMs / (1 + estimatedMs) // The 1 avoids a division by zero.
+  const damping = 1 + measuredMs / HALF_WEIGHT_MS
+
+  return relativeCorrection / damping
+}
+
+/** Moves our coordinate away from the other one, or towards it if the force is negative. */
+function pushAway(
+  own: Coordinate,
+  other: Coordinate,
+  force: number,
+  random: () => number,
+): Coordinate {
+  const moveAlong = (axis: 'x' | 'y' | 'z') => {
+    // Up to 0.5 ms of noise separates peers that start at the same point.
+    const offsetMs = own[axis] - other[axis] + random() - 0.5
+    return clamp(own[axis] + force * offsetMs, -COORDINATE_MS_MAX, COORDINATE_MS_MAX)
+  }
+  const heightMs = own.height + force * (own.height + other.height)
+
+  return {
+    x: moveAlong('x'),
+    y: moveAlong('y'),
+    z: moveAlong('z'),
+    height: clamp(heightMs, HEIGHT_MS_MIN, COORDINATE_MS_MAX),
+  }
+}
+
+function clamp(value: number, min: number, max: number): number {
+  return Math.max(min, Math.min(max, value))
+}

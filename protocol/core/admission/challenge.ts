@@ -1,17 +1,19 @@
-// The challenge that a client must answer to get a pass, which is its ticket for the edge. A
-// challenge is authenticated with a MAC, so the edge does not have to store it. The numbers below
-// are lengths in bytes.
+// The challenge that a client must answer to get a pass, which is its ticket for the edge. The edge
+// authenticates its challenges with a MAC, so it does not have to store them. A challenge is valid
+// for one *resource*, which is a hash of its target, such as the network or the mailbox.
 //
-//   time 4 ‖ scope 1 ‖ bits 1 ‖ count 1 ‖ 0 ‖ salt 4 ‖ resource tag 4
-//   ‖ HMAC(daily key, these 16 ‖ resource)[0..16)
+//   field      bytes
+//   time       4       in seconds; it also selects the daily key of the MAC
+//   scope      1       what the challenge may be used for, such as a pass or mail
+//   bits       1       the difficulty of each puzzle in the proof of work
+//   puzzles    1       the number of puzzles
+//   reserved   1       zero
+//   salt       4       random
+//   tag        4       the start of the resource, to reject a wrong one without computing the MAC
+//   MAC        16      truncated HMAC of the fields above (the *prefix*) and the resource
 //
-// The time is in seconds. It selects the daily key of the MAC, so a challenge issued before
-// midnight can still be verified the next day. The tag holds the first bytes of the resource, which
-// lets the edge reject a challenge for another resource without computing a hash.
-//
-// The *scope* says what the challenge may be used for, such as a pass or mail, and the *resource*
-// is a hash of its target, such as the network or the mailbox (limits.ts). `bits` and `count` are
-// the difficulty and the number of the puzzles in its proof of work.
+// To request a pass without a proof of work, a client may also make a challenge itself. Such a
+// challenge has its own scope, and only its time is checked.
 
 import { equalBytes, Reader, Writer } from '../base/bytes.ts'
 import { fromBase64url } from '../base/encoding.ts'
@@ -176,6 +178,7 @@ export async function checkChallenge(
   const prefix = bytes.subarray(0, PREFIX_BYTES)
   const presentedMac = bytes.subarray(PREFIX_BYTES)
 
+  // The edge's keys may have been rotated, so we try the current and the previous ones.
   for (const keys of acceptedKeys(ring)) {
     const dailyKey = await keys.challenge(challenge.timeMs)
     const expectedMac = await mac(hash, dailyKey, prefix, resource)

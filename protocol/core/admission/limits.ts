@@ -11,8 +11,8 @@ export const CHALLENGE_LIFETIME_MS = 600_000
 
 /**
  * Number of passes per hour that each isolate issues to one address without a proof of work. This
- * covers page reloads, or a few people behind one address. Further requests are refused as
- * `expired`, with a challenge that requires a proof of work.
+ * covers page reloads, or a few people behind one address. Further requests are refused, and the
+ * client gets a new challenge that requires a proof of work.
  */
 export const FREE_PASSES_PER_HOUR = 20
 
@@ -48,6 +48,7 @@ export const PASS_LIFETIME_MS = 3_600_000
 export const PASS_RENEWAL_MS = 900_000
 
 export const CHALLENGE_BYTES = 32
+/** The solution of each puzzle is a 32-bit number. */
 export const PROOF_OF_WORK_BYTES = 4 * PROOF_OF_WORK_PUZZLES
 
 /**
@@ -57,15 +58,16 @@ export const PROOF_OF_WORK_BYTES = 4 * PROOF_OF_WORK_PUZZLES
 export const CLIENT_SCOPE = 3
 
 /**
- * What a challenge may be used for. Each challenge is also tied to a *resource*, which includes the
- * *audience*: a hash of the edge's origin and the network. Do not reuse the number of a removed
- * scope.
+ * What a challenge may be used for. A challenge that the edge has made is valid only for that edge
+ * and one network. Do not reuse the number of a removed scope.
  */
 export const SCOPE = {
-  pass: 1, // the resource is the audience
-  mail: 2, // the resource is the audience and the mailbox; the proof is bound to the envelope
-  // made by the client itself to request a pass; it has no resource and no MAC
+  /** Getting a pass. */
+  pass: 1,
+  /** Sending mail to one particular mailbox. */
+  mail: 2,
+  /** Getting a pass with a challenge that the client has made itself. Only its time is checked. */
   client: CLIENT_SCOPE,
-  // grants a pass without work; the resource is the audience and the one peer that may use it
+  /** Getting a pass without a proof of work. Only the peer that it was issued for can use it. */
   voucher: 4,
 } as const

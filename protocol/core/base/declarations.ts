@@ -62,54 +62,74 @@ export interface Channels {}
 // biome-ignore lint/suspicious/noEmptyInterface: applications add the fields
 export interface Logins {}
 
-// The types below test for two special cases. `keyof X extends never` is true if the application
-// has declared nothing in `X`. `[Name] extends [never]` is true if the caller has given the
-// message's type itself. The brackets keep TypeScript from distributing over `never`.
-
 /** An object with arbitrary fields. */
 export type Fields = Record<string, unknown>
+
+// ---- types derived from `Presence` and `Logins` -------------------------------------------------
+//
+// `keyof Presence extends never` is true if the application has not declared any field.
 
 /** Your `Presence`, or any fields if you have declared none. */
 export type DeclaredPresence = keyof Presence extends never ? Fields : Presence
 
-/** The presence that you join with. It decides the room's type only if you have declared none. */
+/**
+ * The `presence` option of `join()`. If you have declared a `Presence`, the option is checked
+ * against the room's presence type. Otherwise that type is inferred from the option.
+ */
 export type InitialPresence<Value> = keyof Presence extends never ? Value : NotInferred<Value>
 
 /** Works like `NoInfer`, but does not appear in the compiler's errors. */
 type NotInferred<Value> = [Value] extends [infer Same] ? Same : never
 
 /**
- * Any part of a presence, or none of it. Without `object`, TypeScript would reject a presence of
- * another kind for having no field in common with this one.
+ * A presence in which every field is optional. Without `& object`, TypeScript would reject a value
+ * that has none of these fields, such as the presence of a room with its own type.
  */
 export type PartialPresence<Value> = Partial<Value> & object
 
-/** What is known about the presence in a room of any kind. */
+/** A presence from any room, including one that has its own presence type. */
 export type AnyPresence = keyof Presence extends never ? Fields : PartialPresence<Presence>
 
 /** Makes `userId` a `string` if you have declared that `Logins` are required. */
 export type DeclaredUser = Logins extends { required: true } ? { readonly userId: string } : unknown
 
+// ---- types derived from `Channels` --------------------------------------------------------------
+//
+// Methods such as `channel()` have a type parameter `Name`, whose default is `never`:
+//
+//   room.channel('chat')         `Name` is inferred as 'chat', and is looked up in `Channels`.
+//   room.channel<Move>('chess')  Nothing is inferred, so `Name` stays `never`.
+//
+// `[Name] extends [never]` detects the second form. The test only works with the brackets.
+
 /** A name in your `Channels`, or any string if you have declared none. */
 export type ChannelName = keyof Channels extends never ? string : keyof Channels & string
 
-/** The name of a channel. `Name` is `never` if the call gives the message's type itself. */
+/** A channel's name as an argument. Any string is allowed if the call gives the message type. */
 export type NameArgument<Name> = [Name] extends [never] ? string : Name
 
 /** The type of the messages on the named channel, or `Otherwise` if it is not declared. */
 export type DeclaredMessage<Name, Otherwise = unknown> = [Name] extends [never]
   ? Otherwise
   : Name extends keyof Channels
-    ? Channels[Name] extends (request: infer Request) => unknown
-      ? Request
-      : Channels[Name]
+    ? MessageOn<Name>
     : Otherwise
 
 /** The type of the replies on the named channel, or `Otherwise` if it is not declared. */
 export type DeclaredReply<Name, Otherwise = unknown> = [Name] extends [never]
   ? Otherwise
   : Name extends keyof Channels
-    ? Channels[Name] extends (request: never) => infer Reply
-      ? Awaited<Reply>
-      : unknown
+    ? ReplyOn<Name>
     : Otherwise
+
+/** If the channel is declared as a function, its messages are that function's argument. */
+type MessageOn<Name extends keyof Channels> = Channels[Name] extends (
+  request: infer Request,
+) => unknown
+  ? Request
+  : Channels[Name]
+
+/** If the channel is declared as a function, its replies are that function's result. */
+type ReplyOn<Name extends keyof Channels> = Channels[Name] extends (request: never) => infer Reply
+  ? Awaited<Reply>
+  : unknown

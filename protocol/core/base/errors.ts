@@ -54,10 +54,7 @@ type FeatureCode =
   | 'not-found'
   | 'unsent-work'
 
-/**
- * Codes for problems with an identity or a user. These errors bring their own hints too.
- * `identity-conflict` is also a `reason`, which names the plain case of that code.
- */
+/** Codes for problems with an identity or a user. These errors bring their own hints too. */
 type IdentityCode = 'identity-locked' | 'identity-conflict' | 'too-many-devices' | 'key-changed'
 
 /**
@@ -67,8 +64,8 @@ type IdentityCode = 'identity-locked' | 'identity-conflict' | 'too-many-devices'
 export type ErrorCode = keyof typeof HINTS | IdentityCode | FeatureCode
 
 /**
- * The `reason` of a `WaypostError` about an identity or a user. It tells apart causes that share a
- * `code`, because most applications handle them in the same way.
+ * The `reason` of a `WaypostError` about an identity or a user. Causes that most applications
+ * handle in the same way share one `code`. The `reason` tells them apart.
  */
 export type ErrorReason =
   | 'device-removed'
@@ -100,6 +97,9 @@ export class WaypostError extends Error {
   /** @internal Lets the monitoring feature count errors by code. */
   declare static onError: ((code: ErrorCode) => void) | undefined
   override readonly name = 'WaypostError'
+
+  // The fields below use `declare`, so that they add no code to the page.
+
   /** Identifies the kind of failure. */
   declare readonly code: ErrorCode
   /** The exact cause of an error about an identity or a user, such as `device-removed`. */
@@ -116,6 +116,8 @@ export class WaypostError extends Error {
    * for a recipient that you named by its peer id.
    */
   declare readonly failures?: readonly {
+    // A peer id, a peer, or a user. The `undefined` fields let callers read `to.id` and `to.userId`
+    // without first checking which of the three it is.
     readonly to:
       | (string & { readonly id?: undefined; readonly userId?: undefined })
       | { readonly id: string; readonly userId?: string | undefined }

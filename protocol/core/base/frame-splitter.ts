@@ -18,22 +18,24 @@ const PREALLOCATED_BYTES_MAX = 64 * KIB
  * for (const frame of splitter.push(chunk)) onPayload(frame.subarray(2))
  */
 export class FrameSplitter {
+  /** Collects the current frame's first bytes, until they reveal its length. */
   readonly #header: Uint8Array
   readonly #readFrameLength: (header: Uint8Array) => number | undefined
+  /** Collects the whole frame, including its header, once its length is known. */
   #frame = NO_BYTES
   /** The length of the current frame. It is undefined while the header is incomplete. */
-  #currentLength: number | undefined
+  #frameLength: number | undefined
   /** How many bytes of the current frame have been consumed. */
   #receivedBytes = 0
 
   /**
-   * @param frameLength Receives the first bytes of a frame, between 1 and `headerBytesMax` of them.
+   * @param readLength Receives the first bytes of a frame, between 1 and `headerBytesMax` of them.
    * Returns the length of the whole frame including its header, or undefined if it needs more
    * bytes. It should throw if the frame is invalid or too long.
    */
-  constructor(headerBytesMax: number, frameLength: (header: Uint8Array) => number | undefined) {
+  constructor(headerBytesMax: number, readLength: (header: Uint8Array) => number | undefined) {
     this.#header = new Uint8Array(headerBytesMax)
-    this.#readFrameLength = frameLength
+    this.#readFrameLength = readLength
   }
 
   /** True while a frame has begun but is not complete. */
@@ -49,9 +51,9 @@ export class FrameSplitter {
     let unread = chunk
 
     while (unread.length > 0) {
-      const length = this.#currentLength ?? this.#readHeader(unread)
+      const length = this.#frameLength ?? this.#readHeader(unread)
       if (length === undefined) {
-        return
+        return // The chunk ended inside the header, and `#readHeader` has saved its last bytes.
       }
 
       const part = unread.subarray(0, length - this.#receivedBytes)
@@ -64,26 +66,27 @@ export class FrameSplitter {
 
       const frame = this.#frame
       this.#frame = NO_BYTES
-      this.#currentLength = undefined
+      this.#frameLength = undefined
       this.#receivedBytes = 0
       yield frame
     }
   }
 
   /**
-   * Returns the frame's length once enough of the header has arrived. Until then, the bytes are
-   * consumed and buffered as a partial header.
+   * Tries to read the frame's length from the saved header bytes followed by `unread`. On success,
+   * it allocates the frame and leaves all of `unread` for the caller to append. If more bytes are
+   * needed, it saves `unread` and returns undefined.
    */
   #readHeader(unread: Uint8Array): number | undefined {
     const part = unread.subarray(0, this.#header.length - this.#receivedBytes)
     this.#header.set(part, this.#receivedBytes)
 
     const headerBytes = this.#receivedBytes + part.length
-    this.#currentLength = this.#readFrameLength(this.#header.subarray(0, headerBytes))
+    this.#frameLength = this.#readFrameLength(this.#header.subarray(0, headerBytes))
 
-    if (this.#currentLength !== undefined) {
-      // Copy only the header bytes of earlier chunks. `push` appends those of the current one.
-      this.#frame = new Uint8Array(Math.min(this.#currentLength, PREALLOCATED_BYTES_MAX))
+    if (this.#frameLength !== undefined) {
+      // The frame begins with the header bytes that were saved from earlier chunks.
+      this.#frame = new Uint8Array(Math.min(this.#frameLength, PREALLOCATED_BYTES_MAX))
       this.#frame.set(this.#header.subarray(0, this.#receivedBytes))
     } else if (headerBytes === this.#header.length) {
       // Even the longest possible header does not tell us the length.
@@ -92,12 +95,13 @@ export class FrameSplitter {
       this.#receivedBytes = headerBytes
     }
 
-    return this.#currentLength
+    return this.#frameLength
   }
 
   #append(part: Uint8Array, length: number): void {
     const needed = this.#receivedBytes + part.length
     if (needed > this.#frame.length) {
+      // Growing fourfold keeps the number of copies small.
       const larger = new Uint8Array(Math.min(length, 4 * needed))
       larger.set(this.#frame)
       this.#frame = larger

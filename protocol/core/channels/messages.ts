@@ -1,8 +1,11 @@
 // The messages of channels. Each one is decoded once, here, and all other layers work with its
 // named fields. WIRE.md shows the encodings under "Messages of channels".
 //
-// A message is a sequence of CBOR values: its optional position, its sender's optional presence,
-// the room's name, and then the fields of its kind.
+// A message is a sequence of CBOR values:
+// 1. optionally its *position*, which says where it belongs in the order of its sender's messages;
+// 2. optionally its sender's presence, as two values: a version and the presence itself;
+// 3. the room's name;
+// 4. the body, whose first value shows which kind of message it is.
 
 import { unlessMalformed } from '../base/basic-codecs.ts'
 import { concat } from '../base/bytes.ts'
@@ -15,7 +18,7 @@ export const MESSAGE_ID_BYTES = 16
 /** Maximum size of what a room puts in front of a reliable message: a position and a presence. */
 export const PREFIX_BYTES_MAX = 1_000
 
-/** Presence takes the place of a channel, under a name that no channel can have. */
+/** A presence update starts with this instead of a channel's name. No channel has an empty name. */
 const PRESENCE_CHANNEL = ''
 
 interface Content {
@@ -83,8 +86,8 @@ export function hasContent<Message extends MessageBody>(
 
 /** Throws a `TypeError` if the application's value cannot be encoded. */
 export function encodeMessage(room: string, body: MessageBody): Uint8Array {
-  const description = body.kind === 'request' ? 'message' : body.kind
-  return encodeCbor([room, ...toWireValues(body)], description)
+  const nameInErrors = body.kind === 'request' ? 'message' : body.kind
+  return encodeCbor([room, ...toWireValues(body)], nameInErrors)
 }
 
 /** Prefixes an encoded message with its sender's presence. */
@@ -92,7 +95,16 @@ export function withPresence(version: number, presence: object, message: Uint8Ar
   return concat([encodeCbor([version, presence], 'presence'), message])
 }
 
-/** Lists a message's fields in their order on the wire. Unused trailing fields are left out. */
+/**
+ * Lists a body's fields in their order on the wire. The kind itself is not sent, because the first
+ * value implies it. Fields marked with `?` are left out when they are not needed.
+ *
+ *     message, request   channel, id, value, requestNumber?, isCompressed?
+ *     reply              requestNumber, value?   (no value means that the request has failed)
+ *     cancel             null, requestNumber
+ *     resignation        false, term
+ *     presence           '', version, presence
+ */
 function toWireValues(body: MessageBody): readonly unknown[] {
   switch (body.kind) {
     case 'message':
@@ -122,6 +134,7 @@ export function decodeMessage(bytes: Uint8Array): (MessageHeader & MessageBody) 
   const position = readPosition(decoded[0])
   const afterPosition = position === undefined ? decoded : decoded.slice(1)
 
+  // The sender's presence is optional too, and takes two values.
   const senderPresence = readPresence(afterPosition)
   const [room, ...values] = senderPresence === undefined ? afterPosition : afterPosition.slice(2)
 

@@ -1,9 +1,12 @@
-// Decides when a file transfer that makes no progress has failed.
+// Decides when a file transfer that makes no progress has failed. There are two modes.
 //
-// Elapsed time cannot decide that, because a transfer must outlast an outage of any length, and the
-// roster cannot either, because a dead connection looks alive for a while. So a stalled transfer
-// probes its peer, and the clock stands still while a probe is unanswered. The default timeout
-// therefore counts only the time in which the peer could have made progress, and did not.
+// If the application has set a timeout, it is strict: the transfer fails after that much time
+// without progress, whatever the cause.
+//
+// By default, a transfer must outlast a network outage of any length, so we count only *idle* time,
+// in which the peer was reachable and still made no progress. A dead connection looks alive for a
+// while, so we probe the peer to find out. The count pauses during a probe, and restarts from zero
+// if the probe fails.
 
 import type { Machine } from '../base/machine-interface.ts'
 import { DEFAULT_TIMEOUT_MS } from '../base/timeouts.ts'
@@ -39,7 +42,7 @@ export class StallDetector implements Machine<StallInput, StallEffect> {
   /** How long the peer could have made progress, and did not. */
   #idleMs = 0
   /** The value of `#idleMs` at which we send the next probe. */
-  #nextProbeMs = PROBE_EVERY_MS
+  #probeAtIdleMs = PROBE_EVERY_MS
   #isProbing = false
   #wakeAtMs: number | undefined
 
@@ -100,12 +103,12 @@ export class StallDetector implements Machine<StallInput, StallEffect> {
     }
 
     this.#idleMs += TICK_MS
-    if (this.#idleMs < this.#nextProbeMs) {
+    if (this.#idleMs < this.#probeAtIdleMs) {
       return []
     }
 
     this.#isProbing = true
-    this.#nextProbeMs += PROBE_EVERY_MS
+    this.#probeAtIdleMs += PROBE_EVERY_MS
     return [{ kind: 'probe' }]
   }
 
@@ -118,11 +121,12 @@ export class StallDetector implements Machine<StallInput, StallEffect> {
       return []
     }
 
+    // Only an answered probe shows that the idle time was no outage, so we check the timeout here.
     return this.#idleMs >= DEFAULT_TIMEOUT_MS ? [{ kind: 'stalled', forMs: this.#idleMs }] : []
   }
 
   #resetIdleTime(): void {
     this.#idleMs = 0
-    this.#nextProbeMs = PROBE_EVERY_MS
+    this.#probeAtIdleMs = PROBE_EVERY_MS
   }
 }

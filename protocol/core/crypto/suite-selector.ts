@@ -1,5 +1,6 @@
 // Chooses an implementation for each algorithm. It uses WebCrypto for the algorithms that the
 // platform supports, and JavaScript for the rest. These backends are called *native* and *pure*.
+// Support is tested by trying the algorithm with `PROBE`, 32 fixed bytes that are a valid key.
 
 import { type Ed25519, nativeEd25519 } from './ed25519.ts'
 import { importX25519Key, mixedKem, nativeMlKem } from './hybrid-kem.ts'
@@ -86,8 +87,8 @@ async function chooseNativeOrPure<Implementation>(
 }
 
 /**
- * Tests whether the platform supports an algorithm by creating a key. Resolves to undefined if it
- * does not.
+ * Creates an implementation on top of WebCrypto, and tries it out with `probe`. Resolves to the
+ * implementation if that works, and to undefined if the platform lacks the algorithm.
  */
 async function tryPlatform<Implementation>(
   subtle: Subtle | undefined,
@@ -109,8 +110,13 @@ async function tryPlatform<Implementation>(
 }
 
 /**
- * Many platforms have X25519 but no ML-KEM, so the two halves of X-Wing may come from different
- * backends.
+ * Chooses the implementation of X-Wing, a key encapsulation that combines ML-KEM and X25519. Many
+ * platforms have only a part of it, so we take the first of these that works:
+ *
+ * 1. native: WebCrypto's own X-Wing
+ * 2. mixed: WebCrypto's ML-KEM and X25519, which we combine ourselves
+ * 3. mixed: ML-KEM in JavaScript, with WebCrypto's X25519
+ * 4. pure: everything in JavaScript
  */
 async function chooseKem(
   subtle: Subtle | undefined,
@@ -125,8 +131,8 @@ async function chooseKem(
   const withNativeMlKem = (subtle: Subtle) => mixedKem(subtle, nativeMlKem(subtle), random)
   let mixed = await tryPlatform(subtle, withNativeMlKem, makeKeyPair)
 
-  // With noble's ML-KEM, only the X25519 half needs a test. Creating an ML-KEM key in JavaScript
-  // would delay the first message on a slow phone.
+  // Here we test only X25519. ML-KEM in JavaScript always works, and creating a key with it would
+  // delay the first message on a slow phone.
   const withPureMlKem = (subtle: Subtle) => mixedKem(subtle, pureMlKem(random), random)
   mixed ??= await tryPlatform(subtle, withPureMlKem, () => importX25519Key(subtle as Subtle, PROBE))
 

@@ -7,11 +7,12 @@ export const ALGORITHMS = ['hash', 'aead', 'kem', 'signature'] as const
 export type Algorithm = (typeof ALGORITHMS)[number]
 
 /**
- * Where an algorithm runs: `native` in WebCrypto, or `pure` in JavaScript. `mixed` means that
- * X25519 (and ML-KEM, if available) comes from the platform, and the rest runs in JavaScript.
+ * Where an algorithm runs: `native` in WebCrypto, or `pure` in JavaScript. Only the `kem` can be
+ * `mixed`: X25519 (and ML-KEM, if available) is native, and the rest runs in JavaScript.
  */
 export type Backend = 'native' | 'mixed' | 'pure'
 
+/** Sizes in bytes. */
 export const SIZES = {
   hash: 32,
   aeadKey: 32,
@@ -23,10 +24,13 @@ export const SIZES = {
   sharedSecret: 32,
   signatureSeed: 32,
   mlDsaPublicKey: 1952,
-  /** The public key of an identity, which contains its ML-DSA key. See identity-keys.ts. */
+  /** The public key of an identity: its kind, its Ed25519 key and its ML-DSA key. */
   signaturePublicKey: 1985,
+  /** An ML-DSA signature. */
   signature: 3309,
+  /** The bytes that are hashed to get a peer id. */
   idPreimage: 65,
+  /** An Ed25519 signature. */
   compactSignature: 64,
 } as const
 
@@ -97,7 +101,7 @@ export interface MlDsa {
   ): Promise<boolean>
 }
 
-/** An ephemeral identity lasts as long as its client. The peer id commits to the kind. */
+/** An ephemeral identity lasts as long as its client. The kind is hashed into the peer id. */
 export type IdentityKind = 'ephemeral' | 'persistent'
 
 export interface IdentityKey extends SigningKey {
@@ -107,7 +111,10 @@ export interface IdentityKey extends SigningKey {
   signCompact(context: Uint8Array, message: Uint8Array): Promise<Uint8Array>
 }
 
-/** The signatures of identities. Each is valid only for the signer's whole public key. */
+/**
+ * Signs and verifies for identities, whose public key holds both an Ed25519 and an ML-DSA key. A
+ * signature is valid only for that pair, so nobody can combine it with a key of their own.
+ */
 export interface Signatures extends MlDsa {
   /** The default kind is `persistent`. */
   signingKey(seed: Uint8Array, kind?: IdentityKind): Promise<IdentityKey>

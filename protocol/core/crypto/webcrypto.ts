@@ -1,5 +1,7 @@
 // Implements all algorithms with WebCrypto. If the platform lacks one, creating a key throws, and
 // suite-selector.ts falls back to JavaScript.
+//
+// To use WebCrypto for everything, call `mayBeNative` as a quick check, and then `nativeSuite`.
 
 import { BoundedMap } from '../base/bounded-map.ts'
 import { concat } from '../base/bytes.ts'
@@ -20,6 +22,7 @@ import {
 } from './suite.ts'
 
 const CHACHA = 'ChaCha20-Poly1305'
+/** WebCrypto's name for X-Wing, the key encapsulation that combines ML-KEM and X25519. */
 const XWING = 'MLKEM768-X25519'
 const MLDSA = 'ML-DSA-65'
 
@@ -34,8 +37,8 @@ export function mayBeNative(subtle: Subtle | undefined, supports?: Supports): su
 }
 
 /**
- * Builds a suite entirely from WebCrypto, on a platform that has passed `mayBeNative`. Without
- * `supports`, it tries each algorithm, and rejects if one fails.
+ * Builds a suite entirely from WebCrypto, on a platform that has passed `mayBeNative`. Rejects if
+ * an algorithm turns out to be missing.
  */
 export async function nativeSuite(
   subtle: Subtle,
@@ -48,6 +51,7 @@ export async function nativeSuite(
   const mlDsa = nativeMlDsa(subtle)
   const ed25519 = nativeEd25519(subtle)
 
+  // This platform cannot tell us what it supports, so we try the algorithms with a dummy key.
   if (supports === undefined) {
     const signing = mlDsa.signingKey(PROBE).then((key) => key.sign(PROBE, PROBE))
     await Promise.all([aead.key(PROBE), kem.keyPair(PROBE), ed25519.signingKey(PROBE), signing])
@@ -102,12 +106,13 @@ export function nativeHash(subtle: Subtle, importKey: ImportHmacKey = hmacImport
     sha256: async (...parts) => new Uint8Array(await subtle.digest('SHA-256', joinParts(parts))),
     hmac,
     extract: (salt, secret) => hmac(salt, secret),
-    // Built on HMAC, because WebCrypto's HKDF cannot expand a key without extracting it first.
+    // HKDF-Expand (RFC 5869): each block of output is HMAC(key, previous block ‖ info ‖ counter).
+    // WebCrypto's own HKDF cannot expand a key without extracting it first.
     expand: async (key, info, length) => {
       const output = new Uint8Array(length)
 
       for (let offset = 0, counter = 1; offset < length; offset += SIZES.hash, counter++) {
-        // The previous block is empty at first, because `subarray` then ends at zero.
+        // The first block has no predecessor. Its range ends at 0, so `subarray` is empty.
         const previousBlock = output.subarray(offset - SIZES.hash, offset)
         const input = concat([previousBlock, info, Uint8Array.of(counter)])
         const block = await hmac(key, input)
@@ -123,6 +128,7 @@ export function nativeHash(subtle: Subtle, importKey: ImportHmacKey = hmacImport
   }
 }
 
+/** Returns a function that turns bytes into an HMAC key, without caching. */
 export function hmacImport(subtle: Subtle): (key: Uint8Array) => Promise<SubtleKey> {
   const algorithm = { name: 'HMAC', hash: 'SHA-256' }
 
@@ -158,6 +164,7 @@ export function nativeAead(subtle: Subtle): Aead {
       return {
         seal: async (nonce, aad, plaintext) =>
           new Uint8Array(await subtle.encrypt(algorithm(nonce, aad), key, plaintext)),
+        // WebCrypto rejects if the message fails authentication, which we report as undefined.
         open: (nonce, aad, sealed) =>
           subtle.decrypt(algorithm(nonce, aad), key, sealed).then(
             (plaintext) => new Uint8Array(plaintext),
@@ -182,6 +189,7 @@ export function nativeKem(subtle: Subtle): Kem {
             return undefined
           }
 
+          // A ciphertext that the platform refuses is also reported as undefined.
           return subtle.decapsulateBits(XWING, key, ciphertext).then(
             (secret) => new Uint8Array(secret),
             () => undefined,

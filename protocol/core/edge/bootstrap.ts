@@ -22,15 +22,20 @@ export interface IceServer {
   readonly credential?: string
 }
 
+/** An edge that clients may use. The bootstrap response lists these under `relays`. */
 export interface Relay {
   readonly url: string
   readonly region?: Region
 }
 
-/** What a client needs to choose paths. Prices are in cents per GB. */
+/**
+ * What a client needs to choose a *path* to a peer: directly, through TURN or through the edge.
+ * Prices are in cents per GB.
+ */
 export interface PathInfo {
   /** The highest price that a client should choose to pay for a path. */
   readonly centsMax: number
+  /** The price of a path through TURN. */
   readonly turnCents: number
   /**
    * A short keyed hash of the caller's IP address. It is absent if the edge does not know the
@@ -41,12 +46,16 @@ export interface PathInfo {
 
 export const DEFAULT_PATH_INFO: PathInfo = { centsMax: PATH_CENTS_MAX, turnCents: 0 }
 
-/** Present if the edge collects statistics about direct connection attempts. */
+/**
+ * An edge may collect statistics about which attempts to connect directly succeed. It then tells
+ * each caller how to contribute to them, and what they show so far.
+ */
 export interface AttemptInfo {
   /** The caller's internet provider, signed by the edge. Reports of attempts must include it. */
   readonly ticket: string
   /**
-   * The kinds of connection attempt that have rarely succeeded for the caller's internet provider.
+   * The kinds of attempt that have rarely succeeded for this provider, so that the client can skip
+   * them. `attemptKind` in webrtc/paths/profile.ts names the kinds.
    */
   readonly rarelyWorking: readonly string[]
 }
@@ -76,10 +85,10 @@ export interface TurnCredentials {
 /** Returns the limits that the edge announces to its clients. */
 export function bootstrapLimits(
   config: RoomConfig,
-  wire: { messageBytesMax: number; metadataBytesMax: number },
+  sizeLimits: { messageBytesMax: number; metadataBytesMax: number },
 ) {
   return {
-    ...wire,
+    ...sizeLimits,
     roomPeersMax: config.peersMax,
     presenceTimeoutMs: config.presenceTimeoutMs,
     tokensPerSecond: config.tokens.perSecond,

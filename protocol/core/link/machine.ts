@@ -6,7 +6,7 @@
 // incoming-lanes.ts reassembles and acknowledges them. Because this happens above the paths, the
 // link can switch paths at any time and simply resend what is unacknowledged. path-monitor.ts
 // decides which path to use. A side that has lost its state starts a new epoch, in which it numbers
-// its fragments from 0 again.
+// its fragments from 0 again. A lane's *window* limits its unacknowledged bytes.
 //
 // The *host* (client/core/link/peer-link.ts) feeds inputs to this state machine and performs its
 // effects. It accepts or rejects each application message that it is given. That decision is its
@@ -183,13 +183,14 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
         return this.#incoming.applyVerdict(input.ticket, input.rejection, this.#path)
 
       case 'consumed':
+        // The application has read these bytes, so the peer may send that much more.
         return this.#incoming.release(input.lane, input.bytes, this.#path)
 
       case 'abandon':
         return this.#abandon()
 
       case 'wake':
-        return
+        return // `#advance` does whatever has become due.
     }
   }
 
@@ -207,8 +208,8 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
 
     this.#choosePath()
 
-    // The host usually gives its verdict on a message at once, so the acknowledgements wait for
-    // that.
+    // If this input has delivered a message, the host's verdict usually follows at once. We leave
+    // the acknowledgements for that next input, so that they can carry the verdict.
     const expectsVerdict = this.#effects.some(
       (effect) => effect.kind === 'deliver' && this.#incoming.hasVerdicts(effect.lane),
     )
@@ -240,8 +241,9 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
 
     this.#isRelayUp = true
 
-    // A handshake's round trip includes its time in the room's queue. That suits the first timeout
-    // of the messages that have waited for it, but is no measurement of the relay itself.
+    // In a large room, the handshake that opened this relay may have been slow, and the input has
+    // its round trip. Our waiting messages will be as slow, so their resend timers start from it.
+    // It includes time in a queue, so we do not record it as the relay's own round trip.
     if (input.roundTripMs !== undefined) {
       for (const sending of Object.values(this.#sendingLanes)) {
         sending.timer.addSample(input.roundTripMs)
@@ -311,6 +313,7 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
       return this.#emit({ kind: 'deliverDatagram', data: frame.data, via: path })
     }
 
+    // A `report` tells the peer how many copies of each datagram it should send from now on.
     const { data, report } = this.#monitor?.datagrams.unpack(frame.data) ?? {}
     if (report !== undefined) {
       this.#transmit(path, 'control', { kind: 'linkDatagram', data: report })

@@ -5,6 +5,9 @@
 // the path goes from `steady` to `silent`. When frames arrive again, it is on `probation` for a
 // while before it is `steady` again. `PingSchedule` decides when to ping, and while both paths
 // work, `PathChoice` decides which is better.
+//
+// Messages move to the relay as soon as the direct path is silent. Moving streams costs more, so
+// they stay longer, and have a deadline of their own (`#streamsLeaveAtMs`).
 
 import { backoffMs } from '../base/backoff.ts'
 import { hasPassed } from '../base/deadlines.ts'
@@ -65,7 +68,7 @@ export class PathMonitor {
   #receivedAtMs = 0
   /** When we began to wait for a response. The wait ends with one, or when the path goes silent. */
   #waitingSinceMs: number | undefined
-  /** When streams leave the direct path, unless the peer responds first. It outlasts the wait. */
+  /** When streams move to the relay. An acknowledgement or pong on the direct path cancels it. */
   #streamsLeaveAtMs: number | undefined
 
   #roundTripMs: number | undefined
@@ -228,6 +231,7 @@ export class PathMonitor {
   /** Records an acknowledgement that arrived on either path. */
   onAck(path: PathName, nowMs: number, hasMoreInFlight: boolean): void {
     if (path === 'direct') {
+      // The next wait begins at once if more data is in flight and we still send on this path.
       const expectsMore = hasMoreInFlight && this.#pathChoice.path === 'direct'
       this.#waitingSinceMs = expectsMore ? nowMs : undefined
       return
@@ -283,13 +287,14 @@ export class PathMonitor {
 
   /** Applies the timeouts that have passed. Returns true if a steady path has just gone silent. */
   advance(nowMs: number): boolean {
-    const state = this.#state
-    if (state.kind === 'probation' && nowMs >= state.untilMs) {
+    const stateBefore = this.#state
+    if (stateBefore.kind === 'probation' && nowMs >= stateBefore.untilMs) {
       this.#state = { kind: 'steady', sinceMs: nowMs }
     }
 
-    // A silent path has no wait of its own, but a response is just as overdue there.
-    const overdueSinceMs = state.kind === 'silent' ? nowMs : this.#waitingSinceMs
+    // While a response is outstanding, the countdown for streams runs. On a silent path, one is
+    // always outstanding, although `#waitingSinceMs` has been cleared.
+    const overdueSinceMs = stateBefore.kind === 'silent' ? nowMs : this.#waitingSinceMs
     if (overdueSinceMs !== undefined) {
       this.#streamsLeaveAtMs ??= overdueSinceMs + STREAMS_SILENCE_MS
     }
@@ -298,13 +303,14 @@ export class PathMonitor {
       return false
     }
 
-    const hasWorkedLong = state.kind === 'steady' && nowMs - state.sinceMs >= PATH_STEADY_MS
+    const hasWorkedLong =
+      stateBefore.kind === 'steady' && nowMs - stateBefore.sinceMs >= PATH_STEADY_MS
     this.#recentSilences = hasWorkedLong ? 1 : this.#recentSilences + 1
     this.#state = { kind: 'silent' }
     this.#waitingSinceMs = undefined
 
     // If the path was still on probation, its earlier silence has already been reported.
-    return state.kind === 'steady'
+    return stateBefore.kind === 'steady'
   }
 
   /** Returns the pings to send now, and records them as sent. */
@@ -320,6 +326,8 @@ export class PathMonitor {
     // High jitter suggests packet loss. Adding the jitter to the estimated round-trip time makes a
     // comparison with the relay more likely, and that comparison measures the loss.
     const directMs = (this.#roundTripMs ?? 0) + 2 * this.#jitterMs
+
+    // Unless the direct path is known to work, we pass no estimate, which rules out a comparison.
     this.#pathChoice.advance(isSteady && this.#isConfirmed ? directMs : undefined, isRelayUp, nowMs)
 
     // To compare the paths, the same ping goes over both.

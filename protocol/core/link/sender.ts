@@ -63,8 +63,8 @@ interface Fragment {
 }
 
 /**
- * The state of loss recovery. Each time a batch of resent fragments is acknowledged, the next batch
- * is twice as large.
+ * Loss recovery starts with a timeout, and resends the oldest fragments in batches. Each time a
+ * batch is acknowledged, the next one is twice as large. It ends once the receiver has caught up.
  */
 interface Recovery {
   /** All fragments before this sequence number have been resent. */
@@ -99,8 +99,9 @@ export class SendingLane {
   /** The fragments that have been sent and not acknowledged, oldest first. */
   readonly inFlight = new Queue<Fragment>()
   /**
-   * Stream data on the direct path always gets the longest timeout. A data channel is reliable, so
-   * overdue data is almost always stuck in a queue, which resending would only make longer.
+   * Tells us when to resend. The callback selects the longest timeout for stream data on the direct
+   * path. A data channel is reliable, so overdue data is almost always stuck in a queue, which
+   * resending would only make longer.
    */
   readonly timer = new ResendTimer(() => this.lane === 'streams' && this.#path === 'direct')
   /** The path on which we send. */
@@ -215,8 +216,7 @@ export class SendingLane {
       }
     }
 
-    // Without a valid sample, the timeout stays as it is. If we reset it, a slow path would keep
-    // timing out, and would retransmit every fragment.
+    // Only a measured round trip shortens the timeout, so a slow path keeps its longer one.
     if (roundTrip !== undefined) {
       this.timer.addSample(roundTrip.ms)
     }
@@ -354,7 +354,7 @@ export class SendingLane {
       first,
       last,
       seq,
-      base: this.#oldestUnackedSeq,
+      base: this.#oldestUnackedSeq, // Tells the receiver not to wait for anything older.
       fragment: bytes,
     }
   }
@@ -363,7 +363,7 @@ export class SendingLane {
 
   /**
    * Abandons all pending messages and returns them. Their sequence numbers are never reused, and
-   * the receiver learns of the gap from `base`.
+   * the receiver skips them when it gets our next frame.
    */
   abandon(): OutgoingMessage[] {
     const messages = this.#pendingMessages()

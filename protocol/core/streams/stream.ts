@@ -1,6 +1,7 @@
 // One side's state of a single stream: its queued data, its flow-control windows, and the control
 // frames that are due to be sent. A sender may send only as many bytes as the receiver has granted,
-// which are its *credit*.
+// which are its *credit*. The receiver's *window* limits the sum of that credit and the bytes that
+// its application has yet to read, so it grants more credit as the application reads.
 //
 // The two halves end separately. Receiving goes from `open` to `done`, and sending through these:
 //
@@ -21,8 +22,8 @@ import { STREAM_PENDING_BYTES_MAX } from './limits.ts'
  */
 export const STREAM_WINDOW_BYTES_MIN = 8 * KIB
 /**
- * Maximum window of a stream. It equals the lane's window, so that one stream can use the whole
- * lane.
+ * Maximum window of a stream. It equals the window of the link that carries the stream, so that one
+ * stream can use all of it.
  */
 export const STREAM_WINDOW_BYTES_MAX = LINK_WINDOW_BYTES
 /**
@@ -64,7 +65,10 @@ export class Stream {
   #receiving: 'open' | 'done' = 'open'
   #isAccepted = false
   #due: DueFrames = {}
-  /** True from the peer's `end` until we have confirmed it, which waits for our `accept`. */
+  /**
+   * True from the peer's `end` until we have sent `confirm`. It is not part of `#due`, because on a
+   * stream that the peer has opened, `confirm` must wait until we have accepted the stream.
+   */
   #owesConfirm = false
 
   /** The application's writes that have not been sent in full. */
@@ -257,7 +261,10 @@ export class Stream {
     this.closeReceiving()
   }
 
-  /** Aborts both halves, because the peer has sent more than its credit. */
+  /**
+   * Aborts both halves, because the peer has sent more than its credit. Unlike `reset`, it notifies
+   * the peer even if our `end` has already been sent.
+   */
   abort(): void {
     if (this.#sending !== 'done') {
       this.#due.reset = { code: UNSPECIFIED_CODE }
@@ -274,9 +281,12 @@ export class Stream {
 
   /** Gives the peer more credit, and returns how much. Grows the window if the reader keeps up. */
   #grantCredit(): number {
-    const grown = Math.min(STREAM_WINDOW_BYTES_MAX, this.#windowBytes * STREAM_WINDOW_GROWTH)
+    const nextWindowBytes = Math.min(
+      STREAM_WINDOW_BYTES_MAX,
+      this.#windowBytes * STREAM_WINDOW_GROWTH,
+    )
     const growth = this.#isWindowHalfFree
-      ? Math.min(grown - this.#windowBytes, this.#growthPool.bytes)
+      ? Math.min(nextWindowBytes - this.#windowBytes, this.#growthPool.bytes)
       : 0
     this.#windowBytes += growth
     this.#growthPool.bytes -= growth

@@ -76,13 +76,14 @@ export const EXCHANGE_STALL_MS = 10_000
 export const EXCHANGE_RETRY_MS = 500
 export const EXCHANGE_TRIES_MAX = 4
 
+/** The inputs that report on our stream to a provider. */
+type StreamInput = Exclude<ExchangeInput, { kind: 'want' | 'provider' | 'searched' | 'wake' }>
+
+/** A peer that claims to have the content. */
 interface Provider {
   readonly peer: string
-  /**
-   * `backing-off`: there is no stream, which is also how a new provider starts. `dropped`: the peer
-   * misbehaved or failed too often, and is never asked again.
-   */
-  state: 'backing-off' | 'open' | 'dropped'
+  /** The state of our stream to the peer. A peer that misbehaves or keeps failing is `dropped`. */
+  state: 'closed' | 'open' | 'dropped'
   /** The peer is not tried again before this time. */
   retryAtMs: number
   /** Number of streams that have failed since the peer last delivered a block. */
@@ -90,15 +91,12 @@ interface Provider {
   /** Outstanding requests in the order they were sent, each with the time it was sent. */
   readonly requested: Map<string, number>
   /** Blocks that the peer says it does not have. */
-  readonly missing: Set<string>
+  readonly lacks: Set<string>
   lastProgressAtMs: number
 }
 
 export class ExchangeMachine implements Machine<ExchangeInput, ExchangeEffect> {
-  /**
-   * Blocks that are still missing, in the order of their `want` inputs. The content is read in the
-   * same order.
-   */
+  /** Blocks that have not arrived yet, in the order in which the reader needs them. */
   readonly #wanted = new Set<string>()
   readonly #providers = new Map<string, Provider>()
   /** The one search for more providers that a download may make. */
@@ -135,22 +133,30 @@ export class ExchangeMachine implements Machine<ExchangeInput, ExchangeEffect> {
         return
       case 'wake':
         return this.#closeStalled(nowMs)
+      default:
+        return this.#applyStreamInput(input, nowMs)
     }
+  }
 
+  #applyStreamInput(input: StreamInput, nowMs: number): void {
     const provider = this.#providers.get(input.peer)
     if (provider === undefined) {
       return
     }
 
+    // Any of these inputs restarts the stall timeout.
     provider.lastProgressAtMs = nowMs
 
     switch (input.kind) {
+      case 'progress':
+        return
+
       case 'received':
         return this.#onBlock(provider, input.block)
 
       case 'missing':
         if (provider.requested.delete(input.block)) {
-          provider.missing.add(input.block)
+          provider.lacks.add(input.block)
         }
         return
 
@@ -189,11 +195,11 @@ export class ExchangeMachine implements Machine<ExchangeInput, ExchangeEffect> {
 
     this.#providers.set(peer, {
       peer,
-      state: 'backing-off',
+      state: 'closed',
       retryAtMs: 0,
       failures: 0,
       requested: new Map(),
-      missing: new Set(),
+      lacks: new Set(),
       lastProgressAtMs: 0,
     })
   }
@@ -212,7 +218,7 @@ export class ExchangeMachine implements Machine<ExchangeInput, ExchangeEffect> {
   #backOff(provider: Provider, nowMs: number): void {
     provider.requested.clear()
     provider.failures++
-    provider.state = provider.failures >= EXCHANGE_TRIES_MAX ? 'dropped' : 'backing-off'
+    provider.state = provider.failures >= EXCHANGE_TRIES_MAX ? 'dropped' : 'closed'
     provider.retryAtMs = nowMs + backoffMs(provider.failures - 1, EXCHANGE_RETRY_MS, NEVER)
   }
 
@@ -240,7 +246,7 @@ export class ExchangeMachine implements Machine<ExchangeInput, ExchangeEffect> {
    * the provider's limit on streams.
    */
   #openIfDue(provider: Provider, nowMs: number): void {
-    if (provider.state !== 'backing-off' || nowMs < provider.retryAtMs) {
+    if (provider.state !== 'closed' || nowMs < provider.retryAtMs) {
       return
     }
 
@@ -274,29 +280,32 @@ export class ExchangeMachine implements Machine<ExchangeInput, ExchangeEffect> {
     return true
   }
 
-  /** Returns the first block that no peer has been asked for, or else the first overdue one. */
+  /** Prefers a block that no peer has been asked for. An idle peer may take an overdue one. */
   #chooseBlock(provider: Provider, nowMs: number): string | undefined {
     let overdue: string | undefined
     for (const block of this.#wanted) {
-      if (provider.requested.has(block) || provider.missing.has(block)) {
+      if (provider.requested.has(block) || provider.lacks.has(block)) {
         continue
       }
 
-      const requestTimes = this.#requestTimes(block)
-      if (requestTimes.length === 0) {
+      const isUnrequested = this.#requestTimes(block).length === 0
+      if (isUnrequested) {
         return block
       }
 
-      // A block that is already requested from one peer is requested a second time only from an
-      // idle peer.
-      const [requestedAtMs = NEVER] = requestTimes
-      const isOverdue = requestTimes.length === 1 && nowMs >= requestedAtMs + EXCHANGE_OVERDUE_MS
-      if (isOverdue && isIdle(provider)) {
+      if (isIdle(provider) && nowMs >= this.#overdueAtMs(block)) {
         overdue ??= block
       }
     }
 
     return overdue
+  }
+
+  /** Returns when a second peer may be asked for the block, or `NEVER` unless exactly one was. */
+  #overdueAtMs(block: string): number {
+    const [firstAtMs, secondAtMs] = this.#requestTimes(block)
+    const isRequestedOnce = firstAtMs !== undefined && secondAtMs === undefined
+    return isRequestedOnce ? firstAtMs + EXCHANGE_OVERDUE_MS : NEVER
   }
 
   /** Returns when each outstanding request for the block was sent. */
@@ -312,7 +321,7 @@ export class ExchangeMachine implements Machine<ExchangeInput, ExchangeEffect> {
 
     const usable = [...this.#providers.values()].filter(({ state }) => state !== 'dropped')
     for (const block of this.#wanted) {
-      const mayBeAvailable = usable.some(({ missing }) => !missing.has(block))
+      const mayBeAvailable = usable.some(({ lacks }) => !lacks.has(block))
       if (mayBeAvailable) {
         continue
       }
@@ -336,14 +345,14 @@ export class ExchangeMachine implements Machine<ExchangeInput, ExchangeEffect> {
 
     let atMs = NEVER
     for (const provider of this.#providers.values()) {
-      if (provider.state === 'backing-off') {
+      if (provider.state === 'closed') {
         atMs = Math.min(atMs, provider.retryAtMs)
       }
 
       atMs = Math.min(atMs, stalledAtMs(provider))
 
       if (hasIdleProvider && provider.requested.size > 0) {
-        atMs = Math.min(atMs, this.#overdueAtMs(provider))
+        atMs = Math.min(atMs, this.#nextSecondRequestAtMs(provider))
       }
     }
 
@@ -354,13 +363,14 @@ export class ExchangeMachine implements Machine<ExchangeInput, ExchangeEffect> {
    * Returns the time at which this peer's oldest outstanding block may also be requested from an
    * idle peer.
    */
-  #overdueAtMs({ requested }: Provider): number {
-    for (const [block, requestedAtMs] of requested) {
+  #nextSecondRequestAtMs({ requested }: Provider): number {
+    for (const block of requested.keys()) {
       const canIdlePeerHelp = [...this.#providers.values()].some(
-        (other) => isIdle(other) && !other.missing.has(block),
+        (other) => isIdle(other) && !other.lacks.has(block),
       )
-      if (canIdlePeerHelp && this.#wanted.has(block) && this.#requestTimes(block).length === 1) {
-        return requestedAtMs + EXCHANGE_OVERDUE_MS
+      const overdueAtMs = this.#overdueAtMs(block)
+      if (canIdlePeerHelp && this.#wanted.has(block) && overdueAtMs !== NEVER) {
+        return overdueAtMs
       }
     }
 

@@ -51,15 +51,32 @@ export function buildMerkleTree(keys: readonly Uint8Array[]): Tree {
     levels.push(level)
   }
 
-  const path = (index: number) => {
-    // Halving an index gives the parent's. A node that moved up unchanged has no sibling to add.
-    const siblings = levels.flatMap((nodes, height) => nodes[siblingIndex(index >> height)] ?? [])
-    return concat(siblings)
-  }
-
-  return { root: level[0] as Uint8Array, path }
+  return { root: level[0] as Uint8Array, path: (index) => buildPath(levels, index) }
 }
 
+/** `levels` holds the nodes of each level, beginning with the leaves. */
+function buildPath(levels: readonly Uint8Array[][], leafIndex: number): Uint8Array {
+  const siblings: Uint8Array[] = []
+  let position = leafIndex
+
+  for (const level of levels) {
+    // The root has no sibling, and neither has a node that moves up unchanged.
+    const sibling = level[siblingIndex(position)]
+    if (sibling !== undefined) {
+      siblings.push(sibling)
+    }
+
+    position = parentIndex(position)
+  }
+
+  return concat(siblings)
+}
+
+function parentIndex(index: number): number {
+  return index >> 1
+}
+
+/** Nodes are paired as 0 and 1, 2 and 3, and so on. */
 function siblingIndex(index: number): number {
   return index ^ 1
 }
@@ -77,24 +94,26 @@ export function isInTree(
   }
 
   let node = hashLeaf(key)
+  let position = index
+  let levelWidth = count
   let offset = 0
 
-  // Climb from the leaf to the root. `width` is the number of nodes on the current level.
-  for (let position = index, width = count; width > 1; position >>= 1, width = (width + 1) >> 1) {
-    const hasSibling = siblingIndex(position) < width
-    if (!hasSibling) {
-      continue
+  // Climb from the leaf to the root, and take each sibling from the path.
+  while (levelWidth > 1) {
+    const hasSibling = siblingIndex(position) < levelWidth
+    if (hasSibling) {
+      const sibling = path.subarray(offset, offset + HASH_BYTES)
+      if (sibling.length < HASH_BYTES) {
+        return false
+      }
+
+      const isRightChild = position % 2 === 1
+      node = isRightChild ? hashNode(sibling, node) : hashNode(node, sibling)
+      offset += HASH_BYTES
     }
 
-    const sibling = path.subarray(offset, offset + HASH_BYTES)
-    offset += HASH_BYTES
-
-    if (sibling.length < HASH_BYTES) {
-      return false
-    }
-
-    const isRightChild = position % 2 === 1
-    node = isRightChild ? hashNode(sibling, node) : hashNode(node, sibling)
+    position = parentIndex(position)
+    levelWidth = (levelWidth + 1) >> 1 // Half as many nodes, rounded up.
   }
 
   const hasUsedWholePath = offset === path.length
@@ -128,13 +147,16 @@ function hashInput(length: number, paddedLength: number): Uint8Array {
 
   sha256 ??= sha256Block()
   for (let offset = 0; offset < paddedLength; offset += BLOCK_BYTES) {
+    // Load the block into `w` as 32-bit words, and mix it into the state.
     for (let i = 0; i < BLOCK_BYTES / 4; i++) {
       sha256.w[i] = view.getInt32(offset + 4 * i)
     }
 
-    sha256.compress(offset === 0 ? sha256.initial : state, state)
+    const previousState = offset === 0 ? sha256.initial : state
+    sha256.compress(previousState, state)
   }
 
+  // The final state is the hash. We reuse `input` to convert its words to bytes.
   for (let i = 0; i < state.length; i++) {
     view.setInt32(4 * i, state[i] as number)
   }

@@ -1,7 +1,7 @@
 // The records that a node of the mesh, the peer-to-peer half of the DHT, stores on behalf of other
 // nodes. A key can have one record, and several provider entries, each of which names a peer that
-// has the content. When the store is full, it evicts the keys that are farthest from this node's
-// id.
+// has the content. An *item* is either of these. When the store is full, it evicts the keys that
+// are farthest from this node's id.
 
 import { toBase64url } from '../../core/base/encoding.ts'
 import type { Random } from '../../core/base/machine-interface.ts'
@@ -36,6 +36,7 @@ export class RecordStore {
   readonly #self: NodeId
   readonly #selection: ProviderSelection
   readonly #slots = new Map<string, KeySlot>()
+  /** Counts all items, including provider entries. */
   #records = 0
   #bytes = 0
 
@@ -65,10 +66,12 @@ export class RecordStore {
 
     const slotId = toBase64url(key)
     const slot: KeySlot = this.#slots.get(slotId) ?? { key: key.slice(), items: new Map() }
+
+    // `peer` is set in every provider entry. Its type allows undefined because records have none.
     const itemId = itemKind === 'record' ? RECORD_ID : toBase64url(item.peer ?? item.digest)
 
     const known = slot.items.get(itemId)
-    if (known !== undefined && known.expiresAtMs > nowMs && outranks(known, item, itemId)) {
+    if (known !== undefined && known.expiresAtMs > nowMs && outranks(known, item, itemKind)) {
       return false
     }
 
@@ -77,15 +80,10 @@ export class RecordStore {
       this.#makeRoomForProvider(slot, nowMs)
     }
 
-    if (known === undefined) {
-      this.#records++
-    }
-
-    this.#bytes += item.bytes.length - (known?.bytes.length ?? 0)
-    slot.items.set(itemId, { ...item, bytes: item.bytes.slice() })
+    this.#storeCopy(slot, itemId, item)
     this.#slots.set(slotId, slot)
 
-    if (this.#isFull) {
+    if (this.#isOverLimit) {
       this.#evict(nowMs)
     }
 
@@ -112,7 +110,7 @@ export class RecordStore {
     }
   }
 
-  get #isFull(): boolean {
+  get #isOverLimit(): boolean {
     return this.#records > MESH_HELD_RECORDS_MAX || this.#bytes > MESH_HELD_BYTES_MAX
   }
 
@@ -126,7 +124,7 @@ export class RecordStore {
       }
     }
 
-    while (this.#isFull) {
+    while (this.#isOverLimit) {
       const farthest = [...this.#slots.values()].reduce((a, b) =>
         compareDistance(a.key, b.key, this.#self) < 0 ? b : a,
       )
@@ -134,6 +132,19 @@ export class RecordStore {
         this.#remove(farthest, itemId)
       }
     }
+  }
+
+  /** Adds or replaces an item, and updates the totals. */
+  #storeCopy({ items }: KeySlot, itemId: string, item: VerifiedItem): void {
+    const replaced = items.get(itemId)
+    if (replaced === undefined) {
+      this.#records++
+    } else {
+      this.#bytes -= replaced.bytes.length
+    }
+
+    this.#bytes += item.bytes.length
+    items.set(itemId, { ...item, bytes: item.bytes.slice() })
   }
 
   #remove({ key, items }: KeySlot, itemId: string): void {
@@ -148,8 +159,8 @@ export class RecordStore {
 }
 
 /** Records are compared by version. Of one provider's entries, the longer-lived one wins. */
-function outranks(item: VerifiedItem, other: VerifiedItem, itemId: string): boolean {
-  return itemId === RECORD_ID
+function outranks(item: VerifiedItem, other: VerifiedItem, itemKind: ItemKind): boolean {
+  return itemKind === 'record'
     ? compareVersions(item, other) > 0
     : item.expiresAtMs > other.expiresAtMs
 }

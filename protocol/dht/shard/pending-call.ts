@@ -1,6 +1,7 @@
 // The calls that a DHT *shard*, the object that stores one range of keys, has received but not yet
 // answered. A shard that grows too large splits into two children, and keeps its old records. A
-// child may therefore have to *hold* a call while it asks its parent for those records.
+// child may therefore have to *hold* a call while it asks its parent for those records. It sends
+// the parent one *query*, with a *lookup* for each thing that it needs.
 
 import type { ShardRequest } from '../types.ts'
 import { InheritedRows } from './record-view.ts'
@@ -12,14 +13,15 @@ import type { ShardLookup } from './types.ts'
  */
 export const SHARD_HELD_REQUESTS_MAX = 1_024
 /**
- * Maximum number of round trips to the parent for one call. A second round trip is needed only if a
- * record expired during the first.
+ * Maximum number of queries to the parent for one call. One is normally enough. Another is needed
+ * only if a record expired while the call was waiting.
  */
-const SHARD_ROUNDS_MAX = 3
+const QUERIES_PER_CALL_MAX = 3
 
-/** A call from the Worker, with clients' requests. `origin` identifies the caller. */
+/** A call from the Worker, with clients' requests. */
 export interface WorkerCall<Origin> {
   readonly kind: 'worker'
+  /** An opaque handle that says where to send the answer. */
   readonly origin: Origin
   readonly requests: readonly ShardRequest[]
 }
@@ -27,15 +29,17 @@ export interface WorkerCall<Origin> {
 /** A call from one of this shard's own children, which asks for records from before the split. */
 export interface ChildCall<Child> {
   readonly kind: 'child'
+  /** An opaque handle that says where to send the answer. */
   readonly child: Child
   readonly lookups: readonly ShardLookup[]
 }
 
 export type Call<Origin, Child> = WorkerCall<Origin> | ChildCall<Child>
 
-/** A call that has not been answered yet, with what the parent has contributed to it so far. */
+/** A call that has not been answered yet. */
 export interface PendingCall<Origin, Child> {
   readonly call: Call<Origin, Child>
+  /** The rows that the parent has returned for this call so far. */
   readonly inherited: InheritedRows
   /** What the latest query asked the parent for. */
   readonly askedLookups: readonly ShardLookup[]
@@ -49,6 +53,7 @@ export function createPendingCall<Origin, Child>(
   return { call, inherited: new InheritedRows(), askedLookups: [], rounds: 0 }
 }
 
+/** The calls that are waiting for the parent's answer to a query. */
 export class HeldCalls<Origin, Child> {
   readonly #callByToken = new Map<number, PendingCall<Origin, Child>>()
   #requestCount = 0
@@ -65,7 +70,8 @@ export class HeldCalls<Origin, Child> {
    */
   hold(pending: PendingCall<Origin, Child>, lookups: readonly ShardLookup[]): number | undefined {
     const requestCount = this.#requestCount + countRequests(pending.call)
-    if (pending.rounds >= SHARD_ROUNDS_MAX || requestCount > SHARD_HELD_REQUESTS_MAX) {
+    const hasUsedAllQueries = pending.rounds >= QUERIES_PER_CALL_MAX
+    if (hasUsedAllQueries || requestCount > SHARD_HELD_REQUESTS_MAX) {
       return undefined
     }
 

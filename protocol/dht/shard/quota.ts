@@ -2,7 +2,11 @@
 // It collects that call's changes in memory, and `flush` writes them at the end, so a call with a
 // thousand keys updates a single usage row.
 //
-// An *owner* is a peer id or stands for a client's network address.
+// The *owner* who is charged for a record is one of:
+// - a peer, identified by its id;
+// - a client's network address, identified by a tag. IPNS records are charged this way;
+// - the anonymous owner (empty bytes). It stands in for all addresses on a local edge, which sees
+//   none.
 //
 // A peer can announce in one signed list that it provides the content of many keys. Each key gets a
 // row, and all of them refer to the list's signed header, its *head*. A head is stored and charged
@@ -13,10 +17,7 @@ import { keyText } from '../key-space.ts'
 import type { ShardConfig } from './config.ts'
 import type { DeletedRow, HeadRow, ShardStore, ShardUsage } from './types.ts'
 
-/**
- * IPNS records are charged to the client's address. A local edge sees no addresses, so there they
- * all have the same empty owner, whose quota is this many times that of a peer.
- */
+/** The anonymous owner's quota is this many times that of a peer. */
 export const SHARD_ANONYMOUS_SHARES = 16
 /**
  * Per-row overhead that counts against the quota, covering keys, timestamps and the index entry.
@@ -27,7 +28,7 @@ export const SHARD_ROW_BYTES = 160
 interface Account {
   readonly owner: Uint8Array
   readonly stored: ShardUsage
-  usage: ShardUsage
+  current: ShardUsage
 }
 
 /** How many provider rows refer to a head, as stored and as this call has changed it. */
@@ -60,9 +61,9 @@ export class Quota {
       return true
     }
 
-    const { usage } = this.#getAccount(owner)
+    const usage = this.#getAccount(owner).current
 
-    // This owner is a client address rather than a peer, and only its number of records is limited.
+    // For a client's address, only the number of records is limited.
     if (isAddressTag(owner)) {
       return usage.records + records <= this.#config.DHT_ADDRESS_RECORDS
     }
@@ -76,7 +77,7 @@ export class Quota {
     )
   }
 
-  /** Adds to an owner's usage. The numbers are negative when rows are deleted. */
+  /** Charges an owner for records, each of which is one row. Negative numbers are a refund. */
   addUsage(owner: Uint8Array, records: number, bytes: number): void {
     this.#addedRows += records
     this.#addToAccount(owner, records, bytes)
@@ -95,7 +96,10 @@ export class Quota {
     return (this.#findReferences(id)?.current ?? 0) > 0
   }
 
-  /** Adds references to a head. With the first, its size starts to count against its signer. */
+  /**
+   * Adds references to a head. With the first, its signer is charged for its bytes. A head does not
+   * count as a record.
+   */
   chargeHead(head: HeadRow, rows: number): void {
     const references = this.#findReferences(head.id) ?? { head, stored: 0, current: 0 }
     this.#heads.set(keyText(head.id), references)
@@ -121,11 +125,11 @@ export class Quota {
     }
   }
 
-  /** Writes the rows that have changed. */
+  /** Writes what has changed. The store deletes a head whose references have dropped to 0. */
   flush(): void {
-    for (const { owner, stored, usage } of this.#accounts.values()) {
-      if (usage.records !== stored.records || usage.bytes !== stored.bytes) {
-        this.#store.setUsage(owner, usage)
+    for (const { owner, stored, current } of this.#accounts.values()) {
+      if (current.records !== stored.records || current.bytes !== stored.bytes) {
+        this.#store.setUsage(owner, current)
       }
     }
 
@@ -147,7 +151,7 @@ export class Quota {
     }
 
     const usage = this.#store.usage(owner)
-    const account = { owner, stored: usage, usage }
+    const account = { owner, stored: usage, current: usage }
     this.#accounts.set(key, account)
 
     return account
@@ -155,8 +159,8 @@ export class Quota {
 
   #addToAccount(owner: Uint8Array, records: number, bytes: number): void {
     const account = this.#getAccount(owner)
-    const { usage } = account
-    account.usage = { records: usage.records + records, bytes: usage.bytes + bytes }
+    const { current } = account
+    account.current = { records: current.records + records, bytes: current.bytes + bytes }
   }
 
   #findReferences(id: Uint8Array): HeadReferences | undefined {

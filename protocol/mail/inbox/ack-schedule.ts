@@ -2,7 +2,7 @@
 //
 // An acknowledgement covers a whole *sequence* (the numbered messages from one sender at one
 // priority), so each sequence has at most one pending. It first waits a moment, in which a direct
-// link may deliver it. It is then mailed, and retried with backoff.
+// link may deliver it. It is then mailed with a request to the edge, and retried with backoff.
 
 import { backoffMs } from '../../core/base/backoff.ts'
 import type { Rate } from '../../core/base/token-bucket.ts'
@@ -12,18 +12,20 @@ import { MAIL_ACK_DELAY_MS, MAIL_PEERS_MAX } from '../limits.ts'
 import type { InboxSequence } from './types.ts'
 
 const ACK_RETRY_MAX_MS = HOUR_MS
+const IN_FLIGHT = 'in-flight'
 
 /**
- * Limits how often we mail a peer an acknowledgement for messages that came over a link. Such
- * messages cost the peer nothing, while each mailed acknowledgement costs us an envelope. If the
- * limit keeps a sender from getting one, it resends the messages through our mailbox, and the
+ * Messages over a link cost their sender nothing, while each acknowledgement that we mail costs us
+ * an envelope. We therefore limit these for each peer, to a burst and then one per hour.
+ *
+ * A sender that gets no acknowledgement resends its messages through our mailbox, and the
  * acknowledgement for those is exempt from the limit.
  */
 const LINK_ACK_RATE: Rate = { burst: 8, perSecond: 1_000 / HOUR_MS }
 
 interface PendingAck {
-  /** When to mail it. Undefined while a request is in flight. */
-  mailAtMs: number | undefined
+  /** When to mail it, or `IN_FLIGHT` while the request that mails it is running. */
+  mailAtMs: number | typeof IN_FLIGHT
   attempts: number
 }
 
@@ -35,7 +37,9 @@ export class AckSchedule {
   get wakeAtMs(): number {
     let atMs = NEVER
     for (const { mailAtMs } of this.#pending.values()) {
-      atMs = Math.min(atMs, mailAtMs ?? NEVER)
+      if (mailAtMs !== IN_FLIGHT) {
+        atMs = Math.min(atMs, mailAtMs)
+      }
     }
 
     return atMs
@@ -62,7 +66,7 @@ export class AckSchedule {
 
     if (pending === undefined) {
       this.#pending.set(sequence, { mailAtMs, attempts: 0 })
-    } else if (pending.attempts === 0 && pending.mailAtMs !== undefined) {
+    } else if (pending.attempts === 0 && pending.mailAtMs !== IN_FLIGHT) {
       // The rate limit may have postponed the pending acknowledgement. The new change may be exempt
       // from that limit, so we bring the time forward and let `startDue` check again.
       pending.mailAtMs = Math.min(pending.mailAtMs, mailAtMs)
@@ -82,7 +86,7 @@ export class AckSchedule {
     const started: InboxSequence[] = []
 
     for (const [sequence, pending] of this.#pending) {
-      const isDue = pending.mailAtMs !== undefined && (isUrgent || pending.mailAtMs <= nowMs)
+      const isDue = pending.mailAtMs !== IN_FLIGHT && (isUrgent || pending.mailAtMs <= nowMs)
       if (!isDue) {
         continue
       }
@@ -93,7 +97,7 @@ export class AckSchedule {
         continue
       }
 
-      pending.mailAtMs = undefined
+      pending.mailAtMs = IN_FLIGHT
       pending.attempts += 1
       started.push(sequence)
     }
@@ -109,7 +113,10 @@ export class AckSchedule {
     }
   }
 
-  /** Resets the backoff, and waits at least the usual delay from now. */
+  /**
+   * Call this when the sender has confirmed an older acknowledgement, and so is likely to confirm
+   * the latest one too. Resets the backoff, and waits at least the usual delay from now.
+   */
   postpone(sequence: InboxSequence, nowMs: number): void {
     const pending = this.#pending.get(sequence)
     if (pending === undefined) {
@@ -117,7 +124,7 @@ export class AckSchedule {
     }
 
     pending.attempts = 0
-    if (pending.mailAtMs !== undefined) {
+    if (pending.mailAtMs !== IN_FLIGHT) {
       pending.mailAtMs = Math.max(pending.mailAtMs, nowMs + MAIL_ACK_DELAY_MS)
     }
   }
@@ -126,11 +133,19 @@ export class AckSchedule {
     this.#pending.delete(sequence)
   }
 
-  /** Applies the rate limit. A retry is free, because its first attempt was already counted. */
+  /** Applies the rate limit. Returns 0 if the acknowledgement may be mailed now. */
   #takeTokenOrWaitMs(sequence: InboxSequence, pending: PendingAck, nowMs: number): number {
-    const isExempt = this.#exemptSequences.delete(sequence)
-    const isRetry = pending.attempts > 0
+    // An exemption is valid only once.
+    if (this.#exemptSequences.has(sequence)) {
+      this.#exemptSequences.delete(sequence)
+      return 0
+    }
 
-    return isExempt || isRetry ? 0 : this.#buckets.takeOrWaitMs(sequence.from, LINK_ACK_RATE, nowMs)
+    // A retry is free, because its first attempt was already counted.
+    if (pending.attempts > 0) {
+      return 0
+    }
+
+    return this.#buckets.takeOrWaitMs(sequence.from, LINK_ACK_RATE, nowMs)
   }
 }

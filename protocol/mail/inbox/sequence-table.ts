@@ -1,6 +1,6 @@
 // The inbox's records of what it has received. It has one for each *sequence*, which is the
 // numbered messages from one sender at one priority. Anybody can start a sequence, so the table is
-// bounded.
+// bounded. If we have to forget a sequence, its unacknowledged messages may be delivered twice.
 
 import type { PeerId } from '../../core/identity/peer-id.ts'
 import { MAIL_CLOCK_SKEW_MS, MAIL_PEERS_MAX, MAIL_TTL_MAX_MS } from '../limits.ts'
@@ -8,12 +8,9 @@ import { oldestOfHeaviestSender } from './capacity.ts'
 import { sequenceKey } from './record-keys.ts'
 import type { Arrival, InboxSequence } from './types.ts'
 
-/**
- * The number of sequences that we remember for one peer, and in total. At the first limit we forget
- * that peer's least recently used sequence, and at the second that of the peer with the most
- * sequences. The unacknowledged messages of a forgotten sequence could be delivered twice.
- */
+/** At this limit, a peer's new sequence replaces its least recently used one. */
 export const SEQUENCES_PER_PEER_MAX = 64
+/** At this limit, the peer with the most sequences loses its least recently used one. */
 const SEQUENCES_MAX = 4 * MAIL_PEERS_MAX
 /** After this long without a message, a sequence has none left that its sender could repeat. */
 const SEQUENCE_IDLE_MS = MAIL_TTL_MAX_MS + MAIL_CLOCK_SKEW_MS
@@ -26,9 +23,10 @@ export class SequenceTable {
   constructor(stored: readonly InboxSequence[], onForgotten: (sequence: InboxSequence) => void) {
     this.#onForgotten = onForgotten
 
-    for (const sequence of stored.toSorted(
+    const oldestFirst = stored.toSorted(
       (one, other) => one.lastArrivalDateMs - other.lastArrivalDateMs,
-    )) {
+    )
+    for (const sequence of oldestFirst) {
       this.#sequences.set(sequenceKey(sequence.from, sequence.id), sequence)
     }
   }
@@ -44,7 +42,8 @@ export class SequenceTable {
   /** Finds or creates the sequence of an arrival, and marks it as the most recently used. */
   recordArrival({ from, device, accessKey, part }: Arrival, dateMs: number): InboxSequence {
     const { sequenceId: id, ackKey, number } = part.header
-    const fromNewest = { device, accessKey, ackKey, highestSeenNumber: number }
+    // Each message says which device gets our acknowledgements, and has the keys for mailing them.
+    const ackDestination = { device, accessKey, ackKey }
 
     let sequence = this.find(from, id)
     if (sequence === undefined) {
@@ -52,7 +51,8 @@ export class SequenceTable {
       sequence = {
         from,
         id,
-        ...fromNewest,
+        ...ackDestination,
+        highestSeenNumber: number,
         lastArrivalDateMs: dateMs,
         revision: 0,
         isAckOwed: false,
@@ -61,12 +61,16 @@ export class SequenceTable {
     } else if (number >= sequence.highestSeenNumber) {
       // Only the newest message decides where acknowledgements go, so that a late one cannot bring
       // back an old key.
-      Object.assign(sequence, fromNewest)
+      Object.assign(sequence, ackDestination)
+      sequence.highestSeenNumber = number
     }
 
     sequence.lastArrivalDateMs = dateMs
-    this.#sequences.delete(sequenceKey(from, id))
-    this.#sequences.set(sequenceKey(from, id), sequence)
+
+    // Inserting the sequence again moves it to the end of the map.
+    const key = sequenceKey(from, id)
+    this.#sequences.delete(key)
+    this.#sequences.set(key, sequence)
 
     return sequence
   }
@@ -74,7 +78,7 @@ export class SequenceTable {
   forgetIdle(dateMs: number): void {
     for (const sequence of this.#sequences.values()) {
       if (dateMs < sequence.lastArrivalDateMs + SEQUENCE_IDLE_MS) {
-        return
+        return // All further sequences were used even more recently.
       }
 
       this.#forget(sequence)

@@ -1,14 +1,14 @@
 // Tracks the *unclaimed* messages of the inbox: those on a channel for which the application has no
 // listener. They wait for one, but must not keep other mail out of the inbox for good.
+//
+// Anybody can send such messages. When they pile up, a grace period starts. If the inbox is full
+// after that period, it calls `chooseEvictions` and refuses the messages that are returned.
 
 import { MINUTE_MS, NEVER } from '../../core/base/units.ts'
 import { inboxShare, oldestOfHeaviestSender } from './capacity.ts'
 import type { InboxMessage } from './types.ts'
 
-/**
- * Anybody can send messages for channels without a listener. Once the inbox is full, they may keep
- * only this share of it, so that other mail still flows. The sender with the most loses its oldest.
- */
+/** Evictions reduce the unclaimed messages to this fraction of the inbox's capacity. */
 const UNCLAIMED_SHARE_MAX = 0.9
 
 /**
@@ -26,7 +26,7 @@ type Grace =
 
 export class UnclaimedMessages {
   readonly #messages = new Set<InboxMessage>()
-  /** The messages that `chooseEvictions` has already returned. */
+  /** Already chosen for eviction. These stay in `#messages` until `finish` is called for them. */
   readonly #evicted = new WeakSet<InboxMessage>()
   #grace: Grace = { kind: 'notStarted' }
 
@@ -62,7 +62,7 @@ export class UnclaimedMessages {
       this.#grace = { kind: 'notStarted' }
     } else if (this.#grace.kind === 'notStarted') {
       this.#grace = { kind: 'running', endsAtMs: nowMs + UNCLAIMED_GRACE.waitMs }
-    } else if (this.wakeAtMs <= nowMs) {
+    } else if (this.#grace.kind === 'running' && this.#grace.endsAtMs <= nowMs) {
       this.#grace = { kind: 'over' }
     }
   }
@@ -73,6 +73,7 @@ export class UnclaimedMessages {
     const chosen: InboxMessage[] = []
 
     while (inboxShare([...remaining]) > UNCLAIMED_SHARE_MAX) {
+      // The sender whose messages fill the most of the inbox loses its oldest one.
       const message = oldestOfHeaviestSender(remaining, inboxShare)
       remaining.delete(message)
       this.#evicted.add(message)

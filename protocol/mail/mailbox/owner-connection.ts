@@ -17,6 +17,7 @@ const CONNECTION_STATE = t.record({
 })
 
 export class OwnerConnection {
+  /** The last envelope read at each priority. An envelope counts as read once it is pushed. */
   readonly position: ReadPosition
   readonly #window: Window
   /** The number and total size of the envelopes in flight. */
@@ -32,21 +33,19 @@ export class OwnerConnection {
     this.#countInFlight(stored)
   }
 
-  /**
-   * Restores the connection after hibernation. `seqAtStart` is the highest sequence number still in
-   * the store. New envelopes are numbered from there, so we cap the read position at it, or they
-   * would count as read. If `state` is invalid, reading starts from the beginning.
-   */
+  /** Restores the connection after hibernation. If `state` is invalid, reading starts over. */
   static restore(
     state: Uint8Array,
     stored: Iterable<EnvelopeEntry>,
-    seqAtStart: number,
+    highestSeqAtWakeUp: number,
   ): OwnerConnection {
     const { window = DEFAULT_WINDOW, position = new ReadPosition() } =
       t.tryDecode(CONNECTION_STATE, state) ?? {}
 
+    // On waking up, the mailbox numbers new envelopes from the highest one that it still stores.
+    // A position beyond that number would skip them, so we move it back.
     for (const priority of PRIORITIES) {
-      position.stepBack(priority, seqAtStart)
+      position.stepBack(priority, highestSeqAtWakeUp)
     }
 
     return new OwnerConnection(window, position, stored)
@@ -77,7 +76,7 @@ export class OwnerConnection {
 
   /** Frees the window's space for a deleted envelope, if it had been pushed. */
   forget(entry: EnvelopeEntry): void {
-    if (!this.position.has(entry)) {
+    if (!this.#wasPushed(entry)) {
       return
     }
 
@@ -86,15 +85,19 @@ export class OwnerConnection {
   }
 
   /**
-   * Rewinds the read position so that these envelopes, and later ones of the same priority, are
-   * pushed again.
+   * Rewinds the read position so that `toPushAgain`, and later envelopes of the same priority, are
+   * pushed again. `stored` lists all envelopes in the mailbox.
    */
-  rewind(entries: Iterable<EnvelopeEntry>, stored: Iterable<EnvelopeEntry>): void {
-    for (const { priority, seq } of entries) {
+  rewind(toPushAgain: Iterable<EnvelopeEntry>, stored: Iterable<EnvelopeEntry>): void {
+    for (const { priority, seq } of toPushAgain) {
       this.position.stepBack(priority, seq - 1)
     }
 
     this.#countInFlight(stored)
+  }
+
+  #wasPushed(entry: EnvelopeEntry): boolean {
+    return this.position.has(entry)
   }
 
   #countInFlight(stored: Iterable<EnvelopeEntry>): void {
@@ -102,7 +105,7 @@ export class OwnerConnection {
     this.#bytesInFlight = 0
 
     for (const entry of stored) {
-      if (!this.position.has(entry)) {
+      if (!this.#wasPushed(entry)) {
         continue
       }
 

@@ -19,15 +19,18 @@ const DRAW_RATE: Rate = { perSecond: 1 / 10, burst: 32 }
 
 export class PrekeyDispenser {
   readonly #store: OwnerStore
-  /** The token bucket for draws. It is not persisted, so it is full again after hibernation. */
-  #paidUntilMs = FULL
+  /**
+   * The token bucket for `DRAW_RATE`, represented by the time at which it is full again. It is not
+   * persisted, so hibernation refills it.
+   */
+  #drawBucket = FULL
 
   constructor(store: OwnerStore) {
     this.#store = store
   }
 
   isNewest({ head }: SplitPublication): boolean {
-    const newest = this.#store.newestSignedPart()
+    const newest = this.#newestHead()
     return newest !== undefined && equalBytes(newest, head)
   }
 
@@ -41,7 +44,7 @@ export class PrekeyDispenser {
     }
 
     const { head, oneTime } = publication
-    const previousHead = this.#store.newestSignedPart()
+    const previousHead = this.#newestHead()
     const previousKey = previousHead && readHead(previousHead)?.publicKey
     const newKey = readHead(head)?.publicKey
 
@@ -54,14 +57,16 @@ export class PrekeyDispenser {
 
   /** The result has no `head` if the owner has not published prekeys. Throws if the store fails. */
   draw(request: PrekeyDraw, nowMs: number): PrekeyDrawResult {
-    const { source, challenge } = request
-    const head = this.#store.newestSignedPart()
+    const { source: senderAddress, challenge } = request
+    const head = this.#newestHead()
     const draws = this.#store.draws()
+    const signedPrekeyOnly = { head }
 
-    // This network address has had its allowance.
-    const drawsBySource = draws.filter((draw) => source !== undefined && draw.source === source)
-    if (drawsBySource.length >= MAILBOX_DRAWS_PER_ADDRESS_MAX) {
-      return { head }
+    // The request has an address only if the edge limits each address.
+    const drawsFromAddress =
+      senderAddress === undefined ? [] : draws.filter((draw) => draw.source === senderAddress)
+    if (drawsFromAddress.length >= MAILBOX_DRAWS_PER_ADDRESS_MAX) {
+      return signedPrekeyOnly
     }
 
     // Once the free draws are gone, each needs a proof of work for a challenge not used before.
@@ -71,17 +76,21 @@ export class PrekeyDispenser {
       return { head, proofOfWorkNeeded: this.#store.oneTimeLeft > 0 }
     }
 
-    const token = take(this.#paidUntilMs, DRAW_RATE, 1, nowMs)
+    const token = take(this.#drawBucket, DRAW_RATE, 1, nowMs)
     if (!token.ok) {
-      return { head }
+      return signedPrekeyOnly
     }
 
     // The token is only spent if there was a prekey to hand out.
     const drawn = this.#store.drawOneTime(request)
     if (drawn !== undefined) {
-      this.#paidUntilMs = token.paidUntilMs
+      this.#drawBucket = token.paidUntilMs
     }
 
-    return drawn ?? { head }
+    return drawn ?? signedPrekeyOnly
+  }
+
+  #newestHead(): Uint8Array | undefined {
+    return this.#store.newestSignedPart()
   }
 }

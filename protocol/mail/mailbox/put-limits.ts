@@ -22,7 +22,7 @@ import type { Put, Refused, SenderKind } from './types.ts'
 /** The share of the strangers' rate limits that one network address can use. */
 const MAILBOX_SOURCE_RATE_SHARE = 0.5
 /** A stranger's large envelope is stored for at most the default TTL. */
-const MAILBOX_LARGE_TTL_MS = MAIL_TTL_MS
+const STRANGER_LARGE_TTL_MAX_MS = MAIL_TTL_MS
 
 export function refused(reason: MailRefusal, retryAfterMs = 0): Refused {
   return { ok: false, reason, retryAfterMs }
@@ -42,6 +42,15 @@ export function checkSizes({ id, envelope }: Pick<Put, 'id' | 'envelope'>): Refu
 }
 
 /**
+ * Returns the TTL to use for a put. The requested TTL is capped if the envelope is large and comes
+ * from a stranger.
+ */
+export function allowedTtlMs({ sender, envelope, ttlMs }: Put): number {
+  const isLimited = sender === 'stranger' && envelope.length > MAILBOX_SMALL_BYTES_MAX
+  return isLimited ? Math.min(ttlMs, STRANGER_LARGE_TTL_MAX_MS) : ttlMs
+}
+
+/**
  * Returns the expiry time of an envelope that arrives now. Lifetimes of a day or more are rounded
  * up to the hour, so that one alarm deletes many envelopes.
  */
@@ -51,26 +60,19 @@ export function computeExpiry(ttlMs: number, nowMs: number): number {
   return clampedTtlMs < DAY_MS ? endMs : Math.ceil(endMs / HOUR_MS) * HOUR_MS
 }
 
-/**
- * Returns the TTL to use for a put. The requested TTL is capped if the envelope is large and comes
- * from a stranger.
- */
-export function allowedTtlMs({ sender, envelope, ttlMs }: Put): number {
-  const isLimited = sender === 'stranger' && envelope.length > MAILBOX_SMALL_BYTES_MAX
-  return isLimited ? Math.min(ttlMs, MAILBOX_LARGE_TTL_MS) : ttlMs
+/** Each kind of sender has its own limit, and so does each source. */
+type BucketKey = SenderKind | NonNullable<Put['source']>
+
+/** Two token buckets, for envelopes and for bytes. Each is stored as the time when it is full. */
+interface Buckets {
+  readonly envelopesFullAtMs: number
+  readonly bytesFullAtMs: number
 }
 
-/**
- * The token buckets of one kind of sender or of one source address. Each is stored as the time at
- * which it will be full again (token-bucket.ts).
- */
-interface Buckets {
-  readonly envelopes: number
-  readonly bytes: number
-}
+const FULL_BUCKETS: Buckets = { envelopesFullAtMs: FULL, bytesFullAtMs: FULL }
 
 /** The state that the token buckets would have after a put, by kind of sender and by source. */
-type Charge = Map<SenderKind | number, Buckets>
+type Charge = Map<BucketKey, Buckets>
 
 type CheckResult = { readonly ok: true; readonly charge: Charge } | Refused
 
@@ -80,7 +82,7 @@ type CheckResult = { readonly ok: true; readonly charge: Charge } | Refused
  */
 export class RateLimits {
   readonly #rates: MailboxConfig['rates']
-  readonly #buckets = new Map<SenderKind | number, Buckets>()
+  readonly #buckets = new Map<BucketKey, Buckets>()
 
   constructor(rates: MailboxConfig['rates']) {
     this.#rates = rates
@@ -93,18 +95,25 @@ export class RateLimits {
 
     // The put must fit the limit for its kind of sender, and that of its address. An address has
     // only a share of the rate, which we model by making each of its puts cost more.
-    const bucketKeys = source === undefined ? [sender] : [source, sender]
-    for (const bucketKey of bucketKeys) {
-      const buckets = this.#buckets.get(bucketKey) ?? { envelopes: FULL, bytes: FULL }
-      const share = bucketKey === sender ? 1 : MAILBOX_SOURCE_RATE_SHARE
-      const byCount = take(buckets.envelopes, rates.envelopes, 1 / share, nowMs)
-      const byBytes = take(buckets.bytes, rates.bytes, envelope.length / share, nowMs)
+    const senderLimit = { bucketKey: sender, share: 1 }
+    const limits: { bucketKey: BucketKey; share: number }[] =
+      source === undefined
+        ? [senderLimit]
+        : [{ bucketKey: source, share: MAILBOX_SOURCE_RATE_SHARE }, senderLimit]
+
+    for (const { bucketKey, share } of limits) {
+      const buckets = this.#buckets.get(bucketKey) ?? FULL_BUCKETS
+      const byCount = take(buckets.envelopesFullAtMs, rates.envelopes, 1 / share, nowMs)
+      const byBytes = take(buckets.bytesFullAtMs, rates.bytes, envelope.length / share, nowMs)
       if (!byCount.ok || !byBytes.ok) {
         const waits = [byCount, byBytes].map((result) => (result.ok ? 0 : result.retryAfterMs))
         return refused('rate-limited', Math.max(...waits))
       }
 
-      charge.set(bucketKey, { envelopes: byCount.paidUntilMs, bytes: byBytes.paidUntilMs })
+      charge.set(bucketKey, {
+        envelopesFullAtMs: byCount.paidUntilMs,
+        bytesFullAtMs: byBytes.paidUntilMs,
+      })
     }
 
     return { ok: true, charge }
@@ -116,8 +125,8 @@ export class RateLimits {
       this.#buckets.set(bucketKey, buckets)
     }
 
-    for (const [bucketKey, { envelopes, bytes }] of this.#buckets) {
-      if (Math.max(envelopes, bytes) <= nowMs) {
+    for (const [bucketKey, { envelopesFullAtMs, bytesFullAtMs }] of this.#buckets) {
+      if (Math.max(envelopesFullAtMs, bytesFullAtMs) <= nowMs) {
         this.#buckets.delete(bucketKey)
       }
     }

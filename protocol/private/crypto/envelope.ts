@@ -3,9 +3,11 @@
 // encryption key in the recipient's address. Every envelope is 16,384 bytes long, and can be opened
 // without a session. A *loop* is an envelope that a user sends to itself to test its route.
 //
-//   identity key 1985 ‖ signature 3309 ‖ body ‖ zeros    a loop has zeros as key and signature
-//   body     kind 1 ‖ id 16 ‖ time 8 ‖ sender's address 1348 ‖ length 2 ‖ data
-//   signed   recipient 32 ‖ body
+//   plaintext     sender's public key 1985 ‖ signature 3309 ‖ body ‖ padding of zeros
+//   body          kind 1 ‖ id 16 ‖ time 8 ‖ sender's address 1348 ‖ length 2 ‖ data
+//   signed bytes  recipient's id 32 ‖ body
+//
+// A loop needs no signature, because only its sender knows its id. Its key and signature are zeros.
 
 import { concat, utf8 } from '../../core/base/bytes.ts'
 import * as t from '../../core/base/codec.ts'
@@ -21,13 +23,10 @@ import { PRIVATE_MESSAGE_BYTES_MAX } from '../limits.ts'
 export const BODY_ID_BYTES = 16
 
 export const BODY = t.record({
-  /**
-   * A receipt carries the id of the message that it confirms. A loop is an envelope that a user
-   * sends to itself. It needs no signature, because only that user knows its id.
-   */
   kind: t.oneOf('loop', 'message', 'receipt'),
+  /** A receipt carries the id of the message that it confirms. */
   id: t.bytes(BODY_ID_BYTES),
-  /** The start of the tick in which the envelope was sent. */
+  /** Users send at fixed intervals. This is the start of the one in which the envelope was sent. */
   sentAtMs: t.u64,
   from: ADDRESS,
   data: t.sized(t.rest, t.atMost(t.u16, PRIVATE_MESSAGE_BYTES_MAX)),
@@ -43,14 +42,15 @@ export async function sealPrivateEnvelope(
   suite: Suite,
   identity: SigningKey,
   to: Pick<PrivateAddress, 'id' | 'prekey'>,
-  content: EnvelopeBody,
+  body: EnvelopeBody,
 ): Promise<Uint8Array | undefined> {
-  const body = t.encode(BODY, content)
+  const encodedBody = t.encode(BODY, body)
   const plaintext = new Uint8Array(PRIVATE_ENVELOPE_BYTES - SEAL_BYTES)
-  plaintext.set(body, BODY_OFFSET)
+  plaintext.set(encodedBody, BODY_OFFSET)
 
-  if (content.kind !== 'loop') {
-    const signature = await identity.sign(CONTEXT, concat([parsePeerId(to.id), body]))
+  if (body.kind !== 'loop') {
+    const signedBytes = concat([parsePeerId(to.id), encodedBody])
+    const signature = await identity.sign(CONTEXT, signedBytes)
     plaintext.set(concat([identity.publicKey, signature]))
   }
 
@@ -74,18 +74,19 @@ export async function openPrivateEnvelope(
   for (const prekey of prekeys) {
     const plaintext = await open(suite, prekey, envelope, INFO)
     if (plaintext !== undefined) {
-      return readBody(suite, self, plaintext)
+      return readVerifiedBody(suite, self, plaintext)
     }
   }
 
   return undefined
 }
 
-async function readBody(
+async function readVerifiedBody(
   suite: Suite,
   self: PeerId,
   plaintext: Uint8Array,
 ): Promise<EnvelopeBody | undefined> {
+  // `extensible` ignores the padding that follows the body.
   const body = t.tryDecode(t.extensible(BODY), plaintext.subarray(BODY_OFFSET))
   if (body === undefined || body.kind === 'loop') {
     return body
@@ -93,12 +94,12 @@ async function readBody(
 
   // A body has only one encoding, so encoding it again yields the signed bytes without the padding.
   const signedBytes = concat([parsePeerId(self), t.encode(BODY, body)])
-  const identity = plaintext.subarray(0, SIZES.signaturePublicKey)
-  const signature = plaintext.subarray(identity.length, BODY_OFFSET)
+  const senderKey = plaintext.subarray(0, SIZES.signaturePublicKey)
+  const signature = plaintext.subarray(senderKey.length, BODY_OFFSET)
 
-  const isSigned =
-    (await isKeyOf(suite.hash, parsePeerId(body.from.id), identity)) &&
-    (await suite.signatures.verify(identity, CONTEXT, signedBytes, signature))
+  const isSignedBySender =
+    (await isKeyOf(suite.hash, parsePeerId(body.from.id), senderKey)) &&
+    (await suite.signatures.verify(senderKey, CONTEXT, signedBytes, signature))
 
-  return isSigned ? body : undefined
+  return isSignedBySender ? body : undefined
 }

@@ -2,8 +2,9 @@
 // machine (machine.ts). The user keeps both for as long as they work, because every change is
 // another chance of picking a hostile hop.
 //
-// *Hops* are the peers that forward private messages. The entry hop is the first of a route, and
-// the delivery hop the last. The *ranking* is this user's own order of preference among hops.
+// *Hops* are the peers that forward private messages. The edge's directory lists each hop in one
+// *layer*: entry, middle or delivery. A route passes through one hop of each, in that order. The
+// *ranking* is this user's own order of preference among hops.
 
 import type { Random } from '../../core/base/machine-interface.ts'
 import { shuffled } from '../../core/base/random.ts'
@@ -25,8 +26,8 @@ export interface ChoicePorts {
   readonly ranking: readonly PeerId[]
 }
 
-/** Hops ranked below this position are forgotten once they leave the directory. */
-const RANKING_MAX = 64
+/** This many of the best-ranked hops stay in the ranking even if they leave the directory. */
+const RANKS_KEPT = 64
 
 export class HopChoice {
   readonly #ports: ChoicePorts
@@ -52,8 +53,6 @@ export class HopChoice {
       }
     }
 
-    const ids = hops.map(({ id }) => id)
-
     // Rank only the hops of layers that have reached their minimum size. Without this rule, the
     // first hop of a new network would top everyone's ranking and attract all users.
     const rankable = hops.filter(({ layer }) => hopsIn(hops, layer).length >= LAYER_HOPS_MIN)
@@ -62,7 +61,8 @@ export class HopChoice {
       return
     }
 
-    const retained = this.#ranking.filter((id, rank) => rank < RANKING_MAX || ids.includes(id))
+    const listed = hops.map(({ id }) => id)
+    const retained = this.#ranking.filter((id, rank) => rank < RANKS_KEPT || listed.includes(id))
     this.#ranking = [...retained, ...shuffled(unranked, this.#ports.random)]
   }
 
@@ -74,16 +74,34 @@ export class HopChoice {
     return this.#avoidedUntilTick.has(hop)
   }
 
-  /**
-   * Chooses the hop for one end of the route. `other` is the hop at the other end. The two must be
-   * in different autonomous systems, unless we are choosing among trusted entry hops.
-   */
+  /** Chooses the hop for one end of the route. `other` is the hop at the other end. */
   choose(end: End, hops: readonly Hop[], other: Hop | undefined): Hop | undefined {
+    const allowed = this.#findAllowed(end, hops, other)
+    const [best] = allowed.sort(this.#bestFirst(other))
+
+    // Moving the hop to the top makes us choose it again, also after a reload.
+    if (best !== undefined && this.#ranking.includes(best.id)) {
+      this.#ranking = [best.id, ...this.#ranking.filter((id) => id !== best.id)]
+    }
+
+    return best
+  }
+
+  #findAllowed(end: End, hops: readonly Hop[], other: Hop | undefined): Hop[] {
     const { self, trusted } = this.#ports
-    const mustTrust = end === 'entry' && trusted.length > 0
-    const sharesAsn = ({ asn }: Hop) => asn !== UNKNOWN_ASN && asn === other?.asn
-    const isAllowed = (hop: Hop) => (mustTrust ? trusted.includes(hop.id) : !sharesAsn(hop))
-    const allowed = hopsIn(hops, end).filter((hop) => hop.id !== self && isAllowed(hop))
+    const candidates = hopsIn(hops, end).filter(({ id }) => id !== self)
+
+    if (end === 'entry' && trusted.length > 0) {
+      return candidates.filter(({ id }) => trusted.includes(id))
+    }
+
+    // The two ends must be in different autonomous systems, as far as we can tell.
+    return candidates.filter(({ asn }) => asn === UNKNOWN_ASN || asn !== other?.asn)
+  }
+
+  /** Returns a comparator that sorts the hop with the lowest cost first. */
+  #bestFirst(other: Hop | undefined): (a: Hop, b: Hop) => number {
+    const { trusted } = this.#ports
 
     // Each criterion gives a hop a cost. A later one matters only if the earlier ones are tied.
     const criteria: ((hop: Hop) => number)[] = [
@@ -96,17 +114,10 @@ export class HopChoice {
       ({ id }) => (this.#ranking.includes(id) ? 0 : 1),
       ({ id }) => this.#ranking.indexOf(id),
     ]
-    const cheapestFirst = (a: Hop, b: Hop) => {
+
+    return (a, b) => {
       const decidingCost = criteria.find((cost) => cost(a) !== cost(b))
       return decidingCost === undefined ? 0 : decidingCost(a) - decidingCost(b)
     }
-
-    const [best] = allowed.sort(cheapestFirst)
-    // Moving the hop to the top makes us choose it again, also after a reload.
-    if (best !== undefined && this.#ranking.includes(best.id)) {
-      this.#ranking = [best.id, ...this.#ranking.filter((id) => id !== best.id)]
-    }
-
-    return best
   }
 }

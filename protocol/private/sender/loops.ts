@@ -6,7 +6,8 @@
 // change of hops would then reveal that it had sent a message.
 //
 // A route has an entry hop, a middle hop and a delivery hop. The middle hop changes with each
-// packet, while the other two, the *ends*, stay. A user sends one packet per *tick*.
+// packet, while the other two, the *ends*, stay. In each *tick*, a user sends one packet, and
+// its delivery hop passes it one of the packets (*envelopes*) that are queued for it.
 
 import type { PeerId } from '../../core/identity/peer-id.ts'
 import {
@@ -18,7 +19,9 @@ import {
   USER_QUEUE_MAX,
 } from '../limits.ts'
 
-/** Enough finished loops to fill the window of every middle hop. */
+/**
+ * We judge each of up to `LAYER_HOPS_MAX` middle hops by its last `LOOP_WINDOW` loops.
+ */
 const FINISHED_MAX = LAYER_HOPS_MAX * LOOP_WINDOW
 /**
  * If consecutive loops are lost through this many different middle hops, we blame the ends. Every
@@ -98,39 +101,42 @@ export class Loops {
     this.#finished = []
   }
 
-  /**
-   * Assigns blame for a lost loop. A single middle hop must not be able to force the user to switch
-   * to another entry hop.
-   */
-  #blame(suspect: PeerId): Suspect | undefined {
-    const finished = this.#finished
-
-    // Consecutive losses through several middle hops point to one of the ends.
-    const lastReturnedIndex = finished.findLastIndex(({ hasReturned }) => hasReturned)
-    const lostInARow = finished.slice(lastReturnedIndex + 1)
-    const failingMiddles = new Set(lostInARow.map(({ middle }) => middle))
-    if (failingMiddles.size >= FAILING_MIDDLES_MIN) {
+  /** Decides who is to blame, if anyone, now that a loop through this middle hop has been lost. */
+  #blame(middle: PeerId): Suspect | undefined {
+    if (areEndsFailing(this.#finished)) {
       return { kind: 'ends' }
     }
 
-    // The ends are also to blame if too many losses remain after we leave out those of the worst
-    // middle hop.
-    const lost = recentlyLost(finished)
-    const lostViaWorst = Math.max(...lost.map(({ middle }) => loopsVia(middle, lost).length))
-    const lostViaOthers = lost.length - lostViaWorst
-    if (lostViaOthers > LOOPS_LOST_MAX) {
-      return { kind: 'ends' }
+    const lostViaMiddle = recentlyLost(loopsVia(middle, this.#finished))
+    if (lostViaMiddle.length > LOOPS_LOST_MAX) {
+      // The user avoids this hop from now on, so its losses must not count against the ends later.
+      this.#finished = this.#finished.filter((loop) => loop.middle !== middle)
+      return { kind: 'middle', hop: middle }
     }
 
-    if (recentlyLost(loopsVia(suspect, finished)).length <= LOOPS_LOST_MAX) {
-      return undefined
-    }
-
-    // The suspect has lost too many. We avoid it now, so its losses must not count against the
-    // ends.
-    this.#finished = finished.filter(({ middle }) => middle !== suspect)
-    return { kind: 'middle', hop: suspect }
+    return undefined
   }
+}
+
+/**
+ * Returns true if the losses are spread too widely to be the fault of one middle hop. A single
+ * middle hop must not be able to force the user to switch to another entry hop.
+ */
+function areEndsFailing(finished: readonly Loop[]): boolean {
+  // The ends are failing if the latest loops were all lost, through several middle hops.
+  const lastReturnedIndex = finished.findLastIndex(({ hasReturned }) => hasReturned)
+  const lostInARow = finished.slice(lastReturnedIndex + 1)
+  const failingMiddles = new Set(lostInARow.map(({ middle }) => middle))
+  if (failingMiddles.size >= FAILING_MIDDLES_MIN) {
+    return true
+  }
+
+  // They are also failing if too many recent loops were lost even without the worst middle hop.
+  const lost = recentlyLost(finished)
+  const lossesPerMiddle = lost.map(({ middle }) => loopsVia(middle, lost).length)
+  const lostViaWorst = Math.max(...lossesPerMiddle)
+  const lostViaOthers = lost.length - lostViaWorst
+  return lostViaOthers > LOOPS_LOST_MAX
 }
 
 function fateOf(loop: Loop, ageTicks: number): 'returned' | 'crowded-out' | 'lost' | 'in-transit' {

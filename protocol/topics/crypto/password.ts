@@ -40,11 +40,19 @@ export async function topicCipher(
 ): Promise<TopicCipher> {
   const salt = utf8(`waypost/1 topic password${JSON.stringify([network, name])}`)
   const root = await passphraseKey(subtle, password, salt)
-  const key = await aead.key(await hash.expand(root, utf8('waypost/1 topic bodies'), SIZES.aeadKey))
+
+  const keyBytes = await hash.expand(root, utf8('waypost/1 topic bodies'), SIZES.aeadKey)
+  const key = await aead.key(keyBytes)
+  const tagBytes = await hash.expand(root, utf8('waypost/1 topic tag'), TAG_BYTES)
 
   return {
-    tag: toBase64url(await hash.expand(root, utf8('waypost/1 topic tag'), TAG_BYTES)),
-    seal: (header, body) => key.seal(header.slice(0, TOPIC_MESSAGE_ID_BYTES), header, body),
-    open: (header, sealed) => key.open(header.slice(0, TOPIC_MESSAGE_ID_BYTES), header, sealed),
+    tag: toBase64url(tagBytes),
+    seal: (header, body) => key.seal(nonceOf(header), header, body),
+    open: (header, sealed) => key.open(nonceOf(header), header, sealed),
   }
+}
+
+/** A header begins with the message's id, which serves as the nonce. */
+function nonceOf(header: Uint8Array) {
+  return header.slice(0, TOPIC_MESSAGE_ID_BYTES)
 }

@@ -11,10 +11,12 @@ import type { TopicAddress } from '../address.ts'
 import { GROUP_BYTES } from '../frames.ts'
 
 export interface RelayKeys {
+  /** The key with which the relay endorses publishers. */
   readonly edgeKey: Ed25519Key
   /**
-   * Assigns a peer to two of `count` groups. The assignment is stable, but the peer cannot predict
-   * it.
+   * Assigns a peer to two of `count` groups, and returns their names. The peer stays in its `home`
+   * group, and only visits the `temporary` one to get links to random peers. The assignment is
+   * stable, but the peer cannot predict it.
    */
   assignGroups(
     peer: string,
@@ -44,13 +46,13 @@ export async function relayKeys(
 
     async assignGroups(peer, count) {
       const randomness = new Reader(await derive('draw', peer))
-      const home = randomness.u32() % count
+      const homeIndex = randomness.u32() % count
 
       // The temporary group is any other group, if there is one.
       const offset = count === 1 ? 0 : 1 + (randomness.u32() % (count - 1))
-      const temporary = (home + offset) % count
+      const temporaryIndex = (homeIndex + offset) % count
 
-      return { home: await groupName(home), temporary: await groupName(temporary) }
+      return { home: await groupName(homeIndex), temporary: await groupName(temporaryIndex) }
     },
   }
 }

@@ -1,8 +1,10 @@
-// Offers the messages that a subscriber has received to its *neighbours*, the subscribers to which
-// it has direct links. Most neighbours get every message from the *relay* (the Durable Object that
-// distributes the topic), so they are only told its id, in a batch called a *heartbeat*. The whole
-// message is pushed to neighbours that have asked for that (`wantsBodies`), and to all of them if
-// it is *unrelayed*, which means that the relay might not have received it.
+// Passes a topic's messages on to our neighbours, the subscribers to which we have direct links.
+//
+// Most neighbours already get every message from a *relay*, a Durable Object that distributes the
+// topic. So we usually just announce the message's id, in a batch called a *heartbeat*, and they
+// request what they have missed. We push the whole message instead:
+// - to a neighbour that has asked for whole messages (`wantsBodies`);
+// - to all neighbours, if the message is *unrelayed*: the relay might not have received it.
 
 import type { Random } from '../../core/base/machine-interface.ts'
 import { NEVER } from '../../core/base/units.ts'
@@ -49,7 +51,8 @@ export class Forwarder {
     { isUnrelayed, isRepair }: ForwardOptions,
     nowMs: number,
   ): void {
-    const { settings, random, neighbours, store, emit } = this.#ports
+    const { neighbours, store, emit } = this.#ports
+    const kind = isUnrelayed ? 'unrelayed' : 'message'
 
     const holders = [from]
     for (const [to, { wantsBodies }] of neighbours) {
@@ -59,7 +62,7 @@ export class Forwarder {
       }
 
       holders.push(to)
-      emit({ kind: 'send', to, frames: [{ kind: isUnrelayed ? 'unrelayed' : 'message', message }] })
+      emit({ kind: 'send', to, frames: [{ kind, message }] })
     }
 
     // Only reliable messages are announced, and cached for the neighbours that then request them.
@@ -70,11 +73,20 @@ export class Forwarder {
     store.cache(message)
     this.#unannounced.push({ id: message.id, holders })
 
-    // If our relay missed the message, our neighbours' relays may have too, so we announce the
-    // message without waiting for the heartbeat.
-    const delayMs = isRepair ? 0 : random() * settings.heartbeatMs
-    const isHeartbeatScheduled = this.#wakeAtMs !== NEVER
-    if (isRepair || !isHeartbeatScheduled) {
+    if (isRepair) {
+      // Our relay missed the message, and our neighbours' relays may have too. Announce it at once.
+      this.#wakeAtMs = nowMs
+    } else {
+      this.#scheduleHeartbeat(nowMs)
+    }
+  }
+
+  /** Schedules a heartbeat after a random delay, unless one is already scheduled. */
+  #scheduleHeartbeat(nowMs: number): void {
+    const { settings, random } = this.#ports
+    const delayMs = random() * settings.heartbeatMs
+
+    if (this.#wakeAtMs === NEVER) {
       this.#wakeAtMs = nowMs + delayMs
     }
   }
@@ -93,11 +105,15 @@ export class Forwarder {
 
   /**
    * Caches one of our own messages, and pushes it to the neighbours that want full messages. Does
-   * nothing if the message has been pushed before.
+   * nothing if the message is unreliable, or is already cached because it was pushed before.
    */
   pushOwnWhereWanted(message: TopicMessage): void {
     const { neighbours, store, emit } = this.#ports
-    const isNew = message.isReliable && store.cache(message)
+    if (!message.isReliable) {
+      return
+    }
+
+    const isNew = store.cache(message)
     if (!isNew) {
       return
     }

@@ -2,6 +2,9 @@
 // time, by requesting a message that it already has. While the topic's Durable Object delivers
 // every message, we need nothing from our neighbours. Without these probes, we would discover one
 // that drops messages only during an outage.
+//
+// This class only sends the requests. `Wants` (wants.ts) waits for the answers, and rates each
+// neighbour by whether it delivered in time.
 
 import type { Random } from '../../core/base/machine-interface.ts'
 import { NEVER } from '../../core/base/units.ts'
@@ -30,8 +33,8 @@ export class Prober {
   readonly #ports: Ports
   /** The message that we are going to request, and when. */
   #planned: { readonly id: string; readonly atMs: number } | undefined
-  /** The first suitable message after this time is used for the next probe. */
-  #nextAtMs = NEVER
+  /** No probe is planned before this time. The first suitable message after it is used. */
+  #pausedUntilMs = NEVER
 
   constructor(ports: Ports) {
     this.#ports = ports
@@ -44,23 +47,20 @@ export class Prober {
   /** The first probe has a random delay, so that the subscribers do not all probe at once. */
   start(nowMs: number): void {
     const { random, settings } = this.#ports
-    this.#nextAtMs = nowMs + random() * settings.probeMs
+    this.#pausedUntilMs = nowMs + random() * settings.probeMs
   }
 
-  /**
-   * Schedules a probe with this verified message, if one is due. Peers that do not forward messages
-   * also probe, because their few neighbours may all be dropping messages.
-   */
+  /** Called with a verified message. Plans a probe for it, if it suits and the pause is over. */
   consider(message: TopicMessage, nowMs: number): void {
     const isSuitable = message.isReliable && message.bytes.length <= PROBE_BYTES_MAX
-    if (nowMs < this.#nextAtMs || !isSuitable) {
+    if (nowMs < this.#pausedUntilMs || !isSuitable) {
       return
     }
 
     // The message is cached so that the replies can be compared with it.
     this.#ports.store.cache(message)
     this.#planned = { id: message.id, atMs: nowMs + PROBE_DELAY_MS }
-    this.#nextAtMs = nowMs + this.#ports.settings.probeMs
+    this.#pausedUntilMs = nowMs + this.#ports.settings.probeMs
   }
 
   /** Requests the message from each forwarding neighbour that has been linked for long enough. */
@@ -70,9 +70,10 @@ export class Prober {
       return
     }
 
-    for (const [neighbour, { isForwarder, linkedAtMs }] of this.#ports.neighbours) {
-      if (isForwarder && linkedAtMs + LINK_AGE_MIN_MS < nowMs) {
-        this.#ports.wants.request(neighbour, [planned.id], nowMs)
+    for (const [neighbourId, { isForwarder, linkedAtMs }] of this.#ports.neighbours) {
+      const isLinkOldEnough = nowMs > linkedAtMs + LINK_AGE_MIN_MS
+      if (isForwarder && isLinkOldEnough) {
+        this.#ports.wants.request(neighbourId, [planned.id], nowMs)
       }
     }
 

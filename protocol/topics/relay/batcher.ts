@@ -11,8 +11,8 @@ import type { QueuedMessage } from './types.ts'
 /** A busy object extends its batching pause by this much for each call to another object. */
 const CALL_PAUSE_MS = 1
 /**
- * A publisher key younger than this is pushed to all subscribers before its first message. Older
- * keys are sent on request.
+ * Subscribers verify a message with its publisher's short-lived key. A key younger than this is
+ * pushed to all subscribers before its first message. Older keys are sent on request.
  */
 const NEW_PUBLISHER_KEY_MS = 10_000
 
@@ -20,7 +20,7 @@ export class Batcher {
   readonly #settings: RelaySettings
   #queue: QueuedMessage[] = []
   #pausedUntilMs = 0
-  /** The size of the topic that our subscribers were last told. */
+  /** The topic's size (its number of subscribers) as we last announced it. */
   #announcedSize: number | undefined
 
   constructor(settings: RelaySettings) {
@@ -53,20 +53,13 @@ export class Batcher {
   buildFrames(batch: readonly QueuedMessage[], topicSize: number, nowMs: number): TopicFrame[] {
     const frames: TopicFrame[] = []
 
-    // An exact size is sent along with messages, or if the topic is small. Otherwise only a
-    // substantial change is worth a write to every socket.
-    const hasSizeChanged = topicSize !== this.#announcedSize
-    const needsExactSize = batch.length > 0 || topicSize <= SMALL_TOPIC_BELOW
-    const isSizeDue = needsExactSize ? hasSizeChanged : hasDrifted(topicSize, this.#announcedSize)
-    if (isSizeDue) {
+    if (this.#shouldAnnounceSize(topicSize, batch)) {
       frames.push({ kind: 'size', size: topicSize })
       this.#announcedSize = topicSize
     }
 
     for (const { message, cachedKey } of batch) {
-      const createdAtMs = cachedKey.publisherKey.expiresAtMs - PUBLISHER_KEY_LIFETIME_MS
-      const isKeyNew = createdAtMs > nowMs - NEW_PUBLISHER_KEY_MS
-      if (isKeyNew && !cachedKey.isAnnounced) {
+      if (isKeyNew(cachedKey.publisherKey, nowMs) && !cachedKey.isAnnounced) {
         frames.push({ kind: 'publisherKey', publisherKey: cachedKey.publisherKey })
       }
 
@@ -82,4 +75,19 @@ export class Batcher {
     const socketsMs = (sockets * this.#settings.TOPIC_PAUSE_MICROSECONDS) / 1_000
     this.#pausedUntilMs = nowMs + socketsMs + calls * CALL_PAUSE_MS
   }
+
+  #shouldAnnounceSize(topicSize: number, batch: readonly QueuedMessage[]): boolean {
+    // Any change is announced if we write to the sockets anyway, or if there are few of them.
+    if (batch.length > 0 || topicSize <= SMALL_TOPIC_BELOW) {
+      return topicSize !== this.#announcedSize
+    }
+
+    // Otherwise only a substantial change is worth a write to every socket.
+    return hasDrifted(topicSize, this.#announcedSize)
+  }
+}
+
+function isKeyNew(key: { readonly expiresAtMs: number }, nowMs: number): boolean {
+  const createdAtMs = key.expiresAtMs - PUBLISHER_KEY_LIFETIME_MS
+  return nowMs - createdAtMs < NEW_PUBLISHER_KEY_MS
 }

@@ -1,4 +1,5 @@
-// Counts and times every request, traces a share of them, and logs those that fail.
+// Counts and times every request, traces a share of them, and logs those that fail. Each request
+// has a *meter*, which collects its start time, its trace spans and any failed call to an object.
 
 import type { Next } from 'hono'
 import type { EdgeContext } from '../feature.ts'
@@ -15,6 +16,18 @@ const NO_ROUTE = 'none'
 /** While the settings are invalid, nothing is traced. */
 const NO_TRACES: TraceSettings = { TRACE_SAMPLE: 0, TRACE_COLLECTOR: '', TRACE_HEADERS: {} }
 
+/** How a request ended. */
+interface Outcome {
+  readonly method: string
+  readonly route: string
+  readonly status: number
+  readonly ms: number
+  readonly endedAtMs: number
+  /** True if the request failed through a fault of the edge. */
+  readonly failed: boolean
+}
+
+/** The monitoring feature reads this after the response, to count the errors of each route. */
 const failedRoutes = new WeakMap<Request, string>()
 
 /**
@@ -55,7 +68,22 @@ function recordResponse(
   const route = pattern === '/*' ? NO_ROUTE : pattern
   const method = METHODS.includes(c.req.method) ? c.req.method : 'other'
   const ms = endedAtMs - meter.beganAtMs
+  const failed = hasFailed(c, meter)
+  const outcome: Outcome = { method, route, status, ms, endedAtMs, failed }
 
+  countResponse(c, outcome)
+
+  if (failed) {
+    failedRoutes.set(c.req.raw, `${method} ${route}`)
+  }
+
+  if (failed || meter.trace !== undefined) {
+    logResponse(c, meter, outcome)
+    exportTrace(c, meter, outcome, settings)
+  }
+}
+
+function countResponse(c: EdgeContext, { method, route, status, ms }: Outcome): void {
   counters.requests.add(`method="${method}",route="${route}",status="${status}"`)
   counters.requestDurations.observe(`route="${route}"`, ms)
 
@@ -63,23 +91,27 @@ function recordResponse(
     const outcome = wasRefused(c.res) ? 'refused' : 'accepted'
     counters.socketUpgrades.add(`route="${route}",outcome="${outcome}"`)
   }
+}
 
-  const failed = hasFailed(c, meter)
-  if (failed) {
-    failedRoutes.set(c.req.raw, `${method} ${route}`)
-  }
-
-  const { trace } = meter
-  if (!failed && trace === undefined) {
-    return
-  }
-
-  const handlerFailure = c.error && { activity: route, error: c.error }
-  const failure = meter.failure ?? handlerFailure
-  const requestId = c.get('requestId') ?? ''
+function logResponse(c: EdgeContext, meter: RequestMeter, outcome: Outcome): void {
+  const { method, route, status, ms, endedAtMs, failed } = outcome
   const level = failed ? 'error' : 'info'
-  log({ level, requestId, method, route, status, ms, traceId: trace?.traceId, failure }, endedAtMs)
+  const requestId = c.get('requestId') ?? ''
+  const traceId = meter.trace?.traceId
 
+  // The cause is a failed call to an object, or else whatever the route's handler has thrown.
+  const thrownByHandler = c.error && { activity: route, error: c.error }
+  const failure = meter.failure ?? thrownByHandler
+
+  log({ level, requestId, method, route, status, ms, traceId, failure }, endedAtMs)
+}
+
+function exportTrace(
+  c: EdgeContext,
+  meter: RequestMeter,
+  { method, route, status, endedAtMs, failed }: Outcome,
+  settings: TraceSettings,
+): void {
   const attributes = {
     'http.request.method': method,
     'http.route': route,
@@ -95,8 +127,7 @@ function recordResponse(
 
 /**
  * Returns true if the request failed through a fault of the edge. Load shedding does not count, and
- * neither does status 501, which only means that a feature is not configured. A refused socket has
- * status 101 just like an accepted one, so it counts if a call to an object has failed.
+ * neither does status 501, which only means that a feature is not configured.
  */
 function hasFailed(c: EdgeContext, { failure, wasShed }: RequestMeter): boolean {
   const { status } = c.res
@@ -104,6 +135,8 @@ function hasFailed(c: EdgeContext, { failure, wasShed }: RequestMeter): boolean 
     return false
   }
 
+  // We refuse a WebSocket by accepting and then closing it, so its status is 101 either way. The
+  // refusal is the edge's fault if a call to an object has failed.
   const isSocketFailure = failure !== undefined && wasRefused(c.res)
   return status >= 500 || isSocketFailure
 }

@@ -31,9 +31,12 @@ export class Download {
    * read on the old stream has ended, because that read could still add to `#receivedBytes`.
    */
   #nextStream: PeerStream | undefined
-  /** The first reason why we may not go on to another stream. A failed read rejects with it. */
+  /**
+   * Set once the download is cancelled, or its room or client has closed. From then on, a failed
+   * read rejects with this error instead of waiting for a new stream.
+   */
   #stopReason: unknown
-  /** Wakes `#switchToNextStream` after either of the two fields above has been set. */
+  /** Makes a waiting `#switchToNextStream` check `#nextStream` and `#stopReason` again. */
   #wake: (() => void) | undefined
   #hasEnded = false
   readonly #onAbort = () => this.cancel(abortedError(this.#options.signal))
@@ -86,6 +89,7 @@ export class Download {
   async read(): Promise<Uint8Array<ArrayBuffer> | undefined> {
     const size = this.#size
     try {
+      // `waitForStep` rejects if the transfer stalls, or if the sender has left for good.
       const { done, value } = await waitForStep(
         this.#readAcrossStreams(),
         () => this.#stream,

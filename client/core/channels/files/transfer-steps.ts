@@ -12,7 +12,7 @@ import { MachineRunner } from '../../base/machine-runner.ts'
 import { NO_REASON, TIMED_OUT } from '../../streams/reset-codes.ts'
 import type { PeerStream } from '../../streams/stream.ts'
 
-/** The error may also be one that the application has thrown, for example in `onProgress`. */
+/** Returns the `code` of an error. An error that the application has thrown may have none. */
 export function codeOf(error: unknown): WaypostError['code'] | undefined {
   return (error as WaypostError).code
 }
@@ -48,30 +48,36 @@ export function explainReset(error: unknown, peerRole: 'sender' | 'receiver'): u
 
 /**
  * Waits for one step of a transfer, such as a read or a write. Rejects with `peer-unreachable` when
- * the peer has left for good, and with `timeout` when the transfer stalls. An explicit `timeoutMs`
- * is strict: it also counts outages. `stream` returns the current stream, which changes when the
- * transfer is resumed.
+ * the peer has left for good, and with `timeout` when the transfer stalls.
+ *
+ * With a `timeoutMs`, the step fails after that long without progress, whatever the cause. Without
+ * one, a default applies that counts only the time in which the peer is reachable, so the transfer
+ * survives a network outage.
+ *
+ * `currentStream` is a function because a resumed transfer continues on a new stream.
  */
 export function waitForStep<Result>(
   step: Promise<Result>,
-  stream: () => PeerStream,
+  currentStream: () => PeerStream,
   peerRole: 'sender' | 'receiver',
   timeoutMs: number | undefined,
 ): Promise<Result> {
   const failure = Promise.withResolvers<never>()
   const expectsData = peerRole === 'sender'
 
+  // The detector has no access to the stream. It asks us to `inspect` the stream's progress, or to
+  // `probe` whether the peer still responds, and we send the answer back through `runner`.
   const perform = (effect: StallEffect): void => {
     switch (effect.kind) {
       case 'inspect':
         return runner.dispatch({
           kind: 'inspected',
-          progressAtMs: stream().progressAtMs(expectsData),
-          hasPeerLeft: stream().remote.hasLeft(),
+          progressAtMs: currentStream().progressAtMs(expectsData),
+          hasPeerLeft: currentStream().remote.hasLeft(),
         })
 
       case 'probe':
-        void stream()
+        void currentStream()
           .remote.probe()
           .then((isAnswered) => runner.dispatch({ kind: 'probed', isAnswered }))
         return

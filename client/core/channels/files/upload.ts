@@ -1,10 +1,13 @@
 // Sends a file to one recipient, and resumes it after an interruption. offer.ts describes the wire
 // format.
 //
-// When its stream is lost, the upload waits for the same endpoint (a tab or a process) to return,
-// and continues without involving either application. If a new endpoint of the same peer appears
-// instead, the peer has probably reloaded its page, so that endpoint gets a fresh offer. No other
-// peer is ever offered the file.
+// A peer can have several *tabs* (or processes). Each is an `Endpoint` with its own connection id,
+// and a stream's `remote.siblings()` lists all tabs of its peer.
+//
+// When its stream is lost, the upload waits for the same tab to return, and continues without
+// involving either application. If a new tab of the same peer appears instead, the peer has
+// probably reloaded its page, so that tab gets a fresh offer. No other peer is ever offered the
+// file.
 
 import { tryDecodeCbor } from '../../../../protocol/core/base/cbor.ts'
 import { WaypostError } from '../../../../protocol/core/base/errors.ts'
@@ -45,8 +48,8 @@ export interface SendFileCall {
   readonly offer: Omit<FileOffer, 'isResumed'>
   readonly options: RoomFileOptions
   /**
-   * The connection ids of the endpoints that cannot be a recipient's reloaded page, because they
-   * existed before the first offer or have had an offer since.
+   * The connection ids of the tabs that cannot be a recipient's reloaded page, because they existed
+   * before the first offer or have had an offer since.
    */
   readonly ruledOutTabs: Set<string>
 }
@@ -104,10 +107,10 @@ export class Upload {
       ruledOutTabs.add(connectionId)
     }
 
-    return this.#waitForApplication(sent)
+    return this.#waitForDecision(sent)
   }
 
-  /** The stream's timeout is the caller's `offerTimeoutMs`, or else `timeoutMs`. */
+  /** Opens a new stream. The caller's `offerTimeoutMs`, if set, overrides the timeout. */
   async #sendOffer(
     endpoint: Endpoint,
     { isResumed, timeoutMs }: { isResumed: boolean; timeoutMs: number | undefined },
@@ -120,14 +123,14 @@ export class Upload {
   }
 
   /** The peer's application answers a new offer. It has until the stream's timeout to decide. */
-  #waitForApplication(sent: SentOffer): Promise<AcceptedOffer> {
+  #waitForDecision(sent: SentOffer): Promise<AcceptedOffer> {
     const answer = readOffset(sent.stream, this.#call.offer.size)
     const problem = 'the receiver did not answer the offer of the file'
     return requireAcceptance(sent, sent.stream.failIfStalled(answer, problem))
   }
 
-  /** The peer's client answers a resumed offer by itself, so this is a step like any write. */
-  #waitForClient(sent: SentOffer, timeoutMs: number | undefined): Promise<AcceptedOffer> {
+  /** A resumed offer is answered automatically, so we wait for it as we do for any write. */
+  #waitForResumeOffset(sent: SentOffer, timeoutMs: number | undefined): Promise<AcceptedOffer> {
     const answer = readOffset(sent.stream, this.#call.offer.size)
     return requireAcceptance(sent, waitForReceiver(answer, sent.stream, timeoutMs))
   }
@@ -180,6 +183,7 @@ export class Upload {
           return accepted
         }
       } catch (error) {
+        // Outages are retried without limit, and refusals only `REFUSALS_MAX` times.
         const mayRetry =
           isOutage(error) || (isRefusedAsStranger(error) && ++refusals <= REFUSALS_MAX)
         if (!mayRetry) {
@@ -197,7 +201,7 @@ export class Upload {
     this.#call.ruledOutTabs.add(lost.endpoint.connectionId)
 
     const sent = await this.#sendOffer(lost.endpoint, { isResumed: true, timeoutMs })
-    return this.#waitForClient(sent, timeoutMs)
+    return this.#waitForResumeOffset(sent, timeoutMs)
   }
 
   /** Resolves to undefined if the peer has no new tab that could be the reloaded page. */
@@ -218,7 +222,7 @@ export class Upload {
 
     try {
       const sent = await this.#sendOffer(newTab, { isResumed: false, timeoutMs })
-      return await this.#waitForApplication(sent)
+      return await this.#waitForDecision(sent)
     } catch (error) {
       // A tab that does not answer may be unrelated, while the real receiver is merely offline.
       if (codeOf(error) === 'timeout' && !remote.hasLeft()) {

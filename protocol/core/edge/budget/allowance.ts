@@ -1,5 +1,8 @@
-// The part of one payer's storage budget that this isolate has drawn from the ledger, and may spend
-// without asking again (budget.ts).
+// A write to storage is charged to the budget of its payer. The totals are kept in a central
+// ledger. To avoid calling it for each write, an isolate draws a little more than it needs, and
+// keeps the rest as that payer's *allowance*. budget.ts makes the calls to the ledger.
+//
+// An `Amount` counts rows and bytes separately, so an allowance can lack one and have the other.
 //
 // An allowance exists only in memory, so what is left of it is wasted when the isolate ends. To
 // keep that waste small, a payer's first draw covers only the current write. Each later draw also
@@ -10,11 +13,14 @@ import { type Amount, covers, NOTHING, plus } from './machine.ts'
 
 /** What to request from the ledger for a payment that the allowance does not cover. */
 export interface Shortfall {
+  /** The part of the cost that the allowance could not pay. */
   readonly missing: Amount
+  /** The extra amount that refills the allowance for later writes. */
   readonly advance: Amount
 }
 
 interface LedgerRefusal {
+  /** The amount that the ledger refused to grant. */
   readonly missing: Amount
   /** Describes the budget that has run out. */
   readonly exhausted: string
@@ -33,12 +39,12 @@ export class Allowance {
   spendAvailable(cost: Amount): Shortfall | undefined {
     const isCovered = covers(this.#unspent, cost)
     const missing = minus(cost, this.#unspent)
-    const target = targetAllowance(this.#spent)
+    const refillTo = targetAllowance(this.#spent)
 
     this.#unspent = minus(this.#unspent, cost)
     this.#spent = plus(this.#spent, cost)
 
-    return isCovered ? undefined : { missing, advance: minus(target, this.#unspent) }
+    return isCovered ? undefined : { missing, advance: minus(refillTo, this.#unspent) }
   }
 
   /** Undoes `spendAvailable`, after the ledger has refused the missing part. */
@@ -68,6 +74,7 @@ export class Allowance {
       return undefined
     }
 
+    // If we would lack at least as much as the ledger has just refused, asking again is pointless.
     return covers(minus(cost, this.#unspent), refusal.missing) ? refusal : undefined
   }
 }

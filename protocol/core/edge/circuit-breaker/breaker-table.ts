@@ -30,11 +30,13 @@ const FAILING_OBJECTS_MAX = 512
 export interface ObjectCall {
   /** The name of the object. */
   readonly name: string
+  /** The call as the class's breaker knows it. */
   readonly classCall: BreakerCall
-  /** Undefined if the object had no breaker when the call began. */
+  /** The call as the object's own breaker knows it. Undefined if it had no breaker at the time. */
   readonly objectCall: BreakerCall | undefined
 }
 
+/** The combined decision of both breakers. */
 export type ObjectVerdict =
   | { readonly pass: true; readonly call: ObjectCall }
   /** `by` names the breaker that refused the call. */
@@ -54,39 +56,44 @@ export class BreakerTable {
 
   /** A call may proceed only if both the object's breaker and the class's breaker let it pass. */
   tryCall(name: string, nowMs: number): ObjectVerdict {
-    const objectBreaker = this.#objectBreakers.get(name)
-    const objectVerdict = objectBreaker?.tryCall(nowMs)
-    if (objectVerdict?.pass === false) {
-      return { ...objectVerdict, by: 'object' }
+    const ownBreaker = this.#objectBreakers.get(name)
+    const ownVerdict = ownBreaker?.tryCall(nowMs)
+    if (ownVerdict?.pass === false) {
+      return { ...ownVerdict, by: 'object' }
     }
 
     const classVerdict = this.#classBreaker.tryCall(nowMs)
     if (!classVerdict.pass) {
       // A half-open object breaker may have just admitted this call as its only probe. The call
       // will not happen, so we report it as inconclusive, which lets the next call be the probe.
-      if (objectVerdict !== undefined) {
-        objectBreaker?.record(objectVerdict.call, 'inconclusive', nowMs)
+      if (ownVerdict !== undefined) {
+        ownBreaker?.record(ownVerdict.call, 'inconclusive', nowMs)
       }
       return { ...classVerdict, by: 'class' }
     }
 
     return {
       pass: true,
-      call: { name, classCall: classVerdict.call, objectCall: objectVerdict?.call },
+      call: { name, classCall: classVerdict.call, objectCall: ownVerdict?.call },
     }
   }
 
+  /**
+   * Reports the end of a call, first to the class's breaker and then to the object's own. A call is
+   * *bad* if it has failed or was too slow.
+   */
   record({ name, classCall, objectCall }: ObjectCall, outcome: CallOutcome, nowMs: number): void {
-    const objectBreaker = this.#objectBreakers.get(name)
+    const ownBreaker = this.#objectBreakers.get(name)
     const isBad = this.#classBreaker.isBad(classCall, outcome, nowMs)
 
     // Further failures of an object that is known to be broken say nothing about its class.
-    const isKnownToFail = objectBreaker !== undefined && objectBreaker.state !== 'closed'
+    const isKnownToFail = ownBreaker !== undefined && ownBreaker.state !== 'closed'
     const classOutcome = isBad && isKnownToFail ? 'inconclusive' : outcome
     this.#classBreaker.record(classCall, classOutcome, nowMs)
 
-    // An object gets its own breaker with its first bad call.
-    if (objectBreaker === undefined) {
+    // An object gets its own breaker with its first bad call. `recordUntracked` is for a call that
+    // began before the breaker existed, and so did not pass through its `tryCall`.
+    if (ownBreaker === undefined) {
       if (isBad) {
         this.#addBreaker(name).recordUntracked(classCall.beganAtMs, outcome, nowMs)
       }
@@ -94,13 +101,13 @@ export class BreakerTable {
     }
 
     if (objectCall === undefined) {
-      // The object got its breaker after this call had begun.
-      objectBreaker.recordUntracked(classCall.beganAtMs, outcome, nowMs)
+      // Another call gave the object its breaker while this one was in progress.
+      ownBreaker.recordUntracked(classCall.beganAtMs, outcome, nowMs)
     } else {
-      objectBreaker.record(objectCall, outcome, nowMs)
+      ownBreaker.record(objectCall, outcome, nowMs)
     }
 
-    const hasRecovered = objectBreaker.state === 'closed' && objectBreaker.counts(nowMs).bad === 0
+    const hasRecovered = ownBreaker.state === 'closed' && ownBreaker.counts(nowMs).bad === 0
     if (hasRecovered) {
       this.#objectBreakers.delete(name)
     }

@@ -1,5 +1,6 @@
-// Decides how many tunnels a client keeps while its network blocks WebSockets, and when it *probes*
-// for a way back by opening a test WebSocket. See docs/decisions/0008-transports.md.
+// While its network blocks WebSockets, a client carries its sockets over HTTP in *tunnels*, each of
+// which can hold several. This file decides when the client *probes* for a way back by opening a
+// test WebSocket, and how many tunnels it keeps. See docs/decisions/0008-transports.md.
 
 import { backoffMs } from '../../base/backoff.ts'
 import type { Machine } from '../../base/machine-interface.ts'
@@ -8,14 +9,18 @@ import { TUNNEL_SOCKETS_MAX } from './events.ts'
 /** The backoff between probes. It starts low, because the cause may be just a short fault. */
 const PROBE_BASE_MS = 1_000
 const PROBE_MAX_MS = 60_000
-/** A browser has only six HTTP/1.1 connections to a host, and each tunnel occupies one. */
-const TUNNELS_MAX = 2
+/**
+ * A browser has only six HTTP/1.1 connections to a host, and each tunnel occupies one. A client
+ * exceeds this number of tunnels only if all of them are at least half full.
+ */
+const TUNNELS_SOFT_MAX = 2
 
 export type ProbeInput =
   | { readonly kind: 'tunnelStarted' }
   /** Data has arrived on a tunnel, which its heartbeats ensure every few seconds. */
   | { readonly kind: 'tunnelData' }
   | { readonly kind: 'probed'; readonly gotThrough: boolean }
+  /** Every machine accepts this input from its timer, although this one never sets a timer. */
   | { readonly kind: 'wake' }
 
 /** `restore` switches back to WebSockets, and is the last effect. */
@@ -68,7 +73,7 @@ export function findTunnelToClose<Tunnel extends { readonly size: number }>(
   tunnels: readonly Tunnel[],
 ): Tunnel | undefined {
   const [smallest] = [...tunnels].sort((one, other) => one.size - other.size)
-  if (smallest === undefined || tunnels.length < TUNNELS_MAX) {
+  if (smallest === undefined || tunnels.length < TUNNELS_SOFT_MAX) {
     return undefined
   }
 

@@ -69,43 +69,45 @@ export class LogReader {
   self: OwnListing | undefined
   readonly #session: Uint8Array
   /** True if a member that loses its socket departs at once, without a grace period. */
-  readonly #dropsLostMembers: boolean
+  readonly #skipsGracePeriod: boolean
 
-  constructor(session: Uint8Array, dropsLostMembers: boolean) {
+  constructor(session: Uint8Array, skipsGracePeriod: boolean) {
     this.#session = session
-    this.#dropsLostMembers = dropsLostMembers
+    this.#skipsGracePeriod = skipsGracePeriod
   }
 
   /** `frames` is everything that a new socket has received, including the `welcome` itself. */
   enter(welcome: WelcomeFrame, frames: readonly Frame[], nowMs: number): LogEvent[] {
-    const listed = frames.flatMap((frame) => (frame.kind === 'roster' ? frame.members : []))
+    const listings = frames.flatMap((frame) => (frame.kind === 'roster' ? frame.members : []))
     const resumption = this.#compareLogs(welcome, frames.filter(isEntry).length)
     if (resumption.log === 'new') {
       // A restart has closed every socket. We keep the members for a while, in case they return.
       this.roster.onRestart(nowMs)
     }
 
-    const replayed = this.#replay(frames, listed)
+    const replayed = this.#replay(frames, listings)
 
     const { logId, position, address, joinPosition, connectedAtMs } = welcome
     this.log.id = logId
     this.log.position = position
     this.self = { address, joinPosition, connectedAtMs }
 
-    // The replay can have overwritten the current rights with older ones, so we apply them again.
+    // The members' current rights came before the welcome. The replay may have overwritten them
+    // with older ones, so we apply them again.
     const beforeWelcome = frames.slice(0, frames.indexOf(welcome))
     const accessChanges = beforeWelcome
       .filter(isAccess)
       .flatMap((frame) => this.roster.setAccess(frame))
 
-    const others = listed.filter(
-      (listing) => !this.#isOurSession(listing) && !this.#isLostAndDropped(listing),
+    const others = listings.filter(
+      (listing) => !this.#isOurSession(listing) && !this.#countsAsDeparted(listing),
     )
 
-    // After a complete replay, only what the log does not record differs, such as who reconnects.
+    // The log does not record everything, such as who is reconnecting, and it may have a gap. So we
+    // finish by making our roster match the one that the room has sent.
     const reconciled = this.roster.reconcile(others)
 
-    // After a restart, the members that have not returned yet are unreachable.
+    // The members that have not returned since a restart are *missing*, and cannot be reached.
     const missing = this.roster.missing()
     const unreachable = missing.map((member): RosterChange => ({ kind: 'reachChanged', member }))
 
@@ -151,9 +153,9 @@ export class LogReader {
     return { log: 'new', hasGap: replayedCount !== welcome.position }
   }
 
-  /** Applies the entries that we have missed. `listed` is the current roster. */
-  #replay(frames: readonly Frame[], listed: readonly RosterMember[]): LogEvent[] {
-    const listedByAddress = new Map(listed.map((listing) => [listing.address, listing]))
+  /** Applies the entries that we have missed. `listings` is the roster that the room has sent. */
+  #replay(frames: readonly Frame[], listings: readonly RosterMember[]): LogEvent[] {
+    const listedByAddress = new Map(listings.map((listing) => [listing.address, listing]))
 
     return frames.flatMap((frame) => {
       switch (frame.kind) {
@@ -184,14 +186,14 @@ export class LogReader {
    * member's join. If the current roster lists a member that had this address before the frame was
    * logged, it must be the sender, so we add it now.
    */
-  #recoverSender(frame: FrameOf<'logged'>, listed: RosterMember | undefined): RosterChange[] {
-    const isSender = listed !== undefined && listed.joinPosition < frame.position
-    if (!isSender || this.#isOurSession(listed)) {
+  #recoverSender(frame: FrameOf<'logged'>, listing: RosterMember | undefined): RosterChange[] {
+    const isSender = listing !== undefined && listing.joinPosition < frame.position
+    if (!isSender || this.#isOurSession(listing)) {
       return []
     }
 
-    const isKnown = this.roster.at(frame.address)?.joinPosition === listed.joinPosition
-    return isKnown ? [] : this.roster.upsert(listed)
+    const isKnown = this.roster.at(frame.address)?.joinPosition === listing.joinPosition
+    return isKnown ? [] : this.roster.upsert(listing)
   }
 
   /** Applies one entry of the log. */
@@ -206,6 +208,7 @@ export class LogReader {
       case 'appended':
         return [toLogEvent({ kind: 'appended', position, token: frame.token })]
 
+      // Someone outside the room has lost access. If we still expect it back, it departs now.
       case 'revoked':
         return [toLogEvent({ kind: 'revocation', position }), ...this.roster.revokeMissing(frame)]
 
@@ -251,7 +254,7 @@ export class LogReader {
   #applyStateChange(frame: Exclude<LiveFrame, EntryFrame>): LogEvent[] {
     switch (frame.kind) {
       case 'reconnecting':
-        return this.#dropsLostMembers
+        return this.#skipsGracePeriod
           ? this.roster.leave(frame.address, 'timeout')
           : this.roster.markReconnecting(frame.address)
       case 'returned':
@@ -268,9 +271,9 @@ export class LogReader {
   }
 
   /** The roster lists a member that has lost its socket with a `connectedAtMs` of 0. */
-  #isLostAndDropped({ connectedAtMs }: RosterMember): boolean {
+  #countsAsDeparted({ connectedAtMs }: RosterMember): boolean {
     const isReconnecting = connectedAtMs === 0
-    return this.#dropsLostMembers && isReconnecting
+    return this.#skipsGracePeriod && isReconnecting
   }
 }
 

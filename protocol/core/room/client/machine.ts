@@ -77,9 +77,10 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
   readonly #logReader: LogReader
   readonly #clock = new EdgeClock()
   readonly #recentSenders = new RecentSenders()
+  /** Limits how many messages are unconfirmed. A pong confirms all that we sent before its ping. */
   #sendWindow = new SendWindow()
   readonly #joinBuilder: JoinBuilder
-  /** When the reconnecting members lose their places, which takes a sweep. */
+  /** When each reconnecting member runs out of time. The room removes it at the next sweep. */
   readonly #gracePeriods = new GracePeriods()
   #lastWelcome: WelcomeFrame | undefined
   /** What a new socket has received so far. It is applied when the roster is complete. */
@@ -89,7 +90,7 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
   #nowMs = 0
   /** When the last message from the room arrived. */
   #receivedAtMs = Number.NEGATIVE_INFINITY
-  /** The bytes that we have read since we last told the room, which so detects slow readers. */
+  /** The bytes read since our last report. The room uses these reports to detect slow readers. */
   #unreportedBytes = 0
   #effects: RoomClientEffect[] = []
 
@@ -222,6 +223,7 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
         return
 
       case 'pageHidden':
+        // The page is being closed or cached. We leave now, and join afresh if it ever resumes.
         this.#flush(nowMs, FINAL_MESSAGES)
         if (this.state === 'joined') {
           this.#socket.reconnect(nowMs, { isLeaving: true })
@@ -285,6 +287,10 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
   }
 
   // ---- timers, pings and sweeps -----------------------------------------------------------------
+  //
+  // A ping has three jobs: it shows that the socket is alive, measures the round trip for the
+  // clock, and reopens the send window. The room answers a sweep too, so a sweep can take the place
+  // of a ping, except for the send window.
 
   #wake(nowMs: number): void {
     this.#socket.wake(nowMs)
@@ -351,7 +357,7 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
   ): void {
     const { socket, bytes, receivedAtMs = nowMs } = message
     if (!this.#socket.markAlive(socket)) {
-      return
+      return // The message is from a socket that we have given up.
     }
 
     this.#receivedAtMs = receivedAtMs
@@ -454,6 +460,7 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
   #handleBan(retryAfterMs: number, nowMs: number): void {
     this.#emit({ kind: 'banned', retryAfterMs })
 
+    // We simulate that close event, so that the ban takes the same course as any fatal refusal.
     const { socket } = this.#socket
     if (socket !== undefined) {
       const code = CLOSE_CODE_BASE + REFUSAL.blacklisted

@@ -61,14 +61,14 @@ interface Batch {
 
 export class SendQueue {
   readonly #urgent = new Queue<Uint8Array>()
-  /** At most one frame, because only the newest metadata needs to be sent. */
+  /** What we publish in the room's roster. It holds at most one frame, the newest. */
   readonly #metadata = new Queue<Uint8Array>()
   /** Relayed frames and appends. */
   readonly #reliable = new Queue<Uint8Array>()
   readonly #unreliable = new Queue<Uint8Array>()
   /**
-   * True if the last message had metadata but no reliable frames. Those then go before
-   * metadata in the next message, so that they cannot starve.
+   * Metadata normally goes before reliable frames, so a moving cursor could starve them. This is
+   * true after a message with metadata but no reliable frames, and swaps the two for the next one.
    */
   #isReliableOverdue = false
   #waitingBytes = 0
@@ -76,7 +76,7 @@ export class SendQueue {
   #reliableMemoryBytes = 0
   #tokenRate: Rate = { perSecond: 1, burst: 1 }
   #byteRate: Rate = { perSecond: 1, burst: 1 }
-  /** The state of the two token buckets: when each will be full again (token-bucket.ts). */
+  /** When our allowance under each of the two limits will be full again (token-bucket.ts). */
   #tokensFullAtMs = FULL
   #bytesFullAtMs = FULL
   /** Nothing is sent before this time, because of a rate limit. */
@@ -186,8 +186,7 @@ export class SendQueue {
 
   /**
    * Assembles the next message. Frames from a less urgent queue are added only as long as the rate
-   * limit would not delay the message. Metadata goes before reliable frames, but not twice in a
-   * row, so that a moving cursor cannot starve them.
+   * limit would not delay the message.
    */
   #planBatch(memberCount: number, nowMs: number): Batch {
     // The first byte of a batch is its type.
@@ -205,16 +204,16 @@ export class SendQueue {
 
     for (const queue of queues) {
       // This queue's frames must not delay those that a more urgent queue has put in the batch.
-      const holdsEarlierQueue = batch.frames.length > 0
+      const hasMoreUrgentFrames = batch.frames.length > 0
 
       for (const frame of queue) {
-        // The totals of the batch if this frame is added.
+        // The totals if this frame is added. `TOKEN_COST.message` covers the first frame.
         const isFirst = batch.frames.length === 0
         const bytes = batch.bytes + FRAME_LENGTH_BYTES + frame.length
         const chargedBytes =
           batch.chargedBytes + FRAME_LENGTH_BYTES + frame.length + extraByteCost(frame)
-        const frameTokens = isFirst ? 0 : TOKEN_COST.batchedFrame
-        const tokens = batch.tokens + frameTokens + extraTokenCost(frame, () => memberCount)
+        const batchingTokens = isFirst ? 0 : TOKEN_COST.batchedFrame
+        const tokens = batch.tokens + batchingTokens + extraTokenCost(frame, () => memberCount)
 
         // The first frame is always taken, so that a large or expensive one cannot block the queue.
         const fits =
@@ -225,7 +224,7 @@ export class SendQueue {
           return batch
         }
 
-        if (holdsEarlierQueue && !this.#canAfford(tokens, chargedBytes, nowMs)) {
+        if (hasMoreUrgentFrames && !this.#canAfford(tokens, chargedBytes, nowMs)) {
           return batch
         }
 

@@ -1,12 +1,15 @@
 // The state that an outbox (outbox.ts) passes to its successor when we leave a room and join it
 // again. Each priority is a *stream* of numbered messages, which go to the members as *copies* over
-// their links, or through the room's log.
+// their links, or through the room's log. A message is *retained* while a member may lack it.
 
 import { PRIORITIES } from '../../base/priority-queue.ts'
 import { NO_BYTES } from '../../base/units.ts'
 import type { OutgoingStream, RetainedMessage } from './outbox-state.ts'
 
-/** Replaces the id of the `send` call, which is no longer waiting. Real ids count up from 1. */
+/**
+ * A message's token identifies the `send` call that waits for it. No call waits for a message from
+ * an earlier join, so it gets this token instead. Real ones count up from 1.
+ */
 export const EARLIER_JOIN_TOKEN = 0
 
 /**
@@ -15,7 +18,10 @@ export const EARLIER_JOIN_TOKEN = 0
  */
 export interface Handover {
   readonly streams: readonly OutgoingStream[]
-  /** By `membershipId`, the first number in each stream that is meant for that member. */
+  /**
+   * For each member, the number of the first message in each stream that is meant for it. The key
+   * is its `membershipId`, which is new each time it joins.
+   */
   readonly firstNumbers: ReadonlyMap<string, readonly number[]>
 }
 
@@ -27,8 +33,8 @@ export function newHandover(lastNumber: number): Handover {
   return {
     streams: PRIORITIES.map(() => ({
       lastNumber,
-      loggedNumber: 0,
-      dueNumber: 0,
+      loggedNumber: 0, // Our first frame in the log has no predecessor.
+      dueNumber: 0, // No message is waiting to go to the log.
       retained: new Map(),
     })),
     firstNumbers: new Map(),
@@ -36,8 +42,8 @@ export function newHandover(lastNumber: number): Handover {
 }
 
 /**
- * Copies a stream's state for the next outbox. That outbox will not learn the outcomes of our
- * copies, so we mark them all as failed, and all retained messages as due for the log.
+ * Returns a stream's state for the next outbox. That outbox will not learn whether what we have
+ * sent over links has arrived, so we assume that it has not.
  */
 export function copyForHandover({
   lastNumber,
@@ -52,7 +58,7 @@ export function copyForHandover({
       unconfirmed.set(member, 'failed')
     }
 
-    // Content that the log will never get need not stay in memory.
+    // The log never gets the content of a `copiesOnly` message, so that need not stay in memory.
     const data = message.route === 'copiesOnly' ? NO_BYTES : message.data
     handedOver.set(number, {
       ...message,
@@ -63,5 +69,6 @@ export function copyForHandover({
     })
   }
 
+  // The retained messages up to `dueNumber` must go to the log, which now means all of them.
   return { lastNumber, loggedNumber, dueNumber: lastNumber, retained: handedOver }
 }

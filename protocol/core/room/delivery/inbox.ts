@@ -67,12 +67,12 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
   readonly #formerSenders = new BoundedMap<string, SenderState<Message>>(FORMER_SENDERS_MAX)
   /** The streams that wait for a missing message, and since when. */
   readonly #waitingSinceMs = new Map<IncomingStream<Message>, number>()
-  /** Counts the *outages*: the times that we could not read a part of the log, or left the room. */
+  /** Counts the *outages*, in which we miss a part of the log: a `logGap`, or leaving the room. */
   #outageCount = 0
-  /** That count at the time of each stream's last frame. */
+  /** Tells us whether there has been an outage since a stream's last frame. */
   readonly #outageCountAtLastFrame = new WeakMap<IncomingStream<Message>, number>()
-  /** When we last found a part of the log missing after reconnecting. */
-  #logIncompleteAtMs = Number.NEGATIVE_INFINITY
+  /** The time of the last `logGap`: we had reconnected, and found a part of the log missing. */
+  #lastLogGapAtMs = Number.NEGATIVE_INFINITY
   #isOnline = false
   #nowMs = 0
   #effects: InboxEffect<Message>[] = []
@@ -112,7 +112,7 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
         return this.#setOnline(input.isOnline)
       case 'logGap':
         this.#outageCount++
-        this.#logIncompleteAtMs = this.#nowMs
+        this.#lastLogGapAtMs = this.#nowMs
         return
       case 'removed':
         return this.#removeSender(input.sender, input)
@@ -135,28 +135,29 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
     return sender
   }
 
-  #getOrCreateStream(sender: string, index: number): IncomingStream<Message> {
-    const { streams } = this.#getOrCreateSender(sender)
-    streams[index] ??= new IncomingStream({
+  #getOrCreateStream(senderId: string, priorityIndex: number): IncomingStream<Message> {
+    const { streams } = this.#getOrCreateSender(senderId)
+    streams[priorityIndex] ??= new IncomingStream({
       emit: (kind, message) => this.#emit(kind, message),
-      missed: () => this.#reportLoss(sender),
+      missed: () => this.#reportLoss(senderId),
     })
 
-    return streams[index]
+    return streams[priorityIndex]
   }
 
   /** Empties the sender's streams by skipping their gaps, and remembers only their counters. */
   #removeSender(id: string, { isBlocked }: { readonly isBlocked: boolean }): void {
     // A block must be recorded even for a sender from whom we have had nothing yet.
-    const hasWork = isBlocked || this.#senders.has(id)
-    if (!hasWork) {
+    const needsRecord = isBlocked || this.#senders.has(id)
+    if (!needsRecord) {
       return
     }
 
     const sender = this.#getOrCreateSender(id)
-    for (const index of PRIORITIES.keys()) {
-      const stream = this.#getOrCreateStream(id, index)
+    for (const priorityIndex of PRIORITIES.keys()) {
+      const stream = this.#getOrCreateStream(id, priorityIndex)
       if (isBlocked) {
+        // The stream reports no losses until a later message tells it where to resume.
         stream.restart({ isBlocked })
       }
 
@@ -198,7 +199,8 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
   }
 
   #receiveFrame(frame: ReceivedFrame<Message>): void {
-    // A frame names us by our connection id until the sender knows that we have learned our alias.
+    // A frame lists the members that were also sent a copy. It names us by our connection id at
+    // first, and by a short alias once the sender knows that we have learned that.
     const { alias } = this.#getOrCreateSender(frame.sender)
     const wasSentCopy = frame.copiedTo.some((name) => name === alias || name === this.#connectionId)
 
@@ -265,19 +267,22 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
   /** Returns how long a stream waits for the message that holds it up. */
   #maxWaitMs(stream: IncomingStream<Message>, sinceMs: number): number {
     const { missing } = stream
+
+    // We have the message's frame, with its content, and wait only for the copy that it promised.
     if (missing === 'copy') {
       return LATE_WAIT_MS
     }
 
+    // The frame is a placeholder, so only the copy has the content.
     if (missing === 'onlyCopy') {
       // A placeholder can stand for many megabytes, so we wait as long as the link keeps trying.
-      // After a recent outage, however, the sender may have seen us leave and dropped our copy.
-      const mayBeDropped = sinceMs < this.#logIncompleteAtMs + LATE_WAIT_MS
+      // After a recent log gap, however, the sender may have seen us leave and dropped our copy.
+      const mayBeDropped = sinceMs < this.#lastLogGapAtMs + LATE_WAIT_MS
       return mayBeDropped ? LATE_WAIT_MS : LINK_TTL_MS
     }
 
-    // The log has probably lost the message if it has moved on to a later frame of this stream, or
-    // if there has been an outage since the last one.
+    // Otherwise an earlier message is missing. It is probably lost if the log has already brought a
+    // later one ('frame'), or if there has been an outage since the stream's last frame.
     const hasHadOutage = this.#outageCount > (this.#outageCountAtLastFrame.get(stream) ?? 0)
     const seemsLost = missing === 'frame' || hasHadOutage
     return seemsLost && this.#isOnline ? LOST_WAIT_MS : LATE_WAIT_MS

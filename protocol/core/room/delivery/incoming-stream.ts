@@ -8,6 +8,11 @@
 //
 // The log does not get every message, so each frame names the `previous` frame. If frame 8 names 5,
 // then 6 and 7 went only over links, and we have either received them or were not meant to.
+//
+// A frame also lists the members that were sent a copy. If it lists us, it *promises* that copy,
+// and we wait for the copy instead of using the frame. A frame with `isLost` is a *loss report*,
+// which says that the copies may never arrive. It names itself as `previous`, so it is never
+// delivered, and counts as missed once we give up on it.
 
 import { Queue } from '../../base/queue.ts'
 import type { ReceivedFrame } from './inbox-interface.ts'
@@ -22,7 +27,7 @@ interface WaitingMessage<Message> {
   /** The message that must be delivered first. The numbers in between may be skipped. */
   readonly previous: number
   readonly source: 'link' | 'log'
-  /** True for a frame which says that we were sent a copy, and must wait for that. */
+  /** True for a frame that promises us a copy. */
   readonly isCopyPromised?: boolean
   /** Undefined for a frame without content, such as one that only announces a copy. */
   readonly message: Message | undefined
@@ -96,11 +101,11 @@ export class IncomingStream<Message> {
   }
 
   /**
-   * What holds the stream up:
-   * - `copy`: only the copy that a frame has promised. That frame has the content too.
-   * - `onlyCopy`: the same, but the frame has no content.
-   * - `frame`: an earlier message, although the log has already delivered a later one.
-   * - `any`: an earlier message, which may still come either way.
+   * Why the first waiting message cannot be delivered:
+   * - `copy`: it is a frame that waits for its promised copy, but has the content itself too.
+   * - `onlyCopy`: it is a frame that waits for its promised copy, and has no content.
+   * - `frame`: it is a frame, and an earlier message is missing.
+   * - `any`: it came over the link, and an earlier message may still come either way.
    */
   get missing(): 'copy' | 'onlyCopy' | 'frame' | 'any' {
     const head = this.#head
@@ -139,19 +144,17 @@ export class IncomingStream<Message> {
   /** `wasSentCopy` is true if the frame lists us in `copiedTo`. */
   addFrame(frame: ReceivedFrame<Message>, wasSentCopy: boolean, arrivedAtMs: number): void {
     const { number, previous, isLost, message } = frame
-    const skipped = this.#presumedBeforeJoin
+    const presumed = this.#presumedBeforeJoin
 
     if (this.#state !== 'running') {
-      // This is the first frame that we see, so we skip everything up to its predecessor.
-      //
-      // A frame that reports its message as lost names itself as its predecessor, so that it is
-      // never delivered and counts as missed once we give up on it. If our own copy is among the
-      // lost ones, we must not skip it.
+      // This is the first frame that we see, so we presume that all numbers through `previous` are
+      // from before our join. For a loss report, that would include its own number. If the lost
+      // copy was ours, we stop one short, so that the message counts as missed.
       const through = isLost && wasSentCopy ? number - 1 : previous
       this.#presumedBeforeJoin = { from: this.#next, through }
       this.#skipThrough(through)
       this.#state = 'running'
-    } else if (skipped !== undefined && number >= skipped.from && number <= skipped.through) {
+    } else if (presumed !== undefined && number >= presumed.from && number <= presumed.through) {
       // We had skipped this number as being from before our join. In fact the edge had dropped the
       // frame, and its sender has now appended it again. It is too late to deliver it in order.
       this.#presumedBeforeJoin = undefined
@@ -171,6 +174,7 @@ export class IncomingStream<Message> {
 
     if (known !== undefined) {
       const isByLink = arrival.source === 'link'
+      // A frame may allow us to skip more numbers than its copy does, so the lower value counts.
       const previous = Math.min(known.previous, arrival.previous)
       kept = { ...(isByLink ? arrival : known), previous }
 
@@ -215,7 +219,8 @@ export class IncomingStream<Message> {
   }
 
   #deliver({ number, isCopyPromised, message }: WaitingMessage<Message>): void {
-    // The addressed messages that were sent before this one go first.
+    // Moving `#next` up to this message releases the addressed messages that were sent before it.
+    // We deliver those first, and only then move past it.
     this.#next = number
     this.#deliverAddressed()
     this.#next++

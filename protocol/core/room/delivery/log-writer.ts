@@ -5,8 +5,15 @@
 // frame, it returns that frame, and the edge confirms it. An attempt can be abandoned at any step,
 // and then starts again with the current room key.
 //
-// A message may also have been sent as *copies* over the members' links. Its frame can then be a
-// *placeholder* without content, which only tells those members to wait for their copies.
+// A message's `route` is `log` if it goes only to the log. It is `copies` if each member was sent a
+// *copy* over its link, and `copiesOnly` if the log must also never get the content. The frame for
+// a message is one of these:
+//
+// - a *data frame*, which has the content;
+// - a *placeholder*, which only tells members to wait for their copies;
+// - a *loss report*, which says that the message can no longer be delivered.
+//
+// Messages are numbered within a *stream*, of which there is one for each priority.
 
 import { KIB } from '../../base/units.ts'
 import { LINK_TTL_MS } from '../../link/limits.ts'
@@ -36,9 +43,9 @@ export const FRAME_DATA_BYTES_MAX = ROOM_PLAINTEXT_BYTES_MAX - 256
 const APPENDS_MAX = 64
 const APPEND_BYTES_MAX = 128 * KIB
 /**
- * A frame can be read by whoever is in the room when it is sealed, so a message that is sealed late
- * could reach members that joined after it was sent. Once its caller has stopped waiting, we accept
- * that only for messages younger than this.
+ * Whoever is in the room when a frame is sealed can read it, even if they joined after the message
+ * was sent. We tolerate that while the sender's call is pending, or the message is younger than
+ * this.
  */
 const RESEAL_WITHIN_MS = 90_000
 
@@ -56,6 +63,7 @@ interface Outbox {
 interface AppendAttempt {
   readonly message: RetainedMessage
   readonly bytes: number
+  /** If true, the outbox counts the message as delivered once the edge confirms the frame. */
   readonly hasData: boolean
   /** True once the frame has been encrypted and handed to the socket. */
   isSealed: boolean
@@ -96,7 +104,8 @@ export class LogWriter {
   }
 
   #startAttempt(stream: OutgoingStream, message: RetainedMessage, nowMs: number): void {
-    // A repeated attempt keeps the place in the stream that the first one had.
+    // Each frame names the `previous` one in its stream, so that members can put them in order. A
+    // message takes its place in that chain on its first attempt, and keeps it on later ones.
     message.previous ??= stream.loggedNumber
     markLogged(stream, message.number)
 
@@ -191,8 +200,9 @@ export class LogWriter {
   /** Returns the members whose links still carry this message or an earlier one. */
   #membersAwaitingCopy({ stream, number }: RetainedMessage): OutboxMember[] {
     return [...this.#outbox.members.values()].filter((member) => {
+      // `pending` has what the link still carries, oldest first. Each entry's `after` is the number
+      // of the room-wide message that precedes that entry.
       const [oldest] = memberStream(member, stream).pending
-      // `after` is the number of the last room-wide message that was sent before it.
       return oldest !== undefined && oldest.after < number
     })
   }

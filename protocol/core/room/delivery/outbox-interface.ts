@@ -1,21 +1,25 @@
 // The inputs and effects of a room's outbox (outbox.ts), which sends our reliable messages.
 //
-// A message travels over the links to its recipients, or as a frame in the room's log. For the log,
-// the host first *seals* the frame, which means encrypting and signing it, and then *appends* it.
-// Members are identified by their connection ids.
+// A message travels over the links to its recipients, or as a frame in the room's log, which the
+// edge keeps. The outbox only makes the decisions, and its host carries them out. For the log, the
+// host first *seals* the frame (encrypts and signs it), and then *appends* it.
 //
-// A `token` identifies one call to send, and `attemptId` one attempt to append its message.
-// Each priority is a `stream`, whose messages are ordered by their `number`.
+// A `member` is a connection id. A `token` identifies one call to send, and an `attemptId` one
+// attempt to append its message.
 
 import type { LoggedMessage } from './messages.ts'
 import type { LinkMessage } from './outbox-members.ts'
 import type { SendRequest } from './outbox-state.ts'
 
-/**
- * `rejected` means that the member does not want the message, and `absent` that it did not know us
- * as a member at the time. After `failed`, it may or may not have the message.
- */
-export type LinkOutcome = 'delivered' | 'rejected' | 'absent' | 'failed'
+/** The result of sending a message over the link to one member. */
+export type LinkOutcome =
+  | 'delivered'
+  /** The member does not want the message. */
+  | 'rejected'
+  /** The member did not know that we are in the room. */
+  | 'absent'
+  /** The member may or may not have the message. */
+  | 'failed'
 
 export type OutboxInput =
   /** Sends a room-wide message. */
@@ -23,7 +27,7 @@ export type OutboxInput =
   | ({ readonly kind: 'sendTo'; readonly member: string } & SendRequest)
   /** The caller has stopped waiting for the result. The message may still arrive. */
   | { readonly kind: 'cancel'; readonly token: number }
-  /** A member has joined. `membershipId` differs each time that its application joins. */
+  /** A member is in the room. A new `membershipId` means that it has left and joined again. */
   | { readonly kind: 'memberAdded'; readonly member: string; readonly membershipId: string }
   /** `hasTimedOut` is true if the member did not reconnect in time. */
   | { readonly kind: 'memberRemoved'; readonly member: string; readonly hasTimedOut?: boolean }
@@ -49,17 +53,26 @@ export type OutboxInput =
   | { readonly kind: 'closing' }
   | { readonly kind: 'wake' }
 
-/**
- * A send succeeds when a `member` or the `edge` has received the message, or when the room is
- * `empty`. `unreachable` means that nobody confirmed it.
- */
-export type SendOutcome = 'member' | 'edge' | 'empty' | 'unreachable' | 'queue-full'
+/** The result of one call to send. The first three are successes. */
+export type SendOutcome =
+  /** A member has received the message. */
+  | 'member'
+  /** The edge has received the message. */
+  | 'edge'
+  /** Nobody else is in the room. */
+  | 'empty'
+  /** Nobody confirmed the message. */
+  | 'unreachable'
+  /** Too many earlier sends are still waiting. */
+  | 'queue-full'
 
 /** Asks the host to encrypt and sign a frame for the log. */
 export type SealRequest = LoggedMessage & {
   readonly kind: 'seal'
   readonly attemptId: number
+  /** Messages of the same priority form one ordered stream. */
   readonly stream: number
+  /** The message's position in its stream. */
   readonly number: number
   /** True if the frame must be encrypted under a key that no former member holds. */
   readonly withoutFormerMembers: boolean

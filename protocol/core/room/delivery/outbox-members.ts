@@ -1,11 +1,15 @@
 // What an outbox (outbox.ts) knows about each member: which messages are on their way over the link
 // to it, and which it has answered.
 //
-// A link carries *copies* of room-wide messages, and *addressed* messages for that member alone.
-// Two counters appear here. A `…Number` counts the room-wide messages of one priority (or stream),
-// and a `…Serial` counts everything that the outbox has sent over any link.
+// A room-wide message reaches a member either as a *copy* over its link, or through the room's
+// *log*, which the edge forwards to everyone. An *addressed* message is for one member, and always
+// takes its link. A message on a link is *pending* until the member answers it or the link fails.
+//
+// The messages of each priority form a *stream*, which is identified by its index. A `…Number`
+// counts the room-wide messages of one stream, and a `…Serial` counts everything that the outbox
+// has sent over any link.
 
-/** A message in the queue of one member's link. The host passes it back with its outcome. */
+/** A message in the queue of one member's link. We get it back when it is no longer pending. */
 export interface LinkMessage {
   readonly member: string
   /** Identifies the call that sent the message. */
@@ -18,7 +22,7 @@ export interface LinkMessage {
   readonly bytes: number
 }
 
-/** The state of one member for one priority. */
+/** The state of one member for one stream. */
 interface MemberStream {
   /** The first room-wide message that is meant for the member. */
   readonly firstNumber: number
@@ -28,7 +32,7 @@ interface MemberStream {
   addressedSerial: number
   /** The last message that the member has answered. No earlier one can still arrive. */
   answeredSerial: number
-  /** The link messages that have no outcome yet, oldest first. */
+  /** Oldest first. */
   readonly pending: Set<LinkMessage>
 }
 
@@ -37,14 +41,14 @@ export interface OutboxMember {
   /** Differs each time that the member's application joins the room. */
   readonly membershipId: string
   /**
-   * A frame in the room's log can tell a member to wait for its copy. All members read the log, so
-   * the frame names it by this random value, which only the two of us know.
+   * The log can overtake a link, so a frame in the log may tell a member to wait for its copy. All
+   * members read the log, so the frame names it by this random value, which only we two know.
    */
   readonly alias: number
   readonly streams: readonly MemberStream[]
   /** True once the member has acknowledged an addressed message, which carries its alias. */
   knowsAlias: boolean
-  /** The total size of the link messages that have no outcome yet. */
+  /** The total size of the pending messages of all streams. */
   pendingBytes: number
 }
 

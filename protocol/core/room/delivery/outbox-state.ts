@@ -3,6 +3,9 @@
 // Such a message can reach a member in two ways: as a *copy* over our link to that member, or as a
 // *frame* in the room's log, which the edge passes on to everyone. Each priority is a *stream*, in
 // which the messages have consecutive numbers.
+//
+// A message for one member alone is *addressed*. A *serial* gives the order in which messages of
+// either kind were sent over a member's link.
 
 import { memberStream, type OutboxMember } from './outbox-members.ts'
 
@@ -21,15 +24,15 @@ export interface RetainedMessage extends SendRequest {
   /**
    * - `log`: the message goes straight to the log.
    * - `copies`: every member is sent a copy, and the log gets the message if one of them fails.
-   * - `copiesOnly`: the same, but the log never gets the content, only a frame without it. The
-   *   message is too large for a frame, or would add to a backlog.
+   * - `copiesOnly`: the message is too large for a frame, or some member's link has a backlog.
+   *   Every member is sent a copy, and the log gets at most a frame without the content.
    */
   readonly route: 'log' | 'copies' | 'copiesOnly'
   /** The members that were sent a copy, and have neither accepted nor rejected it. */
   readonly unconfirmed: Map<OutboxMember, 'pending' | 'failed'>
   /**
-   * The members to which an earlier *addressed* message (one for that member alone) was still on
-   * its way, each with that message's serial number. This message must not overtake it.
+   * The addressed messages that were still on their way when this one was sent, and that it must
+   * not overtake. Maps each member to the serial of the last one.
    */
   readonly mustFollow: ReadonlyMap<OutboxMember, number>
 
@@ -55,13 +58,16 @@ export interface OutgoingStream {
   lastNumber: number
   /** The retained messages up to this number must go to the log. */
   dueNumber: number
-  /** The next frame names this number as its predecessor, so that members wait for it. */
+  /**
+   * The highest number that we have tried to append to the log, or have given up on. The next frame
+   * names it as its predecessor, so that members wait for it.
+   */
   loggedNumber: number
   /** By number, oldest first. */
   readonly retained: Map<number, RetainedMessage>
 }
 
-/** Has the log writer append the retained messages up to this number. */
+/** Asks the log writer to append the retained messages up to this number. */
 export function markDue(stream: OutgoingStream, number: number): void {
   stream.dueNumber = Math.max(stream.dueNumber, number)
 }
@@ -76,6 +82,7 @@ export function membersAwaitingAddressed(message: RetainedMessage): OutboxMember
   const remaining: OutboxMember[] = []
 
   for (const [member, serial] of message.mustFollow) {
+    // Once the member has answered a serial, no earlier message can still be on its way.
     const { answeredSerial } = memberStream(member, message.stream)
     if (message.unconfirmed.get(member) === 'pending' && answeredSerial < serial) {
       remaining.push(member)
@@ -85,7 +92,10 @@ export function membersAwaitingAddressed(message: RetainedMessage): OutboxMember
   return remaining
 }
 
-/** True if anyone but this member may lack the message, which is undefined once nobody needs it. */
+/**
+ * True if a member other than `member` may lack the message. Pass undefined for a message that is
+ * no longer retained.
+ */
 export function othersMayLack(message: RetainedMessage | undefined, member: string): boolean {
   if (message === undefined) {
     return false

@@ -2,10 +2,15 @@
 // client/core/room/message-delivery.ts. It numbers our reliable messages separately for each
 // priority (or stream), chooses their route, and tells the caller whether a send has succeeded.
 //
-// A message to the whole room reaches a member as a *copy* over its link, or through the room's
-// *log*, which the edge forwards to everyone. Small rooms use copies and fall back to the log,
-// while large rooms use the log from the start. This class marks a message as due for the log, and
-// log-writer.ts takes it from there. An *addressed* message is for one member, and takes its link.
+// An *addressed* message is for one member, and takes its link. A message to the whole room reaches
+// a member as a *copy* over its link, or as a *frame* in the room's *log*, which the edge forwards
+// to everyone. It has one of three routes:
+//
+//   log         In a large room, it goes straight to the log.
+//   copies      In a small room, each member is sent a copy. If one fails, it goes to the log too.
+//   copiesOnly  The same, but a frame has only its number, so members can tell that they missed it.
+//
+// This class only marks a message as due for the log, and log-writer.ts appends it.
 //
 // A send is settled at its first acknowledgement, but we retain the message until no member can
 // need it any more.
@@ -14,8 +19,8 @@
 // 1. A room-wide send is settled at most once. It succeeds only if the log or a member has the
 //    message, or if we are the only member of the room.
 // 2. A room-wide message is retained until the log has it or every member has confirmed its copy.
-// 3. Frames enter the log in the order of their numbers. So when a member reads a frame, it has
-//    acknowledged each earlier message or could read a frame about it.
+// 3. Frames enter the log in the order of their numbers. An earlier message is skipped only if the
+//    members have confirmed their copies, or a later frame accounts for it.
 // 4. A message that was sent as copies is never logged for a member that was not sent one.
 // 5. A slow member never delays messages to other members.
 
@@ -236,6 +241,7 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
       this.#inheritedFirstNumbers.get(membershipId) ??
       this.#streams.map(({ lastNumber }) => lastNumber + 1)
 
+    // The random number is the member's *alias*, a short name by which our frames can refer to it.
     this.#members.set(id, createMember(id, membershipId, randomU32(this.#random), firstNumbers))
     this.#logWriter.restartUnsealed()
   }
@@ -312,9 +318,10 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
     const members = [...this.#members.values()]
     const stream = this.#stream(send.stream)
 
-    // The members to which an addressed message is still on its way. This one must not overtake it.
-    const mustFollow = pendingAddressedSerials(members, send.stream)
-    const frameBytes = data.length + RECIPIENT_BYTES_MAX * mustFollow.size
+    // An addressed message may still be on its way to some members, and this one must not overtake
+    // it. A frame would name those members to make them wait, and each name takes space.
+    const addressedInFlight = pendingAddressedSerials(members, send.stream)
+    const frameBytes = data.length + RECIPIENT_BYTES_MAX * addressedInFlight.size
 
     const message: RetainedMessage = {
       token,
@@ -324,7 +331,7 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
       sentAtMs: this.#nowMs,
       route: chooseRoute(members, frameBytes),
       unconfirmed: new Map(),
-      mustFollow,
+      mustFollow: addressedInFlight,
     }
 
     this.#retain(message)
@@ -338,7 +345,7 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
 
       // The frame could overtake an addressed message that is still on its way. Its recipient
       // therefore also gets a copy, which follows that message on the link.
-      this.#sendCopies(message, [...mustFollow.keys()])
+      this.#sendCopies(message, [...addressedInFlight.keys()])
     }
   }
 
@@ -349,7 +356,8 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
 
     const [oldest] = stream.retained.values()
     if (oldest !== undefined && stream.retained.size > RETAINED_MAX) {
-      // Later frames will name this number, so a member that lacks it reports it as missed.
+      // We act as if it had been logged. The next frame then names it as its predecessor, so a
+      // member that lacks it reports it as missed.
       markLogged(stream, oldest.number)
       this.#release(oldest)
     }
@@ -372,6 +380,7 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
       state.copiedNumber = number
       message.unconfirmed.set(member, 'pending')
 
+      // A message on the route `log` needs no deadline, because it goes to the log anyway.
       if (isCopied(message) && !this.#ackDeadlines.has(member)) {
         this.#ackDeadlines.set(member, this.#nowMs + ACKNOWLEDGE_WITHIN_MS)
       }
@@ -456,7 +465,7 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
 
     // A room-wide send succeeds with its first acknowledgement, because the other members will
     // either get the message or be told that they missed it. Late in closing we can no longer tell
-    // them, so the send then succeeds only if nobody else may lack the message.
+    // them, so the send then succeeds only if all the others have confirmed the message too.
     const isDelivered = outcome === 'delivered'
     if (isDelivered && (this.#canReportLoss || !othersMayLack(original, sent.member))) {
       this.#settleOnce(sent.token, 'member')
@@ -542,7 +551,7 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
       return
     }
 
-    // A frame without content does not deliver the message, so the result depends on the copies.
+    // A frame with only the message's number does not deliver it, so the copies decide the outcome.
     const { message, hasData } = attempt
     if (hasData) {
       this.#settleOnce(message.token, 'edge')

@@ -1,9 +1,14 @@
 // Fetches the key that another member has announced with a *record* in the room's log, and defends
 // against members that announce keys which never come. epochs.ts decides which records count.
 //
-// Only the latest announcement matters. A key that takes too long is *overdue*: we keep fetching
-// it, but it no longer stops us from making a key of our own. All waits are multiplied by
-// `slowdown`, which exceeds 1 on an overloaded device.
+// Only the latest announcement matters. Until its key arrives, it passes through these stages:
+//
+// 1. Announced: there is no `#fetch` yet.
+// 2. Expected: `#fetch` and `#wait` are both set, and we hold off making a key of our own.
+// 3. *Overdue*: the key has taken too long. `#wait` is cleared, but the fetch goes on.
+// 4. The fetch times out, and we forget the announcement.
+//
+// All waits are multiplied by `slowdown`, which exceeds 1 on an overloaded device.
 
 import { NEVER } from '../../base/units.ts'
 import type { KeyChain } from './chain.ts'
@@ -22,7 +27,10 @@ interface Announcement {
 }
 
 export class AnnouncedKey {
-  /** How many announced keys in a row were overdue. The owner adds useless ones, and resets it. */
+  /**
+   * How many announced keys in a row were overdue. epochs.ts also counts those that arrive about to
+   * expire, and resets the number when it adopts a good key.
+   */
   failures = 0
   readonly #members: MemberTable
   /** Applies to the records of all members together. */
@@ -100,17 +108,18 @@ export class AnnouncedKey {
       this.#markOverdue(announcement, nowMs)
     }
 
-    if (this.#failsAtMs(slowdown) <= nowMs) {
+    if (this.#fetchTimeoutAtMs(slowdown) <= nowMs) {
       this.clear()
     }
   }
 
   wakeAtMs(slowdown: number): number {
-    return Math.min(this.#overdueAtMs(slowdown), this.#failsAtMs(slowdown))
+    return Math.min(this.#overdueAtMs(slowdown), this.#fetchTimeoutAtMs(slowdown))
   }
 
   #startFetch({ record, announcer, isBeforeOurJoin }: Announcement, nowMs: number): void {
-    // The first key goes to its *founders*: the members whose joins the announcer had `seen`.
+    // The announcer made the key for its *founders*, the members that had joined by the log
+    // position `record.seen`. Later members cannot have that key, so we do not ask them.
     const options = {
       wanted: record.keyId,
       source: announcer.entry.hash,
@@ -141,7 +150,7 @@ export class AnnouncedKey {
     return this.#wait.sinceMs + ANNOUNCEMENT_TIMEOUT_MS * slowdown
   }
 
-  #failsAtMs(slowdown: number): number {
+  #fetchTimeoutAtMs(slowdown: number): number {
     return this.#fetch?.failsAtMs(slowdown) ?? NEVER
   }
 }

@@ -1,11 +1,11 @@
-// The room keys of one *epoch*, which is a series of keys that begins with a random secret. That
-// secret goes to the epoch's *founders*: the members that are in the room at the time. Each later
-// join advances the key by one *step*, with a one-way function. A member holds the keys from its
-// own step on, and cannot compute earlier ones.
+// The room keys of one *epoch*, which is a series of keys that begins with a random secret. Each
+// join advances the key by one *step*, with a one-way function, so that a new member cannot compute
+// the earlier keys. For example:
 //
-// A *holder* is a member that may have a key: a founder, or a member that was added at some step.
-// Members are identified by their *member hashes*, which are new for each join. Presence has a
-// separate key, which stays the same for the whole epoch.
+//   step 0   The *founders*, Ada and Bob, are in the room when the epoch begins. Both hold key 0.
+//   step 1   Cleo joins. Key 1 is derived from key 0, and its *holders* are Ada, Bob and Cleo.
+//
+// Members are identified by a hash that is new for each join.
 
 import {
   derivePresenceSecret,
@@ -25,12 +25,12 @@ import type { KeyGrant } from './messages.ts'
 export type ChainSeed = Pick<KeyGrant, 'founders' | 'added' | 'step' | 'secret' | 'presenceSecret'>
 
 export class KeyChain {
-  /** The key that encrypts the members' presence during this epoch. */
+  /** The key that encrypts the members' presence. It stays the same for the whole epoch. */
   readonly presence: FrameKey
   /** The hash of the list of founders. */
   readonly foundersHash: string
   readonly #founders: readonly string[]
-  /** The members that joined after the epoch began, in order. Each one caused one step. */
+  /** The members that joined after the epoch began, in order. Its length is the current step. */
   readonly #added: string[] = []
   /** The step from which each member holds the keys. Founders have step 0. */
   readonly #stepByHolder = new Map<string, number>()
@@ -40,7 +40,7 @@ export class KeyChain {
   readonly #keys: RoomKey[] = []
   readonly #stepByKeyId = new Map<string, number>()
 
-  /** Starts a new epoch from a random secret. */
+  /** Starts a new epoch from a random secret. `roomTag` identifies the room in the keys' ids. */
   static create(roomTag: Uint8Array, secret: Uint8Array, founders: readonly string[]): KeyChain {
     const presenceSecret = derivePresenceSecret(secret)
     return new KeyChain(roomTag, { founders, added: [], step: 0, secret, presenceSecret })
@@ -108,7 +108,10 @@ export class KeyChain {
     return step === undefined ? undefined : this.#keys[step - this.#firstStep]
   }
 
-  /** Advances the key for a member, unless that member is already a holder. */
+  /**
+   * Advances the key for a new member. Does nothing if the member is already a holder, or if the
+   * chain is full, in which case a new epoch must begin before anyone sends again.
+   */
   admit(member: string): void {
     if (this.isHeldBy(member) || this.isFull) {
       return
@@ -130,7 +133,7 @@ export class KeyChain {
     }
 
     // If we joined later than the member, we can supply only the keys from our own step on.
-    const memberStep = this.#stepByHolder.get(member) ?? lastStep
+    const memberStep = this.#stepByHolder.get(member) as number
     const step = Math.max(memberStep, this.#firstStep)
     const key = this.#keys[step - this.#firstStep] as RoomKey
 

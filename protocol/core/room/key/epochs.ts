@@ -2,10 +2,15 @@
 // that begins with a fresh random secret. The room needs a new one to shut out *outsiders*: those
 // who hold its key but are not in the room.
 //
-// There is no leader. When an epoch is due, the members take turns. The member whose turn it is
-// appends a *record* with the new key's id to the room's log, and the first record wins. The others
-// then fetch its key (announced-key.ts). A newcomer instead asks for whichever key is current, and
-// a member that is alone needs no record.
+// A new epoch is *due* if we have no key, if the current one nears its deadline, if the room is
+// *split* because members use different epochs, or if our caller wants outsiders excluded at once.
+// There is no leader, so the members then take turns:
+//
+// 1. Each member plans its turn, after a delay that depends on its place in the room.
+// 2. When its turn comes, it creates an epoch and appends a *record* of it to the room's log.
+// 3. The first record wins. The others cancel their turns and fetch its key (announced-key.ts).
+//
+// A newcomer instead asks for whichever key is current, and a member that is alone needs no record.
 //
 // Nothing here can make a key acceptable to send under. key-store.ts alone decides that, so a
 // hostile record can delay us but cannot expose our messages.
@@ -39,7 +44,7 @@ const URGENT_SPEEDUP = 4
  */
 const FAILED_ANNOUNCEMENTS_MAX = 2
 
-/** An announcement is no surprise if an epoch would be due within this time anyway. */
+/** Fetching announced keys is rate-limited, unless an epoch is due within this time anyway. */
 const EXPECTED_WITHIN_MS = FORMER_HOLDER_MS
 
 /** A room whose members use different epochs must be reunited within this time. */
@@ -155,7 +160,8 @@ export class Epochs {
 
   /** If a member keeps using another epoch, the room is split, and a new epoch will reunite it. */
   #noticeSplit(used: Epoch, slowdown: number, nowMs: number): void {
-    // We compare keys, because an epoch that was fetched twice is stored as two objects.
+    // An epoch that was fetched twice is stored as two objects, so we compare epochs by asking
+    // whether the used one contains our current key.
     const { current } = this.#store
     const isOtherEpoch = current !== undefined && !used.chain.key(current.chain.newest.id)
     const hasHadTimeToSwitch = nowMs > used.sinceMs + EPOCH_SWITCH_MS * slowdown
@@ -171,7 +177,8 @@ export class Epochs {
     position: LogPosition,
     { self, nowMs }: EpochContext,
   ): void {
-    // An honest announcer can have seen only entries that precede its record.
+    // `record.seen` is how far the announcer had read the log. That must be before its own record,
+    // and no other record may have won since.
     const isPlausible = isAfter(position, record.seen)
     const isTrusted = nowMs >= (announcer.distrustedUntilMs ?? 0)
     const mayWin = isPlausible && isTrusted && !this.#isSuperseded(record.seen)
@@ -199,7 +206,8 @@ export class Epochs {
     this.#lastWinningRecordAt = position
     this.#announced.set({ record, announcer, isBeforeOurJoin })
 
-    // We may have the key already. As a newcomer, we may even have received it as the current one.
+    // We may have the announced epoch already. A newcomer lacks the key that the record names, but
+    // may have received a later key of that epoch when it asked for the current one.
     const epoch = known ?? (isBeforeOurJoin ? this.#store.current : undefined)
     if (epoch !== undefined && this.#announced.matches(epoch.chain)) {
       this.#endAnnouncement(epoch, nowMs)
@@ -207,11 +215,7 @@ export class Epochs {
     }
   }
 
-  /**
-   * Adopts the epoch that we have started, if its record has won. The caller reports only our
-   * latest record. Should one that timed out have won instead, the room is split until the next
-   * epoch.
-   */
+  /** Our latest record has come back from the log. Adopts its epoch if the record has won. */
   onOwnRecord(position: LogPosition, nowMs: number): void {
     const pending = this.#pendingEpoch
     this.#pendingEpoch = undefined
@@ -346,7 +350,7 @@ export class Epochs {
       return NEVER
     }
 
-    // We also wait for our own record to come back from the log.
+    // If we have appended a record, we also wait until it comes back from the log or times out.
     const pending = this.#pendingEpoch
     const recordTimeoutAtMs = pending ? pending.sentAtMs + ANNOUNCEMENT_TIMEOUT_MS * slowdown : 0
     return Math.max(recordTimeoutAtMs, this.#nextEpochDueAtMs(nowMs))
@@ -368,6 +372,8 @@ export class Epochs {
       const ahead = this.#options.members.reachable().filter(({ slot }) => slot < self.slot)
       const turnMs = (RESPONSE_TIME_MS * slowdown) / (isUrgent ? URGENT_SPEEDUP : 1)
       const delayMs = Math.log2(1 + ahead.length) * turnMs
+
+      // A turn that has become urgent must not come later than it was planned.
       this.#ownTurn = { atMs: Math.min(nowMs + delayMs, this.#ownTurn?.atMs ?? NEVER), isUrgent }
     }
   }

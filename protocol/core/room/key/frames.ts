@@ -1,13 +1,11 @@
-// The format of every frame that a member sends to a whole room:
+// The format of every frame that a member sends to a whole room, with sizes in bytes:
 //
 //   kind (1) ‖ key id (16) ‖ stream (1) ‖ counter (6) ‖ position seen (6 + 4) ‖ nonce (12)
 //     ‖ body ‖ signature (64)
 //
-// The body is a ciphertext, except in an epoch record, where it is the id of the epoch's presence
-// key. crypto/frame-cipher.ts encrypts and signs.
-//
-// An *epoch record* announces a fresh room key. The *position seen* says how far the sender had
-// read the room's log, from which a receiver can tell whether the sender knew of its join.
+// The body is normally a message that has been padded (here) and then encrypted with the room's key
+// (crypto/frame-cipher.ts). The exception is an `epoch` frame, which announces new keys. Its header
+// has the id of the new key for messages, and its body is the id of the new key for presence.
 
 import * as t from '../../base/codec.ts'
 import { SIZES } from '../../crypto/suite.ts'
@@ -15,7 +13,7 @@ import { EPOCH_RECORD_KIND } from '../epoch-record.ts'
 import { ID_BYTES } from './crypto/schedule.ts'
 import { ROOM_PLAINTEXT_BYTES_MAX } from './types.ts'
 
-/** A key id or a member hash. */
+/** The codec for the id of a key, and for the hash that identifies a member. */
 export const ID = t.base64url(ID_BYTES)
 
 /**
@@ -32,7 +30,11 @@ export const HEADER = t.record({
    */
   stream: t.u8,
   counter: t.u48,
-  /** The last join or epoch record that the sender had seen in the room's log. */
+  /**
+   * The last join or `epoch` frame that the sender had read in the room's log, which is the edge's
+   * numbered record of the room. It tells a receiver whether the sender knew that it had joined.
+   * `log` is the id of that log, which changes when the edge restarts.
+   */
   seen: t.record({ log: t.u48, index: t.u32 }),
   nonce: t.bytes(SIZES.nonce),
 })
@@ -50,6 +52,7 @@ export interface Frame {
 
 /** Splits a frame into its parts. Returns undefined if it is malformed. */
 export function readFrame(bytes: Uint8Array): Frame | undefined {
+  // The shortest body is an authentication tag or a key id, both of which have 16 bytes.
   const signatureOffset = bytes.length - SIZES.compactSignature
   if (signatureOffset < HEADER_BYTES + SIZES.tag) {
     return undefined

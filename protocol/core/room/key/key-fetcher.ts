@@ -2,8 +2,10 @@
 // the answers, and stores the keys. epochs.ts and waiting-frames.ts decide which keys to fetch, and
 // fetch.ts whom to ask.
 //
-// An answer is usually a *grant*: one secret of a chain of keys, from which we derive the later
-// ones. It lists the chain's *holders*: its founders, and the members that have joined since.
+// A room's keys form a *chain*, which advances by one *step* for each member that joins. A fetch
+// asks for a key by its id, or for `CURRENT`: whichever key the room uses now. The answer is
+// usually a *grant*: the secret of one step, from which we derive the later keys. It lists the
+// chain's *holders*: the *founders* that were in the room when it began, and all who came later.
 
 import { KeyChain } from './chain.ts'
 import { hashFounders, presenceKey } from './crypto/schedule.ts'
@@ -28,6 +30,7 @@ interface KeyFetcherOptions extends Pick<RoomKeyOptions, 'tag' | 'selfHash' | 'r
 
 export class KeyFetcher {
   readonly #options: KeyFetcherOptions
+  /** Hands out the keys for received frames that are waiting to be opened (decrypted). */
   readonly #openRequests: OpenRequests
 
   constructor(options: KeyFetcherOptions, openRequests: OpenRequests) {
@@ -56,7 +59,10 @@ export class KeyFetcher {
     return true
   }
 
-  /** The link to a member has acknowledged our request for a key, or has failed. */
+  /**
+   * Reports whether our request for a key has reached a member. If it has not, we stop waiting for
+   * that member's answer.
+   */
   onSettled(to: MemberHash, keyId: string, isDelivered: boolean): void {
     for (const fetch of this.#fetchesOf(keyId)) {
       if (isDelivered) {
@@ -96,13 +102,14 @@ export class KeyFetcher {
 
     this.#openRequests.retryAll(nowMs)
 
-    // `source` is the member that announced or used the key. We now know that it did not invent it.
+    // `source` is the member that announced or used the key. If an earlier key of its never came,
+    // we have suspected it of inventing keys. This one is real, so the suspicion ends.
     const { source } = fetch.options
     if (isAccepted && source !== undefined) {
       this.#openRequests.clearSuspicion(source)
     }
 
-    // If even the source's own answer has not opened its frames, no other answer will.
+    // Nobody can give a better answer than the source, so we give up on its frames that still wait.
     if (from === source) {
       this.#openRequests.failWaiting(source, wanted)
     }
@@ -130,7 +137,7 @@ export class KeyFetcher {
     // The grant omits the founders if our request has guessed them correctly.
     const founders = grant.founders.length > 0 ? grant.founders : expectedFounders
 
-    // Some founders may have left since, so the list may be longer than the room, but not by much.
+    // Founders may have left since, so the list can be longer than the room. We refuse absurd ones.
     const plausibleFoundersMax = 2 * members.size + FORMER_MEMBERS_MAX
     if (founders.length > plausibleFoundersMax) {
       return false
@@ -149,7 +156,8 @@ export class KeyFetcher {
       return false
     }
 
-    // Derive the keys for those who have joined meanwhile. `admit` skips the existing holders.
+    // The grant may not cover members that joined after the fetch's `position` in the room's log.
+    // We advance the chain for each of them. `admit` skips those that are holders already.
     for (const memberHash of members.presentOrJoinedSince(position)) {
       chain.admit(memberHash)
     }

@@ -1,13 +1,16 @@
 // The keys that a member has, and the rule that decides whether it may send under them.
 //
-// An *epoch* is one chain of keys (chain.ts), and its *holders* are the members that may have them.
-// An *outsider* is a holder that is not in the room. We may send under an epoch until the grace
-// period of one of its outsiders ends: 30 seconds after it left, or at once if it was revoked. The
-// rule uses only our own clock and our own view of the room.
+// An *epoch* is one chain of keys (chain.ts), which gains a key whenever a member joins. Its
+// *holders* are the members that may have its keys, and an *outsider* is a holder that is not in
+// the room.
 //
-// A key may also name a holder that we never saw in the room. We treat that holder as having left
-// when we first entered. Otherwise a malicious edge could show a peer of its own to just one
-// member, obtain the key from that member, and read everybody else's messages unnoticed.
+// An outsider could still read what we send. We tolerate that for a *grace period*, which ends
+// `FORMER_HOLDER_MS` (30 seconds) after it left, or at once if it was revoked. Then we stop sending
+// under that epoch. The rule uses only our own clock and our own view of the room.
+//
+// A malicious edge could show a peer of its own to just one member, and obtain the key from that
+// member. The others would then find a holder that they never saw in the room. So we treat such a
+// holder as an outsider that left when we first entered.
 
 import { NEVER } from '../../base/units.ts'
 import type { KeyChain } from './chain.ts'
@@ -94,13 +97,15 @@ export class KeyStore {
 
     // An epoch may be used for `EPOCH_USE_MS` after its first use, and fetching it again must not
     // extend that. We recognize an earlier copy by its presence key, which never advances.
-    const copies = this.#epochs.filter((other) => other.chain.presence.id === chain.presence.id)
+    const earlierCopies = this.#epochs.filter(
+      (stored) => stored.chain.presence.id === chain.presence.id,
+    )
     const epoch: Epoch = {
       chain,
       outsiders,
       state: 'candidate',
       sinceMs: nowMs,
-      firstUsedAtMs: earliest(copies.map(({ firstUsedAtMs }) => firstUsedAtMs)),
+      firstUsedAtMs: earliest(earlierCopies.map(({ firstUsedAtMs }) => firstUsedAtMs)),
     }
 
     this.#epochs.push(epoch)
@@ -109,16 +114,17 @@ export class KeyStore {
     if (this.#epochs.length > KEPT_EPOCHS_MAX) {
       // We evict a candidate if there is one. Other members can make us fetch any number of
       // those, and they must not displace the retired epochs that we need for reading late frames.
-      const others = this.#epochs.filter((other) => other !== epoch && other.state !== 'current')
-      const evicted = others.find(({ state }) => state === 'candidate') ?? others[0]
+      const evictable = this.#epochs.filter((old) => old !== epoch && old.state !== 'current')
+      const evicted = evictable.find(({ state }) => state === 'candidate') ?? evictable[0]
       this.#erase(evicted as Epoch)
     }
 
     return epoch
   }
 
-  /** Returns the chain's holders that are not in the room, each with the end of its grace period. */
+  /** Returns the chain's outsiders, each with the end of its grace period. */
   #findOutsiders(chain: KeyChain, nowMs: number): Epoch['outsiders'] {
+    // If we have not entered the room yet, the grace period of unseen holders counts from now.
     const unseenGraceEndMs = Math.min(this.#unseenGraceEndMs, nowMs + FORMER_HOLDER_MS)
     const outsiders = new Map<string, number>()
 

@@ -4,6 +4,8 @@
 // An *epoch* is a series of keys that begins with a fresh secret, and is announced by a *record* in
 // the log. To *seal* a frame is to encrypt and sign it, and to open it is the reverse. The code
 // that runs this machine (client/core/room/key-session.ts) does both, with the keys from here.
+//
+// An *outsider* is someone who may hold a key but is not in the room, such as a former member.
 
 import type { Machine } from '../../base/machine-interface.ts'
 import { NEVER } from '../../base/units.ts'
@@ -49,10 +51,10 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
 
   /** Undefined until we first enter the room. */
   #self: MemberEntry | undefined
-  /** When our socket was lost. `NEVER`, which is infinity, while it is not. */
+  /** When we lost our socket, or `NEVER` (infinity) if we have not lost it. */
   #interruptedAtMs = NEVER
   /**
-   * Members that were reported while we were not in the room. We advance the keys for them in
+   * Members that were reported while we were not in the room. We admit them to our keys in
    * `#onEntered`, once we have all of them and can sort them into the order of the log.
    */
   readonly #pendingJoins = new Map<string, MemberEntry>()
@@ -151,12 +153,14 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
         return this.#onMemberLeft(input, nowMs)
 
       case 'outsiderRevoked':
+        // We do not know which outsider it was, so we stop sending under the keys of all of them.
         return this.#store.banOutsiders(nowMs)
 
       case 'entered':
         return this.#onEntered(input, nowMs)
 
       case 'interrupted':
+        // If we are already disconnected, the earlier time counts.
         this.#interruptedAtMs = Math.min(this.#interruptedAtMs, input.atMs)
         return
 
@@ -198,8 +202,9 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
 
   // ---- the room's log ---------------------------------------------------------------------------
   //
-  // Every member advances its keys for each join, in the order of the log, so that all arrive at
-  // the same keys without exchanging a message. A leave starts the countdown to a new epoch.
+  // For each join, `#store.admit` hashes our keys one step further. Every member does this in the
+  // order of the log, so all arrive at the same keys without exchanging a message. A leave starts
+  // the countdown to a new epoch.
 
   #onMemberChanged(entry: MemberEntry, nowMs: number): void {
     const isNew = this.#members.findPresent(entry.hash) === undefined
@@ -243,9 +248,9 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
     this.#store.onLeft(memberHash, graceEndMs, nowMs)
     this.#fetcher.endRequests(memberHash)
 
-    // In a small room, a message may go to the log only under a key that no former member holds. A
-    // sender that is about to close has no time to distribute such a key, so we replace the key as
-    // soon as a member leaves.
+    // In a small room, messages travel over links and use the log only as a fallback, which needs a
+    // key that no outsider holds. A sender that is about to close could not wait for such a key, so
+    // we ask for a new epoch now.
     if (this.#members.size <= SMALL_ROOM_PEERS_MAX) {
       this.#epochs.excludeOutsiders()
     }
@@ -297,6 +302,7 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
 
   // ---- this device's speed ----------------------------------------------------------------------
 
+  /** Called whenever we start to wait for others, so that the wait uses a fresh `#slowdown`. */
   #measureDeviceSpeed(): void {
     if (!this.#isMeasuring) {
       this.#isMeasuring = true
@@ -322,23 +328,24 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
     return this.#isConnected && !this.#isMeasuring
   }
 
-  /** Runs after every input. */
+  /** Runs after every input. It does all work that is now due or possible, and sets the timer. */
   #advance(nowMs: number): void {
     if (this.#store.sweepAtMs <= nowMs) {
       this.#store.sweep(nowMs)
     }
 
+    // If a waiting frame must be kept from outsiders, and they hold our key, we need a new epoch.
     if (this.#sealRequests.needsKeyWithoutFormerMembers) {
       this.#epochs.excludeOutsiders()
     }
 
     const self = this.#self
     if (self !== undefined && this.#areTimersRunning) {
-      this.#runTimers(self, nowMs)
+      this.#startDueWork(self, nowMs)
     }
 
-    // We do not send while joins are pending, because the key has not been advanced for those
-    // members yet, and they could not read the frame.
+    // We do not send while joins are pending, because those members have not been admitted to the
+    // key yet, and could not read the frame.
     const usable = this.#pendingJoins.size === 0 ? this.#store.usable(nowMs) : undefined
     this.#sealRequests.serve(usable, nowMs)
 
@@ -352,7 +359,7 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
   }
 
   /** Starts the epochs, fetches and requests that are due. */
-  #runTimers(self: MemberEntry, nowMs: number): void {
+  #startDueWork(self: MemberEntry, nowMs: number): void {
     const slowdown = this.#slowdown
     const record = this.#epochs.advance(this.#epochContext(self, nowMs))
     if (record !== undefined) {
@@ -377,8 +384,10 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
 
   #nextTimerAtMs(nowMs: number): number {
     const slowdown = this.#slowdown
-    const rounds = this.#fetcher.fetches.map((fetch) => fetch.nextRoundAtMs(slowdown))
-    const nextRoundAtMs = Math.max(Math.min(...rounds), nowMs)
+
+    // A fetch sends its requests in rounds. A round that is overdue is due now.
+    const roundTimesMs = this.#fetcher.fetches.map((fetch) => fetch.nextRoundAtMs(slowdown))
+    const nextRoundAtMs = Math.max(Math.min(...roundTimesMs), nowMs)
 
     return Math.min(
       this.#epochs.wakeAtMs,

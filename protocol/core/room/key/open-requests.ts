@@ -4,8 +4,9 @@
 // If we have the key, we answer at once. Otherwise the frame goes to `WaitingFrames`, which fetches
 // its key from other members. key-fetcher.ts calls `retryAll` when a key has arrived.
 //
-// Any member can name a key that does not exist. After one of a sender's keys has failed to come,
-// that sender is *suspect*: we ask nobody else for its keys, until one turns out to be real.
+// Any member can name a key that does not exist. If a sender's key never comes, we record it as
+// that member's `unavailableKeyId`. While that is set, the sender is *suspect*: we ask only the
+// sender itself for its keys, until one of them turns out to be real.
 
 import { NO_KEY } from './frames.ts'
 import type { RoomKeyEffect } from './host-interface.ts'
@@ -46,8 +47,8 @@ export class OpenRequests {
 
     frames.add(frame, nowMs)
 
-    // An unreliable frame must not be delayed, so it fails now. It waits all the same, to have the
-    // key fetched for later frames. The caller ignores the second answer that it then gets.
+    // An unreliable frame must not be delayed, so it fails now. We added it above only to have its
+    // key fetched for later frames. That leads to a second answer, which the caller ignores.
     if (frame.frameKind === 'unreliable') {
       emit({ kind: 'openWith', token: frame.token, result: 'key-unavailable' })
     }
@@ -71,18 +72,18 @@ export class OpenRequests {
     const { store, markUsed, emit } = this.#options
     const { token, frameKind, keyId } = frame
 
-    const result = store.keyFor(frameKind, keyId) ?? this.#reasonNotToFetch(frame)
-    if (result === undefined) {
+    const keyOrFailure = store.keyFor(frameKind, keyId) ?? this.#reasonNotToFetch(frame)
+    if (keyOrFailure === undefined) {
       return false
     }
 
-    // Only message keys that we have belong to an epoch, so there may be none.
+    // There is no epoch if we lack the key, or if it is only a presence key.
     const [epoch] = store.epochsWith(keyId)
     if (epoch !== undefined) {
       markUsed(epoch, nowMs)
     }
 
-    emit({ kind: 'openWith', token, result })
+    emit({ kind: 'openWith', token, result: keyOrFailure })
     return true
   }
 

@@ -1,25 +1,30 @@
 // The types and sizes that users of the room key need.
 //
-// The *room key* encrypts the *frames* that a member sends to everyone through the edge. To *seal*
-// a frame is to encrypt and sign it, and to *open* it is the reverse. The room's *log* is its
-// numbered sequence of joins, leaves and frames. An *epoch record* in it announces a new key.
+// Members send frames to everyone through the edge. The sender *seals* each frame, which means that
+// it encrypts it with the room key and signs it. The receivers *open* it again.
 
 import type { DropReason } from '../../base/drops.ts'
 
 /** Identifies a member from its join to its leave. An endpoint gets a new one with each join. */
 export type MemberHash = string
 
-/** A place in a room's log. A restart of the edge begins a log with another id. */
+/** A place in a room's *log*, the numbered sequence of its joins, leaves and frames. */
 export interface LogPosition {
+  /** The id of the log. After a restart, the edge begins a log with another id. */
   readonly log: number
   readonly index: number
 }
 
-/**
- * How the log continued when we entered the room. `gap` means that entries are lost, and
- * `restarted` that the edge has begun a new log.
- */
-export type Continuity = 'first' | 'continued' | 'gap' | 'restarted'
+/** Each time we connect to the room, this says how its log relates to what we have read before. */
+export type Continuity =
+  /** This is our first join. */
+  | 'first'
+  /** We resume reading where we stopped. */
+  | 'continued'
+  /** We have missed entries that we should have read. */
+  | 'gap'
+  /** The edge has begun a new log. */
+  | 'restarted'
 
 export type FrameKind = 'reliable' | 'unreliable' | 'presence'
 
@@ -36,18 +41,22 @@ export interface FrameContent extends FrameLabel {
   readonly plaintext: Uint8Array
 }
 
-/**
- * `not-for-us` means that the frame was sealed before its sender saw us join. `key-unavailable`
- * means that we should have been able to read the frame, but nobody gave us its key.
- */
-export type KeyFailure = 'not-for-us' | 'key-unavailable'
+/** Why we lack the key to a frame. */
+export type KeyFailure =
+  /** The frame was sealed before its sender saw us join. */
+  | 'not-for-us'
+  /** We should have been able to read the frame, but nobody gave us its key. */
+  | 'key-unavailable'
 
-/** `seen` is the last join or epoch record that the sender had seen when it sealed the frame. */
+/**
+ * The result of opening a frame. `seen` says how far its sender had read the log when it sealed the
+ * frame: it is the position of the last join or new key that the sender knew of.
+ */
 export type OpenResult =
   | (FrameContent & { readonly outcome: 'opened'; readonly seen: LogPosition })
   | (FrameLabel & { readonly outcome: KeyFailure; readonly seen: LogPosition })
   | { readonly outcome: 'dropped'; readonly reason: DropReason }
-  /** The frame holds nothing for the application. */
+  /** The frame announces a new room key, and holds nothing for the application. */
   | { readonly outcome: 'epoch-record' }
 
 /** What a frame adds to its plaintext: a header of 46 bytes, the tag and the signature. */

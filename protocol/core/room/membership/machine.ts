@@ -7,8 +7,10 @@
 //
 //   arriving ─ presence or timeout ─► connected ◄─► reconnecting ─ departed ─► left ─► forgotten
 //
-// A member that departs while it is `arriving` stays so until it is announced, and then leaves at
-// once. It lingers in `left` while its last messages may still come over its link.
+// A member goes in three steps. It has *departed* when the edge no longer lists it, and has *left*
+// when we have emitted its `leave`. We *forget* it once no more messages can come over its link,
+// which we report with `linkDrained` and `forgotten`. A member that departs while it is `arriving`
+// is still announced, and then leaves at once.
 //
 // Each member publishes its presence in the edge's roster, and in a small room also over its links
 // (own-presence.ts). An update carries the whole state and an increasing version number, so repeats
@@ -98,6 +100,10 @@ export class MembershipMachine<Message>
   readonly #announceAtMs = new Map<TrackedMember, number>()
   /** When each member that has `left` is forgotten. */
   readonly #forgetAtMs = new Map<TrackedMember, number>()
+  /**
+   * Delays the application's call to `join()` until we have the presence of the members that were
+   * there before us. It starts when we first enter the room.
+   */
   readonly #joinWait = new JoinWait<TrackedMember>()
   readonly #held = new HeldMessages<Message>()
   readonly #ownPresence = new OwnPresence({
@@ -212,7 +218,8 @@ export class MembershipMachine<Message>
 
     switch (input.kind) {
       case 'rejoining':
-        // The member is about to join again, so a visit that has ended unannounced cannot wait.
+        // The member departed before we announced it, and is about to join again. We announce its
+        // earlier visit now, before the new one replaces it.
         if (member.departure !== undefined) {
           this.#announce(member)
         }
@@ -280,7 +287,8 @@ export class MembershipMachine<Message>
     this.#joinWait.add(member)
     this.#announceAtMs.set(member, this.#nowMs + PRESENCE_WAIT_MS)
 
-    // The member's presence may be among the held messages. The host has us hold the others again.
+    // The member's presence may be among the messages that came before it did, so we release them
+    // all. Those that must still wait for its `join` come back to us as `hold` inputs.
     this.#releaseHeld(id)
   }
 
@@ -356,6 +364,7 @@ export class MembershipMachine<Message>
   #leaveAndLinger(member: TrackedMember): void {
     this.#markLeft(member)
 
+    // A member that the edge has removed gets no extra time, and is forgotten at the next wake.
     const lingerMs = member.departure === 'deliberate' ? DEPARTED_GRACE_MS : 0
     this.#forgetAtMs.set(member, this.#nowMs + lingerMs)
     this.#emitFor(member, ['leave'])
@@ -446,6 +455,7 @@ export class MembershipMachine<Message>
     // waiting for the presence from the member's link, unless the member cannot be reached.
     const isFreshestAvailable = source === 'link' || this.#isLarge || !member.isReachable
     if (isFreshestAvailable) {
+      // An answer gives the remaining members more time, and ends the wait for this one.
       this.#joinWait.extend(member, this.#nowMs)
       this.#joinWait.delete(member)
     }
@@ -470,6 +480,7 @@ export class MembershipMachine<Message>
 
   // ---- our presence and unreliable broadcasts ---------------------------------------------------
 
+  /** Sends our presence where it is due. Nothing is sent before we first enter the room. */
   #sendPresence(): void {
     if (this.#joinWait.isStarted) {
       this.#ownPresence.sendDue(this.#nowMs)

@@ -43,6 +43,7 @@ export type Absentee = FormerMember | AwaitedMember
 
 export class Absentees {
   readonly #byPeer = new Map<string, Absentee[]>()
+  /** Limits how many endpoints each witness may name, because it could invent them. */
   readonly #allowances = new WitnessAllowances()
 
   all(): Absentee[] {
@@ -53,20 +54,27 @@ export class Absentees {
     return this.#byPeer.get(toBase64url(peer)) ?? []
   }
 
-  /** The earliest join of a witness that awaits this member, or undefined if none does. */
+  /**
+   * Returns the log position from which a returning member may replay: the earliest join of a
+   * witness that awaits it. Returns undefined if nobody awaits it.
+   */
   witnessJoinPosition(member: ConnectedMember): number | undefined {
     const absentee = this.#find(member, member.audience)
     return absentee?.kind === 'awaited' ? absentee.replayFrom : undefined
   }
 
+  /** Finds the endpoint among the former members, and among those that this audience awaits. */
   #find({ peer, session }: Endpoint, audience: number): Absentee | undefined {
     return this.ofPeer(peer).find((absentee) => {
-      const isSameAudience = absentee.kind === 'former' || absentee.audience === audience
-      return isSameAudience && equalBytes(absentee.session, session)
+      const isCandidate = absentee.kind === 'former' || absentee.audience === audience
+      return isCandidate && equalBytes(absentee.session, session)
     })
   }
 
-  /** Applies an entry of the log: a leave adds a former member, and a revocation removes one. */
+  /**
+   * Applies an entry of the log. A leave adds a former member. A revocation removes the absentee,
+   * because that entry has told the members to replace the key.
+   */
   applyEntry({ endpointBytes, accessFrame, frame, atMs }: StoredEntry): void {
     // Only a leave or a revocation names an endpoint.
     if (endpointBytes.length === 0) {
@@ -107,6 +115,7 @@ export class Absentees {
       return false
     }
 
+    // The members wait for it during the grace period, and may use its key for a while after that.
     const awaited: AwaitedMember = {
       kind: 'awaited',
       peer: endpoint.peer.slice(),

@@ -50,6 +50,7 @@ export class Joins {
     const connected = this.#connected.find(join)
 
     // Remove the expired members first, so that they do not count against the room's size limit.
+    // The joining member is exempt, however long its old socket has been silent.
     this.#leaves.sweep(connected)
 
     // A known session with the same credentials continues its membership. With other credentials,
@@ -156,18 +157,20 @@ export class Joins {
 
   /** Moves a member to a new socket before the room has noticed that the old one is lost. */
   #replaceSocket(member: ConnectedMember, join: JoinFrame): void {
-    // Joining counts as a ping. The new socket has not pinged yet, so with the old join time the
-    // next sweep would treat the member as silent.
+    // The room's timeouts count from `joinedAtMs` until the new socket pings. With the old value,
+    // the next sweep would treat the member as silent.
     member.joinedAtMs = this.#context.nowMs
 
-    // The member may have told others that it lost its socket, so it ranks as newly connected.
+    // The member may have told the others that it lost its socket. In the choice of a host, it
+    // therefore ranks as newly connected.
     member.connectedAtMs = this.#issueConnectedAtMs(join)
     this.#resume(member, join)
   }
 
   /**
-   * Clients choose the member with the lowest `connectedAtMs` as their host. The join's `term` is
-   * the highest one that its client has seen, which a restarted room has to exceed.
+   * Clients choose the member with the lowest `connectedAtMs`, also called its *term*, as their
+   * host, so each new value must exceed all earlier ones. A restarted room has forgotten those,
+   * which is why the join carries the highest term that its client has seen.
    */
   #issueConnectedAtMs(join: JoinFrame): number {
     return this.#state.issueTerm(join.membership?.term ?? 0, this.#context.nowMs)
@@ -176,7 +179,8 @@ export class Joins {
   #resume(member: ConnectedMember, join: JoinFrame): void {
     const { originBytes, emit } = this.#context
 
-    // The edge may have put the client's location in front. The member keeps the one it began with.
+    // In some rooms, the edge writes the client's location into the first `originBytes` of the
+    // metadata. The member keeps its original location, so we replace only the rest.
     const clientMetadata = join.metadata.subarray(originBytes)
     setMetadata(member, clientMetadata, originBytes)
 
@@ -214,8 +218,8 @@ export class Joins {
 
   /**
    * Returns the lowest free index in the table of members, which becomes part of the newcomer's
-   * address. One always exists, because `peersMax` is below the number of slots. The slots of
-   * members that this input has removed count as taken, since frames to them may be in flight.
+   * address. One always exists, because `peersMax` is below the number of slots. A slot that was
+   * freed during this very join counts as taken, since frames to its member may be in flight.
    */
   #findFreeSlot(): number {
     let slot = 0

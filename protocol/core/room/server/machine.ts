@@ -151,7 +151,7 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
 
         // The deployment has changed, which affects every socket and not only this one.
         if (code === 'edge-changed') {
-          return this.#restartWith(member)
+          return this.#removeAndRestart(member)
         }
 
         // A *lease* is a member's time-limited access. It also ends if the server that renews it is
@@ -185,9 +185,8 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
    * other members to replace the key with which they encrypt their messages.
    */
   #revokeRefused(endpoint: Endpoint): void {
-    // The room may not have noticed yet that the endpoint's socket is lost. If it is in fact open,
-    // the code tells the client to renew its lease. We already know that this has failed, so unlike
-    // above the member does not get time to return.
+    // The room may still list the endpoint's old socket, so we close it. A member whose lease ends
+    // normally gets time to return, but this one has already tried, and was refused.
     const connected = this.#connected.find(endpoint)
     if (connected !== undefined) {
       this.#disconnect(connected, 'revoked', { code: 'lease-ended' })
@@ -197,7 +196,7 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
   }
 
   #disconnect(member: ConnectedMember, reason: RemovalReason, notice: RemovalNotice = {}): void {
-    // A restart removes every socket, so we check for that only afterwards.
+    // Loading the state can restart the room, which removes every member, including this one.
     const state = this.#restoreOrRestart()
     if (this.#connected.wasRemoved(member)) {
       return
@@ -212,7 +211,7 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
     // but cannot see the sockets whose close events are still queued. If this one has newer
     // counters than we restored, we may have reused log positions, so we have to restart.
     if (state.isOutdatedBy(member)) {
-      return this.#restartWith(member)
+      return this.#removeAndRestart(member)
     }
 
     this.#createLeaves().disconnect(member, reason, notice)
@@ -229,8 +228,8 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
     this.#state = undefined
   }
 
-  /** Also closes a socket that the directory may no longer list, because it is closing. */
-  #restartWith(member: ConnectedMember): void {
+  /** `#restart` alone could miss this member, as the directory may not list a closing socket. */
+  #removeAndRestart(member: ConnectedMember): void {
     this.#connected.remove(member, 'lost', { code: 'edge-changed' })
     this.#restart()
   }
@@ -253,11 +252,12 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
     return this.#state
   }
 
-  /** Like `#restoreOrRestart`, this and `#createContext` can restart the room. */
+  /** Creates the handler for departures. This loads the state, and can restart the room. */
   #createLeaves(): Leaves {
     return new Leaves(this.#createContext())
   }
 
+  /** Collects what a handler needs for one input. This too can restart the room. */
   #createContext(): RoomContext {
     return {
       directory: this.#directory,

@@ -46,11 +46,12 @@ interface Room {
   readonly originBytes: number
   readonly connected: ConnectedMembers
   /**
-   * After hibernation, this restores the state from every member's socket, which relaying avoids.
-   * If that fails, or the log has run out of positions, the room restarts and closes all sockets.
+   * Returns the room's state, which includes its log. After hibernation, it must first be restored
+   * from every member's socket, so relaying does not call this. If restoring fails, or the log has
+   * run out of positions, the room restarts and closes all sockets.
    */
   restoreOrRestart(): RoomState
-  /** Calls `restoreOrRestart` too. */
+  /** Returns the object that decides when members leave. This calls `restoreOrRestart` too. */
   createLeaves(): Leaves
   /** Closes the socket of a member that ignores its rate limits. */
   expel(member: ConnectedMember): void
@@ -62,7 +63,7 @@ export class MemberMessages {
   readonly #config: RoomConfig
   readonly #room: Room
   /** Rate limits that all connections of a peer share. */
-  readonly #surchargedBytes: PeerBuckets
+  readonly #surchargesByPeer: PeerBuckets
   readonly #readOnlyAppends = new PeerBuckets(READ_ONLY_APPEND_RATE)
   /** When the current message arrived. */
   #nowMs = 0
@@ -71,7 +72,7 @@ export class MemberMessages {
     this.#directory = directory
     this.#config = config
     this.#room = room
-    this.#surchargedBytes = new PeerBuckets(config.bytes)
+    this.#surchargesByPeer = new PeerBuckets(config.bytes)
   }
 
   /** Charges a WebSocket message to its sender, and handles the frames in it. */
@@ -103,9 +104,9 @@ export class MemberMessages {
       return
     }
 
-    // Those also count against a limit that all of the peer's connections share.
+    // These extra bytes also count against a limit that all of the peer's connections share.
     if (surcharge > 0) {
-      const allowance = this.#surchargedBytes.take(from.peer, surcharge, this.#nowMs)
+      const allowance = this.#surchargesByPeer.take(from.peer, surcharge, this.#nowMs)
       if (!allowance.ok) {
         return this.#refuseAsRateLimited(from, type, allowance.retryAfterMs)
       }
@@ -199,12 +200,13 @@ export class MemberMessages {
       return this.#refuseFrame(from, 'not-allowed', FRAME.append)
     }
 
-    // A restart removes the sender too.
+    // If the room has to restart here, that closes the sender's socket, and we drop the frame.
     const state = this.#room.restoreOrRestart()
     if (this.#room.connected.wasRemoved(from)) {
       return
     }
 
+    // The entry is preferably saved in the sender's socket attachment, which is written anyway.
     const { address, audience } = from
     const position = state.position + 1
     const frame = encode({ kind: 'logged', position, address, payload })

@@ -4,6 +4,9 @@
 // When the log is full, the peer that occupies most of it loses its oldest entry. A flood
 // therefore evicts only itself. The log can have holes as a result, which readers notice because
 // the positions are not consecutive.
+//
+// A *member* is one session of a peer in the room, and frames refer to it by a number, its
+// *address*. Space in the log is counted per peer, however many sessions the peer has.
 
 import { concat } from '../../base/bytes.ts'
 import * as t from '../../base/codec.ts'
@@ -28,7 +31,10 @@ export interface StoredEntry {
   readonly sender: number
   /** The peer that the entry counts against (see `ownerKey`). Empty for the room's own entries. */
   readonly owner: string
-  /** Identifies the sender's password. Members with another one get no payload. */
+  /**
+   * Members may join with different passwords, and this number is derived from the sender's. A
+   * member with another password is sent the entry's position, but not its content.
+   */
   readonly audience: number
   /**
    * If the entry says that a member has left or lost its access, that member's peer id and session.
@@ -38,7 +44,8 @@ export interface StoredEntry {
   /** The id by which the sender recognizes its frame. */
   readonly appendId: number
   /**
-   * For a join or leave, the frame with the member's rights. Empty if the edge admits everybody.
+   * For a join or leave, the frame that states the member's rights. When a join is replayed, this
+   * frame is sent before it. Empty if the edge checks no rights.
    */
   readonly accessFrame: Uint8Array
   /** The frame as the other members receive it. */
@@ -111,16 +118,14 @@ export class RoomLog {
     }
   }
 
-  /**
-   * Evicts the entries that are too old. `#evictOldestOf` removes exactly the entry that we are
-   * looking at, because the log's oldest entry is also its owner's oldest.
-   */
+  /** Evicts the entries that are too old. */
   expire(nowMs: number): void {
     for (const entry of this.#entries) {
       if (nowMs - entry.atMs <= LOG_RETENTION_MS) {
         return
       }
 
+      // This evicts `entry`, because the log's oldest entry is also its owner's oldest.
       this.#evictOldestOf(entry.owner)
     }
   }

@@ -47,6 +47,7 @@ export class RoomState {
   readonly #loadedRevision: number
   #revision: number
   #position: number
+  /** The highest term that we have issued. The saved counters call it `lastConnectedAtMs`. */
   #lastTerm: number
   /** When the last of the reconnecting members must have returned. */
   #lastReturnDeadlineMs = 0
@@ -113,15 +114,20 @@ export class RoomState {
     return this.#reconnecting.size
   }
 
-  /** Until this time, hibernation would lose something that is still needed. 0 if it would not. */
+  /**
+   * A record that no attachment holds exists only in memory, and hibernation would lose it. While
+   * members are reconnecting, the object must then stay awake until the last of them is due back.
+   * This is that time, or 0 if the object may hibernate now.
+   */
   get awakeUntilMs(): number {
     const mustStayAwake = this.#reconnecting.size > 0 && this.#shares.hasUnsavedRecords
     return mustStayAwake ? this.#lastReturnDeadlineMs : 0
   }
 
   /**
-   * True if we did not restore from this member's attachment, and it has newer counters. That
-   * happens if its socket was already closing when the object woke, so that we could not see it.
+   * An object that wakes cannot see a socket that is already closing, and restores its state
+   * without that attachment. Returns true if this is such a member, and it has newer counters than
+   * the ones that we restored.
    */
   isOutdatedBy(member: ConnectedMember): boolean {
     return !this.#shares.isHolder(member) && member.counters.revision > this.#loadedRevision
@@ -134,7 +140,6 @@ export class RoomState {
    * knows, even if that one is from before a restart.
    */
   issueTerm(knownTerm: number, nowMs: number): number {
-    // We believe the member's claim only up to a limit.
     const trustedTerm = Math.min(knownTerm, nowMs + TERM_LEAD_MAX_MS)
     this.#lastTerm = Math.max(Math.floor(nowMs), this.#lastTerm + 1, trustedTerm + 1)
     this.#hasChanged = true

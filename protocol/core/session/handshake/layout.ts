@@ -4,6 +4,12 @@
 // M1, M2 and M3 are the three messages of a handshake. `join` and `accept` add a further path to
 // its session (path-joiner.ts). A *box* is a peer's encrypted proof of identity. The numbers in
 // comments are lengths in bytes.
+//
+//   header        magic 4 ‖ type 1 ‖ flags 1
+//   M1            header ‖ random 32 ‖ ephemeral public key 1216
+//   M2            header ‖ random 32 ‖ ciphertext 1120 ‖ box 5310
+//   M3            header ‖ box 5310
+//   join, accept  header ‖ path number 2 ‖ link id 16 ‖ random 32 ‖ MAC 32
 
 import { concat, equalBytes } from '../../base/bytes.ts'
 import { SIZES } from '../../crypto/suite.ts'
@@ -12,7 +18,7 @@ import { encodeHeader, MAGIC, type MessageType, NO_FLAGS, RANDOM_BYTES, TYPE } f
 export const LINK_ID_BYTES = 16
 export const HANDSHAKE_MAC_BYTES = SIZES.hash
 
-export const HEADER_BYTES = MAGIC.length + 2 // magic ‖ type ‖ flags
+export const HEADER_BYTES = MAGIC.length + 2
 const BOX_BYTES = SIZES.signaturePublicKey + SIZES.signature + SIZES.tag
 
 /** The length of each message's *prefix*: the part that precedes its box or its MAC. */
@@ -54,7 +60,7 @@ export function readM1(bytes: Uint8Array): Uint8Array | undefined {
 
 export interface M2 {
   readonly ciphertext: Uint8Array
-  /** Everything before the box. These bytes go into the transcript hash `h2`. */
+  /** Everything before the box. These bytes go into the hash of the handshake's transcript. */
   readonly prefix: Uint8Array
   readonly box: Uint8Array
 }
@@ -81,15 +87,12 @@ export function writeM3(box: Uint8Array): Uint8Array {
   return concat([encodeHeader('m3'), box])
 }
 
-/** Returns the encrypted box. */
+/** Returns the box. */
 export function readM3(bytes: Uint8Array): Uint8Array | undefined {
   return isMessage('m3', bytes) ? bytes.subarray(PREFIX_BYTES.m3) : undefined
 }
 
-/**
- * A peer's proof of identity, which consists of its public key and a signature made with that key.
- * The encrypted form of this proof is called a box.
- */
+/** The content of a box: the peer's public key, and a signature made with that key. */
 export interface Auth {
   readonly publicKey: Uint8Array
   readonly signature: Uint8Array

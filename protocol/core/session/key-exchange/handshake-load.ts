@@ -10,13 +10,13 @@
 import { SMALL_ROOM_PEERS_MAX } from '../../webrtc/negotiation/limits.ts'
 
 /**
- * The time that one step of a handshake may take, which is enough to upload its largest message at
- * about 200 kbit/s.
+ * A *step* is the sending or the handling of one handshake message. We allow this much time for
+ * each, which is enough to upload the largest message at about 200 kbit/s.
  */
 const STEP_MS = 250
 /**
- * Retransmissions resume at most this long after the last step. Steps come in bursts, because the
- * socket batches up to 64 KiB.
+ * How long we count as busy after the last step, at most. This is much longer than one step,
+ * because the socket sends messages in batches, with pauses between them.
  */
 const BUSY_MAX_MS = 5_000
 /** Beyond this time a message counts as lost, however large or busy the room is. */
@@ -28,26 +28,28 @@ interface RoomSize {
 }
 
 export class HandshakeLoad {
-  readonly #roster: RoomSize
+  readonly #room: RoomSize
   /** Until this time, our own handshakes probably occupy our connection and our CPU. */
   #busyUntilMs = 0
 
-  constructor(roster: RoomSize) {
-    this.#roster = roster
+  constructor(room: RoomSize) {
+    this.#room = room
   }
 
-  /** Records that one of our handshakes has advanced by a step. Retransmissions do not count. */
+  /**
+   * Records that one of our handshakes has advanced by a step. We assume that steps are served one
+   * after another, so each adds `STEP_MS` to the busy time. Retransmissions do not count.
+   */
   recordProgress(nowMs: number): void {
     const stepEndsAtMs = Math.max(this.#busyUntilMs, nowMs) + STEP_MS
     this.#busyUntilMs = Math.min(stepEndsAtMs, nowMs + BUSY_MAX_MS)
   }
 
-  /**
-   * True if the answer to a message could still be queued behind a handshake with every member. It
-   * is never true in a small room.
-   */
+  /** True if the answer to a message could still be queued behind other members' handshakes. */
   mayBeQueued(sentAtMs: number, nowMs: number): boolean {
-    const extraMembers = this.#roster.presentCount - SMALL_ROOM_PEERS_MAX
+    // We allow two steps for each member beyond the size of a small room. In a small room, this
+    // makes `queueMs` zero or negative, so nothing counts as queued.
+    const extraMembers = this.#room.presentCount - SMALL_ROOM_PEERS_MAX
     const queueMs = Math.min(2 * STEP_MS * extraMembers, QUEUED_MAX_MS)
     return nowMs - sentAtMs < queueMs
   }

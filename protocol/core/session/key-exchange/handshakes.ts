@@ -5,6 +5,12 @@
 // peer starts is an *answer*. It runs on a *path* through a room that both peers are in. In a large
 // room, handshakes queue behind each other, so the timeouts first ask the path's `load` whether a
 // message may merely be delayed.
+//
+// A `Task` is our side of one handshake. Its cryptography runs elsewhere, and reports back through
+// `onResult`. `task.send` sends a message and schedules a retry, while `task.transmit` only sends.
+//
+// When a peer enters a room, the edge can pass its M1 to all members at once. That M1 is a *hello*.
+// The peer continues it only if it later dials on that path.
 
 import { equalBytes } from '../../base/bytes.ts'
 import { hasPassed } from '../../base/deadlines.ts'
@@ -14,8 +20,8 @@ import type { BeginTask, Task } from './task.ts'
 import type { TaskResult } from './types.ts'
 
 /**
- * In a large room the responder does not ask for a lost M3, so the initiator repeats it once if it
- * is unconfirmed for this long.
+ * If M3 is lost, the responder normally repeats M2, which makes us resend M3. In a large room it
+ * just waits, so we repeat M3 once by ourselves if it is unconfirmed for this long.
  */
 const M3_REPEAT_MS = 10_000
 /**
@@ -87,8 +93,8 @@ export class Handshakes {
 
   /** Starts a handshake on this path, unless we should wait for one that is running. */
   dial(path: PathState): void {
-    // The peer may never continue the M1 that it sent as it entered a room. If both sides waited
-    // for such a handshake, neither would dial. So the winner of ties waits only on this very path.
+    // Each side may be answering a hello that the other never continues. If both waited for that,
+    // neither would dial. So the winner of ties waits only for a handshake on this very path.
     const waitsForPeer = this.#winsTies ? this.#answers.has(path) : this.#answers.size > 0
     if (!waitsForPeer) {
       this.#dial ??= this.#owner.beginTask({ kind: 'dial' }, path)
@@ -149,6 +155,7 @@ export class Handshakes {
     } else if (task === this.#dial) {
       this.#onDialResult(task, result, nowMs)
     } else if (task !== this.#unconfirmedDial?.task) {
+      // All remaining tasks are answers. An unconfirmed dial has nothing left to do but resend M3.
       this.#onAnswerResult(task, result, nowMs)
     }
   }
@@ -185,7 +192,7 @@ export class Handshakes {
     this.end(this.#unconfirmedDial?.task)
     this.#unconfirmedDial = { task, m3, establishedAtMs: nowMs }
 
-    // If the room is large enough to delay a message for this long, the peer will not ask for M3.
+    // If the room is large enough to delay a message for this long, the peer will not repeat M2.
     const repeatAtMs = nowMs + M3_REPEAT_MS
     task.dueAtMs = task.path.load?.mayBeQueued(nowMs, repeatAtMs) ? repeatAtMs : undefined
   }
@@ -257,7 +264,10 @@ export class Handshakes {
     }
   }
 
-  /** Sends M3 again if the peer may lack it, unless it is still behind our other handshakes. */
+  /**
+   * Sends M3 again if the peer may lack it. If the first copy is probably still queued behind our
+   * handshakes with the room's other members, this tries again later instead.
+   */
   repeatM3(nowMs: number): void {
     if (this.#unconfirmedDial === undefined) {
       return

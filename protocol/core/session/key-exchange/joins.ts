@@ -2,8 +2,12 @@
 // or the relay of a room that both peers are in.
 //
 // A handshake gives keys only to the path on which it ran. Every other path needs a *join*: the
-// session's initiator sends a request on that path, and the responder accepts it. The host does the
-// cryptography of each side in a `Task`, and reports the result.
+// session's initiator sends a request on that path, and the responder accepts it. The *host* (the
+// code that runs machine.ts) does the cryptography of each side in a `Task`, and reports the
+// result.
+//
+// A joined path is first *attached*: it has keys, and can decrypt *records* (encrypted messages).
+// Once it is *open*, we also send on it.
 
 import { hasPassed } from '../../base/deadlines.ts'
 import { isRelay, type PathState, type PathTable } from './path-table.ts'
@@ -45,12 +49,14 @@ export class Joins {
 
   /** Requests the missing joins: one for every direct connection, and one for the newest relay. */
   request(sessionId: number): void {
-    const isCovered = (path: PathState) =>
+    const hasKeysOrRequest = (path: PathState) =>
       path.phase !== 'keyless' || this.findRequest(path) !== undefined
 
     for (const path of this.#paths.all.toReversed()) {
-      // One relay with keys is enough.
-      const needsJoin = isRelay(path) ? !this.#paths.relays.some(isCovered) : !isCovered(path)
+      // One relay is enough. We visit the newest path first, so that relay gets the request.
+      const needsJoin = isRelay(path)
+        ? !this.#paths.relays.some(hasKeysOrRequest)
+        : !hasKeysOrRequest(path)
       if (needsJoin) {
         this.#outgoing.add(this.#owner.beginTask({ kind: 'join', sessionId }, path))
       }
@@ -78,7 +84,8 @@ export class Joins {
         this.end(task)
         this.#paths.attach(task.path, sessionId, result.pathNumber)
 
-        // On a relay, the peer has opened its side already, and an empty record would be billed.
+        // `sendsFirst` sends an empty record, which makes the peer open its side. On a relay, the
+        // peer has done that already, and the extra message would cost money.
         return this.#paths.open(task.path, { sendsFirst: !isRelay(task.path) })
 
       case 'failed':
@@ -102,6 +109,7 @@ export class Joins {
       return
     }
 
+    // The path is about to get keys, so any request of our own on it is no longer needed.
     const { path } = task
     const ownRequest = this.findRequest(path)
     if (ownRequest !== undefined) {

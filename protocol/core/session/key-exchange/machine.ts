@@ -6,14 +6,17 @@
 // is then added to the session with a short exchange called a *join* (joins.ts). This file decides
 // when a new session is needed, and routes each input to those two.
 //
-// The machine does no cryptography itself. It has the host run our side of each handshake or join
-// as a task, whose outcome returns as a `result` input (types.ts).
+// To *dial* is to start a handshake. A path begins as `keyless`. It is `attached` once it has keys
+// and can decrypt *records* (encrypted messages), and `open` once we also send on it.
+//
+// The machine does no cryptography itself. Its *host*, the code that runs it, performs our side of
+// each handshake or join as a task, whose outcome returns as a `result` input (types.ts).
 //
 // Invariants
 // 1. At most one session is current, and records are encrypted only under that session.
 // 2. We have at most one outgoing handshake in progress, and at most one incoming handshake per
 //    path. Each handshake is eventually established or abandoned.
-// 3. A path's number, if it has one, always belongs to the current session.
+// 3. A path's keys, and the number from which they are derived, belong to the current session.
 // 4. A message cannot tear down a working session or path unless its sender has proved that it
 //    holds the peer's keys.
 
@@ -49,7 +52,7 @@ const HANDSHAKE_PATH_NUMBER = 0
 interface Session {
   /** The id of the task that established the session. */
   readonly id: number
-  /** The `initiator` is the side that started the handshake, or *dialled*. */
+  /** The `initiator` is the side that dialled. */
   readonly role: Role
   /** The path on which the handshake ran. */
   readonly pathId: number
@@ -68,7 +71,10 @@ export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchange
   readonly #handshakes: Handshakes
   readonly #joins: Joins
   #session: Session | undefined
-  /** True until a path can send with a session that is not stale, or until our dial has failed. */
+  /**
+   * True while we are trying to get keys to send with: by a handshake if the session is missing or
+   * stale, and otherwise by a join. We stop trying if our dial fails.
+   */
   #needsKeys = false
   /** When to start a handshake if the peer has not joined a path by then. */
   #joinDeadlineMs: number | undefined
@@ -110,7 +116,8 @@ export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchange
     const tasks = [...this.#handshakes.tasks, ...this.#joins.tasks]
     const times = [this.#joinDeadlineMs, ...tasks.map(({ dueAtMs }) => dueAtMs)]
 
-    // A session's expiry matters only if we can start a handshake, and are not already due to.
+    // Expiry marks the session as stale and starts a handshake. There is no need to wake for that
+    // if it is stale already, or if no relay could carry the handshake.
     if (this.#hasRelay && !this.#session?.isStale) {
       times.push(this.#sessionExpiresAtMs)
     }
@@ -123,7 +130,7 @@ export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchange
     this.#dispatch(input, nowMs)
 
     // Any input can make a handshake or a join necessary.
-    this.#dialIfNeeded()
+    this.#obtainKeysIfNeeded()
     if (this.#session?.role === 'initiator') {
       this.#joins.request(this.#session.id)
     }
@@ -163,7 +170,7 @@ export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchange
 
   // ---- starting a handshake ---------------------------------------------------------------------
 
-  #dialIfNeeded(): void {
+  #obtainKeysIfNeeded(): void {
     const newestRelay = this.#paths.relays.at(-1)
     if (!this.#needsKeys || newestRelay === undefined) {
       return
@@ -240,7 +247,7 @@ export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchange
 
     this.#handshakes.confirm(sessionId)
 
-    // The room's `load` estimates from our progress how long its other handshakes will queue.
+    // A relay's `load` estimates how long handshakes queue in its room, and needs our progress.
     const path = this.#paths.get(pathId)
     path?.load?.recordProgress(nowMs)
 
@@ -296,8 +303,8 @@ export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchange
       case 'join':
       case 'accept':
         if (this.#session === undefined) {
-          // The peer still uses the session of a link that we have ended. It would find that out
-          // only after several tries, so we start a new handshake ourselves.
+          // The peer is using a session that we no longer have, and would need several tries to
+          // notice. So we ask for a new handshake ourselves, unless one is running already.
           this.#needsKeys ||= !this.isBusy
           return this.#dropUnexpected()
         }

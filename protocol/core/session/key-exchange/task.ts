@@ -1,5 +1,9 @@
-// Our side of one exchange of keys with a peer. The host does its cryptography, so this class only
-// emits the effects that drive it, and resends its message until the peer answers.
+// Our side of one exchange of keys with a peer. This class repeats our message until the peer
+// answers. For the cryptography and the sending, it emits effects to the *host*, the code that runs
+// the key exchange's machine (machine.ts).
+//
+// In a large room, handshakes queue behind each other, so a late answer does not mean that our
+// message was lost. A path through a room therefore has a `load`, which estimates that queue.
 
 import { backoffMs } from '../../base/backoff.ts'
 import type { PathState } from './path-table.ts'
@@ -18,7 +22,7 @@ export class Task {
   /** How often we have sent our message. It is 0 while the host is still creating it. */
   tries = 0
   firstSentAtMs: number | undefined
-  /** When the owner should call `resend`, or give up. */
+  /** When the machine should call `resend`, or give up. */
   dueAtMs: number | undefined
   #message: Uint8Array | undefined
   readonly #emit: (effect: KeyExchangeEffect) => void
@@ -41,10 +45,10 @@ export class Task {
     this.#emit({ kind: 'passToTask', taskId: this.id, bytes })
   }
 
-  /** Sends a message that awaits an answer, and schedules its repetition. */
+  /** Sends a message that needs an answer, and schedules its repetition. */
   send(message: Uint8Array, nowMs: number): void {
-    // In a large room, our earlier copy may still be queued behind our handshakes with the other
-    // members. Another one would only lengthen that queue.
+    // If we have sent it before, that copy may still be queued behind our handshakes with the other
+    // members. Another one would only lengthen the queue, so we wait instead.
     const { firstSentAtMs, path } = this
     if (firstSentAtMs !== undefined && path.load?.isBehindOurOwn(firstSentAtMs, nowMs)) {
       return this.postpone(nowMs)
@@ -60,8 +64,9 @@ export class Task {
     }
   }
 
-  /** Schedules the repetition of a message that is on its way to the peer. */
+  /** Like `send`, but transmits nothing. Use it for a message that is already on its way. */
   markSent(message: Uint8Array, nowMs: number): void {
+    // The load counts each new step of a handshake, but no repetitions.
     if (this.firstSentAtMs === undefined) {
       this.firstSentAtMs = nowMs
       this.path.load?.recordProgress(nowMs)
@@ -77,7 +82,7 @@ export class Task {
     this.dueAtMs = nowMs + RESEND_MS
   }
 
-  /** Sends a message once. */
+  /** Sends a message once, and schedules no repetition. */
   transmit(bytes: Uint8Array): void {
     this.#emit({ kind: 'transmit', pathId: this.path.id, bytes })
   }

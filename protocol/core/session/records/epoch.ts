@@ -1,7 +1,11 @@
-// The keys of one direction in one epoch. An epoch consists of a generation and a step. A key
-// update starts a new generation, and within a generation each step ratchets the secret forward
-// with a one-way hash. All channels in one direction advance to the next step together, so an idle
-// channel does not keep old keys alive.
+// The keys that encrypt the records (messages) that one side of a session sends.
+//
+// These keys are replaced regularly. The period in which one set is used is an *epoch*, and two
+// counters identify it. The *step* goes up when the secret is replaced by its own one-way hash (a
+// ratchet). The *generation* goes up when a key update supplies a new secret.
+//
+// Each channel of the session has its own key, derived from the epoch's secret. All channels move
+// to the next epoch together, so an idle channel does not keep old keys alive.
 
 import { type AeadKey, type Hash, SIZES, type Suite } from '../../crypto/suite.ts'
 import { expand } from '../handshake/key-schedule.ts'
@@ -15,6 +19,7 @@ const MODULUS = 16
  * distinguish 16 steps: seven ahead, the current one, and eight behind.
  */
 export const STEPS_AHEAD_MAX = 7
+/** Maximum number of past epochs whose keys the receiver retains for records that arrive late. */
 export const EPOCHS_BEHIND_MAX = 8
 
 export interface ChannelKey {
@@ -72,7 +77,7 @@ export class EpochKeys {
 
   /**
    * Returns how many steps the given epoch is ahead of this one, or undefined if it belongs to
-   * another generation.
+   * another generation. The result is modulo 16, so an epoch that is one step behind gives 15.
    */
   stepsWithinGeneration(epochByte: number): number | undefined {
     const generation = epochByte >>> 4

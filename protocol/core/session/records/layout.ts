@@ -1,5 +1,9 @@
-// The layout of a record: `type 1 ‖ epoch 1 ‖ sequence 6 ‖ ciphertext ‖ tag 16`. The eight header
-// bytes are authenticated but not encrypted.
+// The layout of a *record*, which is one encrypted message of a session between two peers:
+//
+//   type (1 byte) ‖ epoch (1 byte) ‖ sequence number (6 bytes) ‖ ciphertext ‖ tag (16 bytes)
+//
+// The first three fields are the header, which is authenticated but not encrypted. The epoch tells
+// the receiver which keys were used, because they change during a session.
 
 import * as t from '../../base/basic-codecs.ts'
 import { concat } from '../../base/bytes.ts'
@@ -9,8 +13,8 @@ import { PAYLOAD_AT } from '../../wire/frame-registry.ts'
 export const HEADER_BYTES = 8
 export const OVERHEAD_BYTES = HEADER_BYTES + SIZES.tag
 /**
- * Number of bytes reserved at the front of a record's buffer, so that a relay header can be added
- * without copying the record.
+ * A record may be sent as the payload of a relay frame, which starts at the offset `PAYLOAD_AT`. We
+ * leave that many bytes free before each record, so that the frame can be built without a copy.
  */
 export const RECORD_FRONT_BYTES = PAYLOAD_AT
 const SEQUENCE_BYTES = 6
@@ -44,7 +48,10 @@ export function readHeader(record: Uint8Array): Header | undefined {
   return t.tryDecode(HEADER, record.subarray(0, HEADER_BYTES))
 }
 
-/** Builds the nonce as TLS does, by XORing the sequence number into the end of the IV. */
+/**
+ * Builds the nonce as TLS does, by XORing the sequence number into the end of the IV. The sequence
+ * number is at the end of the header, so we walk both arrays backwards.
+ */
 export function recordNonce(iv: Uint8Array, header: Uint8Array): Uint8Array {
   const nonce = iv.slice()
 
@@ -56,7 +63,10 @@ export function recordNonce(iv: Uint8Array, header: Uint8Array): Uint8Array {
   return nonce
 }
 
-/** Copies the bytes into a new buffer, which has `RECORD_FRONT_BYTES` of free space before them. */
+/**
+ * Concatenates the parts. The result is a view into a larger buffer, which has `RECORD_FRONT_BYTES`
+ * of free space before the view.
+ */
 export function concatWithHeadroom(...parts: Uint8Array[]): Uint8Array {
   return concat([new Uint8Array(RECORD_FRONT_BYTES), ...parts]).subarray(RECORD_FRONT_BYTES)
 }

@@ -48,7 +48,7 @@ export class RecordReceiver {
   readonly #nextSequences = new Map<number, number>()
   /** The sequence numbers that each unordered channel has seen. */
   readonly #windows = new Map<number, ReplayWindow>()
-  #keys: EpochKeys
+  #currentKeys: EpochKeys
   /** Newest first. */
   #retired: readonly RetiredKeys[] = []
   /** The first keys of the next generation, until the peer uses that generation. */
@@ -56,7 +56,7 @@ export class RecordReceiver {
 
   constructor(suite: Suite, secret: Uint8Array) {
     this.#suite = suite
-    this.#keys = new EpochKeys(secret, 0, 0)
+    this.#currentKeys = new EpochKeys(secret, 0, 0)
   }
 
   /** True from `addGeneration` until the peer has used that generation. */
@@ -112,7 +112,7 @@ export class RecordReceiver {
     }
 
     // The record is authentic, so we can now keep the keys that we derived for it.
-    const startsGeneration = candidate.keys.generation > this.#keys.generation
+    const startsGeneration = candidate.keys.generation > this.#currentKeys.generation
     candidate.keep?.()
 
     if (!this.#markReceived(channel, ordered, header)) {
@@ -124,7 +124,7 @@ export class RecordReceiver {
 
   /** Takes ownership of the next generation's secret, which the peer may use from now on. */
   addGeneration(secret: Uint8Array): void {
-    this.#nextGeneration = new EpochKeys(secret, this.#keys.generation + 1, 0)
+    this.#nextGeneration = new EpochKeys(secret, this.#currentKeys.generation + 1, 0)
   }
 
   /** Erases the retired keys that have expired. */
@@ -139,7 +139,7 @@ export class RecordReceiver {
   }
 
   erase(): void {
-    this.#keys.erase()
+    this.#currentKeys.erase()
     this.#nextGeneration?.erase()
     for (const { keys } of this.#retired) {
       keys.erase()
@@ -152,15 +152,16 @@ export class RecordReceiver {
   // ---- finding a record's keys ------------------------------------------------------------------
 
   async #findKeys(epochByte: number, nowMs: number): Promise<Candidate | undefined> {
-    const allKeys = [this.#keys, ...this.#retired.map(({ keys }) => keys)]
+    const allKeys = [this.#currentKeys, ...this.#retired.map(({ keys }) => keys)]
     const known = allKeys.find((keys) => keys.byte === epochByte)
     if (known !== undefined) {
       return { keys: known, derived: [] }
     }
 
-    // The sender may have ratcheted forward within the current generation.
-    if (this.#keys.stepsWithinGeneration(epochByte) !== undefined) {
-      return this.#ratchet(this.#keys, epochByte, (derived) => this.#advance(derived, nowMs))
+    // The sender may have ratcheted forward within the current generation. `stepsWithinGeneration`
+    // returns undefined for an epoch of any other generation.
+    if (this.#currentKeys.stepsWithinGeneration(epochByte) !== undefined) {
+      return this.#ratchet(this.#currentKeys, epochByte, (derived) => this.#advance(derived, nowMs))
     }
 
     // Or it may have moved on to the next generation.
@@ -184,11 +185,14 @@ export class RecordReceiver {
     )
   }
 
-  /** Derives the keys of a later step than `from`. Returns undefined if it is too far ahead. */
+  /**
+   * Derives the keys of a later step than `from`. Returns undefined if it is too far ahead.
+   * `storeDerived` is called later, and only if those keys decrypt the record.
+   */
   async #ratchet(
     from: EpochKeys,
     epochByte: number,
-    keep: (derived: readonly EpochKeys[]) => void,
+    storeDerived: (derived: readonly EpochKeys[]) => void,
   ): Promise<Candidate | undefined> {
     const steps = from.stepsWithinGeneration(epochByte)
     if (steps === undefined || steps > STEPS_AHEAD_MAX) {
@@ -203,22 +207,25 @@ export class RecordReceiver {
       derived.push(keys)
     }
 
-    return { keys, derived, keep: () => keep(derived) }
+    return { keys, derived, keep: () => storeDerived(derived) }
   }
 
   // ---- updating the state -----------------------------------------------------------------------
 
-  /** Advances to the last of these epochs, and retires the current one and all in between. */
+  /**
+   * Advances to the last of these epochs, and retires the current one and all in between. The list
+   * is never empty.
+   */
   #advance(epochs: readonly EpochKeys[], nowMs: number): void {
-    const [latest = this.#keys, ...skipped] = epochs.toReversed()
+    const [latest = this.#currentKeys, ...skipped] = epochs.toReversed()
     const untilMs = nowMs + OLD_EPOCH_MS
-    const newlyRetired = [...skipped, this.#keys].map((keys) => ({ keys, untilMs }))
+    const newlyRetired = [...skipped, this.#currentKeys].map((keys) => ({ keys, untilMs }))
     this.#setRetired([...newlyRetired, ...this.#retired])
 
-    if (latest.generation > this.#keys.generation) {
+    if (latest.generation > this.#currentKeys.generation) {
       this.#nextGeneration = undefined
     }
-    this.#keys = latest
+    this.#currentKeys = latest
   }
 
   /**

@@ -1,5 +1,7 @@
-// Encrypts records. It assigns each record its sequence number, and ratchets the keys forward at
-// regular intervals.
+// Encrypts and numbers the *records* (the encrypted messages) that one side of a session sends.
+//
+// An *epoch* is the lifetime of one set of keys. It ends with a *step*, which derives the next keys
+// from the current ones by a one-way hash, or with a new secret, which starts a new *generation*.
 
 import type { Suite } from '../../crypto/suite.ts'
 import { EpochKeys } from './epoch.ts'
@@ -11,12 +13,10 @@ import {
   writeHeader,
 } from './layout.ts'
 
-/**
- * Number of records after which the keys ratchet forward, counted over all channels of a direction.
- */
+/** The keys take a step after this many records, counted over all channels. */
 export const STEP_RECORDS = 2 ** 14
 /**
- * The keys also ratchet forward after this time, so an attacker who reads our memory cannot decrypt
+ * The keys also take a step after this time, so an attacker who reads our memory cannot decrypt
  * records that were sent under earlier keys.
  */
 export const STEP_MS = 60_000
@@ -27,12 +27,12 @@ export class RecordSender {
   readonly #nextSequences = new Map<number, number>()
   #keys: EpochKeys
   #recordsInEpoch = 0
-  /** When the current keys were first used. An *epoch* is the lifetime of one set of keys. */
+  /** When the current keys were first used. */
   #epochStartMs: number | undefined
 
   constructor(suite: Suite, secret: Uint8Array) {
     this.#suite = suite
-    this.#keys = new EpochKeys(secret, 0, 0)
+    this.#keys = new EpochKeys(secret, 0, 0) // Generation 0, step 0.
   }
 
   /** Calls must not overlap. */
@@ -52,12 +52,14 @@ export class RecordSender {
     await this.#stepIfDue(nowMs)
 
     const { key, iv } = await this.#keys.channel(this.#suite, channel)
+
+    // The epoch byte holds the generation and the step, so the receiver knows which keys to use.
     const header = writeHeader({ type, epoch: this.#keys.byte, sequence })
     const sealed = await key.seal(recordNonce(iv, header), header, body)
     return concatWithHeadroom(header, sealed)
   }
 
-  /** Takes ownership of a new secret, and uses it for all following records. */
+  /** Starts the next generation at step 0. Takes ownership of the secret, and erases it later. */
   renew(secret: Uint8Array): void {
     const { generation } = this.#keys
     this.#replaceKeys(new EpochKeys(secret, generation + 1, 0))

@@ -11,8 +11,8 @@
 import type { IceServer } from '../../edge/bootstrap.ts'
 
 /**
- * A web page cannot distinguish between the kinds of cone NAT. The type is `unknown` if fewer than
- * two STUN servers answered.
+ * A web page cannot distinguish between the kinds of cone NAT. The type is `unknown` if the
+ * candidates prove nothing, for example because only one STUN server answered.
  */
 export const NAT_TYPES = ['open', 'cone', 'symmetric', 'udp-blocked', 'unknown'] as const
 export type NatType = (typeof NAT_TYPES)[number]
@@ -69,31 +69,33 @@ export function inferNatType({ candidates, finished, errors, servers }: Gatherin
   }
 
   const reflexive = candidates.filter(({ type }) => type === 'srflx')
-  const isComplete = finished && errors === 0
+  const allServersAnswered = finished && errors === 0
 
-  // All servers answered and saw the device's own address, so there is no NAT.
-  if (reflexive.length === 0 && isComplete && candidates.length > 0) {
+  // Without a NAT, the servers see the device's own address. The browser already has a candidate
+  // for that address, so it reports no srflx candidate.
+  if (reflexive.length === 0 && allServersAnswered && candidates.length > 0) {
     return 'open'
   }
 
-  // Mobile networks often have a symmetric NAT for IPv4, and none for IPv6.
+  // A device with a public IPv6 address may be reachable there, however bad its IPv4 network is.
+  // Mobile networks are often like that. We then report `unknown` instead of the IPv4 problem.
   const hasIpv6 = candidates.some(({ address }) => GLOBAL_IPV6.test(address))
   if (reflexive.length === 0) {
     return hasIpv6 ? 'unknown' : 'udp-blocked'
   }
 
-  // Each network interface has its own foundation and its own mapping. A mapping with several ports
-  // reveals a symmetric NAT.
-  const mappings = new Set(reflexive.map(({ foundation, address }) => `${foundation} ${address}`))
-  const mappedPorts = new Set(
+  // The NAT is symmetric if one public address appears with several ports. Each network interface
+  // has its own port anyway, so the foundation keeps the interfaces apart.
+  const addresses = new Set(reflexive.map(({ foundation, address }) => `${foundation} ${address}`))
+  const addressesWithPort = new Set(
     reflexive.map(({ foundation, address, port }) => `${foundation} ${address} ${port}`),
   )
-  if (mappedPorts.size > mappings.size) {
+  if (addressesWithPort.size > addresses.size) {
     return hasIpv6 ? 'unknown' : 'symmetric'
   }
 
   // A single port proves a cone NAT only if at least two servers have seen it.
-  return servers > 1 && isComplete ? 'cone' : 'unknown'
+  return servers > 1 && allServersAnswered ? 'cone' : 'unknown'
 }
 
 /**

@@ -1,7 +1,9 @@
 // A profile describes our network to one peer, so that both can skip a connection attempt that is
 // bound to fail, or agree on a TURN server. It is sent as JSON in a signal rather than published in
-// the room's roster, so only peers that receive our ICE candidates see it. Both peers run the
-// functions below on the same two profiles, and so reach the same decision.
+// the room's roster, so only peers that receive our ICE candidates see it.
+//
+// Both peers have the same two profiles, so they choose the same TURN server. Either may decide to
+// skip the attempt, and then says so in its profile's `skip`.
 
 import { utf8 } from '../../base/bytes.ts'
 import { KIB } from '../../base/units.ts'
@@ -86,10 +88,10 @@ function parsePerServer(value: unknown): PerServer | undefined {
 }
 
 /**
- * Peers with the same public address may share a LAN, where they can connect regardless of their
- * NAT.
+ * Peers with the same public address may share a LAN, where their NATs do not matter. So we predict
+ * an attempt's outcome only if both have sent a `site` (the hash of that address), and they differ.
  */
-function haveDifferentAddresses(own: Profile, peer: Profile): boolean {
+function areAtDifferentSites(own: Profile, peer: Profile): boolean {
   return own.site !== undefined && peer.site !== undefined && own.site !== peer.site
 }
 
@@ -99,7 +101,7 @@ function haveDifferentAddresses(own: Profile, peer: Profile): boolean {
  * attempt cannot be classified. The statistics describe only browsers.
  */
 export function attemptKind(own: Profile, peer: Profile): string | undefined {
-  if (!haveDifferentAddresses(own, peer)) {
+  if (!areAtDifferentSites(own, peer)) {
     return undefined
   }
 
@@ -120,7 +122,7 @@ export function attemptKind(own: Profile, peer: Profile): string | undefined {
 
 /**
  * Returns the reason to skip the attempt, or undefined if there is none. `rarelyWorking` lists the
- * kinds of attempt that have rarely worked.
+ * values of `attemptKind` that have rarely worked, according to the edge's statistics.
  */
 export function skipReason(
   own: Profile,
@@ -129,10 +131,11 @@ export function skipReason(
 ): SkipReason | undefined {
   // Two Node peers have other ways through a NAT, so they always try.
   const areBothNode = own.isNode && peer.isNode
-  if (!haveDifferentAddresses(own, peer) || areBothNode) {
+  if (!areAtDifferentSites(own, peer) || areBothNode) {
     return undefined
   }
 
+  // The two outcomes that mean failure, `udp-blocked` and `symmetric-nats`, are also skip reasons.
   const outcome = predictOutcome(own.nat ?? 'unknown', peer.nat ?? 'unknown')
   const isBoundToFail = outcome !== 'direct' && outcome !== 'uncertain'
   if (isBoundToFail) {
@@ -148,7 +151,7 @@ export function skipReason(
  * combined score.
  */
 export function serversToTime(ownScores: PerServer, peerScores: PerServer): string[] {
-  return sortHostsBySum(ownScores, peerScores).slice(-MEASURED_SERVERS_MAX)
+  return hostsByAscendingSum(ownScores, peerScores).slice(-MEASURED_SERVERS_MAX)
 }
 
 /**
@@ -156,11 +159,11 @@ export function serversToTime(ownScores: PerServer, peerScores: PerServer): stri
  * to both peers.
  */
 export function fastestServer(ownMs: PerServer, peerMs: PerServer): string | undefined {
-  return sortHostsBySum(ownMs, peerMs)[0]
+  return hostsByAscendingSum(ownMs, peerMs)[0]
 }
 
-/** Returns the hosts that both peers know, sorted by the sum of their two values. */
-function sortHostsBySum(own: PerServer, peer: PerServer): string[] {
+/** Returns the hosts that both peers know, sorted by the sum of their two values, lowest first. */
+function hostsByAscendingSum(own: PerServer, peer: PerServer): string[] {
   const sharedHosts = Object.keys(own).filter((host) => Object.hasOwn(peer, host))
   const sum = (host: string) => (own[host] ?? 0) + (peer[host] ?? 0)
 

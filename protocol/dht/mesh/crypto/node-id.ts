@@ -2,17 +2,13 @@
 // peer-to-peer half of the DHT. It is derived from a proof of work and changes every week, so an
 // attacker who wants to be close to a key has to pay for every id that it tries.
 //
-//   challenge = SHA-256("waypost node stamp" ‖ PeerId ‖ era 4)
-//   nonce     = 4 bytes, such that SHA-256(challenge ‖ 0 ‖ PeerId ‖ nonce) starts with the
-//               required number of zero bits
-//   node id   = SHA-256("waypost node" ‖ PeerId ‖ era 4 ‖ nonce)
+// A peer proves its id with a *claim*, which consists of the number of the week (`era`) and a
+// solution to that week's puzzle (`proofOfWork`). Each of the two has 4 bytes.
 //
-// Admission to the edge uses the same kind of proof of work, but splits it into sixteen small
-// puzzles. Splitting would be unsafe here, because finding two nonces per puzzle would yield 65,536
-// node ids for only twice the work. With a single puzzle, every id costs the full work, although
-// the time needed to find a nonce varies more.
-//
-// The "era" is the number of the week. A peer proves its id with a "claim": an era and its nonce.
+//   challenge   = SHA-256("waypost node stamp" ‖ PeerId ‖ era)
+//   proofOfWork = any value for which SHA-256(challenge ‖ 0 ‖ PeerId ‖ proofOfWork) starts with
+//                 the required number of zero bits
+//   node id     = SHA-256("waypost node" ‖ PeerId ‖ era ‖ proofOfWork)
 
 import { leadingZeros } from '../../../core/admission/proof-of-work.ts'
 import type { Hash } from '../../../core/crypto/suite.ts'
@@ -62,6 +58,9 @@ export async function nodePuzzle(
   bits: number = DHT_NODE_PROOF_OF_WORK_BITS,
 ): Promise<NodePuzzle> {
   const challenge = await hash.sha256(NODE_PROOF_OF_WORK, peer, u32(era))
+
+  // The solver can split the work into several small puzzles, but that would be unsafe here. An
+  // attacker could combine a few solutions to each of them into many ids.
   return { challenge, binding: peer, bits, puzzles: 1 }
 }
 

@@ -1,8 +1,8 @@
 // Decides in which room a mesh node lives, on behalf of the discovery machine (machine.ts).
 //
-// Each room is named after a prefix of node ids. The nodes with that prefix are the room's
-// "residents", and the room is their "neighbourhood". When a room becomes crowded, it splits in
-// two. A few nodes stay behind as "markers", so that nodes that join later can see that the room
+// Each room is named after a prefix of node ids, its `bits`. The nodes with that prefix are the
+// room's "residents", and the room is their "neighbourhood". When a room becomes crowded, it splits
+// in two. A few nodes stay behind as "markers", so that nodes that join later can see that the room
 // has split. A node that finds itself nearly alone moves back to the parent room.
 
 import { compareBytes } from '../../key-space.ts'
@@ -31,7 +31,7 @@ export class Residence {
   #moveToChildAtMs: number | undefined
   /** Since when the neighbourhood has had too few residents. */
   #lonelySinceMs: number | undefined
-  /** After moving back to a parent room, the node stays until this time although it has split. */
+  /** A node that has moved back to a parent room ignores that room's split until this time. */
   #ignoreSplitUntilMs = 0
 
   constructor(config: DiscoveryConfig, emit: (effect: DiscoveryEffect) => void) {
@@ -72,7 +72,7 @@ export class Residence {
     }
 
     if (this.#neighbourhood.hasJoined) {
-      this.#splitIfCrowded(this.#neighbourhood, nowMs)
+      this.#handleSplit(this.#neighbourhood, nowMs)
     }
 
     // The split may have moved the node to a room that it has yet to join.
@@ -120,32 +120,36 @@ export class Residence {
     this.#lonelySinceMs = undefined
   }
 
-  /**
-   * Moves to the child neighbourhood if this room has markers, which means that it has split. If
-   * the room is crowded and has no markers yet, this node may start the split.
-   */
-  #splitIfCrowded(neighbourhood: RoomView, nowMs: number): void {
-    const { bits } = neighbourhood
-    if (bits.length >= DISCOVERY_BITS_MAX || nowMs < this.#ignoreSplitUntilMs) {
+  /** Starts a split of the room if necessary, or follows one that other nodes have started. */
+  #handleSplit(neighbourhood: RoomView, nowMs: number): void {
+    const canSplit = neighbourhood.bits.length < DISCOVERY_BITS_MAX
+    if (!canSplit || nowMs < this.#ignoreSplitUntilMs) {
       return
     }
 
-    const residents = neighbourhood.residents
-    const markerCount = residents.filter(({ isMarker }) => isMarker).length
+    const markerCount = neighbourhood.residents.filter(({ isMarker }) => isMarker).length
     if (markerCount === 0) {
       this.#moveToChildAtMs = undefined
-
-      // All residents choose the same markers: those with the lowest ids.
-      const isCrowded = residents.length + 1 > DISCOVERY_RESIDENTS_MAX
-      const lowerIds = residents.filter(({ node }) => compareBytes(node, this.#config.self) < 0)
-      const isChosenAsMarker = lowerIds.length < DISCOVERY_MARKERS
-      if (isCrowded && isChosenAsMarker) {
-        this.#moveToChild(neighbourhood, { staysBehind: true })
-      }
-
-      return
+      this.#startSplitIfCrowded(neighbourhood)
+    } else {
+      this.#followSplit(neighbourhood, markerCount, nowMs)
     }
+  }
 
+  /** The residents with the lowest ids start the split, by becoming the room's markers. */
+  #startSplitIfCrowded(neighbourhood: RoomView): void {
+    const otherResidents = neighbourhood.residents
+    const isCrowded = otherResidents.length + 1 > DISCOVERY_RESIDENTS_MAX
+    const lowerIds = otherResidents.filter(({ node }) => compareBytes(node, this.#config.self) < 0)
+    const isChosenAsMarker = lowerIds.length < DISCOVERY_MARKERS
+
+    if (isCrowded && isChosenAsMarker) {
+      this.#moveToChild(neighbourhood, { staysBehind: true })
+    }
+  }
+
+  /** Moves to the child room, and stays behind as a marker if the split room has too few. */
+  #followSplit(neighbourhood: RoomView, markerCount: number, nowMs: number): void {
     // A node that has just joined moves to the child room at once. Existing residents move at
     // random times, so that they do not all join it together.
     const hasJustJoined = neighbourhood.joinedAtMs === nowMs

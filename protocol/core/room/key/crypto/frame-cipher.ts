@@ -4,8 +4,9 @@
 // the ciphertext are bound to the room, the sender's member hash and the whole header. A member
 // therefore cannot even pass off another's ciphertext as its own.
 //
-// A *member hash* identifies one membership, from a join to its leave. An *epoch record* is a
-// signed, unencrypted frame with which a member announces a fresh room key.
+// A *member hash* identifies one membership, from a join to its leave. An *epoch* begins when a
+// member picks a new random secret, from which the room's keys are derived (schedule.ts). The
+// member announces it in an *epoch record*, a frame that is signed but not encrypted.
 
 import { concat, utf8 } from '../../../base/bytes.ts'
 import * as t from '../../../base/codec.ts'
@@ -27,11 +28,12 @@ export interface FrameCipherOptions {
   readonly passwordKey?: Uint8Array | undefined
 }
 
-/** Announces an epoch by the ids of its first key and its presence key. */
 export interface EpochRecord {
+  /** The id of the epoch's first key for messages. That key advances with each join. */
   readonly keyId: string
+  /** The id of the key that encrypts the members' presence throughout the epoch. */
   readonly presenceId: string
-  /** The last join or record that the announcer had seen in the room's log. */
+  /** The last join or epoch record that the announcer had seen in the edge's log of the room. */
   readonly seen: LogPosition
 }
 
@@ -44,8 +46,10 @@ export class FrameCipher {
   }
 
   /**
-   * Encrypts and signs a frame. `seen` is the last join or record that we have seen in the log.
-   * This reads the key's secret before it returns, so the key may be erased while it is pending.
+   * Encrypts and signs a frame. `seen` is the last join or epoch record that we have seen. It tells
+   * a newcomer whether we knew of its join, and so whether the frame is meant for it.
+   *
+   * The key's secret is read before the first `await`, so the caller may erase it right away.
    */
   async seal(key: FrameKey, content: FrameContent, seen: LogPosition): Promise<Uint8Array> {
     const { suite, self } = this.#options
@@ -54,6 +58,8 @@ export class FrameCipher {
     const header = t.encode(HEADER, { kind, keyId: key.id, stream, counter, seen, nonce })
 
     const cipher = await this.#cipherFor(key)
+
+    // Padding hides the exact length of a reliable message.
     const padded = kind === 'reliable' ? pad(plaintext) : plaintext
     const body = await cipher.seal(nonce, this.#withRoomAndSender(self, header), padded)
 
@@ -72,7 +78,7 @@ export class FrameCipher {
     return verifier.verify(CONTEXTS.roomFrame, signed, frame.signature)
   }
 
-  /** Does not check the signature. Like `seal`, it reads the key's secret before it returns. */
+  /** Does not check the signature. As with `seal`, the caller may erase the key right away. */
   async decrypt(sender: string, key: FrameKey, frame: Frame): Promise<Uint8Array | undefined> {
     const { header, headerBytes, body } = frame
     const cipher = await this.#cipherFor(key)
