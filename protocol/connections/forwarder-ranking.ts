@@ -85,7 +85,8 @@ export class ForwarderRanking {
 
     const candidates = paths.map((path) => ({
       forwarder: path.forwarder,
-      lastFailure: failedIds.lastIndexOf(peerIdOf(path.forwarder)), // -1 if none, which sorts first.
+      // -1 if none, which sorts first.
+      lastFailure: failedIds.lastIndexOf(peerIdOf(path.forwarder)),
       preference: preferenceFor(path, { ...situation, strategy }),
       score: this.#score(path, situation.ownRegion),
     }))

@@ -99,7 +99,9 @@ export class EarlyJoin {
     }
   }
 
-  /** Ends the wait. Returns the socket, if we have one, and the caller is then responsible for it. */
+  /**
+   * Ends the wait. Returns the socket, if we have one, and the caller is then responsible for it.
+   */
   #stopWaiting(): EarlySocket | undefined {
     const earlySocket = this.#earlySocket
     this.#earlySocket = undefined

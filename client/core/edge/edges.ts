@@ -144,8 +144,8 @@ export class Edges {
   }
 
   /**
-   * Call this when a socket has failed. It is `refused` or `unanswered` if the edge had not accepted
-   * it yet, and otherwise `lost` or `silent`.
+   * Call this when a socket has failed. It is `refused` or `unanswered` if the edge had not
+   * accepted it yet, and otherwise `lost` or `silent`.
    */
   recordOutcome(edge: Edge, outcome: Exclude<SocketOutcome, 'accepted'>): void {
     // A socket that had been accepted needs no diagnosis, because it has shown that this is an
@@ -175,7 +175,9 @@ export class Edges {
     this.failover?.close()
   }
 
-  /** Downloads the code of the diagnosis, and runs it. If that fails, the next socket tries again. */
+  /**
+   * Downloads the code of the diagnosis, and runs it. If that fails, the next socket tries again.
+   */
   #diagnose(edge: Edge, outcome: 'refused' | 'unanswered'): Promise<void> {
     return loadRequestCode()
       .then(({ diagnose }) => diagnose(edge, outcome))

@@ -13,8 +13,8 @@ import { type CredentialedEdge, fetchFromEdge, readDenial } from './edge-fetch.t
 const RETRY_BASE_MS = 250
 const RETRY_MAX_MS = 5_000
 /**
- * Timeout for a renewal request. The edge asks for a renewal up to 30 s before the lease ends, which
- * leaves time for several attempts.
+ * Timeout for a renewal request. The edge asks for a renewal up to 30 s before the lease ends,
+ * which leaves time for several attempts.
  */
 const REQUEST_TIMEOUT_MS = 5_000
 

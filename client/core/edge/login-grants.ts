@@ -1,5 +1,5 @@
-// Talks to the *login handler*, the application's route that says who is logged in, on behalf of one
-// user. The handler's answer for a logged-in user is a *grant*: a token, with the rooms and
+// Talks to the *login handler*, the application's route that says who is logged in, on behalf of
+// one user. The handler's answer for a logged-in user is a *grant*: a token, with the rooms and
 // documents that it covers. This class keeps the latest grant, and notices when the login ends.
 
 import type { LoginGrant, LoginRequest } from '../../../protocol/core/access/login.ts'

@@ -67,7 +67,9 @@ export function allowsOfflineStart(error: unknown): boolean {
   return !(error instanceof WaypostError) || error.code === 'edge-unreachable'
 }
 
-/** Like `orAborted`, but a response that has already arrived counts even if the signal has fired. */
+/**
+ * Like `orAborted`, but a response that has already arrived counts even if the signal has fired.
+ */
 function responseUnlessAborted(pending: Promise<Response>, signal: AbortSignal): Promise<Response> {
   // If both promises have settled, `race` picks the first.
   return Promise.race([pending, orAborted(pending, signal)])

@@ -52,8 +52,8 @@ export function sendRequest(
   const response = send()
 
   // login-handler.ts may load only after the timeout, and an abort would destroy a body that has
-  // arrived but is still unread. So we download a copy of the body now, and then disarm the timeout.
-  // login-handler.ts reports any failure.
+  // arrived but is still unread. So we download a copy of the body now, and then disarm the
+  // timeout. login-handler.ts reports any failure.
   response.then((arrived) => arrived.clone().arrayBuffer()).then(disarmTimeout, disarmTimeout)
 
   return { response, signal, callerSignal }

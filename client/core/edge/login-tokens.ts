@@ -41,7 +41,9 @@ export class LoginTokens implements TokenProvider {
     return toPassSuffix(token)
   }
 
-  /** Resolves to a new token, unless this is a socket's first attempt and the latest one will do. */
+  /**
+   * Resolves to a new token, unless this is a socket's first attempt and the latest one will do.
+   */
   async refresh(roomOrDocument?: string, socketKey?: object): Promise<string> {
     const isFirstAttempt = socketKey !== undefined && !this.#seenSockets.has(socketKey)
     if (socketKey !== undefined) {

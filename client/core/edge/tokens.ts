@@ -197,7 +197,9 @@ async function readToken(response: Response): Promise<string> {
   })
 }
 
-/** `readToken` attaches the response to a refusal, and its status says whether the login has ended. */
+/**
+ * `readToken` attaches the response to a refusal, and its status says whether the login has ended.
+ */
 function hasLoginEnded({ cause }: WaypostError): boolean {
   return cause instanceof Response && cause.status === 401
 }

@@ -48,8 +48,9 @@ export class TunnelTransport {
   }
 
   async #connect(socket: TunnelSocket, url: URL, subprotocols: readonly string[]): Promise<void> {
-    // A tunnel takes further sockets only once its first one has settled. If that one fails, another
-    // waiting socket starts a new tunnel before our turn comes, and we must wait for that one too.
+    // A tunnel takes further sockets only once its first one has settled. If that one fails,
+    // another waiting socket starts a new tunnel before our turn comes, and we must wait for that
+    // one too.
     let awaited: Tunnel | undefined
     while (this.#newest !== undefined && this.#newest !== awaited) {
       awaited = this.#newest

@@ -144,7 +144,9 @@ export class Tunnel {
     this.#request('events', key, GOODBYE, { body: GOODBYE_BODY, keepalive: true }).catch(() => {})
   }
 
-  /** `key` authorizes requests to this tunnel. `target` is one socket's id, or `GOODBYE` for all. */
+  /**
+   * `key` authorizes requests to this tunnel. `target` is one socket's id, or `GOODBYE` for all.
+   */
   #request(
     route: string,
     key: string,

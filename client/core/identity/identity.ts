@@ -41,7 +41,9 @@ export interface Identity {
   readonly isOwnConnection?: ((connectionId: string) => Promise<boolean>) | undefined
 }
 
-/** An identity that lasts only as long as its client. It stores nothing, so `release` is a no-op. */
+/**
+ * An identity that lasts only as long as its client. It stores nothing, so `release` is a no-op.
+ */
 export interface EphemeralIdentity {
   readonly identity: Identity
   release(): Promise<void>

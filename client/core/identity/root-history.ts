@@ -1,12 +1,14 @@
-// What a persistent identity remembers about the keys that it has had. The *root* is the secret seed
-// from which a key is derived. identity-replacement.ts explains how a root is replaced.
+// What a persistent identity remembers about the keys that it has had. The *root* is the secret
+// seed from which a key is derived. identity-replacement.ts explains how a root is replaced.
 //
 // Each record below is stored under its prefix, followed by the peer id of the key.
 
 import { NO_BYTES } from '../../../protocol/core/base/units.ts'
 import type { Changes, Storage } from './storage.ts'
 
-/** The root of a key that has been replaced. We keep it to open documents that only it can reach. */
+/**
+ * The root of a key that has been replaced. We keep it to open documents that only it can reach.
+ */
 const FORMER_PREFIX = 'identity/former/'
 /** The root that an unfinished replacement was moving documents to. */
 export const ATTEMPTED_PREFIX = 'identity/attempted/'

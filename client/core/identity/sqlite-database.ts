@@ -133,7 +133,9 @@ export class SqliteDatabase implements Database {
     return isAccepted
   }
 
-  /** If our file has been deleted or replaced, writes to it still succeed, but nobody reads them. */
+  /**
+   * If our file has been deleted or replaced, writes to it still succeed, but nobody reads them.
+   */
   #assertSameFile(currentInode: number | undefined): void {
     if (currentInode !== this.#inode) {
       throwDeleted(this)

@@ -28,7 +28,9 @@ export type FailoverInput =
   | { readonly kind: 'askedToLeave'; readonly edge: number }
   /** The device's network has changed, so what we know about the edges may be out of date. */
   | { readonly kind: 'networkChanged' }
-  /** Adds a discovered edge, either at the end of the list or in place of one that is not in use. */
+  /**
+   * Adds a discovered edge, either at the end of the list or in place of one that is not in use.
+   */
   | { readonly kind: 'edgeAdded'; readonly edge: number; readonly rank: number }
   /** Changes the rank of a discovered edge. The lowest rank is tried first. */
   | { readonly kind: 'rankChanged'; readonly edge: number; readonly rank: number }

@@ -97,7 +97,9 @@ export type SocketEnd =
   /** The edge repeatedly refused our passes. */
   | 'pass-refused'
 
-/** Whatever needs the owner's own frames or state is a method here. The rest is a `SocketEffect`. */
+/**
+ * Whatever needs the owner's own frames or state is a method here. The rest is a `SocketEffect`.
+ */
 export interface SocketOwner {
   emit(effect: SocketEffect): void
   /** Opens a new socket with this pass. */

@@ -1,6 +1,7 @@
 // Protects an isolate from a *flood*, in which too many requests arrive. Refused requests count
 // too, because they also cost CPU time. A flood usually comes from fewer IP addresses than real
-// traffic does, so while it lasts each address is limited to the requests that loading a page takes.
+// traffic does, so while it lasts each address is limited to the requests that loading a page
+// takes.
 
 import { BucketTable } from './bucket-table.ts'
 import { RATE_BUCKETS_MAX } from './limits.ts'
@@ -28,7 +29,9 @@ export class FloodLimiter {
   #arrivals = 0
   #floodedUntilMs = 0
 
-  /** Counts an arriving request, and returns true during a flood. A limit of 0 disables the check. */
+  /**
+   * Counts an arriving request, and returns true during a flood. A limit of 0 disables the check.
+   */
   countAndCheckFlood(perSecondMax: number, nowMs: number): boolean {
     const currentSecond = Math.floor(nowMs / 1_000)
     if (currentSecond !== this.#currentSecond) {

@@ -1,5 +1,6 @@
 // Encrypts the entries that an identity stores on its device. An entry has a value, and a *path*
-// such as `outbox/carol/17`. It is stored under its *hidden path*, in which each segment is replaced:
+// such as `outbox/carol/17`. It is stored under its *hidden path*, in which each segment is
+// replaced:
 //
 // - A whole number becomes '0' and the number padded to 16 digits, so numbers keep their order.
 // - Any other text becomes '1' and an HMAC of the path up to there, cut to 16 bytes, in base64url.

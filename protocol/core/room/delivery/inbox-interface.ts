@@ -18,7 +18,9 @@ export interface ReceivedFrame<Message> extends FramePosition {
   readonly kind: 'frame'
   /** The number of the stream's previous frame. The messages in between went only over links. */
   readonly previous: number
-  /** The members that were sent a copy over their links, and must use that instead of this frame. */
+  /**
+   * The members that were sent a copy over their links, and must use that instead of this frame.
+   */
   readonly copiedTo: readonly Recipient[]
   /** True if the sender reports that those copies may never arrive. */
   readonly isLost: boolean
