@@ -86,8 +86,15 @@ describe('a client with a malicious mailbox', () => {
     const [alice, bob] = [await opens(), await opens()]
     await alice.mail.send('first', { to: bob.id })
     await expect.poll(bob.messages).toEqual(['first'])
+
+    // The next socket stays silent.
+    const silentSocket = Promise.withResolvers<void>()
+    edge.lies.ownerSocket = () => {
+      silentSocket.resolve()
+      return true
+    }
     bob.box.ownerSocket?.drop()
-    edge.lies.ownerSocket = () => true // The next socket stays silent.
+    await silentSocket.promise
 
     for (const text of ['a', 'b', 'c', 'd']) {
       await alice.mail.send(text, { to: bob.id })

@@ -14,7 +14,11 @@ import type { Priority } from '../../../protocol/core/base/priority-queue.ts'
 import type { Subtle } from '../../../protocol/core/crypto/subtle-crypto.ts'
 import { nativeHash } from '../../../protocol/core/crypto/webcrypto.ts'
 import { packMessages } from '../../../protocol/core/wire/batch.ts'
-import { SUBPROTOCOL, WIRE_VERSION } from '../../../protocol/core/wire/frame-registry.ts'
+import {
+  CLOSE_NORMAL,
+  SUBPROTOCOL,
+  WIRE_VERSION,
+} from '../../../protocol/core/wire/frame-registry.ts'
 import {
   joinBundle,
   readHead,
@@ -272,6 +276,11 @@ export class HostileEdge {
 
   #upgrade(request: IncomingMessage, socket: Duplex): void {
     const url = new URL(request.url ?? '/', 'http://edge')
+    if (url.pathname === '/v1/rooms/probe') {
+      answerProbe(request, socket)
+      return
+    }
+
     const id = url.pathname.split('/')[3] ?? ''
     this.homes++
 
@@ -299,6 +308,16 @@ export class HostileEdge {
   }
 }
 
+/**
+ * Answers the test WebSocket that a client opens after a socket has failed in silence. Without a
+ * message on it, the client would switch to an HTTP tunnel, which this edge does not have.
+ */
+function answerProbe(request: IncomingMessage, socket: Duplex): void {
+  const probe = new MailboxSocket(request, socket, () => {})
+  probe.sends(Uint8Array.of(0))
+  probe.closes(CLOSE_NORMAL)
+}
+
 /** Stands for an endless response body: the edge sends data until the client stops reading. */
 export const ENDLESS = 'endless'
 
@@ -312,10 +331,14 @@ export class MailboxSocket {
   constructor(request: IncomingMessage, socket: Duplex, ack: (ids: readonly string[]) => void) {
     this.#socket = socket
     const key = `${request.headers['sec-websocket-key']}258EAFA5-E914-47DA-95CA-C5AB0DC85B11`
+
+    // A client fails the handshake if the response names a subprotocol that it did not offer.
+    const hasOffer = request.headers['sec-websocket-protocol'] !== undefined
+    const subprotocolHeader = hasOffer ? `Sec-WebSocket-Protocol: ${SUBPROTOCOL}\r\n` : ''
     socket.write(
       'HTTP/1.1 101 Switching Protocols\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n' +
         `Sec-WebSocket-Accept: ${createHash('sha1').update(key).digest('base64')}\r\n` +
-        `Sec-WebSocket-Protocol: ${SUBPROTOCOL}\r\n\r\n`,
+        `${subprotocolHeader}\r\n`,
     )
 
     socket.on('data', (chunk: Buffer) => {
