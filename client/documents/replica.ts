@@ -5,9 +5,8 @@
 // A local edit takes two paths. It goes to the other connected clients at once, as a *live* frame
 // that is not stored. It also becomes *pending*, until we have appended it to the log.
 //
-// A writer records other clients' live edits as pending too, because its own edits may depend on
-// them. If such an edit does not reach the log in time, the writer *adopts* it, which means that it
-// appends the edit in its author's place.
+// A writer records other clients' live edits as pending too, and appends them if their authors fail
+// to do so (unlogged-updates.ts).
 
 import type * as Y from 'yjs'
 import { WireError } from '../../protocol/core/base/bytes.ts'
@@ -28,8 +27,9 @@ import { type OutgoingPresence, PresenceSync } from './presence-sync.ts'
 import { type LoadedDocument, loadFromEarlyDocument, loadFromStorage } from './replica-loading.ts'
 import type { ReplicaOptions, ReplicaPorts } from './replica-options.ts'
 import type { StoredCopy } from './stored-copy.ts'
-import { isOtherTabs, type SyncPeer, type UpdateSource } from './sync-peer.ts'
-import { decodeUpdate, hasContent } from './updates.ts'
+import type { SyncPeer, UpdateSource } from './sync-peer.ts'
+import { UnloggedUpdates } from './unlogged-updates.ts'
+import { hasContent } from './updates.ts'
 
 export class Replica {
   /** The document's id as text. */
@@ -46,6 +46,7 @@ export class Replica {
   readonly #appendSchedule: AppendSchedule
   readonly #live: LiveFrames
   readonly #binding: DocBinding
+  readonly #unloggedUpdates: UnloggedUpdates
   // These queues are apart from the log's, so that their work never waits behind a request.
   readonly #incomingLive = new SerialQueue()
   readonly #incomingFromPeers = new SerialQueue()
@@ -87,6 +88,7 @@ export class Replica {
     this.#appendSchedule = new AppendSchedule(storedCopy.pending, ports.random())
     this.presenceSync = new PresenceSync(presence, ports, (own) => this.#sendPresence(own))
     this.logSync = this.#createLogSync(schema)
+    this.#unloggedUpdates = this.#createUnloggedUpdates()
     this.peers = this.#createPeerSync()
     this.#live = this.#createLiveFrames()
 
@@ -256,48 +258,6 @@ export class Replica {
     }
   }
 
-  /** Applies a live edit or an update from a peer, which may not be in the log yet. */
-  #applyUnlogged(update: Uint8Array, source: 'live' | SyncPeer): void {
-    if (this.isDamaged) {
-      return
-    }
-
-    if (decodeUpdate(update) === undefined) {
-      return this.#ports.onDropped('malformed')
-    }
-
-    const nowMs = this.#ports.time.nowMs()
-    if (!this.#admitUnlogged(update, source, nowMs)) {
-      return this.#ports.onDropped('over-window')
-    }
-
-    // Yjs repeats all earlier deletions in a peer's reply, so many updates bring nothing new.
-    const { mayBeNew } = this.#binding.applyOne(update, source)
-    if (mayBeNew && this.membership.isWriter && !this.isDamaged) {
-      this.#addPending(update, this.#appendSchedule.chooseAdoptionTime(nowMs))
-    }
-  }
-
-  /**
-   * We may have to adopt any update that we apply, which uses up our storage budget. Adoptions
-   * therefore have a daily allowance. Returns false if this update would exceed it.
-   */
-  #admitUnlogged(update: Uint8Array, source: 'live' | SyncPeer, nowMs: number): boolean {
-    if (source === 'live') {
-      return this.#appendSchedule.canAfford(update, nowMs)
-    }
-
-    // While we are offline, edits can reach us only through peers, so the allowance does not apply.
-    // We adopt the overdue ones now, because they would count towards it at our next append.
-    if (!this.logSync.isSynced) {
-      this.#appendSchedule.adoptOverdue(nowMs)
-      return true
-    }
-
-    const isFromOwnTab = isOtherTabs(source)
-    return isFromOwnTab || this.#appendSchedule.canAfford(update, nowMs)
-  }
-
   #handleMembersChange(): void {
     this.peers.hideExcludedPeers()
 
@@ -366,6 +326,17 @@ export class Replica {
     })
   }
 
+  #createUnloggedUpdates(): UnloggedUpdates {
+    return new UnloggedUpdates({
+      ports: this.#ports,
+      binding: this.#binding,
+      membership: this.membership,
+      appendSchedule: this.#appendSchedule,
+      isOffline: () => !this.logSync.isSynced,
+      addPending: (update, adoptAtMs) => this.#addPending(update, adoptAtMs),
+    })
+  }
+
   #createPeerSync(): PeerSync {
     return new PeerSync({
       doc: this.doc,
@@ -374,7 +345,7 @@ export class Replica {
       dateMs: this.#ports.dateMs,
       mayShareDoc: () => this.#mayShareDoc(),
       addRoster: (entries, isAllowed) => this.logSync.addRoster(entries, isAllowed),
-      apply: (update, from) => this.#applyUnlogged(update, from),
+      apply: (update, from) => this.#unloggedUpdates.apply(update, from),
     })
   }
 
@@ -389,7 +360,7 @@ export class Replica {
       peers,
       appendSchedule: this.#appendSchedule,
       enqueueOutgoing: (task) => this.#enqueue(this.#outgoing, task),
-      applyEdit: (update) => this.#applyUnlogged(update, 'live'),
+      applyEdit: (update) => this.#unloggedUpdates.apply(update, 'live'),
       isClosing: () => this.#state !== 'open',
       onChange: () => this.#onChange(),
     })

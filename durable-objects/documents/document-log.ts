@@ -48,6 +48,7 @@ import type { LogClient } from './log-client.ts'
 import { LogServer } from './log-server.ts'
 import { ShareList } from './share-list.ts'
 import { createSocketClient, lookUpKeyStatus, type StoredRecord } from './socket-client.ts'
+import { chooseSocketToEvict } from './socket-eviction.ts'
 import {
   baseCost,
   DOCUMENT_COST,
@@ -251,30 +252,10 @@ export class DocumentLog extends SocketObject<LogSettings> {
 
   /** Makes room for a new socket if it can, so that one member cannot lock out the admin. */
   #evictSocket(): void {
-    const socket = this.#findEvictableSockets().at(-1)
+    const socket = chooseSocketToEvict(this.sockets.all, this.#server.log)
     if (socket !== undefined) {
       this.sockets.close(socket, 'edge-busy')
     }
-  }
-
-  /** Returns the unauthenticated sockets, or else those of the member who has the most. */
-  #findEvictableSockets(): WebSocket[] {
-    // Sockets that have not authenticated have no slot, so they are grouped under `undefined`.
-    const bySlot = Map.groupBy(this.sockets.all, ([, client]) => client.record.slot)
-    const unauthenticated = bySlot.get(undefined)
-    if (unauthenticated !== undefined) {
-      return unauthenticated.map(([socket]) => socket)
-    }
-
-    // The users of a document that is shared by password count as one member, and its roster never
-    // changes. Their sockets are not evicted, since they would only replace each other.
-    const isRosterUnchanged = this.#server.log.roster.entries.length <= 1
-    if (isRosterUnchanged) {
-      return []
-    }
-
-    const [largestGroup = []] = [...bySlot.values()].sort((a, b) => b.length - a.length)
-    return largestGroup.map(([socket]) => socket)
   }
 
   // ---- attachments ------------------------------------------------------------------------------

@@ -1,24 +1,18 @@
-// Checks and stores the entries that change a document's signed roster of members, for
-// log-server.ts. protocol/documents/roster.ts has the rules that clients apply too. This class adds
-// those that depend on the socket, the time and the storage budget. If that budget is used up,
-// `pay` throws, and the caller answers `quota`.
+// Checks, charges for and stores the entries that change a document's signed roster of members, for
+// log-server.ts. protocol/documents/roster.ts has the rules that clients apply too, and
+// roster-upload-rules.ts has the edge's own. If the client's storage budget is used up, `pay`
+// throws, and the caller answers `quota`.
 //
 // Entries arrive in a *run*: one entry of any kind, or several `invite`, `add`, `remove` and
 // `group` entries by one admin, of which only the last is signed. They may carry *envelopes*, which
 // hold the document's keys, encrypted for one member.
 
-import { equalBytes } from '../../protocol/core/base/bytes.ts'
-import { NO_BYTES } from '../../protocol/core/base/units.ts'
-import type { PlatformSuite } from '../../protocol/core/crypto/platform-suite.ts'
-import { CATALOGUE_SALT, documentId } from '../../protocol/documents/crypto/document-id.ts'
 import type { EntrySignatures } from '../../protocol/documents/crypto/signatures.ts'
-import { type EntryKind, type LogEntry, needsSendRight } from '../../protocol/documents/entry.ts'
+import type { EntryKind, LogEntry } from '../../protocol/documents/entry.ts'
 import type { RequestResult } from '../../protocol/documents/frames.ts'
 import type { RosterChange } from '../../protocol/documents/roster-slot.ts'
 import type { WritePauses } from '../../protocol/documents/write-pauses.ts'
-import { storedBytes } from './entry-rows.ts'
-import type { LogAccess } from './log-access.ts'
-import { hasRight, type LogClient } from './log-client.ts'
+import type { LogClient } from './log-client.ts'
 import {
   envelopeBytes,
   isPrepaidRemoval,
@@ -29,6 +23,7 @@ import {
 } from './log-costs.ts'
 import type { LogFeed } from './log-feed.ts'
 import type { LogStore } from './log-store.ts'
+import { type RosterUploadOptions, RosterUploadRules } from './roster-upload-rules.ts'
 
 /**
  * The roster entries with which users lock out a thief, or undo what the thief has done. They may
@@ -36,14 +31,9 @@ import type { LogStore } from './log-store.ts'
  */
 const RESERVE_KINDS: readonly EntryKind[] = ['remove', 'leave', 'replace', 'delete', 'undelete']
 
-interface Options {
-  readonly log: LogStore
-  readonly access: LogAccess
+interface Options extends RosterUploadOptions {
   readonly feed: LogFeed
   readonly pauses: WritePauses
-  readonly suite: PlatformSuite
-  readonly bytesMax: number
-  isDeletionFinal(): boolean
   nowMs(): number
   /** Called after each change that a client has made, which shows that the document is in use. */
   onUse(client: LogClient): void
@@ -52,12 +42,12 @@ interface Options {
 export class RosterAppender {
   readonly #options: Options
   readonly #log: LogStore
-  readonly #access: LogAccess
+  readonly #rules: RosterUploadRules
 
   constructor(options: Options) {
     this.#options = options
     this.#log = options.log
-    this.#access = options.access
+    this.#rules = new RosterUploadRules(options)
   }
 
   /**
@@ -87,17 +77,17 @@ export class RosterAppender {
     // This verifies the whole run's signature, so its entries all have the same signer, and need
     // the same rights from the socket.
     const change = await signatures.verifyChange(first, run)
-    if (change === undefined || !(await this.#mayUploadEntry(client, first))) {
+    if (change === undefined || !(await this.#rules.mayUploadEntry(client, first))) {
       return 'not-allowed'
     }
 
-    if (this.#isOutdatedRemoval(client, first, firstUnreadSeq)) {
+    if (this.#rules.isOutdatedRemoval(client, first, firstUnreadSeq)) {
       // We pause the other writers, so that the admin can catch up and try again.
       this.#options.pauses.pauseForRemoval(this.#options.nowMs())
       return 'stale'
     }
 
-    if (this.#exceedsSizeLimit(first.kind, run)) {
+    if (this.#rules.exceedsSizeLimit(first.kind, run)) {
       return 'too-large'
     }
 
@@ -134,47 +124,6 @@ export class RosterAppender {
     return 'ok'
   }
 
-  /**
-   * A removal lists which of the removed member's edits stay valid. So a new one is outdated unless
-   * its author has read the whole log.
-   */
-  #isOutdatedRemoval(
-    { record }: LogClient,
-    entry: LogEntry,
-    firstUnreadSeq: number | undefined,
-  ): boolean {
-    const isNewRemoval = entry.kind === 'remove' && firstUnreadSeq !== undefined
-    if (!isNewRemoval) {
-      return false
-    }
-
-    // A socket gets new entries only while it has caught up with the log.
-    const hasReadWholeLog = record.getsNewEntries === true && firstUnreadSeq > this.#log.head.seq
-    return !hasReadWholeLog
-  }
-
-  /**
-   * A writer must not be able to block its own removal by filling the log with edits. So the whole
-   * log counts against the limit only for entries that admit somebody. For the others, only the
-   * roster counts, and only by half, so that it may grow to about twice the limit.
-   */
-  #exceedsSizeLimit(kind: EntryKind, run: readonly LogEntry[]): boolean {
-    if (kind === 'undelete') {
-      return false
-    }
-
-    const { bytesMax } = this.#options
-    const runBytes = storedBytes(run)
-
-    const admitsSomebody = kind === 'create' || kind === 'invite' || kind === 'add'
-    if (admitsSomebody) {
-      return this.#log.bytes + runBytes > bytesMax
-    }
-
-    const halfOfRosterBytes = this.#log.rosterStore.bytes / 2
-    return halfOfRosterBytes + runBytes > bytesMax
-  }
-
   /** Charges for a run of roster entries. Demotions and `RESERVE_KINDS` may use the reserve. */
   #payForRun(client: LogClient, run: readonly LogEntry[], change: RosterChange) {
     // Besides its own storage, a run pays for setting up a new document, or else in advance for
@@ -186,51 +135,6 @@ export class RosterAppender {
     const mayUseReserve = isDemotion || run.every(({ kind }) => RESERVE_KINDS.includes(kind))
 
     return client.budget?.pay(storageCost(run, { extra }), { mayUseReserve })
-  }
-
-  /** Applies the rules for a roster entry that depend on the socket or on the time. */
-  async #mayUploadEntry(client: LogClient, entry: LogEntry): Promise<boolean> {
-    const { roster } = this.#log
-    const signer = roster.signerOf(entry)
-
-    if (needsSendRight(entry) && !hasRight(client, 'send')) {
-      return false
-    }
-
-    // Admins are exempt from the expiry check, because after a restore from backup they may have to
-    // upload a join whose invitation has since expired.
-    if (entry.kind === 'join' && !this.#access.isAdmin(client) && this.#access.hasExpired(signer)) {
-      return false
-    }
-
-    if (entry.kind === 'undelete' && this.#options.isDeletionFinal()) {
-      return false
-    }
-
-    if (entry.kind === 'delete' && (await this.#isCatalogue(client))) {
-      return false
-    }
-
-    // A socket that has uploaded the first entry may be restoring a document that the edge has
-    // lost. Its old entries must be accepted, whoever signed them.
-    if (signer === undefined || client.record.hasUploadedFirstEntry) {
-      return true
-    }
-
-    // A key is *exposed* if a thief may have it. We check the signer and not the uploader, because
-    // honest members upload each other's entries, and would upload a thief's too.
-    const status = await this.#access.keyStatusOf(signer, client)
-    return status !== 'exposed'
-  }
-
-  /**
-   * The catalogue is the document that lists a user's other documents. The user finds deleted ones
-   * there, so it must not be deleted itself.
-   */
-  async #isCatalogue({ record }: LogClient): Promise<boolean> {
-    const creator = this.#log.roster.slots[0]?.id ?? NO_BYTES
-    const id = await documentId(this.#options.suite.hash, creator, CATALOGUE_SALT)
-    return equalBytes(id, record.id)
   }
 
   async #addMissingEnvelopes(
