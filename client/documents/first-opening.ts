@@ -15,12 +15,13 @@ import type { DocumentSettings } from './arguments.ts'
 import { syncInBackground } from './background-sync.ts'
 import { callLimits } from './call-limits.ts'
 import type { DocumentOrigin } from './catalogue-items.ts'
+import { createCatalogueUpdater } from './catalogue-updater.ts'
 import { connectHandles } from './document-handle.ts'
 import type { EarlyDocument } from './early-document.ts'
 import { claimEarlyDocument } from './early-documents.ts'
 import { initialUpdate } from './initial-content.ts'
 import type { OpenDocuments } from './open-documents.ts'
-import { ACCESS_PROBLEMS, reportUncaught } from './problems.ts'
+import { reportUncaught } from './problems.ts'
 import type { Replica } from './replica.ts'
 import type { SyncedDocument } from './synced-document.ts'
 
@@ -108,36 +109,6 @@ async function loadReplica(
   replica.presence.identify({ id, connectionId, userId })
 
   return replica
-}
-
-/**
- * Returns the function that updates the document's item in the catalogue. It runs when the
- * document has opened, and again when it has closed, because its size may have changed.
- */
-function createCatalogueUpdater(
-  documents: OpenDocuments,
-  { access, origin }: FoundDocument,
-  { schema, listed }: DocumentSettings,
-  { membership, logSync, storedCopy }: Replica,
-): () => void {
-  const opening = { schema, openedAtMs: Date.now(), ...origin }
-
-  return () => {
-    const lacksAccess = membership.role === undefined || ACCESS_PROBLEMS.includes(logSync.problem)
-    if (lacksAccess) {
-      return
-    }
-
-    // `notes` collects the changes that are to be written to the catalogue.
-    documents.notes.add(access, {
-      ...opening,
-      bytes: storedCopy.rows.reduce((sum, { update }) => sum + update.length, 0),
-      isUnlisted: !listed,
-      isRemoved: false,
-      isDeleted: false,
-      isUnopened: false,
-    })
-  }
 }
 
 /**

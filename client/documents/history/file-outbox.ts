@@ -14,7 +14,8 @@ import type { SharedDocument } from '../api.ts'
 import { isInterruption, runOnEveryChange } from './background-task.ts'
 import { findFiles, isBlob, replaceFiles } from './content-files.ts'
 import { stampContent } from './stamps.ts'
-import { encodeContent, type HistoryStore, queuedKey, waitUntilSaved } from './store.ts'
+import { encodeContent, type HistoryStore, queuedKey } from './store.ts'
+import { waitUntilSaved } from './wait-until-saved.ts'
 
 /** What the upload queue stores for us beside a message's files, as the `note` of its entry. */
 interface MessageNote {

@@ -10,7 +10,8 @@ import { getExtensions, parseRecipient, watchSends } from '../../core/internals.
 import type { SharedDocument } from '../api.ts'
 import { ignoreIfSentLater } from './file-outbox.ts'
 import { findStamp } from './stamps.ts'
-import { encodeContent, type HistoryStore, receivedKey, sentKey, waitUntilSaved } from './store.ts'
+import { encodeContent, type HistoryStore, receivedKey, sentKey } from './store.ts'
+import { waitUntilSaved } from './wait-until-saved.ts'
 
 interface Recording {
   readonly host: FeatureHost

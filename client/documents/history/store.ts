@@ -18,7 +18,6 @@ import type * as Y from 'yjs'
 import { decodeCbor, encodeCbor } from '../../../protocol/core/base/cbor.ts'
 import type { WaypostError } from '../../../protocol/core/base/errors.ts'
 import type { Attachment } from '../../attachments/index.ts'
-import type { SharedDocument } from '../api.ts'
 import type { HistoryMessage } from './api.ts'
 import { findFiles, isReference } from './content-files.ts'
 
@@ -217,25 +216,4 @@ export class HistoryStore {
     this.#decoded.set(message, decoded)
     return decoded
   }
-}
-
-/**
- * Resolves when the edits so far would survive a crash, or when the document starts to close,
- * because closing saves them itself.
- */
-export async function waitUntilSaved(document: SharedDocument): Promise<void> {
-  const { promise, resolve } = Promise.withResolvers<void>()
-  const check = () => {
-    if (document.saved !== 'memory' || document.signal.aborted) {
-      resolve()
-    }
-  }
-
-  const stop = document.on('status', check)
-  document.signal.addEventListener('abort', check)
-  check()
-  await promise
-
-  stop()
-  document.signal.removeEventListener('abort', check)
 }

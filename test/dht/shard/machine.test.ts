@@ -6,7 +6,7 @@ import { createAddressTag } from '../../../protocol/dht/address-tag.ts'
 import { SHARD_SWEEP_PAUSE_MS } from '../../../protocol/dht/shard/expiry.ts'
 import { SHARD_RETRY_MS } from '../../../protocol/dht/shard/machine.ts'
 import { SHARD_HELD_REQUESTS_MAX } from '../../../protocol/dht/shard/pending-call.ts'
-import { SHARD_FULL_RETRY_MS } from '../../../protocol/dht/shard/request-handler.ts'
+import { SHARD_FULL_RETRY_MS } from '../../../protocol/dht/shard/request-context.ts'
 import type { ShardAnswer, StoredRecord, Verified } from '../../../protocol/dht/types.ts'
 import {
   headOf,

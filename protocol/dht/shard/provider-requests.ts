@@ -1,0 +1,220 @@
+// Executes the requests that read and write a DHT shard's lists of providers.
+//
+// A *provider* is a peer that has signed a list of the keys whose content it serves. The *head* is
+// the signed part of that list. It is stored once, and the row of each key holds the head's id.
+//
+// The *view* shows this shard's rows together with those that its parent held before it split.
+
+import { keyText } from '../key-space.ts'
+import { DHT_TTL_MS_MAX } from '../limits.ts'
+import type {
+  ProvidedKey,
+  ProviderEntry,
+  ProviderListHead,
+  ShardAnswer,
+  ShardRequest,
+} from '../types.ts'
+import { recordExpiryMs, refusal } from '../types.ts'
+import { chargedProviderBytes, chargedRecordBytes, type Quota } from './quota.ts'
+import { isWorthWriting } from './replacement.ts'
+import { SHARD_FULL_RETRY_MS, type ShardContext } from './request-context.ts'
+import type { ProviderRow } from './types.ts'
+
+/**
+ * Maximum number of providers stored per key. No client tries to contact that many. When the list
+ * is full, adding a provider evicts an existing one.
+ */
+export const SHARD_PROVIDERS_MAX = 64
+
+export function findProviders(
+  { view, selection }: ShardContext,
+  request: ShardRequest & { readonly kind: 'providers' },
+): ShardAnswer {
+  const found = view.find({ kind: 'providers', key: request.key })
+  const limit = Math.min(request.limit, SHARD_PROVIDERS_MAX)
+  const chosen = selection.sample(found.providers, limit, request.near)
+
+  // Each head is sent only once, and the entries refer to it by its position in `encodedHeads`.
+  const encodedHeads: Uint8Array[] = []
+  const headIndexes = new Map<string, number>()
+  const entries: ProviderEntry[] = []
+
+  for (const provider of chosen) {
+    const headId = keyText(provider.head)
+    let headIndex = headIndexes.get(headId)
+
+    if (headIndex === undefined) {
+      const headRow = found.heads.find(({ id }) => keyText(id) === headId)
+      if (headRow === undefined) {
+        continue
+      }
+
+      headIndex = encodedHeads.length
+      encodedHeads.push(headRow.bytes)
+      headIndexes.set(headId, headIndex)
+    }
+
+    // `index` and `path` are the Merkle proof that the key is in the provider's signed list.
+    const { peer, index, path, expiresAtMs } = provider
+    entries.push({ peer, headIndex, index, path, expiresAtMs })
+  }
+
+  return { kind: 'providers', heads: encodedHeads, providers: entries }
+}
+
+interface PlannedWrite {
+  readonly row: ProviderRow
+  /** The shard's existing row for the same peer, even if it has expired. */
+  readonly replaced: ProviderRow | undefined
+  /** The provider to evict in order to make room. */
+  readonly evicted: ProviderRow | undefined
+}
+
+/** Records that a peer provides the given keys. */
+export function provide(
+  context: ShardContext,
+  request: ShardRequest & { readonly kind: 'provide' },
+): ShardAnswer {
+  const { head } = request
+  const expiresAtMs = Math.min(recordExpiryMs(head), context.nowMs + DHT_TTL_MS_MAX.provided)
+  if (expiresAtMs <= context.nowMs) {
+    return refusal('expired')
+  }
+
+  const { planned, accepted, earliestExpiryMs } = planProvide(context, request, expiresAtMs)
+  if (accepted === 0) {
+    return refusal('stale')
+  }
+
+  if (planned.length === 0) {
+    return { kind: 'stored', expiresAtMs: earliestExpiryMs, isNew: false, accepted }
+  }
+
+  const { rows, bytes } = measureGrowth(context.quota, head, planned)
+  if (context.isFull && rows > 0) {
+    return refusal('busy', SHARD_FULL_RETRY_MS)
+  }
+
+  if (!context.quota.canStore(head.peer, rows, bytes)) {
+    return refusal('over-quota')
+  }
+
+  writeProviders(context, head, planned)
+  return { kind: 'stored', expiresAtMs: earliestExpiryMs, isNew: true, accepted }
+}
+
+interface ProvidePlan {
+  readonly planned: readonly PlannedWrite[]
+  /** How many keys are accepted, including those that need no write. */
+  readonly accepted: number
+  /** When the first of the accepted keys will expire. */
+  readonly earliestExpiryMs: number
+}
+
+/** Decides for each key whether to ignore it, keep its existing row, or write a new one. */
+function planProvide(
+  context: ShardContext,
+  { head, keys }: ShardRequest & { readonly kind: 'provide' },
+  expiresAtMs: number,
+): ProvidePlan {
+  const planned: PlannedWrite[] = []
+  let accepted = 0
+  let earliestExpiryMs = Number.POSITIVE_INFINITY
+
+  for (const provided of distinctKeys(keys)) {
+    const existing = context.view.provider(provided.key, head.peer)
+    const hasNewerList = existing !== undefined && existing.createdMs > head.createdMs
+    if (hasNewerList) {
+      continue
+    }
+
+    accepted++
+
+    // An early refresh is accepted without being written, because writes are expensive.
+    const hasEnoughLifetime =
+      existing !== undefined && !isWorthWriting(expiresAtMs, existing.expiresAtMs, context.nowMs)
+    if (hasEnoughLifetime) {
+      earliestExpiryMs = Math.min(earliestExpiryMs, existing.expiresAtMs)
+    } else {
+      earliestExpiryMs = Math.min(earliestExpiryMs, expiresAtMs)
+      planned.push(planWrite(context, head, provided, expiresAtMs))
+    }
+  }
+
+  return { planned, accepted, earliestExpiryMs }
+}
+
+/** Works out the row for one key and what it displaces, without writing anything yet. */
+function planWrite(
+  { store, view, selection, nowMs }: ShardContext,
+  head: ProviderListHead,
+  { key, index, path }: ProvidedKey,
+  expiresAtMs: number,
+): PlannedWrite {
+  const replaced = view.localProvider(key, head.peer)
+  let evicted: ProviderRow | undefined
+
+  if (replaced === undefined) {
+    const others = store.providers(key)
+    if (others.length >= SHARD_PROVIDERS_MAX) {
+      // The key has no room for another provider. We evict one, preferably one that has expired.
+      const byPeer = new Map(others.map((row) => [keyText(row.peer), row]))
+      evicted = byPeer.get(selection.chooseEviction(byPeer, nowMs))
+    }
+  }
+
+  const { peer, id, region, createdMs } = head
+  const deleteAtMs = Math.max(expiresAtMs, view.minProviderDeleteAtMs(key, peer))
+  return {
+    row: { key, peer, head: id, index, path, region, createdMs, expiresAtMs, deleteAtMs },
+    replaced,
+    evicted,
+  }
+}
+
+/** Returns how many rows and bytes the planned writes would add to the provider's usage. */
+function measureGrowth(quota: Quota, head: ProviderListHead, planned: readonly PlannedWrite[]) {
+  let rows = 0
+  let bytes = quota.hasHead(head.id) ? 0 : chargedRecordBytes(head)
+
+  for (const { row, replaced } of planned) {
+    if (replaced === undefined) {
+      rows++
+      bytes += chargedProviderBytes(row)
+    } else {
+      bytes += chargedProviderBytes(row) - chargedProviderBytes(replaced)
+    }
+  }
+
+  return { rows, bytes }
+}
+
+function writeProviders(
+  { view, quota }: ShardContext,
+  head: ProviderListHead,
+  planned: readonly PlannedWrite[],
+): void {
+  quota.chargeHead({ id: head.id, peer: head.peer, bytes: head.bytes }, planned.length)
+
+  for (const { row, replaced, evicted } of planned) {
+    for (const removed of [replaced, evicted]) {
+      if (removed === undefined) {
+        continue
+      }
+
+      quota.addUsage(removed.peer, -1, -chargedProviderBytes(removed))
+      quota.releaseHead(removed.head, 1)
+    }
+
+    if (evicted !== undefined) {
+      view.removeProvider(evicted)
+    }
+
+    quota.addUsage(row.peer, 1, chargedProviderBytes(row))
+    view.putProvider(row)
+  }
+}
+
+function distinctKeys(keys: readonly ProvidedKey[]): Iterable<ProvidedKey> {
+  return new Map(keys.map((provided) => [keyText(provided.key), provided])).values()
+}
