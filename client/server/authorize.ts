@@ -18,7 +18,7 @@ import {
 } from '../../protocol/core/access/login.ts'
 import { SECOND_MS } from '../../protocol/core/base/units.ts'
 import { BucketTable } from '../../protocol/core/edge/rate-limit/bucket-table.ts'
-import type { Visit, VisitOutcome, VisitRefusal } from '../../protocol/users/logins.ts'
+import type { Visit, VisitOutcome, VisitRefusal } from '../../protocol/users/visits.ts'
 import { createIdentitySecret, createToken } from '../create-token.ts'
 import {
   checkKnownUsers,

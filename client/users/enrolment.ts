@@ -17,7 +17,8 @@ import type { EnrolRequest } from '../../protocol/users/directory.ts'
 import { checkOptions, type EdgeAccess, type FeatureHost, oncePer } from '../core/index.ts'
 import { getAccount, getEdges, hasFeature } from '../core/internals.ts'
 import { type AttemptOptions, EdgeEnrolment } from './edge-enrolment.ts'
-import { isOtherIdentityEnrolled, mustFailConnect } from './enrolment-errors.ts'
+import { isOtherIdentityEnrolled } from './enrolment-errors.ts'
+import { type FirstOutcome, waitForAcceptance } from './first-acceptance.ts'
 import type { Enrolment, OwnEntryStore } from './own-entry.ts'
 import { requestDirectory } from './requests.ts'
 import { encodeOwnKeyRecord } from './sealing-key.ts'
@@ -31,7 +32,7 @@ const ENROL_WAIT_MS = 10_000
 interface EnrollerOptions {
   readonly host: FeatureHost
   /** Keeps the directory's entry for our own user. */
-  readonly own: OwnEntryStore
+  readonly ownEntryStore: OwnEntryStore
   deviceId(): Promise<PeerId>
   deviceCredentials(): Promise<DeviceCredentials>
   onBackgroundFailure(error: WaypostError): void
@@ -59,7 +60,7 @@ export class Enroller {
   constructor(options: EnrollerOptions) {
     this.#options = options
     this.#host = options.host
-    this.#ownEntryStore = options.own
+    this.#ownEntryStore = options.ownEntryStore
   }
 
   /**
@@ -222,33 +223,4 @@ export class Enroller {
     this.#enrolledEdges.add(edge)
     await this.#ownEntryStore.storeEnrolment()
   }
-}
-
-type FirstOutcome =
-  | { readonly kind: 'accepted' }
-  /** `firstError` is the failure at the preferred edge. */
-  | { readonly kind: 'allFailed'; readonly firstError: unknown }
-
-/**
- * Waits until one edge has accepted us, so that an application can start while another is down.
- * Rejects at once if an edge first gives a refusal that must fail `connect()`.
- */
-function waitForAcceptance(attempts: readonly Promise<void>[]): Promise<FirstOutcome> {
-  const outcome = Promise.withResolvers<FirstOutcome>()
-
-  const onAccepted = () => outcome.resolve({ kind: 'accepted' })
-  const onFailed = (error: WaypostError) => {
-    if (mustFailConnect(error)) {
-      outcome.reject(error)
-    }
-
-    return error
-  }
-
-  // Once all attempts have ended, the outcome is still open only if none was accepted. In that case
-  // every result is an error. Otherwise, this second `resolve` does nothing.
-  const results = Promise.all(attempts.map((attempt) => attempt.then(onAccepted, onFailed)))
-  void results.then(([firstError]) => outcome.resolve({ kind: 'allFailed', firstError }))
-
-  return outcome.promise
 }

@@ -74,7 +74,7 @@ export class Users {
     this.#ownEntryStore = new OwnEntryStore(host, this.pins)
     this.#enroller = new Enroller({
       host,
-      own: this.#ownEntryStore,
+      ownEntryStore: this.#ownEntryStore,
       deviceId: () => this.deviceId(),
       deviceCredentials: () => this.deviceCredentials(),
       onBackgroundFailure: (error) => {

@@ -12,18 +12,20 @@ import type {
 } from '../../protocol/users/directory.ts'
 import type { DirectoryService, UserState } from '../../protocol/users/directory-service.ts'
 import {
-  admitVisit,
-  describeVisit,
-  isVisitRefusal,
   type LoginId,
   type Logins,
-  type Visit,
-  type VisitOutcome,
   withAllLoginsEnded,
   withLoginEnded,
 } from '../../protocol/users/logins.ts'
 import { directoryShard } from '../../protocol/users/shards.ts'
 import { isRevoked } from '../../protocol/users/token-rules.ts'
+import {
+  admitVisit,
+  describeVisit,
+  isVisitRefusal,
+  type Visit,
+  type VisitOutcome,
+} from '../../protocol/users/visits.ts'
 import { addVoucher } from '../../protocol/users/vouchers.ts'
 import type { ObjectFeature } from '../core/feature.ts'
 import { markStored } from '../core/storage-events.ts'

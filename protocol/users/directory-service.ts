@@ -7,8 +7,8 @@
 import type { Grant, GrantStatus, ObjectAddress } from '../core/access/grant.ts'
 import type { PeerId } from '../core/identity/peer-id.ts'
 import type { Applicant, EnrolRefusal, EnrolRequest, UserEntry } from './directory.ts'
-import type { LoginService } from './logins.ts'
 import type { Revocations } from './token-rules.ts'
+import type { LoginService } from './visits.ts'
 
 /** A user's entry and revocations. Tokens can be revoked before the user has an entry. */
 export interface UserState extends Revocations {

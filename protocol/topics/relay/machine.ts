@@ -2,6 +2,7 @@
 // (durable-objects/topics/topic-relay.ts). It admits messages, forwards them to the other nodes of
 // the topic's tree (see tree.ts), and writes them to its subscribers' sockets. The object is the
 // machine's *host*: it dispatches the inputs, and performs the effects that `receive` returns.
+// The frames that subscribers send are handled in subscriber-frames.ts.
 //
 // A *publisher key* is the short-lived record with which a peer's messages are verified. When the
 // object hibernates, it loses everything except one stored row, which holds its place in the tree,
@@ -23,9 +24,7 @@
 
 import type { Machine } from '../../core/base/machine-interface.ts'
 import { ROOT } from '../address.ts'
-import type { TopicFrame } from '../frames.ts'
-import { groupCount } from '../groups.ts'
-import { PUBLISHER_KEY_BYTES, type PublisherKey, type TopicMessage } from '../message.ts'
+import type { PublisherKey, TopicMessage } from '../message.ts'
 import { Admission } from './admission.ts'
 import { Batcher } from './batcher.ts'
 import { CrashDetector } from './crash-detector.ts'
@@ -35,6 +34,7 @@ import { OutgoingCalls } from './outgoing-calls.ts'
 import { type Applicant, Placement } from './placement.ts'
 import { type LogSnapshot, ReplayLog } from './replay-log.ts'
 import { SavedLog } from './saved-log.ts'
+import { SubscriberFrames } from './subscriber-frames.ts'
 import { Subscribers } from './subscribers.ts'
 import { type StoredTree, type Tally, Tree } from './tree.ts'
 import type {
@@ -48,7 +48,6 @@ import type {
   Subscriber,
 } from './types.ts'
 
-type FrameInput<Socket> = Extract<RelayInput<Socket>, { kind: 'frame' }>
 type JoinInput<Socket> = Extract<RelayInput<Socket>, { kind: 'join' }>
 
 export interface RelayOptions<Socket> {
@@ -66,6 +65,7 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
   readonly tree: Tree
   readonly #placement: Placement<Socket>
   readonly #subscribers: Subscribers<Socket>
+  readonly #subscriberFrames: SubscriberFrames<Socket>
   readonly #admission: Admission
   readonly #batcher: Batcher
   readonly #publisherKeys = new KeyCache()
@@ -118,6 +118,19 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
       subscribers: this.#subscribers,
       onNewChild: (child) => this.#calls.addNewChild(child),
       onNewRegion: (region) => this.#disconnectSubscribers(region),
+    })
+
+    this.#subscriberFrames = new SubscriberFrames<Socket>({
+      tree: this.tree,
+      subscribers: this.#subscribers,
+      admission: this.#admission,
+      publisherKeys: this.#publisherKeys,
+      log: this.#log,
+      savedLog: this.#savedLog,
+      emit: (effect) => {
+        this.#isVerifying ||= effect.kind === 'verifyMessage'
+        this.#effects.push(effect)
+      },
     })
 
     this.#crashDetector = new CrashDetector({
@@ -196,10 +209,10 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
         return this.#onLeave(input.socket, input.attachment, nowMs)
 
       case 'frame':
-        return this.#onFrame(input, nowMs)
+        return this.#subscriberFrames.onFrame(input, nowMs)
 
       case 'keyVerified':
-        return this.#acceptKey(input.socket, input.publisherKey)
+        return this.#subscriberFrames.acceptKey(input.socket, input.publisherKey)
 
       case 'messageVerified':
         return this.#enqueueVerified(input.message, input.publisherKey, nowMs)
@@ -232,7 +245,7 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
     }
 
     this.#subscribers.write(socket, [{ kind: 'size', size: this.tree.topicSize }])
-    this.#sendGroups(socket, subscriber)
+    this.#subscriberFrames.sendGroups(socket, subscriber)
   }
 
   /**
@@ -259,122 +272,6 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
 
   #updateTreeSize(): void {
     this.tree.setLocalSize(this.subscribers.size)
-  }
-
-  // ---- frames from subscribers ------------------------------------------------------------------
-
-  /** Charges a subscriber's frame to the socket's rate limit, and handles it. */
-  #onFrame({ socket, frame, maySend }: FrameInput<Socket>, nowMs: number): void {
-    const subscriber = this.subscribers.get(socket)
-    if (subscriber === undefined) {
-      return
-    }
-
-    if (!this.#admission.tryChargeFrame(subscriber, frame, nowMs)) {
-      return this.#subscribers.remove(socket, 'flooding')
-    }
-
-    switch (frame.kind) {
-      case 'message': {
-        const { message } = frame
-        const decision = this.#admission.decide({ subscriber, message, maySend }, nowMs)
-        if (decision.kind === 'reply') {
-          return this.#subscribers.write(socket, [decision.frame])
-        }
-
-        const { publisherKey } = decision
-        this.#isVerifying = true
-        this.#effects.push({ kind: 'verifyMessage', socket, publisherKey, message })
-        return
-      }
-
-      case 'publisherKey':
-        return this.#onPublisherKey(socket, frame.publisherKey, { maySend })
-
-      case 'wantPublisherKey': {
-        const publisherKey = this.#publisherKeys.get(frame.session)?.publisherKey
-        if (publisherKey !== undefined) {
-          this.#subscribers.write(socket, [{ kind: 'publisherKey', publisherKey }])
-        }
-        return
-      }
-
-      case 'wantGroups':
-        return this.#sendGroups(socket, subscriber)
-
-      case 'resume':
-        return this.#replay(socket, frame.sinceMs, nowMs)
-
-      case 'sweep':
-        return // The host looks for silent sockets before it dispatches any frame.
-
-      default:
-        return this.#subscribers.remove(socket, 'unexpected')
-    }
-  }
-
-  #onPublisherKey(
-    socket: Socket,
-    publisherKey: PublisherKey,
-    { maySend }: { maySend: boolean },
-  ): void {
-    // A read-only subscriber may submit a neighbour's key, but not its own.
-    const isOwn = publisherKey.peer === this.subscribers.get(socket)?.peer
-    if (isOwn && !maySend) {
-      return
-    }
-
-    if (this.#publisherKeys.isVerified(publisherKey)) {
-      this.#acceptKey(socket, publisherKey)
-    } else {
-      this.#effects.push({ kind: 'verifyKey', socket, publisherKey })
-    }
-  }
-
-  /** Caches a verified key. If it is the subscriber's own, it is also saved on the socket. */
-  #acceptKey(socket: Socket, publisherKey: PublisherKey): void {
-    this.#publisherKeys.replace(publisherKey)
-
-    const subscriber = this.subscribers.get(socket)
-    if (subscriber?.peer !== publisherKey.peer) {
-      return
-    }
-
-    subscriber.publisherKey = publisherKey
-
-    // The attachment has limited space, so we drop the other publishers' keys that were saved in it
-    // for the log. Saving the log again stores all keys that its messages still need.
-    subscriber.absentPublisherKeys = []
-    this.#savedLog.markOutdated()
-
-    // An edge that requires tokens *endorses* a key by signing it, which makes the key longer. We
-    // send it back, so that the publisher can present it to other peers that request it.
-    const isEndorsed = publisherKey.bytes.length > PUBLISHER_KEY_BYTES
-    if (isEndorsed) {
-      this.#subscribers.write(socket, [{ kind: 'publisherKey', publisherKey }])
-    }
-
-    this.#effects.push({ kind: 'saveSubscriber', socket, subscriber })
-  }
-
-  #sendGroups(socket: Socket, { peer }: Subscriber): void {
-    this.#effects.push({ kind: 'sendGroups', socket, peer, count: groupCount(this.tree.topicSize) })
-  }
-
-  /**
-   * Sends a subscriber what it has missed since `sinceMs`, followed by `missed` if the log has
-   * gaps.
-   */
-  #replay(socket: Socket, sinceMs: number, nowMs: number): void {
-    const frames = this.#log
-      .since(sinceMs, nowMs)
-      .map((message): TopicFrame => ({ kind: 'message', message }))
-
-    if (!this.#log.covers(sinceMs, nowMs)) {
-      frames.push({ kind: 'missed' })
-    }
-
-    this.#subscribers.write(socket, [...frames, { kind: 'replayed' }])
   }
 
   // ---- calls from other objects -----------------------------------------------------------------

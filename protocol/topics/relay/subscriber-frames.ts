@@ -1,0 +1,161 @@
+// Handles the frames that subscribers send to a topic's relay object: their messages, the
+// *publisher keys* with which those are verified, and their requests for keys, groups and replays.
+//
+// A new message is only passed on for verification. The relay machine (machine.ts) distributes it
+// once its host, the Durable Object, has checked the signature.
+
+import type { TopicFrame } from '../frames.ts'
+import { groupCount } from '../groups.ts'
+import { PUBLISHER_KEY_BYTES, type PublisherKey } from '../message.ts'
+import type { Admission } from './admission.ts'
+import type { KeyCache } from './key-cache.ts'
+import type { ReplayLog } from './replay-log.ts'
+import type { SavedLog } from './saved-log.ts'
+import type { Subscribers } from './subscribers.ts'
+import type { Tree } from './tree.ts'
+import type { RelayEffect, RelayInput, Subscriber } from './types.ts'
+
+type FrameInput<Socket> = Extract<RelayInput<Socket>, { kind: 'frame' }>
+
+interface Ports<Socket> {
+  readonly tree: Tree
+  readonly subscribers: Subscribers<Socket>
+  readonly admission: Admission
+  readonly publisherKeys: KeyCache
+  readonly log: ReplayLog
+  readonly savedLog: SavedLog<Socket>
+  readonly emit: (effect: RelayEffect<Socket>) => void
+}
+
+export class SubscriberFrames<Socket> {
+  readonly #tree: Tree
+  readonly #subscribers: Subscribers<Socket>
+  readonly #admission: Admission
+  readonly #publisherKeys: KeyCache
+  readonly #log: ReplayLog
+  readonly #savedLog: SavedLog<Socket>
+  readonly #emit: (effect: RelayEffect<Socket>) => void
+
+  constructor(ports: Ports<Socket>) {
+    this.#tree = ports.tree
+    this.#subscribers = ports.subscribers
+    this.#admission = ports.admission
+    this.#publisherKeys = ports.publisherKeys
+    this.#log = ports.log
+    this.#savedLog = ports.savedLog
+    this.#emit = ports.emit
+  }
+
+  /** Charges a subscriber's frame to the socket's rate limit, and handles it. */
+  onFrame({ socket, frame, maySend }: FrameInput<Socket>, nowMs: number): void {
+    const subscriber = this.#subscribers.all.get(socket)
+    if (subscriber === undefined) {
+      return
+    }
+
+    if (!this.#admission.tryChargeFrame(subscriber, frame, nowMs)) {
+      return this.#subscribers.remove(socket, 'flooding')
+    }
+
+    switch (frame.kind) {
+      case 'message': {
+        const { message } = frame
+        const decision = this.#admission.decide({ subscriber, message, maySend }, nowMs)
+        if (decision.kind === 'reply') {
+          return this.#subscribers.write(socket, [decision.frame])
+        }
+
+        const { publisherKey } = decision
+        return this.#emit({ kind: 'verifyMessage', socket, publisherKey, message })
+      }
+
+      case 'publisherKey':
+        return this.#onPublisherKey(socket, frame.publisherKey, { maySend })
+
+      case 'wantPublisherKey': {
+        const publisherKey = this.#publisherKeys.get(frame.session)?.publisherKey
+        if (publisherKey !== undefined) {
+          this.#subscribers.write(socket, [{ kind: 'publisherKey', publisherKey }])
+        }
+        return
+      }
+
+      case 'wantGroups':
+        return this.sendGroups(socket, subscriber)
+
+      case 'resume':
+        return this.#replay(socket, frame.sinceMs, nowMs)
+
+      case 'sweep':
+        return // The host looks for silent sockets before it dispatches any frame.
+
+      default:
+        return this.#subscribers.remove(socket, 'unexpected')
+    }
+  }
+
+  #onPublisherKey(
+    socket: Socket,
+    publisherKey: PublisherKey,
+    { maySend }: { maySend: boolean },
+  ): void {
+    // A read-only subscriber may submit a neighbour's key, but not its own.
+    const isOwn = publisherKey.peer === this.#subscribers.all.get(socket)?.peer
+    if (isOwn && !maySend) {
+      return
+    }
+
+    if (this.#publisherKeys.isVerified(publisherKey)) {
+      this.acceptKey(socket, publisherKey)
+    } else {
+      this.#emit({ kind: 'verifyKey', socket, publisherKey })
+    }
+  }
+
+  /** Caches a verified key. If it is the subscriber's own, it is also saved on the socket. */
+  acceptKey(socket: Socket, publisherKey: PublisherKey): void {
+    this.#publisherKeys.replace(publisherKey)
+
+    const subscriber = this.#subscribers.all.get(socket)
+    if (subscriber?.peer !== publisherKey.peer) {
+      return
+    }
+
+    subscriber.publisherKey = publisherKey
+
+    // The attachment has limited space, so we drop the other publishers' keys that were saved in it
+    // for the log. Saving the log again stores all keys that its messages still need.
+    subscriber.absentPublisherKeys = []
+    this.#savedLog.markOutdated()
+
+    // An edge that requires tokens *endorses* a key by signing it, which makes the key longer. We
+    // send it back, so that the publisher can present it to other peers that request it.
+    const isEndorsed = publisherKey.bytes.length > PUBLISHER_KEY_BYTES
+    if (isEndorsed) {
+      this.#subscribers.write(socket, [{ kind: 'publisherKey', publisherKey }])
+    }
+
+    this.#emit({ kind: 'saveSubscriber', socket, subscriber })
+  }
+
+  /** Asks the host to tell a subscriber in which groups it meets other subscribers. */
+  sendGroups(socket: Socket, { peer }: Subscriber): void {
+    this.#emit({ kind: 'sendGroups', socket, peer, count: groupCount(this.#tree.topicSize) })
+  }
+
+  /**
+   * Sends a subscriber what it has missed since `sinceMs`, followed by `missed` if the log has
+   * gaps.
+   */
+  #replay(socket: Socket, sinceMs: number, nowMs: number): void {
+    const frames = this.#log
+      .since(sinceMs, nowMs)
+      .map((message): TopicFrame => ({ kind: 'message', message }))
+
+    if (!this.#log.covers(sinceMs, nowMs)) {
+      frames.push({ kind: 'missed' })
+    }
+
+    this.#subscribers.write(socket, [...frames, { kind: 'replayed' }])
+  }
+}
