@@ -15,7 +15,7 @@ import {
   getEdges,
   type Handling,
   type LinkedMessage,
-  type MessageRouter,
+  type MailRouter,
   parseRecipient,
   type RoutedMessage,
   type RouterPort,
@@ -31,7 +31,7 @@ const START_WAIT_MIN_MS = 1_000
  */
 type StartMail = (channels: RouterPort, onSent: (id: string) => void) => Promise<Mail | undefined>
 
-export class ChannelRouter implements MessageRouter {
+export class ChannelRouter implements MailRouter {
   readonly #host: FeatureHost
   /** All callers share one attempt, which is repeated only if it has failed. */
   readonly #ensureStarted: () => Promise<void>

@@ -5,11 +5,12 @@
 import type { RevokedUser } from '../../protocol/core/access/grant.ts'
 import type { Lease } from '../../protocol/core/access/lease.ts'
 import { fromBase64url } from '../../protocol/core/base/encoding.ts'
+import { CLOSE_ABNORMAL } from '../../protocol/core/wire/frame-registry.ts'
 import { EdgeObject } from './edge-object.ts'
 import type { Refusal } from './feature.ts'
 import type { RenewalOutcome } from './leased-sockets.ts'
 import type { SocketBans } from './socket-bans.ts'
-import { ABNORMAL_CLOSURE, type SocketSettings } from './sockets.ts'
+import type { SocketSettings } from './sockets.ts'
 import { tracedFetch } from './tracing.ts'
 import { Upgrade } from './upgrade.ts'
 
@@ -96,7 +97,7 @@ export abstract class SocketObject<Settings extends SocketSettings> extends Edge
   }
 
   override webSocketError(socket: WebSocket): void {
-    this.webSocketClose(socket, ABNORMAL_CLOSURE, '', false)
+    this.webSocketClose(socket, CLOSE_ABNORMAL, '', false)
   }
 
   /**

@@ -35,8 +35,6 @@ export interface SocketOptions<State> extends HibernationOptions<State> {
   readonly onPeerBanned?: (peer: Uint8Array) => void
 }
 
-/** The close code of a connection that broke. */
-export const ABNORMAL_CLOSURE = 1006
 const SWEEP_EVERY_MS = 1_000
 
 /** Unread bytes are charged to the client's IP address, or to its peer id if that is unknown. */

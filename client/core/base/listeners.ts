@@ -79,21 +79,31 @@ export function isThenable(value: unknown): value is PromiseLike<unknown> {
  */
 export const cancellations = new WeakSet<object>()
 
-/**
- * Reports an error from the application's code to the platform as an uncaught error, or with
- * `onlyLogs` to the console. Returns `FAILED`, so that it can serve as a `catch` handler.
- */
-export function report(error: unknown, onlyLogs = false): typeof FAILED {
+function isCancellation(error: unknown): boolean {
   const cause = (error as Error | undefined)?.cause
-  const isCancellation = cancellations.has(error as Error) || cancellations.has(cause as Error)
-  if (isCancellation) {
+  return cancellations.has(error as Error) || cancellations.has(cause as Error)
+}
+
+/** Like `report`, but raises no uncaught error. Use it for errors that a peer can cause. */
+export function logToConsole(error: unknown): typeof FAILED {
+  if (!isCancellation(error)) {
+    // biome-ignore lint/suspicious/noConsole: the developer has no other way to see this error
+    console.error(error)
+  }
+
+  return FAILED
+}
+
+/**
+ * Reports an error from the application's code to the platform as an uncaught error. Returns
+ * `FAILED`, so that it can serve as a `catch` handler.
+ */
+export function report(error: unknown): typeof FAILED {
+  if (isCancellation(error)) {
     return FAILED
   }
 
-  if (onlyLogs) {
-    // biome-ignore lint/suspicious/noConsole: the developer has no other way to see this error
-    console.error(error)
-  } else if (typeof reportError === 'function') {
+  if (typeof reportError === 'function') {
     reportError(error)
   } else {
     // Node has no `reportError`. Throwing outside the caller's stack has the same effect.

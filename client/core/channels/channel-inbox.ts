@@ -19,7 +19,7 @@ import {
 import type { Rejection } from '../../../protocol/core/wire/frame-registry.ts'
 import type { ChannelEvents, Contact, Schema } from '../api.ts'
 import { loadCode } from '../base/lazy-code.ts'
-import { FAILED, isThenable, type Listeners, report } from '../base/listeners.ts'
+import { FAILED, isThenable, type Listeners, logToConsole, report } from '../base/listeners.ts'
 import type { Handling } from '../link/handling.ts'
 import type { BufferBudget } from './buffer-budget.ts'
 import { loadCompression } from './lazy-modules.ts'
@@ -53,16 +53,18 @@ interface Channel<From> {
 /** One run of a schema on a message. */
 interface Validation {
   readonly schema: Schema<unknown> | undefined
-  /** Undefined while the message is being decompressed, or the schema is running. */
-  result?: SchemaResult
+  /** 'running' includes decompression. A 'rejected' message has already left the inbox. */
+  state: 'running' | 'valid' | 'rejected'
+  /** The schema's output, once the state is 'valid'. */
+  value?: unknown
 }
 
 interface WaitingMessage<From> {
   readonly message: ReceivedContent<From>
   /** The latest validation, once one has begun. */
   validation?: Validation
-  /** What the message has reserved in the budget. This is 0 unless it is buffered. */
-  bufferedBytes: number
+  /** Set once the message is buffered, to the bytes that it has reserved in the budget. */
+  bufferedBytes?: number
 }
 
 export class ChannelInbox<From extends Contact> {
@@ -82,7 +84,7 @@ export class ChannelInbox<From extends Contact> {
   }
 
   receive(message: ReceivedContent<From>): void {
-    const waiting = { message, bufferedBytes: 0 }
+    const waiting = { message }
     this.#waiting.add(waiting)
 
     // The transport may take back a stored message while it waits for a listener.
@@ -95,7 +97,7 @@ export class ChannelInbox<From extends Contact> {
     // only once there is a listener.
     const staysCompressed = message.handling.isStored && message.isCompressed
     if (!staysCompressed) {
-      this.#ensureValidation(waiting)
+      this.#validateOrReject(waiting)
     }
 
     this.deliverWaiting()
@@ -114,16 +116,20 @@ export class ChannelInbox<From extends Contact> {
         break
       }
 
+      // The application may open the channel with its schema only after the message has arrived.
+      let { validation } = waiting
+      if (validation === undefined || validation.schema !== this.#channel.schema) {
+        validation = this.#validateOrReject(waiting)
+      }
+
       // Later messages must not overtake one whose validation is still running.
-      const { result } = this.#ensureValidation(waiting)
-      if (result === undefined) {
+      if (validation.state === 'running') {
         break
       }
 
-      // An invalid message has been rejected by its validation.
-      if (result.issues === undefined) {
+      if (validation.state === 'valid') {
         this.#remove(waiting)
-        this.#deliver(waiting.message, result.value)
+        this.#deliver(waiting.message, validation.value)
       }
     }
 
@@ -143,23 +149,18 @@ export class ChannelInbox<From extends Contact> {
   // ---- validating -------------------------------------------------------------------------------
 
   /**
-   * Returns the message's validation against the current schema, and starts that if necessary. The
-   * application may open the channel with its schema only after the message has arrived.
+   * Starts to validate the message against the current schema. An invalid message is rejected and
+   * removed from `#waiting`, either during this call or when an asynchronous result arrives.
    */
-  #ensureValidation(waiting: WaitingMessage<From>): Validation {
+  #validateOrReject(waiting: WaitingMessage<From>): Validation {
     const { schema } = this.#channel
-    if (waiting.validation !== undefined && waiting.validation.schema === schema) {
-      return waiting.validation
-    }
-
-    const validation: Validation = { schema }
+    const validation: Validation = { schema, state: 'running' }
     waiting.validation = validation
 
     const onLateResult = (result: SchemaResult | undefined) => {
       // A validation against a newer schema may have replaced this one.
       if (result !== undefined && waiting.validation === validation) {
-        validation.result = result
-        this.#applyResult(waiting, result)
+        this.#finishValidation(waiting, validation, result)
         this.deliverWaiting()
       }
     }
@@ -172,8 +173,7 @@ export class ChannelInbox<From extends Contact> {
     if (result instanceof Promise) {
       void result.then(onLateResult)
     } else {
-      validation.result = result
-      this.#applyResult(waiting, result)
+      this.#finishValidation(waiting, validation, result)
     }
 
     return validation
@@ -193,17 +193,28 @@ export class ChannelInbox<From extends Contact> {
     )
   }
 
-  #applyResult(waiting: WaitingMessage<From>, { issues }: SchemaResult): void {
-    const isBuffered = waiting.bufferedBytes > 0
+  #finishValidation(
+    waiting: WaitingMessage<From>,
+    validation: Validation,
+    result: SchemaResult,
+  ): void {
+    const isBuffered = waiting.bufferedBytes !== undefined
 
-    if (issues !== undefined) {
+    if (result.issues !== undefined) {
+      validation.state = 'rejected'
+
       // We may have buffered the message before the application gave the channel its schema.
       if (isBuffered) {
-        this.#reportInvalid(waiting.message, issues)
+        this.#reportInvalid(waiting.message, result.issues)
       }
 
-      this.#reject(waiting, 'invalid')
-    } else if (!isBuffered && !waiting.message.handling.isStored) {
+      return this.#reject(waiting, 'invalid')
+    }
+
+    validation.state = 'valid'
+    validation.value = result.value
+
+    if (!isBuffered && !waiting.message.handling.isStored) {
       this.#bufferable.add(waiting)
     }
   }
@@ -247,7 +258,7 @@ export class ChannelInbox<From extends Contact> {
   #remove(waiting: WaitingMessage<From>): void {
     this.#waiting.delete(waiting)
     this.#bufferable.delete(waiting)
-    this.#port.budget.release(waiting.message.from.id, waiting.bufferedBytes)
+    this.#port.budget.release(waiting.message.from.id, waiting.bufferedBytes ?? 0)
   }
 
   /** Calls the listeners, and finishes the message once their promises have settled. */
@@ -292,11 +303,4 @@ export class ChannelInbox<From extends Contact> {
       }
     })
   }
-}
-
-/**
- * Unlike a plain `report`, this raises no uncaught error, which a peer must not be able to cause.
- */
-function logToConsole(error: WaypostError): void {
-  report(error, true)
 }

@@ -17,7 +17,7 @@ import { LINK_TTL_MS } from '../../../protocol/core/link/limits.ts'
 import type { CallOptions } from '../api.ts'
 import { setDeadline } from '../base/deadline.ts'
 import type { Endpoint } from '../base/endpoint.ts'
-import { cancellations, FAILED, report } from '../base/listeners.ts'
+import { cancellations, FAILED, logToConsole, report } from '../base/listeners.ts'
 import { type ChannelMessage, checkSize, type ReceivedMessage } from './messages.ts'
 import type { ChannelOwner } from './owner.ts'
 
@@ -27,7 +27,7 @@ import type { ChannelOwner } from './owner.ts'
  */
 export function reportDeclined(error: unknown): typeof FAILED {
   const isOutsidePage = typeof document === 'undefined'
-  return report(error, isOutsidePage)
+  return isOutsidePage ? logToConsole(error) : report(error)
 }
 
 interface SentRequest {

@@ -14,6 +14,7 @@
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import type { SocketEffect, SocketInput } from '../../../protocol/core/reconnecting-socket/types.ts'
 import {
+  CLOSE_ABNORMAL,
   CLOSE_CODE_BASE,
   CLOSE_NORMAL,
   CLOSE_RECONNECTING,
@@ -70,9 +71,6 @@ interface SocketMessage {
   /** Set if the message was buffered. */
   readonly receivedAtMs?: number
 }
-
-/** The WebSocket close code for a connection that broke or could not be opened. */
-const CLOSE_ABNORMAL = 1006
 
 export class EdgeSocket {
   /** The edge of the current attempt, or of the next one. Only this class changes it. */

@@ -1,6 +1,7 @@
 // Sends our reliable messages in a room, and settles the promise of each `send()`. It runs the
 // *outbox* (protocol/core/room/delivery/outbox.ts), which numbers the messages and routes them. The
 // outbox knows each call by a token, and keeps one ordered stream of messages for each priority.
+// Its field `stream` is therefore an index into `PRIORITIES`, and is unrelated to byte streams.
 //
 // A message to one member goes over the link to it. A message to everyone goes as a *copy* over
 // each link, or as an encrypted frame into the log that the edge keeps. An *attempt* is one try to
@@ -144,17 +145,17 @@ export class MessageDelivery {
    */
   send(data: Uint8Array, options: TimedOptions, to?: string): Promise<Via> {
     const token = ++this.#lastToken
-    const stream = PRIORITIES.indexOf(options.priority ?? 'normal')
+    const priorityIndex = PRIORITIES.indexOf(options.priority ?? 'normal')
     const { promise: sending, resolve, reject } = Promise.withResolvers<Via>()
     this.#callsByToken.set(token, { options, resolve, reject })
 
     if (to !== undefined) {
       // The link applies the timeout and the signal to such a message.
-      this.#dispatch({ kind: 'sendTo', member: to, token, stream, data })
+      this.#dispatch({ kind: 'sendTo', member: to, token, stream: priorityIndex, data })
       return sending
     }
 
-    this.#dispatch({ kind: 'sendAll', token, stream, data })
+    this.#dispatch({ kind: 'sendAll', token, stream: priorityIndex, data })
     const cancelDeadline = setSendDeadline(this.#connection, options, (error) => {
       this.#takeCall(token)?.reject(error)
       this.#dispatch({ kind: 'cancel', token })
@@ -285,9 +286,9 @@ export class MessageDelivery {
   }
 
   /** The timeout is the link's usual one, or that of the `send()` call if that is longer. */
-  #linkOptionsFor({ stream }: LinkMessage, call?: SendCall): LinkSendOptions {
+  #linkOptionsFor({ stream: priorityIndex }: LinkMessage, call?: SendCall): LinkSendOptions {
     return {
-      priority: PRIORITIES[stream] ?? 'normal',
+      priority: PRIORITIES[priorityIndex] ?? 'normal',
       timeoutMs: Math.max(this.#links.settings.messageTtlMs, call?.options.timeoutMs ?? 0),
     }
   }

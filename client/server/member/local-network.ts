@@ -5,11 +5,9 @@
 
 import { SERVER_USER_ID } from '../../../protocol/core/access/server-user.ts'
 import { orAborted } from '../../../protocol/core/base/promises.ts'
-import { CLOSE_NORMAL } from '../../../protocol/core/wire/frame-registry.ts'
+import { CLOSE_ABNORMAL, CLOSE_NORMAL } from '../../../protocol/core/wire/frame-registry.ts'
 import type { EdgeSockets } from '../../hosted.ts'
 import { fetchLocally } from '../transport.ts'
-
-const ABNORMAL_CLOSURE = 1006
 
 /** One end of a `WebSocketPair`. */
 type WorkerSocket = WebSocket & { accept(): void }
@@ -49,10 +47,10 @@ class LocalSocket {
         if (webSocket) {
           this.#attachSocket(webSocket)
         } else {
-          this.#handleClose(ABNORMAL_CLOSURE, `status ${status}`)
+          this.#handleClose(CLOSE_ABNORMAL, `status ${status}`)
         }
       },
-      (error) => this.#handleClose(ABNORMAL_CLOSURE, String(error)),
+      (error) => this.#handleClose(CLOSE_ABNORMAL, String(error)),
     )
   }
 
@@ -75,7 +73,7 @@ class LocalSocket {
     socket.binaryType = 'arraybuffer'
     socket.addEventListener('message', (event) => this.onmessage?.(event))
     socket.addEventListener('close', ({ code, reason }) => this.#handleClose(code, reason))
-    socket.addEventListener('error', () => this.#handleClose(ABNORMAL_CLOSURE, ''))
+    socket.addEventListener('error', () => this.#handleClose(CLOSE_ABNORMAL, ''))
     socket.accept()
 
     // The client may have closed this socket while it was connecting.

@@ -25,11 +25,12 @@ import {
 import { Budget } from '../../../protocol/core/edge/budget/budget.ts'
 import { SIGNALING_LIMITS } from '../../../protocol/core/edge/compat/limits.ts'
 import type { ServiceEnv } from '../../../protocol/core/edge/service-object.ts'
+import { CLOSE_ABNORMAL } from '../../../protocol/core/wire/frame-registry.ts'
 import { CompatSockets } from '../../core/compat-sockets.ts'
 import { logFailure } from '../../core/log-failure.ts'
 import { Shards } from '../../core/object-calls.ts'
 import { type AcceptResult, SocketObject } from '../../core/socket-object.ts'
-import { ABNORMAL_CLOSURE, type Closure, type SocketSettings } from '../../core/sockets.ts'
+import type { Closure, SocketSettings } from '../../core/sockets.ts'
 import type { Upgrade } from '../../core/upgrade.ts'
 import { Reservations } from './reservations.ts'
 import { SignalQueue } from './signal-queue.ts'
@@ -197,7 +198,7 @@ export class PeerjsShard extends SocketObject<Bindings> {
     }
 
     const couldBeProvoked = closeReason !== undefined && !UNPROVOKED_REASONS.has(closeReason)
-    const lostRandomId = code === ABNORMAL_CLOSURE && isRandomPeerjsId(id)
+    const lostRandomId = code === CLOSE_ABNORMAL && isRandomPeerjsId(id)
     if (canReserve && (couldBeProvoked || lostRandomId)) {
       this.#reservations.reserveBriefly(id, owner)
     } else {

@@ -14,5 +14,7 @@ export const DAY_MS = 86_400_000
  * special case.
  */
 export const NEVER = Number.POSITIVE_INFINITY
+/** The time of something that has not happened yet. It compares as earlier than any time. */
+export const LONG_AGO = Number.NEGATIVE_INFINITY
 
 export const NO_BYTES = /* @__PURE__ */ new Uint8Array()

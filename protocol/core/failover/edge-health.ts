@@ -12,7 +12,7 @@
 // that stays silent while another edge answers.
 
 import type { Random } from '../base/machine-interface.ts'
-import { NEVER } from '../base/units.ts'
+import { LONG_AGO, NEVER } from '../base/units.ts'
 import { Probation } from './probation.ts'
 import { TestSchedule } from './test-schedule.ts'
 import { EDGE_FAILURES_MAX, SUSPECT_TEST_INTERVAL_MS } from './timing.ts'
@@ -26,8 +26,6 @@ interface EdgeIdentity {
   /** The order of preference, lowest first. */
   readonly rank: number
 }
-
-const LONG_AGO = Number.NEGATIVE_INFINITY
 
 export class EdgeHealth {
   readonly index: number

@@ -4,9 +4,8 @@
 //
 // All times are on the edge's clock. The *welcome* is the relay's first frame on each socket.
 
+import { LONG_AGO } from '../../core/base/units.ts'
 import { CLOCK_ERROR_MS } from './limits.ts'
-
-const LONG_AGO = Number.NEGATIVE_INFINITY
 
 export class ReplayCursor {
   #expectedSinceMs: number

@@ -7,7 +7,7 @@
 // pair of pings is a *comparison*. The link switches once the unused path has won several in a row.
 
 import type { PathName } from '../../base/traffic.ts'
-import { KIB, NEVER } from '../../base/units.ts'
+import { KIB, LONG_AGO, NEVER } from '../../base/units.ts'
 import {
   PATH_SILENCE_MAX_MS,
   PATH_SILENCE_MIN_MS,
@@ -65,22 +65,48 @@ interface Comparison {
 
 /** The price of a relay that may be used only while the direct path does not work. */
 const UNAFFORDABLE = Number.POSITIVE_INFINITY
-const LONG_AGO = Number.NEGATIVE_INFINITY
 /**
  * The tokens of comparison pings start at this value, so that they cannot be confused with the
  * pings that test whether a path is alive, which count up from 0.
  */
 const FIRST_TOKEN = 2 ** 31
 
+/** Measures the link's traffic, which determines how often comparing is worth its cost. */
+class TrafficMeter {
+  messagesSinceComparison = 0
+  isBusy = false
+  #lastDataAtMs = LONG_AGO
+  /** The bytes that the link has carried in the current second. */
+  #throughput = { fromMs: LONG_AGO, bytes: 0 }
+
+  get isBulk(): boolean {
+    return this.#throughput.bytes > BULK_BYTES_PER_SECOND
+  }
+
+  record(bytes: number, nowMs: number): void {
+    this.messagesSinceComparison++
+    this.isBusy = nowMs - this.#lastDataAtMs < BUSY_GAP_MS
+    this.#lastDataAtMs = nowMs
+
+    if (nowMs - this.#throughput.fromMs >= 1_000) {
+      this.#throughput = { fromMs: nowMs, bytes: 0 }
+    }
+
+    this.#throughput.bytes += bytes
+  }
+}
+
 export class PathChoice {
   /** The path on which we send. */
   path: PathName = 'direct'
   readonly #prices: PathPrices
   readonly #loss = new LossEstimator()
+  readonly #traffic = new TrafficMeter()
 
   // The comparisons
-  /** A pessimistic estimate of the direct path's round trip. Undefined unless both paths work. */
-  #directMs: number | undefined
+  #areBothPathsUsable = false
+  /** A pessimistic estimate of the direct path's round trip, from when that path last worked. */
+  #directMs = 0
   #comparison: Comparison | undefined
   #lastToken = FIRST_TOKEN
   #comparedAtMs = LONG_AGO
@@ -90,13 +116,6 @@ export class PathChoice {
   #consecutiveWins = 0
   /** True once comparisons have chosen a path, since the current direct path opened. */
   #hasMadeFirstChoice = false
-
-  // The link's traffic, which determines how often comparing is worth its cost
-  #messagesSinceComparison = 0
-  #lastDataAtMs = LONG_AGO
-  #isBusy = false
-  /** The bytes that the link has carried in the current second. */
-  #throughput = { fromMs: LONG_AGO, bytes: 0 }
 
   /** When we sent the oldest unanswered data on the relay, while the relay is the chosen path. */
   #relayUnansweredSinceMs: number | undefined
@@ -120,17 +139,9 @@ export class PathChoice {
 
   /** Records application data that was sent or received. */
   onData(bytes: number, nowMs: number): void {
-    this.#messagesSinceComparison++
-    this.#isBusy = nowMs - this.#lastDataAtMs < BUSY_GAP_MS
-    this.#lastDataAtMs = nowMs
+    this.#traffic.record(bytes, nowMs)
 
-    if (nowMs - this.#throughput.fromMs >= 1_000) {
-      this.#throughput = { fromMs: nowMs, bytes: 0 }
-    }
-
-    this.#throughput.bytes += bytes
-
-    if (this.#throughput.bytes > BULK_BYTES_PER_SECOND) {
+    if (this.#traffic.isBulk) {
       this.onBulkData(nowMs)
     }
   }
@@ -183,10 +194,11 @@ export class PathChoice {
       this.#switchTo('direct')
     }
 
-    this.#directMs = canRelay ? directMs : undefined
+    this.#areBothPathsUsable = canRelay && directMs !== undefined
+    this.#directMs = directMs ?? this.#directMs
 
     // With only one usable path, there is nothing to compare.
-    if (this.#directMs === undefined) {
+    if (!this.#areBothPathsUsable) {
       this.#consecutiveWins = 0
       this.#comparison = undefined
     }
@@ -210,7 +222,7 @@ export class PathChoice {
 
     this.#comparison = { token: ++this.#lastToken, roundTripMs: {} }
     this.#comparedAtMs = nowMs
-    this.#messagesSinceComparison = 0
+    this.#traffic.messagesSinceComparison = 0
     this.onRelaySent(nowMs)
 
     return this.#lastToken
@@ -239,14 +251,14 @@ export class PathChoice {
     this.#lastRoundTripMs = roundTripMs
     this.#comparison = undefined
 
-    this.#consecutiveWins = this.#doesOtherPathWin(roundTripMs) ? this.#consecutiveWins + 1 : 0
-
-    if (this.#consecutiveWins === SWITCH_WINS) {
+    // One win confirms the current path, but the other path needs several in a row.
+    if (!this.#doesOtherPathWin(roundTripMs)) {
+      this.#consecutiveWins = 0
+      this.#hasMadeFirstChoice = true
+    } else if (++this.#consecutiveWins === SWITCH_WINS) {
       this.#switchTo(otherPath(this.path))
+      this.#hasMadeFirstChoice = true
     }
-
-    // Either the current path has won, or we have just switched.
-    this.#hasMadeFirstChoice ||= this.#consecutiveWins === 0
   }
 
   /** Returns true if the unused path is the better choice, given these round-trip times. */
@@ -277,7 +289,7 @@ export class PathChoice {
   }
 
   #nextComparisonAtMs(): number {
-    if (this.#directMs === undefined || this.#comparison !== undefined) {
+    if (!this.#areBothPathsUsable || this.#comparison !== undefined) {
       return NEVER
     }
 
@@ -303,18 +315,19 @@ export class PathChoice {
       return COMPARE_SOON_MS
     }
 
-    const isIdle = this.#messagesSinceComparison === 0
+    const { messagesSinceComparison, isBusy } = this.#traffic
+    const isIdle = messagesSinceComparison === 0
     if (isIdle) {
       return NEVER
     }
 
     const relayMs = this.#lastRoundTripMs?.relay ?? 0
     const isSwitchLikely = this.#doesOtherPathWin({ direct: directMs, relay: relayMs })
-    if (this.#isBusy && (isOnRelay || isSwitchLikely)) {
+    if (isBusy && (isOnRelay || isSwitchLikely)) {
       return COMPARE_OFTEN_MS
     }
 
-    return this.#messagesSinceComparison < COMPARE_AFTER_MESSAGES ? NEVER : COMPARE_EVERY_MS
+    return messagesSinceComparison < COMPARE_AFTER_MESSAGES ? NEVER : COMPARE_EVERY_MS
   }
 
   /** A relay that stops answering is abandoned as quickly as a silent direct path. */
