@@ -28,6 +28,7 @@ import { type Alarm, type Endpoint, type FeatureHost, nowMs, setAlarm } from '..
 import { Participation } from './consensus-counts.ts'
 import { MemberStore } from './member-store.ts'
 import { UnverifiedFrames } from './unverified-frames.ts'
+import { VotingDevice } from './voting-device.ts'
 
 /** What the member passes on to its owner. */
 export type MemberReport =
@@ -53,12 +54,6 @@ export interface MemberOwner {
   onLockLost(): void
 }
 
-/** The device that holds this member's vote. */
-interface VotingDevice {
-  readonly name: string
-  readonly isThisDevice: boolean
-}
-
 export class RunningMember {
   readonly machine: MemberMachine
   readonly #host: FeatureHost
@@ -66,11 +61,7 @@ export class RunningMember {
   readonly #store: MemberStore
   /** Counts our votes, for the metrics that the client reports to the edge. */
   readonly #participation: Participation
-  /**
-   * The ledger's voting device as we last checked it, since `owner.isThisDevice` is asynchronous.
-   * Undefined while this peer is not one of the members who vote.
-   */
-  #checkedDevice: VotingDevice | undefined
+  readonly #votingDevice: VotingDevice
   /** The decisions up to this number came from storage, so we need not write them back. */
   #lastLoadedNumber = 0
   /** Limits how many frames from each peer may wait in the queue. */
@@ -89,9 +80,10 @@ export class RunningMember {
     this.#store = new MemberStore(host, founding.id)
     this.#participation = new Participation(host)
     this.machine = new MemberMachine(host.self.id, new Ledger(founding), Math.random)
+    this.#votingDevice = new VotingDevice(this.machine, (name) => owner.isThisDevice(name))
 
     this.#enqueue(async () => {
-      await this.#checkVotingDevice()
+      await this.#votingDevice.check()
       await this.#loadDecisions()
     })
     this.#store
@@ -101,17 +93,12 @@ export class RunningMember {
 
   /** True if this device holds the member's vote. */
   get canVote(): boolean {
-    return this.#checkedDevice?.isThisDevice === true
+    return this.#votingDevice.lastChecked?.isThisDevice === true
   }
 
   /** True in the one tab that signs this member's votes. */
   get isVotingTab(): boolean {
     return this.canVote && this.#releaseTabLock !== undefined
-  }
-
-  /** The device from which, according to the decisions so far, this member votes. */
-  get #deviceInLedger(): string | undefined {
-    return this.machine.ledger.votingDevice(this.machine.self)
   }
 
   /** Queues an input for the machine. */
@@ -191,14 +178,14 @@ export class RunningMember {
 
   /** Passes an input to the machine, and performs its effects. Only a queued task calls this. */
   async #runMachine(input: MemberInput): Promise<void> {
-    const deviceBefore = this.#deviceInLedger
+    const deviceBefore = this.#votingDevice.nameInLedger
     for (const effect of this.machine.receive(input, nowMs())) {
       await this.#perform(effect)
     }
 
     // A decision may have moved our vote to this device. If it has moved the vote away, the machine
     // has stopped voting by itself.
-    if (this.#deviceInLedger !== deviceBefore) {
+    if (this.#votingDevice.nameInLedger !== deviceBefore) {
       await this.#startVotingIfOurs()
     }
 
@@ -308,19 +295,10 @@ export class RunningMember {
 
   /** Lets the machine vote, if this is the tab that signs the member's votes. */
   async #startVotingIfOurs(): Promise<void> {
-    const device = this.#checkedDevice
+    const device = this.#votingDevice.lastChecked
     if (this.isVotingTab && device !== undefined) {
       const record = await this.#store.loadVotingRecord()
       await this.#runMachine({ kind: 'startVoting', record, device: device.name })
-    }
-  }
-
-  async #checkVotingDevice(): Promise<void> {
-    const name = this.#deviceInLedger
-    if (name === undefined) {
-      this.#checkedDevice = undefined
-    } else if (name !== this.#checkedDevice?.name) {
-      this.#checkedDevice = { name, isThisDevice: await this.#owner.isThisDevice(name) }
     }
   }
 
@@ -331,7 +309,7 @@ export class RunningMember {
       this.#participation.recordDecision(certificate.number)
     }
 
-    await Promise.all([this.#saveDecision(certificate), this.#checkVotingDevice()])
+    await Promise.all([this.#saveDecision(certificate), this.#votingDevice.check()])
     this.#owner.report({ kind: 'decided', certificate })
   }
 

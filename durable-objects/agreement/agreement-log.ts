@@ -14,9 +14,7 @@ import {
   AGREEMENT_FRAME_BYTES_MAX,
   AGREEMENT_PING_MS,
   AGREEMENT_UNREAD_BYTES_MAX,
-  PEER_SOCKETS_MAX,
 } from '../../protocol/agreement/limits.ts'
-import { CALLER_HEADER, type Caller } from '../../protocol/agreement/log-object.ts'
 import {
   AGREEMENT_LOG_LIMITS,
   type AGREEMENT_SETTINGS,
@@ -45,7 +43,7 @@ import { BanForwarder, type Rooms } from './ban-forwarder.ts'
 import { LogStore } from './log-store.ts'
 import { type ConnectedPeer, NetworkMembers } from './network-members.ts'
 import { Outbox } from './outbox.ts'
-import { readUserId } from './room-bans.ts'
+import { type Attachment, identifyPeer, PLEASE_RECONNECT, tryMakeRoom } from './socket-admission.ts'
 import { StoredLog } from './stored-log.ts'
 
 /**
@@ -55,20 +53,11 @@ import { StoredLog } from './stored-log.ts'
 const AGREEMENT_RATE = { perSecond: 2 * MIB, burst: 16 * MIB }
 /** Each frame is charged this many extra bytes for the CPU time of verifying it. */
 const FRAME_OVERHEAD_BYTES = 16 * KIB
-/** Once an agreement has this many sockets, only members may connect. */
-const AGREEMENT_SOCKETS_MAX = 1_000
-/** A client whose socket closes with this code tries again later. */
-const PLEASE_RECONNECT = 'edge-busy'
 /** A *pass* proves a peer's id. A welcome holds one only if the Worker has just issued it. */
 const NO_NEW_PASS = ''
 
 interface LogSettings extends RawValuesOf<typeof AGREEMENT_SETTINGS>, SocketSettings, ServiceEnv {
   readonly ROOMS: Rooms
-}
-
-/** Who is at the other end of a socket. */
-interface Attachment extends Omit<Caller, 'pass'> {
-  readonly userId: string | undefined
 }
 
 export class AgreementLog extends SocketObject<LogSettings> {
@@ -130,7 +119,7 @@ export class AgreementLog extends SocketObject<LogSettings> {
         return { code: 'not-allowed', retryAfterMs: 0 }
       }
 
-      if (!this.#tryMakeRoom(upgrade, attachment.peer, log)) {
+      if (!tryMakeRoom(this.sockets, upgrade, attachment.peer, log)) {
         return BUSY
       }
 
@@ -334,30 +323,6 @@ export class AgreementLog extends SocketObject<LogSettings> {
     return (deniedRights & DENIED.send) === 0
   }
 
-  /** Returns true if the new socket fits within the limits. */
-  #tryMakeRoom(upgrade: Upgrade, peer: string, log: StoredLog): boolean {
-    this.#closeSurplusSockets(peer)
-    this.sockets.sweep() // Closes the sockets that have stopped pinging.
-
-    // These are the limits that all objects with sockets have.
-    if (!this.sockets.tryAdmit(upgrade.caller)) {
-      return false
-    }
-
-    const hasFreePlaces = this.sockets.all.size < AGREEMENT_SOCKETS_MAX
-    return hasFreePlaces || log.ledger?.epoch.isMember(peer) === true
-  }
-
-  /** Closes the peer's oldest sockets, so that one more fits within its limit. */
-  #closeSurplusSockets(peer: string): void {
-    const peerSockets = [...this.sockets.all].filter(([, attachment]) => attachment.peer === peer)
-    const surplusCount = Math.max(0, peerSockets.length + 1 - PEER_SOCKETS_MAX)
-
-    for (const [socket] of peerSockets.slice(0, surplusCount)) {
-      this.sockets.close(socket, PLEASE_RECONNECT)
-    }
-  }
-
   /**
    * The outbox shares its memory among IP addresses, or among peers if it knows no address. Returns
    * undefined if the socket is closed.
@@ -407,10 +372,4 @@ export class AgreementLog extends SocketObject<LogSettings> {
 
 function isNetworkAgreement(objectName: string): boolean {
   return objectName === roomObjectName(networkOfRoom(objectName), NETWORK_ROOM)
-}
-
-/** Reads what the Worker has found out about the peer, and any pass that it has just issued. */
-function identifyPeer(upgrade: Upgrade): { attachment: Attachment; newPass: string } {
-  const { pass, ...verified } = JSON.parse(upgrade.headers.get(CALLER_HEADER) ?? '') as Caller
-  return { attachment: { ...verified, userId: readUserId(upgrade.lease) }, newPass: pass }
 }

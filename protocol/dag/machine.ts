@@ -13,10 +13,11 @@
 
 import * as t from '../core/base/codec.ts'
 import type { Machine } from '../core/base/machine-interface.ts'
-import { type Batch, FIRST_CHECKPOINT, totalBytes } from './batch.ts'
+import { admitVertices } from './admit-vertices.ts'
+import { type Batch, FIRST_CHECKPOINT } from './batch.ts'
+import { BatchHistory } from './batch-history.ts'
 import { Candidates } from './candidates.ts'
 import * as wire from './crypto/wire.ts'
-import { HISTORY_BYTES_MAX, LIFETIME_CHECKPOINTS } from './limits.ts'
 import { type FindVertex, Pool } from './pool.ts'
 import { ProposalReview } from './proposal-review.ts'
 import { type Peer, RequestSchedule, VERTEX_WAIT_MS } from './requests.ts'
@@ -37,7 +38,7 @@ export class DagMachine implements Machine<Input, Effect> {
   wakeAtMs: number | undefined
   readonly pool = new Pool()
   #checkpoint = FIRST_CHECKPOINT
-  #history: Batch[] = []
+  readonly #history = new BatchHistory()
   readonly #context: Context
   readonly #effects: Effect[] = []
   /** The decisions after our checkpoint, by number. */
@@ -73,7 +74,7 @@ export class DagMachine implements Machine<Input, Effect> {
 
   /** The decided batches that we still keep, oldest first. */
   get history(): readonly Batch[] {
-    return this.#history
+    return this.#history.batches
   }
 
   /** True if the agreement has decided batches that we have not applied. */
@@ -90,7 +91,7 @@ export class DagMachine implements Machine<Input, Effect> {
     const arrived = input.kind === 'vertices' ? input.vertices : []
     this.#applyDecisions(this.#createVertexLookup(arrived))
 
-    const validArrivals = this.#admitVertices(arrived)
+    const validArrivals = admitVertices(arrived, this.pool, this.#context, this.#effects)
     this.#review.forgetClosed((id) => this.#context.isOpen(id))
 
     const hasAdvanced = this.#checkpoint !== checkpointBefore
@@ -172,43 +173,6 @@ export class DagMachine implements Machine<Input, Effect> {
   #createVertexLookup(arrived: readonly wire.Vertex[]): FindVertex {
     const byId = new Map(arrived.map((vertex) => [vertex.id, vertex]))
     return (id) => this.pool.pending.get(id) ?? byId.get(id)
-  }
-
-  /** Adds vertices to the pool. Returns the new and valid ones, including any that did not fit. */
-  #admitVertices(vertices: readonly wire.Vertex[]): wire.Vertex[] {
-    const distinct = new Map(vertices.map((vertex) => [vertex.id, vertex]))
-    const valid: wire.Vertex[] = []
-
-    for (const vertex of distinct.values()) {
-      if (this.#admit(vertex) === 'valid') {
-        valid.push(vertex)
-      }
-    }
-
-    for (const vertex of this.pool.markReady()) {
-      this.#effects.push({ kind: 'ready', vertex })
-    }
-
-    return valid
-  }
-
-  #admit(vertex: wire.Vertex): 'valid' | 'invalid' | 'known' {
-    if (this.pool.isKnown(vertex.id)) {
-      return 'known'
-    }
-
-    if (!this.#context.members().includes(vertex.author) || !this.#context.validate(vertex)) {
-      this.#effects.push({ kind: 'dropped', reason: 'invalid' })
-      return 'invalid'
-    }
-
-    if (this.pool.hasRoomFor(vertex, this.#context)) {
-      this.pool.add(vertex)
-    } else {
-      this.#effects.push({ kind: 'dropped', reason: 'over-window' })
-    }
-
-    return 'valid'
   }
 
   #receiveSummary(
@@ -315,18 +279,9 @@ export class DagMachine implements Machine<Input, Effect> {
         return
       }
 
-      this.#addToHistory(outcome.batch)
+      this.#history.add(outcome.batch)
       this.#adoptCheckpoint(outcome.checkpoint)
       this.#effects.push({ kind: 'checkpoint', ...outcome })
-    }
-  }
-
-  #addToHistory(batch: Batch): void {
-    this.#history.push(batch)
-
-    const historyBytes = () => totalBytes(this.#history.flatMap(({ vertices }) => vertices))
-    while (this.#history.length > LIFETIME_CHECKPOINTS || historyBytes() > HISTORY_BYTES_MAX) {
-      this.#history.shift()
     }
   }
 
@@ -352,7 +307,7 @@ export class DagMachine implements Machine<Input, Effect> {
       return
     }
 
-    this.#history = []
+    this.#history.clear()
     this.#adoptCheckpoint(checkpoint)
     this.#effects.push({ kind: 'checkpoint', checkpoint })
   }
@@ -419,9 +374,7 @@ export class DagMachine implements Machine<Input, Effect> {
   }
 
   #findBatch(digest: string): Batch | undefined {
-    return (
-      this.#candidates.find(digest)?.batch ?? this.#history.find((past) => past.digest === digest)
-    )
+    return this.#candidates.find(digest)?.batch ?? this.#history.find(digest)
   }
 
   // ---- peers ------------------------------------------------------------------------------------

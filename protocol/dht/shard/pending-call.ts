@@ -4,7 +4,7 @@
 // the parent one *query*, with a *lookup* for each thing that it needs.
 
 import type { ShardRequest } from '../types.ts'
-import { InheritedRows } from './record-view.ts'
+import { InheritedRows } from './inherited-rows.ts'
 import type { ShardLookup } from './types.ts'
 
 /**

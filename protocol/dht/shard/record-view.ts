@@ -9,13 +9,12 @@
 // puts the results in `InheritedRows`. After that, the view can answer every read synchronously.
 
 import { NO_BYTES } from '../../core/base/units.ts'
-import { compareDistance, keyText } from '../key-space.ts'
-import { DHT_CLOSEST_MAX } from '../limits.ts'
+import { keyText } from '../key-space.ts'
 import type { Key, ShardRequest } from '../types.ts'
-import { nearestKeys } from './nearest-keys.ts'
+import { type InheritedRows, isLive, lookupId, NO_ROWS } from './inherited-rows.ts'
+import { MergedLists } from './merged-lists.ts'
 import {
   type FoundRows,
-  type HeadRow,
   type ProviderRow,
   type RecordRow,
   type ShardLookup,
@@ -25,41 +24,6 @@ import {
 } from './types.ts'
 
 type RecordLookup = Extract<ShardLookup, { kind: 'record' }>
-
-const NO_ROWS: FoundRows = { records: [], providers: [], heads: [] }
-
-/** The rows that the parent has returned for this call's lookups. */
-export class InheritedRows {
-  readonly #byLookup = new Map<string, FoundRows>()
-
-  /** `results` has one entry for each lookup. */
-  add(lookups: readonly ShardLookup[], results: readonly FoundRows[]): void {
-    for (const [index, lookup] of lookups.entries()) {
-      const rows = results[index]
-      if (rows !== undefined) {
-        this.#byLookup.set(lookupId(lookup), rows)
-      }
-    }
-  }
-
-  get(lookup: ShardLookup): FoundRows | undefined {
-    return this.#byLookup.get(lookupId(lookup))
-  }
-}
-
-/** Returns a map key that is the same for equal lookups. */
-function lookupId(lookup: ShardLookup): string {
-  switch (lookup.kind) {
-    case 'record':
-      return `${lookup.slot}/${lookup.withBytes}/${keyText(lookup.key)}`
-    case 'providers':
-      return `providers${keyText(lookup.key)}`
-    case 'provider':
-      return `provider${keyText(lookup.key)}${keyText(lookup.peer)}`
-    case 'nearest':
-      return `nearest${lookup.prefix}/${keyText(lookup.target)}`
-  }
-}
 
 /** A key can hold one record of each kind, each in its own *slot*. */
 function recordId(slot: Slot, key: Key): string {
@@ -219,7 +183,7 @@ export class RecordView {
       }
 
       case 'providers':
-        return this.#findProviders(lookup)
+        return this.#mergedLists().findProviders(lookup)
 
       case 'provider': {
         const row = this.provider(lookup.key, lookup.peer)
@@ -227,7 +191,7 @@ export class RecordView {
       }
 
       case 'nearest':
-        return { ...NO_ROWS, records: this.#findNearest(lookup) }
+        return { ...NO_ROWS, records: this.#mergedLists().findNearest(lookup) }
     }
   }
 
@@ -310,65 +274,8 @@ export class RecordView {
     return isLive(inherited, this.#nowMs) ? inherited : undefined
   }
 
-  #findProviders(lookup: ShardLookup & { readonly kind: 'providers' }): FoundRows {
-    const localRows = this.#store.providers(lookup.key)
-    const peers = new Set(localRows.map(({ peer }) => keyText(peer)))
-    const inherited = this.#inherited.get(lookup) ?? NO_ROWS
-    const notOverridden = inherited.providers.filter(({ peer }) => !peers.has(keyText(peer)))
-    const providers = [...localRows, ...notOverridden].filter((row) => isLive(row, this.#nowMs))
-
-    return { ...NO_ROWS, providers, heads: this.#findHeads(providers, inherited.heads) }
-  }
-
-  /**
-   * A peer signs one list of all the keys that it provides, and its rows refer by id to the signed
-   * part, the *head*. Returns each of those heads once, from the parent's answer or our own store.
-   */
-  #findHeads(providers: readonly ProviderRow[], inheritedHeads: readonly HeadRow[]): HeadRow[] {
-    const inheritedById = new Map(inheritedHeads.map((head) => [keyText(head.id), head]))
-    const headIds = providers.map((provider) => provider.head)
-    const distinctIds = new Map(headIds.map((id) => [keyText(id), id]))
-    const heads: HeadRow[] = []
-
-    for (const [idText, id] of distinctIds) {
-      const head = inheritedById.get(idText) ?? this.#store.head(id)
-      if (head !== undefined) {
-        heads.push({ id: head.id, peer: head.peer, bytes: head.bytes })
-      }
-    }
-
-    return heads
-  }
-
-  /** Finds the peers nearest to a key. Each peer's announcement is stored under its id. */
-  #findNearest(lookup: ShardLookup & { readonly kind: 'nearest' }): RecordRow[] {
-    const { target, prefix } = lookup
-    const localRows = this.#localNearest(prefix, target)
-
-    const inherited = this.#inherited.get(lookup) ?? NO_ROWS
-    const notOverridden = inherited.records
-      .filter((row) => isLive(row, this.#nowMs))
-      .filter((row) => this.#store.record('announcement', row.key) === undefined)
-
-    const rows = [...localRows, ...notOverridden]
-    rows.sort((a, b) => compareDistance(a.key, b.key, target))
-    return rows.slice(0, DHT_CLOSEST_MAX)
-  }
-
-  /** `prefix` is that of the shard that wants to know, which may be a child of this one. */
-  #localNearest(prefix: string, target: Key): RecordRow[] {
-    const scan = (from: Key, to: Key, direction: 'up' | 'down', limit: number) =>
-      this.#store.announcedKeys(from, to, direction, limit, this.#nowMs)
-    const rows: RecordRow[] = []
-
-    for (const key of nearestKeys(prefix, target, DHT_CLOSEST_MAX, scan)) {
-      const row = this.#store.record('announcement', key)
-      if (row !== undefined) {
-        rows.push(row)
-      }
-    }
-
-    return rows
+  #mergedLists(): MergedLists {
+    return new MergedLists(this.#store, this.#inherited, this.#nowMs)
   }
 }
 
@@ -383,8 +290,4 @@ function lookupForGet(slot: Slot, key: Key): RecordLookup {
  */
 function lookupForPut(slot: Slot, key: Key): RecordLookup {
   return { kind: 'record', slot, key, withBytes: slot !== 'value' }
-}
-
-function isLive(row: { readonly expiresAtMs: number } | undefined, nowMs: number): boolean {
-  return row !== undefined && row.expiresAtMs > nowMs
 }
