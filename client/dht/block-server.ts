@@ -52,10 +52,12 @@ export class BlockServer {
     const state = { peer: stream.peer, isIdle: true }
     this.#streams.set(stream, state)
 
-    // The peer broke off or sent a malformed frame, or `findBlock` failed and has reported why.
-    // The reset makes the peer retry or turn to another provider.
     void this.#serve(stream, state)
-      .catch(() => stream.reset())
+      .catch(() => {
+        // The peer broke off or sent a malformed frame, or `findBlock` failed and has reported why.
+        // The reset makes the peer retry or turn to another provider.
+        return stream.reset()
+      })
       .finally(() => this.#streams.delete(stream))
   }
 
@@ -94,14 +96,14 @@ export class BlockServer {
         return writer.close()
       }
 
-      const frames = readWants(value)
-      if (isFrameProblem(frames)) {
-        this.#reportDrop(frames)
-        throw new TypeError(`malformed frame: ${frames}`)
+      const namesOrProblem = readWants(value)
+      if (isFrameProblem(namesOrProblem)) {
+        this.#reportDrop(namesOrProblem)
+        throw new TypeError(`malformed frame: ${namesOrProblem}`)
       }
 
       state.isIdle = false
-      for (const name of frames) {
+      for (const name of namesOrProblem) {
         const bytes = await this.#findBlock(name)
         await this.#answer(writer, bytes)
       }

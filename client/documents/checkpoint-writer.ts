@@ -2,9 +2,11 @@
 // edge asks for one. The request names its *base*: the sequence number of the checkpoint to
 // replace, or 0. Only one checkpoint is uploaded at a time.
 //
-// A page builds the checkpoint at once, from its stored copy. The application's server does not
-// merge content here, so the request is deferred. The server picks it up with `takeDeferredRequest`
-// when it next reads the document, and passes the merged content to `startUpload`.
+// A page has the document's content, so it builds the checkpoint as soon as it is asked. The
+// application's server stores only the log's updates, so it takes three steps:
+// 1. `handleRequest` remembers the request.
+// 2. When the server next reads the document, it learns of the request from `takeDeferredRequest`.
+// 3. It merges the updates, and passes the result to `uploadMerged`.
 
 import { CheckpointSchedule } from '../../protocol/documents/checkpoint-schedule.ts'
 import { CHUNK_BYTES } from '../../protocol/documents/limits.ts'
@@ -46,11 +48,14 @@ export class CheckpointWriter {
     if (this.#options.storedCopy.isServerCopy) {
       this.#schedule.defer(base)
     } else {
-      this.startUpload(connection, base)
+      this.#startUpload(connection, base)
     }
   }
 
-  /** Returns true, once per request, if the application's server should build a checkpoint. */
+  /**
+   * Returns true, once per request, if the application's server should build a checkpoint. The
+   * request's base is then that of the stored copy, because a request for any other is dropped.
+   */
   takeDeferredRequest(): boolean {
     const { storedCopy, time } = this.#options
     const isWanted = this.#schedule.takeDeferred(storedCopy.checkpointSeq, time.nowMs())
@@ -59,8 +64,13 @@ export class CheckpointWriter {
     return isWanted && this.#upload === undefined
   }
 
+  /** Uploads a checkpoint that the application's server has built, unless one is under way. */
+  uploadMerged(connection: LogConnection, base: number, merged: MergedLog): void {
+    this.#startUpload(connection, base, merged)
+  }
+
   /** Without `merged`, the checkpoint is built from this device's copy. */
-  startUpload(connection: LogConnection, base: number, merged?: MergedLog): void {
+  #startUpload(connection: LogConnection, base: number, merged?: MergedLog): void {
     this.#upload ??= this.#runUpload(connection, base, merged).finally(() => {
       this.#upload = undefined
       this.#options.onFinished()
@@ -80,18 +90,18 @@ export class CheckpointWriter {
    * one part of the upload. It stops once the checkpoint is no longer needed.
    */
   async #runUpload(connection: LogConnection, base: number, merged?: MergedLog): Promise<void> {
-    const { storedCopy, time, uploader, connections, mayUpload } = this.#options
+    const { time, uploader, connections } = this.#options
 
     const isBackingOff = !this.#schedule.mayBuild(time.nowMs())
     if (isBackingOff) {
       return
     }
 
+    // The uploader passes each of its steps to this function. An error thrown here ends the upload,
+    // and arrives in the `catch` below.
     const runStep: RunStep = (step) =>
       connections.tasks.run(() => {
-        const hasSameBase = storedCopy.checkpointSeq === base
-        const hasEditsSinceBase = storedCopy.position.seq > base
-        if (!hasSameBase || !hasEditsSinceBase || !mayUpload()) {
+        if (!this.#isStillWanted(base)) {
           throw new UnwantedCheckpoint()
         }
 
@@ -106,5 +116,13 @@ export class CheckpointWriter {
         connections.handleFailure(connection, error)
       }
     }
+  }
+
+  #isStillWanted(base: number): boolean {
+    const { storedCopy, mayUpload } = this.#options
+    const hasSameBase = storedCopy.checkpointSeq === base
+    const hasEditsSinceBase = storedCopy.position.seq > base
+
+    return hasSameBase && hasEditsSinceBase && mayUpload()
   }
 }

@@ -76,7 +76,7 @@ export class ServerWriter {
   async offerCheckpoint(base: number, merged: MergedLog): Promise<void> {
     const { connections, checkpointWriter } = this.#options
     if (connections.latest !== undefined) {
-      checkpointWriter.startUpload(connections.latest, base, merged)
+      checkpointWriter.uploadMerged(connections.latest, base, merged)
     }
 
     // Wait for whichever upload is under way, if any. This never rejects.

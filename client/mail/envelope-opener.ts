@@ -13,7 +13,7 @@ import type { Arrival } from '../../protocol/mail/inbox/types.ts'
 import type { ReceivedEnvelope } from '../../protocol/mail/mailbox-client.ts'
 import type { LeaderContext } from './leader-context.ts'
 import { openWithSealingKey } from './next-login.ts'
-import type { Outbox } from './outbox.ts'
+import type { MailOutbox } from './outbox.ts'
 import type { Changes } from './storage.ts'
 
 export type IncomingPart = Omit<Arrival, 'isBlocked'>
@@ -32,9 +32,9 @@ interface Decrypted extends Opened {
 
 export class EnvelopeOpener {
   readonly #context: LeaderContext
-  readonly #outbox: Outbox
+  readonly #outbox: MailOutbox
 
-  constructor(context: LeaderContext, outbox: Outbox) {
+  constructor(context: LeaderContext, outbox: MailOutbox) {
     this.#context = context
     this.#outbox = outbox
   }

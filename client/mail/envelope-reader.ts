@@ -16,7 +16,7 @@ import type { ReceivedEnvelope } from '../../protocol/mail/mailbox-client.ts'
 import { EnvelopeOpener, type IncomingPart } from './envelope-opener.ts'
 import type { Inbox } from './inbox.ts'
 import type { LeaderContext } from './leader-context.ts'
-import type { Outbox } from './outbox.ts'
+import type { MailOutbox } from './outbox.ts'
 import type { Changes } from './storage.ts'
 
 /** Maximum number of envelopes, and of parts from links, in one commit. */
@@ -27,7 +27,7 @@ const LINKED_BYTES_MAX = 16 * MIB
 
 export interface ReaderPort {
   readonly inbox: Inbox
-  readonly outbox: Outbox
+  readonly outbox: MailOutbox
   isBlocked(peer: PeerId): Promise<boolean>
   /** Deletes envelopes from the mailbox. It is called once their contents have been committed. */
   deleteEnvelopes(envelopeIds: readonly Uint8Array[], unreadableIds: readonly Uint8Array[]): void

@@ -5,7 +5,7 @@
 // connection to one of the recipient's devices.
 //
 // Outgoing messages wait in `Unaddressed` until we know the recipient's peer id, and then in
-// `Outbox`. From there, `EnvelopeWriter` takes them to a mailbox, or `DeviceLinks` to a link.
+// `MailOutbox`. From there, `EnvelopeWriter` takes them to a mailbox, or `DeviceLinks` to a link.
 // Incoming ones go from `Mailboxes`, or from a link, through `EnvelopeReader` to `Inbox`.
 //
 // All tabs, including this one, talk to the leader through `receive`, and hear from it through
@@ -23,7 +23,7 @@ import type { LeaderContext } from './leader-context.ts'
 import { LinkEvents } from './link-events.ts'
 import { MailboxAccess } from './mailbox-access.ts'
 import { Mailboxes } from './mailboxes.ts'
-import { Outbox } from './outbox.ts'
+import { MailOutbox } from './outbox.ts'
 import { Receipts } from './receipts.ts'
 import { MailState } from './state.ts'
 import {
@@ -75,7 +75,7 @@ export class Leader {
   readonly #context: LeaderContext
   readonly #mailboxAccess: MailboxAccess
   readonly #receipts: Receipts
-  readonly #outbox: Outbox
+  readonly #outbox: MailOutbox
   readonly #unaddressed: Unaddressed
   readonly #reader: EnvelopeReader
   readonly #linkEvents: LinkEvents
@@ -98,7 +98,7 @@ export class Leader {
     this.#context = context
 
     const receipts = new Receipts(context, stored.receipts)
-    const outbox = new Outbox(context, stored.outbox, receipts)
+    const outbox = new MailOutbox(context, stored.outbox, receipts)
     this.#receipts = receipts
     this.#outbox = outbox
     this.#unaddressed = new Unaddressed(context, stored.unaddressed, outbox, receipts)

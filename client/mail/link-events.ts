@@ -8,11 +8,11 @@ import type { Via } from '../core/index.ts'
 import type { EnvelopeReader } from './envelope-reader.ts'
 import type { Inbox } from './inbox.ts'
 import type { LeaderContext } from './leader-context.ts'
-import type { Outbox } from './outbox.ts'
+import type { MailOutbox } from './outbox.ts'
 import type { MailLink } from './tab-messages.ts'
 
 interface LinkTargets {
-  readonly outbox: Outbox
+  readonly outbox: MailOutbox
   readonly inbox: Inbox
   readonly reader: EnvelopeReader
 }
@@ -27,7 +27,7 @@ type FrameOfKind<Kind> = Extract<LinkFrame, { kind: Kind }>
 
 export class LinkEvents {
   readonly #context: LeaderContext
-  readonly #outbox: Outbox
+  readonly #outbox: MailOutbox
   readonly #inbox: Inbox
   readonly #reader: EnvelopeReader
 

@@ -35,7 +35,7 @@ import type { OutgoingMail } from './tab-messages.ts'
 
 const DAMAGED: Failure = { code: 'storage-failed', message: 'the stored message is damaged' }
 
-export class Outbox {
+export class MailOutbox {
   readonly acks: AckReader
   readonly #machine: OutboxMachine
   readonly #context: LeaderContext

@@ -17,7 +17,7 @@ import {
 } from '../../protocol/mail/unaddressed.ts'
 import { MachineRunner } from '../core/index.ts'
 import type { LeaderContext } from './leader-context.ts'
-import type { Outbox } from './outbox.ts'
+import type { MailOutbox } from './outbox.ts'
 import { createOwnCopy } from './own-copy.ts'
 import type { Receipts } from './receipts.ts'
 import { type StoredUnaddressed, UNADDRESSED } from './storage.ts'
@@ -29,7 +29,7 @@ type QueuedMessage = Omit<StoredUnaddressed, 'order'>
 
 export class Unaddressed {
   readonly #context: LeaderContext
-  readonly #outbox: Outbox
+  readonly #outbox: MailOutbox
   readonly #receipts: Receipts
   readonly #machine: UnaddressedMachine<QueuedMessage>
   readonly #runner: MachineRunner<UnaddressedInput<QueuedMessage>, UnaddressedEffect<QueuedMessage>>
@@ -38,7 +38,7 @@ export class Unaddressed {
   constructor(
     context: LeaderContext,
     stored: readonly StoredUnaddressed[],
-    outbox: Outbox,
+    outbox: MailOutbox,
     receipts: Receipts,
   ) {
     this.#context = context

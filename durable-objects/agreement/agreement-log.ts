@@ -1,7 +1,7 @@
 // The Durable Object of one *agreement*: a log of decisions that a group of peers, its *members*,
 // make by voting. Each decision begins as a proposal, and the first proposal *founds* the
 // agreement. stored-log.ts verifies and stores the log. This class passes the peers' frames to it
-// one at a time, and sends its output through outbox.ts.
+// one at a time, and sends its output through frame-pacer.ts.
 //
 // Each room with an agreement has one such object. When the members decide to ban someone,
 // ban-forwarder.ts passes the ban on to that room. The network as a whole has an agreement too,
@@ -42,9 +42,9 @@ import type { SocketSettings } from '../core/sockets.ts'
 import { deleteEverything, markStored } from '../core/storage-events.ts'
 import { BUSY, type Upgrade } from '../core/upgrade.ts'
 import { BanForwarder, type Rooms } from './ban-forwarder.ts'
+import { FramePacer } from './frame-pacer.ts'
 import { LogStore } from './log-store.ts'
 import { type ConnectedPeer, NetworkMembers } from './network-members.ts'
-import { Outbox } from './outbox.ts'
 import { readUserId } from './room-bans.ts'
 import { StoredLog } from './stored-log.ts'
 
@@ -99,7 +99,7 @@ export class AgreementLog extends SocketObject<LogSettings> {
     // Browsers throttle timers in background tabs, so a client may ping only once a minute.
     silenceMs: 5 * AGREEMENT_PING_MS,
   })
-  readonly #outbox = new Outbox({
+  readonly #pacer = new FramePacer({
     findSource: (socket) => this.#findAddressOrPeer(socket),
     send: (socket, frame) => this.sockets.send(socket, frame),
     onOverflow: (socket) => this.sockets.close(socket, 'slow-reader'),
@@ -227,7 +227,7 @@ export class AgreementLog extends SocketObject<LogSettings> {
 
   #sendBroadcasts(): void {
     for (const frame of this.#broadcasts.splice(0)) {
-      this.#outbox.add(frame, [...this.sockets.all.keys()])
+      this.#pacer.add(frame, [...this.sockets.all.keys()])
     }
   }
 
@@ -267,9 +267,9 @@ export class AgreementLog extends SocketObject<LogSettings> {
     }
 
     // After a restart all peers ask for missed decisions at once, and the responses would not all
-    // fit in memory. While the outbox is busy, we put off the request instead of building a reply.
-    if (isSync(bytes) && this.#outbox.isBusy(socket)) {
-      return this.#outbox.runWhenFree(socket, () =>
+    // fit in memory. While the pacer is busy, we put off the request instead of building a reply.
+    if (isSync(bytes) && this.#pacer.isBusy(socket)) {
+      return this.#pacer.runWhenFree(socket, () =>
         this.#enqueue((currentLog) => this.#receive(currentLog, socket, bytes)),
       )
     }
@@ -325,7 +325,7 @@ export class AgreementLog extends SocketObject<LogSettings> {
   /** A reply counts against the rate limit of the socket that asked for it. */
   #reply(socket: WebSocket, frame: Uint8Array): void {
     if (this.sockets.spendOrClose(socket, AGREEMENT_RATE, frame.length)) {
-      this.#outbox.add(frame, [socket])
+      this.#pacer.add(frame, [socket])
     }
   }
 
@@ -359,7 +359,7 @@ export class AgreementLog extends SocketObject<LogSettings> {
   }
 
   /**
-   * The outbox shares its memory among IP addresses, or among peers if it knows no address. Returns
+   * The pacer shares its memory among IP addresses, or among peers if it knows no address. Returns
    * undefined if the socket is closed.
    */
   #findAddressOrPeer(socket: WebSocket): string | undefined {

@@ -26,7 +26,7 @@ import { DENIED, type RefusalCode } from '../../protocol/core/wire/frame-registr
 import { encode } from '../../protocol/core/wire/frames.ts'
 import { addressSlot } from '../../protocol/core/wire/member-address.ts'
 import { LeasedSockets, type LeaseOptions } from './leased-sockets.ts'
-import { Outbox } from './outbox.ts'
+import { MemberOutbox } from './outbox.ts'
 import { ipHashOf, type Tags } from './socket-tags.ts'
 import type { SocketSettings } from './sockets.ts'
 import type { Upgrade } from './upgrade.ts'
@@ -35,7 +35,7 @@ import type { Upgrade } from './upgrade.ts'
 export interface Connection {
   readonly member: ConnectedMember
   readonly socket: WebSocket
-  readonly outbox: Outbox
+  readonly outbox: MemberOutbox
   /** The buffer into which `save` has last packed the member's record. It is kept for reuse. */
   record: Uint8Array | undefined
 }
@@ -250,7 +250,7 @@ export class Connections implements MemberDirectory {
   }
 
   #createConnection(member: ConnectedMember, socket: WebSocket): Connection {
-    const connection = { member, socket, outbox: new Outbox(socket), record: undefined }
+    const connection = { member, socket, outbox: new MemberOutbox(socket), record: undefined }
 
     this.#bySlot.set(addressSlot(member.address), connection)
     this.#lastSockets.set(member, socket)

@@ -27,7 +27,7 @@ export class PackCache {
   }
 }
 
-export class Outbox {
+export class MemberOutbox {
   readonly #socket: WebSocket
   #queue: Uint8Array[] = []
   #unreadBytes = 0

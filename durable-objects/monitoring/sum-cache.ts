@@ -5,9 +5,8 @@
 import { HOUR_MS } from '../../protocol/core/base/units.ts'
 import type { Metrics, SourceKind } from '../../protocol/core/edge/metrics.ts'
 import { countSources } from '../../protocol/monitoring/metrics.ts'
-import type { BufferedRows } from './buffered-rows.ts'
+import type { SavedSums } from './saved-sums.ts'
 import type { SourceTable } from './source-table.ts'
-import type { StateRow } from './state-row.ts'
 
 /** A sum of this many sources or fewer is cheap, and is not cached. */
 const UNCACHED_SOURCES_MAX = 100
@@ -27,31 +26,24 @@ export function sumCacheLifetimeMs(sourceCount: number): number {
 
 export class SumCache {
   readonly #sources: SourceTable
-  /** Holds the cached sums, so that they survive hibernation. It is stored in `#stateRow`. */
-  readonly #entries: BufferedRows
-  readonly #stateRow: StateRow
+  readonly #savedSums: SavedSums
 
-  constructor(sources: SourceTable, entries: BufferedRows, stateRow: StateRow) {
+  constructor(sources: SourceTable, savedSums: SavedSums) {
     this.#sources = sources
-    this.#entries = entries
-    this.#stateRow = stateRow
+    this.#savedSums = savedSums
   }
 
   getSum(sourceKind: SourceKind, network: string, nowMs: number): Metrics {
-    const id = { kind: 'sum', network, name: sourceKind }
-    const cached = this.#entries.get(id)
+    const cached = this.#savedSums.get(sourceKind, network)
     if (cached !== undefined && nowMs < cached.expiresAtMs) {
-      return cached.gauges
+      return cached.sum
     }
 
     const sum = this.#sources.sum(sourceKind, network, nowMs)
+
     const lifetimeMs = sumCacheLifetimeMs(countSources(sum))
     if (lifetimeMs > 0) {
-      const expiresAtMs = nowMs + lifetimeMs
-      this.#entries.set({ ...id, gauges: sum, detail: null, reportedAtMs: nowMs, expiresAtMs })
-
-      // A lost entry is merely computed again, so it is not worth staying awake for a later save.
-      this.#stateRow.saveIfDue()
+      this.#savedSums.set(sourceKind, network, { sum, expiresAtMs: nowMs + lifetimeMs }, nowMs)
     }
 
     return sum

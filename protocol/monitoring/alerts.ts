@@ -3,19 +3,19 @@
 
 import { HOUR_MS } from '../core/base/units.ts'
 
+/** The webhook is reminded of an active alert at this interval. */
 const ALERT_REPEAT_MS = HOUR_MS
-/**
- * A failed webhook notification is retried at this interval, until an hour after the alert has
- * ended.
- */
+/** A failed webhook notification is retried at this interval. */
 const ALERT_RETRY_MS = 20_000
+/** We stop retrying this long after the alert has ended. */
+const RETRY_CUTOFF_MS = HOUR_MS
 /**
  * Maximum number of active alerts with the same name. Alerts about further subjects are merged into
  * the newest of these alerts, so that an attacker cannot flood the webhook.
  */
 const ALERT_SUBJECTS_MAX = 8
-/** Maximum number of retained alerts. Beyond that, the oldest alert that has ended is dropped. */
-const ALERTS_MAX = 50
+/** Beyond this many alerts, each new one displaces the oldest that has ended, if there is one. */
+const PRUNE_ABOVE_ALERTS = 50
 
 export interface RaisedAlert {
   readonly name: string
@@ -59,11 +59,7 @@ export class Alerts {
   raise({ name, subject = '', text, forMs }: RaisedAlert, nowMs: number): void {
     const untilMs = nowMs + forMs
 
-    // An active alert is extended. Once a name has too many subjects, its newest alert stands in
-    // for all further ones.
-    const active = this.all.filter((alert) => alert.name === name && nowMs < alert.untilMs)
-    const sameSubject = active.find((alert) => alert.subject === subject)
-    const existing = sameSubject ?? active[ALERT_SUBJECTS_MAX - 1]
+    const existing = this.#findAlertToExtend(name, subject, nowMs)
     if (existing !== undefined) {
       existing.text = text
       existing.untilMs = untilMs
@@ -73,7 +69,7 @@ export class Alerts {
     this.all.push({ name, subject, text, sinceMs: nowMs, untilMs })
 
     const oldestEnded = this.all.findIndex((alert) => alert.untilMs <= nowMs)
-    if (this.all.length > ALERTS_MAX && oldestEnded >= 0) {
+    if (this.all.length > PRUNE_ABOVE_ALERTS && oldestEnded >= 0) {
       this.all.splice(oldestEnded, 1)
     }
   }
@@ -101,12 +97,25 @@ export class Alerts {
   wakeAtMs(nowMs: number): number {
     return Math.min(...this.all.map((alert) => dueAtMs(alert, nowMs)))
   }
+
+  #findAlertToExtend(name: string, subject: string, nowMs: number): Alert | undefined {
+    const active = this.all.filter((alert) => alert.name === name && nowMs < alert.untilMs)
+
+    const sameSubject = active.find((alert) => alert.subject === subject)
+    if (sameSubject !== undefined) {
+      return sameSubject
+    }
+
+    // Once a name has too many subjects, the last one that fitted stands in for all further ones.
+    const isFull = active.length >= ALERT_SUBJECTS_MAX
+    return isFull ? active[ALERT_SUBJECTS_MAX - 1] : undefined
+  }
 }
 
 /** Returns when an alert's next notice is due, or infinity if it needs no more. */
 function dueAtMs({ sinceMs, untilMs, notifiedAtMs, triedAtMs }: Alert, nowMs: number): number {
   const wasEndAnnounced = (notifiedAtMs ?? 0) >= untilMs
-  const isTooOldToRetry = nowMs > untilMs + ALERT_REPEAT_MS
+  const isTooOldToRetry = nowMs > untilMs + RETRY_CUTOFF_MS
   if (wasEndAnnounced || isTooOldToRetry) {
     return Number.POSITIVE_INFINITY
   }

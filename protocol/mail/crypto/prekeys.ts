@@ -76,8 +76,11 @@ export interface Published {
 }
 
 export const NO_PREKEYS: Prekeys = { signed: [], oneTime: [], replayList: [] }
-/** For how long after its last use a prekey may still be needed for a late first message. */
-const LINGER_HOURS = (MAIL_INTRODUCTION_REPEAT_MS + MAIL_LATE_ARRIVAL_MS) / HOUR_MS
+/**
+ * Once senders have stopped choosing a prekey, because it has expired or been replaced, a first
+ * message that was encrypted to it may still be resent or arrive late for this long.
+ */
+const LATE_MESSAGE_HOURS = (MAIL_INTRODUCTION_REPEAT_MS + MAIL_LATE_ARRIVAL_MS) / HOUR_MS
 
 /**
  * Generates a new signed prekey with a batch of one-time prekeys. Earlier prekeys are retained
@@ -93,16 +96,11 @@ export async function makePrekeys(
   const madeHour = toHour(nowMs)
   const endHour = madeHour + MAIL_PREKEY_MS / HOUR_MS
   const seed = suite.random(SIZES.kemSeed)
-  const signed = { seed, madeHour, endHour, eraseHour: endHour + LINGER_HOURS }
+  const newest = { seed, madeHour, endHour, eraseHour: endHour + LATE_MESSAGE_HOURS }
 
-  const retained = forgetOldPrekeys(previous, nowMs)
-  const allSigned = [signed, ...withEarlierErasure(retained.signed, madeHour)]
-  const rotated = {
-    signed: allSigned.slice(0, MAIL_SIGNED_PREKEYS_RETAINED_MAX),
-    oneTime: withEarlierErasure(retained.oneTime, madeHour),
-    // An entry is needed only as long as its signed prekey, without which no replay can be read.
-    replayList: withEarlierErasure(retained.replayList, madeHour),
-  }
+  const retired = retire(forgetOldPrekeys(previous, nowMs), madeHour)
+  const signedPrekeys = [newest, ...retired.signed].slice(0, MAIL_SIGNED_PREKEYS_RETAINED_MAX)
+  const rotated = { ...retired, signed: signedPrekeys }
 
   return buildPublication(suite, owner, rotated, count)
 }
@@ -134,8 +132,8 @@ async function buildPublication(
   retained: Prekeys,
   count: number,
 ): Promise<Published> {
-  const signed = retained.signed[0]
-  if (signed === undefined) {
+  const newest = retained.signed[0]
+  if (newest === undefined) {
     throw new TypeError('there is no signed prekey to publish')
   }
 
@@ -143,14 +141,14 @@ async function buildPublication(
     throw new RangeError(`a publication has at most ${MAIL_ONE_TIME_PREKEYS_MAX} one-time prekeys`)
   }
 
-  const { publicKey } = await deriveKeyPair(suite, signed)
+  const { publicKey } = await deriveKeyPair(suite, newest)
   const generated: (OneTimePrekey & { readonly publicKey: Uint8Array })[] = []
 
   for (let index = 0; index < count; index++) {
     const id = suite.random(ONE_TIME_ID_BYTES)
     const seed = suite.random(SIZES.kemSeed)
     const pair = await suite.kem.keyPair(seed)
-    generated.push({ id, seed, eraseHour: signed.eraseHour, publicKey: pair.publicKey })
+    generated.push({ id, seed, eraseHour: newest.eraseHour, publicKey: pair.publicKey })
   }
 
   // One signature covers all one-time prekeys, through the root of their Merkle tree.
@@ -158,7 +156,7 @@ async function buildPublication(
     generated.map((prekey) => hashLeaf(suite.hash, prekey.id, prekey.publicKey)),
   )
   const tree = await buildTree(suite.hash, leaves)
-  const signedFields = encodeSignedFields({ ...signed, count, publicKey, root: tree.root })
+  const signedFields = encodeSignedFields({ ...newest, count, publicKey, root: tree.root })
   const signature = await owner.key.sign(SIGN_PREKEYS, toSignedMessage(owner.id, signedFields))
 
   const parts = generated.map((prekey, index) =>
@@ -176,14 +174,26 @@ async function buildPublication(
 }
 
 /**
- * Once a prekey is replaced, it only has to be retained while first messages encrypted to it may
- * still be resent or arrive late.
+ * Brings forward the erasure of prekeys that are being replaced. From now on, they are needed only
+ * for late messages.
  */
-function withEarlierErasure<Key extends { readonly eraseHour: number }>(
-  keys: readonly Key[],
-  nowHour: number,
-): Key[] {
-  return keys.map((key) => ({ ...key, eraseHour: Math.min(key.eraseHour, nowHour + LINGER_HOURS) }))
+function retire(prekeys: Prekeys, nowHour: number): Prekeys {
+  const deadlineHour = nowHour + LATE_MESSAGE_HOURS
+
+  return {
+    signed: prekeys.signed.map((prekey) => expiringBy(deadlineHour, prekey)),
+    oneTime: prekeys.oneTime.map((prekey) => expiringBy(deadlineHour, prekey)),
+    // A replayed message cannot be decrypted without its signed prekey, so the entries that detect
+    // replays can be erased together with that key.
+    replayList: prekeys.replayList.map((entry) => expiringBy(deadlineHour, entry)),
+  }
+}
+
+function expiringBy<Entry extends { readonly eraseHour: number }>(
+  deadlineHour: number,
+  entry: Entry,
+): Entry {
+  return { ...entry, eraseHour: Math.min(entry.eraseHour, deadlineHour) }
 }
 
 /**

@@ -133,7 +133,8 @@ function areEndsFailing(finished: readonly Loop[]): boolean {
 
   // They are also failing if too many recent loops were lost even without the worst middle hop.
   const lost = recentlyLost(finished)
-  const lossesPerMiddle = lost.map(({ middle }) => loopsVia(middle, lost).length)
+  const middles = new Set(lost.map(({ middle }) => middle))
+  const lossesPerMiddle = [...middles].map((middle) => loopsVia(middle, lost).length)
   const lostViaWorst = Math.max(...lossesPerMiddle)
   const lostViaOthers = lost.length - lostViaWorst
   return lostViaOthers > LOOPS_LOST_MAX

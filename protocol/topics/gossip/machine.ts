@@ -35,7 +35,7 @@ import type { GossipSettings } from './limits.ts'
 import { Mode } from './mode.ts'
 import { Neighbour } from './neighbour.ts'
 import { NeighbourFrames } from './neighbour-frames.ts'
-import { Outbox } from './outbox.ts'
+import { PublisherOutbox } from './outbox.ts'
 import { Prober } from './prober.ts'
 import { PublisherKeys } from './publisher-keys.ts'
 import { MessageStore } from './store.ts'
@@ -58,7 +58,7 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
   /** Fetches from neighbours what they have announced and we lack. */
   readonly #wants: Wants
   /** Sends our own messages, until the relay has accepted them. */
-  readonly #outbox: Outbox
+  readonly #outbox: PublisherOutbox
   /** Requests replays from the relay, and detects lost messages. */
   readonly #continuity: Continuity
   /** Asks neighbours whether they have our message, if the application wants to know. */
@@ -98,7 +98,7 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
     this.#forwarder = new Forwarder(shared)
     this.#prober = new Prober({ ...shared, wants: this.#wants })
 
-    this.#outbox = new Outbox({
+    this.#outbox = new PublisherOutbox({
       settings,
       neighbours: this.#neighbours,
       emit: this.#emit,

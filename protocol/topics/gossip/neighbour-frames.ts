@@ -18,7 +18,7 @@ import type { TopicClock } from './edge-clock.ts'
 import { type GossipSettings, MESH_RATE } from './limits.ts'
 import type { Mode } from './mode.ts'
 import type { Neighbour } from './neighbour.ts'
-import type { Outbox } from './outbox.ts'
+import type { PublisherOutbox } from './outbox.ts'
 import type { PublisherKeys } from './publisher-keys.ts'
 import type { MessageStore } from './store.ts'
 import type { Emit } from './types.ts'
@@ -45,7 +45,7 @@ interface Ports {
   /** Each key is identified by its `session`. */
   readonly publisherKeys: PublisherKeys
   /** Our own messages. `recordEcho` notes that a neighbour has one, and ignores other ids. */
-  readonly outbox: Outbox
+  readonly outbox: PublisherOutbox
   readonly confirmations: Confirmations
   readonly emit: Emit
 }

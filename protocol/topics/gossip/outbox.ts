@@ -56,7 +56,7 @@ interface OutboxEntry {
   wasSentToNeighbours: boolean
 }
 
-export class Outbox {
+export class PublisherOutbox {
   readonly #ports: OutboxPorts
   readonly #entries = new Map<string, OutboxEntry>()
   /** The earliest `reviewAtMs` of any entry. */

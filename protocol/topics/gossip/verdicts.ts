@@ -16,7 +16,7 @@ import type { Forwarder } from './forwarder.ts'
 import { MESH_RATE } from './limits.ts'
 import type { Mode } from './mode.ts'
 import type { Neighbour } from './neighbour.ts'
-import type { Outbox } from './outbox.ts'
+import type { PublisherOutbox } from './outbox.ts'
 import type { Prober } from './prober.ts'
 import type { PublisherKeys } from './publisher-keys.ts'
 import { References } from './references.ts'
@@ -41,7 +41,7 @@ interface Ports {
   readonly continuity: Continuity
   /** Knows whether we forward messages, and watches whether the relay loses any. */
   readonly mode: Mode
-  readonly outbox: Pick<Outbox, 'isRelayConnected'>
+  readonly outbox: Pick<PublisherOutbox, 'isRelayConnected'>
   readonly forwarder: Forwarder
   /** Tests the neighbours now and then, by requesting a message that we already have. */
   readonly prober: Prober

@@ -21,7 +21,7 @@ export const HIBERNATED_LOG_BYTES_MAX = 8 * 1_024
  * for the subscriber's other fields. A subscriber emits `missed` if it needs a key that did not
  * fit.
  */
-const SAVED_BYTES_MAX = 15 * 1_024
+const LOG_AND_KEYS_BYTES_MAX = 15 * 1_024
 /** What the parsed fields of a publisher key add to its size in an attachment. */
 const KEY_OVERHEAD_BYTES = 160
 
@@ -79,17 +79,22 @@ export class SavedLog<Socket> {
     }
 
     const subscriber = this.#subscribers.get(socket) as Subscriber
-    subscriber.log = this.#log.snapshot(nowMs, HIBERNATED_LOG_BYTES_MAX)
-
-    // The same attachment also holds this subscriber's own key. Other keys get the remaining space.
-    const ownKeyBytes = (subscriber.publisherKey?.bytes.length ?? 0) + KEY_OVERHEAD_BYTES
-    const freeBytes = SAVED_BYTES_MAX - subscriber.log.bytes.length - ownKeyBytes
-    subscriber.absentPublisherKeys = this.#absentPublisherKeys(freeBytes, nowMs)
+    this.#copyLogInto(subscriber, nowMs)
 
     this.#holder = socket
     this.#isOutdated = false
 
     return { kind: 'saveSubscriber', socket, subscriber }
+  }
+
+  /** Fills the attachment in this order: the log, the subscriber's own key, and other keys. */
+  #copyLogInto(subscriber: Subscriber, nowMs: number): void {
+    const log = this.#log.snapshot(nowMs, HIBERNATED_LOG_BYTES_MAX)
+    const ownKeyBytes = savedKeyBytes(subscriber.publisherKey)
+    const freeBytes = LOG_AND_KEYS_BYTES_MAX - log.bytes.length - ownKeyBytes
+
+    subscriber.log = log
+    subscriber.absentPublisherKeys = this.#absentPublisherKeys(freeBytes, nowMs)
   }
 
   /**
@@ -98,25 +103,16 @@ export class SavedLog<Socket> {
    * hibernated.
    */
   #absentPublisherKeys(bytesMax: number, nowMs: number): PublisherKey[] {
-    // A message names its publisher's key by the id `session`.
-    const newestFirst = this.#log.since(0, nowMs).reverse()
-    const absent = new Set(newestFirst.map(({ session }) => session))
-    for (const { publisherKey } of this.#subscribers.values()) {
-      if (publisherKey !== undefined) {
-        absent.delete(publisherKey.session)
-      }
-    }
-
     const keys: PublisherKey[] = []
     let freeBytes = bytesMax
 
-    for (const session of absent) {
-      const key = this.#publisherKeys.get(session)?.publisherKey
+    for (const keyId of this.#absentKeyIds(nowMs)) {
+      const key = this.#publisherKeys.get(keyId)?.publisherKey
       if (key === undefined) {
         continue
       }
 
-      freeBytes -= key.bytes.length + KEY_OVERHEAD_BYTES
+      freeBytes -= savedKeyBytes(key)
       if (freeBytes < 0) {
         break
       }
@@ -126,4 +122,23 @@ export class SavedLog<Socket> {
 
     return keys
   }
+
+  /** Returns the ids of the keys that the log needs and no subscriber holds, newest first. */
+  #absentKeyIds(nowMs: number): Set<string> {
+    // In both messages and keys, the field `session` holds the key's id.
+    const newestFirst = this.#log.since(0, nowMs).reverse()
+    const keyIds = new Set(newestFirst.map((message) => message.session))
+
+    for (const { publisherKey } of this.#subscribers.values()) {
+      if (publisherKey !== undefined) {
+        keyIds.delete(publisherKey.session)
+      }
+    }
+
+    return keyIds
+  }
+}
+
+function savedKeyBytes(key: PublisherKey | undefined): number {
+  return (key?.bytes.length ?? 0) + KEY_OVERHEAD_BYTES
 }

@@ -3,7 +3,7 @@
 import { expect, it, vi } from 'vitest'
 import type { Connection, Connections } from '../../../durable-objects/core/connections.ts'
 import { FrameBatcher } from '../../../durable-objects/core/frame-batcher.ts'
-import { Outbox } from '../../../durable-objects/core/outbox.ts'
+import { MemberOutbox } from '../../../durable-objects/core/outbox.ts'
 import { packMessages } from '../../../protocol/core/wire/batch.ts'
 
 function newMember() {
@@ -11,7 +11,7 @@ function newMember() {
   const socket = { readyState: 1, send: (message: Uint8Array) => received.push(message) }
   const connection = {
     socket,
-    outbox: new Outbox(socket as unknown as WebSocket),
+    outbox: new MemberOutbox(socket as unknown as WebSocket),
   } as unknown as Connection
 
   return { connection, received }

@@ -2,7 +2,7 @@
 
 import { afterEach, beforeEach, expect, it, onTestFinished, vi } from 'vitest'
 import type { LeaderContext } from '../../../client/mail/leader-context.ts'
-import type { Outbox } from '../../../client/mail/outbox.ts'
+import type { MailOutbox } from '../../../client/mail/outbox.ts'
 import type { Receipts } from '../../../client/mail/receipts.ts'
 import { UNADDRESSED } from '../../../client/mail/storage.ts'
 import type { OutgoingMail, UnaddressedMail } from '../../../client/mail/tab-messages.ts'
@@ -34,7 +34,7 @@ function openDuringOutage() {
   const unaddressed = new Unaddressed(
     context,
     [],
-    outbox as unknown as Outbox,
+    outbox as unknown as MailOutbox,
     receipts as unknown as Receipts,
   )
 

@@ -5,7 +5,7 @@
 
 import { KIB, MIB } from '../../protocol/core/base/units.ts'
 
-const OUTBOX = {
+const PACING = {
   /** Frames up to this size never wait for other sockets. */
   smallFrameBytes: 32 * KIB,
   /**
@@ -24,14 +24,14 @@ const OUTBOX = {
   queueBytesMax: 8 * MIB,
 } as const
 
-interface OutboxOwner {
+interface PacerOwner {
   /**
    * Returns the socket's *source*, which is the IP address or peer that it belongs to, or undefined
    * if the socket is closed.
    */
   findSource(socket: WebSocket): string | undefined
   send(socket: WebSocket, frame: Uint8Array): void
-  /** Called when too many bytes are queued for the socket. */
+  /** Must close the socket, for which too many bytes are queued. We then discard its queue. */
   onOverflow(socket: WebSocket): void
 }
 
@@ -50,8 +50,8 @@ interface UnreadFrame {
   readonly untilMs: number
 }
 
-export class Outbox {
-  readonly #owner: OutboxOwner
+export class FramePacer {
+  readonly #owner: PacerOwner
   readonly #queues = new Map<WebSocket, SocketQueue>()
   /** The sockets for which each frame has been queued, so that none gets the same frame twice. */
   readonly #queuedFor = new WeakMap<Uint8Array, WeakSet<WebSocket>>()
@@ -63,7 +63,7 @@ export class Outbox {
   readonly #unreadBytesBySource = new Map<string, number>()
   #timer: ReturnType<typeof setTimeout> | undefined
 
-  constructor(owner: OutboxOwner) {
+  constructor(owner: PacerOwner) {
     this.#owner = owner
   }
 
@@ -77,7 +77,7 @@ export class Outbox {
       const queue = this.#queues.get(socket) ?? { frames: [], bytes: 0 }
       queuedFor.add(socket)
 
-      if (queue.bytes > OUTBOX.queueBytesMax) {
+      if (queue.bytes > PACING.queueBytesMax) {
         this.#owner.onOverflow(socket)
       }
 
@@ -91,7 +91,13 @@ export class Outbox {
 
   /** Returns true if a large frame for this socket might have to wait. */
   isBusy(socket: WebSocket): boolean {
-    return this.#queues.has(socket) || this.#isAtUnreadLimit(this.#owner.findSource(socket) ?? '')
+    if (this.#queues.has(socket)) {
+      return true
+    }
+
+    // A closed socket has no source, so only the limit on the total applies to it.
+    const source = this.#owner.findSource(socket) ?? ''
+    return this.#isAtUnreadLimit(source)
   }
 
   /**
@@ -125,12 +131,12 @@ export class Outbox {
     while (queue.frames[0] !== undefined) {
       const [frame] = queue.frames
 
-      if (frame.length > OUTBOX.smallFrameBytes) {
+      if (frame.length > PACING.smallFrameBytes) {
         if (this.#isAtUnreadLimit(source)) {
           return
         }
 
-        const untilMs = Date.now() + OUTBOX.waitMaxMs
+        const untilMs = Date.now() + PACING.waitMaxMs
         this.#countUnread({ socket, source, bytes: frame.length, untilMs })
       }
 
@@ -164,7 +170,7 @@ export class Outbox {
 
   #isAtUnreadLimit(source: string): boolean {
     const sourceBytes = this.#unreadBytesBySource.get(source) ?? 0
-    return this.#unreadBytes >= OUTBOX.unreadBytesMax || sourceBytes >= OUTBOX.sourceUnreadBytesMax
+    return this.#unreadBytes >= PACING.unreadBytesMax || sourceBytes >= PACING.sourceUnreadBytesMax
   }
 
   /** Polls while anything is waiting, because a socket has no event for its buffer draining. */
@@ -182,6 +188,6 @@ export class Outbox {
         this.#deferredTasks.delete(socket)
         task()
       }
-    }, OUTBOX.pollIntervalMs)
+    }, PACING.pollIntervalMs)
   }
 }
