@@ -10,28 +10,72 @@ import type { TopicAddress } from '../../protocol/topics/address.ts'
 import { TopicSignatures } from '../../protocol/topics/crypto/signatures.ts'
 import { PUBLISHER_KEY_LIFETIME_MS, RELAYED_AHEAD_MAX_MS } from '../../protocol/topics/limits.ts'
 import type { PublisherKey, TopicMessage } from '../../protocol/topics/message.ts'
+import type { RelayInput } from '../../protocol/topics/relay/types.ts'
 import { subtle, suite } from '../core/native-suite.ts'
+
+interface VerifierPorts {
+  loadKeys(): Promise<{ readonly edgeKey: Ed25519Key }>
+  close(socket: WebSocket, reason: 'malformed' | 'internal'): void
+  /** Passes what has been verified to the relay machine. */
+  dispatch(input: RelayInput<WebSocket>): void
+}
 
 export class PublisherVerifier {
   readonly #signatures: TopicSignatures
+  readonly #ports: VerifierPorts
 
-  constructor(topic: TopicAddress) {
+  constructor(topic: TopicAddress, ports: VerifierPorts) {
+    this.#ports = ports
     this.#signatures = new TopicSignatures({ ...suite, ed25519: nativeEd25519(subtle) }, topic)
   }
 
-  isAuthenticMessage(publisherKey: PublisherKey, message: TopicMessage): Promise<boolean> {
-    return this.#signatures.verifyMessage(publisherKey, message)
+  /** Verifies a message for the machine. A forgery closes the socket. */
+  async verifyMessage(
+    socket: WebSocket,
+    publisherKey: PublisherKey,
+    message: TopicMessage,
+  ): Promise<void> {
+    if (!(await this.#signatures.verifyMessage(publisherKey, message))) {
+      return this.#ports.close(socket, 'malformed')
+    }
+
+    this.#ports.dispatch({ kind: 'messageVerified', socket, publisherKey, message })
   }
 
-  isAuthenticKey(publisherKey: PublisherKey): Promise<boolean> {
-    return this.#signatures.isSelfConsistent(publisherKey)
+  /** Verifies a publisher key for the machine. A forgery closes the socket. */
+  async verifyKey(
+    socket: WebSocket,
+    publisherKey: PublisherKey,
+    lease: Lease | undefined,
+  ): Promise<void> {
+    if (!(await this.#signatures.isSelfConsistent(publisherKey))) {
+      return this.#ports.close(socket, 'malformed')
+    }
+
+    // Without a lease, the edge requires no tokens, and so the key needs no endorsement.
+    if (lease === undefined) {
+      return this.#ports.dispatch({ kind: 'keyVerified', socket, publisherKey })
+    }
+
+    // If the secret cannot be fetched, we close the socket, so that its client tries again.
+    const { edgeKey } = await this.#ports.loadKeys().catch((error) => {
+      this.#ports.close(socket, 'internal')
+      throw error
+    })
+
+    // An honest client can send a key that we refuse, for example if its clock is ahead. We ignore
+    // the key, and the subscriber learns more from the replies to its messages.
+    const endorsed = await this.#endorse(publisherKey, lease, edgeKey)
+    if (endorsed !== undefined) {
+      this.#ports.dispatch({ kind: 'keyVerified', socket, publisherKey: endorsed })
+    }
   }
 
   /**
    * Endorses the subscriber's own key. Another peer's key must already be endorsed. Resolves to the
    * endorsed key, or to undefined if it is refused.
    */
-  async endorse(
+  async #endorse(
     publisherKey: PublisherKey,
     lease: Lease,
     edgeKey: Ed25519Key,

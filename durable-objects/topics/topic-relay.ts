@@ -1,6 +1,7 @@
 // The Durable Object behind one node of a topic's relay tree, over which the subscribers are
 // spread. This class hosts the relay machine (protocol/topics/relay/machine.ts), and provides that
-// machine with sockets, calls to other relay objects, and signature verification.
+// machine with sockets, calls to other relay objects (relay-calls.ts), and signature verification
+// (publisher-verifier.ts).
 //
 // If the edge requires tokens, each subscriber has a *lease*, which states its rights and when they
 // expire. Such an edge also *endorses* the key of each publisher by signing it.
@@ -8,7 +9,7 @@
 import type { Lease } from '../../protocol/core/access/lease.ts'
 import { secretBytes } from '../../protocol/core/admission/keys.ts'
 import { type PassSecrets, passSecret } from '../../protocol/core/admission/pass-secret.ts'
-import { lazy, SerialQueue, withDeadline } from '../../protocol/core/base/promises.ts'
+import { lazy, SerialQueue } from '../../protocol/core/base/promises.ts'
 import { FULL } from '../../protocol/core/base/token-bucket.ts'
 import { UNATTRIBUTED_PAYER } from '../../protocol/core/edge/budget/limits.ts'
 import { fixedLimits } from '../../protocol/core/edge/settings/fixed-limits.ts'
@@ -17,19 +18,12 @@ import {
   parseRelayObjectName,
   RELAY_HEADER,
   ROOT,
-  regionOfNode,
-  relayObjectName,
   type TopicAddress,
 } from '../../protocol/topics/address.ts'
 import { relayKeys } from '../../protocol/topics/crypto/relay-keys.ts'
 import { decodeFrames, encodeFrames, type TopicFrame } from '../../protocol/topics/frames.ts'
 import { PEER_BATCH_MAX, TOPIC_PING_MS } from '../../protocol/topics/limits.ts'
-import type { PublisherKey, TopicMessage } from '../../protocol/topics/message.ts'
-import {
-  CRASH_CHECK_MS,
-  RELAY_CALL_TIMEOUT_MS,
-  TOPIC_LIMITS,
-} from '../../protocol/topics/relay/limits.ts'
+import { CRASH_CHECK_MS, TOPIC_LIMITS } from '../../protocol/topics/relay/limits.ts'
 import { Relay } from '../../protocol/topics/relay/machine.ts'
 import type { StoredTree, Tally } from '../../protocol/topics/relay/tree.ts'
 import type {
@@ -44,12 +38,12 @@ import { LeasedSockets } from '../core/leased-sockets.ts'
 import { logFailure } from '../core/log-failure.ts'
 import type { MetricsEnv } from '../core/metrics-reporter.ts'
 import { subtle, suite } from '../core/native-suite.ts'
-import { OrderedCalls } from '../core/object-calls.ts'
 import { type AcceptResult, SocketObject } from '../core/socket-object.ts'
 import type { SocketSettings } from '../core/sockets.ts'
 import { BUSY, type Upgrade } from '../core/upgrade.ts'
 import { sendTo } from '../core/websocket.ts'
 import { PublisherVerifier } from './publisher-verifier.ts'
+import { RelayCalls } from './relay-calls.ts'
 import { TopicReporter } from './topic-reporter.ts'
 import { WakeTimer } from './wake-timer.ts'
 
@@ -63,13 +57,6 @@ const SWEEP_INTERVAL_MS = 5_000
 
 interface Settings extends PassSecrets, SocketSettings, MetricsEnv {
   readonly TOPIC_RELAYS: DurableObjectNamespace
-}
-
-/**
- * Another relay object of this topic. It replies with a `Tally`, which has its subscriber counts.
- */
-interface RelayStub {
-  relay(call: RelayCall): Promise<Tally>
 }
 
 const TREE_KEY = 'tree'
@@ -95,17 +82,7 @@ export class TopicRelay extends SocketObject<Settings> {
   readonly #verifier: PublisherVerifier
   readonly #reporter: TopicReporter | undefined
   readonly #alarm: Alarm
-  /** Keeps the calls to each object in order, and retries a failed call once. */
-  readonly #objectCalls = new OrderedCalls((node: string) => {
-    const locationHint = regionOfNode(node)
-    const name = relayObjectName(this.#topic, node)
-    return this.env.TOPIC_RELAYS.getByName(
-      name,
-      locationHint && { locationHint },
-    ) as unknown as RelayStub
-  })
-  /** Our calls to other relay objects that have not finished. */
-  readonly #pendingCalls = new Set<Promise<unknown>>()
+  readonly #calls: RelayCalls
   readonly #loadKeys = lazy(async () => {
     const secret = secretBytes('PASS_SECRET', await passSecret(this.env))
     return relayKeys(subtle, suite.hash, secret, this.#topic)
@@ -138,7 +115,12 @@ export class TopicRelay extends SocketObject<Settings> {
       stored,
     })
 
-    this.#verifier = new PublisherVerifier(topic)
+    this.#calls = new RelayCalls(env, topic, (reply) => this.#dispatch(reply))
+    this.#verifier = new PublisherVerifier(topic, {
+      loadKeys: () => this.#loadKeys(),
+      close: (socket, reason) => this.sockets.close(socket, reason),
+      dispatch: (input) => this.#dispatch(input),
+    })
     this.#reporter = node === ROOT ? new TopicReporter(env, topic) : undefined
   }
 
@@ -207,14 +189,14 @@ export class TopicRelay extends SocketObject<Settings> {
     this.sockets.closeExpired()
     this.#closeSilentSockets()
 
-    const earlierCalls = new Set(this.#pendingCalls)
+    const earlierCalls = new Set(this.#calls.pending)
     this.#dispatch({ kind: 'call', call })
 
     // If an object without subscribers crashes, no socket closes, so nobody would notice that its
     // messages were lost. It therefore responds only after it has forwarded them, so that a crash
     // makes the caller's call fail.
     if (this.#machine.subscribers.size === 0) {
-      const newCalls = [...this.#pendingCalls].filter((pending) => !earlierCalls.has(pending))
+      const newCalls = [...this.#calls.pending].filter((pending) => !earlierCalls.has(pending))
       await Promise.all(newCalls)
     }
 
@@ -257,7 +239,7 @@ export class TopicRelay extends SocketObject<Settings> {
     this.#dispatch({ kind: 'wake' })
   }
 
-  // ---- verifying frames -------------------------------------------------------------------------
+  // ---- handling frames --------------------------------------------------------------------------
 
   /** Dispatches the frames in turn. It stops if one of them gets the subscriber removed. */
   async #handleFrames(socket: WebSocket, frames: readonly TopicFrame[]): Promise<void> {
@@ -272,53 +254,11 @@ export class TopicRelay extends SocketObject<Settings> {
 
       for (const effect of effects) {
         if (effect.kind === 'verifyMessage') {
-          await this.#verifyMessage(socket, effect.publisherKey, effect.message)
+          await this.#verifier.verifyMessage(socket, effect.publisherKey, effect.message)
         } else if (effect.kind === 'verifyKey') {
-          await this.#verifyKey(socket, effect.publisherKey, lease)
+          await this.#verifier.verifyKey(socket, effect.publisherKey, lease)
         }
       }
-    }
-  }
-
-  /** Verifies a message for the machine. A forgery closes the socket. */
-  async #verifyMessage(
-    socket: WebSocket,
-    publisherKey: PublisherKey,
-    message: TopicMessage,
-  ): Promise<void> {
-    if (!(await this.#verifier.isAuthenticMessage(publisherKey, message))) {
-      return this.sockets.close(socket, 'malformed')
-    }
-
-    this.#dispatch({ kind: 'messageVerified', socket, publisherKey, message })
-  }
-
-  /** Verifies a publisher key for the machine. A forgery closes the socket. */
-  async #verifyKey(
-    socket: WebSocket,
-    publisherKey: PublisherKey,
-    lease: Lease | undefined,
-  ): Promise<void> {
-    if (!(await this.#verifier.isAuthenticKey(publisherKey))) {
-      return this.sockets.close(socket, 'malformed')
-    }
-
-    // Without a lease, the edge requires no tokens, and so the key needs no endorsement.
-    if (lease === undefined) {
-      return this.#dispatch({ kind: 'keyVerified', socket, publisherKey })
-    }
-
-    // If the secret cannot be fetched, we close the socket, so that its client tries again.
-    const { edgeKey } = await this.#loadKeys().catch((error) => {
-      this.sockets.close(socket, 'internal')
-      throw error
-    })
-
-    // An honest client can send a key that we refuse, for example if its clock is ahead. We ignore
-    // the key, and the subscriber learns more from the replies to its messages.
-    const endorsed = await this.#verifier.endorse(publisherKey, lease, edgeKey)
-    if (endorsed !== undefined) {
-      this.#dispatch({ kind: 'keyVerified', socket, publisherKey: endorsed })
     }
   }
 
@@ -383,12 +323,8 @@ export class TopicRelay extends SocketObject<Settings> {
         void this.#sendGroups(effect.socket, effect.peer, effect.count)
         return
 
-      case 'call': {
-        const pending = this.#callRelay(effect.to, effect.call)
-        const tracked: Promise<unknown> = pending.finally(() => this.#pendingCalls.delete(tracked))
-        this.#pendingCalls.add(tracked)
-        return
-      }
+      case 'call':
+        return this.#calls.start(effect.to, effect.call)
 
       case 'saveSubscriber':
         return this.sockets.save(effect.socket, effect.subscriber)
@@ -417,22 +353,6 @@ export class TopicRelay extends SocketObject<Settings> {
       logFailure("a subscriber's groups could not be assigned", error)
       this.sockets.close(socket, 'internal')
     }
-  }
-
-  /**
-   * Makes the call, and retries it once. If both attempts fail, the machine makes sure that the
-   * subscribers served through the called object are notified of the lost messages.
-   */
-  async #callRelay(node: string, call: RelayCall): Promise<void> {
-    const attempt = (stub: RelayStub) => withDeadline(stub.relay(call), RELAY_CALL_TIMEOUT_MS)
-
-    // A reply without a tally tells the machine that the call has failed.
-    const tally = await this.#objectCalls.call(node, attempt).catch((error) => {
-      logFailure(`a topic's relay object '${node}' could not be called`, error)
-      return undefined
-    })
-
-    this.#dispatch({ kind: 'reply', from: node, call, tally })
   }
 
   #closeSilentSockets(): void {

@@ -16,9 +16,9 @@ import type { RoomKeyName } from '../documents/room-key.ts'
 /** The time that pays off the debt of one rotation. */
 export const ROTATION_INTERVAL_MS = 6 * HOUR_MS
 /** When a user's new tokens allow less, this many rotations in a row happen without delay. */
-export const NARROWINGS_BURST = 3
+export const UNDELAYED_ROTATIONS_MAX = 3
 /** After more rotations in a row than this, the user gets `rate-limited` instead of the key. */
-export const ROTATIONS_BURST = 10
+export const UNPAID_ROTATIONS_MAX = 10
 /** A rotation that is only a precaution waits this long, so that a room needs few of them. */
 export const PRECAUTION_DELAY_MS = 7 * DAY_MS
 
@@ -75,8 +75,8 @@ export function afterGrant(before: KeyHolder | undefined, key: RoomKeyName): Key
 
 /** Returns how long the user must wait for a key, or 0. */
 export function grantWaitMs(holder: KeyHolder | undefined, nowMs: number): number {
-  const burst = holder?.isRecovering ? 2 * ROTATIONS_BURST : ROTATIONS_BURST
-  const allowedAtMs = debtFallsToAtMs(holder?.paidUntilMs ?? 0, burst)
+  const unpaidMax = holder?.isRecovering ? 2 * UNPAID_ROTATIONS_MAX : UNPAID_ROTATIONS_MAX
+  const allowedAtMs = debtFallsToAtMs(holder?.paidUntilMs ?? 0, unpaidMax)
   return Math.max(0, allowedAtMs - nowMs)
 }
 
@@ -167,7 +167,7 @@ function rotateWhenAffordable(holder: KeyHolder, nowMs: number): ChangeOutcome {
   }
 
   const charged = chargeRotation(holder, nowMs)
-  const affordableAtMs = debtFallsToAtMs(charged.paidUntilMs, NARROWINGS_BURST)
+  const affordableAtMs = debtFallsToAtMs(charged.paidUntilMs, UNDELAYED_ROTATIONS_MAX)
   return { holder: charged, rotateAtMs: Math.max(nowMs, affordableAtMs) }
 }
 

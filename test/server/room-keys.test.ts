@@ -8,7 +8,7 @@ import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { DAY_MS } from '../../protocol/core/base/units.ts'
 import type { GroupRole } from '../../protocol/documents/entry.ts'
 import type { RoomKey, RoomKeyName } from '../../protocol/documents/room-key.ts'
-import { NARROWINGS_BURST, ROTATIONS_BURST } from '../../protocol/server/key-holders.ts'
+import { UNDELAYED_ROTATIONS_MAX, UNPAID_ROTATIONS_MAX } from '../../protocol/server/key-holders.ts'
 
 class Backend {
   readonly rows = new Map<string, Uint8Array>()
@@ -133,7 +133,7 @@ it('forgets the holders of former keys as new users come, but not those of a cur
 
 it("does not forget a user's rotations while they still count", async () => {
   const backend = new Backend()
-  for (let count = 0; count <= ROTATIONS_BURST; count++) {
+  for (let count = 0; count <= UNPAID_ROTATIONS_MAX; count++) {
     await backend.grant('mallory', 'write')
     await backend.keys.revokeEverywhere('mallory', 'device-removed')
     await backend.grant(`accomplice ${count}`, 'write')
@@ -220,20 +220,20 @@ it("postpones the rotations of a user who keeps switching tokens, but not anothe
     await backend.grant('mallory', 'read')
   }
 
-  expect(backend.epochOf()).toBe(NARROWINGS_BURST)
+  expect(backend.epochOf()).toBe(UNDELAYED_ROTATIONS_MAX)
 
   await backend.ringAlarm()
   await backend.ringAlarm()
-  expect(backend.epochOf()).toBe(NARROWINGS_BURST + 1)
+  expect(backend.epochOf()).toBe(UNDELAYED_ROTATIONS_MAX + 1)
 
   await backend.grant('bob', 'write')
   await backend.grant('bob', 'read')
-  expect(backend.epochOf()).toBe(NARROWINGS_BURST + 2)
+  expect(backend.epochOf()).toBe(UNDELAYED_ROTATIONS_MAX + 2)
 })
 
 it('never postpones a revocation, and instead makes a user who causes many wait for keys', async () => {
   const backend = new Backend()
-  for (let round = 0; round <= ROTATIONS_BURST; round++) {
+  for (let round = 0; round <= UNPAID_ROTATIONS_MAX; round++) {
     await backend.grant('mallory', 'read')
     await backend.keys.revokeEverywhere('mallory', 'device-removed')
     expect(backend.epochOf()).toBe(round + 1)
@@ -326,9 +326,9 @@ it('gives the owner keys again after a thief has used up the rotations, up to a 
     return rounds
   }
 
-  expect(await repeatUntilRefused('device-removed')).toBe(ROTATIONS_BURST + 1)
+  expect(await repeatUntilRefused('device-removed')).toBe(UNPAID_ROTATIONS_MAX + 1)
   await backend.keys.revokeEverywhere('ada', 'logins-ended')
-  expect(await repeatUntilRefused('logins-ended')).toBe(ROTATIONS_BURST)
+  expect(await repeatUntilRefused('logins-ended')).toBe(UNPAID_ROTATIONS_MAX)
 })
 
 it('makes the user who caused a rotation pay for the next key, and nobody else', async () => {

@@ -7,7 +7,7 @@
 // before its user has been recorded as a holder.
 //
 // A rotation is first stored as an *intent*, and later written to the document's *roster*, its list
-// of members. `syncRoster` reads the roster, and carries out any rotation that is due.
+// of members. `syncAndRotate` reads the roster, and carries out any rotation that is due.
 //
 // If our storage has been restored from a backup, a key may have holders that we do not know of.
 // `scheduleAllIfRestored` notices that, and makes a rotation of every room due.
@@ -131,7 +131,7 @@ export class RoomKeys {
       this.#records.saveIntent(intent)
 
       await undelete()
-      await this.#rotations.syncRoster(room)
+      await this.#rotations.syncAndRotate(room)
     })
   }
 
@@ -169,14 +169,14 @@ export class RoomKeys {
   async #ensureCurrentEpoch({ room, role, denied }: GrantRequest): Promise<RoomEpoch> {
     const recorded = this.#records.room(room)
     if (recorded === undefined || !recorded.roles.includes(role) || this.#rotations.isDue(room)) {
-      return this.#rotations.syncRoster(room, role)
+      return this.#rotations.syncAndRotate(room, role)
     }
 
     // If the client reports that the edge has denied the very key that we have on record, either
     // the edge or we have lost data. The roster then shows what is current.
     const isDenied = denied?.generation === recorded.generation && denied.role === role
     const mayReread = this.#ports.nowMs() >= recorded.readAtMs + REREAD_INTERVAL_MS
-    return isDenied && mayReread ? this.#rotations.syncRoster(room, role) : recorded
+    return isDenied && mayReread ? this.#rotations.syncAndRotate(room, role) : recorded
   }
 
   #checkRate(userId: string, room: string): void {

@@ -128,7 +128,7 @@ export class RoomRotations {
       }
 
       try {
-        await this.syncRoster(room)
+        await this.syncAndRotate(room)
       } catch (error) {
         if (!(error instanceof WaypostError && error.code === 'deleted')) {
           throw error
@@ -150,7 +150,7 @@ export class RoomRotations {
    * Reads the roster, and rotates the keys if necessary. With `role`, it also makes sure that the
    * users with that role have a key. Call this within `runExclusively`.
    */
-  syncRoster(room: string, role?: GroupRole): Promise<RoomEpoch> {
+  syncAndRotate(room: string, role?: GroupRole): Promise<RoomEpoch> {
     return this.#ports.withRoster(room, async (roster) => {
       const recorded = this.#records.room(room)
 

@@ -1,6 +1,6 @@
 // Delivers one *sequence*, the numbered messages to one identity at one priority, to each of that
 // identity's devices. A device gets them over a *link* (a live connection) if it has one, and
-// otherwise by a *put*, a request that stores them in its mailbox.
+// otherwise by a *put*, a request that stores them in its mailbox. batch-sender.ts does both.
 //
 // The edge gives us the *list* of those devices. If we suspect that our copy is wrong, it is
 // *stale*, and we make no puts until we have fetched it again.
@@ -16,21 +16,12 @@ import { NEVER } from '../../core/base/units.ts'
 import type { PeerId } from '../../core/identity/peer-id.ts'
 import { lastNumber } from '../acknowledgement.ts'
 import { MAIL_TTL_MAX_MS } from '../limits.ts'
-import type { DeviceProgress } from './device-progress.ts'
+import { BatchSender, findUserId } from './batch-sender.ts'
 import { noMailbox, signedOut } from './failures.ts'
 import { PendingMessages } from './pending-messages.ts'
 import { isSignedOut, RecipientDevices } from './recipient-devices.ts'
-import {
-  type BatchLimits,
-  LINK_BATCH,
-  PROBE_BATCH,
-  PUT_BATCH,
-  type SelectedMessage,
-  selectMessages,
-} from './selection.ts'
 import type {
   AckReceived,
-  Batch,
   DeviceInput,
   DevicesFetched,
   Failure,
@@ -59,6 +50,7 @@ export class OutboxSequence {
   readonly messages: PendingMessages
   readonly devices: RecipientDevices
   readonly #context: SequenceContext
+  readonly #sender: BatchSender
   #lastAddedDateMs: number
   #wakeAtMs = NEVER
 
@@ -70,6 +62,16 @@ export class OutboxSequence {
     this.devices = new RecipientDevices(record, this.messages, context)
     this.#context = context
     this.#lastAddedDateMs = record.lastAddedDateMs
+
+    this.#sender = new BatchSender(this.messages, this.devices, {
+      sequenceId: record.id,
+      to: record.to,
+      priority: record.priority,
+      toDateMs: (nowMs) => context.toDateMs(nowMs),
+      emit: (effect) => context.emit(effect),
+      tryToStartRequest: () => context.tryToStartRequest(this),
+      save: () => this.#save(),
+    })
   }
 
   get lastAddedDateMs(): number {
@@ -267,7 +269,7 @@ export class OutboxSequence {
     const dateMs = this.#context.toDateMs(nowMs)
     const toMonotonic = (otherDateMs: number) => otherDateMs - (dateMs - nowMs)
 
-    this.#sendToDevices(nowMs, dateMs)
+    this.#sender.sendToDevices(nowMs, dateMs)
 
     const fetchAtMs = this.#nextListFetchAtMs(toMonotonic)
     if (fetchAtMs <= nowMs) {
@@ -279,18 +281,6 @@ export class OutboxSequence {
     const timers = [fetchAtMs, ...deviceTimers].filter((atMs) => atMs > nowMs)
     const deadlineDateMs = Math.min(this.messages.nextReviewDateMs, this.obsoleteDateMs)
     this.#wakeAtMs = Math.min(toMonotonic(deadlineDateMs), ...timers)
-  }
-
-  #sendToDevices(nowMs: number, dateMs: number): void {
-    for (const device of this.devices.all) {
-      device.checkTimers(nowMs, dateMs)
-
-      if (device.link.state === 'working') {
-        this.#sendByLink(device, nowMs)
-      } else if (device.mailbox.isReadyForPut(nowMs) && !this.devices.list.isStale) {
-        this.#put(device, nowMs)
-      }
-    }
   }
 
   #fetchList(): void {
@@ -327,86 +317,6 @@ export class OutboxSequence {
     })
   }
 
-  #sendByLink(device: DeviceProgress, nowMs: number): void {
-    // `LINK_BATCH` limits how much may be unacknowledged at a time. We select that much, and then
-    // leave out the messages that we have already sent.
-    const withinLimits = this.#select(device, device.acknowledgedThrough, LINK_BATCH, nowMs)
-    const selected = withinLimits.filter(({ message }) => message.number > device.link.sentThrough)
-    const lastInBatch = selected.at(-1)?.message.number
-    if (lastInBatch === undefined) {
-      return
-    }
-
-    device.onSentByLink(lastInBatch, nowMs)
-    const batch = this.#prepareBatch(device, selected, lastInBatch)
-    this.#context.emit({ kind: 'sendByLink', batch })
-  }
-
-  #put(device: DeviceProgress, nowMs: number): void {
-    const { mailbox } = device
-    const limits = mailbox.hasLastPutFailed ? PROBE_BATCH : PUT_BATCH
-    const selected = this.#select(device, device.reachedThrough, limits, nowMs)
-    const lastInBatch = selected.at(-1)?.message.number
-    if (lastInBatch === undefined) {
-      return
-    }
-
-    if (mailbox.needsPermit && !this.#tryTakePermit(device, nowMs)) {
-      return
-    }
-
-    if (this.#context.tryToStartRequest(this)) {
-      const newestAtStart = this.messages.newestNumber
-      mailbox.onPutStarted({ carriesThrough: lastInBatch, newestAtStart })
-      this.#context.emit({ kind: 'put', batch: this.#prepareBatch(device, selected, lastInBatch) })
-    }
-  }
-
-  /**
-   * A mailbox that is new, or that we fill again, must be sent all unacknowledged messages. That is
-   * costly, so it takes a *permit* from a rate limit. Returns false if we have to wait for one.
-   */
-  #tryTakePermit(device: DeviceProgress, nowMs: number): boolean {
-    const backlog = [...this.messages].filter(
-      ({ number, hasPlaintext }) => hasPlaintext && number > device.acknowledgedThrough,
-    )
-    const permit = this.devices.resendLimits.takeForMailbox(backlog, nowMs)
-    device.mailbox.onPermitAnswer(permit, nowMs)
-
-    return permit.ok
-  }
-
-  #select(device: DeviceProgress, afterNumber: number, limits: BatchLimits, nowMs: number) {
-    return selectMessages(this.messages, {
-      acknowledgedThrough: device.acknowledgedThrough,
-      devicesCheckedThrough: this.devices.list.record.listedThrough,
-      isForNextLogin: this.devices.isNextLoginPlaceholder(device),
-      afterNumber,
-      limits,
-      nowDateMs: this.#context.toDateMs(nowMs),
-    })
-  }
-
-  #prepareBatch(
-    device: DeviceProgress,
-    selected: readonly SelectedMessage[],
-    lastInBatch: number,
-  ): Batch {
-    const { id: sequenceId, to, priority } = this
-    const { ackKeys, list } = this.devices
-    const oldestNumber = this.messages.oldest?.number ?? 0
-    const ackKey = ackKeys.issue(device.id, { oldestNumber, sendingThrough: lastInBatch })
-    this.#save()
-
-    const headers = selected.map(({ message: { id, number, expiresAtMs }, predecessors }) => {
-      return { id, sequenceId, priority, number, oldestNumber, expiresAtMs, predecessors, ackKey }
-    })
-    const userId = findUserId(selected.map(({ message }) => message))
-    const { listVersion } = list.record
-
-    return { to, device: device.id, sequenceId, listVersion, userId, headers }
-  }
-
   #save(): void {
     const record: SequenceRecord = {
       ...this.devices.list.record,
@@ -437,8 +347,4 @@ export function newSequenceRecord(id: string, { to, priority }: NewMessage): Seq
     keys: [],
     devices: [],
   }
-}
-
-function findUserId(messages: readonly OutboxMessage[]): string | undefined {
-  return messages.find(({ userId }) => userId !== undefined)?.userId
 }

@@ -11,6 +11,9 @@
 // - no *echo* arrives. That is a neighbour's announcement of our own message, which shows that the
 //   relay has distributed it.
 //
+// A reliable message has an entry here. The entry waits for the relay's acceptance, then for an
+// echo, and then stays until it expires, in case we have to resend the message after reconnecting.
+//
 // A message's `session` is the id of the publisher key with which it is verified.
 
 import { NEVER } from '../../core/base/units.ts'
@@ -52,23 +55,23 @@ interface OutboxEntry {
   /** A relay that has lost our socket may have lost the message too, so we then send it again. */
   acceptance: 'none' | 'on an earlier socket' | 'on this socket'
   /** When we next check whether the acceptance or echo is overdue, or the entry has expired. */
-  reviewAtMs: number
+  checkAtMs: number
   wasSentToNeighbours: boolean
 }
 
 export class Outbox {
   readonly #ports: OutboxPorts
   readonly #entries = new Map<string, OutboxEntry>()
-  /** The earliest `reviewAtMs` of any entry. */
-  #nextReviewAtMs = NEVER
+  /** The earliest `checkAtMs` of any entry. */
+  #nextCheckAtMs = NEVER
   readonly #pacer = new UnreliablePacer()
   #isRelayConnected = false
   /** The number of subscribers, as the relay last counted them. */
   #topicSize = 0
   /** The id of the publisher key that we have sent on this socket. */
-  #sessionSentToRelay: string | undefined
+  #keyIdSentToRelay: string | undefined
   /** The id of the publisher key of our last accepted message. */
-  #acceptedSession: string | undefined
+  #acceptedKeyId: string | undefined
   /** When we last answered the relay's request for our publisher key. */
   #keyResentAtMs = 0
 
@@ -77,7 +80,7 @@ export class Outbox {
   }
 
   get wakeAtMs(): number {
-    return Math.min(this.#nextReviewAtMs, this.#pacer.wakeAtMs)
+    return Math.min(this.#nextCheckAtMs, this.#pacer.wakeAtMs)
   }
 
   get isRelayConnected(): boolean {
@@ -115,7 +118,7 @@ export class Outbox {
     const entry: OutboxEntry = {
       message,
       publishedAtMs: nowMs,
-      reviewAtMs: NEVER,
+      checkAtMs: NEVER,
       isEchoed: false,
       acceptance: 'none',
       wasSentToNeighbours: false,
@@ -123,7 +126,7 @@ export class Outbox {
 
     if (message.isReliable) {
       this.#entries.set(message.id, entry)
-      this.#scheduleReview(entry, nowMs + this.#ports.settings.relayTimeoutMs)
+      this.#scheduleCheck(entry, nowMs + this.#ports.settings.relayTimeoutMs)
     }
 
     this.#sendToRelay([message])
@@ -134,7 +137,7 @@ export class Outbox {
 
     // The relay decides whether we may publish, so we do not overtake it until it has accepted a
     // message with this key.
-    const isKeyAccepted = message.session === this.#acceptedSession
+    const isKeyAccepted = message.session === this.#acceptedKeyId
     if (this.#topicSize < SMALL_TOPIC_BELOW && isKeyAccepted) {
       this.#sendToNeighboursInOrder(entry)
     }
@@ -172,7 +175,7 @@ export class Outbox {
    */
   onRelayLost(): void {
     this.#isRelayConnected = false
-    this.#sessionSentToRelay = undefined
+    this.#keyIdSentToRelay = undefined
     this.#keyResentAtMs = 0
 
     for (const entry of this.#entries.values()) {
@@ -200,9 +203,9 @@ export class Outbox {
     }
 
     entry.acceptance = 'on this socket'
-    this.#acceptedSession = entry.message.session
+    this.#acceptedKeyId = entry.message.session
     this.#ports.forwarder.pushOwnWhereWanted(entry.message)
-    this.#scheduleReview(entry, nowMs + this.#ports.settings.echoTimeoutMs)
+    this.#scheduleCheck(entry, nowMs + this.#ports.settings.echoTimeoutMs)
   }
 
   /** Handles the relay's refusal. A stale message is signed again, and any other fails. */
@@ -248,7 +251,7 @@ export class Outbox {
       return
     }
 
-    this.#sessionSentToRelay = undefined
+    this.#keyIdSentToRelay = undefined
     this.#keyResentAtMs = nowMs
     this.#sendToRelay(this.#messagesToResend())
   }
@@ -264,28 +267,28 @@ export class Outbox {
   wake(nowMs: number): void {
     this.#sendUnreliable(nowMs)
 
-    if (nowMs < this.#nextReviewAtMs) {
+    if (nowMs < this.#nextCheckAtMs) {
       return
     }
 
     for (const entry of this.#entries.values()) {
-      if (entry.reviewAtMs <= nowMs) {
-        this.#review(entry, nowMs)
+      if (entry.checkAtMs <= nowMs) {
+        this.#floodOrExpire(entry, nowMs)
       }
     }
 
-    const reviewTimes = [...this.#entries.values()].map(({ reviewAtMs }) => reviewAtMs)
-    this.#nextReviewAtMs = Math.min(NEVER, ...reviewTimes)
+    const checkTimes = [...this.#entries.values()].map(({ checkAtMs }) => checkAtMs)
+    this.#nextCheckAtMs = Math.min(NEVER, ...checkTimes)
   }
 
   /** Floods a message whose acceptance or echo is overdue, and removes it once it has expired. */
-  #review(entry: OutboxEntry, nowMs: number): void {
+  #floodOrExpire(entry: OutboxEntry, nowMs: number): void {
     this.#floodIfOverdue(entry)
 
     const lifetimeMs = entry.acceptance === 'on this socket' ? RESEND_WINDOW_MS : RELAYED_AGE_MAX_MS
     const expiresAtMs = entry.publishedAtMs + lifetimeMs
     if (nowMs < expiresAtMs) {
-      return this.#scheduleReview(entry, expiresAtMs)
+      return this.#scheduleCheck(entry, expiresAtMs)
     }
 
     const { id } = entry.message
@@ -317,13 +320,13 @@ export class Outbox {
 
     const frames: TopicFrame[] = []
     for (const message of messages) {
-      const isKeySent = message.session === this.#sessionSentToRelay
+      const isKeySent = message.session === this.#keyIdSentToRelay
       const publisherKey = isKeySent ? undefined : this.#ports.getPublisherKey(message.session)
       if (publisherKey !== undefined) {
         frames.push({ kind: 'publisherKey', publisherKey })
       }
 
-      this.#sessionSentToRelay = message.session
+      this.#keyIdSentToRelay = message.session
       frames.push({ kind: 'message', message })
     }
 
@@ -370,8 +373,8 @@ export class Outbox {
     this.#ports.forwarder.pushOwnToAll(entry.message, kind)
   }
 
-  #scheduleReview(entry: OutboxEntry, reviewAtMs: number): void {
-    entry.reviewAtMs = reviewAtMs
-    this.#nextReviewAtMs = Math.min(this.#nextReviewAtMs, reviewAtMs)
+  #scheduleCheck(entry: OutboxEntry, checkAtMs: number): void {
+    entry.checkAtMs = checkAtMs
+    this.#nextCheckAtMs = Math.min(this.#nextCheckAtMs, checkAtMs)
   }
 }
