@@ -11,7 +11,7 @@
 
 import type { LoginGrant } from '../protocol/core/access/login.ts'
 import { WaypostError } from '../protocol/core/base/errors.ts'
-import type { ConnectOptions, IdentitySecret } from './core/api.ts'
+import type { ConnectOptions } from './core/api.ts'
 import type { WaypostClient } from './core/client.ts'
 import { LastUser } from './core/edge/last-user.ts'
 import { signedOutError } from './core/edge/login-grants.ts'
@@ -23,7 +23,8 @@ import {
   checkAuth,
 } from './core/edge/login-handler.ts'
 import { type FirstRequest, sendFirstRequest } from './core/edge/login-request.ts'
-import { LoginSession, requireSecret } from './core/edge/login-session.ts'
+import { checkServerHasNoSecret, chooseSecret } from './core/edge/login-secret.ts'
+import { LoginSession } from './core/edge/login-session.ts'
 import { markOutdated } from './core/identity/identity-manager.ts'
 import { toIdentityName } from './core/identity/identity-name.ts'
 
@@ -126,65 +127,6 @@ async function requestToken(session: LoginSession): Promise<string> {
 /** Returns false if there is no grant yet, or if the server knows no identity for the user. */
 function serverKnowsOtherIdentity({ grant }: LoginSession, ownId: string): boolean {
   return typeof grant?.id === 'string' && grant.id !== ownId
-}
-
-interface SecretChoice {
-  readonly firstGrant: LoginGrant | undefined
-  /** The option `secret` of `connect()`. */
-  readonly pageSecret: ConnectOptions['secret']
-  readonly isReplacing: boolean
-}
-
-/**
- * Returns the function that supplies the identity's secret, from the page or from the server. If
- * the identity is being replaced, this first begins the replacement on the server.
- */
-async function chooseSecret(
-  session: LoginSession,
-  { firstGrant, pageSecret, isReplacing }: SecretChoice,
-): Promise<IdentitySecret> {
-  const replacement = isReplacing
-    ? await session.beginReplacement({ wantsSecret: pageSecret === undefined })
-    : undefined
-
-  if (pageSecret !== undefined) {
-    return secretFromPage(session, pageSecret, { isReplacing })
-  }
-
-  return replacement?.secret ?? secretFromServer(session, firstGrant)
-}
-
-function secretFromServer(session: LoginSession, grant: LoginGrant | undefined): IdentitySecret {
-  return async () =>
-    grant?.secret ?? requireSecret(await session.request({ action: 'connect', wantsSecret: true }))
-}
-
-function secretFromPage(
-  session: LoginSession,
-  secret: NonNullable<ConnectOptions['secret']>,
-  { isReplacing }: { isReplacing: boolean },
-): IdentitySecret {
-  return async () => {
-    // After an offline start, `openAsUser` had no grant to check, so we check here too.
-    const grant = session.grant ?? (await session.request({ action: 'connect' }))
-    checkServerHasNoSecret(grant)
-    return secret({ userId: session.userId, isNew: isReplacing || grant.id === undefined })
-  }
-}
-
-/**
- * Called if the page passes its own `secret`, in which case the server must not issue secrets too.
- * Such a server can register a user before their first login, with keys that it derives from its
- * own secret. The page would derive different keys, which the edge would then refuse.
- */
-function checkServerHasNoSecret({ issuesSecrets }: LoginGrant): void {
-  if (issuesSecrets) {
-    const problem = 'the page passes its own `secret`, but the server has an IDENTITY_SECRET'
-    throw new WaypostError('identity-locked', problem, {
-      reason: 'secret-failed',
-      hint: 'Use only one of them: leave out `secret`, or remove IDENTITY_SECRET from your server.',
-    })
-  }
 }
 
 function conflictError({ hasServerSecret }: LoginSession): WaypostError {

@@ -1,6 +1,6 @@
 // The types that describe how a client gets into a document.
 
-import type { MemberKeys } from '../../protocol/documents/crypto/keys.ts'
+import type { MemberKeys } from '../../protocol/documents/crypto/member-keys.ts'
 import type { DocumentRole, GroupRole } from '../../protocol/documents/entry.ts'
 
 /** The id of a document, and the keys that open it. */

@@ -6,7 +6,7 @@
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { deriveDocumentKey } from '../../protocol/documents/crypto/derive-key.ts'
 import { CATALOGUE_SALT, documentId } from '../../protocol/documents/crypto/document-id.ts'
-import { type MemberKeys, memberKeys } from '../../protocol/documents/crypto/keys.ts'
+import { type MemberKeys, memberKeys } from '../../protocol/documents/crypto/member-keys.ts'
 import type { PasswordScope } from '../../protocol/documents/crypto/password.ts'
 import { type FeatureHost, loadCode } from '../core/index.ts'
 import { getReplacement, type Identity } from '../core/internals.ts'

@@ -2,7 +2,7 @@
 // earlier one. For a change of the members, that is the last entry of their list, the *roster*. For
 // an edit, it is this tab's previous edit, so that its latest signature covers all of them.
 
-import type { MemberKeys } from '../../protocol/documents/crypto/keys.ts'
+import type { MemberKeys } from '../../protocol/documents/crypto/member-keys.ts'
 import type { EntrySignatures } from '../../protocol/documents/crypto/signatures.ts'
 import { type EntryKind, type LogEntry, ZERO_HASH } from '../../protocol/documents/entry.ts'
 import type { DocumentRoster } from '../../protocol/documents/roster.ts'

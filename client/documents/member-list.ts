@@ -8,7 +8,7 @@
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { isPeerId, type PeerId, peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
-import { memberKeys } from '../../protocol/documents/crypto/keys.ts'
+import { memberKeys } from '../../protocol/documents/crypto/member-keys.ts'
 import { ROLES } from '../../protocol/documents/entry.ts'
 import type { RosterSlot } from '../../protocol/documents/roster-slot.ts'
 import type { UserRecord } from '../../protocol/users/directory.ts'

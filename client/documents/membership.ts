@@ -7,12 +7,8 @@
 
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import type { Suite } from '../../protocol/core/crypto/suite.ts'
-import {
-  type EpochKeys,
-  type MemberKeys,
-  memberRecord,
-  openEpochs,
-} from '../../protocol/documents/crypto/keys.ts'
+import { type EpochKeys, openEpochs } from '../../protocol/documents/crypto/keys.ts'
+import { type MemberKeys, memberRecord } from '../../protocol/documents/crypto/member-keys.ts'
 import { EntrySignatures } from '../../protocol/documents/crypto/signatures.ts'
 import {
   type DocumentRole,

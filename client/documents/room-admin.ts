@@ -12,7 +12,7 @@
 import * as Y from 'yjs'
 import { decode, encode, u64 } from '../../protocol/core/base/codec.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
-import { memberKeys } from '../../protocol/documents/crypto/keys.ts'
+import { memberKeys } from '../../protocol/documents/crypto/member-keys.ts'
 import type { GroupRole } from '../../protocol/documents/entry.ts'
 import type { DocumentRoster } from '../../protocol/documents/roster.ts'
 import { type FeatureHost, getFeatureHost, type Waypost } from '../core/index.ts'

@@ -11,7 +11,7 @@ import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { NO_BYTES } from '../../protocol/core/base/units.ts'
 import { unlessThrown } from '../../protocol/core/base/unless-thrown.ts'
 import { SIZES } from '../../protocol/core/crypto/suite.ts'
-import { memberKeys } from '../../protocol/documents/crypto/keys.ts'
+import { memberKeys } from '../../protocol/documents/crypto/member-keys.ts'
 import {
   GROUP_ROLES,
   type RoomKey as Grant,

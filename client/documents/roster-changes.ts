@@ -9,12 +9,8 @@ import { equalBytes, Writer } from '../../protocol/core/base/bytes.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { NO_BYTES, SECOND_MS } from '../../protocol/core/base/units.ts'
 import { SIZES, type Suite } from '../../protocol/core/crypto/suite.ts'
-import {
-  type EpochKeys,
-  type MemberKeys,
-  memberRecord,
-  openEpochs,
-} from '../../protocol/documents/crypto/keys.ts'
+import { type EpochKeys, openEpochs } from '../../protocol/documents/crypto/keys.ts'
+import { type MemberKeys, memberRecord } from '../../protocol/documents/crypto/member-keys.ts'
 import type { EntrySignatures } from '../../protocol/documents/crypto/signatures.ts'
 import {
   type DocumentRole,

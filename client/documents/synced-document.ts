@@ -8,7 +8,7 @@
 import type { Doc } from 'yjs'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { withDeadline } from '../../protocol/core/base/promises.ts'
-import type { MemberKeys } from '../../protocol/documents/crypto/keys.ts'
+import type { MemberKeys } from '../../protocol/documents/crypto/member-keys.ts'
 import {
   type CallOptions,
   checkOptions,

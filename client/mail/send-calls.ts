@@ -6,7 +6,6 @@
 // message and retries it, also through the peer's mailbox. It runs in the *leader*, one tab of this
 // device, whose reports mail.ts passes to `dispatch`.
 
-import { SERVER_USER_ID } from '../../protocol/core/access/server-user.ts'
 import { BoundedMap } from '../../protocol/core/base/bounded-map.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
@@ -20,17 +19,13 @@ import {
   RoutingMachine,
 } from '../../protocol/mail/routing.ts'
 import { type Endpoint, MachineRunner, type Via } from '../core/index.ts'
-import {
-  getAccount,
-  parseRecipient,
-  type RoutedMessage,
-  sendAbortedError,
-} from '../core/internals.ts'
+import { getAccount, type RoutedMessage, sendAbortedError } from '../core/internals.ts'
 import { findUser } from './find-user.ts'
 import { LinkSends } from './link-sends.ts'
 import { createOwnCopy, showInOtherTabs } from './own-copy.ts'
 import type { ReceiptEvents } from './receipt-events.ts'
 import { type RecipientName, SendOrder } from './send-order.ts'
+import { findLoggedInEndpoint, findNamedTab, toRecipientName } from './send-recipient.ts'
 import type { TabContext } from './tab-context.ts'
 import type { OutgoingMail, UnaddressedMail } from './tab-messages.ts'
 
@@ -72,7 +67,7 @@ export class SendCalls {
     this.linkSends = new LinkSends(context.channels, receiptEvents, (input) => this.dispatch(input))
 
     this.#machine = new RoutingMachine<Endpoint>({
-      findEndpoint: (message) => this.#findLoggedInEndpoint(message),
+      findEndpoint: (message) => findLoggedInEndpoint(context.channels, message),
       isEphemeral: (endpoint) => context.links.isEphemeral(endpoint),
       lacksMailbox,
     })
@@ -215,7 +210,7 @@ export class SendCalls {
   /** Learns what the machine needs to know about the recipient, and lets it choose a route. */
   async #route(call: Call, request: SendRequest): Promise<void> {
     const { message, options } = call
-    const targetTab = this.#findNamedTab(request.to)
+    const targetTab = findNamedTab(this.#context.channels, request.to)
 
     // Unless a tab was named, the route depends on whether the peer uses mail. If it is connected,
     // we ask it.
@@ -232,35 +227,6 @@ export class SendCalls {
     if (options.copyToSelf && message.to !== undefined) {
       this.#copyToSelf(message, options)
     }
-  }
-
-  /** Returns the tab that the application has named by its connection id, if it is connected. */
-  #findNamedTab(to: SendRequest['to']): Endpoint | undefined {
-    const { connectionId } = parseRecipient(to)
-    if (connectionId === undefined) {
-      return undefined
-    }
-
-    const endpoint = this.#context.channels.findEndpoint(to)
-    return endpoint?.connectionId === connectionId ? endpoint : undefined
-  }
-
-  /**
-   * Returns the recipient's connected endpoint, if there is one. For a message to a user, the
-   * endpoint must also be logged in as that user, because a device that the user has removed still
-   * has the user's peer id.
-   */
-  #findLoggedInEndpoint({ to, userId }: MessageSummary): Endpoint | undefined {
-    if (to === undefined) {
-      return undefined
-    }
-
-    const endpoint = this.#context.channels.findEndpoint(to)
-    if (userId === undefined) {
-      return endpoint
-    }
-
-    return endpoint?.access?.userId === userId ? endpoint : undefined
   }
 
   /** Shows a sent message in this device's other tabs, and mails a copy to our other devices. */
@@ -340,19 +306,6 @@ export class SendCalls {
 
     return call
   }
-}
-
-/** Throws unless this is someone who can receive mail. */
-function toRecipientName(to: SendRequest['to']): RecipientName {
-  const { id, userId } = parseRecipient(to)
-  if (userId === SERVER_USER_ID) {
-    throw new WaypostError('not-allowed', "the application's server receives no mail", {
-      hint: 'Call your server over HTTP instead.',
-    })
-  }
-
-  // `parseRecipient` has made sure that there is one of the two ids.
-  return id === undefined ? { kind: 'user', id: userId as string } : { kind: 'peer', id }
 }
 
 function summarize({ id, to, userId, channel, data }: Call['message']): MessageSummary {

@@ -13,12 +13,12 @@ interface EnrolmentParts {
   readonly registry: DeviceRegistry
   readonly budget: Budget
   /** Creates the mailbox that holds the list, if it does not exist yet. */
-  openMailbox(): Promise<void>
+  ensureMailboxExists(): Promise<void>
 }
 
 /** Enrols a device, or updates when it was last seen. Rejects if a new one cannot be paid for. */
 export async function payAndEnrol(
-  { registry, budget, openMailbox }: EnrolmentParts,
+  { registry, budget, ensureMailboxExists }: EnrolmentParts,
   request: DeviceRequest,
   payer: Payer,
 ): Promise<Enrolment> {
@@ -28,7 +28,7 @@ export async function payAndEnrol(
     return preview
   }
 
-  await openMailbox()
+  await ensureMailboxExists()
 
   const isNewDevice = preview.kind !== 'known'
   if (isNewDevice) {

@@ -89,14 +89,13 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
     this.ctx.storage.kv,
     this.#budget,
   )
-  /** The owner's WebSocket. */
-  readonly #owner: OwnerSocket
+  readonly #ownerSocket: OwnerSocket
   readonly #reporter: MetricsReporter
   readonly #expiry: MailboxExpiry
   readonly #envelopes: EnvelopeQueue
   /** Checks that a sender may write here, and then passes its envelopes to `#envelopes`. */
   readonly #batchReceiver: BatchReceiver
-  #payingToCreate: Promise<void> | undefined
+  #creationPayment: Promise<void> | undefined
 
   constructor(ctx: DurableObjectState, env: MailboxEnv) {
     super(ctx, env)
@@ -108,7 +107,7 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
       silenceMs: 3 * KEEP_ALIVE_MS,
       onClose: (socket) => this.#onOwnerLeft(this.sockets.tagsOf(socket).payer),
     })
-    this.#owner = new OwnerSocket(ctx, this.sockets, {
+    this.#ownerSocket = new OwnerSocket(ctx, this.sockets, {
       deleteEnvelopes: (ids) => this.deleteEnvelopes(ids),
       makePassFrame: async () => name && renewedPassFrame(this.env, name.network, name.ownerId),
     })
@@ -133,7 +132,7 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
       pusher: this.#pusher,
       reporter: this.#reporter,
       isOwnerOffline: () => this.isOwnerOffline(),
-      sendToOwner: (frames) => this.#owner.send(frames),
+      sendToOwner: (frames) => this.#ownerSocket.send(frames),
     })
 
     const access = {
@@ -158,9 +157,9 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
   async #createOrKeepAlive(payer: Payer): Promise<void> {
     if (!this.#exists) {
       // A new owner's first requests arrive concurrently, and share a single charge.
-      this.#payingToCreate ??= this.#budget.pay(payer, NEW_MAILBOX_COST)
-      await this.#payingToCreate.finally(() => {
-        this.#payingToCreate = undefined
+      this.#creationPayment ??= this.#budget.pay(payer, NEW_MAILBOX_COST)
+      await this.#creationPayment.finally(() => {
+        this.#creationPayment = undefined
       })
     }
 
@@ -183,7 +182,7 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
       return
     }
 
-    const hasActivity = this.#owner.isOpen || this.#batchReceiver.isBusy
+    const hasActivity = this.#ownerSocket.isOpen || this.#batchReceiver.isBusy
     await this.#expiry.eraseIfAbandoned({ hasActivity }, () => {
       this.#envelopes.unload()
 
@@ -217,10 +216,10 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
 
     // The newest connection replaces any other. The queue must load while there is none, or it
     // would take the new socket for one that has survived hibernation.
-    this.#owner.close('superseded')
+    this.#ownerSocket.close('superseded')
     this.#envelopes.load()
-    this.#owner.open(upgrade)
-    this.#owner.send(this.#openingFrames(upgrade))
+    this.#ownerSocket.open(upgrade)
+    this.#ownerSocket.send(this.#openingFrames(upgrade))
 
     // Once the owner has left again, the very next message should cause a push notification.
     this.#pusher.endQuietPeriod()
@@ -250,12 +249,12 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
   }
 
   override webSocketMessage(socket: WebSocket, message: ArrayBuffer | string): void {
-    this.#owner.onMessage(socket, message)
+    this.#ownerSocket.onMessage(socket, message)
   }
 
   #onOwnerLeft(payer: Payer): void {
     // After hibernation, an old socket's close event can arrive when the owner has reconnected.
-    if (this.#owner.isOpen) {
+    if (this.#ownerSocket.isOpen) {
       return
     }
 
@@ -264,12 +263,12 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
   }
 
   isOwnerOffline(): boolean {
-    return this.#owner.isOffline
+    return this.#ownerSocket.isOffline
   }
 
   /** Passes a frame on to the owner, if it is connected. */
   announce(frame: Uint8Array): void {
-    this.#owner.send([frame])
+    this.#ownerSocket.send([frame])
   }
 
   // ---- requests from senders --------------------------------------------------------------------
@@ -295,7 +294,7 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
     const result = this.#prekeys.draw(request, Date.now())
     const oneTimeLeft = this.#ownerStore.oneTimeLeft
     if (result.oneTime && oneTimeLeft <= MAILBOX_PREKEYS_LOW) {
-      this.#owner.send([encodeMail({ kind: 'prekeysLeft', left: oneTimeLeft })])
+      this.#ownerSocket.send([encodeMail({ kind: 'prekeysLeft', left: oneTimeLeft })])
     }
 
     return result
@@ -344,7 +343,7 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
 
   /** Disconnects a device that was removed or replaced, and deletes its envelopes too. */
   vacate(reason: 'device-removed' | 'identity-replaced' | 'superseded'): void {
-    this.#owner.close(reason)
+    this.#ownerSocket.close(reason)
 
     if (!this.#exists) {
       return
@@ -393,8 +392,8 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
   }
 
   addDevice(request: DeviceRequest, payer?: Payer): Promise<Enrolment> {
-    const openMailbox = () => this.#createOrKeepAlive(payer)
-    const parts = { registry: this.#deviceRegistry, budget: this.#budget, openMailbox }
+    const ensureMailboxExists = () => this.#createOrKeepAlive(payer)
+    const parts = { registry: this.#deviceRegistry, budget: this.#budget, ensureMailboxExists }
     return payAndEnrol(parts, request, payer)
   }
 
@@ -415,7 +414,7 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
     }
   }
 
-  /** Opens the mailbox of a user who has never logged in, so that mail can wait in it. */
+  /** Creates the mailbox of a user who has never logged in, so that mail can wait in it. */
   async prepareForFirstDevice(): Promise<void> {
     await this.#createOrKeepAlive(NO_PAYER)
 

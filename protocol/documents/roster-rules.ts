@@ -87,8 +87,7 @@ export function decideChange(
 
   // Before anything else can happen to a deleted document, an admin has to undelete it.
   if (roster.isDeleted && !isAllowedWhileDeleted(kind)) {
-    const isAdmin = signer.role === 'admin' && signer.invitation === undefined
-    return kind === 'undelete' && isAdmin ? {} : undefined
+    return kind === 'undelete' ? undelete(signer) : undefined
   }
 
   // An invitation can do nothing but let its holder join.
@@ -114,9 +113,7 @@ export function decideChange(
   }
 
   if (kind === 'leave') {
-    // Without an admin, nobody could rotate the keys or undo a deletion.
-    const hasOtherAdmin = roster.members.some((slot) => slot !== signer && slot.role === 'admin')
-    return hasOtherAdmin ? { ended: [signer] } : undefined
+    return leave(roster, signer)
   }
 
   if (kind === 'replace') {
@@ -154,6 +151,11 @@ function create(body: Reader): RosterChange {
   // The document's id is derived from the creator's id and this salt.
   const salt = body.bytes(SIZES.hash)
   return { added, salt }
+}
+
+function undelete(signer: RosterSlot): RosterChange | undefined {
+  const isAdmin = signer.role === 'admin' && signer.invitation === undefined
+  return isAdmin ? {} : undefined
 }
 
 function invite(roster: RosterState, signer: RosterSlot, body: Reader): RosterChange | undefined {
@@ -239,6 +241,12 @@ function join(roster: RosterState, invitation: RosterSlot, body: Reader): Roster
     ended: existing ? [invitation, existing] : [invitation],
     proof: body.bytes(SIZES.signature),
   }
+}
+
+/** The last admin may not leave, because then nobody could rotate the keys or undo a deletion. */
+function leave(roster: RosterState, signer: RosterSlot): RosterChange | undefined {
+  const hasOtherAdmin = roster.members.some((slot) => slot !== signer && slot.role === 'admin')
+  return hasOtherAdmin ? { ended: [signer] } : undefined
 }
 
 /**

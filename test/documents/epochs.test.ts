@@ -4,12 +4,8 @@
 import { expect, it } from 'vitest'
 import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { NO_BYTES } from '../../protocol/core/base/units.ts'
-import {
-  EpochKeys,
-  memberKeys,
-  memberRecord,
-  openEpochs,
-} from '../../protocol/documents/crypto/keys.ts'
+import { EpochKeys, openEpochs } from '../../protocol/documents/crypto/keys.ts'
+import { memberKeys, memberRecord } from '../../protocol/documents/crypto/member-keys.ts'
 import { isUnguessable, passwordSeed } from '../../protocol/documents/crypto/password.ts'
 import { ZERO_HASH } from '../../protocol/documents/entry.ts'
 import { DocumentRoster } from '../../protocol/documents/roster.ts'

@@ -4,7 +4,8 @@
 
 import { expect, it } from 'vitest'
 import { utf8 } from '../../protocol/core/base/bytes.ts'
-import { type EpochKeys, memberRecord } from '../../protocol/documents/crypto/keys.ts'
+import type { EpochKeys } from '../../protocol/documents/crypto/keys.ts'
+import { memberRecord } from '../../protocol/documents/crypto/member-keys.ts'
 import { encodeLogEntry } from '../../protocol/documents/entry.ts'
 import { checkpointBody, LOG_START } from '../../protocol/documents/entry-bodies.ts'
 import type { RosterSlot } from '../../protocol/documents/roster-slot.ts'

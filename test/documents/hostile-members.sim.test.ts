@@ -9,7 +9,7 @@ import type { LogClient } from '../../durable-objects/documents/log-client.ts'
 import { encodeCbor } from '../../protocol/core/base/cbor.ts'
 import { DAY_MS, MIB, NO_BYTES } from '../../protocol/core/base/units.ts'
 import { DENIED } from '../../protocol/core/wire/frame-registry.ts'
-import { memberKeys, memberRecord } from '../../protocol/documents/crypto/keys.ts'
+import { memberKeys, memberRecord } from '../../protocol/documents/crypto/member-keys.ts'
 import {
   encodeLogEntry,
   KEY_ENVELOPE_BYTES,

@@ -8,7 +8,7 @@ import { StoredCopy } from '../../client/documents/stored-copy.ts'
 import { NO_BYTES } from '../../protocol/core/base/units.ts'
 import type { Suite } from '../../protocol/core/crypto/suite.ts'
 import { documentId } from '../../protocol/documents/crypto/document-id.ts'
-import { memberKeys } from '../../protocol/documents/crypto/keys.ts'
+import { memberKeys } from '../../protocol/documents/crypto/member-keys.ts'
 import { type DocumentRole, encodeLogEntry, type LogEntry } from '../../protocol/documents/entry.ts'
 import { fixedSuite } from '../core/crypto/golden.ts'
 

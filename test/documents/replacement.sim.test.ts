@@ -4,13 +4,12 @@ import { expect, it } from 'vitest'
 import type { Replica } from '../../client/documents/replica.ts'
 import { concat } from '../../protocol/core/base/bytes.ts'
 import { NO_BYTES } from '../../protocol/core/base/units.ts'
+import { type EpochKeys, openEpochs } from '../../protocol/documents/crypto/keys.ts'
 import {
-  type EpochKeys,
   type MemberKeys,
   memberKeys,
   memberRecord,
-  openEpochs,
-} from '../../protocol/documents/crypto/keys.ts'
+} from '../../protocol/documents/crypto/member-keys.ts'
 import {
   type DocumentRole,
   KEY_ENVELOPE_BYTES,

@@ -7,7 +7,7 @@ import type { LogClient } from '../../durable-objects/documents/log-client.ts'
 import { concat, Writer } from '../../protocol/core/base/bytes.ts'
 import { DAY_MS, NO_BYTES } from '../../protocol/core/base/units.ts'
 import { quotaError } from '../../protocol/core/edge/budget/quota.ts'
-import { memberKeys, memberRecord } from '../../protocol/documents/crypto/keys.ts'
+import { memberKeys, memberRecord } from '../../protocol/documents/crypto/member-keys.ts'
 import {
   type EntryKind,
   encodeLogEntry,

@@ -5,7 +5,11 @@ import { concat } from '../../protocol/core/base/bytes.ts'
 import { NO_BYTES } from '../../protocol/core/base/units.ts'
 import { SIZES } from '../../protocol/core/crypto/suite.ts'
 import { documentId } from '../../protocol/documents/crypto/document-id.ts'
-import { type MemberKeys, memberKeys, memberRecord } from '../../protocol/documents/crypto/keys.ts'
+import {
+  type MemberKeys,
+  memberKeys,
+  memberRecord,
+} from '../../protocol/documents/crypto/member-keys.ts'
 import { EntrySignatures } from '../../protocol/documents/crypto/signatures.ts'
 import {
   type EntryKind,

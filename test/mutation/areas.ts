@@ -75,6 +75,7 @@ export const AREAS: Readonly<Record<string, Area>> = {
       'roster-rules.ts',
       'roster-slot.ts',
       'crypto/keys.ts',
+      'crypto/member-keys.ts',
       'crypto/password.ts',
       'crypto/signatures.ts',
     ),

@@ -1,9 +1,9 @@
-// Derives the keys of a document's members, and encrypts its content.
+// Encrypts a document's content with the keys that its members share.
 //
 // The document's keys change whenever a member is removed, and the time between two changes is an
 // *epoch*. Each epoch has a read key, which all members get, and a write key, which only writers
 // and admins get. They reach each member in an *envelope* in the document's roster of members,
-// which is encrypted to that member's public *sealing key*.
+// which is encrypted to that member's public *sealing key* (member-keys.ts).
 //
 // The content of an envelope is the member's *secret*: the read key, followed by the write key or,
 // for a reader, by a public *verify key* with which it can check that an edit is a writer's.
@@ -11,20 +11,13 @@
 import { concat, equalBytes, utf8 } from '../../core/base/bytes.ts'
 import { NO_BYTES } from '../../core/base/units.ts'
 import * as hpke from '../../core/crypto/hpke.ts'
-import {
-  type AeadKey,
-  type KemKeyPair,
-  SIZES,
-  type SigningKey,
-  type Suite,
-} from '../../core/crypto/suite.ts'
-import { identityFromSeed } from '../../core/identity/keys.ts'
+import { type AeadKey, SIZES, type Suite } from '../../core/crypto/suite.ts'
 import { KEY_ENVELOPE_BYTES, ROLES } from '../entry.ts'
-import type { MemberRecord } from '../entry-bodies.ts'
 import type { DocumentRoster } from '../roster.ts'
 import type { RosterSlot } from '../roster-slot.ts'
 import { deriveDocumentKey } from './derive-key.ts'
 import { joinLiveFrame, splitLiveFrame, WriteKeyProofs } from './live-edits.ts'
+import { deriveSealingKeys, type MemberKeys } from './member-keys.ts'
 
 const KEY_BYTES = SIZES.aeadKey
 
@@ -41,62 +34,6 @@ type KeyUse =
 
 /** A presence is bound to its sender, so that it cannot be passed off as another peer's. */
 export const presenceUse = (senderId: string): KeyUse => `presence ${senderId}`
-
-/**
- * The secret keys of a member or an invitation. In a password-protected document, everyone who
- * knows the password shares these keys.
- */
-export interface MemberKeys {
-  readonly id: Uint8Array
-  /** Signs the member's entries. */
-  readonly key: SigningKey
-  /** The access key and the sealing key are derived from this. */
-  readonly seed: Uint8Array
-  /**
-   * Authenticates the document's socket. The edge sees this key, but cannot decrypt anything with
-   * it.
-   */
-  readonly accessKey: Uint8Array
-  /**
-   * Resolves to the key pair whose public half the identity has published. An admin who adds the
-   * identity without an invitation uses that as its sealing key.
-   */
-  loadPublishedKeyPair?(): Promise<KemKeyPair>
-}
-
-/**
- * Derives a member's keys from a seed. If `identity` is given, its signing key is used instead of a
- * derived one.
- */
-export async function memberKeys(
-  suite: Suite,
-  seed: Uint8Array,
-  identity?: Pick<MemberKeys, 'id' | 'key' | 'loadPublishedKeyPair'>,
-): Promise<MemberKeys> {
-  let signer = identity
-  if (signer === undefined) {
-    const signingSeed = await deriveDocumentKey(suite, seed, 'signing')
-    signer = await identityFromSeed(suite, signingSeed)
-  }
-
-  const accessKey = await deriveDocumentKey(suite, seed, 'access')
-  return { ...signer, seed, accessKey }
-}
-
-async function deriveSealingKeys(suite: Suite, { seed }: MemberKeys): Promise<KemKeyPair> {
-  const sealingSeed = await deriveDocumentKey(suite, seed, 'sealing')
-  return suite.kem.keyPair(sealingSeed)
-}
-
-/** Returns the public part of a member's keys, as the roster lists it. */
-export async function memberRecord(suite: Suite, member: MemberKeys): Promise<MemberRecord> {
-  return {
-    id: member.id,
-    signingKey: member.key.publicKey,
-    sealingKey: (await deriveSealingKeys(suite, member)).publicKey,
-    accessHash: await suite.hash.sha256(member.accessKey),
-  }
-}
 
 type Recipient = Pick<RosterSlot, 'id' | 'sealingKey' | 'role'>
 

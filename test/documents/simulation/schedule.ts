@@ -6,7 +6,7 @@
 // entries. In some schedules it also tampers with frames or loses data.
 
 import type { Replica } from '../../../client/documents/replica.ts'
-import type { MemberKeys } from '../../../protocol/documents/crypto/keys.ts'
+import type { MemberKeys } from '../../../protocol/documents/crypto/member-keys.ts'
 import { EntrySignatures } from '../../../protocol/documents/crypto/signatures.ts'
 import type { DocumentRole } from '../../../protocol/documents/entry.ts'
 import { documentFrame } from '../../../protocol/documents/frames.ts'

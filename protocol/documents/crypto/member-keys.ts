@@ -1,0 +1,65 @@
+// Derives the keys that belong to one member of a document. The member signs its entries with one,
+// authenticates its socket with another, and uses its *sealing key* to open the *envelopes* in
+// which it receives the keys that all members share (keys.ts).
+
+import type { KemKeyPair, SigningKey, Suite } from '../../core/crypto/suite.ts'
+import { identityFromSeed } from '../../core/identity/keys.ts'
+import type { MemberRecord } from '../entry-bodies.ts'
+import { deriveDocumentKey } from './derive-key.ts'
+
+/**
+ * The secret keys of a member or an invitation. In a password-protected document, everyone who
+ * knows the password shares these keys.
+ */
+export interface MemberKeys {
+  readonly id: Uint8Array
+  /** Signs the member's entries. */
+  readonly key: SigningKey
+  /** The access key and the sealing key are derived from this. */
+  readonly seed: Uint8Array
+  /**
+   * Authenticates the document's socket. The edge sees this key, but cannot decrypt anything with
+   * it.
+   */
+  readonly accessKey: Uint8Array
+  /**
+   * Resolves to the key pair whose public half the identity has published. An admin who adds the
+   * identity without an invitation uses that as its sealing key.
+   */
+  loadPublishedKeyPair?(): Promise<KemKeyPair>
+}
+
+/**
+ * Derives a member's keys from a seed. If `identity` is given, its signing key is used instead of a
+ * derived one.
+ */
+export async function memberKeys(
+  suite: Suite,
+  seed: Uint8Array,
+  identity?: Pick<MemberKeys, 'id' | 'key' | 'loadPublishedKeyPair'>,
+): Promise<MemberKeys> {
+  let signer = identity
+  if (signer === undefined) {
+    const signingSeed = await deriveDocumentKey(suite, seed, 'signing')
+    signer = await identityFromSeed(suite, signingSeed)
+  }
+
+  const accessKey = await deriveDocumentKey(suite, seed, 'access')
+  return { ...signer, seed, accessKey }
+}
+
+/** Derives the key pair to which the member's envelopes are encrypted. */
+export async function deriveSealingKeys(suite: Suite, { seed }: MemberKeys): Promise<KemKeyPair> {
+  const sealingSeed = await deriveDocumentKey(suite, seed, 'sealing')
+  return suite.kem.keyPair(sealingSeed)
+}
+
+/** Returns the public part of a member's keys, as the roster lists it. */
+export async function memberRecord(suite: Suite, member: MemberKeys): Promise<MemberRecord> {
+  return {
+    id: member.id,
+    signingKey: member.key.publicKey,
+    sealingKey: (await deriveSealingKeys(suite, member)).publicKey,
+    accessHash: await suite.hash.sha256(member.accessKey),
+  }
+}
