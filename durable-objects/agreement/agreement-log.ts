@@ -1,7 +1,7 @@
 // The Durable Object of one *agreement*: a log of decisions that a group of peers, its *members*,
 // make by voting. Each decision begins as a proposal, and the first proposal *founds* the
 // agreement. stored-log.ts verifies and stores the log. This class passes the peers' frames to it
-// one at a time, and sends its output through outbox.ts.
+// one at a time, and sends its output through frame-pacer.ts.
 //
 // Each room with an agreement has one such object. When the members decide to ban someone,
 // ban-forwarder.ts passes the ban on to that room. The network as a whole has an agreement too,
@@ -14,9 +14,7 @@ import {
   AGREEMENT_FRAME_BYTES_MAX,
   AGREEMENT_PING_MS,
   AGREEMENT_UNREAD_BYTES_MAX,
-  PEER_SOCKETS_MAX,
 } from '../../protocol/agreement/limits.ts'
-import { CALLER_HEADER, type Caller } from '../../protocol/agreement/log-object.ts'
 import {
   AGREEMENT_LOG_LIMITS,
   type AGREEMENT_SETTINGS,
@@ -42,10 +40,10 @@ import type { SocketSettings } from '../core/sockets.ts'
 import { deleteEverything, markStored } from '../core/storage-events.ts'
 import { BUSY, type Upgrade } from '../core/upgrade.ts'
 import { BanForwarder, type Rooms } from './ban-forwarder.ts'
+import { FramePacer } from './frame-pacer.ts'
 import { LogStore } from './log-store.ts'
 import { type ConnectedPeer, NetworkMembers } from './network-members.ts'
-import { Outbox } from './outbox.ts'
-import { readUserId } from './room-bans.ts'
+import { type Attachment, identifyPeer, PLEASE_RECONNECT, tryMakeRoom } from './socket-admission.ts'
 import { StoredLog } from './stored-log.ts'
 
 /**
@@ -55,20 +53,11 @@ import { StoredLog } from './stored-log.ts'
 const AGREEMENT_RATE = { perSecond: 2 * MIB, burst: 16 * MIB }
 /** Each frame is charged this many extra bytes for the CPU time of verifying it. */
 const FRAME_OVERHEAD_BYTES = 16 * KIB
-/** Once an agreement has this many sockets, only members may connect. */
-const AGREEMENT_SOCKETS_MAX = 1_000
-/** A client whose socket closes with this code tries again later. */
-const PLEASE_RECONNECT = 'edge-busy'
 /** A *pass* proves a peer's id. A welcome holds one only if the Worker has just issued it. */
 const NO_NEW_PASS = ''
 
 interface LogSettings extends RawValuesOf<typeof AGREEMENT_SETTINGS>, SocketSettings, ServiceEnv {
   readonly ROOMS: Rooms
-}
-
-/** Who is at the other end of a socket. */
-interface Attachment extends Omit<Caller, 'pass'> {
-  readonly userId: string | undefined
 }
 
 export class AgreementLog extends SocketObject<LogSettings> {
@@ -99,7 +88,7 @@ export class AgreementLog extends SocketObject<LogSettings> {
     // Browsers throttle timers in background tabs, so a client may ping only once a minute.
     silenceMs: 5 * AGREEMENT_PING_MS,
   })
-  readonly #outbox = new Outbox({
+  readonly #pacer = new FramePacer({
     findSource: (socket) => this.#findAddressOrPeer(socket),
     send: (socket, frame) => this.sockets.send(socket, frame),
     onOverflow: (socket) => this.sockets.close(socket, 'slow-reader'),
@@ -130,7 +119,7 @@ export class AgreementLog extends SocketObject<LogSettings> {
         return { code: 'not-allowed', retryAfterMs: 0 }
       }
 
-      if (!this.#tryMakeRoom(upgrade, attachment.peer, log)) {
+      if (!tryMakeRoom(this.sockets, upgrade, attachment.peer, log)) {
         return BUSY
       }
 
@@ -227,7 +216,7 @@ export class AgreementLog extends SocketObject<LogSettings> {
 
   #sendBroadcasts(): void {
     for (const frame of this.#broadcasts.splice(0)) {
-      this.#outbox.add(frame, [...this.sockets.all.keys()])
+      this.#pacer.add(frame, [...this.sockets.all.keys()])
     }
   }
 
@@ -267,9 +256,9 @@ export class AgreementLog extends SocketObject<LogSettings> {
     }
 
     // After a restart all peers ask for missed decisions at once, and the responses would not all
-    // fit in memory. While the outbox is busy, we put off the request instead of building a reply.
-    if (isSync(bytes) && this.#outbox.isBusy(socket)) {
-      return this.#outbox.runWhenFree(socket, () =>
+    // fit in memory. While the pacer is busy, we put off the request instead of building a reply.
+    if (isSync(bytes) && this.#pacer.isBusy(socket)) {
+      return this.#pacer.runWhenFree(socket, () =>
         this.#enqueue((currentLog) => this.#receive(currentLog, socket, bytes)),
       )
     }
@@ -325,7 +314,7 @@ export class AgreementLog extends SocketObject<LogSettings> {
   /** A reply counts against the rate limit of the socket that asked for it. */
   #reply(socket: WebSocket, frame: Uint8Array): void {
     if (this.sockets.spendOrClose(socket, AGREEMENT_RATE, frame.length)) {
-      this.#outbox.add(frame, [socket])
+      this.#pacer.add(frame, [socket])
     }
   }
 
@@ -334,32 +323,8 @@ export class AgreementLog extends SocketObject<LogSettings> {
     return (deniedRights & DENIED.send) === 0
   }
 
-  /** Returns true if the new socket fits within the limits. */
-  #tryMakeRoom(upgrade: Upgrade, peer: string, log: StoredLog): boolean {
-    this.#closeSurplusSockets(peer)
-    this.sockets.sweep() // Closes the sockets that have stopped pinging.
-
-    // These are the limits that all objects with sockets have.
-    if (!this.sockets.tryAdmit(upgrade.caller)) {
-      return false
-    }
-
-    const hasFreePlaces = this.sockets.all.size < AGREEMENT_SOCKETS_MAX
-    return hasFreePlaces || log.ledger?.epoch.isMember(peer) === true
-  }
-
-  /** Closes the peer's oldest sockets, so that one more fits within its limit. */
-  #closeSurplusSockets(peer: string): void {
-    const peerSockets = [...this.sockets.all].filter(([, attachment]) => attachment.peer === peer)
-    const surplusCount = Math.max(0, peerSockets.length + 1 - PEER_SOCKETS_MAX)
-
-    for (const [socket] of peerSockets.slice(0, surplusCount)) {
-      this.sockets.close(socket, PLEASE_RECONNECT)
-    }
-  }
-
   /**
-   * The outbox shares its memory among IP addresses, or among peers if it knows no address. Returns
+   * The pacer shares its memory among IP addresses, or among peers if it knows no address. Returns
    * undefined if the socket is closed.
    */
   #findAddressOrPeer(socket: WebSocket): string | undefined {
@@ -407,10 +372,4 @@ export class AgreementLog extends SocketObject<LogSettings> {
 
 function isNetworkAgreement(objectName: string): boolean {
   return objectName === roomObjectName(networkOfRoom(objectName), NETWORK_ROOM)
-}
-
-/** Reads what the Worker has found out about the peer, and any pass that it has just issued. */
-function identifyPeer(upgrade: Upgrade): { attachment: Attachment; newPass: string } {
-  const { pass, ...verified } = JSON.parse(upgrade.headers.get(CALLER_HEADER) ?? '') as Caller
-  return { attachment: { ...verified, userId: readUserId(upgrade.lease) }, newPass: pass }
 }
