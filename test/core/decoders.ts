@@ -5,7 +5,7 @@ import { decompress } from '../../client/core/base/deflate.ts'
 import { parseOffer } from '../../client/core/channels/files/offer.ts'
 import { mappedAddress } from '../../client/core/webrtc/node-stun.ts'
 import { readChallenge } from '../../protocol/core/admission/challenge.ts'
-import { decodeCbor, encodeCbor } from '../../protocol/core/base/cbor.ts'
+import { decodeCbor, encodeCbor, tryDecodeCbor } from '../../protocol/core/base/cbor.ts'
 import * as t from '../../protocol/core/base/codec.ts'
 import { fromBase64url } from '../../protocol/core/base/encoding.ts'
 import { parseJsonFields } from '../../protocol/core/base/json.ts'
@@ -52,6 +52,7 @@ export const decoders: Decoders = {
   'protocol/core/wire/feature-message.ts': { tryDecodeFeatureMessage },
   'protocol/core/base/cbor.ts': {
     decodeCbor: roundTrip(decodeCbor, (values) => encodeCbor(values, 'value')),
+    tryDecodeCbor,
   },
   'protocol/core/base/encoding.ts': { fromBase64url: ofText(fromBase64url) },
   'protocol/core/base/json.ts': { parseJsonFields: ofText(parseJsonFields) },
