@@ -332,7 +332,7 @@ it('gives a React component the copy, and keeps the handle when the client start
 it('downloads its code before the first call, which may come when the site is down', async () => {
   const page = await newDevice(await new Browser(edge.url).logIn(newUser('ada')))
   const downloaded = page.waitForEvent('requestfinished', (request) =>
-    /\/calls-/.test(request.url()),
+    /\/calls\d?-/.test(request.url()),
   )
 
   await load(page, { client: AUTH })
@@ -342,7 +342,7 @@ it('downloads its code before the first call, which may come when the site is do
 
 it('keeps to its timeout while its code is downloading', async () => {
   const page = await newDevice(await new Browser(edge.url).logIn(newUser('ada')))
-  await page.route(/\/assets\/calls-/, () => {})
+  await page.route(/\/assets\/calls\d?-/, () => {})
   await load(page, { client: AUTH })
 
   const code = await page.evaluate(`connecting
