@@ -9,7 +9,7 @@ import { identityFromSeed } from '../protocol/core/identity/keys.ts'
 import { FRAME, KEEP_ALIVE_PING, WIRE_VERSION } from '../protocol/core/wire/frame-registry.ts'
 import { type SigningSession, TopicSignatures } from '../protocol/topics/crypto/signatures.ts'
 import { encodeFrames, type TopicFrame } from '../protocol/topics/frames.ts'
-import { PUBLISHER_KEY_LIFETIME_MS, TOPIC_PING_MS } from '../protocol/topics/limits.ts'
+import { CERTIFICATE_LIFETIME_MS, TOPIC_PING_MS } from '../protocol/topics/limits.ts'
 import { messageHeader, NONCE_BYTES } from '../protocol/topics/message.ts'
 import { createSubprotocols, hash } from '../test/support/passes.ts'
 import {
@@ -59,7 +59,7 @@ async function subscribe({ side, port }: Server, slot: number): Promise<Socket> 
   return socket
 }
 
-async function makePublisherKey(): Promise<SigningSession> {
+async function makeCertificate(): Promise<SigningSession> {
   const subtle = crypto.subtle as unknown as Subtle
   const suite = { hash, signatures: nativeSignatures(subtle), ed25519: nativeEd25519(subtle) }
   const { id: bytes, key } = await identityFromSeed(suite, randomBytes(32))
@@ -69,11 +69,11 @@ async function makePublisherKey(): Promise<SigningSession> {
     tag: '',
   })
 
-  // Use an older key, so that the relay does not broadcast it.
+  // Use an older certificate, so that the relay does not broadcast it.
   return signatures.startSession(
     { bytes, key },
     new Uint8Array(NONCE_BYTES),
-    Date.now() + PUBLISHER_KEY_LIFETIME_MS / 2,
+    Date.now() + CERTIFICATE_LIFETIME_MS / 2,
   )
 }
 
@@ -86,7 +86,7 @@ async function audience(server: Server, size: number): Promise<() => Promise<num
     subscribe(server, slot),
   )
   const [publisher, ...others] = sockets as [Socket, ...Socket[]]
-  const { publisherKey, sign } = await makePublisherKey()
+  const { certificate, sign } = await makeCertificate()
   let missing = 0
   let onAllReceived = () => {}
 
@@ -100,11 +100,11 @@ async function audience(server: Server, size: number): Promise<() => Promise<num
 
     for (let i = 0; i <= MESSAGES_PER_ROUND; i++) {
       const message = await sign(
-        messageHeader(publisherKey.session, Date.now(), flags),
+        messageHeader(certificate.session, Date.now(), flags),
         randomBytes(BODY_BYTES),
       )
       const frames: TopicFrame[] = [
-        ...(i === 0 ? [{ kind: 'publisherKey', publisherKey } as const] : []),
+        ...(i === 0 ? [{ kind: 'certificate', certificate } as const] : []),
         { kind: 'message', message },
       ]
       const before = cpuMilliseconds(server.pid)

@@ -19,7 +19,7 @@ import { oneWayMs, type Position, randomPosition } from '../../test/sim/latency.
 import { Random } from '../../test/sim/random.ts'
 import { flushPromises } from '../../test/sim/simulator.ts'
 import { TimeWheel, WheelAlarm } from '../../test/topics/simulation/time-wheel.ts'
-import { toyMessage, toyPeer, toyPublisherKey } from '../../test/topics/toy-messages.ts'
+import { toyCertificate, toyMessage, toyPeer } from '../../test/topics/toy-messages.ts'
 import { quantile, sleep } from '../benchmark.ts'
 
 const MESSAGES = 60
@@ -58,9 +58,9 @@ interface Outcome {
   bytes: number
 }
 
-function ours(graph: Graph, random: Random): Outcome & { readonly keyBytes: number } {
+function ours(graph: Graph, random: Random): Outcome & { readonly certificateBytes: number } {
   const wheel = new TimeWheel()
-  const outcome = { latencies: [] as number[], bytes: 0, keyBytes: 0 }
+  const outcome = { latencies: [] as number[], bytes: 0, certificateBytes: 0 }
   const nodes = graph.neighbours.map((_, node) => {
     const machine = new Gossip({ settings: GOSSIP_DEFAULTS, random: () => random.unit() })
     return { machine, alarm: new WheelAlarm(wheel, () => dispatch(node, { kind: 'wake' })) }
@@ -69,7 +69,7 @@ function ours(graph: Graph, random: Random): Outcome & { readonly keyBytes: numb
   function dispatch(node: number, input: GossipInput): void {
     const { machine, alarm } = nodes[node] as (typeof nodes)[0]
     for (const effect of machine.receive(input, wheel.nowMs)) {
-      if (effect.kind === 'checkKey' || effect.kind === 'checkMessage') {
+      if (effect.kind === 'checkCertificate' || effect.kind === 'checkMessage') {
         dispatch(node, { kind: 'checked', check: effect, verdict: 'valid' })
       }
 
@@ -82,7 +82,7 @@ function ours(graph: Graph, random: Random): Outcome & { readonly keyBytes: numb
       }
 
       const { to, frames } = effect
-      outcome[frames[0]?.kind === 'publisherKey' ? 'keyBytes' : 'bytes'] +=
+      outcome[frames[0]?.kind === 'certificate' ? 'certificateBytes' : 'bytes'] +=
         encodeFrames(frames).length
       wheel.after(graph.delayMs(node, Number(to)), () =>
         dispatch(Number(to), { kind: 'frames', from: `${node}`, frames }),
@@ -111,16 +111,16 @@ function ours(graph: Graph, random: Random): Outcome & { readonly keyBytes: numb
   wheel.run(1_000)
   outcome.bytes = 0
 
-  const publisherKeys = Array.from({ length: PUBLISHERS }, (_, node) =>
-    toyPublisherKey(node, wheel.nowMs),
+  const certificates = Array.from({ length: PUBLISHERS }, (_, node) =>
+    toyCertificate(node, wheel.nowMs),
   )
 
   for (let i = 0; i < MESSAGES; i++) {
-    const publisherKey = publisherKeys[i % PUBLISHERS] as (typeof publisherKeys)[0]
+    const certificate = certificates[i % PUBLISHERS] as (typeof certificates)[0]
     dispatch(i % PUBLISHERS, {
       kind: 'publish',
-      publisherKey,
-      message: toyMessage(publisherKey, wheel.nowMs, { bodyBytes: BODY_BYTES }),
+      certificate,
+      message: toyMessage(certificate, wheel.nowMs, { bodyBytes: BODY_BYTES }),
     })
 
     wheel.run(1_000)
@@ -235,14 +235,16 @@ const [size = 100, seed = 1] = process.argv.slice(2).map(Number)
 const random = new Random(seed)
 const graph = new Graph(size, random)
 const [our, their] = [ours(graph, random), await theirs(graph)]
-const summaryOf = ({ latencies, bytes }: Outcome, keyBytes = 0) =>
+const summaryOf = ({ latencies, bytes }: Outcome, certificateBytes = 0) =>
   JSON.stringify({
     deliveries: latencies.length,
     p50: quantile(latencies, 0.5),
     p95: quantile(latencies, 0.95),
     p99: quantile(latencies, 0.99),
     bytesPerDelivery: Math.round(bytes / latencies.length),
-    keyBytesPerNode: Math.round(keyBytes / PUBLISHERS / size),
-    totalBytes: bytes + keyBytes,
+    certificateBytesPerNode: Math.round(certificateBytes / PUBLISHERS / size),
+    totalBytes: bytes + certificateBytes,
   })
-process.stdout.write(`ours: ${summaryOf(our, our.keyBytes)}\ngossipsub: ${summaryOf(their)}\n`)
+process.stdout.write(
+  `ours: ${summaryOf(our, our.certificateBytes)}\ngossipsub: ${summaryOf(their)}\n`,
+)

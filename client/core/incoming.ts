@@ -2,8 +2,9 @@
 // peer. A message of the application goes to a room, or to one of the client's own channels. A
 // *service message* is internal, and goes to a feature or to the exchange of a room's key.
 //
-// Each message comes with a `Handling`, whose `finish` and `refuse` tell the sender the outcome.
-// `client.dropped` only counts a message in our statistics. `reject` both refuses and counts it.
+// A message's `Handling` tells the sender the outcome: `accept` or `refuse` gives the verdict, and
+// `finish` means that we are done with it. `client.dropped` only counts a drop in our statistics.
+// The helper `reject` calls `refuse` and `dropped`, and derives the drop's reason from the refusal.
 
 import { tryDecodeCbor } from '../../protocol/core/base/cbor.ts'
 import { hasContent as isMessageOrRequest } from '../../protocol/core/channels/messages.ts'
@@ -100,7 +101,8 @@ function routeToRoom(client: Receivers, message: ReceivedMessage): void {
   // A *view* is the application's side of a room that it has joined.
   const view = client.rooms.views.get(message.room)
   if (view === undefined) {
-    // We are not in this room. `reject` would record that the sender is not, so we don't use it.
+    // It is we who are not in this room. `reject` would count the drop as `not-a-member`, which
+    // blames the sender, so we count and refuse separately.
     client.dropped('wrong-room')
     message.handling.refuse('not-in-room')
   } else {

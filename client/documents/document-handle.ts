@@ -1,6 +1,10 @@
 // Connects an open document (synced-document.ts) to its *handles*, the objects that
 // `openDocument()` returns. They all share one `Resource`, which holds their state.
 //
+// `connectHandles` runs once for each document. Every call of `openDocument()` then builds its
+// handle in three steps (opening.ts): `createHandleApi` makes the document's own members, the core
+// adds `state`, `on` and `close` to that object, and `completeHandle` wraps `close`.
+//
 // A Y.Doc cannot refuse an edit, so a document closes in two stages:
 //
 // 1. It stops syncing, for example because the user's login has ended, and the handles' `state`
@@ -17,7 +21,7 @@ import { reportUncaught } from './problems.ts'
 import { enginesByApi, type SyncEngine } from './sync-engine.ts'
 import type { SyncedDocument } from './synced-document.ts'
 
-/** The document that most recently used each Y.Doc. */
+/** The document that most recently used each Y.Doc, which the application may reuse. */
 const documentsByDoc = new WeakMap<object, SyncedDocument>()
 
 /**
@@ -44,13 +48,14 @@ export function connectHandles(
       reportNextEdit(resource, document)
     }
   }
-  resource.onEnd = () => document.close(onSavingStopped)
+  const closeDocument = () => document.close(onSavingStopped)
+  resource.onEnd = closeDocument
 
-  // All callers may have given up while the document was being opened. The resource has then ended
-  // before it had `onEnd`, so we call that ourselves.
+  // If all callers gave up while the document was being opened, the resource has ended already and
+  // will not call `onEnd`.
   const hasResourceEnded = resource.closed.aborted
   if (hasResourceEnded) {
-    void resource.onEnd()
+    void closeDocument()
   }
 }
 
@@ -114,10 +119,15 @@ export function createHandleApi(
   }
 
   const api = createDocumentApi(source, lifetime)
-  enginesByApi.set(api, engine) // For a handle from before the client started, which mirrors ours.
 
+  // If the application opened this document before its client had started, it holds another handle
+  // (early-handle.ts). That one forwards to ours, and looks up the engine here.
+  enginesByApi.set(api, engine)
+
+  // By the time that the application can listen, the core has completed this same object.
+  const handle = api as SharedDocument
   const { listeners } = lifetime
-  lifetime.addCleanup(document.on('status', () => listeners.emit('status', api as SharedDocument)))
+  lifetime.addCleanup(document.on('status', () => listeners.emit('status', handle)))
   lifetime.addCleanup(document.on('members', (members) => listeners.emit('members', members)))
 
   return api

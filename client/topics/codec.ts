@@ -2,8 +2,8 @@
 // publishers. A message body is CBOR, which is compressed if that saves space, and then encrypted
 // if the topic has a password.
 //
-// A *publisher key* is the short-lived record with which a peer's messages are verified. An edge
-// that requires tokens *endorses* the key of each user who may publish by signing it.
+// A *certificate* is the short-lived record with which a peer's messages are verified. An edge that
+// requires tokens *endorses* the certificate of each user who may publish by signing it.
 
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import { decodeCbor } from '../../protocol/core/base/cbor.ts'
@@ -17,22 +17,22 @@ import {
 import type { Verdict } from '../../protocol/topics/gossip/types.ts'
 import {
   BODY_BYTES_MAX,
+  CERTIFICATE_LIFETIME_MS,
   INFLATED_BYTES_MAX,
-  PUBLISHER_KEY_LIFETIME_MS,
   RELAYED_AHEAD_MAX_MS,
 } from '../../protocol/topics/limits.ts'
 import {
+  type Certificate,
   type MessageFlags,
   messageHeader,
   NONCE_BYTES,
-  type PublisherKey,
   splitMessage,
   type TopicMessage,
 } from '../../protocol/topics/message.ts'
 import type { Contact, FeatureHost, Schema } from '../core/index.ts'
 import { compress, decompress } from '../core/internals.ts'
 
-/** A publisher key is replaced this long before it expires. */
+/** A certificate is replaced this long before it expires. */
 const RENEWAL_MARGIN_MS = 60_000
 
 /**
@@ -71,8 +71,8 @@ export class TopicCodec {
   readonly #signatures: TopicSignatures
   /** The public key of the edge that admitted us last. Undefined if any peer may publish. */
   #edgeKey: Uint8Array | undefined
-  /** The user that the edge has named in each endorsed key. */
-  readonly #endorsedUsers = new WeakMap<PublisherKey, Omit<Contact, 'id'>>()
+  /** The user that the edge has named in each endorsed certificate. */
+  readonly #endorsedUsers = new WeakMap<Certificate, Omit<Contact, 'id'>>()
   #signer: SigningSession | undefined
   /** The timestamp of our last message. It is part of the id, so it must increase with each one. */
   #lastTimeMs = 0
@@ -90,9 +90,9 @@ export class TopicCodec {
     this.#signatures = new TopicSignatures(host.suite, topic)
   }
 
-  /** The id of our current publisher key, which each of our messages carries. */
-  get ownKeyId(): string | undefined {
-    return this.#signer?.publisherKey.session
+  /** The id of our current certificate, which each of our messages carries. */
+  get ownCertificateId(): string | undefined {
+    return this.#signer?.certificate.session
   }
 
   /**
@@ -107,7 +107,7 @@ export class TopicCodec {
 
     this.#edgeKey = edgeKey.length === 0 ? undefined : edgeKey
 
-    // Our own publisher key needs a new endorsement too.
+    // Our own certificate needs a new endorsement too.
     this.#signer = undefined
   }
 
@@ -118,13 +118,13 @@ export class TopicCodec {
   async sign(
     plain: Uint8Array,
     { flags, compressFromBytes, edgeNowMs, previousId, originalId }: SignOptions,
-  ): Promise<{ readonly publisherKey: PublisherKey; readonly message: TopicMessage }> {
+  ): Promise<{ readonly certificate: Certificate; readonly message: TopicMessage }> {
     const compressed = plain.length >= compressFromBytes ? await compress(plain) : undefined
     const signer = await this.#currentSigner(edgeNowMs)
     this.#lastTimeMs = Math.max(edgeNowMs, this.#lastTimeMs + 1)
 
     const header = messageHeader(
-      signer.publisherKey.session,
+      signer.certificate.session,
       this.#lastTimeMs,
       { ...flags, isCompressed: compressed !== undefined },
       previousId,
@@ -137,11 +137,11 @@ export class TopicCodec {
     }
 
     const message = await signer.sign(header, body)
-    return { publisherKey: signer.publisherKey, message }
+    return { certificate: signer.certificate, message }
   }
 
-  async checkPublisherKey(publisherKey: PublisherKey): Promise<CheckResult> {
-    if (!(await this.#signatures.isSelfConsistent(publisherKey))) {
+  async checkCertificate(certificate: Certificate): Promise<CheckResult> {
+    if (!(await this.#signatures.isSelfConsistent(certificate))) {
       return { verdict: 'forged' }
     }
 
@@ -151,18 +151,18 @@ export class TopicCodec {
     }
 
     // The edge's key may be replaced during the check.
-    const isEndorsed = await this.#signatures.isEndorsed(publisherKey, edgeKey)
+    const isEndorsed = await this.#signatures.isEndorsed(certificate, edgeKey)
     if (!isEndorsed || edgeKey !== this.#edgeKey) {
       return { verdict: 'unacceptable' }
     }
 
-    this.#endorsedUsers.set(publisherKey, JSON.parse(readUserJson(publisherKey)))
+    this.#endorsedUsers.set(certificate, JSON.parse(readUserJson(certificate)))
     return { verdict: 'valid' }
   }
 
   /** Verifies, decrypts and decodes a message, and validates its value against the schema. */
-  async checkMessage(publisherKey: PublisherKey, message: TopicMessage): Promise<CheckResult> {
-    if (!(await this.#signatures.verifyMessage(publisherKey, message))) {
+  async checkMessage(certificate: Certificate, message: TopicMessage): Promise<CheckResult> {
+    if (!(await this.#signatures.verifyMessage(certificate, message))) {
       return { verdict: 'forged' }
     }
 
@@ -202,18 +202,18 @@ export class TopicCodec {
       : { verdict: 'unacceptable' }
   }
 
-  getSender(publisherKey: PublisherKey): Contact {
-    return { ...this.#endorsedUsers.get(publisherKey), id: publisherKey.peer }
+  getSender(certificate: Certificate): Contact {
+    return { ...this.#endorsedUsers.get(certificate), id: certificate.peer }
   }
 
-  /** Resolves to our signer, after replacing it if its key is missing or about to expire. */
+  /** Resolves to our signer. It is replaced first if its certificate is about to expire. */
   async #currentSigner(edgeNowMs: number): Promise<SigningSession> {
-    // If our clock was ahead and the edge has corrected it, we need a new key, because the
-    // timestamps of messages signed with one key must never decrease.
+    // If our clock was ahead and the edge has corrected it, we need a new certificate, because the
+    // timestamps of messages under one certificate must never decrease.
     const wasAhead = this.#lastTimeMs > edgeNowMs + RELAYED_AHEAD_MAX_MS
     const signer = this.#signer
     const isFresh =
-      signer !== undefined && edgeNowMs < signer.publisherKey.expiresAtMs - RENEWAL_MARGIN_MS
+      signer !== undefined && edgeNowMs < signer.certificate.expiresAtMs - RENEWAL_MARGIN_MS
     if (isFresh && !wasAhead) {
       return signer
     }
@@ -222,7 +222,7 @@ export class TopicCodec {
     this.#signer = await this.#signatures.startSession(
       self,
       suite.random(NONCE_BYTES),
-      edgeNowMs + PUBLISHER_KEY_LIFETIME_MS,
+      edgeNowMs + CERTIFICATE_LIFETIME_MS,
     )
 
     this.#lastTimeMs = 0

@@ -96,8 +96,8 @@ export class Neighbours {
     }
   }
 
-  /** Sends frames to a neighbour. `ownKeyId` identifies the key that signs our own messages. */
-  send(to: string, frames: readonly TopicFrame[], ownKeyId: string | undefined): void {
+  /** Sends frames to a neighbour. We recognize our own messages by `ownCertificateId`. */
+  send(to: string, frames: readonly TopicFrame[], ownCertificateId: string | undefined): void {
     const endpoint = this.#endpoints.get(to)
     const [first] = frames
     if (endpoint === undefined || first === undefined) {
@@ -105,7 +105,11 @@ export class Neighbours {
     }
 
     // The first frame decides how the whole batch is sent.
-    void this.#overlay?.send(endpoint, encodeFrames(frames), chooseSendOptions(first, ownKeyId))
+    void this.#overlay?.send(
+      endpoint,
+      encodeFrames(frames),
+      chooseSendOptions(first, ownCertificateId),
+    )
   }
 
   /** Tells the overlay how a neighbour has behaved, so that it can replace bad ones. */
@@ -233,7 +237,7 @@ export class Neighbours {
 
 function chooseSendOptions(
   frame: TopicFrame,
-  ownKeyId: string | undefined,
+  ownCertificateId: string | undefined,
 ): { priority: Priority; forOthers: boolean; reliable: boolean } {
   const message = 'message' in frame ? frame.message : undefined
   if (message === undefined) {
@@ -241,8 +245,8 @@ function chooseSendOptions(
     return { priority: 'high', forOthers: false, reliable: true }
   }
 
-  // A message's `session` is the id of its publisher's key. The messages of other publishers count
-  // towards the overlay's limits on forwarding.
-  const forOthers = message.session !== ownKeyId
+  // A message's `session` is the id of its publisher's certificate. The messages of other
+  // publishers count towards the overlay's limits on forwarding.
+  const forOthers = message.session !== ownCertificateId
   return { priority: message.priority, forOthers, reliable: message.isReliable }
 }

@@ -234,12 +234,12 @@ export class Subscription {
         if (effect.to === RELAY) {
           return this.#relay.send(effect.frames)
         }
-        return this.#neighbours.send(effect.to, effect.frames, this.#codec.ownKeyId)
+        return this.#neighbours.send(effect.to, effect.frames, this.#codec.ownCertificateId)
 
       case 'rateNeighbour':
         return this.#neighbours.rate(effect.neighbour, effect.conduct)
 
-      case 'checkKey':
+      case 'checkCertificate':
       case 'checkMessage':
         void this.#checks.run(() => this.#check(effect))
         return
@@ -268,12 +268,12 @@ export class Subscription {
 
   /** Passes a verified message to every handle, unless it is empty, blocked or from an impostor. */
   #deliver(effect: Extract<GossipEffect, { kind: 'deliver' }>): void {
-    const { value, publisherKey, message } = effect
-    if (value === NO_VALUE || this.#host.peers.isBlocked(publisherKey.peer)) {
+    const { value, certificate, message } = effect
+    if (value === NO_VALUE || this.#host.peers.isBlocked(certificate.peer)) {
       return
     }
 
-    const from = this.#codec.getSender(publisherKey)
+    const from = this.#codec.getSender(certificate)
     const { isImpostor } = getExtensions(this.#host)
     if (from.userId !== undefined && isImpostor?.(from.userId, from.id)) {
       return this.#host.report.dropped('wrong-peer')
@@ -286,7 +286,7 @@ export class Subscription {
     this.#forEachInbox((inbox) => inbox.deliver(value, { from, sentAt, via }))
   }
 
-  /** Verifies a publisher key or a message, and gives the machine the verdict. */
+  /** Verifies a certificate or a message, and gives the machine the verdict. */
   async #check(check: Check): Promise<void> {
     if (check.kind === 'checkMessage' && this.#gossip.hasSeen(check.message.id)) {
       return this.#runner.dispatch({ kind: 'checked', check, verdict: 'duplicate' })
@@ -298,9 +298,9 @@ export class Subscription {
 
   async #verify(check: Check): Promise<CheckResult> {
     try {
-      return check.kind === 'checkKey'
-        ? await this.#codec.checkPublisherKey(check.publisherKey)
-        : await this.#codec.checkMessage(check.publisherKey, check.message)
+      return check.kind === 'checkCertificate'
+        ? await this.#codec.checkCertificate(check.certificate)
+        : await this.#codec.checkMessage(check.certificate, check.message)
     } catch (error) {
       this.#host.report.failure('verifying a message')(error)
       return { verdict: 'unacceptable' }

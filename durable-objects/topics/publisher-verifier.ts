@@ -1,15 +1,16 @@
 // Verifies what the subscribers of a topic send to its Durable Object: their messages, and the
-// *publisher keys* with which messages are verified.
+// *certificates* with which messages are verified.
 //
 // If the edge requires tokens, each subscriber has a *lease*, which names its peer and its user.
-// The edge then *endorses* each publisher's key by signing it, and accepts only endorsed keys.
+// The edge then *endorses* each publisher's certificate by signing it, and accepts only endorsed
+// certificates.
 
 import type { Lease } from '../../protocol/core/access/lease.ts'
 import { type Ed25519Key, nativeEd25519 } from '../../protocol/core/crypto/ed25519.ts'
 import type { TopicAddress } from '../../protocol/topics/address.ts'
 import { TopicSignatures } from '../../protocol/topics/crypto/signatures.ts'
-import { PUBLISHER_KEY_LIFETIME_MS, RELAYED_AHEAD_MAX_MS } from '../../protocol/topics/limits.ts'
-import type { PublisherKey, TopicMessage } from '../../protocol/topics/message.ts'
+import { CERTIFICATE_LIFETIME_MS, RELAYED_AHEAD_MAX_MS } from '../../protocol/topics/limits.ts'
+import type { Certificate, TopicMessage } from '../../protocol/topics/message.ts'
 import type { RelayInput } from '../../protocol/topics/relay/types.ts'
 import { subtle, suite } from '../core/native-suite.ts'
 
@@ -32,29 +33,29 @@ export class PublisherVerifier {
   /** Verifies a message for the machine. A forgery closes the socket. */
   async verifyMessage(
     socket: WebSocket,
-    publisherKey: PublisherKey,
+    certificate: Certificate,
     message: TopicMessage,
   ): Promise<void> {
-    if (!(await this.#signatures.verifyMessage(publisherKey, message))) {
+    if (!(await this.#signatures.verifyMessage(certificate, message))) {
       return this.#ports.close(socket, 'malformed')
     }
 
-    this.#ports.dispatch({ kind: 'messageVerified', socket, publisherKey, message })
+    this.#ports.dispatch({ kind: 'messageVerified', socket, certificate, message })
   }
 
-  /** Verifies a publisher key for the machine. A forgery closes the socket. */
-  async verifyKey(
+  /** Verifies a certificate for the machine. A forgery closes the socket. */
+  async verifyCertificate(
     socket: WebSocket,
-    publisherKey: PublisherKey,
+    certificate: Certificate,
     lease: Lease | undefined,
   ): Promise<void> {
-    if (!(await this.#signatures.isSelfConsistent(publisherKey))) {
+    if (!(await this.#signatures.isSelfConsistent(certificate))) {
       return this.#ports.close(socket, 'malformed')
     }
 
-    // Without a lease, the edge requires no tokens, and so the key needs no endorsement.
+    // Without a lease, the edge requires no tokens, and so the certificate needs no endorsement.
     if (lease === undefined) {
-      return this.#ports.dispatch({ kind: 'keyVerified', socket, publisherKey })
+      return this.#ports.dispatch({ kind: 'certificateVerified', socket, certificate })
     }
 
     // If the secret cannot be fetched, we close the socket, so that its client tries again.
@@ -63,33 +64,34 @@ export class PublisherVerifier {
       throw error
     })
 
-    // An honest client can send a key that we refuse, for example if its clock is ahead. We ignore
-    // the key, and the subscriber learns more from the replies to its messages.
-    const endorsed = await this.#endorse(publisherKey, lease, edgeKey)
+    // An honest client can send a certificate that we refuse, for example if its clock is ahead. We
+    // ignore the certificate, and the subscriber learns more from the replies to its messages.
+    const endorsed = await this.#endorse(certificate, lease, edgeKey)
     if (endorsed !== undefined) {
-      this.#ports.dispatch({ kind: 'keyVerified', socket, publisherKey: endorsed })
+      this.#ports.dispatch({ kind: 'certificateVerified', socket, certificate: endorsed })
     }
   }
 
   /**
-   * Endorses the subscriber's own key. Another peer's key must already be endorsed. Resolves to the
-   * endorsed key, or to undefined if it is refused.
+   * Endorses the subscriber's own certificate. Another peer's certificate must already be endorsed.
+   * Resolves to the endorsed certificate, or to undefined if it is refused.
    */
   async #endorse(
-    publisherKey: PublisherKey,
+    certificate: Certificate,
     lease: Lease,
     edgeKey: Ed25519Key,
-  ): Promise<PublisherKey | undefined> {
-    if (publisherKey.peer !== lease.peer) {
-      const isEndorsed = await this.#signatures.isEndorsed(publisherKey, edgeKey.publicKey)
-      return isEndorsed ? publisherKey : undefined
+  ): Promise<Certificate | undefined> {
+    if (certificate.peer !== lease.peer) {
+      const isEndorsed = await this.#signatures.isEndorsed(certificate, edgeKey.publicKey)
+      return isEndorsed ? certificate : undefined
     }
 
-    // A key that expires too far in the future would let the user publish long after losing access.
-    if (publisherKey.expiresAtMs > Date.now() + PUBLISHER_KEY_LIFETIME_MS + RELAYED_AHEAD_MAX_MS) {
+    // A certificate that expires too far in the future would let the user publish long after losing
+    // access.
+    if (certificate.expiresAtMs > Date.now() + CERTIFICATE_LIFETIME_MS + RELAYED_AHEAD_MAX_MS) {
       return undefined
     }
 
-    return this.#signatures.endorse(publisherKey, edgeKey, lease.user)
+    return this.#signatures.endorse(certificate, edgeKey, lease.user)
   }
 }

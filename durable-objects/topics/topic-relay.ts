@@ -4,7 +4,7 @@
 // (publisher-verifier.ts).
 //
 // If the edge requires tokens, each subscriber has a *lease*, which states its rights and when they
-// expire. Such an edge also *endorses* the key of each publisher by signing it.
+// expire. Such an edge also *endorses* the certificate of each publisher by signing it.
 
 import type { Lease } from '../../protocol/core/access/lease.ts'
 import { secretBytes } from '../../protocol/core/admission/keys.ts'
@@ -100,7 +100,7 @@ export class TopicRelay extends SocketObject<Settings> {
       version: 1,
       silenceMs: TOPIC_SILENCE_MS,
       // If a close event woke the object, the machine has never seen that socket. We pass the
-      // socket's attachment to the machine, because it may hold the replay log and publisher keys.
+      // socket's attachment to the machine, because it may hold the replay log and certificates.
       onClose: (socket, attachment) => this.#dispatch({ kind: 'leave', socket, attachment }),
     })
 
@@ -254,9 +254,9 @@ export class TopicRelay extends SocketObject<Settings> {
 
       for (const effect of effects) {
         if (effect.kind === 'verifyMessage') {
-          await this.#verifier.verifyMessage(socket, effect.publisherKey, effect.message)
-        } else if (effect.kind === 'verifyKey') {
-          await this.#verifier.verifyKey(socket, effect.publisherKey, lease)
+          await this.#verifier.verifyMessage(socket, effect.certificate, effect.message)
+        } else if (effect.kind === 'verifyCertificate') {
+          await this.#verifier.verifyCertificate(socket, effect.certificate, lease)
         }
       }
     }
@@ -302,7 +302,7 @@ export class TopicRelay extends SocketObject<Settings> {
   #perform(effect: RelayEffect<WebSocket>): void {
     switch (effect.kind) {
       // `#handleFrames` performs these.
-      case 'verifyKey':
+      case 'verifyCertificate':
       case 'verifyMessage':
         return
 

@@ -27,9 +27,9 @@ export type AfterDenial =
   | 'discard-invitation'
   /** No key is left. The user is still a member, but under a newer identity than ours. */
   | 'replaced'
-  /** No key is left, and one of them has been a member's. */
+  /** No key is left. The user was a member once, and has been removed. */
   | 'removed'
-  /** No key is left, and the edge knows none of them. */
+  /** No key is left. The user has never been a member, so the edge knows none of them. */
   | 'refused'
 
 export class MemberAdmission {
@@ -128,7 +128,11 @@ export class MemberAdmission {
    * membership to it while we try those.
    */
   #untriedIdentityKeys<Key>({ self, former }: HeldKeys<Key>): Key[] {
-    const inOrder = former.length === 0 ? [self] : [self, ...former, self]
-    return inOrder.slice(this.#denials.length)
+    const secondTry = former.length > 0 ? [self] : []
+    const keysInOrder = [self, ...former, ...secondTry]
+
+    // Each key that we have tried has left one denial.
+    const triedCount = this.#denials.length
+    return keysInOrder.slice(triedCount)
   }
 }

@@ -15,9 +15,9 @@ const MAIL_SUBPROTOCOL_PREFIX = 'waypost.mail.'
 export const HELLO_HEADER = 'x-waypost-hello'
 
 /**
- * The header in which the Worker passes on news that the owner may have missed, namely
- * `deviceReplaced` frames, as a list in base64url. The mailbox sends them to the owner on
- * connecting.
+ * Tells a connecting device which of the owner's devices were replaced while it was offline. The
+ * Worker fills this header with `deviceReplaced` frames, in base64url and separated by commas, and
+ * the mailbox sends them over the new socket.
  */
 export const ANNOUNCEMENTS_HEADER = 'x-waypost-announcements'
 

@@ -55,7 +55,7 @@ export const NORMAL: Condition = { status: 'healthy', queueDepth: EMPTY_QUEUES }
 
 /**
  * A room receives both conditions and periodic reports from its members, and tells them apart by
- * their first byte. A condition starts with this value, and a report with a lower one.
+ * their first byte. Only a condition starts with this value.
  */
 const CONDITION_TAG = 8
 
@@ -117,8 +117,8 @@ function hasChanged(sent: Condition, current: Condition): boolean {
 export class ConditionUpdates {
   /** The condition that was last sent to the edge. */
   #lastSent = NORMAL
-  /** The token bucket that limits how often we send. It is stored as the time when it is full. */
-  #bucket = FULL
+  /** The state of the token bucket that limits how often we send. */
+  #paidUntilMs = FULL
 
   /**
    * Returns `send` if the condition should be sent now, and records it as sent. Returns `wait` if
@@ -130,18 +130,18 @@ export class ConditionUpdates {
     nowMs: number,
     { everyMs, shouldRepeat = false }: { everyMs: number; shouldRepeat?: boolean },
   ): 'send' | 'wait' | 'unchanged' {
-    const isAbnormal = hasChanged(NORMAL, current)
+    const isAbnormal = current.status !== 'healthy' || totalDepth(current.queueDepth) > 0
     const needsSending = hasChanged(this.#lastSent, current) || (shouldRepeat && isAbnormal)
     if (!needsSending) {
       return 'unchanged'
     }
 
-    const token = take(this.#bucket, conditionRate(everyMs), 1, nowMs)
-    if (!token.ok) {
+    const allowance = take(this.#paidUntilMs, conditionRate(everyMs), 1, nowMs)
+    if (!allowance.ok) {
       return 'wait'
     }
 
-    this.#bucket = token.paidUntilMs
+    this.#paidUntilMs = allowance.paidUntilMs
     this.#lastSent = current
     return 'send'
   }

@@ -62,8 +62,9 @@ export interface Topology {
  * to be in memory all at once.
  */
 export function buildTopology(readRooms: () => Iterable<ReportedRoom>, peersMax: number): Topology {
-  // The time only decides which peers count as disconnected, and a topology shows none of those.
-  const { regionById, unlistedCount } = distinctPeers(readRooms(), NEVER)
+  // `distinctPeers` needs the time only for the peers' statuses, which we do not use here.
+  const anyTimeMs = NEVER
+  const { regionById, unlistedCount } = distinctPeers(readRooms(), anyTimeMs)
   const sampledIds = [...regionById.keys()].sort().slice(0, peersMax)
 
   const peers = new Map<string, TopologyPeer>()

@@ -3,15 +3,15 @@
 // hold several frames.
 //
 // The relay is the Durable Object that distributes the messages, and neighbours are subscribers
-// with a direct link. A *publisher key* is the short-lived record with which a peer's messages are
+// with a direct link. A *certificate* is the short-lived record with which a peer's messages are
 // verified, and `session` is its id.
 
 import { Reader } from '../core/base/bytes.ts'
 import * as t from '../core/base/codec.ts'
 import { IDS_MAX, PEER_BATCH_MAX } from './limits.ts'
 import {
+  parseCertificate,
   parseMessage,
-  parsePublisherKey,
   SESSION_ID_BYTES,
   TOPIC_MESSAGE_ID_BYTES,
 } from './message.ts'
@@ -22,8 +22,8 @@ const REASONS = ['rate-limited', 'not-allowed', 'stale'] as const
 export type RefusalReason = (typeof REASONS)[number]
 
 /**
- * Messages and keys outlive their batch. They are parsed from a copy, so that the rest of the batch
- * can be freed.
+ * Messages and certificates outlive their batch. They are parsed from a copy, so that the rest of
+ * the batch can be freed.
  */
 function copyingCodec<Value extends { readonly bytes: Uint8Array }>(
   parse: (bytes: Uint8Array) => Value,
@@ -60,17 +60,20 @@ const FRAME = t.union(
 
     /** A published message. */
     message: { message: MESSAGE },
-    /** A message whose publisher doubts that the relay distributes it. Neighbours forward it. */
+    /**
+     * A message that subscribers must forward to each other, because it may not reach them through
+     * the relay. A publisher sends this if its relay is silent, or no neighbour has announced it.
+     */
     unrelayed: { message: MESSAGE },
-    /** A publisher key, sent before its first message or in response to `wantPublisherKey`. */
-    publisherKey: { publisherKey: copyingCodec(parsePublisherKey) },
-    wantPublisherKey: { session: t.hex(SESSION_ID_BYTES) },
+    /** A certificate, sent before its first message or in response to `wantCertificate`. */
+    certificate: { certificate: copyingCodec(parseCertificate) },
+    wantCertificate: { session: t.hex(SESSION_ID_BYTES) },
 
     // Between neighbours.
 
     /**
-     * Announces to a neighbour that we have these messages. The relay uses the same frame to
-     * acknowledge a resent message that it already had.
+     * States that the sender has these messages. A neighbour can then request them with `want`. The
+     * relay sends it too, in answer to a duplicate, so that the publisher stops resending it.
      */
     have: { ids: ID_LIST },
     /** Requests messages that a neighbour has announced. */

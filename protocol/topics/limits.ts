@@ -1,5 +1,5 @@
 // Limits that a topic's subscribers share with its *relay*, the Durable Objects that distribute its
-// messages. A *publisher key* is the short-lived record with which a peer's messages are verified.
+// messages. A *certificate* is the short-lived record with which a peer's messages are verified.
 
 import type { Rate } from '../core/base/token-bucket.ts'
 
@@ -11,15 +11,15 @@ export const BODY_BYTES_MAX = 60 * 1_024
 /** Maximum size of a body after decompression. Subscribers drop messages that inflate beyond it. */
 export const INFLATED_BYTES_MAX = 2 ** 20
 /**
- * Lifetime of a publisher key. On an edge that requires tokens, a user who has lost access can
+ * Lifetime of a certificate. On an edge that requires tokens, a user who has lost access can
  * publish through other subscribers for this long.
  */
-export const PUBLISHER_KEY_LIFETIME_MS = 3_600_000
+export const CERTIFICATE_LIFETIME_MS = 3_600_000
 /**
- * Maximum number of publisher keys that a relay object or subscriber caches. An
- * evicted key is requested again when needed.
+ * Maximum number of certificates that a relay object or subscriber caches. An evicted certificate
+ * is requested again when needed.
  */
-export const PUBLISHER_KEYS_MAX = 1_000
+export const CERTIFICATES_MAX = 1_000
 /**
  * The relay refuses messages older than this, so their publishers then sign them again with a new
  * timestamp.
@@ -85,8 +85,11 @@ export function isRelayable(timeMs: number, edgeMs: number): boolean {
   return timeMs >= edgeMs - RELAYED_AGE_MAX_MS && timeMs <= edgeMs + RELAYED_AHEAD_MAX_MS
 }
 
-/** Returns true if a message with this timestamp falls within the lifetime of its publisher key. */
-export function isKeyValidAt(key: { readonly expiresAtMs: number }, timeMs: number): boolean {
-  const lifeLeftMs = key.expiresAtMs - timeMs
-  return lifeLeftMs >= 0 && lifeLeftMs <= PUBLISHER_KEY_LIFETIME_MS
+/** Returns true if a message with this timestamp falls within the lifetime of its certificate. */
+export function isCertificateValidAt(
+  certificate: { readonly expiresAtMs: number },
+  timeMs: number,
+): boolean {
+  const lifeLeftMs = certificate.expiresAtMs - timeMs
+  return lifeLeftMs >= 0 && lifeLeftMs <= CERTIFICATE_LIFETIME_MS
 }

@@ -1,8 +1,8 @@
-// The binary formats of a topic's messages and of *publisher keys*, which are the short-lived
-// records with which a peer's messages are verified. A *session* is the lifetime of one such key.
+// The binary formats of a topic's messages and of *certificates*, which are the short-lived records
+// with which a peer's messages are verified. A *session* is the lifetime of one such certificate.
 //
-//   key      `PUBLISHER_KEY`, and an endorsement if the edge requires tokens
-//   message  `HEADER`, the original id if the message is redated, the body, and a signature
+//   certificate  `CERTIFICATE`, and an endorsement if the edge requires tokens
+//   message      `HEADER`, the original id if the message is redated, the body, and a signature
 //
 // An *endorsement* is the edge's signature, followed by the user as JSON. A message is *redated* if
 // the edge has refused its timestamp, and its publisher signs it once more with the current time.
@@ -24,18 +24,18 @@ export const TOPIC_MESSAGE_ID_BYTES = SESSION_ID_BYTES + TIME_BYTES
 /** The nonce gives each tab of an identity its own session. */
 export const NONCE_BYTES = 8
 const EXPIRY_BYTES = 8
-/** The size of a publisher key without the edge's endorsement. */
-export const PUBLISHER_KEY_BYTES =
+/** The size of a certificate without the edge's endorsement. */
+export const CERTIFICATE_BYTES =
   SESSION_ID_BYTES + PEER_ID_BYTES + EXPIRY_BYTES + NONCE_BYTES + SIZES.idPreimage
 const TRACE_ID_BYTES = 16
-/** The most that an edge's endorsement, with the user's JSON, may add to a publisher key. */
+/** The most that an edge's endorsement, with the user's JSON, may add to a certificate. */
 const ENDORSEMENT_BYTES_MAX = 1_024
 /** The lowest two bits of the flags byte hold the index of the priority. */
 const PRIORITY_MASK = 0b11
 const FLAG = { unreliable: 0b100, compressed: 0b1000, redated: 0b1_0000 } as const
 
 /** The publisher does not sign this record, because the signature of each message covers it. */
-const PUBLISHER_KEY = t.record({
+const CERTIFICATE = t.record({
   /** The beginning of the hash of all the fields below. */
   session: t.hex(SESSION_ID_BYTES),
   peer: peerIdCodec,
@@ -63,8 +63,8 @@ const HEADER = t.record({
 })
 const NO_ID = '00'.repeat(TOPIC_MESSAGE_ID_BYTES)
 
-/** The fields are only a claim until the key has been verified. */
-export interface PublisherKey {
+/** The fields are only a claim until the certificate has been verified. */
+export interface Certificate {
   readonly session: string
   readonly peer: t.Infer<typeof peerIdCodec>
   readonly expiresAtMs: number
@@ -84,35 +84,37 @@ export interface TopicMessage extends MessageFlags {
 }
 
 /** Parses without verifying the signature. Throws a WireError for malformed input. */
-export function parsePublisherKey(bytes: Uint8Array): PublisherKey {
-  if (bytes.length < PUBLISHER_KEY_BYTES) {
+export function parseCertificate(bytes: Uint8Array): Certificate {
+  if (bytes.length < CERTIFICATE_BYTES) {
     throw new WireError('truncated')
   }
 
-  if (bytes.length > PUBLISHER_KEY_BYTES + ENDORSEMENT_BYTES_MAX) {
+  if (bytes.length > CERTIFICATE_BYTES + ENDORSEMENT_BYTES_MAX) {
     throw new WireError('trailing')
   }
 
-  const { session, peer, expiresAtMs } = PUBLISHER_KEY.read(new Reader(bytes))
+  const { session, peer, expiresAtMs } = CERTIFICATE.read(new Reader(bytes))
   return { session, peer, expiresAtMs, bytes }
 }
 
-/** Returns views of a key's parts. The last two are empty unless the edge has endorsed it. */
-export function splitPublisherKey({ bytes }: PublisherKey) {
-  const userOffset = PUBLISHER_KEY_BYTES + SIZES.compactSignature
+/**
+ * Returns views of a certificate's parts. The last two are empty unless the edge has endorsed it.
+ */
+export function splitCertificate({ bytes }: Certificate) {
+  const userOffset = CERTIFICATE_BYTES + SIZES.compactSignature
   return {
-    /** The whole `PUBLISHER_KEY` record. */
-    unendorsed: bytes.subarray(0, PUBLISHER_KEY_BYTES),
+    /** The whole `CERTIFICATE` record. */
+    unendorsed: bytes.subarray(0, CERTIFICATE_BYTES),
     sessionId: bytes.subarray(0, SESSION_ID_BYTES),
     /** The rest of that record, from which the session id is derived. */
-    hashedFields: bytes.subarray(SESSION_ID_BYTES, PUBLISHER_KEY_BYTES),
-    signature: bytes.subarray(PUBLISHER_KEY_BYTES, userOffset),
+    hashedFields: bytes.subarray(SESSION_ID_BYTES, CERTIFICATE_BYTES),
+    signature: bytes.subarray(CERTIFICATE_BYTES, userOffset),
     user: bytes.subarray(userOffset),
   }
 }
 
-export function getPreimage({ bytes }: PublisherKey): Uint8Array {
-  return PUBLISHER_KEY.read(new Reader(bytes)).preimage
+export function getPreimage({ bytes }: Certificate): Uint8Array {
+  return CERTIFICATE.read(new Reader(bytes)).preimage
 }
 
 /** Reads everything before the body. `length` is the number of those bytes. */

@@ -66,25 +66,25 @@ it('tells subscribers which user published a message, and refuses messages from 
   expect(await codeOf(subscribe(edge.url, name, {}, as({ rooms: ['other'] })))).toBe('not-allowed')
 })
 
-it('rejects an unauthorized publisher key, both at the relay and at subscribers, even if an accomplice submits it', async () => {
+it('rejects an unauthorized certificate, both at the relay and at subscribers, even if an accomplice submits it', async () => {
   const name = newRoom()
-  const { publisherKey, message } = await attacker(name, { readOnly: [name] })
+  const { certificate, message } = await attacker(name, { readOnly: [name] })
   const { relay, frames, codec } = await attacker(name, {})
   relay.send([
-    { kind: 'publisherKey', publisherKey },
+    { kind: 'certificate', certificate },
     { kind: 'message', message },
   ])
-  await expect.poll(() => frames.at(-1)?.kind).toBe('wantPublisherKey')
+  await expect.poll(() => frames.at(-1)?.kind).toBe('wantCertificate')
   codec.trust((frames[0] as Extract<TopicFrame, { kind: 'welcome' }>).edgeKey)
-  expect(await codec.checkPublisherKey(publisherKey)).toEqual({ verdict: 'unacceptable' })
+  expect(await codec.checkCertificate(certificate)).toEqual({ verdict: 'unacceptable' })
 })
 
 it('closes the socket that sent a forged message, and does not forward the message', async () => {
   const name = newRoom()
   const bob = await attacker(name, {})
-  const { relay, state, publisherKey, message } = await attacker(name, {})
+  const { relay, state, certificate, message } = await attacker(name, {})
   relay.send([
-    { kind: 'publisherKey', publisherKey },
+    { kind: 'certificate', certificate },
     {
       kind: 'message',
       message: parseMessage(message.bytes.with(splitMessage(message).header.length, 0)),

@@ -4,11 +4,11 @@ import { expect, it } from 'vitest'
 import { MessageStore } from '../../protocol/topics/gossip/store.ts'
 import { ReplayLog } from '../../protocol/topics/relay/replay-log.ts'
 import { START_TIME_MS } from '../sim/simulator.ts'
-import { toyMessage, toyPublisherKey } from './toy-messages.ts'
+import { toyCertificate, toyMessage } from './toy-messages.ts'
 
-const key = toyPublisherKey(1, START_TIME_MS)
+const certificate = toyCertificate(1, START_TIME_MS)
 const messages = Array.from({ length: 30 }, (_, index) =>
-  toyMessage(key, START_TIME_MS + index, { bodyBytes: 50_000 }),
+  toyMessage(certificate, START_TIME_MS + index, { bodyBytes: 50_000 }),
 )
 const ids = messages.map(({ id }) => id)
 

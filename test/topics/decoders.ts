@@ -2,7 +2,7 @@
 // `npm run test:long -- fuzz` fuzzes them.
 
 import { decodeFrames } from '../../protocol/topics/frames.ts'
-import { parseMessage, parsePublisherKey } from '../../protocol/topics/message.ts'
+import { parseCertificate, parseMessage } from '../../protocol/topics/message.ts'
 import type { Decoders } from '../support/decoder.ts'
 
 export const decoders: Decoders = {
@@ -10,5 +10,5 @@ export const decoders: Decoders = {
     peerFrames: (bytes) => decodeFrames(bytes, 'peer'),
     relayFrames: (bytes) => decodeFrames(bytes, 'relay'),
   },
-  'protocol/topics/message.ts': { parseMessage, parsePublisherKey },
+  'protocol/topics/message.ts': { parseMessage, parseCertificate },
 }

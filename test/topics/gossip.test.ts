@@ -12,22 +12,22 @@ import {
   type Verdict,
 } from '../../protocol/topics/gossip/types.ts'
 import { START_TIME_MS } from '../sim/simulator.ts'
-import { isForged, type ToyOptions, toyMessage, toyPeer, toyPublisherKey } from './toy-messages.ts'
+import { isForged, type ToyOptions, toyCertificate, toyMessage, toyPeer } from './toy-messages.ts'
 
 /**
- * Creates a subscriber that already knows the publisher key and has the neighbours a, b and c. Only
- * b has requested full messages.
+ * Creates a subscriber that already knows the certificate and has the neighbours a, b and c. Only b
+ * has requested full messages.
  */
 function subscriber(verdict: Verdict = 'valid') {
   const machine = new Gossip({ settings: GOSSIP_DEFAULTS, random: () => 0.5 })
   const clock = { nowMs: START_TIME_MS }
-  const publisherKey = toyPublisherKey(0, clock.nowMs)
+  const certificate = toyCertificate(0, clock.nowMs)
   const effects: GossipEffect[] = []
   const dispatch = (input: GossipInput) => {
     for (const effect of machine.receive(input, clock.nowMs)) {
       effects.push(effect)
 
-      if (effect.kind === 'checkKey') {
+      if (effect.kind === 'checkCertificate') {
         dispatch({ kind: 'checked', check: effect, verdict: 'valid' })
       }
 
@@ -59,7 +59,7 @@ function subscriber(verdict: Verdict = 'valid') {
     RELAY,
     { kind: 'welcome', nowMs: clock.nowMs, node: '', edgeKey: new Uint8Array(), pass: '' },
     { kind: 'size', size: 100 },
-    { kind: 'publisherKey', publisherKey },
+    { kind: 'certificate', certificate },
   )
 
   for (const [i, neighbour] of ['a', 'b', 'c'].entries()) {
@@ -69,7 +69,7 @@ function subscriber(verdict: Verdict = 'valid') {
 
   effects.length = 0
   return {
-    ...{ machine, publisherKey, clock, dispatch, receive, wait },
+    ...{ machine, certificate, clock, dispatch, receive, wait },
     /**
      * Simulates a reconnect after which the edge's clock shows `edgeMs` and the relay replays these
      * frames.
@@ -87,7 +87,7 @@ function subscriber(verdict: Verdict = 'valid') {
       receive(RELAY, ...replay, { kind: 'replayed' })
     },
     next: (options?: ToyOptions) =>
-      ({ kind: 'message', message: toyMessage(publisherKey, ++clock.nowMs, options) }) as const,
+      ({ kind: 'message', message: toyMessage(certificate, ++clock.nowMs, options) }) as const,
     of: (kind: GossipEffect['kind']) => effects.filter((effect) => effect.kind === kind),
     sent: () =>
       effects.flatMap((each) =>
@@ -106,10 +106,10 @@ it('sends the full message to neighbours that requested full messages, and only 
 })
 
 it('drops a forged message, penalizes the neighbour that sent it, and still delivers the genuine message', () => {
-  const { publisherKey, receive, of, sent } = subscriber()
+  const { certificate, receive, of, sent } = subscriber()
   receive('a', {
     kind: 'message',
-    message: toyMessage(publisherKey, START_TIME_MS, { isForged: true }),
+    message: toyMessage(certificate, START_TIME_MS, { isForged: true }),
   })
   expect([of('rateNeighbour'), of('deliver'), sent()]).toMatchObject([
     [{ neighbour: 'a', conduct: 'forged' }],
@@ -117,7 +117,7 @@ it('drops a forged message, penalizes the neighbour that sent it, and still deli
     [],
   ])
 
-  receive('c', { kind: 'message', message: toyMessage(publisherKey, START_TIME_MS) })
+  receive('c', { kind: 'message', message: toyMessage(certificate, START_TIME_MS) })
   expect(of('deliver')).toHaveLength(1)
 })
 
@@ -166,7 +166,7 @@ it("applies a flooding neighbour's rate limit both to verifying its messages and
   const { receive, next, of, sent } = subscriber()
   const frames = Array.from({ length: 1_000 }, () => next())
   receive('a', ...frames)
-  expect([...of('checkKey'), ...of('checkMessage')]).toHaveLength(MESH_RATE.burst)
+  expect([...of('checkCertificate'), ...of('checkMessage')]).toHaveLength(MESH_RATE.burst)
 
   for (let i = 0; i < 1_000; i++) {
     receive('c', { kind: 'want', ids: [frames[0]?.message.id ?? ''] })
@@ -184,25 +184,25 @@ it('delivers messages to the application of a light peer, but forwards neither t
 })
 
 it('sends a critical message to the relay and over the links at the same time', () => {
-  const { publisherKey, dispatch, next, sent } = subscriber()
-  dispatch({ kind: 'publish', publisherKey, message: next({ priority: 'critical' }).message })
-  expect(sent()).toEqual(['publisherKey', 'message', 'unrelayed a', 'unrelayed b', 'unrelayed c'])
+  const { certificate, dispatch, next, sent } = subscriber()
+  dispatch({ kind: 'publish', certificate, message: next({ priority: 'critical' }).message })
+  expect(sent()).toEqual(['certificate', 'message', 'unrelayed a', 'unrelayed b', 'unrelayed c'])
 })
 
 it('sends a message that the relay has confirmed to the neighbours too, if none of them announces it', () => {
-  const { publisherKey, dispatch, receive, wait, next, sent } = subscriber()
+  const { certificate, dispatch, receive, wait, next, sent } = subscriber()
   const frame = next()
-  dispatch({ kind: 'publish', publisherKey, message: frame.message })
+  dispatch({ kind: 'publish', certificate, message: frame.message })
   receive(RELAY, frame)
   wait(2_000)
   expect(sent()).toContain('unrelayed a')
 })
 
 it('sends over the links immediately while the relay is down, but resolves the send only once the relay confirms', () => {
-  const { publisherKey, clock, dispatch, receive, wait, reconnect, next, of, sent } = subscriber()
+  const { certificate, clock, dispatch, receive, wait, reconnect, next, of, sent } = subscriber()
   const { message } = next()
   dispatch({ kind: 'relayLost' })
-  dispatch({ kind: 'publish', publisherKey, message })
+  dispatch({ kind: 'publish', certificate, message })
   expect(sent()).toContain('unrelayed a')
 
   for (const from of ['a', 'b', 'c']) {
@@ -217,16 +217,16 @@ it('sends over the links immediately while the relay is down, but resolves the s
 })
 
 it('keeps messages in order when a small topic starts sending over its links', () => {
-  const { publisherKey, dispatch, receive, next, of } = subscriber()
+  const { certificate, dispatch, receive, next, of } = subscriber()
   const [first, second, third] = [next(), next(), next()]
   receive(RELAY, { kind: 'size', size: 2 })
 
   for (const { message } of [first, second]) {
-    dispatch({ kind: 'publish', publisherKey, message })
+    dispatch({ kind: 'publish', certificate, message })
   }
 
   receive(RELAY, first)
-  dispatch({ kind: 'publish', publisherKey, message: third.message })
+  dispatch({ kind: 'publish', certificate, message: third.message })
   const toA = of('send').flatMap((effect) =>
     effect.kind === 'send' && effect.to === 'a' ? effect.frames : [],
   )
@@ -246,7 +246,9 @@ it("charges requested messages to the neighbour's rate limit before verifying th
 
   wait(300)
   receive('a', ...frames)
-  expect([...of('checkKey'), ...of('checkMessage')].length).toBeLessThanOrEqual(MESH_RATE.burst)
+  expect([...of('checkCertificate'), ...of('checkMessage')].length).toBeLessThanOrEqual(
+    MESH_RATE.burst,
+  )
 })
 
 it.each([
@@ -268,9 +270,9 @@ it.each([
 })
 
 it('does not report the previous message as missing if it was sent before the subscription or was delivered long ago', () => {
-  const { publisherKey, receive, wait, next, of } = subscriber()
+  const { certificate, receive, wait, next, of } = subscriber()
   wait(2_000)
-  const first = next({ previousId: toyMessage(publisherKey, START_TIME_MS - 1).id })
+  const first = next({ previousId: toyMessage(certificate, START_TIME_MS - 1).id })
   receive(RELAY, first)
   wait(10 * AGE_MAX_MS)
   receive(RELAY, next({ previousId: first.message.id }))
@@ -279,44 +281,44 @@ it('does not report the previous message as missing if it was sent before the su
 })
 
 it.each([
-  ['is delivered when the key arrives late', true, [1, 0]],
-  ['is reported as missed if the key never arrives', false, [0, 1]],
-])('a message with an unknown publisher key %s', (_, doesKeyCome, expected) => {
+  ['is delivered when the certificate arrives late', true, [1, 0]],
+  ['is reported as missed if the certificate never arrives', false, [0, 1]],
+])('a message with an unknown certificate %s', (_, doesCertificateCome, expected) => {
   const { clock, receive, wait, of } = subscriber()
-  const publisherKey = toyPublisherKey(7, clock.nowMs)
-  receive(RELAY, { kind: 'message', message: toyMessage(publisherKey, clock.nowMs) })
+  const certificate = toyCertificate(7, clock.nowMs)
+  receive(RELAY, { kind: 'message', message: toyMessage(certificate, clock.nowMs) })
   wait(8_000)
 
-  if (doesKeyCome) {
-    receive(RELAY, { kind: 'publisherKey', publisherKey })
+  if (doesCertificateCome) {
+    receive(RELAY, { kind: 'certificate', certificate })
   }
 
   wait(REPAIR_MS)
   expect([of('deliver').length, of('missed').length]).toEqual(expected)
 })
 
-it('accepts a late publisher key during an outage, but only from the neighbour whose message is waiting for it', () => {
+it('accepts a late certificate during an outage, but only from the neighbour whose message is waiting for it', () => {
   const { clock, dispatch, receive, wait, of } = subscriber()
   dispatch({ kind: 'relayLost' })
-  const publisherKey = toyPublisherKey(7, clock.nowMs)
-  receive('a', { kind: 'unrelayed', message: toyMessage(publisherKey, clock.nowMs) })
+  const certificate = toyCertificate(7, clock.nowMs)
+  receive('a', { kind: 'unrelayed', message: toyMessage(certificate, clock.nowMs) })
   wait(GOSSIP_DEFAULTS.promiseMs + 1_000)
-  receive('c', { kind: 'publisherKey', publisherKey })
-  expect([...of('checkKey'), ...of('checkMessage')]).toEqual([])
-  receive('a', { kind: 'publisherKey', publisherKey })
+  receive('c', { kind: 'certificate', certificate })
+  expect([...of('checkCertificate'), ...of('checkMessage')]).toEqual([])
+  receive('a', { kind: 'certificate', certificate })
   expect(of('deliver')).toHaveLength(1)
 })
 
 it('neither duplicates nor loses messages when the clock jumps a day ahead', () => {
-  const { publisherKey, clock, dispatch, receive, wait, reconnect, next, of } = subscriber()
+  const { certificate, clock, dispatch, receive, wait, reconnect, next, of } = subscriber()
   const [before, after] = [next(), next()]
   const edgeMs = clock.nowMs
   receive(RELAY, before)
   clock.nowMs += 86_400_000
   dispatch({
     kind: 'publish',
-    publisherKey: toyPublisherKey(9, clock.nowMs),
-    message: toyMessage(toyPublisherKey(9, 0), clock.nowMs),
+    certificate: toyCertificate(9, clock.nowMs),
+    message: toyMessage(toyCertificate(9, 0), clock.nowMs),
   })
 
   dispatch({ kind: 'pong', pingedAtMs: clock.nowMs })
@@ -331,7 +333,7 @@ it('neither duplicates nor loses messages when the clock jumps a day ahead', () 
   })
 
   expect(of('deliver')).toMatchObject(
-    [before, after].map(({ message }) => ({ publisherKey, message })),
+    [before, after].map(({ message }) => ({ certificate, message })),
   )
   expect(of('missed')).toEqual([])
 })
@@ -344,12 +346,12 @@ it('emits a missed event after switching to another edge, regardless of what the
 })
 
 it('asks its neighbours for confirmations until enough different peers have answered', () => {
-  const { publisherKey, dispatch, receive, wait, next, of, sent } = subscriber()
+  const { certificate, dispatch, receive, wait, next, of, sent } = subscriber()
   const { message } = next()
   const confirmed: TopicFrame = { kind: 'confirmed', ids: [message.id] }
   const questions = () => sent().filter((each) => each.startsWith('confirm '))
   dispatch({ kind: 'linked', neighbour: 'second tab of a', peer: toyPeer(1) })
-  dispatch({ kind: 'publish', publisherKey, message })
+  dispatch({ kind: 'publish', certificate, message })
   dispatch({ kind: 'collectConfirmations', id: message.id, needed: 2 })
 
   for (const from of ['a', 'a', 'second tab of a', 'stranger', RELAY]) {
@@ -384,23 +386,23 @@ it.each([
   },
 )
 
-it("fetches publisher keys again once the edge's key has been replaced", () => {
+it("fetches certificates again once the edge's key has been replaced", () => {
   const { clock, receive, next, of, sent } = subscriber()
   const edgeKey = new Uint8Array(32).fill(1)
   receive(RELAY, { kind: 'welcome', nowMs: clock.nowMs, node: '', edgeKey, pass: '' })
   receive('a', next())
 
   expect(of('deliver')).toEqual([])
-  expect(sent()).toContain('wantPublisherKey a')
+  expect(sent()).toContain('wantCertificate a')
 })
 
 it.each([
   ['reconnects first if its own clock is wrong', 0, 1],
   ['does not reconnect if it has corrected its clock already', 3_600_000, 0],
 ])('has a stale message dated again, and %s', (_, correctionMs, reconnects) => {
-  const { publisherKey, clock, dispatch, receive, reconnect, next, of } = subscriber()
+  const { certificate, clock, dispatch, receive, reconnect, next, of } = subscriber()
   const { message } = next()
-  dispatch({ kind: 'publish', publisherKey, message })
+  dispatch({ kind: 'publish', certificate, message })
   reconnect(clock.nowMs + correctionMs)
   receive(RELAY, { kind: 'refused', id: message.id, reason: 'stale', retryAfterMs: 0 })
 
@@ -426,9 +428,9 @@ it.each(['original', 'redated'] as const)(
 it('does not let a publisher suppress a message of another by claiming to have dated it again', () => {
   const { clock, receive, next, of } = subscriber()
   const genuine = next()
-  const publisherKey = toyPublisherKey(7, clock.nowMs)
-  const message = toyMessage(publisherKey, clock.nowMs, { originalId: genuine.message.id })
-  receive(RELAY, { kind: 'publisherKey', publisherKey }, { kind: 'message', message }, genuine)
+  const certificate = toyCertificate(7, clock.nowMs)
+  const message = toyMessage(certificate, clock.nowMs, { originalId: genuine.message.id })
+  receive(RELAY, { kind: 'certificate', certificate }, { kind: 'message', message }, genuine)
 
   expect(of('deliver')).toMatchObject([{ message }, { message: genuine.message }])
 })

@@ -58,14 +58,14 @@ it('dates a stale message again, and resolves its send when the relay accepts it
 
   clock.edgeMs += 8 * 3_600_000
   publisher.signAgain(original.message.id)
-  const { publisherKey, message } = await nextPublished()
+  const { certificate, message } = await nextPublished()
   publisher.onOutcome({ kind: 'accepted', id: message.id })
   await sent
 
   expect(messageTimeMs(message.id, clock.edgeMs)).toBe(clock.edgeMs)
   expect(readOriginalId(message)).toBe(original.message.id)
   expect(readPreviousId(message)).toBeUndefined()
-  expect(await codec.checkMessage(publisherKey, message)).toEqual({
+  expect(await codec.checkMessage(certificate, message)).toEqual({
     verdict: 'valid',
     value: 'Good night',
   })
@@ -78,12 +78,12 @@ it('names its last message at a new edge, unless it has sent none', async () => 
 
   const last = await sendAndConfirm('Sent at the other edge')
   const announced = publisher.announceLastMessage()
-  const { publisherKey, message } = await nextPublished()
+  const { certificate, message } = await nextPublished()
   publisher.onOutcome({ kind: 'accepted', id: message.id })
   await announced
 
   expect(readPreviousId(message)).toBe(last.message.id)
-  expect((await codec.checkMessage(publisherKey, message)).value).toBe(NO_VALUE)
+  expect((await codec.checkMessage(certificate, message)).value).toBe(NO_VALUE)
 })
 
 it('stops trusting the endorsements of an edge key that has been replaced', async () => {
@@ -92,11 +92,11 @@ it('stops trusting the endorsements of an edge key that has been replaced', asyn
   const newKey = await suite.ed25519.signingKey(new Uint8Array(32).fill(2))
 
   codec.trust(oldKey.publicKey)
-  const { publisherKey } = await sendAndConfirm('Before')
-  const endorsed = await new TopicSignatures(suite, TOPIC).endorse(publisherKey, oldKey, '{}')
-  expect(await codec.checkPublisherKey(endorsed)).toEqual({ verdict: 'valid' })
+  const { certificate } = await sendAndConfirm('Before')
+  const endorsed = await new TopicSignatures(suite, TOPIC).endorse(certificate, oldKey, '{}')
+  expect(await codec.checkCertificate(endorsed)).toEqual({ verdict: 'valid' })
 
   codec.trust(newKey.publicKey)
-  expect(await codec.checkPublisherKey(endorsed)).toEqual({ verdict: 'unacceptable' })
-  expect((await sendAndConfirm('After')).publisherKey.session).not.toBe(publisherKey.session)
+  expect(await codec.checkCertificate(endorsed)).toEqual({ verdict: 'unacceptable' })
+  expect((await sendAndConfirm('After')).certificate.session).not.toBe(certificate.session)
 })

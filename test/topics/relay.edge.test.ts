@@ -10,7 +10,7 @@ import { identityFromSeed } from '../../protocol/core/identity/keys.ts'
 import { relayObjectName } from '../../protocol/topics/address.ts'
 import { TopicSignatures } from '../../protocol/topics/crypto/signatures.ts'
 import { decodeFrames, encodeFrames, type TopicFrame } from '../../protocol/topics/frames.ts'
-import { PUBLISHER_KEY_LIFETIME_MS } from '../../protocol/topics/limits.ts'
+import { CERTIFICATE_LIFETIME_MS } from '../../protocol/topics/limits.ts'
 import { messageHeader, NONCE_BYTES } from '../../protocol/topics/message.ts'
 import { HIBERNATED_LOG_BYTES_MAX } from '../../protocol/topics/relay/saved-log.ts'
 import { fetchEdge, ORIGIN } from '../support/edge/request.ts'
@@ -47,7 +47,7 @@ async function subscriber(name: string, continent: string, peer = newPeer()) {
   return { socket, got, last, send: (...frames: TopicFrame[]) => socket.send(encodeFrames(frames)) }
 }
 
-it('creates regional objects that still forward messages and publisher keys after all of them have hibernated', async () => {
+it('creates regional objects that still forward messages and certificates after all of them have hibernated', async () => {
   const topic = { network: 'default', name: 'world', tag: '' }
   const crowd = async (continent: string, count: number) => {
     const all: Awaited<ReturnType<typeof subscriber>>[] = []
@@ -65,10 +65,10 @@ it('creates regional objects that still forward messages and publisher keys afte
 
   const { id: bytes, key } = await identityFromSeed(suite, newPeer())
   const signatures = new TopicSignatures(suite, topic)
-  const { publisherKey, sign } = await signatures.startSession(
+  const { certificate, sign } = await signatures.startSession(
     { bytes, key },
     new Uint8Array(NONCE_BYTES),
-    Date.now() + PUBLISHER_KEY_LIFETIME_MS / 2,
+    Date.now() + CERTIFICATE_LIFETIME_MS / 2,
   )
 
   const publisher = await subscriber(topic.name, 'EU', bytes)
@@ -76,7 +76,7 @@ it('creates regional objects that still forward messages and publisher keys afte
   const publish = async (...before: TopicFrame[]) => {
     const frame = {
       kind: 'message',
-      message: await sign(messageHeader(publisherKey.session, Date.now(), FLAGS), bytes),
+      message: await sign(messageHeader(certificate.session, Date.now(), FLAGS), bytes),
     } as const
     publisher.send(...before, frame)
     await expect
@@ -84,17 +84,17 @@ it('creates regional objects that still forward messages and publisher keys afte
       .toEqual(others.map(() => frame))
   }
 
-  await publish({ kind: 'publisherKey', publisherKey })
+  await publish({ kind: 'certificate', certificate })
 
   for (const node of ['weur', 'oc', '']) {
     await evictDurableObject(TOPIC_RELAYS.getByName(relayObjectName(topic, node)))
   }
 
   await publish()
-  oceania[0]?.send({ kind: 'wantPublisherKey', session: publisherKey.session })
+  oceania[0]?.send({ kind: 'wantCertificate', session: certificate.session })
   await expect
-    .poll(() => oceania[0]?.last('publisherKey'))
-    .toEqual({ kind: 'publisherKey', publisherKey })
+    .poll(() => oceania[0]?.last('certificate'))
+    .toEqual({ kind: 'certificate', certificate })
   expect(home[0]?.last('size')).toMatchObject({ size: 12 })
 })
 
@@ -117,24 +117,23 @@ it('keeps the replay log through hibernation, even if the socket whose attachmen
   const topic = { network: 'default', name: 'quiet', tag: '' }
   const { id: bytes, key } = await identityFromSeed(suite, newPeer())
   const signatures = new TopicSignatures(suite, topic)
-  const { publisherKey, sign } = await signatures.startSession(
+  const { certificate, sign } = await signatures.startSession(
     { bytes, key },
     new Uint8Array(NONCE_BYTES),
-    Date.now() + PUBLISHER_KEY_LIFETIME_MS / 2,
+    Date.now() + CERTIFICATE_LIFETIME_MS / 2,
   )
 
   const oldest = await subscriber(topic.name, 'NA')
   const publisher = await subscriber(topic.name, 'NA', bytes)
   const sinceMs = Date.now()
 
-  // The publisher's socket attachment will have to hold both its publisher key and a full replay
-  // log.
+  // The publisher's socket attachment will have to hold both its certificate and a full replay log.
   const body = new Uint8Array(HIBERNATED_LOG_BYTES_MAX - 200)
   const frame = {
     kind: 'message',
-    message: await sign(messageHeader(publisherKey.session, sinceMs, FLAGS), body),
+    message: await sign(messageHeader(certificate.session, sinceMs, FLAGS), body),
   } as const
-  publisher.send({ kind: 'publisherKey', publisherKey }, frame)
+  publisher.send({ kind: 'certificate', certificate }, frame)
   await expect.poll(() => oldest.last('message')).toEqual(frame)
   const hibernate = () => evictDurableObject(TOPIC_RELAYS.getByName(relayObjectName(topic, '')))
   await hibernate()
@@ -152,7 +151,7 @@ it.each([
   ['during hibernation', true, 100],
   ['after filling the log', false, HIBERNATED_LOG_BYTES_MAX - 200],
 ])(
-  "keeps a publisher's key for replays if the publisher has left %s",
+  "keeps a publisher's certificate for replays if the publisher has left %s",
   async (_, leavesAsleep, bodyBytes) => {
     const topic = { network: 'default', name: crypto.randomUUID(), tag: '' }
     const hibernate = () => evictDurableObject(TOPIC_RELAYS.getByName(relayObjectName(topic, '')))
@@ -162,19 +161,19 @@ it.each([
       const made = await signatures.startSession(
         { bytes, key },
         new Uint8Array(NONCE_BYTES),
-        Date.now() + PUBLISHER_KEY_LIFETIME_MS / 2,
+        Date.now() + CERTIFICATE_LIFETIME_MS / 2,
       )
 
       return { ...made, ...(await subscriber(topic.name, 'NA', bytes)) }
     }
 
     const [staying, visitor] = [await publisher(), await publisher()]
-    const { publisherKey } = visitor
+    const { certificate } = visitor
     const message = await visitor.sign(
-      messageHeader(publisherKey.session, Date.now(), FLAGS),
+      messageHeader(certificate.session, Date.now(), FLAGS),
       new Uint8Array(bodyBytes),
     )
-    visitor.send({ kind: 'publisherKey', publisherKey }, { kind: 'message', message })
+    visitor.send({ kind: 'certificate', certificate }, { kind: 'message', message })
     await expect.poll(() => staying.last('message')).toBeDefined()
 
     if (leavesAsleep) {
@@ -186,20 +185,20 @@ it.each([
     await hibernate()
     const back = await subscriber(topic.name, 'NA')
     back.send(
-      { kind: 'wantPublisherKey', session: publisherKey.session },
+      { kind: 'wantCertificate', session: certificate.session },
       { kind: 'resume', sinceMs: Date.now() },
     )
     await expect.poll(() => back.last('replayed')).toBeDefined()
-    expect(back.last('publisherKey')?.kind).toBe('publisherKey')
+    expect(back.last('certificate')?.kind).toBe('certificate')
 
-    // The socket attachment that holds the replay log must still have room for the publisher key of
+    // The socket attachment that holds the replay log must still have room for the certificate of
     // that socket's subscriber.
     const own = await staying.sign(
-      messageHeader(staying.publisherKey.session, Date.now(), FLAGS),
+      messageHeader(staying.certificate.session, Date.now(), FLAGS),
       new Uint8Array(1),
     )
     staying.send(
-      { kind: 'publisherKey', publisherKey: staying.publisherKey },
+      { kind: 'certificate', certificate: staying.certificate },
       { kind: 'message', message: own },
     )
     await expect.poll(() => back.last('message')).toEqual({ kind: 'message', message: own })

@@ -8,11 +8,11 @@ import { TOPIC_LIMITS } from '../../protocol/topics/relay/limits.ts'
 import { Relay } from '../../protocol/topics/relay/machine.ts'
 import type { RelayInput } from '../../protocol/topics/relay/types.ts'
 import { START_TIME_MS } from '../sim/simulator.ts'
-import { type ToyOptions, toyMessage, toyPeer, toyPublisherKey } from './toy-messages.ts'
+import { type ToyOptions, toyCertificate, toyMessage, toyPeer } from './toy-messages.ts'
 
 /**
- * Creates a relay whose sockets are identified by numbers. Socket 0 has already sent its publisher
- * key.
+ * Creates a relay whose sockets are identified by numbers. Socket 0 has already sent its
+ * certificate.
  */
 function relayOf(sockets: number) {
   const unread = new Map<number, number>()
@@ -26,7 +26,7 @@ function relayOf(sockets: number) {
   const got = Array.from({ length: sockets }, (): TopicFrame[] => [])
   const closed = new Map<number, string>()
   const clock = { nowMs: START_TIME_MS }
-  const publisherKey = toyPublisherKey(0, clock.nowMs)
+  const certificate = toyCertificate(0, clock.nowMs)
   const dispatch = (input: RelayInput<number>) => {
     for (const effect of machine.receive(input, clock.nowMs)) {
       if (effect.kind === 'write') {
@@ -39,8 +39,8 @@ function relayOf(sockets: number) {
         closed.set(effect.socket, effect.code)
       }
 
-      if (effect.kind === 'verifyKey') {
-        dispatch({ ...effect, kind: 'keyVerified' })
+      if (effect.kind === 'verifyCertificate') {
+        dispatch({ ...effect, kind: 'certificateVerified' })
       }
 
       if (effect.kind === 'verifyMessage') {
@@ -53,7 +53,7 @@ function relayOf(sockets: number) {
     dispatch({ kind: 'frame', socket, frame, maySend })
   const publish = (afterMs: number, options?: ToyOptions) => {
     clock.nowMs += afterMs
-    send(0, { kind: 'message', message: toyMessage(publisherKey, clock.nowMs, options) })
+    send(0, { kind: 'message', message: toyMessage(certificate, clock.nowMs, options) })
   }
 
   for (let socket = 0; socket < sockets; socket++) {
@@ -67,19 +67,19 @@ function relayOf(sockets: number) {
     dispatch({ kind: 'join', socket, subscriber: { ...who, joinedAtMs: 0, paidUntilMs: 0 } })
   }
 
-  send(0, { kind: 'publisherKey', publisherKey })
+  send(0, { kind: 'certificate', certificate })
   const of = (socket: number, kind: TopicFrame['kind']) =>
     (got[socket] ?? []).filter((frame) => frame.kind === kind)
-  return { machine, clock, publisherKey, closed, unread, dispatch, send, publish, of }
+  return { machine, clock, certificate, closed, unread, dispatch, send, publish, of }
 }
 
 it('forwards a replayed message only once, and refuses a stale one', () => {
-  const { clock, publisherKey, send, of } = relayOf(2)
-  const frame = { kind: 'message', message: toyMessage(publisherKey, clock.nowMs) } as const
+  const { clock, certificate, send, of } = relayOf(2)
+  const frame = { kind: 'message', message: toyMessage(certificate, clock.nowMs) } as const
   send(0, frame)
   send(1, frame)
   clock.nowMs += RELAYED_AGE_MAX_MS + 2
-  send(1, { kind: 'message', message: toyMessage(publisherKey, START_TIME_MS + 1) })
+  send(1, { kind: 'message', message: toyMessage(certificate, START_TIME_MS + 1) })
   expect(of(0, 'message')).toEqual([frame])
   expect(of(1, 'refused')).toMatchObject([{ reason: 'stale' }])
 })
@@ -101,16 +101,16 @@ it('neither calls other objects nor writes to subscribers when a sweep wakes it 
 })
 
 it('refuses a message from a read-only subscriber', () => {
-  const { clock, publisherKey, send, of } = relayOf(2)
-  send(0, { kind: 'message', message: toyMessage(publisherKey, clock.nowMs) }, false)
+  const { clock, certificate, send, of } = relayOf(2)
+  send(0, { kind: 'message', message: toyMessage(certificate, clock.nowMs) }, false)
   expect([of(0, 'refused'), of(1, 'message')]).toMatchObject([[{ reason: 'not-allowed' }], []])
 })
 
 it("lets a read-only subscriber submit another publisher's message", () => {
   const { clock, send, of } = relayOf(3)
-  const publisherKey = toyPublisherKey(7, clock.nowMs)
-  const frame = { kind: 'message', message: toyMessage(publisherKey, clock.nowMs) } as const
-  for (const each of [{ kind: 'publisherKey', publisherKey } as const, frame]) {
+  const certificate = toyCertificate(7, clock.nowMs)
+  const frame = { kind: 'message', message: toyMessage(certificate, clock.nowMs) } as const
+  for (const each of [{ kind: 'certificate', certificate } as const, frame]) {
     send(1, each, false)
   }
 
@@ -175,12 +175,12 @@ it('accepts every message from an occasional sender while fifty other senders fl
   expect(passed.flood).toBeLessThanOrEqual(30 * 100 + 400)
 })
 
-it('does not verify a known publisher key again', () => {
-  const { machine, clock, publisherKey } = relayOf(2)
+it('does not verify a known certificate again', () => {
+  const { machine, clock, certificate } = relayOf(2)
   const input = {
     kind: 'frame',
     socket: 1,
-    frame: { kind: 'publisherKey', publisherKey },
+    frame: { kind: 'certificate', certificate },
     maySend: true,
   } as const
 

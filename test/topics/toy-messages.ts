@@ -1,17 +1,17 @@
-// Creates publisher keys and messages that have the real format but no cryptography. The last byte
-// of a signature says whether the message is forged.
+// Creates certificates and messages that have the real format but no cryptography. The last byte of
+// a signature says whether the message is forged.
 
 import { concat, Writer } from '../../protocol/core/base/bytes.ts'
 import { SIZES } from '../../protocol/core/crypto/suite.ts'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
-import { PUBLISHER_KEY_LIFETIME_MS } from '../../protocol/topics/limits.ts'
+import { CERTIFICATE_LIFETIME_MS } from '../../protocol/topics/limits.ts'
 import {
+  CERTIFICATE_BYTES,
+  type Certificate,
   type MessageFlags,
   messageHeader,
-  PUBLISHER_KEY_BYTES,
-  type PublisherKey,
+  parseCertificate,
   parseMessage,
-  parsePublisherKey,
   type TopicMessage,
 } from '../../protocol/topics/message.ts'
 
@@ -26,18 +26,18 @@ const idBytes = (number: number) => concat([new Writer().u32(number).done(), new
 
 export const toyPeer = (number: number): string => peerIdText(idBytes(number))
 
-export function toyPublisherKey(number: number, nowMs: number): PublisherKey {
-  const bytes = new Uint8Array(PUBLISHER_KEY_BYTES)
+export function toyCertificate(number: number, nowMs: number): Certificate {
+  const bytes = new Uint8Array(CERTIFICATE_BYTES)
   new Writer(bytes)
     .u64(number)
     .bytes(idBytes(number))
-    .u64(nowMs + PUBLISHER_KEY_LIFETIME_MS)
+    .u64(nowMs + CERTIFICATE_LIFETIME_MS)
 
-  return parsePublisherKey(bytes)
+  return parseCertificate(bytes)
 }
 
 export function toyMessage(
-  { session }: PublisherKey,
+  { session }: Certificate,
   timeMs: number,
   options: ToyOptions = {},
 ): TopicMessage {

@@ -9,7 +9,7 @@ import { TOPIC_LIMITS } from '../../protocol/topics/relay/limits.ts'
 import { Relay } from '../../protocol/topics/relay/machine.ts'
 import type { RelayInput } from '../../protocol/topics/relay/types.ts'
 import { START_TIME_MS } from '../sim/simulator.ts'
-import { toyMessage, toyPeer, toyPublisherKey } from './toy-messages.ts'
+import { toyCertificate, toyMessage, toyPeer } from './toy-messages.ts'
 
 const SUBSCRIBERS = 30
 /** Each subscriber moves its cursor once per round of this length. */
@@ -31,7 +31,7 @@ class BusyTopic {
   })
   readonly #subscribers = Array.from({ length: SUBSCRIBERS }, (_, socket) => ({
     gossip: new Gossip({ settings: GOSSIP_DEFAULTS, random: () => 0.5 }),
-    publisherKey: toyPublisherKey(socket, this.nowMs),
+    certificate: toyCertificate(socket, this.nowMs),
   }))
 
   constructor() {
@@ -68,9 +68,9 @@ class BusyTopic {
   }
 
   publish(socket: number, flags: { isReliable: boolean }): void {
-    const { publisherKey } = this.#subscribers[socket]!
-    const message = toyMessage(publisherKey, this.nowMs, flags)
-    this.#toSubscriber(socket, { kind: 'publish', publisherKey, message })
+    const { certificate } = this.#subscribers[socket]!
+    const message = toyMessage(certificate, this.nowMs, flags)
+    this.#toSubscriber(socket, { kind: 'publish', certificate, message })
   }
 
   chat(socket: number): void {
@@ -94,8 +94,8 @@ class BusyTopic {
 
   #toRelay(input: RelayInput<number>): void {
     for (const effect of this.#relay.receive(input, this.nowMs)) {
-      if (effect.kind === 'verifyKey') {
-        this.#toRelay({ ...effect, kind: 'keyVerified' })
+      if (effect.kind === 'verifyCertificate') {
+        this.#toRelay({ ...effect, kind: 'certificateVerified' })
       } else if (effect.kind === 'verifyMessage') {
         this.#toRelay({ ...effect, kind: 'messageVerified' })
       } else if (effect.kind === 'write') {
@@ -113,7 +113,7 @@ class BusyTopic {
           this.receivedByRelay++
           this.#toRelay({ kind: 'frame', socket, frame, maySend: true })
         }
-      } else if (effect.kind === 'checkKey' || effect.kind === 'checkMessage') {
+      } else if (effect.kind === 'checkCertificate' || effect.kind === 'checkMessage') {
         this.#toSubscriber(socket, { kind: 'checked', check: effect, verdict: 'valid' })
       } else if (effect.kind === 'refused') {
         this.refusedChats++

@@ -16,11 +16,11 @@ import {
   messageHeader,
   messageTimeMs,
   NONCE_BYTES,
+  parseCertificate,
   parseMessage,
-  parsePublisherKey,
 } from '../../protocol/topics/message.ts'
 import { START_TIME_MS } from '../sim/simulator.ts'
-import { toyMessage, toyPublisherKey } from './toy-messages.ts'
+import { toyCertificate, toyMessage } from './toy-messages.ts'
 
 const subtle = crypto.subtle as unknown as Subtle
 const suite = {
@@ -33,12 +33,12 @@ const seed = (byte: number) => new Uint8Array(32).fill(byte)
 const flipped = (bytes: Uint8Array, at: number) => bytes.with(at, (bytes.at(at) as number) ^ 1)
 
 it('decodes frames to what was encoded', () => {
-  const publisherKey = toyPublisherKey(1, START_TIME_MS)
-  const message = toyMessage(publisherKey, START_TIME_MS, { priority: 'low', isReliable: false })
+  const certificate = toyCertificate(1, START_TIME_MS)
+  const message = toyMessage(certificate, START_TIME_MS, { priority: 'low', isReliable: false })
   const frames: TopicFrame[] = [
     { kind: 'unrelayed', message },
-    { kind: 'publisherKey', publisherKey },
-    { kind: 'wantPublisherKey', session: publisherKey.session },
+    { kind: 'certificate', certificate },
+    { kind: 'wantCertificate', session: certificate.session },
     { kind: 'have', ids: [message.id, message.id] },
     { kind: 'hello', wantsBodies: true, isForwarder: false },
     { kind: 'size', size: 300_000 },
@@ -74,14 +74,14 @@ it('rejects a batch with more id lists or frames than an honest peer would send'
 
 it("reads a message's time correctly when its 32-bit timestamp wraps around", () => {
   const wrapMs = 420 * 2 ** 32
-  const { id } = toyMessage(toyPublisherKey(1, wrapMs), wrapMs - 5)
+  const { id } = toyMessage(toyCertificate(1, wrapMs), wrapMs - 5)
   expect(messageTimeMs(id, wrapMs + 5)).toBe(wrapMs - 5)
 })
 
-it('rejects a modified publisher key, message or endorsement, and a message that was signed for another topic', async () => {
+it('rejects a modified certificate, message or endorsement, and a message that was signed for another topic', async () => {
   const signatures = new TopicSignatures(suite, TOPIC)
   const { id: bytes, key } = await identityFromSeed(suite, seed(1))
-  const { publisherKey, sign } = await signatures.startSession(
+  const { certificate, sign } = await signatures.startSession(
     { bytes, key },
     new Uint8Array(NONCE_BYTES),
     START_TIME_MS,
@@ -89,27 +89,27 @@ it('rejects a modified publisher key, message or endorsement, and a message that
 
   const flags = { priority: 'normal', isReliable: true, isCompressed: false } as const
   const message = await sign(
-    messageHeader(publisherKey.session, START_TIME_MS, flags),
+    messageHeader(certificate.session, START_TIME_MS, flags),
     utf8('Hello'),
   )
   const { edgeKey } = await relayKeys(subtle, suite.hash, seed(3), TOPIC)
-  const endorsed = await signatures.endorse(publisherKey, edgeKey, '{"userId":"ada"}')
+  const endorsed = await signatures.endorse(certificate, edgeKey, '{"userId":"ada"}')
   expect(await signatures.isSelfConsistent(endorsed)).toBe(true)
-  expect(await signatures.verifyMessage(publisherKey, message)).toBe(true)
+  expect(await signatures.verifyMessage(certificate, message)).toBe(true)
   expect(await signatures.isEndorsed(endorsed, edgeKey.publicKey)).toBe(true)
   const invalid = [
     ...[0, 10, 47, 50, 56, 60, 100].map((at) =>
-      signatures.isSelfConsistent(parsePublisherKey(flipped(publisherKey.bytes, at))),
+      signatures.isSelfConsistent(parseCertificate(flipped(certificate.bytes, at))),
     ),
     ...[0, 11, 12, 14, -1].map((at) =>
-      signatures.verifyMessage(publisherKey, parseMessage(flipped(message.bytes, at))),
+      signatures.verifyMessage(certificate, parseMessage(flipped(message.bytes, at))),
     ),
     ...[47, -3].map((at) =>
-      signatures.isEndorsed(parsePublisherKey(flipped(endorsed.bytes, at)), edgeKey.publicKey),
+      signatures.isEndorsed(parseCertificate(flipped(endorsed.bytes, at)), edgeKey.publicKey),
     ),
-    signatures.isEndorsed(publisherKey, edgeKey.publicKey),
-    signatures.verifyMessage(parsePublisherKey(flipped(publisherKey.bytes, 47)), message),
-    new TopicSignatures(suite, { ...TOPIC, name: 'other' }).verifyMessage(publisherKey, message),
+    signatures.isEndorsed(certificate, edgeKey.publicKey),
+    signatures.verifyMessage(parseCertificate(flipped(certificate.bytes, 47)), message),
+    new TopicSignatures(suite, { ...TOPIC, name: 'other' }).verifyMessage(certificate, message),
   ]
 
   expect(await Promise.all(invalid)).not.toContain(true)

@@ -4,7 +4,7 @@
 import type { EdgeContext } from './feature.ts'
 
 export const findBan = (c: EdgeContext, peer: Uint8Array) =>
-  firstRefusal(c.get('features'), (feature) => feature.admitPeer?.(c, peer))
+  firstRefusal(c.get('features'), (feature) => feature.checkBan?.(c, peer))
 
 export const findRevocation = (c: EdgeContext, peer: Uint8Array) =>
   firstRefusal(c.get('features'), (feature) => feature.checkRevocation?.(c, peer))

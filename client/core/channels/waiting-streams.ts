@@ -20,8 +20,13 @@ interface StreamChannel<From> {
   watchListeners(callback: () => void): void
 }
 
+/** `oncePer` cannot return a generic function, so we state the type of its result ourselves. */
+type GetWaitingStreams = <From>(channel: StreamChannel<From>) => WaitingStreams<From>
+
 /** Returns the channel's queue, and creates it on first use. */
-const getWaitingStreams = oncePer((channel: StreamChannel<never>) => new WaitingStreams(channel))
+const getWaitingStreams = oncePer(
+  (channel: StreamChannel<never>) => new WaitingStreams(channel),
+) as GetWaitingStreams
 
 /** Passes a stream to the channel that it names. The sender's rights must have been checked. */
 export function passToChannel<From extends Contact>(
@@ -39,9 +44,7 @@ export function passToChannel<From extends Contact>(
     return incoming.stream.refuse('too-many-waiting')
   }
 
-  // `oncePer` cannot carry the type parameter `From`, so we cast it away and back.
-  const waiting = getWaitingStreams(channel as StreamChannel<never>) as WaitingStreams<From>
-  waiting.receive(incoming, from)
+  getWaitingStreams(channel).receive(incoming, from)
 }
 
 class WaitingStreams<From> {
@@ -71,12 +74,13 @@ class WaitingStreams<From> {
     this.#deliverOrDiscard()
   }
 
-  /**
-   * Empties the queue, and handles each stream in it. One that its sender has cancelled is
-   * discarded, one without a listener goes back into the queue, and any other is delivered.
-   */
+  /** Discards the streams that were cancelled, and delivers those that have a listener. */
   #deliverOrDiscard(): void {
-    for (const waiting of this.#queue.splice(0)) {
+    // We take all streams out first, because a listener may add another listener, which calls this
+    // method again. Only those that must wait longer are put back.
+    const taken = this.#queue.splice(0)
+
+    for (const waiting of taken) {
       const { incoming, from } = waiting
       const { stream, file } = incoming
       if (stream.readError !== undefined) {

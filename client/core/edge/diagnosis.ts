@@ -100,6 +100,7 @@ async function checkIsCompatibleEdge(edge: Edge): Promise<void> {
  * a time (section 4.1).
  */
 async function blocksWebSockets(edge: Edge): Promise<boolean> {
+  // Any probe may set this at any time, even while we are waiting for a later one.
   let hasAnswered = false
   const probe = async () => {
     if (await answersWebSocket(edge)) {
@@ -108,18 +109,15 @@ async function blocksWebSockets(edge: Edge): Promise<boolean> {
   }
 
   for (let count = 0; count < SOCKET_PROBE_COUNT; count++) {
-    await waitAtMost(probe(), PROBE_WAIT_MS)
+    // A timeout is no error here. We move on, and the probe keeps running.
+    await withDeadline(probe(), PROBE_WAIT_MS, () => {})
+
     if (hasAnswered || !(await answersHttp(edge))) {
       return false
     }
   }
 
   return !hasAnswered
-}
-
-function waitAtMost(work: Promise<void>, ms: number): Promise<void> {
-  const stopWaiting = () => {}
-  return withDeadline(work, ms, stopWaiting)
 }
 
 function answersHttp(edge: Edge): Promise<boolean> {

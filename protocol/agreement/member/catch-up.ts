@@ -15,7 +15,6 @@ import type { Send } from './types.ts'
 
 /** How many `sync` requests of one peer we answer. */
 const SYNC_REPLY_RATE = { perSecond: 1, burst: 1 }
-const ONE_REQUEST = 1
 /** Number of decisions that we send at a time. */
 const DECISIONS_PER_BATCH = 4
 
@@ -125,8 +124,8 @@ export class CatchUp {
   }
 
   #notePeerAhead(peer: string, number: number): void {
-    // Only voting members get a place in the queue, so that others cannot fill it with false
-    // claims. A new member gets its place only once we have the decision that appointed it.
+    // Only *validators*, the members that vote, get a place in the queue, so that others cannot
+    // fill it with false claims. A new one gets its place once we have the decision that named it.
     if (this.#ledger.epoch.isValidator(peer)) {
       this.#peersAhead.add(peer, number)
     }
@@ -138,17 +137,19 @@ export class CatchUp {
   }
 
   #answerSync(peer: string, first: number, nowMs: number): void {
-    // Anyone can create non-member identities cheaply, so all non-members share one rate limit.
+    // Every member needs the decisions, whether or not it votes, and has its own rate limit. All
+    // other peers share one, because anyone can create such identities cheaply.
     const requester = this.#ledger.epoch.isMember(peer) ? peer : 'non-members'
-    if (this.#answerLimiter.take(requester, SYNC_REPLY_RATE, ONE_REQUEST, nowMs).ok) {
+    if (this.#answerLimiter.take(requester, SYNC_REPLY_RATE, 1, nowMs).ok) {
       this.#sendDecisions(peer, first)
     }
   }
 
   /** Sends a batch of decisions from the number `first` on. */
   #sendDecisions(to: string, first: number): void {
-    // If we started from a checkpoint, we lack the full history up to its end.
-    if (first <= this.#checkpointEnd) {
+    // A checkpoint leaves out decisions, so our history is complete only after its end.
+    const hasAllRequested = first > this.#checkpointEnd
+    if (!hasAllRequested) {
       return
     }
 
@@ -157,7 +158,8 @@ export class CatchUp {
       return
     }
 
-    // Our list can have gaps before the checkpoint's end, so we count back from its last entry.
+    // Because of those gaps, a decision's number is not its index in our list. But the missed
+    // decisions are the newest ones, so they are at the end.
     const missed = this.#decisions.slice(-missedCount)
 
     for (const message of missed.slice(0, DECISIONS_PER_BATCH)) {

@@ -99,9 +99,16 @@ export interface NonceSearcher {
 }
 
 /**
- * Searches for nonces such that SHA-256(challenge 32 ‖ i 1 ‖ binding 32 ‖ nonce 4) begins with
- * `bits` zero bits (at most 32). The first 64 of these 69 bytes are the same for every nonce, so
- * they are compressed only once per puzzle.
+ * For each puzzle, searches for a nonce such that the SHA-256 of this message begins with `bits`
+ * zero bits (at most 32):
+ *
+ *     bytes  0 to 31  the challenge
+ *     byte  32        the puzzle's index
+ *     bytes 33 to 64  the binding
+ *     bytes 65 to 68  the nonce
+ *
+ * SHA-256 works on blocks of 64 bytes. The first block is the same for every nonce, so it is
+ * compressed only once per puzzle.
  */
 export function nonceSearcher(
   { initial, w, compress }: Sha256Block,
@@ -112,7 +119,8 @@ export function nonceSearcher(
 ): NonceSearcher {
   const midstate = new Int32Array(8)
   const digest = new Int32Array(8)
-  let solved = 0
+  // Puzzles are solved in order, so this is also the number of solved ones.
+  let puzzleIndex = 0
   let nonce = 0
 
   // Compresses the first block, and leaves the constant part of the second block in `w`.
@@ -120,7 +128,7 @@ export function nonceSearcher(
     // The first block is the challenge, the puzzle's index, and all but one byte of the binding.
     const block = new Uint8Array(64)
     block.set(challenge)
-    block[32] = solved
+    block[32] = puzzleIndex
     block.set(binding.subarray(0, 31), 33)
 
     const view = new DataView(block.buffer)
@@ -145,24 +153,28 @@ export function nonceSearcher(
   const lastBindingByte = (binding[31] as number) << 24
   return {
     step: (tries) => {
-      for (let triesLeft = tries; triesLeft > 0 && solved < puzzles; triesLeft--) {
-        // The second block begins with the binding's last byte, the nonce, and the padding bit.
+      for (let triesLeft = tries; triesLeft > 0 && puzzleIndex < puzzles; triesLeft--) {
+        // The second block begins with two big-endian words, which the nonce straddles. The byte
+        // 0x80 is how SHA-256 marks the end of a message.
+        //
+        //   w[0]  binding[31]  nonce[0]  nonce[1]  nonce[2]
+        //   w[1]  nonce[3]     0x80      0x00      0x00
         w[0] = lastBindingByte | (nonce >>> 8)
-        w[1] = (nonce << 24) | 0x800000
+        w[1] = (nonce << 24) | (0x80 << 16)
         compress(midstate, digest)
 
         if (Math.clz32(digest[0] as number) >= bits) {
-          new DataView(proofOfWork.buffer).setUint32(4 * solved, nonce)
-          solved++
+          new DataView(proofOfWork.buffer).setUint32(4 * puzzleIndex, nonce)
+          puzzleIndex++
           beginPuzzle()
         } else {
           nonce++
         }
       }
 
-      return solved >= puzzles
+      return puzzleIndex >= puzzles
     },
-    solved: () => solved,
+    solved: () => puzzleIndex,
     proofOfWork: () => proofOfWork.slice(),
   }
 }

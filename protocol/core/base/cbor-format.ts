@@ -20,7 +20,8 @@ export const OBJECT = 5
 export const TAG = 6
 export const SIMPLE_OR_FLOAT = 7
 
-// A count below this limit is part of the head. Larger ones follow in 16 or 64 bits.
+// A count below this limit is part of the head. Larger ones follow it in 16 or 64 bits. CBOR also
+// has widths of 8 and 32 bits, which we neither write nor accept.
 export const INLINE_COUNT_LIMIT = 24
 export const COUNT_16_BITS = 25
 export const COUNT_64_BITS = 27

@@ -2,6 +2,9 @@
 // lookup is a search (search.ts) or a write (write.ts). Most are started by the *host*, the code
 // that runs the mesh machine, which also gets their results. The others republish our own items.
 //
+// A lookup sends requests along several *paths* through the mesh. Each hop normally gets nearer to
+// the key, and a path may take only a few *detours* that do not.
+//
 // A new lookup sends nothing until `advance`, which the machine calls after every input.
 
 import { NO_BYTES } from '../../core/base/units.ts'
@@ -32,13 +35,16 @@ import {
 } from './types.ts'
 import { Write } from './write.ts'
 
-/** Who has started a lookup: the host, under a number of its choice, or the republisher. */
+/**
+ * Who has started a lookup. The host gives each of its lookups an id, under which it gets the
+ * result. The republisher's lookups need none, because nobody waits for them.
+ */
 type LookupOrigin = LookupId | 'republisher'
 
 export class Lookups {
   readonly #state: NodeState
   readonly #router: RequestRouter
-  readonly #config: Pick<MeshConfig, 'paths' | 'pathsMax'>
+  readonly #searchConfig: Pick<MeshConfig, 'paths' | 'pathsMax'>
   /** Learns from all lookups how long a path normally takes. */
   readonly #pathTimeout = new PathTimeout()
   readonly #republisher = new MeshRepublisher()
@@ -47,11 +53,11 @@ export class Lookups {
   constructor(
     state: NodeState,
     router: RequestRouter,
-    config: Pick<MeshConfig, 'paths' | 'pathsMax'>,
+    searchConfig: Pick<MeshConfig, 'paths' | 'pathsMax'>,
   ) {
     this.#state = state
     this.#router = router
-    this.#config = config
+    this.#searchConfig = searchConfig
   }
 
   get wakeAtMs(): number {
@@ -66,15 +72,18 @@ export class Lookups {
       key,
       bytes: NO_BYTES,
       detours: isThorough ? MESH_DETOURS_THOROUGH : MESH_DETOURS,
-      initialParallelPaths: this.#config.paths ?? MESH_PATHS,
-      totalPathsMax: this.#config.pathsMax ?? MESH_PATHS_MAX,
+      initialParallelPaths: this.#searchConfig.paths ?? MESH_PATHS,
+      totalPathsMax: this.#searchConfig.pathsMax ?? MESH_PATHS_MAX,
     })
 
     const onFound = (item: VerifiedItem) => this.#state.emit({ kind: 'found', lookup: id, item })
     this.#originByLookup.set(new Search(paths, this.#state, onFound), id)
   }
 
-  /** Adds a write, which stores an item at the nodes nearest to its key. */
+  /**
+   * Adds a write, which stores an item at the nodes nearest to its key. Its number of paths is
+   * fixed, because the configured numbers apply only to searches.
+   */
   put(origin: LookupOrigin, itemKind: ItemKind, key: Key, item: VerifiedItem): void {
     const paths = this.#createPaths(origin, {
       kind: itemKind === 'record' ? 'store' : 'addProvider',

@@ -42,7 +42,7 @@ export interface MeshConfig {
    */
   readonly toWallClockMs?: ToWallClock
   /**
-   * Initial and maximum number of paths per lookup. The defaults are MESH_PATHS and MESH_PATHS_MAX.
+   * Initial and maximum number of paths per search. The defaults are MESH_PATHS and MESH_PATHS_MAX.
    */
   readonly paths?: number
   readonly pathsMax?: number

@@ -1,8 +1,8 @@
-// Signs and verifies the publisher keys and messages of one topic. Decision record 17
+// Signs and verifies the certificates and messages of one topic. Decision record 17
 // (docs/decisions) explains why messages use Ed25519.
 //
-// A *publisher key* is not a bare key but a short-lived record, like a certificate, with which a
-// peer's messages are verified. A *session* is the lifetime of one such record. Its layout is:
+// A *certificate* is a short-lived record that a publisher makes for itself, and with which its
+// messages are verified. A *session* is the lifetime of one certificate. Its layout is:
 //
 //   session id | peer id, expiry, nonce, preimage | the edge's signature, user (both optional)
 //
@@ -18,29 +18,29 @@ import { type CompactVerifier, compactVerifier } from '../../core/identity/compa
 import { parsePeerId } from '../../core/identity/peer-id-codec.ts'
 import type { TopicAddress } from '../address.ts'
 import {
+  type Certificate,
   getPreimage,
   NONCE_BYTES,
-  type PublisherKey,
+  parseCertificate,
   parseMessage,
-  parsePublisherKey,
   SESSION_ID_BYTES,
-  splitPublisherKey,
+  splitCertificate,
   type TopicMessage,
 } from '../message.ts'
 
 const MESSAGE_CONTEXT = /* @__PURE__ */ utf8('waypost/1 topic message')
 
 export interface SigningSession {
-  readonly publisherKey: PublisherKey
+  readonly certificate: Certificate
   sign(header: Uint8Array, body: Uint8Array): Promise<TopicMessage>
 }
 
 /**
- * Returns the user JSON that the edge attached to a publisher key. Do not trust it until
- * `isEndorsed` has resolved to true.
+ * Returns the user JSON that the edge attached to a certificate. Do not trust it until `isEndorsed`
+ * has resolved to true.
  */
-export function readUserJson(publisherKey: PublisherKey): string {
-  return t.decode(t.text, splitPublisherKey(publisherKey).user)
+export function readUserJson(certificate: Certificate): string {
+  return t.decode(t.text, splitCertificate(certificate).user)
 }
 
 type TopicSuite = Pick<Suite, 'hash' | 'ed25519'>
@@ -49,7 +49,7 @@ export class TopicSignatures {
   readonly #suite: TopicSuite
   /** Identifies the topic. Each signature covers this value, so it is valid for this topic only. */
   readonly #scope: Uint8Array
-  readonly #verifiers = new WeakMap<PublisherKey, CompactVerifier>()
+  readonly #verifiers = new WeakMap<Certificate, CompactVerifier>()
 
   constructor(suite: TopicSuite, topic: TopicAddress) {
     this.#suite = suite
@@ -67,13 +67,13 @@ export class TopicSignatures {
     const { bytes: peer, key } = identity
     const fields = new Writer().bytes(peer).u64(expiresAtMs).bytes(nonce).bytes(key.preimage).done()
     const sessionId = await this.#deriveSessionId(fields)
-    const publisherKey = parsePublisherKey(concat([sessionId, fields]))
+    const certificate = parseCertificate(concat([sessionId, fields]))
 
     return {
-      publisherKey,
+      certificate,
       sign: async (header, body) => {
         const content = concat([header, body])
-        const signedBytes = this.#signedBytes(publisherKey, content)
+        const signedBytes = this.#signedBytes(certificate, content)
         const signature = await key.signCompact(MESSAGE_CONTEXT, signedBytes)
 
         return parseMessage(concat([content, signature]))
@@ -82,60 +82,62 @@ export class TopicSignatures {
   }
 
   /**
-   * Resolves to true if the session id and the preimage match the rest of the key. Anyone can make
-   * such a key for any peer, but only that peer can sign messages with it.
+   * Resolves to true if the session id and the preimage match the rest of the certificate. Anyone
+   * can make such a certificate for any peer, but only that peer can sign messages with it.
    */
-  async isSelfConsistent(publisherKey: PublisherKey): Promise<boolean> {
-    const { sessionId, hashedFields } = splitPublisherKey(publisherKey)
+  async isSelfConsistent(certificate: Certificate): Promise<boolean> {
+    const { sessionId, hashedFields } = splitCertificate(certificate)
     const expectedId = await this.#deriveSessionId(hashedFields)
     if (!equalBytes(sessionId, expectedId)) {
       return false
     }
 
-    const verifier = await this.#getVerifier(publisherKey)
+    const verifier = await this.#getVerifier(certificate)
     return verifier !== undefined
   }
 
-  /** Resolves to true if the message was signed by this key's peer, in this session. */
-  async verifyMessage(publisherKey: PublisherKey, { bytes }: TopicMessage): Promise<boolean> {
-    const verifier = await this.#getVerifier(publisherKey)
-    const signedBytes = this.#signedBytes(publisherKey, bytes.subarray(0, -SIZES.compactSignature))
+  /** Resolves to true if the message was signed by this certificate's peer, in this session. */
+  async verifyMessage(certificate: Certificate, { bytes }: TopicMessage): Promise<boolean> {
+    const verifier = await this.#getVerifier(certificate)
+    const signedBytes = this.#signedBytes(certificate, bytes.subarray(0, -SIZES.compactSignature))
     const signature = bytes.subarray(-SIZES.compactSignature)
 
     return verifier?.verify(MESSAGE_CONTEXT, signedBytes, signature) ?? false
   }
 
   /**
-   * Adds the signature of a closed edge (one that requires tokens). It certifies that the key
-   * belongs to this user, who may publish.
+   * Adds the signature of a closed edge (one that requires tokens). It certifies that the
+   * certificate belongs to this user, who may publish.
    */
   async endorse(
-    publisherKey: PublisherKey,
+    certificate: Certificate,
     edgeSigningKey: Ed25519Key,
     userJson: string,
-  ): Promise<PublisherKey> {
+  ): Promise<Certificate> {
     const user = utf8(userJson)
-    const signature = await edgeSigningKey.sign(this.#signedBytes(publisherKey, user))
-    const { unendorsed } = splitPublisherKey(publisherKey)
+    const signature = await edgeSigningKey.sign(this.#signedBytes(certificate, user))
+    const { unendorsed } = splitCertificate(certificate)
 
-    return parsePublisherKey(concat([unendorsed, signature, user]))
+    return parseCertificate(concat([unendorsed, signature, user]))
   }
 
-  /** Resolves to true if the edge with this public key has endorsed the publisher key. */
-  isEndorsed(publisherKey: PublisherKey, edgePublicKey: Uint8Array): Promise<boolean> {
-    const { signature, user } = splitPublisherKey(publisherKey)
-    const signedBytes = this.#signedBytes(publisherKey, user)
+  /** Resolves to true if the edge with this public key has endorsed the certificate. */
+  isEndorsed(certificate: Certificate, edgePublicKey: Uint8Array): Promise<boolean> {
+    const { signature, user } = splitCertificate(certificate)
+    const signedBytes = this.#signedBytes(certificate, user)
 
     return this.#suite.ed25519.verify(edgePublicKey, signature, signedBytes).catch(() => false)
   }
 
   /**
-   * Returns what a signature covers: the topic, the publisher key, and the content, which is a
-   * message or the user that the edge endorses. A message has only 32 bits of its time, but the key
-   * has a full expiry, so the message cannot be replayed when those bits repeat.
+   * Returns what a signature covers: the topic, the certificate, and the content, which is a
+   * message or the user that the edge endorses.
+   *
+   * A message's timestamp wraps around every 50 days, because it has only 32 bits. Covering the
+   * certificate, which has long expired by then, prevents a replay.
    */
-  #signedBytes(publisherKey: PublisherKey, content: Uint8Array): Uint8Array {
-    return concat([this.#scope, splitPublisherKey(publisherKey).unendorsed, content])
+  #signedBytes(certificate: Certificate, content: Uint8Array): Uint8Array {
+    return concat([this.#scope, splitCertificate(certificate).unendorsed, content])
   }
 
   async #deriveSessionId(fields: Uint8Array): Promise<Uint8Array> {
@@ -143,17 +145,17 @@ export class TopicSignatures {
     return digest.subarray(0, SESSION_ID_BYTES)
   }
 
-  /** Resolves to undefined if the preimage does not belong to the peer that the key names. */
-  async #getVerifier(publisherKey: PublisherKey): Promise<CompactVerifier | undefined> {
-    const known = this.#verifiers.get(publisherKey)
+  /** Resolves to undefined if the preimage does not belong to the certificate's peer. */
+  async #getVerifier(certificate: Certificate): Promise<CompactVerifier | undefined> {
+    const known = this.#verifiers.get(certificate)
     if (known !== undefined) {
       return known
     }
 
-    const preimage = getPreimage(publisherKey)
-    const verifier = await compactVerifier(this.#suite, parsePeerId(publisherKey.peer), preimage)
+    const preimage = getPreimage(certificate)
+    const verifier = await compactVerifier(this.#suite, parsePeerId(certificate.peer), preimage)
     if (verifier !== undefined) {
-      this.#verifiers.set(publisherKey, verifier)
+      this.#verifiers.set(certificate, verifier)
     }
 
     return verifier

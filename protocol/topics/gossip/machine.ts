@@ -3,9 +3,9 @@
 // other, so that they can fetch whatever the relay failed to deliver.
 //
 // The *relay* is the Durable Object that distributes the topic, and *neighbours* are the
-// subscribers to which we have direct links. A message is verified with its publisher's key, which
-// travels separately. The host does the cryptography: we emit a `Check`, and it answers with
-// `checked`.
+// subscribers to which we have direct links. A message is verified with its publisher's
+// certificate, which travels separately. The host does the cryptography: we emit a `Check`, and it
+// answers with `checked`.
 //
 // This file routes each input to the part that handles it, and handles the relay's frames itself.
 //
@@ -27,6 +27,7 @@ import type { Machine, Random } from '../../core/base/machine-interface.ts'
 import { NEVER, NO_BYTES } from '../../core/base/units.ts'
 import type { TopicFrame } from '../frames.ts'
 import type { TopicMessage } from '../message.ts'
+import { Certificates } from './certificates.ts'
 import { Confirmations } from './confirmations.ts'
 import { Continuity } from './continuity.ts'
 import { TopicClock } from './edge-clock.ts'
@@ -37,7 +38,6 @@ import { Neighbour } from './neighbour.ts'
 import { NeighbourFrames } from './neighbour-frames.ts'
 import { PublisherOutbox } from './outbox.ts'
 import { Prober } from './prober.ts'
-import { PublisherKeys } from './publisher-keys.ts'
 import { MessageStore } from './store.ts'
 import { type GossipEffect, type GossipInput, RELAY } from './types.ts'
 import { Verdicts } from './verdicts.ts'
@@ -53,8 +53,8 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
   readonly #neighbours = new Map<string, Neighbour>()
   /** Remembers which messages we have seen, and caches recent ones. */
   readonly #store: MessageStore
-  /** Caches verified keys, and holds the messages whose key has not arrived yet. */
-  readonly #publisherKeys: PublisherKeys
+  /** Caches verified certificates, and holds the messages whose certificate has not arrived yet. */
+  readonly #certificates: Certificates
   /** Fetches from neighbours what they have announced and we lack. */
   readonly #wants: Wants
   /** Sends our own messages, until the relay has accepted them. */
@@ -83,7 +83,7 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
   constructor({ settings, random }: GossipOptions) {
     this.#store = new MessageStore(settings.cacheBytesMax)
     this.#wants = new Wants(settings, this.#emit)
-    this.#publisherKeys = new PublisherKeys(this.#wants, this.#emit)
+    this.#certificates = new Certificates(this.#wants, this.#emit)
     this.#continuity = new Continuity(this.#emit)
 
     const shared = {
@@ -102,7 +102,7 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
       settings,
       neighbours: this.#neighbours,
       emit: this.#emit,
-      getPublisherKey: (session) => this.#publisherKeys.get(session),
+      getCertificate: (session) => this.#certificates.get(session),
       edgeTime: (nowMs) => this.edgeTime(nowMs),
       forwarder: this.#forwarder,
     })
@@ -112,7 +112,7 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
       clock: this.#clock,
       mode: this.#mode,
       wants: this.#wants,
-      publisherKeys: this.#publisherKeys,
+      certificates: this.#certificates,
       outbox: this.#outbox,
       confirmations: this.#confirmations,
     })
@@ -122,7 +122,7 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
       clock: this.#clock,
       mode: this.#mode,
       wants: this.#wants,
-      publisherKeys: this.#publisherKeys,
+      certificates: this.#certificates,
       outbox: this.#outbox,
       continuity: this.#continuity,
       forwarder: this.#forwarder,
@@ -210,8 +210,8 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
         return this.#mode.setForwarding(input)
 
       case 'publish':
-        if (this.#publisherKeys.get(input.publisherKey.session) === undefined) {
-          this.#publisherKeys.addVerified(input.publisherKey)
+        if (this.#certificates.get(input.certificate.session) === undefined) {
+          this.#certificates.addVerified(input.certificate)
         }
 
         this.#store.markSeen(input.message.id, this.edgeTime(nowMs))
@@ -240,10 +240,10 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
         return
       case 'refused':
         return this.#outbox.onRefused(frame, nowMs)
-      case 'publisherKey':
-        return this.#publisherKeys.receiveKey(RELAY, frame.publisherKey, nowMs)
-      case 'wantPublisherKey':
-        return this.#outbox.resendPublisherKey(nowMs)
+      case 'certificate':
+        return this.#certificates.receive(RELAY, frame.certificate, nowMs)
+      case 'wantCertificate':
+        return this.#outbox.resendCertificate(nowMs)
       case 'size':
         return this.#outbox.setTopicSize(frame.size)
       case 'welcome': {
@@ -280,13 +280,13 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
     }
 
     // A message that we cannot verify now counts as missing until a copy has been verified.
-    const canVerifyNow = isTimely && this.#publisherKeys.get(session) !== undefined
+    const canVerifyNow = isTimely && this.#certificates.get(session) !== undefined
     if (isReliable && !canVerifyNow) {
       this.#continuity.expect(id, nowMs)
     }
 
     if (isTimely) {
-      return this.#publisherKeys.verifyOnceKeyIsKnown(
+      return this.#certificates.verifyWhenPossible(
         { from: RELAY, message, isUnrelayed: false },
         nowMs,
       )
@@ -306,14 +306,14 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
   }
 
   /**
-   * An edge that requires tokens endorses each publisher key with its own key. If that has changed,
-   * we forget the cached publisher keys so that they are verified again. We keep only those of our
+   * An edge that requires tokens endorses each certificate with its own key. If that has changed,
+   * we forget the cached certificates so that they are verified again. We keep only those of our
    * own pending messages.
    */
   #setEdgeKey(edgeKey: Uint8Array): void {
     if (!equalBytes(edgeKey, this.#edgeKey)) {
       this.#edgeKey = edgeKey
-      this.#publisherKeys.keepOnly(this.#outbox.sessions)
+      this.#certificates.keepOnly(this.#outbox.sessions)
     }
   }
 
@@ -328,7 +328,7 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
     }
 
     this.#continuity.onWelcome(edgeMs, clockAdjustmentMs, nowMs)
-    this.#publisherKeys.repeatRelayRequests()
+    this.#certificates.repeatRelayRequests()
     this.#outbox.onRelayConnected()
   }
 

@@ -1,6 +1,6 @@
 // Handles the frames that a subscriber of a topic receives from its neighbours, the subscribers to
 // which it has direct links. Neighbours announce, request and push messages, and also the
-// *publisher keys* with which messages are verified.
+// *certificates* with which messages are verified.
 //
 // Messages normally arrive from the relay at the edge, and neighbours only announce their ids. A
 // subscriber whose relay fails asks them for the messages' bodies instead. Its *mode* says which of
@@ -12,14 +12,14 @@
 import { equalBytes } from '../../core/base/bytes.ts'
 import { idFrames, type TopicFrame } from '../frames.ts'
 import { messageCost, rateFor } from '../limits.ts'
-import type { PublisherKey } from '../message.ts'
+import type { Certificate } from '../message.ts'
+import type { Certificates } from './certificates.ts'
 import type { Confirmations } from './confirmations.ts'
 import type { TopicClock } from './edge-clock.ts'
 import { type GossipSettings, MESH_RATE } from './limits.ts'
 import type { Mode } from './mode.ts'
 import type { Neighbour } from './neighbour.ts'
 import type { PublisherOutbox } from './outbox.ts'
-import type { PublisherKeys } from './publisher-keys.ts'
 import type { MessageStore } from './store.ts'
 import type { Emit } from './types.ts'
 import type { Wants } from './wants.ts'
@@ -40,10 +40,10 @@ interface Ports {
   readonly mode: Mode
   /** The messages that we have seen. */
   readonly store: MessageStore
-  /** The messages and keys that neighbours have announced, and that we still lack. */
+  /** The messages and certificates that neighbours have announced, and that we still lack. */
   readonly wants: Wants
-  /** Each key is identified by its `session`. */
-  readonly publisherKeys: PublisherKeys
+  /** Each certificate is identified by its `session`. */
+  readonly certificates: Certificates
   /** Our own messages. `recordEcho` notes that a neighbour has one, and ignores other ids. */
   readonly outbox: PublisherOutbox
   readonly confirmations: Confirmations
@@ -86,13 +86,13 @@ export class NeighbourFrames {
       case 'want':
         return this.#sendRequested(from, neighbour, frame.ids, nowMs)
 
-      case 'publisherKey':
-        return this.#onPublisherKey(from, neighbour, frame.publisherKey, nowMs)
+      case 'certificate':
+        return this.#onCertificate(from, neighbour, frame.certificate, nowMs)
 
-      case 'wantPublisherKey': {
-        const publisherKey = this.#ports.publisherKeys.get(frame.session)
-        if (publisherKey && this.#tryCharge(neighbour, messageCost(publisherKey), nowMs)) {
-          this.#send(from, { kind: 'publisherKey', publisherKey })
+      case 'wantCertificate': {
+        const certificate = this.#ports.certificates.get(frame.session)
+        if (certificate && this.#tryCharge(neighbour, messageCost(certificate), nowMs)) {
+          this.#send(from, { kind: 'certificate', certificate })
         }
 
         return
@@ -126,23 +126,23 @@ export class NeighbourFrames {
     }
   }
 
-  #onPublisherKey(
+  #onCertificate(
     from: string,
     neighbour: Neighbour,
-    publisherKey: PublisherKey,
+    certificate: Certificate,
     nowMs: number,
   ): void {
-    const wasRequested = this.#ports.wants.closeRequest(publisherKey.session, from)
+    const wasRequested = this.#ports.wants.closeRequest(certificate.session, from)
     if (!wasRequested) {
-      // We have no open request for this key. We still take it if we need it to verify a message
-      // from this neighbour, because during an outage there may be no other source.
-      const isAwaited = this.#ports.publisherKeys.isAwaited(publisherKey.session, from)
-      if (!isAwaited || !this.#tryCharge(neighbour, messageCost(publisherKey), nowMs)) {
+      // We have no open request for this certificate. We still take it if we need it to verify a
+      // message from this neighbour, because during an outage there may be no other source.
+      const isAwaited = this.#ports.certificates.isAwaited(certificate.session, from)
+      if (!isAwaited || !this.#tryCharge(neighbour, messageCost(certificate), nowMs)) {
         return
       }
     }
 
-    this.#ports.publisherKeys.receiveKey(from, publisherKey, nowMs)
+    this.#ports.certificates.receive(from, certificate, nowMs)
   }
 
   /**
@@ -200,7 +200,7 @@ export class NeighbourFrames {
     }
 
     const isUnrelayed = kind === 'unrelayed'
-    this.#ports.publisherKeys.verifyOnceKeyIsKnown({ from, message, isUnrelayed }, nowMs)
+    this.#ports.certificates.verifyWhenPossible({ from, message, isUnrelayed }, nowMs)
   }
 
   #differsFromOurCopy(message: MessageFrame['message']): boolean {

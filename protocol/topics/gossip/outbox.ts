@@ -14,7 +14,7 @@
 // A reliable message has an entry here. The entry waits for the relay's acceptance, then for an
 // echo, and then stays until it expires, in case we have to resend the message after reconnecting.
 //
-// A message's `session` is the id of the publisher key with which it is verified.
+// A message's `session` is the id of the certificate with which it is verified.
 
 import { NEVER } from '../../core/base/units.ts'
 import type { TopicFrame } from '../frames.ts'
@@ -25,7 +25,7 @@ import {
   RELAYED_AGE_MAX_MS,
   SMALL_TOPIC_BELOW,
 } from '../limits.ts'
-import { messageTimeMs, type PublisherKey, type TopicMessage } from '../message.ts'
+import { type Certificate, messageTimeMs, type TopicMessage } from '../message.ts'
 import type { Forwarder } from './forwarder.ts'
 import type { GossipSettings } from './limits.ts'
 import type { Neighbour } from './neighbour.ts'
@@ -43,7 +43,7 @@ export interface OutboxPorts {
   readonly neighbours: ReadonlyMap<string, Neighbour>
   readonly emit: Emit
   readonly forwarder: Forwarder
-  getPublisherKey(session: string): PublisherKey | undefined
+  getCertificate(session: string): Certificate | undefined
   edgeTime(nowMs: number): number
 }
 
@@ -68,12 +68,12 @@ export class PublisherOutbox {
   #isRelayConnected = false
   /** The number of subscribers, as the relay last counted them. */
   #topicSize = 0
-  /** The id of the publisher key that we have sent on this socket. */
-  #keyIdSentToRelay: string | undefined
-  /** The id of the publisher key of our last accepted message. */
-  #acceptedKeyId: string | undefined
-  /** When we last answered the relay's request for our publisher key. */
-  #keyResentAtMs = 0
+  /** The id of the certificate that we have sent on this socket. */
+  #certificateIdSentToRelay: string | undefined
+  /** The id of the certificate of our last accepted message. */
+  #acceptedCertificateId: string | undefined
+  /** When we last answered the relay's request for our certificate. */
+  #certificateResentAtMs = 0
 
   constructor(ports: OutboxPorts) {
     this.#ports = ports
@@ -87,7 +87,7 @@ export class PublisherOutbox {
     return this.#isRelayConnected
   }
 
-  /** The ids of the publisher keys of the messages that we may have to send again. */
+  /** The ids of the certificates of the messages that we may have to send again. */
   get sessions(): ReadonlySet<string> {
     return new Set([...this.#entries.values()].map(({ message }) => message.session))
   }
@@ -136,9 +136,9 @@ export class PublisherOutbox {
     }
 
     // The relay decides whether we may publish, so we do not overtake it until it has accepted a
-    // message with this key.
-    const isKeyAccepted = message.session === this.#acceptedKeyId
-    if (this.#topicSize < SMALL_TOPIC_BELOW && isKeyAccepted) {
+    // message with this certificate.
+    const isCertificateAccepted = message.session === this.#acceptedCertificateId
+    if (this.#topicSize < SMALL_TOPIC_BELOW && isCertificateAccepted) {
       this.#sendToNeighboursInOrder(entry)
     }
   }
@@ -175,8 +175,8 @@ export class PublisherOutbox {
    */
   onRelayLost(): void {
     this.#isRelayConnected = false
-    this.#keyIdSentToRelay = undefined
-    this.#keyResentAtMs = 0
+    this.#certificateIdSentToRelay = undefined
+    this.#certificateResentAtMs = 0
 
     for (const entry of this.#entries.values()) {
       const wasAccepted = entry.acceptance !== 'none'
@@ -203,7 +203,7 @@ export class PublisherOutbox {
     }
 
     entry.acceptance = 'on this socket'
-    this.#acceptedKeyId = entry.message.session
+    this.#acceptedCertificateId = entry.message.session
     this.#ports.forwarder.pushOwnWhereWanted(entry.message)
     this.#scheduleCheck(entry, nowMs + this.#ports.settings.echoTimeoutMs)
   }
@@ -242,17 +242,17 @@ export class PublisherOutbox {
   }
 
   /**
-   * Handles the relay's request for our publisher key. The relay sends one request for each message
-   * that it dropped for lack of the key. We answer only the first request, and resend all
-   * unaccepted messages with the key.
+   * Handles the relay's request for our certificate. The relay sends one request for each message
+   * that it dropped for lack of the certificate. We answer only the first request, and resend all
+   * unaccepted messages with the certificate.
    */
-  resendPublisherKey(nowMs: number): void {
-    if (nowMs < this.#keyResentAtMs + this.#ports.settings.relayTimeoutMs) {
+  resendCertificate(nowMs: number): void {
+    if (nowMs < this.#certificateResentAtMs + this.#ports.settings.relayTimeoutMs) {
       return
     }
 
-    this.#keyIdSentToRelay = undefined
-    this.#keyResentAtMs = nowMs
+    this.#certificateIdSentToRelay = undefined
+    this.#certificateResentAtMs = nowMs
     this.#sendToRelay(this.#messagesToResend())
   }
 
@@ -312,7 +312,7 @@ export class PublisherOutbox {
     }
   }
 
-  /** Sends the messages, each preceded by its publisher key unless this socket already has it. */
+  /** Sends the messages, each preceded by its certificate unless this socket already has it. */
   #sendToRelay(messages: readonly TopicMessage[]): void {
     if (!this.#isRelayConnected || messages.length === 0) {
       return
@@ -320,13 +320,15 @@ export class PublisherOutbox {
 
     const frames: TopicFrame[] = []
     for (const message of messages) {
-      const isKeySent = message.session === this.#keyIdSentToRelay
-      const publisherKey = isKeySent ? undefined : this.#ports.getPublisherKey(message.session)
-      if (publisherKey !== undefined) {
-        frames.push({ kind: 'publisherKey', publisherKey })
+      const isCertificateSent = message.session === this.#certificateIdSentToRelay
+      const certificate = isCertificateSent
+        ? undefined
+        : this.#ports.getCertificate(message.session)
+      if (certificate !== undefined) {
+        frames.push({ kind: 'certificate', certificate })
       }
 
-      this.#keyIdSentToRelay = message.session
+      this.#certificateIdSentToRelay = message.session
       frames.push({ kind: 'message', message })
     }
 

@@ -6,19 +6,20 @@
 // a new timestamp (to *redate* it), which changed its id. We may have delivered it under the old
 // one.
 //
-// An id contains the message's timestamp and its `session`, which identifies the publisher's key.
+// An id contains the message's timestamp and its `session`, which identifies the publisher's
+// certificate.
 
 import { BoundedMap } from '../../core/base/bounded-map.ts'
 import {
+  type Certificate,
   messageSession,
-  type PublisherKey,
   readOriginalId,
   readPreviousId,
   type TopicMessage,
 } from '../message.ts'
+import type { Certificates } from './certificates.ts'
 import type { Continuity } from './continuity.ts'
 import type { TopicClock } from './edge-clock.ts'
-import type { PublisherKeys } from './publisher-keys.ts'
 import type { MessageStore } from './store.ts'
 
 /** How many of the messages that were redated are remembered by their original id. */
@@ -27,7 +28,7 @@ const REDATED_IDS_MAX = 4_096
 interface Ports {
   readonly clock: TopicClock
   readonly store: MessageStore
-  readonly publisherKeys: PublisherKeys
+  readonly certificates: Certificates
   /** Tracks the gaps, and reports a loss to the application if one is not filled in time. */
   readonly continuity: Continuity
 }
@@ -45,11 +46,7 @@ export class References {
   }
 
   /** Records a message with a new id. It is a duplicate if we may have had it under another id. */
-  checkDuplicate(
-    { peer }: PublisherKey,
-    message: TopicMessage,
-    nowMs: number,
-  ): 'new' | 'duplicate' {
+  checkDuplicate({ peer }: Certificate, message: TopicMessage, nowMs: number): 'new' | 'duplicate' {
     const originalId = readOriginalId(message)
 
     // A redated copy came first. This is either the original, or yet another copy.
@@ -61,11 +58,11 @@ export class References {
   }
 
   #recordRedated(peer: string, originalId: string, nowMs: number): 'new' | 'duplicate' {
-    const { store, publisherKeys, continuity } = this.#ports
+    const { store, certificates, continuity } = this.#ports
     this.#redatedIds.set(`${peer} ${originalId}`, true)
 
     // This copy fills the gap that the original left, provided that both have the same publisher.
-    const originalPublisher = publisherKeys.get(messageSession(originalId))?.peer
+    const originalPublisher = certificates.get(messageSession(originalId))?.peer
     if (originalPublisher === peer) {
       continuity.markFound(originalId)
     }
@@ -84,7 +81,7 @@ export class References {
   }
 
   /** Starts to wait for the predecessor, unless we have seen it or a redated copy of it. */
-  checkPredecessor({ peer }: PublisherKey, message: TopicMessage, nowMs: number): void {
+  checkPredecessor({ peer }: Certificate, message: TopicMessage, nowMs: number): void {
     const { clock, store, continuity } = this.#ports
     const id = readPreviousId(message)
 

@@ -1,8 +1,8 @@
 // Tracks the messages that a subscriber has seen, and caches recent ones for its neighbours. Times
 // are on the edge's clock.
 //
-// A message id consists of its `session` (the id of its publisher's key) and the low 32 bits of its
-// timestamp. `messageTimeMs` restores the other bits from any nearby time.
+// A message id consists of its `session` (the id of its publisher's certificate) and the low 32
+// bits of its timestamp. `messageTimeMs` restores the other bits from any nearby time.
 //
 // An id is remembered until a copy of the message would be rejected as stale. After that, we store
 // only a *high-water mark* for each session, which is the newest timestamp among its forgotten ids.

@@ -6,7 +6,7 @@
 // monotonic clock. An `id` is always the id of a message (`TopicMessage.id`).
 
 import type { RefusalReason, TopicFrame } from '../frames.ts'
-import type { PublisherKey, TopicMessage } from '../message.ts'
+import type { Certificate, TopicMessage } from '../message.ts'
 
 /**
  * Identifies the relay as a source or destination. Neighbours are identified by their connection
@@ -14,18 +14,18 @@ import type { PublisherKey, TopicMessage } from '../message.ts'
  */
 export const RELAY = 'the relay'
 
-/** Asks the host to verify a publisher key. */
-interface KeyCheck {
-  readonly kind: 'checkKey'
+/** Asks the host to verify a certificate. */
+interface CertificateCheck {
+  readonly kind: 'checkCertificate'
   readonly from: string
-  readonly publisherKey: PublisherKey
+  readonly certificate: Certificate
 }
 
-/** Asks the host to verify a message with its publisher's key, and to decode it. */
+/** Asks the host to verify a message with its publisher's certificate, and to decode it. */
 export interface MessageCheck {
   readonly kind: 'checkMessage'
   readonly from: string
-  readonly publisherKey: PublisherKey
+  readonly certificate: Certificate
   readonly message: TopicMessage
   /**
    * True if a neighbour has asked us to forward the message, because its publisher doubts that the
@@ -34,12 +34,13 @@ export interface MessageCheck {
   readonly isUnrelayed: boolean
 }
 
-export type Check = KeyCheck | MessageCheck
+export type Check = CertificateCheck | MessageCheck
 
 /**
- * A `forged` message or key has a wrong signature, and counts against the neighbour that sent it.
- * An `unacceptable` one is authentic but fails another check, such as the application's schema.
- * A `duplicate` was not verified, because the machine had already seen a message with its id.
+ * A `forged` message or certificate has a wrong signature, and counts against the neighbour that
+ * sent it. An `unacceptable` one is authentic but fails another check, such as the application's
+ * schema. A `duplicate` was not verified, because the machine had already seen a message with its
+ * id.
  */
 export type Verdict = 'valid' | 'unacceptable' | 'forged' | 'duplicate'
 
@@ -63,7 +64,7 @@ export type GossipInput =
   /** Sends a message that the host has signed. */
   | {
       readonly kind: 'publish'
-      readonly publisherKey: PublisherKey
+      readonly certificate: Certificate
       readonly message: TopicMessage
     }
   /** Collects this many confirmations for a message that the relay has accepted. */
@@ -92,7 +93,7 @@ export type GossipEffect =
   | {
       readonly kind: 'deliver'
       readonly value: unknown
-      readonly publisherKey: PublisherKey
+      readonly certificate: Certificate
       readonly message: TopicMessage
       readonly from: string
     }

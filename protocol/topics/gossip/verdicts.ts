@@ -1,6 +1,6 @@
 // Acts on the results of the signature checks that a topic's gossip machine (machine.ts) has asked
-// for. A valid publisher key is cached. A valid message is delivered to the application, and
-// offered to the *neighbours* (the subscribers to which we have direct links).
+// for. A valid certificate is cached. A valid message is delivered to the application, and offered
+// to the *neighbours* (the subscribers to which we have direct links).
 //
 // Messages normally come from the *relay*, the Durable Object that distributes the topic. One is
 // *unrelayed* if its publisher doubts that the relay has it, and asks the neighbours to forward it.
@@ -8,8 +8,9 @@
 import { RateLimiter } from '../../core/base/rate-limiter.ts'
 import type { Rate } from '../../core/base/token-bucket.ts'
 import { FairRate } from '../fair-rate.ts'
-import { isKeyValidAt, messageCost, rateFor } from '../limits.ts'
-import type { PublisherKey, TopicMessage } from '../message.ts'
+import { isCertificateValidAt, messageCost, rateFor } from '../limits.ts'
+import type { Certificate, TopicMessage } from '../message.ts'
+import type { Certificates } from './certificates.ts'
 import type { Continuity } from './continuity.ts'
 import type { TopicClock } from './edge-clock.ts'
 import type { Forwarder } from './forwarder.ts'
@@ -18,7 +19,6 @@ import type { Mode } from './mode.ts'
 import type { Neighbour } from './neighbour.ts'
 import type { PublisherOutbox } from './outbox.ts'
 import type { Prober } from './prober.ts'
-import type { PublisherKeys } from './publisher-keys.ts'
 import { References } from './references.ts'
 import type { MessageStore } from './store.ts'
 import { type Emit, type GossipInput, type MessageCheck, RELAY, type Verdict } from './types.ts'
@@ -34,7 +34,7 @@ interface Ports {
   readonly neighbours: ReadonlyMap<string, Neighbour>
   readonly clock: TopicClock
   readonly store: MessageStore
-  readonly publisherKeys: PublisherKeys
+  readonly certificates: Certificates
   /** The messages that we are fetching from neighbours. */
   readonly wants: Wants
   /** Tracks the missing messages, and reports a loss if one does not arrive. */
@@ -66,8 +66,8 @@ export class Verdicts {
   ): void {
     if (verdict === 'forged') {
       this.#onForgery(check.from)
-    } else if (check.kind === 'checkKey') {
-      this.#onKeyChecked(check.publisherKey, verdict)
+    } else if (check.kind === 'checkCertificate') {
+      this.#onCertificateChecked(check.certificate, verdict)
     } else {
       this.#onMessageChecked(check, verdict, value, nowMs)
     }
@@ -81,9 +81,9 @@ export class Verdicts {
     }
   }
 
-  #onKeyChecked(publisherKey: PublisherKey, verdict: Verdict): void {
+  #onCertificateChecked(certificate: Certificate, verdict: Verdict): void {
     if (verdict === 'valid') {
-      this.#ports.publisherKeys.addVerified(publisherKey)
+      this.#ports.certificates.addVerified(certificate)
     } else {
       this.#drop('not-allowed')
     }
@@ -92,7 +92,7 @@ export class Verdicts {
   /** `value` is the message's decoded body. */
   #onMessageChecked(check: MessageCheck, verdict: Verdict, value: unknown, nowMs: number): void {
     const { clock, store, wants, continuity, mode, emit } = this.#ports
-    const { from, publisherKey, message } = check
+    const { from, certificate, message } = check
     const { id } = message
 
     // Even a duplicate shows that the relay has not lost this message.
@@ -104,7 +104,7 @@ export class Verdicts {
       return
     }
 
-    if (!isKeyValidAt(publisherKey, clock.sentAtMs(id, nowMs))) {
+    if (!isCertificateValidAt(certificate, clock.sentAtMs(id, nowMs))) {
       return this.#drop('stale')
     }
 
@@ -123,10 +123,10 @@ export class Verdicts {
     continuity.markFound(id)
 
     // The id is new, but a publisher that had to sign a message again has sent it under two ids.
-    const isNewContent = this.#references.checkDuplicate(publisherKey, message, nowMs) === 'new'
+    const isNewContent = this.#references.checkDuplicate(certificate, message, nowMs) === 'new'
 
     // A message names the one before it, which lets us notice a gap.
-    this.#references.checkPredecessor(publisherKey, message, nowMs)
+    this.#references.checkPredecessor(certificate, message, nowMs)
 
     // An unacceptable message is authentic, but fails another check, such as the application's
     // schema. We have recorded it above like any other, so that it is not reported as missing.
@@ -136,16 +136,16 @@ export class Verdicts {
     }
 
     if (isNewContent) {
-      emit({ kind: 'deliver', publisherKey, message, from, value })
+      emit({ kind: 'deliver', certificate, message, from, value })
     }
 
     // Even repeated content is passed on, because others may have received neither copy.
     this.#propagate(check, nowMs)
   }
 
-  #tryChargeNeighbourRate({ publisherKey, message }: MessageCheck, nowMs: number): boolean {
+  #tryChargeNeighbourRate({ certificate, message }: MessageCheck, nowMs: number): boolean {
     const cost = messageCost(message)
-    return this.#neighbourRate.take(publisherKey.peer, message, cost, nowMs).ok
+    return this.#neighbourRate.take(certificate.peer, message, cost, nowMs).ok
   }
 
   #drop(reason: string): void {
@@ -155,9 +155,9 @@ export class Verdicts {
   /** Offers a valid message to the relay and the neighbours that may lack it. */
   #propagate(check: MessageCheck, nowMs: number): void {
     const { neighbours, outbox, clock, mode, forwarder, prober } = this.#ports
-    const { from, publisherKey, message, isUnrelayed } = check
+    const { from, certificate, message, isUnrelayed } = check
     const { id } = message
-    const isFromPublisher = neighbours.get(from)?.peer === publisherKey.peer
+    const isFromPublisher = neighbours.get(from)?.peer === certificate.peer
 
     // A *repair* is a message that a neighbour delivered although the relay should have been first.
     const isRepair = from !== RELAY && !isUnrelayed && !isFromPublisher
@@ -170,7 +170,7 @@ export class Verdicts {
     }
 
     if (isUnrelayed && isFromPublisher) {
-      this.#submitForNeighbour(publisherKey, message, nowMs)
+      this.#submitForNeighbour(certificate, message, nowMs)
     }
 
     if (mode.isForwarder) {
@@ -183,16 +183,16 @@ export class Verdicts {
   /**
    * Sends a neighbour's message to our own relay, because the neighbour's relay may not have it.
    */
-  #submitForNeighbour(publisherKey: PublisherKey, message: TopicMessage, nowMs: number): void {
+  #submitForNeighbour(certificate: Certificate, message: TopicMessage, nowMs: number): void {
     // The publisher already sends critical messages through both the relay and the links.
     if (!this.#ports.outbox.isRelayConnected || message.priority === 'critical') {
       return
     }
 
-    const cost = messageCost(publisherKey) + messageCost(message)
+    const cost = messageCost(certificate) + messageCost(message)
     if (this.#submitLimiter.take(rateFor(SUBMIT_RATE, message), cost, nowMs).ok) {
       const frames = [
-        { kind: 'publisherKey', publisherKey },
+        { kind: 'certificate', certificate },
         { kind: 'message', message },
       ] as const
       this.#ports.emit({ kind: 'send', to: RELAY, frames })

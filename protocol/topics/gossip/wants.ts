@@ -1,9 +1,9 @@
-// Tracks the messages and publisher keys that our *neighbours* (the subscribers of a topic to which
+// Tracks the messages and certificates that our *neighbours* (the subscribers of a topic to which
 // we have direct links) have announced, and that we still lack. It requests each from one neighbour
 // at a time, and reports which neighbours deliver what they announced.
 //
-// A *publisher key* is the short-lived record with which a peer's messages are verified, and its
-// *session* is that key's id. An `id` here is either a message id or a session, in hex.
+// A *certificate* is the short-lived record with which a peer's messages are verified, and its
+// *session* is that certificate's id. An `id` here is either a message id or a session, in hex.
 
 import { NEVER } from '../../core/base/units.ts'
 import { idFrames } from '../frames.ts'
@@ -13,7 +13,8 @@ import type { Emit } from './types.ts'
 
 interface WantedItem {
   /**
-   * Neighbours that have announced the message or key, and from which we have not requested it yet.
+   * Neighbours that have announced the message or certificate, and from which we have not requested
+   * it yet.
    */
   readonly sources: string[]
   /** When to ask the next source. */
@@ -61,7 +62,9 @@ export class Wants {
     this.#wakeAtMs = Math.min(this.#wakeAtMs, wanted.requestAtMs)
   }
 
-  /** Asks a neighbour for messages and keys. Missing the deadline counts against its score. */
+  /**
+   * Asks a neighbour for messages and certificates. Missing the deadline counts against its score.
+   */
   request(neighbour: string, ids: readonly string[], nowMs: number): void {
     const deadlineMs = nowMs + this.#answerTimeoutMs
     for (const id of ids) {
@@ -75,16 +78,14 @@ export class Wants {
 
     const sessions = ids.filter(isSessionId)
     const messageIds = ids.filter((id) => !isSessionId(id))
-    const publisherKeys = sessions.map(
-      (session) => ({ kind: 'wantPublisherKey', session }) as const,
-    )
+    const certificates = sessions.map((session) => ({ kind: 'wantCertificate', session }) as const)
     const messages = idFrames('want', messageIds)
-    this.#emit({ kind: 'send', to: neighbour, frames: [...publisherKeys, ...messages] })
+    this.#emit({ kind: 'send', to: neighbour, frames: [...certificates, ...messages] })
   }
 
   /**
-   * Records that a neighbour has sent a message or key. Returns true if we had requested it from
-   * that neighbour.
+   * Records that a neighbour has sent a message or certificate. Returns true if we had requested it
+   * from that neighbour.
    */
   closeRequest(id: string, neighbour: string): boolean {
     const wasOpen = this.#openRequests.delete(requestKey(id, neighbour))
@@ -154,7 +155,7 @@ function requestKey(id: string, neighbour: string): string {
   return `${id} ${neighbour}`
 }
 
-/** A publisher key is requested by its session id, which is shorter than a message id. */
+/** A certificate is requested by its session id, which is shorter than a message id. */
 function isSessionId(id: string): boolean {
   return id.length === SESSION_ID_LENGTH
 }

@@ -3,7 +3,7 @@
 // so that a busy one writes to each socket less often, while an idle one sends at once.
 
 import type { TopicFrame } from '../frames.ts'
-import { PUBLISHER_KEY_LIFETIME_MS, SMALL_TOPIC_BELOW } from '../limits.ts'
+import { CERTIFICATE_LIFETIME_MS, SMALL_TOPIC_BELOW } from '../limits.ts'
 import type { RelaySettings } from './limits.ts'
 import { hasDrifted } from './tree.ts'
 import type { QueuedMessage } from './types.ts'
@@ -11,10 +11,11 @@ import type { QueuedMessage } from './types.ts'
 /** A busy object extends its batching pause by this much for each call to another object. */
 const CALL_PAUSE_MS = 1
 /**
- * Subscribers verify a message with its publisher's short-lived key. A key younger than this is
- * pushed to all subscribers before its first message. Older keys are sent on request.
+ * Subscribers verify a message with its publisher's short-lived certificate. A certificate younger
+ * than this is pushed to all subscribers before its first message. Older certificates are sent on
+ * request.
  */
-const NEW_PUBLISHER_KEY_MS = 10_000
+const NEW_CERTIFICATE_MS = 10_000
 
 export class Batcher {
   readonly #settings: RelaySettings
@@ -48,7 +49,7 @@ export class Batcher {
 
   /**
    * Returns the frames to write to all subscribers: the messages, preceded by the topic's size and
-   * by new publisher keys where necessary. That size and those keys then count as announced.
+   * by new certificates where necessary. That size and those certificates then count as announced.
    */
   buildFrames(batch: readonly QueuedMessage[], topicSize: number, nowMs: number): TopicFrame[] {
     const frames: TopicFrame[] = []
@@ -58,12 +59,12 @@ export class Batcher {
       this.#announcedSize = topicSize
     }
 
-    for (const { message, cachedKey } of batch) {
-      if (isKeyNew(cachedKey.publisherKey, nowMs) && !cachedKey.isAnnounced) {
-        frames.push({ kind: 'publisherKey', publisherKey: cachedKey.publisherKey })
+    for (const { message, cached } of batch) {
+      if (isCertificateNew(cached.certificate, nowMs) && !cached.isAnnounced) {
+        frames.push({ kind: 'certificate', certificate: cached.certificate })
       }
 
-      cachedKey.isAnnounced = true
+      cached.isAnnounced = true
       frames.push({ kind: 'message', message })
     }
 
@@ -87,7 +88,7 @@ export class Batcher {
   }
 }
 
-function isKeyNew(key: { readonly expiresAtMs: number }, nowMs: number): boolean {
-  const createdAtMs = key.expiresAtMs - PUBLISHER_KEY_LIFETIME_MS
-  return nowMs - createdAtMs < NEW_PUBLISHER_KEY_MS
+function isCertificateNew(certificate: { readonly expiresAtMs: number }, nowMs: number): boolean {
+  const createdAtMs = certificate.expiresAtMs - CERTIFICATE_LIFETIME_MS
+  return nowMs - createdAtMs < NEW_CERTIFICATE_MS
 }

@@ -4,7 +4,7 @@
 // machine's *host*: it dispatches the inputs, and performs the effects that `receive` returns.
 // The frames that subscribers send are handled in subscriber-frames.ts.
 //
-// A *publisher key* is the short-lived record with which a peer's messages are verified. When the
+// A *certificate* is the short-lived record with which a peer's messages are verified. When the
 // object hibernates, it loses everything except one stored row, which holds its place in the tree,
 // and the attachment that Cloudflare keeps with each socket. The log of recent messages is
 // therefore saved in one socket's attachment.
@@ -24,11 +24,11 @@
 
 import type { Machine } from '../../core/base/machine-interface.ts'
 import { ROOT } from '../address.ts'
-import type { PublisherKey, TopicMessage } from '../message.ts'
+import type { Certificate, TopicMessage } from '../message.ts'
 import { Admission } from './admission.ts'
 import { Batcher } from './batcher.ts'
+import { CertificateCache } from './certificate-cache.ts'
 import { CrashDetector } from './crash-detector.ts'
-import { KeyCache } from './key-cache.ts'
 import type { RelaySettings } from './limits.ts'
 import { OutgoingCalls } from './outgoing-calls.ts'
 import { type Applicant, Placement } from './placement.ts'
@@ -38,7 +38,7 @@ import { SubscriberFrames } from './subscriber-frames.ts'
 import { Subscribers } from './subscribers.ts'
 import { type StoredTree, type Tally, Tree } from './tree.ts'
 import type {
-  CachedPublisherKey,
+  CachedCertificate,
   Origin,
   QueuedMessage,
   Redirect,
@@ -68,7 +68,7 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
   readonly #subscriberFrames: SubscriberFrames<Socket>
   readonly #admission: Admission
   readonly #batcher: Batcher
-  readonly #publisherKeys = new KeyCache()
+  readonly #certificates = new CertificateCache()
   /** Recent messages, for subscribers that reconnect. */
   readonly #log = new ReplayLog()
   readonly #savedLog: SavedLog<Socket>
@@ -84,7 +84,7 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
 
   constructor(options: RelayOptions<Socket>) {
     const { node, nowMs, settings, unreadBytes, subscribers = [], stored } = options
-    this.#admission = new Admission(settings, this.#publisherKeys, this.#log)
+    this.#admission = new Admission(settings, this.#certificates, this.#log)
     this.#batcher = new Batcher(settings)
     this.#subscribers = new Subscribers({
       unreadBytes,
@@ -92,9 +92,9 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
       onRemoved: (subscriber) => this.#savedLog.onAttachmentLost(subscriber),
     })
 
-    this.#savedLog = new SavedLog(this.#log, this.#subscribers.all, this.#publisherKeys)
+    this.#savedLog = new SavedLog(this.#log, this.#subscribers.all, this.#certificates)
 
-    // After hibernation, the sockets' attachments give us back the log and the publisher keys.
+    // After hibernation, the sockets' attachments give us back the log and the certificates.
     for (const [socket, subscriber] of subscribers) {
       this.#subscribers.add(socket, subscriber)
       this.#restore(subscriber)
@@ -108,7 +108,7 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
     this.#calls = new OutgoingCalls({
       tree: this.tree,
       log: this.#log,
-      publisherKeys: this.#publisherKeys,
+      certificates: this.#certificates,
       emit: (to, call) => this.#effects.push({ kind: 'call', to, call }),
     })
 
@@ -124,7 +124,7 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
       tree: this.tree,
       subscribers: this.#subscribers,
       admission: this.#admission,
-      publisherKeys: this.#publisherKeys,
+      certificates: this.#certificates,
       log: this.#log,
       savedLog: this.#savedLog,
       emit: (effect) => {
@@ -211,11 +211,11 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
       case 'frame':
         return this.#subscriberFrames.onFrame(input, nowMs)
 
-      case 'keyVerified':
-        return this.#subscriberFrames.acceptKey(input.socket, input.publisherKey)
+      case 'certificateVerified':
+        return this.#subscriberFrames.acceptCertificate(input.socket, input.certificate)
 
       case 'messageVerified':
-        return this.#enqueueVerified(input.message, input.publisherKey, nowMs)
+        return this.#enqueueVerified(input.message, input.certificate, nowMs)
 
       case 'call':
         return this.#onCall(input.call, nowMs)
@@ -291,9 +291,9 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
       this.#disconnectSubscribers()
     }
 
-    const publisherKeys = new Map<string, CachedPublisherKey>()
-    for (const publisherKey of call.publisherKeys) {
-      publisherKeys.set(publisherKey.session, this.#publisherKeys.getOrAdd(publisherKey))
+    const certificates = new Map<string, CachedCertificate>()
+    for (const certificate of call.certificates) {
+      certificates.set(certificate.session, this.#certificates.getOrAdd(certificate))
     }
 
     if (call.hasLost) {
@@ -308,9 +308,9 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
 
       this.#admission.chargeForwarded(message, nowMs)
 
-      // A call always carries the keys of its messages.
-      const cachedKey = publisherKeys.get(message.session) as CachedPublisherKey
-      this.#enqueue({ message, cachedKey, origin: call }, nowMs)
+      // A call always carries the certificates of its messages.
+      const cached = certificates.get(message.session) as CachedCertificate
+      this.#enqueue({ message, cached, origin: call }, nowMs)
     }
 
     // Restore the log last, because it contains this call's messages, which would otherwise count
@@ -334,9 +334,9 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
   // ---- sending messages -------------------------------------------------------------------------
 
   /** Queues a message that one of our own subscribers has sent. */
-  #enqueueVerified(message: TopicMessage, publisherKey: PublisherKey, nowMs: number): void {
-    const cachedKey = this.#publisherKeys.getOrAdd(publisherKey)
-    this.#enqueue({ message, cachedKey, origin: undefined }, nowMs)
+  #enqueueVerified(message: TopicMessage, certificate: Certificate, nowMs: number): void {
+    const cached = this.#certificates.getOrAdd(certificate)
+    this.#enqueue({ message, cached, origin: undefined }, nowMs)
   }
 
   /** Logs a message and queues it for the next flush, unless it is a duplicate. */
@@ -409,11 +409,11 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
     }
   }
 
-  /** Recovers the publisher keys and the log from a socket's attachment. */
-  #restore({ publisherKey, absentPublisherKeys = [], log }: Subscriber): void {
-    const keys = publisherKey ? [publisherKey, ...absentPublisherKeys] : absentPublisherKeys
-    for (const key of keys) {
-      this.#publisherKeys.restore(key)
+  /** Recovers the certificates and the log from a socket's attachment. */
+  #restore({ certificate, absentCertificates = [], log }: Subscriber): void {
+    const allSaved = certificate ? [certificate, ...absentCertificates] : absentCertificates
+    for (const saved of allSaved) {
+      this.#certificates.restore(saved)
     }
 
     if (log !== undefined) {
@@ -421,7 +421,7 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
     }
   }
 
-  /** Recovers the log and keys from a closed socket, and has them saved on another one. */
+  /** Recovers the log and certificates from a closed socket, and has them saved on another one. */
   #rescueAttachment(attachment: Subscriber, nowMs: number): void {
     this.#restore(attachment)
     this.#savedLog.onAttachmentLost(attachment)

@@ -8,8 +8,8 @@
 // The *replay log* holds recent messages, for subscribers that reconnect. `node` is an object's
 // name in the tree.
 
-import type { PublisherKey, TopicMessage } from '../message.ts'
-import type { KeyCache } from './key-cache.ts'
+import type { Certificate, TopicMessage } from '../message.ts'
+import type { CertificateCache } from './certificate-cache.ts'
 import type { ReplayLog } from './replay-log.ts'
 import type { Tree } from './tree.ts'
 import type { QueuedMessage, RelayCall, RelayInput } from './types.ts'
@@ -25,14 +25,14 @@ function isReliableCall({ hasLost, messages }: RelayCall): boolean {
 interface OutgoingCallsOptions {
   readonly tree: Tree
   readonly log: ReplayLog
-  readonly publisherKeys: KeyCache
+  readonly certificates: CertificateCache
   readonly emit: (to: string, call: RelayCall) => void
 }
 
 export class OutgoingCalls {
   readonly #tree: Tree
   readonly #log: ReplayLog
-  readonly #keyCache: KeyCache
+  readonly #certificates: CertificateCache
   readonly #emit: (to: string, call: RelayCall) => void
   /** Children that still have to be sent our replay log. */
   readonly #newChildren = new Set<string>()
@@ -40,10 +40,10 @@ export class OutgoingCalls {
   readonly #lossNotices = new Map<string, number>()
   #pendingReliableCalls = 0
 
-  constructor({ tree, log, publisherKeys, emit }: OutgoingCallsOptions) {
+  constructor({ tree, log, certificates, emit }: OutgoingCallsOptions) {
     this.#tree = tree
     this.#log = log
-    this.#keyCache = publisherKeys
+    this.#certificates = certificates
     this.#emit = emit
   }
 
@@ -155,7 +155,10 @@ export class OutgoingCalls {
     return this.#tree.nodesNeedingTally(nowMs).filter((node) => node !== caller)
   }
 
-  /** Calls one object with its messages, their keys, our counts, and any notice that is pending. */
+  /**
+   * Calls one object with its messages, their certificates, our counts, and any notice that is
+   * pending.
+   */
   #sendCall(to: string, batch: readonly QueuedMessage[], nowMs: number): void {
     // A new child also gets our replay log. If that call fails, the child knows that its own log
     // is incomplete, and tells the subscribers who need older messages that they have missed some.
@@ -164,11 +167,11 @@ export class OutgoingCalls {
 
     const logSnapshot = isNewChild ? this.#log.snapshot(nowMs) : undefined
 
-    // The receiver needs the publishers' keys for the messages in both the log and the batch.
+    // The receiver needs the certificates for the messages in both the log and the batch.
     const messagesInLog = isNewChild ? this.#log.since(0, nowMs) : []
-    const publisherKeys = new Set([
-      ...this.#cachedKeysOf(messagesInLog),
-      ...batch.map(({ cachedKey }) => cachedKey.publisherKey),
+    const certificates = new Set([
+      ...this.#cachedCertificatesOf(messagesInLog),
+      ...batch.map(({ cached }) => cached.certificate),
     ])
 
     // If the call fails, `onReply` schedules the notice again.
@@ -180,7 +183,7 @@ export class OutgoingCalls {
       ...this.#tree.takeTallyFor(to, nowMs),
       from: this.#tree.node,
       messages,
-      publisherKeys: [...publisherKeys],
+      certificates: [...certificates],
       // This tells a nearly empty child to disconnect its subscribers, who then reconnect to us. A
       // child costs nothing while no messages flow, so an idle one is left alone.
       mustMerge: messages.length > 0 && to === this.#tree.childToMerge(nowMs),
@@ -195,10 +198,10 @@ export class OutgoingCalls {
     this.#emit(to, call)
   }
 
-  /** Returns the keys that verify these messages, except those that have left the cache. */
-  #cachedKeysOf(messages: readonly TopicMessage[]): PublisherKey[] {
+  /** Returns the certificates that verify these messages, except those that have left the cache. */
+  #cachedCertificatesOf(messages: readonly TopicMessage[]): Certificate[] {
     return messages
-      .map(({ session: keyId }) => this.#keyCache.get(keyId)?.publisherKey)
-      .filter((key) => key !== undefined)
+      .map(({ session: id }) => this.#certificates.get(id)?.certificate)
+      .filter((certificate) => certificate !== undefined)
   }
 }

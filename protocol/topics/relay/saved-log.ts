@@ -1,29 +1,30 @@
 // A topic's Durable Object keeps its recent messages in memory (replay-log.ts), and loses them when
-// it hibernates. This file saves the newest part of that log, and the publishers' keys that are
-// needed to verify it. They are saved in the *attachment* of one socket, which Cloudflare keeps
+// it hibernates. This file saves the newest part of that log, and the publishers' certificates that
+// are needed to verify it. They are saved in the *attachment* of one socket, which Cloudflare keeps
 // while the object sleeps. Unlike a write to storage, that costs nothing.
 //
-// A socket's attachment is its `Subscriber` record. A subscriber that publishes keeps its own key
-// there, so only the keys of publishers that are not connected need to be saved with the log.
+// A socket's attachment is its `Subscriber` record. A subscriber that publishes keeps its own
+// certificate there, so only the certificates of publishers that are not connected need to be saved
+// with the log.
 
-import type { PublisherKey } from '../message.ts'
-import type { KeyCache } from './key-cache.ts'
+import type { Certificate } from '../message.ts'
+import type { CertificateCache } from './certificate-cache.ts'
 import type { ReplayLog } from './replay-log.ts'
 import type { RelayEffect, Subscriber } from './types.ts'
 
 /**
- * How much of the replay log survives hibernation. A socket's attachment holds 16 KiB, and the keys
- * of the log's publishers need the rest.
+ * How much of the replay log survives hibernation. A socket's attachment holds 16 KiB, and the
+ * certificates of the log's publishers need the rest.
  */
 export const HIBERNATED_LOG_BYTES_MAX = 8 * 1_024
 /**
- * Maximum combined size of the log and all publisher keys in one attachment. The last KiB is left
- * for the subscriber's other fields. A subscriber emits `missed` if it needs a key that did not
+ * Maximum combined size of the log and all certificates in one attachment. The last KiB is left for
+ * the subscriber's other fields. A subscriber emits `missed` if it needs a certificate that did not
  * fit.
  */
-const LOG_AND_KEYS_BYTES_MAX = 15 * 1_024
-/** What the parsed fields of a publisher key add to its size in an attachment. */
-const KEY_OVERHEAD_BYTES = 160
+const LOG_AND_CERTIFICATES_BYTES_MAX = 15 * 1_024
+/** What the parsed fields of a certificate add to its size in an attachment. */
+const CERTIFICATE_OVERHEAD_BYTES = 160
 
 export class SavedLog<Socket> {
   /** The socket whose attachment carries the log. If it closes, another one takes over. */
@@ -31,16 +32,16 @@ export class SavedLog<Socket> {
   #isOutdated = false
   readonly #log: ReplayLog
   readonly #subscribers: ReadonlyMap<Socket, Subscriber>
-  readonly #publisherKeys: KeyCache
+  readonly #certificates: CertificateCache
 
   constructor(
     log: ReplayLog,
     subscribers: ReadonlyMap<Socket, Subscriber>,
-    publisherKeys: KeyCache,
+    certificates: CertificateCache,
   ) {
     this.#log = log
     this.#subscribers = subscribers
-    this.#publisherKeys = publisherKeys
+    this.#certificates = certificates
   }
 
   /** Call this after hibernation, with the socket in whose attachment the log was found. */
@@ -48,17 +49,17 @@ export class SavedLog<Socket> {
     this.#holder = socket
   }
 
-  /** Call this when the log, or the keys that its messages need, must be saved again. */
+  /** Call this when the log, or the certificates that its messages need, must be saved again. */
   markOutdated(): void {
     this.#isOutdated = true
   }
 
   /**
-   * Call this when a socket has closed. If it held the log, or a key that logged messages may need,
-   * these must be saved on another socket.
+   * Call this when a socket has closed. If it held the log, or a certificate that logged messages
+   * may need, these must be saved on another socket.
    */
-  onAttachmentLost({ log, publisherKey }: Subscriber): void {
-    if (log !== undefined || publisherKey !== undefined) {
+  onAttachmentLost({ log, certificate }: Subscriber): void {
+    if (log !== undefined || certificate !== undefined) {
       this.markOutdated()
     }
   }
@@ -87,58 +88,60 @@ export class SavedLog<Socket> {
     return { kind: 'saveSubscriber', socket, subscriber }
   }
 
-  /** Fills the attachment in this order: the log, the subscriber's own key, and other keys. */
+  /** Fills the attachment in this order: the log, the subscriber's own certificate, and others. */
   #copyLogInto(subscriber: Subscriber, nowMs: number): void {
     const log = this.#log.snapshot(nowMs, HIBERNATED_LOG_BYTES_MAX)
-    const ownKeyBytes = savedKeyBytes(subscriber.publisherKey)
-    const freeBytes = LOG_AND_KEYS_BYTES_MAX - log.bytes.length - ownKeyBytes
+    const ownCertificateBytes = savedCertificateBytes(subscriber.certificate)
+    const freeBytes = LOG_AND_CERTIFICATES_BYTES_MAX - log.bytes.length - ownCertificateBytes
 
     subscriber.log = log
-    subscriber.absentPublisherKeys = this.#absentPublisherKeys(freeBytes, nowMs)
+    subscriber.absentCertificates = this.#absentCertificates(freeBytes, nowMs)
   }
 
   /**
-   * Returns the keys of recent publishers that are not connected to this object. These keys are
-   * saved with the log, so that subscribers can still verify a replay after the object has
-   * hibernated.
+   * Returns the certificates of recent publishers that are not connected to this object. These
+   * certificates are saved with the log, so that subscribers can still verify a replay after the
+   * object has hibernated.
    */
-  #absentPublisherKeys(bytesMax: number, nowMs: number): PublisherKey[] {
-    const keys: PublisherKey[] = []
+  #absentCertificates(bytesMax: number, nowMs: number): Certificate[] {
+    const certificates: Certificate[] = []
     let freeBytes = bytesMax
 
-    for (const keyId of this.#absentKeyIds(nowMs)) {
-      const key = this.#publisherKeys.get(keyId)?.publisherKey
-      if (key === undefined) {
+    for (const id of this.#absentCertificateIds(nowMs)) {
+      const certificate = this.#certificates.get(id)?.certificate
+      if (certificate === undefined) {
         continue
       }
 
-      freeBytes -= savedKeyBytes(key)
+      freeBytes -= savedCertificateBytes(certificate)
       if (freeBytes < 0) {
         break
       }
 
-      keys.push(key)
+      certificates.push(certificate)
     }
 
-    return keys
+    return certificates
   }
 
-  /** Returns the ids of the keys that the log needs and no subscriber holds, newest first. */
-  #absentKeyIds(nowMs: number): Set<string> {
-    // In both messages and keys, the field `session` holds the key's id.
+  /**
+   * Returns the ids of the certificates that the log needs and no subscriber holds, newest first.
+   */
+  #absentCertificateIds(nowMs: number): Set<string> {
+    // In both messages and certificates, the field `session` holds the certificate's id.
     const newestFirst = this.#log.since(0, nowMs).reverse()
-    const keyIds = new Set(newestFirst.map((message) => message.session))
+    const ids = new Set(newestFirst.map((message) => message.session))
 
-    for (const { publisherKey } of this.#subscribers.values()) {
-      if (publisherKey !== undefined) {
-        keyIds.delete(publisherKey.session)
+    for (const { certificate } of this.#subscribers.values()) {
+      if (certificate !== undefined) {
+        ids.delete(certificate.session)
       }
     }
 
-    return keyIds
+    return ids
   }
 }
 
-function savedKeyBytes(key: PublisherKey | undefined): number {
-  return (key?.bytes.length ?? 0) + KEY_OVERHEAD_BYTES
+function savedCertificateBytes(certificate: Certificate | undefined): number {
+  return (certificate?.bytes.length ?? 0) + CERTIFICATE_OVERHEAD_BYTES
 }

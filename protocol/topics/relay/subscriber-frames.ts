@@ -1,14 +1,15 @@
 // Handles the frames that subscribers send to a topic's relay object: their messages, the
-// *publisher keys* with which those are verified, and their requests for keys, groups and replays.
+// *certificates* with which those are verified, and their requests for certificates, groups and
+// replays.
 //
 // A new message is only passed on for verification. The relay machine (machine.ts) distributes it
 // once its host, the Durable Object, has checked the signature.
 
 import type { TopicFrame } from '../frames.ts'
 import { groupCount } from '../groups.ts'
-import { PUBLISHER_KEY_BYTES, type PublisherKey } from '../message.ts'
+import { CERTIFICATE_BYTES, type Certificate } from '../message.ts'
 import type { Admission } from './admission.ts'
-import type { KeyCache } from './key-cache.ts'
+import type { CertificateCache } from './certificate-cache.ts'
 import type { ReplayLog } from './replay-log.ts'
 import type { SavedLog } from './saved-log.ts'
 import type { Subscribers } from './subscribers.ts'
@@ -21,7 +22,7 @@ interface Ports<Socket> {
   readonly tree: Tree
   readonly subscribers: Subscribers<Socket>
   readonly admission: Admission
-  readonly publisherKeys: KeyCache
+  readonly certificates: CertificateCache
   readonly log: ReplayLog
   readonly savedLog: SavedLog<Socket>
   readonly emit: (effect: RelayEffect<Socket>) => void
@@ -31,7 +32,7 @@ export class SubscriberFrames<Socket> {
   readonly #tree: Tree
   readonly #subscribers: Subscribers<Socket>
   readonly #admission: Admission
-  readonly #publisherKeys: KeyCache
+  readonly #certificates: CertificateCache
   readonly #log: ReplayLog
   readonly #savedLog: SavedLog<Socket>
   readonly #emit: (effect: RelayEffect<Socket>) => void
@@ -40,7 +41,7 @@ export class SubscriberFrames<Socket> {
     this.#tree = ports.tree
     this.#subscribers = ports.subscribers
     this.#admission = ports.admission
-    this.#publisherKeys = ports.publisherKeys
+    this.#certificates = ports.certificates
     this.#log = ports.log
     this.#savedLog = ports.savedLog
     this.#emit = ports.emit
@@ -65,17 +66,17 @@ export class SubscriberFrames<Socket> {
           return this.#subscribers.write(socket, [decision.frame])
         }
 
-        const { publisherKey } = decision
-        return this.#emit({ kind: 'verifyMessage', socket, publisherKey, message })
+        const { certificate } = decision
+        return this.#emit({ kind: 'verifyMessage', socket, certificate, message })
       }
 
-      case 'publisherKey':
-        return this.#onPublisherKey(socket, frame.publisherKey, { maySend })
+      case 'certificate':
+        return this.#onCertificate(socket, frame.certificate, { maySend })
 
-      case 'wantPublisherKey': {
-        const publisherKey = this.#publisherKeys.get(frame.session)?.publisherKey
-        if (publisherKey !== undefined) {
-          this.#subscribers.write(socket, [{ kind: 'publisherKey', publisherKey }])
+      case 'wantCertificate': {
+        const certificate = this.#certificates.get(frame.session)?.certificate
+        if (certificate !== undefined) {
+          this.#subscribers.write(socket, [{ kind: 'certificate', certificate }])
         }
         return
       }
@@ -94,45 +95,49 @@ export class SubscriberFrames<Socket> {
     }
   }
 
-  #onPublisherKey(
+  #onCertificate(
     socket: Socket,
-    publisherKey: PublisherKey,
+    certificate: Certificate,
     { maySend }: { maySend: boolean },
   ): void {
-    // A read-only subscriber may submit a neighbour's key, but not its own.
-    const isOwn = publisherKey.peer === this.#subscribers.all.get(socket)?.peer
+    // A read-only subscriber may submit a neighbour's certificate, but not its own.
+    const isOwn = certificate.peer === this.#subscribers.all.get(socket)?.peer
     if (isOwn && !maySend) {
       return
     }
 
-    if (this.#publisherKeys.isVerified(publisherKey)) {
-      this.acceptKey(socket, publisherKey)
+    if (this.#certificates.isVerified(certificate)) {
+      this.acceptCertificate(socket, certificate)
     } else {
-      this.#emit({ kind: 'verifyKey', socket, publisherKey })
+      this.#emit({ kind: 'verifyCertificate', socket, certificate })
     }
   }
 
-  /** Caches a verified key. If it is the subscriber's own, it is also saved on the socket. */
-  acceptKey(socket: Socket, publisherKey: PublisherKey): void {
-    this.#publisherKeys.replace(publisherKey)
+  /**
+   * Caches a verified certificate. If it is the subscriber's own, it is also saved on the socket.
+   */
+  acceptCertificate(socket: Socket, certificate: Certificate): void {
+    this.#certificates.replace(certificate)
 
     const subscriber = this.#subscribers.all.get(socket)
-    if (subscriber?.peer !== publisherKey.peer) {
+    if (subscriber?.peer !== certificate.peer) {
       return
     }
 
-    subscriber.publisherKey = publisherKey
+    subscriber.certificate = certificate
 
-    // The attachment has limited space, so we drop the other publishers' keys that were saved in it
-    // for the log. Saving the log again stores all keys that its messages still need.
-    subscriber.absentPublisherKeys = []
+    // The attachment has limited space, so we drop the other publishers' certificates that were
+    // saved in it for the log. Saving the log again stores all certificates that its messages still
+    // need.
+    subscriber.absentCertificates = []
     this.#savedLog.markOutdated()
 
-    // An edge that requires tokens *endorses* a key by signing it, which makes the key longer. We
-    // send it back, so that the publisher can present it to other peers that request it.
-    const isEndorsed = publisherKey.bytes.length > PUBLISHER_KEY_BYTES
+    // An edge that requires tokens *endorses* a certificate by signing it, which makes the
+    // certificate longer. We send it back, so that the publisher can present it to other peers that
+    // request it.
+    const isEndorsed = certificate.bytes.length > CERTIFICATE_BYTES
     if (isEndorsed) {
-      this.#subscribers.write(socket, [{ kind: 'publisherKey', publisherKey }])
+      this.#subscribers.write(socket, [{ kind: 'certificate', certificate }])
     }
 
     this.#emit({ kind: 'saveSubscriber', socket, subscriber })

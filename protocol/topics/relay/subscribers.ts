@@ -14,7 +14,7 @@ const UNREAD_BYTES_MAX = 1_024 * 1_024
 
 /** Number of bytes that the object broadcasts between checks of all sockets' send buffers. */
 const CHECK_EVERY_BYTES = 2 ** 15
-/** The approximate size of a frame that holds neither a message nor a publisher key. */
+/** The approximate size of a frame that holds neither a message nor a certificate. */
 const SMALL_FRAME_BYTES = 16
 
 interface Ports<Socket> {
@@ -142,8 +142,8 @@ function estimateBytes(frames: readonly TopicFrame[]): number {
   for (const frame of frames) {
     if (frame.kind === 'message') {
       bytes += frame.message.bytes.length
-    } else if (frame.kind === 'publisherKey') {
-      bytes += frame.publisherKey.bytes.length
+    } else if (frame.kind === 'certificate') {
+      bytes += frame.certificate.bytes.length
     } else {
       bytes += SMALL_FRAME_BYTES
     }

@@ -2,13 +2,13 @@
 //
 // A relay object is a Durable Object that distributes a topic's messages. A large topic has a tree
 // of them, in which each object is a *node*. Each keeps its recent messages in a *replay log*, for
-// subscribers that reconnect. A *publisher key* verifies the messages of one publisher. A socket's
+// subscribers that reconnect. A *certificate* verifies the messages of one publisher. A socket's
 // *attachment* is the data that Cloudflare keeps with it while the object hibernates.
 
 import type { Region } from '../../core/edge/regions.ts'
 import type { RefusalCode } from '../../core/wire/frame-registry.ts'
 import type { TopicFrame } from '../frames.ts'
-import type { PublisherKey, TopicMessage } from '../message.ts'
+import type { Certificate, TopicMessage } from '../message.ts'
 import type { LogSnapshot } from './replay-log.ts'
 import type { StoreEffect, Tally } from './tree.ts'
 
@@ -51,18 +51,18 @@ export interface Subscriber extends Pick<NewSubscriber, 'peer' | 'connectionId' 
    * gets too far ahead of the clock.
    */
   paidUntilMs: number
-  /** The subscriber's verified publisher key, saved here so that it survives hibernation. */
-  publisherKey?: PublisherKey
+  /** The subscriber's verified certificate, saved here so that it survives hibernation. */
+  certificate?: Certificate
   /**
    * The newest part of the replay log. Each object saves this part on one of its sockets, so that
    * the log survives hibernation.
    */
   log?: LogSnapshot
   /**
-   * The keys of logged messages whose publishers are not connected to this object. The socket that
-   * holds the log stores as many of these keys as fit.
+   * The certificates of logged messages whose publishers are not connected to this object. The
+   * socket that holds the log stores as many of these certificates as fit.
    */
-  absentPublisherKeys?: readonly PublisherKey[]
+  absentCertificates?: readonly Certificate[]
 }
 
 /**
@@ -73,10 +73,10 @@ export interface RelayCall extends Tally {
   readonly from: string
   readonly messages: readonly TopicMessage[]
   /**
-   * The publisher keys of these messages. They are always included, because the receiver may have
+   * The certificates of these messages. They are always included, because the receiver may have
    * lost its cache by hibernating.
    */
-  readonly publisherKeys: readonly PublisherKey[]
+  readonly certificates: readonly Certificate[]
   /**
    * True if the calling parent has capacity for all subscribers of the called child. The child then
    * disconnects them, so that they reconnect to the parent.
@@ -94,17 +94,17 @@ export interface RelayCall extends Tally {
   readonly hasLost?: boolean
 }
 
-/** A verified publisher key in a relay object's cache. */
-export interface CachedPublisherKey {
-  readonly publisherKey: PublisherKey
-  /** True once the key has been sent to our subscribers, along with its first message. */
+/** A verified certificate in a relay object's cache. */
+export interface CachedCertificate {
+  readonly certificate: Certificate
+  /** True once the certificate has been sent to our subscribers, along with its first message. */
   isAnnounced: boolean
 }
 
 /** A verified message that waits for the next flush. */
 export interface QueuedMessage {
   readonly message: TopicMessage
-  readonly cachedKey: CachedPublisherKey
+  readonly cached: CachedCertificate
   /** Undefined if one of our own subscribers published the message. */
   readonly origin: Origin | undefined
 }
@@ -117,14 +117,14 @@ export interface Origin {
   readonly regions: readonly string[]
 }
 
-/** A publisher key, and the socket that has sent it. */
-interface SubmittedKey<Socket> {
+/** A certificate, and the socket that has sent it. */
+interface SubmittedCertificate<Socket> {
   readonly socket: Socket
-  readonly publisherKey: PublisherKey
+  readonly certificate: Certificate
 }
 
-/** A message, with the socket that has sent it and the key that should have signed it. */
-interface SubmittedMessage<Socket> extends SubmittedKey<Socket> {
+/** A message, with the socket that has sent it and the certificate that should verify it. */
+interface SubmittedMessage<Socket> extends SubmittedCertificate<Socket> {
   readonly message: TopicMessage
 }
 
@@ -146,10 +146,10 @@ export type RelayInput<Socket> =
       readonly maySend: boolean
     }
   /**
-   * The results of `verifyKey` and `verifyMessage`. The host must hold back that socket's later
-   * frames until it has dispatched the result.
+   * The results of `verifyCertificate` and `verifyMessage`. The host must hold back that socket's
+   * later frames until it has dispatched the result.
    */
-  | ({ readonly kind: 'keyVerified' } & SubmittedKey<Socket>)
+  | ({ readonly kind: 'certificateVerified' } & SubmittedCertificate<Socket>)
   | ({ readonly kind: 'messageVerified' } & SubmittedMessage<Socket>)
   /** Another object of this topic has called us. */
   | { readonly kind: 'call'; readonly call: RelayCall }
@@ -168,8 +168,8 @@ export type RelayEffect<Socket> =
       readonly sockets: readonly Socket[]
       readonly frames: readonly TopicFrame[]
     }
-  /** Verify the signature of a key or of a message, and close the socket if it is invalid. */
-  | ({ readonly kind: 'verifyKey' } & SubmittedKey<Socket>)
+  /** Verify a certificate or a message, and close the socket if it is invalid. */
+  | ({ readonly kind: 'verifyCertificate' } & SubmittedCertificate<Socket>)
   | ({ readonly kind: 'verifyMessage' } & SubmittedMessage<Socket>)
   /**
    * Assign the subscriber to two of the `count` groups, and send it their names. A *group* is a

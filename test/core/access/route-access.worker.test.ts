@@ -193,7 +193,7 @@ describe('a route for peers', () => {
     const admit = vi.fn(async () => ({ status: 403, code: 'blacklisted', message: '' }) as const)
     const peer = crypto.getRandomValues(new Uint8Array(32))
     const env = { ...CLOSED, TEST_RATE_LIMIT_LOCAL: 'true', TEST_RATE_PEER_PER_SECOND: 1 }
-    const variables = { features: [{ name: 'blacklist', admitPeer: admit }] }
+    const variables = { features: [{ name: 'blacklist', checkBan: admit }] }
     expect(await outcomeOf({}, { env, variables, bearer: await passFor(peer) })).toBe(
       '403 not-allowed',
     )
@@ -436,7 +436,7 @@ describe("a route for another library's clients", () => {
     const how = {
       ...(await withToken({ userId })),
       env,
-      variables: { features: [{ name: 'blacklist', admitPeer: admit }] },
+      variables: { features: [{ name: 'blacklist', checkBan: admit }] },
     }
 
     expect(await outcomeOf(rule, how)).toBe('403 blacklisted')

@@ -44,7 +44,7 @@ function scene(callsMin?: number) {
      */
     ended(outcome: CallOutcome, times = 1, tookMs = 10): void {
       for (let i = 0; i < times; i++) {
-        breaker.recordUntracked(scene.nowMs - tookMs, outcome, scene.nowMs)
+        breaker.recordWithoutTry(scene.nowMs - tookMs, outcome, scene.nowMs)
       }
     },
     refusal(): number | undefined {
@@ -257,7 +257,7 @@ describe('an open breaker', () => {
     const openForMs = (random: number) => {
       const breaker = new CircuitBreaker(undefined, () => random)
       for (let i = 0; i < 5; i++) {
-        breaker.recordUntracked(START, 'failed', START)
+        breaker.recordWithoutTry(START, 'failed', START)
       }
 
       const verdict = breaker.tryCall(START)

@@ -22,10 +22,12 @@ const RECOVERY_MS = 30_000
 const GOSSIP: Resources = [
   { '#mode': ['#relayDeadlines'], '#forwarder': ['#unannounced'] },
   { '#outbox': ['#entries'], '#confirmations': ['#pending'] },
-  { '#wants': ['#wanted', '#openRequests'], '#publisherKeys': ['#waiting', '#waitingCost'] },
+  { '#wants': ['#wanted', '#openRequests'], '#certificates': ['#waiting', '#waitingCost'] },
 ]
 
-/** Returns a topic without links, a publisher whose key is known, and another subscriber. */
+/**
+ * Returns a topic without links, a publisher whose certificate is known, and another subscriber.
+ */
 function topicOf(setup: Partial<TopicSetup> = {}) {
   const topic = new SimTopic({ size: 3, seed: 1, hasLinks: false, unconnectable: 0, ...setup })
   const [ada] = warmPublishers(topic, 1) as [SimPeer]

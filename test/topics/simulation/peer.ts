@@ -23,12 +23,12 @@ import {
 } from '../../../protocol/topics/gossip/types.ts'
 import { TOPIC_PING_MS } from '../../../protocol/topics/limits.ts'
 import {
-  type PublisherKey,
+  type Certificate,
   TOPIC_MESSAGE_ID_BYTES,
   type TopicMessage,
 } from '../../../protocol/topics/message.ts'
 import { oneWayMs, type Position } from '../../sim/latency.ts'
-import { isForged, type ToyOptions, toyMessage, toyPeer, toyPublisherKey } from '../toy-messages.ts'
+import { isForged, type ToyOptions, toyCertificate, toyMessage, toyPeer } from '../toy-messages.ts'
 import type { RelayClient, RelayObject, RelayTree } from './relay-tree.ts'
 import { type TimeWheel, WheelAlarm } from './time-wheel.ts'
 
@@ -91,7 +91,7 @@ export class SimPeer implements RelayClient {
   readonly #world: PeerWorld
   readonly #gossipAlarm: WheelAlarm
   readonly #topologyAlarm: WheelAlarm
-  #publisherKey: PublisherKey | undefined
+  #certificate: Certificate | undefined
   #lastTimeMs = 0
   #previousId: string | undefined
   #uplinkFreeAtMs = 0
@@ -143,14 +143,14 @@ export class SimPeer implements RelayClient {
   }
 
   /** Signs a new message from this peer and returns it, without sending it. */
-  sign(options?: ToyOptions): { publisherKey: PublisherKey; message: TopicMessage } {
+  sign(options?: ToyOptions): { certificate: Certificate; message: TopicMessage } {
     const { nowMs } = this.#world.wheel
-    this.#publisherKey ??= toyPublisherKey(this.number, nowMs)
+    this.#certificate ??= toyCertificate(this.number, nowMs)
     this.#lastTimeMs = Math.max(nowMs, this.#lastTimeMs + 1)
 
     return {
-      publisherKey: this.#publisherKey,
-      message: toyMessage(this.#publisherKey, this.#lastTimeMs, options),
+      certificate: this.#certificate,
+      message: toyMessage(this.#certificate, this.#lastTimeMs, options),
     }
   }
 
@@ -159,13 +159,13 @@ export class SimPeer implements RelayClient {
    * as its predecessor. `signed` is called before the message is sent.
    */
   publish(options?: ToyOptions, signed?: (id: string) => void): string {
-    const { publisherKey, message } = this.sign({ previousId: this.#previousId, ...options })
+    const { certificate, message } = this.sign({ previousId: this.#previousId, ...options })
     if (message.isReliable) {
       this.#previousId = message.id
     }
 
     signed?.(message.id)
-    this.dispatch({ kind: 'publish', publisherKey, message })
+    this.dispatch({ kind: 'publish', certificate, message })
     return message.id
   }
 
@@ -266,7 +266,7 @@ export class SimPeer implements RelayClient {
         }
         return this.send(effect.to, effect.frames)
 
-      case 'checkKey':
+      case 'checkCertificate':
         return this.dispatch({ kind: 'checked', check: effect, verdict: 'valid' })
 
       case 'checkMessage':
@@ -374,7 +374,7 @@ const hasBody = ([first]: readonly TopicFrame[]) => first !== undefined && 'mess
 
 /**
  * Returns the size of a frame. The result is exact for the frames that dominate traffic: messages,
- * publisher keys and ids.
+ * certificates and ids.
  */
 function bytesOf(frame: TopicFrame): number {
   if ('ids' in frame) {
@@ -385,5 +385,5 @@ function bytesOf(frame: TopicFrame): number {
     return 3 + frame.message.bytes.length
   }
 
-  return 3 + (frame.kind === 'publisherKey' ? frame.publisherKey.bytes.length : 8)
+  return 3 + (frame.kind === 'certificate' ? frame.certificate.bytes.length : 8)
 }

@@ -69,7 +69,7 @@ function measure(setup: TopicSetup) {
   }
 
   // Both variants use the same publishers. Each publishes once beforehand, so that everyone knows
-  // their keys.
+  // their certificates.
   const publishers = topic.all.filter(({ number }) => number % 16 === setup.seed % 16)
   for (const publisher of publishers) {
     topic.publish(publisher)

@@ -7,7 +7,7 @@ import { SimTopic, type TopicSetup } from './topic.ts'
 
 const PUBLISHERS = 10
 
-/** Picks publishers and lets each publish once, so that everyone knows their keys. */
+/** Picks publishers and lets each publish once, so that everyone knows their certificates. */
 export function warmPublishers(topic: SimTopic, count = PUBLISHERS): SimPeer[] {
   const { honest } = topic
   const publishers = Array.from({ length: count }, () => topic.draws.pick(honest))
@@ -160,17 +160,17 @@ export function hostile(setup: TopicSetup & { readonly droppers: number }, secon
 }
 
 function attack(attacker: SimPeer, isForged: boolean): void {
-  const { publisherKey, message } = attacker.sign()
-  const introduction = attacker.object?.machine.subscribers.get(attacker)?.publisherKey
+  const { certificate, message } = attacker.sign()
+  const introduction = attacker.object?.machine.subscribers.get(attacker)?.certificate
     ? []
-    : [{ kind: 'publisherKey', publisherKey } as const]
+    : [{ kind: 'certificate', certificate } as const]
   attacker.send(RELAY, [...introduction, { kind: 'message', message }])
 
-  // Pass the publisher key to the attacker's gossip machine, so that the machine answers requests
-  // for that key.
+  // Pass the certificate to the attacker's gossip machine, so that the machine answers requests for
+  // that certificate.
   attacker.dispatch({
     kind: 'checked',
-    check: { kind: 'checkKey', from: RELAY, publisherKey },
+    check: { kind: 'checkCertificate', from: RELAY, certificate },
     verdict: 'valid',
   })
 

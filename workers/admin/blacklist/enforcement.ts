@@ -1,4 +1,4 @@
-// Enforces the blacklist in the Worker. The core calls `admitPeer` for each request of a peer, and
+// Enforces the blacklist in the Worker. The core calls `checkBan` for each request of a peer, and
 // `reportOffence` when a peer commits an *offence*, such as flooding, which can lead to a ban.
 //
 // Each network's list is stored in a Durable Object. Peers are checked against this isolate's copy
@@ -31,7 +31,7 @@ const copies = new BlacklistCache()
 export const blacklistService = (c: EdgeContext, network: string) => blacklistClient(c.env, network)
 
 /** Resolves to a refusal if the peer is banned. */
-export async function admitPeer(
+export async function checkBan(
   c: EdgeContext,
   peer: Uint8Array,
 ): Promise<RequestRefusal | undefined> {

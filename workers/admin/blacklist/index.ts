@@ -15,8 +15,8 @@ import { refuse } from '../../core/refusal.ts'
 import * as s from '../../core/schema.ts'
 import { getBody } from '../../core/validation.ts'
 import {
-  admitPeer,
   blacklistService,
+  checkBan,
   notifyRooms,
   pardon,
   refreshList,
@@ -71,7 +71,7 @@ const query = { network: s.networkName }
 
 export const blacklist: EdgeFeature = {
   name: 'blacklist',
-  admitPeer,
+  checkBan,
   reportOffence,
   pardon,
   routes: {

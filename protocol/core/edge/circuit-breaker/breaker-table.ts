@@ -31,9 +31,9 @@ export interface ObjectCall {
   /** The name of the object. */
   readonly name: string
   /** The call as the class's breaker knows it. */
-  readonly classCall: BreakerCall
+  readonly atClassBreaker: BreakerCall
   /** The call as the object's own breaker knows it. Undefined if it had no breaker at the time. */
-  readonly objectCall: BreakerCall | undefined
+  readonly atOwnBreaker: BreakerCall | undefined
 }
 
 /** The combined decision of both breakers. */
@@ -74,7 +74,7 @@ export class BreakerTable {
 
     return {
       pass: true,
-      call: { name, classCall: classVerdict.call, objectCall: ownVerdict?.call },
+      call: { name, atClassBreaker: classVerdict.call, atOwnBreaker: ownVerdict?.call },
     }
   }
 
@@ -82,29 +82,33 @@ export class BreakerTable {
    * Reports the end of a call, first to the class's breaker and then to the object's own. A call is
    * *bad* if it has failed or was too slow.
    */
-  record({ name, classCall, objectCall }: ObjectCall, outcome: CallOutcome, nowMs: number): void {
+  record(
+    { name, atClassBreaker, atOwnBreaker }: ObjectCall,
+    outcome: CallOutcome,
+    nowMs: number,
+  ): void {
     const ownBreaker = this.#objectBreakers.get(name)
-    const isBad = this.#classBreaker.isBad(classCall, outcome, nowMs)
+    const isBad = this.#classBreaker.isBad(atClassBreaker, outcome, nowMs)
 
     // Further failures of an object that is known to be broken say nothing about its class.
     const isKnownToFail = ownBreaker !== undefined && ownBreaker.state !== 'closed'
     const classOutcome = isBad && isKnownToFail ? 'inconclusive' : outcome
-    this.#classBreaker.record(classCall, classOutcome, nowMs)
+    this.#classBreaker.record(atClassBreaker, classOutcome, nowMs)
 
-    // An object gets its own breaker with its first bad call. `recordUntracked` is for a call that
-    // began before the breaker existed, and so did not pass through its `tryCall`.
+    // An object gets its own breaker with its first bad call. That call began before the breaker
+    // existed, and so did not pass through its `tryCall`.
     if (ownBreaker === undefined) {
       if (isBad) {
-        this.#addBreaker(name).recordUntracked(classCall.beganAtMs, outcome, nowMs)
+        this.#addBreaker(name).recordWithoutTry(atClassBreaker.beganAtMs, outcome, nowMs)
       }
       return
     }
 
-    if (objectCall === undefined) {
+    if (atOwnBreaker === undefined) {
       // Another call gave the object its breaker while this one was in progress.
-      ownBreaker.recordUntracked(classCall.beganAtMs, outcome, nowMs)
+      ownBreaker.recordWithoutTry(atClassBreaker.beganAtMs, outcome, nowMs)
     } else {
-      ownBreaker.record(objectCall, outcome, nowMs)
+      ownBreaker.record(atOwnBreaker, outcome, nowMs)
     }
 
     const hasRecovered = ownBreaker.state === 'closed' && ownBreaker.counts(nowMs).bad === 0

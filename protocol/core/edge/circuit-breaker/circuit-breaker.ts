@@ -172,7 +172,7 @@ export class CircuitBreaker {
    * Records a call that did not go through `tryCall`. Such a call counts only while the breaker is
    * closed.
    */
-  recordUntracked(beganAtMs: number, outcome: CallOutcome, nowMs: number): void {
+  recordWithoutTry(beganAtMs: number, outcome: CallOutcome, nowMs: number): void {
     this.record({ beganAtMs, epoch: this.#epoch }, outcome, nowMs)
   }
 

@@ -1,13 +1,10 @@
 // Estimates the room's clock, so that all members can use the same time.
 //
-// The room puts its time into each welcome and each answer to a sweep. By the time that such a
-// timestamp arrives, it is behind by its network delay. Of the recent timestamps, the one that is
-// furthest ahead of our own clock had the shortest delay, so we use that one, and add half of the
-// shortest round trip. The remaining error is half the difference between the latencies of the two
-// directions.
-//
-// A *welcome* is the room's first frame on a new socket. A *sweep* is a frame that we sometimes
-// send in place of a ping.
+// The room sends its time in its first frame on a socket, and in its answers to some of our
+// keep-alive frames. By the time that such a timestamp arrives, it is behind by its network delay.
+// Of the recent timestamps, the one that is furthest ahead of our own clock had the shortest delay,
+// so we use that one, and add half of the shortest round trip. The remaining error is half the
+// difference between the latencies of the two directions.
 
 /** Older timestamps are forgotten, because the two clocks drift apart. */
 const TIMESTAMPS_MAX = 8

@@ -4,8 +4,13 @@
 // edge keeps. The outbox only makes the decisions, and its host carries them out. For the log, the
 // host first *seals* the frame (encrypts and signs it), and then *appends* it.
 //
-// A `member` is a connection id. A `token` identifies one call to send, and an `attemptId` one
-// attempt to append its message.
+// The same few fields identify things throughout:
+//
+//   member     a member of the room, by its connection id
+//   token      one call to send. The host chooses it, and gets it back in `settled`.
+//   stream     a priority, as an index into `PRIORITIES`. It has nothing to do with byte streams.
+//   number     a room-wide message, by its position among ours of the same priority
+//   attemptId  one attempt to seal and append a message, which may need several
 
 import type { LoggedMessage } from './messages.ts'
 import type { LinkMessage } from './outbox-members.ts'
@@ -53,14 +58,19 @@ export type OutboxInput =
   | { readonly kind: 'closing' }
   | { readonly kind: 'wake' }
 
-/** The result of one call to send. The first three are successes. */
-export type SendOutcome =
+/** The result of one call to send. */
+export type SendOutcome = SendSuccess | SendFailure
+
+/** Why the call may resolve. */
+type SendSuccess =
   /** A member has received the message. */
   | 'member'
   /** The edge has received the message. */
   | 'edge'
-  /** Nobody else is in the room. */
+  /** Nobody else is in the room, so there is nothing to deliver. */
   | 'empty'
+
+type SendFailure =
   /** Nobody confirmed the message. */
   | 'unreachable'
   /** Too many earlier sends are still waiting. */
@@ -70,9 +80,8 @@ export type SendOutcome =
 export type SealRequest = LoggedMessage & {
   readonly kind: 'seal'
   readonly attemptId: number
-  /** Messages of the same priority form one ordered stream. */
+  /** The message's priority. Each priority is numbered and ordered separately. */
   readonly stream: number
-  /** The message's position in its stream. */
   readonly number: number
   /** True if the frame must be encrypted under a key that no former member holds. */
   readonly withoutFormerMembers: boolean

@@ -45,17 +45,23 @@ export class HandshakeLoad {
     this.#busyUntilMs = Math.min(stepEndsAtMs, nowMs + BUSY_MAX_MS)
   }
 
-  /** True if the answer to a message could still be queued behind other members' handshakes. */
-  mayBeQueued(sentAtMs: number, nowMs: number): boolean {
-    // We allow two steps for each member beyond the size of a small room. In a small room, this
-    // makes `queueMs` zero or negative, so nothing counts as queued.
+  /**
+   * True if the room is so large that an answer can take longer than `waitedMs` without being lost.
+   * This depends only on the room's size, so it also works for the peers of a busy member.
+   */
+  mayBeQueued(waitedMs: number): boolean {
+    // We allow two steps for each member beyond the size of a small room. A small room therefore
+    // gets no allowance, and the result is always false there.
     const extraMembers = this.#room.presentCount - SMALL_ROOM_PEERS_MAX
     const queueMs = Math.min(2 * STEP_MS * extraMembers, QUEUED_MAX_MS)
-    return nowMs - sentAtMs < queueMs
+    return waitedMs < queueMs
   }
 
-  /** True if a message, or the answer to it, is probably queued behind our own handshakes. */
+  /**
+   * A stricter test than `mayBeQueued`: we must also be busy ourselves. The message, or the answer
+   * to it, is then probably queued behind our own handshakes.
+   */
   isBehindOurOwn(sentAtMs: number, nowMs: number): boolean {
-    return nowMs < this.#busyUntilMs && this.mayBeQueued(sentAtMs, nowMs)
+    return nowMs < this.#busyUntilMs && this.mayBeQueued(nowMs - sentAtMs)
   }
 }

@@ -193,8 +193,7 @@ export class Handshakes {
     this.#unconfirmedDial = { task, m3, establishedAtMs: nowMs }
 
     // If the room is large enough to delay a message for this long, the peer will not repeat M2.
-    const repeatAtMs = nowMs + M3_REPEAT_MS
-    task.dueAtMs = task.path.load?.mayBeQueued(nowMs, repeatAtMs) ? repeatAtMs : undefined
+    task.dueAtMs = task.path.load?.mayBeQueued(M3_REPEAT_MS) ? nowMs + M3_REPEAT_MS : undefined
   }
 
   #onAnswerResult(task: Task, result: TaskResult, nowMs: number): void {
@@ -253,7 +252,7 @@ export class Handshakes {
   #retryAnswer(task: Task, nowMs: number): void {
     const { path, firstSentAtMs = nowMs } = task
 
-    if (path.load?.mayBeQueued(firstSentAtMs, nowMs)) {
+    if (path.load?.mayBeQueued(nowMs - firstSentAtMs)) {
       // The initiator repeats M1 or M3 if one of them goes unanswered, and it knows better than we
       // do whether it is overloaded.
       task.postpone(nowMs)

@@ -268,7 +268,7 @@ export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchange
 
     // In a large room, the peer may still be working through its handshakes with the other members,
     // and a new one would only join that queue. We repeat our M3 instead, in case it was lost.
-    if (this.#paths.get(session.pathId)?.load?.mayBeQueued(session.establishedAtMs, nowMs)) {
+    if (this.#paths.get(session.pathId)?.load?.mayBeQueued(nowMs - session.establishedAtMs)) {
       return this.#handshakes.repeatM3(nowMs)
     }
 
@@ -362,7 +362,7 @@ export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchange
     // In a large room, this handshake may have waited behind those of other members. Records will
     // be delayed in the same way, so we pass on how long the round trip took.
     path.load?.recordProgress(nowMs)
-    const wasQueued = firstSentAtMs !== undefined && path.load?.mayBeQueued(firstSentAtMs, nowMs)
+    const wasQueued = firstSentAtMs !== undefined && path.load?.mayBeQueued(nowMs - firstSentAtMs)
     const roundTripMs = wasQueued ? nowMs - firstSentAtMs : undefined
 
     this.#paths.attach(path, id, HANDSHAKE_PATH_NUMBER)

@@ -1,29 +1,30 @@
-// Caches a topic's verified publisher keys, and holds messages whose key has not arrived yet. A key
-// is larger than a typical message, so it is not sent with each one. Instead, we request it from
-// whoever sent us a message with an unknown key.
+// Caches a topic's verified certificates, and holds messages whose certificate has not arrived yet.
+// A certificate is larger than a typical message, so it is not sent with each one. Instead, we
+// request it from whoever sent us a message with an unknown certificate.
 //
-// A key is identified by its *session*, which each message names. A message's *source* is either
-// the relay (the Durable Object that distributes the topic) or a neighbour (a subscriber to which
-// we have a direct link).
+// A certificate is identified by its *session*, which each message names. A message's *source* is
+// either the relay (the Durable Object that distributes the topic) or a neighbour (a subscriber to
+// which we have a direct link).
 //
-// Signatures are checked outside the state machine: we emit `checkKey` or `checkMessage`, and a key
-// that turns out to be valid comes back through `addVerified`.
+// Signatures are checked outside the state machine: we emit `checkCertificate` or `checkMessage`,
+// and a certificate that turns out to be valid comes back through `addVerified`.
 
 import { BoundedMap } from '../../core/base/bounded-map.ts'
 import { equalBytes } from '../../core/base/bytes.ts'
-import { messageCost, PUBLISHER_KEYS_MAX, REPLAY_MS } from '../limits.ts'
-import type { PublisherKey, TopicMessage } from '../message.ts'
+import { CERTIFICATES_MAX, messageCost, REPLAY_MS } from '../limits.ts'
+import type { Certificate, TopicMessage } from '../message.ts'
 import { type Emit, RELAY } from './types.ts'
 import type { Wants } from './wants.ts'
 
 /**
- * Limits the messages from one source that wait for a key. Each costs 1 per KiB, and at least 1.
- * Excess messages are dropped, and the subscriber emits `missed` unless it receives another copy.
+ * Limits the messages from one source that wait for a certificate. Each costs 1 per KiB, and at
+ * least 1. Excess messages are dropped, and the subscriber emits `missed` unless it receives
+ * another copy.
  */
 const WAITING_COST_MAX = 2_000
-/** How long messages may wait for their key. */
+/** How long messages may wait for their certificate. */
 const WAITING_MS_MAX = REPLAY_MS
-/** The minimum interval between two requests to the relay for the same key. */
+/** The minimum interval between two requests to the relay for the same certificate. */
 const REQUEST_AGAIN_MS = 5_000
 
 /** A message that has not been verified yet. */
@@ -38,20 +39,20 @@ interface WaitingMessages {
   readonly arrivals: Arrival[]
   readonly sinceMs: number
   /**
-   * Set once we expect the key from the relay: we have asked for it, or it has arrived and is being
-   * verified. We do not ask again before this time.
+   * Set once we expect the certificate from the relay: we have asked for it, or it has arrived and
+   * is being verified. We do not ask again before this time.
    */
   askRelayAgainAtMs?: number
 }
 
-export class PublisherKeys {
+export class Certificates {
   /** Fetches from the neighbours what they have announced and we lack. */
   readonly #wants: Wants
   readonly #emit: Emit
-  readonly #verifiedKeys = new BoundedMap<string, PublisherKey>(PUBLISHER_KEYS_MAX)
+  readonly #verified = new BoundedMap<string, Certificate>(CERTIFICATES_MAX)
   /**
-   * The messages that are waiting for a publisher key, grouped by the key's session id, oldest
-   * first.
+   * The messages that are waiting for a certificate, grouped by the certificate's session id,
+   * oldest first.
    */
   readonly #waiting = new Map<string, WaitingMessages>()
   /** For each source, the total `messageCost` of its waiting messages. */
@@ -62,64 +63,65 @@ export class PublisherKeys {
     this.#emit = emit
   }
 
-  get(session: string): PublisherKey | undefined {
-    return this.#verifiedKeys.get(session)
+  get(session: string): Certificate | undefined {
+    return this.#verified.get(session)
   }
 
-  /** Returns true if a message from this source is waiting for the key. */
+  /** Returns true if a message from this source is waiting for the certificate. */
   isAwaited(session: string, source: string): boolean {
     return this.#waiting.get(session)?.arrivals.some(({ from }) => from === source) ?? false
   }
 
   /**
-   * Has a key verified. One that we already know is ignored, unless the relay sends a different
-   * version: if tokens are required, it returns our own key with a signature that lets us publish.
+   * Has a certificate verified. One that we already know is ignored, unless the relay sends a
+   * different version: if tokens are required, it returns our own certificate with a signature that
+   * lets us publish.
    */
-  receiveKey(from: string, publisherKey: PublisherKey, nowMs: number): void {
-    const known = this.#verifiedKeys.get(publisherKey.session)
+  receive(from: string, certificate: Certificate, nowMs: number): void {
+    const known = this.#verified.get(certificate.session)
     if (known !== undefined) {
-      const isReplacement = from === RELAY && !equalBytes(known.bytes, publisherKey.bytes)
+      const isReplacement = from === RELAY && !equalBytes(known.bytes, certificate.bytes)
       if (!isReplacement) {
         return
       }
     }
 
-    // Messages that arrive while this key is being verified must not make us request it again.
+    // Messages that arrive while this certificate is being verified must not request it again.
     if (from === RELAY) {
       this.#discardExpired(nowMs)
-      const waiting = this.#ensureWaiting(publisherKey.session, nowMs)
+      const waiting = this.#ensureWaiting(certificate.session, nowMs)
       waiting.askRelayAgainAtMs = nowMs + REQUEST_AGAIN_MS
     }
 
-    this.#emit({ kind: 'checkKey', from, publisherKey })
+    this.#emit({ kind: 'checkCertificate', from, certificate })
   }
 
-  /** Caches a verified key, and has the messages checked that were waiting for it. */
-  addVerified(publisherKey: PublisherKey): void {
-    this.#verifiedKeys.set(publisherKey.session, publisherKey)
-    this.#wants.markFound(publisherKey.session)
+  /** Caches a verified certificate, and has the messages checked that were waiting for it. */
+  addVerified(certificate: Certificate): void {
+    this.#verified.set(certificate.session, certificate)
+    this.#wants.markFound(certificate.session)
 
-    for (const arrival of this.#release(publisherKey.session)) {
-      this.#emit({ kind: 'checkMessage', publisherKey, ...arrival })
+    for (const arrival of this.#release(certificate.session)) {
+      this.#emit({ kind: 'checkMessage', certificate, ...arrival })
     }
   }
 
-  /** Forgets all other keys, so that they are fetched and verified again. */
+  /** Forgets all other certificates, so that they are fetched and verified again. */
   keepOnly(sessions: ReadonlySet<string>): void {
-    for (const session of [...this.#verifiedKeys.keys()]) {
+    for (const session of [...this.#verified.keys()]) {
       if (!sessions.has(session)) {
-        this.#verifiedKeys.delete(session)
+        this.#verified.delete(session)
       }
     }
   }
 
-  /** Has the message verified, either now or as soon as its publisher key is known. */
-  verifyOnceKeyIsKnown(arrival: Arrival, nowMs: number): void {
+  /** Has the message verified, either now or as soon as its certificate is known. */
+  verifyWhenPossible(arrival: Arrival, nowMs: number): void {
     const { from, message } = arrival
     const { session } = message
-    const publisherKey = this.#verifiedKeys.get(session)
-    if (publisherKey !== undefined) {
-      return this.#emit({ kind: 'checkMessage', publisherKey, ...arrival })
+    const certificate = this.#verified.get(session)
+    if (certificate !== undefined) {
+      return this.#emit({ kind: 'checkMessage', certificate, ...arrival })
     }
 
     this.#discardExpired(nowMs)
@@ -133,7 +135,7 @@ export class PublisherKeys {
     this.#waitingCost.set(from, cost)
     waiting.arrivals.push(arrival)
 
-    // A neighbour that sends a message should have its key, so this counts as announcing the key.
+    // A neighbour that sends a message should have its certificate, so this announces it.
     if (from !== RELAY) {
       return this.#wants.recordAnnouncement(session, from, nowMs)
     }
@@ -144,14 +146,14 @@ export class PublisherKeys {
     }
 
     waiting.askRelayAgainAtMs = nowMs + REQUEST_AGAIN_MS
-    this.#emit({ kind: 'send', to: from, frames: [{ kind: 'wantPublisherKey', session }] })
+    this.#emit({ kind: 'send', to: from, frames: [{ kind: 'wantCertificate', session }] })
   }
 
-  /** Asks a new socket for all keys that we still expect from the relay. */
+  /** Asks a new socket for all certificates that we still expect from the relay. */
   repeatRelayRequests(): void {
     for (const [session, { askRelayAgainAtMs }] of this.#waiting) {
       if (askRelayAgainAtMs !== undefined) {
-        this.#emit({ kind: 'send', to: RELAY, frames: [{ kind: 'wantPublisherKey', session }] })
+        this.#emit({ kind: 'send', to: RELAY, frames: [{ kind: 'wantCertificate', session }] })
       }
     }
   }
