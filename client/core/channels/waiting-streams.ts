@@ -76,8 +76,7 @@ class WaitingStreams<From> {
 
   /** Discards the streams that were cancelled, and delivers those that have a listener. */
   #deliverOrDiscard(): void {
-    // We take all streams out first, because a listener may add another listener, which calls this
-    // method again. Only those that must wait longer are put back.
+    // We take all streams out of the queue first, and put back only those that must wait longer.
     const taken = this.#queue.splice(0)
 
     for (const waiting of taken) {

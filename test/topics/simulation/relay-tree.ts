@@ -220,8 +220,8 @@ export class RelayObject {
     switch (effect.kind) {
       case 'write':
         return this.write(effect.sockets, effect.frames)
-      case 'verifyKey':
-        return this.dispatch({ ...effect, kind: 'keyVerified' })
+      case 'verifyCertificate':
+        return this.dispatch({ ...effect, kind: 'certificateVerified' })
       case 'verifyMessage':
         if (!isForged(effect.message)) {
           return this.dispatch({ ...effect, kind: 'messageVerified' })
