@@ -4,7 +4,7 @@
 import {
   type Access,
   accessProblem,
-  TOKEN_AUDIENCE,
+  DEFAULT_AUDIENCE,
   TOKEN_LENGTH_MAX,
   TOKEN_SECRET_LENGTH_MIN,
 } from '../protocol/core/access/access.ts'
@@ -54,7 +54,7 @@ export async function createToken(secret: string, access: Access): Promise<strin
     exp: Math.floor(expiresAtMs / 1_000),
     iat: issuedAt.getTime() / 1_000,
     loggedInAt: loggedInAt && loggedInAt.getTime() / 1_000,
-    aud: TOKEN_AUDIENCE,
+    aud: DEFAULT_AUDIENCE,
     jti: crypto.randomUUID(),
   }
 

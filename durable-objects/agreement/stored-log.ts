@@ -20,7 +20,8 @@ import { edgeOfFounding } from '../../protocol/agreement/epoch.ts'
 import type { Ledger } from '../../protocol/agreement/ledger.ts'
 import { type LogEffect, LogMachine } from '../../protocol/agreement/log/machine.ts'
 import type { Ballot, Message, SignedProposal } from '../../protocol/agreement/types.ts'
-import type { Budget, Payer } from '../../protocol/core/edge/budget/budget.ts'
+import type { Budget } from '../../protocol/core/edge/budget/budget.ts'
+import type { Payer } from '../../protocol/core/edge/budget/payer.ts'
 import { suite } from '../core/native-suite.ts'
 import { EdgeSigner } from './edge-signer.ts'
 import type { LogStore } from './log-store.ts'
@@ -89,7 +90,7 @@ export class StoredLog {
    * Creates the agreement from a peer's frame. Resolves to false unless the frame is a founding
    * proposal that this peer has signed for this edge and room.
    */
-  async receiveFounding(peer: string, bytes: Uint8Array, payer?: Payer): Promise<boolean> {
+  async receiveFounding(peer: string, bytes: Uint8Array, payer: Payer): Promise<boolean> {
     const message = await decodeMessage(suite.hash, bytes).catch(ignoreMalformed)
     if (message?.kind !== 'proposal') {
       return false
@@ -119,7 +120,7 @@ export class StoredLog {
   // ---- messages ---------------------------------------------------------------------------------
 
   /** Handles a peer's frame, once the agreement is founded. Calls must not overlap. */
-  async receive(from: string, bytes: Uint8Array, payer?: Payer): Promise<FrameOutcome> {
+  async receive(from: string, bytes: Uint8Array, payer: Payer): Promise<FrameOutcome> {
     const machine = this.#foundedMachine
     const message = await checkMessage(suite, machine.ledger, bytes)
     if (message === 'malformed' || message === 'forged') {

@@ -23,8 +23,8 @@ import {
   type ChunkCharge,
   parseObjectName,
 } from '../../protocol/attachments/service.ts'
-import type { Payer } from '../../protocol/core/edge/budget/budget.ts'
 import { type Amount, NOTHING } from '../../protocol/core/edge/budget/machine.ts'
+import { accountOf, payerOf, type StoredPayer } from '../../protocol/core/edge/budget/payer.ts'
 import { markStored } from '../core/storage-events.ts'
 
 const TOTALS_KEY = 'totals'
@@ -34,9 +34,8 @@ const CHARGES_PREFIX = 'charged/'
 /** The records that one call of `list` reads. */
 const PAGE_ROWS = 1_000
 
-interface ChargeRecord {
-  /** Whoever began the upload pays for all of it, even from another address. */
-  readonly payer: Payer
+/** Whoever began the upload pays for all of it, even from another address. */
+interface ChargeRecord extends StoredPayer {
   readonly userId: string | undefined
   /** The size of the whole file. */
   readonly size: number
@@ -59,7 +58,13 @@ export class AttachmentBudget implements AttachmentBudgetService {
   chargeChunk(objectName: string, { index, fileBytes, userId, payer }: ChunkCharge): ChargeResult {
     const { kv } = this.#storage
     const nowMs = Date.now()
-    const newRecord = { payer, userId, size: fileBytes, uploadedAtMs: nowMs, charged: NOTHING }
+    const newRecord = {
+      payer: accountOf(payer),
+      userId,
+      size: fileBytes,
+      uploadedAtMs: nowMs,
+      charged: NOTHING,
+    }
     const record = kv.get<ChargeRecord>(CHARGES_PREFIX + objectName) ?? newRecord
 
     // Chunks arrive from the last to the first, so the total grows as the index falls. If it has
@@ -71,7 +76,7 @@ export class AttachmentBudget implements AttachmentBudgetService {
 
     const chunkCost = minus(totalWithChunk, record.charged)
     const unpaidCostOfFile = minus(uploadCost(fileBytes), record.charged)
-    const upload = { payer: record.payer, cost: chunkCost, remaining: unpaidCostOfFile, nowMs }
+    const upload = { payer: payerOf(record), cost: chunkCost, remaining: unpaidCostOfFile, nowMs }
     const result = charge(this.#totals, upload, this.#scale)
     if (result.kind === 'refused') {
       return { kind: 'quota', problem: result.problem }
@@ -91,7 +96,7 @@ export class AttachmentBudget implements AttachmentBudgetService {
     const { kv } = this.#storage
     const record = kv.get<ChargeRecord>(CHARGES_PREFIX + objectName)
     if (record !== undefined) {
-      kv.put(TOTALS_KEY, addStored(this.#totals, record.payer, -record.charged.bytes))
+      kv.put(TOTALS_KEY, addStored(this.#totals, payerOf(record), -record.charged.bytes))
       kv.delete(CHARGES_PREFIX + objectName)
     }
   }

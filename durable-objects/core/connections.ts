@@ -12,7 +12,7 @@
 import type { Lease } from '../../protocol/core/access/lease.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { NO_BYTES } from '../../protocol/core/base/units.ts'
-import type { Payer } from '../../protocol/core/edge/budget/budget.ts'
+import { type Payer, payerOf } from '../../protocol/core/edge/budget/payer.ts'
 import { isRegion, type Region } from '../../protocol/core/edge/regions.ts'
 import type { MemberDirectory } from '../../protocol/core/room/server/host-interface.ts'
 import {
@@ -159,11 +159,9 @@ export class Connections implements MemberDirectory {
     return typeof region === 'string' && isRegion(region) ? region : ''
   }
 
-  /**
-   * Returns the account that pays for the member's writes, or undefined if they are not limited.
-   */
+  /** Returns who pays for the member's writes. */
   payerOf(member: ConnectedMember): Payer {
-    return this.#tagsOf(member).payer
+    return payerOf(this.#tagsOf(member))
   }
 
   /**

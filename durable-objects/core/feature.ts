@@ -9,7 +9,7 @@
 import type { Grant, GrantStatus, ObjectAddress } from '../../protocol/core/access/grant.ts'
 import type { Lease } from '../../protocol/core/access/lease.ts'
 import type { DropReason } from '../../protocol/core/base/drops.ts'
-import type { Payer } from '../../protocol/core/edge/budget/budget.ts'
+import type { Payer } from '../../protocol/core/edge/budget/payer.ts'
 import type { Region } from '../../protocol/core/edge/regions.ts'
 import type { ServiceEnv } from '../../protocol/core/edge/service-object.ts'
 import type { RoomEffect } from '../../protocol/core/room/server/host-interface.ts'

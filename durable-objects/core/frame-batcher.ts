@@ -9,10 +9,7 @@
 // A large room also pauses between broadcasts (`BroadcastPacer`). Frames that are broadcast during
 // a pause are *held*: they are queued for each member, but do not cause a flush.
 
-import {
-  UNREAD_BYTES_CEILING as UNREAD_BYTES_TO_DISCONNECT,
-  UNREAD_BYTES_MAX as UNREAD_BYTES_TO_SKIP_LOSSY,
-} from '../../protocol/core/room/server/limits.ts'
+import { UNREAD_BYTES_CEILING, UNREAD_BYTES_MAX } from '../../protocol/core/room/server/limits.ts'
 import type { ConnectedMember } from '../../protocol/core/room/server/member.ts'
 import { BATCH_FRAMES_MAX } from '../../protocol/core/wire/batch.ts'
 import { BroadcastPacer } from './broadcast-pacer.ts'
@@ -78,7 +75,7 @@ export class FrameBatcher {
         continue
       }
 
-      if (isLossy && connection.outbox.unreadBytes + frame.length > UNREAD_BYTES_TO_SKIP_LOSSY) {
+      if (isLossy && connection.outbox.unreadBytes + frame.length > UNREAD_BYTES_MAX) {
         skipped++
       } else if (timing === 'now') {
         this.send(connection, frame)
@@ -131,7 +128,7 @@ export class FrameBatcher {
       this.#flush(connection)
     }
 
-    if (outbox.unreadBytes > UNREAD_BYTES_TO_DISCONNECT) {
+    if (outbox.unreadBytes > UNREAD_BYTES_CEILING) {
       this.#onOverflow(connection)
     }
   }

@@ -5,7 +5,7 @@
 // share a report. Waiting keeps the object awake, and one second of that costs about as much as one
 // report, which is why we do not wait from the start.
 
-import type { Payer } from '../../protocol/core/edge/budget/budget.ts'
+import type { Payer } from '../../protocol/core/edge/budget/payer.ts'
 import {
   METRICS_SERVICE,
   type SourceId,
@@ -54,12 +54,12 @@ class Throttle {
 export class MetricsReporter {
   /** The edge's reporting period, which no report waits longer than. 0 turns metrics off. */
   readonly everyMs: number
-  readonly #send: (state: SourceState, payer?: Payer) => Promise<void>
+  readonly #send: (state: SourceState, payer: Payer) => Promise<void>
   readonly #read: () => SourceState
   readonly #throttle = new Throttle()
   #unreportedChanges = 0
-  /** The account of whoever caused the latest change, if any. The next report is charged to it. */
-  #payer: Payer
+  /** Whoever caused the latest change. The next report is charged to it. */
+  #payer: Payer = 'edge'
   #isSending = false
   #isRemoved = false
 
@@ -77,9 +77,8 @@ export class MetricsReporter {
   }
 
   /**
-   * Schedules a report. `payer` identifies who caused the change. It is undefined if the report was
-   * already paid for as part of a write. A large source counts each change as several (`weight`),
-   * so that it reports less often.
+   * Schedules a report. `payer` identifies who caused the change. A large source counts each change
+   * as several (`weight`), so that it reports less often.
    */
   scheduleReport(payer: Payer, weight = 1): void {
     this.#payer = payer
@@ -100,7 +99,7 @@ export class MetricsReporter {
     this.#unreportedChanges = 0
 
     if (this.#isEnabled) {
-      await this.#send(REMOVED)
+      await this.#send(REMOVED, 'edge')
     }
   }
 

@@ -7,7 +7,7 @@
 // with storage and an alarm, and forwards its calls to the parent shard. Cloudflare holds back
 // responses until preceding writes are durable, so this class never has to await a write.
 
-import type { Payer } from '../../protocol/core/edge/budget/budget.ts'
+import type { Payer } from '../../protocol/core/edge/budget/payer.ts'
 import { findQuotaProblem } from '../../protocol/core/edge/budget/quota.ts'
 import { fixedLimits } from '../../protocol/core/edge/settings/fixed-limits.ts'
 import { parseShardName, type ShardAddress, shardObjectName } from '../../protocol/dht/key-space.ts'
@@ -97,7 +97,7 @@ export class DhtShard extends EdgeObject<Settings> {
   }
 
   /** Executes verified requests in order, in one transaction. */
-  execute(requests: readonly ShardRequest[], payer?: Payer): Promise<readonly ShardAnswer[]> {
+  execute(requests: readonly ShardRequest[], payer: Payer): Promise<readonly ShardAnswer[]> {
     this.#requestCount += requests.length
 
     return new Promise((resolve, reject) => {
@@ -120,20 +120,20 @@ export class DhtShard extends EdgeObject<Settings> {
    */
   lookUp(lookups: readonly ShardLookup[]): Promise<ParentAnswer | undefined> {
     return new Promise((resolve) =>
-      this.#dispatch({ kind: 'childLookups', child: resolve, lookups }),
+      this.#dispatch({ kind: 'childLookups', child: resolve, lookups }, 'edge'),
     )
   }
 
   /** Called by a child shard to report that it or its descendants have split. */
   childSplit(prefixes: readonly string[]): void {
-    this.#dispatch({ kind: 'childSplit', prefixes })
+    this.#dispatch({ kind: 'childSplit', prefixes }, 'edge')
   }
 
   /** Sweeps expired rows a page at a time, and repeats any split report that is due. */
   override async alarm(): Promise<void> {
     this.#alarm.onFired()
     for (let page = 0; page < SHARD_SWEEP_PAGES; page++) {
-      this.#dispatch({ kind: 'wake' })
+      this.#dispatch({ kind: 'wake' }, 'edge')
 
       const { wakeAtMs } = this.#loadOnce().machine
       const isMoreDue = wakeAtMs !== undefined && wakeAtMs <= Date.now()
@@ -181,10 +181,10 @@ export class DhtShard extends EdgeObject<Settings> {
   }
 
   /**
-   * Passes an input to the machine and performs its effects. `payer` is the account whose budget is
-   * charged for the resulting metrics report, if there is one.
+   * Passes an input to the machine and performs its effects. `payer` is charged for the resulting
+   * metrics report, if there is one.
    */
-  #dispatch(input: ShardInput<ReplyToWorker, ReplyToChild>, payer?: Payer): void {
+  #dispatch(input: ShardInput<ReplyToWorker, ReplyToChild>, payer: Payer): void {
     const { machine, monitor } = this.#loadOnce()
     this.#perform(machine.receive(input, Date.now()))
 
@@ -257,7 +257,7 @@ export class DhtShard extends EdgeObject<Settings> {
     const lookUp = async () => await this.#getShard(parent).lookUp(lookups)
     const answer = await retryOnce(lookUp).catch(logParentFailure)
 
-    this.#dispatch({ kind: 'parentAnswered', token, answer })
+    this.#dispatch({ kind: 'parentAnswered', token, answer }, 'edge')
   }
 
   async #reportSplit(parent: string, prefixes: readonly string[]): Promise<void> {
@@ -269,7 +269,7 @@ export class DhtShard extends EdgeObject<Settings> {
       ok = false // The machine repeats the report after a backoff.
     }
 
-    this.#dispatch({ kind: 'splitReported', prefixes, ok })
+    this.#dispatch({ kind: 'splitReported', prefixes, ok }, 'edge')
   }
 
   #getShard(prefix: string): ParentShard {

@@ -17,7 +17,8 @@ import type { Lease } from '../../protocol/core/access/lease.ts'
 import { fromBase64url } from '../../protocol/core/base/encoding.ts'
 import { randomU32 } from '../../protocol/core/base/machine-interface.ts'
 import { NO_BYTES } from '../../protocol/core/base/units.ts'
-import { Budget, type Payer } from '../../protocol/core/edge/budget/budget.ts'
+import { Budget } from '../../protocol/core/edge/budget/budget.ts'
+import type { Payer } from '../../protocol/core/edge/budget/payer.ts'
 import type { ServiceEnv } from '../../protocol/core/edge/service-object.ts'
 import { fixedLimits } from '../../protocol/core/edge/settings/fixed-limits.ts'
 import { type RawValuesOf, readSettings } from '../../protocol/core/edge/settings/setting-types.ts'
@@ -114,7 +115,7 @@ export class DocumentLog extends SocketObject<LogSettings> {
       },
       onUse: ({ budget }) => {
         markStored(this.ctx.storage)
-        this.#idleExpiry.recordUse(budget?.payer())
+        this.#idleExpiry.recordUse(budget?.payer() ?? 'edge')
         this.#eraser.scheduleErasure()
       },
     })

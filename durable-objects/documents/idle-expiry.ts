@@ -1,8 +1,9 @@
 // Keeps the time at which an unused document is deleted, and sets the object's alarm for it.
 // document-eraser.ts does the deleting. Documents expire only on an edge without logins.
 
-import type { Budget, Payer } from '../../protocol/core/edge/budget/budget.ts'
+import type { Budget } from '../../protocol/core/edge/budget/budget.ts'
 import { ASSUMED_LIFETIME_DAYS } from '../../protocol/core/edge/budget/limits.ts'
+import { isAccount, type Payer } from '../../protocol/core/edge/budget/payer.ts'
 import { type RawValuesOf, readSettings } from '../../protocol/core/edge/settings/setting-types.ts'
 import { DOCUMENT_IDLE_MS } from '../../protocol/documents/limits.ts'
 import type { Alarm } from '../core/alarm.ts'
@@ -51,12 +52,12 @@ export class IdleExpiry {
   /**
    * Postpones the deletion of this document. The write is charged to the storage budget, so that
    * one address cannot keep any number of documents alive for free. Storing the first expiry time
-   * is included in the cost of creating the document. `payer` is undefined if nobody is charged.
+   * is included in the cost of creating the document.
    */
   recordUse(payer: Payer): void {
     const { expiresAtMs } = this
     const needsRenewal = expiresAtMs !== undefined && expiresAtMs < Date.now() + this.#idleMs
-    const mustPay = needsRenewal && payer !== undefined
+    const mustPay = needsRenewal && isAccount(payer)
     if (!mustPay) {
       return this.postpone()
     }

@@ -4,8 +4,8 @@
 // The edge stores a document as a *log* of encrypted entries. A *slot* is a member's place in the
 // document's signed list of members, the *roster*.
 
-import type { Payer } from '../../protocol/core/edge/budget/budget.ts'
 import type { Amount } from '../../protocol/core/edge/budget/machine.ts'
+import type { Payer } from '../../protocol/core/edge/budget/payer.ts'
 import { DENIED, type RefusalCode } from '../../protocol/core/wire/frame-registry.ts'
 import type { Sender } from '../../protocol/documents/frames.ts'
 import type { RosterSlot } from '../../protocol/documents/roster-slot.ts'

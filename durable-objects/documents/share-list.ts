@@ -4,9 +4,10 @@
 
 import { encode } from '../../protocol/core/base/basic-codecs.ts'
 import { NO_BYTES } from '../../protocol/core/base/units.ts'
-import type { Budget, Payer } from '../../protocol/core/edge/budget/budget.ts'
+import type { Budget } from '../../protocol/core/edge/budget/budget.ts'
 import { ASSUMED_LIFETIME_DAYS } from '../../protocol/core/edge/budget/limits.ts'
 import { NOTHING } from '../../protocol/core/edge/budget/machine.ts'
+import type { Payer } from '../../protocol/core/edge/budget/payer.ts'
 import { documentFrame } from '../../protocol/documents/frames.ts'
 import {
   mayAddShare,

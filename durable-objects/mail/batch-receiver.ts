@@ -1,12 +1,12 @@
 // Takes in the batches of envelopes (encrypted messages) that senders put into a mailbox. It checks
 // each sender's proof that it may write, and passes the envelopes on to be charged and stored.
 
-import type { Payer } from '../../protocol/core/edge/budget/budget.ts'
+import type { Payer } from '../../protocol/core/edge/budget/payer.ts'
 import type { AccessRules } from '../../protocol/mail/mailbox/owner-store.ts'
 import { refused } from '../../protocol/mail/mailbox/put-limits.ts'
 import type { BatchOutcome, Put, PutContext } from '../../protocol/mail/mailbox/types.ts'
 import { tryDecodePutRequest, trySplitPutBatch } from '../../protocol/mail/put-request.ts'
-import type { EnvelopeQueue } from './envelope-queue.ts'
+import type { PaidPuts } from './paid-puts.ts'
 import type { ProofVerifier } from './proof-verifier.ts'
 
 /**
@@ -24,13 +24,13 @@ interface MailboxAccess {
 export class BatchReceiver {
   readonly #access: MailboxAccess
   readonly #proofs: ProofVerifier
-  readonly #envelopes: EnvelopeQueue
+  readonly #puts: PaidPuts
   #batchesInFlight = 0
 
-  constructor(access: MailboxAccess, proofs: ProofVerifier, envelopes: EnvelopeQueue) {
+  constructor(access: MailboxAccess, proofs: ProofVerifier, puts: PaidPuts) {
     this.#access = access
     this.#proofs = proofs
-    this.#envelopes = envelopes
+    this.#puts = puts
   }
 
   /** True while a batch is being verified or stored. */
@@ -67,7 +67,7 @@ export class BatchReceiver {
       const { puts, refusal } = await this.#proofs.verify(requests, context, rules)
 
       if (refusal !== undefined) {
-        this.#envelopes.countRefusal(refusal, payer)
+        this.#puts.countRefusal(refusal, payer)
 
         if (puts.length === 0) {
           return refused(refusal)
@@ -77,7 +77,7 @@ export class BatchReceiver {
       // The application's server has no access key, but gets the limits of a sender with one.
       const asContact = (put: Put): Put => ({ ...put, sender: 'contact' })
       const verifiedPuts = context.isBackend ? puts.map(asContact) : puts
-      return await this.#envelopes.payAndStore(verifiedPuts, payer)
+      return await this.#puts.payAndStore(verifiedPuts, payer)
     } finally {
       this.#batchesInFlight--
     }

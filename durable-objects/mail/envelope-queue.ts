@@ -1,22 +1,19 @@
 // The *envelopes* (encrypted messages) of one mailbox. This file runs the mailbox machine
-// (protocol/mail/mailbox/machine.ts) for relay-mailbox.ts: it charges storage budgets, sends
-// envelopes to the owner's socket, sets the alarm, and reports the metrics.
+// (protocol/mail/mailbox/machine.ts) for relay-mailbox.ts: it sends envelopes to the owner's
+// socket, sets the alarm, and reports the metrics.
 //
-// A *put* is a request to store one envelope. A *payer* is the address or user whose budget a write
-// is charged to.
+// A *put* is a request to store one envelope. It is paid for before it gets here (paid-puts.ts).
 
-import type { Budget, Payer } from '../../protocol/core/edge/budget/budget.ts'
-import { findQuotaProblem } from '../../protocol/core/edge/budget/quota.ts'
+import type { Budget } from '../../protocol/core/edge/budget/budget.ts'
 import type { Metrics } from '../../protocol/core/edge/metrics.ts'
 import { fixedLimits } from '../../protocol/core/edge/settings/fixed-limits.ts'
-import { envelopeCost, REFUND_BYTES_MIN } from '../../protocol/mail/cost.ts'
+import { REFUND_BYTES_MIN } from '../../protocol/mail/cost.ts'
 import { encodeMail } from '../../protocol/mail/frames.ts'
 import { MAILBOX_LIMITS, mailboxConfig } from '../../protocol/mail/mailbox/config.ts'
 import { SEQ_LIMIT } from '../../protocol/mail/mailbox/cursor.ts'
 import { MailboxMachine } from '../../protocol/mail/mailbox/machine.ts'
 import type {
   Amount,
-  BatchOutcome,
   Confirmation,
   MailboxEffect,
   MailboxInput,
@@ -29,7 +26,6 @@ import type { MailRefusal } from '../../protocol/mail/put-request.ts'
 import type { Alarm } from '../core/alarm.ts'
 import type { LeasedSockets } from '../core/leased-sockets.ts'
 import type { MetricsReporter } from '../core/metrics-reporter.ts'
-import type { Pusher } from './push.ts'
 import { SqliteEnvelopeStore } from './sqlite-envelope-store.ts'
 import type { MailboxTables } from './tables.ts'
 
@@ -47,17 +43,15 @@ interface MailboxParts {
   /** Holds at most one socket, which is the owner's. */
   readonly sockets: LeasedSockets<OwnerState>
   readonly alarm: Alarm
-  readonly budget: Budget
-  readonly pusher: Pusher
+  readonly budget: Pick<Budget, 'release'>
   readonly reporter: MetricsReporter
-  isOwnerOffline(): boolean
   sendToOwner(frames: readonly Uint8Array[]): void
 }
 
 /** The effects that answer an input, which the queue passes on instead of performing them. */
 type Answer = Extract<MailboxEffect, { kind: 'outcome' | 'deleted' | 'storeFailed' }>
 
-interface StoringResult {
+export interface StoringResult {
   readonly stored: readonly Confirmation[]
   /** The stored puts that were not duplicates. */
   readonly newPuts: readonly Put[]
@@ -70,12 +64,6 @@ interface StoringResult {
 type DeletionResult =
   | { readonly ok: true; readonly deletedCount: number }
   | { readonly ok: false; readonly storeError: unknown }
-
-/**
- * Reports of the metrics are normally charged to a payer too. We pass this instead when we report
- * that an envelope was stored or deleted, because the envelope's price already covers that.
- */
-const PREPAID: Payer = undefined
 
 export class EnvelopeQueue {
   readonly #parts: MailboxParts
@@ -96,42 +84,10 @@ export class EnvelopeQueue {
 
   // ---- storing, reading and deleting ------------------------------------------------------------
 
-  /**
-   * Charges the budget for as many puts as it covers, stores them, and refunds those that stored
-   * nothing new. The result confirms only the leading puts that were stored, and the sender repeats
-   * the rest. Nothing is awaited between the writes, so the platform commits them together.
-   */
-  async payAndStore(puts: readonly Put[], payer: Payer): Promise<BatchOutcome> {
-    const { sockets, budget, pusher, reporter, isOwnerOffline } = this.#parts
-    const pushRows = isOwnerOffline() ? pusher.rowsPerPush : 0
-    const costOf = (put: Put) =>
-      envelopeCost(put.envelope.length, put.ttlMs, notifiesOwner(put) ? pushRows : 0)
-    const paidCount = await budget.payInOrder(payer, puts.map(costOf))
-    const paidPuts = puts.slice(0, paidCount)
+  /** Nothing is awaited between the writes, so the platform commits them together. */
+  storeUntilRefused(puts: readonly Put[]): StoringResult {
+    this.#parts.sockets.closeExpired()
 
-    sockets.closeExpired()
-    const result = this.#storeUntilRefused(paidPuts)
-    const { newPuts } = result
-
-    // A put has stored nothing if it was a duplicate, was refused, or came after a refusal.
-    const wastedPuts = paidPuts.filter((put) => !newPuts.includes(put))
-    for (const put of wastedPuts) {
-      budget.refund(payer, costOf(put))
-    }
-
-    // The refund included the price of reporting these puts, so that report is charged separately.
-    if (wastedPuts.length > 0) {
-      reporter.scheduleReport(payer)
-    }
-
-    if (newPuts.some(notifiesOwner) && isOwnerOffline()) {
-      pusher.notify()
-    }
-
-    return toBatchOutcome(result)
-  }
-
-  #storeUntilRefused(puts: readonly Put[]): StoringResult {
     const stored: Confirmation[] = []
     const newPuts: Put[] = []
 
@@ -156,10 +112,9 @@ export class EnvelopeQueue {
     return { stored, newPuts }
   }
 
-  /** Counts a put that never reaches `payAndStore`, because its sender may not write here. */
-  countRefusal(reason: MailRefusal, payer: Payer): void {
+  /** Counts a put that was refused because its sender may not write here. */
+  countRefusal(reason: MailRefusal): void {
     this.#loadMachine().countRefusal(reason)
-    this.#parts.reporter.scheduleReport(payer)
   }
 
   /** Returns undefined if the cursor is malformed. */
@@ -217,11 +172,17 @@ export class EnvelopeQueue {
 
   // ---- the owner's socket and the alarm ---------------------------------------------------------
 
-  attachOwner(window: Window, cursor: Uint8Array): void {
+  /** Calls `acceptSocket`, and then starts to deliver envelopes. No other socket may be open. */
+  attachOwner(window: Window, cursor: Uint8Array, acceptSocket: () => void): void {
+    // Loading takes any open socket for one that has survived hibernation, so it must come first.
+    this.#loadMachine()
+    acceptSocket()
+
     this.#dispatch({ kind: 'ownerConnected', window, cursor })
   }
 
   detachOwner(): void {
+    // A machine that is loaded later finds no socket, and so starts without an owner anyway.
     if (this.#machine !== undefined) {
       this.#dispatch({ kind: 'ownerLeft' })
     }
@@ -234,14 +195,6 @@ export class EnvelopeQueue {
   /** True if an envelope has yet to expire, or a failed deletion to be retried. */
   needsAlarm(): boolean {
     return this.#loadMachine().wakeAtMs !== undefined
-  }
-
-  /**
-   * Loads the machine now. Call this before accepting a new socket, because loading assumes that
-   * any open socket has survived hibernation.
-   */
-  load(): void {
-    this.#loadMachine()
   }
 
   /** Call this when the tables are deleted. */
@@ -323,33 +276,17 @@ export class EnvelopeQueue {
   /** Schedules a report of the metrics, if an envelope was stored or deleted since the last. */
   #reportChanges({ changes }: MailboxMachine): void {
     if (changes !== this.#reportedChanges) {
-      this.#parts.reporter.scheduleReport(PREPAID)
+      // An envelope's price includes the reports of its arrival and its deletion.
+      this.#parts.reporter.scheduleReport('prepaid')
     }
 
     this.#reportedChanges = changes
   }
 }
 
-function toBatchOutcome({ stored, refusal, storeError }: StoringResult): BatchOutcome {
-  // After a partial success, the sender learns of the refusal when it repeats the rest.
-  if (refusal === undefined || stored.length > 0) {
-    return { ok: true, stored }
-  }
-
-  // The Worker turns an exhausted Cloudflare quota into an error that says so.
-  if (findQuotaProblem(storeError) !== undefined) {
-    throw storeError
-  }
-
-  return refusal
-}
-
 function findStoreError(answers: readonly Answer[]): unknown {
   return answers.findLast((answer) => answer.kind === 'storeFailed')?.error
 }
-
-/** Messages of low priority, such as receipts, cause no push notification. */
-const notifiesOwner = ({ priority }: Put) => priority !== 'low'
 
 /** Returns a random number that distinguishes this run of the machine from earlier ones. */
 function randomIncarnation(): number {

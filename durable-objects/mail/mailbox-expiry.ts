@@ -4,7 +4,8 @@
 // alarm.
 
 import { DAY_MS } from '../../protocol/core/base/units.ts'
-import type { Budget, Payer } from '../../protocol/core/edge/budget/budget.ts'
+import type { Budget } from '../../protocol/core/edge/budget/budget.ts'
+import { isAccount, type Payer } from '../../protocol/core/edge/budget/payer.ts'
 import { ownerCost } from '../../protocol/mail/cost.ts'
 import { MAILBOX_ABANDONED_MS } from '../../protocol/mail/mailbox/limits.ts'
 import { mailboxObjectName, parseMailboxName } from '../../protocol/mail/mailbox/object-name.ts'
@@ -54,7 +55,7 @@ export class MailboxExpiry {
     }
 
     // The first write was paid for when the mailbox was created, and some callers are not charged.
-    const isFree = storedMs === undefined || payer === undefined
+    const isFree = storedMs === undefined || !isAccount(payer)
     if (isFree) {
       this.#postpone()
       return

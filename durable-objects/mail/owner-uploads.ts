@@ -5,7 +5,8 @@
 // Uploading the same thing again is free and changes nothing. So an owner can still connect and
 // read its mail when its budget is used up.
 
-import type { Budget, Payer } from '../../protocol/core/edge/budget/budget.ts'
+import type { Budget } from '../../protocol/core/edge/budget/budget.ts'
+import { isAccount, type Payer } from '../../protocol/core/edge/budget/payer.ts'
 import { ownerCost, publicationCost } from '../../protocol/mail/cost.ts'
 import { splitPublication } from '../../protocol/mail/crypto/prekey-publication.ts'
 import type { AccessRules } from '../../protocol/mail/mailbox/owner-store.ts'
@@ -49,8 +50,8 @@ export class OwnerUploads {
     const cost = publicationCost(publication.length, paidBytes)
     await this.#budget.pay(payer, cost)
 
-    // Without a payer, nothing has been charged.
-    if (payer !== undefined && cost.bytes > 0) {
+    // Without an account, nothing has been charged.
+    if (isAccount(payer) && cost.bytes > 0) {
       this.#kv.put(PAID_PREKEY_BYTES_KEY, paidBytes + cost.bytes)
     }
 

@@ -1,7 +1,8 @@
 // Decides what it costs to add a device to an identity's list of devices, or to update its entry,
 // and what happens if the *payer* (an address or a user) cannot afford that.
 
-import type { Budget, Payer } from '../../protocol/core/edge/budget/budget.ts'
+import type { Budget } from '../../protocol/core/edge/budget/budget.ts'
+import type { Payer } from '../../protocol/core/edge/budget/payer.ts'
 import { NEW_DEVICE_COST, ownerCost } from '../../protocol/mail/cost.ts'
 import type { DeviceRequest, Enrolment } from '../../protocol/mail/mailbox/device-roster.ts'
 import type { DeviceRegistry } from './device-registry.ts'

@@ -12,7 +12,8 @@
 import type { PassSecrets } from '../../protocol/core/admission/pass-secret.ts'
 import { fromBase64url } from '../../protocol/core/base/encoding.ts'
 import { SIZES } from '../../protocol/core/crypto/suite.ts'
-import { Budget, type Payer } from '../../protocol/core/edge/budget/budget.ts'
+import { Budget } from '../../protocol/core/edge/budget/budget.ts'
+import { type Payer, payerOf } from '../../protocol/core/edge/budget/payer.ts'
 import type { ServiceEnv } from '../../protocol/core/edge/service-object.ts'
 import { KEEP_ALIVE_MS } from '../../protocol/core/room/server/limits.ts'
 import { WIRE_VERSION } from '../../protocol/core/wire/frame-registry.ts'
@@ -47,6 +48,7 @@ import { MailboxExpiry, type MailboxNamespace } from './mailbox-expiry.ts'
 import { OwnerSocket } from './owner-socket.ts'
 import { OwnerUploads } from './owner-uploads.ts'
 import { payAndEnrol } from './paid-enrolment.ts'
+import { PaidPuts } from './paid-puts.ts'
 import { ProofVerifier } from './proof-verifier.ts'
 import { Pusher, type PushSettings } from './push.ts'
 import { SqliteOwnerStore } from './sqlite-owner-store.ts'
@@ -62,9 +64,6 @@ const STORAGE_KEYS = {
   /** The enrolment time of the last device for which the mailbox was cleared. */
   clearedFor: 'clearedFor',
 }
-
-/** Stands in for the payer where nobody is to be charged. */
-const NO_PAYER: Payer = undefined
 
 /** Increment this when the format of `OwnerState` changes. */
 const ATTACHMENT_VERSION = 1
@@ -93,7 +92,7 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
   readonly #reporter: MetricsReporter
   readonly #expiry: MailboxExpiry
   readonly #envelopes: EnvelopeQueue
-  /** Checks that a sender may write here, and then passes its envelopes to `#envelopes`. */
+  /** Checks that a sender may write here, and then has its envelopes paid for and stored. */
   readonly #batchReceiver: BatchReceiver
   #creationPayment: Promise<void> | undefined
 
@@ -105,7 +104,7 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
       binding: 'MAILBOXES',
       version: ATTACHMENT_VERSION,
       silenceMs: 3 * KEEP_ALIVE_MS,
-      onClose: (socket) => this.#onOwnerLeft(this.sockets.tagsOf(socket).payer),
+      onClose: (socket) => this.#onOwnerLeft(payerOf(this.sockets.tagsOf(socket))),
     })
     this.#ownerSocket = new OwnerSocket(ctx, this.sockets, {
       deleteEnvelopes: (ids) => this.deleteEnvelopes(ids),
@@ -129,10 +128,15 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
       sockets: this.sockets,
       alarm: this.#alarm,
       budget: this.#budget,
+      reporter: this.#reporter,
+      sendToOwner: (frames) => this.#ownerSocket.send(frames),
+    })
+    const paidPuts = new PaidPuts({
+      queue: this.#envelopes,
+      budget: this.#budget,
       pusher: this.#pusher,
       reporter: this.#reporter,
       isOwnerOffline: () => this.isOwnerOffline(),
-      sendToOwner: (frames) => this.#ownerSocket.send(frames),
     })
 
     const access = {
@@ -143,7 +147,7 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
     // The health check's object has no owner and gets no mail, so an id of zeros will do.
     const ownerId = name?.ownerId ?? new Uint8Array(SIZES.hash)
     const proofs = new ProofVerifier(env, ownerId)
-    this.#batchReceiver = new BatchReceiver(access, proofs, this.#envelopes)
+    this.#batchReceiver = new BatchReceiver(access, proofs, paidPuts)
   }
 
   // ---- creating and deleting the mailbox --------------------------------------------------------
@@ -168,7 +172,7 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
     // Another of those requests may have created it while we were waiting.
     if (!this.#exists) {
       this.#ownerStore.open()
-      this.#reporter.scheduleReport(NO_PAYER)
+      this.#reporter.scheduleReport('prepaid')
     }
   }
 
@@ -208,25 +212,26 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
       return BAD_REQUEST
     }
 
-    await this.#createOrKeepAlive(upgrade.caller.payer)
+    await this.#createOrKeepAlive(payerOf(upgrade.caller))
 
     if (!this.sockets.tryAdmit(upgrade.caller)) {
       return BUSY
     }
 
-    // The newest connection replaces any other. The queue must load while there is none, or it
-    // would take the new socket for one that has survived hibernation.
+    // The newest connection replaces any other.
     this.#ownerSocket.close('superseded')
-    this.#envelopes.load()
+
+    // The hello says how much mail may be in flight to the owner, and where it has left off.
+    this.#envelopes.attachOwner(hello, hello.cursor, () => this.#openOwnerSocket(upgrade))
+    return undefined
+  }
+
+  #openOwnerSocket(upgrade: Upgrade): void {
     this.#ownerSocket.open(upgrade)
     this.#ownerSocket.send(this.#openingFrames(upgrade))
 
     // Once the owner has left again, the very next message should cause a push notification.
     this.#pusher.endQuietPeriod()
-
-    // The hello says how much mail may be in flight to the owner, and where it has left off.
-    this.#envelopes.attachOwner(hello, hello.cursor)
-    return undefined
   }
 
   #openingFrames(upgrade: Upgrade): Uint8Array[] {
@@ -303,7 +308,7 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
   // ---- the owner's requests over HTTP -----------------------------------------------------------
 
   /** Reads envelopes. Returns undefined if the cursor is malformed. */
-  page(cursor: Uint8Array | undefined, limit: number, payer?: Payer): Page | undefined {
+  page(cursor: Uint8Array | undefined, limit: number, payer: Payer): Page | undefined {
     if (this.#exists) {
       this.#expiry.noteOwnerSeen(this.#budget, payer)
     }
@@ -317,13 +322,13 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
   }
 
   /** Stores prekeys. Resolves to the number of one-time prekeys that the mailbox now has. */
-  async publish(publication: Uint8Array, payer?: Payer): Promise<number> {
+  async publish(publication: Uint8Array, payer: Payer): Promise<number> {
     await this.#createOrKeepAlive(payer)
     await this.#ownerUploads.publish(publication, payer)
     return this.#ownerStore.oneTimeLeft
   }
 
-  async setAccess(rules: AccessRules, payer?: Payer): Promise<void> {
+  async setAccess(rules: AccessRules, payer: Payer): Promise<void> {
     await this.#createOrKeepAlive(payer)
     await this.#ownerUploads.setAccess(rules, payer)
   }
@@ -391,7 +396,7 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
     return this.#deviceRegistry.listing
   }
 
-  addDevice(request: DeviceRequest, payer?: Payer): Promise<Enrolment> {
+  addDevice(request: DeviceRequest, payer: Payer): Promise<Enrolment> {
     const ensureMailboxExists = () => this.#createOrKeepAlive(payer)
     const parts = { registry: this.#deviceRegistry, budget: this.#budget, ensureMailboxExists }
     return payAndEnrol(parts, request, payer)
@@ -408,7 +413,7 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
   }
 
   /** Records envelopes that a device could not decrypt, so that senders start new sessions. */
-  async noteUnreadable(ids: readonly string[], payer?: Payer): Promise<void> {
+  async noteUnreadable(ids: readonly string[], payer: Payer): Promise<void> {
     if (this.#exists && (await this.#budget.tryToPay(payer, ownerCost(1)))) {
       this.#deviceRegistry.addUnreadable(ids)
     }
@@ -416,7 +421,7 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
 
   /** Creates the mailbox of a user who has never logged in, so that mail can wait in it. */
   async prepareForFirstDevice(): Promise<void> {
-    await this.#createOrKeepAlive(NO_PAYER)
+    await this.#createOrKeepAlive('edge')
 
     // Senders leave mail for a user who has signed out, so we make this user look like one.
     this.#deviceRegistry.markSignedOut()

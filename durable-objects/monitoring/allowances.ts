@@ -4,12 +4,12 @@
 // Counting each payer's rows exactly would take a second row for every report. Instead, one row in
 // sixteen is chosen at random and counted sixteen times.
 
-import type { Payer } from '../../protocol/core/edge/budget/budget.ts'
 import {
   METRICS_ALLOWANCE_ROWS,
   UNATTRIBUTED_PAYER,
 } from '../../protocol/core/edge/budget/limits.ts'
 import { utcDayNumber } from '../../protocol/core/edge/budget/machine.ts'
+import { isAccount, type Payer } from '../../protocol/core/edge/budget/payer.ts'
 import type { StateRow } from './state-row.ts'
 
 const ROWS_PER_SAMPLE = 16
@@ -39,8 +39,7 @@ export class Allowances {
    * must not exceed `ROWS_PER_SAMPLE`. A report writes at most three.
    */
   tryCharge(payer: Payer, rows: number, nowMs: number): boolean {
-    // The rows were paid for elsewhere, or the edge runs locally, where nothing is limited.
-    if (payer === undefined) {
+    if (!isAccount(payer)) {
       return true
     }
 

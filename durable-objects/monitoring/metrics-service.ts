@@ -8,8 +8,8 @@
 // shared row (state-row.ts), which is saved within a minute.
 
 import { HOUR_MS, MINUTE_MS } from '../../protocol/core/base/units.ts'
-import type { Payer } from '../../protocol/core/edge/budget/budget.ts'
 import { BUDGET_SCALE_SETTING } from '../../protocol/core/edge/budget/limits.ts'
+import type { Payer } from '../../protocol/core/edge/budget/payer.ts'
 import type {
   Metrics,
   SourceId,
@@ -89,8 +89,8 @@ export class MetricsService implements SourceService, MetricsApi {
 
   // ---- reports ----------------------------------------------------------------------------------
 
-  /** Stores a report, or defers it if its payer has no allowance. One without a payer is free. */
-  report(source: SourceId, state: SourceState, payer?: Payer): void {
+  /** Stores a report, or defers it if its payer has no allowance left. */
+  report(source: SourceId, state: SourceState, payer: Payer): void {
     const nowMs = Date.now()
     const rows = ROWS_PER_SOURCE + (state.counts ? ROWS_PER_ENTRY : 0)
 
@@ -127,7 +127,7 @@ export class MetricsService implements SourceService, MetricsApi {
    * Stores an isolate's counts, and clients' attempts to connect directly. Returns the combinations
    * of internet providers and NAT types for which such attempts rarely work.
    */
-  reportIsolate(counts: Metrics, attempts: readonly Attempt[], payer?: Payer): PairKey[] {
+  reportIsolate(counts: Metrics, attempts: readonly Attempt[], payer: Payer): PairKey[] {
     const nowMs = Date.now()
     const isPaid = this.#allowances.tryCharge(payer, ROWS_PER_ENTRY, nowMs)
     const dueCounts = isPaid

@@ -57,7 +57,7 @@ export class RoomReporter implements RoomObserver {
     // A room that wakes after the edge's settings have changed closes its sockets. We get no
     // `remove` effects for those members, so nothing else would trigger an upload.
     if (room.droppedSocketsOnWake()) {
-      this.#uploader.scheduleReport(undefined) // This upload has no payer.
+      this.#uploader.scheduleReport('edge')
     }
   }
 

@@ -12,6 +12,7 @@ import { type PassSecrets, passSecret } from '../../protocol/core/admission/pass
 import { lazy, SerialQueue } from '../../protocol/core/base/promises.ts'
 import { FULL } from '../../protocol/core/base/token-bucket.ts'
 import { UNATTRIBUTED_PAYER } from '../../protocol/core/edge/budget/limits.ts'
+import { payerOf } from '../../protocol/core/edge/budget/payer.ts'
 import { fixedLimits } from '../../protocol/core/edge/settings/fixed-limits.ts'
 import { DENIED } from '../../protocol/core/wire/frame-registry.ts'
 import {
@@ -292,7 +293,8 @@ export class TopicRelay extends SocketObject<Settings> {
   }
 
   #reportMetrics(input: RelayInput<WebSocket>, nowMs: number): void {
-    const payer = 'socket' in input ? this.sockets.tagsOf(input.socket).payer : UNATTRIBUTED_PAYER
+    const payer =
+      'socket' in input ? payerOf(this.sockets.tagsOf(input.socket)) : UNATTRIBUTED_PAYER
     const isActivity = input.kind !== 'frame' || !isSweep(input.frame)
     if (isActivity) {
       this.#reporter?.observe(this.#machine, payer, nowMs)

@@ -2,7 +2,7 @@
 // tree of objects (topic-relay.ts), of which only the root reports. The root calls `observe` while
 // it is handling other events, so reporting never wakes it.
 
-import type { Payer } from '../../protocol/core/edge/budget/budget.ts'
+import type { Payer } from '../../protocol/core/edge/budget/payer.ts'
 import type { TopicAddress } from '../../protocol/topics/address.ts'
 import type { Relay } from '../../protocol/topics/relay/machine.ts'
 import { hasDrifted } from '../../protocol/topics/relay/tree.ts'

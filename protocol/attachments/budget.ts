@@ -10,6 +10,7 @@
 // to. It is identified by a number.
 
 import { type Amount, covers, NOTHING, plus, utcDayNumber } from '../core/edge/budget/machine.ts'
+import { isAccount, type Payer } from '../core/edge/budget/payer.ts'
 import { integer } from '../core/edge/settings/setting-types.ts'
 import { CHUNK_OVERHEAD_BYTES, chunkCount } from './layout.ts'
 import { CHUNK_BYTES } from './limits.ts'
@@ -73,8 +74,8 @@ export type Charge =
   | { readonly kind: 'refused'; readonly problem: string }
 
 export interface Upload {
-  /** Undefined for a client on the edge's own machine, which is counted but not limited. */
-  readonly payer: number | undefined
+  /** An upload that is charged to no account is counted, but not limited. */
+  readonly payer: Payer
   /** The cost of the chunk that has arrived. */
   readonly cost: Amount
   /** The cost of that chunk and of all that are still to come. */
@@ -116,13 +117,13 @@ export function charge(before: UploadTotals, upload: Upload, scale: number): Cha
   const isNewDay = day > before.day
   const totals = isNewDay ? { ...before, day, today: NOTHING, payers: new Map() } : before
 
-  const problem = payer === undefined ? undefined : findShortfall(totals, payer, remaining, scale)
+  const problem = isAccount(payer) ? findShortfall(totals, payer, remaining, scale) : undefined
   if (problem !== undefined) {
     return { kind: 'refused', problem }
   }
 
   const payers = new Map(totals.payers)
-  if (payer !== undefined) {
+  if (isAccount(payer)) {
     payers.set(payer, plus(payers.get(payer) ?? NOTHING, cost))
   }
 
@@ -131,13 +132,9 @@ export function charge(before: UploadTotals, upload: Upload, scale: number): Cha
 }
 
 /** Counts bytes as stored, or as deleted if their number is negative. */
-export function addStored(
-  totals: UploadTotals,
-  payer: number | undefined,
-  bytes: number,
-): UploadTotals {
+export function addStored(totals: UploadTotals, payer: Payer, bytes: number): UploadTotals {
   const storedByPayer = new Map(totals.storedByPayer)
-  if (payer !== undefined) {
+  if (isAccount(payer)) {
     storedByPayer.set(payer, (storedByPayer.get(payer) ?? 0) + bytes)
   }
 

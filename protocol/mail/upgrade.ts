@@ -6,6 +6,7 @@
 
 import { fromBase64url, toBase64url } from '../core/base/encoding.ts'
 import { PASS_SUBPROTOCOL_PREFIX, SUBPROTOCOL } from '../core/wire/frame-registry.ts'
+import { type SubprotocolHeader, valuesWithPrefix } from '../core/wire/subprotocols.ts'
 import { encodeMail, type HelloFrame, tryDecodeMail } from './frames.ts'
 
 /** Prefix of the subprotocol that carries the owner's `hello`. */
@@ -31,15 +32,9 @@ export function mailSubprotocols(hello: HelloFrame, pass: string): string[] {
 }
 
 /** Returns the hello among the offered subprotocols. Returns undefined if there is no valid one. */
-export function offeredHello(offered: string | null | undefined): HelloFrame | undefined {
-  for (const part of (offered ?? '').split(',')) {
-    const token = part.trim()
-    if (token.startsWith(MAIL_SUBPROTOCOL_PREFIX)) {
-      return tryDecodeHello(token.slice(MAIL_SUBPROTOCOL_PREFIX.length))
-    }
-  }
-
-  return undefined
+export function offeredHello(header: SubprotocolHeader): HelloFrame | undefined {
+  const [encoded] = valuesWithPrefix(header, MAIL_SUBPROTOCOL_PREFIX)
+  return encoded === undefined ? undefined : tryDecodeHello(encoded)
 }
 
 export function tryDecodeHello(encoded: string): HelloFrame | undefined {

@@ -1,7 +1,7 @@
 // The Worker's interface to the metrics service. Objects report to it through `SourceService`
 // (protocol/core/edge/metrics.ts).
 
-import type { Payer } from '../core/edge/budget/budget.ts'
+import type { Payer } from '../core/edge/budget/payer.ts'
 import { METRICS_SERVICE, type Metrics } from '../core/edge/metrics.ts'
 import { type ServiceEnv, serviceClient } from '../core/edge/service-object.ts'
 import type { RaisedAlert } from './alerts.ts'
@@ -27,7 +27,7 @@ export interface MetricsApi {
    * To save the isolate a second call, the answer lists the combinations of internet providers and
    * NAT types between which direct connections rarely work.
    */
-  reportIsolate(counts: Metrics, directAttempts: readonly Attempt[], payer?: Payer): PairKey[]
+  reportIsolate(counts: Metrics, directAttempts: readonly Attempt[], payer: Payer): PairKey[]
   raiseAlert(alert: RaisedAlert): void
   status(network: string): NetworkStatus
   /** A peer counts once for each room that it is in. */

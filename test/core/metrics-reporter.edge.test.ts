@@ -34,11 +34,11 @@ it('retries every report of a busy source, however many earlier ones needed a re
 
     delivered++
     if (delivered < 4) {
-      reporter.scheduleReport(undefined)
+      reporter.scheduleReport('edge')
     }
   })
 
-  reporter.scheduleReport(undefined)
+  reporter.scheduleReport('edge')
   await vi.runAllTimersAsync()
   expect(delivered).toBe(4)
 })
@@ -47,9 +47,9 @@ it('does not bring a removed source back with a report that was waiting', async 
   const states: unknown[] = []
   const reporter = newReporter((state) => states.push(state))
 
-  reporter.scheduleReport(undefined, 10)
+  reporter.scheduleReport('edge', 10)
   await vi.advanceTimersByTimeAsync(0)
-  reporter.scheduleReport(undefined)
+  reporter.scheduleReport('edge')
   await reporter.remove()
   await vi.runAllTimersAsync()
 

@@ -85,7 +85,7 @@ async function keptIn(site: Site, network: string, key: Key): Promise<Uint8Array
   const request: ShardRequest = { kind: 'get', key }
   const [answer] = await shards
     .getByName(shardObjectName(network, rootPrefix(key), site))
-    .execute([request])
+    .execute([request], 'local')
 
   return answer?.kind === 'record' ? answer.bytes : undefined
 }

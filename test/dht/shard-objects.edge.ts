@@ -2,6 +2,7 @@
 
 import { env } from 'cloudflare:workers'
 import type { DhtShard } from '../../durable-objects/dht/dht-shard.ts'
+import type { Payer } from '../../protocol/core/edge/budget/payer.ts'
 import { shardObjectName } from '../../protocol/dht/key-space.ts'
 import type { ShardAnswer, ShardRequest } from '../../protocol/dht/types.ts'
 
@@ -17,7 +18,7 @@ export function askShard(
   ...requests: readonly ShardRequest[]
 ): Promise<readonly ShardAnswer[]> {
   const stub = shardObject(network, prefix) as unknown as {
-    execute(requests: readonly ShardRequest[]): Promise<readonly ShardAnswer[]>
+    execute(requests: readonly ShardRequest[], payer: Payer): Promise<readonly ShardAnswer[]>
   }
-  return stub.execute(requests)
+  return stub.execute(requests, 'local')
 }

@@ -131,11 +131,14 @@ describe('unused shard', () => {
   it('stores nothing when it is only read', async () => {
     const stub = shardObject('unwritten', '0000')
     const size = await runInDurableObject(stub, (_, { storage }) => storage.sql.databaseSize)
-    await stub.execute([
-      { kind: 'get', key: keyOf(1, '0000') },
-      { kind: 'providers', key: keyOf(1, '0000'), limit: 9, near: '' },
-      { kind: 'closest', target: keyOf(1, '0000'), limit: 20 },
-    ])
+    await stub.execute(
+      [
+        { kind: 'get', key: keyOf(1, '0000') },
+        { kind: 'providers', key: keyOf(1, '0000'), limit: 9, near: '' },
+        { kind: 'closest', target: keyOf(1, '0000'), limit: 20 },
+      ],
+      'local',
+    )
 
     await stub.probe()
     expect(

@@ -120,7 +120,7 @@ it('stores an honest removal without a budget, but not a padded one', async () =
   const receive = edge.server.receive.bind(edge.server)
   edge.server.receive = (client, frame) => {
     const pay = () => Promise.reject(quotaError('the budget is used up'))
-    client.budget = { pay, refund() {}, payer: () => undefined }
+    client.budget = { pay, refund() {}, payer: () => 'local' as const }
     return receive(client, frame)
   }
 
@@ -157,7 +157,7 @@ it('removals with and without envelopes release no storage that nobody has paid 
   client.send = () => {}
   client.budget = {
     pay: async () => {},
-    payer: () => undefined,
+    payer: () => 'local' as const,
     refund: (bytes) => {
       releasedBytes += bytes
     },

@@ -28,7 +28,7 @@ it('charges the bytes of a share once, even if it is put twice at the same time'
   const shares = new ShareList(ctx, budget as unknown as Budget, () => {})
   const document = toBase64url(new Uint8Array(32))
   const share = { document, sender: 'ada', sealed: Uint8Array.of(1), atMs: 0 }
-  const put = () => shares.put(share, undefined, { isNewObject: false })
+  const put = () => shares.put(share, 'local', { isNewObject: false })
 
   expect(await Promise.all([put(), put()])).toEqual([true, true])
   shares.delete(document)

@@ -16,7 +16,7 @@ it('one sender gets 100 shares, more than 15 senders are needed to fill an inbox
         const document = toBase64url(crypto.getRandomValues(new Uint8Array(32)))
         return inbox.putShare(
           { document, sender, atMs: 0, sealed: new Uint8Array(SHARE_BYTES_MAX) },
-          undefined,
+          'local',
         )
       }
 

@@ -63,7 +63,7 @@ describe('direct connection attempts', () => {
     expect(await rarelyWorkingFor(3)).toEqual([])
 
     await evictDurableObject(metricsObject())
-    expect(await service.reportIsolate({}, [])).toEqual(['1 cone 2 symmetric'])
+    expect(await service.reportIsolate({}, [], 'local')).toEqual(['1 cone 2 symmetric'])
 
     for (const i of [100, 101]) {
       await attempt(caller(1, i), caller(2, i), true)

@@ -19,6 +19,7 @@ const attempt = (one: string, other: string, opened = false): Attempt => ({
     { provider: 2, prefix: other, nat: 'symmetric' },
   ],
   opened,
+  payer: 'local',
 })
 const many = (length: number, make: (i: number) => Attempt) =>
   Array.from({ length }, (_, i) => make(i))

@@ -28,7 +28,7 @@ it('history: retains per-minute data for a day, hourly data for 90 days and dail
   for (let day = 0; day < 100; day++) {
     for (const atMs of [0, 60_000, 5 * HOUR_MS]) {
       vi.setSystemTime(startMs + day * DAY_MS + atMs)
-      await service.reportIsolate({ 'requests weur': day + 1 }, [])
+      await service.reportIsolate({ 'requests weur': day + 1 }, [], 'local')
     }
   }
 
@@ -50,14 +50,14 @@ it('history: repeats a roll-up that failed halfway, and counts its minutes exact
     runInDurableObject(metricsObject(), (_, { storage }) => storage.sql.exec(query).toArray())
   const startMs = Date.UTC(2041, 0, 1)
   vi.useFakeTimers({ toFake: ['Date'], now: startMs })
-  await service.reportIsolate({ 'requests weur': 7 }, [])
+  await service.reportIsolate({ 'requests weur': 7 }, [], 'local')
   await sql(
     `CREATE TRIGGER fault BEFORE INSERT ON history WHEN NEW.step_ms = ${DAY_MS} BEGIN SELECT RAISE(ABORT, 'planted'); END`,
   )
   vi.setSystemTime(startMs + HOUR_MS)
-  await expect(async () => await service.reportIsolate({}, [])).rejects.toThrow('planted')
+  await expect(async () => await service.reportIsolate({}, [], 'local')).rejects.toThrow('planted')
   await sql('DROP TRIGGER fault')
-  await service.reportIsolate({}, [])
+  await service.reportIsolate({}, [], 'local')
 
   // The minute, its hour and its day all start at this time.
   expect(await sql(`SELECT counts FROM history WHERE at_ms = ${startMs}`)).toEqual(

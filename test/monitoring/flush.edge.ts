@@ -21,7 +21,7 @@ scheduler.wait = async (ms, options) => {
 }
 
 afterAll(async () => {
-  await flushMetrics(env as never)
+  await flushMetrics(env as never, 'edge')
   isOver = true
   scheduler.wait = wait
 })

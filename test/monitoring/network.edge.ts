@@ -37,7 +37,7 @@ export function reportRoom(
   { name, detail, counts }: ReturnType<typeof summaryOf>,
 ): Promise<void> {
   const gauges = detail.size === 0 ? undefined : { ...linkMetrics(detail), size: detail.size }
-  return service.report({ kind: 'room', network, name }, { gauges, detail, counts })
+  return service.report({ kind: 'room', network, name }, { gauges, detail, counts }, 'local')
 }
 
 const SILENT: ClientReport = { native: true, delivered: 0, failed: 0, links: [] }

@@ -1,12 +1,11 @@
 // Charges the storage writes of a request to the caller's daily budget (see
 // protocol/core/edge/budget/machine.ts). Route handlers call `pay` or `paidWrite`, or pass the
-// result of `getPayer` to the Durable Object that does the writing. A *payer* is the number of the
-// account to charge, derived from a user id or an IP address. It is undefined if no account is
-// charged, as in local development.
+// result of `getPayer` to the Durable Object that does the writing.
 
-import { Budget, type Payer } from '../../protocol/core/edge/budget/budget.ts'
+import { Budget } from '../../protocol/core/edge/budget/budget.ts'
 import { PAYER_ACCOUNTS } from '../../protocol/core/edge/budget/limits.ts'
-import { type Cost, withReserve } from '../../protocol/core/edge/budget/machine.ts'
+import type { Cost } from '../../protocol/core/edge/budget/machine.ts'
+import { type Payer, withReserve } from '../../protocol/core/edge/budget/payer.ts'
 import type { EdgeContext, Env } from './feature.ts'
 import { keyedHash } from './keyed-hash.ts'
 import { addressToLimit, splitSubnet } from './middleware/client-address.ts'
@@ -19,8 +18,7 @@ export async function getPayer(c: EdgeContext, userId = c.get('userId')): Promis
   const payer = await getPayerWithoutReserve(c.req.raw, c.env, userId)
 
   // If a user's device is stolen, the thief can use up the user's budget. Requests that recover
-  // from the theft may therefore also draw on a small reserve. `withReserve` encodes that
-  // permission in the payer's number.
+  // from the theft may therefore also draw on a small reserve.
   return c.get('mayUseReserve') ? withReserve(payer) : payer
 }
 
@@ -32,7 +30,7 @@ export async function getPayerWithoutReserve(
 ): Promise<Payer> {
   const address = addressToLimit(request, env)
   if (address === undefined) {
-    return undefined
+    return 'local'
   }
 
   if (userId !== undefined) {
@@ -59,8 +57,12 @@ function accountNameFor(address: string): string {
 
   // `subnet` has 16 bits, of which the upper 8 identify the /56.
   const home = subnet >> 8
-  const whichOfTwo = subnet & 1
-  const account = (home + whichOfTwo) % ACCOUNTS_PER_RANGE
+
+  // The /56 selects an account for its even subnets, and its odd subnets use the next one.
+  const evenSubnetsAccount = home % ACCOUNTS_PER_RANGE
+  const oddSubnetsAccount = (evenSubnetsAccount + 1) % ACCOUNTS_PER_RANGE
+  const account = subnet % 2 === 0 ? evenSubnetsAccount : oddSubnetsAccount
+
   return `payer at ${range} ${account}`
 }
 

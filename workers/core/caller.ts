@@ -5,7 +5,7 @@
 import type { Access } from '../../protocol/core/access/access.ts'
 import type { Grant } from '../../protocol/core/access/grant.ts'
 import type { Lease } from '../../protocol/core/access/lease.ts'
-import type { SocketCaller } from '../../protocol/core/access/socket-caller.ts'
+import type { AdmittedCaller } from '../../protocol/core/access/socket-caller.ts'
 import type { Pass } from '../../protocol/core/admission/pass.ts'
 import type { JoinFrame } from '../../protocol/core/wire/frames.ts'
 
@@ -30,7 +30,7 @@ interface ThirdPartyVariables {
 
 export interface AdmittedClient {
   /** What the object that will hold the socket must know about the client. */
-  readonly client: SocketCaller
+  readonly client: AdmittedCaller
   /** What the user may do. It is undefined unless the edge is closed. */
   readonly access: Access | undefined
 }

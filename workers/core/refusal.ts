@@ -16,6 +16,7 @@ import {
   type RefusalCode,
 } from '../../protocol/core/wire/frame-registry.ts'
 import { encode } from '../../protocol/core/wire/frames.ts'
+import { splitSubprotocols } from '../../protocol/core/wire/subprotocols.ts'
 import { countRefusal } from './metrics/counters.ts'
 
 export type ErrorStatus = ClientErrorStatusCode | ServerErrorStatusCode
@@ -165,7 +166,7 @@ export function refuseUpgrade(
 ): Response {
   countRefusal(code, 'socket')
 
-  const offered = request.headers.get('Sec-WebSocket-Protocol')?.split(',')[0]?.trim()
+  const [offered] = splitSubprotocols(request.headers.get('Sec-WebSocket-Protocol'))
   const headers = offered === undefined ? {} : { 'Sec-WebSocket-Protocol': offered }
   const { 0: client, 1: server } = new WebSocketPair()
   server.accept()

@@ -7,7 +7,7 @@
 // `RegionQuery` and `ShardQuery` decide which shards to call, and do no I/O. This file makes their
 // calls in rounds and feeds the answers back, until every request has its answer.
 
-import type { Payer } from '../../protocol/core/edge/budget/budget.ts'
+import type { Payer } from '../../protocol/core/edge/budget/payer.ts'
 import { findQuotaProblem } from '../../protocol/core/edge/budget/quota.ts'
 import type { Region } from '../../protocol/core/edge/regions.ts'
 import { costOfRequests } from '../../protocol/dht/cost.ts'
@@ -26,7 +26,7 @@ import { SharedLoads } from '../core/shared-loads.ts'
 
 interface ShardStub {
   /** Resolves to one answer per request, in the same order. */
-  execute(requests: readonly ShardRequest[], payer?: Payer): Promise<readonly ShardAnswer[]>
+  execute(requests: readonly ShardRequest[], payer: Payer): Promise<readonly ShardAnswer[]>
 }
 
 export type ShardNamespace = Namespace<ShardStub>

@@ -8,6 +8,7 @@ import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { deriveSessionId } from '../../protocol/core/identity/keys.ts'
 import { offeredJoin } from '../../protocol/core/room/upgrade-headers.ts'
 import { SESSION_BYTES } from '../../protocol/core/wire/join-request.ts'
+import { valuesWithPrefix } from '../../protocol/core/wire/subprotocols.ts'
 import { DOCUMENT_HEADERS, READ_SUBPROTOCOL_PREFIX } from '../../protocol/documents/frames.ts'
 import { DOCUMENT_BYTES_MAX, DOCUMENT_IDLE_MS } from '../../protocol/documents/limits.ts'
 import { hash } from '../core/admission-context.ts'
@@ -119,18 +120,16 @@ async function deriveConnectionId(c: EdgeContext): Promise<string> {
  * subprotocol, which saves a round trip.
  */
 async function openLog(c: EdgeContext): Promise<Response> {
-  const subprotocols = (c.req.header('Sec-WebSocket-Protocol') ?? '').split(',')
-  const readSubprotocol = subprotocols
-    .map((subprotocol) => subprotocol.trim())
-    .find((subprotocol) => subprotocol.startsWith(READ_SUBPROTOCOL_PREFIX))
-  if (readSubprotocol === undefined) {
+  const offered = c.req.header('Sec-WebSocket-Protocol')
+  const [encodedRead] = valuesWithPrefix(offered, READ_SUBPROTOCOL_PREFIX)
+  if (encodedRead === undefined) {
     return refuseUpgrade(c.req.raw, 'bad-request')
   }
 
   const headers = {
     [DOCUMENT_HEADERS.id]: c.req.param('id') ?? '',
     [DOCUMENT_HEADERS.connectionId]: await deriveConnectionId(c),
-    [DOCUMENT_HEADERS.read]: readSubprotocol.slice(READ_SUBPROTOCOL_PREFIX.length),
+    [DOCUMENT_HEADERS.read]: encodedRead,
   }
 
   return getRequestedLog(c).fetch(await socketRequest(c, headers))

@@ -4,7 +4,7 @@
 // also stores the *roster*, the list of those devices. A `payer` is the address or user whose
 // storage budget a write is charged to.
 
-import type { Payer } from '../../protocol/core/edge/budget/budget.ts'
+import type { Payer } from '../../protocol/core/edge/budget/payer.ts'
 import type {
   DeviceRemoval,
   DeviceRequest,

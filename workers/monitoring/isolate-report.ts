@@ -7,8 +7,8 @@
 
 import { sleep } from '../../protocol/core/base/promises.ts'
 import { unlessThrown } from '../../protocol/core/base/unless-thrown.ts'
-import type { Payer } from '../../protocol/core/edge/budget/budget.ts'
 import { UNATTRIBUTED_PAYER } from '../../protocol/core/edge/budget/limits.ts'
+import type { Payer } from '../../protocol/core/edge/budget/payer.ts'
 import { addMetric } from '../../protocol/core/edge/metrics.ts'
 import { type ReportSettings, reportEveryMs } from '../../protocol/core/edge/report-period.ts'
 import type { RaisedAlert } from '../../protocol/monitoring/alerts.ts'
@@ -111,7 +111,7 @@ function scheduleFlush({ request, env, context }: Exchange): void {
  * Sends the pending report immediately, if there is one. A failed report is not retried, because
  * the service may already have stored its counts.
  */
-export async function flushMetrics(env: Env, payer?: Payer): Promise<void> {
+export async function flushMetrics(env: Env, payer: Payer): Promise<void> {
   if (pendingReport === undefined) {
     return
   }

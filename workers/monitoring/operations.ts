@@ -132,7 +132,7 @@ export const operationRoutes: Routes = {
 async function deploymentMetrics(c: EdgeContext): Promise<Response> {
   const { range = 'hour', until } = c.req.query()
   // Send this isolate's pending counts first, so that the answer includes them.
-  await flushMetrics(c.env)
+  await flushMetrics(c.env, 'edge')
 
   const untilMs = until ? Number(until) : undefined
   const service = metricsService(c.env)

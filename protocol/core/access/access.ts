@@ -60,7 +60,7 @@ export interface Access {
 }
 
 /** The `aud` claim of tokens created by `createToken`. */
-export const TOKEN_AUDIENCE = 'waypost'
+export const DEFAULT_AUDIENCE = 'waypost'
 /** HS256 needs a key of 256 bits (RFC 7518, section 3.2). */
 export const TOKEN_SECRET_LENGTH_MIN = 32
 /**

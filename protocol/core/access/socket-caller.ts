@@ -5,9 +5,10 @@
 // A *client of another library* is one that connects through a compatibility route, such as the one
 // for partyserver's clients, instead of using Waypost's own client.
 
+import { accountOf, type Payer, type StoredPayer } from '../edge/budget/payer.ts'
 import type { Grant } from './grant.ts'
 
-export interface SocketCaller {
+export interface SocketCaller extends StoredPayer {
   /**
    * The fingerprint of the settings under which the client was admitted
    * (protocol/core/admission/fingerprint.ts).
@@ -20,8 +21,6 @@ export interface SocketCaller {
    * library, it is a hash of the user id, or of the IP address if there is no user.
    */
   readonly peer?: string | undefined
-  /** The account that is charged for the client's writes (protocol/core/edge/budget/budget.ts). */
-  readonly payer?: number | undefined
   /**
    * On a closed edge, the time at which access expires for a client of another library. Waypost
    * clients use leases instead.
@@ -32,6 +31,11 @@ export interface SocketCaller {
    * Waypost clients have this in their lease (lease.ts).
    */
   readonly grant?: Grant | undefined
+}
+
+/** The caller as the Worker describes it, which must say who pays for the client's writes. */
+export interface AdmittedCaller extends Omit<SocketCaller, 'payer'> {
+  readonly payer: Payer
 }
 
 /**
@@ -46,8 +50,9 @@ export const OBJECT_FULL_STATUS = 503
  */
 const PARAMETER = '_waypost'
 
-export function setSocketCaller(url: URL, caller: SocketCaller): void {
-  url.searchParams.set(PARAMETER, JSON.stringify(caller))
+export function setSocketCaller(url: URL, caller: AdmittedCaller): void {
+  const forwarded: SocketCaller = { ...caller, payer: accountOf(caller.payer) }
+  url.searchParams.set(PARAMETER, JSON.stringify(forwarded))
 }
 
 export function getSocketCaller(url: string): SocketCaller {

@@ -2,7 +2,7 @@
 // service. protocol/monitoring/README.md explains the whole system. This part is in the core so
 // that any feature can report without depending on the monitoring feature, which hosts the service.
 
-import type { Payer } from './budget/budget.ts'
+import type { Payer } from './budget/payer.ts'
 
 /**
  * Metric values keyed by name. A name is a kind, optionally followed by a space and a label:
@@ -48,12 +48,8 @@ export interface SourceId {
 
 /** The part of the metrics service that other features use. */
 export interface SourceService {
-  /**
-   * Stores a source's state. `payer` is the budget account of whoever caused the change, and is
-   * charged for the report. It is undefined if the payment for a write already covered this report,
-   * or if the client's IP address is unknown.
-   */
-  report(source: SourceId, state: SourceState, payer?: Payer): void
+  /** Stores a source's state. The report is charged to `payer`, who has caused the change. */
+  report(source: SourceId, state: SourceState, payer: Payer): void
   /**
    * Returns the details of the sources with the highest `size` gauge. Also returns the total number
    * of sources of that kind.

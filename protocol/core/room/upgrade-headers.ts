@@ -15,6 +15,11 @@ import {
   SUBPROTOCOL,
 } from '../wire/frame-registry.ts'
 import { type JoinFrame, tryDecode } from '../wire/frames.ts'
+import {
+  type SubprotocolHeader,
+  splitSubprotocols,
+  valuesWithPrefix,
+} from '../wire/subprotocols.ts'
 
 export { joinSubprotocols } from '../wire/join-request.ts'
 
@@ -26,9 +31,6 @@ export const NEW_PASS_HEADER = 'x-waypost-new-pass'
 
 /** The peer's region (protocol/core/edge/regions.ts). Empty if the platform does not know it. */
 export const REGION_HEADER = 'x-waypost-region'
-
-/** The value of the `Sec-WebSocket-Protocol` header, if the request has one. */
-type SubprotocolHeader = string | null | undefined
 
 /** Returns undefined if the client offers no join, or a malformed one. */
 export function offeredJoin(header: SubprotocolHeader): JoinFrame | undefined {
@@ -51,15 +53,4 @@ export function offeredPass(header: SubprotocolHeader): string | undefined {
 /** Returns true if the client speaks this version of the protocol. */
 export function offersWaypost(header: SubprotocolHeader): boolean {
   return splitSubprotocols(header).includes(SUBPROTOCOL)
-}
-
-/** Returns the subprotocols that begin with the prefix, without it. */
-function valuesWithPrefix(header: SubprotocolHeader, prefix: string): string[] {
-  return splitSubprotocols(header)
-    .filter((subprotocol) => subprotocol.startsWith(prefix))
-    .map((subprotocol) => subprotocol.slice(prefix.length))
-}
-
-function splitSubprotocols(header: SubprotocolHeader): string[] {
-  return (header ?? '').split(',').map((subprotocol) => subprotocol.trim())
 }

@@ -170,7 +170,7 @@ describe('a peer that an administrator has banned', () => {
       }
 
       const url = new URL('https://edge.example/')
-      setSocketCaller(url, { peer: toBase64url(peer) })
+      setSocketCaller(url, { peer: toBase64url(peer), payer: 'local' })
       const enters = () => roomObject('direct', network).fetch(url, { headers } as never)
       expect(await refusedFor(RoomSocket.of((await enters()) as never))).toMatchObject({
         code: 'blacklisted',

@@ -123,7 +123,7 @@ it('limits the number of swarms per socket, even after hibernation', async () =>
 it('limits the number of open sockets per address, and does not count silent sockets', async () => {
   async function statusFor(address: string) {
     const url = new URL('https://edge.example')
-    setSocketCaller(url, { address })
+    setSocketCaller(url, { address, payer: 'local' })
     const answer = await TRACKERS.getByName('address/0').fetch(url, {
       headers: { Upgrade: 'websocket' },
     })

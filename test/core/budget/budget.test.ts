@@ -132,7 +132,7 @@ describe('allowances', () => {
     await budget.pay(1, WRITE)
     budget.refund(1, WRITE)
     await budget.pay(1, WRITE)
-    await budget.pay(undefined, { ...WRITE, rows: 1e9 })
+    await budget.pay('local', { ...WRITE, rows: 1e9 })
     expect(calls.count).toBe(1)
   })
 

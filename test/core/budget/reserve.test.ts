@@ -7,13 +7,14 @@ import {
   PAYER_RESERVE,
   REFILLS_PER_DAY,
 } from '../../../protocol/core/edge/budget/limits.ts'
-import { Ledger, NOTHING, withReserve } from '../../../protocol/core/edge/budget/machine.ts'
+import { Ledger, NOTHING } from '../../../protocol/core/edge/budget/machine.ts'
+import { type Payer, withReserve } from '../../../protocol/core/edge/budget/payer.ts'
 
 /** With the ledger's own row, each draw takes ten rows. */
 const COST = { rows: 9, bytes: 0, retentionDays: 1 }
 
 /** Draws until the ledger refuses, and returns the number of rows granted. */
-function drain(ledger: Ledger, payer: number | undefined, nowMs = 0): number {
+function drain(ledger: Ledger, payer: Payer, nowMs = 0): number {
   let rows = 0
   while ('advance' in ledger.draw(payer as number, COST, NOTHING, nowMs)) {
     rows += 10

@@ -3,8 +3,8 @@
 
 import { describe, expect, it } from 'vitest'
 import {
+  type BreakerPermit,
   BreakerTable,
-  type ObjectCall,
 } from '../../../protocol/core/edge/circuit-breaker/breaker-table.ts'
 import type { CallOutcome } from '../../../protocol/core/edge/circuit-breaker/circuit-breaker.ts'
 
@@ -15,7 +15,7 @@ function scene(objectsMax?: number) {
   const scene = {
     table,
     nowMs: START,
-    begins(name: string): ObjectCall | undefined {
+    begins(name: string): BreakerPermit | undefined {
       const verdict = table.tryCall(name, scene.nowMs)
       return verdict.pass ? verdict.call : undefined
     },
@@ -116,7 +116,7 @@ describe('the breaker table', () => {
 
   it('ignores a call that its caller abandoned', () => {
     const one = scene()
-    const call = one.begins('slow') as ObjectCall
+    const call = one.begins('slow') as BreakerPermit
     one.nowMs += 60_000
     one.table.record(call, 'inconclusive', one.nowMs)
     expect(one.table.countFailingObjects().closed).toBe(0)
@@ -154,7 +154,7 @@ describe('the breaker table', () => {
     }
 
     one.nowMs += 1_000
-    const probe = one.begins('another') as ObjectCall
+    const probe = one.begins('another') as BreakerPermit
     expect([one.refusedBy('bad'), one.refusedBy('bad')]).toEqual(['class', 'class'])
     one.table.record(probe, 'succeeded', one.nowMs)
     expect([one.call('third'), one.call('bad'), one.call('bad')]).toEqual([true, true, true])

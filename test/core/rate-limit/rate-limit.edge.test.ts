@@ -142,7 +142,7 @@ describe('a client IP address', () => {
           [JOIN_HEADER]: toBase64url(encode(join)),
         }
         const url = new URL('https://edge.example/')
-        setSocketCaller(url, { address })
+        setSocketCaller(url, { address, payer: 'local' })
         const response = await roomObject('crowd').fetch(url, { headers } as never)
 
         return RoomSocket.of(response as never, join)

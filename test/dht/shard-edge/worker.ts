@@ -21,6 +21,7 @@ export default {
     const { network, leaf, orders } = await request.json<Orders>()
     const answers = await env.SHARDS.getByName(shardObjectName(network, leaf)).execute(
       orders.map(requestOf),
+      'local',
     )
 
     return Response.json(answers.map(outcomeOf))

@@ -186,7 +186,7 @@ describe('cost of mailbox statistics', () => {
     await reaches('priced', { mailboxes: 1 })
 
     // The Worker's own report would add a row if it fell due during the measurement.
-    await flushMetrics(env as never)
+    await flushMetrics(env as never, 'edge')
     const rows = await startRowMeter(metricsObject())
     const request = await contactPut(owner)
     await put(owner, request)
@@ -206,7 +206,11 @@ describe('cost of mailbox statistics', () => {
   it('the sum over many mailboxes is cached for the time given in staleMsMax, even across hibernation', async () => {
     const network = 'many'
     const open = (name: number) =>
-      service.report({ kind: 'mailbox', network, name: `${name}` }, { gauges: { 'depth low': 2 } })
+      service.report(
+        { kind: 'mailbox', network, name: `${name}` },
+        { gauges: { 'depth low': 2 } },
+        'local',
+      )
 
     for (let name = 0; name < 150; name++) {
       await open(name)

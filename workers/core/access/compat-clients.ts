@@ -7,7 +7,7 @@
 // the application authorizes, their sockets get a fixed expiry time.
 
 import { type Access, isReadOnly, TOKEN_LENGTH_MAX } from '../../../protocol/core/access/access.ts'
-import type { SocketCaller } from '../../../protocol/core/access/socket-caller.ts'
+import type { AdmittedCaller } from '../../../protocol/core/access/socket-caller.ts'
 import { admissionFingerprint } from '../../../protocol/core/admission/fingerprint.ts'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { hashText } from '../admission-context.ts'
@@ -100,7 +100,7 @@ async function describeClient(
   c: EdgeContext,
   { addressHash, peer }: Identity,
   access: Access | undefined,
-): Promise<SocketCaller> {
+): Promise<AdmittedCaller> {
   return {
     fingerprint: admissionFingerprint(c.env),
     untilMs: access && socketExpiryMs(access),

@@ -1,9 +1,6 @@
 // The settings that restrict an edge to users who have a token.
 
-import {
-  TOKEN_AUDIENCE as DEFAULT_AUDIENCE,
-  TOKEN_SECRET_LENGTH_MIN,
-} from '../../../protocol/core/access/access.ts'
+import { DEFAULT_AUDIENCE, TOKEN_SECRET_LENGTH_MIN } from '../../../protocol/core/access/access.ts'
 import { ACCESS_LEASE_MS as accessLeaseSetting } from '../../../protocol/core/access/lease.ts'
 import { secret, text } from '../../../protocol/core/edge/settings/setting-types.ts'
 

@@ -5,7 +5,7 @@ import { errors, type JWTPayload, type JWTVerifyGetKey, jwtVerify } from 'jose'
 import {
   type Access,
   accessProblem,
-  TOKEN_AUDIENCE as DEFAULT_AUDIENCE,
+  DEFAULT_AUDIENCE,
   EXPIRED,
 } from '../../../protocol/core/access/access.ts'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'

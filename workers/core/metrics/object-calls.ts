@@ -4,13 +4,13 @@
 
 import { withDeadline } from '../../../protocol/core/base/promises.ts'
 import { findQuotaProblem } from '../../../protocol/core/edge/budget/quota.ts'
-import type { ObjectCall as BreakerPermit } from '../../../protocol/core/edge/circuit-breaker/breaker-table.ts'
+import type { BreakerPermit } from '../../../protocol/core/edge/circuit-breaker/breaker-table.ts'
 import { BREAKER, CALL_TIMEOUT_MS } from '../../../protocol/core/edge/circuit-breaker/thresholds.ts'
 import { TRACE_HEADER } from '../../../protocol/core/edge/trace/trace-context.ts'
 import { Unavailable } from '../errors.ts'
 import { getBreakers } from './breakers.ts'
 import { countCall, counters, type ObjectCallOutcome } from './counters.ts'
-import type { TracedCall as OpenSpan, RequestMeter } from './request-meter.ts'
+import type { RequestMeter, TracedCall } from './request-meter.ts'
 
 interface CallTarget {
   readonly objectClass: string
@@ -27,7 +27,7 @@ interface Call {
   /** Undefined if the call bypasses the circuit breakers. */
   readonly permit: BreakerPermit | undefined
   /** Undefined if the request is not traced. */
-  readonly span: OpenSpan | undefined
+  readonly span: TracedCall | undefined
 }
 
 /** When an object started and finished handling a call, according to its own clock. */
@@ -75,7 +75,7 @@ async function invoke(
   stub: object,
   method: string,
   args: readonly unknown[],
-  span: OpenSpan | undefined,
+  span: TracedCall | undefined,
 ): Promise<Reply> {
   const callDirectly = () => (stub as Record<string, Method>)[method]?.(...args)
 

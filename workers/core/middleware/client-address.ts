@@ -4,7 +4,7 @@
 
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { expandIpv6 } from '../../../protocol/core/edge/settings/address-list.ts'
-import { fixedLimits as withTestOverrides } from '../../../protocol/core/edge/settings/fixed-limits.ts'
+import { fixedLimits } from '../../../protocol/core/edge/settings/fixed-limits.ts'
 import { getLocalAccess } from '../access/local-requests.ts'
 import type { Env } from '../feature.ts'
 import { keyedHash } from '../keyed-hash.ts'
@@ -40,7 +40,7 @@ export function addressToLimit(request: Request, env: Env): string | undefined {
  */
 function limitsLoopback(env: Env): boolean {
   const defaults = { RATE_LIMIT_LOCAL: 'SELF_HOSTED' in env }
-  return withTestOverrides(defaults, env).RATE_LIMIT_LOCAL
+  return fixedLimits(defaults, env).RATE_LIMIT_LOCAL
 }
 
 /** Returns the tag by which objects count an address's sockets, unless the request is exempt. */

@@ -11,7 +11,7 @@ import {
   type PathInfo,
 } from '../../../protocol/core/edge/bootstrap.ts'
 import { REGIONS, type Region } from '../../../protocol/core/edge/regions.ts'
-import { relayScore as scoreServer } from '../../../protocol/core/edge/relay-score.ts'
+import { relayScore } from '../../../protocol/core/edge/relay-score.ts'
 import type { NamedEdge } from '../../../protocol/core/edge/settings/filter-lists.ts'
 import { roomConfig } from '../../../protocol/core/room/server/config.ts'
 import { METADATA_BYTES_MAX } from '../../../protocol/core/room/server/limits.ts'
@@ -196,7 +196,7 @@ function rankEdges(
 
     // Our own region is only an assumption, so the client is not told it.
     const entry = url === ownUrl || region === undefined ? { url } : { url, region }
-    return { entry, score: scoreServer({ region, load }, clientRegion) }
+    return { entry, score: relayScore({ region, load }, clientRegion) }
   })
 
   return scored.sort((one, other) => other.score - one.score).map(({ entry }) => entry)

@@ -74,7 +74,6 @@ export async function socketRequest(
     // A hash of the settings under which we have admitted the client.
     fingerprint: admissionFingerprint(c.env),
     address: await addressTag(c.req.raw, c.env),
-    // The account that is charged for the client's writes.
     payer: await getPayer(c),
     peer: toBase64url(c.get('pass').subject),
   })

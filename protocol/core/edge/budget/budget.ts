@@ -22,14 +22,8 @@ import {
   type Refill,
   utcDayNumber,
 } from './machine.ts'
-import { splitPayer } from './payer.ts'
+import { isAccount, type Payer, splitPayer } from './payer.ts'
 import { findQuotaProblem, quotaError } from './quota.ts'
-
-/**
- * The account that is charged for a write: an IP address, or a user who has logged in. It is
- * undefined if the address is unknown, as in local development. Such writes are not limited.
- */
-export type Payer = number | undefined
 
 export interface BudgetStatus {
   /** Describes the budget that has run out, if any. */
@@ -87,7 +81,7 @@ export class Budget {
    * error if the budget service fails.
    */
   pay(payer: Payer, cost: Cost): Promise<void> {
-    if (payer === undefined) {
+    if (!isAccount(payer)) {
       return Promise.resolve()
     }
 
@@ -153,7 +147,7 @@ export class Budget {
    * payer.
    */
   refund(payer: Payer, cost: Cost): void {
-    if (payer === undefined) {
+    if (!isAccount(payer)) {
       return
     }
 

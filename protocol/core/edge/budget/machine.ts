@@ -30,7 +30,6 @@ import {
 } from './reserves.ts'
 
 export { type Amount, type Cost, covers, NOTHING, plus } from './amount.ts'
-export { withReserve } from './payer.ts'
 
 /** A backup does not record when its data expires, so the ledger assumes this lifetime. */
 const RESTORED_DAYS = 30

@@ -27,7 +27,7 @@ import { CLASS_CALLS_MIN, OBJECT_CALLS_MIN } from './thresholds.ts'
 const FAILING_OBJECTS_MAX = 512
 
 /** Identifies a call in progress. Pass it to `record` when the call ends. */
-export interface ObjectCall {
+export interface BreakerPermit {
   /** The name of the object. */
   readonly name: string
   /** The call as the class's breaker knows it. */
@@ -38,7 +38,7 @@ export interface ObjectCall {
 
 /** The combined decision of both breakers. */
 export type ObjectVerdict =
-  | { readonly pass: true; readonly call: ObjectCall }
+  | { readonly pass: true; readonly call: BreakerPermit }
   /** `by` names the breaker that refused the call. */
   | { readonly pass: false; readonly retryAfterMs: number; readonly by: 'object' | 'class' }
 
@@ -82,7 +82,11 @@ export class BreakerTable {
    * Reports the end of a call, first to the class's breaker and then to the object's own. A call is
    * *bad* if it has failed or was too slow.
    */
-  record({ name, classCall, objectCall }: ObjectCall, outcome: CallOutcome, nowMs: number): void {
+  record(
+    { name, classCall, objectCall }: BreakerPermit,
+    outcome: CallOutcome,
+    nowMs: number,
+  ): void {
     const ownBreaker = this.#objectBreakers.get(name)
     const isBad = this.#classBreaker.isBad(classCall, outcome, nowMs)
 
