@@ -18,6 +18,7 @@ import {
   type ApplicationRoom,
   type Endpoint,
   type FeatureHost,
+  findMember,
   nowMs,
   type WaypostStream,
 } from '../core/index.ts'
@@ -215,22 +216,17 @@ export class Peers {
       })
   }
 
-  #receiveAnnouncement(
-    { id, connectionId }: Endpoint,
-    { purpose, workerCount }: Frame<'announce'>,
-  ): void {
+  #receiveAnnouncement(from: Endpoint, { purpose, workerCount }: Frame<'announce'>): void {
     if (this.closeSignal.aborted) {
       return
     }
 
-    const sender = this.#members.find(
-      (member) => member.connectionId === connectionId && member.id === id,
-    )
+    const sender = findMember(this.#members, from)
     if (sender === undefined) {
       return this.#host.report.dropped('not-a-member')
     }
 
-    const existingPeer = this.#peers.get(connectionId)
+    const existingPeer = this.#peers.get(sender.connectionId)
     if (purpose === 'goodbye') {
       if (existingPeer !== undefined) {
         this.#remove(existingPeer)

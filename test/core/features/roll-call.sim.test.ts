@@ -1,7 +1,11 @@
-// Tests the example feature of client/core/README.md with whole clients.
+// Tests the example feature of client/core/README.md, and with it `openInRoom`, with whole clients.
 
 import { expect, it } from 'vitest'
-import { startTeam } from '../../sim/clients/team.ts'
+import type { PeerId } from '../../../protocol/core/identity/peer-id.ts'
+import { encodeRoomFeatureMessage } from '../../../protocol/core/wire/room-feature-message.ts'
+import { SECOND, startTeam, type Tab, type TabOptions, type Team } from '../../sim/clients/team.ts'
+import { reportOf } from '../../support/report.ts'
+import { encodeFrame } from './roll-call/frames.ts'
 
 it('names the member who does not answer, until the room closes', async () => {
   const team = await startTeam()
@@ -10,7 +14,9 @@ it('names the member who does not answer, until the room closes', async () => {
   const bob = await team.device('bob').open()
 
   const room = await ada.run((waypost) => waypost.join('lobby'))
-  const findAbsent = await ada.run(() => openRollCall(room))
+  const rollCall = await ada.run(() => openRollCall(room))
+  const findAbsent = () => rollCall.findAbsent()
+  expect(rollCall.state).toBe('connected')
 
   const bobsRoom = await bob.run((waypost) => waypost.join('lobby'))
   await team.until(() => room.peers.length === 1)
@@ -22,3 +28,98 @@ it('names the member who does not answer, until the room closes', async () => {
   await ada.run(() => room.close())
   await expect(ada.run(findAbsent)).rejects.toMatchObject({ code: 'closed' })
 })
+
+it('gives up on a member after three rounds of one second', async () => {
+  const team = await startTeam()
+  const ada = await joinLobby(team, 'ada')
+  const bob = await joinLobby(team, 'bob')
+  await bob.tab.run(() => bob.rollCall.close())
+
+  let absent: unknown
+  ada.tab.start(async () => {
+    absent = await ada.rollCall.findAbsent()
+  })
+
+  await team.advance(2.9 * SECOND) // Virtual time passes only while the test awaits the team.
+  expect(absent).toBeUndefined()
+
+  await team.advance(0.2 * SECOND)
+  expect(absent).toMatchObject([{ id: bob.id }])
+})
+
+it('shares one instance between two handles, and keeps it until the last one closes', async () => {
+  const team = await startTeam()
+  const ada = await joinLobby(team, 'ada')
+  const bob = await joinLobby(team, 'bob')
+
+  const secondAskedBy: string[] = []
+  await bob.tab.run(async (waypost) => {
+    const second = await team.sdk.openRollCall(await waypost.join('lobby'))
+    second.on('asked', (by) => secondAskedBy.push(by))
+  })
+
+  expect(await ada.tab.run(() => ada.rollCall.findAbsent())).toEqual([])
+  await bob.tab.run(() => bob.room.close())
+  expect(await ada.tab.run(() => ada.rollCall.findAbsent())).toEqual([])
+
+  expect(bob.askedBy).toEqual([ada.id])
+  expect(secondAskedBy).toEqual([ada.id, ada.id])
+})
+
+it('refuses a peer that shares another room with us, until it joins this one', async () => {
+  const team = await startTeam()
+  const ada = await joinLobby(team, 'ada')
+  const eve = await team.device('eve').open()
+  const hall = await ada.tab.run((waypost) => waypost.join('hall'))
+  await eve.run((waypost) => waypost.join('hall'))
+  await team.until(() => hall.peers.length === 1)
+
+  await forgeAsk(team, eve, ada.id)
+  expect(ada.askedBy).toEqual([])
+  expect(await dropsOf(ada.tab)).toMatchObject({ 'not-a-member': 1 })
+
+  await eve.run((waypost) => waypost.join('lobby'))
+  await team.until(() => ada.room.peers.length === 1)
+  await forgeAsk(team, eve, ada.id)
+  expect(ada.askedBy).toEqual([eve.waypost.id])
+})
+
+it('refuses a member who may not send in this room', async () => {
+  const team = await startTeam()
+  const ada = await joinLobby(team, 'ada')
+  const eve = await joinLobby(team, 'eve', { access: { readOnly: ['lobby'] } })
+
+  const honestCall = eve.tab.run(() => eve.rollCall.findAbsent())
+  await expect(honestCall).rejects.toMatchObject({ code: 'not-allowed' })
+
+  await forgeAsk(team, eve.tab, ada.id)
+  expect(ada.askedBy).toEqual([])
+  expect(await dropsOf(ada.tab)).toMatchObject({ 'not-allowed': 1 })
+})
+
+/** Opens the roll call in a new tab, and gives the other members time to see it join. */
+async function joinLobby(team: Team, user: string, options?: TabOptions) {
+  const tab = await team.device(user).open(options)
+  const room = await tab.run((waypost) => waypost.join('lobby'))
+  const rollCall = await tab.run(() => team.sdk.openRollCall(room))
+
+  const askedBy: string[] = []
+  await tab.run(() => rollCall.on('asked', (by) => askedBy.push(by)))
+  await team.advance(SECOND)
+
+  return { tab, id: room.self.id, room, rollCall, askedBy }
+}
+
+/** Sends a question for the lobby straight over the link, as a modified client could. */
+async function forgeAsk(team: Team, from: Tab, to: PeerId): Promise<void> {
+  const message = encodeRoomFeatureMessage({ room: 'lobby', bytes: encodeFrame({ kind: 'ask' }) })
+
+  await from.run((waypost) => {
+    const { peers } = team.sdk.getFeatureHost(waypost, 'roll-call')
+    return peers.send(to, message, { mayHandshake: true })
+  })
+}
+
+function dropsOf(tab: Tab) {
+  return tab.run((waypost) => reportOf(waypost).drops)
+}

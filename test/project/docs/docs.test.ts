@@ -72,11 +72,14 @@ describe('documents', () => {
   })
 
   it('shows the same example feature in client/core/README.md that the tests run', () => {
-    const [, example] = read('client/core/README.md').match(/```ts\n([\s\S]*?)```/) ?? []
-    const tested = read('test/core/features/roll-call.ts')
-      .replaceAll('../../../client/', '../')
-      .replaceAll('../../../protocol/', '../../protocol/')
-    expect(example).toBe(tested)
+    const blocks = [...read('client/core/README.md').matchAll(/```ts\n([\s\S]*?)```/g)]
+    const tested = ['frames', 'machine', 'index'].map((name) =>
+      read(`test/core/features/roll-call/${name}.ts`)
+        .replaceAll("from './", "from '../../protocol/roll-call/")
+        .replaceAll(/(?:\.\.\/){4}(?:client|protocol)\//g, '../'),
+    )
+
+    expect(blocks.slice(0, tested.length).map(([, code]) => code)).toEqual(tested)
   })
 
   it('has only known settings and no secrets in wrangler.toml', () => {

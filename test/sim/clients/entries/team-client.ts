@@ -43,5 +43,5 @@ export {
   signOutEverywhere,
   verifyUser,
 } from '../../../../client/users.ts'
-export { openRollCall } from '../../../core/features/roll-call.ts'
+export { openRollCall } from '../../../core/features/roll-call/index.ts'
 export { connect } from '../../../support/connect.ts'
