@@ -111,12 +111,12 @@ async function joinLobby(team: Team, user: string, options?: TabOptions) {
 }
 
 /** Sends a question for the lobby straight over the link, as a modified client could. */
-async function forgeAsk(team: Team, from: Tab, to: PeerId): Promise<void> {
+async function forgeAsk(team: Team, from: Tab, to: string): Promise<void> {
   const message = encodeRoomFeatureMessage({ room: 'lobby', bytes: encodeFrame({ kind: 'ask' }) })
 
   await from.run((waypost) => {
     const { peers } = team.sdk.getFeatureHost(waypost, 'roll-call')
-    return peers.send(to, message, { mayHandshake: true })
+    return peers.send(to as PeerId, message, { mayHandshake: true })
   })
 }
 
