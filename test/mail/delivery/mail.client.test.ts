@@ -133,7 +133,11 @@ describe('mail', () => {
     const puts = vi.spyOn(MailboxApi.prototype, 'put')
     await alice.mail.send('for a week', { to, timeoutMs: 60_000 })
     await alice.mail.send('for a month', { to, ttlMs: 30 * DAY_MS })
+
+    // A request that fails is repeated, so we look only at those that the mailbox has accepted.
+    const answers = puts.mock.settledResults
     const days = puts.mock.calls
+      .filter((_, index) => answers[index]?.value?.kind === 'stored')
       .flatMap(([, batch]) => batch)
       .map(({ ttlS }) => Math.round((ttlS * 1_000) / DAY_MS))
     expect(days).toEqual([7, 30])
