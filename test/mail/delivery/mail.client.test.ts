@@ -130,6 +130,11 @@ describe('mail', () => {
   it('is stored in the mailbox for the duration given by ttlMs, regardless of timeoutMs', async () => {
     const to = await awayPeer('bob')
     const alice = await open('alice')
+
+    // A client whose own mailbox turns out to be new puts its earlier mail again, because the
+    // acknowledgements could not reach it.
+    await hasMailbox(alice)
+
     const puts = vi.spyOn(MailboxApi.prototype, 'put')
     await alice.mail.send('for a week', { to, timeoutMs: 60_000 })
     await alice.mail.send('for a month', { to, ttlMs: 30 * DAY_MS })
