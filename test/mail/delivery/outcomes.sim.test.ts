@@ -512,7 +512,8 @@ it('gives an outcome to each message of a backlog that overflows the mailbox', {
 it('lets mail pass a flood for a channel without a listener, and fails its excess', async () => {
   const { team, ada, bob } = await start()
   const mallory = await team.device('mallory').open()
-  const receipts: string[] = []
+  const sentIds: string[] = []
+  const failedIds: string[] = []
 
   for (const tab of [bob.tab, mallory]) {
     await tab.run((waypost) => waypost.join('lobby'))
@@ -520,32 +521,47 @@ it('lets mail pass a flood for a channel without a listener, and fails its exces
 
   await team.advance(5 * SECOND)
 
-  const flood = (count: number) =>
-    mallory.run(async (waypost) => {
-      for (const number of numbers(count)) {
-        await waypost.channel('junk').send(number, { to: { userId: 'bob' } })
-      }
-    }, HOUR)
+  const sendJunk = (number: number) => {
+    const sending = mallory.waypost.channel('junk').send(number, { to: { userId: 'bob' } })
+    sentIds.push(sending.id)
+    return sending
+  }
+  const floodAtOnce = (count: number) =>
+    mallory.run(() => Promise.all(numbers(count).map(sendJunk)))
 
   await mallory.run((waypost) =>
-    waypost.channel('junk').on('receipt', ({ state }) => void receipts.push(state)),
+    waypost.channel('junk').on('receipt', ({ id, state }) => {
+      if (state === 'failed') {
+        failedIds.push(id)
+      }
+    }),
   )
 
-  await flood(100)
+  await floodAtOnce(100)
   await ada.send([1])
   await team.advance(10 * MINUTE)
-  expect([bob.received, receipts.includes('failed')]).toEqual([[1], false])
+  expect([bob.received, failedIds]).toEqual([[1], []])
 
-  await flood(900)
+  // This fills the inbox, which holds 1,000 messages, within the minute that it waits for a
+  // listener. So all of them have settled by the time that it refuses the oldest tenth.
+  await floodAtOnce(900)
   await ada.send([2])
   await team.advance(2 * MINUTE)
   expect(bob.received).toEqual([1, 2])
-  expect(receipts.filter((state) => state === 'failed')).toHaveLength(100)
+  expect(failedIds).toEqual(sentIds.slice(0, 100))
 
-  await flood(300)
+  // From now on, it refuses as soon as it is full. The message that has just arrived may or may not
+  // count, so we check only that between 900 and 999 are left.
+  await mallory.run(async () => {
+    for (const number of numbers(300)) {
+      await sendJunk(number)
+    }
+  }, HOUR)
   await ada.send([3])
   await team.advance(10 * SECOND)
   expect(bob.received).toEqual([1, 2, 3])
+  expect(sentIds.length - failedIds.length).toBeGreaterThanOrEqual(900)
+  expect(sentIds.length - failedIds.length).toBeLessThan(1_000)
 })
 
 it('refuses nothing from a full inbox while the application listens for no mail', async () => {
