@@ -128,6 +128,17 @@ describe('an attachment', () => {
     })
   })
 
+  it('does not count as uploaded if the answer is larger than any chunk', async () => {
+    const ada = await openClient(edge.url)
+    const realFetch = fetch
+    vi.spyOn(globalThis, 'fetch').mockImplementation(async (url, init) => {
+      const isUpload = `${url}`.includes('/attachments/')
+      return isUpload ? new Response(new Uint8Array(2 * CHUNK_BYTES)) : realFetch(url, init)
+    })
+
+    expect(await codeOf(attachments.upload(ada, new Blob(['a note'])))).toBe('damaged')
+  })
+
   it('is harmless even if its reference is hostile', async () => {
     const ada = await openClient(edge.url)
     const page = await attachments.upload(ada, new Blob(['<script>'], { type: 'text/html' }))

@@ -19,6 +19,15 @@ it.each([1, 2, 3, 16, 17, 23, 64])('gives all %i peers the same exact mean', (si
   )
 })
 
+it('computes an exact mean of whole vectors even if the coordinator names a base', () => {
+  const sim = new AveragingWorld(2, false)
+  sim.all[0]!.tamper = (frame) => (frame.kind === 'group' ? { ...frame, baseHash: 'any' } : frame)
+
+  const outcomes = sim.round((_, i) => [i + 1])
+
+  expect(outcomes.map(({ vector }) => [...vector])).toEqual([[1.5], [1.5]])
+})
+
 it('uses the ring schedule when that avoids relayed links, and finishes sooner than a butterfly schedule with relayed links', () => {
   const run = (relayed: readonly string[]) => {
     const sim = new AveragingWorld(4, false)

@@ -2,8 +2,9 @@
 // checkpoints and malicious members.
 
 import { Worker } from 'node:worker_threads'
-import { afterAll, beforeAll, expect, it } from 'vitest'
+import { afterAll, beforeAll, expect, it, onTestFinished, vi } from 'vitest'
 import { type Compute, openCompute } from '../../client/compute/index.ts'
+import { yieldToReliableMessages } from '../../client/connections/index.ts'
 import type { PeerId } from '../../client/core/base/endpoint.ts'
 import { getFeatureHost } from '../../client/core/host/feature-registry.ts'
 import { openStream } from '../../client/core/host/open-stream.ts'
@@ -53,6 +54,23 @@ it("returns the caller's vector when it has no peers, and rejects once the room 
   expect(await codeOf(all[0].average([1]))).toBe('closed')
 })
 
+it('rejects an average whose result cannot be hashed, and computes the next one', async () => {
+  const { all, clients } = await group(1)
+  const vector = new Float32Array(777)
+  const { hash } = getFeatureHost(clients[0]!, 'compute').suite
+  const { sha256 } = hash
+  const spy = vi.spyOn(hash, 'sha256').mockImplementation((...parts) => {
+    const isResult = parts[0]?.length === vector.byteLength
+    return isResult ? Promise.reject(new Error('out of memory')) : sha256(...parts)
+  })
+  onTestFinished(() => spy.mockRestore())
+
+  await expect(all[0].average(vector, { timeoutMs: 20_000 })).rejects.toThrow('out of memory')
+
+  spy.mockRestore()
+  expect(await all[0].average(vector)).toEqual(vector)
+})
+
 it('runs tasks in worker threads, replaces a thread that exits or is stopped, and ends all threads with the client', async () => {
   const { clients, rooms } = await openRoom(edge.url, [{}, {}])
   const threads: Worker[] = []
@@ -95,6 +113,10 @@ it('makes bulk streams yield to chat messages until compute closes', async () =>
   await rooms[0]!.channel('chat').send('hello')
   expect(isLive()).toBe(true)
   await all[0].close()
+  expect(isLive()).toBe(false)
+
+  // A feature that has closed before it asks must not make them yield for good.
+  yieldToReliableMessages(clients[0]!, AbortSignal.abort())
   expect(isLive()).toBe(false)
 })
 

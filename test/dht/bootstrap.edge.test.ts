@@ -1,6 +1,6 @@
 // Tests that GET /v1/bootstrap returns a sample of the peers that announced themselves in the DHT.
 
-import { describe, expect, it, vi } from 'vitest'
+import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { DhtShard } from '../../durable-objects/dht/dht-shard.ts'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { BOOTSTRAP_PEERS_CACHE_MS } from '../../protocol/dht/limits.ts'
@@ -46,6 +46,25 @@ describe('bootstrap', () => {
     } finally {
       vi.restoreAllMocks()
     }
+  })
+
+  it('keeps its old peer sample if the shards are too busy to draw a new one', async () => {
+    onTestFinished(() => void vi.restoreAllMocks())
+    const { key, bytes } = await signAnnouncement(await newPeer())
+    const execute = vi.spyOn(DhtShard.prototype, 'execute')
+    const getSample = async () => {
+      const { peers } = (await bootstrap('?network=busy&peers=1')) as { peers?: unknown }
+      return peers
+    }
+
+    execute.mockResolvedValue([{ kind: 'closest', records: [{ key, bytes }] }])
+    const sample = await getSample()
+    expect(sample).toContainEqual(expect.objectContaining({ id: peerIdText(key) }))
+
+    execute.mockClear().mockResolvedValue([{ kind: 'refused', reason: 'busy', retryAfterMs: 1 }])
+    vi.spyOn(Date, 'now').mockReturnValue(Date.now() + BOOTSTRAP_PEERS_CACHE_MS + 1)
+    expect(await getSample()).toEqual(sample)
+    expect(execute).toHaveBeenCalled()
   })
 })
 

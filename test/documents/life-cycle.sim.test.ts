@@ -305,6 +305,16 @@ it('uses the invitation of a second call that passes the same Y.Doc', async () =
   expect(reopened.document.role).toBe('write')
 })
 
+it('adds the initial content of a second call that passes the same Y.Doc', async () => {
+  const ada = await open('ada')
+  const doc = await ada.run(() => new team.sdk.Y.Doc())
+  const board = await openCopy(ada, 'board', { doc })
+
+  await openCopy(ada, 'board', { doc, initial: (empty) => empty.getText().insert(0, 'plan') })
+
+  expect(board.text).toBe('plan')
+})
+
 it('closes the catalogue again if its notes cannot be read', async () => {
   const ada = await open('ada')
   let openCount = 0

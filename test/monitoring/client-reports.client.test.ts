@@ -1,8 +1,9 @@
 // Tests that clients report their links, and that the edge shows them in the network's topology and
 // health.
 
-import { afterAll, beforeAll, describe, expect, it, vi } from 'vitest'
+import { afterAll, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest'
 import { getClient } from '../../client/core/client.ts'
+import { startReports } from '../../client/monitoring/index.ts'
 import { codeOf, openClient, openRoom } from '../support/clients.ts'
 import { LocalEdge } from '../support/local-edge.ts'
 import { reportOf } from '../support/report.ts'
@@ -116,4 +117,20 @@ it('counts only the application’s messages as failed once their recipient has 
   // Pretend that the peer has only lost its connection.
   link.onDeparted({ name: 'another room' } as never, link, 'timeout')
   expect(await failuresOn('service')).toBe(1)
+})
+
+it('a client asks for the reporting period again if the edge has not answered', async () => {
+  const waypost = await openClient(edge.url)
+  const fetchInfo = vi.spyOn(getClient(waypost).parts.edges.current, 'fetchInfo')
+  fetchInfo.mockRejectedValue(new Error('no answer'))
+  vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout'] })
+  onTestFinished(() => void vi.useRealTimers())
+
+  startReports(waypost)
+  await vi.advanceTimersByTimeAsync(30_000)
+  expect(fetchInfo).toHaveBeenCalled()
+
+  fetchInfo.mockClear()
+  await vi.advanceTimersByTimeAsync(60_000)
+  expect(fetchInfo).toHaveBeenCalled()
 })

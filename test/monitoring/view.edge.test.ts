@@ -316,6 +316,27 @@ describe('GET /network/events', () => {
     expect((await attack()).status).toBe(200)
   })
 
+  it("frees an IP address's slot as soon as its stream fails", async () => {
+    const getByName = (name: string) =>
+      name === '#metrics'
+        ? { run: () => Promise.reject(new Error('out of order')) }
+        : SERVICE_OBJECTS.getByName(name)
+    const settings = { SERVICE_OBJECTS: { getByName }, SOCKETS_PER_ADDRESS_MAX: 1 }
+    const open = () =>
+      askWith(settings, `${ORIGIN}/network/events?network=failing`, {
+        headers: { 'CF-Connecting-IP': '203.0.113.3' },
+      })
+
+    await expect((await open()).body?.getReader().read()).rejects.toThrow()
+
+    // The limit on new sockets recovers within a minute, and a stream may last for five.
+    const clock = vi.spyOn(Date, 'now').mockReturnValue(Date.now() + 61_000)
+    onTestFinished(() => clock.mockRestore())
+    const next = await open()
+    expect(next.status).toBe(200)
+    await next.body?.cancel()
+  })
+
   it('does not call the metrics service before the client reads, or after it disconnects', async () => {
     let asked = 0
     const counting = edgeWith(() => void asked++)

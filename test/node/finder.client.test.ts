@@ -10,13 +10,16 @@ import { expect, it, onTestFinished, vi } from 'vitest'
 import type { Endpoint } from '../../client/core/base/endpoint.ts'
 import { getFeatureHost } from '../../client/core/host/feature-registry.ts'
 import { getLinks } from '../../client/core/internals.ts'
+import { requireDht } from '../../client/dht/index.ts'
 import type { Waypost } from '../../client/index.ts'
 import { GroupKey } from '../../client/node/group-key.ts'
 import { Introductions } from '../../client/node/introductions.ts'
 import { Mdns } from '../../client/node/mdns.ts'
 import { contractSource } from '../../client/node/peer/index.ts'
+import { dhtSource } from '../../client/node/sources.ts'
 import { type FindPeersOptions, findPeers, nodeStatus, type PeerFinder } from '../../client/node.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
+import { SOURCE_PERIOD_MS } from '../../protocol/node/limits.ts'
 import { freePort, LocalEdge } from '../support/local-edge.ts'
 import { reportOf } from '../support/report.ts'
 import { addressOf, areDirect, NO_EDGE, openNode, viaBetween } from './peers.ts'
@@ -172,6 +175,37 @@ it('finds peers through the edge and through the DHT, and keeps its links after 
   expect(await viaBetween(alice.waypost, bob.waypost)).toBe('direct')
 })
 
+/** Queries a DHT in which Bob's record resolves at once, and any other peer's times out. */
+async function queryDhtUntilTimeout(registered: readonly string[]) {
+  const waypost = await openNode(NO_EDGE, { webrtc: false })
+  const timeout = new AbortController()
+  Object.assign(requireDht(waypost), {
+    publish: async () => {},
+    register: async () => {},
+    discover: async () => registered.map((peer) => ({ peer })),
+    async resolve(peer: string) {
+      if (peer === 'bob') {
+        return { value: '192.168.1.2:4000' }
+      }
+
+      timeout.abort(new Error('the time is up'))
+      throw timeout.signal.reason
+    },
+  })
+
+  const connector = { publicIp: { refresh() {} }, addresses: [] }
+  return dhtSource(waypost, connector as never, 'tag').find({ signal: timeout.signal })
+}
+
+it('fails a DHT query that times out without any address, instead of finding nobody', async () => {
+  await expect(queryDhtUntilTimeout(['carol'])).rejects.toThrow('the time is up')
+  expect(await queryDhtUntilTimeout([])).toEqual([])
+})
+
+it('keeps the addresses that a DHT query has resolved before it times out', async () => {
+  expect(await queryDhtUntilTimeout(['bob', 'carol'])).toEqual(['bob@192.168.1.2:4000'])
+})
+
 it('refuses a peer whose id differs from the one in its address, and ids that `accept` rejects', async () => {
   const name = randomUUID()
   const [bob, carol] = [await member(name), await member(name, { accept: () => false })]
@@ -286,6 +320,38 @@ it('reports only a few addresses, and no system ports, when one host floods it o
   expect(reports[0]?.length).toBeGreaterThan(1)
   expect(reports.flat().filter((address) => address.endsWith(':22'))).toEqual([])
   expect(reports[0]?.length).toBeLessThanOrEqual(16)
+})
+
+it('leaves expired addresses out when it reports a new one from mDNS', async () => {
+  const tag = randomUUID()
+  let reportedPorts: number[] = []
+  const mdns = new Mdns(tag, 4_000, (addresses) => {
+    reportedPorts = addresses.map((address) => Number(address.split(':')[1]))
+  })
+  const peer = makeDnsSocket()
+  onTestFinished(() => {
+    mdns.close()
+    peer.destroy()
+    vi.restoreAllMocks()
+  })
+  await mdns.find({ signal: new AbortController().signal })
+
+  const advertise = (port: number) => {
+    peer.respond([
+      { type: 'TXT', name: 'x', data: `tag=${tag}` },
+      { type: 'SRV', name: 'x', data: { target: 'x', port } },
+    ])
+    return reportedPorts
+  }
+  await expect.poll(() => advertise(20_001)).toContain(20_001)
+
+  // Packets arrive in order, so once this port is reported, none for the first is still on its way.
+  await expect.poll(() => advertise(20_002)).toContain(20_002)
+
+  const realNow = performance.now.bind(performance)
+  vi.spyOn(performance, 'now').mockImplementation(() => realNow() + 5 * SOURCE_PERIOD_MS)
+  await expect.poll(() => advertise(20_003)).toContain(20_003)
+  expect(reportedPorts).not.toContain(20_001)
 })
 
 it('explains what is wrong with invalid arguments to findPeers', async () => {

@@ -42,6 +42,18 @@ it.each(['pcp', 'nat-pmp'] as const)(
   },
 )
 
+it('does not report a mapping whose lease has ended', async () => {
+  using router = await TestRouter.start('pcp', 5_000)
+  const mapping = new PortMapping(4_000, router.gateway)
+  await renewalsReach(mapping, 0)
+
+  vi.setSystemTime(Date.now() + 3_600_000)
+  const { status } = mapping
+  await mapping.close()
+
+  expect(status).toEqual({ state: 'failed', reason: 'the lease has expired' })
+})
+
 it('removes a mapping that was granted while it was closing', async () => {
   using router = await TestRouter.start('pcp', 5_000)
   await new PortMapping(4_000, router.gateway).close()
@@ -72,4 +84,12 @@ it('ignores short datagrams, echoes of our own request, and responses with anoth
 
   expect(NAT_PMP.decode(Uint8Array.of(0, 130, 0, 0), request)).toBeUndefined()
   expect(NAT_PMP.decode(Uint8Array.of(0, 130, 0, 2), request)).toBe('refused')
+
+  const errorForPort = (port: number) => {
+    const error = Buffer.alloc(16)
+    error.set([0, 130, 0, 2])
+    error.writeUInt16BE(port, 8)
+    return NAT_PMP.decode(error, request)
+  }
+  expect([errorForPort(4_000), errorForPort(4_001)]).toEqual(['refused', undefined])
 })

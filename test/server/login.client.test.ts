@@ -212,6 +212,12 @@ describe('the handler', () => {
     expect(response.headers.get('Cache-Control')).toBe('no-store')
   })
 
+  it('answers 400 to a userId that is not a string', async () => {
+    const browser = await loggedIn(newUser())
+
+    expect(await browser.ask({ action: 'connect', userId: 7 as never })).toEqual({ status: 400 })
+  })
+
   it('forbids caching a grant, and rejects a login that is dated in the future', async () => {
     const browser = await loggedIn(newUser())
     const headers = { 'Content-Type': 'application/json' }

@@ -7,8 +7,11 @@ import { getFeatureHost } from '../../client/core/host/feature-registry.ts'
 import { connect } from '../../client/node.ts'
 import type { Access } from '../../client/server/index.ts'
 import { openTopic } from '../../client/topics/index.ts'
+import { Neighbours } from '../../client/topics/neighbours.ts'
 import { encodeFrame, tryDecodeFrame } from '../../protocol/connections/frames.ts'
 import { utf8 } from '../../protocol/core/base/bytes.ts'
+import { toBase64url } from '../../protocol/core/base/encoding.ts'
+import { GROUP_BYTES } from '../../protocol/topics/frames.ts'
 import { LocalEdge } from '../support/local-edge.ts'
 import { TOKEN_SECRET, withAccess } from '../support/tokens.ts'
 
@@ -64,4 +67,24 @@ it('refuses a peer as a mesh neighbour if it shares a room with a subscriber but
   )
   await expect.poll(() => answers[0]).toBeDefined()
   expect(answers[0]).toBe('prune')
+})
+
+it("leaves the old key's mesh if the edge's key changes while a subscriber is joining it", async () => {
+  const waypost = await enterLobby({})
+  const { signal: closed, report } = getFeatureHost(waypost, 'topics')
+  const ports = { waypost, name: 'plans', closed, report, dispatch() {}, requestGroups() {} }
+  const neighbours = new Neighbours(ports)
+  const welcome = (edgeKey: Uint8Array) =>
+    neighbours.onRelayFrame({ kind: 'welcome', nowMs: 0, node: '', edgeKey, pass: '' })
+  const [oldKey, newKey] = [Uint8Array.of(1), Uint8Array.of(2)]
+  const group = '01'.repeat(GROUP_BYTES)
+
+  welcome(oldKey)
+  neighbours.onRelayFrame({ kind: 'size', size: 2 })
+  neighbours.onRelayFrame({ kind: 'groups', home: group, temporary: group })
+  welcome(newKey)
+
+  await expect
+    .poll(() => (waypost.status().report as FeatureStatus).connections?.overlays)
+    .toMatchObject([{ name: `plans/${toBase64url(newKey)}` }])
 })

@@ -2,7 +2,7 @@
 // Node, with a fake clock and a fake `fetch`.
 
 import { exportJWK, generateKeyPair, type JWTPayload, SignJWT } from 'jose'
-import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest'
+import { afterEach, beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest'
 import { EXPIRED } from '../../../protocol/core/access/access.ts'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import { Denial } from '../../../workers/core/access/denial.ts'
@@ -70,6 +70,21 @@ describe('a token that is signed with TOKEN_SECRET', () => {
     }
 
     expect(await verify(signed({ aud: 'theirs' }), raw)).toEqual(OTHER_AUDIENCE)
+  })
+
+  it('is refused if it cannot be verified, and only such a failure is logged', async () => {
+    const token = await signed({})
+    const log = vi.spyOn(console, 'log').mockReturnValue()
+    onTestFinished(() => void vi.restoreAllMocks())
+
+    // The log is rate-limited, and earlier tests in this process may have used it up for a while.
+    vi.spyOn(Date, 'now').mockReturnValue(1.9e12)
+
+    expect(await verify('a.b.c')).toEqual(INVALID)
+    vi.spyOn(crypto.subtle, 'importKey').mockRejectedValue(new Error('unsupported key'))
+    expect(await verify(token)).toEqual(INVALID)
+
+    expect(log).toHaveBeenCalledExactlyOnceWith(expect.stringContaining('unsupported key'))
   })
 
   it('can be revoked by its user or by its own id', async () => {

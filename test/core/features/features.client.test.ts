@@ -2,10 +2,12 @@
 // no list of features.
 
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
+import type { Endpoint } from '../../../client/core/base/endpoint.ts'
 import { getFeatureHost } from '../../../client/core/host/feature-registry.ts'
+import { getApplicationRoom } from '../../../client/core/host/room-access.ts'
 import type { Waypost } from '../../../client/index.ts'
 import { CONTEXTS } from '../../../protocol/core/crypto/contexts.ts'
-import { codeOf, openClient, openRoom } from '../../support/clients.ts'
+import { codeOf, newRoom, openClient, openRoom } from '../../support/clients.ts'
 import { LocalEdge } from '../../support/local-edge.ts'
 
 let edge: LocalEdge
@@ -37,6 +39,23 @@ describe('a feature', () => {
     const { self } = getFeatureHost(await openClient(edge.url), 'echo')
     await expect(self.key.sign(CONTEXTS.pass, Uint8Array.of(1))).rejects.toThrow(RangeError)
     expect(self).not.toHaveProperty('sessionSecret')
+  })
+
+  it('learns nothing about a later room through a closed one of the same name', async () => {
+    const [alice, bob] = [await openClient(edge.url), await openClient(edge.url)]
+    const name = newRoom()
+    const closed = await alice.join(name)
+    await closed.close()
+
+    const options = { password: 'only for the later room' }
+    const [later] = await Promise.all([alice.join(name, options), bob.join(name, options)])
+    const laterAccess = getApplicationRoom(later, 'test')
+    await expect.poll(() => laterAccess.members).toHaveLength(1)
+    const member = laterAccess.members[0] as Endpoint
+
+    const closedAccess = getApplicationRoom(closed, 'test')
+    expect([laterAccess.password, closedAccess.password]).toEqual([options.password, undefined])
+    expect([laterAccess.isCutOff(member), closedAccess.isCutOff(member)]).toEqual([false, true])
   })
 
   it('has one host per client, which is shut down when the client closes', async () => {

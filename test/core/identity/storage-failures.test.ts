@@ -1,17 +1,21 @@
-// Tests how the storage of an identity behaves when a write, a row or its caller's work fails.
+// Tests how the storage of an identity behaves when a write, a row, its caller's work or unlocking
+// it fails.
 
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { DatabaseSync } from 'node:sqlite'
-import { expect, it, onTestFinished } from 'vitest'
-import type { Device } from '../../../client/core/identity/database.ts'
+import { expect, it, onTestFinished, vi } from 'vitest'
+import type { Database, Device } from '../../../client/core/identity/database.ts'
 import { encryptedStorage } from '../../../client/core/identity/encrypted-storage.ts'
 import { memoryStorage } from '../../../client/core/identity/memory-storage.ts'
 import { openSuite } from '../../../client/core/identity/open-suite.ts'
 import { nodeDevice } from '../../../client/core/identity/sqlite.ts'
 import { withLock } from '../../../client/core/identity/storage.ts'
+import { unlock } from '../../../client/core/identity/stored-identity.ts'
 import type { Subtle } from '../../../protocol/core/crypto/subtle-crypto.ts'
+import { identityFromRoot } from '../../../protocol/core/identity/root-key.ts'
+import { newSecrets, sealSecrets } from '../../../protocol/core/identity/storage/identity-record.ts'
 
 /** Returns a storage, and a second connection with which to tamper with its file. */
 async function openStorage() {
@@ -49,14 +53,47 @@ it('fills a page although one of its rows is damaged', async () => {
 
 it('releases a lock if the work throws synchronously', async () => {
   let isLocked = true
-  const unlock = () => {
+  const release = () => {
     isLocked = false
   }
-  const storage = { ...memoryStorage(), lock: async () => unlock }
+  const storage = { ...memoryStorage(), lock: async () => release }
   const work = () => {
     throw new Error('at once')
   }
 
   await expect(withLock(storage, 'name', work)).rejects.toThrow('at once')
   expect(isLocked).toBe(false)
+})
+
+it.each([
+  { problem: 'its id does not match its key', hasRightId: false, error: 'is damaged' },
+  { problem: 'its storage does not open', hasRightId: true, error: 'cannot import' },
+])("wipes an identity's secrets if $problem", async ({ hasRightId, error }) => {
+  const subtle = crypto.subtle as unknown as Subtle
+  const suite = await openSuite()
+  const secrets = newSecrets(suite.random)
+  const { id: rightId } = await identityFromRoot(suite, secrets.root)
+  const metadata = { name: 'ada', id: hasRightId ? rightId : suite.random(32), locked: false }
+  const key = await subtle.importKey('raw', suite.random(32), { name: 'AES-GCM' }, false, [
+    'encrypt',
+    'decrypt',
+  ])
+  const sealed = await sealSecrets({ subtle, suite }, key, metadata, secrets, undefined)
+
+  // Each key is derived from one of the decrypted secrets, so this spy gets to see them.
+  const expand = vi.fn(suite.hash.expand)
+  const cryptography = {
+    suite: { ...suite, hash: { ...suite.hash, expand } },
+    subtle: {
+      decrypt: subtle.decrypt.bind(subtle),
+      importKey: () => Promise.reject(new Error('cannot import')),
+    } as unknown as Subtle,
+  }
+  const location = { device: {} as Device, cryptography, name: 'ada', passphrase: undefined }
+
+  const unlocking = unlock(location, {} as Database, { ...metadata, sealed, key })
+  await expect(unlocking).rejects.toThrow(error)
+
+  const contents = expand.mock.calls.flatMap(([secret]) => [...secret])
+  expect(new Set(contents)).toEqual(new Set([0]))
 })

@@ -35,6 +35,23 @@ it('queues a message once, however many others pass while it waits for a listene
   expect(deliver).not.toHaveBeenCalled()
 })
 
+it('counts and refuses a malformed copy of a message that we have sent', async () => {
+  const [dropped, toLeader] = [vi.fn(), vi.fn()]
+  const context = { host: { self: { id: 'ada' }, report: { dropped } }, toLeader }
+
+  new Deliveries(context as unknown as TabContext).deliver({
+    from: 'ada' as PeerId,
+    userId: undefined,
+    id: 'copy',
+    data: new Uint8Array(),
+    via: 'mailbox',
+    isStored: true,
+  })
+
+  expect(dropped).toHaveBeenCalledExactlyOnceWith('malformed')
+  await expect.poll(() => toLeader.mock.lastCall).toMatchObject([{ id: 'copy', status: 'refused' }])
+})
+
 it('does not report a stored `delivered` receipt after `handled`', async () => {
   const emitReceipt = vi.fn()
   const context = {

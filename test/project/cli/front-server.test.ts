@@ -258,3 +258,7 @@ it('releases both connections if a client leaves before its upgrade is answered'
   socket.end()
   await until(() => socket.closed && upstream.every(({ closed }) => closed))
 })
+
+it('refuses to start with an invalid list of trusted proxies', () => {
+  expect(() => new FrontServer(1, '10.0.0.1, my-proxy')).toThrow('is not a list of IP addresses')
+})

@@ -1,0 +1,60 @@
+// Tests single parts of compute's client, with fake peers and a fake DHT.
+
+import { expect, it, vi } from 'vitest'
+import { CheckpointStore } from '../../client/compute/checkpoint-store.ts'
+import { RunningJob } from '../../client/compute/running-job.ts'
+import { TaskTracer } from '../../client/compute/task-spans.ts'
+import { memoryStorage } from '../../client/core/identity/memory-storage.ts'
+import { MIB, NO_BYTES } from '../../protocol/core/base/units.ts'
+
+it('does not list an evicted checkpoint if the new one cannot be stored', async () => {
+  const put = vi
+    .fn()
+    .mockResolvedValueOnce('oldest')
+    .mockResolvedValueOnce('second')
+    .mockResolvedValueOnce('third')
+    .mockRejectedValueOnce(new Error('the disk is full'))
+  const dht = { put, forget: vi.fn(), providers: vi.fn() }
+  const store = new CheckpointStore(memoryStorage(), dht as never)
+  const add = () => store.add(new Uint8Array(16 * MIB), 'ada', {})
+
+  await Promise.all([add(), add(), add()])
+  await expect(add()).rejects.toThrow('the disk is full')
+  expect(dht.forget).toHaveBeenCalledExactlyOnceWith('oldest')
+
+  // This looks up the oldest checkpoint that is listed.
+  await store.resumeServing()
+  expect(dht.providers).toHaveBeenCalledExactlyOnceWith('second')
+})
+
+it('assigns no task of a job that is aborted in its first progress callback', async () => {
+  const peers = { self: 'ada', workers: 1, list: [], findPeer() {}, send: vi.fn() }
+  const aborting = new AbortController()
+  const call = {
+    taskName: 'square',
+    copies: 1,
+    inputs: [NO_BYTES],
+    signal: aborting.signal,
+    onProgress: () => aborting.abort(new Error('cancelled')),
+  }
+
+  const running = new RunningJob(peers as never, {} as never, call, undefined).run(new Map())
+
+  expect(peers.send).not.toHaveBeenCalled()
+  await expect(running).rejects.toThrow('cancelled')
+})
+
+it('ends every span that it has started, even if a peer sends tasks twice or too many of them', () => {
+  const end = vi.fn()
+  const start = vi.fn(() => end)
+  const tracer = new TaskTracer({ report: { tracer: { start } } } as never)
+  const task = { kind: 'task', job: 1, name: 'square', traceId: NO_BYTES, data: NO_BYTES } as const
+
+  for (let index = 0; index < 1_100; index++) {
+    tracer.traceReceived('mallory', { ...task, index })
+    tracer.traceReceived('mallory', { ...task, index })
+  }
+  tracer.abandonPeer('mallory')
+
+  expect([start.mock.calls.length, end.mock.calls.length]).toEqual([1_024, 1_024])
+})

@@ -1,0 +1,27 @@
+// Tests how a client reads the answers to its HTTP requests to mailboxes.
+
+import { expect, it, vi } from 'vitest'
+import type { EdgeAccess } from '../../../client/core/index.ts'
+import { MailboxApi } from '../../../client/mail/mailbox-api.ts'
+import { MailboxHttp } from '../../../client/mail/mailbox-http.ts'
+import type { PeerId } from '../../../protocol/core/identity/peer-id.ts'
+
+function requestDevices(response: Response, onUserDenied = () => {}) {
+  const edge = { fetch: async () => response } as unknown as EdgeAccess
+  return new MailboxApi(new MailboxHttp(edge, onUserDenied)).getDevices('bob' as PeerId)
+}
+
+it('ignores ids of unreadable envelopes that are not strings', async () => {
+  const response = Response.json({ devices: [], unreadable: [1, 'an id', null, {}] })
+
+  expect((await requestDevices(response))?.unreadable).toEqual(['an id'])
+})
+
+it('does not mistake its own failure to handle a denial for an outage', async () => {
+  const response = Response.json({ error: { code: 'origin-denied' } }, { status: 403 })
+  const onUserDenied = vi.fn(() => {
+    throw new Error('a bug')
+  })
+
+  await expect(requestDevices(response, onUserDenied)).rejects.toThrow('a bug')
+})
