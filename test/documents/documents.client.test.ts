@@ -200,6 +200,8 @@ it('one writer compacts the log, and a new member loads the checkpoint', async (
   const links = [await ada.members.invite('read'), await ada.members.invite('read')] as const
   await (await openDocument(guest, links[0])).close()
 
+  // A document that stays open would wait several seconds between its uploads.
+  await ada.close()
   for (const letter of 'abcd') {
     await appendEntry(owner, ada.url, letter)
   }
@@ -212,7 +214,6 @@ it('one writer compacts the log, and a new member loads the checkpoint', async (
     return { hasCheckpoint: checkpoint.length > 0, entries: entries.length }
   }
 
-  await ada.close()
   await openDocument(owner, name)
   await expect.poll(stored).toEqual({ hasCheckpoint: true, entries: 0 })
   await shows(await openDocument(await client(), links[1]), 'abcd')

@@ -8,6 +8,7 @@ import { gzipSync } from 'node:zlib'
 import type { Page } from 'playwright-core'
 import { build } from 'vite'
 import manifest from '../../package.json' with { type: 'json' }
+import { lazy } from '../../protocol/core/base/promises.ts'
 import { bundlePackage } from '../../scripts/package-scripts.ts'
 import { dist, root, withForwardSlashes } from '../../scripts/paths.ts'
 import type { TestBrowser } from './browser.ts'
@@ -28,6 +29,9 @@ if (!room.host.isSelf) chat.send('Hello').then(done)
 `
 
 const POLLING = { polling: 50 }
+
+/** Returns the files of the package, which take seconds to build. */
+export const bundlePackageOnce = lazy(bundlePackage)
 
 export interface LoadedScripts {
   readonly files: readonly string[]
@@ -135,7 +139,7 @@ async function bundle(folder: string, source: string): Promise<Build> {
     writeFileSync(join(folder, path), text)
   }
   const installed = 'node_modules/waypost'
-  const packageFiles = await bundlePackage()
+  const packageFiles = await bundlePackageOnce()
   for (const { fileName, code } of packageFiles) {
     write(`${installed}/dist/${fileName}`, code)
   }

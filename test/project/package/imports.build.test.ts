@@ -2,17 +2,13 @@
 // chunks that its pages never load.
 
 import { expect, it } from 'vitest'
-import { lazy } from '../../../protocol/core/base/promises.ts'
-import { bundlePackage } from '../../../scripts/package-scripts.ts'
-import { ChatPage } from '../../support/chat-page.ts'
+import { bundlePackageOnce, ChatPage } from '../../support/chat-page.ts'
 
 /**
  * Every build has these: the reports, and a chunk with the checks of users, which `auth`, `token`
  * and `identity` load.
  */
 const ALWAYS = ['monitoring', 'users']
-
-const packageFiles = lazy(bundlePackage)
 
 async function contentsOf(source?: string) {
   const page = await ChatPage.build(source)
@@ -53,7 +49,7 @@ it.each([
 
 /** Returns the files of the package that an entry point imports statically. */
 async function loadedBy(entryPoint: string): Promise<string[]> {
-  const files = await packageFiles()
+  const files = await bundlePackageOnce()
 
   // A set's iterator also visits the entries that are added while it runs.
   const loaded = new Set([entryPoint])
