@@ -1,7 +1,8 @@
 // `npm test` checks lint and types, and then runs one of the suites in test/suites.ts. Nothing is
 // retried. The summary contains the line `N passed, N failed`, which CI systems read.
 
-import { spawnSync } from 'node:child_process'
+import { spawn } from 'node:child_process'
+import { once } from 'node:events'
 import { mkdirSync, writeFileSync } from 'node:fs'
 import { join, resolve } from 'node:path'
 import { parseArgs } from 'node:util'
@@ -68,18 +69,45 @@ function printStep(name: string, hasPassed: boolean, startedMs: number): void {
   console.log(`${hasPassed ? 'ok  ' : 'FAIL'} ${name}, ${duration}`)
 }
 
-/** Runs the npm script of this name, and ends the run if it fails. */
-function runCheck(name: 'lint' | 'typecheck', args: readonly string[] = []): void {
+interface Check {
+  readonly script: 'lint' | 'typecheck'
+  readonly args: readonly string[]
+}
+
+/** Runs the check's npm script, and resolves to whether it has passed. */
+async function runCheck({ script, args }: Check): Promise<boolean> {
   const startedMs = performance.now()
   const options = { cwd: root, stdio: 'inherit' } as const
-  const { status } = spawnSync(process.execPath, [`scripts/${name}.ts`, ...args], options)
-  printStep(name, status === 0, startedMs)
+  const child = spawn(process.execPath, [`scripts/${script}.ts`, ...args], options)
+  process.once('exit', () => child.kill())
 
-  if (status !== 0) {
-    console.log('\n0 passed, 1 failed')
-    printRepeatCommand(`npm run ${name}`, args)
-    process.exit(1)
+  const [status] = await once(child, 'close')
+  printStep(script, status === 0, startedMs)
+  return status === 0
+}
+
+/** Runs lint and the typecheck side by side, and ends the run if either fails. */
+async function runChecks(): Promise<void> {
+  const typecheckArgs = flags.all || flags.integration ? ['--all'] : []
+  const checks: Check[] = [{ script: 'typecheck', args: typecheckArgs }]
+
+  // CI runs the integration tests after `npm test`, which has already linted everything.
+  if (!flags.integration) {
+    checks.push({ script: 'lint', args: [] })
   }
+
+  const hasPassed = await Promise.all(checks.map(runCheck))
+  const failed = checks.filter((_, index) => !hasPassed[index])
+  if (failed.length === 0) {
+    return
+  }
+
+  console.log(`\n0 passed, ${failed.length} failed`)
+  for (const { script, args } of failed) {
+    printRepeatCommand(`npm run ${script}`, args)
+  }
+
+  process.exit(1)
 }
 
 function printRepeatCommand(command: string, args: readonly string[]): void {
@@ -165,12 +193,7 @@ const hint = flags.all || paths.length > 0 ? '' : ' `npm test -- --all` runs the
 console.log(`Running ${files.length} of ${SUITES.all.length} test files.${hint}`)
 
 if (paths.length === 0) {
-  // CI runs the integration tests after `npm test`, which has already linted everything.
-  if (!flags.integration) {
-    runCheck('lint')
-  }
-
-  runCheck('typecheck', flags.all || flags.integration ? ['--all'] : [])
+  await runChecks()
 }
 
 mkdirSync(dist, { recursive: true })
