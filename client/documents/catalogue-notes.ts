@@ -2,8 +2,9 @@
 // documents. Loading the catalogue for every change would be slow, so a device only stores a small
 // *note*, with some fields of the document's item. catalogue.ts merges the notes later.
 //
-// A note's key is `opened/<document id>/<day>`. The day tells the background sync how often the
-// user opens the document. A later note of the same day replaces one that has not been merged yet.
+// A note's key is `opened/<document id>/<day>/<time>/<connection id>`, so a document's notes are
+// listed oldest first, and none ever replaces another. The day tells the background sync how often
+// the user opens the document.
 
 import { decodeCbor, encodeCbor } from '../../protocol/core/base/cbor.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
@@ -42,6 +43,7 @@ export class CatalogueNotes {
   readonly #listeners = new Set<() => void>()
   /** What we have yet to store, by storage key. */
   readonly #pendingWrites = new Map<string, Uint8Array>()
+  #lastNoteAtMs = 0
 
   constructor(host: FeatureHost) {
     this.#host = host
@@ -57,20 +59,12 @@ export class CatalogueNotes {
    * Records that a document was opened, or what has become of it. This needs neither the network
    * nor a lock.
    */
-  add({ id }: Pick<DocumentAccess, 'id'>, { name, invitedTo, ...note }: CatalogueNote): void {
+  add({ id }: Pick<DocumentAccess, 'id'>, { name, invitedTo, ...fields }: CatalogueNote): void {
     const documentId = toBase64url(id)
-    const key = `${FOLDERS.opened}${documentId}/${Math.floor(Date.now() / DAY_MS)}`
-    this.#pendingWrites.set(key, encodeNote(note))
 
-    // Each opening records the other fields again, but opening by URL knows no name. Names get keys
-    // of their own, so that such a later note cannot replace them.
-    if (name) {
-      this.#pendingWrites.set(`${key}/name`, encodeNote({ name }))
-    }
-
-    if (invitedTo) {
-      this.#pendingWrites.set(`${key}/invitedTo`, encodeNote({ invitedTo }))
-    }
+    // Opening a document by its URL may yield no name, which must not erase the one in the item.
+    const note = { ...fields, ...(name && { name }), ...(invitedTo && { invitedTo }) }
+    this.#pendingWrites.set(this.#nextKey(documentId), encodeNote(note))
 
     // Opening a password-protected document by its URL looks for the password's seed here, without
     // loading the catalogue.
@@ -79,6 +73,15 @@ export class CatalogueNotes {
     }
 
     this.commitWithNotes(new Map()).catch(this.#host.report.failure('listing a document'))
+  }
+
+  /** The time always increases, so that notes of the same millisecond keep their order. */
+  #nextKey(documentId: string): string {
+    const atMs = Math.max(Date.now(), this.#lastNoteAtMs + 1)
+    this.#lastNoteAtMs = atMs
+
+    const day = Math.floor(atMs / DAY_MS)
+    return `${FOLDERS.opened}${documentId}/${day}/${atMs}/${this.#host.waypost.connectionId}`
   }
 
   /** Records that the user is no longer a member of a document that still exists. */
@@ -94,7 +97,7 @@ export class CatalogueNotes {
     const writes = [...this.#pendingWrites]
     await this.#host.storage.commit(new Map([...writes, ...changes]))
 
-    // A note that was replaced during the commit still has to be stored.
+    // A seed that was replaced during the commit still has to be stored.
     const stored = writes.filter(([key, value]) => this.#pendingWrites.get(key) === value)
     for (const [key] of stored) {
       this.#pendingWrites.delete(key)

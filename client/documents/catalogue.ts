@@ -131,8 +131,15 @@ export class Catalogue {
     const items = getItems(doc)
     const notes = await listStoredNotes(storage)
 
+    // Each item is written once, however many notes it has, to keep the catalogue's log short.
+    const changedItems = new Map<string, CatalogueItem>()
     for (const note of notes) {
-      items.set(note.documentId, applyNote(items.get(note.documentId), note))
+      const oldItem = changedItems.get(note.documentId) ?? items.get(note.documentId)
+      changedItems.set(note.documentId, applyNote(oldItem, note))
+    }
+
+    for (const [id, item] of changedItems) {
+      items.set(id, item)
     }
 
     // The notes may be deleted only once the catalogue that contains them is on disk.

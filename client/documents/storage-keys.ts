@@ -22,10 +22,7 @@ const BY_DOCUMENT_ID = {
    * The seed of a password-protected document, so that its URL alone can open it on this device.
    */
   seed: 'seed/',
-  /**
-   * Notes waiting to be merged into the catalogue, one for each day on which the document was
-   * opened.
-   */
+  /** Notes that wait to be merged into the catalogue, such as that the document was opened. */
   opened: 'opened/',
   /** The date on which the edge last answered this device about the document. */
   checked: 'checked/',

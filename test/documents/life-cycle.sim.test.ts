@@ -335,3 +335,33 @@ it('closes the catalogue again if its notes cannot be read', async () => {
   await expect(listing).rejects.toThrow('unreadable')
   expect(openCount).toBe(0)
 })
+
+it('keeps an unlisted document off the list if its deletion is reported on the same day', async () => {
+  const ada = await open('ada')
+  await claimDeletion(ada, await openCopy(ada, 'draft', { listed: false }))
+
+  expect(await listNames(ada)).toEqual([])
+})
+
+it('keeps a note that is stored while earlier notes are being merged', async () => {
+  const ada = await open('ada')
+  const board = await openCopy(ada, 'board')
+
+  await ada.run((waypost) => {
+    const { host, notes } = internals(waypost)
+    const list = host.storage.list.bind(host.storage)
+    host.storage.list = async (...args) => {
+      const entries = await list(...args)
+      if (args[0] === 'opened/' && entries.length > 0) {
+        host.storage.list = list
+        notes.addRemoval(parseUrl(board.url) as DocumentUrl)
+      }
+
+      return entries
+    }
+
+    return team.sdk.listDocuments(waypost)
+  })
+
+  expect(await listNames(ada)).toEqual([])
+})
