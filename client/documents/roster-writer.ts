@@ -81,6 +81,12 @@ export class RosterWriter {
       return 'idle'
     }
 
+    // A peer can tell us of our promotion before its *envelope*, which holds our new keys, has
+    // arrived. An invitation would then pass on a reader's keys as those of a writer.
+    if (this.#options.membership.lacksEnvelope) {
+      return 'idle'
+    }
+
     for (const task of this.#tasks) {
       if ((await this.#advanceTask(connection, task)) === 'must-read') {
         return 'must-read'
