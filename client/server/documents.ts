@@ -41,7 +41,7 @@ export async function edit<Result>(
 
   if (updates.length > 0) {
     const update = Y.mergeUpdates(updates)
-    checkGrowth(log, update)
+    checkGrowth(log, update, GROWTH_BYTES_MAX)
     await append(transport, room, update)
   }
 
@@ -50,7 +50,8 @@ export async function edit<Result>(
 
 export async function restore(transport: Transport, room: string, at: Date): Promise<void> {
   const earlier = await read(transport, { room, at })
-  const latest = await read(transport, { room })
+  const log = await readAndCompact(transport, { room })
+  const latest = replayIntoDoc(log)
 
   let update: Uint8Array
   try {
@@ -63,14 +64,15 @@ export async function restore(transport: Transport, room: string, at: Date): Pro
     })
   }
 
-  // We skip `checkGrowth`, because a restore may remove the very content that made the log large.
+  // A restore deletes all present content, so it may use the space that is left for deletions.
+  checkGrowth(log, update, DOCUMENT_LOG_BYTES_MAX)
   await append(transport, room, update)
 }
 
 /** Keeps the server from writing a log that it could neither read nor compact. */
-function checkGrowth(log: readonly Uint8Array[], update: Uint8Array): void {
+function checkGrowth(log: readonly Uint8Array[], update: Uint8Array, bytesMax: number): void {
   const bytes = log.reduce((sum, { length }) => sum + length, update.length)
-  if (bytes <= GROWTH_BYTES_MAX) {
+  if (bytes <= bytesMax) {
     return
   }
 

@@ -2,7 +2,7 @@
 
 import { expect, it } from 'vitest'
 import * as Y from 'yjs'
-import { edit } from '../../client/server/documents.ts'
+import { edit, restore } from '../../client/server/documents.ts'
 import { readDocument } from '../../client/server/member/documents.ts'
 import type { JobContext } from '../../client/server/member/job-context.ts'
 import type { Transport } from '../../client/server/transport.ts'
@@ -54,4 +54,22 @@ it('counts the whole log if its checkpoint is too large to store', async () => {
   const adding = edit(backend, 'room', (copy) => copy.getArray().push([new Uint8Array(5 * MIB)]))
 
   await expect(adding).rejects.toMatchObject({ code: 'too-large' })
+})
+
+it('refuses a restore that would make the log unreadable, but not one that just fits', async () => {
+  const updateOf = (bytes: number) => {
+    const doc = new Y.Doc()
+    doc.getArray().push([new Uint8Array(bytes)])
+    return Y.encodeStateAsUpdate(doc)
+  }
+
+  const latest = backendWith([updateOf(30 * MIB)])
+  const restoreTo = (bytes: number) => {
+    const run: Transport['run'] = (name, job) =>
+      ('at' in job ? backendWith([updateOf(bytes)]) : latest).run(name, job)
+    return restore({ run } as Transport, 'room', new Date(0))
+  }
+
+  await expect(restoreTo(2 * MIB)).rejects.toMatchObject({ code: 'too-large' })
+  await restoreTo(MIB / 2)
 })
