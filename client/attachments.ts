@@ -10,6 +10,7 @@ export type {
   Attachments,
   AttachmentTransferOptions,
   AttachmentUploadOptions,
+  AttachOptions,
 } from './attachments/index.ts'
 
 const loadAttachments = () => loadCode(() => import('./attachments/index.ts'))

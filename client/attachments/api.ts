@@ -113,3 +113,12 @@ export interface Attachments {
    */
   delete(waypost: Waypost, attachment: Attachment, options?: AttachmentCallOptions): Promise<void>
 }
+
+/** The options of `document.attach()`. */
+export interface AttachOptions extends AttachmentTransferOptions {
+  /**
+   * Rejects with `quota` unless half of the budget of attachments is left afterwards. Set it when
+   * you keep other people's files, so that they cannot crowd out the user's own.
+   */
+  readonly optional?: boolean
+}

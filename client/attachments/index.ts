@@ -35,6 +35,7 @@ import type {
   AttachmentDownloadOptions,
   AttachmentTransferOptions,
   AttachmentUploadOptions,
+  AttachOptions,
 } from './api.ts'
 import { withinLimits } from './call-limits.ts'
 import { CACHED_FILE_BYTES_MAX } from './chunk-cache.ts'
@@ -49,6 +50,7 @@ export type {
   Attachments,
   AttachmentTransferOptions,
   AttachmentUploadOptions,
+  AttachOptions,
 } from './api.ts'
 export { type QueueEntry, UploadQueue } from './upload-queue.ts'
 
@@ -62,16 +64,17 @@ export interface OwningDocument {
 
 const CALL_OPTIONS = ['timeoutMs', 'signal']
 const TRANSFER_OPTIONS = [...CALL_OPTIONS, 'onProgress']
+const ATTACH_OPTIONS = [...TRANSFER_OPTIONS, 'optional']
 
 /** Implements `attachments.upload()`, or `document.attach()` if a `document` is given. */
 export async function upload(
   waypost: Waypost,
   file: Blob,
-  options: AttachmentUploadOptions = {},
+  options: AttachmentUploadOptions & AttachOptions = {},
   document?: OwningDocument,
 ): Promise<Attachment> {
   const callName = document ? 'attach' : 'upload'
-  checkOptions(callName, options, document ? TRANSFER_OPTIONS : [...TRANSFER_OPTIONS, 'ttlMs'])
+  checkOptions(callName, options, document ? ATTACH_OPTIONS : [...TRANSFER_OPTIONS, 'ttlMs'])
   checkDuration(`${callName}: ttlMs`, options.ttlMs, ATTACHMENT_TTL_MAX_MS)
   checkFile(callName, file)
 
@@ -80,7 +83,7 @@ export async function upload(
   const { size } = file
 
   return withinLimits(host, callName, options, (signal) => {
-    const target = { address, size, ttlMs: options.ttlMs, signal }
+    const target = { address, size, ttlMs: options.ttlMs, optional: options.optional, signal }
 
     return sealFile(host.suite, file, address, async (index, sealed) => {
       await sendChange(host, chunkUpload(target, index, sealed), document)
@@ -180,10 +183,10 @@ export async function remove(
 export async function attachReference(
   waypost: Waypost,
   attachment: Attachment,
-  options: AttachmentTransferOptions = {},
+  options: AttachOptions = {},
   document: OwningDocument,
 ): Promise<Attachment> {
-  checkOptions('attach', options, TRANSFER_OPTIONS)
+  checkOptions('attach', options, ATTACH_OPTIONS)
 
   const reference = parseReference(attachment)
   if (reference === undefined) {
@@ -211,7 +214,7 @@ async function copy(
   host: FeatureHost,
   source: ParsedReference,
   document: OwningDocument,
-  { signal, onProgress }: AttachmentTransferOptions & { readonly signal: AbortSignal },
+  { signal, onProgress, optional }: AttachOptions & { readonly signal: AbortSignal },
 ): Promise<Address> {
   const { size } = source
   if (size > DOWNLOAD_BYTES_DEFAULT) {
@@ -229,7 +232,11 @@ async function copy(
 
   const address = toAddress(await deriveCopyId(host, source), document)
   for (const [index, sealed] of [...chunks.entries()].reverse()) {
-    await sendChange(host, chunkUpload({ address, size, signal }, index, sealed), document)
+    await sendChange(
+      host,
+      chunkUpload({ address, size, optional, signal }, index, sealed),
+      document,
+    )
     onProgress?.(uploadedFraction(size, index))
   }
 

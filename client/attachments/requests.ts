@@ -72,17 +72,23 @@ export interface AttachmentRequest {
 interface UploadTarget extends Pick<AttachmentRequest, 'address' | 'signal'> {
   readonly size: number
   readonly ttlMs?: number | undefined
+  /** If true, the edge refuses the file unless half of the budget is left after it. */
+  readonly optional?: boolean | undefined
 }
 
 /** Returns the request that uploads one chunk. The edge expects the last chunk of a file first. */
 export function chunkUpload(
-  { address, size, ttlMs, signal }: UploadTarget,
+  { address, size, ttlMs, optional, signal }: UploadTarget,
   index: number,
   sealed: Uint8Array,
 ): AttachmentRequest {
   const query: Record<string, string> = { size: `${size}` }
   if (ttlMs !== undefined) {
     query.ttlMs = `${Math.ceil(ttlMs)}`
+  }
+
+  if (optional) {
+    query.optional = '1'
   }
 
   // Only an upload's first request fails when we are offline. The later ones wait out an outage,

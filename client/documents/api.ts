@@ -2,11 +2,7 @@
 
 import type { Doc } from 'yjs'
 import type { WaypostError } from '../../protocol/core/base/errors.ts'
-import type {
-  Attachment,
-  AttachmentCallOptions,
-  AttachmentTransferOptions,
-} from '../attachments/index.ts'
+import type { Attachment, AttachmentCallOptions, AttachOptions } from '../attachments/index.ts'
 import type {
   CallOptions,
   DeclaredPresence,
@@ -123,7 +119,7 @@ export interface SharedDocument<Presence extends object = DeclaredPresence>
    * @example
    * notes.doc.getArray('photos').push([await notes.attach(file)])
    */
-  attach(file: Blob | Attachment, options?: AttachmentTransferOptions): Promise<Attachment>
+  attach(file: Blob | Attachment, options?: AttachOptions): Promise<Attachment>
   /**
    * Deletes one of this document's attachments. For a week, any writer can bring it back with
    * `attach(attachment)`, and the edge then erases it. The edge cannot see references, so removing

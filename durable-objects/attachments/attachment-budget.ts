@@ -55,7 +55,8 @@ export class AttachmentBudget implements AttachmentBudgetService {
     this.#scale = getBudgetScale(env)
   }
 
-  chargeChunk(objectName: string, { index, fileBytes, userId, payer }: ChunkCharge): ChargeResult {
+  chargeChunk(objectName: string, chunk: ChunkCharge): ChargeResult {
+    const { index, fileBytes, userId, payer, isOptional } = chunk
     const { kv } = this.#storage
     const nowMs = Date.now()
     const newRecord = {
@@ -76,7 +77,13 @@ export class AttachmentBudget implements AttachmentBudgetService {
 
     const chunkCost = minus(totalWithChunk, record.charged)
     const unpaidCostOfFile = minus(uploadCost(fileBytes), record.charged)
-    const upload = { payer: payerOf(record), cost: chunkCost, remaining: unpaidCostOfFile, nowMs }
+    const upload = {
+      payer: payerOf(record),
+      cost: chunkCost,
+      remaining: unpaidCostOfFile,
+      isOptional,
+      nowMs,
+    }
     const result = charge(this.#totals, upload, this.#scale)
     if (result.kind === 'refused') {
       return { kind: 'quota', problem: result.problem }

@@ -41,6 +41,8 @@ export const PAYER_STORED_BYTES_MAX = 250 * MB
 const LIGHT_PAYER_ALLOWANCE_SHARE = 0.1
 /** Heavy payers may fill this share of the deployment's budget. The rest is for light ones. */
 const HEAVY_PAYERS_DEPLOYMENT_SHARE = 0.8
+/** An optional upload is refused once it would take any total above this share of its limit. */
+const OPTIONAL_UPLOADS_SHARE = 0.5
 
 /**
  * The cost of an attachment apart from its chunks: its object and alarm, and its entries in this
@@ -80,6 +82,8 @@ export interface Upload {
   readonly cost: Amount
   /** The cost of that chunk and of all that are still to come. */
   readonly remaining: Amount
+  /** True if the client can do without this upload, and would rather keep budget for others. */
+  readonly isOptional?: boolean
   readonly nowMs: number
 }
 
@@ -108,7 +112,7 @@ export function costFromChunk(fileBytes: number, chunkIndex: number): Amount {
  * chunk. `scale` multiplies every limit.
  */
 export function charge(before: UploadTotals, upload: Upload, scale: number): Charge {
-  const { payer, cost, remaining, nowMs } = upload
+  const { payer, cost, remaining, isOptional, nowMs } = upload
   if (scale === 0) {
     return { kind: 'refused', problem: 'this edge does not store attachments' }
   }
@@ -117,9 +121,10 @@ export function charge(before: UploadTotals, upload: Upload, scale: number): Cha
   const isNewDay = day > before.day
   const totals = isNewDay ? { ...before, day, today: NOTHING, payers: new Map() } : before
 
-  const problem = isAccount(payer) ? findShortfall(totals, payer, remaining, scale) : undefined
+  const usable = isOptional ? scale * OPTIONAL_UPLOADS_SHARE : scale
+  const problem = isAccount(payer) ? findShortfall(totals, payer, remaining, usable) : undefined
   if (problem !== undefined) {
-    return { kind: 'refused', problem }
+    return { kind: 'refused', problem: isOptional ? `for optional files, ${problem}` : problem }
   }
 
   const payers = new Map(totals.payers)

@@ -21,9 +21,14 @@ export interface ChunkUpload {
   readonly userId: string | undefined
   /** The address or user whose budget is charged. */
   readonly payer: Payer
+  /** True if the upload may use only a part of that budget. */
+  readonly isOptional: boolean
 }
 
-export type ChunkCharge = Pick<ChunkUpload, 'index' | 'fileBytes' | 'userId' | 'payer'>
+export type ChunkCharge = Pick<
+  ChunkUpload,
+  'index' | 'fileBytes' | 'userId' | 'payer' | 'isOptional'
+>
 
 export interface AttachmentSearch {
   readonly room?: string | undefined

@@ -131,6 +131,28 @@ it("keeps only some of a stranger's files, until the user replies", async () => 
   expect(countKept()).toBe(23)
 })
 
+it("leaves budget for the user's own files, however many a contact sends", async () => {
+  const [mallory, bob] = [await open('mallory'), await open('bob')]
+  await bob.tab.run(() => bob.history.send({} as Content, { to: { userId: 'mallory' } }))
+
+  // This is as many files as one user can upload in a day.
+  const files: Attachment[] = []
+  while (files.length < 53) {
+    files.push(
+      await mallory.tab.run((waypost) => team.sdk.attachments.upload(waypost, createFile())),
+    )
+  }
+
+  const content = { files } as unknown as Content
+  await mallory.tab.run(() => mallory.history.send(content, { to: { userId: 'bob' } }))
+  await team.advance(MINUTE)
+  await bob.send(createFile(), 'mallory')
+  await team.advance(MINUTE)
+
+  expect(bob.states()).toEqual(['delivered', 'unread', 'delivered'])
+  expect(bob.files()[2]?.document).toBeDefined()
+})
+
 it('does not keep a file that differs from its reference', async () => {
   const [mallory, bob] = [await open('mallory'), await open('bob')]
   const upload = () =>

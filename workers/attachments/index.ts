@@ -63,6 +63,10 @@ export const ATTACHMENT_ROUTES = {
         'The size of the whole file in bytes',
         s.integer({ minimum: 0, maximum: ATTACHMENT_BYTES_MAX, default: 0 }),
       ),
+      optional: s.described(
+        'Refuse the file unless half of the budget is left after it',
+        s.only('1'),
+      ),
     },
     body: s.bytes('The encrypted chunk'),
     bytesMax: CHUNK_BYTES + CHUNK_OVERHEAD_BYTES,
@@ -140,6 +144,7 @@ export async function putChunk(
     sealed: encryptedChunk,
     fileBytes: size,
     ttlMs,
+    isOptional: c.req.query('optional') === '1',
     ...caller,
   })
 

@@ -1,9 +1,11 @@
 // A file that is sent by mail expires. To keep it, file-copies.ts attaches a *copy* to the user's
 // *history*, the document that stores their messages. This module chooses which files to copy.
-// Copies count against the user's own storage budget, so no sender may cause too many of them.
 //
-// A *contact* is a user to whom this user has written, and has an allowance of their own. Everyone
-// else is a *stranger*. Strangers share one allowance, because anyone can register many accounts.
+// Copies count against the user's own budget at the edge. So the copy of a received file is
+// *optional*: the edge refuses it unless half of that budget is left for the user's own files.
+//
+// A *contact* is a user to whom this user has written, and everyone else is a *stranger*. Strangers
+// share a small allowance, so that spam cannot take the space of the contacts' files.
 
 import { MIB } from '../../../protocol/core/base/units.ts'
 import type { Attachment } from '../../attachments/index.ts'
@@ -16,16 +18,15 @@ export interface MessageFile {
   readonly messageKey: string
 }
 
-interface Allowance {
-  readonly bytesMax: number
-  /** A smaller file is charged this much. */
-  readonly fileBytesMin: number
+/** The files to copy, each list with the most important ones first. */
+interface CopyPlan {
+  readonly own: readonly MessageFile[]
+  readonly received: readonly MessageFile[]
 }
 
-/** This fits the largest file that a history can send, and is about a quarter of the budget. */
-const CONTACT_ALLOWANCE: Allowance = { bytesMax: 64 * MIB, fileBytesMin: 0 }
-/** The edge also limits the number of uploads a day, which strangers must not use up either. */
-const STRANGERS_ALLOWANCE: Allowance = { bytesMax: 20 * MIB, fileBytesMin: MIB }
+const STRANGERS_BYTES_MAX = 20 * MIB
+/** A stranger's smaller file is charged this much, because the edge also limits their number. */
+const STRANGER_FILE_BYTES_MIN = MIB
 
 interface History {
   /** The id of the history's document, which owns the copies. */
@@ -33,8 +34,7 @@ interface History {
   hasCopy(file: Attachment): boolean
 }
 
-/** Returns the files to copy: first the user's own, then those of contacts, then of strangers. */
-export function planCopies(messages: readonly ListedMessage[], history: History): MessageFile[] {
+export function planCopies(messages: readonly ListedMessage[], history: History): CopyPlan {
   // Newer files get the remaining space first, because older ones may have expired by now.
   const newestFirst = messages.toSorted((one, other) => other.sentAtMs - one.sentAtMs)
   const own = newestFirst.filter(({ isOwn }) => isOwn)
@@ -42,47 +42,24 @@ export function planCopies(messages: readonly ListedMessage[], history: History)
 
   // `userId` is the other party: the recipient of our own message, or the sender of a received one.
   const contacts = new Set(own.flatMap(({ userId }) => userId ?? []))
-  const { fromEachContact, fromStrangers } = groupBySender(received, contacts)
+  const isFromContact = ({ userId }: ListedMessage) => userId !== undefined && contacts.has(userId)
+  const fromContacts = received.filter(isFromContact)
+  const fromStrangers = received.filter((message) => !isFromContact(message))
 
   // The files of our own message may not be at the edge until it has been sent.
   const sent = own.filter(({ state }) => state !== 'pending' && state !== 'failed')
 
-  const ownFiles = listExpiringFiles(sent, history).filter(({ file }) => !history.hasCopy(file))
-  const contactFiles = fromEachContact.flatMap((fromContact) =>
-    selectWithin(fromContact, CONTACT_ALLOWANCE, history),
-  )
-  const strangerFiles = selectWithin(fromStrangers, STRANGERS_ALLOWANCE, history)
+  const lacksCopy = ({ file }: MessageFile) => !history.hasCopy(file)
+  const ownFiles = listExpiringFiles(sent, history).filter(lacksCopy)
+  const contactFiles = listExpiringFiles(fromContacts, history).filter(lacksCopy)
+  const strangerFiles = selectWithinAllowance(listExpiringFiles(fromStrangers, history), history)
 
-  return [...ownFiles, ...contactFiles, ...strangerFiles]
+  return { own: ownFiles, received: [...contactFiles, ...strangerFiles] }
 }
 
-/** Splits received messages into one list for each contact, and one list for all strangers. */
-function groupBySender(received: readonly ListedMessage[], contacts: ReadonlySet<string>) {
-  const byContact = new Map<string, ListedMessage[]>()
-  for (const contact of contacts) {
-    byContact.set(contact, [])
-  }
-
-  const fromStrangers: ListedMessage[] = []
-  for (const message of received) {
-    if (message.userId !== undefined && contacts.has(message.userId)) {
-      byContact.get(message.userId)?.push(message)
-    } else {
-      fromStrangers.push(message)
-    }
-  }
-
-  return { fromEachContact: [...byContact.values()], fromStrangers }
-}
-
-/** Charges the existing copies to the allowance, and returns the other files that still fit. */
-function selectWithin(
-  messages: readonly ListedMessage[],
-  { bytesMax, fileBytesMin }: Allowance,
-  history: History,
-): MessageFile[] {
-  const files = listExpiringFiles(messages, history)
-  const costOf = ({ file }: MessageFile) => Math.max(file.size, fileBytesMin)
+/** Charges the existing copies to the strangers' allowance, and returns the files that still fit. */
+function selectWithinAllowance(files: readonly MessageFile[], history: History): MessageFile[] {
+  const costOf = ({ file }: MessageFile) => Math.max(file.size, STRANGER_FILE_BYTES_MIN)
 
   // A file has one copy, however many messages contain it, so it is charged only once.
   const copied = files.filter(({ file }) => history.hasCopy(file))
@@ -91,7 +68,7 @@ function selectWithin(
 
   const fitting: MessageFile[] = []
   for (const candidate of files.filter(({ file }) => !history.hasCopy(file))) {
-    if (usedBytes + costOf(candidate) <= bytesMax) {
+    if (usedBytes + costOf(candidate) <= STRANGERS_BYTES_MAX) {
       usedBytes += costOf(candidate)
       fitting.push(candidate)
     }

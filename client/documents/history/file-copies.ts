@@ -6,8 +6,9 @@
 // copy, so they cannot leave duplicates behind.
 
 import type * as Y from 'yjs'
+import type { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { HOUR_MS } from '../../../protocol/core/base/units.ts'
-import type { Attachment } from '../../attachments/index.ts'
+import type { Attachment, AttachOptions } from '../../attachments/index.ts'
 import { type FeatureHost, nowMs } from '../../core/index.ts'
 import type { SharedDocument } from '../api.ts'
 import { isInterruption, runOnEveryChange } from './background-task.ts'
@@ -31,6 +32,8 @@ export class FileCopies {
   /** The copies that any of the user's devices has made, by `fileKey`. */
   readonly #copies: Y.Map<MessageFile>
   readonly #pausedUntilMs = new Map<string, number>()
+  /** The size of the last received file that did not fit the budget, and when to try again. */
+  #shortage = { fileBytes: 0, untilMs: -Infinity }
 
   constructor(host: FeatureHost, document: SharedDocument, store: HistoryStore) {
     this.#host = host
@@ -57,18 +60,43 @@ export class FileCopies {
     }
 
     const hasCopy = (file: Attachment) => this.#copies.has(fileKey(file))
-    const planned = planCopies(this.#store.list(), { historyId: this.#document.id, hasCopy })
+    const plan = planCopies(this.#store.list(), { historyId: this.#document.id, hasCopy })
 
-    for (const { file, messageKey } of planned) {
-      // A file that is in several messages is planned once for each of them.
-      if (hasCopy(file)) {
-        continue
+    for (const own of plan.own) {
+      await this.#attempt(own.file, () => this.#copy(own, { optional: false }))
+    }
+
+    for (const received of plan.received) {
+      await this.#attempt(received.file, () => this.#copyIfAffordable(received))
+    }
+  }
+
+  /**
+   * We learn that a file does not fit the budget only after we have downloaded it. So after one
+   * such refusal, we skip for a while all files that are no smaller.
+   */
+  async #copyIfAffordable(received: MessageFile): Promise<void> {
+    const fileBytes = received.file.size
+    if (fileBytes >= this.#shortage.fileBytes && nowMs() < this.#shortage.untilMs) {
+      return
+    }
+
+    try {
+      await this.#copy(received, { optional: true })
+    } catch (error) {
+      if ((error as WaypostError).code === 'quota' && !isInterruption(error)) {
+        this.#shortage = { fileBytes, untilMs: nowMs() + REFUSAL_PAUSE_MS }
       }
 
-      await this.#attempt(file, async () => {
-        const copy = await this.#document.attach(file)
-        this.#copies.set(fileKey(file), { file: copy, messageKey })
-      })
+      throw error
+    }
+  }
+
+  async #copy({ file, messageKey }: MessageFile, options: AttachOptions): Promise<void> {
+    // A file that is in several messages is planned once for each of them.
+    if (!this.#copies.has(fileKey(file))) {
+      const copy = await this.#document.attach(file, options)
+      this.#copies.set(fileKey(file), { file: copy, messageKey })
     }
   }
 
