@@ -7,9 +7,10 @@ import type { Attachment } from '../../client/attachments/index.ts'
 import type { FeatureHost } from '../../client/core/index.ts'
 import type { SharedDocument } from '../../client/documents/api.ts'
 import { FileCopies } from '../../client/documents/history/file-copies.ts'
-import { HistoryStore, sentKey } from '../../client/documents/history/store.ts'
+import { HistoryStore, queuedKey, sentKey } from '../../client/documents/history/store.ts'
 import { encodeCbor } from '../../protocol/core/base/cbor.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
+import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { MIB } from '../../protocol/core/base/units.ts'
 
 function createReference(number: number, size: number): Attachment {
@@ -17,19 +18,26 @@ function createReference(number: number, size: number): Attachment {
   return { name: `${number}`, type: '', size, id: text(16), key: text(32), hash: text(32) }
 }
 
-function createHistory() {
+/** The stand-in's budget has no room for an optional file above `optionalBytesMax`. */
+function createHistory({ optionalBytesMax = Infinity } = {}) {
   const doc = new Y.Doc()
   const store = new HistoryStore(doc)
   const copiedNames: string[] = []
+  const refusedNames: string[] = []
 
-  const host = { storage: { lock: async () => () => {} } }
+  const host = { storage: { lock: async () => () => {} }, report: { failure: () => () => {} } }
   const document = {
     id: 'history',
     doc,
     signal: new AbortController().signal,
     on: () => {},
     detach: async () => {},
-    attach: async (file: Attachment) => {
+    attach: async (file: Attachment, { optional = false } = {}) => {
+      if (optional && file.size > optionalBytesMax) {
+        refusedNames.push(file.name)
+        throw new WaypostError('quota', 'the budget is used up')
+      }
+
       copiedNames.push(file.name)
       return file
     },
@@ -53,23 +61,28 @@ function createHistory() {
     return { key, mailId }
   }
 
-  return { doc, store, copiedNames, add, settle }
+  return { doc, store, copiedNames, refusedNames, add, settle }
 }
 
-it("copies at most 64 MiB of each contact's files, and all of the user's own", async () => {
+it("copies at most 20 MiB of strangers' files, until a message is deleted", async () => {
   const { store, copiedNames, add, settle } = createHistory()
-  await add('to', 'mallory')
-  await add('to', 'bob')
-
-  const first = await add('from', 'mallory', createReference(1, 32 * MIB))
-  await add('from', 'mallory', createReference(2, 32 * MIB), createReference(3, 1))
-  await add('from', 'bob', createReference(4, 64 * MIB))
-  await add('to', 'mallory', createReference(5, 64 * MIB), createReference(6, 64 * MIB))
-  expect(copiedNames).toEqual(['1', '2', '4', '5', '6'])
+  const first = await add('from', 'mallory', createReference(1, 10 * MIB))
+  await add('from', 'eve', createReference(2, 10 * MIB), createReference(3, 1))
+  expect(copiedNames).toEqual(['1', '2'])
 
   store.delete(first.key)
   await settle()
-  expect(copiedNames.slice(5)).toEqual(['3'])
+  expect(copiedNames).toEqual(['1', '2', '3'])
+})
+
+it("tries only smaller files, and the user's own, after one did not fit the budget", async () => {
+  const { copiedNames, refusedNames, add } = createHistory({ optionalBytesMax: MIB })
+  await add('to', 'bob')
+  await add('from', 'bob', createReference(1, 2 * MIB), createReference(2, 3 * MIB))
+  await add('from', 'bob', createReference(3, MIB))
+  await add('to', 'bob', createReference(4, 64 * MIB))
+
+  expect({ refusedNames, copiedNames }).toEqual({ refusedNames: ['1'], copiedNames: ['3', '4'] })
 })
 
 it('charges a file once, however many messages contain it', async () => {
@@ -86,6 +99,20 @@ it('stores no receipt for a deleted message', async () => {
   const { key, mailId } = await add('to', 'bob')
   store.delete(key)
   store.setOutcome(mailId, 'delivered')
+
+  expect(doc.getMap('states').size).toBe(0)
+})
+
+it('stores no receipt for a deleted message with files', () => {
+  const { doc, store } = createHistory()
+  const key = queuedKey('upload', 'bob')
+  const encodedContent = encodeCbor(['Look'], 'message')
+  store.add(key, { userId: 'bob', isOwn: true, encodedContent, sentAtMs: 0 })
+  store.setMailId(key, 'mail')
+
+  store.delete(key)
+  store.delete(key)
+  store.setOutcome('mail', 'delivered')
 
   expect(doc.getMap('states').size).toBe(0)
 })

@@ -74,7 +74,8 @@ export class HistoryStore {
    */
   readonly #storedAtEdge: Y.Map<true>
   readonly #errors: Y.Map<HistoryMessage['error']>
-  readonly #deletedKeys: Y.Map<true>
+  /** The value is true, or the `sentKey` of the message's mail if that is another key. */
+  readonly #deletedKeys: Y.Map<true | string>
   /** Leads from a message with files to its mail, once the files have been uploaded. */
   readonly #sentKeyByQueuedKey: Y.Map<string>
   /** Each message is decoded once, so its content stays the same object from list to list. */
@@ -152,7 +153,9 @@ export class HistoryStore {
   /** Records a receipt. `delivered` is final. */
   setOutcome(mailId: string, state: 'delivered' | 'failed' | 'expired'): void {
     const keyOfMail = sentKey(mailId)
-    if (!this.isDeleted(keyOfMail) && this.#states.get(keyOfMail) !== 'delivered') {
+    const isDeleted =
+      this.isDeleted(keyOfMail) || [...this.#deletedKeys.values()].includes(keyOfMail)
+    if (!isDeleted && this.#states.get(keyOfMail) !== 'delivered') {
       this.#states.set(keyOfMail, state)
     }
   }
@@ -180,7 +183,10 @@ export class HistoryStore {
     const keyOfMail = this.#resolveSentKey(key)
 
     this.#doc.transact(() => {
-      this.#deletedKeys.set(key, true)
+      if (!this.isDeleted(key)) {
+        this.#deletedKeys.set(key, keyOfMail === key ? true : keyOfMail)
+      }
+
       this.#messages.delete(key)
       this.#states.delete(key)
       this.#errors.delete(key)
