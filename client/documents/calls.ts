@@ -36,6 +36,7 @@ import { OpenDocuments } from './open-documents.ts'
 import { type FoundDocument, openFound } from './opening.ts'
 import { saveShortcut } from './shortcuts.ts'
 import { FOLDERS, MARK } from './storage-keys.ts'
+import type { OpenedDocument } from './sync-engine.ts'
 
 /** How long `listDocuments` waits for changes to the list from the identity's other devices. */
 const LIST_WAIT_MS = 3_000
@@ -49,6 +50,17 @@ export async function openDocument(
   options: DocumentOptions,
   joinedRoom?: Room,
 ): Promise<SharedDocument> {
+  const { handle } = await openWithEngine(waypost, document, options, joinedRoom)
+  return handle
+}
+
+/** Also returns the *engine*, the parts of the client that carry out the handle's calls. */
+export async function openWithEngine(
+  waypost: Waypost,
+  document: unknown,
+  options: DocumentOptions,
+  joinedRoom?: Room,
+): Promise<OpenedDocument> {
   const target = parseTarget(document)
   const settings = checkSettings(options, target.url)
   const { password } = settings

@@ -16,7 +16,7 @@ import { createDocumentApi, DOCUMENT_EVENTS, type DocumentSource } from './docum
 import type { EarlyDocument } from './early-document.ts'
 import type { DocumentPresence } from './presence.ts'
 import { reportUncaught } from './problems.ts'
-import { enginesByApi, type SyncEngine } from './sync-engine.ts'
+import type { OpenedDocument, SyncEngine } from './sync-engine.ts'
 
 function otherDocumentError(): WaypostError {
   return new WaypostError('identity-conflict', 'this name now belongs to another document', {
@@ -53,7 +53,7 @@ export class EarlyHandle implements DocumentSource {
   constructor(
     early: EarlyDocument,
     url: string,
-    openSuccessor: (closed: AbortSignal) => Promise<SharedDocument>,
+    openSuccessor: (closed: AbortSignal) => Promise<OpenedDocument>,
   ) {
     this.#early = early
     this.id = early.id
@@ -69,8 +69,8 @@ export class EarlyHandle implements DocumentSource {
     // Destroying the Y.Doc closes the document too.
     early.doc.once('destroy', () => void this.#stateAndEvents.end().catch(reportUncaught))
 
-    this.engine = openSuccessor(this.#lifetime.signal).then((successor) =>
-      this.#mirrorSuccessor(successor),
+    this.engine = openSuccessor(this.#lifetime.signal).then((opened) =>
+      this.#mirrorSuccessor(opened),
     )
     this.engine.catch((error) => this.#handleOpenFailure(error))
   }
@@ -94,7 +94,7 @@ export class EarlyHandle implements DocumentSource {
     }
   }
 
-  async #mirrorSuccessor(successor: SharedDocument): Promise<SyncEngine> {
+  async #mirrorSuccessor({ handle: successor, engine }: OpenedDocument): Promise<SyncEngine> {
     // We cannot use the successor if we have closed meanwhile, or if it has another Y.Doc than the
     // one that the application is editing.
     const isSameDoc = successor.doc === this.doc
@@ -107,7 +107,6 @@ export class EarlyHandle implements DocumentSource {
       throw this.#early.successorError ?? otherDocumentError()
     }
 
-    const engine = enginesByApi.get(successor) as SyncEngine
     this.engine = engine
     this.#successor = successor
     this.#stopWatchingEarly()

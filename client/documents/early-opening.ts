@@ -11,6 +11,7 @@ import { formatUrl, parseId } from './document-url.ts'
 import { openEarlyDocument } from './early-documents.ts'
 import { EarlyHandle } from './early-handle.ts'
 import { loadCalls, waitWithin } from './load.ts'
+import type { OpenedDocument } from './sync-engine.ts'
 
 export async function openWhileConnecting(
   connecting: Promise<Waypost>,
@@ -74,12 +75,12 @@ async function openInBackground(
   nameOrUrl: unknown,
   { timeoutMs: _timeoutMs, signal: _signal, presence: _presence, ...options }: DocumentOptions,
   handleClosed: AbortSignal,
-): Promise<SharedDocument> {
+): Promise<OpenedDocument> {
   await sleep(0) // The application shows the stored content first.
-  const [waypost, { openDocument }] = await waitForClient(connecting)
+  const [waypost, { openWithEngine }] = await waitForClient(connecting)
   handleClosed.throwIfAborted()
 
-  return openDocument(waypost, nameOrUrl, { ...options, signal: handleClosed })
+  return openWithEngine(waypost, nameOrUrl, { ...options, signal: handleClosed })
 }
 
 /** Resolves to the client, and to the module with the ordinary `openDocument`. */

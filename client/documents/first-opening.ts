@@ -16,7 +16,7 @@ import { syncInBackground } from './background-sync.ts'
 import { callLimits } from './call-limits.ts'
 import type { DocumentOrigin } from './catalogue-items.ts'
 import { createCatalogueUpdater } from './catalogue-updater.ts'
-import { connectHandles } from './document-handle.ts'
+import { bindResource } from './document-resource.ts'
 import type { EarlyDocument } from './early-document.ts'
 import { claimEarlyDocument } from './early-documents.ts'
 import { initialUpdate } from './initial-content.ts'
@@ -69,7 +69,8 @@ export async function createSyncedDocument(
   const onClosed = updateCatalogue
   const document = await documents.connect(found.access, replica, limits, onClosed)
 
-  connectHandles(resource, document, { ownsDoc: suppliedDoc === undefined })
+  document.wasOpenedByApplication = true
+  bindResource(resource, document, { ownsDoc: suppliedDoc === undefined })
   enableSharing(documents, document, found.origin.name)
   void documents.syncWithPeers(document)
   updateCatalogue()

@@ -6,17 +6,24 @@
 
 import * as Y from 'yjs'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
-import { type FeatureHost, openHandle, type Room } from '../core/index.ts'
-import type { DocumentEvents, SharedDocument } from './api.ts'
+import { type FeatureHost, type OpenHandle, openHandle, type Room } from '../core/index.ts'
+import type { DocumentEvents } from './api.ts'
 import type { DocumentSettings } from './arguments.ts'
-import { DOCUMENT_EVENTS, type DocumentApi } from './document-api.ts'
-import { completeHandle, createHandleApi } from './document-handle.ts'
+import { DOCUMENT_EVENTS } from './document-api.ts'
+import { createHandle } from './document-handle.ts'
 import { createSyncedDocument, type FoundDocument } from './first-opening.ts'
 import { initialUpdate } from './initial-content.ts'
 import { OpenDocuments } from './open-documents.ts'
+import type { OpenedDocument } from './sync-engine.ts'
 import type { SyncedDocument } from './synced-document.ts'
 
 export type { FoundDocument }
+
+/** What a handle is built from. `lifetime` is the core's record of this one caller. */
+interface HandleParts {
+  readonly document: SyncedDocument
+  readonly lifetime: OpenHandle<DocumentEvents>
+}
 
 /** `finding` is still pending, so that the call's timeout covers the derivation of the keys too. */
 export async function openFound(
@@ -24,12 +31,12 @@ export async function openFound(
   finding: Promise<FoundDocument>,
   settings: DocumentSettings,
   room?: Room,
-): Promise<SharedDocument> {
+): Promise<OpenedDocument> {
   const { options } = settings
   const documents = OpenDocuments.of(host)
   let didCreate = false
 
-  const handle = await openHandle<DocumentEvents, SyncedDocument, DocumentApi>(host, {
+  const parts = await openHandle<DocumentEvents, SyncedDocument, HandleParts>(host, {
     title: 'the document',
     key: finding.then(({ access }) => toBase64url(access.id)),
     events: DOCUMENT_EVENTS,
@@ -54,11 +61,12 @@ export async function openFound(
         document.presence.update(options.presence)
       }
 
-      return createHandleApi({ document, registry: documents }, lifetime)
+      return { document, lifetime }
     },
   })
 
-  return completeHandle(documents, handle, room)
+  const engine = { document: parts.document, registry: documents }
+  return { handle: createHandle(engine, parts.lifetime, room), engine }
 }
 
 /** Applies a later call's invitation, which may grant a higher role, and its initial content. */

@@ -1,6 +1,7 @@
 // A document's *engine* consists of the parts of a running client that carry out the application's
 // calls on it. This file is loaded before the client has started, so it imports only types.
 
+import type { SharedDocument } from './api.ts'
 import type { OpenDocuments } from './open-documents.ts'
 import type { SyncedDocument } from './synced-document.ts'
 
@@ -11,10 +12,9 @@ export interface SyncEngine {
   readonly registry: OpenDocuments
 }
 
-/**
- * The engine behind each object that a running client's `openDocument()` has returned.
- *
- * An application can get a document before its client has started (early-handle.ts). Once it has,
- * that file calls `openDocument()` itself, and finds the engine of the result here.
- */
-export const enginesByApi = new WeakMap<object, SyncEngine>()
+/** The result of opening a document in a running client. */
+export interface OpenedDocument {
+  /** The object that the application gets. */
+  readonly handle: SharedDocument
+  readonly engine: SyncEngine
+}

@@ -126,9 +126,11 @@ export class OpenHandle<Events extends HandleEvents = HandleEvents> {
     shared.handles.add(this)
   }
 
-  /** Adds the members of `Handle` to the object that the application gets. */
-  expose<Api extends object>(api: Api): Api & HandleWithEvents<Events> {
-    const close = () => this.close()
+  /**
+   * Adds the members of `Handle` to the object that the application gets. Pass `close` if the
+   * application's call must do more than close this handle.
+   */
+  expose<Api extends object>(api: Api, close = () => this.close()): Api & HandleWithEvents<Events> {
     const on: On<Events> = (event, listener) => {
       queueMicrotask(this.onListener)
       return this.listeners.add(event, listener)
