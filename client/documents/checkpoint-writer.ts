@@ -1,18 +1,13 @@
-// Uploads a *checkpoint*, the snapshot that replaces the beginning of a document's log, when the
-// edge asks for one. The request names its *base*: the sequence number of the checkpoint to
-// replace, or 0. Only one checkpoint is uploaded at a time.
-//
-// A page has the document's content, so it builds the checkpoint as soon as it is asked. The
-// application's server stores only the log's updates, so it takes three steps:
-// 1. `handleRequest` remembers the request.
-// 2. When the server next reads the document, it learns of the request from `takeDeferredRequest`.
-// 3. It merges the updates, and passes the result to `uploadMerged`.
+// Builds and uploads a *checkpoint*, the snapshot that replaces the beginning of a document's log,
+// after the edge has asked for one. The request names its *base*: the sequence number of the
+// checkpoint to replace, or 0. Only one checkpoint is uploaded at a time.
 
 import { CheckpointSchedule } from '../../protocol/documents/checkpoint-schedule.ts'
+import type { RequestResult } from '../../protocol/documents/frames.ts'
 import { CHUNK_BYTES } from '../../protocol/documents/limits.ts'
 import type { ConnectionManager } from './connection-manager.ts'
 import type { ContentUploader, MergedLog } from './content-uploader.ts'
-import type { LogConnection, RunStep } from './log-connection.ts'
+import type { LogConnection } from './log-connection.ts'
 import type { LogSyncOptions } from './sync-types.ts'
 
 /** An edit up to this size surely fits into one frame, whatever its encryption adds. */
@@ -26,9 +21,6 @@ interface Options extends Pick<LogSyncOptions, 'storedCopy' | 'time'> {
   /** Called after each attempt, whatever its outcome. */
   onFinished(): void
 }
-
-/** Ends the upload of a checkpoint that the edge no longer wants. */
-class UnwantedCheckpoint extends Error {}
 
 export class CheckpointWriter {
   readonly #options: Options
@@ -44,37 +36,26 @@ export class CheckpointWriter {
     return this.#upload
   }
 
-  handleRequest(connection: LogConnection, base: number): void {
-    if (this.#options.storedCopy.isServerCopy) {
-      this.#schedule.defer(base)
-    } else {
-      this.#startUpload(connection, base)
-    }
+  /** False if `write` would ignore this request, so that merging the log for it would be wasted. */
+  wouldWrite(base: number): boolean {
+    const { storedCopy, time } = this.#options
+    const isReady = this.#upload === undefined && this.#schedule.mayBuild(time.nowMs())
+
+    return isReady && storedCopy.checkpointSeq === base
   }
 
   /**
-   * Returns true, once per request, if the application's server should build a checkpoint. The
-   * request's base is then that of the stored copy, because a request for any other is dropped.
+   * Makes one attempt to replace the checkpoint `base`, unless an upload is under way, and returns
+   * `upload`. If the attempt fails, the edge asks again. Without `merged`, the content comes from
+   * this device's copy.
    */
-  takeDeferredRequest(): boolean {
-    const { storedCopy, time } = this.#options
-    const isWanted = this.#schedule.takeDeferred(storedCopy.checkpointSeq, time.nowMs())
-
-    // A request during an upload is dropped. If that upload fails, the edge asks again.
-    return isWanted && this.#upload === undefined
-  }
-
-  /** Uploads a checkpoint that the application's server has built, unless one is under way. */
-  uploadMerged(connection: LogConnection, base: number, merged: MergedLog): void {
-    this.#startUpload(connection, base, merged)
-  }
-
-  /** Without `merged`, the checkpoint is built from this device's copy. */
-  #startUpload(connection: LogConnection, base: number, merged?: MergedLog): void {
-    this.#upload ??= this.#runUpload(connection, base, merged).finally(() => {
+  write(connection: LogConnection, base: number, merged?: MergedLog): Promise<void> {
+    this.#upload ??= this.#attempt(connection, base, merged).finally(() => {
       this.#upload = undefined
       this.#options.onFinished()
     })
+
+    return this.#upload
   }
 
   /**
@@ -85,37 +66,47 @@ export class CheckpointWriter {
     return this.#upload !== undefined && edit.length > SINGLE_FRAME_EDIT_BYTES
   }
 
-  /**
-   * Each step is a separate task in the connection's queue, so that edits never wait for more than
-   * one part of the upload. It stops once the checkpoint is no longer needed.
-   */
-  async #runUpload(connection: LogConnection, base: number, merged?: MergedLog): Promise<void> {
-    const { time, uploader, connections } = this.#options
+  async #attempt(connection: LogConnection, base: number, merged?: MergedLog): Promise<void> {
+    const { time, connections } = this.#options
 
     const isBackingOff = !this.#schedule.mayBuild(time.nowMs())
     if (isBackingOff) {
       return
     }
 
-    // The uploader passes each of its steps to this function. An error thrown here ends the upload,
-    // and arrives in the `catch` below.
-    const runStep: RunStep = (step) =>
-      connections.tasks.run(() => {
-        if (!this.#isStillWanted(base)) {
-          throw new UnwantedCheckpoint()
-        }
-
-        return step()
-      })
-
     try {
-      const result = await uploader.appendCheckpoint(connection, runStep, merged)
+      const result = await this.#buildAndAppend(connection, base, merged)
       this.#schedule.recordResult(result, time.nowMs())
     } catch (error) {
-      if (!(error instanceof UnwantedCheckpoint)) {
-        connections.handleFailure(connection, error)
-      }
+      connections.handleFailure(connection, error)
     }
+  }
+
+  /** Resolves to undefined if no checkpoint can be built, or if the edge's answer is unknown. */
+  async #buildAndAppend(
+    connection: LogConnection,
+    base: number,
+    merged: MergedLog | undefined,
+  ): Promise<RequestResult | undefined> {
+    const { uploader } = this.#options
+
+    const checkpoint = await this.#runStep(base, () => uploader.buildCheckpoint(merged))
+    if (checkpoint === undefined || checkpoint === 'stale') {
+      return checkpoint
+    }
+
+    return uploader.appendCheckpoint(connection, checkpoint, (send) => this.#runStep(base, send))
+  }
+
+  /**
+   * Each step is a separate task in the connection's queue, so that edits never wait for more than
+   * one part of the upload. If the checkpoint is no longer wanted by then, the step is skipped, and
+   * its result is `stale`, which is also the edge's answer to an outdated checkpoint.
+   */
+  #runStep<Result>(base: number, step: () => Promise<Result>): Promise<Result | 'stale'> {
+    return this.#options.connections.tasks.run<Result | 'stale'>(async () =>
+      this.#isStillWanted(base) ? step() : 'stale',
+    )
   }
 
   #isStillWanted(base: number): boolean {

@@ -2,6 +2,7 @@
 // edit, or a *checkpoint*: a snapshot that replaces the beginning of the log. If it is too large
 // for an entry, it is uploaded as a *blob*, which the entry names by its hash.
 
+import type { LogEntry } from '../../protocol/documents/entry.ts'
 import {
   checkpointBody,
   type LogPosition,
@@ -10,7 +11,7 @@ import {
 import type { RequestResult } from '../../protocol/documents/frames.ts'
 import { BLOB_BYTES_MAX, CHUNK_BYTES } from '../../protocol/documents/limits.ts'
 import type { EntryOpener } from './entry-opener.ts'
-import type { LogConnection, RunStep } from './log-connection.ts'
+import type { LogConnection, RunRequest } from './log-connection.ts'
 import type { SchemaGuard } from './schema-guard.ts'
 import type { LogSyncOptions } from './sync-types.ts'
 import { mergeLog } from './updates.ts'
@@ -19,6 +20,13 @@ import { mergeLog } from './updates.ts'
 export interface MergedLog {
   readonly update: Uint8Array
   readonly position: LogPosition
+}
+
+/** A checkpoint that is ready to upload. `sealed` is `update` in encrypted form. */
+export interface Checkpoint {
+  readonly entry: LogEntry
+  readonly sealed: Uint8Array
+  readonly update: Uint8Array
 }
 
 interface Options extends Pick<LogSyncOptions, 'suite' | 'membership' | 'storedCopy' | 'schema'> {
@@ -66,23 +74,15 @@ export class ContentUploader {
   }
 
   /**
-   * Without `merged`, the checkpoint is built from this device's copy. The upload can take long, so
-   * `runStep` gives other requests a turn between its parts.
-   *
-   * Resolves like `appendEdit`, and also to undefined if no checkpoint can be built.
+   * Resolves like `appendEdit`. The upload can take long, so `runRequest` gives other requests a
+   * turn between its parts.
    */
   async appendCheckpoint(
     connection: LogConnection,
-    runStep: RunStep,
-    merged?: MergedLog,
+    { entry, sealed, update }: Checkpoint,
+    runRequest: RunRequest,
   ): Promise<RequestResult | undefined> {
-    const checkpoint = await runStep(() => this.#buildCheckpoint(merged ?? this.#mergeStoredLog()))
-    if (checkpoint === undefined) {
-      return undefined
-    }
-
-    const { entry, sealed, update } = checkpoint
-    const result = await connection.append(entry, { blob: sealed, runStep })
+    const result = await connection.append(entry, { blob: sealed, runRequest })
     if (result === 'ok') {
       this.#options.opener.rememberUpload(entry, update)
     }
@@ -108,7 +108,11 @@ export class ContentUploader {
     return update && { update, position: storedCopy.position }
   }
 
-  async #buildCheckpoint(merged: MergedLog | undefined) {
+  /**
+   * Without `merged`, the content comes from this device's copy. Resolves to undefined if that
+   * cannot be merged, or if we lack the current keys.
+   */
+  async buildCheckpoint(merged = this.#mergeStoredLog()): Promise<Checkpoint | undefined> {
     const { suite, membership, schemaGuard } = this.#options
     if (merged === undefined || membership.keys === undefined) {
       return undefined

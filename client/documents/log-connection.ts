@@ -23,8 +23,11 @@ import { BLOB_BYTES_MAX, CHUNK_BYTES } from '../../protocol/documents/limits.ts'
 import { PageCounter } from './page-counter.ts'
 import { SyncFailure } from './sync-failure.ts'
 
-/** Runs one request of a longer exchange, once the connection is free for it. */
-export type RunStep = <Result>(step: () => Promise<Result>) => Promise<Result>
+/**
+ * Calls `send` for one request of a longer exchange, once the connection is free for it. To end the
+ * exchange instead, it resolves to a refusal of its own, such as `stale`.
+ */
+export type RunRequest = (send: () => Promise<Result>) => Promise<Result>
 
 /**
  * The socket treats a long silence after a frame as a sign that it is dead. `responseBytes` makes
@@ -48,7 +51,7 @@ interface AppendOptions {
    */
   readonly unreadSeq?: number
   /** Pass this to let other requests run between the parts of a long upload. */
-  readonly runStep?: RunStep
+  readonly runRequest?: RunRequest
 }
 
 export class LogConnection {
@@ -116,9 +119,10 @@ export class LogConnection {
   /** Appends an entry to the edge's log. Its blob is only uploaded if the edge requests it. */
   async append(
     entry: LogEntry,
-    { blob, unreadSeq, runStep = (step) => step() }: AppendOptions = {},
+    { blob, unreadSeq, runRequest = (send) => send() }: AppendOptions = {},
   ): Promise<Result> {
-    const request = async (frame: Uint8Array) => (await runStep(() => this.#request(frame))).result
+    const request = (frame: Uint8Array) =>
+      runRequest(async () => (await this.#request(frame)).result)
     const appendEntry = () => request(documentFrame('append', unreadSeq, encodeLogEntry(entry)))
 
     const result = await appendEntry()

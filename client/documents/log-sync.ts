@@ -158,10 +158,19 @@ export class LogSync {
         )
         break
       case 'checkpointWanted':
-        this.#checkpointWriter.handleRequest(connection, frame.number)
+        this.#receiveCheckpointRequest(connection, frame.number)
         break
       default:
         this.#options.onLiveFrame(frame)
+    }
+  }
+
+  /** A page has the content to build a checkpoint at once. The application's server does not. */
+  #receiveCheckpointRequest(connection: LogConnection, base: number): void {
+    if (this.#options.storedCopy.isServerCopy) {
+      this.serverWriter.keepCheckpointRequest(base)
+    } else {
+      void this.#checkpointWriter.write(connection, base)
     }
   }
 

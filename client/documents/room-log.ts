@@ -153,14 +153,14 @@ export class RoomLog {
     const { storedCopy, logSync, membership } = this.#replica
     const updates = storedCopy.rows.map(({ update }) => update)
 
-    const isCheckpointWanted = logSync.serverWriter.takeCheckpointRequest()
-    if (!isCheckpointWanted) {
+    const base = logSync.serverWriter.takeCheckpointRequest()
+    if (base === undefined) {
       return { updates }
     }
 
     const { seq, digest } = storedCopy.position
     const checkpointRequest = {
-      base: storedCopy.checkpointSeq,
+      base,
       position: { seq, digest },
       rosterVersion: membership.roster.version,
     }

@@ -1,6 +1,10 @@
 // Writes to a document's log for the application's server. A page records edits in its Y.Doc, and
 // they are appended later. The server has no such Y.Doc, so its caller (room-log.ts) supplies each
 // update and each *checkpoint* (a snapshot of the log), and repeats the attempts that fail.
+//
+// The edge's request for a checkpoint names its *base*, the sequence number of the one to replace.
+// We keep the request until the caller next reads the log. The caller then takes it, merges the
+// updates that it has read, and offers us the result.
 
 import type { RequestResult } from '../../protocol/documents/frames.ts'
 import { PROBLEM_BY_RESULT, type SyncState } from '../../protocol/documents/sync-state.ts'
@@ -18,6 +22,8 @@ interface Options {
 
 export class ServerWriter {
   readonly #options: Options
+  /** The base of the edge's request for a checkpoint, until the caller takes it. */
+  #requestedBase: number | undefined
 
   constructor(options: Options) {
     this.#options = options
@@ -64,22 +70,23 @@ export class ServerWriter {
     return result === 'ok'
   }
 
-  /** Returns true, once per request, if the edge has asked for a new checkpoint. */
-  takeCheckpointRequest(): boolean {
-    return this.#options.checkpointWriter.takeDeferredRequest()
+  keepCheckpointRequest(base: number): void {
+    this.#requestedBase = base
   }
 
-  /**
-   * Makes one attempt to replace the checkpoint whose sequence number is `base`. If that fails, the
-   * edge asks again.
-   */
+  /** Forgets the request that we have kept, and returns its base if it can be carried out now. */
+  takeCheckpointRequest(): number | undefined {
+    const base = this.#requestedBase
+    this.#requestedBase = undefined
+
+    return base !== undefined && this.#options.checkpointWriter.wouldWrite(base) ? base : undefined
+  }
+
+  /** Makes one attempt, and never rejects. If it fails, the edge asks again. */
   async offerCheckpoint(base: number, merged: MergedLog): Promise<void> {
     const { connections, checkpointWriter } = this.#options
     if (connections.latest !== undefined) {
-      checkpointWriter.uploadMerged(connections.latest, base, merged)
+      await checkpointWriter.write(connections.latest, base, merged)
     }
-
-    // Wait for whichever upload is under way, if any. This never rejects.
-    await checkpointWriter.upload
   }
 }

@@ -1,6 +1,6 @@
 // Decides whether a client builds a *checkpoint*, the snapshot that replaces the beginning of a
-// document's log, when the edge asks for one. The edge names the checkpoint to replace by its
-// position in the log, called its *base*. client/documents/checkpoint-writer.ts does the work.
+// document's log, when the edge asks for one.
+// client/documents/checkpoint-writer.ts does the work.
 
 import type { RequestResult } from './frames.ts'
 
@@ -12,8 +12,6 @@ const CHECKPOINT_RETRY_MS = 300_000
 
 export class CheckpointSchedule {
   #retryAtMs = 0
-  /** The base of the request that `defer` has kept. */
-  #deferredBase: number | undefined
 
   mayBuild(nowMs: number): boolean {
     return nowMs >= this.#retryAtMs
@@ -27,21 +25,5 @@ export class CheckpointSchedule {
     if (result !== 'ok' && result !== 'stale') {
       this.#retryAtMs = nowMs + CHECKPOINT_RETRY_MS
     }
-  }
-
-  /**
-   * Keeps the edge's request for later. An application's server stores the log without applying it,
-   * so it cannot build a checkpoint at once.
-   */
-  defer(base: number): void {
-    this.#deferredBase = base
-  }
-
-  /** Forgets the deferred request, and returns true if it should be carried out now. */
-  takeDeferred(currentBase: number, nowMs: number): boolean {
-    const isStillWanted = this.#deferredBase === currentBase
-    this.#deferredBase = undefined
-
-    return isStillWanted && this.mayBuild(nowMs)
   }
 }

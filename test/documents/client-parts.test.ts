@@ -2,8 +2,10 @@
 
 import { expect, it } from 'vitest'
 import * as Y from 'yjs'
+import { CheckpointWriter } from '../../client/documents/checkpoint-writer.ts'
 import { decodeSyncMessage } from '../../client/documents/peer-messages.ts'
 import { DocumentPresence } from '../../client/documents/presence.ts'
+import { ServerWriter } from '../../client/documents/server-writer.ts'
 import { tryUpdates } from '../../client/documents/updates.ts'
 import { WireError } from '../../protocol/core/base/bytes.ts'
 import { encodeCbor } from '../../protocol/core/base/cbor.ts'
@@ -45,4 +47,17 @@ it('notices a deep deletion even if Yjs cleans up formatting afterwards', () => 
   target.getText('body')
 
   expect(tryUpdates(target, [Y.encodeStateAsUpdate(source)])).toBe(false)
+})
+
+it("gives the server a request for a checkpoint once, and only for the log's current one", () => {
+  const options = { storedCopy: { checkpointSeq: 5 }, time: { nowMs: () => 0 } }
+  const checkpointWriter = new CheckpointWriter(options as never)
+  const writer = new ServerWriter({ checkpointWriter } as never)
+
+  writer.keepCheckpointRequest(5)
+  expect(writer.takeCheckpointRequest()).toBe(5)
+  expect(writer.takeCheckpointRequest()).toBeUndefined()
+
+  writer.keepCheckpointRequest(2)
+  expect(writer.takeCheckpointRequest()).toBeUndefined()
 })

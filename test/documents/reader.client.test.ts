@@ -8,7 +8,7 @@ import { promisify } from 'node:util'
 import { afterAll, beforeAll, expect, it, vi } from 'vitest'
 import * as Y from 'yjs'
 import { getFeatureHost } from '../../client/core/index.ts'
-import { ContentUploader } from '../../client/documents/content-uploader.ts'
+import { CheckpointWriter } from '../../client/documents/checkpoint-writer.ts'
 import { openDocument, type SharedDocument } from '../../client/documents/index.ts'
 import { OpenDocuments } from '../../client/documents/open-documents.ts'
 import { openClient } from '../support/clients.ts'
@@ -71,7 +71,7 @@ it('the independent reader joins by invitation, reads across a key rotation, and
   await append(ada, ', by Ada')
 
   // Without a checkpoint, the large edit stays in the log.
-  using _ = vi.spyOn(ContentUploader.prototype, 'appendCheckpoint').mockResolvedValue('stale')
+  using _ = vi.spyOn(CheckpointWriter.prototype, 'write').mockResolvedValue()
   await append(ada, '.'.repeat(200_000))
   expect(await runReader(link)).toEqual({
     roster: 7,

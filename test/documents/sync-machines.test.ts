@@ -193,17 +193,6 @@ describe('the schedule of checkpoints', () => {
     expect(schedule.mayBuild(299_999)).toBe(false)
     expect(schedule.mayBuild(300_000)).toBe(true)
   })
-
-  it('hands out a deferred request once, and only for the current checkpoint', () => {
-    const schedule = new CheckpointSchedule()
-
-    schedule.defer(5)
-    expect(schedule.takeDeferred(5, 0)).toBe(true)
-    expect(schedule.takeDeferred(5, 0)).toBe(false)
-
-    schedule.defer(5)
-    expect(schedule.takeDeferred(9, 0)).toBe(false)
-  })
 })
 
 describe('work on a closed document', () => {

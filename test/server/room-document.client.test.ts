@@ -7,8 +7,8 @@ import { afterAll, beforeAll, expect, it, onTestFinished, vi } from 'vitest'
 import * as Y from 'yjs'
 import { download } from '../../client/attachments/index.ts'
 import { getFeatureHost } from '../../client/core/host/feature-registry.ts'
+import { CheckpointWriter } from '../../client/documents/checkpoint-writer.ts'
 import { syncClosedDocuments } from '../../client/documents/closed-documents.ts'
-import { ContentUploader } from '../../client/documents/content-uploader.ts'
 import { listDocuments, openDocument } from '../../client/documents/index.ts'
 import { OpenDocuments } from '../../client/documents/open-documents.ts'
 import { roomAccess } from '../../client/documents/room-document.ts'
@@ -421,9 +421,7 @@ it("rotates the key without applying a writer's content, which can take minutes"
   const document = await documents.connect(key, replica)
 
   // The attacker's own client must not apply the update, which it also would for a checkpoint.
-  const checkpoints = vi
-    .spyOn(ContentUploader.prototype, 'appendCheckpoint')
-    .mockResolvedValue('ok')
+  const checkpoints = vi.spyOn(CheckpointWriter.prototype, 'write').mockResolvedValue()
   onTestFinished(() => checkpoints.mockRestore())
   skipSlowUpdate(replica.doc, count)
   replica.storedCopy.addPending(slowUpdate(count))
