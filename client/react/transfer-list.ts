@@ -99,10 +99,7 @@ export class TransferList {
     }
   }
 
-  /**
-   * Adds a row. It replaces an earlier offer of the same file, whose later updates are then
-   * ignored.
-   */
+  /** Adds a row. It replaces an earlier offer of the same file, which we decline or stop. */
   #add(details: TransferDetails, run: RunTransfer, decline?: () => void): FileTransfer {
     const isListed = (): boolean => this.#trackers.get(details.key) === tracker
     const tracker: TransferTracker = new TransferTracker(details, {
@@ -121,7 +118,10 @@ export class TransferList {
       },
     })
 
+    const replaced = this.#trackers.get(details.key)
     this.#trackers.set(details.key, tracker)
+    replaced?.row.remove()
+
     this.#renderRows()
     return tracker.row
   }
