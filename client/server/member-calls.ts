@@ -150,6 +150,7 @@ async function send(
 
   const { userId, room } = (to ?? {}) as { userId?: string; room?: string }
   if (room !== undefined && userId === undefined) {
+    checkRoomName(room)
     const id = await server.transport.run('sendToRoom', { channel, message, room, options })
     return { id }
   }

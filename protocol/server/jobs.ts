@@ -129,17 +129,17 @@ export function encodeResult(result: unknown): Uint8Array<ArrayBuffer> {
   return encodeOutcome({ kind: 'done', result })
 }
 
-/**
- * Encodes an error for the caller, or throws it again if it is of an unexpected class. The client's
- * public methods, which the jobs call, report a wrong argument as a TypeError or a RangeError.
- */
+/** A job throws this if its caller has passed a wrong argument. Any other TypeError is our bug. */
+export class MisuseError extends TypeError {}
+
+/** Encodes an error for the caller, or throws it again if it is of an unexpected class. */
 export function encodeFailure(error: unknown): Uint8Array<ArrayBuffer> {
   if (error instanceof WaypostError) {
     const { code, reason, message, hint, retryAfterMs } = error
     return encodeOutcome({ kind: 'failed', code, reason, message, hint, retryAfterMs })
   }
 
-  if (error instanceof TypeError || error instanceof RangeError) {
+  if (error instanceof MisuseError) {
     return encodeOutcome({ kind: 'misused', message: error.message })
   }
 
