@@ -336,7 +336,7 @@ it('closes the catalogue again if its notes cannot be read', async () => {
   expect(openCount).toBe(0)
 })
 
-it('keeps an unlisted document off the list if its deletion is reported on the same day', async () => {
+it('keeps a document unlisted if its deletion is reported on the same day', async () => {
   const ada = await open('ada')
   await claimDeletion(ada, await openCopy(ada, 'draft', { listed: false }))
 

@@ -57,7 +57,7 @@ export function planCopies(messages: readonly ListedMessage[], history: History)
   return { own: ownFiles, received: [...contactFiles, ...strangerFiles] }
 }
 
-/** Charges the existing copies to the strangers' allowance, and returns the files that still fit. */
+/** Charges the existing copies to the strangers' allowance, and returns the others that fit. */
 function selectWithinAllowance(files: readonly MessageFile[], history: History): MessageFile[] {
   const costOf = ({ file }: MessageFile) => Math.max(file.size, STRANGER_FILE_BYTES_MIN)
 
