@@ -4,6 +4,9 @@
 //
 // A *restore* writes a backup into the storage, one page at a time. A *rewind* has Cloudflare
 // return the storage to an earlier time. The *catalog* lists the objects that have data.
+//
+// A request that the object cannot make sense of throws a RangeError, TypeError or SyntaxError. The
+// Worker reports those to the administrator as refusals, and any other error as its own fault.
 
 import { BACKED_UP_STORES, storeName } from '../../../protocol/admin/recovery/catalog.ts'
 import type {
@@ -144,31 +147,26 @@ class Recovery implements ObjectPart {
       return 'restored'
     }
 
-    try {
-      const { outcome, alarmAtMs } = writePage(storage, write)
-      const hasReplacedStorage = outcome === 'restored'
-      if (!hasReplacedStorage) {
-        return outcome
-      }
-
-      return this.#restartAfter(() =>
-        alarmAtMs ? storage.setAlarm(alarmAtMs) : storage.deleteAlarm(),
-      )
-    } catch (error) {
-      // A bad page makes SQLite throw plain errors, which we cannot tell from any others.
-      throw toRefusal(error)
+    const { outcome, alarmAtMs } = writePage(storage, write)
+    const hasReplacedStorage = outcome === 'restored'
+    if (!hasReplacedStorage) {
+      return outcome
     }
+
+    return this.#restartAfter(() =>
+      alarmAtMs ? storage.setAlarm(alarmAtMs) : storage.deleteAlarm(),
+    )
   }
 
   /** Restarts the object with the storage that it had at an earlier time. */
   async #rewind(toMs: number): Promise<undefined> {
     const { storage } = this.#ctx
-    try {
-      await storage.onNextSessionRestoreBookmark(await storage.getBookmarkForTime(toMs))
-    } catch (error) {
-      throw toRefusal(error)
-    }
+    const bookmark = await storage.getBookmarkForTime(toMs).catch((cause: Error) => {
+      // Unless the platform has failed, it has no copy of this object from that time.
+      throw isPlatformFault(cause) ? cause : new RangeError(cause.message, { cause })
+    })
 
+    await storage.onNextSessionRestoreBookmark(bookmark)
     return this.#restartAfter(async () => {})
   }
 
@@ -187,7 +185,10 @@ class Recovery implements ObjectPart {
   }
 }
 
-/** The Worker passes the message of a RangeError on to the administrator. */
-function toRefusal(cause: unknown): RangeError {
-  return new RangeError((cause as Error).message, { cause })
+/**
+ * Returns true if the platform has failed, rather than rejected our arguments. It marks temporary
+ * failures with one of two flags, and hides the details of all others behind "internal error".
+ */
+function isPlatformFault(error: Error & { retryable?: boolean; overloaded?: boolean }): boolean {
+  return error.retryable || error.overloaded || error.message.startsWith('internal error')
 }

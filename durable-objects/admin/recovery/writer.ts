@@ -15,6 +15,12 @@ import { fromJsonSafe } from './values.ts'
 const STAGING_TABLE = `${RECOVERY_PREFIX}pages`
 const CREATE_STAGING_TABLE = `CREATE TABLE IF NOT EXISTS ${STAGING_TABLE} (restore TEXT NOT NULL, page INTEGER NOT NULL, part BLOB NOT NULL)`
 
+/**
+ * SQLite's errors have no class, but their message includes a result code. These codes mean that a
+ * statement or a value is wrong, unlike those for a full or damaged disk (sqlite.org/rescode.html).
+ */
+const INVALID_SQL = /\bSQLITE_(?:ERROR|CONSTRAINT|MISMATCH|RANGE|TOOBIG|AUTH)/
+
 /** The result of writing a page. */
 export interface Written {
   readonly outcome: Outcome
@@ -132,7 +138,17 @@ function deleteAllData(storage: DurableObjectStorage): void {
   }
 }
 
-function insertPage(
+/** Throws a RangeError if SQLite rejects the page's content. */
+function insertPage(storage: DurableObjectStorage, content: PageContent): void {
+  try {
+    insertContent(storage, content)
+  } catch (cause) {
+    const { message } = cause as Error
+    throw INVALID_SQL.test(message) ? new RangeError(message, { cause }) : cause
+  }
+}
+
+function insertContent(
   { sql, kv }: DurableObjectStorage,
   { schema = [], rows, entries }: PageContent,
 ): void {

@@ -2,7 +2,7 @@
 
 import { runInDurableObject } from 'cloudflare:test'
 import { env } from 'cloudflare:workers'
-import { expect, it } from 'vitest'
+import { expect, it, vi } from 'vitest'
 import type { Page } from '../../../protocol/admin/recovery/pages.ts'
 import { administered, asAdmin } from '../../support/edge/admin.ts'
 import { fetchEdge } from '../../support/edge/request.ts'
@@ -91,6 +91,35 @@ it('a backup copies arbitrary tables, indexes, values and the alarm in pages, an
       ),
     ).toEqual([VALUE, ALARM_AT_MS])
   }))
+
+it('a restore reports a full disk as a fault of the edge, and not as a refusal of the page', () =>
+  administered(async () => {
+    const fault = new Error('database or disk is full: SQLITE_FULL')
+    await inside('n/full', ({ kv }) => {
+      vi.spyOn(kv, 'put').mockImplementationOnce(() => {
+        throw fault
+      })
+    })
+
+    const page = { schema: [], rows: [], entries: [['key', 1]] }
+    const { status, body } = await asAdmin('PUT', path('n/full', '&restore=a&last=true'), page)
+    expect([status, body.error.code]).toEqual([500, 'internal'])
+  }))
+
+it.each([
+  [new Error('the time is before this database existed'), 400],
+  [new Error('internal error; reference = 1'), 500],
+  [Object.assign(new Error('the connection was lost'), { retryable: true }), 500],
+])('a rollback that fails with "%s" answers with status %i', (error, status) =>
+  administered(async () => {
+    await inside('n/past', (storage) => {
+      vi.spyOn(storage, 'getBookmarkForTime').mockRejectedValueOnce(error)
+    })
+
+    const response = await asAdmin('POST', path('n/past', `&at=${Date.now() - 1_000}`))
+    expect(response.status).toBe(status)
+  }),
+)
 
 it('a backup keeps negative zero and invalid dates', () =>
   administered(async () => {
