@@ -24,13 +24,21 @@ const CHECK_EVERY_MS = 1_000
 const SUMMARY_EVERY_MS = 600_000
 const EXIT_WAIT_MS = 5_000
 
+/**
+ * Our API begins every error about an invalid argument with the name of the function. These are the
+ * functions that receive this command's options.
+ */
+const FUNCTION_NAME = /^(?:startPeer|connect|configure): /
+
 export async function peer(edges: readonly string[], flags: Flags): Promise<void> {
   if (edges.length === 0) {
     throw usageError('The URL of the edge is missing, such as http://localhost:8787')
   }
 
   const stopped = stopSignal({ outlivesParent: true })
-  const runningPeer = await start(edges, await toPeerOptions(flags))
+  const runningPeer = await startPeer(edges, await toPeerOptions(flags)).catch((error) => {
+    throw explainStartError(error)
+  })
   const stopLogging = logActivity(runningPeer)
 
   await stopped
@@ -47,17 +55,19 @@ function usageError(message: string): CommandError {
   return new CommandError(message, helpHint('peer'))
 }
 
-async function start(edges: readonly string[], options: PeerOptions): Promise<AlwaysOnPeer> {
-  try {
-    return await startPeer(edges, options)
-  } catch (error) {
-    // `startPeer` reports invalid options with the first two, and a refusal with the third.
-    const isExpected =
-      error instanceof TypeError || error instanceof RangeError || error instanceof WaypostError
-
-    // The user has not called these functions, so their names would only confuse.
-    throw isExpected ? usageError(error.message.replace(/^(?:connect|startPeer): /, '')) : error
+/** Converts an expected failure into a CommandError. A bug keeps its error and its stack trace. */
+export function explainStartError(error: unknown): unknown {
+  if (error instanceof WaypostError) {
+    return new CommandError(error.message, error.hint)
   }
+
+  const isMisuse = error instanceof TypeError || error instanceof RangeError
+  if (isMisuse && FUNCTION_NAME.test(error.message)) {
+    // The user has not called that function, so its name would only confuse.
+    return usageError(error.message.replace(FUNCTION_NAME, ''))
+  }
+
+  return error
 }
 
 async function toPeerOptions(flags: Flags): Promise<PeerOptions> {

@@ -235,13 +235,12 @@ function checkPeerOptions(options: PeerOptions): void {
     }
   }
 
-  // Parsing throws if a document's URL or a CID is invalid.
   for (const document of documents) {
-    parseKeepRequest({ document })
+    checkKeepRequest({ document })
   }
 
   for (const cid of content) {
-    parseKeepRequest({ content: cid })
+    checkKeepRequest({ content: cid })
   }
 
   for (const name of ['uploadKbps', 'downloadKbps', 'diskMb'] as const) {
@@ -253,5 +252,14 @@ function checkPeerOptions(options: PeerOptions): void {
     if (!Number.isFinite(value) || value <= 0) {
       throw new RangeError(`startPeer: ${name} must be a number above 0`)
     }
+  }
+}
+
+/** Throws a TypeError if a document's URL or a CID is invalid. */
+function checkKeepRequest(request: KeepRequest): void {
+  try {
+    parseKeepRequest(request)
+  } catch (cause) {
+    throw new TypeError(`startPeer: ${(cause as Error).message}`, { cause })
   }
 }

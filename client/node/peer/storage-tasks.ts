@@ -195,8 +195,8 @@ export function parseKeepRequest(request: KeepRequest): KeptItem {
 
   try {
     return { kind: 'content', name: CID.parse(content as string).toString() }
-  } catch {
-    throw new TypeError('expected the invite URL of a document, or a CID from dht.put()')
+  } catch (cause) {
+    throw new TypeError('expected the invite URL of a document, or a CID from dht.put()', { cause })
   }
 }
 
