@@ -4,7 +4,13 @@
 
 import { runChecks } from '../client/core/doctor/checks.ts'
 import type { Health } from '../client/core/doctor/edge-checks.ts'
-import type { Check, Examination, Findings, Platform } from '../client/core/doctor/examination.ts'
+import type {
+  Check,
+  Examination,
+  Findings,
+  ObservedNat,
+  Platform,
+} from '../client/core/doctor/examination.ts'
 import {
   describeVerdict,
   type Finding,
@@ -16,6 +22,7 @@ import { observeNat as probeNatWithStun } from '../client/core/webrtc/node-stun.
 import { connect, type WaypostError } from '../client/index.ts'
 import { plural } from '../protocol/core/base/format.ts'
 import { DEFAULT_NETWORK } from '../protocol/core/base/names.ts'
+import type { IceServer } from '../protocol/core/edge/bootstrap.ts'
 import { stunUrls } from '../protocol/core/webrtc/paths/nat.ts'
 import { edgeUrl, isLocal, tokenOption } from './admin-api.ts'
 import { CommandError } from './command-error.ts'
@@ -112,7 +119,7 @@ async function hasHealthRoute(url: URL): Promise<boolean> {
     const health: Health = await response.json()
     return health.status !== undefined
   } catch {
-    return false
+    return false // The check of the edge repeats a request, and reports why it fails.
   }
 }
 
@@ -130,16 +137,22 @@ async function nodePlatform(
     network,
     token: token ?? '',
     tokenAdvice: "Put a user's token into WAYPOST_TOKEN, or the edge's secret into TOKEN_SECRET.",
-    udp: {
-      async observeNat(servers) {
-        const { nat, mapped } = await probeNatWithStun(stunUrls(servers))
-        return { type: nat, publicAddress: mapped[0]?.host }
-      },
-      testTurn,
-    },
+    udp: { observeNat, testTurn },
     checks: [checkTurnCost, (examination) => checkMessage(examination, options), ...goalChecks],
     explainSilence: (error) => explainMissingResponse(url, error),
   }
+}
+
+async function observeNat(servers: readonly IceServer[]): Promise<ObservedNat> {
+  const urls = stunUrls(servers)
+  const { nat, mapped, lookupErrors } = await probeNatWithStun(urls)
+
+  const hasAskedNoServer = lookupErrors.length === urls.length
+  if (hasAskedNoServer) {
+    throw lookupErrors[0]
+  }
+
+  return { type: nat, publicAddress: mapped[0]?.host }
 }
 
 function explainMissingResponse(url: URL, error: Error) {
@@ -213,7 +226,8 @@ async function timeMessage({ url, network }: Platform, roomName: string): Promis
   return Math.round(performance.now() - startedAtMs)
 }
 
-function explainLostMessage({ code, message, hint }: WaypostError, { token }: Platform) {
+export function explainLostMessage(error: WaypostError, { token }: Platform) {
+  const { code, message, hint, cause } = error
   if (code === 'quota') {
     return outOfQuota(message)
   }
@@ -231,12 +245,11 @@ function explainLostMessage({ code, message, hint }: WaypostError, { token }: Pl
     return { what, advice: hint }
   }
 
-  // These two codes do not say who is at fault. But if the edge has answered with an error of its
-  // own, the message quotes that, such as "keeps failing" from
-  // workers/core/metrics/object-calls.ts.
-  const isEdgeAtFault = /internal|keeps failing/.test(message)
-  const advice = isEdgeAtFault
-    ? 'The fault is in the edge. Check its log.'
+  // These two codes do not say who is at fault. But if the edge has answered with an error, `cause`
+  // is the edge's own code for it.
+  const hasEdgeAnswered = typeof cause === 'string'
+  const advice = hasEdgeAnswered
+    ? `The edge has answered with the error "${cause}". Check its log.`
     : 'A proxy or firewall may interrupt WebSockets and event streams. Try another network.'
 
   return { what, advice }

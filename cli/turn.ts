@@ -45,10 +45,16 @@ export async function testTurn(servers: readonly IceServer[]): Promise<TurnResul
     return { kind: 'untestable' }
   }
 
-  // A server without an IPv4 address cannot be tested from here.
-  const [address] = await stunServers(chosen.url).catch(() => [])
+  let addresses: UdpAddress[]
+  try {
+    addresses = await stunServers(chosen.url)
+  } catch (error) {
+    return { kind: 'unresolved', reason: (error as Error).message }
+  }
+
+  const [address] = addresses
   if (address === undefined) {
-    return { kind: 'untestable' }
+    return { kind: 'unresolved', reason: 'its name has no address' }
   }
 
   // Both requests use one socket, because the server's nonce is valid only for the client port that

@@ -17,11 +17,8 @@ export function webrtcProbes(): UdpProbes | undefined {
   }
 }
 
-async function observeNat(servers: readonly IceServer[]): Promise<ObservedNat | undefined> {
-  const gathered = await gather(servers).catch(() => undefined)
-  if (gathered === undefined) {
-    return undefined
-  }
+async function observeNat(servers: readonly IceServer[]): Promise<ObservedNat> {
+  const gathered = await gather(servers)
 
   // A server-reflexive candidate is our address as a STUN server saw it.
   const reflexive = gathered.candidates.find(({ type }) => type === 'srflx')

@@ -31,8 +31,8 @@ export interface Platform {
 }
 
 export interface UdpProbes {
-  /** Resolves to undefined if the probe could not be started. */
-  observeNat(servers: readonly IceServer[]): Promise<ObservedNat | undefined>
+  /** Rejects if no server could be asked, for example because none of their names resolves. */
+  observeNat(servers: readonly IceServer[]): Promise<ObservedNat>
   testTurn(servers: readonly IceServer[]): Promise<TurnResult>
 }
 
@@ -45,6 +45,8 @@ export interface ObservedNat {
 export type TurnResult =
   | { readonly kind: 'works'; readonly echoMs?: number }
   | { readonly kind: 'refused' | 'silent' | 'untestable' }
+  /** The server's address could not be looked up. */
+  | { readonly kind: 'unresolved'; readonly reason: string }
   /** `reason` is set if the test ended with an error, rather than by timing out. */
   | { readonly kind: 'failed'; readonly reason?: string }
 

@@ -52,6 +52,7 @@ function parseReply<Body>(url: URL, status: number, text: string): Reply<Body> {
     return { failure: outOfQuota(planLimit) }
   }
 
+  // A body that is not JSON comes from some other server.
   const body: (Body & ErrorBody) | undefined = unlessThrown(() => JSON.parse(text))
   if (typeof body !== 'object' || body === null) {
     return { failure: notAnEdge(url) }

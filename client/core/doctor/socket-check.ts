@@ -76,6 +76,8 @@ function describeTimes({ openMs, roundTripMs }: SocketTimes): string {
 /** Resolves to undefined if the socket does not reach the edge. */
 function timeSocket(httpUrl: URL, subprotocols: string[]): Promise<SocketTimes | undefined> {
   const url = httpUrl.href.replace(/^http/, 'ws')
+
+  // The constructor throws if the page's content security policy forbids the socket.
   const socket = unlessThrown(() => new WebSocket(url, subprotocols))
   if (socket === undefined) {
     return Promise.resolve(undefined)

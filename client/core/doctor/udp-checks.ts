@@ -15,6 +15,8 @@ const udp = outcomes('udp', 'UDP')
 const nat = outcomes('nat', 'NAT')
 const turn = outcomes('turn', 'TURN')
 
+const NAT_NOT_CHECKED = nat.warn('Cannot be checked without a response from a STUN server.')
+
 const NAT_FINDINGS: Readonly<Record<NatType, Finding>> = {
   open: nat.ok('None. This device has a public address.'),
   cone: nat.ok(
@@ -27,7 +29,7 @@ const NAT_FINDINGS: Readonly<Record<NatType, Finding>> = {
   unknown: nat.ok(
     'There is a NAT, but detecting its type takes two STUN servers. Most types allow direct connections.',
   ),
-  'udp-blocked': nat.warn('Cannot be checked without a response from a STUN server.'),
+  'udp-blocked': NAT_NOT_CHECKED,
 }
 
 /** Checks UDP and the NAT together, because one round of STUN requests reveals both. */
@@ -46,15 +48,24 @@ export async function checkUdpAndNat(examination: Examination): Promise<Findings
       'This edge has no STUN server, so direct connections only work within one local network.',
       'The operator of the edge can set ICE_SERVERS.',
     )
-    return [noServer, NAT_FINDINGS['udp-blocked']]
+    return [noServer, NAT_NOT_CHECKED]
   }
 
-  const observed = await platform.udp.observeNat(bootstrap.iceServers)
-  if (observed === undefined) {
-    return []
+  let observed: ObservedNat
+  try {
+    observed = await platform.udp.observeNat(bootstrap.iceServers)
+  } catch (error) {
+    return [udp.warn(`Could not ask any STUN server: ${(error as Error).message}`), NAT_NOT_CHECKED]
   }
 
   examination.nat = observed.type
+
+  // Silence does not prove that UDP is blocked if the browser was busy, or the device has IPv6.
+  const isInconclusive = observed.type === 'unknown' && observed.publicAddress === undefined
+  if (isInconclusive) {
+    return [udp.warn('No STUN server responded in time, but UDP may still work.'), NAT_NOT_CHECKED]
+  }
+
   return [udpFinding(observed), NAT_FINDINGS[observed.type]]
 }
 
@@ -132,6 +143,11 @@ export function turnFinding(result: TurnResult): Finding {
         `The server does not relay data. ${RELAYED}`,
         result.reason ??
           'Either this network blocks it, in which case TURN over TLS on port 443 would help, or the edge has the wrong TURN secret.',
+      )
+    case 'unresolved':
+      return turn.bad(
+        `Could not find an IPv4 address for the server: ${result.reason}`,
+        'Check that this network resolves its name, and that the edge has the right TURN_URLS.',
       )
     case 'untestable':
       return turn.skipped('There are credentials, but no server to test them with over UDP.')

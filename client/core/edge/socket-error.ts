@@ -157,5 +157,5 @@ export function errorForCloseCode(
   const isAboutPass = refusal.startsWith('pass')
   const isReadable = explanation !== '' && !isAboutPass
   const fallback = `${url.origin} closed the connection: ${refusal}; try again later`
-  return refusalError('edge-unreachable', isReadable ? explanation : fallback)
+  return refusalError('edge-unreachable', isReadable ? explanation : fallback, { cause: refusal })
 }
