@@ -41,7 +41,7 @@ export const COMMANDS: Readonly<Record<string, Command>> = {
         help: 'The port of the edge behind Vite. Default: the first free one from 8787',
         value: '<number>',
       },
-      host: { help: 'Let other devices on your network open the app' },
+      host: { help: 'Let other devices on your network open the app that Vite serves' },
       cloud: {
         help: 'Imitate Cloudflare, with short-lived isolates, evictions, quotas and billing meters',
       },

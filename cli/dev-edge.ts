@@ -26,8 +26,6 @@ const EVICTIONS_PER_SECOND = 0.3
 export interface EdgeMode {
   /** Runs the edge inside a simulation of Cloudflare. */
   readonly isCloud: boolean
-  /** Lets other devices on the network reach the edge directly. Only wrangler can offer that. */
-  readonly isShared: boolean
 }
 
 /** `site` is the folder of a built site, which is then served along with the edge. */
@@ -35,7 +33,7 @@ export async function startEdge(
   project: Project,
   port: number,
   site: string | undefined,
-  { isCloud, isShared }: EdgeMode,
+  { isCloud }: EdgeMode,
 ): Promise<LocalEdge> {
   if (isCloud) {
     return startInMiniflare(project, port, site)
@@ -48,12 +46,11 @@ export async function startEdge(
     return startInWorkerd(project, port)
   }
 
-  const hostFlags = isShared ? ['--ip', '0.0.0.0'] : []
   const workerFlags = project.hasWorker
     ? await prepareOwnWorker(project, site)
     : await prepareGeneratedWorker(project, site)
 
-  return startInWrangler(project, port, [...hostFlags, ...workerFlags])
+  return startInWrangler(project, port, workerFlags)
 }
 
 export function reportCrash(): never {

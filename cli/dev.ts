@@ -20,7 +20,7 @@ export interface DevOptions {
   readonly port: number | undefined
   /** The edge has a port of its own while Vite serves the application. */
   readonly edgePort: number | undefined
-  /** Lets other devices on the network open the application. */
+  /** Lets other devices on the network open the application. This needs Vite. */
   readonly isShared: boolean
   /** Runs the edge inside a simulation of Cloudflare. */
   readonly isCloud: boolean
@@ -54,6 +54,16 @@ export async function dev(project: Project, options: DevOptions): Promise<void> 
     )
   }
 
+  // Vite passes on only the routes of the edge and the application. The other servers would also
+  // expose their development tools, such as wrangler's browser for all stored data.
+  const mode = chooseMode(project, builtSite)
+  if (options.isShared && !usesVite(mode)) {
+    throw new CommandError(
+      '`--host` works only while Vite serves your application.',
+      'Run it in a folder with an index.html, and do not name a built site. Or share a deployment: `npx waypost deploy --temporary`.',
+    )
+  }
+
   const hasCreatedSecrets = ensureDevVars(project.folder)
   if (hasCreatedSecrets) {
     say(`The secrets of the local edge are in ${DEV_VARS}, which .gitignore keeps out of git.`)
@@ -63,7 +73,6 @@ export async function dev(project: Project, options: DevOptions): Promise<void> 
     await addDashboardToOwnWorker(project, builtSite)
   }
 
-  const mode = chooseMode(project, builtSite)
   switch (mode.kind) {
     case 'singleTool':
       return runSingleTool(project, mode.tool, options)
@@ -93,6 +102,10 @@ function chooseMode(project: Project, builtSite: string | undefined): Mode {
   return project.hasWorker ? { kind: 'singleTool', tool: 'wrangler' } : { kind: 'edgeServer' }
 }
 
+function usesVite(mode: Mode): boolean {
+  return mode.kind === 'viteInFront' || (mode.kind === 'singleTool' && mode.tool === 'vite')
+}
+
 async function runSingleTool(
   project: Project,
   name: 'vite' | 'wrangler',
@@ -100,7 +113,7 @@ async function runSingleTool(
 ): Promise<void> {
   const stopped = stopSignal()
   const portFlags = port === undefined ? [] : ['--port', `${port}`]
-  const hostFlags = isShared && name === 'vite' ? ['--host'] : []
+  const hostFlags = isShared ? ['--host'] : []
   const tool = startTool(project, name, [...portFlags, ...hostFlags])
 
   await Promise.race([stopped, tool.ended])
@@ -115,8 +128,7 @@ async function runViteInFront(project: Project, options: DevOptions): Promise<vo
   const vitePort = port === undefined ? undefined : await choosePort('--port', port)
   const edgePort = await choosePort('--edge-port', options.edgePort, { reserved: vitePort })
 
-  // Behind Vite, other devices need no direct access to the edge.
-  const starting = startEdge(project, edgePort, undefined, { isCloud, isShared: false })
+  const starting = startEdge(project, edgePort, undefined, { isCloud })
   const edge = await unlessStopped(starting, stopped)
   if (edge === undefined) {
     return
