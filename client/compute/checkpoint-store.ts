@@ -3,7 +3,9 @@
 // hash (its CID). This file keeps a list of whose they are, from which it chooses what to evict.
 
 import { decodeCbor, encodeCbor } from '../../protocol/core/base/cbor.ts'
+import { toHex } from '../../protocol/core/base/encoding.ts'
 import { MIB } from '../../protocol/core/base/units.ts'
+import type { Hash } from '../../protocol/core/crypto/suite.ts'
 import { DHT_VALUE_BYTES_MAX } from '../../protocol/dht/limits.ts'
 import { type CallOptions, type Storage, withLock } from '../core/index.ts'
 import type { DhtCalls } from '../dht/index.ts'
@@ -20,18 +22,22 @@ interface StoredCheckpoint {
   /** The peer that saved it. */
   readonly owner: string
   readonly size: number
+  /** The SHA-256 of its bytes, in hex. The DHT tells us the CID only after it has stored them. */
+  readonly digest: string
 }
 
 /** The form in which a `StoredCheckpoint` is encoded in storage. */
-type CheckpointRow = readonly [cid: string, owner: string, size: number]
+type CheckpointRow = readonly [cid: string, owner: string, size: number, digest: string]
 
 export class CheckpointStore {
   readonly #storage: Storage
   readonly #dht: DhtCalls
+  readonly #hash: Hash
 
-  constructor(storage: Storage, dht: DhtCalls) {
+  constructor(storage: Storage, dht: DhtCalls, hash: Hash) {
     this.#storage = storage
     this.#dht = dht
+    this.#hash = hash
   }
 
   /**
@@ -45,33 +51,51 @@ export class CheckpointStore {
       )
     }
 
+    const digest = toHex(await this.#hash.sha256(bytes))
+
     return withLock(this.#storage, 'checkpoints', async () => {
       const stored = await this.#list()
-      // The new checkpoint already counts towards its owner's share.
-      const bytesUsedBy = (peer: string) => {
-        const owned = stored.filter((checkpoint) => checkpoint.owner === peer)
-        return totalSize(owned) + (peer === owner ? bytes.length : 0)
+
+      // Putting a known checkpoint again takes no more space, and renews its lifetime.
+      if (stored.some((checkpoint) => checkpoint.digest === digest)) {
+        return this.#dht.put(bytes, limits)
       }
 
-      while (totalSize(stored) + bytes.length > CHECKPOINTS_BYTES_MAX) {
-        // The list is oldest first, and a tie keeps the earlier entry.
-        const evicted = stored.reduce((chosen, next) =>
-          bytesUsedBy(next.owner) > bytesUsedBy(chosen.owner) ? next : chosen,
-        )
-        stored.splice(stored.indexOf(evicted), 1)
-        await this.#dht.forget(evicted.cid)
-        // `put` may fail, and the list must not go on naming content that is gone.
-        await this.#saveList(stored)
-      }
-
+      const remaining = await this.#makeRoom(stored, owner, bytes.length)
       const cid = await this.#dht.put(bytes, limits)
-      if (!stored.some((checkpoint) => checkpoint.cid === cid)) {
-        stored.push({ cid, owner, size: bytes.length })
-      }
+      await this.#saveList([...remaining, { cid, owner, size: bytes.length, digest }])
 
-      await this.#saveList(stored)
       return cid
     })
+  }
+
+  /** Evicts checkpoints until the owner's new one fits. Resolves to those that remain. */
+  async #makeRoom(
+    stored: readonly StoredCheckpoint[],
+    owner: string,
+    newBytes: number,
+  ): Promise<StoredCheckpoint[]> {
+    const remaining = [...stored]
+
+    // The new checkpoint already counts towards its owner's share.
+    const bytesUsedBy = (peer: string) => {
+      const owned = remaining.filter((checkpoint) => checkpoint.owner === peer)
+      return totalSize(owned) + (peer === owner ? newBytes : 0)
+    }
+
+    while (totalSize(remaining) + newBytes > CHECKPOINTS_BYTES_MAX) {
+      // The list is oldest first, and a tie keeps the earlier entry.
+      const evicted = remaining.reduce((chosen, next) =>
+        bytesUsedBy(next.owner) > bytesUsedBy(chosen.owner) ? next : chosen,
+      )
+      remaining.splice(remaining.indexOf(evicted), 1)
+      await this.#dht.forget(evicted.cid)
+
+      // A later step may fail, and the list must not go on naming content that is gone.
+      await this.#saveList(remaining)
+    }
+
+    return remaining
   }
 
   /**
@@ -86,7 +110,9 @@ export class CheckpointStore {
   }
 
   async #saveList(checkpoints: readonly StoredCheckpoint[]): Promise<void> {
-    const rows = checkpoints.map(({ cid, owner, size }): CheckpointRow => [cid, owner, size])
+    const rows = checkpoints.map(
+      ({ cid, owner, size, digest }): CheckpointRow => [cid, owner, size, digest],
+    )
     await this.#storage.commit(new Map([['checkpoints', encodeCbor(rows, 'checkpoints')]]))
   }
 
@@ -95,7 +121,7 @@ export class CheckpointStore {
     const bytes = await this.#storage.get('checkpoints')
     const rows = bytes === undefined ? [] : (decodeCbor(bytes) as readonly CheckpointRow[])
 
-    return rows.map(([cid, owner, size]) => ({ cid, owner, size }))
+    return rows.map(([cid, owner, size, digest]) => ({ cid, owner, size, digest }))
   }
 }
 

@@ -65,7 +65,7 @@ export class Checkpoints {
     this.#host = host
     this.#peers = peers
     this.#dht = requireDht(host.waypost)
-    this.#store = new CheckpointStore(host.storage, this.#dht)
+    this.#store = new CheckpointStore(host.storage, this.#dht, host.suite.hash)
 
     peers.onFrame((connectionId, frame) => {
       if (frame.kind === 'replicate') {
