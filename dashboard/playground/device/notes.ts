@@ -76,7 +76,7 @@ export class Notes {
   moveToOwnLine(): void {
     let lineStart = 0
     for (const line of this.text.split('\n')) {
-      if (line.startsWith(this.#author)) {
+      if (startsWithName(line, this.#author)) {
         return this.moveCaret(lineStart + line.length)
       }
 
@@ -145,6 +145,11 @@ export class Notes {
   #toIndex(position: Y.RelativePosition): number | undefined {
     return Y.createAbsolutePositionFromRelativePosition(position, this.shared.doc)?.index
   }
+}
+
+/** The name must not be the beginning of a longer word, as "Ada" is of "Adam". */
+function startsWithName(line: string, name: string): boolean {
+  return line.startsWith(name) && !/^[\p{L}\p{N}]/u.test(line.slice(name.length))
 }
 
 /**
