@@ -1,6 +1,8 @@
 // How a request presents the key of a user's device. The key stays out of the URL, because proxies
 // log URLs. A browser cannot set headers on a WebSocket, so a socket offers it as a subprotocol.
 
+import { valuesWithPrefix } from '../wire/subprotocols.ts'
+
 export const DEVICE_KEY_HEADER = 'Waypost-Device-Key'
 const SUBPROTOCOL_PREFIX = 'waypost-device.'
 
@@ -20,10 +22,6 @@ export function deviceSubprotocol({ key }: DeviceCredentials): string {
 
 /** Returns the key in base64url, or an empty string if the request has none. */
 export function presentedDeviceKey(headers: { get(name: string): string | null }): string {
-  const offered = (headers.get('Sec-WebSocket-Protocol') ?? '')
-    .split(',')
-    .map((part) => part.trim())
-    .find((part) => part.startsWith(SUBPROTOCOL_PREFIX))
-
-  return offered?.slice(SUBPROTOCOL_PREFIX.length) ?? headers.get(DEVICE_KEY_HEADER) ?? ''
+  const [offered] = valuesWithPrefix(headers.get('Sec-WebSocket-Protocol'), SUBPROTOCOL_PREFIX)
+  return offered ?? headers.get(DEVICE_KEY_HEADER) ?? ''
 }
