@@ -31,7 +31,12 @@ export async function buildForCloud(project: Project, site?: string): Promise<Ed
     external: ['cloudflare:workers', 'node:*'],
   })
 
-  const { outputFiles } = await bundling.catch(() => {
+  const { outputFiles } = await bundling.catch((error) => {
+    // esbuild has printed the errors in the sources, but not a failure of its own.
+    if (!Array.isArray(error.errors)) {
+      throw error
+    }
+
     throw new CommandError('The functions could not be bundled.', 'Fix the errors above.')
   })
 

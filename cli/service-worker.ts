@@ -52,6 +52,7 @@ async function cacheFirst(request, path) {
 }
 
 async function networkFirst(request, path) {
+  // The request fails while the device is offline, which is what the cache is for.
   const response = await fetch(request).catch(() => undefined)
   if (response !== undefined && response.status < 502) {
     return response

@@ -52,17 +52,18 @@ function parseCid(method: string, value: unknown): CID {
     throw new TypeError(`${method}: a CID must be a string or a CID object`)
   }
 
+  let cause: unknown
   try {
     const cid = typeof value === 'string' ? CID.parse(value) : CID.asCID(value)
     if (cid !== null) {
       return cid.toV1()
     }
-  } catch {
-    // Fall through to the error below.
+  } catch (error) {
+    cause = error
   }
 
   const shown = typeof value === 'string' ? JSON.stringify(value) : 'an object'
-  throw new RangeError(`${method}: not a CID: ${shown}`)
+  throw new RangeError(`${method}: not a CID: ${shown}`, { cause })
 }
 
 /** The error for a block that matches its hash, but is not a part of a file that we can read. */

@@ -74,6 +74,8 @@ export class SequenceStore {
     const pageKey = pageKeyFor(origin, key)
     const page = this.#pages.get(pageKey) ?? this.#readPage(pageKey)
     this.#pages.set(pageKey, page)
+
+    // The caller gets the error, and the next call reads the page again.
     page.catch(() => this.#pages.delete(pageKey))
 
     return page

@@ -145,6 +145,7 @@ function parseState(text: unknown): EditorState | undefined {
     return undefined
   }
 
+  // The text comes from a peer. If it is not JSON, that peer has no state.
   const state: unknown = unlessThrown(() => JSON.parse(text))
   return typeof state === 'object' && state !== null ? (state as EditorState) : undefined
 }

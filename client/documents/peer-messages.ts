@@ -39,6 +39,8 @@ export function encodeSyncMessage(message: SyncMessage): Uint8Array {
 /** Throws a WireError if the message is malformed. */
 export function decodeSyncMessage(bytes: Uint8Array): SyncMessage {
   const message = decodeCbor(bytes)[0] as SyncMessage
+
+  // The check itself throws if a field has a wrong type.
   if (!unlessThrown(() => isWellFormed(message))) {
     throw new WireError('bad-value')
   }

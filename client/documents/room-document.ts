@@ -34,6 +34,7 @@ interface KnownDetails {
 }
 
 const toBytes = (text: string) => fromBase64url(text) ?? NO_BYTES
+/** Returns undefined if the text is not JSON. */
 const parseJson = (text: string): unknown => unlessThrown(() => JSON.parse(text))
 
 /** Needs the edge only if the room has no password, and this device has no grant yet. */

@@ -152,6 +152,7 @@ export class TabLinks {
     const priority = framePriority(frame)
     this.#host.peers
       .send(endpoint, encodeLinkFrame(frame), { priority, mayHandshake: true })
+      // A send fails if the link is gone, so we stop using it.
       .catch(() => this.#forget(endpoint.connectionId))
   }
 

@@ -395,7 +395,10 @@ function toSnapshot(connection: RTCPeerConnection): ConnectionSnapshot {
   return { signalingState, connectionState, hasRemoteDescription: remoteDescription !== null }
 }
 
-/** Checks only what the machine relies on. The browser checks the rest when it applies it. */
+/**
+ * Returns undefined if the signal is malformed. This checks only what the machine relies on. The
+ * browser checks the rest when it applies it.
+ */
 function decodeSignal(bytes: Uint8Array): Signal | undefined {
   const signal: Signal | undefined = unlessThrown(() => JSON.parse(new TextDecoder().decode(bytes)))
 

@@ -50,6 +50,10 @@ export class Mdns implements PeerSource {
    */
   async find({ signal }: { readonly signal: AbortSignal }): Promise<readonly string[]> {
     const library = await import('multicast-dns').catch((cause) => {
+      if (cause.code !== 'ERR_MODULE_NOT_FOUND') {
+        throw cause
+      }
+
       throw new Error('run `npm install multicast-dns` to find peers on the local network', {
         cause,
       })

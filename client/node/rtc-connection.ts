@@ -27,7 +27,7 @@ export interface RtcListener {
   onOpen(): void
   onMessage(channel: PathChannel, bytes: Uint8Array): void
   onClose(): void
-  /** The library has refused a message on an open channel. */
+  /** The library has refused a peer's candidate, or a message on an open channel. */
   onError(error: unknown): void
 }
 
@@ -250,8 +250,9 @@ export class RtcConnection {
       if (this.#state !== 'closed') {
         this.#pc.addRemoteCandidate(candidate, mid)
       }
-    } catch {
-      // Ignore an invalid candidate, because the others may still work.
+    } catch (error) {
+      // The attempt goes on, because the other candidates may still work.
+      this.#listener.onError(error)
     }
   }
 

@@ -187,7 +187,7 @@ export class TransportRace {
       },
       onMessage: (channel, bytes) => link.onMessage(channel, bytes),
       onClose,
-      onError: shared.host.report.failure('sending over WebRTC'),
+      onError: shared.host.report.failure('using WebRTC'),
     })
 
     return rtc

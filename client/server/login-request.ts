@@ -45,7 +45,7 @@ function parseRequest(text: string): LoginRequest | undefined {
 
     return { action, userId, wantsSecret: wantsSecret === true, missingUserId }
   } catch {
-    return undefined
+    return undefined // The body is not a JSON object. The caller answers with status 400.
   }
 }
 

@@ -9,6 +9,7 @@ import {
   parseTraceparent,
   TRACE_HEADER,
 } from '../../protocol/core/edge/trace/trace-context.ts'
+import { logFailure } from './log-failure.ts'
 import { postJson } from './post-json.ts'
 
 /** The deployment's tracing settings, which the Worker has already validated. */
@@ -86,8 +87,13 @@ export async function exportSpans(
     return
   }
 
-  // Tracing is best effort, so a lost span is ignored.
   const service = { 'service.name': serviceName, 'service.version': VERSION }
   const body = exportRequest(service, spans)
-  await postJson(TRACE_COLLECTOR, body, EXPORT_TIMEOUT_MS, parseJsonFields(TRACE_HEADERS))
+
+  try {
+    await postJson(TRACE_COLLECTOR, body, EXPORT_TIMEOUT_MS, parseJsonFields(TRACE_HEADERS))
+  } catch (error) {
+    // Tracing is best effort, so we do not try again.
+    logFailure('spans could not be sent to the collector', error)
+  }
 }

@@ -15,6 +15,7 @@ import {
 import { isOutage, thresholdAlerts } from '../../protocol/monitoring/goals.ts'
 import type { AlertsView } from '../../protocol/monitoring/view.ts'
 import { Alarm } from '../core/alarm.ts'
+import { logFailure } from '../core/log-failure.ts'
 import { postJson } from '../core/post-json.ts'
 import type { HistoryTable } from './history-table.ts'
 import type { StateRow } from './state-row.ts'
@@ -160,7 +161,13 @@ export class Alerting {
       return false
     }
 
-    return postJson(this.#webhookUrl, notice, WEBHOOK_TIMEOUT_MS)
+    try {
+      await postJson(this.#webhookUrl, notice, WEBHOOK_TIMEOUT_MS)
+      return true
+    } catch (error) {
+      logFailure('an alert could not be sent to the webhook', error)
+      return false
+    }
   }
 
   /** Returns the counts of each minute that began in the last `windowMs`. */

@@ -1,13 +1,14 @@
 // Tests the span that an object exports for a traced request.
 
 import { afterEach, expect, it, vi } from 'vitest'
-import { tracedFetch } from '../../durable-objects/core/tracing.ts'
+import { exportSpans, tracedFetch } from '../../durable-objects/core/tracing.ts'
 import { TRACE_HEADER } from '../../protocol/core/edge/trace/trace-context.ts'
 
 const OTLP_ERROR = '"code":2'
 
 afterEach(() => {
   vi.unstubAllGlobals()
+  vi.restoreAllMocks()
 })
 
 function fail(): never {
@@ -33,4 +34,15 @@ it.each([
   await Promise.allSettled([respond()])
 
   expect(bodies).toEqual([expect.stringContaining(OTLP_ERROR)])
+})
+
+it.each([
+  ['status 401', async () => new Response(null, { status: 401 })],
+  ['broken', async () => fail()],
+])('logs why the collector did not get a span: %s', async (cause, fetch) => {
+  const warn = vi.spyOn(console, 'warn').mockImplementation(() => {})
+  vi.stubGlobal('fetch', fetch)
+
+  await exportSpans({ TRACE_COLLECTOR: 'https://collector.example' }, 'Room', [])
+  expect(warn.mock.calls).toEqual([[expect.stringContaining(cause)]])
 })

@@ -28,6 +28,7 @@ export function parseKey(text: string): ParsedKey | undefined {
   return { key: digest, hashCode: code }
 }
 
+/** Returns undefined if the text is not a CID. */
 export function parseCid(text: string): CID | undefined {
   return unlessThrown(() => CID.parse(text))
 }

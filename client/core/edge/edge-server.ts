@@ -95,8 +95,8 @@ export class EdgeServer {
     const response = send(url, { signal: closed ? AbortSignal.any([timeout, closed]) : timeout })
     response.catch(() => {})
 
-    const { readEdgeInfo } = await loadRequestCode()
     try {
+      const { readEdgeInfo } = await loadRequestCode()
       this.info = await readEdgeInfo(this, response)
       this.infoError = undefined
       return this.info

@@ -87,6 +87,7 @@ export class StoredYDoc {
     // success, so that after any failure below, the next call reloads the stored document.
     this.#loaded = undefined
 
+    // Yjs has no error class for a malformed update, so any exception counts as one.
     const applied = unlessThrown(() => integrate(doc, updates))
     if (applied === undefined) {
       return 'malformed'

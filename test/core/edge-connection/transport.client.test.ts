@@ -24,6 +24,7 @@ import {
   type TunnelEvent,
 } from '../../../protocol/core/edge/tunnel/events.ts'
 import { CLOSE_RECONNECTING } from '../../../protocol/core/wire/frame-registry.ts'
+import { failImportsOf } from '../../support/failing-import.ts'
 
 const suite = await openSuite()
 const { identity } = await newIdentity(suite)
@@ -80,6 +81,16 @@ it.each([
   expect(edge.infoError?.message).toContain('is not a Waypost edge')
   await expect(edge.pass({ room: 'lobby' })).resolves.toBeTypeOf('string')
   await expect(edge.pass()).rejects.toMatchObject({ code: 'edge-unreachable' })
+})
+
+it("records why the edge's info is missing if the code that reads it does not load", async () => {
+  failImportsOf('client/core/edge/requests.ts')
+  vi.stubGlobal('fetch', async () => Response.json({}))
+  const edge = newEdge()
+  const failure = edge.fetchInfo().catch((error: unknown) => error)
+
+  await expect.poll(() => edge.infoError?.message, { timeout: 2_000 }).toContain('did not load')
+  expect(await failure).toBe(edge.infoError)
 })
 
 it('does not blame a voucher for the answer of another server', async () => {

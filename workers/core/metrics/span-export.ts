@@ -59,7 +59,7 @@ async function postSpans(
     await response.body?.cancel()
     return response.ok ? 'exported' : 'failed'
   } catch {
-    // The collector is unreachable or too slow.
+    // The collector is unreachable or too slow. The caller counts the failure.
     return 'failed'
   }
 }

@@ -11,6 +11,7 @@ import {
   TURN_UPSTREAM_MS,
 } from '../../../protocol/core/edge/turn/limits.ts'
 import type { Env } from '../feature.ts'
+import { logFailure } from '../metrics/log.ts'
 import { settings } from '../settings/settings.ts'
 
 /**
@@ -61,8 +62,8 @@ export async function fetchCloudflareServers(
     })
 
     body = await readStream(response.body, TURN_UPSTREAM_BYTES_MAX)
-  } catch {
-    // The service is unreachable or too slow. The route answers with status 503, which is logged.
+  } catch (error) {
+    logFailure("requesting credentials from Cloudflare's TURN service")(error)
     return 'turn-unavailable'
   }
 
