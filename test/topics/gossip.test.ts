@@ -14,6 +14,14 @@ import {
 import { START_TIME_MS } from '../sim/simulator.ts'
 import { isForged, type ToyOptions, toyCertificate, toyMessage, toyPeer } from './toy-messages.ts'
 
+const LEASE_MS = 60_000
+
+/** The first byte of the signature says whether the permit is forged. */
+function permitFrame(issuedAtMs: number, firstSignatureByte = 0): TopicFrame {
+  const signature = Uint8Array.of(firstSignatureByte)
+  return { kind: 'permit', permit: { issuedAtMs, expiresAtMs: issuedAtMs + LEASE_MS, signature } }
+}
+
 /**
  * Creates a subscriber that already knows the certificate and has the neighbours a, b and c. Only b
  * has requested full messages.
@@ -29,6 +37,10 @@ function subscriber(verdict: Verdict = 'valid') {
 
       if (effect.kind === 'checkCertificate') {
         dispatch({ kind: 'checked', check: effect, verdict: 'valid' })
+      }
+
+      if (effect.kind === 'checkPermit') {
+        dispatch({ kind: 'permitChecked', check: effect, isValid: effect.permit.signature[0] === 0 })
       }
 
       if (effect.kind !== 'checkMessage') {
@@ -390,6 +402,7 @@ it("fetches certificates again once the edge's key has been replaced", () => {
   const { clock, receive, next, of, sent } = subscriber()
   const edgeKey = new Uint8Array(32).fill(1)
   receive(RELAY, { kind: 'welcome', nowMs: clock.nowMs, node: '', edgeKey, pass: '' })
+  receive('a', permitFrame(clock.nowMs))
   receive('a', next())
 
   expect(of('deliver')).toEqual([])
@@ -433,4 +446,73 @@ it('does not let a publisher suppress a message of another by claiming to have d
   receive(RELAY, { kind: 'certificate', certificate }, { kind: 'message', message }, genuine)
 
   expect(of('deliver')).toMatchObject([{ message }, { message: genuine.message }])
+})
+
+/** Creates a subscriber on an edge that requires tokens. No neighbour has shown a permit yet. */
+function subscriberOnClosedEdge() {
+  const base = subscriber()
+  const { certificate, clock, receive, next, sent } = base
+  const edgeKey = new Uint8Array(32).fill(1)
+  receive(RELAY, { kind: 'welcome', nowMs: clock.nowMs, node: '', edgeKey, pass: '' })
+  receive(RELAY, { kind: 'replayed' }, { kind: 'certificate', certificate })
+
+  return {
+    ...base,
+    /** Every neighbour tries to get a new message. Returns the names of those that do. */
+    findReaders(source = RELAY): string[] {
+      const earlier = sent().length
+      const frame = next()
+      receive(source, frame)
+
+      const neighbours = ['a', 'b', 'c'].filter((name) => name !== source)
+      for (const name of neighbours) {
+        receive(name, { kind: 'want', ids: [frame.message.id] })
+      }
+
+      return neighbours.filter((name) => sent().slice(earlier).includes(`message ${name}`))
+    },
+  }
+}
+
+it('gives messages only to neighbours that have shown a genuine and current permit', () => {
+  const { clock, receive, findReaders } = subscriberOnClosedEdge()
+  expect(findReaders()).toEqual([])
+
+  receive('a', permitFrame(clock.nowMs))
+  receive('b', permitFrame(clock.nowMs, 1))
+  receive('c', permitFrame(clock.nowMs - 2 * LEASE_MS))
+  expect(findReaders()).toEqual(['a'])
+})
+
+it('cuts off a neighbour whose permit has expired, until it shows a new one', () => {
+  const { clock, receive, wait, findReaders } = subscriberOnClosedEdge()
+  receive('a', permitFrame(clock.nowMs))
+  receive('b', permitFrame(clock.nowMs))
+
+  wait(LEASE_MS + 1)
+  receive('a', permitFrame(clock.nowMs))
+  receive(RELAY, permitFrame(clock.nowMs))
+  expect(findReaders()).toEqual(['a'])
+
+  receive('b', permitFrame(clock.nowMs))
+  expect(findReaders()).toEqual(['a', 'b'])
+})
+
+it('keeps its neighbours and accepts new ones during an outage that outlasts their permits', () => {
+  const { clock, dispatch, receive, wait, findReaders } = subscriberOnClosedEdge()
+  const lastPermit = permitFrame(clock.nowMs)
+  receive('a', lastPermit)
+  receive('b', lastPermit)
+
+  dispatch({ kind: 'relayLost' })
+  wait(30 * LEASE_MS)
+  receive('c', lastPermit)
+  expect(findReaders('a')).toEqual(['b', 'c'])
+})
+
+it("does not let another peer inherit a neighbour's permit by taking its connection id", () => {
+  const { clock, dispatch, receive, findReaders } = subscriberOnClosedEdge()
+  receive('a', permitFrame(clock.nowMs))
+  dispatch({ kind: 'linked', neighbour: 'a', peer: toyPeer(9) })
+  expect(findReaders()).toEqual([])
 })

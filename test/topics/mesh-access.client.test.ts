@@ -1,26 +1,36 @@
 // A topic's messages also travel over its mesh. On a closed edge, the mesh must therefore accept
 // only subscribers that the edge has admitted.
 
+import { setTimeout as sleep } from 'node:timers/promises'
 import { afterAll, beforeAll, expect, it, onTestFinished } from 'vitest'
 import type { FeatureStatus } from '../../client/core/base/status-report.ts'
 import { getFeatureHost } from '../../client/core/host/feature-registry.ts'
 import { connect } from '../../client/node.ts'
-import type { Access } from '../../client/server/index.ts'
+import { type Access, createToken } from '../../client/server/index.ts'
 import { openTopic } from '../../client/topics/index.ts'
+import { Neighbours } from '../../client/topics/neighbours.ts'
+import { RelaySocket } from '../../client/topics/relay-socket.ts'
 import { encodeFrame, tryDecodeFrame } from '../../protocol/connections/frames.ts'
 import { utf8 } from '../../protocol/core/base/bytes.ts'
+import type { TopicFrame } from '../../protocol/topics/frames.ts'
 import { LocalEdge } from '../support/local-edge.ts'
 import { TOKEN_SECRET, withAccess } from '../support/tokens.ts'
 
 let edge: LocalEdge
 beforeAll(async () => {
-  edge = await LocalEdge.start({ vars: { TOKEN_SECRET } })
+  edge = await LocalEdge.start({ vars: { TOKEN_SECRET, ACCESS_LEASE_MS: 3_000 } })
 })
 afterAll(() => edge.stop())
 
-async function enterLobby(access: Access) {
-  const waypost = await connect(edge.url, { iceServers: [], webrtc: false, ...withAccess(access) })
+async function connectWith(options: ReturnType<typeof withAccess>) {
+  const waypost = await connect(edge.url, { iceServers: [], webrtc: false, ...options })
   onTestFinished(() => waypost.close())
+
+  return waypost
+}
+
+async function enterLobby(access: Access) {
+  const waypost = await connectWith(withAccess(access))
   await waypost.join('lobby')
 
   return waypost
@@ -65,3 +75,68 @@ it('refuses a peer as a mesh neighbour if it shares a room with a subscriber but
   await expect.poll(() => answers[0]).toBeDefined()
   expect(answers[0]).toBe('prune')
 })
+
+/** A lease lasts as long as its token, so these make the clients renew every few seconds. */
+const SHORT_TOKENS = {
+  token: () => createToken(TOKEN_SECRET, { expiresAt: new Date(Date.now() + 4_000) }),
+}
+
+/** A modified subscriber that asks its neighbours for every message, and outlives its socket. */
+async function eavesdropper(topic: string) {
+  const host = getFeatureHost(await connectWith(SHORT_TOKENS), 'topics')
+  const received: TopicFrame[] = []
+  let permits: TopicFrame[] = []
+
+  const neighbours = new Neighbours({
+    waypost: host.waypost,
+    name: `topics//${topic}`,
+    closed: host.signal,
+    dispatch: (input) => received.push(...(input.kind === 'frames' ? input.frames : [])),
+    requestGroups: () => {},
+    report: host.report,
+  })
+
+  const relay = new RelaySocket(host, topic, '', {
+    received(frames) {
+      for (const frame of frames) {
+        neighbours.onRelayFrame(frame)
+        permits = frame.kind === 'permit' ? [frame] : permits
+      }
+    },
+    onLost: () => {},
+    onEnd: () => {},
+  })
+  relay.socket.start()
+
+  return {
+    relay,
+    neighbours,
+    countMessages: () => received.filter((frame) => 'message' in frame).length,
+    askForMessages() {
+      const mode = { kind: 'mode', wantsBodies: true, isForwarder: true } as const
+      for (const { connectionId } of neighbours.endpoints) {
+        neighbours.send(connectionId, [...permits, mode], undefined)
+      }
+    },
+  }
+}
+
+it('stops giving messages to a neighbour that the relay no longer admits', async () => {
+  const topic = await openTopic(await connectWith(SHORT_TOKENS), 'news')
+  const eve = await eavesdropper('news')
+
+  async function canEveRead(): Promise<boolean> {
+    const before = eve.countMessages()
+    eve.askForMessages()
+    await topic.send('secret')
+    await sleep(300)
+
+    return eve.countMessages() > before
+  }
+
+  await expect.poll(canEveRead, { timeout: 15_000 }).toBe(true)
+
+  eve.relay.close()
+  await expect.poll(canEveRead, { timeout: 12_000 }).toBe(false)
+  expect(eve.neighbours.endpoints).toHaveLength(1)
+}, 30_000)
