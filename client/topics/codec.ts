@@ -29,6 +29,7 @@ import {
   splitMessage,
   type TopicMessage,
 } from '../../protocol/topics/message.ts'
+import type { Permit } from '../../protocol/topics/permit.ts'
 import type { Contact, FeatureHost, Schema } from '../core/index.ts'
 import { compress, decompress } from '../core/internals.ts'
 
@@ -158,6 +159,18 @@ export class TopicCodec {
 
     this.#endorsedUsers.set(certificate, JSON.parse(readUserJson(certificate)))
     return { verdict: 'valid' }
+  }
+
+  /** Resolves to true if the edge has signed this statement that the peer may read the topic. */
+  async checkPermit(peer: string, permit: Permit): Promise<boolean> {
+    const edgeKey = this.#edgeKey
+    if (edgeKey === undefined) {
+      return false
+    }
+
+    // The edge's key may be replaced during the check.
+    const isGenuine = await this.#signatures.verifyPermit(peer, permit, edgeKey)
+    return isGenuine && edgeKey === this.#edgeKey
   }
 
   /** Verifies, decrypts and decodes a message, and validates its value against the schema. */

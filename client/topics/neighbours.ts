@@ -4,9 +4,9 @@
 // from those. That feature is loaded only after the relay's `welcome` frame, so it does not delay
 // the first message.
 //
-// Any linked peer that knows the overlay's name can become a neighbour and read the topic. If the
-// edge requires tokens, the name therefore includes the key from the welcome, which only admitted
-// subscribers receive.
+// Any linked peer that knows the overlay's name can take one of our few links. If the edge requires
+// tokens, the name therefore includes the key from the welcome, which only admitted subscribers
+// receive. Before such a peer gets any message, the gossip machine also checks its access.
 
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import type { Priority } from '../../protocol/core/base/priority-queue.ts'

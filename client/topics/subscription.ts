@@ -18,6 +18,7 @@ import {
   type Check,
   type GossipEffect,
   type GossipInput,
+  type PermitCheck,
   RELAY,
 } from '../../protocol/topics/gossip/types.ts'
 import { TOPIC_SWEEPERS } from '../../protocol/topics/limits.ts'
@@ -244,6 +245,10 @@ export class Subscription {
         void this.#checks.run(() => this.#check(effect))
         return
 
+      case 'checkPermit':
+        void this.#checks.run(() => this.#checkPermit(effect))
+        return
+
       case 'deliver':
         return this.#deliver(effect)
 
@@ -284,6 +289,12 @@ export class Subscription {
     traceReceived(this.#host, message, via)
 
     this.#forEachInbox((inbox) => inbox.deliver(value, { from, sentAt, via }))
+  }
+
+  /** Verifies a linked peer's proof that the edge lets it read the topic. */
+  async #checkPermit(check: PermitCheck): Promise<void> {
+    const isValid = await this.#codec.checkPermit(check.peer, check.permit)
+    this.#runner.dispatch({ kind: 'permitChecked', check, isValid })
   }
 
   /** Verifies a certificate or a message, and gives the machine the verdict. */

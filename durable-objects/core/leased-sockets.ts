@@ -22,6 +22,8 @@ import { answerKeepAlives, sendTo } from './websocket.ts'
 export interface LeaseOptions<State> extends Omit<SocketOptions<State>, 'store'> {
   /** The binding of the object's class, through which a revocation reaches it. */
   readonly binding: string
+  /** Called after each renewal of the socket's lease. */
+  onRenewed?(socket: WebSocket): void
   /** Called when a renewal has changed the socket's claims or its rights. */
   onAccessChanged?(state: State, lease: Lease): void
   /** Called once a user's revoked sockets have been closed, even if there were none. */
@@ -156,6 +158,8 @@ export class LeasedSockets<State> extends Sockets<State> {
     }
 
     this.#replaceLease(socket, startLease(next))
+    this.#options.onRenewed?.(socket)
+
     if (!haveSameAccess(current, next)) {
       this.#options.onAccessChanged?.(state, next)
     }

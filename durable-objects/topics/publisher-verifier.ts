@@ -6,13 +6,11 @@
 // certificates.
 
 import type { Lease } from '../../protocol/core/access/lease.ts'
-import { type Ed25519Key, nativeEd25519 } from '../../protocol/core/crypto/ed25519.ts'
-import type { TopicAddress } from '../../protocol/topics/address.ts'
-import { TopicSignatures } from '../../protocol/topics/crypto/signatures.ts'
+import type { Ed25519Key } from '../../protocol/core/crypto/ed25519.ts'
+import type { TopicSignatures } from '../../protocol/topics/crypto/signatures.ts'
 import { CERTIFICATE_LIFETIME_MS, RELAYED_AHEAD_MAX_MS } from '../../protocol/topics/limits.ts'
 import type { Certificate, TopicMessage } from '../../protocol/topics/message.ts'
 import type { RelayInput } from '../../protocol/topics/relay/types.ts'
-import { subtle, suite } from '../core/native-suite.ts'
 
 interface VerifierPorts {
   loadKeys(): Promise<{ readonly edgeKey: Ed25519Key }>
@@ -25,9 +23,9 @@ export class PublisherVerifier {
   readonly #signatures: TopicSignatures
   readonly #ports: VerifierPorts
 
-  constructor(topic: TopicAddress, ports: VerifierPorts) {
+  constructor(signatures: TopicSignatures, ports: VerifierPorts) {
+    this.#signatures = signatures
     this.#ports = ports
-    this.#signatures = new TopicSignatures({ ...suite, ed25519: nativeEd25519(subtle) }, topic)
   }
 
   /** Verifies a message for the machine. A forgery closes the socket. */

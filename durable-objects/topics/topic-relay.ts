@@ -4,13 +4,15 @@
 // (publisher-verifier.ts).
 //
 // If the edge requires tokens, each subscriber has a *lease*, which states its rights and when they
-// expire. Such an edge also *endorses* the certificate of each publisher by signing it.
+// expire. Such an edge also *endorses* the certificate of each publisher by signing it. With
+// each lease, it signs a *permit*, which shows other subscribers that this one may read the topic.
 
 import type { Lease } from '../../protocol/core/access/lease.ts'
 import { secretBytes } from '../../protocol/core/admission/keys.ts'
 import { type PassSecrets, passSecret } from '../../protocol/core/admission/pass-secret.ts'
 import { lazy, SerialQueue } from '../../protocol/core/base/promises.ts'
 import { FULL } from '../../protocol/core/base/token-bucket.ts'
+import { nativeEd25519 } from '../../protocol/core/crypto/ed25519.ts'
 import { UNATTRIBUTED_PAYER } from '../../protocol/core/edge/budget/limits.ts'
 import { payerOf } from '../../protocol/core/edge/budget/payer.ts'
 import { fixedLimits } from '../../protocol/core/edge/settings/fixed-limits.ts'
@@ -22,6 +24,7 @@ import {
   type TopicAddress,
 } from '../../protocol/topics/address.ts'
 import { relayKeys } from '../../protocol/topics/crypto/relay-keys.ts'
+import { TopicSignatures } from '../../protocol/topics/crypto/signatures.ts'
 import { decodeFrames, encodeFrames, type TopicFrame } from '../../protocol/topics/frames.ts'
 import { PEER_BATCH_MAX, TOPIC_PING_MS } from '../../protocol/topics/limits.ts'
 import { CRASH_CHECK_MS, TOPIC_LIMITS } from '../../protocol/topics/relay/limits.ts'
@@ -80,6 +83,7 @@ export class TopicRelay extends SocketObject<Settings> {
   protected readonly sockets: LeasedSockets<Subscriber>
   readonly #topic: TopicAddress
   readonly #machine: Relay<WebSocket>
+  readonly #signatures: TopicSignatures
   readonly #verifier: PublisherVerifier
   readonly #reporter: TopicReporter | undefined
   readonly #alarm: Alarm
@@ -103,6 +107,7 @@ export class TopicRelay extends SocketObject<Settings> {
       // If a close event woke the object, the machine has never seen that socket. We pass the
       // socket's attachment to the machine, because it may hold the replay log and certificates.
       onClose: (socket, attachment) => this.#dispatch({ kind: 'leave', socket, attachment }),
+      onRenewed: (socket) => void this.#sendPermit(socket),
     })
 
     const stored = ctx.storage.kv.get<StoredTree>(TREE_KEY)
@@ -117,7 +122,8 @@ export class TopicRelay extends SocketObject<Settings> {
     })
 
     this.#calls = new RelayCalls(env, topic, (reply) => this.#dispatch(reply))
-    this.#verifier = new PublisherVerifier(topic, {
+    this.#signatures = new TopicSignatures({ ...suite, ed25519: nativeEd25519(subtle) }, topic)
+    this.#verifier = new PublisherVerifier(this.#signatures, {
       loadKeys: () => this.#loadKeys(),
       close: (socket, reason) => this.sockets.close(socket, reason),
       dispatch: (input) => this.#dispatch(input),
@@ -181,6 +187,7 @@ export class TopicRelay extends SocketObject<Settings> {
     // A parent that redirects a subscriber to us also tells us the size of the rest of the tree.
     const subscribersOutsideSubtree = joining.redirect?.outside
     this.#dispatch({ kind: 'join', socket, subscriber, outside: subscribersOutsideSubtree })
+    void this.#sendPermit(socket)
 
     return undefined
   }
@@ -353,6 +360,29 @@ export class TopicRelay extends SocketObject<Settings> {
       sendTo(socket, encodeFrames([{ kind: 'groups', ...groups }]))
     } catch (error) {
       logFailure("a subscriber's groups could not be assigned", error)
+      this.sockets.close(socket, 'internal')
+    }
+  }
+
+  /** Sends a subscriber a permit that expires with its lease, if it has a lease. */
+  async #sendPermit(socket: WebSocket): Promise<void> {
+    const lease = this.sockets.leaseOf(socket)
+    if (lease === undefined) {
+      return
+    }
+
+    try {
+      // A socket is accepted before we know whether its token has been revoked.
+      if (!(await this.sockets.confirmAccess(socket))) {
+        return
+      }
+
+      const { edgeKey } = await this.#loadKeys()
+      const period = { issuedAtMs: Date.now(), expiresAtMs: Math.floor(lease.untilMs) }
+      const permit = await this.#signatures.issuePermit(lease.peer, period, edgeKey)
+      sendTo(socket, encodeFrames([{ kind: 'permit', permit }]))
+    } catch (error) {
+      logFailure("a subscriber's permit could not be issued", error)
       this.sockets.close(socket, 'internal')
     }
   }

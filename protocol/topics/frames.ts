@@ -15,6 +15,7 @@ import {
   SESSION_ID_BYTES,
   TOPIC_MESSAGE_ID_BYTES,
 } from './message.ts'
+import { PERMIT } from './permit.ts'
 
 export const GROUP_BYTES = 8
 
@@ -87,9 +88,9 @@ const FRAME = t.union(
 
     /**
      * The relay's first frame on a socket, which states the edge's time. `edgeKey` is the public
-     * key with which an edge that requires tokens endorses publishers, and `pass` is a newly issued
-     * admission pass. Either may be empty. A large topic has a tree of relays, and `node` is this
-     * relay's place in it.
+     * key with which an edge that requires tokens endorses publishers and signs permits, and `pass`
+     * is a newly issued admission pass. Either may be empty. A large topic has a tree of relays,
+     * and `node` is this relay's place in it.
      */
     welcome: {
       nowMs: t.u64,
@@ -126,6 +127,13 @@ const FRAME = t.union(
 
     /** Wakes the relay, so that it removes the subscribers that have stopped pinging. */
     sweep: {},
+
+    // Only on an edge that requires tokens.
+
+    /** Proves that a subscriber may read. It gets this from the relay, and shows it to neighbours. */
+    permit: { permit: PERMIT },
+    /** Asks a neighbour to show its permit. */
+    wantPermit: {},
   },
   { first: 0xc0, length: t.u16 },
 )

@@ -11,8 +11,8 @@ export const BODY_BYTES_MAX = 60 * 1_024
 /** Maximum size of a body after decompression. Subscribers drop messages that inflate beyond it. */
 export const INFLATED_BYTES_MAX = 2 ** 20
 /**
- * Lifetime of a certificate. On an edge that requires tokens, a user who has lost access can
- * publish through other subscribers for this long.
+ * Lifetime of a certificate. On an edge that requires tokens, a user who may still read but no
+ * longer send can publish through other subscribers for this long.
  */
 export const CERTIFICATE_LIFETIME_MS = 3_600_000
 /**

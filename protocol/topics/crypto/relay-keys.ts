@@ -11,7 +11,7 @@ import type { TopicAddress } from '../address.ts'
 import { GROUP_BYTES } from '../frames.ts'
 
 export interface RelayKeys {
-  /** The key with which the relay endorses publishers. */
+  /** The key with which the relay endorses publishers and signs the subscribers' permits. */
   readonly edgeKey: Ed25519Key
   /**
    * Assigns a peer to two of `count` groups, and returns their names. The peer stays in its `home`

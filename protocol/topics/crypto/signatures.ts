@@ -1,4 +1,4 @@
-// Signs and verifies the certificates and messages of one topic. Decision record 17
+// Signs and verifies the certificates, messages and permits of one topic. Decision record 17
 // (docs/decisions) explains why messages use Ed25519.
 //
 // A *certificate* is a short-lived record that a publisher makes for itself, and with which its
@@ -27,8 +27,10 @@ import {
   splitCertificate,
   type TopicMessage,
 } from '../message.ts'
+import type { Permit, PermitPeriod } from '../permit.ts'
 
 const MESSAGE_CONTEXT = /* @__PURE__ */ utf8('waypost/1 topic message')
+const PERMIT_CONTEXT = /* @__PURE__ */ utf8('waypost/1 topic permit')
 
 export interface SigningSession {
   readonly certificate: Certificate
@@ -127,6 +129,28 @@ export class TopicSignatures {
     const signedBytes = this.#signedBytes(certificate, user)
 
     return this.#suite.ed25519.verify(edgePublicKey, signature, signedBytes).catch(() => false)
+  }
+
+  /** Signs the edge's statement that this peer may read the topic during this period. */
+  async issuePermit(
+    peer: string,
+    period: PermitPeriod,
+    edgeSigningKey: Ed25519Key,
+  ): Promise<Permit> {
+    const signature = await edgeSigningKey.sign(this.#permitBytes(peer, period))
+    return { ...period, signature }
+  }
+
+  /** Resolves to true if this edge has issued the permit to this peer. It may have expired. */
+  verifyPermit(peer: string, permit: Permit, edgePublicKey: Uint8Array): Promise<boolean> {
+    const permitBytes = this.#permitBytes(peer, permit)
+    return this.#suite.ed25519.verify(edgePublicKey, permit.signature, permitBytes).catch(() => false)
+  }
+
+  /** The context distinguishes a permit from an endorsement, which is signed with the same key. */
+  #permitBytes(peer: string, { issuedAtMs, expiresAtMs }: PermitPeriod): Uint8Array {
+    const statement = utf8(JSON.stringify([peer, issuedAtMs, expiresAtMs]))
+    return concat([PERMIT_CONTEXT, this.#scope, statement])
   }
 
   /**

@@ -18,6 +18,8 @@
 //    requested them.
 // 5. If a reliable message cannot be delivered, the machine emits the `missed` effect.
 //    continuity.ts explains how losses are detected.
+// 6. On an edge that requires tokens, a linked peer is a neighbour only while it can show the
+//    edge's *permit* to read the topic (permits.ts).
 //
 // Timers run on the host's monotonic clock. Only the timestamps in message ids are on the edge's
 // clock, which we learn from the *welcome*, the relay's first frame on each socket.
@@ -34,9 +36,10 @@ import { TopicClock } from './edge-clock.ts'
 import { Forwarder } from './forwarder.ts'
 import type { GossipSettings } from './limits.ts'
 import { Mode } from './mode.ts'
-import { Neighbour } from './neighbour.ts'
+import type { Neighbour } from './neighbour.ts'
 import { NeighbourFrames } from './neighbour-frames.ts'
 import { PublisherOutbox } from './outbox.ts'
+import { Permits } from './permits.ts'
 import { Prober } from './prober.ts'
 import { MessageStore } from './store.ts'
 import { type GossipEffect, type GossipInput, RELAY } from './types.ts'
@@ -51,6 +54,8 @@ export interface GossipOptions {
 export class Gossip implements Machine<GossipInput, GossipEffect> {
   readonly #clock = new TopicClock()
   readonly #neighbours = new Map<string, Neighbour>()
+  /** Decides which of the linked peers are neighbours. */
+  readonly #permits: Permits
   /** Remembers which messages we have seen, and caches recent ones. */
   readonly #store: MessageStore
   /** Caches verified certificates, and holds the messages whose certificate has not arrived yet. */
@@ -94,6 +99,7 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
       emit: this.#emit,
     }
     this.#mode = new Mode({ ...shared, isRelayConnected: () => this.#outbox.isRelayConnected })
+    this.#permits = new Permits({ ...shared, mode: this.#mode })
     this.#confirmations = new Confirmations(shared)
     this.#forwarder = new Forwarder(shared)
     this.#prober = new Prober({ ...shared, wants: this.#wants })
@@ -177,6 +183,8 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
         for (const frame of input.frames) {
           if (input.from === RELAY) {
             this.#onRelayFrame(frame, nowMs)
+          } else if (frame.kind === 'permit' || frame.kind === 'wantPermit') {
+            this.#permits.receive(input.from, frame, nowMs)
           } else {
             this.#neighbourFrames.receive(input.from, frame, nowMs)
           }
@@ -187,13 +195,17 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
       case 'checked':
         return this.#verdicts.receive(input, nowMs)
 
+      case 'permitChecked':
+        if (!input.isValid) {
+          return this.#emit({ kind: 'drop', reason: 'not-allowed' })
+        }
+        return this.#permits.onVerified(input.check, nowMs)
+
       case 'linked':
-        this.#neighbours.set(input.neighbour, new Neighbour(input.peer, nowMs))
-        return this.#send(input.neighbour, this.#mode.toFrame('hello'))
+        return this.#permits.onLinked(input.neighbour, input.peer, nowMs)
 
       case 'unlinked':
-        this.#neighbours.delete(input.neighbour)
-        return
+        return this.#permits.onUnlinked(input.neighbour)
 
       case 'relayLost':
         this.#mode.onRelayLost()
@@ -248,9 +260,11 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
         return this.#outbox.setTopicSize(frame.size)
       case 'welcome': {
         const { edgeKey, nowMs: edgeMs } = frame
-        this.#setEdgeKey(edgeKey)
+        this.#setEdgeKey(edgeKey, nowMs)
         return this.#onWelcome(edgeMs, nowMs)
       }
+      case 'permit':
+        return this.#permits.onOwnPermit(frame.permit)
       case 'replayed':
         return this.#continuity.onReplayEnded(nowMs)
       case 'missed':
@@ -306,14 +320,15 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
   }
 
   /**
-   * An edge that requires tokens endorses each certificate with its own key. If that has changed,
-   * we forget the cached certificates so that they are verified again. We keep only those of our
+   * An edge that requires tokens signs each certificate and permit with its own key. If that has
+   * changed, we forget them so that they are verified again. We keep only the certificates of our
    * own pending messages.
    */
-  #setEdgeKey(edgeKey: Uint8Array): void {
+  #setEdgeKey(edgeKey: Uint8Array, nowMs: number): void {
     if (!equalBytes(edgeKey, this.#edgeKey)) {
       this.#edgeKey = edgeKey
       this.#certificates.keepOnly(this.#outbox.sessions)
+      this.#permits.reset({ areRequired: edgeKey.length > 0 }, nowMs)
     }
   }
 
@@ -327,6 +342,7 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
       this.#mode.onRelayReconnected(nowMs)
     }
 
+    this.#permits.onAdmitted(edgeMs)
     this.#continuity.onWelcome(edgeMs, clockAdjustmentMs, nowMs)
     this.#certificates.repeatRelayRequests()
     this.#outbox.onRelayConnected()
@@ -342,9 +358,5 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
     this.#forwarder.wake(nowMs)
     this.#prober.wake(nowMs)
     this.#mode.wake(nowMs)
-  }
-
-  #send(to: string, ...frames: readonly TopicFrame[]): void {
-    this.#emit({ kind: 'send', to, frames })
   }
 }

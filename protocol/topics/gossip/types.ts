@@ -7,6 +7,7 @@
 
 import type { RefusalReason, TopicFrame } from '../frames.ts'
 import type { Certificate, TopicMessage } from '../message.ts'
+import type { Permit } from '../permit.ts'
 
 /**
  * Identifies the relay as a source or destination. Neighbours are identified by their connection
@@ -36,6 +37,14 @@ export interface MessageCheck {
 
 export type Check = CertificateCheck | MessageCheck
 
+/** Asks the host to verify that the edge has issued this permit to read the topic to this peer. */
+export interface PermitCheck {
+  readonly kind: 'checkPermit'
+  readonly from: string
+  readonly peer: string
+  readonly permit: Permit
+}
+
 /**
  * A `forged` message or certificate has a wrong signature, and counts against the neighbour that
  * sent it. An `unacceptable` one is authentic but fails another check, such as the application's
@@ -47,7 +56,7 @@ export type Verdict = 'valid' | 'unacceptable' | 'forged' | 'duplicate'
 export type GossipInput =
   /** Frames have arrived from the relay or from a neighbour. */
   | { readonly kind: 'frames'; readonly from: string; readonly frames: readonly TopicFrame[] }
-  /** We have a new neighbour. `neighbour` is its connection id, and `peer` its peer id. */
+  /** A peer has been linked to us. `neighbour` is its connection id, and `peer` its peer id. */
   | { readonly kind: 'linked'; readonly neighbour: string; readonly peer: string }
   | { readonly kind: 'unlinked'; readonly neighbour: string }
   /** The relay's socket has closed. */
@@ -81,6 +90,7 @@ export type GossipInput =
       readonly verdict: Verdict
       readonly value?: unknown
     }
+  | { readonly kind: 'permitChecked'; readonly check: PermitCheck; readonly isValid: boolean }
   | { readonly kind: 'wake' }
 
 /** A neighbour has `delivered` a message that we requested, left it `undelivered`, or forged it. */
@@ -88,6 +98,7 @@ export type Conduct = 'delivered' | 'undelivered' | 'forged'
 
 export type GossipEffect =
   | Check
+  | PermitCheck
   | { readonly kind: 'send'; readonly to: string; readonly frames: readonly TopicFrame[] }
   /** Pass a verified message to the application. */
   | {
