@@ -31,6 +31,7 @@ import { CRASH_CHECK_MS, TOPIC_LIMITS } from '../../protocol/topics/relay/limits
 import { Relay } from '../../protocol/topics/relay/machine.ts'
 import type { StoredTree, Tally } from '../../protocol/topics/relay/tree.ts'
 import type {
+  Attachment,
   NewSubscriber,
   RelayCall,
   RelayEffect,
@@ -80,7 +81,7 @@ function mayPublish(lease: Lease | undefined): boolean {
 
 export class TopicRelay extends SocketObject<Settings> {
   protected readonly className = 'TopicRelay'
-  protected readonly sockets: LeasedSockets<Subscriber>
+  protected readonly sockets: LeasedSockets<Attachment>
   readonly #topic: TopicAddress
   readonly #machine: Relay<WebSocket>
   readonly #signatures: TopicSignatures
@@ -117,7 +118,7 @@ export class TopicRelay extends SocketObject<Settings> {
       nowMs: Date.now(),
       settings: fixedLimits(TOPIC_LIMITS, env),
       unreadBytes: (socket) => socket.bufferedAmount,
-      subscribers: [...this.sockets.all],
+      attachments: [...this.sockets.all],
       stored,
     })
 
@@ -178,7 +179,7 @@ export class TopicRelay extends SocketObject<Settings> {
 
     // The lease id starts with the node name, so that the Worker can route renewals to this object.
     const { node } = this.#machine.tree
-    this.sockets.add(upgrade, subscriber, { leaseId: `${node}:${connectionId}` })
+    this.sockets.add(upgrade, { subscriber }, { leaseId: `${node}:${connectionId}` })
 
     // An edge without tokens endorses nobody, which it signals with an empty key.
     const edgeKey = lease === undefined ? new Uint8Array() : keys.edgeKey.publicKey
@@ -335,8 +336,8 @@ export class TopicRelay extends SocketObject<Settings> {
       case 'call':
         return this.#calls.start(effect.to, effect.call)
 
-      case 'saveSubscriber':
-        return this.sockets.save(effect.socket, effect.subscriber)
+      case 'saveAttachment':
+        return this.sockets.save(effect.socket, effect.attachment)
 
       case 'saveTree':
         if (effect.stored === undefined) {

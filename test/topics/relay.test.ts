@@ -90,7 +90,9 @@ it('neither calls other objects nor writes to subscribers when a sweep wakes it 
     nowMs: START_TIME_MS,
     settings: TOPIC_LIMITS,
     unreadBytes: () => 0,
-    subscribers: [...relayOf(2).machine.subscribers],
+    attachments: [...relayOf(2).machine.subscribers].map(
+      ([socket, subscriber]) => [socket, { subscriber }] as const,
+    ),
   })
 
   const effectsOf = (input: RelayInput<number>) =>

@@ -38,6 +38,7 @@ import { SubscriberFrames } from './subscriber-frames.ts'
 import { Subscribers } from './subscribers.ts'
 import { type StoredTree, type Tally, Tree } from './tree.ts'
 import type {
+  Attachment,
   CachedCertificate,
   Origin,
   QueuedMessage,
@@ -57,7 +58,7 @@ export interface RelayOptions<Socket> {
   /** Returns the number of bytes in a socket's send buffer. */
   readonly unreadBytes: (socket: Socket) => number
   /** The sockets and the stored row that survived hibernation. */
-  readonly subscribers?: Iterable<readonly [Socket, Subscriber]>
+  readonly attachments?: Iterable<readonly [Socket, Attachment]>
   readonly stored?: StoredTree | undefined
 }
 
@@ -83,25 +84,23 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
   #effects: RelayEffect<Socket>[] = []
 
   constructor(options: RelayOptions<Socket>) {
-    const { node, nowMs, settings, unreadBytes, subscribers = [], stored } = options
+    const { node, nowMs, settings, unreadBytes, attachments = [], stored } = options
+    const emit = (effect: RelayEffect<Socket>) => this.#effects.push(effect)
+
     this.#admission = new Admission(settings, this.#certificates, this.#log)
     this.#batcher = new Batcher(settings)
     this.#subscribers = new Subscribers({
       unreadBytes,
-      emit: (effect) => this.#effects.push(effect),
-      onRemoved: (subscriber) => this.#savedLog.onAttachmentLost(subscriber),
+      emit,
+      onRemoved: (subscriber) => this.#savedLog.onSubscriberLeft(subscriber),
     })
 
-    this.#savedLog = new SavedLog(this.#log, this.#subscribers.all, this.#certificates)
+    this.#savedLog = new SavedLog(this.#log, this.#subscribers.all, this.#certificates, emit)
 
     // After hibernation, the sockets' attachments give us back the log and the certificates.
-    for (const [socket, subscriber] of subscribers) {
-      this.#subscribers.add(socket, subscriber)
-      this.#restore(subscriber)
-
-      if (subscriber.log !== undefined) {
-        this.#savedLog.restoreHolder(socket)
-      }
+    for (const [socket, attachment] of attachments) {
+      this.#subscribers.add(socket, attachment.subscriber)
+      this.#savedLog.restore(socket, attachment)
     }
 
     this.tree = new Tree(node, this.subscribers.size, settings.TOPIC_SOCKETS_MAX, stored)
@@ -260,11 +259,11 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
     }
   }
 
-  #onLeave(socket: Socket, attachment: Subscriber | undefined, nowMs: number): void {
+  #onLeave(socket: Socket, attachment: Attachment | undefined, nowMs: number): void {
     // If the close event woke the object, the constructor did not see this socket.
     const wasWokenByClose = attachment !== undefined && !this.subscribers.has(socket)
     if (wasWokenByClose) {
-      this.#rescueAttachment(attachment, nowMs)
+      this.#rescueAttachment(socket, attachment, nowMs)
     } else {
       this.#subscribers.remove(socket)
     }
@@ -391,9 +390,8 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
     const { hasMessages } = this.#batcher
 
     // While messages are queued, the object cannot hibernate, so the log need not be saved yet.
-    const save = hasMessages ? undefined : this.#savedLog.save(nowMs)
-    if (save !== undefined) {
-      this.#effects.push(save)
+    if (!hasMessages) {
+      this.#savedLog.saveIfOutdated(nowMs)
     }
 
     this.#crashDetector.update({
@@ -409,24 +407,12 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
     }
   }
 
-  /** Recovers the certificates and the log from a socket's attachment. */
-  #restore({ certificate, absentCertificates = [], log }: Subscriber): void {
-    const allSaved = certificate ? [certificate, ...absentCertificates] : absentCertificates
-    for (const saved of allSaved) {
-      this.#certificates.restore(saved)
-    }
-
-    if (log !== undefined) {
-      this.#log.restore(log)
-    }
-  }
-
   /** Recovers the log and certificates from a closed socket, and has them saved on another one. */
-  #rescueAttachment(attachment: Subscriber, nowMs: number): void {
-    this.#restore(attachment)
-    this.#savedLog.onAttachmentLost(attachment)
+  #rescueAttachment(socket: Socket, attachment: Attachment, nowMs: number): void {
+    this.#savedLog.restore(socket, attachment)
+    this.#savedLog.onSubscriberLeft(attachment.subscriber)
 
-    if (attachment.log !== undefined) {
+    if (attachment.logBackup !== undefined) {
       this.#updateLogCompleteness(nowMs)
     }
   }

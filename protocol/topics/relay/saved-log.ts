@@ -3,14 +3,14 @@
 // are needed to verify it. They are saved in the *attachment* of one socket, which Cloudflare keeps
 // while the object sleeps. Unlike a write to storage, that costs nothing.
 //
-// A socket's attachment is its `Subscriber` record. A subscriber that publishes keeps its own
-// certificate there, so only the certificates of publishers that are not connected need to be saved
-// with the log.
+// Every attachment holds its socket's `Subscriber` record, and one also holds the `LogBackup`. A
+// subscriber that publishes has its certificate in its record, so the backup needs only the
+// certificates of publishers that are not connected.
 
 import type { Certificate } from '../message.ts'
 import type { CertificateCache } from './certificate-cache.ts'
 import type { ReplayLog } from './replay-log.ts'
-import type { RelayEffect, Subscriber } from './types.ts'
+import type { Attachment, LogBackup, RelayEffect, Subscriber } from './types.ts'
 
 /**
  * How much of the replay log survives hibernation. A socket's attachment holds 16 KiB, and the
@@ -27,26 +27,47 @@ const LOG_AND_CERTIFICATES_BYTES_MAX = 15 * 1_024
 const CERTIFICATE_OVERHEAD_BYTES = 160
 
 export class SavedLog<Socket> {
-  /** The socket whose attachment carries the log. If it closes, another one takes over. */
+  /** The socket whose attachment carries the backup. If it closes, another one takes over. */
   #holder: Socket | undefined
   #isOutdated = false
   readonly #log: ReplayLog
   readonly #subscribers: ReadonlyMap<Socket, Subscriber>
   readonly #certificates: CertificateCache
+  readonly #emit: (effect: RelayEffect<Socket>) => void
 
   constructor(
     log: ReplayLog,
     subscribers: ReadonlyMap<Socket, Subscriber>,
     certificates: CertificateCache,
+    emit: (effect: RelayEffect<Socket>) => void,
   ) {
     this.#log = log
     this.#subscribers = subscribers
     this.#certificates = certificates
+    this.#emit = emit
   }
 
-  /** Call this after hibernation, with the socket in whose attachment the log was found. */
-  restoreHolder(socket: Socket): void {
-    this.#holder = socket
+  /** Recovers what was saved with a socket. The socket may have closed in the meantime. */
+  restore(socket: Socket, { subscriber, logBackup }: Attachment): void {
+    if (subscriber.certificate !== undefined) {
+      this.#certificates.restore(subscriber.certificate)
+    }
+
+    if (logBackup === undefined) {
+      return
+    }
+
+    for (const certificate of logBackup.certificates) {
+      this.#certificates.restore(certificate)
+    }
+
+    this.#log.restore(logBackup.log)
+
+    if (this.#subscribers.has(socket)) {
+      this.#holder = socket
+    } else {
+      this.markOutdated()
+    }
   }
 
   /** Call this when the log, or the certificates that its messages need, must be saved again. */
@@ -54,48 +75,50 @@ export class SavedLog<Socket> {
     this.#isOutdated = true
   }
 
-  /**
-   * Call this when a socket has closed. If it held the log, or a certificate that logged messages
-   * may need, these must be saved on another socket.
-   */
-  onAttachmentLost({ log, certificate }: Subscriber): void {
-    if (log !== undefined || certificate !== undefined) {
+  /** Logged messages may need this subscriber's certificate, so the backup must take it over. */
+  onSubscriberLeft({ certificate }: Subscriber): void {
+    if (certificate !== undefined) {
       this.markOutdated()
     }
   }
 
-  /**
-   * Puts the log into one subscriber's record, and returns the effect that writes this record to
-   * its socket. Does nothing if the saved copy is current, or we have no socket.
-   */
-  save(nowMs: number): RelayEffect<Socket> | undefined {
+  /** Call this when a subscriber has a new certificate. The backup takes over its previous one. */
+  saveSubscriber(socket: Socket, subscriber: Subscriber): void {
+    this.markOutdated()
+
+    // The holder's attachment is written by `saveIfOutdated`, together with the backup.
+    if (socket !== this.#holder) {
+      this.#emit({ kind: 'saveAttachment', socket, attachment: { subscriber } })
+    }
+  }
+
+  /** Saves a new backup, unless the saved one is current or we have no socket. */
+  saveIfOutdated(nowMs: number): void {
     const hasHolder = this.#holder !== undefined && this.#subscribers.has(this.#holder)
     if (hasHolder && !this.#isOutdated) {
-      return undefined
+      return
     }
 
     const socket = hasHolder ? this.#holder : this.#subscribers.keys().next().value
     if (socket === undefined) {
-      return undefined
+      return
     }
-
-    const subscriber = this.#subscribers.get(socket) as Subscriber
-    this.#copyLogInto(subscriber, nowMs)
 
     this.#holder = socket
     this.#isOutdated = false
 
-    return { kind: 'saveSubscriber', socket, subscriber }
+    const subscriber = this.#subscribers.get(socket) as Subscriber
+    const logBackup = this.#createBackup(subscriber, nowMs)
+    this.#emit({ kind: 'saveAttachment', socket, attachment: { subscriber, logBackup } })
   }
 
-  /** Fills the attachment in this order: the log, the subscriber's own certificate, and others. */
-  #copyLogInto(subscriber: Subscriber, nowMs: number): void {
+  /** The backup's certificates get the space that the log and the holder's own one leave free. */
+  #createBackup(holder: Subscriber, nowMs: number): LogBackup {
     const log = this.#log.snapshot(nowMs, HIBERNATED_LOG_BYTES_MAX)
-    const ownCertificateBytes = savedCertificateBytes(subscriber.certificate)
-    const freeBytes = LOG_AND_CERTIFICATES_BYTES_MAX - log.bytes.length - ownCertificateBytes
+    const usedBytes = log.bytes.length + savedCertificateBytes(holder.certificate)
+    const freeBytes = LOG_AND_CERTIFICATES_BYTES_MAX - usedBytes
 
-    subscriber.log = log
-    subscriber.absentCertificates = this.#absentCertificates(freeBytes, nowMs)
+    return { log, certificates: this.#absentCertificates(freeBytes, nowMs) }
   }
 
   /**

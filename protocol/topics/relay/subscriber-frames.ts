@@ -125,12 +125,7 @@ export class SubscriberFrames<Socket> {
     }
 
     subscriber.certificate = certificate
-
-    // The attachment has limited space, so we drop the other publishers' certificates that were
-    // saved in it for the log. Saving the log again stores all certificates that its messages still
-    // need.
-    subscriber.absentCertificates = []
-    this.#savedLog.markOutdated()
+    this.#savedLog.saveSubscriber(socket, subscriber)
 
     // An edge that requires tokens *endorses* a certificate by signing it, which makes the
     // certificate longer. We send it back, so that the publisher can present it to other peers that
@@ -139,8 +134,6 @@ export class SubscriberFrames<Socket> {
     if (isEndorsed) {
       this.#subscribers.write(socket, [{ kind: 'certificate', certificate }])
     }
-
-    this.#emit({ kind: 'saveSubscriber', socket, subscriber })
   }
 
   /** Asks the host to tell a subscriber in which groups it meets other subscribers. */

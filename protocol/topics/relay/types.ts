@@ -41,7 +41,7 @@ export interface Redirect {
   readonly outside?: number
 }
 
-/** The per-subscriber state, which is stored in the socket's attachment. */
+/** What a relay object knows about one of its subscribers. */
 export interface Subscriber extends Pick<NewSubscriber, 'peer' | 'connectionId' | 'region'> {
   /** A keyed hash of the subscriber's IP address, or its peer id if per-address limits are off. */
   readonly address: string
@@ -53,16 +53,21 @@ export interface Subscriber extends Pick<NewSubscriber, 'peer' | 'connectionId' 
   paidUntilMs: number
   /** The subscriber's verified certificate, saved here so that it survives hibernation. */
   certificate?: Certificate
-  /**
-   * The newest part of the replay log. Each object saves this part on one of its sockets, so that
-   * the log survives hibernation.
-   */
-  log?: LogSnapshot
-  /**
-   * The certificates of logged messages whose publishers are not connected to this object. The
-   * socket that holds the log stores as many of these certificates as fit.
-   */
-  absentCertificates?: readonly Certificate[]
+}
+
+/** The part of an object's replay log that survives hibernation. */
+export interface LogBackup {
+  /** The newest messages. */
+  readonly log: LogSnapshot
+  /** As many as fit of their certificates, except those that connected subscribers keep. */
+  readonly certificates: readonly Certificate[]
+}
+
+/** What is saved with a socket. */
+export interface Attachment {
+  readonly subscriber: Subscriber
+  /** This belongs to the whole object, and only one of its sockets carries it. */
+  readonly logBackup?: LogBackup
 }
 
 /**
@@ -137,7 +142,7 @@ export type RelayInput<Socket> =
       readonly outside?: number | undefined
     }
   /** A socket has closed. The attachment is needed if this event woke the object. */
-  | { readonly kind: 'leave'; readonly socket: Socket; readonly attachment?: Subscriber }
+  | { readonly kind: 'leave'; readonly socket: Socket; readonly attachment?: Attachment }
   /** A frame from a subscriber. `maySend` is false if its access is read-only. */
   | {
       readonly kind: 'frame'
@@ -183,7 +188,7 @@ export type RelayEffect<Socket> =
     }
   /** Call another object, and dispatch `reply` with the result. */
   | { readonly kind: 'call'; readonly to: string; readonly call: RelayCall }
-  /** Write the subscriber's state to its socket's attachment. */
-  | { readonly kind: 'saveSubscriber'; readonly socket: Socket; readonly subscriber: Subscriber }
+  /** Replace what is saved with this socket. */
+  | { readonly kind: 'saveAttachment'; readonly socket: Socket; readonly attachment: Attachment }
   | StoreEffect
   | { readonly kind: 'close'; readonly socket: Socket; readonly code: RefusalCode }

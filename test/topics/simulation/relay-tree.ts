@@ -12,7 +12,7 @@ import {
 } from '../../../protocol/topics/relay/limits.ts'
 import { Relay } from '../../../protocol/topics/relay/machine.ts'
 import type { StoredTree, Tally } from '../../../protocol/topics/relay/tree.ts'
-import type { Redirect, RelayEffect, RelayInput } from '../../../protocol/topics/relay/types.ts'
+import type { Attachment, Redirect, RelayEffect, RelayInput } from '../../../protocol/topics/relay/types.ts'
 import { centreOf, oneWayMs, type Position } from '../../sim/latency.ts'
 import { isForged } from '../toy-messages.ts'
 import { type TimeWheel, WheelAlarm } from './time-wheel.ts'
@@ -117,6 +117,7 @@ export class RelayObject {
   readonly #tree: RelayTree
   readonly #node: string
   readonly #alarm: WheelAlarm
+  readonly #attachments = new WeakMap<RelayClient, Attachment>()
   /** When the last write was sent. Later writes must not overtake it. */
   #writtenAtMs = 0
   #calls = 0
@@ -165,6 +166,8 @@ export class RelayObject {
   dispatch(input: RelayInput<RelayClient>): void {
     if (input.kind === 'reply') {
       this.#calls--
+    } else if (input.kind === 'join') {
+      this.#attachments.set(input.socket, { subscriber: input.subscriber })
     }
 
     for (const effect of this.machine.receive(input, this.#tree.wheel.nowMs)) {
@@ -191,8 +194,8 @@ export class RelayObject {
 
   #start(clients: readonly RelayClient[]): Relay<RelayClient> {
     const { settings } = this.#tree
-    const subscribers = clients.map(
-      (client) => [client, this.machine.subscribers.get(client) as never] as const,
+    const attachments = clients.map(
+      (client) => [client, this.#attachments.get(client) as Attachment] as const,
     )
 
     return new Relay({
@@ -200,7 +203,7 @@ export class RelayObject {
       nowMs: this.#tree.wheel.nowMs,
       settings,
       unreadBytes: () => 0,
-      subscribers,
+      attachments,
       stored: this.stored,
     })
   }
@@ -231,6 +234,9 @@ export class RelayObject {
         return effect.socket.gotGroups(effect.count)
       case 'call':
         return this.#call(effect)
+      case 'saveAttachment':
+        this.#attachments.set(effect.socket, effect.attachment)
+        return
       case 'saveTree':
         this.stored = effect.stored
         return
