@@ -7,7 +7,7 @@ import type { Subtle } from '../protocol/core/crypto/subtle-crypto.ts'
 import { nativeSignatures } from '../protocol/core/crypto/webcrypto.ts'
 import { identityFromSeed } from '../protocol/core/identity/keys.ts'
 import { FRAME, KEEP_ALIVE_PING, WIRE_VERSION } from '../protocol/core/wire/frame-registry.ts'
-import { type SigningSession, TopicSignatures } from '../protocol/topics/crypto/signatures.ts'
+import { type MessageSigner, TopicSignatures } from '../protocol/topics/crypto/signatures.ts'
 import { encodeFrames, type TopicFrame } from '../protocol/topics/frames.ts'
 import { CERTIFICATE_LIFETIME_MS, TOPIC_PING_MS } from '../protocol/topics/limits.ts'
 import { messageHeader, NONCE_BYTES } from '../protocol/topics/message.ts'
@@ -59,7 +59,7 @@ async function subscribe({ side, port }: Server, slot: number): Promise<Socket> 
   return socket
 }
 
-async function makeCertificate(): Promise<SigningSession> {
+async function makeCertificate(): Promise<MessageSigner> {
   const subtle = crypto.subtle as unknown as Subtle
   const suite = { hash, signatures: nativeSignatures(subtle), ed25519: nativeEd25519(subtle) }
   const { id: bytes, key } = await identityFromSeed(suite, randomBytes(32))
@@ -70,7 +70,7 @@ async function makeCertificate(): Promise<SigningSession> {
   })
 
   // Use an older certificate, so that the relay does not broadcast it.
-  return signatures.startSession(
+  return signatures.createSigner(
     { bytes, key },
     new Uint8Array(NONCE_BYTES),
     Date.now() + CERTIFICATE_LIFETIME_MS / 2,
@@ -100,7 +100,7 @@ async function audience(server: Server, size: number): Promise<() => Promise<num
 
     for (let i = 0; i <= MESSAGES_PER_ROUND; i++) {
       const message = await sign(
-        messageHeader(certificate.session, Date.now(), flags),
+        messageHeader(certificate.id, Date.now(), flags),
         randomBytes(BODY_BYTES),
       )
       const frames: TopicFrame[] = [

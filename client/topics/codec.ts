@@ -10,8 +10,8 @@ import { decodeCbor } from '../../protocol/core/base/cbor.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import type { TopicCipher } from '../../protocol/topics/crypto/password.ts'
 import {
+  type MessageSigner,
   readUserJson,
-  type SigningSession,
   TopicSignatures,
 } from '../../protocol/topics/crypto/signatures.ts'
 import type { Verdict } from '../../protocol/topics/gossip/types.ts'
@@ -74,7 +74,7 @@ export class TopicCodec {
   #edgeKey: Uint8Array | undefined
   /** The user that the edge has named in each endorsed certificate. */
   readonly #endorsedUsers = new WeakMap<Certificate, Omit<Contact, 'id'>>()
-  #signer: SigningSession | undefined
+  #signer: MessageSigner | undefined
   /** The timestamp of our last message. It is part of the id, so it must increase with each one. */
   #lastTimeMs = 0
 
@@ -93,7 +93,7 @@ export class TopicCodec {
 
   /** The id of our current certificate, which each of our messages carries. */
   get ownCertificateId(): string | undefined {
-    return this.#signer?.certificate.session
+    return this.#signer?.certificate.id
   }
 
   /**
@@ -125,7 +125,7 @@ export class TopicCodec {
     this.#lastTimeMs = Math.max(edgeNowMs, this.#lastTimeMs + 1)
 
     const header = messageHeader(
-      signer.certificate.session,
+      signer.certificate.id,
       this.#lastTimeMs,
       { ...flags, isCompressed: compressed !== undefined },
       previousId,
@@ -220,7 +220,7 @@ export class TopicCodec {
   }
 
   /** Resolves to our signer. It is replaced first if its certificate is about to expire. */
-  async #currentSigner(edgeNowMs: number): Promise<SigningSession> {
+  async #currentSigner(edgeNowMs: number): Promise<MessageSigner> {
     // If our clock was ahead and the edge has corrected it, we need a new certificate, because the
     // timestamps of messages under one certificate must never decrease.
     const wasAhead = this.#lastTimeMs > edgeNowMs + RELAYED_AHEAD_MAX_MS
@@ -232,7 +232,7 @@ export class TopicCodec {
     }
 
     const { self, suite } = this.#host
-    this.#signer = await this.#signatures.startSession(
+    this.#signer = await this.#signatures.createSigner(
       self,
       suite.random(NONCE_BYTES),
       edgeNowMs + CERTIFICATE_LIFETIME_MS,

@@ -245,8 +245,7 @@ function chooseSendOptions(
     return { priority: 'high', forOthers: false, reliable: true }
   }
 
-  // A message's `session` is the id of its publisher's certificate. The messages of other
-  // publishers count towards the overlay's limits on forwarding.
-  const forOthers = message.session !== ownCertificateId
+  // The messages of other publishers count towards the overlay's limits on forwarding.
+  const forOthers = message.certificateId !== ownCertificateId
   return { priority: message.priority, forOthers, reliable: message.isReliable }
 }

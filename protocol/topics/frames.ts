@@ -4,15 +4,15 @@
 //
 // The relay is the Durable Object that distributes the messages, and neighbours are subscribers
 // with a direct link. A *certificate* is the short-lived record with which a peer's messages are
-// verified, and `session` is its id.
+// verified.
 
 import { Reader } from '../core/base/bytes.ts'
 import * as t from '../core/base/codec.ts'
 import { IDS_MAX, PEER_BATCH_MAX } from './limits.ts'
 import {
+  CERTIFICATE_ID_BYTES,
   parseCertificate,
   parseMessage,
-  SESSION_ID_BYTES,
   TOPIC_MESSAGE_ID_BYTES,
 } from './message.ts'
 import { PERMIT } from './permit.ts'
@@ -57,7 +57,7 @@ const REASON = t.mapped(
  */
 const FRAME = t.union(
   {
-    // These four travel in any direction, except that `unrelayed` is only for neighbours.
+    // These four travel in any direction, except that `flood` is only for neighbours.
 
     /** A published message. */
     message: { message: MESSAGE },
@@ -65,17 +65,14 @@ const FRAME = t.union(
      * A message that subscribers must forward to each other, because it may not reach them through
      * the relay. A publisher sends this if its relay is silent, or no neighbour has announced it.
      */
-    unrelayed: { message: MESSAGE },
+    flood: { message: MESSAGE },
     /** A certificate, sent before its first message or in response to `wantCertificate`. */
     certificate: { certificate: copyingCodec(parseCertificate) },
-    wantCertificate: { session: t.hex(SESSION_ID_BYTES) },
+    wantCertificate: { certificateId: t.hex(CERTIFICATE_ID_BYTES) },
 
     // Between neighbours.
 
-    /**
-     * States that the sender has these messages. A neighbour can then request them with `want`. The
-     * relay sends it too, in answer to a duplicate, so that the publisher stops resending it.
-     */
+    /** States that the sender has these messages. A neighbour can request them with `want`. */
     have: { ids: ID_LIST },
     /** Requests messages that a neighbour has announced. */
     want: { ids: ID_LIST },
@@ -128,9 +125,14 @@ const FRAME = t.union(
     /** Wakes the relay, so that it removes the subscribers that have stopped pinging. */
     sweep: {},
 
+    // From the relay to a subscriber.
+
+    /** The relay has already accepted this message, so its sender can stop resending it. */
+    duplicate: { id: t.hex(TOPIC_MESSAGE_ID_BYTES) },
+
     // Only on an edge that requires tokens.
 
-    /** Proves that a subscriber may read. It gets this from the relay, and shows it to neighbours. */
+    /** Proves that a subscriber may read. The relay issues it, and neighbours verify it. */
     permit: { permit: PERMIT },
     /** Asks a neighbour to show its permit. */
     wantPermit: {},

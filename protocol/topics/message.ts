@@ -1,5 +1,5 @@
 // The binary formats of a topic's messages and of *certificates*, which are the short-lived records
-// with which a peer's messages are verified. A *session* is the lifetime of one such certificate.
+// with which a peer's messages are verified.
 //
 //   certificate  `CERTIFICATE`, and an endorsement if the edge requires tokens
 //   message      `HEADER`, the original id if the message is redated, the body, and a signature
@@ -16,17 +16,17 @@ import { PEER_ID_BYTES } from '../core/identity/peer-id.ts'
 import { peerIdCodec } from '../core/identity/peer-id-codec.ts'
 import { BODY_BYTES_MAX } from './limits.ts'
 
-export const SESSION_ID_BYTES = 8
+export const CERTIFICATE_ID_BYTES = 8
 /** Ids are handled as hex strings, which have two characters per byte. */
-export const SESSION_ID_LENGTH = 2 * SESSION_ID_BYTES
+export const CERTIFICATE_ID_LENGTH = 2 * CERTIFICATE_ID_BYTES
 const TIME_BYTES = 4
-export const TOPIC_MESSAGE_ID_BYTES = SESSION_ID_BYTES + TIME_BYTES
-/** The nonce gives each tab of an identity its own session. */
+export const TOPIC_MESSAGE_ID_BYTES = CERTIFICATE_ID_BYTES + TIME_BYTES
+/** The nonce gives each tab of an identity its own certificate. */
 export const NONCE_BYTES = 8
 const EXPIRY_BYTES = 8
 /** The size of a certificate without the edge's endorsement. */
 export const CERTIFICATE_BYTES =
-  SESSION_ID_BYTES + PEER_ID_BYTES + EXPIRY_BYTES + NONCE_BYTES + SIZES.idPreimage
+  CERTIFICATE_ID_BYTES + PEER_ID_BYTES + EXPIRY_BYTES + NONCE_BYTES + SIZES.idPreimage
 const TRACE_ID_BYTES = 16
 /** The most that an edge's endorsement, with the user's JSON, may add to a certificate. */
 const ENDORSEMENT_BYTES_MAX = 1_024
@@ -37,7 +37,7 @@ const FLAG = { unreliable: 0b100, compressed: 0b1000, redated: 0b1_0000 } as con
 /** The publisher does not sign this record, because the signature of each message covers it. */
 const CERTIFICATE = t.record({
   /** The beginning of the hash of all the fields below. */
-  session: t.hex(SESSION_ID_BYTES),
+  id: t.hex(CERTIFICATE_ID_BYTES),
   peer: peerIdCodec,
   expiresAtMs: t.u64,
   nonce: t.bytes(NONCE_BYTES),
@@ -46,10 +46,10 @@ const CERTIFICATE = t.record({
 })
 
 const MESSAGE_ID = t.record({
-  session: t.hex(SESSION_ID_BYTES),
+  certificateId: t.hex(CERTIFICATE_ID_BYTES),
   /**
    * The publisher's estimate of the edge's clock in ms, modulo 2^32. It increases with each message
-   * of a session.
+   * under one certificate.
    */
   time: t.u32,
 })
@@ -65,7 +65,7 @@ const NO_ID = '00'.repeat(TOPIC_MESSAGE_ID_BYTES)
 
 /** The fields are only a claim until the certificate has been verified. */
 export interface Certificate {
-  readonly session: string
+  readonly id: string
   readonly peer: t.Infer<typeof peerIdCodec>
   readonly expiresAtMs: number
   readonly bytes: Uint8Array
@@ -79,7 +79,7 @@ export interface MessageFlags {
 
 export interface TopicMessage extends MessageFlags {
   readonly id: string
-  readonly session: string
+  readonly certificateId: string
   readonly bytes: Uint8Array
 }
 
@@ -93,8 +93,8 @@ export function parseCertificate(bytes: Uint8Array): Certificate {
     throw new WireError('trailing')
   }
 
-  const { session, peer, expiresAtMs } = CERTIFICATE.read(new Reader(bytes))
-  return { session, peer, expiresAtMs, bytes }
+  const { id, peer, expiresAtMs } = CERTIFICATE.read(new Reader(bytes))
+  return { id, peer, expiresAtMs, bytes }
 }
 
 /**
@@ -105,9 +105,9 @@ export function splitCertificate({ bytes }: Certificate) {
   return {
     /** The whole `CERTIFICATE` record. */
     unendorsed: bytes.subarray(0, CERTIFICATE_BYTES),
-    sessionId: bytes.subarray(0, SESSION_ID_BYTES),
-    /** The rest of that record, from which the session id is derived. */
-    hashedFields: bytes.subarray(SESSION_ID_BYTES, CERTIFICATE_BYTES),
+    id: bytes.subarray(0, CERTIFICATE_ID_BYTES),
+    /** The rest of that record, from which the id is derived. */
+    hashedFields: bytes.subarray(CERTIFICATE_ID_BYTES, CERTIFICATE_BYTES),
     signature: bytes.subarray(CERTIFICATE_BYTES, userOffset),
     user: bytes.subarray(userOffset),
   }
@@ -139,7 +139,7 @@ export function parseMessage(bytes: Uint8Array): TopicMessage {
   const { flags } = header
   return {
     id,
-    session: messageSession(id),
+    certificateId: certificateIdOf(id),
     priority: PRIORITIES[flags & PRIORITY_MASK] as Priority,
     isReliable: (flags & FLAG.unreliable) === 0,
     isCompressed: (flags & FLAG.compressed) !== 0,
@@ -149,7 +149,7 @@ export function parseMessage(bytes: Uint8Array): TopicMessage {
 
 /** Returns the bytes of a message before its body. */
 export function messageHeader(
-  session: string,
+  certificateId: string,
   timeMs: number,
   { priority, isReliable, isCompressed }: MessageFlags,
   previousId = NO_ID,
@@ -161,7 +161,7 @@ export function messageHeader(
     (isCompressed ? FLAG.compressed : 0) |
     (originalId === undefined ? 0 : FLAG.redated)
 
-  const id = t.encode(MESSAGE_ID, { session, time: timeMs % 2 ** 32 })
+  const id = t.encode(MESSAGE_ID, { certificateId, time: timeMs % 2 ** 32 })
   const header = t.encode(HEADER, { id, flags, previousId: fromHex(previousId) })
 
   return originalId === undefined ? header : concat([header, fromHex(originalId)])
@@ -194,8 +194,8 @@ export function readPreviousId({ bytes }: TopicMessage): string | undefined {
   return previousId.some((byte) => byte !== 0) ? toHex(previousId) : undefined
 }
 
-export function messageSession(id: string): string {
-  return id.slice(0, SESSION_ID_LENGTH)
+export function certificateIdOf(messageId: string): string {
+  return messageId.slice(0, CERTIFICATE_ID_LENGTH)
 }
 
 export function splitMessage({ bytes }: TopicMessage): { header: Uint8Array; body: Uint8Array } {
@@ -212,7 +212,7 @@ export function splitMessage({ bytes }: TopicMessage): { header: Uint8Array; bod
  */
 export function messageTimeMs(id: string, nowMs: number): number {
   const wholeMs = Math.floor(nowMs)
-  const lowBits = Number.parseInt(id.slice(SESSION_ID_LENGTH), 16)
+  const lowBits = Number.parseInt(id.slice(CERTIFICATE_ID_LENGTH), 16)
 
   // `| 0` wraps the difference into the range of a signed 32-bit integer.
   const differenceMs = (lowBits - wholeMs) | 0

@@ -40,7 +40,11 @@ function subscriber(verdict: Verdict = 'valid') {
       }
 
       if (effect.kind === 'checkPermit') {
-        dispatch({ kind: 'permitChecked', check: effect, isValid: effect.permit.signature[0] === 0 })
+        dispatch({
+          kind: 'permitChecked',
+          check: effect,
+          isValid: effect.permit.signature[0] === 0,
+        })
       }
 
       if (effect.kind !== 'checkMessage') {
@@ -190,7 +194,7 @@ it("applies a flooding neighbour's rate limit both to verifying its messages and
 it('delivers messages to the application of a light peer, but forwards neither the messages nor their ids', () => {
   const { dispatch, receive, wait, next, of, sent } = subscriber()
   dispatch({ kind: 'forwardingChanged', isForwarder: false })
-  receive('a', { ...next(), kind: 'unrelayed' })
+  receive('a', { ...next(), kind: 'flood' })
   wait(5_000)
   expect([of('deliver').length, sent()]).toEqual([1, ['mode a', 'mode b', 'mode c']])
 })
@@ -198,7 +202,7 @@ it('delivers messages to the application of a light peer, but forwards neither t
 it('sends a critical message to the relay and over the links at the same time', () => {
   const { certificate, dispatch, next, sent } = subscriber()
   dispatch({ kind: 'publish', certificate, message: next({ priority: 'critical' }).message })
-  expect(sent()).toEqual(['certificate', 'message', 'unrelayed a', 'unrelayed b', 'unrelayed c'])
+  expect(sent()).toEqual(['certificate', 'message', 'flood a', 'flood b', 'flood c'])
 })
 
 it('sends a message that the relay has confirmed to the neighbours too, if none of them announces it', () => {
@@ -207,7 +211,7 @@ it('sends a message that the relay has confirmed to the neighbours too, if none 
   dispatch({ kind: 'publish', certificate, message: frame.message })
   receive(RELAY, frame)
   wait(2_000)
-  expect(sent()).toContain('unrelayed a')
+  expect(sent()).toContain('flood a')
 })
 
 it('sends over the links immediately while the relay is down, but resolves the send only once the relay confirms', () => {
@@ -215,7 +219,7 @@ it('sends over the links immediately while the relay is down, but resolves the s
   const { message } = next()
   dispatch({ kind: 'relayLost' })
   dispatch({ kind: 'publish', certificate, message })
-  expect(sent()).toContain('unrelayed a')
+  expect(sent()).toContain('flood a')
 
   for (const from of ['a', 'b', 'c']) {
     receive(from, { kind: 'have', ids: [message.id] })
@@ -313,7 +317,7 @@ it('accepts a late certificate during an outage, but only from the neighbour who
   const { clock, dispatch, receive, wait, of } = subscriber()
   dispatch({ kind: 'relayLost' })
   const certificate = toyCertificate(7, clock.nowMs)
-  receive('a', { kind: 'unrelayed', message: toyMessage(certificate, clock.nowMs) })
+  receive('a', { kind: 'flood', message: toyMessage(certificate, clock.nowMs) })
   wait(GOSSIP_DEFAULTS.promiseMs + 1_000)
   receive('c', { kind: 'certificate', certificate })
   expect([...of('checkCertificate'), ...of('checkMessage')]).toEqual([])

@@ -98,5 +98,5 @@ it('stops trusting the endorsements of an edge key that has been replaced', asyn
 
   codec.trust(newKey.publicKey)
   expect(await codec.checkCertificate(endorsed)).toEqual({ verdict: 'unacceptable' })
-  expect((await sendAndConfirm('After')).certificate.session).not.toBe(certificate.session)
+  expect((await sendAndConfirm('After')).certificate.id).not.toBe(certificate.id)
 })

@@ -65,7 +65,7 @@ it('creates regional objects that still forward messages and certificates after 
 
   const { id: bytes, key } = await identityFromSeed(suite, newPeer())
   const signatures = new TopicSignatures(suite, topic)
-  const { certificate, sign } = await signatures.startSession(
+  const { certificate, sign } = await signatures.createSigner(
     { bytes, key },
     new Uint8Array(NONCE_BYTES),
     Date.now() + CERTIFICATE_LIFETIME_MS / 2,
@@ -76,7 +76,7 @@ it('creates regional objects that still forward messages and certificates after 
   const publish = async (...before: TopicFrame[]) => {
     const frame = {
       kind: 'message',
-      message: await sign(messageHeader(certificate.session, Date.now(), FLAGS), bytes),
+      message: await sign(messageHeader(certificate.id, Date.now(), FLAGS), bytes),
     } as const
     publisher.send(...before, frame)
     await expect
@@ -91,7 +91,7 @@ it('creates regional objects that still forward messages and certificates after 
   }
 
   await publish()
-  oceania[0]?.send({ kind: 'wantCertificate', session: certificate.session })
+  oceania[0]?.send({ kind: 'wantCertificate', certificateId: certificate.id })
   await expect
     .poll(() => oceania[0]?.last('certificate'))
     .toEqual({ kind: 'certificate', certificate })
@@ -117,7 +117,7 @@ it('keeps the replay log through hibernation, even if the socket whose attachmen
   const topic = { network: 'default', name: 'quiet', tag: '' }
   const { id: bytes, key } = await identityFromSeed(suite, newPeer())
   const signatures = new TopicSignatures(suite, topic)
-  const { certificate, sign } = await signatures.startSession(
+  const { certificate, sign } = await signatures.createSigner(
     { bytes, key },
     new Uint8Array(NONCE_BYTES),
     Date.now() + CERTIFICATE_LIFETIME_MS / 2,
@@ -131,7 +131,7 @@ it('keeps the replay log through hibernation, even if the socket whose attachmen
   const body = new Uint8Array(HIBERNATED_LOG_BYTES_MAX - 200)
   const frame = {
     kind: 'message',
-    message: await sign(messageHeader(certificate.session, sinceMs, FLAGS), body),
+    message: await sign(messageHeader(certificate.id, sinceMs, FLAGS), body),
   } as const
   publisher.send({ kind: 'certificate', certificate }, frame)
   await expect.poll(() => oldest.last('message')).toEqual(frame)
@@ -158,7 +158,7 @@ it.each([
     const signatures = new TopicSignatures(suite, topic)
     const publisher = async () => {
       const { id: bytes, key } = await identityFromSeed(suite, newPeer())
-      const made = await signatures.startSession(
+      const made = await signatures.createSigner(
         { bytes, key },
         new Uint8Array(NONCE_BYTES),
         Date.now() + CERTIFICATE_LIFETIME_MS / 2,
@@ -170,7 +170,7 @@ it.each([
     const [staying, visitor] = [await publisher(), await publisher()]
     const { certificate } = visitor
     const message = await visitor.sign(
-      messageHeader(certificate.session, Date.now(), FLAGS),
+      messageHeader(certificate.id, Date.now(), FLAGS),
       new Uint8Array(bodyBytes),
     )
     visitor.send({ kind: 'certificate', certificate }, { kind: 'message', message })
@@ -185,7 +185,7 @@ it.each([
     await hibernate()
     const back = await subscriber(topic.name, 'NA')
     back.send(
-      { kind: 'wantCertificate', session: certificate.session },
+      { kind: 'wantCertificate', certificateId: certificate.id },
       { kind: 'resume', sinceMs: Date.now() },
     )
     await expect.poll(() => back.last('replayed')).toBeDefined()
@@ -194,7 +194,7 @@ it.each([
     // The socket attachment that holds the replay log must still have room for the certificate of
     // that socket's subscriber.
     const own = await staying.sign(
-      messageHeader(staying.certificate.session, Date.now(), FLAGS),
+      messageHeader(staying.certificate.id, Date.now(), FLAGS),
       new Uint8Array(1),
     )
     staying.send(

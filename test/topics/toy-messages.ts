@@ -37,13 +37,13 @@ export function toyCertificate(number: number, nowMs: number): Certificate {
 }
 
 export function toyMessage(
-  { session }: Certificate,
+  certificate: Certificate,
   timeMs: number,
   options: ToyOptions = {},
 ): TopicMessage {
   const { bodyBytes = 100, isForged = false, priority = 'normal', isReliable = true } = options
   const header = messageHeader(
-    session,
+    certificate.id,
     timeMs,
     { priority, isReliable, isCompressed: false },
     options.previousId,

@@ -121,11 +121,11 @@ class BusyTopic {
         this.missed++
       } else if (effect.kind === 'deliver' && socket === 0) {
         const { cursors } = this.delivered
-        const { session, isReliable } = effect.message
+        const { certificateId, isReliable } = effect.message
         if (isReliable) {
           this.delivered.chats++
         } else {
-          cursors.set(session, (cursors.get(session) ?? 0) + 1)
+          cursors.set(certificateId, (cursors.get(certificateId) ?? 0) + 1)
         }
       }
     }

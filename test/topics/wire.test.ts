@@ -36,9 +36,9 @@ it('decodes frames to what was encoded', () => {
   const certificate = toyCertificate(1, START_TIME_MS)
   const message = toyMessage(certificate, START_TIME_MS, { priority: 'low', isReliable: false })
   const frames: TopicFrame[] = [
-    { kind: 'unrelayed', message },
+    { kind: 'flood', message },
     { kind: 'certificate', certificate },
-    { kind: 'wantCertificate', session: certificate.session },
+    { kind: 'wantCertificate', certificateId: certificate.id },
     { kind: 'have', ids: [message.id, message.id] },
     { kind: 'hello', wantsBodies: true, isForwarder: false },
     { kind: 'size', size: 300_000 },
@@ -81,17 +81,14 @@ it("reads a message's time correctly when its 32-bit timestamp wraps around", ()
 it('rejects a modified certificate, message or endorsement, and a message that was signed for another topic', async () => {
   const signatures = new TopicSignatures(suite, TOPIC)
   const { id: bytes, key } = await identityFromSeed(suite, seed(1))
-  const { certificate, sign } = await signatures.startSession(
+  const { certificate, sign } = await signatures.createSigner(
     { bytes, key },
     new Uint8Array(NONCE_BYTES),
     START_TIME_MS,
   )
 
   const flags = { priority: 'normal', isReliable: true, isCompressed: false } as const
-  const message = await sign(
-    messageHeader(certificate.session, START_TIME_MS, flags),
-    utf8('Hello'),
-  )
+  const message = await sign(messageHeader(certificate.id, START_TIME_MS, flags), utf8('Hello'))
   const { edgeKey } = await relayKeys(subtle, suite.hash, seed(3), TOPIC)
   const endorsed = await signatures.endorse(certificate, edgeKey, '{"userId":"ada"}')
   expect(await signatures.isSelfConsistent(endorsed)).toBe(true)

@@ -2,11 +2,11 @@
 // (docs/decisions) explains why messages use Ed25519.
 //
 // A *certificate* is a short-lived record that a publisher makes for itself, and with which its
-// messages are verified. A *session* is the lifetime of one certificate. Its layout is:
+// messages are verified. Its layout is:
 //
-//   session id | peer id, expiry, nonce, preimage | the edge's signature, user (both optional)
+//   id | peer id, expiry, nonce, preimage | the edge's signature, user (both optional)
 //
-// The session id is a hash of the middle part. The *preimage* is what hashes to the peer id, and so
+// The id is a hash of the middle part. The *preimage* is what hashes to the peer id, and so
 // shows which Ed25519 key belongs to the peer. The core calls that key's signatures "compact",
 // because they are much shorter than its post-quantum ones.
 
@@ -18,12 +18,12 @@ import { type CompactVerifier, compactVerifier } from '../../core/identity/compa
 import { parsePeerId } from '../../core/identity/peer-id-codec.ts'
 import type { TopicAddress } from '../address.ts'
 import {
+  CERTIFICATE_ID_BYTES,
   type Certificate,
   getPreimage,
   NONCE_BYTES,
   parseCertificate,
   parseMessage,
-  SESSION_ID_BYTES,
   splitCertificate,
   type TopicMessage,
 } from '../message.ts'
@@ -32,7 +32,7 @@ import type { Permit, PermitPeriod } from '../permit.ts'
 const MESSAGE_CONTEXT = /* @__PURE__ */ utf8('waypost/1 topic message')
 const PERMIT_CONTEXT = /* @__PURE__ */ utf8('waypost/1 topic permit')
 
-export interface SigningSession {
+export interface MessageSigner {
   readonly certificate: Certificate
   sign(header: Uint8Array, body: Uint8Array): Promise<TopicMessage>
 }
@@ -58,18 +58,18 @@ export class TopicSignatures {
     this.#scope = utf8(JSON.stringify([topic.network, topic.name, topic.tag]))
   }
 
-  /** Starts a session, whose messages are signed with the identity's Ed25519 key. */
-  async startSession(
+  /** Creates a new certificate, under which messages are signed with the identity's Ed25519 key. */
+  async createSigner(
     identity: { readonly bytes: Uint8Array; readonly key: IdentityKey },
     nonce: Uint8Array,
     expiresAtMs: number,
-  ): Promise<SigningSession> {
+  ): Promise<MessageSigner> {
     checkSize(nonce, NONCE_BYTES)
 
     const { bytes: peer, key } = identity
     const fields = new Writer().bytes(peer).u64(expiresAtMs).bytes(nonce).bytes(key.preimage).done()
-    const sessionId = await this.#deriveSessionId(fields)
-    const certificate = parseCertificate(concat([sessionId, fields]))
+    const id = await this.#deriveCertificateId(fields)
+    const certificate = parseCertificate(concat([id, fields]))
 
     return {
       certificate,
@@ -84,13 +84,13 @@ export class TopicSignatures {
   }
 
   /**
-   * Resolves to true if the session id and the preimage match the rest of the certificate. Anyone
+   * Resolves to true if the id and the preimage match the rest of the certificate. Anyone
    * can make such a certificate for any peer, but only that peer can sign messages with it.
    */
   async isSelfConsistent(certificate: Certificate): Promise<boolean> {
-    const { sessionId, hashedFields } = splitCertificate(certificate)
-    const expectedId = await this.#deriveSessionId(hashedFields)
-    if (!equalBytes(sessionId, expectedId)) {
+    const { id, hashedFields } = splitCertificate(certificate)
+    const expectedId = await this.#deriveCertificateId(hashedFields)
+    if (!equalBytes(id, expectedId)) {
       return false
     }
 
@@ -98,7 +98,7 @@ export class TopicSignatures {
     return verifier !== undefined
   }
 
-  /** Resolves to true if the message was signed by this certificate's peer, in this session. */
+  /** Resolves to true if the message was signed under this certificate, by its peer. */
   async verifyMessage(certificate: Certificate, { bytes }: TopicMessage): Promise<boolean> {
     const verifier = await this.#getVerifier(certificate)
     const signedBytes = this.#signedBytes(certificate, bytes.subarray(0, -SIZES.compactSignature))
@@ -144,7 +144,9 @@ export class TopicSignatures {
   /** Resolves to true if this edge has issued the permit to this peer. It may have expired. */
   verifyPermit(peer: string, permit: Permit, edgePublicKey: Uint8Array): Promise<boolean> {
     const permitBytes = this.#permitBytes(peer, permit)
-    return this.#suite.ed25519.verify(edgePublicKey, permit.signature, permitBytes).catch(() => false)
+    return this.#suite.ed25519
+      .verify(edgePublicKey, permit.signature, permitBytes)
+      .catch(() => false)
   }
 
   /** The context distinguishes a permit from an endorsement, which is signed with the same key. */
@@ -164,9 +166,9 @@ export class TopicSignatures {
     return concat([this.#scope, splitCertificate(certificate).unendorsed, content])
   }
 
-  async #deriveSessionId(fields: Uint8Array): Promise<Uint8Array> {
+  async #deriveCertificateId(fields: Uint8Array): Promise<Uint8Array> {
     const digest = await this.#suite.hash.sha256(fields)
-    return digest.subarray(0, SESSION_ID_BYTES)
+    return digest.subarray(0, CERTIFICATE_ID_BYTES)
   }
 
   /** Resolves to undefined if the preimage does not belong to the certificate's peer. */

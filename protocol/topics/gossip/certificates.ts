@@ -2,9 +2,8 @@
 // A certificate is larger than a typical message, so it is not sent with each one. Instead, we
 // request it from whoever sent us a message with an unknown certificate.
 //
-// A certificate is identified by its *session*, which each message names. A message's *source* is
-// either the relay (the Durable Object that distributes the topic) or a neighbour (a subscriber to
-// which we have a direct link).
+// A message's *source* is either the relay (the Durable Object that distributes the topic) or a
+// neighbour (a subscriber to which we have a direct link).
 //
 // Signatures are checked outside the state machine: we emit `checkCertificate` or `checkMessage`,
 // and a certificate that turns out to be valid comes back through `addVerified`.
@@ -32,7 +31,7 @@ export interface Arrival {
   readonly from: string
   readonly message: TopicMessage
   /** True if the relay might not distribute the message, so that we should forward it. */
-  readonly isUnrelayed: boolean
+  readonly isFlooded: boolean
 }
 
 interface WaitingMessages {
@@ -50,10 +49,7 @@ export class Certificates {
   readonly #wants: Wants
   readonly #emit: Emit
   readonly #verified = new BoundedMap<string, Certificate>(CERTIFICATES_MAX)
-  /**
-   * The messages that are waiting for a certificate, grouped by the certificate's session id,
-   * oldest first.
-   */
+  /** The messages that are waiting for a certificate, by that certificate's id, oldest first. */
   readonly #waiting = new Map<string, WaitingMessages>()
   /** For each source, the total `messageCost` of its waiting messages. */
   readonly #waitingCost = new Map<string, number>()
@@ -63,13 +59,13 @@ export class Certificates {
     this.#emit = emit
   }
 
-  get(session: string): Certificate | undefined {
-    return this.#verified.get(session)
+  get(certificateId: string): Certificate | undefined {
+    return this.#verified.get(certificateId)
   }
 
   /** Returns true if a message from this source is waiting for the certificate. */
-  isAwaited(session: string, source: string): boolean {
-    return this.#waiting.get(session)?.arrivals.some(({ from }) => from === source) ?? false
+  isAwaited(certificateId: string, source: string): boolean {
+    return this.#waiting.get(certificateId)?.arrivals.some(({ from }) => from === source) ?? false
   }
 
   /**
@@ -78,7 +74,7 @@ export class Certificates {
    * lets us publish.
    */
   receive(from: string, certificate: Certificate, nowMs: number): void {
-    const known = this.#verified.get(certificate.session)
+    const known = this.#verified.get(certificate.id)
     if (known !== undefined) {
       const isReplacement = from === RELAY && !equalBytes(known.bytes, certificate.bytes)
       if (!isReplacement) {
@@ -89,7 +85,7 @@ export class Certificates {
     // Messages that arrive while this certificate is being verified must not request it again.
     if (from === RELAY) {
       this.#discardExpired(nowMs)
-      const waiting = this.#ensureWaiting(certificate.session, nowMs)
+      const waiting = this.#ensureWaiting(certificate.id, nowMs)
       waiting.askRelayAgainAtMs = nowMs + REQUEST_AGAIN_MS
     }
 
@@ -98,19 +94,19 @@ export class Certificates {
 
   /** Caches a verified certificate, and has the messages checked that were waiting for it. */
   addVerified(certificate: Certificate): void {
-    this.#verified.set(certificate.session, certificate)
-    this.#wants.markFound(certificate.session)
+    this.#verified.set(certificate.id, certificate)
+    this.#wants.markFound(certificate.id)
 
-    for (const arrival of this.#release(certificate.session)) {
+    for (const arrival of this.#release(certificate.id)) {
       this.#emit({ kind: 'checkMessage', certificate, ...arrival })
     }
   }
 
   /** Forgets all other certificates, so that they are fetched and verified again. */
-  keepOnly(sessions: ReadonlySet<string>): void {
-    for (const session of [...this.#verified.keys()]) {
-      if (!sessions.has(session)) {
-        this.#verified.delete(session)
+  keepOnly(certificateIds: ReadonlySet<string>): void {
+    for (const certificateId of [...this.#verified.keys()]) {
+      if (!certificateIds.has(certificateId)) {
+        this.#verified.delete(certificateId)
       }
     }
   }
@@ -118,8 +114,8 @@ export class Certificates {
   /** Has the message verified, either now or as soon as its certificate is known. */
   verifyWhenPossible(arrival: Arrival, nowMs: number): void {
     const { from, message } = arrival
-    const { session } = message
-    const certificate = this.#verified.get(session)
+    const { certificateId } = message
+    const certificate = this.#verified.get(certificateId)
     if (certificate !== undefined) {
       return this.#emit({ kind: 'checkMessage', certificate, ...arrival })
     }
@@ -131,13 +127,13 @@ export class Certificates {
       return this.#emit({ kind: 'drop', reason: 'too-much-held' })
     }
 
-    const waiting = this.#ensureWaiting(session, nowMs)
+    const waiting = this.#ensureWaiting(certificateId, nowMs)
     this.#waitingCost.set(from, cost)
     waiting.arrivals.push(arrival)
 
     // A neighbour that sends a message should have its certificate, so this announces it.
     if (from !== RELAY) {
-      return this.#wants.recordAnnouncement(session, from, nowMs)
+      return this.#wants.recordAnnouncement(certificateId, from, nowMs)
     }
 
     // The relay is asked directly, but only once per `REQUEST_AGAIN_MS`.
@@ -146,14 +142,18 @@ export class Certificates {
     }
 
     waiting.askRelayAgainAtMs = nowMs + REQUEST_AGAIN_MS
-    this.#emit({ kind: 'send', to: from, frames: [{ kind: 'wantCertificate', session }] })
+    this.#emit({ kind: 'send', to: from, frames: [{ kind: 'wantCertificate', certificateId }] })
   }
 
   /** Asks a new socket for all certificates that we still expect from the relay. */
   repeatRelayRequests(): void {
-    for (const [session, { askRelayAgainAtMs }] of this.#waiting) {
+    for (const [certificateId, { askRelayAgainAtMs }] of this.#waiting) {
       if (askRelayAgainAtMs !== undefined) {
-        this.#emit({ kind: 'send', to: RELAY, frames: [{ kind: 'wantCertificate', session }] })
+        this.#emit({
+          kind: 'send',
+          to: RELAY,
+          frames: [{ kind: 'wantCertificate', certificateId }],
+        })
       }
     }
   }
@@ -168,19 +168,17 @@ export class Certificates {
     }
   }
 
-  /** Returns the session's waiting list, and creates it if necessary. */
-  #ensureWaiting(session: string, nowMs: number): WaitingMessages {
-    const waiting = this.#waiting.get(session) ?? { arrivals: [], sinceMs: nowMs }
-    this.#waiting.set(session, waiting)
+  /** Returns the certificate's waiting list, and creates it if necessary. */
+  #ensureWaiting(certificateId: string, nowMs: number): WaitingMessages {
+    const waiting = this.#waiting.get(certificateId) ?? { arrivals: [], sinceMs: nowMs }
+    this.#waiting.set(certificateId, waiting)
     return waiting
   }
 
-  /**
-   * Removes and returns the session's waiting messages, and refunds their cost to their sources.
-   */
-  #release(session: string): readonly Arrival[] {
-    const { arrivals = [] } = this.#waiting.get(session) ?? {}
-    this.#waiting.delete(session)
+  /** Removes and returns a certificate's waiting messages, and refunds their sources. */
+  #release(certificateId: string): readonly Arrival[] {
+    const { arrivals = [] } = this.#waiting.get(certificateId) ?? {}
+    this.#waiting.delete(certificateId)
 
     for (const { from, message } of arrivals) {
       const cost = (this.#waitingCost.get(from) ?? 0) - messageCost(message)

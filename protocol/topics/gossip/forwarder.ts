@@ -4,7 +4,7 @@
 // topic. So we usually just announce the message's id, in a batch called a *heartbeat*, and they
 // request what they have missed. We push the whole message instead:
 // - to a neighbour that has asked for whole messages (`wantsBodies`);
-// - to all neighbours, if the message is *unrelayed*: the relay might not have received it.
+// - to all neighbours, if the message is *flooded*, because the relay might not have received it.
 
 import type { Random } from '../../core/base/machine-interface.ts'
 import { NEVER } from '../../core/base/units.ts'
@@ -24,7 +24,7 @@ interface Ports {
 }
 
 interface ForwardOptions {
-  readonly isUnrelayed: boolean
+  readonly isFlooded: boolean
   /** True if a neighbour delivered the message before our relay did. */
   readonly isRepair: boolean
 }
@@ -48,15 +48,15 @@ export class Forwarder {
   forward(
     from: string,
     message: TopicMessage,
-    { isUnrelayed, isRepair }: ForwardOptions,
+    { isFlooded, isRepair }: ForwardOptions,
     nowMs: number,
   ): void {
     const { neighbours, store, emit } = this.#ports
-    const kind = isUnrelayed ? 'unrelayed' : 'message'
+    const kind = isFlooded ? 'flood' : 'message'
 
     const holders = [from]
     for (const [to, { wantsBodies }] of neighbours) {
-      const needsBody = wantsBodies || isUnrelayed
+      const needsBody = wantsBodies || isFlooded
       if (to === from || !needsBody) {
         continue
       }
@@ -92,7 +92,7 @@ export class Forwarder {
   }
 
   /** Caches one of our own messages, and sends it to all neighbours in a frame of this kind. */
-  pushOwnToAll(message: TopicMessage, kind: 'message' | 'unrelayed'): void {
+  pushOwnToAll(message: TopicMessage, kind: 'message' | 'flood'): void {
     const { neighbours, store, emit } = this.#ports
     if (message.isReliable) {
       store.cache(message)

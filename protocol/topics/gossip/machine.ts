@@ -108,7 +108,7 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
       settings,
       neighbours: this.#neighbours,
       emit: this.#emit,
-      getCertificate: (session) => this.#certificates.get(session),
+      getCertificate: (certificateId) => this.#certificates.get(certificateId),
       edgeTime: (nowMs) => this.edgeTime(nowMs),
       forwarder: this.#forwarder,
     })
@@ -222,7 +222,7 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
         return this.#mode.setForwarding(input)
 
       case 'publish':
-        if (this.#certificates.get(input.certificate.session) === undefined) {
+        if (this.#certificates.get(input.certificate.id) === undefined) {
           this.#certificates.addVerified(input.certificate)
         }
 
@@ -244,12 +244,8 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
     switch (frame.kind) {
       case 'message':
         return this.#onRelayedMessage(frame.message, nowMs)
-      case 'have':
-        // The relay already had these messages of ours, which we sent again.
-        for (const id of frame.ids) {
-          this.#outbox.onAccepted(id, nowMs)
-        }
-        return
+      case 'duplicate':
+        return this.#outbox.onAccepted(frame.id, nowMs)
       case 'refused':
         return this.#outbox.onRefused(frame, nowMs)
       case 'certificate':
@@ -277,7 +273,7 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
    * implausible.
    */
   #onRelayedMessage(message: TopicMessage, nowMs: number): void {
-    const { id, session, isReliable } = message
+    const { id, certificateId, isReliable } = message
     const isTimely = this.#clock.isTimely(id, nowMs)
     this.#mode.onRelayDelivered(id)
 
@@ -294,14 +290,14 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
     }
 
     // A message that we cannot verify now counts as missing until a copy has been verified.
-    const canVerifyNow = isTimely && this.#certificates.get(session) !== undefined
+    const canVerifyNow = isTimely && this.#certificates.get(certificateId) !== undefined
     if (isReliable && !canVerifyNow) {
       this.#continuity.expect(id, nowMs)
     }
 
     if (isTimely) {
       return this.#certificates.verifyWhenPossible(
-        { from: RELAY, message, isUnrelayed: false },
+        { from: RELAY, message, isFlooded: false },
         nowMs,
       )
     }
@@ -327,7 +323,7 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
   #setEdgeKey(edgeKey: Uint8Array, nowMs: number): void {
     if (!equalBytes(edgeKey, this.#edgeKey)) {
       this.#edgeKey = edgeKey
-      this.#certificates.keepOnly(this.#outbox.sessions)
+      this.#certificates.keepOnly(this.#outbox.certificateIds)
       this.#permits.reset({ areRequired: edgeKey.length > 0 }, nowMs)
     }
   }

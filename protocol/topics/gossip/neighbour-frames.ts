@@ -29,7 +29,7 @@ const ID_COST = 0.1
 /** The cost of sending our recent ids to a new neighbour. */
 const CATCH_UP_COST = MESH_RATE.burst / 10
 
-type MessageFrame = Extract<TopicFrame, { kind: 'message' | 'unrelayed' }>
+type MessageFrame = Extract<TopicFrame, { kind: 'message' | 'flood' }>
 type ModeFrame = Extract<TopicFrame, { kind: 'hello' | 'mode' }>
 
 interface Ports {
@@ -42,7 +42,6 @@ interface Ports {
   readonly store: MessageStore
   /** The messages and certificates that neighbours have announced, and that we still lack. */
   readonly wants: Wants
-  /** Each certificate is identified by its `session`. */
   readonly certificates: Certificates
   /** Our own messages. `recordEcho` notes that a neighbour has one, and ignores other ids. */
   readonly outbox: PublisherOutbox
@@ -65,7 +64,7 @@ export class NeighbourFrames {
 
     switch (frame.kind) {
       case 'message':
-      case 'unrelayed':
+      case 'flood':
         return this.#onPushedMessage(from, neighbour, frame, nowMs)
 
       case 'have':
@@ -90,7 +89,7 @@ export class NeighbourFrames {
         return this.#onCertificate(from, neighbour, frame.certificate, nowMs)
 
       case 'wantCertificate': {
-        const certificate = this.#ports.certificates.get(frame.session)
+        const certificate = this.#ports.certificates.get(frame.certificateId)
         if (certificate && this.#tryCharge(neighbour, messageCost(certificate), nowMs)) {
           this.#send(from, { kind: 'certificate', certificate })
         }
@@ -132,11 +131,11 @@ export class NeighbourFrames {
     certificate: Certificate,
     nowMs: number,
   ): void {
-    const wasRequested = this.#ports.wants.closeRequest(certificate.session, from)
+    const wasRequested = this.#ports.wants.closeRequest(certificate.id, from)
     if (!wasRequested) {
       // We have no open request for this certificate. We still take it if we need it to verify a
       // message from this neighbour, because during an outage there may be no other source.
-      const isAwaited = this.#ports.certificates.isAwaited(certificate.session, from)
+      const isAwaited = this.#ports.certificates.isAwaited(certificate.id, from)
       if (!isAwaited || !this.#tryCharge(neighbour, messageCost(certificate), nowMs)) {
         return
       }
@@ -163,8 +162,8 @@ export class NeighbourFrames {
   }
 
   /**
-   * Handles a whole message from a neighbour, whether or not we requested it. It comes as
-   * `unrelayed` if subscribers might not get it from the relay, so that we should forward it.
+   * Handles a whole message from a neighbour, whether or not we requested it. It comes as a
+   * `flood` if subscribers might not get it from the relay, so that we should forward it.
    */
   #onPushedMessage(
     from: string,
@@ -199,8 +198,8 @@ export class NeighbourFrames {
       return
     }
 
-    const isUnrelayed = kind === 'unrelayed'
-    this.#ports.certificates.verifyWhenPossible({ from, message, isUnrelayed }, nowMs)
+    const isFlooded = kind === 'flood'
+    this.#ports.certificates.verifyWhenPossible({ from, message, isFlooded }, nowMs)
   }
 
   #differsFromOurCopy(message: MessageFrame['message']): boolean {

@@ -13,8 +13,6 @@
 //
 // A reliable message has an entry here. The entry waits for the relay's acceptance, then for an
 // echo, and then stays until it expires, in case we have to resend the message after reconnecting.
-//
-// A message's `session` is the id of the certificate with which it is verified.
 
 import { NEVER } from '../../core/base/units.ts'
 import type { TopicFrame } from '../frames.ts'
@@ -43,7 +41,7 @@ export interface OutboxPorts {
   readonly neighbours: ReadonlyMap<string, Neighbour>
   readonly emit: Emit
   readonly forwarder: Forwarder
-  getCertificate(session: string): Certificate | undefined
+  getCertificate(certificateId: string): Certificate | undefined
   edgeTime(nowMs: number): number
 }
 
@@ -88,8 +86,8 @@ export class PublisherOutbox {
   }
 
   /** The ids of the certificates of the messages that we may have to send again. */
-  get sessions(): ReadonlySet<string> {
-    return new Set([...this.#entries.values()].map(({ message }) => message.session))
+  get certificateIds(): ReadonlySet<string> {
+    return new Set([...this.#entries.values()].map(({ message }) => message.certificateId))
   }
 
   /**
@@ -137,7 +135,7 @@ export class PublisherOutbox {
 
     // The relay decides whether we may publish, so we do not overtake it until it has accepted a
     // message with this certificate.
-    const isCertificateAccepted = message.session === this.#acceptedCertificateId
+    const isCertificateAccepted = message.certificateId === this.#acceptedCertificateId
     if (this.#topicSize < SMALL_TOPIC_BELOW && isCertificateAccepted) {
       this.#sendToNeighboursInOrder(entry)
     }
@@ -203,7 +201,7 @@ export class PublisherOutbox {
     }
 
     entry.acceptance = 'on this socket'
-    this.#acceptedCertificateId = entry.message.session
+    this.#acceptedCertificateId = entry.message.certificateId
     this.#ports.forwarder.pushOwnWhereWanted(entry.message)
     this.#scheduleCheck(entry, nowMs + this.#ports.settings.echoTimeoutMs)
   }
@@ -320,15 +318,15 @@ export class PublisherOutbox {
 
     const frames: TopicFrame[] = []
     for (const message of messages) {
-      const isCertificateSent = message.session === this.#certificateIdSentToRelay
+      const isCertificateSent = message.certificateId === this.#certificateIdSentToRelay
       const certificate = isCertificateSent
         ? undefined
-        : this.#ports.getCertificate(message.session)
+        : this.#ports.getCertificate(message.certificateId)
       if (certificate !== undefined) {
         frames.push({ kind: 'certificate', certificate })
       }
 
-      this.#certificateIdSentToRelay = message.session
+      this.#certificateIdSentToRelay = message.certificateId
       frames.push({ kind: 'message', message })
     }
 
@@ -360,13 +358,13 @@ export class PublisherOutbox {
     return messages
   }
 
-  /** An `unrelayed` frame asks the neighbours to forward the message. */
+  /** A `flood` frame asks the neighbours to forward the message. */
   #flood(entry: OutboxEntry): void {
-    this.#sendToNeighboursOnce(entry, 'unrelayed')
+    this.#sendToNeighboursOnce(entry, 'flood')
   }
 
   /** A second copy would be useless in either kind of frame, because neighbours discard it. */
-  #sendToNeighboursOnce(entry: OutboxEntry, kind: 'message' | 'unrelayed'): void {
+  #sendToNeighboursOnce(entry: OutboxEntry, kind: 'message' | 'flood'): void {
     if (entry.wasSentToNeighbours) {
       return
     }

@@ -1,5 +1,5 @@
-// Decides which of the peers that are linked to a topic's subscriber count as its *neighbours*, with
-// which it exchanges messages. On an edge that admits everyone, they all do.
+// Decides which of the peers that are linked to a topic's subscriber count as its *neighbours*,
+// with which it exchanges messages. On an edge that admits everyone, they all do.
 //
 // An edge that requires tokens gives each subscriber a signed *permit*, and a new one whenever it
 // has checked that subscriber's access again. A linked peer is then a neighbour only while it has
@@ -7,7 +7,7 @@
 //
 // Nobody gets a new permit during an outage, which is when the links matter most. We therefore do
 // not compare a permit's expiry with the clock, but with the time at which the edge last admitted
-// *us*. The edge was working then, so a peer whose permit had already expired should have a new one.
+// *us*. The edge was working then, so a peer that still had access would have renewed in time.
 
 import { RateLimiter } from '../../core/base/rate-limiter.ts'
 import type { Rate } from '../../core/base/token-bucket.ts'

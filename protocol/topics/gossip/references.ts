@@ -6,13 +6,12 @@
 // a new timestamp (to *redate* it), which changed its id. We may have delivered it under the old
 // one.
 //
-// An id contains the message's timestamp and its `session`, which identifies the publisher's
-// certificate.
+// An id contains the message's timestamp, and the id of its publisher's certificate.
 
 import { BoundedMap } from '../../core/base/bounded-map.ts'
 import {
   type Certificate,
-  messageSession,
+  certificateIdOf,
   readOriginalId,
   readPreviousId,
   type TopicMessage,
@@ -62,7 +61,7 @@ export class References {
     this.#redatedIds.set(`${peer} ${originalId}`, true)
 
     // This copy fills the gap that the original left, provided that both have the same publisher.
-    const originalPublisher = certificates.get(messageSession(originalId))?.peer
+    const originalPublisher = certificates.get(certificateIdOf(originalId))?.peer
     if (originalPublisher === peer) {
       continuity.markFound(originalId)
     }

@@ -1,26 +1,26 @@
 // Tracks the messages that a subscriber has seen, and caches recent ones for its neighbours. Times
 // are on the edge's clock.
 //
-// A message id consists of its `session` (the id of its publisher's certificate) and the low 32
-// bits of its timestamp. `messageTimeMs` restores the other bits from any nearby time.
+// A message id consists of the id of its publisher's certificate and the low 32 bits of its
+// timestamp. `messageTimeMs` restores the other bits from any nearby time.
 //
 // An id is remembered until a copy of the message would be rejected as stale. After that, we store
-// only a *high-water mark* for each session, which is the newest timestamp among its forgotten ids.
-// We may have seen any of the session's messages up to that mark, and so deliver none of them. This
+// only a *high-water mark* for each certificate, the newest timestamp among its forgotten messages.
+// We may have seen any of its messages up to that mark, and so we deliver none of them again. This
 // way, a clock that jumps ahead and is then corrected cannot cause a second delivery.
 
 import { BoundedMap } from '../../core/base/bounded-map.ts'
-import { messageSession, messageTimeMs, type TopicMessage } from '../message.ts'
+import { certificateIdOf, messageTimeMs, type TopicMessage } from '../message.ts'
 import { AGE_MAX_MS, AHEAD_MAX_MS } from './limits.ts'
 
 /** Maximum number of recent message ids that are announced to a new neighbour. */
 const CATCH_UP_IDS_MAX = 256
 
 /**
- * Maximum number of sessions that have their own high-water mark. Beyond this limit, the least
- * recently active sessions share a single mark.
+ * Maximum number of certificates that have their own high-water mark. Beyond this limit, the least
+ * recently used ones share a single mark.
  */
-const SESSIONS_MAX = 10_000
+const HIGH_WATER_MARKS_MAX = 10_000
 
 /**
  * We remember this many unacceptable messages, so as not to confirm them to their publishers. A
@@ -35,10 +35,13 @@ export class MessageStore {
   readonly #seenIds = new Set<string>()
   /** Messages that were seen but not delivered, for example because they fail the schema. */
   readonly #unacceptableIds = new BoundedMap<string, true>(UNACCEPTABLE_IDS_MAX)
-  readonly #highWaterMsBySession = new BoundedMap<string, number>(SESSIONS_MAX, (evictedMs) => {
-    this.#sharedHighWaterMs = Math.max(evictedMs, this.#sharedHighWaterMs ?? evictedMs)
-  })
-  /** The high-water mark that the evicted sessions share. */
+  readonly #highWaterMsByCertificate = new BoundedMap<string, number>(
+    HIGH_WATER_MARKS_MAX,
+    (evictedMs) => {
+      this.#sharedHighWaterMs = Math.max(evictedMs, this.#sharedHighWaterMs ?? evictedMs)
+    },
+  )
+  /** The high-water mark that the evicted certificates share. */
   #sharedHighWaterMs: number | undefined
   /** The cached messages, oldest first. */
   readonly #cached = new Map<string, TopicMessage>()
@@ -57,14 +60,14 @@ export class MessageStore {
     }
 
     const highWaterMs =
-      this.#highWaterMsBySession.get(messageSession(id)) ?? this.#sharedHighWaterMs
+      this.#highWaterMsByCertificate.get(certificateIdOf(id)) ?? this.#sharedHighWaterMs
     return highWaterMs !== undefined && messageTimeMs(id, highWaterMs) <= highWaterMs
   }
 
   /** Returns true only if we know for certain that we have seen the message. */
   hasSeen(id: string): boolean {
-    // A session's mark is the timestamp of a message that we have seen.
-    const highWaterMs = this.#highWaterMsBySession.get(messageSession(id))
+    // A certificate's mark is the timestamp of a message that we have seen.
+    const highWaterMs = this.#highWaterMsByCertificate.get(certificateIdOf(id))
     const isAtMark = highWaterMs !== undefined && messageTimeMs(id, highWaterMs) === highWaterMs
     return this.#seenIds.has(id) || isAtMark
   }
@@ -125,9 +128,9 @@ export class MessageStore {
     this.#seenIds.delete(id)
     this.#uncache(id)
 
-    const session = messageSession(id)
-    const previousMs = this.#highWaterMsBySession.get(session) ?? timeMs
-    this.#highWaterMsBySession.set(session, Math.max(timeMs, previousMs))
+    const certificateId = certificateIdOf(id)
+    const previousMs = this.#highWaterMsByCertificate.get(certificateId) ?? timeMs
+    this.#highWaterMsByCertificate.set(certificateId, Math.max(timeMs, previousMs))
   }
 
   #uncache(id: string): void {

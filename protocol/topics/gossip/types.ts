@@ -28,11 +28,8 @@ export interface MessageCheck {
   readonly from: string
   readonly certificate: Certificate
   readonly message: TopicMessage
-  /**
-   * True if a neighbour has asked us to forward the message, because its publisher doubts that the
-   * relay is distributing it.
-   */
-  readonly isUnrelayed: boolean
+  /** True if we should forward the message to all neighbours, because the relay may lack it. */
+  readonly isFlooded: boolean
 }
 
 export type Check = CertificateCheck | MessageCheck

@@ -2,8 +2,8 @@
 // for. A valid certificate is cached. A valid message is delivered to the application, and offered
 // to the *neighbours* (the subscribers to which we have direct links).
 //
-// Messages normally come from the *relay*, the Durable Object that distributes the topic. One is
-// *unrelayed* if its publisher doubts that the relay has it, and asks the neighbours to forward it.
+// Messages normally come from the *relay*, the Durable Object that distributes the topic. If the
+// relay may lack one, its publisher *floods* it: every subscriber forwards it to all neighbours.
 
 import { RateLimiter } from '../../core/base/rate-limiter.ts'
 import type { Rate } from '../../core/base/token-bucket.ts'
@@ -155,12 +155,12 @@ export class Verdicts {
   /** Offers a valid message to the relay and the neighbours that may lack it. */
   #propagate(check: MessageCheck, nowMs: number): void {
     const { neighbours, outbox, clock, mode, forwarder, prober } = this.#ports
-    const { from, certificate, message, isUnrelayed } = check
+    const { from, certificate, message, isFlooded } = check
     const { id } = message
     const isFromPublisher = neighbours.get(from)?.peer === certificate.peer
 
     // A *repair* is a message that a neighbour delivered although the relay should have been first.
-    const isRepair = from !== RELAY && !isUnrelayed && !isFromPublisher
+    const isRepair = from !== RELAY && !isFlooded && !isFromPublisher
 
     // The relay owes us every message that was sent while we were connected to it. If it does not
     // deliver this one shortly, we conclude that it is losing messages.
@@ -169,12 +169,12 @@ export class Verdicts {
       mode.expectFromRelay(id, nowMs)
     }
 
-    if (isUnrelayed && isFromPublisher) {
+    if (isFlooded && isFromPublisher) {
       this.#submitForNeighbour(certificate, message, nowMs)
     }
 
     if (mode.isForwarder) {
-      forwarder.forward(from, message, { isUnrelayed, isRepair }, nowMs)
+      forwarder.forward(from, message, { isFlooded, isRepair }, nowMs)
     }
 
     prober.consider(message, nowMs)

@@ -2,12 +2,12 @@
 // we have direct links) have announced, and that we still lack. It requests each from one neighbour
 // at a time, and reports which neighbours deliver what they announced.
 //
-// A *certificate* is the short-lived record with which a peer's messages are verified, and its
-// *session* is that certificate's id. An `id` here is either a message id or a session, in hex.
+// A *certificate* is the short-lived record with which a peer's messages are verified. An `id` here
+// is the id of either a message or a certificate, in hex.
 
 import { NEVER } from '../../core/base/units.ts'
 import { idFrames } from '../frames.ts'
-import { SESSION_ID_LENGTH } from '../message.ts'
+import { CERTIFICATE_ID_LENGTH } from '../message.ts'
 import type { GossipSettings } from './limits.ts'
 import type { Emit } from './types.ts'
 
@@ -76,9 +76,11 @@ export class Wants {
 
     this.#wakeAtMs = Math.min(this.#wakeAtMs, deadlineMs)
 
-    const sessions = ids.filter(isSessionId)
-    const messageIds = ids.filter((id) => !isSessionId(id))
-    const certificates = sessions.map((session) => ({ kind: 'wantCertificate', session }) as const)
+    const certificateIds = ids.filter(isCertificateId)
+    const messageIds = ids.filter((id) => !isCertificateId(id))
+    const certificates = certificateIds.map(
+      (certificateId) => ({ kind: 'wantCertificate', certificateId }) as const,
+    )
     const messages = idFrames('want', messageIds)
     this.#emit({ kind: 'send', to: neighbour, frames: [...certificates, ...messages] })
   }
@@ -155,7 +157,7 @@ function requestKey(id: string, neighbour: string): string {
   return `${id} ${neighbour}`
 }
 
-/** A certificate is requested by its session id, which is shorter than a message id. */
-function isSessionId(id: string): boolean {
-  return id.length === SESSION_ID_LENGTH
+/** The id of a certificate is shorter than that of a message. */
+function isCertificateId(id: string): boolean {
+  return id.length === CERTIFICATE_ID_LENGTH
 }

@@ -1,8 +1,7 @@
 // Decides whether a relay object (a Durable Object that distributes a topic) accepts what its
 // subscribers send. These checks are cheap, so they run before any signature is verified.
 //
-// A *certificate* is the short-lived record with which a peer's messages are verified. Each message
-// names its certificate by an id, its `session`.
+// A *certificate* is the short-lived record with which a peer's messages are verified.
 
 import { type Rate, take } from '../../core/base/token-bucket.ts'
 import { FairRate } from '../fair-rate.ts'
@@ -61,8 +60,8 @@ export class Admission {
 
   /** Decides what becomes of a message, and charges one that passes to the topic's rate limit. */
   decide({ subscriber, message, maySend }: Submission, nowMs: number): Decision {
-    const { id, session } = message
-    const cached = this.#certificates.get(session)
+    const { id, certificateId } = message
+    const cached = this.#certificates.get(certificateId)
 
     // A read-only subscriber may only submit the messages of others. Without the certificate, we
     // cannot tell whose message this is, so we refuse it too.
@@ -73,7 +72,7 @@ export class Admission {
 
     // The message was sent again, for example after a reconnect, so we only acknowledge it.
     if (this.#log.has(id)) {
-      return { kind: 'reply', frame: { kind: 'have', ids: [id] } }
+      return { kind: 'reply', frame: { kind: 'duplicate', id } }
     }
 
     // The timestamp may be too old or too far ahead, and both are called `stale`. We check it
@@ -85,7 +84,7 @@ export class Admission {
     }
 
     if (cached === undefined) {
-      return { kind: 'reply', frame: { kind: 'wantCertificate', session } }
+      return { kind: 'reply', frame: { kind: 'wantCertificate', certificateId } }
     }
 
     const { certificate, isAnnounced } = cached

@@ -1,5 +1,5 @@
 // The certificates that a relay object has verified. A *certificate* is the short-lived record with
-// which a peer's messages are verified, and its *session* is that certificate's id.
+// which a peer's messages are verified.
 
 import { BoundedMap } from '../../core/base/bounded-map.ts'
 import { equalBytes } from '../../core/base/bytes.ts'
@@ -8,23 +8,23 @@ import type { Certificate } from '../message.ts'
 import type { CachedCertificate } from './types.ts'
 
 export class CertificateCache {
-  readonly #bySession = new BoundedMap<string, CachedCertificate>(CERTIFICATES_MAX)
+  readonly #byId = new BoundedMap<string, CachedCertificate>(CERTIFICATES_MAX)
 
-  get(session: string): CachedCertificate | undefined {
-    return this.#bySession.get(session)
+  get(id: string): CachedCertificate | undefined {
+    return this.#byId.get(id)
   }
 
   /** Returns true if exactly these bytes have been verified, including any endorsement. */
-  isVerified({ session, bytes }: Certificate): boolean {
-    const cached = this.#bySession.get(session)
+  isVerified({ id, bytes }: Certificate): boolean {
+    const cached = this.#byId.get(id)
     return cached !== undefined && equalBytes(cached.certificate.bytes, bytes)
   }
 
-  /** Returns the session's entry, after adding this certificate if there was none. */
+  /** Returns the entry with this certificate's id, after adding one if there was none. */
   getOrAdd(certificate: Certificate): CachedCertificate {
-    const { session } = certificate
-    const cached = this.#bySession.get(session) ?? { certificate, isAnnounced: false }
-    this.#bySession.set(session, cached)
+    const { id } = certificate
+    const cached = this.#byId.get(id) ?? { certificate, isAnnounced: false }
+    this.#byId.set(id, cached)
 
     return cached
   }
@@ -38,7 +38,7 @@ export class CertificateCache {
 
   /** Stores the certificate in place of any other version of it. */
   replace(certificate: Certificate): void {
-    const isAnnounced = this.#bySession.get(certificate.session)?.isAnnounced ?? false
-    this.#bySession.set(certificate.session, { certificate, isAnnounced })
+    const isAnnounced = this.#byId.get(certificate.id)?.isAnnounced ?? false
+    this.#byId.set(certificate.id, { certificate, isAnnounced })
   }
 }

@@ -292,7 +292,7 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
 
     const certificates = new Map<string, CachedCertificate>()
     for (const certificate of call.certificates) {
-      certificates.set(certificate.session, this.#certificates.getOrAdd(certificate))
+      certificates.set(certificate.id, this.#certificates.getOrAdd(certificate))
     }
 
     if (call.hasLost) {
@@ -308,7 +308,7 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
       this.#admission.chargeForwarded(message, nowMs)
 
       // A call always carries the certificates of its messages.
-      const cached = certificates.get(message.session) as CachedCertificate
+      const cached = certificates.get(message.certificateId) as CachedCertificate
       this.#enqueue({ message, cached, origin: call }, nowMs)
     }
 

@@ -201,7 +201,7 @@ export class OutgoingCalls {
   /** Returns the certificates that verify these messages, except those that have left the cache. */
   #cachedCertificatesOf(messages: readonly TopicMessage[]): Certificate[] {
     return messages
-      .map(({ session: id }) => this.#certificates.get(id)?.certificate)
+      .map(({ certificateId }) => this.#certificates.get(certificateId)?.certificate)
       .filter((certificate) => certificate !== undefined)
   }
 }

@@ -151,13 +151,12 @@ export class SavedLog<Socket> {
    * Returns the ids of the certificates that the log needs and no subscriber holds, newest first.
    */
   #absentCertificateIds(nowMs: number): Set<string> {
-    // In both messages and certificates, the field `session` holds the certificate's id.
     const newestFirst = this.#log.since(0, nowMs).reverse()
-    const ids = new Set(newestFirst.map((message) => message.session))
+    const ids = new Set(newestFirst.map((message) => message.certificateId))
 
     for (const { certificate } of this.#subscribers.values()) {
       if (certificate !== undefined) {
-        ids.delete(certificate.session)
+        ids.delete(certificate.id)
       }
     }
 

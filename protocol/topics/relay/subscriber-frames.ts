@@ -74,7 +74,7 @@ export class SubscriberFrames<Socket> {
         return this.#onCertificate(socket, frame.certificate, { maySend })
 
       case 'wantCertificate': {
-        const certificate = this.#certificates.get(frame.session)?.certificate
+        const certificate = this.#certificates.get(frame.certificateId)?.certificate
         if (certificate !== undefined) {
           this.#subscribers.write(socket, [{ kind: 'certificate', certificate }])
         }

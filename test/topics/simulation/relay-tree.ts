@@ -12,7 +12,12 @@ import {
 } from '../../../protocol/topics/relay/limits.ts'
 import { Relay } from '../../../protocol/topics/relay/machine.ts'
 import type { StoredTree, Tally } from '../../../protocol/topics/relay/tree.ts'
-import type { Attachment, Redirect, RelayEffect, RelayInput } from '../../../protocol/topics/relay/types.ts'
+import type {
+  Attachment,
+  Redirect,
+  RelayEffect,
+  RelayInput,
+} from '../../../protocol/topics/relay/types.ts'
 import { centreOf, oneWayMs, type Position } from '../../sim/latency.ts'
 import { isForged } from '../toy-messages.ts'
 import { type TimeWheel, WheelAlarm } from './time-wheel.ts'

@@ -174,7 +174,7 @@ function attack(attacker: SimPeer, isForged: boolean): void {
     verdict: 'valid',
   })
 
-  const spam = { kind: 'unrelayed', message: attacker.sign({ isForged }).message } as const
+  const spam = { kind: 'flood', message: attacker.sign({ isForged }).message } as const
   const lie = idFrames('have', [attacker.sign().message.id])
 
   for (const to of attacker.neighbours.keys()) {
