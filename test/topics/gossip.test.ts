@@ -520,3 +520,15 @@ it("does not let another peer inherit a neighbour's permit by taking its connect
   dispatch({ kind: 'linked', neighbour: 'a', peer: toyPeer(9) })
   expect(findReaders()).toEqual([])
 })
+
+it('shows its permit to linked peers when it is issued, on a new link, and on request', () => {
+  const { clock, dispatch, receive, sent } = subscriberOnClosedEdge()
+  const earlier = sent().length
+
+  receive(RELAY, permitFrame(clock.nowMs))
+  dispatch({ kind: 'linked', neighbour: 'd', peer: toyPeer(4) })
+  receive('a', { kind: 'wantPermit' })
+
+  const onIssue = ['permit a', 'permit b', 'permit c']
+  expect(sent().slice(earlier)).toEqual([...onIssue, 'permit d', 'wantPermit d', 'permit a'])
+})
