@@ -22,6 +22,20 @@ function permitFrame(issuedAtMs: number, firstSignatureByte = 0): TopicFrame {
   return { kind: 'permit', permit: { issuedAtMs, expiresAtMs: issuedAtMs + LEASE_MS, signature } }
 }
 
+/** Answers a request to verify something. `verdict` applies to messages that are not forged. */
+function answerCheck(check: GossipEffect, verdict: Verdict): GossipInput | undefined {
+  switch (check.kind) {
+    case 'checkCertificate':
+      return { kind: 'checked', check, verdict: 'valid' }
+    case 'checkMessage':
+      return { kind: 'checked', check, verdict: isForged(check.message) ? 'forged' : verdict }
+    case 'checkPermit':
+      return { kind: 'permitChecked', check, isValid: check.permit.signature[0] === 0 }
+    default:
+      return undefined
+  }
+}
+
 /**
  * Creates a subscriber that already knows the certificate and has the neighbours a, b and c. Only b
  * has requested full messages.
@@ -35,27 +49,10 @@ function subscriber(verdict: Verdict = 'valid') {
     for (const effect of machine.receive(input, clock.nowMs)) {
       effects.push(effect)
 
-      if (effect.kind === 'checkCertificate') {
-        dispatch({ kind: 'checked', check: effect, verdict: 'valid' })
+      const answer = answerCheck(effect, verdict)
+      if (answer !== undefined) {
+        dispatch(answer)
       }
-
-      if (effect.kind === 'checkPermit') {
-        dispatch({
-          kind: 'permitChecked',
-          check: effect,
-          isValid: effect.permit.signature[0] === 0,
-        })
-      }
-
-      if (effect.kind !== 'checkMessage') {
-        continue
-      }
-
-      dispatch({
-        kind: 'checked',
-        check: effect,
-        verdict: isForged(effect.message) ? 'forged' : verdict,
-      })
     }
   }
 
