@@ -307,6 +307,51 @@ describe('a member', () => {
     expect(room.requests).toBe(requests)
   })
 
+  it('cannot escape the blame by taking turns with an accomplice', () => {
+    const room = KeyRoom.of(8)
+    const colluders = [room.at(0), room.at(1)]
+    for (const eve of colluders) {
+      eve.behaviour = 'frozen'
+    }
+
+    room.leave(room.at(-1), { isRevoked: true })
+    room.run(70)
+
+    // Each record comes just before the honest members would stop waiting and take their turns.
+    for (const eve of [...colluders, ...colluders, ...colluders]) {
+      room.announce(eve)
+      room.run(3_050)
+    }
+
+    room.run(35_000)
+    const { requests } = room
+
+    for (const eve of colluders) {
+      room.announce(eve)
+      room.run(1_000)
+    }
+
+    expect(room.requests).toBe(requests)
+  })
+
+  it('cannot get an honest member blamed by replacing its record with a missing key', () => {
+    const room = KeyRoom.of(8)
+    const [honest, eve] = [room.at(0), room.at(1)]
+    eve.behaviour = 'frozen'
+    room.leave(room.at(-1), { isRevoked: true })
+    room.run(2 * honest.latencyMs + 1)
+    expect(room.records.map(({ by }) => by.entry.slot)).toEqual([honest.entry.slot])
+
+    room.announce(eve)
+    room.run(10_000)
+
+    // The others still follow the honest member's next record, and so need none of their own.
+    room.records.length = 0
+    room.leave(room.at(-1), { isRevoked: true })
+    room.run(2_000)
+    expect(room.records.map(({ by }) => by.entry.slot)).toEqual([honest.entry.slot])
+  })
+
   it('cannot keep the others from their turn with the records of sixteen connections', () => {
     const room = KeyRoom.of(21)
     const connections = room.members.slice(0, 16)

@@ -4,9 +4,13 @@
 // Only the latest announcement matters. Until its key arrives, it passes through these stages:
 //
 // 1. Announced: there is no `#fetch` yet.
-// 2. Expected: `#fetch` and `#wait` are both set, and we hold off making a key of our own.
-// 3. *Overdue*: the key has taken too long. `#wait` is cleared, but the fetch goes on.
+// 2. Expected: `#fetch` and `#waitingSinceMs` are set, and we hold off making a key of our own.
+// 3. *Overdue*: the key has taken too long. `#waitingSinceMs` is cleared, but the fetch goes on.
 // 4. The fetch times out, and we forget the announcement.
+//
+// A member is *distrusted*, which means that its records are ignored for a while, once we have
+// waited a full timeout for keys that it has announced itself. Its waits add up until a key comes,
+// so members gain nothing by taking turns, and nobody is blamed for another's missing key.
 //
 // All waits are multiplied by `slowdown`, which exceeds 1 on an overloaded device.
 
@@ -39,10 +43,13 @@ export class AnnouncedKey {
   #fetch: Fetch | undefined
   /**
    * Since when we have been fetching. A new announcement continues the wait, because a member could
-   * otherwise keep us waiting by announcing one key after another. `suspects` are the members that
-   * announced a key in the first half of the wait, and so have had enough time to supply it.
+   * otherwise keep us waiting by announcing one key after another.
    */
-  #wait: { readonly sinceMs: number; readonly suspects: Set<ObservedMember> } | undefined
+  #waitingSinceMs: number | undefined
+  /** How long we have been fetching each announcer's keys in vain. */
+  readonly #waitedMsByAnnouncer = new Map<ObservedMember, number>()
+  /** Whose key we were fetching when `advance` last ran, and when that was. */
+  #lastCheck: { readonly announcer: ObservedMember; readonly atMs: number } | undefined
 
   constructor(members: MemberTable) {
     this.#members = members
@@ -54,7 +61,7 @@ export class AnnouncedKey {
 
   /** True while we are fetching a key that is not overdue. */
   get isExpectingKey(): boolean {
-    return this.#fetch !== undefined && this.#wait !== undefined
+    return this.#fetch !== undefined && this.#waitingSinceMs !== undefined
   }
 
   /** Replaces the announcement. The next `advance` starts to fetch its key. */
@@ -63,10 +70,12 @@ export class AnnouncedKey {
     this.#fetch = undefined
   }
 
-  /** Begins the fetch and the wait again, because nobody could answer while we were offline. */
+  /** Begins the fetch and all waits again, because nobody could answer while we were offline. */
   restart(): void {
     this.#fetch = undefined
-    this.#wait = undefined
+    this.#waitingSinceMs = undefined
+    this.#waitedMsByAnnouncer.clear()
+    this.#lastCheck = undefined
   }
 
   clear(): void {
@@ -95,6 +104,8 @@ export class AnnouncedKey {
       return
     }
 
+    this.#blameLastAnnouncer(slowdown, nowMs)
+
     if (this.#fetch === undefined) {
       // Any member can append records, and each one makes the whole room fetch a key.
       const mayFetch = isNeeded || this.#limits.tryTake(UNEXPECTED_EPOCH_RATE, nowMs)
@@ -102,11 +113,14 @@ export class AnnouncedKey {
         return
       }
 
-      this.#startFetch(announcement, slowdown, nowMs)
+      this.#startFetch(announcement, nowMs)
     }
 
+    this.#lastCheck = { announcer: announcement.announcer, atMs: nowMs }
+
     if (this.#overdueAtMs(slowdown) <= nowMs) {
-      this.#markOverdue(announcement, nowMs)
+      this.#waitingSinceMs = undefined
+      this.failures += 1
     }
 
     if (this.#fetchTimeoutAtMs(slowdown) <= nowMs) {
@@ -118,11 +132,7 @@ export class AnnouncedKey {
     return Math.min(this.#overdueAtMs(slowdown), this.#fetchTimeoutAtMs(slowdown))
   }
 
-  #startFetch(
-    { record, announcer, isBeforeOurJoin }: Announcement,
-    slowdown: number,
-    nowMs: number,
-  ): void {
+  #startFetch({ record, announcer, isBeforeOurJoin }: Announcement, nowMs: number): void {
     // The announcer made the key for its *founders*, the members that had joined by the log
     // position `record.seen`. Later members cannot have that key, so we do not ask them.
     const options = {
@@ -134,28 +144,31 @@ export class AnnouncedKey {
     }
 
     this.#fetch = new Fetch(options, nowMs)
-    this.#wait ??= { sinceMs: nowMs, suspects: new Set() }
-
-    if (nowMs < this.#wait.sinceMs + (ANNOUNCEMENT_TIMEOUT_MS * slowdown) / 2) {
-      this.#wait.suspects.add(announcer)
-    }
+    this.#waitingSinceMs ??= nowMs
   }
 
-  #markOverdue({ announcer }: Announcement, nowMs: number): void {
-    if (this.#wait?.suspects.has(announcer)) {
-      announcer.distrustedUntilMs = nowMs + DISTRUST_MS
+  /** Counts the time since the last check against the member whose key we were fetching then. */
+  #blameLastAnnouncer(slowdown: number, nowMs: number): void {
+    if (this.#lastCheck === undefined) {
+      return
     }
 
-    this.#wait = undefined
-    this.failures += 1
+    const { announcer, atMs } = this.#lastCheck
+    const waitedMs = (this.#waitedMsByAnnouncer.get(announcer) ?? 0) + (nowMs - atMs)
+    this.#waitedMsByAnnouncer.set(announcer, waitedMs)
+    this.#lastCheck = undefined
+
+    if (waitedMs >= ANNOUNCEMENT_TIMEOUT_MS * slowdown) {
+      announcer.distrustedUntilMs = nowMs + DISTRUST_MS
+    }
   }
 
   #overdueAtMs(slowdown: number): number {
-    if (this.#fetch === undefined || this.#wait === undefined) {
+    if (this.#fetch === undefined || this.#waitingSinceMs === undefined) {
       return NEVER
     }
 
-    return this.#wait.sinceMs + ANNOUNCEMENT_TIMEOUT_MS * slowdown
+    return this.#waitingSinceMs + ANNOUNCEMENT_TIMEOUT_MS * slowdown
   }
 
   #fetchTimeoutAtMs(slowdown: number): number {

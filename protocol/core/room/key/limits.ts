@@ -95,7 +95,7 @@ export const UNEXPECTED_EPOCH_RATE: Rate = { perSecond: 0.05, burst: 2 }
 /** How often one member can start an epoch. We ignore its further records. */
 export const RECORD_RATE: Rate = { perSecond: 0.2, burst: 10 }
 
-/** How long we ignore the records of a member whose last one led to no usable key. */
+/** How long we ignore the records of a member whose announced keys have not come. */
 export const DISTRUST_MS = MINUTE_MS
 
 /** How often we answer one member. Further requests are dropped. */
