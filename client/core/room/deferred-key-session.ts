@@ -99,12 +99,6 @@ export class DeferredKeySession {
     this.#dispatch({ kind: 'interrupted', atMs: nowMs() })
   }
 
-  /** The record with which we have announced a new key has this index in the log. */
-  onOwnRecordAppended(index: number): void {
-    const position = this.#toLogPosition(index)
-    this.#run((session) => session?.onOwnRecordAppended(position))
-  }
-
   /**
    * Encrypts and signs a frame, once there is a key that we may send under. Frames of one kind are
    * returned in the order of the calls. Resolves to undefined if the room closes or the signal is

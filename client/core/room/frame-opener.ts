@@ -16,6 +16,7 @@ import {
 } from '../../../protocol/core/identity/compact-signatures.ts'
 import { readPreimage } from '../../../protocol/core/room/key/credentials.ts'
 import {
+  type EpochRecord,
   type FrameCipher,
   readEpochRecord,
 } from '../../../protocol/core/room/key/crypto/frame-cipher.ts'
@@ -112,8 +113,8 @@ export class FrameOpener {
   }
 
   /** Reports our own epoch record to the machine, after the earlier records of others. */
-  addOwnRecord(position: LogPosition): void {
-    void this.#epochRecordQueue.run(() => this.#dispatch({ kind: 'ownRecord', position }))
+  addOwnRecord(record: EpochRecord, position: LogPosition): void {
+    void this.#epochRecordQueue.run(() => this.#dispatch({ kind: 'ownRecord', record, position }))
   }
 
   /** Receives the machine's answer to our request for a key. */

@@ -21,8 +21,8 @@ export interface KeySessionRoom {
    * a proof of its password to the credentials.
    */
   getMembership(): Membership
-  /** The room later reports the record's position in the log, by calling `onOwnRecordAppended`. */
-  appendEpochRecord(frame: Uint8Array): void
+  /** `onAppended` gets the record's index in the log. It is not called if the record is lost. */
+  appendEpochRecord(frame: Uint8Array, onAppended: (index: number) => void): void
   /** Appends a frame which says that one of our messages is lost. Nobody waits for the result. */
   appendLossReport(frame: Uint8Array): void
   /** Encrypts and publishes our presence again, because the key that it used is too old. */

@@ -11,7 +11,10 @@ import { encodeCbor } from '../../../protocol/core/base/cbor.ts'
 import * as t from '../../../protocol/core/base/codec.ts'
 import { SerialQueue } from '../../../protocol/core/base/promises.ts'
 import { NO_BYTES } from '../../../protocol/core/base/units.ts'
-import { FrameCipher } from '../../../protocol/core/room/key/crypto/frame-cipher.ts'
+import {
+  type EpochRecord,
+  FrameCipher,
+} from '../../../protocol/core/room/key/crypto/frame-cipher.ts'
 import {
   memberHash,
   roomTag,
@@ -96,10 +99,6 @@ export class KeySession {
   /** Feeds the machine. The room reports who joins and leaves in this way. */
   dispatch(input: RoomKeyInput): void {
     this.#runner.dispatch(input)
-  }
-
-  onOwnRecordAppended(position: LogPosition): void {
-    this.#opener.addOwnRecord(position)
   }
 
   // ---- frames -----------------------------------------------------------------------------------
@@ -256,7 +255,7 @@ export class KeySession {
         // The machine needs no word of a failure. It stops waiting for the record after a timeout.
         this.#cipher
           .signRecord(effect.record)
-          .then((frame) => this.#appendRecord(frame))
+          .then((frame) => this.#appendRecord(effect.record, frame))
           .catch(this.#client.parts.failures.reporter('announcing a room key'))
         return
 
@@ -278,9 +277,11 @@ export class KeySession {
     }
   }
 
-  #appendRecord(record: Uint8Array): void {
+  #appendRecord(record: EpochRecord, signedFrame: Uint8Array): void {
     if (!this.#closing.signal.aborted) {
-      this.#room.appendEpochRecord(record)
+      this.#room.appendEpochRecord(signedFrame, (index) => {
+        this.#opener.addOwnRecord(record, { log: this.#room.logId(), index })
+      })
     }
   }
 

@@ -75,9 +75,9 @@ export class SealedFrames {
    * the token of each unconfirmed attempt to its id.
    */
   readonly #attemptsByToken = new Map<number, number>()
+  /** What to call when the edge confirms an *epoch record*, with which we announce a new key. */
+  readonly #recordCallbacksByToken = new Map<number, (position: number) => void>()
   #lastToken = 0
-  /** The token of our newest epoch record, the entry of the log that announces a new key. */
-  #epochRecordToken: number | undefined
   /** How the log continues on our current socket. The edge says so just before we enter. */
   #continuity: Continuity = 'first'
   /** Cancels the presence that is waiting to be sealed. */
@@ -90,8 +90,8 @@ export class SealedFrames {
     this.#room = room
     this.keys = new DeferredKeySession(client, {
       getMembership: () => activeRoom.membership,
-      appendEpochRecord: (frame) => {
-        this.#epochRecordToken = this.#sendToLog(frame)
+      appendEpochRecord: (frame, onAppended) => {
+        this.#recordCallbacksByToken.set(this.#sendToLog(frame), onAppended)
       },
       appendLossReport: (frame) => this.#sendToLog(frame),
       resealPresence: () => room.resealPresence(),
@@ -110,7 +110,9 @@ export class SealedFrames {
 
   /** Called when we have entered the room, also after a reconnect. */
   onSelfEntered(): void {
+    // The edge has repeated any confirmations that we missed, so no more will come.
     this.forgetAttempts()
+    this.#recordCallbacksByToken.clear()
 
     const { self } = this.#connection.machine
     if (self !== undefined) {
@@ -245,9 +247,8 @@ export class SealedFrames {
 
   /** The token may also be that of a loss report, whose confirmation nobody waits for. */
   #confirmAppend(token: number, position: number): void {
-    if (token === this.#epochRecordToken) {
-      return this.keys.onOwnRecordAppended(position)
-    }
+    this.#recordCallbacksByToken.get(token)?.(position)
+    this.#recordCallbacksByToken.delete(token)
 
     const attemptId = this.#attemptsByToken.get(token)
     if (attemptId !== undefined) {

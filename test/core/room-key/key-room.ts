@@ -63,6 +63,8 @@ export class KeyRoom {
   requests = 0
   /** How long a cryptographic operation takes. A handshake takes twenty. */
   operationMs = 0
+  /** The members' records do not reach the log before this time. */
+  appendsStallUntilMs = 0
   readonly random: () => number
   readonly #everyone = new Map<string, Member>()
   readonly #callbacks = new Map<number, (effect: RoomKeyEffect) => void>()
@@ -198,16 +200,17 @@ export class KeyRoom {
   }
 
   /** Logs a record. By default, it announces a key that does not exist. */
-  announce(by: Member, record: Partial<EpochRecord> = {}): void {
+  announce(by: Member, fields: Partial<EpochRecord> = {}): void {
     const invented = { keyId: this.randomId(), presenceId: this.randomId(), seen: this.#position }
+    const record = { ...invented, ...fields }
     const position = this.#append()
     this.records.push({ by, atMs: this.nowMs })
 
     for (const member of this.members) {
       const input: RoomKeyInput =
         member === by
-          ? { kind: 'ownRecord', position }
-          : { kind: 'record', sender: by.entry.hash, record: { ...invented, ...record }, position }
+          ? { kind: 'ownRecord', record, position }
+          : { kind: 'record', sender: by.entry.hash, record, position }
       this.#notify(member, input)
     }
   }
@@ -373,12 +376,14 @@ export class KeyRoom {
       case 'sendAnswer':
         return this.#answer(member, this.#everyone.get(effect.to) as Member, effect.message)
 
-      case 'appendRecord':
-        return this.#after(member.latencyMs + operationMs, () => {
+      case 'appendRecord': {
+        const stallMs = this.appendsStallUntilMs - this.nowMs
+        return this.#after(Math.max(member.latencyMs + operationMs, stallMs), () => {
           if (this.members.includes(member)) {
             this.announce(member, effect.record)
           }
         })
+      }
 
       case 'openWith':
       case 'sealWith':

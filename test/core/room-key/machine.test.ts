@@ -168,6 +168,17 @@ describe('a new epoch', () => {
     expectAgreement(room)
   })
 
+  it('is the same for everyone if a record wins after its author has sent another', () => {
+    const room = KeyRoom.of(4)
+    room.appendsStallUntilMs = room.nowMs + 8_000
+    room.leave(room.at(-1))
+    room.run(9_000)
+
+    const winner = room.records[0]?.by
+    expect(room.records.filter(({ by }) => by === winner)).toHaveLength(2)
+    expectAgreement(room)
+  })
+
   it('begins after ten minutes of use, but not in a silent room', () => {
     const room = KeyRoom.of(3)
     room.run(3 * EPOCH_USE_MS)

@@ -70,15 +70,6 @@ export interface EpochContext {
   readonly nowMs: number
 }
 
-/** An epoch that we have started, whose record has not come back from the log yet. */
-interface PendingEpoch {
-  readonly epoch: Epoch
-  /** How far we had read the log when we created it. */
-  readonly seen: LogPosition
-  /** When we appended the record. */
-  readonly sentAtMs: number
-}
-
 export class Epochs {
   readonly #options: EpochsOptions
   readonly #store: KeyStore
@@ -87,7 +78,8 @@ export class Epochs {
   #newcomerFetch: Fetch | undefined
   /** The position of the last record that won. */
   #lastWinningRecordAt: LogPosition | undefined
-  #pendingEpoch: PendingEpoch | undefined
+  /** When we last appended a record. Undefined once one has come back from the log. */
+  #recordSentAtMs: number | undefined
   /** When it is our turn to start the epoch that is due. */
   #ownTurn: { readonly atMs: number; readonly isUrgent: boolean } | undefined
   /** When we noticed that another member keeps using a different epoch. `NEVER` is infinity. */
@@ -215,21 +207,24 @@ export class Epochs {
     }
   }
 
-  /** Our latest record has come back from the log. Adopts its epoch if the record has won. */
-  onOwnRecord(position: LogPosition, nowMs: number): void {
-    const pending = this.#pendingEpoch
-    this.#pendingEpoch = undefined
+  /**
+   * One of our records has come back from the log. Adopts its epoch if the record has won. That can
+   * happen even if it has timed out and we have sent another, because the others cannot tell.
+   */
+  onOwnRecord(record: EpochRecord, position: LogPosition, nowMs: number): void {
+    this.#recordSentAtMs = undefined
 
-    if (pending === undefined || !canBecomeCurrent(pending.epoch)) {
+    const [epoch] = this.#store.epochsWith(record.keyId)
+    if (epoch === undefined || !canBecomeCurrent(epoch)) {
       return
     }
 
     // Our record has lost if another one won after we created ours. If we are stuck, we use our
     // epoch even then.
-    if (this.#isStuckWithoutKey(nowMs) || !this.#isSuperseded(pending.seen)) {
+    if (this.#isStuckWithoutKey(nowMs) || !this.#isSuperseded(record.seen)) {
       this.#lastWinningRecordAt = position
       this.#announced.clear()
-      this.#adopt(pending.epoch, nowMs)
+      this.#adopt(epoch, nowMs)
     }
   }
 
@@ -351,8 +346,9 @@ export class Epochs {
     }
 
     // If we have appended a record, we also wait until it comes back from the log or times out.
-    const pending = this.#pendingEpoch
-    const recordTimeoutAtMs = pending ? pending.sentAtMs + ANNOUNCEMENT_TIMEOUT_MS * slowdown : 0
+    const sentAtMs = this.#recordSentAtMs
+    const recordTimeoutAtMs =
+      sentAtMs === undefined ? 0 : sentAtMs + ANNOUNCEMENT_TIMEOUT_MS * slowdown
     return Math.max(recordTimeoutAtMs, this.#nextEpochDueAtMs(nowMs))
   }
 
@@ -398,7 +394,7 @@ export class Epochs {
       return undefined
     }
 
-    this.#pendingEpoch = { epoch, seen, sentAtMs: nowMs }
+    this.#recordSentAtMs = nowMs
     return { keyId: chain.newest.id, presenceId: chain.presence.id, seen }
   }
 

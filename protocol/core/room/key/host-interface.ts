@@ -61,8 +61,8 @@ export type RoomKeyInput =
       readonly record: EpochRecord
       readonly position: LogPosition
     }
-  /** The log has accepted the last record that we appended. */
-  | { readonly kind: 'ownRecord'; readonly position: LogPosition }
+  /** The log has accepted a record that we appended. Each one must be reported, however late. */
+  | { readonly kind: 'ownRecord'; readonly record: EpochRecord; readonly position: LogPosition }
   /** Looks up the key of a received frame. The result is `openWith`. */
   | ({ readonly kind: 'keyToOpen' } & WaitingFrame)
   /** Looks up a key for a frame that we want to send. The result is `sealWith`. */

@@ -169,7 +169,7 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
 
       case 'ownRecord':
         this.#logProgress.markSeen(input.position)
-        return this.#epochs.onOwnRecord(input.position, nowMs)
+        return this.#epochs.onOwnRecord(input.record, input.position, nowMs)
 
       case 'keyToOpen':
         return this.#openRequests.add(input, nowMs)
