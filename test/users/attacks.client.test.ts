@@ -186,7 +186,7 @@ it('binds a verified user to the pinned key, whatever the edge says in a room', 
     denied: 255,
     user: '',
     isImpostor: true,
-    statedUserId: to.userId,
+    stated: expect.objectContaining({ userId: to.userId }),
   })
 })
 

@@ -13,12 +13,6 @@ import { ALL_DENIED } from '../link/endpoint-rights.ts'
 import type { RoomRelay } from '../link/relay.ts'
 import type { RoomView } from '../room/room-view.ts'
 
-/**
- * For each access that we have given to an impostor, the one that the edge had stated. This cannot
- * be a field, because a malicious edge can put any field into an access, even `isImpostor`.
- */
-const statedAccessOfImpostor = new WeakMap<MemberAccess, MemberAccess>()
-
 export function verifyAllMembers(client: WaypostClient): void {
   for (const { members, connection } of client.rooms.all) {
     for (const member of members) {
@@ -39,9 +33,9 @@ export function verifyMember(
   }
 
   // An earlier check may have replaced the access, so we go by what the edge has stated.
-  const stated = statedAccessOfImpostor.get(access) ?? access
+  const stated = access.stated ?? access
   const isImpostor = stated.userId !== undefined && !mayBeUser(client, member, stated.userId)
-  const wasImpostor = statedAccessOfImpostor.has(access)
+  const wasImpostor = access.isImpostor ?? false
   if (isImpostor === wasImpostor) {
     return
   }
@@ -69,14 +63,9 @@ function mayBeUser(client: WaypostClient, member: KnownMember, userId: string): 
   return !hasWrongKey
 }
 
-/**
- * `user`, the edge's JSON text with the user's id and claims, stays empty. `statedUserId` is only
- * for showing to the application.
- */
+/** `user`, the edge's JSON text with the user's id and claims, stays empty. */
 function toImpostorAccess(stated: MemberAccess): MemberAccess {
-  const access = { denied: ALL_DENIED, user: '', isImpostor: true, statedUserId: stated.userId }
-  statedAccessOfImpostor.set(access, stated)
-  return access
+  return { denied: ALL_DENIED, user: '', isImpostor: true, stated }
 }
 
 /**
@@ -103,7 +92,7 @@ const getUpdateScheduler = /* @__PURE__ */ oncePer((view: RoomView) =>
   oncePerMicrotask(() => {
     const unapproved = view.activeRoom.members
       .filter(({ access }) => access?.isImpostor)
-      .map(({ id, connectionId, access }) => ({ id, connectionId, userId: access?.statedUserId }))
+      .map(({ id, connectionId, access }) => ({ id, connectionId, userId: access?.stated?.userId }))
 
     if (JSON.stringify(unapproved) !== JSON.stringify(view.unapproved)) {
       view.unapproved = unapproved

@@ -9,21 +9,24 @@ import type { AccessFrame } from '../../wire/frames.ts'
  */
 export interface MemberAccess extends Pick<AccessFrame, 'denied' | 'user'> {
   readonly userId?: string | undefined
-  readonly claims?: Record<string, unknown>
+  readonly claims?: Record<string, unknown> | undefined
 
   // The client sets these two itself (client/core/host/impostors.ts).
 
   /** True if the member's key contradicts the user that the edge has named. It has no rights. */
   readonly isImpostor?: boolean
-  /** The user that the edge has named for an impostor. */
-  readonly statedUserId?: string | undefined
+  /** For an impostor, the access that the edge has stated. */
+  readonly stated?: MemberAccess
 }
 
 /** The frame's `user` holds `userId` and `claims` as JSON. Returns undefined if that is invalid. */
 export function toMemberAccess({ denied, user }: AccessFrame): MemberAccess | undefined {
   try {
-    const fields: Pick<MemberAccess, 'userId' | 'claims'> = JSON.parse(user)
-    return { ...fields, denied, user }
+    // A malicious edge must not be able to set any other field. Nor may it name a user with a value
+    // such as `['ada']`, which looks like an id when it is shown, but has no key to be checked.
+    const { userId, claims } = JSON.parse(user)
+    const isValid = userId === undefined || typeof userId === 'string'
+    return isValid ? { denied, user, userId, claims } : undefined
   } catch {
     return undefined
   }

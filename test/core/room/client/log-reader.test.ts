@@ -4,6 +4,7 @@ import { describe, expect, it } from 'vitest'
 import { RECONNECT_BASE_MS } from '../../../../protocol/core/reconnecting-socket/limits.ts'
 import { EdgeClock } from '../../../../protocol/core/room/client/edge-clock.ts'
 import { LogReader } from '../../../../protocol/core/room/client/log-reader.ts'
+import { Roster } from '../../../../protocol/core/room/client/roster.ts'
 import type { Frame } from '../../../../protocol/core/wire/frames.ts'
 import { joins, member, Scenario, SELF, WELCOME } from './fake-room.ts'
 
@@ -28,6 +29,25 @@ it('reports an access frame whose user is not JSON', () => {
   const reader = new LogReader(new Uint8Array(16), false)
 
   expect(reader.read({ kind: 'access', session, denied: 1, user: '{' })).toEqual([
+    { kind: 'drop', reason: 'malformed' },
+  ])
+})
+
+it('takes only the user id and the claims from the user of an access frame', () => {
+  const { session } = member(1)
+  const roster = new Roster()
+  const user = JSON.stringify({ userId: 'ada', claims: { level: 3 }, isImpostor: true })
+  roster.setAccess({ kind: 'access', session, denied: 1, user })
+
+  expect([...roster.access.values()]).toEqual([
+    { denied: 1, user, userId: 'ada', claims: { level: 3 } },
+  ])
+})
+
+it.each(['null', '{"userId":["ada"]}'])('reports an access frame whose user is %s', (user) => {
+  const { session } = member(1)
+
+  expect(new Roster().setAccess({ kind: 'access', session, denied: 1, user })).toEqual([
     { kind: 'drop', reason: 'malformed' },
   ])
 })
