@@ -18,7 +18,12 @@ import { NEVER } from '../../base/units.ts'
 import type { KeyChain } from './chain.ts'
 import type { EpochRecord } from './crypto/frame-cipher.ts'
 import { Fetch } from './fetch.ts'
-import { ANNOUNCEMENT_TIMEOUT_MS, DISTRUST_MS, UNEXPECTED_EPOCH_RATE } from './limits.ts'
+import {
+  ANNOUNCEMENT_TIMEOUT_MS,
+  DISTRUST_MS,
+  RESPONSE_TIME_MS,
+  UNEXPECTED_EPOCH_RATE,
+} from './limits.ts'
 import type { MemberEntry, MemberTable, ObservedMember } from './members.ts'
 import { isAfter } from './position.ts'
 import { RateLimits } from './rate-limits.ts'
@@ -66,6 +71,12 @@ export class AnnouncedKey {
 
   /** Replaces the announcement. The next `advance` starts to fetch its key. */
   set(announcement: Announcement): void {
+    // A member that replaces its own missing key is charged for the wasted fetch. In a flood of
+    // records, each fetch would otherwise be too short to count.
+    if (announcement.announcer === this.#announcement?.announcer) {
+      this.#addWait(announcement.announcer, RESPONSE_TIME_MS)
+    }
+
     this.#announcement = announcement
     this.#fetch = undefined
   }
@@ -154,13 +165,20 @@ export class AnnouncedKey {
     }
 
     const { announcer, atMs } = this.#lastCheck
-    const waitedMs = (this.#waitedMsByAnnouncer.get(announcer) ?? 0) + (nowMs - atMs)
-    this.#waitedMsByAnnouncer.set(announcer, waitedMs)
+    const waitedMs = this.#addWait(announcer, nowMs - atMs)
     this.#lastCheck = undefined
 
     if (waitedMs >= ANNOUNCEMENT_TIMEOUT_MS * slowdown) {
       announcer.distrustedUntilMs = nowMs + DISTRUST_MS
     }
+  }
+
+  /** Returns the announcer's new total. */
+  #addWait(announcer: ObservedMember, waitMs: number): number {
+    const totalMs = (this.#waitedMsByAnnouncer.get(announcer) ?? 0) + waitMs
+    this.#waitedMsByAnnouncer.set(announcer, totalMs)
+
+    return totalMs
   }
 
   #overdueAtMs(slowdown: number): number {
