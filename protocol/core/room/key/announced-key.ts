@@ -47,10 +47,10 @@ export class AnnouncedKey {
   #announcement: Announcement | undefined
   #fetch: Fetch | undefined
   /**
-   * Since when we have been fetching. A new announcement continues the wait, because a member could
-   * otherwise keep us waiting by announcing one key after another.
+   * Since when we have been fetching, or `NEVER` (infinity). A new announcement continues the wait,
+   * because a member could otherwise keep us waiting by announcing one key after another.
    */
-  #waitingSinceMs: number | undefined
+  #waitingSinceMs = NEVER
   /** How long we have been fetching each announcer's keys in vain. */
   readonly #waitedMsByAnnouncer = new Map<ObservedMember, number>()
   /** Whose key we were fetching when `advance` last ran, and when that was. */
@@ -66,7 +66,7 @@ export class AnnouncedKey {
 
   /** True while we are fetching a key that is not overdue. */
   get isExpectingKey(): boolean {
-    return this.#fetch !== undefined && this.#waitingSinceMs !== undefined
+    return this.#fetch !== undefined && this.#waitingSinceMs !== NEVER
   }
 
   /** Replaces the announcement. The next `advance` starts to fetch its key. */
@@ -84,7 +84,7 @@ export class AnnouncedKey {
   /** Begins the fetch and all waits again, because nobody could answer while we were offline. */
   restart(): void {
     this.#fetch = undefined
-    this.#waitingSinceMs = undefined
+    this.#waitingSinceMs = NEVER
     this.#waitedMsByAnnouncer.clear()
     this.#lastCheck = undefined
   }
@@ -130,7 +130,7 @@ export class AnnouncedKey {
     this.#lastCheck = { announcer: announcement.announcer, atMs: nowMs }
 
     if (this.#overdueAtMs(slowdown) <= nowMs) {
-      this.#waitingSinceMs = undefined
+      this.#waitingSinceMs = NEVER
       this.failures += 1
     }
 
@@ -155,7 +155,7 @@ export class AnnouncedKey {
     }
 
     this.#fetch = new Fetch(options, nowMs)
-    this.#waitingSinceMs ??= nowMs
+    this.#waitingSinceMs = Math.min(this.#waitingSinceMs, nowMs)
   }
 
   /** Counts the time since the last check against the member whose key we were fetching then. */
@@ -182,7 +182,7 @@ export class AnnouncedKey {
   }
 
   #overdueAtMs(slowdown: number): number {
-    if (this.#fetch === undefined || this.#waitingSinceMs === undefined) {
+    if (this.#fetch === undefined) {
       return NEVER
     }
 

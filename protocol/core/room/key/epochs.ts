@@ -78,8 +78,8 @@ export class Epochs {
   #newcomerFetch: Fetch | undefined
   /** The position of the last record that won. */
   #lastWinningRecordAt: LogPosition | undefined
-  /** When we last appended a record. Undefined once one has come back from the log. */
-  #recordSentAtMs: number | undefined
+  /** When we last appended a record. It is reset once one has come back from the log. */
+  #recordSentAtMs = Number.NEGATIVE_INFINITY
   /** When it is our turn to start the epoch that is due. */
   #ownTurn: { readonly atMs: number; readonly isUrgent: boolean } | undefined
   /** When we noticed that another member keeps using a different epoch. `NEVER` is infinity. */
@@ -212,7 +212,7 @@ export class Epochs {
    * happen even if it has timed out and we have sent another, because the others cannot tell.
    */
   onOwnRecord(record: EpochRecord, position: LogPosition, nowMs: number): void {
-    this.#recordSentAtMs = undefined
+    this.#recordSentAtMs = Number.NEGATIVE_INFINITY
 
     const [epoch] = this.#store.epochsWith(record.keyId)
     if (epoch === undefined || !canBecomeCurrent(epoch)) {
@@ -346,9 +346,7 @@ export class Epochs {
     }
 
     // If we have appended a record, we also wait until it comes back from the log or times out.
-    const sentAtMs = this.#recordSentAtMs
-    const recordTimeoutAtMs =
-      sentAtMs === undefined ? 0 : sentAtMs + ANNOUNCEMENT_TIMEOUT_MS * slowdown
+    const recordTimeoutAtMs = this.#recordSentAtMs + ANNOUNCEMENT_TIMEOUT_MS * slowdown
     return Math.max(recordTimeoutAtMs, this.#nextEpochDueAtMs(nowMs))
   }
 
