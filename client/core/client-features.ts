@@ -20,8 +20,10 @@ export interface ClientFeatures {
 
   /** Tells the features what the application sends with `waypost.channel()`. */
   readonly onSend: SendListener
-  /** Passes a message to the feature that it is addressed to. */
-  receive(from: Endpoint, message: Uint8Array): void
+  /** Passes a message to the feature that it names. Returns false if that is not open. */
+  receive(from: Endpoint, message: Uint8Array): boolean
+  /** Tells the feature that the message names that the endpoint has not opened it. */
+  receiveAbsenceNotice(from: Endpoint, message: Uint8Array): void
   /**
    * Buffers an application's message whose sender is in none of the application's rooms. It is
    * delivered if the sender joins one soon. Otherwise, it is refused through `handling`.

@@ -8,7 +8,8 @@
 
 import { tryDecodeCbor } from '../../protocol/core/base/cbor.ts'
 import { hasContent as isMessageOrRequest } from '../../protocol/core/channels/messages.ts'
-import { SERVICE_FEATURE, SERVICE_ROOM_KEY } from '../../protocol/core/wire/frame-registry.ts'
+import { encodeAbsenceNotice } from '../../protocol/core/wire/feature-absence.ts'
+import { SERVICE_FEATURE, SERVICE_FEATURE_ABSENT, SERVICE_FEATURE_EXPECTED, SERVICE_ROOM_KEY } from '../../protocol/core/wire/frame-registry.ts'
 import type { Contact, Via } from './api.ts'
 import type { Endpoint } from './base/endpoint.ts'
 import type { Channels } from './channels/channels.ts'
@@ -20,7 +21,6 @@ import {
   reject,
 } from './channels/messages.ts'
 import type { ClientFeatures } from './client-features.ts'
-import { declineIfMail } from './link/decline-mail.ts'
 import type { Handling } from './link/handling.ts'
 import type { PeerLink } from './link/peer-link.ts'
 import type { ClientServices } from './room/client-services.ts'
@@ -42,7 +42,7 @@ export function routeMessage(
   handling: Handling,
 ): void {
   if (bytes[0] === SERVICE_FEATURE) {
-    routeFeatureMessage(client, from, bytes)
+    client.features?.receive(from, bytes)
     return handling.finish()
   }
 
@@ -137,7 +137,15 @@ export function routeServiceMessage(
 ): void {
   switch (bytes[0]) {
     case SERVICE_FEATURE:
-      routeFeatureMessage(client, from, bytes)
+      client.features?.receive(from, bytes)
+      return finish()
+
+    case SERVICE_FEATURE_EXPECTED:
+      deliverOrReportAbsence(client, from, bytes.subarray(1))
+      return finish()
+
+    case SERVICE_FEATURE_ABSENT:
+      client.features?.receiveAbsenceNotice(from, bytes.subarray(1))
       return finish()
 
     case SERVICE_ROOM_KEY:
@@ -150,13 +158,14 @@ export function routeServiceMessage(
   }
 }
 
-function routeFeatureMessage(client: Receivers, from: PeerLink, bytes: Uint8Array): void {
-  // A peer with mail greets us, and waits for an answer even if we lack that feature.
-  if (client.features?.extensions.mailRouter === undefined) {
-    declineIfMail(from, bytes).catch(client.parts.failures.reporter('declining mail'))
+/** Passes a message to its feature. If that is not open here, we notify the waiting sender. */
+function deliverOrReportAbsence(client: Receivers, from: PeerLink, message: Uint8Array): void {
+  const isFeatureOpen = client.features?.receive(from, message)
+  if (!isFeatureOpen) {
+    from
+      .send('service', encodeAbsenceNotice(message), { share: 'live' })
+      .catch(client.parts.failures.reporter('answering a feature'))
   }
-
-  client.features?.receive(from, bytes)
 }
 
 function routeKeyMessage(client: Receivers, from: PeerLink, body: Uint8Array): void {

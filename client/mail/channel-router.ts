@@ -9,7 +9,7 @@ import { lazy, SerialQueue } from '../../protocol/core/base/promises.ts'
 import { DEFAULT_TIMEOUT_MS } from '../../protocol/core/base/timeouts.ts'
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import { MAIL_TTL_MAX_MS } from '../../protocol/mail/limits.ts'
-import { checkDuration, type FeatureHost, nowMs, type To, type Via, within } from '../core/index.ts'
+import { checkDuration, type Endpoint, type FeatureHost, nowMs, type To, type Via, within } from '../core/index.ts'
 import {
   describeRecipient,
   getEdges,
@@ -165,6 +165,11 @@ export class ChannelRouter implements MailRouter {
     })
 
     receiving.catch(this.#host.report.failure('receiving'))
+  }
+
+  /** Passes on a frame from another endpoint's mail. It is dropped if ours has not started yet. */
+  receiveFrame(from: Endpoint, bytes: Uint8Array): void {
+    this.#mail?.links.receive(from, bytes)
   }
 
   listenerAdded(event: string): void {

@@ -20,6 +20,11 @@ export function open(waypost: Waypost): void {
 
   const router = new ChannelRouter(host, (channels, onSent) => startMail(host, channels, onSent))
 
+  // We listen before the rest of mail has loaded. Otherwise the client would tell a peer that greets
+  // us meanwhile that we have no mail.
+  host.peers.requireRight('mail')
+  host.peers.onMessage((from, bytes) => router.receiveFrame(from, bytes))
+
   extendCore(host, {
     mailRouter: router,
     async flushReceipts() {

@@ -22,11 +22,11 @@ import type { MailLink, ToLeader } from './tab-messages.ts'
 const GREETING_WAIT_MS = 2_000
 
 type GreetingState =
-  /** We have no valid `hello` from the endpoint yet. */
+  /** We have no valid answer from the endpoint yet. */
   | { readonly kind: 'unanswered' }
   /** Its `hello` has named its device. */
   | { readonly kind: 'device'; readonly link: MailLink }
-  /** Its `hello` has named no device. It may have no stored identity, or be a removed device. */
+  /** It has answered that it has no mail. It may have no stored identity, or be a removed device. */
   | { readonly kind: 'claimsEphemeral'; readonly link: MailLink }
   /** The leader has checked that claim, and the peer really has no stored identity. */
   | { readonly kind: 'ephemeral'; readonly link: MailLink }
@@ -63,8 +63,8 @@ export class TabLinks {
   }
 
   start(): void {
-    this.#host.peers.requireRight('mail')
-    this.#host.peers.onMessage((from, bytes) => this.#receive(from, bytes))
+    // An endpoint without mail cannot say `hello`, so its client answers that mail is absent.
+    this.#host.peers.onAbsent((from) => this.#onGreeted(from, undefined))
     this.#host.peers.onChange((endpoint, isConnected) => {
       if (isConnected) {
         this.#listener.toLeader({ kind: 'peerConnected', peer: endpoint.id })
@@ -150,8 +150,10 @@ export class TabLinks {
    */
   send(endpoint: Endpoint, frame: LinkFrame): void {
     const priority = framePriority(frame)
+    const wantsAbsenceNotice = frame.kind === 'hello' && frame.wantsReply
+
     this.#host.peers
-      .send(endpoint, encodeLinkFrame(frame), { priority, mayHandshake: true })
+      .send(endpoint, encodeLinkFrame(frame), { priority, mayHandshake: true, wantsAbsenceNotice })
       .catch(() => this.#forget(endpoint.connectionId))
   }
 
@@ -164,7 +166,8 @@ export class TabLinks {
     }
   }
 
-  #receive(from: Endpoint, bytes: Uint8Array): void {
+  /** Handles a frame that an endpoint has sent. */
+  receive(from: Endpoint, bytes: Uint8Array): void {
     const frame = tryDecodeLinkFrame(bytes)
     if (frame === undefined) {
       this.#host.report.dropped('malformed')
@@ -173,7 +176,7 @@ export class TabLinks {
 
     switch (frame.kind) {
       case 'hello':
-        return this.#receiveHello(from, frame)
+        return this.#onGreeted(from, frame)
 
       // A receipt needs no greeting, because it counts only if we sent that message to that peer.
       case 'handled':
@@ -210,10 +213,9 @@ export class TabLinks {
     this.#listener.toLeader({ kind: 'frameReceived', link: state.link, via, frame })
   }
 
-  #receiveHello(
-    from: Endpoint,
-    { device, wantsReply }: Extract<LinkFrame, { kind: 'hello' }>,
-  ): void {
+  /** `hello` is undefined if the endpoint has answered that it has no mail. */
+  #onGreeted(from: Endpoint, hello: Extract<LinkFrame, { kind: 'hello' }> | undefined): void {
+    const device = hello?.device
     const greeting = this.#getOrAddGreeting(from)
     const { state } = greeting
 
@@ -224,7 +226,7 @@ export class TabLinks {
       return
     }
 
-    if (wantsReply) {
+    if (hello?.wantsReply) {
       this.#sayHello(from, { wantsReply: false })
     }
 

@@ -68,11 +68,8 @@ const CONTENT = t.record({
 export type Content = t.Infer<typeof CONTENT>
 
 const LINK_FRAME = t.union({
-  /**
-   * Names the sending tab's device. A client without a persistent identity has none. `wantsReply`
-   * asks the other side for its own `hello`.
-   */
-  hello: { wantsReply: t.flag, device: t.optional(peerIdCodec) },
+  /** Names the sending tab's device. `wantsReply` asks the other side for its own `hello`. */
+  hello: { wantsReply: t.flag, device: peerIdCodec },
   content: CONTENT,
   /**
    * A mailed acknowledgement is authenticated by being encrypted with `ackKey`. A link is already

@@ -90,6 +90,11 @@ export interface FeaturePeers {
    */
   onMessage(handler: (from: Endpoint, bytes: Uint8Array) => void): void
   /**
+   * Calls the handler when an endpoint answers a message with `wantsAbsenceNotice` by saying that
+   * it has not opened the feature. A feature is open once it has called `onMessage`.
+   */
+  onAbsent(handler: (from: Endpoint) => void): void
+  /**
    * Calls the handler for each stream that the same feature on a peer opens with
    * `openStream(host, to)`.
    */
@@ -116,6 +121,8 @@ interface PeerSendOptions extends Pick<LinkSendOptions, 'priority' | 'share'> {
    * advance. Pass true to reach such a member anyway, by first setting up a link through the room.
    */
   readonly mayHandshake?: boolean
+  /** Pass true with a reliable message to learn through `onAbsent` if the peer lacks the feature. */
+  readonly wantsAbsenceNotice?: boolean
 }
 
 export interface Diagnostics {

@@ -6,6 +6,7 @@
 
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { lacks } from '../../../protocol/core/room/client/roster.ts'
+import { requestAbsenceNotice } from '../../../protocol/core/wire/feature-absence.ts'
 import {
   encodeFeatureMessage,
   tryDecodeFeatureMessage,
@@ -23,6 +24,7 @@ type Right = keyof typeof DENIED
 interface Subscriber {
   readonly connectionHandlers: ((endpoint: Endpoint, isConnected: boolean) => void)[]
   readonly messageHandlers: ((from: Endpoint, bytes: Uint8Array) => void)[]
+  readonly absenceHandlers: ((from: Endpoint) => void)[]
   /** The right that a peer needs in order to use this feature. */
   requiredRight?: Right
 }
@@ -42,7 +44,7 @@ export class PeerDispatcher {
   /** Returns `host.peers` for the feature with this name. */
   addFeature(name: string): FeaturePeers {
     const client = this.#client
-    const feature: Subscriber = { connectionHandlers: [], messageHandlers: [] }
+    const feature: Subscriber = { connectionHandlers: [], messageHandlers: [], absenceHandlers: [] }
     this.#features.set(name, feature)
 
     return {
@@ -52,7 +54,8 @@ export class PeerDispatcher {
           handler(link, true)
         }
       },
-      send: async (to, bytes, { reliable = true, mayHandshake = false, ...options } = {}) => {
+      send: async (to, bytes, options = {}) => {
+        const { reliable = true, mayHandshake = false, wantsAbsenceNotice, ...linkOptions } = options
         const link = linkTo(client, to, name)
         if (link === undefined || !canSend(link, mayHandshake)) {
           throw unreachableError(to)
@@ -60,14 +63,19 @@ export class PeerDispatcher {
 
         const message = encodeFeatureMessage({ feature: name, bytes })
         if (reliable) {
+          const payload = wantsAbsenceNotice ? requestAbsenceNotice(message) : message
+
           // Under a bandwidth limit, the message counts as live traffic by default.
-          await link.send('service', message, { share: 'live', ...options })
+          await link.send('service', payload, { share: 'live', ...linkOptions })
         } else {
           link.sendDatagram(message)
         }
       },
       onMessage: (handler) => {
         feature.messageHandlers.push(handler)
+      },
+      onAbsent: (handler) => {
+        feature.absenceHandlers.push(handler)
       },
       onStream: (handler) => {
         client.streamHandlers.set(streamLabel(name), (stream, from) =>
@@ -102,22 +110,46 @@ export class PeerDispatcher {
     }
   }
 
-  /** Passes a message to the feature that it names. It is ignored if that feature is not open. */
-  receive(from: Endpoint, message: Uint8Array): void {
+  /**
+   * Passes a message to the feature that it names. Returns false if that feature is not open, which
+   * means that it has no handler for messages.
+   */
+  receive(from: Endpoint, message: Uint8Array): boolean {
+    const decoded = this.#decode(message)
+    if (decoded === undefined || decoded.feature.messageHandlers.length === 0) {
+      return false
+    }
+
+    if (this.#admit(decoded.feature, from)) {
+      const bytes = decoded.bytes.slice()
+      for (const handler of decoded.feature.messageHandlers) {
+        handler(from, bytes)
+      }
+    }
+
+    return true
+  }
+
+  /** Tells the feature that the message names that the endpoint has not opened it. */
+  receiveAbsenceNotice(from: Endpoint, message: Uint8Array): void {
+    const feature = this.#decode(message)?.feature
+    if (feature !== undefined && this.#admit(feature, from)) {
+      for (const handler of feature.absenceHandlers) {
+        handler(from)
+      }
+    }
+  }
+
+  /** Returns undefined if the message is malformed, or names a feature that we do not have. */
+  #decode(message: Uint8Array): { feature: Subscriber; bytes: Uint8Array } | undefined {
     const decoded = tryDecodeFeatureMessage(message)
     if (decoded === undefined) {
-      return this.#client.dropped('malformed')
+      this.#client.dropped('malformed')
+      return undefined
     }
 
     const feature = this.#features.get(decoded.feature)
-    if (feature === undefined || !this.#admit(feature, from)) {
-      return
-    }
-
-    const bytes = decoded.bytes.slice()
-    for (const handler of feature.messageHandlers) {
-      handler(from, bytes)
-    }
+    return feature && { feature, bytes: decoded.bytes }
   }
 
   /** Returns true if the endpoint may use the feature. Otherwise, counts a dropped message. */

@@ -217,8 +217,12 @@ class FeatureRegistry implements ClientFeatures {
     }
   }
 
-  receive(from: Endpoint, message: Uint8Array): void {
-    this.#peers.receive(from, message)
+  receive(from: Endpoint, message: Uint8Array): boolean {
+    return this.#peers.receive(from, message)
+  }
+
+  receiveAbsenceNotice(from: Endpoint, message: Uint8Array): void {
+    this.#peers.receiveAbsenceNotice(from, message)
   }
 
   /** Holds an application's message until its sender appears in one of the application's rooms. */
