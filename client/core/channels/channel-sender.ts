@@ -7,10 +7,12 @@ import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { PRIORITIES } from '../../../protocol/core/base/priority-queue.ts'
 import { SerialQueue } from '../../../protocol/core/base/promises.ts'
 import {
+  type ContentMessage,
   encodeMessage,
   MESSAGE_ID_BYTES,
   type MessageFlags,
   messageId,
+  type PlainMessage,
 } from '../../../protocol/core/channels/messages.ts'
 import type { Receipt, SendOptions, To, Via } from '../api.ts'
 import { wallClockMs } from '../base/clock.ts'
@@ -19,7 +21,7 @@ import { checkChoice, checkOptions } from '../base/options.ts'
 import { belongsTo, parseRecipient } from '../base/recipient.ts'
 import { loadCompression } from './lazy-modules.ts'
 import { checkSize } from './messages.ts'
-import type { ChannelOwner, Mailable, OwnerSendOptions } from './owner.ts'
+import type { ChannelOwner, OwnerSendOptions, Transmit } from './owner.ts'
 import { firstSuccess, isList, sendToEach } from './recipients.ts'
 import type { Requests } from './requests.ts'
 
@@ -29,6 +31,7 @@ export class ChannelSender {
   /** Number of the application's reliable messages whose `send()` has not settled. */
   unsent = 0
   readonly #owner: ChannelOwner
+  readonly #transmit: Transmit
   readonly #requests: Requests
   /** Each channel that compresses its messages has a queue, which keeps them in order. */
   readonly #compressionQueues = new Map<string, SerialQueue>()
@@ -37,8 +40,9 @@ export class ChannelSender {
    */
   #lastRequestNumber = Math.floor(Math.random() * 2 ** 32)
 
-  constructor(owner: ChannelOwner, requests: Requests) {
+  constructor(owner: ChannelOwner, transmit: Transmit, requests: Requests) {
     this.#owner = owner
+    this.#transmit = transmit
     this.#requests = requests
   }
 
@@ -87,7 +91,8 @@ export class ChannelSender {
       wantsReceipt: isReliable && this.#owner.wantsReceipts === true,
     })
 
-    const sending = this.#encodeAndSend({ id, channel }, value, options)
+    const message = { kind: 'message', channel, id, value, isCompressed: false } as const
+    const sending = this.#sendMessage(message, options)
     const result = Object.assign(sending, { id: toBase64url(id) })
     if (isReliable) {
       this.#owner.onSend?.(channel, value, options?.to, result)
@@ -96,27 +101,16 @@ export class ChannelSender {
     return result
   }
 
-  /** `mailable` is the message's id and channel, which the owner needs to put it in a mailbox. */
-  async #encodeAndSend(
-    mailable: Mailable,
-    value: unknown,
-    options: AddressedOptions = {},
-  ): Promise<Receipt> {
-    const owner = this.#owner
-    checkSendOptions('send', options, owner.extraOptions)
-    owner.assertMaySend(options.to)
-
-    const header = { kind: 'message', ...mailable } as const
-    const bytes = encodeMessage(owner.room, { ...header, value, isCompressed: false })
-    checkSize('send', bytes, options)
+  async #sendMessage(message: PlainMessage, options: AddressedOptions = {}): Promise<Receipt> {
+    checkSendOptions('send', options, this.#owner.extraOptions)
+    this.#owner.assertMaySend(options.to)
 
     const unsentCount = options.reliable === false ? 0 : 1
     this.unsent += unsentCount
 
     try {
-      const sending = this.#transmit(mailable.channel, bytes, options, mailable)
-      owner.tracer?.traceMessage(header, bytes.length, sending)
-      return { id: toBase64url(mailable.id), via: await sending }
+      const via = await this.#encodeAndTransmit(message, options)
+      return { id: toBase64url(message.id), via }
     } finally {
       this.unsent -= unsentCount
     }
@@ -135,37 +129,35 @@ export class ChannelSender {
     const requestNumber = ++this.#lastRequestNumber
     const id = newMessageId({ isForAllEndpoints: false, wantsReceipt: false })
 
-    const header = { kind: 'request', channel, id } as const
-    const bytes = encodeMessage(owner.room, {
-      ...header,
-      value,
-      isCompressed: false,
-      requestNumber,
-    })
-    checkSize('request', bytes, options)
-
-    const sending = this.#transmit(channel, bytes, { ...options, to: endpoint })
-    owner.tracer?.traceMessage(header, bytes.length, sending)
-
+    const sending = this.#encodeAndTransmit(
+      { kind: 'request', channel, id, value, isCompressed: false, requestNumber },
+      { ...options, to: endpoint },
+    )
     return this.#requests.waitForReply({ endpoint, requestNumber, sending }, options)
   }
 
-  /** Passes the message to the owner, after compressing it if the channel asks for that. */
-  #transmit(
-    channel: string,
-    bytes: Uint8Array,
-    options: OwnerSendOptions,
-    mailable?: Mailable,
-  ): Promise<Via> {
-    const send = (finalBytes: Uint8Array, finalOptions: OwnerSendOptions) =>
-      this.#owner.send(finalBytes, finalOptions, mailable)
+  /**
+   * Passes a message or a request to the owner, after compressing it if the channel asks for that.
+   * Throws if its value cannot be encoded or is too large.
+   */
+  #encodeAndTransmit(message: ContentMessage, options: OwnerSendOptions): Promise<Via> {
+    const { kind, channel, id } = message
+    const bytes = encodeMessage(this.#owner.room, message)
+    checkSize(kind === 'request' ? 'request' : 'send', bytes, options)
+
+    // Only a plain message may wait in a mailbox.
+    const mailable = kind === 'message' ? { channel, id } : undefined
+    const transmit = (finalBytes: Uint8Array, finalOptions: OwnerSendOptions) =>
+      this.#transmit(finalBytes, finalOptions, mailable)
 
     const queue = this.#compressionQueues.get(channel)
-    if (queue === undefined) {
-      return send(bytes, options)
-    }
+    const sending =
+      queue === undefined
+        ? transmit(bytes, options)
+        : loadCompression().then((code) => code.sendCompressed(bytes, options, queue, transmit))
 
-    return loadCompression().then((code) => code.sendCompressed(bytes, options, queue, send))
+    this.#owner.tracer?.traceMessage(message, bytes.length, sending)
+    return sending
   }
 }
 

@@ -8,6 +8,7 @@ import type { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { CHANNEL_NAME_LENGTH_MAX } from '../../../protocol/core/channels/messages.ts'
 import type { Rejection } from '../../../protocol/core/wire/frame-registry.ts'
 import type { ChannelOptions, Contact, RoomChannel } from '../api.ts'
+import { nowMs } from '../base/clock.ts'
 import type { Endpoint } from '../base/endpoint.ts'
 import { checkOptions } from '../base/options.ts'
 import type { Handling } from '../link/handling.ts'
@@ -17,7 +18,7 @@ import { ChannelSender } from './channel-sender.ts'
 import { loadStreams } from './lazy-modules.ts'
 import { type ChannelMessage, NO_ROOM, reject } from './messages.ts'
 import { type CallerScope, type ChannelCalls, NamedChannel } from './named-channel.ts'
-import type { ChannelOwner } from './owner.ts'
+import type { ChannelOwner, Transmit } from './owner.ts'
 import { Requests } from './requests.ts'
 
 /**
@@ -30,6 +31,8 @@ const CHANNEL_OVERHEAD_BYTES = 8_192
 export class Channels<From extends Contact> {
   readonly byName = new Map<string, NamedChannel<From>>()
   readonly sender: ChannelSender
+  /** When we last sent anything. Features read it to learn whether the application is active. */
+  sentAtMs = 0
   readonly #owner: ChannelOwner
   readonly #requests: Requests
   readonly #budget = new BufferBudget()
@@ -43,9 +46,14 @@ export class Channels<From extends Contact> {
   readonly #unfinished = new Set<Handling>()
 
   constructor(owner: ChannelOwner) {
+    const transmit: Transmit = (bytes, options, mailable) => {
+      this.sentAtMs = nowMs()
+      return owner.send(bytes, options, mailable)
+    }
+
     this.#owner = owner
-    this.#requests = new Requests(owner)
-    this.sender = new ChannelSender(owner, this.#requests)
+    this.#requests = new Requests(owner, transmit)
+    this.sender = new ChannelSender(owner, transmit, this.#requests)
   }
 
   /**

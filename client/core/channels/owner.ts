@@ -27,6 +27,9 @@ export interface Mailable {
 /** Each owner has the members of `EveryOwner`, and those of its own kind. */
 export interface ChannelOwner extends EveryOwner, Partial<RoomOnly & ClientOnly & PrivateOnly> {}
 
+/** Calls the owner's `send`, and records that the application is active. */
+export type Transmit = ChannelOwner['send']
+
 interface EveryOwner {
   /** The first value of every message: the room's name, or `NO_ROOM`. */
   readonly room: string

@@ -19,7 +19,7 @@ import { setDeadline } from '../base/deadline.ts'
 import type { Endpoint } from '../base/endpoint.ts'
 import { cancellations, FAILED, logToConsole, report } from '../base/listeners.ts'
 import { type ChannelMessage, checkSize, type ReceivedMessage } from './messages.ts'
-import type { ChannelOwner } from './owner.ts'
+import type { ChannelOwner, Transmit } from './owner.ts'
 
 /**
  * Reports an error that a request's listener has thrown. Throwing is a normal way to decline a
@@ -60,14 +60,16 @@ const requestKey = (endpoint: Endpoint, requestNumber: number) =>
 
 export class Requests {
   readonly #owner: ChannelOwner
+  readonly #transmit: Transmit
   /** Our requests that have no reply yet, by number. */
   readonly #outgoing = new Map<number, PendingRequest>()
   /** The requests of peers that still need an answer, by `requestKey`. */
   readonly #incoming = new Map<string, AbortController>()
   readonly #cancelledEarly = new BoundedMap<string, true>(EARLY_CANCELLATIONS_MAX)
 
-  constructor(owner: ChannelOwner) {
+  constructor(owner: ChannelOwner, transmit: Transmit) {
     this.#owner = owner
+    this.#transmit = transmit
   }
 
   // ---- our requests -----------------------------------------------------------------------------
@@ -202,10 +204,10 @@ export class Requests {
     const bytes = encodeMessage(this.#owner.room, body)
     checkSize('reply', bytes) // Only a reply can be too large.
 
+    const sending = this.#transmit(bytes, { to, timeoutMs: LINK_TTL_MS, isUnordered: true })
+
     // If the peer is gone, the request has already ended on its side.
-    this.#owner
-      .send(bytes, { to, timeoutMs: LINK_TTL_MS, isUnordered: true })
-      .catch(() => this.#owner.dropped('no-such-member'))
+    sending.catch(() => this.#owner.dropped('no-such-member'))
   }
 
   // ---- ending requests in both directions -------------------------------------------------------

@@ -23,14 +23,14 @@ export interface LinkTuning {
 interface LinkActivity {
   /** When this client last sent an unreliable message. */
   readonly datagramAtMs: number
-  /** When the application last sent a message in a room. */
+  /** When the application last sent a message, a request or a reply on any channel. */
   readonly messageAtMs: number
   /** True while a feature has latency-sensitive traffic of its own, such as a call. */
   readonly isRealtime: boolean
 }
 
 export function getLinkTuning(host: FeatureHost): LinkTuning {
-  const { links, features } = getClient(host.waypost)
+  const { channels, features, links, rooms } = getClient(host.waypost)
 
   return {
     configure: (settings) => {
@@ -43,9 +43,11 @@ export function getLinkTuning(host: FeatureHost): LinkTuning {
     getQuality: (endpoint) => measureLinkQuality(links.findByEndpoint(endpoint)),
     get activity() {
       const datagramTimes = [...links.all.values()].map(({ datagramAtMs }) => datagramAtMs)
+      const roomTimes = [...rooms.views.values()].map((view) => view.channels.sentAtMs)
+
       return {
         datagramAtMs: Math.max(0, ...datagramTimes),
-        messageAtMs: links.messageAtMs,
+        messageAtMs: Math.max(channels.sentAtMs, ...roomTimes),
         isRealtime: features?.extensions.hasRealtimeTraffic?.() === true,
       }
     },

@@ -9,7 +9,6 @@ import { withPresence } from '../../../protocol/core/channels/messages.ts'
 import type { KnownMember } from '../../../protocol/core/room/client/roster.ts'
 import type { Rejection } from '../../../protocol/core/wire/frame-registry.ts'
 import type { Fields, HandleState, RoomPeer, To, Via } from '../api.ts'
-import { nowMs } from '../base/clock.ts'
 import type { Endpoint } from '../base/endpoint.ts'
 import type { Channels } from '../channels/channels.ts'
 import { type ReceivedMessage, readMessage } from '../channels/messages.ts'
@@ -66,9 +65,6 @@ export class RoomSender implements ChannelOwner {
 
   async send(bytes: Uint8Array, { to, ...options }: OwnerSendOptions): Promise<Via> {
     this.#view.throwIfClosed()
-
-    // The feature `connections` reads this, to learn that the application is active.
-    this.#client.links.messageAtMs = nowMs()
 
     const timedOptions = { ...options, timeoutMs: options.timeoutMs ?? DEFAULT_TIMEOUT_MS }
     if (to !== undefined && this.findOwnEndpoint(to)) {

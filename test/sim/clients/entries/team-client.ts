@@ -4,7 +4,7 @@
 export * as Y from 'yjs'
 export { attachments } from '../../../../client/attachments.ts'
 export { getFeatureHost, meet } from '../../../../client/core/index.ts'
-export { getEdges } from '../../../../client/core/internals.ts'
+export { getEdges, getLinkTuning } from '../../../../client/core/internals.ts'
 export { createIdentitySecret, createToken } from '../../../../client/create-token.ts'
 export { moveDocuments } from '../../../../client/document-mover.ts'
 export { syncClosedDocuments } from '../../../../client/documents/closed-documents.ts'
