@@ -96,7 +96,9 @@ export class Circuit implements CircuitRelay {
     this.#link.limitWindow(Number.POSITIVE_INFINITY)
 
     if (!this.#link.isClosed) {
-      this.#links.departed(this, this.#link)
+      // We pass no `access`, because only a room can state an endpoint's rights.
+      const { id, connectionId } = this.#link
+      this.#links.departed(this, { id, connectionId })
     }
 
     this.isConfirmed = false
