@@ -26,7 +26,7 @@ export interface ClientFeatures {
   receiveAbsenceNotice(from: Endpoint, message: Uint8Array): void
   /**
    * Buffers an application's message whose sender is in none of the application's rooms. It is
-   * delivered if the sender joins one soon. Otherwise, it is refused through `handling`.
+   * delivered if the sender joins one soon. Otherwise, it is rejected through `handling`.
    */
   holdUntilJoined(from: PeerLink, bytes: Uint8Array, via: Via, handling: Handling): void
   /** Called when a link has switched between direct and relayed, or has gained or lost its path. */

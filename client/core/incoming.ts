@@ -2,9 +2,8 @@
 // peer. A message of the application goes to a room, or to one of the client's own channels. A
 // *service message* is internal, and goes to a feature or to the exchange of a room's key.
 //
-// A message's `Handling` tells the sender the outcome: `accept` or `refuse` gives the verdict, and
-// `finish` means that we are done with it. `client.dropped` only counts a drop in our statistics.
-// The helper `reject` calls `refuse` and `dropped`, and derives the drop's reason from the refusal.
+// Each message comes with a `Handling`, through which we `accept` or `reject` it, and `finish` it
+// once the sender may send more. `client.dropped` counts a discarded message in our statistics.
 
 import { tryDecodeCbor } from '../../protocol/core/base/cbor.ts'
 import { hasContent as isMessageOrRequest } from '../../protocol/core/channels/messages.ts'
@@ -18,7 +17,7 @@ import {
   NO_ROOM,
   type ReceivedMessage,
   readMessage,
-  reject,
+  rejectAndCount,
 } from './channels/messages.ts'
 import type { ClientFeatures } from './client-features.ts'
 import type { Handling } from './link/handling.ts'
@@ -62,7 +61,7 @@ export function routeMessage(
     // A feature has opened this link, and the sender may be about to join one of our rooms.
     client.features.holdUntilJoined(from, bytes, via, handling)
   } else {
-    reject(client, message, 'unwanted')
+    rejectAndCount(client, message, 'unwanted')
   }
 }
 
@@ -75,18 +74,18 @@ export function decodeOrReject(
   handling: Handling,
 ): ReceivedMessage | undefined {
   if (client.links.blocked.has(from.id)) {
-    reject(client, { handling }, 'unwanted')
+    rejectAndCount(client, { handling }, 'unwanted')
     return
   }
 
   const message = readMessage(from, bytes, via, handling)
   if (message === undefined) {
-    reject(client, { handling }, 'invalid')
+    rejectAndCount(client, { handling }, 'invalid')
     return
   }
 
   if (isForClientChannel(message) && !mayUseClientChannels(from)) {
-    reject(client, message, 'not-allowed')
+    rejectAndCount(client, message, 'not-allowed')
     return
   }
 
@@ -101,10 +100,9 @@ function routeToRoom(client: Receivers, message: ReceivedMessage): void {
   // A *view* is the application's side of a room that it has joined.
   const view = client.rooms.views.get(message.room)
   if (view === undefined) {
-    // It is we who are not in this room. `reject` would count the drop as `not-a-member`, which
-    // blames the sender, so we count and refuse separately.
+    // It is we who are not in this room, so the drop must not count as the sender's `not-a-member`.
     client.dropped('wrong-room')
-    message.handling.refuse('not-in-room')
+    message.handling.reject('not-in-room')
   } else {
     view.receiver.receiveByLink(message)
   }

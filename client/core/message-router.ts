@@ -2,7 +2,7 @@
 //
 // The core can send a message only over a *link*, the connection to one running client (*endpoint*)
 // of a peer. Mail adds mailboxes for peers that are offline, and its router chooses between the
-// two. Each incoming message comes with a `Handling`, which acknowledges or refuses it to its
+// two. Each incoming message comes with a `Handling`, which acknowledges or rejects it to its
 // sender.
 
 import type { Contact, MailOptions, MailReceipt, To, Via } from './api.ts'
@@ -36,7 +36,7 @@ export interface MailRouter {
   send(message: RoutedMessage): Promise<Via>
   /**
    * Inspects a message that arrived over a link. The router either calls `deliver` to pass it to
-   * the application, or acknowledges or refuses it itself, through the message's `handling`.
+   * the application, or acknowledges or rejects it itself, through the message's `handling`.
    */
   receive(message: LinkedMessage, deliver: (handling: Handling) => void): void
   /**

@@ -141,6 +141,6 @@ export class Deliveries {
       delivery.refuseUnclaimed = undefined
     }
 
-    return { isStored: true, onNoListener, accept: endWait, refuse: endWait, finish: endWait }
+    return { isStored: true, onNoListener, accept: endWait, reject: endWait, finish: endWait }
   }
 }

@@ -1,7 +1,7 @@
 // Finds out whether the application has handled or refused a received message.
 //
 // A channel reports that through the message's `Handling`. It calls `accept` when a listener gets
-// the message, and `finish` when that listener is done. Otherwise it calls `refuse`.
+// the message, and `finish` when that listener is done. Otherwise it calls `reject`.
 
 import type { Handling } from '../core/internals.ts'
 
@@ -17,9 +17,9 @@ export function observeOutcome(inner: Handling, onOutcome: (outcome: Outcome) =>
       hasReachedListener = true
       inner.accept()
     },
-    refuse(reason) {
+    reject(reason) {
       onOutcome('refused')
-      inner.refuse(reason)
+      inner.reject(reason)
     },
     finish() {
       // A channel without a listener also calls `finish`, so that a message that has to wait does

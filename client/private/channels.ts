@@ -108,7 +108,7 @@ export class PrivateChannels {
       const handling = {
         isStored: via === 'mailbox',
         accept() {},
-        refuse: () => resolve(),
+        reject: () => resolve(),
         finish: resolve,
       }
 

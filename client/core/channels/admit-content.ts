@@ -7,7 +7,7 @@ import type { Endpoint } from '../base/endpoint.ts'
 
 /**
  * An incoming message, stream or call for a room. It can arrive before the edge has announced its
- * sender as a member, so the room may hold it, and later calls either `proceed` or `refuse`.
+ * sender as a member, so the room may hold it, and later calls either `proceed` or `reject`.
  */
 export interface IncomingItem {
   readonly from: Endpoint
@@ -21,7 +21,7 @@ export interface IncomingItem {
   readonly cameViaEdge?: boolean
   /** `snapshot` is the object by which the application knows the member. */
   proceed(sender: { readonly member: Endpoint; readonly snapshot: Peer<object> }): void
-  refuse(reason: Rejection): void
+  reject(reason: Rejection): void
 }
 
 /** The parts of a room's view that know who is a member. */
@@ -35,17 +35,17 @@ export function admitContent(
   room: AdmittingRoom,
   from: Endpoint,
   receive: (peer: Peer<Fields>) => void,
-  refuse: IncomingItem['refuse'],
+  reject: IncomingItem['reject'],
 ): void {
   const proceed: IncomingItem['proceed'] = ({ member, snapshot }) => {
     if (lacks(member, DENIED.send)) {
-      refuse('not-allowed')
+      reject('not-allowed')
     } else if (room.members.current.includes(member)) {
       receive(snapshot as Peer<Fields>)
     } else {
-      refuse('not-in-room')
+      reject('not-in-room')
     }
   }
 
-  room.gate.admit({ from, size: 0, waitsForJoinEvent: true, proceed, refuse })
+  room.gate.admit({ from, size: 0, waitsForJoinEvent: true, proceed, reject })
 }

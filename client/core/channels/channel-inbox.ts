@@ -220,7 +220,7 @@ export class ChannelInbox<From extends Contact> {
   }
 
   /**
-   * A buffered message has been acknowledged, so refusing it no longer reaches its sender. A
+   * A buffered message has been acknowledged, so rejecting it no longer reaches its sender. A
    * request can still fail through its reply. For other messages we alert our own developer, but
    * only once, so that a peer cannot flood the console.
    */

@@ -16,7 +16,7 @@ import { BufferBudget } from './buffer-budget.ts'
 import type { ReceivedContent } from './channel-inbox.ts'
 import { ChannelSender } from './channel-sender.ts'
 import { loadStreams } from './lazy-modules.ts'
-import { type ChannelMessage, NO_ROOM, reject } from './messages.ts'
+import { type ChannelMessage, NO_ROOM, rejectAndCount } from './messages.ts'
 import { type CallerScope, type ChannelCalls, NamedChannel } from './named-channel.ts'
 import type { ChannelOwner, Transmit } from './owner.ts'
 import { Requests } from './requests.ts'
@@ -144,7 +144,7 @@ export class Channels<From extends Contact> {
       case 'cancel':
         return this.#requests.onCancel(message)
       default:
-        return reject(this.#owner, message, 'invalid')
+        return rejectAndCount(this.#owner, message, 'invalid')
     }
   }
 
@@ -169,7 +169,7 @@ export class Channels<From extends Contact> {
       this.#requests.forget(message)
     }
 
-    reject(this.#owner, message, reason)
+    rejectAndCount(this.#owner, message, reason)
 
     if (reason === 'overloaded') {
       this.#owner.onOverflow?.(message)

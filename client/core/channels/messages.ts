@@ -26,7 +26,7 @@ interface TransportInfo {
   readonly via: Via
   /** In bytes. */
   readonly size: number
-  /** Acknowledges or refuses the message, and releases it from the sender's flow control window. */
+  /** Acknowledges or rejects the message, and releases it from the sender's flow control window. */
   readonly handling: Handling
 }
 
@@ -96,11 +96,11 @@ export function countRejection(counter: DropCounter, reason: Rejection): void {
 }
 
 /** Counts the message as dropped, and makes the sender's call fail. */
-export function reject(
+export function rejectAndCount(
   counter: DropCounter,
   { handling }: Pick<ReceivedMessage, 'handling'>,
   reason: Rejection,
 ): void {
   countRejection(counter, reason)
-  handling.refuse(reason)
+  handling.reject(reason)
 }

@@ -6,7 +6,7 @@
 
 import { LINK_OVERHEAD_BYTES, STRANGER_WAIT_MS } from '../../../protocol/core/link/limits.ts'
 import type { Via } from '../api.ts'
-import { reject } from '../channels/messages.ts'
+import { rejectAndCount } from '../channels/messages.ts'
 import type { WaypostClient } from '../client.ts'
 import type { Handling } from '../link/handling.ts'
 import type { PeerLink } from '../link/peer-link.ts'
@@ -44,7 +44,7 @@ export class EarlyMessages {
     held.totalBytes += bytes.length + LINK_OVERHEAD_BYTES
 
     if (held.totalBytes > BYTES_PER_SENDER_MAX) {
-      reject(this.#client, { handling }, 'unwanted')
+      rejectAndCount(this.#client, { handling }, 'unwanted')
     } else {
       held.messages.push({ bytes: bytes.slice(), via, handling })
     }
@@ -67,7 +67,7 @@ export class EarlyMessages {
       if (from.isVisible) {
         this.#client.receive(from, bytes, via, handling)
       } else {
-        reject(this.#client, { handling }, 'unwanted')
+        rejectAndCount(this.#client, { handling }, 'unwanted')
       }
     }
   }

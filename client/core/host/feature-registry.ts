@@ -228,7 +228,7 @@ class FeatureRegistry implements ClientFeatures {
   /** Holds an application's message until its sender appears in one of the application's rooms. */
   holdUntilJoined(from: PeerLink, bytes: Uint8Array, via: Via, handling: Handling): void {
     if (this.#closing.signal.aborted) {
-      handling.refuse('unwanted')
+      handling.reject('unwanted')
     } else {
       this.#earlyMessages.hold(from, bytes, via, handling)
     }

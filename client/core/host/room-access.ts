@@ -123,6 +123,6 @@ function afterJoin(view: RoomView, member: Endpoint, callback: (peer: Peer<Field
     size: 0,
     waitsForJoinEvent: true,
     proceed: ({ snapshot }) => callback(snapshot as Peer<Fields>),
-    refuse: () => {},
+    reject: () => {},
   })
 }

@@ -4,7 +4,7 @@
 
 import type { Via } from '../api.ts'
 import type { PeerId } from '../base/endpoint.ts'
-import { reject } from '../channels/messages.ts'
+import { rejectAndCount } from '../channels/messages.ts'
 import type { WaypostClient } from '../client.ts'
 import { decodeOrReject, isForClientChannel } from '../incoming.ts'
 import type { Handling } from '../link/handling.ts'
@@ -48,7 +48,7 @@ function deliver(
   if (isForClientChannel(message)) {
     client.channels.receive({ ...message, from, to })
   } else {
-    reject(client, message, 'invalid')
+    rejectAndCount(client, message, 'invalid')
   }
 }
 

@@ -1,6 +1,6 @@
 // Defines `Handling`, which accompanies each received message. Through it, the code that delivers
 // the message reports two things to the transport, such as a link or mail. The first is the
-// *verdict*: whether the message is accepted or refused. The second is that the message is
+// *verdict*: whether the message is accepted or rejected. The second is that the message is
 // *finished*, so that it no longer counts against what the sender may have in flight.
 
 import type { Rejection } from '../../../protocol/core/wire/frame-registry.ts'
@@ -20,7 +20,7 @@ export interface Handling {
   /** The application will get the message, so it can be acknowledged to the sender. */
   accept(): void
   /** The application will not get the message, so it is finished, and the sender's call fails. */
-  refuse(reason: Rejection): void
+  reject(reason: Rejection): void
   /**
    * The application is done with the message. Without an earlier verdict, this also accepts it.
    */
@@ -30,9 +30,9 @@ export interface Handling {
 /**
  * The `Handling` for datagrams and broadcasts, whose senders do not wait for an acknowledgement.
  */
-export const UNACKNOWLEDGED: Handling = { accept() {}, refuse() {}, finish() {} }
+export const UNACKNOWLEDGED: Handling = { accept() {}, reject() {}, finish() {} }
 
-/** Calls each callback at most once. `onVerdict` gets a reason if the message was refused. */
+/** Calls each callback at most once. `onVerdict` gets a reason if the message was rejected. */
 export function createHandling(
   onVerdict: (reason?: Rejection) => void,
   onFinished: () => void,
@@ -58,7 +58,7 @@ export function createHandling(
     accept() {
       reportVerdict()
     },
-    refuse(reason) {
+    reject(reason) {
       reportVerdict(reason)
       reportFinished()
     },

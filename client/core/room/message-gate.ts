@@ -18,7 +18,7 @@ import type { Endpoint } from '../base/endpoint.ts'
 import type { SharedResource } from '../base/handles.ts'
 import type { IncomingItem } from '../channels/admit-content.ts'
 import type { Channels } from '../channels/channels.ts'
-import { type ReceivedMessage, reject } from '../channels/messages.ts'
+import { type ReceivedMessage, rejectAndCount } from '../channels/messages.ts'
 import type { ClientServices } from './client-services.ts'
 import type { HostTracker } from './host-tracker.ts'
 import type { MemberEntry, MemberList } from './member-list.ts'
@@ -63,11 +63,11 @@ export class MessageGate {
     const room = this.#room
     const { from } = item
     if (room.state === 'closed') {
-      return item.refuse('not-in-room')
+      return item.reject('not-in-room')
     }
 
     if (!room.isVisible(from)) {
-      return item.refuse('unwanted')
+      return item.reject('unwanted')
     }
 
     // An item on a link can overtake the edge's notice that its sender has joined. An item that
@@ -87,7 +87,7 @@ export class MessageGate {
     }
 
     const sender = this.#findSender(from)
-    return sender === undefined ? item.refuse('not-in-room') : item.proceed(sender)
+    return sender === undefined ? item.reject('not-in-room') : item.proceed(sender)
   }
 
   /** Hands a message whose turn has come to its channel. */
@@ -95,17 +95,17 @@ export class MessageGate {
     const { members, channels, hostTracker } = this.#room
     const sender = this.#findSender(message.endpoint)
     if (sender === undefined) {
-      return reject(this.#client, message, 'not-in-room')
+      return rejectAndCount(this.#client, message, 'not-in-room')
     }
 
     const { member } = sender
     if (!this.#room.isVisible(member)) {
-      return reject(this.#client, message, 'unwanted')
+      return rejectAndCount(this.#client, message, 'unwanted')
     }
 
     // A member without the right to send may still answer requests.
     if (lacks(member, DENIED.send) && hasContent(message)) {
-      return reject(this.#client, message, 'not-allowed')
+      return rejectAndCount(this.#client, message, 'not-allowed')
     }
 
     if (message.kind === 'resignation') {

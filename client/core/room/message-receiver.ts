@@ -25,7 +25,7 @@ import type { Endpoint } from '../base/endpoint.ts'
 import { MachineRunner } from '../base/machine-runner.ts'
 import { fitsRoomPresence } from '../base/presence.ts'
 import type { IncomingItem } from '../channels/admit-content.ts'
-import { countRejection, type ReceivedMessage, readMessage, reject } from '../channels/messages.ts'
+import { countRejection, type ReceivedMessage, readMessage, rejectAndCount } from '../channels/messages.ts'
 import { UNACKNOWLEDGED } from '../link/handling.ts'
 import type { ClientServices } from './client-services.ts'
 import { fromEndpointId, toEndpointId } from './endpoint-id.ts'
@@ -76,7 +76,7 @@ export class MessageReceiver {
       size: message.size,
       waitsForJoinEvent: true,
       proceed: () => this.#addLinkMessage(message),
-      refuse: (reason) => reject(this.#client, message, reason),
+      reject: (reason) => rejectAndCount(this.#client, message, reason),
     }
 
     const presence = message.kind === 'presence' ? message : message.senderPresence
@@ -241,7 +241,7 @@ export class MessageReceiver {
    * Calls `proceed` after the sender's `join` event. The frame occupies `size` bytes until then.
    */
   #admitFrame(from: Endpoint, size: number, proceed: () => void): void {
-    const refuse = (reason: Rejection) => {
+    const reject = (reason: Rejection) => {
       countRejection(this.#client, reason)
 
       // We had no space to hold the frame. Its sender never learns that, so we report the loss to
@@ -251,7 +251,7 @@ export class MessageReceiver {
       }
     }
 
-    this.#gate.admit({ from, size, waitsForJoinEvent: true, cameViaEdge: true, proceed, refuse })
+    this.#gate.admit({ from, size, waitsForJoinEvent: true, cameViaEdge: true, proceed, reject })
   }
 
   // ---- the inbox's effects ----------------------------------------------------------------------
@@ -265,7 +265,7 @@ export class MessageReceiver {
         return effect.message.handling.finish()
       case 'overtaken':
         // We had stopped waiting for this message, and delivering it now would break the order.
-        return reject(this.#client, effect.message, 'unwanted')
+        return rejectAndCount(this.#client, effect.message, 'unwanted')
       case 'missed':
         return this.#gate.reportMissed(fromEndpointId(effect.sender).connectionId)
     }

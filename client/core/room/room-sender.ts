@@ -142,7 +142,7 @@ export class RoomSender implements ChannelOwner {
 
     const message = readMessage(self.endpoint, bytes, 'direct', handling)
     if (message === undefined) {
-      handling.refuse('invalid')
+      handling.reject('invalid')
     } else {
       channels.receive({
         ...message,

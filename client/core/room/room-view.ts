@@ -319,8 +319,8 @@ export class RoomView implements ApplicationView {
       case 'release':
         // The machine has stopped holding this message, so we treat it as if it had just arrived.
         return this.gate.admit(effect.message)
-      case 'refuse':
-        return effect.message.refuse(effect.reason)
+      case 'reject':
+        return effect.message.reject(effect.reason)
       case 'publishPresence':
         void this.frames.publishPresence(this.self.presenceVersion, this.self.presence)
         return

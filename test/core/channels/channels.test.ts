@@ -76,7 +76,7 @@ class Room {
 
   #receive(from: Endpoint, body: MessageBody, size: number): boolean {
     let isAccepted = true
-    const refuse = () => {
+    const reject = () => {
       isAccepted = false
     }
 
@@ -87,7 +87,7 @@ class Room {
       ...body,
       via: 'relay',
       size,
-      handling: { accept: () => {}, finish: () => {}, refuse },
+      handling: { accept: () => {}, finish: () => {}, reject },
     })
 
     return isAccepted
@@ -215,7 +215,7 @@ it('does not acknowledge a compressed message if the client closes before its co
     openStream: () => Promise.reject(new Error('this client has no streams')),
     dropped: () => {},
   })
-  const handling = { accept: vi.fn(), finish: vi.fn(), refuse: vi.fn() }
+  const handling = { accept: vi.fn(), finish: vi.fn(), reject: vi.fn() }
 
   channels.receive({
     kind: 'message',

@@ -122,4 +122,4 @@ export type MembershipEffect<Message> =
   /** The host should process this held message as if it had just arrived. */
   | { readonly kind: 'release'; readonly message: Message }
   /** The host should tell the sender that this message will not be delivered. */
-  | { readonly kind: 'refuse'; readonly message: Message; readonly reason: Rejection }
+  | { readonly kind: 'reject'; readonly message: Message; readonly reason: Rejection }

@@ -427,7 +427,7 @@ export class MembershipMachine<Message>
     }
 
     if (!this.#held.canHold(bytes)) {
-      this.#effects.push({ kind: 'refuse', message, reason: 'overloaded' })
+      this.#effects.push({ kind: 'reject', message, reason: 'overloaded' })
       return
     }
 
@@ -444,7 +444,7 @@ export class MembershipMachine<Message>
 
   #refuseHeld(sender: string): void {
     for (const message of this.#held.remove(sender)) {
-      this.#effects.push({ kind: 'refuse', message, reason: 'not-in-room' })
+      this.#effects.push({ kind: 'reject', message, reason: 'not-in-room' })
     }
   }
 

@@ -236,7 +236,7 @@ describe('the events of a member', () => {
 describe('the messages of an unknown sender', () => {
   it('are refused if it never appears in the roster', () => {
     const scenario = alone().dispatch({ kind: 'hold', member: 'eve', message: 'hello', bytes: 5 })
-    expect(scenario.after(STRANGER_WAIT_MS).take()).toEqual(['refuse hello'])
+    expect(scenario.after(STRANGER_WAIT_MS).take()).toEqual(['reject hello'])
   })
 
   it('wait while we are offline, because the next roster may list it', () => {
