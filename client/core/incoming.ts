@@ -8,7 +8,12 @@
 import { tryDecodeCbor } from '../../protocol/core/base/cbor.ts'
 import { hasContent as isMessageOrRequest } from '../../protocol/core/channels/messages.ts'
 import { encodeAbsenceNotice } from '../../protocol/core/wire/feature-absence.ts'
-import { SERVICE_FEATURE, SERVICE_FEATURE_ABSENT, SERVICE_FEATURE_EXPECTED, SERVICE_ROOM_KEY } from '../../protocol/core/wire/frame-registry.ts'
+import {
+  SERVICE_FEATURE,
+  SERVICE_FEATURE_ABSENT,
+  SERVICE_FEATURE_EXPECTED,
+  SERVICE_ROOM_KEY,
+} from '../../protocol/core/wire/frame-registry.ts'
 import type { Contact, Via } from './api.ts'
 import type { Endpoint } from './base/endpoint.ts'
 import type { Channels } from './channels/channels.ts'

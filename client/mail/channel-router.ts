@@ -9,7 +9,15 @@ import { lazy, SerialQueue } from '../../protocol/core/base/promises.ts'
 import { DEFAULT_TIMEOUT_MS } from '../../protocol/core/base/timeouts.ts'
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import { MAIL_TTL_MAX_MS } from '../../protocol/mail/limits.ts'
-import { checkDuration, type Endpoint, type FeatureHost, nowMs, type To, type Via, within } from '../core/index.ts'
+import {
+  checkDuration,
+  type Endpoint,
+  type FeatureHost,
+  nowMs,
+  type To,
+  type Via,
+  within,
+} from '../core/index.ts'
 import {
   describeRecipient,
   getEdges,

@@ -20,8 +20,8 @@ export function open(waypost: Waypost): void {
 
   const router = new ChannelRouter(host, (channels, onSent) => startMail(host, channels, onSent))
 
-  // We listen before the rest of mail has loaded. Otherwise the client would tell a peer that greets
-  // us meanwhile that we have no mail.
+  // We listen before the rest of mail has loaded. Otherwise the client would tell a peer that
+  // greets us meanwhile that we have no mail.
   host.peers.requireRight('mail')
   host.peers.onMessage((from, bytes) => router.receiveFrame(from, bytes))
 

@@ -26,7 +26,7 @@ type GreetingState =
   | { readonly kind: 'unanswered' }
   /** Its `hello` has named its device. */
   | { readonly kind: 'device'; readonly link: MailLink }
-  /** It has answered that it has no mail. It may have no stored identity, or be a removed device. */
+  /** It says that it has no mail. It may have no stored identity, or be a removed device. */
   | { readonly kind: 'claimsEphemeral'; readonly link: MailLink }
   /** The leader has checked that claim, and the peer really has no stored identity. */
   | { readonly kind: 'ephemeral'; readonly link: MailLink }

@@ -26,7 +26,7 @@ import type { ScheduledEvent, World } from './simulator.ts'
 
 export interface ClientListener {
   delivered(to: Client, from: string, lane: Lane, data: Uint8Array): void
-  settled(by: Client, token: number, outcome: 'acknowledged' | 'timeout' | 'abandoned'): void
+  settled(by: Client, sendId: number, outcome: 'acknowledged' | 'timeout' | 'abandoned'): void
   broadcast(to: Client, from: string, payload: Uint8Array): void
   departed(by: Client, id: string): void
   failed(error: unknown): void
@@ -140,13 +140,13 @@ export class Client {
   }
 
   /** Returns false if the recipient is not in the room. */
-  sends(to: string, token: number, lane: Lane, data: Uint8Array, ttlMs: number): boolean {
+  sends(to: string, sendId: number, lane: Lane, data: Uint8Array, ttlMs: number): boolean {
     const link = this.links.get(to)
     if (link === undefined || !this.present.has(to)) {
       return false
     }
 
-    link.dispatch({ kind: 'send', token, lane, data, deadlineMs: this.#world.nowMs + ttlMs })
+    link.dispatch({ kind: 'send', sendId, lane, data, deadlineMs: this.#world.nowMs + ttlMs })
     return true
   }
 
@@ -323,7 +323,7 @@ export class Client {
     const { connectionId: id } = member
     const listener: LinkListener = {
       delivered: (lane, data) => this.#listener.delivered(this, id, lane, data),
-      settled: (token, outcome) => this.#listener.settled(this, token, outcome),
+      settled: (sendId, outcome) => this.#listener.settled(this, sendId, outcome),
       relay: (payload) =>
         this.#dispatch({ kind: 'relay', to: id, payload: withHeaderSpace(payload) }),
       canRelay: () => this.machine.canReach(id),

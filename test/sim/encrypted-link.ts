@@ -193,8 +193,8 @@ export class EncryptedLink {
         return this.dispatch({ kind: 'consumed', lane: effect.lane, bytes: effect.data.length })
 
       case 'settled':
-        this.#world.trace(this.#name, `settled ${effect.token} ${effect.outcome}`)
-        return this.#listener.settled(effect.token, effect.outcome)
+        this.#world.trace(this.#name, `settled ${effect.sendId} ${effect.outcome}`)
+        return this.#listener.settled(effect.sendId, effect.outcome)
 
       case 'pathChanged':
         if (effect.path === 'direct') {

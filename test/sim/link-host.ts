@@ -11,7 +11,7 @@ import type { World } from './simulator.ts'
 
 export interface LinkListener {
   delivered(lane: Lane, data: Uint8Array): void
-  settled(token: number, outcome: 'acknowledged' | 'timeout' | 'abandoned'): void
+  settled(sendId: number, outcome: 'acknowledged' | 'timeout' | 'abandoned'): void
   relay(payload: Uint8Array): void
   canRelay(): boolean
   newEpoch(): number
@@ -97,8 +97,8 @@ export class LinkHost {
         return this.dispatch({ kind: 'consumed', lane: effect.lane, bytes: effect.data.length })
 
       case 'settled':
-        this.#world.trace(this.#name, `settled ${effect.token} ${effect.outcome}`)
-        return this.#listener.settled(effect.token, effect.outcome)
+        this.#world.trace(this.#name, `settled ${effect.sendId} ${effect.outcome}`)
+        return this.#listener.settled(effect.sendId, effect.outcome)
 
       case 'pathChanged':
         return this.#world.trace(this.#name, `path ${effect.path}`)

@@ -41,8 +41,8 @@ export class RoomSimulation {
   readonly #goneAtMs = new Map<string, number>()
   /** The number of overlapping outages of each client that is cut off. */
   readonly #cutOff = new Map<string, number>()
-  /** The last token that was delivered on each lane of each link. */
-  readonly #lastTokens = new Map<string, number>()
+  /** The last send id that was delivered on each lane of each link. */
+  readonly #lastSendIds = new Map<string, number>()
   #oldestGhostMs = 0
   /** Errors from callbacks and promises, which the test must throw itself. */
   readonly failures: unknown[] = []
@@ -135,9 +135,9 @@ export class RoomSimulation {
 
   /** Returns false if the sender does not see the recipient. */
   sends(from: Client, to: Client, lane: Lane, bytes = 0, ttlMs = 300_000): boolean {
-    const token = this.sent.length
-    const text = `${token} ${'.'.repeat(bytes)}`
-    if (!from.sends(to.id, token, lane, utf8(text), ttlMs)) {
+    const sendId = this.sent.length
+    const text = `${sendId} ${'.'.repeat(bytes)}`
+    if (!from.sends(to.id, sendId, lane, utf8(text), ttlMs)) {
       return false
     }
 
@@ -147,18 +147,18 @@ export class RoomSimulation {
 
   readonly #listener: ClientListener = {
     delivered: (to, from, lane, data) => this.#delivered(to, from, lane, data),
-    settled: (by, token, outcome) => {
-      const sent = this.sent[token]
+    settled: (by, sendId, outcome) => {
+      const sent = this.sent[sendId]
       if (sent?.by !== by) {
-        throw new Error(`message ${token} settled at ${by.name}, which never sent it`)
+        throw new Error(`message ${sendId} settled at ${by.name}, which never sent it`)
       }
 
       if (sent.outcome !== undefined) {
-        throw new Error(`message ${token} settled twice`)
+        throw new Error(`message ${sendId} settled twice`)
       }
 
       if (outcome === 'acknowledged' && sent.deliveries === 0) {
-        throw new Error(`message ${token} was acknowledged but never delivered`)
+        throw new Error(`message ${sendId} was acknowledged but never delivered`)
       }
 
       sent.outcome = outcome
@@ -175,27 +175,27 @@ export class RoomSimulation {
 
   #delivered(to: Client, from: string, lane: Lane, data: Uint8Array): void {
     const text = new TextDecoder().decode(data)
-    const token = Number.parseInt(text, 10)
-    const sent = this.sent[token]
-    this.world.trace(to.name, `receives ${token} on ${lane}`)
+    const sendId = Number.parseInt(text, 10)
+    const sent = this.sent[sendId]
+    this.world.trace(to.name, `receives ${sendId} on ${lane}`)
 
     if (sent === undefined || sent.text !== text) {
       throw new Error(`${to.name} received a message that was never sent: ${text}`)
     }
 
     if (sent.by.id !== from || sent.to !== to.id) {
-      throw new Error(`message ${token} reached ${to.name} with the wrong sender or recipient`)
+      throw new Error(`message ${sendId} reached ${to.name} with the wrong sender or recipient`)
     }
 
-    // Tokens are sequential, so they must increase on each lane of each link. That proves that
+    // Send ids are sequential, so they must increase on each lane of each link. That proves that
     // messages arrive once and in order.
     const laneKey = `${from} ${to.id} ${lane}`
-    const lastToken = this.#lastTokens.get(laneKey) ?? -1
-    if (token <= lastToken) {
-      throw new Error(`${to.name} received ${token} after ${lastToken}`)
+    const lastSendId = this.#lastSendIds.get(laneKey) ?? -1
+    if (sendId <= lastSendId) {
+      throw new Error(`${to.name} received ${sendId} after ${lastSendId}`)
     }
 
-    this.#lastTokens.set(laneKey, token)
+    this.#lastSendIds.set(laneKey, sendId)
     sent.deliveries++
   }
 

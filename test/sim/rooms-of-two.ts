@@ -65,8 +65,8 @@ export class RoomsOfTwo {
   readonly messages: SentMessage[] = []
   readonly failures: unknown[] = []
   readonly #suite: Suite
-  /** The last token that was delivered on each lane. */
-  readonly #lastTokens = new Map<string, number>()
+  /** The last send id that was delivered on each lane. */
+  readonly #lastSendIds = new Map<string, number>()
   readonly #abandoned = new WeakSet<SentMessage>()
   connection: EncryptedConnection | undefined
   #nextAddress = 1
@@ -146,7 +146,7 @@ export class RoomsOfTwo {
             this.#delivered(person, lane, data)
           }
         },
-        settled: (token, outcome) => this.#settled(token, outcome),
+        settled: (sendId, outcome) => this.#settled(sendId, outcome),
         failed: (error) => {
           this.failures.push(error)
         },
@@ -195,12 +195,12 @@ export class RoomsOfTwo {
   }
 
   sends(by: Person, lane: Lane, bytes: number): void {
-    const token = this.messages.length
-    const text = `${token} ${'.'.repeat(bytes)}`
+    const sendId = this.messages.length
+    const text = `${sendId} ${'.'.repeat(bytes)}`
     this.messages.push({ by, lane, text, outcome: undefined, deliveries: 0 })
     by.link.dispatch({
       kind: 'send',
-      token,
+      sendId,
       lane,
       data: utf8(text),
       deadlineMs: this.world.nowMs + 600_000,
@@ -222,14 +222,14 @@ export class RoomsOfTwo {
     }
   }
 
-  #settled(token: number, outcome: string): void {
-    const message = this.messages[token]
+  #settled(sendId: number, outcome: string): void {
+    const message = this.messages[sendId]
     if (message === undefined || message.outcome !== undefined) {
-      throw new Error(`message ${token} settled twice`)
+      throw new Error(`message ${sendId} settled twice`)
     }
 
     if (outcome === 'acknowledged' && message.deliveries === 0) {
-      throw new Error(`message ${token} was acknowledged but never delivered`)
+      throw new Error(`message ${sendId} was acknowledged but never delivered`)
     }
 
     message.outcome = outcome
@@ -237,20 +237,21 @@ export class RoomsOfTwo {
 
   #delivered(to: Person, lane: Lane, data: Uint8Array): void {
     const text = new TextDecoder().decode(data)
-    const token = Number.parseInt(text, 10)
-    const message = this.messages[token]
+    const sendId = Number.parseInt(text, 10)
+    const message = this.messages[sendId]
     if (message?.text !== text || message.lane !== lane || message.by === to) {
       throw new Error(`${to.name} received a message that was never sent: ${text.slice(0, 40)}`)
     }
 
-    // Tokens are sequential, so they must increase on each lane for as long as both sessions last.
+    // Send ids are sequential, so they must increase on each lane for as long as both sessions
+    // last.
     const key = `${to.name} ${to.generation} ${message.lane}`
-    const before = this.#lastTokens.get(key) ?? -1
-    if (token <= before) {
-      throw new Error(`${to.name} received ${token} after ${before}`)
+    const before = this.#lastSendIds.get(key) ?? -1
+    if (sendId <= before) {
+      throw new Error(`${to.name} received ${sendId} after ${before}`)
     }
 
-    this.#lastTokens.set(key, token)
+    this.#lastSendIds.set(key, sendId)
     message.deliveries++
   }
 

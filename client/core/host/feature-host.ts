@@ -121,7 +121,7 @@ interface PeerSendOptions extends Pick<LinkSendOptions, 'priority' | 'share'> {
    * advance. Pass true to reach such a member anyway, by first setting up a link through the room.
    */
   readonly mayHandshake?: boolean
-  /** Pass true with a reliable message to learn through `onAbsent` if the peer lacks the feature. */
+  /** If true, `onAbsent` reports a peer that lacks the feature. Only for reliable messages. */
   readonly wantsAbsenceNotice?: boolean
 }
 

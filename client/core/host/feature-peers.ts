@@ -55,7 +55,12 @@ export class PeerDispatcher {
         }
       },
       send: async (to, bytes, options = {}) => {
-        const { reliable = true, mayHandshake = false, wantsAbsenceNotice, ...linkOptions } = options
+        const {
+          reliable = true,
+          mayHandshake = false,
+          wantsAbsenceNotice,
+          ...linkOptions
+        } = options
         const link = linkTo(client, to, name)
         if (link === undefined || !canSend(link, mayHandshake)) {
           throw unreachableError(to)

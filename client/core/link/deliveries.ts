@@ -1,8 +1,8 @@
 // Tracks the reliable messages that a link is sending, and settles the promise of each one when the
 // link machine reports its outcome.
 //
-// A *link* is the connection to one remote client. Each message has a *token*, the number by which
-// the machine refers to it.
+// A *link* is the connection to one remote client. Each message has a *send id*, the number by
+// which the machine refers to it.
 
 import { type ErrorCode, WaypostError } from '../../../protocol/core/base/errors.ts'
 import type { Rejection } from '../../../protocol/core/wire/frame-registry.ts'
@@ -35,7 +35,7 @@ export class Deliveries {
   readonly #counts: DeliveryCounts
   readonly #pending = new Map<number, Delivery>()
   readonly #hasPeerLeft: () => boolean
-  #lastToken = 0
+  #lastSendId = 0
   #isClosing = false
 
   constructor(counts: DeliveryCounts, hasPeerLeft: () => boolean) {
@@ -44,38 +44,38 @@ export class Deliveries {
   }
 
   /**
-   * Calls `start` with the token of the message. Calls `cancel` if the signal fires before the
+   * Calls `start` with the send id of the message. Calls `cancel` if the signal fires before the
    * message is delivered.
    */
   begin(
     lane: Lane,
     signal: AbortSignal | undefined,
-    start: (token: number) => void,
-    cancel: (token: number) => void,
+    start: (sendId: number) => void,
+    cancel: (sendId: number) => void,
   ): Promise<LinkVia> {
-    const token = ++this.#lastToken
+    const sendId = ++this.#lastSendId
     return new Promise((resolve, reject) => {
       const abort = () => {
-        this.#pending.delete(token)
-        cancel(token)
+        this.#pending.delete(sendId)
+        cancel(sendId)
         reject(sendAbortedError(signal))
       }
 
       signal?.addEventListener('abort', abort, { once: true })
       const stopListening = () => signal?.removeEventListener('abort', abort)
-      this.#pending.set(token, { lane, resolve, reject, stopListening })
-      start(token)
+      this.#pending.set(sendId, { lane, resolve, reject, stopListening })
+      start(sendId)
     })
   }
 
   /** Called when the peer has acknowledged a message. */
-  resolve(token: number, via: LinkVia): void {
+  resolve(sendId: number, via: LinkVia): void {
     this.#counts.delivered++
-    this.#take(token)?.resolve(via)
+    this.#take(sendId)?.resolve(via)
   }
 
-  reject(token: number, failure: DeliveryFailure): void {
-    const delivery = this.#take(token)
+  reject(sendId: number, failure: DeliveryFailure): void {
+    const delivery = this.#take(sendId)
 
     // A peer that closes its page usually leaves some internal messages unacknowledged, such as
     // presence. It no longer needs them, so only the application's messages count as failed then.
@@ -88,9 +88,9 @@ export class Deliveries {
   }
 
   /** Stops tracking a message. Returns undefined if its sender has aborted the call. */
-  #take(token: number): Delivery | undefined {
-    const delivery = this.#pending.get(token)
-    this.#pending.delete(token)
+  #take(sendId: number): Delivery | undefined {
+    const delivery = this.#pending.get(sendId)
+    this.#pending.delete(sendId)
     delivery?.stopListening()
 
     return delivery

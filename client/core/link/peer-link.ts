@@ -335,10 +335,10 @@ export class PeerLink implements Endpoint, ConnectableLink {
     // If the application has limited its bandwidth, the gate holds the message back as needed.
     const gate = this.settings.shaper?.createGate(this, lane, options)
 
-    // `Deliveries` gives the message a token, by which the machine later reports its outcome.
-    const start = (token: number) =>
-      this.#runner.dispatch({ kind: 'send', token, lane, data: bytes, deadlineMs, gate, priority })
-    const cancel = (token: number) => this.#runner.dispatch({ kind: 'cancel', token })
+    // `Deliveries` gives the message a send id, by which the machine later reports its outcome.
+    const start = (sendId: number) =>
+      this.#runner.dispatch({ kind: 'send', sendId, lane, data: bytes, deadlineMs, gate, priority })
+    const cancel = (sendId: number) => this.#runner.dispatch({ kind: 'cancel', sendId })
 
     const sending = this.#deliveries.begin(lane, abortSignal, start, cancel)
     this.#meter?.track(bytes.length, sending)
@@ -487,15 +487,15 @@ export class PeerLink implements Endpoint, ConnectableLink {
         return this.#listener.receive(this, effect.data, effect.via, UNACKNOWLEDGED)
 
       case 'rejected':
-        return this.#deliveries.reject(effect.token, effect.reason)
+        return this.#deliveries.reject(effect.sendId, effect.reason)
 
       case 'directChanged':
         return this.#listener.directChanged(this)
 
       case 'settled':
         return effect.outcome === 'acknowledged'
-          ? this.#deliveries.resolve(effect.token, effect.via)
-          : this.#deliveries.reject(effect.token, effect.outcome)
+          ? this.#deliveries.resolve(effect.sendId, effect.via)
+          : this.#deliveries.reject(effect.sendId, effect.outcome)
 
       case 'pathChanged':
         return this.#listener.pathChanged(this)

@@ -122,11 +122,12 @@ export class DeferredKeySession {
   }
 
   /**
-   * Tells the members, through the log, that one of our messages is lost. `stream` and `counter`
-   * are the fields of its header. The report has no content, and so does not wait for a key.
+   * Tells the members, through the log, that one of our messages is lost. `priorityIndex` and
+   * `counter` are the fields of its header. The report has no content, and so does not wait for a
+   * key.
    */
-  reportLoss(stream: number, counter: number): void {
-    this.#run((session) => session?.reportLoss(stream, counter))
+  reportLoss(priorityIndex: number, counter: number): void {
+    this.#run((session) => session?.reportLoss(priorityIndex, counter))
   }
 
   /**

@@ -55,7 +55,7 @@ export class FormerRooms {
   }
 }
 
-/** Each message priority is numbered separately, in a stream of its own. */
+/** Each message priority is numbered separately, in a sequence of its own. */
 function highestSentNumber({ handover }: FormerRoom): number {
-  return Math.max(...handover.streams.map(({ lastNumber }) => lastNumber))
+  return Math.max(...handover.sequences.map(({ lastNumber }) => lastNumber))
 }

@@ -273,8 +273,8 @@ export class FrameOpener {
     kind: FrameKind,
   ): Promise<OpenResult> {
     // The caller puts the sender's frames in order by these fields of the header.
-    const { stream, counter, seen } = frame.header
-    const signedFields = { kind, stream, counter, seen }
+    const { priorityIndex, counter, seen } = frame.header
+    const signedFields = { kind, priorityIndex, counter, seen }
 
     // Instead of a key, the machine may pass a string that says why it has none.
     if (typeof key === 'string') {

@@ -134,13 +134,13 @@ export class KeySession {
   }
 
   /**
-   * Tells the members that our message number `counter` in this stream is lost, by appending an
+   * Tells the members that our message number `counter` of this priority is lost, by appending an
    * empty frame with that number to the log. Only the frame's signed header matters, so it is
    * sealed with a random key that nobody has.
    */
-  async reportLoss(stream: number, counter: number): Promise<void> {
+  async reportLoss(priorityIndex: number, counter: number): Promise<void> {
     const key = { id: NO_KEY, secret: this.#client.parts.suite.random(SECRET_BYTES) }
-    const content = { kind: 'reliable', stream, counter, plaintext: NO_BYTES } as const
+    const content = { kind: 'reliable', priorityIndex, counter, plaintext: NO_BYTES } as const
     const lastSeenLogPosition = this.#machine.seen
 
     this.#room.appendLossReport(await this.#cipher.seal(key, content, lastSeenLogPosition))

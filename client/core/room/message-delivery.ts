@@ -1,7 +1,6 @@
 // Sends our reliable messages in a room, and settles the promise of each `send()`. It runs the
 // *outbox* (protocol/core/room/delivery/outbox.ts), which numbers the messages and routes them. The
-// outbox knows each call by a token, and keeps one ordered stream of messages for each priority.
-// Its field `stream` is therefore an index into `PRIORITIES`, and is unrelated to byte streams.
+// outbox knows each call by its `sendId`, and keeps the messages of each priority in order.
 //
 // A message to one member goes over the link to it. A message to everyone goes as a *copy* over
 // each link, or as an encrypted frame into the log that the edge keeps. An *attempt* is one try to
@@ -52,7 +51,7 @@ export class MessageDelivery {
   readonly #reportSealFailure: (error: unknown) => void
   readonly #outbox: RoomOutbox
   readonly #runner: MachineRunner<OutboxInput, OutboxEffect>
-  readonly #callsByToken = new Map<number, SendCall>()
+  readonly #callsBySendId = new Map<number, SendCall>()
   /** The unsettled promises of room-wide calls, and of everything that we have given to a link. */
   readonly #awaitedByFlush = new Set<Promise<unknown>>()
   /** The connection ids of the members that hold the room key although we have blocked them. */
@@ -61,7 +60,7 @@ export class MessageDelivery {
   #sealAborter = new AbortController()
   /** Set by `flush`, which waits until the outbox has no message left. */
   #onIdle: (() => void) | undefined
-  #lastToken = 0
+  #lastSendId = 0
   #hasEnded = false
 
   /** `handover` has the numbers from which we continue, in case we have been in the room before. */
@@ -144,21 +143,21 @@ export class MessageDelivery {
    * stays in order relative to our room-wide messages.
    */
   send(data: Uint8Array, options: TimedOptions, to?: string): Promise<Via> {
-    const token = ++this.#lastToken
+    const sendId = ++this.#lastSendId
     const priorityIndex = PRIORITIES.indexOf(options.priority ?? 'normal')
     const { promise: sending, resolve, reject } = Promise.withResolvers<Via>()
-    this.#callsByToken.set(token, { options, resolve, reject })
+    this.#callsBySendId.set(sendId, { options, resolve, reject })
 
     if (to !== undefined) {
       // The link applies the timeout and the signal to such a message.
-      this.#dispatch({ kind: 'sendTo', member: to, token, stream: priorityIndex, data })
+      this.#dispatch({ kind: 'sendTo', member: to, sendId, priorityIndex, data })
       return sending
     }
 
-    this.#dispatch({ kind: 'sendAll', token, stream: priorityIndex, data })
+    this.#dispatch({ kind: 'sendAll', sendId, priorityIndex, data })
     const cancelDeadline = setSendDeadline(this.#connection, options, (error) => {
-      this.#takeCall(token)?.reject(error)
-      this.#dispatch({ kind: 'cancel', token })
+      this.#takeCall(sendId)?.reject(error)
+      this.#dispatch({ kind: 'cancel', sendId })
     })
 
     return this.#includeInFlush(sending).finally(cancelDeadline)
@@ -172,9 +171,9 @@ export class MessageDelivery {
     return this.#sendByLink(to, 'replies', data, options)
   }
 
-  #takeCall(token: number): SendCall | undefined {
-    const call = this.#callsByToken.get(token)
-    this.#callsByToken.delete(token)
+  #takeCall(sendId: number): SendCall | undefined {
+    const call = this.#callsBySendId.get(sendId)
+    this.#callsBySendId.delete(sendId)
     return call
   }
 
@@ -204,7 +203,7 @@ export class MessageDelivery {
         this.#seal(effect).catch(this.#reportSealFailure)
         return
       case 'reportLoss':
-        return this.#frames.keys.reportLoss(effect.stream, effect.number)
+        return this.#frames.keys.reportLoss(effect.priorityIndex, effect.number)
       case 'cancelSeals':
         this.#sealAborter.abort()
         this.#sealAborter = new AbortController()
@@ -212,19 +211,19 @@ export class MessageDelivery {
       case 'append':
         return this.#frames.appendMessage(effect.attemptId, effect.frame)
       case 'settled':
-        return this.#settle(this.#takeCall(effect.token), effect.outcome)
+        return this.#settle(this.#takeCall(effect.sendId), effect.outcome)
     }
   }
 
   /** Encrypts a message for the log, once the bandwidth limit allows it and there is a key. */
   async #seal(request: SealRequest): Promise<void> {
-    const { attemptId, stream, withoutFormerMembers } = request
+    const { attemptId, priorityIndex, withoutFormerMembers } = request
     const { signal } = this.#sealAborter
     const plaintext = encodeLogged(request)
 
     await this.#links.settings.shaper?.waitToBroadcast(plaintext.length)
 
-    const content = { kind: 'reliable', stream, counter: request.number, plaintext } as const
+    const content = { kind: 'reliable', priorityIndex, counter: request.number, plaintext } as const
     const frame = await this.#frames.keys.seal(content, { withoutFormerMembers, signal })
     if (frame !== undefined) {
       this.#dispatch({ kind: 'sealed', attemptId, frame })
@@ -236,7 +235,7 @@ export class MessageDelivery {
    * arrived to settle the `send()` call, so a copy can outlive that call.
    */
   #sendCopy(message: LinkMessage, bytes: Uint8Array): void {
-    const call = this.#callsByToken.get(message.token)
+    const call = this.#callsBySendId.get(message.sendId)
     const options = this.#linkOptionsFor(message, call)
 
     this.#sendByLink(message.member, 'messages', bytes, options).then(
@@ -259,7 +258,7 @@ export class MessageDelivery {
 
   /** Sends a message that is for one member. The link's result settles the `send()` call. */
   #sendToMember(message: LinkMessage, bytes: Uint8Array): void {
-    const call = this.#takeCall(message.token)
+    const call = this.#takeCall(message.sendId)
 
     // The call is gone only if `end` has rejected it in the meantime.
     const options = call?.options ?? this.#linkOptionsFor(message)
@@ -286,7 +285,7 @@ export class MessageDelivery {
   }
 
   /** The timeout is the link's usual one, or that of the `send()` call if that is longer. */
-  #linkOptionsFor({ stream: priorityIndex }: LinkMessage, call?: SendCall): LinkSendOptions {
+  #linkOptionsFor({ priorityIndex }: LinkMessage, call?: SendCall): LinkSendOptions {
     return {
       priority: PRIORITIES[priorityIndex] ?? 'normal',
       timeoutMs: Math.max(this.#links.settings.messageTtlMs, call?.options.timeoutMs ?? 0),
@@ -347,11 +346,11 @@ export class MessageDelivery {
     this.#runner.stop()
     this.#onIdle?.()
 
-    for (const { reject } of this.#callsByToken.values()) {
+    for (const { reject } of this.#callsBySendId.values()) {
       reject(error)
     }
 
-    this.#callsByToken.clear()
+    this.#callsBySendId.clear()
   }
 }
 

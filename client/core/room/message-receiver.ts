@@ -5,7 +5,7 @@
 // Either way, it takes three steps. The sender's presence, if the message has it, is reported
 // first. The *gate* (message-gate.ts) then holds the rest until the sender's `join` event. Finally,
 // the *inbox* (protocol/core/room/delivery/inbox.ts) holds it until its turn. For that, a sender
-// numbers its messages, with a separate stream of numbers for each priority.
+// numbers its messages, with a separate sequence of numbers for each priority.
 
 import { tryDecodeCbor } from '../../../protocol/core/base/cbor.ts'
 import type {
@@ -16,7 +16,7 @@ import type {
 import { decodeLogged } from '../../../protocol/core/room/delivery/logged-message.ts'
 import {
   isLossReport,
-  isStream,
+  isPriorityIndex,
   type LoggedMessage,
 } from '../../../protocol/core/room/delivery/messages.ts'
 import type { FrameContent, FrameLabel } from '../../../protocol/core/room/key/types.ts'
@@ -25,7 +25,12 @@ import type { Endpoint } from '../base/endpoint.ts'
 import { MachineRunner } from '../base/machine-runner.ts'
 import { fitsRoomPresence } from '../base/presence.ts'
 import type { IncomingItem } from '../channels/admit-content.ts'
-import { countRejection, type ReceivedMessage, readMessage, rejectAndCount } from '../channels/messages.ts'
+import {
+  countRejection,
+  type ReceivedMessage,
+  readMessage,
+  rejectAndCount,
+} from '../channels/messages.ts'
 import { UNACKNOWLEDGED } from '../link/handling.ts'
 import type { ClientServices } from './client-services.ts'
 import { fromEndpointId, toEndpointId } from './endpoint-id.ts'
@@ -98,7 +103,7 @@ export class MessageReceiver {
   }
 
   #addLinkMessage(message: ReceivedMessage): void {
-    // A message without a position in a stream, such as a reply, need not wait for its turn.
+    // A message without a position in a sequence, such as a reply, need not wait for its turn.
     const { position } = message
     if (position === undefined) {
       return this.#gate.deliver(message)
@@ -142,12 +147,18 @@ export class MessageReceiver {
    * Stops waiting for a frame that we cannot decrypt. It counts as a missed message only if
    * `isForUs`, which is false for frames that were sent before we joined.
    */
-  skipUnreadable(from: Endpoint, { stream, counter }: FrameLabel, isForUs: boolean): void {
+  skipUnreadable(from: Endpoint, { priorityIndex, counter }: FrameLabel, isForUs: boolean): void {
     const sender = toEndpointId(from)
 
     this.#admitFrame(from, 0, () => {
-      if (isStream(stream)) {
-        this.#inbox.dispatch({ kind: 'unreadable', sender, stream, number: counter, isForUs })
+      if (isPriorityIndex(priorityIndex)) {
+        this.#inbox.dispatch({
+          kind: 'unreadable',
+          sender,
+          priorityIndex,
+          number: counter,
+          isForUs,
+        })
       }
     })
   }
@@ -193,23 +204,23 @@ export class MessageReceiver {
     logged: LoggedMessage,
     message: ReceivedMessage | undefined,
   ): void {
-    const { stream } = frame
+    const { priorityIndex } = frame
     const number = frame.counter
 
-    // `previous` is the number of the frame before this one in the stream. A frame that names
+    // `previous` is the number of the frame before this one in the sequence. A frame that names
     // itself there reports that its message is lost.
     const isPreviousInvalid = logged.previous > number
-    if (!isStream(stream) || isPreviousInvalid) {
+    if (!isPriorityIndex(priorityIndex) || isPreviousInvalid) {
       return this.#client.dropped('malformed')
     }
 
     // `isFirst` marks the first message that is meant for one receiver. A frame is the same for all
     // members, so it cannot say that.
-    const position = { kind: 'roomWide', stream, number, isFirst: false } as const
+    const position = { kind: 'roomWide', priorityIndex, number, isFirst: false } as const
     this.#inbox.dispatch({
       kind: 'frame',
       sender: toEndpointId(from),
-      stream,
+      priorityIndex,
       number,
       previous: logged.previous,
       copiedTo: logged.copiedTo,

@@ -22,8 +22,8 @@ import type { ClientServices } from './client-services.ts'
 import { DeferredKeySession } from './deferred-key-session.ts'
 import type { RoomConnection } from './room-connection.ts'
 
-/** Reliable frames are ordered in one stream for each priority. The other kinds have only this. */
-const ONLY_STREAM = 0
+/** Only reliable frames have a priority. The other kinds put this in its place. */
+const NO_PRIORITY = 0
 
 export interface FramesClient extends ClientServices {
   /**
@@ -265,7 +265,12 @@ export class SealedFrames {
     this.#sealingPresence = sealing
 
     const plaintext = encodeCbor([presence], 'presence')
-    const content = { kind: 'presence', stream: ONLY_STREAM, counter: version, plaintext } as const
+    const content = {
+      kind: 'presence',
+      priorityIndex: NO_PRIORITY,
+      counter: version,
+      plaintext,
+    } as const
     const metadata = await this.keys.seal(content, { signal: sealing.signal })
     if (metadata !== undefined) {
       this.#connection.dispatch({ kind: 'setMetadata', metadata })
@@ -276,7 +281,7 @@ export class SealedFrames {
     const counter = ++this.#client.updateCounter
     const payload = await this.keys.seal({
       kind: 'unreliable',
-      stream: ONLY_STREAM,
+      priorityIndex: NO_PRIORITY,
       counter,
       plaintext,
     })

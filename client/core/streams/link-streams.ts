@@ -153,11 +153,11 @@ export class LinkStreams {
     return stream
   }
 
-  #send(token: number, message: Uint8Array): void {
+  #send(sendId: number, message: Uint8Array): void {
     // The link rejects only when it discards its whole queue. Whoever makes it do so also fails all
     // streams, so the error needs no handling here.
     this.#lastSending = this.#link.send(message).then(
-      () => this.#runner.dispatch({ kind: 'settled', token }),
+      () => this.#runner.dispatch({ kind: 'settled', sendId }),
       () => {},
     )
   }
@@ -165,7 +165,7 @@ export class LinkStreams {
   #perform(effect: StreamsEffect): void {
     switch (effect.kind) {
       case 'send':
-        return this.#send(effect.token, effect.message)
+        return this.#send(effect.sendId, effect.message)
       case 'drop':
         return this.#link.dropped(effect.reason)
       case 'opened':

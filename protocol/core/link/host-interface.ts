@@ -25,12 +25,12 @@ export type PathChannel = 'control' | 'bulk' | 'datagram'
 
 export type LinkInput =
   /**
-   * Queues a reliable message. The host numbers it with a `token`, and gets exactly one `settled`
+   * Queues a reliable message. The host numbers it with a `sendId`, and gets exactly one `settled`
    * or `rejected` effect for that number, unless it cancels the message first.
    */
   | {
       readonly kind: 'send'
-      readonly token: number
+      readonly sendId: number
       readonly lane: Lane
       readonly data: Uint8Array
       /** The time at which the message times out, if it is not acknowledged by then. */
@@ -40,7 +40,7 @@ export type LinkInput =
       readonly gate?: Gate | undefined
     }
   /** Withdraws a message without an effect. If part of it has been sent, it may still arrive. */
-  | { readonly kind: 'cancel'; readonly token: number }
+  | { readonly kind: 'cancel'; readonly sendId: number }
   /** Sends unreliable data. */
   | { readonly kind: 'datagram'; readonly data: Uint8Array }
   /** A decrypted frame has arrived from the peer. */
@@ -97,14 +97,14 @@ export type LinkEffect =
   /** The peer has accepted our message. */
   | {
       readonly kind: 'settled'
-      readonly token: number
+      readonly sendId: number
       readonly outcome: 'acknowledged'
       readonly via: PathName
     }
   /** We have given up on our message, which may or may not have arrived. */
-  | { readonly kind: 'settled'; readonly token: number; readonly outcome: 'timeout' | 'abandoned' }
+  | { readonly kind: 'settled'; readonly sendId: number; readonly outcome: 'timeout' | 'abandoned' }
   /** The peer has received our message, but will not deliver it to its application. */
-  | { readonly kind: 'rejected'; readonly token: number; readonly reason: Rejection }
+  | { readonly kind: 'rejected'; readonly sendId: number; readonly reason: Rejection }
   /** Messages take this path from now on. It is undefined if neither is up, so that they wait. */
   | { readonly kind: 'pathChanged'; readonly path: PathName | undefined }
   /**

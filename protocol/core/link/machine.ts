@@ -163,7 +163,7 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
 
       case 'cancel':
         for (const lane of LANES) {
-          this.#sendingLanes[lane]?.cancel(input.token)
+          this.#sendingLanes[lane]?.cancel(input.sendId)
         }
         return
 
@@ -217,8 +217,8 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
     for (const lane of LANES) {
       const sending = this.#sendingLanes[lane]
       if (sending !== undefined) {
-        for (const { token } of sending.expire(nowMs)) {
-          this.#emit({ kind: 'settled', token, outcome: 'timeout' })
+        for (const { sendId } of sending.expire(nowMs)) {
+          this.#emit({ kind: 'settled', sendId, outcome: 'timeout' })
         }
 
         this.#sendFragments(sending, nowMs)
@@ -390,12 +390,12 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
         continue
       }
 
-      const { token } = message
+      const { sendId } = message
       const reason = rejections.get(seq)
       this.#emit(
         reason === undefined
-          ? { kind: 'settled', token, outcome: 'acknowledged', via }
-          : { kind: 'rejected', token, reason },
+          ? { kind: 'settled', sendId, outcome: 'acknowledged', via }
+          : { kind: 'rejected', sendId, reason },
       )
     }
   }
@@ -420,15 +420,15 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
   }
 
   #enqueue(input: Extract<LinkInput, { kind: 'send' }>): void {
-    const { token, lane, data, deadlineMs, gate, priority = 'normal' } = input
-    const message = { token, data, deadlineMs, gate, priority, sentBytes: 0, isGivenUp: false }
+    const { sendId, lane, data, deadlineMs, gate, priority = 'normal' } = input
+    const message = { sendId, data, deadlineMs, gate, priority, sentBytes: 0, isGivenUp: false }
     this.#getOrCreateLane(lane).push(message)
   }
 
   #abandon(): void {
     for (const lane of LANES) {
-      for (const { token } of this.#sendingLanes[lane]?.abandon() ?? []) {
-        this.#emit({ kind: 'settled', token, outcome: 'abandoned' })
+      for (const { sendId } of this.#sendingLanes[lane]?.abandon() ?? []) {
+        this.#emit({ kind: 'settled', sendId, outcome: 'abandoned' })
       }
     }
   }

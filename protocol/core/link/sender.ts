@@ -34,7 +34,7 @@ export type Gate = (bytes: number) => boolean
 
 export interface OutgoingMessage {
   /** Identifies the message. It is passed back to the host with the message's outcome. */
-  readonly token: number
+  readonly sendId: number
   readonly data: Uint8Array
   readonly deadlineMs: number
   readonly priority: Priority
@@ -407,8 +407,8 @@ export class SendingLane {
   }
 
   /** Gives up on a message without reporting an outcome. */
-  cancel(token: number): void {
-    const message = this.#pendingMessages().find((pending) => pending.token === token)
+  cancel(sendId: number): void {
+    const message = this.#pendingMessages().find((pending) => pending.sendId === sendId)
     if (message !== undefined) {
       message.isGivenUp = true
       this.#dropGivenUp()

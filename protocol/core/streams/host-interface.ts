@@ -29,7 +29,7 @@ export type StreamsInput =
   /** A message has arrived on the streams lane. */
   | { readonly kind: 'message'; readonly message: Uint8Array }
   /** The peer acknowledged a message on the streams lane. */
-  | { readonly kind: 'settled'; readonly token: number }
+  | { readonly kind: 'settled'; readonly sendId: number }
   /** The link has abandoned its unacknowledged messages. */
   | { readonly kind: 'abandoned' }
   | { readonly kind: 'wake' }
@@ -41,8 +41,8 @@ export type StreamFailure =
   | { readonly why: 'lost' | 'over-window' }
 
 export type StreamsEffect =
-  /** Send the message on the streams lane, and report `settled` with this token. */
-  | { readonly kind: 'send'; readonly token: number; readonly message: Uint8Array }
+  /** Send the message on the streams lane, and report `settled` with this `sendId`. */
+  | { readonly kind: 'send'; readonly sendId: number; readonly message: Uint8Array }
   /** The peer has opened a stream. */
   | { readonly kind: 'opened'; readonly stream: number; readonly label: string }
   /** The peer has accepted a stream that we opened. */

@@ -22,12 +22,12 @@ export class InFlightMessages {
   /** When the peer last acknowledged any message. */
   #acknowledgedAtMs = NEVER_ACKNOWLEDGED
   readonly #progress = new WeakMap<Stream, Progress>()
-  readonly #byToken = new Map<number, InFlightMessage>()
+  readonly #bySendId = new Map<number, InFlightMessage>()
   #bytes = 0
-  #lastToken = 0
+  #lastSendId = 0
 
   get isEmpty(): boolean {
-    return this.#byToken.size === 0
+    return this.#bySendId.size === 0
   }
 
   get isHalfFull(): boolean {
@@ -36,7 +36,7 @@ export class InFlightMessages {
 
   get isFull(): boolean {
     return (
-      this.#byToken.size >= LANE_UNACKNOWLEDGED_MESSAGES_MAX ||
+      this.#bySendId.size >= LANE_UNACKNOWLEDGED_MESSAGES_MAX ||
       this.#bytes >= LANE_UNACKNOWLEDGED_BYTES_MAX
     )
   }
@@ -61,28 +61,28 @@ export class InFlightMessages {
   }
 
   /**
-   * Records a message, and returns the token with which the link will report its acknowledgement.
+   * Records a message, and returns the send id with which the link will report its acknowledgement.
    */
   add(bytes: number, streams: readonly Stream[]): number {
     const senders = streams.map((stream) => this.#ensureProgress(stream))
-    const token = ++this.#lastToken
-    this.#byToken.set(token, { bytes, senders })
+    const sendId = ++this.#lastSendId
+    this.#bySendId.set(sendId, { bytes, senders })
     this.#bytes += bytes
 
     for (const progress of senders) {
       progress.inFlightCount++
     }
 
-    return token
+    return sendId
   }
 
-  onAcknowledged(token: number, nowMs: number): void {
-    const message = this.#byToken.get(token)
+  onAcknowledged(sendId: number, nowMs: number): void {
+    const message = this.#bySendId.get(sendId)
     if (message === undefined) {
       return
     }
 
-    this.#byToken.delete(token)
+    this.#bySendId.delete(sendId)
     this.#bytes -= message.bytes
     this.#acknowledgedAtMs = nowMs
 
@@ -93,7 +93,7 @@ export class InFlightMessages {
   }
 
   clear(): void {
-    this.#byToken.clear()
+    this.#bySendId.clear()
     this.#bytes = 0
   }
 }

@@ -137,7 +137,7 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
 
       case 'settled':
         // The link has delivered one of our messages, which makes room in the lane.
-        return this.#inFlight.onAcknowledged(input.token, nowMs)
+        return this.#inFlight.onAcknowledged(input.sendId, nowMs)
 
       case 'abandoned':
         return this.#abandonAll()
@@ -437,8 +437,8 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
       this.#holdRemainderUntilMs = nowMs + COALESCE_MS
     }
 
-    const token = this.#inFlight.add(message.length, senders)
-    this.#emit({ kind: 'send', token, message })
+    const sendId = this.#inFlight.add(message.length, senders)
+    this.#emit({ kind: 'send', sendId, message })
 
     for (const stream of drained) {
       this.#emit({ kind: 'drained', stream: stream.id })

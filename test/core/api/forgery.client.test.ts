@@ -50,7 +50,12 @@ it("the edge cannot pass off one member's broadcasts or presence as another's", 
   // It then puts a presence that Eve has sealed into Ada's entry of the roster.
   const plaintext = encodeCbor([{ vote: 'no' }], 'presence')
   const { keys } = getClient(eve).rooms.views.get(name)!.frames
-  adaAtBob.metadata = (await keys.seal({ kind: 'presence', stream: 0, counter: 99, plaintext }))!
+  adaAtBob.metadata = (await keys.seal({
+    kind: 'presence',
+    priorityIndex: 0,
+    counter: 99,
+    plaintext,
+  }))!
   listener({ kind: 'entryChanged', member: adaAtBob })
   await expect.poll(forgeries).toBe(2)
 

@@ -59,7 +59,7 @@ class Victim {
     const data = new Uint8Array(bytes)
     const deadlineMs = this.nowMs + 1_000_000
     return this.machine.receive(
-      { kind: 'send', token: 1, lane: 'messages', data, deadlineMs },
+      { kind: 'send', sendId: 1, lane: 'messages', data, deadlineMs },
       this.nowMs,
     )
   }

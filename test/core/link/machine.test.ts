@@ -18,10 +18,10 @@ describe('a message', () => {
   it('arrives once and in order, and is then acknowledged', () => {
     const world = new World()
     world.opens('relay')
-    const tokens = ['one', 'two', 'three'].map((text) => world.sends(world.a, text))
+    const sendIds = ['one', 'two', 'three'].map((text) => world.sends(world.a, text))
     world.after(1_000)
     expect(world.b.texts('messages')).toEqual(['one', 'two', 'three'])
-    expect(tokens.map((token) => world.a.outcomes.get(token))).toEqual(
+    expect(sendIds.map((sendId) => world.a.outcomes.get(sendId))).toEqual(
       Array(3).fill('acknowledged'),
     )
     expect(dataFrames(world)).toBe(3)
@@ -41,10 +41,10 @@ describe('a message', () => {
   it('is fragmented and reassembled, up to the maximum size', () => {
     const world = new World()
     world.opens('relay')
-    const token = world.sends(world.a, 'large', { bytes: LINK_MESSAGE_BYTES_MAX })
+    const sendId = world.sends(world.a, 'large', { bytes: LINK_MESSAGE_BYTES_MAX })
     world.after(10_000)
     expect(world.b.texts('messages')).toEqual(['large'])
-    expect(world.a.outcomes.get(token)).toBe('acknowledged')
+    expect(world.a.outcomes.get(sendId)).toBe('acknowledged')
     expect(world.b.drops).toEqual([])
   })
 
@@ -157,8 +157,8 @@ describe('timeouts', () => {
   it('a message whose deadline has passed fails at once and is not sent', () => {
     const world = new World()
     world.opens('relay')
-    const token = world.sends(world.a, 'late', { ttlMs: 0 })
-    expect(world.a.outcomes.get(token)).toBe('timeout')
+    const sendId = world.sends(world.a, 'late', { ttlMs: 0 })
+    expect(world.a.outcomes.get(sendId)).toBe('timeout')
     expect(dataFrames(world)).toBe(0)
   })
 
@@ -190,13 +190,13 @@ describe('timeouts', () => {
 describe('cancellation', () => {
   it('a cancelled message that is still queued is never sent', () => {
     const world = new World()
-    const token = world.sends(world.a, 'no')
+    const sendId = world.sends(world.a, 'no')
     world.sends(world.a, 'yes')
-    world.dispatch(world.a, { kind: 'cancel', token })
+    world.dispatch(world.a, { kind: 'cancel', sendId })
     world.opens('relay')
     world.after(1_000)
     expect(world.b.texts('messages')).toEqual(['yes'])
-    expect(world.a.outcomes.has(token)).toBe(false)
+    expect(world.a.outcomes.has(sendId)).toBe(false)
   })
 
   it('abandoning the link fails all pending messages, and later ones still arrive', () => {

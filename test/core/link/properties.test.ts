@@ -77,7 +77,7 @@ const conditions = fc.record({
 
 interface Sent {
   readonly from: Who
-  readonly token: number
+  readonly sendId: number
   readonly text: string
   /** True if no outcome is expected, because the message was cancelled or its page closed. */
   over: boolean
@@ -100,8 +100,8 @@ class Story {
       case 'send': {
         const text = `${this.sent.length}`
         const { who: from, lane, bytes, ttlMs } = step
-        const token = world.sends(world[from], text, { lane, bytes, ttlMs })
-        this.sent.push({ from, token, text, over: false })
+        const sendId = world.sends(world[from], text, { lane, bytes, ttlMs })
+        this.sent.push({ from, sendId, text, over: false })
         return
       }
 
@@ -167,12 +167,12 @@ class Story {
   #cancel(from: Who): void {
     const mine = this.sent.filter((each) => each.from === from && !each.over)
     const last = mine.at(-1)
-    if (last === undefined || this.world[from].outcomes.has(last.token)) {
+    if (last === undefined || this.world[from].outcomes.has(last.sendId)) {
       return
     }
 
     last.over = true
-    this.world.dispatch(this.world[from], { kind: 'cancel', token: last.token })
+    this.world.dispatch(this.world[from], { kind: 'cancel', sendId: last.sendId })
   }
 
   #reload(): void {
@@ -224,8 +224,8 @@ describe('two links', () => {
           expectOrdered(a)
           expectOrdered(b)
 
-          for (const { from, token, text, over } of story.sent) {
-            const outcome = story.world[from].outcomes.get(token)
+          for (const { from, sendId, text, over } of story.sent) {
+            const outcome = story.world[from].outcomes.get(sendId)
             if (!over) {
               expect(outcome).toBeDefined()
             }

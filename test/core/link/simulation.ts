@@ -40,7 +40,7 @@ export interface Delivered {
 export interface UpperProtocol {
   readonly lane: Lane
   deliver(data: Uint8Array): void
-  settled(token: number, outcome: string): void
+  settled(sendId: number, outcome: string): void
 }
 
 /** One end of the link: its machine, and a record of everything that the machine has done. */
@@ -103,7 +103,7 @@ export class World {
   readonly #clock = new Clock(0)
   /** How often each path has broken. A frame that was sent before a break is lost. */
   readonly #breaks: Record<PathName, number> = { relay: 0, direct: 0 }
-  #tokens = 0
+  #sendIds = 0
 
   constructor(random: () => number = () => 0.5) {
     this.#random = random
@@ -153,19 +153,19 @@ export class World {
     text: string,
     options: { lane?: Lane; ttlMs?: number; bytes?: number; priority?: Priority } = {},
   ): number {
-    const token = ++this.#tokens
+    const sendId = ++this.#sendIds
     const { lane = 'messages', ttlMs = 300_000, bytes = 0, priority = 'normal' } = options
     const data = new TextEncoder().encode(text.padEnd(bytes, '.'))
     this.dispatch(from, {
       kind: 'send',
-      token,
+      sendId,
       lane,
       data,
       priority,
       deadlineMs: this.nowMs + ttlMs,
     })
 
-    return token
+    return sendId
   }
 
   /**
@@ -263,15 +263,15 @@ export class World {
         return
 
       case 'settled':
-        if (effect.token < 0) {
-          return side.upper?.settled(effect.token, effect.outcome)
+        if (effect.sendId < 0) {
+          return side.upper?.settled(effect.sendId, effect.outcome)
         }
 
-        if (side.outcomes.has(effect.token)) {
-          throw new Error(`${effect.token} was settled twice`)
+        if (side.outcomes.has(effect.sendId)) {
+          throw new Error(`${effect.sendId} was settled twice`)
         }
 
-        side.outcomes.set(effect.token, effect.outcome)
+        side.outcomes.set(effect.sendId, effect.outcome)
         return
 
       case 'pathChanged':

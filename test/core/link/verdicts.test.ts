@@ -28,11 +28,11 @@ class Pair {
       }
 
       if (effect.kind === 'settled') {
-        this.outcomes.push(`${effect.token} ${effect.outcome}`)
+        this.outcomes.push(`${effect.sendId} ${effect.outcome}`)
       }
 
       if (effect.kind === 'rejected') {
-        this.outcomes.push(`${effect.token} ${effect.reason}`)
+        this.outcomes.push(`${effect.sendId} ${effect.reason}`)
       }
 
       if (effect.kind !== 'transmit' || (machine === this.receiver && this.losesAcknowledgements)) {
@@ -47,10 +47,10 @@ class Pair {
     }
   }
 
-  send(token: number, lane: Lane = 'messages', bytes = 1): void {
+  send(sendId: number, lane: Lane = 'messages', bytes = 1): void {
     this.dispatch(this.sender, {
       kind: 'send',
-      token,
+      sendId,
       lane,
       data: new Uint8Array(bytes),
       deadlineMs: Number.POSITIVE_INFINITY,
@@ -82,8 +82,8 @@ class Pair {
 describe('a link that waits for verdicts', () => {
   it('reports each message’s outcome according to the receiver’s verdict, and never before that verdict', () => {
     const pair = new Pair()
-    for (const token of [1, 2, 3]) {
-      pair.send(token)
+    for (const sendId of [1, 2, 3]) {
+      pair.send(sendId)
     }
 
     pair.decide(1, 'invalid')
@@ -100,8 +100,8 @@ describe('a link that waits for verdicts', () => {
 
   it('reports more rejections than fit into one acknowledgement', () => {
     const pair = new Pair()
-    for (let token = 0; token < 1_500; token++) {
-      pair.send(token)
+    for (let sendId = 0; sendId < 1_500; sendId++) {
+      pair.send(sendId)
     }
 
     for (let index = 1_499; index >= 0; index--) {
@@ -116,8 +116,8 @@ describe('a link that waits for verdicts', () => {
     const pair = new Pair()
     pair.losesAcknowledgements = true
 
-    for (const token of [1, 2]) {
-      pair.send(token)
+    for (const sendId of [1, 2]) {
+      pair.send(sendId)
     }
 
     pair.decide(0, 'invalid')

@@ -22,7 +22,7 @@ const memberOf = ({ peer, credentials }: Party, id = 'peer') =>
 
 function frameOf({ cipher }: Party, bytes: number): Promise<Uint8Array> {
   const plaintext = new Uint8Array(bytes)
-  return cipher.seal(key, { kind: 'reliable', stream: 0, counter: 1, plaintext }, SEEN)
+  return cipher.seal(key, { kind: 'reliable', priorityIndex: 0, counter: 1, plaintext }, SEEN)
 }
 
 it('opens the frames of a member while those of others fill the shared limit', async () => {
@@ -64,7 +64,7 @@ it('keeps checking unreliable frames after the platform has failed to verify man
   const opener = new FrameOpener(bob.suite, { verify } as never, () => {})
   const member = memberOf(ada)
   const plaintext = new Uint8Array(1)
-  const content = { kind: 'unreliable', stream: 0, counter: 1, plaintext } as const
+  const content = { kind: 'unreliable', priorityIndex: 0, counter: 1, plaintext } as const
   const frame = await ada.cipher.seal(key, content, SEEN)
 
   for (let count = 0; count <= UNRELIABLE_FRAMES_MAX; count++) {

@@ -19,13 +19,13 @@ import { APPEND_BYTES_MAX } from '../../../protocol/core/room/server/limits.ts'
 import { party, SEEN, TAG } from './parties.ts'
 
 const key = presenceKey(new Uint8Array(32).fill(5))
-const content = { kind: 'reliable', stream: 1, counter: 2, plaintext: utf8('yes') } as const
+const content = { kind: 'reliable', priorityIndex: 1, counter: 2, plaintext: utf8('yes') } as const
 const [ada, bob, eve] = await Promise.all([party(1), party(2), party(3)])
 const bytes = await ada.cipher.seal(key, content, SEEN)
 const frame = readFrame(bytes) as Frame
 
 it('opens for another member', async () => {
-  expect(frame.header).toMatchObject({ kind: 'reliable', stream: 1, counter: 2, seen: SEEN })
+  expect(frame.header).toMatchObject({ kind: 'reliable', priorityIndex: 1, counter: 2, seen: SEEN })
   expect(await bob.cipher.verify(ada.hash, ada.verifier, frame)).toBe(true)
   expect(await bob.cipher.decrypt(ada.hash, key, frame)).toEqual(content.plaintext)
 })

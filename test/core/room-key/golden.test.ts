@@ -20,7 +20,12 @@ const chain = KeyChain.create(TAG, secret, founders)
 const firstKey = chain.newest
 chain.admit(cy.hash)
 
-const content = { kind: 'reliable', stream: 1, counter: 2, plaintext: utf8('hello') } as const
+const content = {
+  kind: 'reliable',
+  priorityIndex: 1,
+  counter: 2,
+  plaintext: utf8('hello'),
+} as const
 const message = await ada.cipher.seal(chain.newest, content, SEEN)
 const presence = await ada.cipher.seal(chain.presence, { ...content, kind: 'presence' }, SEEN)
 

@@ -81,9 +81,9 @@ describe('a peer that fills all windows', () => {
   it('cannot make the windows grow without limit while the application is not reading', () => {
     const victim = new Victim()
     const credits = new Map(Array.from({ length: 100 }, (_, i) => [i * 2, STREAM_WINDOW_BYTES_MIN]))
-    let tokens = 0
+    let sendIds = 0
     const learn = (effects: readonly StreamsEffect[]) => {
-      for (const { token, message } of of(effects, 'send')) {
+      for (const { sendId, message } of of(effects, 'send')) {
         for (const frame of decodeStreams(message).frames) {
           if (frame.kind !== 'window') {
             continue
@@ -92,7 +92,7 @@ describe('a peer that fills all windows', () => {
           credits.set(frame.stream, (credits.get(frame.stream) ?? 0) + frame.moreBytes)
         }
 
-        tokens = token
+        sendIds = sendId
       }
     }
 
@@ -111,7 +111,7 @@ describe('a peer that fills all windows', () => {
             break
           }
 
-          learn(victim.machine.receive({ kind: 'settled', token: tokens }, 0))
+          learn(victim.machine.receive({ kind: 'settled', sendId: sendIds }, 0))
         }
 
         turns = 0
@@ -168,7 +168,7 @@ describe('a peer that opens streams endlessly', () => {
     }
 
     expect(sent).toBeLessThanOrEqual(LANE_UNACKNOWLEDGED_MESSAGES_MAX)
-    const next = of(victim.machine.receive({ kind: 'settled', token: 1 }, 0), 'send')
+    const next = of(victim.machine.receive({ kind: 'settled', sendId: 1 }, 0), 'send')
     const refusals = next.flatMap(({ message }) => decodeStreams(message).frames)
     expect(refusals.length).toBeLessThanOrEqual(QUEUED_REFUSALS_MAX)
     expect(bytes).toBeLessThan(LANE_UNACKNOWLEDGED_MESSAGES_MAX * STREAMS_MESSAGE_BYTES_MAX)

@@ -75,14 +75,14 @@ export class StreamsPeer {
     this.#even = even
     this.machine = this.#createMachine()
 
-    // Negative tokens tell the link simulation that a message belongs to the streams.
+    // Negative send ids tell the link simulation that a message belongs to the streams.
     side.upper = {
       lane: 'streams',
       deliver: (message) => this.dispatch({ kind: 'message', message: message.slice() }),
-      settled: (token, outcome) => {
-        this.#unsettled.delete(-token)
+      settled: (sendId, outcome) => {
+        this.#unsettled.delete(-sendId)
         if (outcome === 'acknowledged') {
-          this.dispatch({ kind: 'settled', token: -token })
+          this.dispatch({ kind: 'settled', sendId: -sendId })
         }
       },
     }
@@ -196,9 +196,9 @@ export class StreamsPeer {
   #perform(effect: StreamsEffect): void {
     switch (effect.kind) {
       case 'send': {
-        const { token, message: data } = effect
+        const { sendId, message: data } = effect
         this.sizes.push(data.length)
-        this.#unsettled.set(token, data.length)
+        this.#unsettled.set(sendId, data.length)
 
         const unsettled = [...this.#unsettled.values()].reduce((sum, bytes) => sum + bytes, 0)
         if (unsettled > LANE_UNACKNOWLEDGED_BYTES_MAX + STREAMS_MESSAGE_BYTES_MAX) {
@@ -208,7 +208,7 @@ export class StreamsPeer {
         const deadlineMs = Number.POSITIVE_INFINITY
         return this.#world.world.dispatch(this.side, {
           kind: 'send',
-          token: -token,
+          sendId: -sendId,
           lane: 'streams',
           data,
           deadlineMs,

@@ -1,25 +1,25 @@
 // The state that an outbox (outbox.ts) passes to its successor when we leave a room and join it
-// again. Each priority is a *stream* of numbered messages, which go to the members as *copies* over
-// their links, or through the room's log. A message is *retained* while a member may lack it.
+// again. Each priority is a *sequence* of numbered messages, which go to the members as *copies*
+// over their links, or through the room's log. A message is *retained* while a member may lack it.
 
 import { PRIORITIES } from '../../base/priority-queue.ts'
 import { NO_BYTES } from '../../base/units.ts'
-import type { OutgoingStream, RetainedMessage } from './outbox-state.ts'
+import type { OutgoingSequence, RetainedMessage } from './outbox-state.ts'
 
 /**
- * A message's token identifies the `send` call that waits for it. No call waits for a message from
- * an earlier join, so it gets this token instead. Real ones count up from 1.
+ * A message's send id identifies the `send` call that waits for it. No call waits for a message
+ * from an earlier join, so it gets this send id instead. Real ones count up from 1.
  */
-export const EARLIER_JOIN_TOKEN = 0
+export const EARLIER_JOIN_SEND_ID = 0
 
 /**
  * The state with which an outbox starts. Members may not notice at once that we left and joined
  * again, so our numbers continue, and the messages that they lack still go to the log.
  */
 export interface Handover {
-  readonly streams: readonly OutgoingStream[]
+  readonly sequences: readonly OutgoingSequence[]
   /**
-   * For each member, the number of the first message in each stream that is meant for it. The key
+   * For each member, the number of the first message in each sequence that is meant for it. The key
    * is its `membershipId`, which is new each time it joins.
    */
   readonly firstNumbers: ReadonlyMap<string, readonly number[]>
@@ -31,7 +31,7 @@ export interface Handover {
  */
 export function newHandover(lastNumber: number): Handover {
   return {
-    streams: PRIORITIES.map(() => ({
+    sequences: PRIORITIES.map(() => ({
       lastNumber,
       loggedNumber: 0, // Our first frame in the log has no predecessor.
       dueNumber: 0, // No message is waiting to go to the log.
@@ -42,14 +42,14 @@ export function newHandover(lastNumber: number): Handover {
 }
 
 /**
- * Returns a stream's state for the next outbox. That outbox will not learn whether what we have
+ * Returns a sequence's state for the next outbox. That outbox will not learn whether what we have
  * sent over links has arrived, so we assume that it has not.
  */
 export function copyForHandover({
   lastNumber,
   loggedNumber,
   retained,
-}: OutgoingStream): OutgoingStream {
+}: OutgoingSequence): OutgoingSequence {
   const handedOver = new Map<number, RetainedMessage>()
 
   for (const [number, message] of retained) {
@@ -62,7 +62,7 @@ export function copyForHandover({
     const data = message.route === 'copiesOnly' ? NO_BYTES : message.data
     handedOver.set(number, {
       ...message,
-      token: EARLIER_JOIN_TOKEN,
+      sendId: EARLIER_JOIN_SEND_ID,
       data,
       attemptId: undefined,
       unconfirmed,

@@ -1,22 +1,22 @@
 // The inputs and effects of a room's inbox (inbox.ts), which puts received messages in order.
 //
 // A reliable message for the whole room arrives as a *copy* over its sender's link, as a *frame* in
-// the room's log, or both. Each priority of each sender is a *stream* with its own order. `Message`
-// is the caller's type for the content, which the inbox never looks into.
+// the room's log, or both. Each priority of each sender is a *sequence* with its own order.
+// `Message` is the caller's type for the content, which the inbox never looks into.
 
 import type { Position, Recipient } from './messages.ts'
 
 interface FramePosition {
   readonly sender: string
-  /** Which of the sender's streams, as an index into `PRIORITIES`. */
-  readonly stream: number
-  /** Counts the room-wide messages of that stream, whichever way they travel. */
+  /** Which of the sender's sequences, as an index into `PRIORITIES`. */
+  readonly priorityIndex: number
+  /** Counts the room-wide messages of that sequence, whichever way they travel. */
   readonly number: number
 }
 
 export interface ReceivedFrame<Message> extends FramePosition {
   readonly kind: 'frame'
-  /** The number of the stream's previous frame. The messages in between went only over links. */
+  /** The number of the sequence's previous frame. The messages in between went only over links. */
   readonly previous: number
   /**
    * The members that were sent a copy over their links, and must use that instead of this frame.
@@ -37,7 +37,7 @@ export interface ReceivedFrame<Message> extends FramePosition {
 export interface ReceivedFromLink<Message> {
   readonly kind: 'linkMessage'
   readonly sender: string
-  /** The message's stream, and its place in that stream. */
+  /** The message's sequence, and its place in that sequence. */
   readonly position: Position
   readonly message: Message
 }
@@ -52,7 +52,7 @@ export interface UnreadableFrame extends FramePosition {
   readonly isForUs: boolean
 }
 
-/** A message that the edge has forwarded without logging it. It belongs to no stream. */
+/** A message that the edge has forwarded without logging it. It belongs to no sequence. */
 export interface UnreliableMessage<Message> {
   readonly kind: 'unreliable'
   readonly sender: string

@@ -5,8 +5,9 @@
 // A message to the whole room arrives as a *copy* over the sender's link, as a *frame* in the
 // room's log, or both. A frame can be a mere placeholder that tells us to wait for the copy.
 //
-// A *stream* is the messages of one sender and priority, which incoming-stream.ts puts in order.
-// This class limits how long a stream waits for a missing message, and how much it holds meanwhile.
+// A *sequence* is the messages of one sender and priority, which incoming-sequence.ts puts in
+// order. This class limits how long a sequence waits for a missing message, and how much it holds
+// meanwhile.
 //
 // Invariants
 // 1. Each message is delivered or discarded exactly once. Messages with the same sender and
@@ -30,7 +31,7 @@ import type {
   UnreadableFrame,
   UnreliableMessage,
 } from './inbox-interface.ts'
-import { IncomingStream } from './incoming-stream.ts'
+import { IncomingSequence } from './incoming-sequence.ts'
 
 export type { InboxEffect, InboxInput } from './inbox-interface.ts'
 
@@ -45,7 +46,7 @@ const LOST_WAIT_MS = 3_000
  */
 const LATE_WAIT_MS = 2 * RECONNECT_GRACE_MS
 /**
- * Maximum size of the frames that wait for earlier messages. Beyond it, the stream that holds
+ * Maximum size of the frames that wait for earlier messages. Beyond it, the sequence that holds
  * the most stops waiting.
  */
 const WAITING_BYTES_MAX = 4 * MIB
@@ -54,7 +55,7 @@ const FORMER_SENDERS_MAX = 4_096
 
 interface SenderState<Message> {
   /** By priority. They are created on first use, because most senders use only one. */
-  readonly streams: IncomingStream<Message>[]
+  readonly sequences: IncomingSequence<Message>[]
   /** The number by which the sender's frames refer to us, once it has told us. */
   alias: number | undefined
   /** The highest counter of the sender's unreliable frames. Lower ones are repeats or late. */
@@ -65,12 +66,12 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
   readonly #connectionId: string
   readonly #senders = new Map<string, SenderState<Message>>()
   readonly #formerSenders = new BoundedMap<string, SenderState<Message>>(FORMER_SENDERS_MAX)
-  /** The streams that wait for a missing message, and since when. */
-  readonly #waitingSinceMs = new Map<IncomingStream<Message>, number>()
+  /** The sequences that wait for a missing message, and since when. */
+  readonly #waitingSinceMs = new Map<IncomingSequence<Message>, number>()
   /** Counts the *outages*, in which we miss a part of the log: a `logGap`, or leaving the room. */
   #outageCount = 0
-  /** Tells us whether there has been an outage since a stream's last frame. */
-  readonly #outageCountAtLastFrame = new WeakMap<IncomingStream<Message>, number>()
+  /** Tells us whether there has been an outage since a sequence's last frame. */
+  readonly #outageCountAtLastFrame = new WeakMap<IncomingSequence<Message>, number>()
   /** The time of the last `logGap`: we had reconnected, and found a part of the log missing. */
   #lastLogGapAtMs = Number.NEGATIVE_INFINITY
   #isOnline = false
@@ -83,8 +84,8 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
 
   get wakeAtMs(): number | undefined {
     let next = NEVER
-    for (const [stream, sinceMs] of this.#waitingSinceMs) {
-      next = Math.min(next, sinceMs + this.#maxWaitMs(stream, sinceMs))
+    for (const [sequence, sinceMs] of this.#waitingSinceMs) {
+      next = Math.min(next, sinceMs + this.#maxWaitMs(sequence, sinceMs))
     }
 
     return next === NEVER ? undefined : next
@@ -128,24 +129,24 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
   /** Returns the state of a sender, which is revived if it had left, and created if it is new. */
   #getOrCreateSender(id: string): SenderState<Message> {
     const known = this.#senders.get(id) ?? this.#formerSenders.get(id)
-    const sender = known ?? { streams: [], alias: undefined, unreliableCounter: 0 }
+    const sender = known ?? { sequences: [], alias: undefined, unreliableCounter: 0 }
 
     this.#formerSenders.delete(id)
     this.#senders.set(id, sender)
     return sender
   }
 
-  #getOrCreateStream(senderId: string, priorityIndex: number): IncomingStream<Message> {
-    const { streams } = this.#getOrCreateSender(senderId)
-    streams[priorityIndex] ??= new IncomingStream({
+  #getOrCreateSequence(senderId: string, priorityIndex: number): IncomingSequence<Message> {
+    const { sequences } = this.#getOrCreateSender(senderId)
+    sequences[priorityIndex] ??= new IncomingSequence({
       emit: (kind, message) => this.#emit(kind, message),
       missed: () => this.#reportLoss(senderId),
     })
 
-    return streams[priorityIndex]
+    return sequences[priorityIndex]
   }
 
-  /** Empties the sender's streams by skipping their gaps, and remembers only their counters. */
+  /** Empties the sender's sequences by skipping their gaps, and remembers only their counters. */
   #removeSender(id: string, { isBlocked }: { readonly isBlocked: boolean }): void {
     // A block must be recorded even for a sender from whom we have had nothing yet.
     const needsRecord = isBlocked || this.#senders.has(id)
@@ -155,14 +156,14 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
 
     const sender = this.#getOrCreateSender(id)
     for (const priorityIndex of PRIORITIES.keys()) {
-      const stream = this.#getOrCreateStream(id, priorityIndex)
+      const sequence = this.#getOrCreateSequence(id, priorityIndex)
       if (isBlocked) {
-        // The stream reports no losses until a later message tells it where to resume.
-        stream.restart({ isBlocked })
+        // The sequence reports no losses until a later message tells it where to resume.
+        sequence.restart({ isBlocked })
       }
 
-      while (this.#waitingSinceMs.has(stream)) {
-        this.#skipGap(stream)
+      while (this.#waitingSinceMs.has(sequence)) {
+        this.#skipGap(sequence)
       }
     }
 
@@ -176,9 +177,9 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
     }
 
     // If we join again, we must find out anew at which number each sender's messages to us begin.
-    const allStreams = [...this.#formerSenders.values()].flatMap(({ streams }) => streams)
-    for (const stream of allStreams) {
-      stream.restart({ isBlocked: false })
+    const allSequences = [...this.#formerSenders.values()].flatMap(({ sequences }) => sequences)
+    for (const sequence of allSequences) {
+      sequence.restart({ isBlocked: false })
     }
 
     // We will not see what is logged until our next join.
@@ -193,9 +194,9 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
       this.#getOrCreateSender(sender).alias = position.alias
     }
 
-    const stream = this.#getOrCreateStream(sender, position.stream)
-    stream.addFromLink(position, message, this.#nowMs)
-    this.#deliverReady(stream)
+    const sequence = this.#getOrCreateSequence(sender, position.priorityIndex)
+    sequence.addFromLink(position, message, this.#nowMs)
+    this.#deliverReady(sequence)
   }
 
   #receiveFrame(frame: ReceivedFrame<Message>): void {
@@ -204,35 +205,37 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
     const { alias } = this.#getOrCreateSender(frame.sender)
     const wasSentCopy = frame.copiedTo.some((name) => name === alias || name === this.#connectionId)
 
-    const stream = this.#getOrCreateStream(frame.sender, frame.stream)
-    this.#outageCountAtLastFrame.set(stream, this.#outageCount)
-    stream.addFrame(frame, wasSentCopy, this.#nowMs)
+    const sequence = this.#getOrCreateSequence(frame.sender, frame.priorityIndex)
+    this.#outageCountAtLastFrame.set(sequence, this.#outageCount)
+    sequence.addFrame(frame, wasSentCopy, this.#nowMs)
 
-    this.#deliverReady(stream)
+    this.#deliverReady(sequence)
     this.#enforceMemoryLimit()
   }
 
   #enforceMemoryLimit(): void {
-    let streams = [...this.#waitingSinceMs.keys()]
+    let sequences = [...this.#waitingSinceMs.keys()]
 
-    while (streams.reduce((sum, stream) => sum + stream.waitingBytes, 0) > WAITING_BYTES_MAX) {
-      const heaviest = streams.reduce((largest, stream) =>
-        stream.waitingBytes > largest.waitingBytes ? stream : largest,
+    while (
+      sequences.reduce((sum, sequence) => sum + sequence.waitingBytes, 0) > WAITING_BYTES_MAX
+    ) {
+      const heaviest = sequences.reduce((largest, sequence) =>
+        sequence.waitingBytes > largest.waitingBytes ? sequence : largest,
       )
 
       this.#skipGap(heaviest)
-      streams = [...this.#waitingSinceMs.keys()]
+      sequences = [...this.#waitingSinceMs.keys()]
     }
   }
 
   #skipUnreadable(frame: UnreadableFrame): void {
-    const stream = this.#getOrCreateStream(frame.sender, frame.stream)
-    const hasProgressed = stream.skipUnreadable(frame.number, frame.isForUs)
+    const sequence = this.#getOrCreateSequence(frame.sender, frame.priorityIndex)
+    const hasProgressed = sequence.skipUnreadable(frame.number, frame.isForUs)
     if (hasProgressed) {
-      this.#waitingSinceMs.delete(stream)
+      this.#waitingSinceMs.delete(sequence)
     }
 
-    this.#deliverReady(stream)
+    this.#deliverReady(sequence)
   }
 
   #receiveUnreliable({ sender, counter, message }: UnreliableMessage<Message>): void {
@@ -241,18 +244,18 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
     state.unreliableCounter = Math.max(state.unreliableCounter, counter)
   }
 
-  /** Lets the stream deliver what it can. Its wait begins again whenever it makes progress. */
-  #deliverReady(stream: IncomingStream<Message>): void {
-    const hasProgressed = stream.deliverReady()
+  /** Lets the sequence deliver what it can. Its wait begins again whenever it makes progress. */
+  #deliverReady(sequence: IncomingSequence<Message>): void {
+    const hasProgressed = sequence.deliverReady()
 
-    if (stream.isEmpty) {
-      this.#waitingSinceMs.delete(stream)
-    } else if (hasProgressed || !this.#waitingSinceMs.has(stream)) {
-      this.#waitingSinceMs.set(stream, this.#nowMs)
+    if (sequence.isEmpty) {
+      this.#waitingSinceMs.delete(sequence)
+    } else if (hasProgressed || !this.#waitingSinceMs.has(sequence)) {
+      this.#waitingSinceMs.set(sequence, this.#nowMs)
     }
   }
 
-  /** A frame without content passes through its stream too, but yields no effect. */
+  /** A frame without content passes through its sequence too, but yields no effect. */
   #emit(kind: 'deliver' | 'repeat' | 'overtaken', message: Message | undefined): void {
     if (message !== undefined) {
       this.#effects.push({ kind, message })
@@ -261,12 +264,12 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
 
   // ---- losses -----------------------------------------------------------------------------------
   //
-  // A stream with a gap in its numbers waits for a limited time. It then reports the loss and moves
-  // on.
+  // A sequence with a gap in its numbers waits for a limited time. It then reports the loss and
+  // moves on.
 
-  /** Returns how long a stream waits for the message that holds it up. */
-  #maxWaitMs(stream: IncomingStream<Message>, sinceMs: number): number {
-    const { missing } = stream
+  /** Returns how long a sequence waits for the message that holds it up. */
+  #maxWaitMs(sequence: IncomingSequence<Message>, sinceMs: number): number {
+    const { missing } = sequence
 
     // We have the message's frame, with its content, and wait only for the copy that it promised.
     if (missing === 'copy') {
@@ -282,8 +285,8 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
     }
 
     // Otherwise an earlier message is missing. It is probably lost if the log has already brought a
-    // later one ('frame'), or if there has been an outage since the stream's last frame.
-    const hasHadOutage = this.#outageCount > (this.#outageCountAtLastFrame.get(stream) ?? 0)
+    // later one ('frame'), or if there has been an outage since the sequence's last frame.
+    const hasHadOutage = this.#outageCount > (this.#outageCountAtLastFrame.get(sequence) ?? 0)
     const seemsLost = missing === 'frame' || hasHadOutage
     return seemsLost && this.#isOnline ? LOST_WAIT_MS : LATE_WAIT_MS
   }
@@ -291,33 +294,33 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
   /** All waits begin again, because their length depends on whether we are online. */
   #setOnline(isOnline: boolean): void {
     this.#isOnline = isOnline
-    for (const stream of this.#waitingSinceMs.keys()) {
-      this.#waitingSinceMs.set(stream, this.#nowMs)
+    for (const sequence of this.#waitingSinceMs.keys()) {
+      this.#waitingSinceMs.set(sequence, this.#nowMs)
     }
   }
 
   #skipOverdueGaps(): void {
-    // If a stream stops at another gap after `#skipGap`, it is added to the end of the map again,
+    // If a sequence stops at another gap after `#skipGap`, it is added to the end of the map again,
     // so this loop visits it once more.
-    for (const [stream, sinceMs] of this.#waitingSinceMs) {
-      if (sinceMs + this.#maxWaitMs(stream, sinceMs) > this.#nowMs) {
+    for (const [sequence, sinceMs] of this.#waitingSinceMs) {
+      if (sinceMs + this.#maxWaitMs(sequence, sinceMs) > this.#nowMs) {
         continue
       }
 
-      this.#skipGap(stream)
+      this.#skipGap(sequence)
 
       // The messages behind the next gap have been waiting too. If the clock started again for
       // each gap, a long disconnection would hold up the sender's new messages for minutes.
-      if (this.#waitingSinceMs.has(stream)) {
-        this.#waitingSinceMs.set(stream, Math.max(sinceMs, stream.oldestArrivalMs))
+      if (this.#waitingSinceMs.has(sequence)) {
+        this.#waitingSinceMs.set(sequence, Math.max(sinceMs, sequence.oldestArrivalMs))
       }
     }
   }
 
-  #skipGap(stream: IncomingStream<Message>): void {
-    stream.skipGap()
-    this.#waitingSinceMs.delete(stream)
-    this.#deliverReady(stream)
+  #skipGap(sequence: IncomingSequence<Message>): void {
+    sequence.skipGap()
+    this.#waitingSinceMs.delete(sequence)
+    this.#deliverReady(sequence)
   }
 
   /** Emits `missed` at most once per input and sender. */

@@ -13,12 +13,12 @@
 // - a *placeholder*, which only tells members to wait for their copies;
 // - a *loss report*, which says that the message can no longer be delivered.
 //
-// Messages are numbered within a *stream*, of which there is one for each priority.
+// Messages are numbered within a *sequence*, of which there is one for each priority.
 
 import { KIB } from '../../base/units.ts'
 import { LINK_TTL_MS } from '../../link/limits.ts'
 import { ROOM_PLAINTEXT_BYTES_MAX } from '../key/types.ts'
-import { EARLIER_JOIN_TOKEN } from './handover.ts'
+import { EARLIER_JOIN_SEND_ID } from './handover.ts'
 import {
   type DataFrame,
   type LoggedMessage,
@@ -27,13 +27,13 @@ import {
   type Recipient,
 } from './messages.ts'
 import type { OutboxEffect } from './outbox-interface.ts'
-import { memberStream, type OutboxMember } from './outbox-members.ts'
+import { memberSequence, type OutboxMember } from './outbox-members.ts'
 import {
   hasFailedCopy,
   isCopied,
   markLogged,
   membersAwaitingAddressed,
-  type OutgoingStream,
+  type OutgoingSequence,
   type RetainedMessage,
 } from './outbox-state.ts'
 
@@ -55,8 +55,8 @@ const EXPIRES_AFTER_MS = LINK_TTL_MS
 /** The parts of the outbox that the writer reads, and where its effects go. */
 interface Outbox {
   readonly members: ReadonlyMap<string, OutboxMember>
-  /** The tokens of the sends whose callers are still waiting for an outcome. */
-  readonly waitingCallers: { has(token: number): boolean }
+  /** The ids of the sends whose callers are still waiting for an outcome. */
+  readonly waitingCallers: { has(sendId: number): boolean }
   emit(effect: OutboxEffect): void
 }
 
@@ -83,10 +83,10 @@ export class LogWriter {
   }
 
   /** Starts an attempt for each message that is due, in order, as far as the limits allow. */
-  appendDue(stream: OutgoingStream, nowMs: number): void {
-    for (const message of stream.retained.values()) {
+  appendDue(sequence: OutgoingSequence, nowMs: number): void {
+    for (const message of sequence.retained.values()) {
       const isFull = this.#attempts.size >= APPENDS_MAX || this.#attemptBytes >= APPEND_BYTES_MAX
-      if (message.number > stream.dueNumber || isFull) {
+      if (message.number > sequence.dueNumber || isFull) {
         return
       }
 
@@ -94,20 +94,20 @@ export class LogWriter {
         continue
       }
 
-      if (canShareNextPlaceholder(stream, message)) {
+      if (canShareNextPlaceholder(sequence, message)) {
         // The next message's placeholder covers this one, so we need not keep it any longer.
-        stream.retained.delete(message.number)
+        sequence.retained.delete(message.number)
       } else {
-        this.#startAttempt(stream, message, nowMs)
+        this.#startAttempt(sequence, message, nowMs)
       }
     }
   }
 
-  #startAttempt(stream: OutgoingStream, message: RetainedMessage, nowMs: number): void {
-    // Each frame names the `previous` one in its stream, so that members can put them in order. A
+  #startAttempt(sequence: OutgoingSequence, message: RetainedMessage, nowMs: number): void {
+    // Each frame names the `previous` one in its sequence, so that members can put them in order. A
     // message takes its place in that chain on its first attempt, and keeps it on later ones.
-    message.previous ??= stream.loggedNumber
-    markLogged(stream, message.number)
+    message.previous ??= sequence.loggedNumber
+    markLogged(sequence, message.number)
 
     const content = this.#chooseContent(message, message.previous, nowMs)
     const hasData = content.data !== undefined
@@ -120,7 +120,7 @@ export class LogWriter {
     this.#outbox.emit({
       kind: 'seal',
       attemptId: message.attemptId,
-      stream: message.stream,
+      priorityIndex: message.priorityIndex,
       number: message.number,
       ...content,
       // Copies reach only the present members, and the frame must not reveal more than they do.
@@ -176,33 +176,34 @@ export class LogWriter {
 
   /** Returns false if the log must not get the message's content. */
   #mayLogData(message: RetainedMessage, nowMs: number): boolean {
-    const { token, route, sentAtMs } = message
+    const { sendId, route, sentAtMs } = message
 
     // A message does not age while its caller is waiting for it.
-    const ageMs = this.#outbox.waitingCallers.has(token) ? 0 : nowMs - sentAtMs
+    const ageMs = this.#outbox.waitingCallers.has(sendId) ? 0 : nowMs - sentAtMs
     if (route === 'copiesOnly' || ageMs >= EXPIRES_AFTER_MS) {
       return false
     }
 
     // A recent message that was meant for the log may be read by anyone in the room. That does not
     // hold if we have left and joined again since, when the room may even have another password.
-    const isFromEarlierJoin = token === EARLIER_JOIN_TOKEN
+    const isFromEarlierJoin = sendId === EARLIER_JOIN_SEND_ID
     const isForAnyone = route === 'log' && !isFromEarlierJoin && ageMs < RESEAL_WITHIN_MS
     return isForAnyone || !this.#hasUnintendedReader(message)
   }
 
   /** True if the room has a member that we have blocked, or that joined after the message. */
-  #hasUnintendedReader({ stream, number }: RetainedMessage): boolean {
-    const joinedLater = (member: OutboxMember) => memberStream(member, stream).firstNumber > number
+  #hasUnintendedReader({ priorityIndex, number }: RetainedMessage): boolean {
+    const joinedLater = (member: OutboxMember) =>
+      memberSequence(member, priorityIndex).firstNumber > number
     return this.#hasBlockedMember || [...this.#outbox.members.values()].some(joinedLater)
   }
 
   /** Returns the members whose links still carry this message or an earlier one. */
-  #membersAwaitingCopy({ stream, number }: RetainedMessage): OutboxMember[] {
+  #membersAwaitingCopy({ priorityIndex, number }: RetainedMessage): OutboxMember[] {
     return [...this.#outbox.members.values()].filter((member) => {
       // `pending` has what the link still carries, oldest first. Each entry's `after` is the number
       // of the room-wide message that precedes that entry.
-      const [oldest] = memberStream(member, stream).pending
+      const [oldest] = memberSequence(member, priorityIndex).pending
       return oldest !== undefined && oldest.after < number
     })
   }
@@ -244,7 +245,7 @@ export class LogWriter {
  * get only a placeholder, the last placeholder makes the members wait for all of their copies.
  */
 function canShareNextPlaceholder(
-  { retained, dueNumber }: OutgoingStream,
+  { retained, dueNumber }: OutgoingSequence,
   message: RetainedMessage,
 ): boolean {
   const next = retained.get(message.number + 1)

@@ -1,12 +1,12 @@
 // The information that a sender attaches to its messages in a room, so that receivers can put them
 // in order. README.md explains the protocol.
 //
-// A sender numbers its messages to the whole room, separately for each priority (or *stream*). Such
-// a message can reach a member in two ways, and each has its own format:
+// A sender numbers its messages to the whole room, in one *sequence* for each priority. Such a
+// message can reach a member in two ways, and each has its own format:
 //
 // - Over the member's link, prefixed with a `Position`. Messages to one member also go this way.
-// - Through the room's log, as a `LoggedMessage`. The stream and the number are then in the signed
-//   header of the frame.
+// - Through the room's log, as a `LoggedMessage`. The priority and the number are then in the
+//   signed header of the frame.
 
 import { concat } from '../../base/bytes.ts'
 import { encodeCbor } from '../../base/cbor.ts'
@@ -14,10 +14,10 @@ import { PRIORITIES } from '../../base/priority-queue.ts'
 
 interface LinkPosition {
   /** The index of the message's priority. Each priority has its own order. */
-  readonly stream: number
+  readonly priorityIndex: number
   /**
-   * True if the receiver's part of the stream begins here. The earlier room-wide messages were not
-   * meant for it, so it must not wait for them.
+   * True if the receiver's part of the sequence begins here. The earlier room-wide messages were
+   * not meant for it, so it must not wait for them.
    */
   readonly isFirst: boolean
 }
@@ -25,7 +25,7 @@ interface LinkPosition {
 /** The position of a message to the whole room. */
 interface RoomWidePosition extends LinkPosition {
   readonly kind: 'roomWide'
-  /** Counts the sender's room-wide messages in this stream. It is at least 1. */
+  /** Counts the sender's room-wide messages in this sequence. It is at least 1. */
   readonly number: number
 }
 
@@ -81,11 +81,11 @@ export function isLossReport(frame: { number: number; previous: number }): boole
 
 /** Prefixes an encoded message with its position. */
 export function withPosition(position: Position, message: Uint8Array): Uint8Array {
-  const { stream, isFirst } = position
+  const { priorityIndex, isFirst } = position
   const fields =
     position.kind === 'addressed'
-      ? [stream, position.after, isFirst, position.alias]
-      : [stream, position.number, isFirst]
+      ? [priorityIndex, position.after, isFirst, position.alias]
+      : [priorityIndex, position.number, isFirst]
 
   // The fields are one CBOR value. The receiver decodes it, and passes it to `readPosition`.
   const values = [fields]
@@ -94,25 +94,25 @@ export function withPosition(position: Position, message: Uint8Array): Uint8Arra
 
 /** Returns undefined if the value is not a position. */
 export function readPosition(value: unknown): Position | undefined {
-  const [stream, numberOrAfter, isFirst, alias] = Array.isArray(value) ? value : []
-  if (!isStream(stream) || !isCount(numberOrAfter) || typeof isFirst !== 'boolean') {
+  const [priorityIndex, numberOrAfter, isFirst, alias] = Array.isArray(value) ? value : []
+  if (!isPriorityIndex(priorityIndex) || !isCount(numberOrAfter) || typeof isFirst !== 'boolean') {
     return undefined
   }
 
   // Only the position of an addressed message has a fourth field.
   if (isCount(alias)) {
-    return { kind: 'addressed', stream, isFirst, after: numberOrAfter, alias }
+    return { kind: 'addressed', priorityIndex, isFirst, after: numberOrAfter, alias }
   }
 
   if (alias === undefined && numberOrAfter > 0) {
-    return { kind: 'roomWide', stream, isFirst, number: numberOrAfter }
+    return { kind: 'roomWide', priorityIndex, isFirst, number: numberOrAfter }
   }
 
   return undefined
 }
 
 /** True if the value is the index of a priority. */
-export function isStream(value: unknown): value is number {
+export function isPriorityIndex(value: unknown): value is number {
   return isCount(value) && value < PRIORITIES.length
 }
 

@@ -6,11 +6,11 @@
 //
 // The same few fields identify things throughout:
 //
-//   member     a member of the room, by its connection id
-//   token      one call to send. The host chooses it, and gets it back in `settled`.
-//   stream     a priority, as an index into `PRIORITIES`. It has nothing to do with byte streams.
-//   number     a room-wide message, by its position among ours of the same priority
-//   attemptId  one attempt to seal and append a message, which may need several
+//   member         a member of the room, by its connection id
+//   sendId         one call to send. The host chooses it, and gets it back in `settled`.
+//   priorityIndex  a priority, as an index into `PRIORITIES`
+//   number         a room-wide message, by its position among ours of the same priority
+//   attemptId      one attempt to seal and append a message, which may need several
 
 import type { LoggedMessage } from './messages.ts'
 import type { LinkMessage } from './outbox-members.ts'
@@ -31,7 +31,7 @@ export type OutboxInput =
   | ({ readonly kind: 'sendAll' } & SendRequest)
   | ({ readonly kind: 'sendTo'; readonly member: string } & SendRequest)
   /** The caller has stopped waiting for the result. The message may still arrive. */
-  | { readonly kind: 'cancel'; readonly token: number }
+  | { readonly kind: 'cancel'; readonly sendId: number }
   /** A member is in the room. A new `membershipId` means that it has left and joined again. */
   | { readonly kind: 'memberAdded'; readonly member: string; readonly membershipId: string }
   /** `hasTimedOut` is true if the member did not reconnect in time. */
@@ -81,7 +81,7 @@ export type SealRequest = LoggedMessage & {
   readonly kind: 'seal'
   readonly attemptId: number
   /** The message's priority. Each priority is numbered and ordered separately. */
-  readonly stream: number
+  readonly priorityIndex: number
   readonly number: number
   /** True if the frame must be encrypted under a key that no former member holds. */
   readonly withoutFormerMembers: boolean
@@ -91,10 +91,10 @@ export type OutboxEffect =
   | { readonly kind: 'sendByLink'; readonly message: LinkMessage; readonly bytes: Uint8Array }
   | SealRequest
   /** Append a loss notice, so that members which lack this message report it as missed. */
-  | { readonly kind: 'reportLoss'; readonly stream: number; readonly number: number }
+  | { readonly kind: 'reportLoss'; readonly priorityIndex: number; readonly number: number }
   /** The frames that are being sealed are no longer needed. */
   | { readonly kind: 'cancelSeals' }
   /** Send the frame to the edge, which adds it to the log. */
   | { readonly kind: 'append'; readonly attemptId: number; readonly frame: Uint8Array }
-  /** The result of the send with this token. */
-  | { readonly kind: 'settled'; readonly token: number; readonly outcome: SendOutcome }
+  /** The result of the send with this id. */
+  | { readonly kind: 'settled'; readonly sendId: number; readonly outcome: SendOutcome }

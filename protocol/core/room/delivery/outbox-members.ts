@@ -5,16 +5,16 @@
 // *log*, which the edge forwards to everyone. An *addressed* message is for one member, and always
 // takes its link. A message on a link is *pending* until the member answers it or the link fails.
 //
-// The messages of each priority form a *stream*, which is identified by its index. A `…Number`
-// counts the room-wide messages of one stream, and a `…Serial` counts everything that the outbox
+// The messages of each priority form a *sequence*, which is identified by its index. A `…Number`
+// counts the room-wide messages of one sequence, and a `…Serial` counts everything that the outbox
 // has sent over any link.
 
 /** A message in the queue of one member's link. We get it back when it is no longer pending. */
 export interface LinkMessage {
   readonly member: string
   /** Identifies the call that sent the message. */
-  readonly token: number
-  readonly stream: number
+  readonly sendId: number
+  readonly priorityIndex: number
   readonly isRoomWide: boolean
   /** The number of the last room-wide message sent before this message. */
   readonly after: number
@@ -22,8 +22,8 @@ export interface LinkMessage {
   readonly bytes: number
 }
 
-/** The state of one member for one stream. */
-interface MemberStream {
+/** The state of one member for one sequence. */
+interface MemberSequence {
   /** The first room-wide message that is meant for the member. */
   readonly firstNumber: number
   /** The last room-wide message of which the member was sent a copy. */
@@ -45,21 +45,21 @@ export interface OutboxMember {
    * members read the log, so the frame names it by this random value, which only we two know.
    */
   readonly alias: number
-  readonly streams: readonly MemberStream[]
+  readonly sequences: readonly MemberSequence[]
   /** True once the member has acknowledged an addressed message, which carries its alias. */
   knowsAlias: boolean
-  /** The total size of the pending messages of all streams. */
+  /** The total size of the pending messages of all sequences. */
   pendingBytes: number
 }
 
-/** `firstNumbers` has the first message that is meant for the member, for each stream. */
+/** `firstNumbers` has the first message that is meant for the member, for each sequence. */
 export function createMember(
   id: string,
   membershipId: string,
   alias: number,
   firstNumbers: readonly number[],
 ): OutboxMember {
-  const streams = firstNumbers.map((firstNumber) => ({
+  const sequences = firstNumbers.map((firstNumber) => ({
     firstNumber,
     copiedNumber: 0,
     addressedSerial: 0,
@@ -67,21 +67,21 @@ export function createMember(
     pending: new Set<LinkMessage>(),
   }))
 
-  return { id, membershipId, alias, streams, knowsAlias: false, pendingBytes: 0 }
+  return { id, membershipId, alias, sequences, knowsAlias: false, pendingBytes: 0 }
 }
 
-export function memberStream(member: OutboxMember, index: number): MemberStream {
-  return member.streams[index] as MemberStream
+export function memberSequence(member: OutboxMember, index: number): MemberSequence {
+  return member.sequences[index] as MemberSequence
 }
 
 export function addPending(member: OutboxMember, message: LinkMessage): void {
-  memberStream(member, message.stream).pending.add(message)
+  memberSequence(member, message.priorityIndex).pending.add(message)
   member.pendingBytes += message.bytes
 }
 
 /** Returns false if the message was not pending, as when the member has rejoined since. */
 export function removePending(member: OutboxMember, message: LinkMessage): boolean {
-  const wasPending = memberStream(member, message.stream).pending.delete(message)
+  const wasPending = memberSequence(member, message.priorityIndex).pending.delete(message)
   if (wasPending) {
     member.pendingBytes -= message.bytes
   }
@@ -90,20 +90,20 @@ export function removePending(member: OutboxMember, message: LinkMessage): boole
 }
 
 /** A link preserves order, so every earlier message has either arrived or never will. */
-export function markAnswered(member: OutboxMember, { stream, serial }: LinkMessage): void {
-  const state = memberStream(member, stream)
+export function markAnswered(member: OutboxMember, { priorityIndex, serial }: LinkMessage): void {
+  const state = memberSequence(member, priorityIndex)
   state.answeredSerial = Math.max(state.answeredSerial, serial)
 }
 
 /** Returns the members to which an addressed message is on its way, with its serial number. */
 export function pendingAddressedSerials(
   members: readonly OutboxMember[],
-  stream: number,
+  priorityIndex: number,
 ): Map<OutboxMember, number> {
   const serials = new Map<OutboxMember, number>()
 
   for (const member of members) {
-    const { addressedSerial, answeredSerial } = memberStream(member, stream)
+    const { addressedSerial, answeredSerial } = memberSequence(member, priorityIndex)
     if (addressedSerial > answeredSerial) {
       serials.set(member, addressedSerial)
     }

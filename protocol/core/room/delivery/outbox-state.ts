@@ -1,19 +1,19 @@
 // The messages to the whole room that an outbox (outbox.ts) still keeps, with some queries on them.
 //
 // Such a message can reach a member in two ways: as a *copy* over our link to that member, or as a
-// *frame* in the room's log, which the edge passes on to everyone. Each priority is a *stream*, in
-// which the messages have consecutive numbers.
+// *frame* in the room's log, which the edge passes on to everyone. Each priority is a *sequence*,
+// in which the messages have consecutive numbers.
 //
 // A message for one member alone is *addressed*. A *serial* gives the order in which messages of
 // either kind were sent over a member's link.
 
-import { memberStream, type OutboxMember } from './outbox-members.ts'
+import { memberSequence, type OutboxMember } from './outbox-members.ts'
 
 export interface SendRequest {
-  /** Identifies the call, and is passed back with its outcome. Tokens count up from 1. */
-  readonly token: number
+  /** Identifies the call, and is passed back with its outcome. Send ids count up from 1. */
+  readonly sendId: number
   /** The index of the message's priority in `PRIORITIES`. */
-  readonly stream: number
+  readonly priorityIndex: number
   readonly data: Uint8Array
 }
 
@@ -53,7 +53,7 @@ export function isCopied(message: RetainedMessage): boolean {
 }
 
 /** Our room-wide messages of one priority. */
-export interface OutgoingStream {
+export interface OutgoingSequence {
   /** The number of the newest message. */
   lastNumber: number
   /** The retained messages up to this number must go to the log. */
@@ -68,13 +68,13 @@ export interface OutgoingStream {
 }
 
 /** Asks the log writer to append the retained messages up to this number. */
-export function markDue(stream: OutgoingStream, number: number): void {
-  stream.dueNumber = Math.max(stream.dueNumber, number)
+export function markDue(sequence: OutgoingSequence, number: number): void {
+  sequence.dueNumber = Math.max(sequence.dueNumber, number)
 }
 
 /** Makes the members wait for this number before later frames, and report it if it never comes. */
-export function markLogged(stream: OutgoingStream, number: number): void {
-  stream.loggedNumber = Math.max(stream.loggedNumber, number)
+export function markLogged(sequence: OutgoingSequence, number: number): void {
+  sequence.loggedNumber = Math.max(sequence.loggedNumber, number)
 }
 
 /** Returns the members that still await both their copy and an earlier addressed message. */
@@ -83,7 +83,7 @@ export function membersAwaitingAddressed(message: RetainedMessage): OutboxMember
 
   for (const [member, serial] of message.mustFollow) {
     // Once the member has answered a serial, no earlier message can still be on its way.
-    const { answeredSerial } = memberStream(member, message.stream)
+    const { answeredSerial } = memberSequence(member, message.priorityIndex)
     if (message.unconfirmed.get(member) === 'pending' && answeredSerial < serial) {
       remaining.push(member)
     }

@@ -1,6 +1,6 @@
 // The sending half of message delivery in a room (README.md), which is run by
 // client/core/room/message-delivery.ts. It numbers our reliable messages separately for each
-// priority (or stream), chooses their route, and tells the caller whether a send has succeeded.
+// priority, chooses their route, and tells the caller whether a send has succeeded.
 //
 // An *addressed* message is for one member, and takes its link. A message to the whole room reaches
 // a member as a *copy* over its link, or as a *frame* in the room's *log*, which the edge forwards
@@ -36,7 +36,7 @@ import {
   createMember,
   type LinkMessage,
   markAnswered,
-  memberStream,
+  memberSequence,
   type OutboxMember,
   pendingAddressedSerials,
   removePending,
@@ -46,7 +46,7 @@ import {
   isCopied,
   markDue,
   markLogged,
-  type OutgoingStream,
+  type OutgoingSequence,
   othersMayLack,
   type RetainedMessage,
   type SendRequest,
@@ -84,9 +84,9 @@ const RETAINED_MAX = 10_000
 
 export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
   readonly #random: Random
-  readonly #streams: readonly OutgoingStream[]
+  readonly #sequences: readonly OutgoingSequence[]
   /**
-   * From our previous membership: the first number in each stream that is meant for each member.
+   * From our previous membership: the first number in each sequence that is meant for each member.
    */
   readonly #inheritedFirstNumbers: Map<string, readonly number[]>
   readonly #members = new Map<string, OutboxMember>()
@@ -96,7 +96,7 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
    * remove it only when we have caught up, or when we next send to the room.
    */
   readonly #timedOutMembers = new Set<string>()
-  /** The room-wide sends that have a number and no outcome yet, by token. */
+  /** The room-wide sends that have a number and no outcome yet, by send id. */
   readonly #unsettled = new Map<number, RetainedMessage>()
   /**
    * How many of those sends go through the log instead of as copies, and so wait for the edge's
@@ -123,7 +123,7 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
 
   constructor(handover: Handover, random: Random) {
     this.#random = random
-    this.#streams = handover.streams
+    this.#sequences = handover.sequences
     this.#inheritedFirstNumbers = new Map(handover.firstNumbers)
     this.#logWriter = new LogWriter({
       members: this.#members,
@@ -134,18 +134,18 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
 
   /** True if every room-wide message has reached the log or all members. */
   get isIdle(): boolean {
-    return this.#streams.every(({ retained }) => retained.size === 0)
+    return this.#sequences.every(({ retained }) => retained.size === 0)
   }
 
   /** Returns a copy of the state that the next outbox needs if we join the room again. */
   handOver(): Handover {
     const firstNumbers = new Map(this.#inheritedFirstNumbers)
-    for (const { membershipId, streams } of this.#members.values()) {
-      const numbers = streams.map(({ firstNumber }) => firstNumber)
+    for (const { membershipId, sequences } of this.#members.values()) {
+      const numbers = sequences.map(({ firstNumber }) => firstNumber)
       firstNumbers.set(membershipId, numbers)
     }
 
-    return { streams: this.#streams.map(copyForHandover), firstNumbers }
+    return { sequences: this.#sequences.map(copyForHandover), firstNumbers }
   }
 
   get wakeAtMs(): number | undefined {
@@ -163,8 +163,8 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
     this.#dispatch(input)
 
     if (this.#isOnline) {
-      for (const stream of this.#streams) {
-        this.#logWriter.appendDue(stream, nowMs)
+      for (const sequence of this.#sequences) {
+        this.#logWriter.appendDue(sequence, nowMs)
       }
     }
 
@@ -180,8 +180,8 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
         return this.#sendTo(input.member, input)
 
       case 'cancel':
-        this.#offlineSends = this.#offlineSends.filter(({ token }) => token !== input.token)
-        return this.#stopAwaiting(input.token)
+        this.#offlineSends = this.#offlineSends.filter(({ sendId }) => sendId !== input.sendId)
+        return this.#stopAwaiting(input.sendId)
 
       case 'memberAdded':
         return this.#addMember(input.member, input.membershipId)
@@ -239,7 +239,7 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
 
     const firstNumbers =
       this.#inheritedFirstNumbers.get(membershipId) ??
-      this.#streams.map(({ lastNumber }) => lastNumber + 1)
+      this.#sequences.map(({ lastNumber }) => lastNumber + 1)
 
     // The random number is the member's *alias*, a short name by which our frames can refer to it.
     this.#members.set(id, createMember(id, membershipId, randomU32(this.#random), firstNumbers))
@@ -255,7 +255,7 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
     this.#members.delete(id)
     this.#ackDeadlines.delete(member)
 
-    const messages = this.#streams.flatMap(({ retained }) => [...retained.values()])
+    const messages = this.#sequences.flatMap(({ retained }) => [...retained.values()])
     for (const message of messages) {
       if (message.unconfirmed.delete(member)) {
         this.#releaseIfConfirmed(message)
@@ -293,7 +293,7 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
   // ---- sending ----------------------------------------------------------------------------------
 
   #sendAll(send: SendRequest): void {
-    const { token } = send
+    const { sendId } = send
     this.#removeTimedOutMembers()
 
     // While we are offline, we cannot know that the room is empty. Later sends queue behind a
@@ -302,11 +302,11 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
     const mustDefer = !this.#isOnline && (isAlone || this.#offlineSends.length > 0)
 
     if (this.#awaitingEdgeCount + this.#offlineSends.length >= UNCONFIRMED_MAX) {
-      this.#effects.push({ kind: 'settled', token, outcome: 'queue-full' })
+      this.#effects.push({ kind: 'settled', sendId, outcome: 'queue-full' })
     } else if (mustDefer) {
       this.#offlineSends.push(send)
     } else if (isAlone) {
-      this.#effects.push({ kind: 'settled', token, outcome: 'empty' })
+      this.#effects.push({ kind: 'settled', sendId, outcome: 'empty' })
     } else {
       this.#distribute(send)
     }
@@ -314,20 +314,20 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
 
   /** Numbers a room-wide message, and decides whether it travels as copies or through the log. */
   #distribute(send: SendRequest): void {
-    const { token, data } = send
+    const { sendId, data } = send
     const members = [...this.#members.values()]
-    const stream = this.#stream(send.stream)
+    const sequence = this.#sequence(send.priorityIndex)
 
     // An addressed message may still be on its way to some members, and this one must not overtake
     // it. A frame would name those members to make them wait, and each name takes space.
-    const addressedInFlight = pendingAddressedSerials(members, send.stream)
+    const addressedInFlight = pendingAddressedSerials(members, send.priorityIndex)
     const frameBytes = data.length + RECIPIENT_BYTES_MAX * addressedInFlight.size
 
     const message: RetainedMessage = {
-      token,
-      stream: send.stream,
+      sendId,
+      priorityIndex: send.priorityIndex,
       data,
-      number: ++stream.lastNumber,
+      number: ++sequence.lastNumber,
       sentAtMs: this.#nowMs,
       route: chooseRoute(members, frameBytes),
       unconfirmed: new Map(),
@@ -335,13 +335,13 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
     }
 
     this.#retain(message)
-    this.#unsettled.set(token, message)
+    this.#unsettled.set(sendId, message)
 
     if (isCopied(message)) {
       this.#sendCopies(message, members)
     } else {
       this.#awaitingEdgeCount++
-      markDue(stream, message.number)
+      markDue(sequence, message.number)
 
       // The frame could overtake an addressed message that is still on its way. Its recipient
       // therefore also gets a copy, which follows that message on the link.
@@ -351,29 +351,29 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
 
   /** Stores a message. Beyond the limit, the oldest one is dropped and counts as lost. */
   #retain(message: RetainedMessage): void {
-    const stream = this.#stream(message.stream)
-    stream.retained.set(message.number, message)
+    const sequence = this.#sequence(message.priorityIndex)
+    sequence.retained.set(message.number, message)
 
-    const [oldest] = stream.retained.values()
-    if (oldest !== undefined && stream.retained.size > RETAINED_MAX) {
+    const [oldest] = sequence.retained.values()
+    if (oldest !== undefined && sequence.retained.size > RETAINED_MAX) {
       // We act as if it had been logged. The next frame then names it as its predecessor, so a
       // member that lacks it reports it as missed.
-      markLogged(stream, oldest.number)
+      markLogged(sequence, oldest.number)
       this.#release(oldest)
     }
   }
 
   #sendCopies(message: RetainedMessage, members: readonly OutboxMember[]): void {
-    const { stream, number, data } = message
+    const { priorityIndex, number, data } = message
 
     // A message can be large, so we do not encode it for each member. The encoding depends only on
     // `isFirst`, so there are at most two.
     const encodings = new Map<boolean, Uint8Array>()
 
     for (const member of members) {
-      const state = memberStream(member, stream)
+      const state = memberSequence(member, priorityIndex)
       const isFirst = number === state.firstNumber
-      const position: Position = { kind: 'roomWide', stream, number, isFirst }
+      const position: Position = { kind: 'roomWide', priorityIndex, number, isFirst }
       const bytes = encodings.get(isFirst) ?? withPosition(position, data)
       encodings.set(isFirst, bytes)
 
@@ -385,30 +385,30 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
         this.#ackDeadlines.set(member, this.#nowMs + ACKNOWLEDGE_WITHIN_MS)
       }
 
-      this.#sendByLink(member, message.token, position, bytes)
+      this.#sendByLink(member, message.sendId, position, bytes)
     }
   }
 
-  #sendTo(id: string, { token, stream, data }: SendRequest): void {
+  #sendTo(id: string, { sendId, priorityIndex, data }: SendRequest): void {
     const member = this.#members.get(id)
     if (member === undefined) {
-      this.#effects.push({ kind: 'settled', token, outcome: 'unreachable' })
+      this.#effects.push({ kind: 'settled', sendId, outcome: 'unreachable' })
       return
     }
 
-    this.#sendMissingCopies(member, stream)
+    this.#sendMissingCopies(member, priorityIndex)
 
-    const state = memberStream(member, stream)
-    const { lastNumber } = this.#stream(stream)
+    const state = memberSequence(member, priorityIndex)
+    const { lastNumber } = this.#sequence(priorityIndex)
     const position: Position = {
       kind: 'addressed',
-      stream,
+      priorityIndex,
       after: lastNumber,
       isFirst: lastNumber < state.firstNumber,
       alias: member.alias,
     }
 
-    this.#sendByLink(member, token, position, withPosition(position, data))
+    this.#sendByLink(member, sendId, position, withPosition(position, data))
     state.addressedSerial = this.#lastSerial
   }
 
@@ -417,9 +417,9 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
    * are still waiting for the log, it would be stuck while we are disconnected from the edge. So we
    * first send the member copies of them.
    */
-  #sendMissingCopies(member: OutboxMember, stream: number): void {
-    const state = memberStream(member, stream)
-    const { lastNumber, retained } = this.#stream(stream)
+  #sendMissingCopies(member: OutboxMember, priorityIndex: number): void {
+    const state = memberSequence(member, priorityIndex)
+    const { lastNumber, retained } = this.#sequence(priorityIndex)
     if (state.copiedNumber >= lastNumber) {
       return
     }
@@ -435,11 +435,11 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
     }
   }
 
-  #sendByLink(member: OutboxMember, token: number, position: Position, bytes: Uint8Array): void {
+  #sendByLink(member: OutboxMember, sendId: number, position: Position, bytes: Uint8Array): void {
     const message: LinkMessage = {
       member: member.id,
-      token,
-      stream: position.stream,
+      sendId,
+      priorityIndex: position.priorityIndex,
       isRoomWide: position.kind === 'roomWide',
       after: position.kind === 'roomWide' ? position.number - 1 : position.after,
       serial: ++this.#lastSerial,
@@ -460,7 +460,7 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
 
   #onLinkSettled(sent: LinkMessage, outcome: LinkOutcome): void {
     // `after` is the number of the preceding room-wide message, so a copy's own is one higher.
-    const { retained } = this.#stream(sent.stream)
+    const { retained } = this.#sequence(sent.priorityIndex)
     const original = sent.isRoomWide ? retained.get(sent.after + 1) : undefined
 
     // A room-wide send succeeds with its first acknowledgement, because the other members will
@@ -468,7 +468,7 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
     // them, so the send then succeeds only if all the others have confirmed the message too.
     const isDelivered = outcome === 'delivered'
     if (isDelivered && (this.#canReportLoss || !othersMayLack(original, sent.member))) {
-      this.#settleOnce(sent.token, 'member')
+      this.#settleOnce(sent.sendId, 'member')
     }
 
     const member = this.#members.get(sent.member)
@@ -494,7 +494,7 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
   #onCopySettled(message: RetainedMessage, member: OutboxMember, outcome: LinkOutcome): void {
     if (outcome === 'failed' || outcome === 'absent') {
       message.unconfirmed.set(member, 'failed')
-      markDue(this.#stream(message.stream), message.number)
+      markDue(this.#sequence(message.priorityIndex), message.number)
     } else {
       message.unconfirmed.delete(member)
       this.#releaseIfConfirmed(message)
@@ -515,7 +515,7 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
     if (isCopied(message) && message.unconfirmed.size === 0) {
       // The send is still unsettled only if every member has rejected the message or left.
       const isEmpty = this.#isOnline && this.#members.size === 0
-      this.#settleOnce(message.token, isEmpty ? 'empty' : 'unreachable')
+      this.#settleOnce(message.sendId, isEmpty ? 'empty' : 'unreachable')
       this.#release(message)
     }
   }
@@ -535,9 +535,9 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
       this.#ackDeadlines.delete(member)
 
       // The member is slow or unreachable, so the copies that it lacks go to the log too.
-      for (const [index, { pending, copiedNumber }] of member.streams.entries()) {
+      for (const [index, { pending, copiedNumber }] of member.sequences.entries()) {
         if (pending.size > 0) {
-          markDue(this.#stream(index), copiedNumber)
+          markDue(this.#sequence(index), copiedNumber)
         }
       }
     }
@@ -554,9 +554,9 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
     // A frame with only the message's number does not deliver it, so the copies decide the outcome.
     const { message, hasData } = attempt
     if (hasData) {
-      this.#settleOnce(message.token, 'edge')
+      this.#settleOnce(message.sendId, 'edge')
     } else if (!hasPendingCopy(message)) {
-      this.#settleOnce(message.token, 'unreachable')
+      this.#settleOnce(message.sendId, 'unreachable')
     }
 
     this.#release(message)
@@ -566,25 +566,29 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
   #beginClosing(): void {
     this.#reportLossesAtMs = this.#nowMs + CLOSING_PATIENCE_MS
 
-    for (const stream of this.#streams) {
-      markDue(stream, stream.lastNumber)
+    for (const sequence of this.#sequences) {
+      markDue(sequence, sequence.lastNumber)
     }
   }
 
   /**
-   * Called late in closing. For each stream, sends a loss notice for the newest message that is not
-   * on its way to the log. A message whose caller is still waiting is passed over, because that
+   * Called late in closing. For each sequence, sends a loss notice for the newest message that is
+   * not on its way to the log. A message whose caller is still waiting is passed over, because that
    * caller can be told of the failure instead.
    */
   #reportLosses(): void {
-    for (const { retained } of this.#streams) {
+    for (const { retained } of this.#sequences) {
       const lost = [...retained.values()].findLast((message) => {
-        const isCallerWaiting = this.#unsettled.has(message.token)
+        const isCallerWaiting = this.#unsettled.has(message.sendId)
         return !isCallerWaiting && !this.#logWriter.isOnItsWay(message)
       })
 
       if (lost !== undefined) {
-        this.#effects.push({ kind: 'reportLoss', stream: lost.stream, number: lost.number })
+        this.#effects.push({
+          kind: 'reportLoss',
+          priorityIndex: lost.priorityIndex,
+          number: lost.number,
+        })
       }
     }
   }
@@ -594,28 +598,28 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
   /** Stops retaining a message. */
   #release(message: RetainedMessage): void {
     this.#logWriter.endAttempt(message)
-    this.#stream(message.stream).retained.delete(message.number)
+    this.#sequence(message.priorityIndex).retained.delete(message.number)
   }
 
   /** Reports the outcome of a send, unless it has one already or was cancelled. */
-  #settleOnce(token: number, outcome: SendOutcome): void {
-    if (this.#unsettled.has(token)) {
-      this.#effects.push({ kind: 'settled', token, outcome })
+  #settleOnce(sendId: number, outcome: SendOutcome): void {
+    if (this.#unsettled.has(sendId)) {
+      this.#effects.push({ kind: 'settled', sendId, outcome })
     }
 
-    this.#stopAwaiting(token)
+    this.#stopAwaiting(sendId)
   }
 
-  #stopAwaiting(token: number): void {
-    if (this.#unsettled.get(token)?.route === 'log') {
+  #stopAwaiting(sendId: number): void {
+    if (this.#unsettled.get(sendId)?.route === 'log') {
       this.#awaitingEdgeCount--
     }
 
-    this.#unsettled.delete(token)
+    this.#unsettled.delete(sendId)
   }
 
-  #stream(index: number): OutgoingStream {
-    return this.#streams[index] as OutgoingStream
+  #sequence(index: number): OutgoingSequence {
+    return this.#sequences[index] as OutgoingSequence
   }
 }
 

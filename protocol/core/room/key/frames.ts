@@ -1,6 +1,6 @@
 // The format of every frame that a member sends to a whole room, with sizes in bytes:
 //
-//   kind (1) ‖ key id (16) ‖ stream (1) ‖ counter (6) ‖ position seen (6 + 4) ‖ nonce (12)
+//   kind (1) ‖ key id (16) ‖ priority (1) ‖ counter (6) ‖ position seen (6 + 4) ‖ nonce (12)
 //     ‖ body ‖ signature (64)
 //
 // The body is normally a message that has been padded (here) and then encrypted with the room's key
@@ -26,9 +26,9 @@ export const HEADER = t.record({
   kind: t.code({ reliable: 0xb5, unreliable: 0xb6, presence: 0xb7, epoch: EPOCH_RECORD_KIND }),
   keyId: ID,
   /**
-   * Each message priority is a stream with its own order, in which `counter` numbers the frames.
+   * Each message priority has its own order, in which `counter` numbers the frames.
    */
-  stream: t.u8,
+  priorityIndex: t.u8,
   counter: t.u48,
   /**
    * The last join or `epoch` frame that the sender had read in the room's log, which is the edge's

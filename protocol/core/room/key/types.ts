@@ -31,9 +31,9 @@ export type FrameKind = 'reliable' | 'unreliable' | 'presence'
 /** The signed fields by which a receiver detects repeated, reordered and missing frames. */
 export interface FrameLabel {
   readonly kind: FrameKind
-  /** Each message priority is a stream with its own order. */
-  readonly stream: number
-  /** The frame's number among the sender's frames of this kind and stream. */
+  /** Each message priority has its own order. */
+  readonly priorityIndex: number
+  /** The frame's number among the sender's frames of this kind and priority. */
   readonly counter: number
 }
 

@@ -34,7 +34,9 @@ it('drops a datagram that claims a place in the order of reliable messages', () 
     isCompressed: false,
   })
 
-  receive(withPosition({ kind: 'roomWide', stream: 0, number: 1_000, isFirst: false }, message))
+  receive(
+    withPosition({ kind: 'roomWide', priorityIndex: 0, number: 1_000, isFirst: false }, message),
+  )
   receive(message)
 
   expect(events).toEqual(['malformed', 'delivered'])

@@ -58,7 +58,7 @@ class Room {
   outbox = new RoomOutbox(newHandover(0), () => ++this.#draws / 2 ** 32)
   hasKey = true
   #draws = 0
-  #token = 0
+  #sendId = 0
   #nowMs = 0
 
   /** Bob is always there. The other members are called m1, m2 and so on. */
@@ -92,7 +92,7 @@ class Room {
 
   send(text: string, { to, bytes = 0 }: { to?: string; bytes?: number } = {}): this {
     const data = encodeCbor([text, new Uint8Array(bytes)], 'text')
-    const send = { token: ++this.#token, stream: NORMAL, data }
+    const send = { sendId: ++this.#sendId, priorityIndex: NORMAL, data }
     return this.ada(to ? { kind: 'sendTo', member: to, ...send } : { kind: 'sendAll', ...send })
   }
 
@@ -406,7 +406,7 @@ describe('a large room', () => {
   })
 
   it('reports a frame whose key is unavailable, but not one from before our join', () => {
-    const unreadable = { kind: 'unreadable', sender: 'ada', stream: NORMAL } as const
+    const unreadable = { kind: 'unreadable', sender: 'ada', priorityIndex: NORMAL } as const
     const room = largeRoom().dispatchToInbox('bob', { ...unreadable, number: 1, isForUs: false })
     expect(room.bob.received).toEqual([])
     expect(
@@ -432,7 +432,13 @@ describe('a large room', () => {
 
   it('loses no message because the frames of another sender fill the inbox', () => {
     const room = largeRoom()
-    const frame = { sender: 'eve', stream: NORMAL, previous: 0, isLost: false, message: undefined }
+    const frame = {
+      sender: 'eve',
+      priorityIndex: NORMAL,
+      previous: 0,
+      isLost: false,
+      message: undefined,
+    }
 
     for (let number = 1; number <= 64; number++) {
       room.dispatchToInbox('bob', {
@@ -501,7 +507,7 @@ describe('a large room', () => {
 
   it('reports a message as missed instead of delivering it many minutes after its timeout', () => {
     const room = largeRoom().send('one').settle().ada({ kind: 'online', isOnline: false })
-    room.send('stale').ada({ kind: 'cancel', token: 2 }).after(600_000)
+    room.send('stale').ada({ kind: 'cancel', sendId: 2 }).after(600_000)
     room.ada({ kind: 'online', isOnline: true }).settle().after(3_000)
     expect(room.bob.received).toEqual(['one', 'missed'])
   })

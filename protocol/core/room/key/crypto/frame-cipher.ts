@@ -53,9 +53,9 @@ export class FrameCipher {
    */
   async seal(key: FrameKey, content: FrameContent, seen: LogPosition): Promise<Uint8Array> {
     const { suite, self } = this.#options
-    const { kind, stream, counter, plaintext } = content
+    const { kind, priorityIndex, counter, plaintext } = content
     const nonce = suite.random(SIZES.nonce)
-    const header = t.encode(HEADER, { kind, keyId: key.id, stream, counter, seen, nonce })
+    const header = t.encode(HEADER, { kind, keyId: key.id, priorityIndex, counter, seen, nonce })
 
     const cipher = await this.#cipherFor(key)
 
@@ -67,9 +67,16 @@ export class FrameCipher {
   }
 
   signRecord({ keyId, presenceId, seen }: EpochRecord): Promise<Uint8Array> {
-    // A record is not encrypted, so its nonce, stream and counter are unused and zero.
+    // A record is not encrypted, so its nonce, priority and counter are unused and zero.
     const nonce = new Uint8Array(SIZES.nonce)
-    const header = t.encode(HEADER, { kind: 'epoch', keyId, stream: 0, counter: 0, seen, nonce })
+    const header = t.encode(HEADER, {
+      kind: 'epoch',
+      keyId,
+      priorityIndex: 0,
+      counter: 0,
+      seen,
+      nonce,
+    })
     return this.#sign(header, t.encode(ID, presenceId))
   }
 

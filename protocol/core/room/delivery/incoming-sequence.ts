@@ -43,7 +43,7 @@ interface AddressedMessage<Message> {
   readonly arrivedAtMs: number
 }
 
-interface StreamListener<Message> {
+interface SequenceListener<Message> {
   /**
    * Called once for each arrival. It is a `repeat` if we have had the same number before, and
    * `overtaken` if it is too late to be delivered in order. A frame may have no `message`.
@@ -53,8 +53,8 @@ interface StreamListener<Message> {
   missed(): void
 }
 
-export class IncomingStream<Message> {
-  readonly #listener: StreamListener<Message>
+export class IncomingSequence<Message> {
+  readonly #listener: SequenceListener<Message>
   /**
    * The sender may have been in the room long before us, so we do not know our first number until a
    * message tells us. A sender that we have blocked starts afresh too, and causes no loss reports.
@@ -75,7 +75,7 @@ export class IncomingStream<Message> {
   #lowestNumber = Infinity
   #waitingBytes = 0
 
-  constructor(listener: StreamListener<Message>) {
+  constructor(listener: SequenceListener<Message>) {
     this.#listener = listener
   }
 
