@@ -12,7 +12,7 @@ export const LINK: Resources = [
 
 export const STREAMS: Resources = [
   { '#streams': ['#streams', '#localCount'] },
-  { '#inFlight': ['#byToken', '#bytes'] },
+  { '#inFlight': ['#bySendId', '#bytes'] },
   'wakeAtMs',
 ]
 
@@ -35,13 +35,13 @@ export const ROOM_OUTBOX: Resources = [
   '#offlineSends',
   '#ackDeadlines',
   { '#logWriter': ['#attempts', '#attemptBytes'] },
-  { '#streams.*': ['retained'] },
+  { '#sequences.*': ['retained'] },
   { '#members.*': ['pendingBytes'] },
 ]
 
 export const ROOM_INBOX: Resources = [
   '#waitingSinceMs',
-  { '#senders.*.streams.*': ['#waitingBytes', '#waitingByNumber'] },
+  { '#senders.*.sequences.*': ['#waitingBytes', '#waitingByNumber'] },
 ]
 
 export const MEMBERSHIP: Resources = [
@@ -58,7 +58,7 @@ const CHANNELS: Resources = [
 ]
 
 const ROOM_DELIVERY: Resources = [
-  '#callsByToken',
+  '#callsBySendId',
   '#awaitedByFlush',
   { '#frames': ['#opening', '#attemptsByToken'] },
   { '#outbox': ROOM_OUTBOX },
