@@ -154,6 +154,7 @@ export class TabLinks {
 
     this.#host.peers
       .send(endpoint, encodeLinkFrame(frame), { priority, mayHandshake: true, wantsAbsenceNotice })
+      // A send fails if the link is gone, so we stop using it.
       .catch(() => this.#forget(endpoint.connectionId))
   }
 
