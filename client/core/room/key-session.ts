@@ -11,7 +11,10 @@ import { encodeCbor } from '../../../protocol/core/base/cbor.ts'
 import * as t from '../../../protocol/core/base/codec.ts'
 import { SerialQueue } from '../../../protocol/core/base/promises.ts'
 import { NO_BYTES } from '../../../protocol/core/base/units.ts'
-import { FrameCipher } from '../../../protocol/core/room/key/crypto/frame-cipher.ts'
+import {
+  type EpochRecord,
+  FrameCipher,
+} from '../../../protocol/core/room/key/crypto/frame-cipher.ts'
 import {
   memberHash,
   roomTag,
@@ -98,10 +101,6 @@ export class KeySession {
     this.#runner.dispatch(input)
   }
 
-  onOwnRecordAppended(position: LogPosition): void {
-    this.#opener.addOwnRecord(position)
-  }
-
   // ---- frames -----------------------------------------------------------------------------------
 
   /** Fetches the frame's key if necessary. `at` is set if the frame is an entry of the log. */
@@ -134,13 +133,13 @@ export class KeySession {
   }
 
   /**
-   * Tells the members that our message number `counter` in this stream is lost, by appending an
+   * Tells the members that our message number `counter` of this priority is lost, by appending an
    * empty frame with that number to the log. Only the frame's signed header matters, so it is
    * sealed with a random key that nobody has.
    */
-  async reportLoss(stream: number, counter: number): Promise<void> {
+  async reportLoss(priorityIndex: number, counter: number): Promise<void> {
     const key = { id: NO_KEY, secret: this.#client.parts.suite.random(SECRET_BYTES) }
-    const content = { kind: 'reliable', stream, counter, plaintext: NO_BYTES } as const
+    const content = { kind: 'reliable', priorityIndex, counter, plaintext: NO_BYTES } as const
     const lastSeenLogPosition = this.#machine.seen
 
     this.#room.appendLossReport(await this.#cipher.seal(key, content, lastSeenLogPosition))
@@ -256,7 +255,7 @@ export class KeySession {
         // The machine needs no word of a failure. It stops waiting for the record after a timeout.
         this.#cipher
           .signRecord(effect.record)
-          .then((frame) => this.#appendRecord(frame))
+          .then((frame) => this.#appendRecord(effect.record, frame))
           .catch(this.#client.parts.failures.reporter('announcing a room key'))
         return
 
@@ -278,9 +277,11 @@ export class KeySession {
     }
   }
 
-  #appendRecord(record: Uint8Array): void {
+  #appendRecord(record: EpochRecord, signedFrame: Uint8Array): void {
     if (!this.#closing.signal.aborted) {
-      this.#room.appendEpochRecord(record)
+      this.#room.appendEpochRecord(signedFrame, (index) => {
+        this.#opener.addOwnRecord(record, { log: this.#room.logId(), index })
+      })
     }
   }
 
