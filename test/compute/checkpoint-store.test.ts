@@ -23,3 +23,26 @@ it('a full store evicts for a new checkpoint, but not for one that it already ha
   await add(4)
   expect(dht.forget.mock.calls).toEqual([['cid 1']])
 })
+
+it('does not list an evicted checkpoint if the new one cannot be stored', async () => {
+  const dht = {
+    put: vi.fn(async (bytes: Uint8Array) => `cid ${bytes[0]}`),
+    forget: vi.fn(),
+    providers: vi.fn(),
+  }
+  const hash = { sha256: async (bytes: Uint8Array) => bytes.subarray(0, 1) }
+  const store = new CheckpointStore(memoryStorage(), dht as never, hash as never)
+  const add = (value: number) => store.add(new Uint8Array(13 * MIB).fill(value, 0, 1), 'ada', {})
+
+  for (const value of [1, 2, 3]) {
+    await add(value)
+  }
+
+  dht.put.mockRejectedValueOnce(new Error('the disk is full'))
+  await expect(add(4)).rejects.toThrow('the disk is full')
+  expect(dht.forget.mock.calls).toEqual([['cid 1']])
+
+  // This looks up the oldest checkpoint that is listed.
+  await store.resumeServing()
+  expect(dht.providers.mock.calls).toEqual([['cid 2']])
+})

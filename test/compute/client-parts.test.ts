@@ -1,31 +1,9 @@
-// Tests single parts of compute's client, with fake peers and a fake DHT.
+// Tests single parts of compute's client, with fake peers and a fake tracer.
 
 import { expect, it, vi } from 'vitest'
-import { CheckpointStore } from '../../client/compute/checkpoint-store.ts'
 import { RunningJob } from '../../client/compute/running-job.ts'
 import { TaskTracer } from '../../client/compute/task-spans.ts'
-import { memoryStorage } from '../../client/core/identity/memory-storage.ts'
-import { MIB, NO_BYTES } from '../../protocol/core/base/units.ts'
-
-it('does not list an evicted checkpoint if the new one cannot be stored', async () => {
-  const put = vi
-    .fn()
-    .mockResolvedValueOnce('oldest')
-    .mockResolvedValueOnce('second')
-    .mockResolvedValueOnce('third')
-    .mockRejectedValueOnce(new Error('the disk is full'))
-  const dht = { put, forget: vi.fn(), providers: vi.fn() }
-  const store = new CheckpointStore(memoryStorage(), dht as never)
-  const add = () => store.add(new Uint8Array(16 * MIB), 'ada', {})
-
-  await Promise.all([add(), add(), add()])
-  await expect(add()).rejects.toThrow('the disk is full')
-  expect(dht.forget).toHaveBeenCalledExactlyOnceWith('oldest')
-
-  // This looks up the oldest checkpoint that is listed.
-  await store.resumeServing()
-  expect(dht.providers).toHaveBeenCalledExactlyOnceWith('second')
-})
+import { NO_BYTES } from '../../protocol/core/base/units.ts'
 
 it('assigns no task of a job that is aborted in its first progress callback', async () => {
   const peers = { self: 'ada', workers: 1, list: [], findPeer() {}, send: vi.fn() }
@@ -44,7 +22,7 @@ it('assigns no task of a job that is aborted in its first progress callback', as
   await expect(running).rejects.toThrow('cancelled')
 })
 
-it('ends every span that it has started, even if a peer sends tasks twice or too many of them', () => {
+it('ends every span that it starts, even if a peer sends repeated or too many tasks', () => {
   const end = vi.fn()
   const start = vi.fn(() => end)
   const tracer = new TaskTracer({ report: { tracer: { start } } } as never)

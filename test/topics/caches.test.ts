@@ -33,7 +33,7 @@ it("a subscriber's cache keeps its full capacity after it has overflowed", () =>
   expect(store.recentIds()).toEqual(ids.slice(-10))
 })
 
-it('a dropped message does not shorten the time for which others wait for their certificate', () => {
+it('a dropped message does not shorten the wait of others for their certificate', () => {
   const emit = vi.fn()
   const wants = { recordAnnouncement() {}, markFound() {} }
   const certificates = new Certificates(wants as never, emit)

@@ -217,14 +217,18 @@ class FeatureRegistry implements ClientFeatures {
     }
   }
 
-  receive(from: Endpoint, message: Uint8Array): void {
-    this.#peers.receive(from, message)
+  receive(from: Endpoint, message: Uint8Array): boolean {
+    return this.#peers.receive(from, message)
+  }
+
+  receiveAbsenceNotice(from: Endpoint, message: Uint8Array): void {
+    this.#peers.receiveAbsenceNotice(from, message)
   }
 
   /** Holds an application's message until its sender appears in one of the application's rooms. */
   holdUntilJoined(from: PeerLink, bytes: Uint8Array, via: Via, handling: Handling): void {
     if (this.#closing.signal.aborted) {
-      handling.refuse('unwanted')
+      handling.reject('unwanted')
     } else {
       this.#earlyMessages.hold(from, bytes, via, handling)
     }

@@ -22,8 +22,8 @@ import type { ClientServices } from './client-services.ts'
 import { DeferredKeySession } from './deferred-key-session.ts'
 import type { RoomConnection } from './room-connection.ts'
 
-/** Reliable frames are ordered in one stream for each priority. The other kinds have only this. */
-const ONLY_STREAM = 0
+/** Only reliable frames have a priority. The other kinds put this in its place. */
+const NO_PRIORITY = 0
 
 export interface FramesClient extends ClientServices {
   /**
@@ -75,9 +75,9 @@ export class SealedFrames {
    * the token of each unconfirmed attempt to its id.
    */
   readonly #attemptsByToken = new Map<number, number>()
+  /** What to call when the edge confirms an *epoch record*, with which we announce a new key. */
+  readonly #recordCallbacksByToken = new Map<number, (position: number) => void>()
   #lastToken = 0
-  /** The token of our newest epoch record, the entry of the log that announces a new key. */
-  #epochRecordToken: number | undefined
   /** How the log continues on our current socket. The edge says so just before we enter. */
   #continuity: Continuity = 'first'
   /** Cancels the presence that is waiting to be sealed. */
@@ -90,8 +90,8 @@ export class SealedFrames {
     this.#room = room
     this.keys = new DeferredKeySession(client, {
       getMembership: () => activeRoom.membership,
-      appendEpochRecord: (frame) => {
-        this.#epochRecordToken = this.#sendToLog(frame)
+      appendEpochRecord: (frame, onAppended) => {
+        this.#recordCallbacksByToken.set(this.#sendToLog(frame), onAppended)
       },
       appendLossReport: (frame) => this.#sendToLog(frame),
       resealPresence: () => room.resealPresence(),
@@ -110,7 +110,9 @@ export class SealedFrames {
 
   /** Called when we have entered the room, also after a reconnect. */
   onSelfEntered(): void {
+    // The edge has repeated any confirmations that we missed, so no more will come.
     this.forgetAttempts()
+    this.#recordCallbacksByToken.clear()
 
     const { self } = this.#connection.machine
     if (self !== undefined) {
@@ -245,9 +247,8 @@ export class SealedFrames {
 
   /** The token may also be that of a loss report, whose confirmation nobody waits for. */
   #confirmAppend(token: number, position: number): void {
-    if (token === this.#epochRecordToken) {
-      return this.keys.onOwnRecordAppended(position)
-    }
+    this.#recordCallbacksByToken.get(token)?.(position)
+    this.#recordCallbacksByToken.delete(token)
 
     const attemptId = this.#attemptsByToken.get(token)
     if (attemptId !== undefined) {
@@ -265,7 +266,12 @@ export class SealedFrames {
     this.#sealingPresence = sealing
 
     const plaintext = encodeCbor([presence], 'presence')
-    const content = { kind: 'presence', stream: ONLY_STREAM, counter: version, plaintext } as const
+    const content = {
+      kind: 'presence',
+      priorityIndex: NO_PRIORITY,
+      counter: version,
+      plaintext,
+    } as const
     const metadata = await this.keys.seal(content, { signal: sealing.signal })
     if (metadata !== undefined) {
       this.#connection.dispatch({ kind: 'setMetadata', metadata })
@@ -276,7 +282,7 @@ export class SealedFrames {
     const counter = ++this.#client.updateCounter
     const payload = await this.keys.seal({
       kind: 'unreliable',
-      stream: ONLY_STREAM,
+      priorityIndex: NO_PRIORITY,
       counter,
       plaintext,
     })

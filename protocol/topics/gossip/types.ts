@@ -7,6 +7,7 @@
 
 import type { RefusalReason, TopicFrame } from '../frames.ts'
 import type { Certificate, TopicMessage } from '../message.ts'
+import type { Permit } from '../permit.ts'
 
 /**
  * Identifies the relay as a source or destination. Neighbours are identified by their connection
@@ -27,14 +28,19 @@ export interface MessageCheck {
   readonly from: string
   readonly certificate: Certificate
   readonly message: TopicMessage
-  /**
-   * True if a neighbour has asked us to forward the message, because its publisher doubts that the
-   * relay is distributing it.
-   */
-  readonly isUnrelayed: boolean
+  /** True if we should forward the message to all neighbours, because the relay may lack it. */
+  readonly isFlooded: boolean
 }
 
 export type Check = CertificateCheck | MessageCheck
+
+/** Asks the host to verify that the edge has issued this permit to read the topic to this peer. */
+export interface PermitCheck {
+  readonly kind: 'checkPermit'
+  readonly from: string
+  readonly peer: string
+  readonly permit: Permit
+}
 
 /**
  * A `forged` message or certificate has a wrong signature, and counts against the neighbour that
@@ -47,7 +53,7 @@ export type Verdict = 'valid' | 'unacceptable' | 'forged' | 'duplicate'
 export type GossipInput =
   /** Frames have arrived from the relay or from a neighbour. */
   | { readonly kind: 'frames'; readonly from: string; readonly frames: readonly TopicFrame[] }
-  /** We have a new neighbour. `neighbour` is its connection id, and `peer` its peer id. */
+  /** A peer has been linked to us. `neighbour` is its connection id, and `peer` its peer id. */
   | { readonly kind: 'linked'; readonly neighbour: string; readonly peer: string }
   | { readonly kind: 'unlinked'; readonly neighbour: string }
   /** The relay's socket has closed. */
@@ -81,6 +87,7 @@ export type GossipInput =
       readonly verdict: Verdict
       readonly value?: unknown
     }
+  | { readonly kind: 'permitChecked'; readonly check: PermitCheck; readonly isValid: boolean }
   | { readonly kind: 'wake' }
 
 /** A neighbour has `delivered` a message that we requested, left it `undelivered`, or forged it. */
@@ -88,6 +95,7 @@ export type Conduct = 'delivered' | 'undelivered' | 'forged'
 
 export type GossipEffect =
   | Check
+  | PermitCheck
   | { readonly kind: 'send'; readonly to: string; readonly frames: readonly TopicFrame[] }
   /** Pass a verified message to the application. */
   | {
