@@ -10,9 +10,8 @@ import { BoundedMap } from '../../protocol/core/base/bounded-map.ts'
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import type { LinkFrame } from '../../protocol/mail/envelope-content.ts'
 import { MAIL_PEERS_MAX } from '../../protocol/mail/limits.ts'
-import type { DeviceList } from '../../protocol/mail/mailbox/devices.ts'
 import type { FeatureHost } from '../core/index.ts'
-import type { DeviceLists, ListOptions } from './device-lists.ts'
+import type { DeviceLists } from './device-lists.ts'
 import { OrderedTasks } from './ordered-tasks.ts'
 import type { FromLeader, MailLink } from './tab-messages.ts'
 import type { UserLookups } from './user-lookups.ts'
@@ -23,6 +22,12 @@ interface Recipient {
   readonly device: PeerId
   /** If this is set, the link's peer must be logged in as this user. */
   readonly userId?: string | undefined
+}
+
+/** What we are about to send over a link. */
+interface Traffic extends Pick<Recipient, 'userId'> {
+  /** False if the frames carry nothing from the application, as with acknowledgements. */
+  readonly isMessage: boolean
 }
 
 interface LinksContext {
@@ -68,10 +73,8 @@ export class DeviceLinks {
       return false
     }
 
-    // A message must not go to a device that has just been removed. For other frames, such as
-    // acknowledgements, a list from the last minute is good enough.
     const isMessage = frames.some(({ kind }) => kind === 'content')
-    const checking = this.#isTrusted(link, { needsFreshList: isMessage })
+    const checking = this.#isTrusted(link, { isMessage, userId })
 
     // Checks run concurrently and can finish in any order, so a queue keeps the frames to each peer
     // in the order of the calls.
@@ -87,30 +90,48 @@ export class DeviceLinks {
 
   /**
    * Decides whether to believe a peer's claim that it has no persistent identity, and so no device.
-   * A removed device could claim that to avoid the check in `#isTrusted`.
+   * A removed device could claim that to avoid the check in `#isTrusted`. The decision lasts as
+   * long as the link, so it waits for the peer's list, and never comes if no list does.
    */
   async mayBelieveEphemeralClaim({ peer }: MailLink): Promise<boolean> {
-    const listWithRemovals = await this.#getListIfItHasRemovals(peer, { needsFreshList: false })
-    return listWithRemovals === undefined
+    if (!this.hasLogins) {
+      return true
+    }
+
+    const { deviceLists } = this.#context
+    const recentList = await deviceLists.getRecent(peer, { needsFreshList: false })
+    const list = recentList ?? (await deviceLists.waitForList(peer))
+
+    return !list.hasRemovals
   }
 
-  async #isTrusted(link: MailLink, options: ListOptions): Promise<boolean> {
+  async #isTrusted(link: MailLink, traffic: Traffic): Promise<boolean> {
+    if (!this.hasLogins) {
+      return true
+    }
+
     const { peer, device, userId } = link
-    const { userLookups } = this.#context
+    const { deviceLists, userLookups } = this.#context
+
+    // A message must not go to a device that has just been removed. For other frames, such as
+    // acknowledgements, a list from the last minute is good enough.
+    const list = await deviceLists.getRecent(peer, { needsFreshList: traffic.isMessage })
+    if (list === undefined) {
+      return this.#isTrustedWithoutList(link, traffic)
+    }
 
     // Without a removal, everyone with the identity's key is one of its devices.
-    const listWithRemovals = await this.#getListIfItHasRemovals(peer, options)
-    if (listWithRemovals === undefined) {
+    if (!list.hasRemovals) {
       return true
     }
 
     // Shortly after a removal, the removed device may still have links on which it could pose as
     // another device, so we trust none. The edge marks that period as `isMailOnly`.
-    if (listWithRemovals.isMailOnly) {
+    if (list.isMailOnly) {
       return false
     }
 
-    const isListed = device !== undefined && listWithRemovals.devices.includes(device)
+    const isListed = device !== undefined && list.devices.includes(device)
     if (!isListed) {
       return false
     }
@@ -120,19 +141,20 @@ export class DeviceLinks {
     return userId !== undefined && userId === (await userLookups.tryFindUserId(peer))
   }
 
-  /** Resolves to the peer's list of devices if we know that one was ever removed from it. */
-  async #getListIfItHasRemovals(
-    peer: PeerId,
-    options: ListOptions,
-  ): Promise<DeviceList | undefined> {
-    if (!this.hasLogins) {
-      return undefined
+  /**
+   * If the edge has never returned a list, any device may have been removed. We can then rely only
+   * on the login with which the edge has admitted the link's peer, which a removed device has lost.
+   */
+  #isTrustedWithoutList(link: MailLink, { isMessage, userId }: Traffic): boolean {
+    const keyOwner = this.#context.userLookups.pins.table.findUser(link.peer) ?? userId
+
+    // If we do not know whose key this is, messages wait for the edge. We still acknowledge what we
+    // receive, because that reveals no content, and lets others write to us during an outage.
+    if (keyOwner === undefined) {
+      return !isMessage
     }
 
-    // We have no list if the edge has never answered. We then assume that there was no removal, so
-    // that links keep working during an outage.
-    const list = await this.#context.deviceLists.getRecent(peer, options)
-    return list?.hasRemovals ? list : undefined
+    return keyOwner === link.userId
   }
 
   get hasLogins(): boolean {

@@ -16,7 +16,7 @@ import type { DeviceList } from '../../protocol/mail/mailbox/devices.ts'
 import { leaseClockMs } from '../core/internals.ts'
 import type { ReachableEdges } from './mailboxes.ts'
 
-export interface ListOptions {
+interface ListOptions {
   /** True if the list must show even a removal that has only just happened. */
   readonly needsFreshList: boolean
 }
@@ -36,6 +36,7 @@ export class DeviceLists {
   /** Each peer's latest request, and the latest list that we have received. */
   readonly #lookups = new BoundedMap<PeerId, Lookup>(MAIL_PEERS_MAX)
   readonly #lists = new BoundedMap<PeerId, DeviceList>(MAIL_PEERS_MAX)
+  readonly #awaitedLists = new BoundedMap<PeerId, PromiseWithResolvers<DeviceList>>(MAIL_PEERS_MAX)
 
   constructor(edges: () => ReachableEdges) {
     this.#edges = edges
@@ -61,6 +62,22 @@ export class DeviceLists {
     return this.#lists.get(peer)
   }
 
+  /**
+   * Resolves to the last known list, or else to the first one that arrives. It makes no request,
+   * because the outbox keeps asking for as long as it has mail for the peer.
+   */
+  async waitForList(peer: PeerId): Promise<DeviceList> {
+    const known = this.#lists.get(peer)
+    if (known !== undefined) {
+      return known
+    }
+
+    const awaited = this.#awaitedLists.get(peer) ?? Promise.withResolvers<DeviceList>()
+    this.#awaitedLists.set(peer, awaited)
+
+    return awaited.promise
+  }
+
   #findReusableLookup(peer: PeerId, { needsFreshList }: ListOptions): Lookup | undefined {
     const lookup = this.#lookups.get(peer)
     if (lookup === undefined || clockMs() > lookup.beganAtMs + MAIL_DEVICE_CACHE_MS) {
@@ -83,6 +100,8 @@ export class DeviceLists {
       lookup.state = list === undefined ? 'failed' : 'answered'
       if (list !== undefined) {
         this.#lists.set(peer, list)
+        this.#awaitedLists.get(peer)?.resolve(list)
+        this.#awaitedLists.delete(peer)
       }
     })
 

@@ -50,11 +50,12 @@ export class LinkEvents {
   }
 
   onOpened(link: MailLink): void {
-    const { links, userLookups, startInBackground } = this.#context
+    const { host, links, userLookups } = this.#context
     const { peer, device } = link
 
     if (device === undefined) {
-      startInBackground(this.#checkEphemeralClaim(link))
+      // This can last as long as an outage, so nothing may wait for it.
+      this.#checkEphemeralClaim(link).catch(host.report.failure('checking a link'))
       return
     }
 

@@ -162,7 +162,7 @@ export const MAIL_DEVICES_MAX = 4
  * every message would cost more than sending the message.
  */
 export const MAIL_DEVICE_CACHE_MS = 60_000
-/** How long a message waits for the peer's device list before it is sent over the link anyway. */
+/** How long a message waits for the peer's device list, before we judge its link without one. */
 export const MAIL_DEVICES_WAIT_MS = 2_000
 /**
  * How many ids of undecryptable envelopes the edge lists for an identity. A sender remembers as
