@@ -171,24 +171,31 @@ async function send(host: FeatureHost, details: AttachmentRequest): Promise<Answ
       signal,
     })
 
-    const bytes = await readStream(response.body, CHUNK_BYTES + CHUNK_OVERHEAD_BYTES)
-    if (bytes === undefined && response.ok) {
-      throw new WaypostError('damaged', 'the edge has sent more bytes than any chunk can have')
-    }
-
-    // For an error, the status is enough if the body is too long.
-    return { status: response.status, body: bytes ?? NO_BYTES }
+    return await readAnswer(response)
   } catch (error) {
     signal.throwIfAborted()
 
-    // Each runtime has its own errors for a broken connection, so we count every error that is not
-    // one of ours as an outage.
-    if (error instanceof WaypostError && error.code !== 'edge-unreachable') {
+    const isOutage = error instanceof WaypostError && error.code === 'edge-unreachable'
+    if (!isOutage) {
       throw error
     }
 
     return undefined
   }
+}
+
+async function readAnswer({ ok, status, body }: Response): Promise<Answer> {
+  // Each runtime has its own errors for a connection that breaks while we read.
+  const bytes = await readStream(body, CHUNK_BYTES + CHUNK_OVERHEAD_BYTES).catch((cause) => {
+    throw new WaypostError('edge-unreachable', "the edge's answer has broken off", { cause })
+  })
+
+  if (bytes === undefined && ok) {
+    throw new WaypostError('damaged', 'the edge has sent more bytes than any chunk can have')
+  }
+
+  // For an error, the status is enough if the body is too long.
+  return { status, body: bytes ?? NO_BYTES }
 }
 
 /** Returns the room that the user must have access to. A document without one has a stand-in. */

@@ -22,43 +22,55 @@ export interface Answer {
   readonly body: Readonly<Record<string, unknown>>
 }
 
+export interface HttpListener {
+  /** The edge or the application's `token()` has refused the user. */
+  onUserDenied(error: WaypostError): void
+  /** A response has broken off or is invalid. The edge's `problem` shows all other failures. */
+  onUnreadableResponse(error: unknown): void
+}
+
 export class MailboxHttp {
   readonly #edge: EdgeAccess
-  readonly #onUserDenied: (error: WaypostError) => void
+  readonly #listener: HttpListener
   readonly #closing = new AbortController()
   /** Aborts only the requests that are in flight now, whereas `#closing` also aborts later ones. */
   #inFlight = new AbortController()
 
-  /** `onUserDenied` is called when the edge or the application's `token()` refuses the user. */
-  constructor(edge: EdgeAccess, onUserDenied: (error: WaypostError) => void) {
+  constructor(edge: EdgeAccess, listener: HttpListener) {
     this.#edge = edge
-    this.#onUserDenied = onUserDenied
+    this.#listener = listener
   }
 
   get origin(): string {
     return this.#edge.url.origin
   }
 
-  /** Resolves to undefined if the edge sends no valid response. Callers then retry later. */
-  async request(path: string, init: MailboxRequest = {}): Promise<Answer | undefined> {
-    let answer: Answer | undefined
-    try {
-      answer = await this.#fetchJson(path, init)
-    } catch (error) {
-      // Any other error is an outage, which `status().online` shows.
-      if (error instanceof WaypostError && error.code === 'not-allowed') {
-        this.#onUserDenied(error)
-      }
+  /**
+   * Resolves to undefined if the edge sends no valid response. Callers then retry later. The cause
+   * is not lost, because it has gone to the listener or to the edge's `problem`.
+   */
+  request(path: string, init: MailboxRequest = {}): Promise<Answer | undefined> {
+    return this.requestOrThrow(path, init).catch(() => undefined)
+  }
 
-      return undefined
-    }
+  /** Rejects with the cause if the edge sends no valid response. */
+  async requestOrThrow(path: string, request: MailboxRequest): Promise<Answer> {
+    const { bytesMax = RESPONSE_BYTES_MAX, ...init } = request
+    const signal = AbortSignal.any([this.#closing.signal, this.#inFlight.signal])
+    const response = await this.#fetch(path, { ...init, signal })
 
-    const { code, message } = parseEdgeError(answer?.body)
+    const body = await this.#readBody(response, bytesMax).catch((error) => {
+      signal.throwIfAborted()
+      this.#listener.onUnreadableResponse(error)
+      throw error
+    })
+
+    const { code, message } = parseEdgeError(body)
     if (isUserRefused(code)) {
-      this.#onUserDenied(refusalError('not-allowed', String(message)))
+      this.#listener.onUserDenied(refusalError('not-allowed', String(message)))
     }
 
-    return answer
+    return { status: response.status, body }
   }
 
   /** Aborts the requests in flight, so that they can be retried at another edge. */
@@ -71,23 +83,33 @@ export class MailboxHttp {
     this.#closing.abort()
   }
 
-  async #fetchJson(
-    path: string,
-    { bytesMax = RESPONSE_BYTES_MAX, ...init }: MailboxRequest,
-  ): Promise<Answer | undefined> {
-    const signal = AbortSignal.any([this.#closing.signal, this.#inFlight.signal])
-    const response = await this.#edge.fetch(path, { ...init, signal })
+  async #fetch(path: string, init: EdgeRequest): Promise<Response> {
+    try {
+      return await this.#edge.fetch(path, init)
+    } catch (error) {
+      if (error instanceof WaypostError && error.code === 'not-allowed') {
+        this.#listener.onUserDenied(error)
+      }
 
-    const bytes = await readStream(response.body, bytesMax)
+      throw error
+    }
+  }
+
+  async #readBody({ status, body }: Response, bytesMax: number): Promise<Answer['body']> {
+    const answered = `${this.origin} answered with status ${status}`
+
+    const bytes = await readStream(body, bytesMax)
     if (bytes === undefined) {
-      return undefined
+      throw new Error(`${answered} and more than ${bytesMax} bytes`)
     }
 
-    // Parsing throws if a captive portal responds with HTML.
+    // A captive portal or a proxy may respond with HTML.
     const text = new TextDecoder().decode(bytes)
-    const body = text === '' ? {} : (JSON.parse(text) ?? {})
-
-    return { status: response.status, body }
+    try {
+      return text === '' ? {} : (JSON.parse(text) ?? {})
+    } catch (cause) {
+      throw new Error(`${answered}, but not with JSON`, { cause })
+    }
   }
 }
 

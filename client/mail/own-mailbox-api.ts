@@ -90,23 +90,32 @@ export class OwnMailboxApi {
   }
 
   async #upload(path: 'prekeys' | 'access', init: EdgeRequest): Promise<void> {
-    const answer = await this.#request(path, { ...init, method: 'PUT' })
     const what = path === 'access' ? 'access keys' : path
-    const failure = `could not publish the ${what}: ${this.#http.origin}`
+    const failure = `could not publish the ${what}`
 
-    if (answer === undefined) {
-      throw new Error(`${failure} did not answer`)
-    }
+    const answer = await this.#http
+      .requestOrThrow(this.#pathTo(path), this.#withDeviceKey({ ...init, method: 'PUT' }))
+      .catch((cause: Error) => {
+        throw new Error(`${failure}: ${cause.message}`, { cause })
+      })
 
     if (answer.status >= 300) {
+      const { origin } = this.#http
       const reason = parseEdgeError(answer.body).message ?? 'no reason given'
-      throw new Error(`${failure} answered with status ${answer.status}: ${reason}`)
+      throw new Error(`${failure}: ${origin} answered with status ${answer.status}: ${reason}`)
     }
   }
 
-  /** Each request proves which of the identity's devices we are. */
   #request(path: string, init: MailboxRequest): Promise<Answer | undefined> {
-    const headers = { ...init.headers, ...deviceHeaders(this.#device) }
-    return this.#http.request(mailboxPath(this.#ownId, path, this.#device.id), { ...init, headers })
+    return this.#http.request(this.#pathTo(path), this.#withDeviceKey(init))
+  }
+
+  #pathTo(path: string): string {
+    return mailboxPath(this.#ownId, path, this.#device.id)
+  }
+
+  /** Each request proves which of the identity's devices we are. */
+  #withDeviceKey(init: MailboxRequest): MailboxRequest {
+    return { ...init, headers: { ...init.headers, ...deviceHeaders(this.#device) } }
   }
 }

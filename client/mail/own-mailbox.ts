@@ -82,7 +82,10 @@ export class OwnMailbox {
     this.#device = device
     this.#listener = listener
 
-    this.#http = new MailboxHttp(edge, listener.onUserDenied)
+    this.#http = new MailboxHttp(edge, {
+      onUserDenied: listener.onUserDenied,
+      onUnreadableResponse: host.report.failure("reading a mailbox's response"),
+    })
     this.api = new MailboxApi(this.#http)
     this.ownApi = new OwnMailboxApi(this.#http, host.self.id, device)
 

@@ -5,6 +5,7 @@
 // A *put* is a request to store one envelope. It is paid for before it gets here (paid-puts.ts).
 
 import type { Budget } from '../../protocol/core/edge/budget/budget.ts'
+import { findQuotaProblem } from '../../protocol/core/edge/budget/quota.ts'
 import type { Metrics } from '../../protocol/core/edge/metrics.ts'
 import { fixedLimits } from '../../protocol/core/edge/settings/fixed-limits.ts'
 import { REFUND_BYTES_MIN } from '../../protocol/mail/cost.ts'
@@ -25,6 +26,7 @@ import type {
 import type { MailRefusal } from '../../protocol/mail/put-request.ts'
 import type { Alarm } from '../core/alarm.ts'
 import type { LeasedSockets } from '../core/leased-sockets.ts'
+import { logFailure } from '../core/log-failure.ts'
 import type { MetricsReporter } from '../core/metrics-reporter.ts'
 import { SqliteEnvelopeStore } from './sqlite-envelope-store.ts'
 import type { MailboxTables } from './tables.ts'
@@ -50,6 +52,8 @@ interface MailboxParts {
 
 /** The effects that answer an input, which the queue passes on instead of performing them. */
 type Answer = Extract<MailboxEffect, { kind: 'outcome' | 'deleted' | 'storeFailed' }>
+
+type StoreFailure = Extract<MailboxEffect, { kind: 'storeFailed' }>
 
 export interface StoringResult {
   readonly stored: readonly Confirmation[]
@@ -250,7 +254,7 @@ export class EnvelopeQueue {
           break
 
         case 'storeFailed':
-          this.#storeFailures++
+          this.#recordStoreFailure(effect)
           answers.push(effect)
           break
 
@@ -271,6 +275,15 @@ export class EnvelopeQueue {
     }
 
     return answers
+  }
+
+  #recordStoreFailure({ doing, error }: StoreFailure): void {
+    this.#storeFailures++
+
+    // A used-up Cloudflare quota fails every write, and the Worker reports it to each sender.
+    if (findQuotaProblem(error) === undefined) {
+      logFailure(`a mailbox could not ${doing} an envelope`, error)
+    }
   }
 
   /** Schedules a report of the metrics, if an envelope was stored or deleted since the last. */
