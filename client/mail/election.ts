@@ -31,7 +31,7 @@ export class Election {
   readonly #storage: Storage
   readonly #listener: ElectionListener
   readonly #runner = new MachineRunner<ElectionInput, ElectionEffect>(
-    new ElectionMachine({ canSteal: typeof indexedDB !== 'undefined' }),
+    new ElectionMachine(),
     (effect) => this.#perform(effect),
   )
   readonly #closing = new AbortController()

@@ -1,9 +1,9 @@
 // The tabs of one device share its stored keys and messages, so only one of them, the *leader*, may
 // send and receive mail. This state machine elects it. The leader is the tab that holds a lock, and
-// the other tabs are *followers*.
+// the other tabs are *followers*. Node processes that share an identity count as its tabs.
 //
-// A lock alone is not enough in a browser, where a tab can be suspended at any moment and resume
-// much later with stale keys in memory. So there are three mechanisms:
+// A lock alone is not enough, because a tab can be suspended at any moment and resume much later
+// with stale keys in memory. So there are three mechanisms:
 //
 // 1. A tab that is about to be frozen or cached releases the lock, and requests it again when it
 //    resumes.
@@ -44,21 +44,11 @@ export type ElectionEffect =
   | { readonly kind: 'resign' }
   | { readonly kind: 'ping' }
 
-export interface ElectionOptions {
-  /** False in Node, where a lock cannot be stolen and repeated pings would be of no use. */
-  readonly canSteal: boolean
-}
-
 export class ElectionMachine implements Machine<ElectionInput, ElectionEffect> {
-  readonly #canSteal: boolean
   #state: 'resigned' | 'following' | 'leading' | 'closed' = 'resigned'
   #unansweredPings = 0
   /** The time of a follower's next ping, or of the next attempt after a failure. */
   #wakeAtMs: number | undefined
-
-  constructor({ canSteal }: ElectionOptions) {
-    this.#canSteal = canSteal
-  }
 
   get wakeAtMs(): number | undefined {
     return this.#wakeAtMs
@@ -126,7 +116,7 @@ export class ElectionMachine implements Machine<ElectionInput, ElectionEffect> {
 
   #ping(nowMs: number): ElectionEffect {
     this.#unansweredPings++
-    this.#wakeAtMs = this.#canSteal ? nowMs + PING_INTERVAL_MS : undefined
+    this.#wakeAtMs = nowMs + PING_INTERVAL_MS
 
     return { kind: 'ping' }
   }

@@ -6,7 +6,6 @@
 // the database (`secure_delete`), and we *purge* its write-ahead log shortly after each write.
 
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
-import { sleep } from '../../../protocol/core/base/promises.ts'
 import type { Subtle } from '../../../protocol/core/crypto/subtle-crypto.ts'
 import { type Alarm, nowMs, setAlarm } from '../base/clock.ts'
 import {
@@ -21,13 +20,11 @@ import {
 } from './database.ts'
 import { decodeIdentity, encodeIdentity } from './identity-row.ts'
 import { type Connection, type Files, type Sqlite, sqliteErrorCode } from './node-modules.ts'
-import { tryFileLock, watchCommits } from './sqlite-processes.ts'
-import type { Processes } from './storage.ts'
+import { FileLocks, watchCommits } from './sqlite-processes.ts'
+import type { LockOptions, Processes } from './storage.ts'
 
 /** How long a call waits for the transaction of another process. */
 const BUSY_TIMEOUT_MS = 5_000
-/** How often a process retries a lock that another process holds. */
-const LOCK_RETRY_MS = 100
 /**
  * How long old rows stay in the write-ahead log. Emptying it waits for the disk, so the writes of
  * this period share that cost.
@@ -48,26 +45,32 @@ export class SqliteDatabase implements Database {
   /** How this process coordinates with the others that have the file open. */
   readonly processes: Processes = {
     watch: (onChange) => watchCommits(this.#connection, onChange),
-    tryLock: (name) => this.#tryLock(name),
+    tryLock: (name) => this.#locks.tryAcquire(name),
   }
   readonly #files: Files
   /** Identifies the file that we have opened, so that we notice if it is deleted or replaced. */
   readonly #inode: number | undefined
-  readonly #DatabaseSync: Sqlite['DatabaseSync']
   readonly #path: string
   readonly #subtle: Subtle
   readonly #connection: Connection
+  readonly #locks: FileLocks
   readonly #isDamaged: boolean = false
   /** Set while the write-ahead log holds rows that we have yet to purge. */
   #purgeAlarm: Alarm | undefined
 
   constructor(DatabaseSync: Sqlite['DatabaseSync'], files: Files, path: string, subtle: Subtle) {
     this.#files = files
-    this.#DatabaseSync = DatabaseSync
     this.#path = path
     this.#subtle = subtle
     this.#connection = new DatabaseSync(path)
     this.#inode = this.#currentInode()
+    this.#locks = new FileLocks({
+      DatabaseSync,
+      files,
+      path,
+      connection: this.#connection,
+      assertExists: () => this.#assertSameFile(this.#currentInode()),
+    })
 
     try {
       this.#connection.exec(SETUP_SQL)
@@ -227,23 +230,8 @@ export class SqliteDatabase implements Database {
     return this.#connection.prepare(sql).all(FENCE_ROW + name, utf8(token)).length > 0
   }
 
-  async lock(name: string, { signal }: { readonly signal: AbortSignal }): Promise<() => void> {
-    while (true) {
-      signal.throwIfAborted()
-
-      const release = this.#tryLock(name)
-      if (release !== undefined) {
-        return release
-      }
-
-      await sleep(LOCK_RETRY_MS)
-    }
-  }
-
-  /** Returns a function that releases the lock, or undefined if someone else holds it. */
-  #tryLock(name: string): (() => void) | undefined {
-    this.#assertSameFile(this.#currentInode())
-    return tryFileLock(this.#DatabaseSync, this.#path, name)
+  lock(name: string, options: LockOptions): Promise<() => void> {
+    return this.#locks.acquire(name, options)
   }
 
   close(): void {

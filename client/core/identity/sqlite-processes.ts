@@ -1,24 +1,143 @@
 // Lets the Node processes that share an identity's SQLite file coordinate. They have no channel to
 // each other, so they lock files, and poll the database for each other's commits.
+//
+// Nobody can take a file's lock from a process that has been suspended. To *steal* a lock, we
+// therefore move it to another file. A row in the database holds the lock's *generation*, which is
+// part of the name of its current file. A lock on an earlier file counts for nothing.
 
+import { toHex } from '../../../protocol/core/base/encoding.ts'
+import { sleep } from '../../../protocol/core/base/promises.ts'
+import { type Row, wrapStorageErrors } from './database.ts'
 import { escapeName } from './file-names.ts'
-import { type Connection, type Sqlite, sqliteErrorCode } from './node-modules.ts'
+import { type Connection, type Files, type Sqlite, sqliteErrorCode } from './node-modules.ts'
+import type { LockOptions } from './storage.ts'
 
 /** How often a client checks for the commits of others. The check reads no rows. */
 const WATCH_INTERVAL_MS = 100
 /** SQLite's error code for a file that another connection has locked. */
 const BUSY_CODE = 5
+/** How often a process retries a lock that another process holds. */
+const LOCK_RETRY_MS = 100
+/** The prefix of the rows that hold generations. '~' sorts after the keys of ordinary rows. */
+const GENERATION_ROW = '~lock '
+
+/** The open database of an identity, next to which the files of its locks are kept. */
+interface LockedDatabase {
+  readonly DatabaseSync: Sqlite['DatabaseSync']
+  readonly files: Files
+  readonly path: string
+  readonly connection: Connection
+  /** Throws if the database has been deleted. */
+  assertExists(): void
+}
+
+export class FileLocks {
+  readonly #database: LockedDatabase
+
+  constructor(database: LockedDatabase) {
+    this.#database = database
+  }
+
+  /** Resolves to a function that releases the lock. Rejects if the signal is aborted first. */
+  async acquire(name: string, { signal, steal, onLost }: LockOptions): Promise<() => void> {
+    signal?.throwIfAborted()
+
+    if (steal) {
+      await wrapStorageErrors('SQLite', () => this.#beginGeneration(name))
+    }
+
+    while (true) {
+      signal?.throwIfAborted()
+
+      const release = this.tryAcquire(name, onLost)
+      if (release !== undefined) {
+        return release
+      }
+
+      await sleep(LOCK_RETRY_MS)
+    }
+  }
+
+  /** Returns a function that releases the lock, or undefined if someone else holds it. */
+  tryAcquire(name: string, onLost?: () => void): (() => void) | undefined {
+    this.#database.assertExists()
+
+    const generation = this.#readGeneration(name)
+    const unlock = tryFileLock(this.#database.DatabaseSync, this.#filePath(name, generation))
+    if (unlock === undefined) {
+      return undefined
+    }
+
+    const isLost = () => !this.#isCurrent(name, generation)
+    const stopWatching = onLost && this.#watchForLoss(isLost, onLost)
+    const release = () => {
+      stopWatching?.()
+      unlock()
+    }
+
+    // The file may have been free only because the lock has just moved on.
+    if (isLost()) {
+      release()
+      return undefined
+    }
+
+    return release
+  }
+
+  /** Calls `onLost` at most once. Returns a function that stops watching. */
+  #watchForLoss(isLost: () => boolean, onLost: () => void): () => void {
+    const stopWatching = watchCommits(this.#database.connection, () => {
+      if (isLost()) {
+        stopWatching()
+        onLost()
+      }
+    })
+
+    return stopWatching
+  }
+
+  #isCurrent(name: string, generation: string): boolean {
+    try {
+      return this.#readGeneration(name) === generation
+    } catch {
+      // We cannot be sure that we have the lock. The next attempt to acquire it gets the error.
+      return false
+    }
+  }
+
+  /** A lock that has never been stolen has no row, and its generation is empty. */
+  #readGeneration(name: string): string {
+    const sql = 'SELECT bytes FROM rows WHERE rowKey = ?'
+    const [row] = this.#database.connection.prepare(sql).all(GENERATION_ROW + name) as Row[]
+
+    return row === undefined ? '' : toHex(row.bytes)
+  }
+
+  #beginGeneration(name: string): void {
+    const { connection, files } = this.#database
+    const formerPath = this.#filePath(name, this.#readGeneration(name))
+
+    const sql = 'INSERT OR REPLACE INTO rows VALUES (?, randomblob(8))'
+    connection.prepare(sql).run(GENERATION_ROW + name)
+
+    try {
+      files.rmSync(formerPath, { force: true })
+    } catch {
+      // Windows cannot delete an open file. It is empty, and is erased with the identity.
+    }
+  }
+
+  #filePath(name: string, generation: string): string {
+    return `${this.#database.path}-lock-${escapeName(name)}${generation}`
+  }
+}
 
 /**
  * Returns a function that releases the lock, or undefined if someone else holds it. A lock is an
  * exclusive transaction on a separate file, so it is also released when the process exits.
  */
-export function tryFileLock(
-  DatabaseSync: Sqlite['DatabaseSync'],
-  databasePath: string,
-  name: string,
-): (() => void) | undefined {
-  const connection = new DatabaseSync(`${databasePath}-lock-${escapeName(name)}`)
+function tryFileLock(DatabaseSync: Sqlite['DatabaseSync'], path: string): (() => void) | undefined {
+  const connection = new DatabaseSync(path)
   try {
     connection.exec('BEGIN EXCLUSIVE')
     return () => connection.close()

@@ -46,10 +46,7 @@ export interface Processes {
 export interface LockOptions {
   /** Cancels the request if it is still waiting for the lock. */
   readonly signal?: AbortSignal
-  /**
-   * Takes the lock away from the tab that has it. Only browsers can do that; elsewhere the call
-   * waits as usual.
-   */
+  /** Takes the lock away from the other tab or process that has it. */
   readonly steal?: boolean
   /**
    * Called if the lock is taken away: by `steal`, or by a browser that puts the page into its

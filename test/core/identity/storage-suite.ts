@@ -292,6 +292,26 @@ export const PERSISTENCE_CHECKS: Readonly<Record<string, Check<StorageHost>>> = 
     await other.release()
   },
 
+  'lets a tab steal a lock, which then excludes its former holder': async (host) => {
+    const [one, other] = [await host.open('alice'), await host.open('alice')]
+    const lost = Promise.withResolvers<void>()
+    const releaseLost = await one.storage.lock('tab', { onLost: lost.resolve })
+    const releaseStolen = await other.storage.lock('tab', { steal: true })
+    await lost.promise
+    releaseLost()
+
+    let isHeld = false
+    const waiting = one.storage.lock('tab').then(() => {
+      isHeld = true
+    })
+    await one.storage.list('')
+    expectThat(!isHeld, 'the former holder waits for the lock')
+
+    releaseStolen()
+    await waiting
+    await Promise.all([one.release(), other.release()])
+  },
+
   'refuses a tab’s commits after another tab has taken over its fence': async (host) => {
     const [one, other] = [await host.open('alice'), await host.open('alice')]
     let lost = 0

@@ -11,8 +11,8 @@ import {
 const REQUEST = { kind: 'requestLock', steal: false }
 const STEAL = { kind: 'requestLock', steal: true }
 
-function startTab(options = { canSteal: true }) {
-  const tab = new ElectionMachine(options)
+function startTab() {
+  const tab = new ElectionMachine()
   const first = tab.receive({ kind: 'start' }, 0)
   const wake = (nowMs = tab.wakeAtMs as number) => tab.receive({ kind: 'wake' }, nowMs)
 
@@ -43,10 +43,6 @@ it('never deposes a leader that answers', () => {
 
 it('does not blame the leader for its own sleep', () => {
   expect(startTab().wake(3_600_000)).toEqual([{ kind: 'ping' }])
-})
-
-it('pings only once where a lock cannot be stolen', () => {
-  expect(startTab({ canSteal: false }).tab.wakeAtMs).toBeUndefined()
 })
 
 it('stops pinging as the leader, and does not steal the lock back', () => {
