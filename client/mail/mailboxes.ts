@@ -19,6 +19,7 @@ import type { WaypostError } from '../../protocol/core/base/errors.ts'
 import { identityError } from '../../protocol/core/base/identity-errors.ts'
 import { DAY_MS } from '../../protocol/core/base/units.ts'
 import type { SocketEnd } from '../../protocol/core/reconnecting-socket/types.ts'
+import { isReplayListFull } from '../../protocol/mail/crypto/prekeys.ts'
 import type { DeviceReplacedFrame } from '../../protocol/mail/frames.ts'
 import type { ReceivedEnvelope } from '../../protocol/mail/mailbox-client.ts'
 import {
@@ -181,8 +182,16 @@ export class Mailboxes {
    * and reports the unreadable ones.
    */
   delete(ids: readonly Uint8Array[], unreadable: readonly Uint8Array[]): void {
+    // If these envelopes have filled our list of sessions that began without a one-time prekey,
+    // further such senders need a new signed prekey.
+    const needsNewPrekey = isReplayListFull(this.#mailState.prekeys)
+
     for (const mailbox of this.#mailboxes.values()) {
       mailbox.delete(ids, unreadable)
+
+      if (needsNewPrekey) {
+        mailbox.refreshKeys()
+      }
     }
   }
 

@@ -11,7 +11,9 @@ import { HOUR_MS } from '../../protocol/core/base/units.ts'
 import {
   deriveKeyPair,
   type Published as GeneratedPrekeys,
+  isReplayListFull,
   makePrekeys,
+  type Prekeys,
   replenish,
   type SignedPrekey,
 } from '../../protocol/mail/crypto/prekeys.ts'
@@ -130,7 +132,7 @@ export class PrekeyPublisher {
   /** Returns what to upload, or undefined if the mailbox has enough fresh prekeys. */
   async #prepareUpload(stock: MailboxStock): Promise<Upload | undefined> {
     const { prekeys, dateMs } = this.#state
-    if (isRotationDue(prekeys.signed[0], dateMs())) {
+    if (isRotationDue(prekeys, dateMs())) {
       return this.#rotateSignedPrekey()
     }
 
@@ -192,8 +194,10 @@ export class PrekeyPublisher {
   }
 }
 
-function isRotationDue(newest: SignedPrekey | undefined, dateMs: number): boolean {
-  if (newest === undefined) {
+function isRotationDue(prekeys: Prekeys, dateMs: number): boolean {
+  // Only a rotation makes room in the list of sessions that began without a one-time prekey.
+  const [newest] = prekeys.signed
+  if (newest === undefined || isReplayListFull(prekeys)) {
     return true
   }
 

@@ -22,8 +22,13 @@ import {
 } from './envelope.ts'
 import { deriveAddressKey, deriveIntroductionKey, introductionPsk } from './first-message-keys.ts'
 import { isZero } from './layout.ts'
-import { deriveKeyPair, findOneTime, type Prekeys, type SignedPrekey } from './prekeys.ts'
-import { isReplayListFull } from './replay-list.ts'
+import {
+  deriveKeyPair,
+  findOneTime,
+  isReplayListFull,
+  type Prekeys,
+  type SignedPrekey,
+} from './prekeys.ts'
 import { type AcceptedSession, acceptSession } from './session-start.ts'
 
 /** The result of steps 1 and 2. */

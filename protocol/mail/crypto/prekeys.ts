@@ -17,6 +17,7 @@ import {
   MAIL_ONE_TIME_PREKEYS_MAX,
   MAIL_ONE_TIME_PREKEYS_RETAINED_MAX,
   MAIL_PREKEY_MS,
+  MAIL_REPLAY_LIST_MAX,
   MAIL_SIGNED_PREKEYS_RETAINED_MAX,
 } from '../limits.ts'
 import { SIGN_PREKEYS } from './labels.ts'
@@ -84,7 +85,7 @@ const LATE_MESSAGE_HOURS = (MAIL_INTRODUCTION_REPEAT_MS + MAIL_LATE_ARRIVAL_MS) 
 
 /**
  * Generates a new signed prekey with a batch of one-time prekeys. Earlier prekeys are retained
- * while messages for them can still arrive.
+ * while messages for them can still arrive, except one that has filled the replay list.
  */
 export async function makePrekeys(
   suite: Suite,
@@ -98,7 +99,8 @@ export async function makePrekeys(
   const seed = suite.random(SIZES.kemSeed)
   const newest = { seed, madeHour, endHour, eraseHour: endHour + LATE_MESSAGE_HOURS }
 
-  const retired = retire(forgetOldPrekeys(previous, nowMs), madeHour)
+  const retained = makeRoomInReplayList(forgetOldPrekeys(previous, nowMs))
+  const retired = retire(retained, madeHour)
   const signedPrekeys = [newest, ...retired.signed].slice(0, MAIL_SIGNED_PREKEYS_RETAINED_MAX)
   const rotated = { ...retired, signed: signedPrekeys }
 
@@ -170,6 +172,38 @@ async function buildPublication(
   return {
     publication: concat([signedFields, owner.key.publicKey, signature, ...parts]),
     prekeys: { ...retained, oneTime: oneTime.slice(0, MAIL_ONE_TIME_PREKEYS_RETAINED_MAX) },
+  }
+}
+
+/** While this is true, a first message needs a one-time prekey. Call `makePrekeys` to end that. */
+export function isReplayListFull({ replayList }: Prekeys): boolean {
+  return replayList.length >= MAIL_REPLAY_LIST_MAX
+}
+
+/**
+ * Empties part of a full replay list, with which strangers could otherwise lock out new senders. We
+ * erase the signed prekey with the most entries. Its messages can then no longer be decrypted, and
+ * so not be replayed either. An honest sender whose message we cannot read sends it again.
+ */
+function makeRoomInReplayList(prekeys: Prekeys): Prekeys {
+  if (!isReplayListFull(prekeys)) {
+    return prekeys
+  }
+
+  // An entry always has the same `eraseHour` as its signed prekey.
+  const entryCounts = new Map<number, number>()
+  for (const { eraseHour } of prekeys.replayList) {
+    entryCounts.set(eraseHour, (entryCounts.get(eraseHour) ?? 0) + 1)
+  }
+
+  const highestCount = Math.max(...entryCounts.values())
+  const isKept = ({ eraseHour }: { readonly eraseHour: number }) =>
+    entryCounts.get(eraseHour) !== highestCount
+
+  return {
+    ...prekeys,
+    signed: prekeys.signed.filter(isKept),
+    replayList: prekeys.replayList.filter(isKept),
   }
 }
 

@@ -2,10 +2,11 @@
 //
 // Such a message normally uses up one of our one-time prekeys, so it can be decrypted only once.
 // If none was left, it is encrypted to the signed prekey, which all senders share. We then list the
-// session until that key is erased. The list is stored together with the prekeys.
+// session until that key is erased. The list is stored together with the prekeys, and prekeys.ts
+// makes room in it when it is full.
 
 import { equalBytes } from '../../core/base/bytes.ts'
-import { MAIL_REPLAY_LIST_MAX, MAIL_REPLAY_LIST_PER_SENDER_MAX } from '../limits.ts'
+import { MAIL_REPLAY_LIST_PER_SENDER_MAX } from '../limits.ts'
 import {
   type Prekeys,
   SENDER_PREFIX_BYTES,
@@ -16,10 +17,6 @@ import {
 export function isInReplayList({ replayList }: Prekeys, sessionId: Uint8Array): boolean {
   const prefix = sessionId.subarray(0, SESSION_PREFIX_BYTES)
   return replayList.some(({ sessionPrefix }) => equalBytes(sessionPrefix, prefix))
-}
-
-export function isReplayListFull({ replayList }: Prekeys): boolean {
-  return replayList.length >= MAIL_REPLAY_LIST_MAX
 }
 
 /** Each sender may fill only a small share of the list, so that it cannot lock out the others. */

@@ -7,7 +7,10 @@ import { ADDRESS_OFFSET } from '../../../protocol/mail/crypto/envelope.ts'
 import { nextSendingKey } from '../../../protocol/mail/crypto/ratchet.ts'
 import { newSessionRecord } from '../../../protocol/mail/crypto/session-record.ts'
 import { encapsulateTo } from '../../../protocol/mail/crypto/session-start.ts'
-import { MAIL_REPLAY_LIST_PER_SENDER_MAX } from '../../../protocol/mail/limits.ts'
+import {
+  MAIL_REPLAY_LIST_MAX,
+  MAIL_REPLAY_LIST_PER_SENDER_MAX,
+} from '../../../protocol/mail/limits.ts'
 import { suiteOf } from '../../core/crypto/suites.ts'
 import { NOW, pairOf } from './correspondents.ts'
 
@@ -79,6 +82,29 @@ it('a sender whose share of the remembered sessions is full needs a one-time pre
   }
 
   expect(results).toEqual(['(too-much-held)', 'again'])
+})
+
+it('a rotation makes room in a full replay list, and lets no message be replayed', async () => {
+  const { alice, bob } = await pairOf(suite)
+  const writeAfresh = (text: string) => {
+    alice.loses()
+    return alice.writes(bob, text, { oneTime: false })
+  }
+
+  const early = await writeAfresh('early')
+  await bob.reads(early)
+  await bob.publishes()
+
+  const flood = await writeAfresh('flood')
+  await bob.reads(flood)
+  const [earlyEntry, floodEntry] = bob.prekeys.replayList
+  const replayList = [earlyEntry, ...Array(MAIL_REPLAY_LIST_MAX - 1).fill(floodEntry)]
+  bob.prekeys = { ...bob.prekeys, replayList }
+  bob.book = []
+  await bob.publishes()
+
+  expect(await bob.reads(await writeAfresh('hello'))).toBe('hello')
+  expect([await bob.reads(early), await bob.reads(flood)]).toEqual(['(replayed)', '(not-for-us)'])
 })
 
 it('an invalid ciphertext from the peer is dropped, and an invalid key in our own state is an error', async () => {
