@@ -99,7 +99,7 @@ function logResponse(c: EdgeContext, meter: RequestMeter, outcome: Outcome): voi
   const requestId = c.get('requestId') ?? ''
   const traceId = meter.trace?.traceId
 
-  // The cause is a failed call to an object, or else whatever the route's handler has thrown.
+  // The cause is a failed call to an object or a service, or else what the route's handler threw.
   const thrownByHandler = c.error && { activity: route, error: c.error }
   const failure = meter.failure ?? thrownByHandler
 

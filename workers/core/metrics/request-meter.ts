@@ -63,7 +63,7 @@ export interface TracedCall {
 type CallSpan = Pick<Span, 'name' | 'beganAtMs' | 'endedAtMs' | 'failed' | 'attributes'>
 
 interface CallFailure {
-  /** The class and the method that were called. */
+  /** What was called, such as an object's class and method. */
   readonly activity: string
   readonly error: unknown
 }
@@ -83,7 +83,7 @@ export class RequestMeter {
     this.parentSpanId = parentSpanId
   }
 
-  /** The first call to an object that failed. */
+  /** The first call to an object or a service that failed. */
   get failure(): CallFailure | undefined {
     return this.#failure
   }

@@ -121,7 +121,7 @@ async function issueCredentials(
   const { subject } = c.get('pass')
 
   if (settings.TURN_URLS.length === 0) {
-    const iceServers = await fetchCloudflareServers(c.env, c.get('userId') ?? peerIdText(subject))
+    const iceServers = await fetchCloudflareServers(c, c.get('userId') ?? peerIdText(subject))
     return isUpstreamFailure(iceServers) ? iceServers : { iceServers }
   }
 

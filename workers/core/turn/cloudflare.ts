@@ -10,8 +10,7 @@ import {
   TURN_UPSTREAM_BYTES_MAX,
   TURN_UPSTREAM_MS,
 } from '../../../protocol/core/edge/turn/limits.ts'
-import type { Env } from '../feature.ts'
-import { logFailure } from '../metrics/log.ts'
+import type { EdgeContext } from '../feature.ts'
 import { settings } from '../settings/settings.ts'
 
 /**
@@ -35,11 +34,11 @@ const IDENTIFIER_LENGTH_MAX = 128
  * id, so that the operator can ban it. Cloudflare runs the edge, and sees the id there anyway.
  */
 export async function fetchCloudflareServers(
-  env: Env,
+  c: EdgeContext,
   holder: string,
 ): Promise<readonly IceServer[] | UpstreamFailure> {
-  const { TURN_KEY_ID, TURN_KEY_API_TOKEN } = settings(env)
-  const limits = fixedLimits({ TURN_API_BASE, TURN_LIFETIME_MS }, env)
+  const { TURN_KEY_ID, TURN_KEY_API_TOKEN } = settings(c.env)
+  const limits = fixedLimits({ TURN_API_BASE, TURN_LIFETIME_MS }, c.env)
   const address = turnCredentialsUrl(limits.TURN_API_BASE, TURN_KEY_ID)
 
   let response: Response
@@ -63,7 +62,8 @@ export async function fetchCloudflareServers(
 
     body = await readStream(response.body, TURN_UPSTREAM_BYTES_MAX)
   } catch (error) {
-    logFailure("requesting credentials from Cloudflare's TURN service")(error)
+    // The request's line in the log will show this error.
+    c.get('meter').recordFailure({ activity: "calling Cloudflare's TURN service", error })
     return 'turn-unavailable'
   }
 

@@ -396,6 +396,9 @@ describe('secrets', () => {
     expect(lines.length).toBeGreaterThan(10)
     const failed = lines.map((line) => JSON.parse(line)).filter(({ level }) => level === 'error')
     expect(failed.length).toBeGreaterThan(0)
+    expect(failed).toContainEqual(
+      expect.objectContaining({ status: 503, failed: "calling Cloudflare's TURN service" }),
+    )
 
     for (const { status, method, requestId, ms } of failed) {
       expect(status).toBeGreaterThanOrEqual(500)
