@@ -2,13 +2,18 @@
 // peer. A message of the application goes to a room, or to one of the client's own channels. A
 // *service message* is internal, and goes to a feature or to the exchange of a room's key.
 //
-// A message's `Handling` tells the sender the outcome: `accept` or `refuse` gives the verdict, and
-// `finish` means that we are done with it. `client.dropped` only counts a drop in our statistics.
-// The helper `reject` calls `refuse` and `dropped`, and derives the drop's reason from the refusal.
+// Each message comes with a `Handling`, through which we `accept` or `reject` it, and `finish` it
+// once the sender may send more. `client.dropped` counts a discarded message in our statistics.
 
 import { tryDecodeCbor } from '../../protocol/core/base/cbor.ts'
 import { hasContent as isMessageOrRequest } from '../../protocol/core/channels/messages.ts'
-import { SERVICE_FEATURE, SERVICE_ROOM_KEY } from '../../protocol/core/wire/frame-registry.ts'
+import { encodeAbsenceNotice } from '../../protocol/core/wire/feature-absence.ts'
+import {
+  SERVICE_FEATURE,
+  SERVICE_FEATURE_ABSENT,
+  SERVICE_FEATURE_EXPECTED,
+  SERVICE_ROOM_KEY,
+} from '../../protocol/core/wire/frame-registry.ts'
 import type { Contact, Via } from './api.ts'
 import type { Endpoint } from './base/endpoint.ts'
 import type { Channels } from './channels/channels.ts'
@@ -17,10 +22,9 @@ import {
   NO_ROOM,
   type ReceivedMessage,
   readMessage,
-  reject,
+  rejectAndCount,
 } from './channels/messages.ts'
 import type { ClientFeatures } from './client-features.ts'
-import { declineIfMail } from './link/decline-mail.ts'
 import type { Handling } from './link/handling.ts'
 import type { PeerLink } from './link/peer-link.ts'
 import type { ClientServices } from './room/client-services.ts'
@@ -42,7 +46,7 @@ export function routeMessage(
   handling: Handling,
 ): void {
   if (bytes[0] === SERVICE_FEATURE) {
-    routeFeatureMessage(client, from, bytes)
+    client.features?.receive(from, bytes)
     return handling.finish()
   }
 
@@ -62,7 +66,7 @@ export function routeMessage(
     // A feature has opened this link, and the sender may be about to join one of our rooms.
     client.features.holdUntilJoined(from, bytes, via, handling)
   } else {
-    reject(client, message, 'unwanted')
+    rejectAndCount(client, message, 'unwanted')
   }
 }
 
@@ -75,18 +79,18 @@ export function decodeOrReject(
   handling: Handling,
 ): ReceivedMessage | undefined {
   if (client.links.blocked.has(from.id)) {
-    reject(client, { handling }, 'unwanted')
+    rejectAndCount(client, { handling }, 'unwanted')
     return
   }
 
   const message = readMessage(from, bytes, via, handling)
   if (message === undefined) {
-    reject(client, { handling }, 'invalid')
+    rejectAndCount(client, { handling }, 'invalid')
     return
   }
 
   if (isForClientChannel(message) && !mayUseClientChannels(from)) {
-    reject(client, message, 'not-allowed')
+    rejectAndCount(client, message, 'not-allowed')
     return
   }
 
@@ -101,10 +105,9 @@ function routeToRoom(client: Receivers, message: ReceivedMessage): void {
   // A *view* is the application's side of a room that it has joined.
   const view = client.rooms.views.get(message.room)
   if (view === undefined) {
-    // It is we who are not in this room. `reject` would count the drop as `not-a-member`, which
-    // blames the sender, so we count and refuse separately.
+    // It is we who are not in this room, so the drop must not count as the sender's `not-a-member`.
     client.dropped('wrong-room')
-    message.handling.refuse('not-in-room')
+    message.handling.reject('not-in-room')
   } else {
     view.receiver.receiveByLink(message)
   }
@@ -137,7 +140,15 @@ export function routeServiceMessage(
 ): void {
   switch (bytes[0]) {
     case SERVICE_FEATURE:
-      routeFeatureMessage(client, from, bytes)
+      client.features?.receive(from, bytes)
+      return finish()
+
+    case SERVICE_FEATURE_EXPECTED:
+      deliverOrReportAbsence(client, from, bytes.subarray(1))
+      return finish()
+
+    case SERVICE_FEATURE_ABSENT:
+      client.features?.receiveAbsenceNotice(from, bytes.subarray(1))
       return finish()
 
     case SERVICE_ROOM_KEY:
@@ -150,13 +161,14 @@ export function routeServiceMessage(
   }
 }
 
-function routeFeatureMessage(client: Receivers, from: PeerLink, bytes: Uint8Array): void {
-  // A peer with mail greets us, and waits for an answer even if we lack that feature.
-  if (client.features?.extensions.mailRouter === undefined) {
-    declineIfMail(from, bytes).catch(client.parts.failures.reporter('declining mail'))
+/** Passes a message to its feature. If that is not open here, we notify the waiting sender. */
+function deliverOrReportAbsence(client: Receivers, from: PeerLink, message: Uint8Array): void {
+  const isFeatureOpen = client.features?.receive(from, message)
+  if (!isFeatureOpen) {
+    from
+      .send('service', encodeAbsenceNotice(message), { share: 'live' })
+      .catch(client.parts.failures.reporter('answering a feature'))
   }
-
-  client.features?.receive(from, bytes)
 }
 
 function routeKeyMessage(client: Receivers, from: PeerLink, body: Uint8Array): void {

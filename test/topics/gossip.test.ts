@@ -14,6 +14,28 @@ import {
 import { START_TIME_MS } from '../sim/simulator.ts'
 import { isForged, type ToyOptions, toyCertificate, toyMessage, toyPeer } from './toy-messages.ts'
 
+const LEASE_MS = 60_000
+
+/** The first byte of the signature says whether the permit is forged. */
+function permitFrame(issuedAtMs: number, firstSignatureByte = 0): TopicFrame {
+  const signature = Uint8Array.of(firstSignatureByte)
+  return { kind: 'permit', permit: { issuedAtMs, expiresAtMs: issuedAtMs + LEASE_MS, signature } }
+}
+
+/** Answers a request to verify something. `verdict` applies to messages that are not forged. */
+function answerCheck(check: GossipEffect, verdict: Verdict): GossipInput | undefined {
+  switch (check.kind) {
+    case 'checkCertificate':
+      return { kind: 'checked', check, verdict: 'valid' }
+    case 'checkMessage':
+      return { kind: 'checked', check, verdict: isForged(check.message) ? 'forged' : verdict }
+    case 'checkPermit':
+      return { kind: 'permitChecked', check, isValid: check.permit.signature[0] === 0 }
+    default:
+      return undefined
+  }
+}
+
 /**
  * Creates a subscriber that already knows the certificate and has the neighbours a, b and c. Only b
  * has requested full messages.
@@ -27,19 +49,10 @@ function subscriber(verdict: Verdict = 'valid') {
     for (const effect of machine.receive(input, clock.nowMs)) {
       effects.push(effect)
 
-      if (effect.kind === 'checkCertificate') {
-        dispatch({ kind: 'checked', check: effect, verdict: 'valid' })
+      const answer = answerCheck(effect, verdict)
+      if (answer !== undefined) {
+        dispatch(answer)
       }
-
-      if (effect.kind !== 'checkMessage') {
-        continue
-      }
-
-      dispatch({
-        kind: 'checked',
-        check: effect,
-        verdict: isForged(effect.message) ? 'forged' : verdict,
-      })
     }
   }
 
@@ -178,7 +191,7 @@ it("applies a flooding neighbour's rate limit both to verifying its messages and
 it('delivers messages to the application of a light peer, but forwards neither the messages nor their ids', () => {
   const { dispatch, receive, wait, next, of, sent } = subscriber()
   dispatch({ kind: 'forwardingChanged', isForwarder: false })
-  receive('a', { ...next(), kind: 'unrelayed' })
+  receive('a', { ...next(), kind: 'flood' })
   wait(5_000)
   expect([of('deliver').length, sent()]).toEqual([1, ['mode a', 'mode b', 'mode c']])
 })
@@ -186,7 +199,7 @@ it('delivers messages to the application of a light peer, but forwards neither t
 it('sends a critical message to the relay and over the links at the same time', () => {
   const { certificate, dispatch, next, sent } = subscriber()
   dispatch({ kind: 'publish', certificate, message: next({ priority: 'critical' }).message })
-  expect(sent()).toEqual(['certificate', 'message', 'unrelayed a', 'unrelayed b', 'unrelayed c'])
+  expect(sent()).toEqual(['certificate', 'message', 'flood a', 'flood b', 'flood c'])
 })
 
 it('sends a message that the relay has confirmed to the neighbours too, if none of them announces it', () => {
@@ -195,7 +208,7 @@ it('sends a message that the relay has confirmed to the neighbours too, if none 
   dispatch({ kind: 'publish', certificate, message: frame.message })
   receive(RELAY, frame)
   wait(2_000)
-  expect(sent()).toContain('unrelayed a')
+  expect(sent()).toContain('flood a')
 })
 
 it('sends over the links immediately while the relay is down, but resolves the send only once the relay confirms', () => {
@@ -203,7 +216,7 @@ it('sends over the links immediately while the relay is down, but resolves the s
   const { message } = next()
   dispatch({ kind: 'relayLost' })
   dispatch({ kind: 'publish', certificate, message })
-  expect(sent()).toContain('unrelayed a')
+  expect(sent()).toContain('flood a')
 
   for (const from of ['a', 'b', 'c']) {
     receive(from, { kind: 'have', ids: [message.id] })
@@ -301,7 +314,7 @@ it('accepts a late certificate during an outage, but only from the neighbour who
   const { clock, dispatch, receive, wait, of } = subscriber()
   dispatch({ kind: 'relayLost' })
   const certificate = toyCertificate(7, clock.nowMs)
-  receive('a', { kind: 'unrelayed', message: toyMessage(certificate, clock.nowMs) })
+  receive('a', { kind: 'flood', message: toyMessage(certificate, clock.nowMs) })
   wait(GOSSIP_DEFAULTS.promiseMs + 1_000)
   receive('c', { kind: 'certificate', certificate })
   expect([...of('checkCertificate'), ...of('checkMessage')]).toEqual([])
@@ -390,6 +403,7 @@ it("fetches certificates again once the edge's key has been replaced", () => {
   const { clock, receive, next, of, sent } = subscriber()
   const edgeKey = new Uint8Array(32).fill(1)
   receive(RELAY, { kind: 'welcome', nowMs: clock.nowMs, node: '', edgeKey, pass: '' })
+  receive('a', permitFrame(clock.nowMs))
   receive('a', next())
 
   expect(of('deliver')).toEqual([])
@@ -433,4 +447,85 @@ it('does not let a publisher suppress a message of another by claiming to have d
   receive(RELAY, { kind: 'certificate', certificate }, { kind: 'message', message }, genuine)
 
   expect(of('deliver')).toMatchObject([{ message }, { message: genuine.message }])
+})
+
+/** Creates a subscriber on an edge that requires tokens. No neighbour has shown a permit yet. */
+function subscriberOnClosedEdge() {
+  const base = subscriber()
+  const { certificate, clock, receive, next, sent } = base
+  const edgeKey = new Uint8Array(32).fill(1)
+  receive(RELAY, { kind: 'welcome', nowMs: clock.nowMs, node: '', edgeKey, pass: '' })
+  receive(RELAY, { kind: 'replayed' }, { kind: 'certificate', certificate })
+
+  return {
+    ...base,
+    /** Every neighbour tries to get a new message. Returns the names of those that do. */
+    findReaders(source = RELAY): string[] {
+      const earlier = sent().length
+      const frame = next()
+      receive(source, frame)
+
+      const neighbours = ['a', 'b', 'c'].filter((name) => name !== source)
+      for (const name of neighbours) {
+        receive(name, { kind: 'want', ids: [frame.message.id] })
+      }
+
+      return neighbours.filter((name) => sent().slice(earlier).includes(`message ${name}`))
+    },
+  }
+}
+
+it('gives messages only to neighbours that have shown a genuine and current permit', () => {
+  const { clock, receive, findReaders } = subscriberOnClosedEdge()
+  expect(findReaders()).toEqual([])
+
+  receive('a', permitFrame(clock.nowMs))
+  receive('b', permitFrame(clock.nowMs, 1))
+  receive('c', permitFrame(clock.nowMs - 2 * LEASE_MS))
+  expect(findReaders()).toEqual(['a'])
+})
+
+it('cuts off a neighbour whose permit has expired, until it shows a new one', () => {
+  const { clock, receive, wait, findReaders } = subscriberOnClosedEdge()
+  receive('a', permitFrame(clock.nowMs))
+  receive('b', permitFrame(clock.nowMs))
+
+  wait(LEASE_MS + 1)
+  receive('a', permitFrame(clock.nowMs))
+  receive(RELAY, permitFrame(clock.nowMs))
+  expect(findReaders()).toEqual(['a'])
+
+  receive('b', permitFrame(clock.nowMs))
+  expect(findReaders()).toEqual(['a', 'b'])
+})
+
+it('keeps its neighbours and accepts new ones during an outage that outlasts their permits', () => {
+  const { clock, dispatch, receive, wait, findReaders } = subscriberOnClosedEdge()
+  const lastPermit = permitFrame(clock.nowMs)
+  receive('a', lastPermit)
+  receive('b', lastPermit)
+
+  dispatch({ kind: 'relayLost' })
+  wait(30 * LEASE_MS)
+  receive('c', lastPermit)
+  expect(findReaders('a')).toEqual(['b', 'c'])
+})
+
+it("does not let another peer inherit a neighbour's permit by taking its connection id", () => {
+  const { clock, dispatch, receive, findReaders } = subscriberOnClosedEdge()
+  receive('a', permitFrame(clock.nowMs))
+  dispatch({ kind: 'linked', neighbour: 'a', peer: toyPeer(9) })
+  expect(findReaders()).toEqual([])
+})
+
+it('shows its permit to linked peers when it is issued, on a new link, and on request', () => {
+  const { clock, dispatch, receive, sent } = subscriberOnClosedEdge()
+  const earlier = sent().length
+
+  receive(RELAY, permitFrame(clock.nowMs))
+  dispatch({ kind: 'linked', neighbour: 'd', peer: toyPeer(4) })
+  receive('a', { kind: 'wantPermit' })
+
+  const onIssue = ['permit a', 'permit b', 'permit c']
+  expect(sent().slice(earlier)).toEqual([...onIssue, 'permit d', 'wantPermit d', 'permit a'])
 })

@@ -99,12 +99,6 @@ export class DeferredKeySession {
     this.#dispatch({ kind: 'interrupted', atMs: nowMs() })
   }
 
-  /** The record with which we have announced a new key has this index in the log. */
-  onOwnRecordAppended(index: number): void {
-    const position = this.#toLogPosition(index)
-    this.#run((session) => session?.onOwnRecordAppended(position))
-  }
-
   /**
    * Encrypts and signs a frame, once there is a key that we may send under. Frames of one kind are
    * returned in the order of the calls. Resolves to undefined if the room closes or the signal is
@@ -122,11 +116,12 @@ export class DeferredKeySession {
   }
 
   /**
-   * Tells the members, through the log, that one of our messages is lost. `stream` and `counter`
-   * are the fields of its header. The report has no content, and so does not wait for a key.
+   * Tells the members, through the log, that one of our messages is lost. `priorityIndex` and
+   * `counter` are the fields of its header. The report has no content, and so does not wait for a
+   * key.
    */
-  reportLoss(stream: number, counter: number): void {
-    this.#run((session) => session?.reportLoss(stream, counter))
+  reportLoss(priorityIndex: number, counter: number): void {
+    this.#run((session) => session?.reportLoss(priorityIndex, counter))
   }
 
   /**
