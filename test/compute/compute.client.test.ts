@@ -59,7 +59,7 @@ it('rejects an average whose result cannot be hashed, and computes the next one'
   const vector = new Float32Array(777)
   const { hash } = getFeatureHost(clients[0]!, 'compute').suite
   const { sha256 } = hash
-  const spy = vi.spyOn(hash, 'sha256').mockImplementation((...parts) => {
+  const spy = vi.spyOn(hash, 'sha256').mockImplementation((...parts: Uint8Array[]) => {
     const isResult = parts[0]?.length === vector.byteLength
     return isResult ? Promise.reject(new Error('out of memory')) : sha256(...parts)
   })

@@ -38,7 +38,7 @@ it('a dropped message does not shorten the wait of others for their certificate'
   const wants = { recordAnnouncement() {}, markFound() {} }
   const certificates = new Certificates(wants as never, emit)
   const receive = (from: string, message: TopicMessage, afterMs: number) =>
-    certificates.verifyWhenPossible({ from, message, isUnrelayed: false }, START_TIME_MS + afterMs)
+    certificates.verifyWhenPossible({ from, message, isFlooded: false }, START_TIME_MS + afterMs)
   const junk = toyMessage(toyCertificate(2, START_TIME_MS), START_TIME_MS)
   const message = toyMessage(certificate, START_TIME_MS)
 

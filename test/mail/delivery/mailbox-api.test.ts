@@ -7,8 +7,11 @@ import { MailboxHttp } from '../../../client/mail/mailbox-http.ts'
 import type { PeerId } from '../../../protocol/core/identity/peer-id.ts'
 
 function requestDevices(response: Response, onUserDenied = () => {}) {
-  const edge = { fetch: async () => response } as unknown as EdgeAccess
-  return new MailboxApi(new MailboxHttp(edge, onUserDenied)).getDevices('bob' as PeerId)
+  const edge = { url: new URL('https://edge.test'), fetch: async () => response }
+  const listener = { onUserDenied, onUnreadableResponse() {} }
+  const api = new MailboxApi(new MailboxHttp(edge as unknown as EdgeAccess, listener))
+
+  return api.getDevices('bob' as PeerId)
 }
 
 it('ignores ids of unreadable envelopes that are not strings', async () => {
