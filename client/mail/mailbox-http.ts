@@ -22,6 +22,10 @@ export interface Answer {
   readonly body: Readonly<Record<string, unknown>>
 }
 
+type Outcome =
+  | { readonly kind: 'answered'; readonly answer: Answer }
+  | { readonly kind: 'failed'; readonly error: unknown }
+
 export interface HttpListener {
   /** The edge or the application's `token()` has refused the user. */
   onUserDenied(error: WaypostError): void
@@ -49,28 +53,19 @@ export class MailboxHttp {
    * Resolves to undefined if the edge sends no valid response. Callers then retry later. The cause
    * is not lost, because it has gone to the listener or to the edge's `problem`.
    */
-  request(path: string, init: MailboxRequest = {}): Promise<Answer | undefined> {
-    return this.requestOrThrow(path, init).catch(() => undefined)
+  async request(path: string, init: MailboxRequest = {}): Promise<Answer | undefined> {
+    const outcome = await this.#send(path, init)
+    return outcome.kind === 'answered' ? outcome.answer : undefined
   }
 
   /** Rejects with the cause if the edge sends no valid response. */
   async requestOrThrow(path: string, request: MailboxRequest): Promise<Answer> {
-    const { bytesMax = RESPONSE_BYTES_MAX, ...init } = request
-    const signal = AbortSignal.any([this.#closing.signal, this.#inFlight.signal])
-    const response = await this.#fetch(path, { ...init, signal })
-
-    const body = await this.#readBody(response, bytesMax).catch((error) => {
-      signal.throwIfAborted()
-      this.#listener.onUnreadableResponse(error)
-      throw error
-    })
-
-    const { code, message } = parseEdgeError(body)
-    if (isUserRefused(code)) {
-      this.#listener.onUserDenied(refusalError('not-allowed', String(message)))
+    const outcome = await this.#send(path, request)
+    if (outcome.kind === 'failed') {
+      throw outcome.error
     }
 
-    return { status: response.status, body }
+    return outcome.answer
   }
 
   /** Aborts the requests in flight, so that they can be retried at another edge. */
@@ -83,16 +78,39 @@ export class MailboxHttp {
     this.#closing.abort()
   }
 
-  async #fetch(path: string, init: EdgeRequest): Promise<Response> {
+  /** Rejects only if `onUserDenied` throws, which must not pass for an outage. */
+  async #send(path: string, request: MailboxRequest): Promise<Outcome> {
+    let answer: Answer
     try {
-      return await this.#edge.fetch(path, init)
+      answer = await this.#fetchAnswer(path, request)
     } catch (error) {
       if (error instanceof WaypostError && error.code === 'not-allowed') {
         this.#listener.onUserDenied(error)
       }
 
-      throw error
+      return { kind: 'failed', error }
     }
+
+    const { code, message } = parseEdgeError(answer.body)
+    if (isUserRefused(code)) {
+      this.#listener.onUserDenied(refusalError('not-allowed', String(message)))
+    }
+
+    return { kind: 'answered', answer }
+  }
+
+  async #fetchAnswer(path: string, request: MailboxRequest): Promise<Answer> {
+    const { bytesMax = RESPONSE_BYTES_MAX, ...init } = request
+    const signal = AbortSignal.any([this.#closing.signal, this.#inFlight.signal])
+    const response = await this.#edge.fetch(path, { ...init, signal })
+
+    const body = await this.#readBody(response, bytesMax).catch((error) => {
+      signal.throwIfAborted()
+      this.#listener.onUnreadableResponse(error)
+      throw error
+    })
+
+    return { status: response.status, body }
   }
 
   async #readBody({ status, body }: Response, bytesMax: number): Promise<Answer['body']> {
