@@ -459,6 +459,7 @@ function subscriberOnClosedEdge() {
 
   return {
     ...base,
+    edgeKey,
     /** Every neighbour tries to get a new message. Returns the names of those that do. */
     findReaders(source = RELAY): string[] {
       const earlier = sent().length
@@ -509,6 +510,20 @@ it('keeps its neighbours and accepts new ones during an outage that outlasts the
   wait(30 * LEASE_MS)
   receive('c', lastPermit)
   expect(findReaders('a')).toEqual(['b', 'c'])
+})
+
+it('keeps its neighbours if the relay accepts a socket in an outage, but issues no permit', () => {
+  const { clock, dispatch, receive, wait, edgeKey, findReaders } = subscriberOnClosedEdge()
+  receive('a', permitFrame(clock.nowMs))
+  receive('b', permitFrame(clock.nowMs))
+  dispatch({ kind: 'relayLost' })
+  wait(2 * LEASE_MS)
+
+  // The relay cannot reach the object that knows the revoked tokens, and closes the socket again.
+  receive(RELAY, { kind: 'welcome', nowMs: clock.nowMs, node: '', edgeKey, pass: '' })
+  dispatch({ kind: 'relayLost' })
+
+  expect(findReaders('a')).toEqual(['b'])
 })
 
 it("does not let another peer inherit a neighbour's permit by taking its connection id", () => {

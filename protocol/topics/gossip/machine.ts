@@ -256,7 +256,7 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
         return this.#outbox.setTopicSize(frame.size)
       case 'welcome': {
         const { edgeKey, nowMs: edgeMs } = frame
-        this.#setEdgeKey(edgeKey, nowMs)
+        this.#setEdgeKey(edgeKey, edgeMs, nowMs)
         return this.#onWelcome(edgeMs, nowMs)
       }
       case 'permit':
@@ -320,11 +320,11 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
    * changed, we forget them so that they are verified again. We keep only the certificates of our
    * own pending messages.
    */
-  #setEdgeKey(edgeKey: Uint8Array, nowMs: number): void {
+  #setEdgeKey(edgeKey: Uint8Array, edgeMs: number, nowMs: number): void {
     if (!equalBytes(edgeKey, this.#edgeKey)) {
       this.#edgeKey = edgeKey
       this.#certificates.keepOnly(this.#outbox.certificateIds)
-      this.#permits.reset({ areRequired: edgeKey.length > 0 }, nowMs)
+      this.#permits.reset({ arePermitsRequired: edgeKey.length > 0, edgeMs }, nowMs)
     }
   }
 
@@ -338,7 +338,6 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
       this.#mode.onRelayReconnected(nowMs)
     }
 
-    this.#permits.onAdmitted(edgeMs)
     this.#continuity.onWelcome(edgeMs, clockAdjustmentMs, nowMs)
     this.#certificates.repeatRelayRequests()
     this.#outbox.onRelayConnected()

@@ -6,8 +6,9 @@
 // shown a current permit, so a user who loses access cannot go on reading over direct links.
 //
 // Nobody gets a new permit during an outage, which is when the links matter most. We therefore do
-// not compare a permit's expiry with the clock, but with the time at which the edge last admitted
-// *us*. The edge was working then, so a peer that still had access would have renewed in time.
+// not compare a permit's expiry with the clock, but with the time at which *our own* was issued.
+// The edge was issuing permits then, so a peer that still had access would have renewed in time.
+// An accepted socket proves less, because the edge accepts it before it has checked our access.
 
 import { RateLimiter } from '../../core/base/rate-limiter.ts'
 import type { Rate } from '../../core/base/token-bucket.ts'
@@ -30,6 +31,12 @@ interface Ports {
   readonly emit: Emit
 }
 
+interface NewEdgeKey {
+  readonly arePermitsRequired: boolean
+  /** The edge's time when it told us the key. */
+  readonly edgeMs: number
+}
+
 interface LinkedPeer {
   readonly peer: string
   readonly limiter: RateLimiter
@@ -43,7 +50,7 @@ export class Permits {
   readonly #linked = new Map<string, LinkedPeer>()
   #areRequired = false
   #ownPermit: Permit | undefined
-  /** The edge's time when it last accepted our socket or issued our permit. */
+  /** The edge's time when it issued our permit. Until we have one, the time of the last `reset`. */
   #admittedAtMs = 0
 
   constructor(ports: Ports) {
@@ -53,31 +60,26 @@ export class Permits {
   // ---- what the edge tells us -------------------------------------------------------------------
 
   /** Starts over, because the edge's signing key has changed and earlier permits are worthless. */
-  reset({ areRequired }: { readonly areRequired: boolean }, nowMs: number): void {
-    this.#areRequired = areRequired
+  reset({ arePermitsRequired, edgeMs }: NewEdgeKey, nowMs: number): void {
+    this.#areRequired = arePermitsRequired
     this.#ownPermit = undefined
+    this.#admittedAtMs = edgeMs
 
     for (const [connectionId, { peer }] of [...this.#linked]) {
       this.onLinked(connectionId, peer, nowMs)
     }
   }
 
-  /** Records that the edge has admitted us at this time, and drops the outdated neighbours. */
-  onAdmitted(edgeMs: number): void {
-    this.#admittedAtMs = edgeMs
+  /** Shows our new permit to all linked peers, and drops the neighbours whose own has expired. */
+  onOwnPermit(permit: Permit): void {
+    this.#ownPermit = permit
+    this.#admittedAtMs = permit.issuedAtMs
 
     for (const [connectionId, linked] of this.#linked) {
       if (!this.#isPermitted(linked)) {
         this.#ports.neighbours.delete(connectionId)
       }
-    }
-  }
 
-  onOwnPermit(permit: Permit): void {
-    this.#ownPermit = permit
-    this.onAdmitted(permit.issuedAtMs)
-
-    for (const connectionId of this.#linked.keys()) {
       this.#showOwnPermit(connectionId)
     }
   }
