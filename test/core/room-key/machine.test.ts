@@ -179,6 +179,24 @@ describe('a new epoch', () => {
     expectAgreement(room)
   })
 
+  it('still comes from the first member after many leaves in quick succession', () => {
+    const room = KeyRoom.of(14)
+    const first = room.at(0)
+
+    // Each record replaces the one before it, whose key the others are still fetching.
+    for (let count = 0; count < 8; count++) {
+      room.leave(room.at(-1), { isRevoked: true })
+      room.run(2 * first.latencyMs + 1)
+    }
+
+    room.run(10_000)
+    room.leave(room.at(-1), { isRevoked: true })
+    room.run(2_000)
+
+    expect(room.records.map(({ by }) => by.entry.slot)).toEqual(Array(9).fill(first.entry.slot))
+    expectAgreement(room)
+  })
+
   it('begins after ten minutes of use, but not in a silent room', () => {
     const room = KeyRoom.of(3)
     room.run(3 * EPOCH_USE_MS)

@@ -55,6 +55,8 @@ export class AnnouncedKey {
   readonly #waitedMsByAnnouncer = new Map<ObservedMember, number>()
   /** Whose key we were fetching when `advance` last ran, and when that was. */
   #lastCheck: { readonly announcer: ObservedMember; readonly atMs: number } | undefined
+  /** Whether we too saw a need for a new key when we last looked at an announcement. */
+  #isNeeded = false
 
   constructor(members: MemberTable) {
     this.#members = members
@@ -71,9 +73,10 @@ export class AnnouncedKey {
 
   /** Replaces the announcement. The next `advance` starts to fetch its key. */
   set(announcement: Announcement): void {
-    // A member that replaces its own missing key is charged for the wasted fetch. In a flood of
-    // records, each fetch would otherwise be too short to count.
-    if (announcement.announcer === this.#announcement?.announcer) {
+    // A flood of needless records exceeds our rate of fetches, so little waiting time adds up. Each
+    // one that replaces its author's own therefore counts as a wait too. Needed records do not,
+    // because an honest member announces one key after another when many members leave.
+    if (!this.#isNeeded && announcement.announcer === this.#announcement?.announcer) {
       this.#addWait(announcement.announcer, RESPONSE_TIME_MS)
     }
 
@@ -115,6 +118,7 @@ export class AnnouncedKey {
       return
     }
 
+    this.#isNeeded = isNeeded
     this.#blameLastAnnouncer(slowdown, nowMs)
 
     if (this.#fetch === undefined) {
