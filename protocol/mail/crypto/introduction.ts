@@ -25,7 +25,7 @@ import { isZero } from './layout.ts'
 import {
   deriveKeyPair,
   findOneTime,
-  isReplayListFull,
+  needsOneTimePrekey,
   type Prekeys,
   type SignedPrekey,
 } from './prekeys.ts'
@@ -82,7 +82,7 @@ export async function openIntroduction(
   const usesOneTimePrekey = !isZero(oneTimeId)
 
   // Without a one-time prekey to use up, only a list of past sessions stops a replay.
-  if (!usesOneTimePrekey && isReplayListFull(prekeys)) {
+  if (!usesOneTimePrekey && needsOneTimePrekey(prekeys, signedPrekey)) {
     return DROP.replayListFull
   }
 

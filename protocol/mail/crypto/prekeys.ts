@@ -29,6 +29,8 @@ const VERSION = 1
 const SEED_CODEC = copiedBytes(SIZES.kemSeed)
 export const SESSION_PREFIX_BYTES = 10
 export const SENDER_PREFIX_BYTES = 6
+/** The `endHour` of a signed prekey that a flood has closed (see `makeRoomInReplayList`). */
+const CLOSED_HOUR = 0
 
 const SIGNED_PREKEY = t.record({
   seed: SEED_CODEC,
@@ -85,7 +87,7 @@ const LATE_MESSAGE_HOURS = (MAIL_INTRODUCTION_REPEAT_MS + MAIL_LATE_ARRIVAL_MS) 
 
 /**
  * Generates a new signed prekey with a batch of one-time prekeys. Earlier prekeys are retained
- * while messages for them can still arrive, except one that has filled the replay list.
+ * while messages for them can still arrive. This also makes room in a full replay list.
  */
 export async function makePrekeys(
   suite: Suite,
@@ -175,15 +177,21 @@ async function buildPublication(
   }
 }
 
-/** While this is true, a first message needs a one-time prekey. Call `makePrekeys` to end that. */
+/** True if we could not detect the replay of a session that began with this prekey alone. */
+export function needsOneTimePrekey(prekeys: Prekeys, { endHour }: SignedPrekey): boolean {
+  return endHour === CLOSED_HOUR || isReplayListFull(prekeys)
+}
+
+/** While this is true, a new session needs a one-time prekey. Call `makePrekeys` to end that. */
 export function isReplayListFull({ replayList }: Prekeys): boolean {
   return replayList.length >= MAIL_REPLAY_LIST_MAX
 }
 
 /**
  * Empties part of a full replay list, with which strangers could otherwise lock out new senders. We
- * erase the signed prekey with the most entries. Its messages can then no longer be decrypted, and
- * so not be replayed either. An honest sender whose message we cannot read sends it again.
+ * *close* the signed prekey with the most entries: it starts no more sessions without a one-time
+ * prekey, so we need its entries no longer. We must not erase it, because a flood would then
+ * destroy all other first messages that are on their way.
  */
 function makeRoomInReplayList(prekeys: Prekeys): Prekeys {
   if (!isReplayListFull(prekeys)) {
@@ -197,13 +205,15 @@ function makeRoomInReplayList(prekeys: Prekeys): Prekeys {
   }
 
   const highestCount = Math.max(...entryCounts.values())
-  const isKept = ({ eraseHour }: { readonly eraseHour: number }) =>
-    entryCounts.get(eraseHour) !== highestCount
+  const isFlooded = ({ eraseHour }: { readonly eraseHour: number }) =>
+    entryCounts.get(eraseHour) === highestCount
 
   return {
     ...prekeys,
-    signed: prekeys.signed.filter(isKept),
-    replayList: prekeys.replayList.filter(isKept),
+    signed: prekeys.signed.map((prekey) =>
+      isFlooded(prekey) ? { ...prekey, endHour: CLOSED_HOUR } : prekey,
+    ),
+    replayList: prekeys.replayList.filter((entry) => !isFlooded(entry)),
   }
 }
 

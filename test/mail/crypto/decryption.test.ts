@@ -12,7 +12,7 @@ import {
   MAIL_REPLAY_LIST_PER_SENDER_MAX,
 } from '../../../protocol/mail/limits.ts'
 import { suiteOf } from '../../core/crypto/suites.ts'
-import { NOW, pairOf } from './correspondents.ts'
+import { Correspondent, NOW, pairOf } from './correspondents.ts'
 
 const suite = await suiteOf('native')
 const dropped = (reason: string) => ({ kind: 'drop', reason })
@@ -104,7 +104,23 @@ it('a rotation makes room in a full replay list, and lets no message be replayed
   await bob.publishes()
 
   expect(await bob.reads(await writeAfresh('hello'))).toBe('hello')
-  expect([await bob.reads(early), await bob.reads(flood)]).toEqual(['(replayed)', '(not-for-us)'])
+  expect(await bob.reads(early)).toBe('(replayed)')
+  expect(await bob.reads(flood)).toBe('(too-much-held)')
+})
+
+it('mail that needs no room in the replay list stays readable after a flood', async () => {
+  const { alice, bob } = await pairOf(suite)
+  const carol = await Correspondent.no(suite, 3)
+  await bob.reads(await alice.writes(bob, 'hello', { oneTime: false }))
+  const inKnownSession = await alice.writes(bob, 'are you there?')
+  const withOneTimePrekey = await carol.writes(bob, 'hi')
+
+  const replayList = Array(MAIL_REPLAY_LIST_MAX).fill(bob.prekeys.replayList[0])
+  bob.prekeys = { ...bob.prekeys, replayList }
+  await bob.publishes()
+
+  expect(await bob.reads(inKnownSession)).toBe('are you there?')
+  expect(await bob.reads(withOneTimePrekey)).toBe('hi')
 })
 
 it('an invalid ciphertext from the peer is dropped, and an invalid key in our own state is an error', async () => {
