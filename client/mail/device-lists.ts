@@ -36,6 +36,8 @@ export class DeviceLists {
   /** Each peer's latest request, and the latest list that we have received. */
   readonly #lookups = new BoundedMap<PeerId, Lookup>(MAIL_PEERS_MAX)
   readonly #lists = new BoundedMap<PeerId, DeviceList>(MAIL_PEERS_MAX)
+  /** The latest list without devices that we got while one of the edges was unreachable. */
+  readonly #partialLists = new BoundedMap<PeerId, DeviceList>(MAIL_PEERS_MAX)
   readonly #awaitedLists = new BoundedMap<PeerId, PromiseWithResolvers<DeviceList>>(MAIL_PEERS_MAX)
 
   constructor(edges: () => ReachableEdges) {
@@ -64,10 +66,11 @@ export class DeviceLists {
 
   /**
    * Resolves to the last known list, or else to the first one that arrives. It makes no request,
-   * because the outbox keeps asking for as long as it has mail for the peer.
+   * because the outbox keeps asking for as long as it has mail for the peer. The list may be that
+   * of the reachable edges alone, or else one edge's outage would cut off peers without a mailbox.
    */
   async waitForList(peer: PeerId): Promise<DeviceList> {
-    const known = this.#lists.get(peer)
+    const known = this.#lists.get(peer) ?? this.#partialLists.get(peer)
     if (known !== undefined) {
       return known
     }
@@ -100,12 +103,16 @@ export class DeviceLists {
       lookup.state = list === undefined ? 'failed' : 'answered'
       if (list !== undefined) {
         this.#lists.set(peer, list)
-        this.#awaitedLists.get(peer)?.resolve(list)
-        this.#awaitedLists.delete(peer)
+        this.#endWait(peer, list)
       }
     })
 
     return lookup
+  }
+
+  #endWait(peer: PeerId, list: DeviceList): void {
+    this.#awaitedLists.get(peer)?.resolve(list)
+    this.#awaitedLists.delete(peer)
   }
 
   /** Returns true if the last list showed that the peer has never had a device. */
@@ -133,7 +140,16 @@ export class DeviceLists {
       }
     }
 
+    if (areAllReachable) {
+      return emptyList
+    }
+
+    if (apis.length > 0) {
+      this.#partialLists.set(peer, emptyList)
+      this.#endWait(peer, emptyList)
+    }
+
     // An edge that we cannot reach may know the peer, so we cannot say that it has no device.
-    return areAllReachable ? emptyList : undefined
+    return undefined
   }
 }

@@ -31,7 +31,7 @@ function openLink(loggedInAs: string | undefined, pinnedUser?: string) {
 
   const send = (frames: LinkFrame[], userId?: string) =>
     links.send({ to: ADAS_KEY, device: DEVICE, userId }, frames)
-  return { edge, deviceLists, links, link, send }
+  return { edge, edges, deviceLists, links, link, send }
 }
 
 it.each(['mallory', undefined])("sends nothing to Ada's key under the login %s", async (login) => {
@@ -65,5 +65,17 @@ it.each([true, false])(
     await deviceLists.fetch(ADAS_KEY)
     await deciding
     expect(isBelieved).toBe(!hasRemovals)
+  },
+)
+
+it.each([true, false])(
+  'judges that claim by the edge that answers (hasRemovals: %s) while another is down',
+  async (hasRemovals) => {
+    const { edge, edges, links, link } = openLink('guest')
+    edges.areAllReachable = false
+    edge.list = { devices: [], hasRemovals }
+
+    const undecided = new Promise((resolve) => setImmediate(resolve, 'undecided'))
+    expect(await Promise.race([links.mayBelieveEphemeralClaim(link), undecided])).toBe(!hasRemovals)
   },
 )
