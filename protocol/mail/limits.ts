@@ -123,7 +123,7 @@ export const MAIL_ONE_TIME_PREKEYS_RETAINED_MAX =
 /**
  * A session that began without a one-time prekey is listed until its signed prekey is erased, so
  * that a replay can be detected. This is the maximum length of that list, at 20 bytes per entry. At
- * the limit, the owner publishes a new signed prekey, and refuses such sessions for the flooded one.
+ * the limit, the owner publishes a new signed prekey, and the flooded one takes no more of them.
  */
 export const MAIL_REPLAY_LIST_MAX = 8_192
 /**
