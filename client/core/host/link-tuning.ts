@@ -23,7 +23,7 @@ export interface LinkTuning {
 interface LinkActivity {
   /** When this client last sent an unreliable message. */
   readonly datagramAtMs: number
-  /** When the application last sent a message, a request or a reply on any channel. */
+  /** When the application last sent anything on a channel of an open room, or of the client. */
   readonly messageAtMs: number
   /** True while a feature has latency-sensitive traffic of its own, such as a call. */
   readonly isRealtime: boolean
