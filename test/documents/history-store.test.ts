@@ -38,6 +38,11 @@ function createHistory({ optionalBytesMax = Infinity } = {}) {
         throw new WaypostError('quota', 'the budget is used up')
       }
 
+      if (file.type === 'forged') {
+        refusedNames.push(file.name)
+        throw new WaypostError('damaged', 'the file does not match its reference')
+      }
+
       copiedNames.push(file.name)
       return file
     },
@@ -83,6 +88,17 @@ it("tries only smaller files, and the user's own, after one did not fit the budg
   await add('to', 'bob', createReference(4, 64 * MIB))
 
   expect({ refusedNames, copiedNames }).toEqual({ refusedNames: ['1'], copiedNames: ['3', '4'] })
+})
+
+it("stops downloading a contact's files after one has not matched its reference", async () => {
+  const { copiedNames, refusedNames, add } = createHistory()
+  const forge = (number: number) => ({ ...createReference(number, 20 * MIB), type: 'forged' })
+  await add('to', 'mallory')
+  await add('to', 'bob')
+  await add('from', 'mallory', forge(1), forge(2), forge(3))
+  await add('from', 'bob', createReference(4, 20 * MIB))
+
+  expect({ refusedNames, copiedNames }).toEqual({ refusedNames: ['1'], copiedNames: ['4'] })
 })
 
 it('charges a file once, however many messages contain it', async () => {

@@ -18,10 +18,15 @@ export interface MessageFile {
   readonly messageKey: string
 }
 
+export interface PlannedFile extends MessageFile {
+  /** The message's other party, which for a received file is its sender. */
+  readonly userId: string | undefined
+}
+
 /** The files to copy, each list with the most important ones first. */
 interface CopyPlan {
-  readonly own: readonly MessageFile[]
-  readonly received: readonly MessageFile[]
+  readonly own: readonly PlannedFile[]
+  readonly received: readonly PlannedFile[]
 }
 
 const STRANGERS_BYTES_MAX = 20 * MIB
@@ -58,7 +63,7 @@ export function planCopies(messages: readonly ListedMessage[], history: History)
 }
 
 /** Charges the existing copies to the strangers' allowance, and returns the others that fit. */
-function selectWithinAllowance(files: readonly MessageFile[], history: History): MessageFile[] {
+function selectWithinAllowance(files: readonly PlannedFile[], history: History): PlannedFile[] {
   const costOf = ({ file }: MessageFile) => Math.max(file.size, STRANGER_FILE_BYTES_MIN)
 
   // A file has one copy, however many messages contain it, so it is charged only once.
@@ -66,7 +71,7 @@ function selectWithinAllowance(files: readonly MessageFile[], history: History):
   const costByFile = new Map(copied.map((each) => [fileKey(each.file), costOf(each)]))
   let usedBytes = [...costByFile.values()].reduce((sum, cost) => sum + cost, 0)
 
-  const fitting: MessageFile[] = []
+  const fitting: PlannedFile[] = []
   for (const candidate of files.filter(({ file }) => !history.hasCopy(file))) {
     if (usedBytes + costOf(candidate) <= STRANGERS_BYTES_MAX) {
       usedBytes += costOf(candidate)
@@ -81,10 +86,10 @@ function selectWithinAllowance(files: readonly MessageFile[], history: History):
 function listExpiringFiles(
   messages: readonly ListedMessage[],
   { historyId }: History,
-): MessageFile[] {
-  return messages.flatMap(({ key, files }) =>
+): PlannedFile[] {
+  return messages.flatMap(({ key, files, userId }) =>
     files
       .filter(({ document, room }) => document !== historyId && room === undefined)
-      .map((file) => ({ file, messageKey: key })),
+      .map((file) => ({ file, messageKey: key, userId })),
   )
 }

@@ -13,7 +13,7 @@ import { type FeatureHost, nowMs } from '../../core/index.ts'
 import type { SharedDocument } from '../api.ts'
 import { isInterruption, runOnEveryChange } from './background-task.ts'
 import { fileKey } from './content-files.ts'
-import { type MessageFile, planCopies } from './copy-limits.ts'
+import { type MessageFile, type PlannedFile, planCopies } from './copy-limits.ts'
 import type { HistoryStore } from './store.ts'
 
 /** How long we leave a file alone that the edge has refused, for example because of a quota. */
@@ -34,6 +34,8 @@ export class FileCopies {
   readonly #pausedUntilMs = new Map<string, number>()
   /** The size of the last received file that did not fit the budget, and when to try again. */
   #shortage = { fileBytes: 0, untilMs: -Infinity }
+  /** By the user id of a sender whose file has not matched its reference. */
+  readonly #distrustedUntilMs = new Map<string | undefined, number>()
 
   constructor(host: FeatureHost, document: SharedDocument, store: HistoryStore) {
     this.#host = host
@@ -67,25 +69,33 @@ export class FileCopies {
     }
 
     for (const received of plan.received) {
-      await this.#attempt(received.file, () => this.#copyIfAffordable(received))
+      await this.#attempt(received.file, () => this.#copyReceived(received))
     }
   }
 
   /**
-   * We learn that a file does not fit the budget only after we have downloaded it. So after one
-   * such refusal, we skip for a while all files that are no smaller.
+   * A copy that fails has already cost a download. So once a file does not fit the budget, we skip
+   * for a while all files that are no smaller. Once a file is damaged, we skip those of its sender,
+   * who could otherwise forge any number of references.
    */
-  async #copyIfAffordable(received: MessageFile): Promise<void> {
+  async #copyReceived(received: PlannedFile): Promise<void> {
     const fileBytes = received.file.size
-    if (fileBytes >= this.#shortage.fileBytes && nowMs() < this.#shortage.untilMs) {
+    const isTooLarge = fileBytes >= this.#shortage.fileBytes && nowMs() < this.#shortage.untilMs
+    const isDistrusted = nowMs() < (this.#distrustedUntilMs.get(received.userId) ?? 0)
+    if (isTooLarge || isDistrusted) {
       return
     }
 
     try {
       await this.#copy(received, { optional: true })
     } catch (error) {
-      if ((error as WaypostError).code === 'quota' && !isInterruption(error)) {
-        this.#shortage = { fileBytes, untilMs: nowMs() + REFUSAL_PAUSE_MS }
+      const { code } = error as WaypostError
+      const untilMs = nowMs() + REFUSAL_PAUSE_MS
+
+      if (code === 'damaged') {
+        this.#distrustedUntilMs.set(received.userId, untilMs)
+      } else if (code === 'quota' && !isInterruption(error)) {
+        this.#shortage = { fileBytes, untilMs }
       }
 
       throw error
