@@ -123,7 +123,7 @@ export const MAIL_ONE_TIME_PREKEYS_RETAINED_MAX =
 /**
  * A session that began without a one-time prekey is listed until its signed prekey is erased, so
  * that a replay can be detected. This is the maximum length of that list, at 20 bytes per entry. At
- * the limit, further such sessions are refused as `too-much-held`.
+ * the limit, the owner makes room by erasing a signed prekey early, and publishes a new one.
  */
 export const MAIL_REPLAY_LIST_MAX = 8_192
 /**
@@ -162,7 +162,7 @@ export const MAIL_DEVICES_MAX = 4
  * every message would cost more than sending the message.
  */
 export const MAIL_DEVICE_CACHE_MS = 60_000
-/** How long a message waits for the peer's device list before it is sent over the link anyway. */
+/** How long a message waits for the peer's device list, before we judge its link without one. */
 export const MAIL_DEVICES_WAIT_MS = 2_000
 /**
  * How many ids of undecryptable envelopes the edge lists for an identity. A sender remembers as
