@@ -80,6 +80,21 @@ export class LiveRelay {
     this.#broadcast(documentFrame('joined', otherCount), client)
   }
 
+  /** Updates what the other sockets know about one whose rights or claims have changed. */
+  announceNewAccess(client: LogClient): void {
+    if (!client.record.getsLiveFrames) {
+      return
+    }
+
+    // A `left` frame makes the others forget the presence that the client may no longer show.
+    if (!hasRight(client, 'presence')) {
+      this.leave(client)
+    }
+
+    // The client still gets live frames, and its next presence frame carries its new claims.
+    this.join(client)
+  }
+
   leave({ record }: LogClient): void {
     if (!record.getsLiveFrames) {
       return

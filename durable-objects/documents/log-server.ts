@@ -7,20 +7,22 @@
 // called *checkpoints* (log-appender.ts), and changes to the signed roster, which has a *slot* for
 // each member (roster-appender.ts).
 
-import { Reader, WireError } from '../../protocol/core/base/bytes.ts'
-import { decode, encode, u64 } from '../../protocol/core/base/codec.ts'
+import { WireError } from '../../protocol/core/base/bytes.ts'
+import { encode } from '../../protocol/core/base/codec.ts'
 import { SerialQueue } from '../../protocol/core/base/promises.ts'
+import { NEVER } from '../../protocol/core/base/units.ts'
 import type { PlatformSuite } from '../../protocol/core/crypto/platform-suite.ts'
 import { findQuotaProblem } from '../../protocol/core/edge/budget/quota.ts'
 import { EntrySignatures } from '../../protocol/documents/crypto/signatures.ts'
 import { isRosterEntry } from '../../protocol/documents/entry.ts'
 import {
+  type AppendRequest,
   type DocumentFrame,
+  type DownloadRequest,
   documentFrame,
-  ENTRY_LIST,
   encodePageFrame,
   type LogPage,
-  parseRead,
+  parseDocumentRequest,
   RESULTS,
   type ReadRequest,
   type RequestResult,
@@ -31,9 +33,9 @@ import type { Rows } from './entry-rows.ts'
 import { LiveRelay } from './live-relay.ts'
 import { isLogDenial, LogAccess } from './log-access.ts'
 import { LogAppender } from './log-appender.ts'
-import { type Caller, hasRight, hasWrongRole, type LogClient } from './log-client.ts'
+import { type Caller, hasWrongRole, type LogClient } from './log-client.ts'
 import { LogFeed } from './log-feed.ts'
-import { type BlobKind, LogStore } from './log-store.ts'
+import { LogStore } from './log-store.ts'
 import { RosterAppender } from './roster-appender.ts'
 import { addUploadPart, dropUpload, uploadedParts } from './uploads.ts'
 
@@ -68,12 +70,12 @@ export class LogServer {
     this.#live = new LiveRelay(this.clients, this.#access)
 
     const isDeletionFinal = () => this.isDeletionFinal
-    const shared = { ...options, log: this.log, access: this.#access, isDeletionFinal }
-    this.#feed = new LogFeed({ ...shared, clients: this.clients, live: this.#live })
+    const commonOptions = { ...options, log: this.log, access: this.#access, isDeletionFinal }
+    this.#feed = new LogFeed({ ...commonOptions, clients: this.clients, live: this.#live })
 
-    const forAppending = { ...shared, feed: this.#feed, pauses: this.#pauses }
-    this.#logAppender = new LogAppender(forAppending)
-    this.#rosterAppender = new RosterAppender(forAppending)
+    const appenderOptions = { ...commonOptions, feed: this.#feed, pauses: this.#pauses }
+    this.#logAppender = new LogAppender(appenderOptions)
+    this.#rosterAppender = new RosterAppender(appenderOptions)
   }
 
   /**
@@ -109,7 +111,7 @@ export class LogServer {
 
   /** True once a deleted document can no longer be undeleted. */
   get isDeletionFinal(): boolean {
-    return this.#options.nowMs() >= (this.log.rosterStore.erasesAtMs ?? Number.POSITIVE_INFINITY)
+    return this.#options.nowMs() >= (this.log.rosterStore.erasesAtMs ?? NEVER)
   }
 
   /** Erases the content if the document was deleted a week ago. Resolves to the bytes freed. */
@@ -133,66 +135,57 @@ export class LogServer {
       return
     }
 
-    if (!client.record.getsLiveFrames) {
-      return
-    }
-
-    // The client has no right to show its presence. Leaving makes the others forget what it showed.
-    if (!hasRight(client, 'presence')) {
-      this.#live.leave(client)
-    }
-
-    // Whether or not it has left, it joins again, to get live frames and to show its new claims.
-    this.#live.join(client)
+    this.#live.announceNewAccess(client)
   }
 
   async #handleRequest(client: LogClient, frame: DocumentFrame): Promise<void> {
-    const { kind, payload } = frame
     const respond = (result: RequestResult, bytes?: Uint8Array) =>
       client.send(documentFrame('result', RESULTS.indexOf(result), bytes))
 
-    // If the user has lost access, `confirmAccess` closes the socket, so no answer is needed.
-    const isWrite = kind === 'append' || kind === 'appendRun'
-    if (isWrite && (await client.confirmAccess?.()) === false) {
-      return
+    // These two checks come before decoding, so they also apply to a malformed request.
+    const isWrite = frame.kind === 'append' || frame.kind === 'appendRun'
+    if (isWrite) {
+      // If the user has lost access, `confirmAccess` closes the socket, so no answer is needed.
+      const hasAccess = (await client.confirmAccess?.()) ?? true
+      if (!hasAccess) {
+        return
+      }
     }
 
-    switch (kind) {
+    if (frame.kind === 'readVersion' && !this.#access.isAdmin(client)) {
+      return respond('not-allowed')
+    }
+
+    const request = parseDocumentRequest(frame)
+    switch (request?.kind) {
       case 'read':
-        return this.#read(client, parseRead(payload))
+        return this.#read(client, request.read)
 
       case 'append':
-        return respond(await this.#append(client, frame).catch(asQuotaResult))
+        return respond(await this.#append(client, request).catch(asQuotaResult))
+
+      case 'appendRun':
+        return respond(await this.#appendRun(client, request.entries).catch(asQuotaResult))
 
       // Requests are handled in order, so this reply shows that all earlier ones are done.
       case 'barrier':
         return respond('ok')
 
       case 'upload': {
-        const partIndex = frame.number
+        const { partIndex, part } = request
         const mayWrite = this.#access.mayWrite(client)
-        return respond(mayWrite ? addUploadPart(client, partIndex, payload) : 'not-allowed')
+        return respond(mayWrite ? addUploadPart(client, partIndex, part) : 'not-allowed')
       }
-
-      case 'appendRun':
-        return respond(await this.#appendRun(client, payload).catch(asQuotaResult))
 
       case 'download':
       case 'downloadCheckpoint': {
-        const blobKind = kind === 'download' ? 'largeEdit' : 'checkpoint'
-        const seq = frame.number
-        const part = this.#download(client, blobKind, seq, new Reader(payload).u32())
+        const part = this.#download(client, request)
         return respond(part ? 'ok' : 'stale', part)
       }
 
       case 'readVersion': {
-        if (!this.#access.isAdmin(client)) {
-          return respond('not-allowed')
-        }
-
         // If we have no content as old as the requested date, the answer is `ok` without a page.
-        const afterSeq = frame.number
-        const page = this.log.pageAsOf(decode(u64, payload), afterSeq)
+        const page = this.log.pageAsOf(request.asOfMs, request.afterSeq)
         return respond('ok', page && encode(VERSION_PAGE, page))
       }
 
@@ -274,17 +267,21 @@ export class LogServer {
     }
   }
 
-  /** Returns part `index` of the large edit or checkpoint at position `seq` in the log. */
-  #download(client: LogClient, kind: BlobKind, seq: number, index: number): Uint8Array | undefined {
+  /** Returns undefined if the part does not exist, or if the client may not read it. */
+  #download(client: LogClient, { kind, seq, partIndex }: DownloadRequest): Uint8Array | undefined {
     const { log } = this
+    const isCheckpoint = kind === 'downloadCheckpoint'
+    const blobKind = isCheckpoint ? 'checkpoint' : 'largeEdit'
+
     if (this.#access.isAdmin(client)) {
       this.#pauses.pauseCheckpoints(this.#options.nowMs())
-      return log.blobPart(kind, seq, index)
+      return log.blobPart(blobKind, seq, partIndex)
     }
 
     // Anything older than the latest checkpoint belongs to a backup, which only admins may read.
-    const isInUse = kind === 'checkpoint' ? seq === log.checkpoint.seq : seq > log.checkpoint.seq
-    return isInUse && this.#access.findMember(client) ? log.blobPart(kind, seq, index) : undefined
+    const isInUse = isCheckpoint ? seq === log.checkpoint.seq : seq > log.checkpoint.seq
+    const mayRead = isInUse && this.#access.findMember(client) !== undefined
+    return mayRead ? log.blobPart(blobKind, seq, partIndex) : undefined
   }
 
   // ---- appending --------------------------------------------------------------------------------
@@ -292,7 +289,7 @@ export class LogServer {
   /** Checks and stores one entry of any kind. */
   async #append(
     client: LogClient,
-    { number, payload: bytes }: DocumentFrame,
+    { bytes, firstUnreadSeq }: AppendRequest,
   ): Promise<RequestResult> {
     const signatures = new EntrySignatures(this.#options.suite, client.record.id, this.log.roster)
     const parts = uploadedParts(client)
@@ -306,8 +303,6 @@ export class LogServer {
     }
 
     if (isRosterEntry(entry)) {
-      // The number is 0 if the client merely passes on an existing entry that the edge lacks.
-      const firstUnreadSeq = number === 0 ? undefined : number
       return this.#rosterAppender.append(client, [entry], signatures, firstUnreadSeq)
     }
 
@@ -315,10 +310,9 @@ export class LogServer {
   }
 
   /** Checks and stores several roster entries that were sent together. */
-  async #appendRun(client: LogClient, payload: Uint8Array): Promise<RequestResult> {
+  async #appendRun(client: LogClient, entries: readonly Uint8Array[]): Promise<RequestResult> {
     const signatures = new EntrySignatures(this.#options.suite, client.record.id, this.log.roster)
-    const encoded = decode(ENTRY_LIST, payload)
-    const run = await Promise.all(encoded.map((bytes) => signatures.parse(bytes)))
+    const run = await Promise.all(entries.map((bytes) => signatures.parse(bytes)))
 
     return this.#rosterAppender.append(client, run, signatures)
   }

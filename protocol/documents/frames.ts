@@ -5,7 +5,7 @@
 // numbers an entry of the log of edits. A *checkpoint* is a snapshot that replaces the log's
 // beginning. Content that is too large for an entry travels in parts, as a blob.
 
-import { utf8 } from '../core/base/bytes.ts'
+import { Reader, utf8 } from '../core/base/bytes.ts'
 import * as t from '../core/base/codec.ts'
 import type { Claims } from '../core/base/declarations.ts'
 import { NO_BYTES } from '../core/base/units.ts'
@@ -234,3 +234,69 @@ export const VERSION_PAGE = t.record({
   entries: ENTRY_LIST,
 })
 export type VersionPage = t.Infer<typeof VERSION_PAGE>
+
+// ---- requests -----------------------------------------------------------------------------------
+
+/** A client's request, with its frame's number and payload decoded. `TYPES` describes each kind. */
+export type DocumentRequest =
+  | { readonly kind: 'read'; readonly read: ReadRequest }
+  | AppendRequest
+  | { readonly kind: 'appendRun'; readonly entries: readonly Uint8Array[] }
+  | { readonly kind: 'upload'; readonly partIndex: number; readonly part: Uint8Array }
+  | DownloadRequest
+  | { readonly kind: 'readVersion'; readonly asOfMs: number; readonly afterSeq: number }
+  | { readonly kind: 'barrier' }
+
+export interface AppendRequest {
+  readonly kind: 'append'
+  readonly bytes: Uint8Array
+  /**
+   * For a roster entry that the client has just made, the first seq that it has not read. Undefined
+   * if the client merely passes on an existing entry that the edge lacks.
+   */
+  readonly firstUnreadSeq: number | undefined
+}
+
+/** Asks for one part of the large edit or the checkpoint at position `seq` in the log. */
+export interface DownloadRequest {
+  readonly kind: 'download' | 'downloadCheckpoint'
+  readonly seq: number
+  readonly partIndex: number
+}
+
+/**
+ * Returns undefined if the frame is not a request that has an answer.
+ *
+ * @throws {WireError} if the payload is malformed.
+ */
+export function parseDocumentRequest(frame: DocumentFrame): DocumentRequest | undefined {
+  const { kind, number, payload } = frame
+
+  switch (kind) {
+    case 'read':
+      return { kind, read: parseRead(payload) }
+
+    case 'append':
+      return { kind, bytes: payload, firstUnreadSeq: number === 0 ? undefined : number }
+
+    case 'appendRun':
+      return { kind, entries: t.decode(ENTRY_LIST, payload) }
+
+    case 'upload':
+      return { kind, partIndex: number, part: payload }
+
+    // Any bytes after the part's index are ignored.
+    case 'download':
+    case 'downloadCheckpoint':
+      return { kind, seq: number, partIndex: new Reader(payload).u32() }
+
+    case 'readVersion':
+      return { kind, asOfMs: t.decode(t.u64, payload), afterSeq: number }
+
+    case 'barrier':
+      return { kind }
+
+    default:
+      return undefined
+  }
+}

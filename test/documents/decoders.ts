@@ -13,6 +13,7 @@ import {
 import {
   ENTRY_LIST,
   parseDocumentFrame,
+  parseDocumentRequest,
   parsePage,
   parseRead,
   parseSender,
@@ -74,6 +75,10 @@ export const decoders: Decoders = {
   },
   'protocol/documents/frames.ts': {
     parseDocumentFrame,
+    parseDocumentRequest: (bytes) => {
+      const frame = parseDocumentFrame(bytes)
+      return frame && parseDocumentRequest(frame)
+    },
     parseRead,
     parsePage,
     parseSender,

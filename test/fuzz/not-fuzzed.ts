@@ -34,9 +34,6 @@ export const NOT_FUZZED: Readonly<Record<string, readonly string[]>> = {
       'protocol/topics/crypto/signatures.ts',
     ],
   'It only calls `JSON.parse`.': ['protocol/core/edge/error-response.ts#parseJsonBody'],
-  'It reads one integer inside a Durable Object, which the fuzzer cannot run.': [
-    'durable-objects/documents/log-server.ts',
-  ],
   'It reads only what the same device or edge has stored or written.': [
     'client/agreement/member-store.ts',
     'client/core/identity/device-session.ts',
