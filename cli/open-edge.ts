@@ -37,7 +37,8 @@ export function refuseIfAuthIsOnlyLocal(
   production: Readonly<Record<string, unknown>>,
   howToSet: (name: string) => string,
 ): void {
-  // This check comes first, because a service's user is usually not allowed to read the file.
+  // This check comes first, because an edge that runs as a system service usually has no
+  // permission to read the file of development settings.
   if (findAuthSetting(production) !== undefined) {
     return
   }

@@ -40,9 +40,11 @@ export interface Compute extends Handle {
    * Averages a vector with those of other peers. To take part, a peer must call `average` within 2
    * s, with the same name, vector length and compression.
    *
-   * The default mode is designed for model training and scales outliers down, so the average of 1,
-   * 2 and 9 is 1.67 rather than 4. Pass `compress: false` for the exact mean. A peer that joins
-   * later receives the group's average, and contributes from its second call on.
+   * By default, the result is not the arithmetic mean. Outliers are scaled down, which protects
+   * model training from malicious peers, so 1, 2 and 9 give 1.67. Pass `compress: false` to get the
+   * mean, which is 4.
+   *
+   * A peer that joins later receives the group's average, and contributes from its second call on.
    *
    * @example
    * weights = await compute.average(weights, { name: 'model' })
@@ -101,8 +103,10 @@ export interface AverageOptions extends CallOptions {
    */
   readonly name?: string
   /**
-   * 'int8', the default, reduces the data to a quarter of its size and limits the influence of
-   * malicious peers. 'top' reduces the data to about 2% of its size. `false` gives the exact mean.
+   * Chooses both how much data is sent and what is computed. `'int8'`, the default, sends a quarter
+   * of the data and scales outliers down, so its result is not the arithmetic mean. `false` sends
+   * everything and gives the exact mean. `'top'` sends about 2% of the data. Only `'int8'` limits
+   * the influence of malicious peers.
    */
   readonly compress?: 'int8' | 'top' | false
 }

@@ -1,6 +1,6 @@
 // Loads the implementation of the connections feature (connections.ts) only once it is needed: when
 // the application calls it, when a peer sends us one of its frames, or when a stream transfers data
-// during a call or a game.
+// while the client has interactive traffic, such as a video call, that the stream could delay.
 
 import { lazy } from '../../protocol/core/base/promises.ts'
 import { type FeatureHost, getFeatureHost, loadCode, oncePer, type Waypost } from '../core/index.ts'
@@ -15,7 +15,10 @@ export const getLoader = oncePer(
 export class Loader {
   readonly #host: FeatureHost
   readonly interactivity: Interactivity
-  /** Loads the implementation once. After a failure, the next call tries again. */
+  /**
+   * Loads the implementation once. `load.promise` is set from the first call on. A failure clears
+   * it, so that the next call tries again.
+   */
   readonly load = lazy(() =>
     loadCode(() => import('./connections.ts')).then(
       ({ Connections }) => new Connections(this.#host, () => this.interactivity.isActive),
@@ -42,13 +45,15 @@ export class Loader {
    */
   #createStandInShaper(): StreamShaper {
     return {
-      // This resolves to the number of bytes that may be sent. Undefined means all of them, at
-      // once.
+      // A shaper returns undefined if the stream need not wait. Otherwise it returns a promise of
+      // the number of bytes that the stream may send.
       waitForTurn: (to, share, bytes) => {
         if (!this.#isShapingNeeded()) {
           return undefined
         }
 
+        // The stream now waits for a number. It gets all of its bytes if the real shaper does not
+        // delay it, or fails to load.
         return this.load().then(
           ({ traffic }) => traffic.shaper.waitForTurn(to, share, bytes) ?? bytes,
           () => bytes,

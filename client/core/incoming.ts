@@ -1,12 +1,14 @@
 // Routes the messages that arrive over a link, which is the connection to one running client of a
-// peer. A message of the application goes to a room, or to one of the client's own channels. A
-// *service message* is internal, and goes to a feature or to the exchange of a room's key.
+// peer. There are two entry points:
 //
-// Each message comes with a `Handling`, through which we `accept` or `reject` it, and `finish` it
-// once the sender may send more. `client.dropped` counts a discarded message in our statistics.
+// - `routeMessage` takes the application's messages, for a room or for the client's own channels.
+// - `routeServiceMessage` takes the library's own messages, for a feature or a room's key exchange.
+//
+// An application's message comes with a `Handling`, through which we `accept` or `reject` it, and
+// `finish` it once the sender may send more. `client.dropped` counts a discarded message.
 
 import { tryDecodeCbor } from '../../protocol/core/base/cbor.ts'
-import { hasContent as isMessageOrRequest } from '../../protocol/core/channels/messages.ts'
+import { isMessageOrRequest } from '../../protocol/core/channels/messages.ts'
 import { encodeAbsenceNotice } from '../../protocol/core/wire/feature-absence.ts'
 import {
   SERVICE_FEATURE,
@@ -37,7 +39,10 @@ interface Receivers extends ClientServices {
   readonly rooms: RoomRegistry
 }
 
-/** Routes a message of the application. All datagrams arrive here, including those of features. */
+/**
+ * Routes a message of the application, or a *datagram*, which is a message that is never resent. A
+ * link does not tell whose datagram it is, so those of features arrive here too.
+ */
 export function routeMessage(
   client: Receivers,
   from: PeerLink,
@@ -45,7 +50,8 @@ export function routeMessage(
   via: Via,
   handling: Handling,
 ): void {
-  if (bytes[0] === SERVICE_FEATURE) {
+  const isFeatureDatagram = bytes[0] === SERVICE_FEATURE
+  if (isFeatureDatagram) {
     client.features?.receive(from, bytes)
     return handling.finish()
   }
@@ -59,8 +65,9 @@ export function routeMessage(
     return routeToRoom(client, message)
   }
 
-  // The application hears only from peers with which it has shared a room. Their links are visible.
-  if (from.isVisible) {
+  // The application hears only from peers with which it has shared a room.
+  const hasSharedRoom = from.isVisible
+  if (hasSharedRoom) {
     routeToClientChannels(client, message, bytes)
   } else if (client.features !== undefined) {
     // A feature has opened this link, and the sender may be about to join one of our rooms.
@@ -122,7 +129,8 @@ function routeToClientChannels(
   const from = { id, userId: access?.userId }
   const deliver = (handling: Handling) => client.channels.receive({ ...message, handling, from })
 
-  // Mail inspects messages and requests first, and may deliver them with a `Handling` of its own.
+  // If the mail feature is installed, it sees each message and request first. It may then deliver
+  // them with a `Handling` of its own.
   const mailRouter = client.features?.extensions.mailRouter
   if (mailRouter !== undefined && isMessageOrRequest(message)) {
     mailRouter.receive({ ...message, from, data }, deliver)
@@ -151,6 +159,7 @@ export function routeServiceMessage(
       client.features?.receiveAbsenceNotice(from, bytes.subarray(1))
       return finish()
 
+    // Finishing first lets the sender go on even if the key exchange throws.
     case SERVICE_ROOM_KEY:
       finish()
       return routeKeyMessage(client, from, bytes.subarray(1))

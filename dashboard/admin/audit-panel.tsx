@@ -1,7 +1,7 @@
 // The audit log, which lists what administrators have done in the whole deployment.
 
 import type { AuditEntry } from '../../protocol/core/edge/audit.ts'
-import type { Resource } from '../edge/resource.ts'
+import type { EdgeResource } from '../edge/resource.ts'
 import { count, dateTime, UNKNOWN } from '../format.ts'
 import { Note, Panel } from '../ui/panel.tsx'
 import { type Column, Table } from '../ui/table.tsx'
@@ -22,7 +22,7 @@ const COLUMNS: readonly Column<AuditEntry>[] = [
   { heading: 'Details', cell: (entry) => <Untrusted text={listDetails(entry)} /> },
 ]
 
-export function AuditPanel({ log }: { log: Resource<AuditLog> }) {
+export function AuditPanel({ log }: { log: EdgeResource<AuditLog> }) {
   const { value } = log
 
   return (
@@ -40,7 +40,7 @@ export function AuditPanel({ log }: { log: Resource<AuditLog> }) {
   )
 }
 
-function describeLog({ value, failure }: Resource<AuditLog>): string | undefined {
+function describeLog({ value, failure }: EdgeResource<AuditLog>): string | undefined {
   if (failure) {
     return `Could not load the audit log. ${failure.message}`
   }

@@ -13,7 +13,7 @@ interface Outcome<T> {
   readonly failure?: Failure
 }
 
-export interface Resource<T> extends Outcome<T> {
+export interface EdgeResource<T> extends Outcome<T> {
   reload(): void
 }
 
@@ -40,7 +40,7 @@ document.addEventListener('visibilitychange', () => tabIsHidden.set(document.hid
  * view. If the path or the network can change, use it as the component's `key`, so that the old
  * data does not appear under the new name.
  */
-export function useResource<T>(path: string, options: ResourceOptions = {}): Resource<T> {
+export function useResource<T>(path: string, options: ResourceOptions = {}): EdgeResource<T> {
   const { network, isActive = true, revision } = options
   const token = useStore(adminToken)
   const isPaused = useStore(tabIsHidden) || !isActive
@@ -78,7 +78,10 @@ export function useResource<T>(path: string, options: ResourceOptions = {}): Res
 }
 
 /** Reloads a resource `everyMs` after each response, unless the edge would only refuse again. */
-export function usePolling({ value, failure, reload }: Resource<unknown>, everyMs: number): void {
+export function usePolling(
+  { value, failure, reload }: EdgeResource<unknown>,
+  everyMs: number,
+): void {
   useLayoutEffect(() => {
     const isLoading = value === undefined && failure === undefined
     const wouldBeRefused = isUnauthorized(failure) || failure?.code === 'disabled'

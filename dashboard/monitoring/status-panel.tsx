@@ -3,7 +3,7 @@
 
 import { useLayoutEffect } from 'hono/jsx/dom'
 import { checkHealth } from '../edge/health.ts'
-import type { Resource } from '../edge/resource.ts'
+import type { EdgeResource } from '../edge/resource.ts'
 import { bytes, clock, count, duration, latency, percent, plural, UNKNOWN } from '../format.ts'
 import { announce } from '../ui/announce.ts'
 import { Panel } from '../ui/panel.tsx'
@@ -20,7 +20,7 @@ const LABELS: Readonly<Record<HealthStatus | 'loading' | 'unavailable', Label>> 
 }
 
 interface StatusProps {
-  readonly health: Resource<NetworkHealth>
+  readonly health: EdgeResource<NetworkHealth>
   readonly everyMs: number
 }
 

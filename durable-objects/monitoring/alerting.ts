@@ -3,7 +3,7 @@
 // the webhook ALERT_URL. The alerts are stored in the service's state row (state-row.ts), whose
 // writes are rate-limited.
 
-import { FULL, overdraw, type Rate, take } from '../../protocol/core/base/token-bucket.ts'
+import { FULL_BUCKET, overdraw, type Rate, take } from '../../protocol/core/base/token-bucket.ts'
 import { HOUR_MS, MINUTE_MS } from '../../protocol/core/base/units.ts'
 import { type Metrics, sumMetrics } from '../../protocol/core/edge/metrics.ts'
 import {
@@ -38,7 +38,7 @@ class AlarmBudget {
   readonly #saved: { alarmsPaidUntilMs: number }
 
   constructor(stateRow: StateRow) {
-    this.#saved = stateRow.restore({ alarmsPaidUntilMs: FULL })
+    this.#saved = stateRow.restore({ alarmsPaidUntilMs: FULL_BUCKET })
   }
 
   /** Returns the earliest time for the next alarm, or 0 if it may fire at any time. */

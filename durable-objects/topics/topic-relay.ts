@@ -11,7 +11,7 @@ import type { Lease } from '../../protocol/core/access/lease.ts'
 import { secretBytes } from '../../protocol/core/admission/keys.ts'
 import { type PassSecrets, passSecret } from '../../protocol/core/admission/pass-secret.ts'
 import { lazy, SerialQueue } from '../../protocol/core/base/promises.ts'
-import { FULL } from '../../protocol/core/base/token-bucket.ts'
+import { FULL_BUCKET } from '../../protocol/core/base/token-bucket.ts'
 import { nativeEd25519 } from '../../protocol/core/crypto/ed25519.ts'
 import { UNATTRIBUTED_PAYER } from '../../protocol/core/edge/budget/limits.ts'
 import { payerOf } from '../../protocol/core/edge/budget/payer.ts'
@@ -174,7 +174,7 @@ export class TopicRelay extends SocketObject<Settings> {
       region,
       address: caller.address ?? peer,
       joinedAtMs: nowMs,
-      paidUntilMs: FULL, // The socket's rate limit starts with a full token bucket.
+      paidUntilMs: FULL_BUCKET, // The socket's rate limit starts with a full token bucket.
     }
 
     // The lease id starts with the node name, so that the Worker can route renewals to this object.

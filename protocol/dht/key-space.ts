@@ -189,33 +189,3 @@ export function compareBytes(a: Uint8Array, b: Uint8Array): number {
 
   return a.length - b.length
 }
-
-/**
- * Converts bytes to a string for use as a map key. Each byte becomes one character, so the strings
- * sort in the same order as the bytes.
- */
-export function keyText(bytes: Uint8Array): string {
-  let text = ''
-  let index = 0
-
-  // This loop is unrolled because it runs ten times per provided key. Spreading the bytes into one
-  // call would be seven times slower.
-  for (; index + 8 <= bytes.length; index += 8) {
-    text += String.fromCharCode(
-      bytes[index] as number,
-      bytes[index + 1] as number,
-      bytes[index + 2] as number,
-      bytes[index + 3] as number,
-      bytes[index + 4] as number,
-      bytes[index + 5] as number,
-      bytes[index + 6] as number,
-      bytes[index + 7] as number,
-    )
-  }
-
-  for (; index < bytes.length; index++) {
-    text += String.fromCharCode(bytes[index] as number)
-  }
-
-  return text
-}

@@ -2,7 +2,7 @@
 // from the Durable Objects (*shards*) that store them. Values are immutable and stay until they
 // expire. Signed records can be replaced, so they are cached for only a few seconds.
 
-import { keyText } from './key-space.ts'
+import { toMapKey } from '../core/base/encoding.ts'
 import { VALUE_TAG } from './records/record.ts'
 import type { DhtAnswer, Key } from './types.ts'
 
@@ -19,7 +19,7 @@ export function toCacheKey(
   network: string,
   { key, of: type }: { readonly key: Key; readonly of?: 'signed' | 'value' | undefined },
 ): string {
-  return `${network}/${type ?? ''}/${keyText(key)}`
+  return `${network}/${type ?? ''}/${toMapKey(key)}`
 }
 
 /** Returns all cache keys of a DHT key. */

@@ -4,7 +4,7 @@
 
 import * as t from '../core/base/codec.ts'
 import { PRIORITIES, type Priority } from '../core/base/priority-queue.ts'
-import { FULL, type Rate, take } from '../core/base/token-bucket.ts'
+import { FULL_BUCKET, type Rate, take } from '../core/base/token-bucket.ts'
 import { BACKLOG_MIN, LOSS_HEALTHY, ROUND_TRIP_HEALTHY_MS } from './limits.ts'
 
 /** Messages that wait to be sent, by priority. */
@@ -118,7 +118,7 @@ export class ConditionUpdates {
   /** The condition that was last sent to the edge. */
   #lastSent = NORMAL
   /** The state of the token bucket that limits how often we send. */
-  #paidUntilMs = FULL
+  #paidUntilMs = FULL_BUCKET
 
   /**
    * Returns `send` if the condition should be sent now, and records it as sent. Returns `wait` if

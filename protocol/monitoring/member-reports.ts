@@ -5,7 +5,7 @@
 // has changed. An *address* is the number that identifies a member within the room.
 
 import { PRIORITIES } from '../core/base/priority-queue.ts'
-import { FULL as FULL_BUCKET, take } from '../core/base/token-bucket.ts'
+import { FULL_BUCKET, take } from '../core/base/token-bucket.ts'
 import { addMetric, addMetrics } from '../core/edge/metrics.ts'
 import { LINK_QUEUE_MESSAGES_MAX } from '../core/link/limits.ts'
 import { type ClientReport, CONSENSUS_COUNTS, TRAFFIC_COUNTS } from './client-report.ts'
@@ -42,18 +42,18 @@ export class MemberReports {
     return this.#reports.size
   }
 
-  /** Returns what must be saved about a member while the room hibernates. */
+  /** Returns what to save while the room hibernates: the member's `own` report and condition. */
   toNote(address: number): Note {
     return { own: this.#reports.get(address), condition: this.#conditions.get(address) }
   }
 
-  restore(address: number, { own: report, condition }: Note): void {
-    if (report !== undefined) {
-      this.#reports.set(address, report)
+  restore(address: number, note: Note): void {
+    if (note.own !== undefined) {
+      this.#reports.set(address, note.own)
     }
 
-    if (condition !== undefined) {
-      this.#conditions.set(address, condition)
+    if (note.condition !== undefined) {
+      this.#conditions.set(address, note.condition)
     }
   }
 
@@ -78,6 +78,7 @@ export class MemberReports {
       return false
     }
 
+    // `native` is true if all of the member's cryptography uses native implementations.
     const { native, delivered, failed, counts } = report
     const traffic = addMetrics({ ...previous?.traffic }, { delivered, failed })
     for (const name of [...TRAFFIC_COUNTS, ...CONSENSUS_COUNTS]) {
@@ -122,8 +123,8 @@ export class MemberReports {
   }
 
   /**
-   * Returns a member's status and queues. A member without a current condition counts as healthy.
-   * Its status is unknown only if it has neither joined nor reported for a long time.
+   * Returns a member's status and queues. A member without a current condition counts as healthy if
+   * it has joined or reported recently. After a longer silence, the result has no status.
    */
   currentCondition(address: number, joinedAtMs: number, nowMs: number): PeerFacts {
     const condition = this.#conditions.get(address)
@@ -144,10 +145,10 @@ export class MemberReports {
    */
   #takeConditionToken(previous: LastCondition | undefined, nowMs: number) {
     const { perSecond, burst } = conditionRate(this.#periodMs)
-    const bucket = previous?.paidUntilMs ?? FULL_BUCKET
-    const cost = 1
 
-    return take(bucket, { perSecond, burst: 2 * burst }, cost, nowMs)
+    // A token bucket is stored as the time at which it will be full again.
+    const paidUntilMs = previous?.paidUntilMs ?? FULL_BUCKET
+    return take(paidUntilMs, { perSecond, burst: 2 * burst }, 1, nowMs)
   }
 
   /** Returns true if something that a member sent at this time should have been repeated by now. */

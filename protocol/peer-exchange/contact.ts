@@ -15,7 +15,7 @@ export const PEX_ANSWER_MS = 10_000
 /** A peer may send twice as many requests as an honest one does. The rest go unanswered. */
 const REQUEST_RATE = { perSecond: 2 / 10, burst: 4 }
 
-export class Contact {
+export class PexContact {
   readonly peer: string
   readonly #requestLimiter = new RateLimiter()
   #isLinked = false
@@ -29,7 +29,7 @@ export class Contact {
   }
 
   /** Sorts the peers that we have never asked first, and the most recently asked one last. */
-  static byLastAsked(one: Contact, other: Contact): number {
+  static byLastAsked(one: PexContact, other: PexContact): number {
     const longAgo = Number.MIN_SAFE_INTEGER
     return (one.#askedAtMs ?? longAgo) - (other.#askedAtMs ?? longAgo)
   }

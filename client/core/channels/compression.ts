@@ -14,7 +14,7 @@ import {
   type ContentMessage,
   decodeMessage,
   encodeMessage,
-  hasContent,
+  isMessageOrRequest,
 } from '../../../protocol/core/channels/messages.ts'
 import { LINK_MESSAGE_BYTES_MAX } from '../../../protocol/core/link/limits.ts'
 import type { Via } from '../api.ts'
@@ -76,7 +76,7 @@ export async function sendCompressed(
 async function compressMessage(bytes: Uint8Array): Promise<Uint8Array> {
   const isSmall = bytes.length < COMPRESS_FROM_BYTES
   const message = isSmall ? undefined : decodeMessage(bytes)
-  if (message === undefined || !hasContent(message)) {
+  if (message === undefined || !isMessageOrRequest(message)) {
     return bytes
   }
 

@@ -1,7 +1,7 @@
 // The rate limit for answering handshakes, each of which costs post-quantum cryptography.
 
 import { BoundedMap } from '../../../protocol/core/base/bounded-map.ts'
-import { FULL, take } from '../../../protocol/core/base/token-bucket.ts'
+import { FULL_BUCKET, take } from '../../../protocol/core/base/token-bucket.ts'
 import {
   HANDSHAKES_BURST,
   HANDSHAKES_OF_PEER_BURST,
@@ -26,7 +26,7 @@ export class HandshakeLimit {
   readonly #nowMs: () => number
   /** A token bucket is stored as one number: the time at which it will be full again. */
   readonly #peerBuckets = new BoundedMap<string, number>(PEERS_MAX)
-  #totalBucket = FULL
+  #totalBucket = FULL_BUCKET
 
   constructor(nowMs: () => number) {
     this.#nowMs = nowMs
@@ -38,7 +38,7 @@ export class HandshakeLimit {
    */
   admits(peer: string): boolean {
     const nowMs = this.#nowMs()
-    const peerCharge = take(this.#peerBuckets.get(peer) ?? FULL, PEER_RATE, 1, nowMs)
+    const peerCharge = take(this.#peerBuckets.get(peer) ?? FULL_BUCKET, PEER_RATE, 1, nowMs)
     const totalCharge = take(this.#totalBucket, TOTAL_RATE, 1, nowMs)
 
     // A refused handshake is charged to neither bucket.

@@ -5,7 +5,10 @@
 // message-receiver.ts has put it in order, `deliver` checks the sender again, and hands it to its
 // channel.
 
-import { hasContent, type PresenceUpdate } from '../../../protocol/core/channels/messages.ts'
+import {
+  isMessageOrRequest,
+  type PresenceUpdate,
+} from '../../../protocol/core/channels/messages.ts'
 import { lacks } from '../../../protocol/core/room/client/roster.ts'
 import type {
   MembershipInput,
@@ -104,7 +107,7 @@ export class MessageGate {
     }
 
     // A member without the right to send may still answer requests.
-    if (lacks(member, DENIED.send) && hasContent(message)) {
+    if (lacks(member, DENIED.send) && isMessageOrRequest(message)) {
       return rejectAndCount(this.#client, message, 'not-allowed')
     }
 

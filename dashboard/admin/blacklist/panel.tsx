@@ -2,7 +2,7 @@
 
 import { useRef, useState } from 'hono/jsx/dom'
 import { isPeerId } from '../../../protocol/core/identity/peer-id.ts'
-import type { Resource } from '../../edge/resource.ts'
+import type { EdgeResource } from '../../edge/resource.ts'
 import { count, dateTime, plural, shortId } from '../../format.ts'
 import { ConfirmButton, Field, handleSubmit, Problem, readField, VERBATIM } from '../../ui/form.tsx'
 import { Note, Panel } from '../../ui/panel.tsx'
@@ -30,7 +30,7 @@ export interface Blacklist {
 
 interface BlacklistPanelProps {
   readonly network: string
-  readonly blacklist: Resource<Blacklist>
+  readonly blacklist: EdgeResource<Blacklist>
   /** Called after every attempt to change the blacklist. One that timed out may have succeeded. */
   onChanged(): void
 }
@@ -172,7 +172,7 @@ function BanTable({ entries, onUnban }: Blacklist & { onUnban(id: string): void 
   )
 }
 
-function describeBlacklist({ value, failure }: Resource<Blacklist>): string | undefined {
+function describeBlacklist({ value, failure }: EdgeResource<Blacklist>): string | undefined {
   if (failure) {
     return `Could not load the blacklist. ${failure.message}`
   }

@@ -22,7 +22,7 @@ import {
   type BlacklistService,
 } from '../../../protocol/admin/blacklist/machine.ts'
 import type { OffenceReport } from '../../../protocol/admin/blacklist/offences.ts'
-import { FULL, type Rate, take } from '../../../protocol/core/base/token-bucket.ts'
+import { FULL_BUCKET, type Rate, take } from '../../../protocol/core/base/token-bucket.ts'
 import { BUDGET_SCALE_SETTING } from '../../../protocol/core/edge/budget/limits.ts'
 import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { Tables } from '../../core/tables.ts'
@@ -162,7 +162,7 @@ export class Blacklist implements BlacklistService {
   }
 
   #takeWriteToken(): boolean {
-    const paidUntilMs = this.#kv.get<number>(BUCKET_KEY) ?? FULL
+    const paidUntilMs = this.#kv.get<number>(BUCKET_KEY) ?? FULL_BUCKET
     const token = take(paidUntilMs, this.#rate, 1, Date.now())
     if (token.ok) {
       this.#kv.put(BUCKET_KEY, token.paidUntilMs)

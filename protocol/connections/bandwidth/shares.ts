@@ -4,6 +4,7 @@
 
 import { PriorityQueue } from '../../core/base/priority-queue.ts'
 import { SHARES, type Share } from '../../core/base/traffic.ts'
+import { NEVER } from '../../core/base/units.ts'
 import type { ConnectionSettings } from '../settings.ts'
 import { Bucket } from './bucket.ts'
 import type { SendRequest } from './types.ts'
@@ -140,7 +141,7 @@ export class Shares {
   /** Returns when the share's maximum rate allows its next request. Infinite if it has none. */
   #shareReadyAtMs({ share, requests, ceiling }: ShareQueue): number {
     if (requests.length === 0) {
-      return Number.POSITIVE_INFINITY
+      return NEVER
     }
 
     return ceiling.hasTokensAtMs(SHARE_LIMITS[share].maxKbps, this.#settings.burstMs)

@@ -1,9 +1,13 @@
 // Decides which links should lead to *hubs*, the long-lived peers that serve the peers near them in
 // a mesh.
 //
-// With the setting `clusters`, peers that are near each other form a *cluster* with its own hubs
-// (clusters.ts). A hub is then useful to us only if the link would be a cluster link. Otherwise any
-// hub is.
+// A peer has a limited number of *slots* for links. An *occupant* is a peer that fills one, and a
+// *candidate* is a peer that could. `Slots` holds our occupants, and what we know about the members
+// of our *home group*, the hidden room in which we find other peers.
+//
+// By default, every hub is useful to us. With the setting `clusters`, peers that are near each
+// other form a *cluster* with its own hubs (clusters.ts), and `isClusterLink` decides which hubs
+// are useful.
 
 import { estimateMemberMs } from './coordinates.ts'
 import type { Candidate } from './occupant.ts'
@@ -20,7 +24,8 @@ export function isClusterLink(
   roundTripMs: number | undefined,
 ): boolean {
   const { interClusterMs, clusterDiameterMs } = slots.settings
-  const isHub = ({ peer }: OverlayMember) => slots.roleIn(slots.home, peer) === 'hub'
+  const homeGroup = slots.home
+  const isHub = ({ peer }: OverlayMember) => slots.roleIn(homeGroup, peer) === 'hub'
 
   const fromCluster = slots.clusterByPeer?.get(from.peer)
   if (fromCluster === undefined || roundTripMs === undefined || !isHub(to)) {

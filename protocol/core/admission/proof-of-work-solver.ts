@@ -9,7 +9,10 @@
 export interface Sha256Block {
   /** The state before the first block. */
   readonly initial: Int32Array
-  /** The first 16 words hold the next block to compress. The rest is scratch space. */
+  /**
+   * The standard's *message schedule* W. The caller writes a block into the first 16 words.
+   * `compress` leaves those unchanged, and derives the other 48 from them.
+   */
   readonly w: Int32Array
   compress(from: Int32Array, to: Int32Array): void
 }
@@ -27,16 +30,19 @@ export function sha256Block(): Sha256Block {
     return true
   }
 
-  // The standard defines its constants as the fractional parts of the roots of the first primes.
+  const first32BitsOfFraction = (value: number) => (value % 1) * 2 ** 32
+
+  // The standard derives the initial state from the square roots of the first 8 primes, and the
+  // constants from the cube roots of the first 64.
   for (let candidate = 2, index = 0; index < 64; candidate++) {
     if (!isPrime(candidate)) {
       continue
     }
 
     if (index < 8) {
-      initial[index] = (candidate ** (1 / 2) % 1) * 2 ** 32
+      initial[index] = first32BitsOfFraction(candidate ** (1 / 2))
     }
-    constants[index] = (candidate ** (1 / 3) % 1) * 2 ** 32
+    constants[index] = first32BitsOfFraction(candidate ** (1 / 3))
     index++
   }
 
@@ -104,7 +110,7 @@ export interface NonceSearcher {
  *
  *     bytes  0 to 31  the challenge
  *     byte  32        the puzzle's index
- *     bytes 33 to 64  the binding
+ *     bytes 33 to 64  the binding, a hash of what the proof pays for, which prevents its reuse
  *     bytes 65 to 68  the nonce
  *
  * SHA-256 works on blocks of 64 bytes. The first block is the same for every nonce, so it is

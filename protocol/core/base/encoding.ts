@@ -80,8 +80,8 @@ export function fromHex(text: string): Uint8Array {
 }
 
 /**
- * Converts a few bytes to a Map key, with one character per byte. Spreading the bytes into the call
- * would run a slow iterator.
+ * Converts a few bytes to a Map key, with one character per byte, so that keys sort in the same
+ * order as their bytes. Spreading the bytes into the call would run a slow iterator.
  */
 export function toMapKey(bytes: Uint8Array): string {
   return Reflect.apply(String.fromCharCode, undefined, bytes)

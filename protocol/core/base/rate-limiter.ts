@@ -1,11 +1,11 @@
 // Token buckets that keep their own state. Code that must store a bucket, such as in a socket's
 // attachment, uses the function in token-bucket.ts directly.
 //
-// A bucket is stored as the time at which it will be full again. `FULL` is a time in the past.
+// A bucket is stored as the time at which it will be full again. `FULL_BUCKET` is in the past.
 
 import { BoundedMap } from './bounded-map.ts'
 import {
-  FULL,
+  FULL_BUCKET,
   overdraw as overdrawTokens,
   type Rate,
   type TakeResult,
@@ -14,7 +14,7 @@ import {
 
 /** One token bucket, which starts full. */
 export class RateLimiter {
-  #fullAtMs = FULL
+  #fullAtMs = FULL_BUCKET
 
   /** Takes `cost` tokens. If there are too few, it takes none, and says how long to wait. */
   take(rate: Rate, cost: number, nowMs: number): TakeResult {
@@ -36,7 +36,7 @@ export class KeyedRateLimiter {
   }
 
   take(key: string, rate: Rate, cost: number, nowMs: number): TakeResult {
-    const result = takeTokens(this.#fullAtMs.get(key) ?? FULL, rate, cost, nowMs)
+    const result = takeTokens(this.#fullAtMs.get(key) ?? FULL_BUCKET, rate, cost, nowMs)
     if (result.ok) {
       this.#fullAtMs.set(key, result.paidUntilMs)
     }
@@ -46,6 +46,9 @@ export class KeyedRateLimiter {
 
   /** Takes `cost` tokens even if there are too few, for work that has already been done. */
   overdraw(key: string, rate: Rate, cost: number, nowMs: number): void {
-    this.#fullAtMs.set(key, overdrawTokens(this.#fullAtMs.get(key) ?? FULL, rate, cost, nowMs))
+    this.#fullAtMs.set(
+      key,
+      overdrawTokens(this.#fullAtMs.get(key) ?? FULL_BUCKET, rate, cost, nowMs),
+    )
   }
 }

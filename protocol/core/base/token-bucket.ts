@@ -7,7 +7,7 @@ export interface Rate {
 }
 
 /** The state of a full bucket. Any other time in the past also means that the bucket is full. */
-export const FULL = 0
+export const FULL_BUCKET = 0
 
 const ROUNDING_TOLERANCE_MS = 0.001
 

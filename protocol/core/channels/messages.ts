@@ -78,7 +78,7 @@ export interface MessageHeader {
   readonly senderPresence?: PresenceUpdate | undefined
 }
 
-export function hasContent<Message extends MessageBody>(
+export function isMessageOrRequest<Message extends MessageBody>(
   message: Message,
 ): message is Extract<Message, ContentMessage> {
   return message.kind === 'message' || message.kind === 'request'

@@ -23,7 +23,7 @@ export type Remote<Service> = {
  * a new stub, because a stub stays broken after its object has failed.
  *
  * @example
- * const leaveInMs = await serviceClient<DrainSwitch>(env, 'drain').leaveInMs()
+ * const leaveInMs = await serviceClient<DrainService>(env, 'drain').leaveInMs()
  */
 export function serviceClient<Service>(
   env: ServiceEnv,

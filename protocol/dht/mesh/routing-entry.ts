@@ -6,7 +6,7 @@
 // no other neighbour is available.
 
 import { RateLimiter } from '../../core/base/rate-limiter.ts'
-import { FULL, type Rate, take } from '../../core/base/token-bucket.ts'
+import { FULL_BUCKET, type Rate, take } from '../../core/base/token-bucket.ts'
 import { KIB, MIB } from '../../core/base/units.ts'
 import type { Neighbour, NodeId } from './types.ts'
 
@@ -38,8 +38,8 @@ export class RoutingEntry {
   readonly #requestLimiter = new RateLimiter()
 
   // Two token buckets. A message is charged either to both or to neither.
-  #messagesPaidUntilMs = FULL
-  #bytesPaidUntilMs = FULL
+  #messagesPaidUntilMs = FULL_BUCKET
+  #bytesPaidUntilMs = FULL_BUCKET
 
   constructor(neighbour: Neighbour, node: NodeId, roundTripMs: number | undefined, nowMs: number) {
     this.neighbour = neighbour

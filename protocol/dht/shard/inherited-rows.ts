@@ -1,7 +1,7 @@
 // After a split, a shard still reads rows that its parent holds. This file keeps the parent's
 // answers for the duration of one call, and record-view.ts combines them with the shard's own rows.
 
-import { keyText } from '../key-space.ts'
+import { toMapKey } from '../../core/base/encoding.ts'
 import type { FoundRows, ShardLookup } from './types.ts'
 
 export const NO_ROWS: FoundRows = { records: [], providers: [], heads: [] }
@@ -29,13 +29,13 @@ export class InheritedRows {
 export function lookupId(lookup: ShardLookup): string {
   switch (lookup.kind) {
     case 'record':
-      return `${lookup.slot}/${lookup.withBytes}/${keyText(lookup.key)}`
+      return `${lookup.slot}/${lookup.withBytes}/${toMapKey(lookup.key)}`
     case 'providers':
-      return `providers${keyText(lookup.key)}`
+      return `providers${toMapKey(lookup.key)}`
     case 'provider':
-      return `provider${keyText(lookup.key)}${keyText(lookup.peer)}`
+      return `provider${toMapKey(lookup.key)}${toMapKey(lookup.peer)}`
     case 'nearest':
-      return `nearest${lookup.prefix}/${keyText(lookup.target)}`
+      return `nearest${lookup.prefix}/${toMapKey(lookup.target)}`
   }
 }
 

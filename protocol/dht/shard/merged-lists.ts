@@ -1,7 +1,8 @@
 // Answers the two lookups whose result is a list: the providers of a key, and the peers nearest to
 // a key. Each merges a shard's own rows with its parent's. Where both have a row, its own wins.
 
-import { compareDistance, keyText } from '../key-space.ts'
+import { toMapKey } from '../../core/base/encoding.ts'
+import { compareDistance } from '../key-space.ts'
 import { DHT_CLOSEST_MAX } from '../limits.ts'
 import type { Key } from '../types.ts'
 import { type InheritedRows, isLive, NO_ROWS } from './inherited-rows.ts'
@@ -28,9 +29,9 @@ export class MergedLists {
 
   findProviders(lookup: ShardLookup & { readonly kind: 'providers' }): FoundRows {
     const localRows = this.#store.providers(lookup.key)
-    const peers = new Set(localRows.map(({ peer }) => keyText(peer)))
+    const peers = new Set(localRows.map(({ peer }) => toMapKey(peer)))
     const inherited = this.#inherited.get(lookup) ?? NO_ROWS
-    const notOverridden = inherited.providers.filter(({ peer }) => !peers.has(keyText(peer)))
+    const notOverridden = inherited.providers.filter(({ peer }) => !peers.has(toMapKey(peer)))
     const providers = [...localRows, ...notOverridden].filter((row) => isLive(row, this.#nowMs))
 
     return { ...NO_ROWS, providers, heads: this.#findHeads(providers, inherited.heads) }
@@ -41,9 +42,9 @@ export class MergedLists {
    * part, the *head*. Returns each of those heads once, from the parent's answer or our own store.
    */
   #findHeads(providers: readonly ProviderRow[], inheritedHeads: readonly HeadRow[]): HeadRow[] {
-    const inheritedById = new Map(inheritedHeads.map((head) => [keyText(head.id), head]))
+    const inheritedById = new Map(inheritedHeads.map((head) => [toMapKey(head.id), head]))
     const headIds = providers.map((provider) => provider.head)
-    const distinctIds = new Map(headIds.map((id) => [keyText(id), id]))
+    const distinctIds = new Map(headIds.map((id) => [toMapKey(id), id]))
     const heads: HeadRow[] = []
 
     for (const [idText, id] of distinctIds) {

@@ -5,7 +5,7 @@
 //
 // The *view* shows this shard's rows together with those that its parent held before it split.
 
-import { keyText } from '../key-space.ts'
+import { toMapKey } from '../../core/base/encoding.ts'
 import { DHT_TTL_MS_MAX } from '../limits.ts'
 import type {
   ProvidedKey,
@@ -40,11 +40,11 @@ export function findProviders(
   const entries: ProviderEntry[] = []
 
   for (const provider of chosen) {
-    const headId = keyText(provider.head)
+    const headId = toMapKey(provider.head)
     let headIndex = headIndexes.get(headId)
 
     if (headIndex === undefined) {
-      const headRow = found.heads.find(({ id }) => keyText(id) === headId)
+      const headRow = found.heads.find(({ id }) => toMapKey(id) === headId)
       if (headRow === undefined) {
         continue
       }
@@ -158,7 +158,7 @@ function planWrite(
     const others = store.providers(key)
     if (others.length >= SHARD_PROVIDERS_MAX) {
       // The key has no room for another provider. We evict one, preferably one that has expired.
-      const byPeer = new Map(others.map((row) => [keyText(row.peer), row]))
+      const byPeer = new Map(others.map((row) => [toMapKey(row.peer), row]))
       evicted = byPeer.get(selection.chooseEviction(byPeer, nowMs))
     }
   }
@@ -216,5 +216,5 @@ function writeProviders(
 }
 
 function distinctKeys(keys: readonly ProvidedKey[]): Iterable<ProvidedKey> {
-  return new Map(keys.map((provided) => [keyText(provided.key), provided])).values()
+  return new Map(keys.map((provided) => [toMapKey(provided.key), provided])).values()
 }

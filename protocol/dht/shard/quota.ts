@@ -12,8 +12,8 @@
 // row, and all of them refer to the list's signed header, its *head*. A head is stored and charged
 // once, so this class also counts the rows that refer to it.
 
+import { toMapKey } from '../../core/base/encoding.ts'
 import { isAddressTag } from '../address-tag.ts'
-import { keyText } from '../key-space.ts'
 import type { ShardConfig } from './config.ts'
 import type { DeletedRow, HeadRow, ShardStore, ShardUsage } from './types.ts'
 
@@ -102,7 +102,7 @@ export class Quota {
    */
   chargeHead(head: HeadRow, rows: number): void {
     const references = this.#findReferences(head.id) ?? { head, stored: 0, current: 0 }
-    this.#heads.set(keyText(head.id), references)
+    this.#heads.set(toMapKey(head.id), references)
 
     if (references.current === 0) {
       this.#addToAccount(head.peer, 0, chargedRecordBytes(head))
@@ -144,7 +144,7 @@ export class Quota {
   }
 
   #getAccount(owner: Uint8Array): Account {
-    const key = keyText(owner)
+    const key = toMapKey(owner)
     const known = this.#accounts.get(key)
     if (known !== undefined) {
       return known
@@ -164,7 +164,7 @@ export class Quota {
   }
 
   #findReferences(id: Uint8Array): HeadReferences | undefined {
-    const key = keyText(id)
+    const key = toMapKey(id)
     const known = this.#heads.get(key)
     if (known !== undefined) {
       return known

@@ -8,8 +8,8 @@
 // The shard's machine (machine.ts) first calls `listMissingLookups`, asks the parent for those, and
 // puts the results in `InheritedRows`. After that, the view can answer every read synchronously.
 
+import { toMapKey } from '../../core/base/encoding.ts'
 import { NO_BYTES } from '../../core/base/units.ts'
-import { keyText } from '../key-space.ts'
 import type { Key, ShardRequest } from '../types.ts'
 import { type InheritedRows, isLive, lookupId, NO_ROWS } from './inherited-rows.ts'
 import { MergedLists } from './merged-lists.ts'
@@ -27,12 +27,12 @@ type RecordLookup = Extract<ShardLookup, { kind: 'record' }>
 
 /** A key can hold one record of each kind, each in its own *slot*. */
 function recordId(slot: Slot, key: Key): string {
-  return slot + keyText(key)
+  return slot + toMapKey(key)
 }
 
 /** A *provider* row says that a peer offers a key's content. */
 function providerId(key: Key, peer: Uint8Array): string {
-  return keyText(key) + keyText(peer)
+  return toMapKey(key) + toMapKey(peer)
 }
 
 export class RecordView {

@@ -10,7 +10,7 @@
 // waiting for the object to hibernate.
 
 import { equalBytes } from '../../core/base/bytes.ts'
-import { FULL, type Rate, take } from '../../core/base/token-bucket.ts'
+import { FULL_BUCKET, type Rate, take } from '../../core/base/token-bucket.ts'
 import { readHead, type SplitPublication } from '../crypto/prekey-publication.ts'
 import { MAILBOX_DRAWS_PER_ADDRESS_MAX, MAILBOX_FREE_DRAWS } from './limits.ts'
 import type { OwnerStore, PrekeyDraw, PrekeyDrawResult } from './owner-store.ts'
@@ -23,7 +23,7 @@ export class PrekeyDispenser {
    * The token bucket for `DRAW_RATE`, represented by the time at which it is full again. It is not
    * persisted, so hibernation refills it.
    */
-  #drawBucket = FULL
+  #drawBucket = FULL_BUCKET
 
   constructor(store: OwnerStore) {
     this.#store = store

@@ -4,7 +4,7 @@
 // A *stranger* is a sender without the owner's access key, and its *source* is a number that stands
 // for its network address.
 
-import { FULL, take } from '../../core/base/token-bucket.ts'
+import { FULL_BUCKET, take } from '../../core/base/token-bucket.ts'
 import { DAY_MS, HOUR_MS } from '../../core/base/units.ts'
 import { ENVELOPE_ID_BYTES } from '../frames.ts'
 import {
@@ -69,7 +69,7 @@ interface Buckets {
   readonly bytesFullAtMs: number
 }
 
-const FULL_BUCKETS: Buckets = { envelopesFullAtMs: FULL, bytesFullAtMs: FULL }
+const FULL_BUCKETS: Buckets = { envelopesFullAtMs: FULL_BUCKET, bytesFullAtMs: FULL_BUCKET }
 
 /** The state that the token buckets would have after a put, by kind of sender and by source. */
 type Charge = Map<BucketKey, Buckets>

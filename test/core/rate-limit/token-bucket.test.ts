@@ -3,7 +3,7 @@
 
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
-import { FULL, type Rate, take } from '../../../protocol/core/base/token-bucket.ts'
+import { FULL_BUCKET, type Rate, take } from '../../../protocol/core/base/token-bucket.ts'
 import { cases } from '../../support/cases.ts'
 
 const rates: fc.Arbitrary<Rate> = fc.record({
@@ -22,7 +22,7 @@ describe('the token bucket', () => {
     fc.assert(
       fc.property(rates, steps, (rate, taken) => {
         let nowMs = 1_000
-        let paidUntilMs = FULL
+        let paidUntilMs = FULL_BUCKET
         let level = rate.burst
 
         for (const { afterMs, cost } of taken) {
@@ -51,7 +51,7 @@ describe('the token bucket', () => {
     fc.assert(
       fc.property(rates, steps, (rate, taken) => {
         let nowMs = 1_000
-        let paidUntilMs = FULL
+        let paidUntilMs = FULL_BUCKET
 
         for (const { afterMs, cost } of taken) {
           nowMs += afterMs
@@ -73,7 +73,7 @@ describe('the token bucket', () => {
 
   it('grants a request that costs more than the burst size if the bucket is full, and then goes into debt', () => {
     const rate = { perSecond: 100, burst: 200 }
-    const first = take(FULL, rate, 500, 10_000)
+    const first = take(FULL_BUCKET, rate, 500, 10_000)
     expect(first).toEqual({ ok: true, paidUntilMs: 15_000 })
     expect(take(15_000, rate, 1, 10_000)).toEqual({ ok: false, retryAfterMs: 3_010 })
   })
@@ -86,7 +86,7 @@ describe('the token bucket', () => {
 
   it('stays correct when the clock is set back', () => {
     const rate = { perSecond: 100, burst: 200 }
-    const first = take(FULL, rate, 200, 10_000)
+    const first = take(FULL_BUCKET, rate, 200, 10_000)
     expect(first.ok && take(first.paidUntilMs, rate, 1, 9_000).ok).toBe(false)
   })
 })

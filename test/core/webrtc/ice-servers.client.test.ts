@@ -13,7 +13,7 @@ import { IceServers } from '../../../client/core/webrtc/ice-servers.ts'
 import { DEFAULT_PATH_INFO } from '../../../protocol/core/edge/bootstrap.ts'
 import {
   TURN_AWAITED_MS,
-  TURN_RENEW_AT,
+  TURN_RENEW_FRACTION,
   TURN_RENEW_SPREAD,
 } from '../../../protocol/core/edge/turn/limits.ts'
 import { WIRE_VERSION } from '../../../protocol/core/wire/frame-registry.ts'
@@ -181,7 +181,7 @@ describe('TURN credentials', () => {
     await ice.ready()
     await expect.poll(() => told.renewals).toBe(3)
     const [first, second, third] = asked.map(({ atMs }) => atMs) as [number, number, number]
-    const soonestMs = lifetimeMs * (TURN_RENEW_AT - TURN_RENEW_SPREAD) - 20
+    const soonestMs = lifetimeMs * (TURN_RENEW_FRACTION - TURN_RENEW_SPREAD) - 20
 
     for (const wait of [second - first, third - second]) {
       expect(wait).toBeGreaterThanOrEqual(soonestMs)

@@ -1,7 +1,7 @@
 // Tests when a client requests and renews its TURN credentials.
 
 import { expect, it } from 'vitest'
-import { TURN_RENEW_AT } from '../../../protocol/core/edge/turn/limits.ts'
+import { TURN_RENEW_FRACTION } from '../../../protocol/core/edge/turn/limits.ts'
 import {
   RETRY_BASE_MS,
   RETRY_MAX_MS,
@@ -35,7 +35,7 @@ it('shares one request and its credentials between connections', () => {
 it('renews before the expiry, but only while a connection exists', () => {
   const { renewal } = startRequest()
   renewal.receive({ kind: 'granted', lifetimeMs: 1_000 }, 0)
-  expect(renewal.wakeAtMs).toBe(TURN_RENEW_AT * 1_000)
+  expect(renewal.wakeAtMs).toBe(TURN_RENEW_FRACTION * 1_000)
 
   renewal.receive({ kind: 'connections', hasAny: false }, 1)
   expect(renewal.wakeAtMs).toBeUndefined()

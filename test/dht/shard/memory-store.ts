@@ -1,7 +1,8 @@
 // An in-memory shard store for tests and the simulator; the edge uses SQLite. Both must pass the
 // suite in test/dht/shard/store-compliance.ts.
 
-import { compareBytes, keyText } from '../../../protocol/dht/key-space.ts'
+import { toMapKey } from '../../../protocol/core/base/encoding.ts'
+import { compareBytes } from '../../../protocol/dht/key-space.ts'
 import { chargedProviderBytes, chargedRecordBytes } from '../../../protocol/dht/shard/quota.ts'
 import type {
   DeletedRow,
@@ -97,7 +98,7 @@ export class MemoryShardStore implements ShardStore {
   }
 
   provider(key: Key, peer: Uint8Array): ProviderRow | undefined {
-    return this.#tables.providers.get(keyText(key) + keyText(peer))
+    return this.#tables.providers.get(toMapKey(key) + toMapKey(peer))
   }
 
   providers(key: Key): ProviderRow[] {
@@ -105,19 +106,19 @@ export class MemoryShardStore implements ShardStore {
   }
 
   putProvider(row: ProviderRow): void {
-    this.#tables.providers.set(keyText(row.key) + keyText(row.peer), copy(row))
+    this.#tables.providers.set(toMapKey(row.key) + toMapKey(row.peer), copy(row))
   }
 
   removeProvider(key: Key, peer: Uint8Array): void {
-    this.#tables.providers.delete(keyText(key) + keyText(peer))
+    this.#tables.providers.delete(toMapKey(key) + toMapKey(peer))
   }
 
   head(id: Uint8Array): Head | undefined {
-    return this.#tables.heads.get(keyText(id))
+    return this.#tables.heads.get(toMapKey(id))
   }
 
   putHead(head: HeadRow, uses: number): void {
-    this.#tables.heads.set(keyText(head.id), copy({ ...head, uses }))
+    this.#tables.heads.set(toMapKey(head.id), copy({ ...head, uses }))
   }
 
   setHeadUses(id: Uint8Array, uses: number): void {
@@ -127,14 +128,14 @@ export class MemoryShardStore implements ShardStore {
     }
 
     if (uses === 0) {
-      this.#tables.heads.delete(keyText(id))
+      this.#tables.heads.delete(toMapKey(id))
     } else {
-      this.#tables.heads.set(keyText(id), { ...head, uses })
+      this.#tables.heads.set(toMapKey(id), { ...head, uses })
     }
   }
 
   usage(owner: Uint8Array): ShardUsage {
-    return this.#tables.usages.get(keyText(owner)) ?? NO_USAGE
+    return this.#tables.usages.get(toMapKey(owner)) ?? NO_USAGE
   }
 
   countRows(): number {
@@ -143,9 +144,9 @@ export class MemoryShardStore implements ShardStore {
 
   setUsage(owner: Uint8Array, usage: ShardUsage): void {
     if (usage.records === 0 && usage.bytes === 0) {
-      this.#tables.usages.delete(keyText(owner))
+      this.#tables.usages.delete(toMapKey(owner))
     } else {
-      this.#tables.usages.set(keyText(owner), { ...usage })
+      this.#tables.usages.set(toMapKey(owner), { ...usage })
     }
   }
 
@@ -154,7 +155,7 @@ export class MemoryShardStore implements ShardStore {
     const { records, providers } = this.#tables
     const from = isRecords
       ? after && recordText(after.slot, after.key)
-      : after && keyText(after.key) + keyText(after.peer)
+      : after && toMapKey(after.key) + toMapKey(after.peer)
     const page = (isRecords ? records : providers).page(from, rows)
     const deleted: DeletedRow[] = []
     let nextDeleteAtMs = Number.POSITIVE_INFINITY
@@ -225,7 +226,7 @@ function copy<Row extends object>(row: Row): Row {
 }
 
 function recordText(slot: Slot, key: Key): string {
-  return SLOTS.indexOf(slot) + keyText(key)
+  return SLOTS.indexOf(slot) + toMapKey(key)
 }
 
 /** Rows sorted by their text keys. `undo` reverts the changes since `begin`. */

@@ -2,7 +2,8 @@
 
 import fc from 'fast-check'
 import { expect } from 'vitest'
-import { hasPrefix, keyText } from '../../../protocol/dht/key-space.ts'
+import { toMapKey } from '../../../protocol/core/base/encoding.ts'
+import { hasPrefix } from '../../../protocol/dht/key-space.ts'
 import type { ShardAnswer, ShardRequest } from '../../../protocol/dht/types.ts'
 import { expectReleased } from '../../support/released.ts'
 import {
@@ -240,7 +241,7 @@ function same(actual: unknown, expected: unknown): void {
 
 function flat(value: unknown): string {
   return JSON.stringify(value, (_, part: unknown) =>
-    part instanceof Uint8Array ? keyText(part) : part,
+    part instanceof Uint8Array ? toMapKey(part) : part,
   )
 }
 
@@ -253,7 +254,7 @@ function providersIn(answer: ShardAnswer): string[] | string {
   return providers
     .map(
       ({ peer, headIndex, expiresAtMs }) =>
-        `${keyText(peer)} ${keyText(heads[headIndex] ?? peer)} ${expiresAtMs}`,
+        `${toMapKey(peer)} ${toMapKey(heads[headIndex] ?? peer)} ${expiresAtMs}`,
     )
     .sort()
 }

@@ -3,19 +3,10 @@
 // on every edge.
 
 import { DRAIN_CACHE_MS } from '../../../protocol/admin/drain/limits.ts'
+import type { DrainService } from '../../../protocol/admin/drain/service.ts'
 import { serviceClient } from '../../../protocol/core/edge/service-object.ts'
 import type { EdgeContext, EdgeFeature } from '../../core/feature.ts'
 import * as s from '../../core/schema.ts'
-
-/**
- * The service that stores the drain state. Each method returns the time until clients should leave,
- * or undefined if the edge is not drained.
- */
-interface DrainService {
-  leaveInMs(): number | undefined
-  drain(): number | undefined
-  undo(): number | undefined
-}
 
 interface DrainState {
   readonly fetchedAtMs: number

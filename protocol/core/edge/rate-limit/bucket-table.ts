@@ -1,7 +1,7 @@
 // A table of token buckets keyed by name, such as one for each IP address. Its size is bounded, so
 // a flood from many addresses cannot exhaust memory.
 
-import { FULL, type Rate, type TakeResult, take } from '../../base/token-bucket.ts'
+import { FULL_BUCKET, type Rate, type TakeResult, take } from '../../base/token-bucket.ts'
 
 interface TakeOptions {
   /** The number of tokens. Default: 1. */
@@ -33,7 +33,7 @@ export class BucketTable {
     nowMs: number,
     { cost = 1, share = 1 }: TakeOptions = {},
   ): TakeResult {
-    const fullAtMs = this.#fullAtMs.get(name) ?? FULL
+    const fullAtMs = this.#fullAtMs.get(name) ?? FULL_BUCKET
     const result = take(fullAtMs, { perSecond, burst: burst * share }, cost, nowMs)
     if (!result.ok) {
       return result
@@ -61,14 +61,14 @@ export class BucketTable {
 
   /** Returns the fraction of the burst that has been used, from 0 to 1. */
   usedFraction(name: string, { perSecond, burst }: Rate, nowMs: number): number {
-    const untilFullMs = (this.#fullAtMs.get(name) ?? FULL) - nowMs
+    const untilFullMs = (this.#fullAtMs.get(name) ?? FULL_BUCKET) - nowMs
     const fraction = (untilFullMs / 1_000) * (perSecond / burst)
     return Math.min(1, Math.max(0, fraction))
   }
 
   /** Returns the milliseconds until a token is available, without taking one. */
   waitMs(name: string, rate: Rate, nowMs: number): number {
-    const result = take(this.#fullAtMs.get(name) ?? FULL, rate, 1, nowMs)
+    const result = take(this.#fullAtMs.get(name) ?? FULL_BUCKET, rate, 1, nowMs)
     return result.ok ? 0 : result.retryAfterMs
   }
 

@@ -21,7 +21,7 @@ export const TURN_RETRY_MS = 5_000
  * A client renews its credentials after this fraction of their lifetime, with jitter so that
  * clients do not all renew at once.
  */
-export const TURN_RENEW_AT = 0.8
+export const TURN_RENEW_FRACTION = 0.8
 export const TURN_RENEW_SPREAD = 0.05
 /**
  * How long a new connection waits for credentials before it starts without them. The relay carries

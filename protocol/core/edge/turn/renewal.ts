@@ -10,7 +10,8 @@
 
 import { backoffMs } from '../../base/backoff.ts'
 import type { Machine, Random } from '../../base/machine-interface.ts'
-import { TURN_RENEW_AT, TURN_RENEW_SPREAD } from './limits.ts'
+import { NEVER } from '../../base/units.ts'
+import { TURN_RENEW_FRACTION, TURN_RENEW_SPREAD } from './limits.ts'
 
 /** Initial and maximum backoff after a failed request for credentials. */
 export const RETRY_BASE_MS = 2_000
@@ -128,7 +129,7 @@ export class TurnRenewal implements Machine<RenewalInput, RenewalEffect> {
     this.#isRequesting = false
     this.#failuresInARow = 0
     this.#expiresAtMs = nowMs + lifetimeMs
-    this.#requestAtMs = nowMs + lifetimeMs * (TURN_RENEW_AT + jitter)
+    this.#requestAtMs = nowMs + lifetimeMs * (TURN_RENEW_FRACTION + jitter)
   }
 
   #onFailed(retryAfterMs: number, nowMs: number): void {
@@ -144,7 +145,7 @@ export class TurnRenewal implements Machine<RenewalInput, RenewalEffect> {
   #schedule(): void {
     const hasRequestedBefore = this.#expiresAtMs !== undefined || this.#failuresInARow > 0
     const shouldRenew = hasRequestedBefore && this.#hasConnections && !this.#isRequesting
-    const neverExpires = this.#requestAtMs === Number.POSITIVE_INFINITY
+    const neverExpires = this.#requestAtMs === NEVER
 
     this.#wakeAtMs = shouldRenew && !neverExpires ? this.#requestAtMs : undefined
   }

@@ -11,7 +11,7 @@
 // several times its size.
 
 import { Queue } from '../../base/queue.ts'
-import { FULL, take as previewCharge, type Rate } from '../../base/token-bucket.ts'
+import { FULL_BUCKET, take as previewCharge, type Rate } from '../../base/token-bucket.ts'
 import { MIB } from '../../base/units.ts'
 import { LINK_OVERHEAD_BYTES } from '../../link/limits.ts'
 import {
@@ -77,8 +77,8 @@ export class SendQueue {
   #tokenRate: Rate = { perSecond: 1, burst: 1 }
   #byteRate: Rate = { perSecond: 1, burst: 1 }
   /** When our allowance under each of the two limits will be full again (token-bucket.ts). */
-  #tokensFullAtMs = FULL
-  #bytesFullAtMs = FULL
+  #tokensFullAtMs = FULL_BUCKET
+  #bytesFullAtMs = FULL_BUCKET
   /** Nothing is sent before this time, because of a rate limit. */
   #notBeforeMs = 0
 

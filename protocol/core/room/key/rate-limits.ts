@@ -1,9 +1,9 @@
 // Limits how often somebody can make us do something. Each `Rate` has a token bucket of its own.
 
-import { FULL, type Rate, take } from '../../base/token-bucket.ts'
+import { FULL_BUCKET, type Rate, take } from '../../base/token-bucket.ts'
 
 export class RateLimits {
-  /** Each bucket is stored as the time at which it is full again. `FULL` is a time in the past. */
+  /** Each bucket is stored as the time at which it is full again. `FULL_BUCKET` is in the past. */
   readonly #fullAtMs = new Map<Rate, number>()
 
   /** True if `tryTake` would succeed. */
@@ -23,6 +23,6 @@ export class RateLimits {
 
   /** Computes what taking one token would do, without changing the bucket. */
   #preview(rate: Rate, nowMs: number) {
-    return take(this.#fullAtMs.get(rate) ?? FULL, rate, 1, nowMs)
+    return take(this.#fullAtMs.get(rate) ?? FULL_BUCKET, rate, 1, nowMs)
   }
 }

@@ -5,7 +5,7 @@
 // nothing to storage, so the members' records also carry the state of the room itself.
 
 import { concat, Reader, Writer } from '../../base/bytes.ts'
-import { FULL } from '../../base/token-bucket.ts'
+import { FULL_BUCKET } from '../../base/token-bucket.ts'
 import { NO_BYTES } from '../../base/units.ts'
 import { PEER_ID_BYTES } from '../../identity/peer-id.ts'
 import { SESSION_BYTES } from '../../wire/frame-registry.ts'
@@ -79,9 +79,9 @@ export function newMember(
     audience,
     joinedAtMs: nowMs,
     activeAtMs: 0,
-    messagesFullAtMs: FULL,
-    bytesFullAtMs: FULL,
-    refusalsFullAtMs: FULL,
+    messagesFullAtMs: FULL_BUCKET,
+    bytesFullAtMs: FULL_BUCKET,
+    refusalsFullAtMs: FULL_BUCKET,
     refusedUntilMs: 0,
     counters: { logId: 0, revision: 0, position: 0, lastConnectedAtMs: 0, reconnectingCount: 0 },
     encodedShare: NO_BYTES,

@@ -3,7 +3,7 @@
 
 import { BoundedMap } from '../../base/bounded-map.ts'
 import { toBase64url } from '../../base/encoding.ts'
-import { FULL, type Rate, type TakeResult, take } from '../../base/token-bucket.ts'
+import { FULL_BUCKET, type Rate, type TakeResult, take } from '../../base/token-bucket.ts'
 
 /** Beyond this number of peers, the bucket that was used least recently is forgotten. */
 const BUCKETS_MAX = 4_096
@@ -18,7 +18,7 @@ export class PeerBuckets {
 
   take(peer: Uint8Array, cost: number, nowMs: number): TakeResult {
     const key = toBase64url(peer)
-    const result = take(this.#paidUntilMs.get(key) ?? FULL, this.#rate, cost, nowMs)
+    const result = take(this.#paidUntilMs.get(key) ?? FULL_BUCKET, this.#rate, cost, nowMs)
     if (result.ok) {
       this.#paidUntilMs.delete(key)
       this.#paidUntilMs.set(key, result.paidUntilMs)

@@ -18,7 +18,7 @@
 
 import { earliest, hasPassed } from '../../base/deadlines.ts'
 import { type Machine, randomU32 } from '../../base/machine-interface.ts'
-import { FULL, take } from '../../base/token-bucket.ts'
+import { FULL_BUCKET, take } from '../../base/token-bucket.ts'
 import type { FrameOf, SignalFrame } from '../../wire/frames.ts'
 import { OutgoingSignals } from './outgoing-signals.ts'
 import {
@@ -84,7 +84,7 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
   /** The ids of recently closed connections, which late frames must not reopen. */
   #closedIds: number[] = []
   /** Limits how often the peer may start a connection. The value is when it will be full again. */
-  #offerBucket = FULL
+  #offerBucket = FULL_BUCKET
   #effects: NegotiationEffect[] = []
 
   constructor(config: NegotiationConfig) {
