@@ -8,6 +8,7 @@
 import { tryDecodeCbor } from '../../protocol/core/base/cbor.ts'
 import { hasContent as isMessageOrRequest } from '../../protocol/core/channels/messages.ts'
 import { encodeAbsenceNotice } from '../../protocol/core/wire/feature-absence.ts'
+import { tryDecodeFeatureMessage } from '../../protocol/core/wire/feature-message.ts'
 import {
   SERVICE_FEATURE,
   SERVICE_FEATURE_ABSENT,
@@ -164,9 +165,17 @@ export function routeServiceMessage(
 /** Passes a message to its feature. If that is not open here, we notify the waiting sender. */
 function deliverOrReportAbsence(client: Receivers, from: PeerLink, message: Uint8Array): void {
   const isFeatureOpen = client.features?.receive(from, message)
-  if (!isFeatureOpen) {
+  if (isFeatureOpen) {
+    return
+  }
+
+  // A blocked peer must not learn which features we use. It does hear that we have no mail, because
+  // it asks only once, and needs the answer to reach us if we unblock it.
+  const feature = tryDecodeFeatureMessage(message)?.feature
+  const mayLearn = feature === 'mail' || !client.links.blocked.has(from.id)
+  if (feature !== undefined && mayLearn) {
     from
-      .send('service', encodeAbsenceNotice(message), { share: 'live' })
+      .send('service', encodeAbsenceNotice(feature), { share: 'live' })
       .catch(client.parts.failures.reporter('answering a feature'))
   }
 }

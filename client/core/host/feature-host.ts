@@ -91,7 +91,8 @@ export interface FeaturePeers {
   onMessage(handler: (from: Endpoint, bytes: Uint8Array) => void): void
   /**
    * Calls the handler when an endpoint answers a message with `wantsAbsenceNotice` by saying that
-   * it has not opened the feature. A feature is open once it has called `onMessage`.
+   * it has not opened the feature. A feature is open once it has called `onMessage`. An endpoint
+   * that has blocked us answers only for mail.
    */
   onAbsent(handler: (from: Endpoint) => void): void
   /**

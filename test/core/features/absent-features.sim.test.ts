@@ -31,7 +31,7 @@ async function meet(bobsOptions?: TabOptions) {
     return isAbsent
   }
 
-  return { team, bob, greet }
+  return { team, ada, bob, greet }
 }
 
 it('a client without features notifies only the senders that have asked for it', async () => {
@@ -54,5 +54,13 @@ it('a feature is absent until it listens for messages', async () => {
 
 it('mail is absent on a client without a persistent identity', async () => {
   const { greet } = await meet({ identity: undefined })
+  expect(await greet('mail', true)).toBe(true)
+})
+
+it('a blocked peer learns only that mail is absent', async () => {
+  const { ada, bob, greet } = await meet({ identity: undefined })
+  await bob.run((waypost) => waypost.block(ada.waypost.id))
+
+  expect(await greet('greeter', true)).toBe(false)
   expect(await greet('mail', true)).toBe(true)
 })
