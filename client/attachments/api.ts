@@ -117,8 +117,8 @@ export interface Attachments {
 /** The options of `document.attach()`. */
 export interface AttachOptions extends AttachmentTransferOptions {
   /**
-   * Rejects with `quota` unless half of the budget of attachments is left afterwards. Set it when
-   * you keep other people's files, so that they cannot crowd out the user's own.
+   * Set this when you keep other people's files, so that they cannot crowd out the user's own. They
+   * have a separate daily budget, and cannot take the last fifth of the user's storage.
    */
   readonly optional?: boolean
 }

@@ -40,7 +40,7 @@ import type {
 import { withinLimits } from './call-limits.ts'
 import { CACHED_FILE_BYTES_MAX } from './chunk-cache.ts'
 import { ChunkReader } from './chunk-reader.ts'
-import { type AttachmentRequest, chunkUpload, request } from './requests.ts'
+import { type AttachmentRequest, budgetCheck, chunkUpload, request } from './requests.ts'
 import { type Address, newAttachmentId, sealFile } from './sealing.ts'
 
 export type {
@@ -223,6 +223,11 @@ async function copy(
     })
   }
 
+  // We ask first, so that we do not download a file that the edge then refuses to store.
+  const address = toAddress(await deriveCopyId(host, source), document)
+  const target = { address, size, optional, signal }
+  await sendChange(host, budgetCheck(target), document)
+
   const reader = await ChunkReader.open(host, source, { onProgress: undefined, usesCache: false })
   const chunks: Uint8Array[] = []
   while (!reader.isDone) {
@@ -230,13 +235,8 @@ async function copy(
     chunks.push(sealed)
   }
 
-  const address = toAddress(await deriveCopyId(host, source), document)
   for (const [index, sealed] of [...chunks.entries()].reverse()) {
-    await sendChange(
-      host,
-      chunkUpload({ address, size, optional, signal }, index, sealed),
-      document,
-    )
+    await sendChange(host, chunkUpload(target, index, sealed), document)
     onProgress?.(uploadedFraction(size, index))
   }
 

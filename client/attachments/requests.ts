@@ -72,7 +72,7 @@ export interface AttachmentRequest {
 interface UploadTarget extends Pick<AttachmentRequest, 'address' | 'signal'> {
   readonly size: number
   readonly ttlMs?: number | undefined
-  /** If true, the edge refuses the file unless half of the budget is left after it. */
+  /** If true, the file is someone else's, and must leave budget for the user's own. */
   readonly optional?: boolean | undefined
 }
 
@@ -105,6 +105,12 @@ export function chunkUpload(
     failsOffline: isFirstRequest,
     signal,
   }
+}
+
+/** Returns a request that fails with `quota` if the upload would, and that stores nothing. */
+export function budgetCheck(target: UploadTarget): AttachmentRequest {
+  const upload = chunkUpload(target, 0, NO_BYTES)
+  return { ...upload, query: { ...upload.query, dryRun: '1' }, failsOffline: false }
 }
 
 interface Answer {

@@ -21,6 +21,7 @@ import {
   type AttachmentSearch,
   type ChargeResult,
   type ChunkCharge,
+  type FileCharge,
   parseObjectName,
 } from '../../protocol/attachments/service.ts'
 import { type Amount, NOTHING } from '../../protocol/core/edge/budget/machine.ts'
@@ -44,6 +45,12 @@ interface ChargeRecord extends StoredPayer {
   readonly charged: Amount
 }
 
+type ChargePlan =
+  /** These are the values to store if the chunk is charged. */
+  | { readonly kind: 'affordable'; readonly totals: UploadTotals; readonly record: ChargeRecord }
+  | { readonly kind: 'already-charged' }
+  | { readonly kind: 'quota'; readonly problem: string }
+
 const minus = (a: Amount, b: Amount) => ({ rows: a.rows - b.rows, bytes: a.bytes - b.bytes })
 
 export class AttachmentBudget implements AttachmentBudgetService {
@@ -56,47 +63,27 @@ export class AttachmentBudget implements AttachmentBudgetService {
   }
 
   chargeChunk(objectName: string, chunk: ChunkCharge): ChargeResult {
-    const { index, fileBytes, userId, payer, isOptional } = chunk
-    const { kv } = this.#storage
-    const nowMs = Date.now()
-    const newRecord = {
-      payer: accountOf(payer),
-      userId,
-      size: fileBytes,
-      uploadedAtMs: nowMs,
-      charged: NOTHING,
-    }
-    const record = kv.get<ChargeRecord>(CHARGES_PREFIX + objectName) ?? newRecord
-
-    // Chunks arrive from the last to the first, so the total grows as the index falls. If it has
-    // not grown, this chunk is a repeat and has been charged already.
-    const totalWithChunk = costFromChunk(fileBytes, index)
-    if (totalWithChunk.bytes <= record.charged.bytes) {
-      return { kind: 'granted' }
+    const plan = this.#planCharge(objectName, chunk)
+    if (plan.kind === 'quota') {
+      return plan
     }
 
-    const chunkCost = minus(totalWithChunk, record.charged)
-    const unpaidCostOfFile = minus(uploadCost(fileBytes), record.charged)
-    const upload = {
-      payer: payerOf(record),
-      cost: chunkCost,
-      remaining: unpaidCostOfFile,
-      isOptional,
-      nowMs,
-    }
-    const result = charge(this.#totals, upload, this.#scale)
-    if (result.kind === 'refused') {
-      return { kind: 'quota', problem: result.problem }
-    }
+    if (plan.kind === 'affordable') {
+      this.#storage.kv.put(TOTALS_KEY, plan.totals)
+      this.#storage.kv.put(CHARGES_PREFIX + objectName, plan.record)
 
-    kv.put(TOTALS_KEY, result.totals)
-    kv.put(CHARGES_PREFIX + objectName, { ...record, charged: totalWithChunk })
-
-    // This registers the object for backups, which is needed only once. A charge always comes
-    // before a release.
-    markStored(this.#storage)
+      // This registers the object for backups, which is needed only once. A charge always comes
+      // before a release.
+      markStored(this.#storage)
+    }
 
     return { kind: 'granted' }
+  }
+
+  checkFile(objectName: string, file: FileCharge): ChargeResult {
+    // Chunk 0 arrives last, so its charge covers everything that is still unpaid.
+    const plan = this.#planCharge(objectName, { ...file, index: 0 })
+    return plan.kind === 'quota' ? plan : { kind: 'granted' }
   }
 
   release(objectName: string): void {
@@ -125,6 +112,43 @@ export class AttachmentBudget implements AttachmentBudgetService {
 
   storedBytes(): number {
     return this.#totals.storedBytes
+  }
+
+  #planCharge(objectName: string, chunk: ChunkCharge): ChargePlan {
+    const { index, fileBytes, userId, payer, isOptional } = chunk
+    const nowMs = Date.now()
+    const newRecord = {
+      payer: accountOf(payer),
+      userId,
+      size: fileBytes,
+      uploadedAtMs: nowMs,
+      charged: NOTHING,
+    }
+    const record = this.#storage.kv.get<ChargeRecord>(CHARGES_PREFIX + objectName) ?? newRecord
+
+    // Chunks arrive from the last to the first, so the total grows as the index falls. If it has
+    // not grown, this chunk is a repeat and has been charged already.
+    const totalWithChunk = costFromChunk(fileBytes, index)
+    if (totalWithChunk.bytes <= record.charged.bytes) {
+      return { kind: 'already-charged' }
+    }
+
+    const chunkCost = minus(totalWithChunk, record.charged)
+    const unpaidCostOfFile = minus(uploadCost(fileBytes), record.charged)
+    const upload = {
+      payer: payerOf(record),
+      cost: chunkCost,
+      remaining: unpaidCostOfFile,
+      isOptional,
+      nowMs,
+    }
+    const result = charge(this.#totals, upload, this.#scale)
+    if (result.kind === 'refused') {
+      return { kind: 'quota', problem: result.problem }
+    }
+
+    const chargedRecord = { ...record, charged: totalWithChunk }
+    return { kind: 'affordable', totals: result.totals, record: chargedRecord }
   }
 
   get #totals(): UploadTotals {

@@ -10,7 +10,9 @@ import { chunkCount } from '../../protocol/attachments/layout.ts'
 import { UPLOAD_LIFETIME_MS } from '../../protocol/attachments/limits.ts'
 import {
   type AttachmentService,
+  type ChargeResult,
   type ChunkUpload,
+  type FileCharge,
   getAttachmentBudget,
   type PutResult,
 } from '../../protocol/attachments/service.ts'
@@ -54,6 +56,10 @@ export class StoredAttachment implements AttachmentService {
 
   put(upload: ChunkUpload): Promise<PutResult> {
     return this.#changes.run(() => this.#put(upload))
+  }
+
+  checkBudget(file: FileCharge): Promise<ChargeResult> {
+    return this.#budget.checkFile(this.#name, file)
   }
 
   read(index: number): Uint8Array | undefined {

@@ -8,6 +8,10 @@
 //
 // A *payer* is the network address, or on an edge with logins the user, whom an upload is charged
 // to. It is identified by a number.
+//
+// An *optional* upload keeps a file that someone else has sent, and must not stop anyone from
+// uploading their own. So it has a separate daily allowance, leaves one day's worth of the payer's
+// storage free, and cannot use the part of the deployment's budget that is kept for light payers.
 
 import { type Amount, covers, NOTHING, plus, utcDayNumber } from '../core/edge/budget/machine.ts'
 import { isAccount, type Payer } from '../core/edge/budget/payer.ts'
@@ -41,8 +45,6 @@ export const PAYER_STORED_BYTES_MAX = 250 * MB
 const LIGHT_PAYER_ALLOWANCE_SHARE = 0.1
 /** Heavy payers may fill this share of the deployment's budget. The rest is for light ones. */
 const HEAVY_PAYERS_DEPLOYMENT_SHARE = 0.8
-/** An optional upload is refused once it would take any total above this share of its limit. */
-const OPTIONAL_UPLOADS_SHARE = 0.5
 
 /**
  * The cost of an attachment apart from its chunks: its object and alarm, and its entries in this
@@ -50,13 +52,16 @@ const OPTIONAL_UPLOADS_SHARE = 0.5
  */
 const OBJECT_COST: Amount = { rows: 24, bytes: 24_576 }
 
+/** Names one of a payer's two daily allowances. */
+type AllowanceKey = number | `${number} optional`
+
 export interface UploadTotals {
   /** The day that `today` and `payers` count, in days since 1970. */
   readonly day: number
   /** What all payers together have uploaded on that day. */
   readonly today: Amount
   /** What each payer has uploaded on that day. `storedByPayer` below covers all days. */
-  readonly payers: ReadonlyMap<number, Amount>
+  readonly payers: ReadonlyMap<AllowanceKey, Amount>
   /** The bytes that are stored now, whenever they were uploaded. */
   readonly storedBytes: number
   readonly storedByPayer: ReadonlyMap<number, number>
@@ -82,10 +87,12 @@ export interface Upload {
   readonly cost: Amount
   /** The cost of that chunk and of all that are still to come. */
   readonly remaining: Amount
-  /** True if the client can do without this upload, and would rather keep budget for others. */
   readonly isOptional?: boolean
   readonly nowMs: number
 }
+
+/** An upload whose payer is an account, and is therefore limited. */
+type LimitedUpload = Upload & { readonly payer: number }
 
 /** Each chunk is written once and deleted once, and changes two rows of the ledger. */
 const ROWS_PER_CHUNK = 4
@@ -112,7 +119,7 @@ export function costFromChunk(fileBytes: number, chunkIndex: number): Amount {
  * chunk. `scale` multiplies every limit.
  */
 export function charge(before: UploadTotals, upload: Upload, scale: number): Charge {
-  const { payer, cost, remaining, isOptional, nowMs } = upload
+  const { payer, cost, nowMs } = upload
   if (scale === 0) {
     return { kind: 'refused', problem: 'this edge does not store attachments' }
   }
@@ -121,15 +128,19 @@ export function charge(before: UploadTotals, upload: Upload, scale: number): Cha
   const isNewDay = day > before.day
   const totals = isNewDay ? { ...before, day, today: NOTHING, payers: new Map() } : before
 
-  const usable = isOptional ? scale * OPTIONAL_UPLOADS_SHARE : scale
-  const problem = isAccount(payer) ? findShortfall(totals, payer, remaining, usable) : undefined
-  if (problem !== undefined) {
-    return { kind: 'refused', problem: isOptional ? `for optional files, ${problem}` : problem }
-  }
-
-  const payers = new Map(totals.payers)
+  const payers = new Map<AllowanceKey, Amount>(totals.payers)
   if (isAccount(payer)) {
-    payers.set(payer, plus(payers.get(payer) ?? NOTHING, cost))
+    const limited = { ...upload, payer }
+    const problem = findShortfall(totals, limited, scale)
+    if (problem !== undefined) {
+      return {
+        kind: 'refused',
+        problem: upload.isOptional ? `for optional files, ${problem}` : problem,
+      }
+    }
+
+    const key = allowanceKey(limited)
+    payers.set(key, plus(payers.get(key) ?? NOTHING, cost))
   }
 
   const today = plus(totals.today, cost)
@@ -147,26 +158,25 @@ export function addStored(totals: UploadTotals, payer: Payer, bytes: number): Up
 }
 
 /** Says which budget cannot cover the rest of an upload. Returns undefined if all of them can. */
-function findShortfall(totals: UploadTotals, payer: number, remaining: Amount, scale: number) {
-  if (!covers(scaleLimit(PAYER_UPLOADS, scale), remaining)) {
+function findShortfall(totals: UploadTotals, upload: LimitedUpload, scale: number) {
+  if (!covers(scaleLimit(PAYER_UPLOADS, scale), upload.remaining)) {
     return 'the file is larger than the daily attachment budget of one address or user'
   }
 
-  return (
-    findStorageShortfall(totals, payer, remaining, scale) ??
-    findDailyShortfall(totals, payer, remaining, scale)
-  )
+  return findStorageShortfall(totals, upload, scale) ?? findDailyShortfall(totals, upload, scale)
 }
 
-function findStorageShortfall(totals: UploadTotals, payer: number, needed: Amount, scale: number) {
+function findStorageShortfall(totals: UploadTotals, upload: LimitedUpload, scale: number) {
+  const { payer, remaining: needed, isOptional } = upload
   const payerBytes = (totals.storedByPayer.get(payer) ?? 0) + needed.bytes
   const payerBytesMax = PAYER_STORED_BYTES_MAX * scale
-  if (payerBytes > payerBytesMax) {
+  const reservedBytes = isOptional ? PAYER_UPLOADS.bytes * scale : 0
+  if (payerBytes > payerBytesMax - reservedBytes) {
     return 'the storage for the attachments of this address or user is full'
   }
 
   const isLightPayer = payerBytes <= LIGHT_PAYER_ALLOWANCE_SHARE * payerBytesMax
-  const usableShare = isLightPayer ? 1 : HEAVY_PAYERS_DEPLOYMENT_SHARE
+  const usableShare = isLightPayer && !isOptional ? 1 : HEAVY_PAYERS_DEPLOYMENT_SHARE
   const deploymentBytes = totals.storedBytes + needed.bytes
   if (deploymentBytes > ATTACHMENTS_STORED_BYTES_MAX * scale * usableShare) {
     return "the edge's storage for attachments is full"
@@ -175,21 +185,26 @@ function findStorageShortfall(totals: UploadTotals, payer: number, needed: Amoun
   return undefined
 }
 
-function findDailyShortfall(totals: UploadTotals, payer: number, needed: Amount, scale: number) {
-  const payerTotal = plus(totals.payers.get(payer) ?? NOTHING, needed)
+function findDailyShortfall(totals: UploadTotals, upload: LimitedUpload, scale: number) {
+  const { remaining: needed, isOptional } = upload
+  const payerTotal = plus(totals.payers.get(allowanceKey(upload)) ?? NOTHING, needed)
   if (!covers(scaleLimit(PAYER_UPLOADS, scale), payerTotal)) {
     return 'the daily attachment budget of this address or user is used up'
   }
 
   const lightPayerLimit = scaleLimit(PAYER_UPLOADS, scale, LIGHT_PAYER_ALLOWANCE_SHARE)
   const isLightPayer = covers(lightPayerLimit, payerTotal)
-  const usableShare = isLightPayer ? 1 : HEAVY_PAYERS_DEPLOYMENT_SHARE
+  const usableShare = isLightPayer && !isOptional ? 1 : HEAVY_PAYERS_DEPLOYMENT_SHARE
   const deploymentTotal = plus(totals.today, needed)
   if (!covers(scaleLimit(DEPLOYMENT_UPLOADS, scale, usableShare), deploymentTotal)) {
     return "the edge's daily attachment budget is used up"
   }
 
   return undefined
+}
+
+function allowanceKey({ payer, isOptional }: LimitedUpload): AllowanceKey {
+  return isOptional ? `${payer} optional` : payer
 }
 
 function scaleLimit({ rows, bytes }: Amount, scale: number, share = 1): Amount {

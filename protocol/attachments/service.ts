@@ -21,7 +21,7 @@ export interface ChunkUpload {
   readonly userId: string | undefined
   /** The address or user whose budget is charged. */
   readonly payer: Payer
-  /** True if the upload may use only a part of that budget. */
+  /** True if the file is someone else's, and must leave room for the payer's own (budget.ts). */
   readonly isOptional: boolean
 }
 
@@ -29,6 +29,8 @@ export type ChunkCharge = Pick<
   ChunkUpload,
   'index' | 'fileBytes' | 'userId' | 'payer' | 'isOptional'
 >
+
+export type FileCharge = Omit<ChunkCharge, 'index'>
 
 export interface AttachmentSearch {
   readonly room?: string | undefined
@@ -62,6 +64,8 @@ export interface AttachmentService {
    * end, and its chunks must arrive in descending order. Repeating a chunk changes nothing.
    */
   put(upload: ChunkUpload): Promise<PutResult>
+  /** Says whether the budget covers the chunks that are not stored yet. It changes nothing. */
+  checkBudget(file: FileCharge): Promise<ChargeResult>
   /** Returns undefined unless the attachment is complete. */
   read(index: number): Uint8Array | undefined
   /**
@@ -83,6 +87,8 @@ export type ChargeResult =
 /** The service `attachment-budget`. Its calls can be repeated, so callers retry after a failure. */
 export interface AttachmentBudgetService {
   chargeChunk(objectName: string, chunk: ChunkCharge): ChargeResult
+  /** Says whether the rest of the file could be charged now. It changes nothing. */
+  checkFile(objectName: string, file: FileCharge): ChargeResult
   /** Returns one page of a network's attachments. */
   list(network: string, search: AttachmentSearch): AttachmentPage
   /** Credits the attachment's storage back to its payer. */

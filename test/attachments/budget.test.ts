@@ -17,11 +17,11 @@ function newLedger(scale = 1) {
   let totals = NO_UPLOADS
 
   /** Uploads photos until one is refused. */
-  function drain(payer: number, day: number) {
+  function drain(payer: number, day: number, { cost = PHOTO, isOptional = false } = {}) {
     for (let photos = 0; ; photos++) {
       const result = charge(
         totals,
-        { payer, cost: PHOTO, remaining: PHOTO, nowMs: day * DAY_MS },
+        { payer, cost, remaining: cost, isOptional, nowMs: day * DAY_MS },
         scale,
       )
 
@@ -91,4 +91,46 @@ it('keeps room for a photo while five payers take all they can, day after day', 
 
     expect(drain(100 + day, day).photos).toBeGreaterThan(0)
   }
+})
+
+it("accepts the largest file as optional each day, beside a whole day of the payer's own", () => {
+  const { drain } = newLedger()
+  const largest = { cost: uploadCost(49_900_000), isOptional: true }
+
+  expect(drain(0, 1, largest).photos).toBe(1)
+  expect(drain(0, 1).photos).toBe(16)
+  expect(drain(0, 2).photos).toBe(16)
+  expect(drain(0, 2, largest).photos).toBe(1)
+})
+
+it("lets optional uploads fill a payer's storage, except for a day of its own", () => {
+  const { drain, storedBytes } = newLedger()
+
+  for (let day = 1; day <= 10; day++) {
+    drain(0, day, { isOptional: true })
+  }
+
+  expect(storedBytes()).toBeGreaterThan(195_000_000)
+  expect(drain(0, 10).photos).toBe(16)
+})
+
+it("lets optional uploads fill the edge, except for the light payers' part", () => {
+  const { drain, storedBytes } = newLedger()
+
+  function copyEverywhere(day: number) {
+    for (let payer = 100; payer < 200; payer++) {
+      drain(payer, day, { isOptional: true })
+    }
+  }
+
+  copyEverywhere(1)
+  expect(storedBytes()).toBeGreaterThan(0.75 * DEPLOYMENT_UPLOADS.bytes)
+  expect(drain(0, 1).photos).toBeGreaterThan(0)
+
+  for (let day = 2; day <= 10; day++) {
+    copyEverywhere(day)
+  }
+
+  expect(storedBytes()).toBeGreaterThan(0.75 * ATTACHMENTS_STORED_BYTES_MAX)
+  expect(drain(1, 10).photos).toBeGreaterThan(0)
 })

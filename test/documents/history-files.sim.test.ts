@@ -153,6 +153,16 @@ it("leaves budget for the user's own files, however many a contact sends", async
   expect(bob.files()[2]?.document).toBeDefined()
 })
 
+it('refuses a copy that does not fit the budget before it downloads anything', async () => {
+  const { tab } = await open('bob')
+  const notes = await tab.run((waypost) => team.sdk.openDocument(waypost, 'notes'))
+  const file = await tab.run((waypost) => team.sdk.attachments.upload(waypost, createFile()))
+
+  // The stored file is smaller than this reference says, so a download would fail as `damaged`.
+  const tooLarge = { ...file, size: 60_000_000 }
+  await expect(tab.run(() => notes.attach(tooLarge))).rejects.toMatchObject({ code: 'quota' })
+})
+
 it('does not keep a file that differs from its reference', async () => {
   const [mallory, bob] = [await open('mallory'), await open('bob')]
   const upload = () =>

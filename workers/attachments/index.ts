@@ -21,7 +21,11 @@ import {
   ATTACHMENT_TTL_MAX_MS,
   CHUNK_BYTES,
 } from '../../protocol/attachments/limits.ts'
-import { getAttachment, getAttachmentBudget } from '../../protocol/attachments/service.ts'
+import {
+  type FileCharge,
+  getAttachment,
+  getAttachmentBudget,
+} from '../../protocol/attachments/service.ts'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { getPayer } from '../core/budget.ts'
 import type { EdgeContext, EdgeFeature, Env, PeerRule } from '../core/feature.ts'
@@ -64,7 +68,7 @@ export const ATTACHMENT_ROUTES = {
         s.integer({ minimum: 0, maximum: ATTACHMENT_BYTES_MAX, default: 0 }),
       ),
       optional: s.described(
-        'Refuse the file unless half of the budget is left after it',
+        "The file is someone else's, and must leave budget for the caller's own",
         s.only('1'),
       ),
     },
@@ -131,21 +135,18 @@ export async function putChunk(
   ttlMs: number,
 ): Promise<Response | undefined> {
   const index = Number(c.req.param('index'))
-  const size = Number(c.req.query('size') ?? 0)
+  const size = requestedSize(c)
   const encryptedChunk = c.get('bytes')
   if (index >= chunkCount(size) || encryptedChunk.length !== sealedLength(size, index)) {
     return refuse(c, 400, 'malformed', 'a file of this size has no such chunk')
   }
 
-  // The payer is the caller's user or network address, whose upload budget is charged.
-  const caller = { uploader: uploaderName(c), userId: c.get('userId'), payer: await getPayer(c) }
   const result = await attachment.put({
+    ...(await requestedCharge(c)),
     index,
     sealed: encryptedChunk,
-    fileBytes: size,
     ttlMs,
-    isOptional: c.req.query('optional') === '1',
-    ...caller,
+    uploader: uploaderName(c),
   })
 
   switch (result.kind) {
@@ -154,10 +155,33 @@ export async function putChunk(
     case 'upload-lost':
       return refuseLostUpload(c)
     case 'quota':
-      // Clients take a 429 to mean that the whole edge is over its quota. This quota is only for
-      // attachments, so we use 409.
-      return refuse(c, 409, 'quota', `${result.problem}; raise ATTACHMENT_BUDGET_SCALE at the edge`)
+      return refuseOverBudget(c, result.problem)
   }
+}
+
+/** Answers whether the budget covers the whole file, without storing anything. */
+export async function checkBudget(c: EdgeContext, attachment: Attachment): Promise<Response> {
+  const result = await attachment.checkBudget(await requestedCharge(c))
+  return result.kind === 'quota' ? refuseOverBudget(c, result.problem) : c.body(null, 204)
+}
+
+function requestedSize(c: EdgeContext): number {
+  return Number(c.req.query('size') ?? 0)
+}
+
+async function requestedCharge(c: EdgeContext): Promise<FileCharge> {
+  return {
+    fileBytes: requestedSize(c),
+    isOptional: c.req.query('optional') === '1',
+    userId: c.get('userId'),
+    // The payer is the caller's user or network address, whose upload budget is charged.
+    payer: await getPayer(c),
+  }
+}
+
+/** Clients take a 429 to mean that the whole edge is over its quota, so this one uses 409. */
+function refuseOverBudget(c: EdgeContext, problem: string): Response {
+  return refuse(c, 409, 'quota', `${problem}; raise ATTACHMENT_BUDGET_SCALE at the edge`)
 }
 
 export function refuseLostUpload(c: EdgeContext): Response {

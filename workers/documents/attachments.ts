@@ -11,7 +11,13 @@ import { ACCESS_KEY_HEADER, getAttachment } from '../../protocol/attachments/ser
 import { fromBase64url } from '../../protocol/core/base/encoding.ts'
 import { NO_BYTES } from '../../protocol/core/base/units.ts'
 import { SIZES } from '../../protocol/core/crypto/suite.ts'
-import { ATTACHMENT_ROUTES, putChunk, readChunk, refuseLostUpload } from '../attachments/index.ts'
+import {
+  ATTACHMENT_ROUTES,
+  checkBudget,
+  putChunk,
+  readChunk,
+  refuseLostUpload,
+} from '../attachments/index.ts'
 import { pay } from '../core/budget.ts'
 import type { EdgeContext, Route, Routes } from '../core/feature.ts'
 import { refuse } from '../core/refusal.ts'
@@ -30,6 +36,11 @@ type DocumentRoute = Required<Pick<Route, 'access' | 'path' | 'query'>>
 const headers = {
   [ACCESS_KEY_HEADER]: s.described("A writer's access key", s.base64urlBytes(SIZES.hash)),
 }
+
+const dryRun = s.described(
+  'Ignore the body, and only check that the file fits the budget',
+  s.only('1'),
+)
 
 /**
  * What restoring an attachment costs in the storage budget. It covers the rows of its header, alarm
@@ -52,7 +63,7 @@ export function attachmentRoutes(documentRoute: DocumentRoute): Routes {
 
   return {
     'PUT /v1/documents/:id/attachments/:attachment/:index': {
-      ...inDocument(chunkUpload),
+      ...inDocument({ ...chunkUpload, query: { ...chunkUpload.query, dryRun } }),
       summary: "Upload a chunk of a document's attachment, as a writer",
       headers,
       errors: { ...chunkUpload.errors, 403: ['not-allowed'] },
@@ -84,6 +95,10 @@ async function uploadChunk(c: EdgeContext): Promise<Response> {
   const accessRefusal = await refuseUnlessWriter(c, getRequestedLog(c))
   if (accessRefusal !== undefined) {
     return accessRefusal
+  }
+
+  if (c.req.query('dryRun') === '1') {
+    return checkBudget(c, requestedAttachment(c))
   }
 
   const chunkRefusal = await putChunk(c, requestedAttachment(c), UPLOAD_LIFETIME_MS)

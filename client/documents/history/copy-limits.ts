@@ -2,7 +2,7 @@
 // *history*, the document that stores their messages. This module chooses which files to copy.
 //
 // Copies count against the user's own budget at the edge. So the copy of a received file is
-// *optional*: the edge refuses it unless half of that budget is left for the user's own files.
+// *optional*: the edge accepts it only while enough budget is left for the user's own files.
 //
 // A *contact* is a user to whom this user has written, and everyone else is a *stranger*. Strangers
 // share a small allowance, so that spam cannot take the space of the contacts' files.

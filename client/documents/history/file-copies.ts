@@ -74,9 +74,9 @@ export class FileCopies {
   }
 
   /**
-   * A copy that fails has already cost a download. So once a file does not fit the budget, we skip
-   * for a while all files that are no smaller. Once a file is damaged, we skip those of its sender,
-   * who could otherwise forge any number of references.
+   * Once a file does not fit the budget, we skip for a while all files that are no smaller, which
+   * saves a request for each. A damaged file has cost a download, so we then skip those of its
+   * sender, who could otherwise forge any number of references.
    */
   async #copyReceived(received: PlannedFile): Promise<void> {
     const fileBytes = received.file.size
