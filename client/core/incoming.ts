@@ -7,8 +7,7 @@
 
 import { tryDecodeCbor } from '../../protocol/core/base/cbor.ts'
 import { hasContent as isMessageOrRequest } from '../../protocol/core/channels/messages.ts'
-import { encodeAbsenceNotice } from '../../protocol/core/wire/feature-absence.ts'
-import { tryDecodeFeatureMessage } from '../../protocol/core/wire/feature-message.ts'
+import { encodeAbsenceNotice, isForFeature } from '../../protocol/core/wire/feature-absence.ts'
 import {
   SERVICE_FEATURE,
   SERVICE_FEATURE_ABSENT,
@@ -165,17 +164,14 @@ export function routeServiceMessage(
 /** Passes a message to its feature. If that is not open here, we notify the waiting sender. */
 function deliverOrReportAbsence(client: Receivers, from: PeerLink, message: Uint8Array): void {
   const isFeatureOpen = client.features?.receive(from, message)
-  if (isFeatureOpen) {
-    return
-  }
 
   // A blocked peer must not learn which features we use. It does hear that we have no mail, because
   // it asks only once, and needs the answer to reach us if we unblock it.
-  const feature = tryDecodeFeatureMessage(message)?.feature
-  const mayLearn = feature === 'mail' || !client.links.blocked.has(from.id)
-  if (feature !== undefined && mayLearn) {
+  const mayLearn = !client.links.blocked.has(from.id) || isForFeature(message, 'mail')
+
+  if (!isFeatureOpen && mayLearn) {
     from
-      .send('service', encodeAbsenceNotice(feature), { share: 'live' })
+      .send('service', encodeAbsenceNotice(message), { share: 'live' })
       .catch(client.parts.failures.reporter('answering a feature'))
   }
 }

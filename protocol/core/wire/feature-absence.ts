@@ -2,20 +2,30 @@
 // an answer can ask to be notified instead, so that it need not wait for a timeout.
 //
 // Both the request and the notice are one type byte in front of a feature message
-// (feature-message.ts). In the notice, that message names the feature and has no content.
+// (feature-message.ts). That has its own type, the length of the feature's name, the name, and the
+// content. In the notice, the content is empty.
 
-import { concat } from '../base/bytes.ts'
-import { NO_BYTES } from '../base/units.ts'
-import { encodeFeatureMessage } from './feature-message.ts'
+import { concat, equalBytes, utf8 } from '../base/bytes.ts'
 import { SERVICE_FEATURE_ABSENT, SERVICE_FEATURE_EXPECTED } from './frame-registry.ts'
+
+const NAME_LENGTH_AT = 1
+const NAME_AT = 2
 
 /** Wraps a feature message, so that its receiver answers if it lacks the feature. */
 export function requestAbsenceNotice(featureMessage: Uint8Array): Uint8Array {
   return concat([Uint8Array.of(SERVICE_FEATURE_EXPECTED), featureMessage])
 }
 
-/** Returns the answer which says that nobody here listens to this feature. */
-export function encodeAbsenceNotice(feature: string): Uint8Array {
-  const emptyMessage = encodeFeatureMessage({ feature, bytes: NO_BYTES })
-  return concat([Uint8Array.of(SERVICE_FEATURE_ABSENT), emptyMessage])
+/** Returns the answer which says that nobody here listens to this message's feature. */
+export function encodeAbsenceNotice(featureMessage: Uint8Array): Uint8Array {
+  return concat([Uint8Array.of(SERVICE_FEATURE_ABSENT), withoutContent(featureMessage)])
+}
+
+export function isForFeature(featureMessage: Uint8Array, feature: string): boolean {
+  return equalBytes(withoutContent(featureMessage).subarray(NAME_AT), utf8(feature))
+}
+
+function withoutContent(featureMessage: Uint8Array): Uint8Array {
+  const nameLength = featureMessage[NAME_LENGTH_AT] ?? 0
+  return featureMessage.subarray(0, NAME_AT + nameLength)
 }
