@@ -1,8 +1,10 @@
 // The decoders of this folder's code that read bytes from a peer or the network.
 // `npm run test:long -- fuzz` fuzzes them.
 
+import * as t from '../../protocol/core/base/codec.ts'
 import { decodeFrames } from '../../protocol/topics/frames.ts'
 import { parseCertificate, parseMessage } from '../../protocol/topics/message.ts'
+import { PERMIT } from '../../protocol/topics/permit.ts'
 import type { Decoders } from '../support/decoder.ts'
 
 export const decoders: Decoders = {
@@ -11,4 +13,5 @@ export const decoders: Decoders = {
     relayFrames: (bytes) => decodeFrames(bytes, 'relay'),
   },
   'protocol/topics/message.ts': { parseMessage, parseCertificate },
+  'protocol/topics/permit.ts': { permit: (bytes) => t.tryDecode(PERMIT, bytes) },
 }
