@@ -31,6 +31,12 @@ describe('the public API', () => {
     expect(bare.map(({ name }) => name)).toEqual([])
   })
 
+  // The reference copies signatures from the source, so it would omit an inferred type.
+  it('declares the return type of every function', () => {
+    const inferred = api.filter(({ kind, code }) => kind === 'function' && code.endsWith(')'))
+    expect(inferred.map(({ name }) => name)).toEqual([])
+  })
+
   it('has an example on every function, and on every method of a handle', () => {
     const isHandle = (name: string, code: string) =>
       /\bextends .*\b(?:Handle|Closable)\b/.test(code) ||

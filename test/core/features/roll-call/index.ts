@@ -3,8 +3,10 @@
 import {
   type CallOptions,
   type Endpoint,
+  type Handle,
   type HandleEvents,
   MachineRunner,
+  type On,
   openInRoom,
   type Room,
   type RoomContext,
@@ -17,8 +19,27 @@ export interface RollCallEvents extends HandleEvents {
   asked(by: string): void
 }
 
-/** Answers roll calls until the returned handle or the room closes. */
-export function openRollCall(room: Room, options: CallOptions = {}) {
+/** The roll calls of one room. */
+export interface RollCall extends Handle {
+  /**
+   * Asks all members, and resolves to those who do not answer.
+   *
+   * @example
+   * const rollCall = await openRollCall(room)
+   * console.log(await rollCall.findAbsent())
+   */
+  findAbsent(options?: CallOptions): Promise<Endpoint[]>
+  readonly on: On<RollCallEvents>
+}
+
+/**
+ * Answers roll calls until the returned handle or the room closes.
+ *
+ * @example
+ * const rollCall = await openRollCall(room)
+ * rollCall.on('asked', (by) => console.log(`${by} is calling the roll`))
+ */
+export function openRollCall(room: Room, options: CallOptions = {}): Promise<RollCall> {
   return openInRoom(room, {
     feature: 'roll-call',
     caller: 'openRollCall',
