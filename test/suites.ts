@@ -16,14 +16,17 @@ const WITH_REAL_PARTS = ['**/*.{browser,build,client,edge,faults,recipes}']
 /** These need no edge, but start compilers and commands, measure, or play long scenarios. */
 const EXPENSIVE = [
   'compat/y-websocket/memory',
+  'connections/limits.sim',
   'core/load-balancing/strategies.sim',
   'dht/mesh/{mesh.sim,discovery/discovery}',
-  'documents/{identity-replacement,life-cycle}.sim',
+  'documents/{history-files,identity-replacement,interruptions,life-cycle}.sim',
   'mail/delivery/{bursts,outcomes}.sim',
   'private/attacks.sim',
+  'project/{access/removed-device,features/devices,features/recipients}.sim',
   'project/{cli/cli,cli/vars,docs/docs-code}',
   'sim/clients/{crowded-room,year/year}.sim',
   'topics/simulation/topics.sim',
+  'users/verification.sim',
 ]
 
 const STANDARD = [
@@ -40,7 +43,6 @@ const STANDARD = [
   'core/routes/{http,tunnel,turn}.edge',
   'core/edge-connection/transport.client',
   'core/api/{forgery,rooms}.client',
-  'core/streams/streams.client',
   'core/secure-link/{secure-link,secure-link-attacks}.client',
 
   // Stored data must not be lost, repeated or forged.
@@ -56,7 +58,6 @@ const STANDARD = [
   'compat/*/*.edge',
   'compute/compute.client',
   'connections/origin.edge',
-  'dag/dag.client',
   'media/early-signals.client',
   'monitoring/{attempts,metrics}.edge',
   'node/identity.client',
@@ -67,7 +68,6 @@ const STANDARD = [
 
   // What only a browser can show.
   'core/webrtc/connection.browser',
-  'topics/dashboard.browser',
 ]
 
 const INTEGRATION = [
@@ -76,6 +76,8 @@ const INTEGRATION = [
   'project/{repository/test-runner,cli/turn-setup}.client',
   'server/early-join.client',
   'compat/parties/parties.client',
+  'core/streams/streams.client',
+  'dag/dag.client',
 
   // The way from a clone or the package to a running app.
   'project/cli/{start.faults,wrangler-deploy.client}',
@@ -112,6 +114,7 @@ const INTEGRATION = [
   'media/calls.browser',
   'project/docs/readme.browser',
   'react/react.browser',
+  'topics/dashboard.browser',
 ]
 
 const WITH_CHROMIUM = [
