@@ -11,7 +11,7 @@
 //
 // An *optional* upload keeps a file that someone else has sent, and must not stop anyone from
 // uploading their own. So it has a separate daily allowance, leaves one day's worth of the payer's
-// storage free, and cannot use the part of the deployment's budget that is kept for light payers.
+// storage free, and may fill less of the deployment's budget than any other upload.
 
 import { type Amount, covers, NOTHING, plus, utcDayNumber } from '../core/edge/budget/machine.ts'
 import { isAccount, type Payer } from '../core/edge/budget/payer.ts'
@@ -45,6 +45,8 @@ export const PAYER_STORED_BYTES_MAX = 250 * MB
 const LIGHT_PAYER_ALLOWANCE_SHARE = 0.1
 /** Heavy payers may fill this share of the deployment's budget. The rest is for light ones. */
 const HEAVY_PAYERS_DEPLOYMENT_SHARE = 0.8
+/** Optional uploads stop at this share, which leaves a heavy payer a whole day's allowance. */
+const OPTIONAL_UPLOADS_DEPLOYMENT_SHARE = 0.6
 
 /**
  * The cost of an attachment apart from its chunks: its object and alarm, and its entries in this
@@ -176,7 +178,7 @@ function findStorageShortfall(totals: UploadTotals, upload: LimitedUpload, scale
   }
 
   const isLightPayer = payerBytes <= LIGHT_PAYER_ALLOWANCE_SHARE * payerBytesMax
-  const usableShare = isLightPayer && !isOptional ? 1 : HEAVY_PAYERS_DEPLOYMENT_SHARE
+  const usableShare = deploymentShare(upload, isLightPayer)
   const deploymentBytes = totals.storedBytes + needed.bytes
   if (deploymentBytes > ATTACHMENTS_STORED_BYTES_MAX * scale * usableShare) {
     return "the edge's storage for attachments is full"
@@ -186,7 +188,7 @@ function findStorageShortfall(totals: UploadTotals, upload: LimitedUpload, scale
 }
 
 function findDailyShortfall(totals: UploadTotals, upload: LimitedUpload, scale: number) {
-  const { remaining: needed, isOptional } = upload
+  const needed = upload.remaining
   const payerTotal = plus(totals.payers.get(allowanceKey(upload)) ?? NOTHING, needed)
   if (!covers(scaleLimit(PAYER_UPLOADS, scale), payerTotal)) {
     return 'the daily attachment budget of this address or user is used up'
@@ -194,13 +196,22 @@ function findDailyShortfall(totals: UploadTotals, upload: LimitedUpload, scale: 
 
   const lightPayerLimit = scaleLimit(PAYER_UPLOADS, scale, LIGHT_PAYER_ALLOWANCE_SHARE)
   const isLightPayer = covers(lightPayerLimit, payerTotal)
-  const usableShare = isLightPayer && !isOptional ? 1 : HEAVY_PAYERS_DEPLOYMENT_SHARE
+  const usableShare = deploymentShare(upload, isLightPayer)
   const deploymentTotal = plus(totals.today, needed)
   if (!covers(scaleLimit(DEPLOYMENT_UPLOADS, scale, usableShare), deploymentTotal)) {
     return "the edge's daily attachment budget is used up"
   }
 
   return undefined
+}
+
+/** Returns the share of the deployment's budget up to which this upload is accepted. */
+function deploymentShare({ isOptional }: Upload, isLightPayer: boolean): number {
+  if (isOptional) {
+    return OPTIONAL_UPLOADS_DEPLOYMENT_SHARE
+  }
+
+  return isLightPayer ? 1 : HEAVY_PAYERS_DEPLOYMENT_SHARE
 }
 
 function allowanceKey({ payer, isOptional }: LimitedUpload): AllowanceKey {

@@ -114,7 +114,7 @@ it("lets optional uploads fill a payer's storage, except for a day of its own", 
   expect(drain(0, 10).photos).toBe(16)
 })
 
-it("lets optional uploads fill the edge, except for the light payers' part", () => {
+it("lets optional uploads fill the edge, except for a whole day of one payer's own", () => {
   const { drain, storedBytes } = newLedger()
 
   function copyEverywhere(day: number) {
@@ -124,13 +124,13 @@ it("lets optional uploads fill the edge, except for the light payers' part", () 
   }
 
   copyEverywhere(1)
-  expect(storedBytes()).toBeGreaterThan(0.75 * DEPLOYMENT_UPLOADS.bytes)
-  expect(drain(0, 1).photos).toBeGreaterThan(0)
+  expect(storedBytes()).toBeGreaterThan(0.55 * DEPLOYMENT_UPLOADS.bytes)
+  expect(drain(0, 1).photos).toBe(16)
 
   for (let day = 2; day <= 10; day++) {
     copyEverywhere(day)
   }
 
-  expect(storedBytes()).toBeGreaterThan(0.75 * ATTACHMENTS_STORED_BYTES_MAX)
-  expect(drain(1, 10).photos).toBeGreaterThan(0)
+  expect(storedBytes()).toBeGreaterThan(0.55 * ATTACHMENTS_STORED_BYTES_MAX)
+  expect(drain(1, 10).photos).toBe(16)
 })
