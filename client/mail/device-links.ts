@@ -93,16 +93,30 @@ export class DeviceLinks {
    * A removed device could claim that to avoid the check in `#isTrusted`. The decision lasts as
    * long as the link, so it waits for the peer's list, and never comes if no list does.
    */
-  async mayBelieveEphemeralClaim({ peer }: MailLink): Promise<boolean> {
+  async mayBelieveEphemeralClaim(link: MailLink): Promise<boolean> {
     if (!this.hasLogins) {
       return true
     }
 
     const { deviceLists } = this.#context
-    const recentList = await deviceLists.getRecent(peer, { needsFreshList: false })
-    const list = recentList ?? (await deviceLists.waitForList(peer))
+    await deviceLists.getRecent(link.peer, { needsFreshList: false })
+    const { hasRemovals, isPartial } = await deviceLists.waitForList(link.peer)
 
-    return !list.hasRemovals
+    // A partial list can miss a removal, so we also check the login, which a removed device has
+    // lost. If we do not know whose key it is, we cannot tell such a device from a guest.
+    if (isPartial && this.#hasOtherUsersKey(link)) {
+      return false
+    }
+
+    return !hasRemovals
+  }
+
+  /** True if we know whose key the link's peer has, and it is not logged in as that user. */
+  #hasOtherUsersKey({ peer, userId }: MailLink): boolean {
+    const { table } = this.#context.userLookups.pins
+    const keyOwner = table.findByKey(peer)?.userId ?? table.findOwnerOfReplacedKey(peer)
+
+    return keyOwner !== undefined && keyOwner !== userId
   }
 
   async #isTrusted(link: MailLink, traffic: Traffic): Promise<boolean> {

@@ -21,6 +21,11 @@ interface ListOptions {
   readonly needsFreshList: boolean
 }
 
+interface AwaitedList extends DeviceList {
+  /** True if an edge was unreachable. That edge may know of devices and of removals. */
+  readonly isPartial?: boolean
+}
+
 interface Lookup {
   readonly beganAtMs: number
   /** Resolves when the edge has answered, or has had enough time to. */
@@ -37,8 +42,8 @@ export class DeviceLists {
   readonly #lookups = new BoundedMap<PeerId, Lookup>(MAIL_PEERS_MAX)
   readonly #lists = new BoundedMap<PeerId, DeviceList>(MAIL_PEERS_MAX)
   /** The latest list without devices that we got while one of the edges was unreachable. */
-  readonly #partialLists = new BoundedMap<PeerId, DeviceList>(MAIL_PEERS_MAX)
-  readonly #awaitedLists = new BoundedMap<PeerId, PromiseWithResolvers<DeviceList>>(MAIL_PEERS_MAX)
+  readonly #partialLists = new BoundedMap<PeerId, AwaitedList>(MAIL_PEERS_MAX)
+  readonly #awaitedLists = new BoundedMap<PeerId, PromiseWithResolvers<AwaitedList>>(MAIL_PEERS_MAX)
 
   constructor(edges: () => ReachableEdges) {
     this.#edges = edges
@@ -69,13 +74,13 @@ export class DeviceLists {
    * because the outbox keeps asking for as long as it has mail for the peer. The list may be that
    * of the reachable edges alone, or else one edge's outage would cut off peers without a mailbox.
    */
-  async waitForList(peer: PeerId): Promise<DeviceList> {
+  async waitForList(peer: PeerId): Promise<AwaitedList> {
     const known = this.#lists.get(peer) ?? this.#partialLists.get(peer)
     if (known !== undefined) {
       return known
     }
 
-    const awaited = this.#awaitedLists.get(peer) ?? Promise.withResolvers<DeviceList>()
+    const awaited = this.#awaitedLists.get(peer) ?? Promise.withResolvers<AwaitedList>()
     this.#awaitedLists.set(peer, awaited)
 
     return awaited.promise
@@ -110,7 +115,7 @@ export class DeviceLists {
     return lookup
   }
 
-  #endWait(peer: PeerId, list: DeviceList): void {
+  #endWait(peer: PeerId, list: AwaitedList): void {
     this.#awaitedLists.get(peer)?.resolve(list)
     this.#awaitedLists.delete(peer)
   }
@@ -145,8 +150,9 @@ export class DeviceLists {
     }
 
     if (apis.length > 0) {
-      this.#partialLists.set(peer, emptyList)
-      this.#endWait(peer, emptyList)
+      const partialList = { ...emptyList, isPartial: true }
+      this.#partialLists.set(peer, partialList)
+      this.#endWait(peer, partialList)
     }
 
     // An edge that we cannot reach may know the peer, so we cannot say that it has no device.

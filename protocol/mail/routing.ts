@@ -150,7 +150,7 @@ export class RoutingMachine<Endpoint>
         this.#effects.push({ kind: 'cancelMail', id: input.id })
         return this.#failAndReport(input.id, input.error)
       case 'peerIsEphemeral':
-        return this.#divertToLink(input.peer)
+        return this.#divertToLink(input.peer, (endpoint) => this.#peers.isEphemeral(endpoint))
       case 'storageFailed':
         return this.#handleStorageFailure(input.failure)
       case 'leaderChanged':
@@ -225,15 +225,15 @@ export class RoutingMachine<Endpoint>
     this.#effects.push({ kind: 'sendByLink', id: pending.message.id, endpoint })
   }
 
-  /** Takes the messages to a peer back from the outbox, if we have a link to that peer. */
-  #divertToLink(peer: PeerId): void {
+  /** Takes the messages to a peer back from the outbox, if we have a link that we trust. */
+  #divertToLink(peer: PeerId, isTrusted: (endpoint: Endpoint) => boolean): void {
     for (const pending of this.#pending.values()) {
       if (pending.route !== 'outbox' || pending.message.to !== peer) {
         continue
       }
 
       const endpoint = this.#peers.findEndpoint(pending.message)
-      if (endpoint !== undefined) {
+      if (endpoint !== undefined && isTrusted(endpoint)) {
         this.#effects.push({ kind: 'cancelMail', id: pending.message.id })
         this.#sendByLink(pending, endpoint)
       }
@@ -277,7 +277,7 @@ export class RoutingMachine<Endpoint>
 
     // The outbox has given up on a peer without a mailbox, but this tab may have a link to it.
     if (failure.code === 'peer-unreachable' && to !== undefined && this.#peers.lacksMailbox(to)) {
-      this.#divertToLink(to)
+      this.#divertToLink(to, () => true)
     }
 
     // The message takes a link, perhaps since just now, so it has not failed after all.

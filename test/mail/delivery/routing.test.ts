@@ -96,7 +96,11 @@ describe('the route', () => {
     send('a')
     expect(dispatch({ kind: 'peerIsEphemeral', peer: BOB })).toEqual([])
 
+    // The claim of one endpoint says nothing about another, which may be a removed device.
     bob.endpoint = 'tab'
+    expect(dispatch({ kind: 'peerIsEphemeral', peer: BOB })).toEqual([])
+
+    bob.isEphemeral = true
     expect(dispatch({ kind: 'peerIsEphemeral', peer: 'cy' as PeerId })).toEqual([])
     expect(dispatch({ kind: 'peerIsEphemeral', peer: BOB })).toEqual([
       'cancelMail a',

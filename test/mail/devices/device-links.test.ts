@@ -18,9 +18,15 @@ function openLink(loggedInAs: string | undefined, pinnedUser?: string) {
   const edge: { list?: DeviceList } = {}
   const edges = { apis: [{ getDevices: async () => edge.list }], areAllReachable: true }
   const deviceLists = new DeviceLists(() => edges as never)
+  const pin = pinnedUser === undefined ? undefined : { userId: pinnedUser }
+  const table = {
+    findUser: () => pinnedUser,
+    findByKey: () => pin,
+    findOwnerOfReplacedKey: () => undefined,
+  }
   const links = new DeviceLinks({
     host: { edge: { checksAccess: true } } as never,
-    userLookups: { pins: { table: { findUser: () => pinnedUser } } } as never,
+    userLookups: { pins: { table } } as never,
     deviceLists,
     announce: () => {},
   })
@@ -77,5 +83,16 @@ it.each([true, false])(
 
     const undecided = new Promise((resolve) => setImmediate(resolve, 'undecided'))
     expect(await Promise.race([links.mayBelieveEphemeralClaim(link), undecided])).toBe(!hasRemovals)
+  },
+)
+
+it.each(['mallory', undefined, 'ada'])(
+  "believes that claim for Ada's key only under her login while an edge is down (%s)",
+  async (login) => {
+    const { edge, edges, links, link } = openLink(login, 'ada')
+    edges.areAllReachable = false
+    edge.list = { devices: [] }
+
+    expect(await links.mayBelieveEphemeralClaim(link)).toBe(login === 'ada')
   },
 )
