@@ -1,7 +1,7 @@
 // Tests what a mail history stores, and which files it copies. A stand-in takes the document's
 // place, so the files can be as large as the limits without being uploaded.
 
-import { expect, it } from 'vitest'
+import { expect, it, onTestFinished, vi } from 'vitest'
 import * as Y from 'yjs'
 import type { Attachment } from '../../client/attachments/index.ts'
 import type { FeatureHost } from '../../client/core/index.ts'
@@ -11,7 +11,7 @@ import { HistoryStore, queuedKey, sentKey } from '../../client/documents/history
 import { encodeCbor } from '../../protocol/core/base/cbor.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
-import { MIB } from '../../protocol/core/base/units.ts'
+import { HOUR_MS, MIB } from '../../protocol/core/base/units.ts'
 
 function createReference(number: number, size: number): Attachment {
   const text = (length: number) => toBase64url(new Uint8Array(length).fill(number))
@@ -99,6 +99,21 @@ it("stops downloading a contact's files after one has not matched its reference"
   await add('from', 'bob', createReference(4, 20 * MIB))
 
   expect({ refusedNames, copiedNames }).toEqual({ refusedNames: ['1'], copiedNames: ['4'] })
+})
+
+it("copies a contact's other files after the pause, without retrying the damaged one", async () => {
+  vi.useFakeTimers({ toFake: ['Date', 'performance'] })
+  onTestFinished(() => void vi.useRealTimers())
+
+  const { copiedNames, refusedNames, add } = createHistory()
+  const damaged = { ...createReference(1, MIB), type: 'forged' }
+  await add('to', 'bob')
+  await add('from', 'bob', damaged, createReference(2, MIB))
+
+  vi.advanceTimersByTime(2 * HOUR_MS)
+  await add('to', 'bob')
+
+  expect({ refusedNames, copiedNames }).toEqual({ refusedNames: ['1'], copiedNames: ['2'] })
 })
 
 it('charges a file once, however many messages contain it', async () => {

@@ -6,6 +6,7 @@
 // copy, so they cannot leave duplicates behind.
 
 import type * as Y from 'yjs'
+import { BoundedMap } from '../../../protocol/core/base/bounded-map.ts'
 import type { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { HOUR_MS } from '../../../protocol/core/base/units.ts'
 import type { Attachment, AttachOptions } from '../../attachments/index.ts'
@@ -18,6 +19,8 @@ import type { HistoryStore } from './store.ts'
 
 /** How long we leave a file alone that the edge has refused, for example because of a quota. */
 const REFUSAL_PAUSE_MS = HOUR_MS
+/** How many damaged references we remember. Each sender can add one for each pause. */
+const DAMAGED_REFERENCES_MAX = 1_000
 
 /**
  * `fileKey` identifies a file's content, and `document` and `id` say where the edge stores it. We
@@ -36,6 +39,8 @@ export class FileCopies {
   #shortage = { fileBytes: 0, untilMs: -Infinity }
   /** By the user id of a sender whose file has not matched its reference. */
   readonly #distrustedUntilMs = new Map<string | undefined, number>()
+  /** The received references that have not matched their files, by `pauseKeyOf`. */
+  readonly #damaged = new BoundedMap<string, true>(DAMAGED_REFERENCES_MAX)
 
   constructor(host: FeatureHost, document: SharedDocument, store: HistoryStore) {
     this.#host = host
@@ -76,13 +81,15 @@ export class FileCopies {
   /**
    * Once a file does not fit the budget, we skip for a while all files that are no smaller, which
    * saves a request for each. A damaged file has cost a download, so we then skip those of its
-   * sender, who could otherwise forge any number of references.
+   * sender, who could otherwise forge any number of references. We never retry the damaged one,
+   * because it would renew that pause before the sender's older files had their turn.
    */
   async #copyReceived(received: PlannedFile): Promise<void> {
     const fileBytes = received.file.size
     const isTooLarge = fileBytes >= this.#shortage.fileBytes && nowMs() < this.#shortage.untilMs
     const isDistrusted = nowMs() < (this.#distrustedUntilMs.get(received.userId) ?? 0)
-    if (isTooLarge || isDistrusted) {
+    const isDamaged = this.#damaged.has(pauseKeyOf(received.file))
+    if (isTooLarge || isDistrusted || isDamaged) {
       return
     }
 
@@ -93,6 +100,7 @@ export class FileCopies {
       const untilMs = nowMs() + REFUSAL_PAUSE_MS
 
       if (code === 'damaged') {
+        this.#damaged.set(pauseKeyOf(received.file), true)
         this.#distrustedUntilMs.set(received.userId, untilMs)
       } else if (code === 'quota' && !isInterruption(error)) {
         this.#shortage = { fileBytes, untilMs }
