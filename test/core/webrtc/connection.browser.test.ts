@@ -43,7 +43,11 @@ describe('two pages', () => {
     const [alice, bob] = await openPair(browser, edge.url)
     const isNamed = (name: string) =>
       bob.page.waitForFunction((name) => tab.room.peers[0]?.presence.name === name, name)
-    expect(await alice.events()).toEqual([`join ${bob.id}`])
+
+    // The direct link can open at any moment, and the change of `via` then causes an `update`.
+    const events = await alice.events()
+    expect(events.filter((event) => event !== `update ${bob.id}`)).toEqual([`join ${bob.id}`])
+
     await alice.page.evaluate(() => tab.room.updatePresence({ name: 'Alice' }))
     await isNamed('Alice')
     await alice.leaves()
