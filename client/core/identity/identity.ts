@@ -27,7 +27,7 @@ export interface Identity {
   readonly connectionId: string
   /** The session's id, as bytes. */
   readonly session: Uint8Array
-  /** The session's id is derived from this secret, which proves to the edge that it is ours. */
+  /** The session's id is derived from this secret, with which we prove that it is ours. */
   readonly sessionSecret: Uint8Array
 
   // Only an identity that is stored on the device has the next two fields.
@@ -60,7 +60,7 @@ export async function newIdentity(suite: Suite): Promise<EphemeralIdentity> {
 /** Gives a key a new random session. */
 export async function withSession(suite: Suite, { key, id }: Signer): Promise<Identity> {
   const sessionSecret = suite.random(SESSION_BYTES)
-  const session = await deriveSessionId(suite.hash, id, sessionSecret)
+  const session = await deriveSessionId(suite, id, sessionSecret)
   return {
     id: peerIdText(id),
     bytes: id,

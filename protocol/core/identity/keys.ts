@@ -3,6 +3,7 @@
 
 import { equalBytes } from '../base/bytes.ts'
 import { PEER_ID_LABEL, SESSION_LABEL } from '../crypto/contexts.ts'
+import type { Ed25519Key } from '../crypto/ed25519.ts'
 import { toIdPreimage } from '../crypto/identity-keys.ts'
 import {
   checkSize,
@@ -36,18 +37,39 @@ export async function isKeyOf(hash: Hash, id: Uint8Array, publicKey: Uint8Array)
   return equalBytes(await derivePeerId(hash, publicKey), id)
 }
 
+export type SessionSuite = Pick<Suite, 'hash' | 'ed25519'>
+
 /**
  * Derives an endpoint's session id from its peer id and a secret. All members of a room see the
  * session id, but only the endpoint that knows the secret can resume the session, and no other peer
  * can obtain the same id.
  */
 export async function deriveSessionId(
-  hash: Hash,
+  suite: SessionSuite,
   peer: Uint8Array,
   secret: Uint8Array,
 ): Promise<Uint8Array> {
-  checkSize(secret, SESSION_BYTES)
-  const digest = await hash.sha256(SESSION_LABEL, peer, secret)
+  const { publicKey } = await deriveConnectionKey(suite, secret)
+  return sessionIdOfKey(suite.hash, peer, publicKey)
+}
+
+/**
+ * An endpoint shows its session secret only to the edge. To other peers, it proves that the session
+ * is its own by signing with this *connection key* (session/handshake/connection-proof.ts).
+ */
+export async function deriveConnectionKey(
+  suite: SessionSuite,
+  secret: Uint8Array,
+): Promise<Ed25519Key> {
+  return suite.ed25519.signingKey(await suite.hash.sha256(SESSION_LABEL, secret))
+}
+
+export async function sessionIdOfKey(
+  hash: Hash,
+  peer: Uint8Array,
+  publicKey: Uint8Array,
+): Promise<Uint8Array> {
+  const digest = await hash.sha256(SESSION_LABEL, peer, publicKey)
   return digest.slice(0, SESSION_BYTES)
 }
 

@@ -32,7 +32,8 @@ import { passFor } from '../../support/passes.ts'
 
 const ORIGIN = 'https://edge.example'
 const random = (length: number) => crypto.getRandomValues(new Uint8Array(length))
-const { hash, signatures } = await platformSuite(crypto.subtle as unknown as Subtle)
+const suite = await platformSuite(crypto.subtle as unknown as Subtle)
+const { hash, signatures } = suite
 const key = await signatures.signingKey(random(32))
 
 afterEach(() => void vi.useRealTimers())
@@ -166,7 +167,7 @@ it('a full network admits only peers that already have a pass, and issues new pa
       const visitor = createJoinFrame(await derivePeerId(hash, key.publicKey))
       const { body } = await passRequest(
         'capped',
-        roomSocketBinding('a', await deriveSessionId(hash, visitor.peer, visitor.session)),
+        roomSocketBinding('a', await deriveSessionId(suite, visitor.peer, visitor.session)),
       )
       const answer = await upgrade(
         '/v1/rooms/a?network=capped',

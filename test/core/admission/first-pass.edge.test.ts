@@ -33,7 +33,8 @@ import { deployedWith } from '../signaling-room/rooms.edge.ts'
 
 const ORIGIN = 'https://edge.example'
 const random = (length: number) => crypto.getRandomValues(new Uint8Array(length))
-const { hash, signatures } = await platformSuite(crypto.subtle as unknown as Subtle)
+const suite = await platformSuite(crypto.subtle as unknown as Subtle)
+const { hash, signatures } = suite
 
 interface Visitor {
   readonly join: JoinFrame
@@ -65,7 +66,7 @@ async function newVisitor(kind: IdentityKind = 'ephemeral'): Promise<Visitor> {
       const proofOfWork = await proofOfWorkOf(answered, audience, peer)
       const socket = roomSocketBinding(
         room,
-        session ?? (await deriveSessionId(hash, peer, join.session)),
+        session ?? (await deriveSessionId(suite, peer, join.session)),
       )
 
       return toBase64url(await encodePassRequest(answered, audience, proofOfWork, key, socket))

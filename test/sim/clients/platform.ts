@@ -110,6 +110,11 @@ interface GcmParameters {
   readonly additionalData: Uint8Array
 }
 
+/** A private Ed25519 key ends with its seed. The result matches the keys of `toyCrypto`. */
+function toPublicKey(pkcs8: Uint8Array): Uint8Array {
+  return checksum([pkcs8.subarray(-SIZES.signatureSeed)])
+}
+
 /** The algorithms that the product takes from WebCrypto directly. */
 const subtle = {
   importKey: async (
@@ -118,7 +123,7 @@ const subtle = {
     algorithm: KeyAlgorithm,
     _extractable: boolean,
     usages: string[],
-  ) => new ToyKey(format === 'pkcs8' ? checksum([bytes]) : bytes.slice(), algorithm, usages),
+  ) => new ToyKey(format === 'pkcs8' ? toPublicKey(bytes) : bytes.slice(), algorithm, usages),
   generateKey: async (algorithm: KeyAlgorithm, _extractable: boolean, usages: string[]) =>
     new ToyKey(realm().random.bytes(SIZES.aeadKey), algorithm, usages),
   exportKey: async (_format: string, key: ToyKey) => ({ x: toBase64url(key.bytes) }),

@@ -22,7 +22,7 @@ import {
 } from '../../../protocol/core/wire/frames.ts'
 import { toHex } from '../../core/wire/notation.ts'
 import { describeMember, RosterView } from '../../sim/roster-view.ts'
-import { createSubprotocols, hash } from '../passes.ts'
+import { createSubprotocols, sessionSuite } from '../passes.ts'
 
 export interface CloseSeen {
   readonly code: number
@@ -116,7 +116,7 @@ export class RoomSocket {
 
   /** The session id that the other members see. */
   get session(): Promise<Uint8Array> {
-    return deriveSessionId(hash, this.peer, this.secret)
+    return deriveSessionId(sessionSuite, this.peer, this.secret)
   }
 
   static async join(
