@@ -29,7 +29,7 @@ import {
   splitMessage,
   type TopicMessage,
 } from '../../protocol/topics/message.ts'
-import type { Permit } from '../../protocol/topics/permit.ts'
+import type { Permit, PermitHolder } from '../../protocol/topics/permit.ts'
 import type { Contact, FeatureHost, Schema } from '../core/index.ts'
 import { compress, decompress } from '../core/internals.ts'
 
@@ -161,15 +161,15 @@ export class TopicCodec {
     return { verdict: 'valid' }
   }
 
-  /** Resolves to true if the edge has signed this statement that the peer may read the topic. */
-  async checkPermit(peer: string, permit: Permit): Promise<boolean> {
+  /** Resolves to true if the edge has signed this statement that the client may read the topic. */
+  async checkPermit(holder: PermitHolder, permit: Permit): Promise<boolean> {
     const edgeKey = this.#edgeKey
     if (edgeKey === undefined) {
       return false
     }
 
     // The edge's key may be replaced during the check.
-    const isGenuine = await this.#signatures.verifyPermit(peer, permit, edgeKey)
+    const isGenuine = await this.#signatures.verifyPermit(holder, permit, edgeKey)
     return isGenuine && edgeKey === this.#edgeKey
   }
 

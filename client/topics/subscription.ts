@@ -293,7 +293,8 @@ export class Subscription {
 
   /** Verifies a linked peer's proof that the edge lets it read the topic. */
   async #checkPermit(check: PermitCheck): Promise<void> {
-    const isValid = await this.#codec.checkPermit(check.peer, check.permit)
+    const holder = { peer: check.peer, connectionId: check.from }
+    const isValid = await this.#codec.checkPermit(holder, check.permit)
     this.#runner.dispatch({ kind: 'permitChecked', check, isValid })
   }
 

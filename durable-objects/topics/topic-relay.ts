@@ -368,7 +368,8 @@ export class TopicRelay extends SocketObject<Settings> {
   /** Sends a subscriber a permit that expires with its lease, if it has a lease. */
   async #sendPermit(socket: WebSocket): Promise<void> {
     const lease = this.sockets.leaseOf(socket)
-    if (lease === undefined) {
+    const subscriber = this.sockets.getState(socket)?.subscriber
+    if (lease === undefined || subscriber === undefined) {
       return
     }
 
@@ -380,7 +381,7 @@ export class TopicRelay extends SocketObject<Settings> {
 
       const { edgeKey } = await this.#loadKeys()
       const period = { issuedAtMs: Date.now(), expiresAtMs: Math.floor(lease.untilMs) }
-      const permit = await this.#signatures.issuePermit(lease.peer, period, edgeKey)
+      const permit = await this.#signatures.issuePermit(subscriber, period, edgeKey)
       sendTo(socket, encodeFrames([{ kind: 'permit', permit }]))
     } catch (error) {
       logFailure("a subscriber's permit could not be issued", error)

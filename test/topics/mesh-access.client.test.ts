@@ -5,7 +5,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { afterAll, beforeAll, expect, it, onTestFinished } from 'vitest'
 import type { FeatureStatus } from '../../client/core/base/status-report.ts'
 import { getFeatureHost } from '../../client/core/host/feature-registry.ts'
-import { connect } from '../../client/node.ts'
+import { connect, type NodeOptions } from '../../client/node.ts'
 import { type Access, createToken } from '../../client/server/index.ts'
 import { openTopic } from '../../client/topics/index.ts'
 import { Neighbours } from '../../client/topics/neighbours.ts'
@@ -15,7 +15,9 @@ import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { GROUP_BYTES, type TopicFrame } from '../../protocol/topics/frames.ts'
 import { LocalEdge } from '../support/local-edge.ts'
+import { reportOf } from '../support/report.ts'
 import { TOKEN_SECRET, withAccess } from '../support/tokens.ts'
+import { deviceDirectory, secretOf } from '../support/users.ts'
 
 let edge: LocalEdge
 beforeAll(async () => {
@@ -23,7 +25,7 @@ beforeAll(async () => {
 })
 afterAll(() => edge.stop())
 
-async function connectWith(options: ReturnType<typeof withAccess>) {
+async function connectWith(options: NodeOptions) {
   const waypost = await connect(edge.url, { iceServers: [], webrtc: false, ...options })
   onTestFinished(() => waypost.close())
 
@@ -103,8 +105,8 @@ const SHORT_TOKENS = {
 }
 
 /** A modified subscriber that asks its neighbours for every message, and outlives its socket. */
-async function eavesdropper(topic: string) {
-  const host = getFeatureHost(await connectWith(SHORT_TOKENS), 'topics')
+async function eavesdropper(topic: string, options: NodeOptions = SHORT_TOKENS) {
+  const host = getFeatureHost(await connectWith(options), 'topics')
   const received: TopicFrame[] = []
   let permits: TopicFrame[] = []
 
@@ -133,10 +135,11 @@ async function eavesdropper(topic: string) {
     relay,
     neighbours,
     countMessages: () => received.filter((frame) => 'message' in frame).length,
-    askForMessages() {
+    getPermits: () => permits,
+    askForMessages(shownPermits = permits) {
       const mode = { kind: 'mode', wantsBodies: true, isForwarder: true } as const
       for (const { connectionId } of neighbours.endpoints) {
-        neighbours.send(connectionId, [...permits, mode], undefined)
+        neighbours.send(connectionId, [...shownPermits, mode], undefined)
       }
     },
   }
@@ -160,4 +163,33 @@ it('stops giving messages to a neighbour that the relay no longer admits', async
   eve.relay.close()
   await expect.poll(canEveRead, { timeout: 12_000 }).toBe(false)
   expect(eve.neighbours.endpoints).toHaveLength(1)
+}, 30_000)
+
+it("does not let a device borrow the permit of its user's other device", async () => {
+  const adasDevice = (number: number) => ({
+    ...withAccess({ userId: 'ada' }),
+    identity: { name: 'ada', secret: () => secretOf('ada') },
+    directory: deviceDirectory(number),
+  })
+
+  const bob = await connectWith(withAccess({}))
+  const topic = await openTopic(bob, 'diary')
+  const owner = await eavesdropper('diary', adasDevice(1))
+  const thief = await eavesdropper('diary', adasDevice(2))
+
+  /** Bob either rejects the permit or sends the message. Returns undefined until he has done so. */
+  async function tryToRead(permits: TopicFrame[]) {
+    thief.askForMessages(permits)
+    await topic.send('secret')
+
+    if (thief.countMessages() > 0) {
+      return 'read'
+    }
+
+    return reportOf(bob).drops['not-allowed'] === undefined ? undefined : 'refused'
+  }
+
+  const patiently = { timeout: 10_000, interval: 250 }
+  await expect.poll(() => tryToRead(owner.getPermits()), patiently).toBe('refused')
+  await expect.poll(() => tryToRead(thief.getPermits()), patiently).toBe('read')
 }, 30_000)

@@ -112,20 +112,22 @@ it('rejects a modified certificate, message or endorsement, and a message that w
   expect(await Promise.all(invalid)).not.toContain(true)
 })
 
-it('accepts a permit only unchanged, and only for its own peer and topic', async () => {
+it('accepts a permit only unchanged, and only for its own client and topic', async () => {
   const signatures = new TopicSignatures(suite, TOPIC)
   const otherTopic = new TopicSignatures(suite, { ...TOPIC, name: 'other' })
   const { edgeKey } = await relayKeys(subtle, suite.hash, seed(3), TOPIC)
   const { publicKey } = edgeKey
-  const permit = await signatures.issuePermit('ada', { issuedAtMs: 1, expiresAtMs: 2 }, edgeKey)
+  const ada = { peer: 'ada', connectionId: 'laptop' }
+  const permit = await signatures.issuePermit(ada, { issuedAtMs: 1, expiresAtMs: 2 }, edgeKey)
 
   const results = await Promise.all([
-    signatures.verifyPermit('ada', permit, publicKey),
-    signatures.verifyPermit('eve', permit, publicKey),
-    signatures.verifyPermit('ada', { ...permit, expiresAtMs: 3 }, publicKey),
-    otherTopic.verifyPermit('ada', permit, publicKey),
+    signatures.verifyPermit(ada, permit, publicKey),
+    signatures.verifyPermit({ ...ada, peer: 'eve' }, permit, publicKey),
+    signatures.verifyPermit({ ...ada, connectionId: 'phone' }, permit, publicKey),
+    signatures.verifyPermit(ada, { ...permit, expiresAtMs: 3 }, publicKey),
+    otherTopic.verifyPermit(ada, permit, publicKey),
   ])
-  expect(results).toEqual([true, false, false, false])
+  expect(results).toEqual([true, false, false, false, false])
 })
 
 it('spreads Sybil identities over all groups, and always assigns the same groups to the same peer', async () => {

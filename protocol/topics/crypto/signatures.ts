@@ -27,7 +27,7 @@ import {
   splitCertificate,
   type TopicMessage,
 } from '../message.ts'
-import type { Permit, PermitPeriod } from '../permit.ts'
+import type { Permit, PermitHolder, PermitPeriod } from '../permit.ts'
 
 const MESSAGE_CONTEXT = /* @__PURE__ */ utf8('waypost/1 topic message')
 const PERMIT_CONTEXT = /* @__PURE__ */ utf8('waypost/1 topic permit')
@@ -131,27 +131,27 @@ export class TopicSignatures {
     return this.#suite.ed25519.verify(edgePublicKey, signature, signedBytes).catch(() => false)
   }
 
-  /** Signs the edge's statement that this peer may read the topic during this period. */
+  /** Signs the edge's statement that this client may read the topic during this period. */
   async issuePermit(
-    peer: string,
+    holder: PermitHolder,
     period: PermitPeriod,
     edgeSigningKey: Ed25519Key,
   ): Promise<Permit> {
-    const signature = await edgeSigningKey.sign(this.#permitBytes(peer, period))
+    const signature = await edgeSigningKey.sign(this.#permitBytes(holder, period))
     return { ...period, signature }
   }
 
-  /** Resolves to true if this edge has issued the permit to this peer. It may have expired. */
-  verifyPermit(peer: string, permit: Permit, edgePublicKey: Uint8Array): Promise<boolean> {
-    const permitBytes = this.#permitBytes(peer, permit)
+  /** Resolves to true if this edge has issued the permit to this client. It may have expired. */
+  verifyPermit(holder: PermitHolder, permit: Permit, edgePublicKey: Uint8Array): Promise<boolean> {
+    const permitBytes = this.#permitBytes(holder, permit)
     return this.#suite.ed25519
       .verify(edgePublicKey, permit.signature, permitBytes)
       .catch(() => false)
   }
 
   /** The context distinguishes a permit from an endorsement, which is signed with the same key. */
-  #permitBytes(peer: string, { issuedAtMs, expiresAtMs }: PermitPeriod): Uint8Array {
-    const statement = utf8(JSON.stringify([peer, issuedAtMs, expiresAtMs]))
+  #permitBytes(holder: PermitHolder, { issuedAtMs, expiresAtMs }: PermitPeriod): Uint8Array {
+    const statement = utf8(JSON.stringify([holder.peer, holder.connectionId, issuedAtMs, expiresAtMs]))
     return concat([PERMIT_CONTEXT, this.#scope, statement])
   }
 

@@ -87,7 +87,7 @@ export class Permits {
   // ---- linked peers -----------------------------------------------------------------------------
 
   onLinked(connectionId: string, peer: string, nowMs: number): void {
-    // A peer chooses its own connection id, and must not inherit the permit of another peer.
+    // A permit that was shown on an earlier link does not carry over.
     this.onUnlinked(connectionId)
     this.#linked.set(connectionId, { peer, limiter: new RateLimiter(), permittedUntilMs: 0 })
 

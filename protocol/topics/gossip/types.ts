@@ -34,9 +34,10 @@ export interface MessageCheck {
 
 export type Check = CertificateCheck | MessageCheck
 
-/** Asks the host to verify that the edge has issued this permit to read the topic to this peer. */
+/** Asks the host to verify that the edge has issued this permit to the client that has shown it. */
 export interface PermitCheck {
   readonly kind: 'checkPermit'
+  /** The client's connection id. */
   readonly from: string
   readonly peer: string
   readonly permit: Permit
