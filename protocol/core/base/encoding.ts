@@ -46,12 +46,12 @@ export function fromBase64url(text: string): Uint8Array | undefined {
       return undefined
     }
 
-    pending = ((pending << 6) | value) & 0xffff
+    pending = (pending << 6) | value
     pendingBits += 6
 
     if (pendingBits >= 8) {
       pendingBits -= 8
-      bytes[length++] = (pending >>> pendingBits) & 255
+      bytes[length++] = pending >>> pendingBits
       pending &= (1 << pendingBits) - 1
     }
   }

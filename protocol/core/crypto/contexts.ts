@@ -37,5 +37,7 @@ export const PEER_ID_LABEL = /* @__PURE__ */ utf8('waypost/1 peer id')
 export const AUDIENCE_LABEL = /* @__PURE__ */ utf8('waypost/1 audience')
 /** For the hash by which a pass names its network. */
 export const NETWORK_LABEL = /* @__PURE__ */ utf8('waypost/1 network')
-/** For a session's key, and for its id, which is a hash of the peer id and that key. */
+/** These 16 bytes and a session's secret make up the seed of the session's connection key. */
+export const CONNECTION_SEED_LABEL = /* @__PURE__ */ utf8('waypost/1 client')
+/** For a session id, which is a hash of the peer id and the connection key. */
 export const SESSION_LABEL = /* @__PURE__ */ utf8('waypost/1 session')

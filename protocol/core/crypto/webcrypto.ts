@@ -105,7 +105,7 @@ export function nativeHash(subtle: Subtle, importKey: ImportHmacKey = hmacImport
   return {
     sha256: async (...parts) => new Uint8Array(await subtle.digest('SHA-256', joinParts(parts))),
     hmac,
-    extract: (salt, secret) => hmac(salt, secret),
+    extract: hmac,
     // HKDF-Expand (RFC 5869): each block of output is HMAC(key, previous block ‖ info ‖ counter).
     // WebCrypto's own HKDF cannot expand a key without extracting it first.
     expand: async (key, info, length) => {

@@ -1,8 +1,8 @@
 // The keys of a peer's identity. The peer id is a hash of its kind and of both its public keys
 // (crypto/identity-keys.ts).
 
-import { equalBytes } from '../base/bytes.ts'
-import { PEER_ID_LABEL, SESSION_LABEL } from '../crypto/contexts.ts'
+import { concat, equalBytes } from '../base/bytes.ts'
+import { CONNECTION_SEED_LABEL, PEER_ID_LABEL, SESSION_LABEL } from '../crypto/contexts.ts'
 import type { Ed25519Key } from '../crypto/ed25519.ts'
 import { toIdPreimage } from '../crypto/identity-keys.ts'
 import {
@@ -57,11 +57,9 @@ export async function deriveSessionId(
  * An endpoint shows its session secret only to the edge. To other peers, it proves that the session
  * is its own by signing with this *connection key* (session/handshake/connection-proof.ts).
  */
-export async function deriveConnectionKey(
-  suite: SessionSuite,
-  secret: Uint8Array,
-): Promise<Ed25519Key> {
-  return suite.ed25519.signingKey(await suite.hash.sha256(SESSION_LABEL, secret))
+export function deriveConnectionKey(suite: SessionSuite, secret: Uint8Array): Promise<Ed25519Key> {
+  // Ed25519 hashes its seed. The label goes first, because WebKitGTK refuses a leading zero byte.
+  return suite.ed25519.signingKey(concat([CONNECTION_SEED_LABEL, secret]))
 }
 
 export async function sessionIdOfKey(

@@ -1,6 +1,8 @@
 // A peer id is a SHA-256 hash of the peer's public signing keys. It takes 32 bytes on the wire. As
 // text, it is the multibase base32 form of that multihash, which is how IPFS tools print it.
 
+import { concat } from '../base/bytes.ts'
+
 declare const peerIdBrand: unique symbol
 /**
  * A peer id in its text form. Applications use the unbranded type of the same name.
@@ -9,7 +11,7 @@ declare const peerIdBrand: unique symbol
 export type PeerId = string & { readonly [peerIdBrand]: true }
 
 export const PEER_ID_BYTES = 32
-const MULTIHASH_SHA256 = [0x12, 0x20] as const
+const MULTIHASH_SHA256 = /* @__PURE__ */ Uint8Array.of(0x12, 0x20)
 export const BASE32_ALPHABET = 'abcdefghijklmnopqrstuvwxyz234567'
 /**
  * Matches a peer id. `bciq` and the next character encode the multihash prefix. The last character
@@ -22,10 +24,7 @@ export function peerIdText(bytes: Uint8Array): PeerId {
     throw new RangeError(`a peer id has ${PEER_ID_BYTES} bytes, not ${bytes.length}`)
   }
 
-  const multihash = new Uint8Array(MULTIHASH_SHA256.length + PEER_ID_BYTES)
-  multihash.set(MULTIHASH_SHA256)
-  multihash.set(bytes, MULTIHASH_SHA256.length)
-
+  const multihash = concat([MULTIHASH_SHA256, bytes])
   return `b${toBase32(multihash)}` as PeerId
 }
 
@@ -52,26 +51,25 @@ export function isPeerId(text: string): text is PeerId {
  * Builds the string in one step, because appending each character would allocate a new string every
  * time.
  */
-function toBase32(bytes: Uint8Array): string {
+function toBase32(multihash: Uint8Array): string {
   const codes: number[] = []
   let bits = 0
   let pending = 0
 
-  for (let index = 0; index < bytes.length; index++) {
+  for (const byte of multihash) {
     // Add eight bits to `pending`, and take a character out for every five that it holds.
-    pending = (pending << 8) | (bytes[index] as number)
+    pending = (pending << 8) | byte
     bits += 8
 
     while (bits >= 5) {
       bits -= 5
-      codes.push(BASE32_ALPHABET.charCodeAt((pending >>> bits) & 31))
+      codes.push(BASE32_ALPHABET.charCodeAt(pending >>> bits))
       pending &= (1 << bits) - 1
     }
   }
 
-  if (bits > 0) {
-    codes.push(BASE32_ALPHABET.charCodeAt((pending << (5 - bits)) & 31))
-  }
+  // A multihash of 34 bytes leaves two bits over, which we pad with zeros.
+  codes.push(BASE32_ALPHABET.charCodeAt(pending << (5 - bits)))
 
   return String.fromCharCode(...codes)
 }

@@ -151,7 +151,9 @@ export class TopicSignatures {
 
   /** The context distinguishes a permit from an endorsement, which is signed with the same key. */
   #permitBytes(holder: PermitHolder, { issuedAtMs, expiresAtMs }: PermitPeriod): Uint8Array {
-    const statement = utf8(JSON.stringify([holder.peer, holder.connectionId, issuedAtMs, expiresAtMs]))
+    const statement = utf8(
+      JSON.stringify([holder.peer, holder.connectionId, issuedAtMs, expiresAtMs]),
+    )
     return concat([PERMIT_CONTEXT, this.#scope, statement])
   }
 

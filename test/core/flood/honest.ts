@@ -210,10 +210,7 @@ async function enter(port: number, person: number): Promise<Member> {
     )
 
     while (!searcher.step(10_000)) {}
-    const socket = roomSocketBinding(
-      room,
-      await deriveSessionId(suite, join.peer, join.session),
-    )
+    const socket = roomSocketBinding(room, await deriveSessionId(suite, join.peer, join.session))
     const request = await encodePassRequest(
       challenge,
       bid.audience,
