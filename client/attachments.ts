@@ -10,7 +10,6 @@ export type {
   Attachments,
   AttachmentTransferOptions,
   AttachmentUploadOptions,
-  AttachOptions,
 } from './attachments/index.ts'
 
 const loadAttachments = () => loadCode(() => import('./attachments/index.ts'))

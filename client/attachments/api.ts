@@ -113,12 +113,3 @@ export interface Attachments {
    */
   delete(waypost: Waypost, attachment: Attachment, options?: AttachmentCallOptions): Promise<void>
 }
-
-/** The options of `document.attach()`. */
-export interface AttachOptions extends AttachmentTransferOptions {
-  /**
-   * Set this when you keep other people's files, so that they cannot crowd out the user's own. They
-   * have a separate daily budget, and cannot take the last fifth of the user's storage.
-   */
-  readonly optional?: boolean
-}

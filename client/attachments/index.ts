@@ -35,7 +35,6 @@ import type {
   AttachmentDownloadOptions,
   AttachmentTransferOptions,
   AttachmentUploadOptions,
-  AttachOptions,
 } from './api.ts'
 import { withinLimits } from './call-limits.ts'
 import { CACHED_FILE_BYTES_MAX } from './chunk-cache.ts'
@@ -50,7 +49,6 @@ export type {
   Attachments,
   AttachmentTransferOptions,
   AttachmentUploadOptions,
-  AttachOptions,
 } from './api.ts'
 export { type QueueEntry, UploadQueue } from './upload-queue.ts'
 
@@ -64,17 +62,16 @@ export interface OwningDocument {
 
 const CALL_OPTIONS = ['timeoutMs', 'signal']
 const TRANSFER_OPTIONS = [...CALL_OPTIONS, 'onProgress']
-const ATTACH_OPTIONS = [...TRANSFER_OPTIONS, 'optional']
 
 /** Implements `attachments.upload()`, or `document.attach()` if a `document` is given. */
 export async function upload(
   waypost: Waypost,
   file: Blob,
-  options: AttachmentUploadOptions & AttachOptions = {},
+  options: AttachmentUploadOptions = {},
   document?: OwningDocument,
 ): Promise<Attachment> {
   const callName = document ? 'attach' : 'upload'
-  checkOptions(callName, options, document ? ATTACH_OPTIONS : [...TRANSFER_OPTIONS, 'ttlMs'])
+  checkOptions(callName, options, document ? TRANSFER_OPTIONS : [...TRANSFER_OPTIONS, 'ttlMs'])
   checkDuration(`${callName}: ttlMs`, options.ttlMs, ATTACHMENT_TTL_MAX_MS)
   checkFile(callName, file)
 
@@ -83,7 +80,7 @@ export async function upload(
   const { size } = file
 
   return withinLimits(host, callName, options, (signal) => {
-    const target = { address, size, ttlMs: options.ttlMs, optional: options.optional, signal }
+    const target = { address, size, ttlMs: options.ttlMs, signal }
 
     return sealFile(host.suite, file, address, async (index, sealed) => {
       await sendChange(host, chunkUpload(target, index, sealed), document)
@@ -179,14 +176,18 @@ export async function remove(
   )
 }
 
-/** Restores an attachment that was detached from this document, or copies one from elsewhere. */
+/**
+ * Restores an attachment that was detached from this document, or copies one from elsewhere. Only a
+ * mail history passes `optional`, for a file that it has received.
+ */
 export async function attachReference(
   waypost: Waypost,
   attachment: Attachment,
-  options: AttachOptions = {},
+  options: AttachmentTransferOptions = {},
   document: OwningDocument,
+  optional?: boolean,
 ): Promise<Attachment> {
-  checkOptions('attach', options, ATTACH_OPTIONS)
+  checkOptions('attach', options, TRANSFER_OPTIONS)
 
   const reference = parseReference(attachment)
   if (reference === undefined) {
@@ -201,9 +202,14 @@ export async function attachReference(
     }
 
     const { name, type, size, key, hash } = attachment
-    const address = await copy(host, reference, document, { ...options, signal })
+    const address = await copy(host, reference, document, { ...options, optional, signal })
     return { name, type, size, ...address, key, hash }
   })
+}
+
+interface CopyOptions extends AttachmentTransferOptions {
+  readonly optional: boolean | undefined
+  readonly signal: AbortSignal
 }
 
 /**
@@ -214,7 +220,7 @@ async function copy(
   host: FeatureHost,
   source: ParsedReference,
   document: OwningDocument,
-  { signal, onProgress, optional }: AttachOptions & { readonly signal: AbortSignal },
+  { signal, onProgress, optional }: CopyOptions,
 ): Promise<Address> {
   const { size } = source
   if (size > DOWNLOAD_BYTES_DEFAULT) {

@@ -2,7 +2,11 @@
 
 import type { Doc } from 'yjs'
 import type { WaypostError } from '../../protocol/core/base/errors.ts'
-import type { Attachment, AttachmentCallOptions, AttachOptions } from '../attachments/index.ts'
+import type {
+  Attachment,
+  AttachmentCallOptions,
+  AttachmentTransferOptions,
+} from '../attachments/index.ts'
 import type {
   CallOptions,
   DeclaredPresence,
@@ -119,7 +123,7 @@ export interface SharedDocument<Presence extends object = DeclaredPresence>
    * @example
    * notes.doc.getArray('photos').push([await notes.attach(file)])
    */
-  attach(file: Blob | Attachment, options?: AttachOptions): Promise<Attachment>
+  attach(file: Blob | Attachment, options?: AttachmentTransferOptions): Promise<Attachment>
   /**
    * Deletes one of this document's attachments. For a week, any writer can bring it back with
    * `attach(attachment)`, and the edge then erases it. The edge cannot see references, so removing

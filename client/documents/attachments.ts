@@ -1,5 +1,5 @@
 // Connects a document to its attachments. This file is loaded by the first `attach()` or
-// `detach()`.
+// `detach()`, or with a mail history.
 
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import type { OwningDocument } from '../attachments/index.ts'

@@ -202,14 +202,14 @@ export async function openMailHistory<Content = unknown>(
   const channel = waypost.channel<unknown>(name, schema && { schema })
   const { DocumentHistory } = await loadCode(() => import('./history/document-history.ts'))
   const settings = { ...callOptions, listed: false }
-  const document = await openDocument(waypost, `waypost/mail-history/${name}`, settings)
+  const opened = await openWithEngine(waypost, `waypost/mail-history/${name}`, settings)
 
   // With this mark, `signOut()` describes unsent edits as conversations rather than as a document.
   host.storage
-    .commit(new Map([[FOLDERS.history + document.id, MARK]]))
+    .commit(new Map([[FOLDERS.history + opened.handle.id, MARK]]))
     .catch(host.report.failure('marking a mail history'))
 
-  return new DocumentHistory<Content>(host, document, name, channel)
+  return new DocumentHistory<Content>(host, opened, name, channel)
 }
 
 /** Moves the user's documents to the identity that replaces the current one. */

@@ -163,6 +163,14 @@ it('refuses a copy that does not fit the budget before it downloads anything', a
   await expect(tab.run(() => notes.attach(tooLarge))).rejects.toMatchObject({ code: 'quota' })
 })
 
+it('does not offer the budget of received files to the application', async () => {
+  const { tab } = await open('bob')
+  const notes = await tab.run((waypost) => team.sdk.openDocument(waypost, 'notes'))
+  const options: object = { optional: true }
+
+  await expect(tab.run(() => notes.attach(createFile(), options))).rejects.toThrow('unknown option')
+})
+
 it('does not keep a file that differs from its reference', async () => {
   const [mallory, bob] = [await open('mallory'), await open('bob')]
   const upload = () =>

@@ -25,29 +25,34 @@ function createHistory({ optionalBytesMax = Infinity } = {}) {
   const copiedNames: string[] = []
   const refusedNames: string[] = []
 
-  const host = { storage: { lock: async () => () => {} }, report: { failure: () => () => {} } }
-  const document = {
-    id: 'history',
-    doc,
-    signal: new AbortController().signal,
-    on: () => {},
-    detach: async () => {},
-    attach: async (file: Attachment, { optional = false } = {}) => {
-      if (optional && file.size > optionalBytesMax) {
-        refusedNames.push(file.name)
-        throw new WaypostError('quota', 'the budget is used up')
-      }
+  async function attach(file: Attachment) {
+    if (file.type === 'forged') {
+      refusedNames.push(file.name)
+      throw new WaypostError('damaged', 'the file does not match its reference')
+    }
 
-      if (file.type === 'forged') {
-        refusedNames.push(file.name)
-        throw new WaypostError('damaged', 'the file does not match its reference')
-      }
-
-      copiedNames.push(file.name)
-      return file
-    },
+    copiedNames.push(file.name)
+    return file
   }
-  new FileCopies(host as unknown as FeatureHost, document as unknown as SharedDocument, store)
+
+  async function attachReceived(file: Attachment) {
+    if (file.size > optionalBytesMax) {
+      refusedNames.push(file.name)
+      throw new WaypostError('quota', 'the budget is used up')
+    }
+
+    return attach(file)
+  }
+
+  const host = { storage: { lock: async () => () => {} }, report: { failure: () => () => {} } }
+  const { signal } = new AbortController()
+  const document = { id: 'history', doc, signal, on: () => {}, detach: async () => {}, attach }
+  new FileCopies(
+    host as unknown as FeatureHost,
+    document as unknown as SharedDocument,
+    store,
+    attachReceived,
+  )
 
   /** The stand-ins do no I/O, so the background work is over within one turn of the event loop. */
   const settle = () => new Promise((resolve) => setImmediate(resolve))

@@ -16,9 +16,11 @@ import {
 } from '../../core/index.ts'
 import { getExtensions, sendToEach } from '../../core/internals.ts'
 import type { SharedDocument } from '../api.ts'
+import { attachReference, toOwningDocument } from '../attachments.ts'
+import type { OpenedDocument } from '../sync-engine.ts'
 import type { HistoryMessage, MailHistory, MailHistoryEvents } from './api.ts'
 import { findFiles, isBlob, isReference, replaceFiles } from './content-files.ts'
-import { FileCopies } from './file-copies.ts'
+import { type AttachReceived, FileCopies } from './file-copies.ts'
 import { FileOutbox, ignoreIfSentLater } from './file-outbox.ts'
 import { recordChannel } from './recorder.ts'
 import { withoutStamp } from './stamps.ts'
@@ -55,7 +57,8 @@ export class DocumentHistory<Content> implements MailHistory<Content> {
 
   readonly on: On<MailHistoryEvents> = (event, listener) => this.#listeners.add(event, listener)
 
-  constructor(host: FeatureHost, document: SharedDocument, name: string, channel: Channel) {
+  constructor(host: FeatureHost, opened: OpenedDocument, name: string, channel: Channel) {
+    const { handle: document, engine } = opened
     const { doc, signal } = document
     signal.throwIfAborted()
 
@@ -69,8 +72,12 @@ export class DocumentHistory<Content> implements MailHistory<Content> {
       this.#listeners.emit('change')
     }
 
+    const owner = toOwningDocument(engine.document)
+    const attachReceived: AttachReceived = (file) =>
+      attachReference(host.waypost, file, { signal }, owner, true)
+
     this.#fileOutbox = new FileOutbox(host, document, this.#store, channel, reportChange)
-    this.#fileCopies = new FileCopies(host, document, this.#store)
+    this.#fileCopies = new FileCopies(host, document, this.#store, attachReceived)
 
     doc.on('update', reportChange)
     document.on('state', reportChange)

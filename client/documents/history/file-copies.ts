@@ -9,7 +9,7 @@ import type * as Y from 'yjs'
 import { BoundedMap } from '../../../protocol/core/base/bounded-map.ts'
 import type { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { HOUR_MS } from '../../../protocol/core/base/units.ts'
-import type { Attachment, AttachOptions } from '../../attachments/index.ts'
+import type { Attachment } from '../../attachments/index.ts'
 import { type FeatureHost, nowMs } from '../../core/index.ts'
 import type { SharedDocument } from '../api.ts'
 import { isInterruption, runOnEveryChange } from './background-task.ts'
@@ -28,10 +28,14 @@ const DAMAGED_REFERENCES_MAX = 1_000
  */
 const pauseKeyOf = (file: Attachment) => `${file.document} ${file.id} ${fileKey(file)}`
 
+/** Like `document.attach()`, but the edge refuses the file if the user needs the budget. */
+export type AttachReceived = (file: Attachment) => Promise<Attachment>
+
 export class FileCopies {
   readonly #host: FeatureHost
   readonly #document: SharedDocument
   readonly #store: HistoryStore
+  readonly #attachReceived: AttachReceived
   /** The copies that any of the user's devices has made, by `fileKey`. */
   readonly #copies: Y.Map<MessageFile>
   readonly #pausedUntilMs = new Map<string, number>()
@@ -42,10 +46,16 @@ export class FileCopies {
   /** The received references that have not matched their files, by `pauseKeyOf`. */
   readonly #damaged = new BoundedMap<string, true>(DAMAGED_REFERENCES_MAX)
 
-  constructor(host: FeatureHost, document: SharedDocument, store: HistoryStore) {
+  constructor(
+    host: FeatureHost,
+    document: SharedDocument,
+    store: HistoryStore,
+    attachReceived: AttachReceived,
+  ) {
     this.#host = host
     this.#document = document
     this.#store = store
+    this.#attachReceived = attachReceived
     this.#copies = document.doc.getMap<MessageFile>('copies')
 
     // `#update` runs now, after each edit of the history, and after a failure.
@@ -70,7 +80,7 @@ export class FileCopies {
     const plan = planCopies(this.#store.list(), { historyId: this.#document.id, hasCopy })
 
     for (const own of plan.own) {
-      await this.#attempt(own.file, () => this.#copy(own, { optional: false }))
+      await this.#attempt(own.file, () => this.#copy(own, (file) => this.#document.attach(file)))
     }
 
     for (const received of plan.received) {
@@ -94,7 +104,7 @@ export class FileCopies {
     }
 
     try {
-      await this.#copy(received, { optional: true })
+      await this.#copy(received, this.#attachReceived)
     } catch (error) {
       const { code } = error as WaypostError
       const untilMs = nowMs() + REFUSAL_PAUSE_MS
@@ -110,10 +120,10 @@ export class FileCopies {
     }
   }
 
-  async #copy({ file, messageKey }: MessageFile, options: AttachOptions): Promise<void> {
+  async #copy({ file, messageKey }: MessageFile, attach: AttachReceived): Promise<void> {
     // A file that is in several messages is planned once for each of them.
     if (!this.#copies.has(fileKey(file))) {
-      const copy = await this.#document.attach(file, options)
+      const copy = await attach(file)
       this.#copies.set(fileKey(file), { file: copy, messageKey })
     }
   }
