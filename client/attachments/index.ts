@@ -178,14 +178,14 @@ export async function remove(
 
 /**
  * Restores an attachment that was detached from this document, or copies one from elsewhere. Only a
- * mail history passes `optional`, for a file that it has received.
+ * mail history passes `senderBytes`, which charges the copy to the budget for received files.
  */
 export async function attachReference(
   waypost: Waypost,
   attachment: Attachment,
   options: AttachmentTransferOptions = {},
   document: OwningDocument,
-  optional?: boolean,
+  senderBytes?: number,
 ): Promise<Attachment> {
   checkOptions('attach', options, TRANSFER_OPTIONS)
 
@@ -202,13 +202,13 @@ export async function attachReference(
     }
 
     const { name, type, size, key, hash } = attachment
-    const address = await copy(host, reference, document, { ...options, optional, signal })
+    const address = await copy(host, reference, document, { ...options, senderBytes, signal })
     return { name, type, size, ...address, key, hash }
   })
 }
 
 interface CopyOptions extends AttachmentTransferOptions {
-  readonly optional: boolean | undefined
+  readonly senderBytes: number | undefined
   readonly signal: AbortSignal
 }
 
@@ -220,7 +220,7 @@ async function copy(
   host: FeatureHost,
   source: ParsedReference,
   document: OwningDocument,
-  { signal, onProgress, optional }: CopyOptions,
+  { signal, onProgress, senderBytes }: CopyOptions,
 ): Promise<Address> {
   const { size } = source
   if (size > DOWNLOAD_BYTES_DEFAULT) {
@@ -231,7 +231,7 @@ async function copy(
 
   // We ask first, so that we do not download a file that the edge then refuses to store.
   const address = toAddress(await deriveCopyId(host, source), document)
-  const target = { address, size, optional, signal }
+  const target = { address, size, senderBytes, signal }
   await sendChange(host, budgetCheck(target), document)
 
   const reader = await ChunkReader.open(host, source, { onProgress: undefined, usesCache: false })

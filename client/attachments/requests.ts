@@ -72,13 +72,13 @@ export interface AttachmentRequest {
 interface UploadTarget extends Pick<AttachmentRequest, 'address' | 'signal'> {
   readonly size: number
   readonly ttlMs?: number | undefined
-  /** If true, the file is someone else's, and must leave budget for the user's own. */
-  readonly optional?: boolean | undefined
+  /** If the file is someone else's, the storage that this sender's files take, with this one. */
+  readonly senderBytes?: number | undefined
 }
 
 /** Returns the request that uploads one chunk. The edge expects the last chunk of a file first. */
 export function chunkUpload(
-  { address, size, ttlMs, optional, signal }: UploadTarget,
+  { address, size, ttlMs, senderBytes, signal }: UploadTarget,
   index: number,
   sealed: Uint8Array,
 ): AttachmentRequest {
@@ -87,8 +87,8 @@ export function chunkUpload(
     query.ttlMs = `${Math.ceil(ttlMs)}`
   }
 
-  if (optional) {
-    query.optional = '1'
+  if (senderBytes !== undefined) {
+    query.senderBytes = `${senderBytes}`
   }
 
   // Only an upload's first request fails when we are offline. The later ones wait out an outage,

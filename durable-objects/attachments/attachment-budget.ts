@@ -115,7 +115,7 @@ export class AttachmentBudget implements AttachmentBudgetService {
   }
 
   #planCharge(objectName: string, chunk: ChunkCharge): ChargePlan {
-    const { index, fileBytes, userId, payer, isOptional } = chunk
+    const { index, fileBytes, userId, payer, senderBytes } = chunk
     const nowMs = Date.now()
     const newRecord = {
       payer: accountOf(payer),
@@ -139,7 +139,7 @@ export class AttachmentBudget implements AttachmentBudgetService {
       payer: payerOf(record),
       cost: chunkCost,
       remaining: unpaidCostOfFile,
-      isOptional,
+      senderBytes,
       nowMs,
     }
     const result = charge(this.#totals, upload, this.#scale)

@@ -11,7 +11,9 @@
 //
 // An *optional* upload keeps a file that someone else has sent, and must not stop anyone from
 // uploading their own. So it has a separate daily allowance, leaves one day's worth of the payer's
-// storage free, and may fill less of the deployment's budget than any other upload.
+// storage free, and may fill less of the deployment's budget than any other upload. It must
+// also leave as much storage for other senders' files as its own sender takes, so one sender gets
+// at most half of what the others have left.
 
 import { type Amount, covers, NOTHING, plus, utcDayNumber } from '../core/edge/budget/machine.ts'
 import { isAccount, type Payer } from '../core/edge/budget/payer.ts'
@@ -89,7 +91,11 @@ export interface Upload {
   readonly cost: Amount
   /** The cost of that chunk and of all that are still to come. */
   readonly remaining: Amount
-  readonly isOptional?: boolean
+  /**
+   * Only an optional upload has this: the storage that its sender's files take, with this one. We
+   * take the client's word for it, because it protects only the payer.
+   */
+  readonly senderBytes?: number | undefined
   readonly nowMs: number
 }
 
@@ -137,7 +143,7 @@ export function charge(before: UploadTotals, upload: Upload, scale: number): Cha
     if (problem !== undefined) {
       return {
         kind: 'refused',
-        problem: upload.isOptional ? `for optional files, ${problem}` : problem,
+        problem: isOptional(upload) ? `for optional files, ${problem}` : problem,
       }
     }
 
@@ -169,10 +175,10 @@ function findShortfall(totals: UploadTotals, upload: LimitedUpload, scale: numbe
 }
 
 function findStorageShortfall(totals: UploadTotals, upload: LimitedUpload, scale: number) {
-  const { payer, remaining: needed, isOptional } = upload
+  const { payer, remaining: needed, senderBytes } = upload
   const payerBytes = (totals.storedByPayer.get(payer) ?? 0) + needed.bytes
   const payerBytesMax = PAYER_STORED_BYTES_MAX * scale
-  const reservedBytes = isOptional ? PAYER_UPLOADS.bytes * scale : 0
+  const reservedBytes = senderBytes === undefined ? 0 : PAYER_UPLOADS.bytes * scale + senderBytes
   if (payerBytes > payerBytesMax - reservedBytes) {
     return 'the storage for the attachments of this address or user is full'
   }
@@ -206,16 +212,20 @@ function findDailyShortfall(totals: UploadTotals, upload: LimitedUpload, scale: 
 }
 
 /** Returns the share of the deployment's budget up to which this upload is accepted. */
-function deploymentShare({ isOptional }: Upload, isLightPayer: boolean): number {
-  if (isOptional) {
+function deploymentShare(upload: Upload, isLightPayer: boolean): number {
+  if (isOptional(upload)) {
     return OPTIONAL_UPLOADS_DEPLOYMENT_SHARE
   }
 
   return isLightPayer ? 1 : HEAVY_PAYERS_DEPLOYMENT_SHARE
 }
 
-function allowanceKey({ payer, isOptional }: LimitedUpload): AllowanceKey {
-  return isOptional ? `${payer} optional` : payer
+function allowanceKey(upload: LimitedUpload): AllowanceKey {
+  return isOptional(upload) ? `${upload.payer} optional` : upload.payer
+}
+
+function isOptional({ senderBytes }: Upload): boolean {
+  return senderBytes !== undefined
 }
 
 function scaleLimit({ rows, bytes }: Amount, scale: number, share = 1): Amount {

@@ -21,13 +21,13 @@ export interface ChunkUpload {
   readonly userId: string | undefined
   /** The address or user whose budget is charged. */
   readonly payer: Payer
-  /** True if the file is someone else's, and must leave room for the payer's own (budget.ts). */
-  readonly isOptional: boolean
+  /** If the file is someone else's, the storage that this sender's files take (budget.ts). */
+  readonly senderBytes: number | undefined
 }
 
 export type ChunkCharge = Pick<
   ChunkUpload,
-  'index' | 'fileBytes' | 'userId' | 'payer' | 'isOptional'
+  'index' | 'fileBytes' | 'userId' | 'payer' | 'senderBytes'
 >
 
 export type FileCharge = Omit<ChunkCharge, 'index'>

@@ -18,10 +18,13 @@ function newLedger(scale = 1) {
 
   /** Uploads photos until one is refused. */
   function drain(payer: number, day: number, { cost = PHOTO, isOptional = false } = {}) {
+    // Each optional file comes from another sender.
+    const senderBytes = isOptional ? cost.bytes : undefined
+
     for (let photos = 0; ; photos++) {
       const result = charge(
         totals,
-        { payer, cost, remaining: cost, isOptional, nowMs: day * DAY_MS },
+        { payer, cost, remaining: cost, senderBytes, nowMs: day * DAY_MS },
         scale,
       )
 

@@ -8,17 +8,18 @@ import type { FeatureHost } from '../../client/core/index.ts'
 import type { SharedDocument } from '../../client/documents/api.ts'
 import { FileCopies } from '../../client/documents/history/file-copies.ts'
 import { HistoryStore, queuedKey, sentKey } from '../../client/documents/history/store.ts'
+import { charge, NO_UPLOADS, uploadCost } from '../../protocol/attachments/budget.ts'
 import { encodeCbor } from '../../protocol/core/base/cbor.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
-import { HOUR_MS, MIB } from '../../protocol/core/base/units.ts'
+import { DAY_MS, HOUR_MS, MIB } from '../../protocol/core/base/units.ts'
 
 function createReference(number: number, size: number): Attachment {
   const text = (length: number) => toBase64url(new Uint8Array(length).fill(number))
   return { name: `${number}`, type: '', size, id: text(16), key: text(32), hash: text(32) }
 }
 
-/** The stand-in's budget has no room for an optional file above `optionalBytesMax`. */
+/** Received files are charged as at the edge, and are also refused above `optionalBytesMax`. */
 function createHistory({ optionalBytesMax = Infinity } = {}) {
   const doc = new Y.Doc()
   const store = new HistoryStore(doc)
@@ -35,24 +36,36 @@ function createHistory({ optionalBytesMax = Infinity } = {}) {
     return file
   }
 
-  async function attachReceived(file: Attachment) {
-    if (file.size > optionalBytesMax) {
+  let totals = NO_UPLOADS
+  async function attachReceived(file: Attachment, senderBytes: number) {
+    const cost = uploadCost(file.size)
+    const upload = { payer: 0, cost, remaining: cost, senderBytes, nowMs: Date.now() }
+    const result = charge(totals, upload, 1)
+    if (result.kind === 'refused' || file.size > optionalBytesMax) {
       refusedNames.push(file.name)
       throw new WaypostError('quota', 'the budget is used up')
     }
 
-    return attach(file)
+    const copy = await attach(file)
+    totals = result.totals
+    return copy
   }
 
-  const host = { storage: { lock: async () => () => {} }, report: { failure: () => () => {} } }
-  const { signal } = new AbortController()
-  const document = { id: 'history', doc, signal, on: () => {}, detach: async () => {}, attach }
-  new FileCopies(
-    host as unknown as FeatureHost,
-    document as unknown as SharedDocument,
-    store,
-    attachReceived,
-  )
+  /** Starts a session, which knows nothing but the document. Returns a function that ends it. */
+  function open() {
+    const session = new AbortController()
+    const { signal } = session
+    const host = { storage: { lock: async () => () => {} }, report: { failure: () => () => {} } }
+    const document = { id: 'history', doc, signal, on: () => {}, detach: async () => {}, attach }
+    new FileCopies(
+      host as unknown as FeatureHost,
+      document as unknown as SharedDocument,
+      store,
+      attachReceived,
+    )
+
+    return () => session.abort()
+  }
 
   /** The stand-ins do no I/O, so the background work is over within one turn of the event loop. */
   const settle = () => new Promise((resolve) => setImmediate(resolve))
@@ -71,7 +84,12 @@ function createHistory({ optionalBytesMax = Infinity } = {}) {
     return { key, mailId }
   }
 
-  return { doc, store, copiedNames, refusedNames, add, settle }
+  return { doc, store, copiedNames, refusedNames, add, settle, open, close: open() }
+}
+
+function useFakeClock(): void {
+  vi.useFakeTimers({ toFake: ['Date', 'performance'] })
+  onTestFinished(() => void vi.useRealTimers())
 }
 
 it("copies at most 20 MiB of strangers' files, until a message is deleted", async () => {
@@ -95,6 +113,40 @@ it("tries only smaller files, and the user's own, after one did not fit the budg
   expect({ refusedNames, copiedNames }).toEqual({ refusedNames: ['1'], copiedNames: ['3', '4'] })
 })
 
+it("leaves storage for other contacts' files, however much one contact sends", async () => {
+  useFakeClock()
+
+  const { copiedNames, add } = createHistory()
+  await add('to', 'mallory')
+  await add('to', 'bob')
+
+  for (let day = 1; day <= 30; day++) {
+    vi.advanceTimersByTime(DAY_MS)
+    await add('from', 'mallory', createReference(day, 10_000_000))
+  }
+
+  // Each file costs a little more than its size, so a tenth would exceed half of the 200 MB.
+  expect(copiedNames).toHaveLength(9)
+
+  await add('from', 'bob', createReference(100, 49_900_000))
+  expect(copiedNames).toContain('100')
+})
+
+it("copies the senders' files in turn, so that one cannot take the whole day's budget", async () => {
+  const { copiedNames, add, settle, open, close } = createHistory()
+  const flood = Array.from({ length: 60 }, (_, number) => createReference(number, 1))
+  await add('to', 'mallory')
+  await add('to', 'bob')
+
+  close()
+  await add('from', 'bob', createReference(100, 1), createReference(101, 1))
+  await add('from', 'mallory', ...flood)
+  open()
+  await settle()
+
+  expect(copiedNames.slice(0, 4)).toEqual(['0', '100', '1', '101'])
+})
+
 it("stops downloading a contact's files after one has not matched its reference", async () => {
   const { copiedNames, refusedNames, add } = createHistory()
   const forge = (number: number) => ({ ...createReference(number, 20 * MIB), type: 'forged' })
@@ -107,8 +159,7 @@ it("stops downloading a contact's files after one has not matched its reference"
 })
 
 it("copies a contact's other files after the pause, without retrying the damaged one", async () => {
-  vi.useFakeTimers({ toFake: ['Date', 'performance'] })
-  onTestFinished(() => void vi.useRealTimers())
+  useFakeClock()
 
   const { copiedNames, refusedNames, add } = createHistory()
   const damaged = { ...createReference(1, MIB), type: 'forged' }

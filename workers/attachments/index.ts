@@ -67,9 +67,9 @@ export const ATTACHMENT_ROUTES = {
         'The size of the whole file in bytes',
         s.integer({ minimum: 0, maximum: ATTACHMENT_BYTES_MAX, default: 0 }),
       ),
-      optional: s.described(
-        "The file is someone else's, and must leave budget for the caller's own",
-        s.only('1'),
+      senderBytes: s.described(
+        "Marks a received file. The storage that the caller's copies of this sender's files take",
+        s.count,
       ),
     },
     body: s.bytes('The encrypted chunk'),
@@ -170,9 +170,11 @@ function requestedSize(c: EdgeContext): number {
 }
 
 async function requestedCharge(c: EdgeContext): Promise<FileCharge> {
+  const senderBytes = c.req.query('senderBytes')
+
   return {
     fileBytes: requestedSize(c),
-    isOptional: c.req.query('optional') === '1',
+    senderBytes: senderBytes === undefined ? undefined : Number(senderBytes),
     userId: c.get('userId'),
     // The payer is the caller's user or network address, whose upload budget is charged.
     payer: await getPayer(c),

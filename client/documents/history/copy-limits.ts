@@ -2,7 +2,8 @@
 // *history*, the document that stores their messages. This module chooses which files to copy.
 //
 // Copies count against the user's own budget at the edge. So the copy of a received file is
-// *optional*: the edge accepts it only while enough budget is left for the user's own files.
+// *optional*: the edge accepts it only while enough budget is left for the user's own files, and
+// for those of other senders.
 //
 // A *contact* is a user to whom this user has written, and everyone else is a *stranger*. Strangers
 // share a small allowance, so that spam cannot take the space of the contacts' files.
@@ -21,6 +22,7 @@ export interface MessageFile {
 export interface PlannedFile extends MessageFile {
   /** The message's other party, which for a received file is its sender. */
   readonly userId: string | undefined
+  readonly isOwn: boolean
 }
 
 /** The files to copy, each list with the most important ones first. */
@@ -59,7 +61,19 @@ export function planCopies(messages: readonly ListedMessage[], history: History)
   const contactFiles = listExpiringFiles(fromContacts, history).filter(lacksCopy)
   const strangerFiles = selectWithinAllowance(listExpiringFiles(fromStrangers, history), history)
 
-  return { own: ownFiles, received: [...contactFiles, ...strangerFiles] }
+  return { own: ownFiles, received: [...takeTurns(contactFiles), ...strangerFiles] }
+}
+
+/** Puts each sender's first file before anyone's second, so that they share the daily budget. */
+function takeTurns(files: readonly PlannedFile[]): PlannedFile[] {
+  const turnsBySender = new Map<string | undefined, number>()
+  const numbered = files.map((file) => {
+    const turn = turnsBySender.get(file.userId) ?? 0
+    turnsBySender.set(file.userId, turn + 1)
+    return { file, turn }
+  })
+
+  return numbered.sort((one, other) => one.turn - other.turn).map(({ file }) => file)
 }
 
 /** Charges the existing copies to the strangers' allowance, and returns the others that fit. */
@@ -87,9 +101,9 @@ function listExpiringFiles(
   messages: readonly ListedMessage[],
   { historyId }: History,
 ): PlannedFile[] {
-  return messages.flatMap(({ key, files, userId }) =>
+  return messages.flatMap(({ key, files, userId, isOwn }) =>
     files
       .filter(({ document, room }) => document !== historyId && room === undefined)
-      .map((file) => ({ file, messageKey: key, userId })),
+      .map((file) => ({ file, messageKey: key, userId, isOwn })),
   )
 }

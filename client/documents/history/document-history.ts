@@ -73,8 +73,8 @@ export class DocumentHistory<Content> implements MailHistory<Content> {
     }
 
     const owner = toOwningDocument(engine.document)
-    const attachReceived: AttachReceived = (file) =>
-      attachReference(host.waypost, file, { signal }, owner, true)
+    const attachReceived: AttachReceived = (file, senderBytes) =>
+      attachReference(host.waypost, file, { signal }, owner, senderBytes)
 
     this.#fileOutbox = new FileOutbox(host, document, this.#store, channel, reportChange)
     this.#fileCopies = new FileCopies(host, document, this.#store, attachReceived)

@@ -6,6 +6,7 @@
 // copy, so they cannot leave duplicates behind.
 
 import type * as Y from 'yjs'
+import { uploadCost } from '../../../protocol/attachments/budget.ts'
 import { BoundedMap } from '../../../protocol/core/base/bounded-map.ts'
 import type { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { HOUR_MS } from '../../../protocol/core/base/units.ts'
@@ -28,8 +29,17 @@ const DAMAGED_REFERENCES_MAX = 1_000
  */
 const pauseKeyOf = (file: Attachment) => `${file.document} ${file.id} ${fileKey(file)}`
 
-/** Like `document.attach()`, but the edge refuses the file if the user needs the budget. */
-export type AttachReceived = (file: Attachment) => Promise<Attachment>
+/**
+ * Like `document.attach()`, but the edge refuses the file if the user or other senders need the
+ * budget. `senderBytes` is the storage that this sender's files would then take.
+ */
+export type AttachReceived = (file: Attachment, senderBytes: number) => Promise<Attachment>
+
+/** Until this time, we skip a sender's files of at least this size. */
+interface SenderPause {
+  readonly fileBytesMin: number
+  readonly untilMs: number
+}
 
 export class FileCopies {
   readonly #host: FeatureHost
@@ -37,12 +47,10 @@ export class FileCopies {
   readonly #store: HistoryStore
   readonly #attachReceived: AttachReceived
   /** The copies that any of the user's devices has made, by `fileKey`. */
-  readonly #copies: Y.Map<MessageFile>
+  readonly #copies: Y.Map<PlannedFile>
   readonly #pausedUntilMs = new Map<string, number>()
-  /** The size of the last received file that did not fit the budget, and when to try again. */
-  #shortage = { fileBytes: 0, untilMs: -Infinity }
-  /** By the user id of a sender whose file has not matched its reference. */
-  readonly #distrustedUntilMs = new Map<string | undefined, number>()
+  /** By the sender's user id. */
+  readonly #senderPauses = new Map<string | undefined, SenderPause>()
   /** The received references that have not matched their files, by `pauseKeyOf`. */
   readonly #damaged = new BoundedMap<string, true>(DAMAGED_REFERENCES_MAX)
 
@@ -56,7 +64,7 @@ export class FileCopies {
     this.#document = document
     this.#store = store
     this.#attachReceived = attachReceived
-    this.#copies = document.doc.getMap<MessageFile>('copies')
+    this.#copies = document.doc.getMap<PlannedFile>('copies')
 
     // `#update` runs now, after each edit of the history, and after a failure.
     runOnEveryChange(host, document, 'keeping files', () => this.#update())
@@ -80,7 +88,7 @@ export class FileCopies {
     const plan = planCopies(this.#store.list(), { historyId: this.#document.id, hasCopy })
 
     for (const own of plan.own) {
-      await this.#attempt(own.file, () => this.#copy(own, (file) => this.#document.attach(file)))
+      await this.#attempt(own.file, () => this.#copy(own, () => this.#document.attach(own.file)))
     }
 
     for (const received of plan.received) {
@@ -89,42 +97,51 @@ export class FileCopies {
   }
 
   /**
-   * Once a file does not fit the budget, we skip for a while all files that are no smaller, which
-   * saves a request for each. A damaged file has cost a download, so we then skip those of its
-   * sender, who could otherwise forge any number of references. We never retry the damaged one,
-   * because it would renew that pause before the sender's older files had their turn.
+   * Once a file does not fit the budget, we skip for a while its sender's files that are no smaller,
+   * which saves a request for each. A damaged file has cost a download, so we then skip all files
+   * of its sender, who could otherwise forge any number of references. We never retry the damaged
+   * one, because it would renew that pause before the sender's older files had their turn.
    */
   async #copyReceived(received: PlannedFile): Promise<void> {
-    const fileBytes = received.file.size
-    const isTooLarge = fileBytes >= this.#shortage.fileBytes && nowMs() < this.#shortage.untilMs
-    const isDistrusted = nowMs() < (this.#distrustedUntilMs.get(received.userId) ?? 0)
-    const isDamaged = this.#damaged.has(pauseKeyOf(received.file))
-    if (isTooLarge || isDistrusted || isDamaged) {
+    const { file, userId } = received
+    const pause = this.#senderPauses.get(userId)
+    const isPaused =
+      pause !== undefined && file.size >= pause.fileBytesMin && nowMs() < pause.untilMs
+    if (isPaused || this.#damaged.has(pauseKeyOf(file))) {
       return
     }
 
     try {
-      await this.#copy(received, this.#attachReceived)
+      await this.#copy(received, () => this.#attachReceived(file, this.#getSenderBytes(received)))
     } catch (error) {
       const { code } = error as WaypostError
       const untilMs = nowMs() + REFUSAL_PAUSE_MS
 
       if (code === 'damaged') {
-        this.#damaged.set(pauseKeyOf(received.file), true)
-        this.#distrustedUntilMs.set(received.userId, untilMs)
+        this.#damaged.set(pauseKeyOf(file), true)
+        this.#senderPauses.set(userId, { fileBytesMin: 0, untilMs })
       } else if (code === 'quota' && !isInterruption(error)) {
-        this.#shortage = { fileBytes, untilMs }
+        this.#senderPauses.set(userId, { fileBytesMin: file.size, untilMs })
       }
 
       throw error
     }
   }
 
-  async #copy({ file, messageKey }: MessageFile, attach: AttachReceived): Promise<void> {
+  /** Returns the storage that this file and the existing copies of its sender's files take. */
+  #getSenderBytes(received: PlannedFile): number {
+    const copies = [...this.#copies.values()].filter(
+      ({ userId, isOwn }) => !isOwn && userId === received.userId,
+    )
+
+    return [...copies, received].reduce((sum, { file }) => sum + uploadCost(file.size).bytes, 0)
+  }
+
+  async #copy(planned: PlannedFile, attach: () => Promise<Attachment>): Promise<void> {
     // A file that is in several messages is planned once for each of them.
-    if (!this.#copies.has(fileKey(file))) {
-      const copy = await attach(file)
-      this.#copies.set(fileKey(file), { file: copy, messageKey })
+    const key = fileKey(planned.file)
+    if (!this.#copies.has(key)) {
+      this.#copies.set(key, { ...planned, file: await attach() })
     }
   }
 
