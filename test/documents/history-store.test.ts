@@ -172,6 +172,21 @@ it("copies a contact's other files after the pause, without retrying the damaged
   expect({ refusedNames, copiedNames }).toEqual({ refusedNames: ['1'], copiedNames: ['2'] })
 })
 
+it('remembers a damaged file in later sessions, until its message is deleted', async () => {
+  const { doc, store, copiedNames, refusedNames, add, settle, open, close } = createHistory()
+  const damaged = { ...createReference(1, MIB), type: 'forged' }
+  await add('to', 'bob')
+  const { key } = await add('from', 'bob', damaged, createReference(2, MIB))
+
+  close()
+  open()
+  await settle()
+  expect({ refusedNames, copiedNames }).toEqual({ refusedNames: ['1'], copiedNames: ['2'] })
+
+  store.delete(key)
+  expect(doc.getMap('damaged').size).toBe(0)
+})
+
 it('charges a file once, however many messages contain it', async () => {
   const { copiedNames, add } = createHistory()
   await add('from', 'stranger', createReference(1, 10 * MIB))

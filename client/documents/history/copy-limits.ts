@@ -96,14 +96,18 @@ function selectWithinAllowance(files: readonly PlannedFile[], history: History):
   return fitting
 }
 
-/** Leaves out the history's own attachments and those of a room, neither of which expire. */
+/**
+ * Leaves out the history's own attachments and those of a room, neither of which expire, and the
+ * damaged ones, which cannot be copied.
+ */
 function listExpiringFiles(
   messages: readonly ListedMessage[],
   { historyId }: History,
 ): PlannedFile[] {
-  return messages.flatMap(({ key, files, userId, isOwn }) =>
+  return messages.flatMap(({ key, files, damagedIds, userId, isOwn }) =>
     files
       .filter(({ document, room }) => document !== historyId && room === undefined)
+      .filter(({ id }) => !damagedIds.includes(id))
       .map((file) => ({ file, messageKey: key, userId, isOwn })),
   )
 }

@@ -7,7 +7,6 @@
 
 import type * as Y from 'yjs'
 import { uploadCost } from '../../../protocol/attachments/budget.ts'
-import { BoundedMap } from '../../../protocol/core/base/bounded-map.ts'
 import type { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { HOUR_MS } from '../../../protocol/core/base/units.ts'
 import type { Attachment } from '../../attachments/index.ts'
@@ -20,8 +19,6 @@ import type { HistoryStore } from './store.ts'
 
 /** How long we leave a file alone that the edge has refused, for example because of a quota. */
 const REFUSAL_PAUSE_MS = HOUR_MS
-/** How many damaged references we remember. Each sender can add one for each pause. */
-const DAMAGED_REFERENCES_MAX = 1_000
 
 /**
  * `fileKey` identifies a file's content, and `document` and `id` say where the edge stores it. We
@@ -51,8 +48,6 @@ export class FileCopies {
   readonly #pausedUntilMs = new Map<string, number>()
   /** By the sender's user id. */
   readonly #senderPauses = new Map<string | undefined, SenderPause>()
-  /** The received references that have not matched their files, by `pauseKeyOf`. */
-  readonly #damaged = new BoundedMap<string, true>(DAMAGED_REFERENCES_MAX)
 
   constructor(
     host: FeatureHost,
@@ -99,15 +94,15 @@ export class FileCopies {
   /**
    * Once a file does not fit the budget, we skip for a while its sender's files that are no smaller,
    * which saves a request for each. A damaged file has cost a download, so we then skip all files
-   * of its sender, who could otherwise forge any number of references. We never retry the damaged
-   * one, because it would renew that pause before the sender's older files had their turn.
+   * of its sender, who could otherwise forge any number of references. The history records the
+   * damaged one, because a retry would renew that pause before the sender's older files had a turn.
    */
   async #copyReceived(received: PlannedFile): Promise<void> {
-    const { file, userId } = received
+    const { file, messageKey, userId } = received
     const pause = this.#senderPauses.get(userId)
     const isPaused =
       pause !== undefined && file.size >= pause.fileBytesMin && nowMs() < pause.untilMs
-    if (isPaused || this.#damaged.has(pauseKeyOf(file))) {
+    if (isPaused) {
       return
     }
 
@@ -118,7 +113,7 @@ export class FileCopies {
       const untilMs = nowMs() + REFUSAL_PAUSE_MS
 
       if (code === 'damaged') {
-        this.#damaged.set(pauseKeyOf(file), true)
+        this.#store.markDamaged(messageKey, file)
         this.#senderPauses.set(userId, { fileBytesMin: 0, untilMs })
       } else if (code === 'quota' && !isInterruption(error)) {
         this.#senderPauses.set(userId, { fileBytesMin: file.size, untilMs })

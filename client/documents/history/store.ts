@@ -43,6 +43,8 @@ export interface ListedMessage extends StoredMessage, DecodedContent {
   readonly key: string
   readonly state: State
   readonly error: HistoryMessage['error']
+  /** The ids of those `files` that have not matched their references. */
+  readonly damagedIds: readonly string[]
 }
 
 export const sentKey = (mailId: string) => SENT_PREFIX + mailId
@@ -74,6 +76,7 @@ export class HistoryStore {
    */
   readonly #storedAtEdge: Y.Map<true>
   readonly #errors: Y.Map<HistoryMessage['error']>
+  readonly #damagedIds: Y.Map<readonly string[]>
   /** The value is true, or the `sentKey` of the message's mail if that is another key. */
   readonly #deletedKeys: Y.Map<true | string>
   /** Leads from a message with files to its mail, once the files have been uploaded. */
@@ -87,6 +90,7 @@ export class HistoryStore {
     this.#states = doc.getMap('states')
     this.#storedAtEdge = doc.getMap('mailed')
     this.#errors = doc.getMap('errors')
+    this.#damagedIds = doc.getMap('damaged')
     this.#deletedKeys = doc.getMap('deleted')
     this.#sentKeyByQueuedKey = doc.getMap('mailKeys')
 
@@ -107,6 +111,7 @@ export class HistoryStore {
         key,
         state: message.isOwn ? this.#getOwnState(key) : (this.#states.get(key) ?? 'unread'),
         error: this.#errors.get(key),
+        damagedIds: this.#damagedIds.get(key) ?? [],
       }))
   }
 
@@ -171,6 +176,13 @@ export class HistoryStore {
     })
   }
 
+  markDamaged(key: string, { id }: Attachment): void {
+    if (!this.isDeleted(key)) {
+      const knownIds = this.#damagedIds.get(key) ?? []
+      this.#damagedIds.set(key, [...knownIds, id])
+    }
+  }
+
   markRead(keys: readonly string[]): void {
     this.#doc.transact(() => {
       for (const key of keys) {
@@ -190,6 +202,7 @@ export class HistoryStore {
       this.#messages.delete(key)
       this.#states.delete(key)
       this.#errors.delete(key)
+      this.#damagedIds.delete(key)
 
       this.#sentKeyByQueuedKey.delete(key)
       this.#states.delete(keyOfMail)
