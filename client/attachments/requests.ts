@@ -72,7 +72,7 @@ export interface AttachmentRequest {
 interface UploadTarget extends Pick<AttachmentRequest, 'address' | 'signal'> {
   readonly size: number
   readonly ttlMs?: number | undefined
-  /** If the file is someone else's, the storage that this sender's files take, with this one. */
+  /** If the file is someone else's, the storage that its sender's other files take. */
   readonly senderBytes?: number | undefined
 }
 

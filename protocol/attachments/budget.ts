@@ -12,8 +12,8 @@
 // An *optional* upload keeps a file that someone else has sent, and must not stop anyone from
 // uploading their own. So it has a separate daily allowance, leaves one day's worth of the payer's
 // storage free, and may fill less of the deployment's budget than any other upload. It must
-// also leave as much storage for other senders' files as its own sender takes, so one sender gets
-// at most half of what the others have left.
+// also leave as much storage for other senders' files as its own sender has taken, so one sender
+// gets about half of what the others have left.
 
 import { type Amount, covers, NOTHING, plus, utcDayNumber } from '../core/edge/budget/machine.ts'
 import { isAccount, type Payer } from '../core/edge/budget/payer.ts'
@@ -92,8 +92,8 @@ export interface Upload {
   /** The cost of that chunk and of all that are still to come. */
   readonly remaining: Amount
   /**
-   * Only an optional upload has this: the storage that its sender's files take, with this one. We
-   * take the client's word for it, because it protects only the payer.
+   * Only an optional upload has this: the storage that its sender's other files take. We take the
+   * client's word for it, because it protects only the payer.
    */
   readonly senderBytes?: number | undefined
   readonly nowMs: number

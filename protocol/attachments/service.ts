@@ -21,7 +21,7 @@ export interface ChunkUpload {
   readonly userId: string | undefined
   /** The address or user whose budget is charged. */
   readonly payer: Payer
-  /** If the file is someone else's, the storage that this sender's files take (budget.ts). */
+  /** If the file is someone else's, the storage that its sender's other files take (budget.ts). */
   readonly senderBytes: number | undefined
 }
 

@@ -19,7 +19,7 @@ function newLedger(scale = 1) {
   /** Uploads photos until one is refused. */
   function drain(payer: number, day: number, { cost = PHOTO, isOptional = false } = {}) {
     // Each optional file comes from another sender.
-    const senderBytes = isOptional ? cost.bytes : undefined
+    const senderBytes = isOptional ? 0 : undefined
 
     for (let photos = 0; ; photos++) {
       const result = charge(

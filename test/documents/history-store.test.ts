@@ -125,8 +125,8 @@ it("leaves storage for other contacts' files, however much one contact sends", a
     await add('from', 'mallory', createReference(day, 10_000_000))
   }
 
-  // Each file costs a little more than its size, so a tenth would exceed half of the 200 MB.
-  expect(copiedNames).toHaveLength(9)
+  // That is half of the 200 MB that received files may take.
+  expect(copiedNames).toHaveLength(10)
 
   await add('from', 'bob', createReference(100, 49_900_000))
   expect(copiedNames).toContain('100')

@@ -68,7 +68,7 @@ export const ATTACHMENT_ROUTES = {
         s.integer({ minimum: 0, maximum: ATTACHMENT_BYTES_MAX, default: 0 }),
       ),
       senderBytes: s.described(
-        "Marks a received file. The storage that the caller's copies of this sender's files take",
+        "Marks a received file, and gives the storage that its sender's other files take",
         s.count,
       ),
     },

@@ -28,7 +28,7 @@ const pauseKeyOf = (file: Attachment) => `${file.document} ${file.id} ${fileKey(
 
 /**
  * Like `document.attach()`, but the edge refuses the file if the user or other senders need the
- * budget. `senderBytes` is the storage that this sender's files would then take.
+ * budget. `senderBytes` is the storage that its sender's other files take.
  */
 export type AttachReceived = (file: Attachment, senderBytes: number) => Promise<Attachment>
 
@@ -92,10 +92,10 @@ export class FileCopies {
   }
 
   /**
-   * Once a file does not fit the budget, we skip for a while its sender's files that are no smaller,
-   * which saves a request for each. A damaged file has cost a download, so we then skip all files
-   * of its sender, who could otherwise forge any number of references. The history records the
-   * damaged one, because a retry would renew that pause before the sender's older files had a turn.
+   * Once a file does not fit the budget, we skip for a while its sender's files that are no
+   * smaller, which saves a request for each. A damaged file has cost a download, so we then skip
+   * all files of its sender, who could otherwise forge any number of references. The history
+   * records the damaged one, because a retry would renew that pause before older files had a turn.
    */
   async #copyReceived(received: PlannedFile): Promise<void> {
     const { file, messageKey, userId } = received
@@ -107,7 +107,7 @@ export class FileCopies {
     }
 
     try {
-      await this.#copy(received, () => this.#attachReceived(file, this.#getSenderBytes(received)))
+      await this.#copy(received, () => this.#attachReceived(file, this.#getSenderBytes(userId)))
     } catch (error) {
       const { code } = error as WaypostError
       const untilMs = nowMs() + REFUSAL_PAUSE_MS
@@ -123,13 +123,11 @@ export class FileCopies {
     }
   }
 
-  /** Returns the storage that this file and the existing copies of its sender's files take. */
-  #getSenderBytes(received: PlannedFile): number {
-    const copies = [...this.#copies.values()].filter(
-      ({ userId, isOwn }) => !isOwn && userId === received.userId,
-    )
-
-    return [...copies, received].reduce((sum, { file }) => sum + uploadCost(file.size).bytes, 0)
+  /** Returns the storage that the copies of this sender's files take. */
+  #getSenderBytes(sender: string | undefined): number {
+    return [...this.#copies.values()]
+      .filter(({ userId, isOwn }) => !isOwn && userId === sender)
+      .reduce((sum, { file }) => sum + uploadCost(file.size).bytes, 0)
   }
 
   async #copy(planned: PlannedFile, attach: () => Promise<Attachment>): Promise<void> {
