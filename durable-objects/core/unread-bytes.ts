@@ -4,7 +4,7 @@
 //
 // Summing the buffers of all sockets for each frame would be slow, so we keep an upper bound and
 // recount only now and then. Closing a socket does not free its buffer (workerd 1.20261208.1), so
-// closed sockets count too. docs/decisions/0003-abuse.md has the reasons for these limits.
+// closed sockets count too.
 
 import { KIB, MIB } from '../../protocol/core/base/units.ts'
 

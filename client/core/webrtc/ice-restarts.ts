@@ -46,7 +46,7 @@ const TOP_BYTE_UNIT = 2 ** 24
  * but discards data (seen with Chromium 156 and Firefox ESR 153 on 2026-12-26).
  *
  * So in Firefox, we rank our UDP host candidates just below peer-reflexive ones. `text` is any
- * outgoing signal that contains candidates. See docs/decisions/0007-paths.md.
+ * outgoing signal that contains candidates.
  */
 export function withLowHostPriority(text: string): string {
   if (!globalThis.navigator?.userAgent?.includes('Firefox/')) {

@@ -4,8 +4,7 @@
 // A member that sends to each peer of a large room individually starts a handshake with them all.
 // These handshakes wait for each other in that member's uplink, downlink and CPU, where
 // retransmissions would only lengthen the queue. The member itself can see that its other
-// handshakes are advancing. Its peers cannot, so they go by the size of the room
-// (docs/decisions/0005-handshake.md).
+// handshakes are advancing. Its peers cannot, so they go by the size of the room.
 
 import { SMALL_ROOM_PEERS_MAX } from '../../webrtc/negotiation/limits.ts'
 
