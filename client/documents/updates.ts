@@ -28,11 +28,30 @@ export function applyUpdates(doc: Y.Doc, updates: readonly Uint8Array[], origin?
   const apply = () => {
     for (const update of updates) {
       unlessThrown(() => Y.applyUpdate(doc, update))
+      retryHeldBackEditsSooner(doc)
     }
   }
 
   const isLocalEdit = false
   Y.transact(doc, apply, origin, isLocalEdit)
+}
+
+/**
+ * Yjs holds back edits whose dependencies are missing, and tries them again once their authors have
+ * passed certain clocks. It can choose a clock that is too high. If A depends on B1 and arrives
+ * together with B3, both wait for B2. Should B2 in turn depend on A, they wait for ever.
+ *
+ * We lower these clocks, so that Yjs tries again after any further edit of those authors.
+ */
+function retryHeldBackEditsSooner({ store }: Y.Doc): void {
+  const awaitedClocks = store.pendingStructs?.missing
+  if (awaitedClocks === undefined) {
+    return
+  }
+
+  for (const author of awaitedClocks.keys()) {
+    awaitedClocks.set(author, Y.getState(store, author))
+  }
 }
 
 /**

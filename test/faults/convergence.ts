@@ -1,15 +1,35 @@
 // Checks whether all clients agree at one moment. After the last fault, the run waits until this
 // check reports no problems.
 
-import type { Violation } from './events.ts'
+import type { Key, Violation } from './events.ts'
 import type { Snapshot } from './workload.ts'
 
 /** Above this number of subscribers, a topic's `size` is an estimate. */
 const EXACT_TOPIC_SIZE_MAX = 10
 
+const SAME_EDITS = 'the same edits as the others'
+
+/** Describes how one client's edits differ from those of all clients. */
+function compareEdits(own: readonly Key[], editLists: readonly (readonly Key[])[]): string {
+  const allEdits = new Set(editLists.flat())
+  const missing = [...allEdits].filter((edit) => !own.includes(edit))
+  if (missing.length > 0) {
+    return `a document without ${missing.join(', ')}`
+  }
+
+  // A client with a shorter list is reported itself.
+  const isMatching = (other: readonly Key[]) =>
+    other.length < own.length || other.join() === own.join()
+  const hasDuplicates = own.length > allEdits.size
+
+  return editLists.every(isMatching) && !hasDuplicates
+    ? SAME_EDITS
+    : `edits in the order ${own.join(', ')}`
+}
+
 export function divergences(all: readonly Snapshot[]): Violation[] {
   const subscribers = all.filter(({ topic }) => topic).length
-  const content = all.find(({ document }) => document)?.document?.content
+  const editLists = all.flatMap(({ document }) => (document ? [document.edits] : []))
   return all.flatMap((client) => {
     const found: Violation[] = []
     const expect = (what: string, actual: unknown, expected: unknown) => {
@@ -56,14 +76,7 @@ export function divergences(all: readonly Snapshot[]): Violation[] {
 
     if (document) {
       expect('document', document.state, 'synced, saved at edge')
-    }
-
-    if (document) {
-      expect(
-        'document',
-        document.content === content ? 'the same edits' : 'other edits',
-        'the same edits',
-      )
+      expect('document', compareEdits(document.edits, editLists), SAME_EDITS)
     }
 
     if (agreement) {

@@ -100,7 +100,7 @@ export interface Snapshot {
     | undefined
   readonly sideRoom: readonly string[] | undefined
   readonly topic: { readonly state: string; readonly size: number } | undefined
-  readonly document: { readonly state: string; readonly content: string } | undefined
+  readonly document: { readonly state: string; readonly edits: readonly Key[] } | undefined
   readonly agreement: string | undefined
 }
 
@@ -302,7 +302,7 @@ export class Workload {
         state:
           document.error?.code ??
           `${document.state === 'connected' ? 'synced' : 'not synced'}, saved at ${document.saved}`,
-        content: editsIn(document).toArray().join(),
+        edits: editsIn(document).toArray(),
       },
       agreement: this.#agreement?.error?.code ?? this.#agreement?.state,
     }

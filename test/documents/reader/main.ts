@@ -61,11 +61,9 @@ if (import.meta.main) {
   const { stored, readKey } = await (password === undefined
     ? downloadByUrl(edge, nameOrUrl)
     : downloadByPassword(edge, nameOrUrl, password))
-  const doc = new Y.Doc()
 
-  for (const update of verifiedUpdates(stored, readKey)) {
-    Y.applyUpdate(doc, update)
-  }
+  const doc = new Y.Doc()
+  Y.applyUpdate(doc, Y.mergeUpdates(verifiedUpdates(stored, readKey)))
 
   const { roster, checkpoint, log } = stored
   const body = doc.getText('body').toString()
