@@ -132,7 +132,7 @@ it("leaves storage for other contacts' files, however much one contact sends", a
   expect(copiedNames).toContain('100')
 })
 
-it("copies the senders' files in turn, so that one cannot take the whole day's budget", async () => {
+it("copies the senders' files in turn, so that one cannot take a whole day's budget", async () => {
   const { copiedNames, add, settle, open, close } = createHistory()
   const flood = Array.from({ length: 60 }, (_, number) => createReference(number, 1))
   await add('to', 'mallory')
