@@ -89,7 +89,7 @@ export class ConditionReports {
     })
     if (decision === 'send') {
       this.#lastRoomName = room.name
-      room.sendToEdge(encode(conditionCodec, condition))
+      room.sendToEdge(encode(conditionCodec, this.#updates.lastSent))
     }
 
     // Keep checking while an update is rate-limited, or until the backlog has drained.

@@ -10,8 +10,11 @@ import { BACKLOG_MIN, LOSS_HEALTHY, ROUND_TRIP_HEALTHY_MS } from './limits.ts'
 /** Messages that wait to be sent, by priority. */
 export type QueueDepth = Readonly<Record<Priority, number>>
 
+/** From best to worst. */
+const STATUSES = ['healthy', 'degraded', 'unhealthy'] as const
+
 export interface Condition {
-  readonly status: 'healthy' | 'degraded' | 'unhealthy'
+  readonly status: (typeof STATUSES)[number]
   readonly queueDepth: QueueDepth
 }
 
@@ -62,7 +65,7 @@ const CONDITION_TAG = 8
 export const conditionCodec: t.Codec<Condition> = t.mapped(
   t.record({
     tag: t.u8,
-    status: t.oneOf('healthy', 'degraded', 'unhealthy'),
+    status: t.oneOf(...STATUSES),
     queueDepth: t.record({ critical: t.u32, high: t.u32, normal: t.u32, low: t.u32 }),
   }),
   ({ status, queueDepth }) => ({ status, queueDepth }),
@@ -115,21 +118,28 @@ function hasChanged(sent: Condition, current: Condition): boolean {
 
 /** Decides when a client sends its condition. */
 export class ConditionUpdates {
-  /** The condition that was last sent to the edge. */
   #lastSent = NORMAL
+  /** The last time that the client's status was as bad as the one that it had sent, or worse. */
+  #statusConfirmedAtMs = 0
   /** The state of the token bucket that limits how often we send. */
   #paidUntilMs = FULL_BUCKET
 
+  /** The condition that `decide` last chose to send. */
+  get lastSent(): Condition {
+    return this.#lastSent
+  }
+
   /**
-   * Returns `send` if the condition should be sent now, and records it as sent. Returns `wait` if
-   * the rate limit holds it back. With `shouldRepeat`, an abnormal condition is sent even if it has
-   * not changed, because the room may have lost it.
+   * Returns `send` if the caller should now send `lastSent`. Returns `wait` if the rate limit holds
+   * an update back. With `shouldRepeat`, an abnormal condition is sent even if it has not changed,
+   * because the room may have lost it.
    */
   decide(
-    current: Condition,
+    observed: Condition,
     nowMs: number,
     { everyMs, shouldRepeat = false }: { everyMs: number; shouldRepeat?: boolean },
   ): 'send' | 'wait' | 'unchanged' {
+    const current = this.#delayRecovery(observed, nowMs, everyMs)
     const isAbnormal = current.status !== 'healthy' || totalDepth(current.queueDepth) > 0
     const needsSending = hasChanged(this.#lastSent, current) || (shouldRepeat && isAbnormal)
     if (!needsSending) {
@@ -144,5 +154,21 @@ export class ConditionUpdates {
     this.#paidUntilMs = allowance.paidUntilMs
     this.#lastSent = current
     return 'send'
+  }
+
+  /**
+   * Keeps the status that we sent until we have been better for a whole period. Each change costs
+   * the edge a request and a write, and a client that is close to a limit crosses it all the time.
+   */
+  #delayRecovery(observed: Condition, nowMs: number, everyMs: number): Condition {
+    const { status } = this.#lastSent
+    const isBetter = STATUSES.indexOf(observed.status) < STATUSES.indexOf(status)
+    if (!isBetter) {
+      this.#statusConfirmedAtMs = nowMs
+      return observed
+    }
+
+    const hasRecovered = nowMs - this.#statusConfirmedAtMs >= everyMs
+    return hasRecovered ? observed : { ...observed, status }
   }
 }

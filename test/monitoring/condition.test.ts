@@ -1,6 +1,7 @@
 // Tests how a client judges itself, and when it tells the edge.
 
 import { expect, it } from 'vitest'
+import { HOUR_MS } from '../../protocol/core/base/units.ts'
 import {
   ConditionUpdates,
   EMPTY_QUEUES,
@@ -44,6 +45,42 @@ it('sends a backlog when it begins, changes by a quarter and ends', () => {
     (depth) => updates.decide(withBacklog(depth), 0, { everyMs: EVERY_MS }) === 'send',
   )
   expect(sent).toEqual([500, 370, 0])
+})
+
+it('a client at a limit stays degraded until it has been healthy for a whole period', () => {
+  const updates = new ConditionUpdates()
+  const sentAtMs: number[] = []
+  const check = (roundTripMs: number, nowMs: number) => {
+    const condition = evaluateCondition({ ...QUIET, links: [{ roundTripMs }] })
+    if (updates.decide(condition, nowMs, { everyMs: EVERY_MS }) === 'send') {
+      sentAtMs.push(nowMs)
+    }
+  }
+
+  for (let nowMs = 0; nowMs < HOUR_MS; nowMs += 20_000) {
+    check(310, nowMs)
+    check(290, nowMs + 10_000)
+  }
+  expect(sentAtMs).toEqual([0])
+
+  check(310, HOUR_MS)
+  check(290, HOUR_MS + EVERY_MS - 1)
+  check(290, HOUR_MS + EVERY_MS)
+  expect(sentAtMs).toEqual([0, HOUR_MS + EVERY_MS])
+  expect(updates.lastSent).toEqual(NORMAL)
+})
+
+it('a worse status and a new backlog are sent while a better status is held back', () => {
+  const updates = new ConditionUpdates()
+  const withRoundTrip = (roundTripMs: number) =>
+    evaluateCondition({ ...QUIET, links: [{ roundTripMs }] })
+
+  updates.decide(withRoundTrip(900), 0, { everyMs: EVERY_MS })
+  expect(updates.decide(withBacklog(100), 1, { everyMs: EVERY_MS })).toBe('send')
+  expect(updates.lastSent).toEqual({ ...withBacklog(100), status: 'degraded' })
+
+  expect(updates.decide(withRoundTrip(2_000), 2, { everyMs: EVERY_MS })).toBe('send')
+  expect(updates.lastSent.status).toBe('unhealthy')
 })
 
 it('a client whose condition flaps sends six updates in each period', () => {
