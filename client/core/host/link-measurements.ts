@@ -60,7 +60,7 @@ export function ensureMeter(link: PeerLink, client: WaypostClient): void {
   })
 }
 
-/** Jitter and loss come from pings, so they are known only for a direct connection. */
+/** Jitter and loss are measured only on a direct connection. */
 export function measureLinkQuality(link: PeerLink | undefined): LinkQuality {
   const { jitterMs, loss } = link?.via === 'direct' ? link.status : {}
   const { bandwidthKbps, reliability } = link?.quality ?? {}

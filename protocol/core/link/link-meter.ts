@@ -19,7 +19,7 @@ const RELIABILITY_MESSAGES = 50
 export interface LinkQuality {
   /** The variation of round-trip times on the direct path. */
   readonly jitterMs?: number | undefined
-  /** The fraction of recent pings on the direct path that were not answered in time. */
+  /** The fraction of recent pongs and acknowledgements on the direct path that were overdue. */
   readonly loss?: number | undefined
   /**
    * The throughput that the current path achieved when it last had a backlog. Its capacity is at

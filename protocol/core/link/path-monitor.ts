@@ -39,6 +39,13 @@ const PATH_PROBATION_MAX_MS = 16_000
 const PATH_STEADY_MS = 60_000
 /** If frames still arrive but ours go unanswered for this long, the path counts as silent too. */
 const ONE_WAY_SILENCE_MS = 3 * PATH_SILENCE_MAX_MS
+/**
+ * Approximate number of responses over which the loss rate is averaged. One late response may only
+ * mean that a page was busy, so it must not make the path count as lossy.
+ */
+const AVERAGED_RESPONSES = 32
+/** A path with more loss counts as lossy. It does not become idle, so that we see it recover. */
+const IDLE_LOSS_MAX = 0.05
 
 type State =
   | { readonly kind: 'down' }
@@ -73,6 +80,11 @@ export class PathMonitor {
 
   #roundTripMs: number | undefined
   #jitterMs = 0
+  /**
+   * The moving average of the fraction of responses that were overdue. The path retransmits, so a
+   * lost packet shows up as one silence, however many pings wait behind it.
+   */
+  #loss = 0
   /** True once a message has been sent over both paths. */
   #hasUsedBothPaths = false
 
@@ -130,10 +142,9 @@ export class PathMonitor {
     return this.#roundTripMs
   }
 
-  /** The smoothed variation of the round-trip time, and the fraction of recent pings lost. */
+  /** The smoothed variation of the round-trip time, and the estimated loss rate. */
   get quality(): { readonly jitterMs?: number; readonly loss?: number } {
-    const { loss } = this.#pings
-    return this.#roundTripMs === undefined ? {} : { jitterMs: this.#jitterMs, loss }
+    return this.#roundTripMs === undefined ? {} : { jitterMs: this.#jitterMs, loss: this.#loss }
   }
 
   // ---- events on the link -----------------------------------------------------------------------
@@ -148,6 +159,7 @@ export class PathMonitor {
     this.#state = { kind: 'steady', sinceMs: nowMs }
     this.#isConfirmed = false
     this.#recentSilences = 0
+    this.#loss = 0
     this.#receivedAtMs = nowMs
     this.#waitingSinceMs = undefined
   }
@@ -234,6 +246,7 @@ export class PathMonitor {
       // The next wait begins at once if more data is in flight and we still send on this path.
       const expectsMore = hasMoreInFlight && this.#pathChoice.path === 'direct'
       this.#waitingSinceMs = expectsMore ? nowMs : undefined
+      this.#recordResponse('arrived')
       return
     }
 
@@ -267,9 +280,15 @@ export class PathMonitor {
       this.#pings.matchPong(token, nowMs) ?? this.#pathChoice.matchPong(path, token, nowMs)
     if (roundTripMs !== undefined) {
       this.#waitingSinceMs = undefined
+      this.#recordResponse('arrived')
     }
 
     return roundTripMs
+  }
+
+  #recordResponse(outcome: 'arrived' | 'overdue'): void {
+    const sample = outcome === 'overdue' ? 1 : 0
+    this.#loss += (sample - this.#loss) / AVERAGED_RESPONSES
   }
 
   /** Returns the frames to send on the other path too, after the lane has sent a fragment. */
@@ -308,6 +327,7 @@ export class PathMonitor {
     this.#recentSilences = hasWorkedLong ? 1 : this.#recentSilences + 1
     this.#state = { kind: 'silent' }
     this.#waitingSinceMs = undefined
+    this.#recordResponse('overdue')
 
     // If the path was still on probation, its earlier silence has already been reported.
     return stateBefore.kind === 'steady'
@@ -317,7 +337,7 @@ export class PathMonitor {
   takeDuePings(isRelayUp: boolean, nowMs: number): readonly Ping[] {
     // While the relay is down, the direct path is our only evidence that the peer is still there.
     const isSteady = this.#state.kind === 'steady'
-    if (!isSteady || !isRelayUp) {
+    if (!isSteady || !isRelayUp || this.#loss > IDLE_LOSS_MAX) {
       this.watchClosely(nowMs)
     }
 

@@ -1,5 +1,5 @@
-// Decides when to ping a direct path to see whether it still works, and counts the pings that are
-// lost. A path that works and has carried nothing for a while is *idle*, and is pinged only rarely.
+// Decides when to ping a direct path to see whether it still works. A path that works and has
+// carried nothing for a while is *idle*, and is pinged only rarely.
 
 import { type LinkSettings, PATH_SILENCE_MIN_MS } from './limits.ts'
 
@@ -14,10 +14,6 @@ const IDLE_PING_MS = 25_000
  * this much longer before pinging, and normally receives the other's ping first.
  */
 const POLITE_DELAY_MS = 2_000
-/** A path that has lost more than this fraction of its recent pings does not become idle. */
-const IDLE_LOSS_MAX = 0.1
-/** Approximate number of pings over which the loss rate is averaged. */
-const AVERAGED_PINGS = 8
 /** A time that has always passed. */
 const AT_ONCE = 0
 
@@ -29,8 +25,6 @@ export interface IdleOptions {
 }
 
 export class PingSchedule {
-  /** The moving average of the fraction of pings that were unanswered when the next was sent. */
-  loss = 0
   readonly #settings: Partial<LinkSettings>
   readonly #idleOptions: IdleOptions
 
@@ -50,9 +44,8 @@ export class PingSchedule {
     this.#idleOptions = idleOptions
   }
 
-  /** Forgets the losses of an earlier connection, and pings the new one at once. */
+  /** Forgets the last ping of an earlier connection, and pings the new one at once. */
   reset(): void {
-    this.loss = 0
     this.#isUnanswered = false
     this.request()
   }
@@ -69,10 +62,6 @@ export class PingSchedule {
 
   /** Decides whether the path is idle now. */
   advance(nowMs: number): void {
-    if (this.loss > IDLE_LOSS_MAX) {
-      this.watchClosely(nowMs)
-    }
-
     const isIdle = nowMs >= this.#activeAtMs + IDLE_AFTER_MS && !this.#idleOptions.isHeld?.()
     if (this.#isIdle && !isIdle) {
       this.#idleEndedAtMs = nowMs
@@ -105,10 +94,6 @@ export class PingSchedule {
 
   /** Records that a ping is sent now, and returns its token. */
   start(nowMs: number): number {
-    if (this.#isUnanswered) {
-      this.loss += (1 - this.loss) / AVERAGED_PINGS
-    }
-
     this.#sentAtMs = nowMs
     this.#isRequested = false
     this.#isUnanswered = true
@@ -121,10 +106,6 @@ export class PingSchedule {
   matchPong(token: number, nowMs: number): number | undefined {
     if (token !== this.#token) {
       return undefined
-    }
-
-    if (this.#isUnanswered) {
-      this.loss -= this.loss / AVERAGED_PINGS
     }
 
     this.#isUnanswered = false

@@ -122,11 +122,13 @@ describe('a direct path', () => {
     world.after(30_000)
     expect(world.a.machine.roundTripMs('direct')).toBeGreaterThan(0)
     expect(world.a.monitor?.quality).toEqual({ jitterMs: 0, loss: 0 })
-    world.passes = (from, frame) => from === world.b || frame.kind !== 'linkPing'
-    world.after(10_000)
+
+    world.passes = (_from, frame) => frame.kind !== 'linkPing' || frame.token % 2 === 0
+    world.after(120_000)
     expect(world.a.monitor?.quality.loss).toBeGreaterThan(0.3)
+
     world.passes = () => true
-    world.after(60_000)
+    world.after(240_000)
     expect(world.a.monitor?.quality.loss).toBeLessThan(0.1)
   })
 
