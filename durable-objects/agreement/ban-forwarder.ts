@@ -5,6 +5,7 @@
 
 import type { LedgerEntry } from '../../protocol/agreement/ledger.ts'
 import type { Alarm } from '../core/alarm.ts'
+import { logFailure } from '../core/log-failure.ts'
 import type { BanChanges } from './room-bans.ts'
 
 /** The storage prefix of all decided keys, which log-store.ts writes. */
@@ -49,8 +50,7 @@ export class BanForwarder {
         this.#ctx.storage.kv.delete(UNSENT_PREFIX + key)
       }
     } catch (error) {
-      // biome-ignore lint/suspicious/noConsole: no client is waiting for this call
-      console.warn(`an agreement's bans could not be forwarded, and will be retried: ${error}`)
+      logFailure("an agreement's bans could not be forwarded, and will be retried", error)
       this.#alarm.noLaterThan(Date.now() + RETRY_MS)
     }
   }
@@ -61,8 +61,7 @@ export class BanForwarder {
    */
   async resendAll(): Promise<void> {
     await this.#notifyRoom(this.#listBans(DECIDED_PREFIX)).catch((error) => {
-      // biome-ignore lint/suspicious/noConsole: no client is waiting for this call
-      console.warn(`an agreement's bans could not be sent to its room again: ${error}`)
+      logFailure("an agreement's bans could not be sent to its room again", error)
     })
   }
 

@@ -23,6 +23,7 @@ import type {
 import type { ShardAnswer, ShardRequest } from '../../protocol/dht/types.ts'
 import { Alarm } from '../core/alarm.ts'
 import { EdgeObject } from '../core/edge-object.ts'
+import { logFailure } from '../core/log-failure.ts'
 import { type MetricsEnv, MetricsReporter } from '../core/metrics-reporter.ts'
 import { retryOnce } from '../core/object-calls.ts'
 import { PeerGuards } from '../core/peer-guards.ts'
@@ -223,7 +224,7 @@ export class DhtShard extends EdgeObject<Settings> {
           this.#storeFailures++
 
           if (findQuotaProblem(effect.error) === undefined) {
-            logFailure('could not use its storage', effect.error)
+            logFailure('a shard of the DHT could not use its storage', effect.error)
           } else {
             quotaError = effect.error
           }
@@ -291,11 +292,6 @@ function findWriter(request: ShardRequest | undefined): Uint8Array | undefined {
 }
 
 function logParentFailure(error: unknown): undefined {
-  logFailure('could not reach its parent', error)
+  logFailure('a shard of the DHT could not reach its parent', error)
   return undefined
-}
-
-function logFailure(problem: string, error: unknown): void {
-  // biome-ignore lint/suspicious/noConsole: callers only learn that they should retry, so only the platform's log can show the cause
-  console.warn(`a shard of the DHT ${problem}: ${error}`)
 }

@@ -1,7 +1,9 @@
 // Tests the span that an object exports for a traced request.
 
 import { afterEach, expect, it, vi } from 'vitest'
+import { logFailure } from '../../durable-objects/core/log-failure.ts'
 import { exportSpans, tracedFetch } from '../../durable-objects/core/tracing.ts'
+import { LOG_LINES_BURST } from '../../protocol/core/edge/trace/limits.ts'
 import { TRACE_HEADER } from '../../protocol/core/edge/trace/trace-context.ts'
 
 const OTLP_ERROR = '"code":2'
@@ -45,4 +47,26 @@ it.each([
 
   await exportSpans({ TRACE_COLLECTOR: 'https://collector.example' }, 'Room', [])
   expect(warn.mock.calls).toEqual([[expect.stringContaining(cause)]])
+})
+
+it('limits the log while the collector is down, without hiding other failures', async () => {
+  const warn = vi.spyOn(console, 'warn').mockImplementation(() => {})
+  vi.stubGlobal('fetch', async () => fail())
+  const exportOnce = () => exportSpans({ TRACE_COLLECTOR: 'https://collector.example' }, 'Room', [])
+
+  // An hour from now, the earlier tests no longer count against the limit.
+  const startMs = Date.now() + 3_600_000
+  const now = vi.spyOn(Date, 'now').mockReturnValue(startMs)
+  await Promise.all(Array.from({ length: LOG_LINES_BURST + 7 }, exportOnce))
+  expect(warn).toHaveBeenCalledTimes(LOG_LINES_BURST)
+
+  logFailure('something else failed', 'its cause')
+  expect(warn).toHaveBeenLastCalledWith('something else failed: its cause')
+
+  now.mockReturnValue(startMs + 1_000)
+  await exportOnce()
+  expect(warn).toHaveBeenLastCalledWith(expect.stringContaining('7 more were not logged'))
+
+  await exportOnce()
+  expect(warn).toHaveBeenLastCalledWith(expect.not.stringContaining('not logged'))
 })
