@@ -59,7 +59,7 @@ const CHANNELS: Resources = [
 
 const ROOM_DELIVERY: Resources = [
   '#callsBySendId',
-  '#awaitedByFlush',
+  '#linkSends',
   { '#frames': ['#opening', '#attemptsByToken'] },
   { '#outbox': ROOM_OUTBOX },
 ]

@@ -102,8 +102,12 @@ export class ClientStreams {
     }
   }
 
-  /** When an endpoint returns with a new link, notifies it of the streams that it has lost. */
   pathChanged(link: PeerLink): void {
+    if (link.hasLeft && !link.isReachable) {
+      this.#streamsByLink.get(link)?.onPeerLeft()
+    }
+
+    // An endpoint that returns with a new link is notified of the streams that it has lost.
     const isNewLink = !link.isClosed && !this.#streamsByLink.has(link)
     if (isNewLink && link.isVisible && this.#endedMachines.has(machineKey(link))) {
       this.#startStreams(link)

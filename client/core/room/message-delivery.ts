@@ -52,14 +52,14 @@ export class MessageDelivery {
   readonly #outbox: RoomOutbox
   readonly #runner: MachineRunner<OutboxInput, OutboxEffect>
   readonly #callsBySendId = new Map<number, SendCall>()
-  /** The unsettled promises of room-wide calls, and of everything that we have given to a link. */
-  readonly #awaitedByFlush = new Set<Promise<unknown>>()
+  /** Everything that a link is still sending for us, with the connection id of its recipient. */
+  readonly #linkSends = new Map<Promise<Via>, string>()
   /** The connection ids of the members that hold the room key although we have blocked them. */
   readonly #blocked = new Set<string>()
   /** Aborts the attempts that are waiting for the room's key. */
   #sealAborter = new AbortController()
-  /** Set by `flush`, which waits until the outbox has no message left. */
-  #onIdle: (() => void) | undefined
+  /** Set by `flush`, to learn when there may be nothing left to wait for. */
+  #onProgress: (() => void) | undefined
   #lastSendId = 0
   #hasEnded = false
 
@@ -160,7 +160,7 @@ export class MessageDelivery {
       this.#dispatch({ kind: 'cancel', sendId })
     })
 
-    return this.#includeInFlush(sending).finally(cancelDeadline)
+    return sending.finally(cancelDeadline)
   }
 
   /**
@@ -177,19 +177,9 @@ export class MessageDelivery {
     return call
   }
 
-  #includeInFlush<Result>(sending: Promise<Result>): Promise<Result> {
-    const finished = () => this.#awaitedByFlush.delete(sending)
-    this.#awaitedByFlush.add(sending)
-    sending.then(finished, finished)
-
-    return sending
-  }
-
   #dispatch(input: OutboxInput): void {
     this.#runner.dispatch(input)
-    if (this.#onIdle !== undefined && this.#outbox.isIdle) {
-      this.#onIdle()
-    }
+    this.#onProgress?.()
   }
 
   #perform(effect: OutboxEffect): void {
@@ -281,7 +271,15 @@ export class MessageDelivery {
       return Promise.reject(new WaypostError('peer-unreachable', 'the peer has left'))
     }
 
-    return this.#includeInFlush(link.send(lane, bytes, options))
+    const sending = link.send(lane, bytes, options)
+    const onSettled = () => {
+      this.#linkSends.delete(sending)
+      this.#onProgress?.()
+    }
+
+    this.#linkSends.set(sending, to)
+    sending.then(onSettled, onSettled)
+    return sending
   }
 
   /** The timeout is the link's usual one, or that of the `send()` call if that is longer. */
@@ -319,20 +317,25 @@ export class MessageDelivery {
 
   // ---- closing ----------------------------------------------------------------------------------
 
-  /**
-   * Prepares to leave the room. Resolves when every pending send has been delivered or has failed.
-   */
+  /** Prepares to leave the room. Resolves when no member is still owed a message. */
   async flush(): Promise<void> {
     // On `closing`, the outbox appends the messages that members have not acknowledged to the log.
-    await new Promise<void>((resolve) => {
-      this.#onIdle = resolve
-      this.#dispatch({ kind: 'closing' })
-    })
+    this.#dispatch({ kind: 'closing' })
 
-    // More sends may begin while we wait, so we check again each time.
-    while (this.#awaitedByFlush.size > 0 && !this.#hasEnded) {
-      await Promise.allSettled(this.#awaitedByFlush)
+    while (!this.#hasEnded && this.#isDelivering()) {
+      await new Promise<void>((resolve) => {
+        this.#onProgress = resolve
+      })
     }
+  }
+
+  #isDelivering(): boolean {
+    if (!this.#outbox.isIdle || this.#callsBySendId.size > 0) {
+      return true
+    }
+
+    // A link keeps the messages for a former member in case it returns, which we do not wait for.
+    return [...this.#linkSends.values()].some((to) => this.#outbox.hasMember(to))
   }
 
   /** Returns the state from which we would continue if we joined this room again. */
@@ -344,7 +347,7 @@ export class MessageDelivery {
   end(error: WaypostError): void {
     this.#hasEnded = true
     this.#runner.stop()
-    this.#onIdle?.()
+    this.#onProgress?.()
 
     for (const { reject } of this.#callsBySendId.values()) {
       reject(error)

@@ -48,6 +48,8 @@ export class LinkStreams {
   #isClosing = false
   /** Resolves when the link has delivered our latest message, or has given up. */
   #lastSending: Promise<void> | undefined
+  /** Resolves when the peer next leaves, after which it will acknowledge nothing. */
+  #nextDeparture = Promise.withResolvers<void>()
 
   constructor({ peer, usesEvenIds, machine }: LinkStreamsOptions, link: StreamsLink) {
     this.#peer = peer
@@ -116,7 +118,7 @@ export class LinkStreams {
       }
     }
 
-    await this.#lastSending
+    await this.#flush()
   }
 
   /**
@@ -131,7 +133,17 @@ export class LinkStreams {
       this.failAll()
     }
 
-    await this.#lastSending
+    await this.#flush()
+  }
+
+  /** Ends the waiting of `closeRoom` and `closeAndFlush`. The peer may still return. */
+  onPeerLeft(): void {
+    this.#nextDeparture.resolve()
+    this.#nextDeparture = Promise.withResolvers()
+  }
+
+  #flush(): Promise<void> {
+    return Promise.race([this.#lastSending, this.#nextDeparture.promise])
   }
 
   /** Fails all streams, and returns the machine with which a later link can continue. */

@@ -137,6 +137,10 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
     return this.#sequences.every(({ retained }) => retained.size === 0)
   }
 
+  hasMember(id: string): boolean {
+    return this.#members.has(id)
+  }
+
   /** Returns a copy of the state that the next outbox needs if we join the room again. */
   handOver(): Handover {
     const firstNumbers = new Map(this.#inheritedFirstNumbers)
