@@ -20,7 +20,7 @@ export interface ClientFeatures {
 
   /** Tells the features what the application sends with `waypost.channel()`. */
   readonly onSend: SendListener
-  /** Passes a message to the feature that it names. Returns false if that is not open. */
+  /** Passes a message to the feature that it names. Returns false to report that as absent. */
   receive(from: Endpoint, message: Uint8Array): boolean
   /** Tells the feature that the message names that the endpoint has not opened it. */
   receiveAbsenceNotice(from: Endpoint, message: Uint8Array): void

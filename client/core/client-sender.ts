@@ -14,7 +14,7 @@ import { adviceForUserId, belongsTo, describeRecipient, parseRecipient } from '.
 import { NO_ROOM } from './channels/messages.ts'
 import type { ChannelOwner, Mailable, OwnerSendOptions } from './channels/owner.ts'
 import type { PeerLink } from './link/peer-link.ts'
-import { type MailRouter, ROUTER_OPTIONS } from './message-router.ts'
+import { type MessageRouter, ROUTER_OPTIONS } from './message-router.ts'
 import type { RoomRegistry } from './room/room-registry.ts'
 import type { SenderServices } from './room/room-sender.ts'
 import type { PeerStream } from './streams/stream.ts'
@@ -184,8 +184,8 @@ export class ClientSender implements ChannelOwner {
     this.#client.dropped(reason)
   }
 
-  get #router(): MailRouter | undefined {
-    return this.#client.features?.extensions.mailRouter
+  get #router(): MessageRouter | undefined {
+    return this.#client.features?.extensions.messageRouter
   }
 }
 

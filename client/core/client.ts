@@ -158,7 +158,7 @@ export class WaypostClient implements ActiveRoomOwner, LinksListener {
 
   /** Number of the application's reliable messages that have not been delivered yet. */
   get unsent(): number {
-    let count = this.channels.sender.unsent + (this.features?.extensions.mailRouter?.unsent ?? 0)
+    let count = this.channels.sender.unsent + (this.features?.extensions.messageRouter?.unsent ?? 0)
     for (const view of this.rooms.views.values()) {
       count += view.channels.sender.unsent
     }
@@ -302,7 +302,7 @@ export class WaypostClient implements ActiveRoomOwner, LinksListener {
 
   /** Called when nothing can reach the endpoint for now. Its link remains, in case it returns. */
   endpointLeft({ id }: PeerLink): void {
-    this.features?.extensions.mailRouter?.peerLeft(id)
+    this.features?.extensions.messageRouter?.peerLeft(id)
   }
 
   /** Called when a link has closed for good, which fails the streams and requests that used it. */

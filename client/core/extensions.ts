@@ -6,7 +6,7 @@ import type { Share } from '../../protocol/core/base/traffic.ts'
 import type { Fields, Room, To } from './api.ts'
 import type { Endpoint, PeerId } from './base/endpoint.ts'
 import type { SignOutHooks } from './identity/open-identity.ts'
-import type { MailRouter } from './message-router.ts'
+import type { MessageRouter } from './message-router.ts'
 import type { DirectExtensions } from './webrtc/direct-path.ts'
 
 /** All extension points. In each client, only one feature may supply a given one. */
@@ -54,7 +54,7 @@ interface TrafficHooks {
    * Routes the reliable messages of `waypost.channel()`. Without it, they reach only the peers that
    * are in a room with us.
    */
-  readonly mailRouter?: MailRouter
+  readonly messageRouter?: MessageRouter
   /** Limits the bandwidth of all streams, both the application's and those of features. */
   readonly streamShaper?: StreamShaper
   /** Returns true during latency-sensitive traffic that the core cannot see, such as a call. */

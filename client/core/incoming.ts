@@ -9,7 +9,7 @@
 
 import { tryDecodeCbor } from '../../protocol/core/base/cbor.ts'
 import { isMessageOrRequest } from '../../protocol/core/channels/messages.ts'
-import { encodeAbsenceNotice, isForFeature } from '../../protocol/core/wire/feature-absence.ts'
+import { encodeAbsenceNotice } from '../../protocol/core/wire/feature-absence.ts'
 import {
   SERVICE_FEATURE,
   SERVICE_FEATURE_ABSENT,
@@ -129,11 +129,11 @@ function routeToClientChannels(
   const from = { id, userId: access?.userId }
   const deliver = (handling: Handling) => client.channels.receive({ ...message, handling, from })
 
-  // If the mail feature is installed, it sees each message and request first. It may then deliver
+  // If a feature supplies a router, that sees each message and request first. It may then deliver
   // them with a `Handling` of its own.
-  const mailRouter = client.features?.extensions.mailRouter
-  if (mailRouter !== undefined && isMessageOrRequest(message)) {
-    mailRouter.receive({ ...message, from, data }, deliver)
+  const router = client.features?.extensions.messageRouter
+  if (router !== undefined && isMessageOrRequest(message)) {
+    router.receive({ ...message, from, data }, deliver)
   } else {
     deliver(message.handling)
   }
@@ -170,15 +170,10 @@ export function routeServiceMessage(
   }
 }
 
-/** Passes a message to its feature. If that is not open here, we notify the waiting sender. */
+/** Passes a message to its feature. Unless that will answer, we notify the waiting sender. */
 function deliverOrReportAbsence(client: Receivers, from: PeerLink, message: Uint8Array): void {
-  const isFeatureOpen = client.features?.receive(from, message)
-
-  // A blocked peer must not learn which features we use. It does hear that we have no mail, because
-  // it asks only once, and needs the answer to reach us if we unblock it.
-  const mayLearn = !client.links.blocked.has(from.id) || isForFeature(message, 'mail')
-
-  if (!isFeatureOpen && mayLearn) {
+  const isPresent = client.features?.receive(from, message)
+  if (!isPresent) {
     from
       .send('service', encodeAbsenceNotice(message), { share: 'live' })
       .catch(client.parts.failures.reporter('answering a feature'))

@@ -13,7 +13,7 @@ export { getLinkTuning } from './host/link-tuning.ts'
 
 // The extension points, through which the core calls features.
 export { extendCore, getExtensions, hasFeature, watchSends } from './host/feature-registry.ts'
-export type { LinkedMessage, MailRouter, RoutedMessage, RouterPort } from './message-router.ts'
+export type { LinkedMessage, MessageRouter, RoutedMessage, RouterPort } from './message-router.ts'
 export type { SpanOutcome, SpanStart, Tracer } from './tracer.ts'
 export type { StreamShaper } from './extensions.ts'
 export { missingFeatureError } from './base/missing-feature.ts'

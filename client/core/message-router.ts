@@ -22,7 +22,7 @@ export const ROUTER_OPTIONS: readonly (keyof MailOptions)[] = [
 /**
  * Chooses how a message travels. The feature `mail` implements it, and adds mailboxes as a route.
  */
-export interface MailRouter {
+export interface MessageRouter {
   /** Called by `extendCore()`, to give the router access to the client's channels. */
   install(port: RouterPort): void
   /**

@@ -23,7 +23,7 @@ import {
   getEdges,
   type Handling,
   type LinkedMessage,
-  type MailRouter,
+  type MessageRouter,
   parseRecipient,
   type RoutedMessage,
   type RouterPort,
@@ -39,7 +39,7 @@ const START_WAIT_MIN_MS = 1_000
  */
 type StartMail = (channels: RouterPort, onSent: (id: string) => void) => Promise<Mail | undefined>
 
-export class ChannelRouter implements MailRouter {
+export class ChannelRouter implements MessageRouter {
   readonly #host: FeatureHost
   /** All callers share one attempt, which is repeated only if it has failed. */
   readonly #ensureStarted: () => Promise<void>

@@ -25,8 +25,11 @@ export function open(waypost: Waypost): void {
   host.peers.requireRight('mail')
   host.peers.onMessage((from, bytes) => router.receiveFrame(from, bytes))
 
+  // A peer greets us only once, so it needs the true answer in case we unblock it.
+  host.peers.revealToBlockedPeers()
+
   extendCore(host, {
-    mailRouter: router,
+    messageRouter: router,
     async flushReceipts() {
       const mail = await router.tryToStartMail()
       await mail?.flushAcks()

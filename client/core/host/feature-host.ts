@@ -92,7 +92,7 @@ export interface FeaturePeers {
   /**
    * Calls the handler when an endpoint answers a message with `wantsAbsenceNotice` by saying that
    * it has not opened the feature. A feature is open once it has called `onMessage`. An endpoint
-   * that has blocked us answers only for mail.
+   * that has blocked us says so of open features too, unless they call `revealToBlockedPeers`.
    */
   onAbsent(handler: (from: Endpoint) => void): void
   /**
@@ -106,6 +106,8 @@ export interface FeaturePeers {
    * service that the edge would deny them.
    */
   requireRight(right: keyof typeof DENIED): void
+  /** Lets blocked peers learn that the feature is open. Call it if you answer them anyway. */
+  revealToBlockedPeers(): void
   /** Returns true if the application has blocked the peer. */
   isBlocked(peer: PeerId): boolean
 }

@@ -27,6 +27,8 @@ interface Subscriber {
   readonly absenceHandlers: ((from: Endpoint) => void)[]
   /** The right that a peer needs in order to use this feature. */
   requiredRight?: Right
+  /** True if even a blocked peer may learn that the feature is open. */
+  isRevealedToBlockedPeers?: boolean
 }
 
 /** Passes the messages and the connection changes of a client's links to its features. */
@@ -90,6 +92,9 @@ export class PeerDispatcher {
       requireRight: (right) => {
         feature.requiredRight = right
       },
+      revealToBlockedPeers: () => {
+        feature.isRevealedToBlockedPeers = true
+      },
       isBlocked: (peer) => client.links.blocked.has(peer),
     }
   }
@@ -116,8 +121,8 @@ export class PeerDispatcher {
   }
 
   /**
-   * Passes a message to the feature that it names. Returns false if that feature is not open, which
-   * means that it has no handler for messages.
+   * Passes a message to the feature that it names. Returns false if that feature counts as absent,
+   * because it has no handler for messages, or is hidden from this sender.
    */
   receive(from: Endpoint, message: Uint8Array): boolean {
     const decoded = this.#decode(message)
@@ -132,7 +137,9 @@ export class PeerDispatcher {
       }
     }
 
-    return true
+    // A blocked peer must not learn which features we use, so to it they all seem absent.
+    const isBlocked = this.#client.links.blocked.has(from.id)
+    return !isBlocked || decoded.feature.isRevealedToBlockedPeers === true
   }
 
   /** Tells the feature that the message names that the endpoint has not opened it. */

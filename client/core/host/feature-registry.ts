@@ -176,7 +176,7 @@ class FeatureRegistry implements ClientFeatures {
       parts.directDisabledReason = undefined
     }
 
-    extensions.mailRouter?.install(createRouterPort(this.#client))
+    extensions.messageRouter?.install(createRouterPort(this.#client))
   }
 
   // ---- subscriptions of features ----------------------------------------------------------------

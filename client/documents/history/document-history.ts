@@ -155,7 +155,7 @@ export class DocumentHistory<Content> implements MailHistory<Content> {
 
     const mailId = this.#store.getMailId(id)
     if (mailId !== undefined && this.#store.isPending(id)) {
-      getExtensions(this.#host).mailRouter?.cancel(mailId)
+      getExtensions(this.#host).messageRouter?.cancel(mailId)
     }
 
     this.#store.delete(id)

@@ -98,7 +98,7 @@ function recordArrivalsAtEdge({ host, document, store }: Recording): void {
     }
   }
 
-  getExtensions(host).mailRouter?.watchSent(markSent, document.signal)
+  getExtensions(host).messageRouter?.watchSent(markSent, document.signal)
 }
 
 function recordReceipts({ store, channel }: Recording): () => void {

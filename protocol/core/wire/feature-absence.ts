@@ -5,7 +5,7 @@
 // (feature-message.ts). That has its own type, the length of the feature's name, the name, and the
 // content. In the notice, the content is empty.
 
-import { concat, equalBytes, utf8 } from '../base/bytes.ts'
+import { concat } from '../base/bytes.ts'
 import { SERVICE_FEATURE_ABSENT, SERVICE_FEATURE_EXPECTED } from './frame-registry.ts'
 
 const NAME_LENGTH_AT = 1
@@ -18,14 +18,8 @@ export function requestAbsenceNotice(featureMessage: Uint8Array): Uint8Array {
 
 /** Returns the answer which says that nobody here listens to this message's feature. */
 export function encodeAbsenceNotice(featureMessage: Uint8Array): Uint8Array {
-  return concat([Uint8Array.of(SERVICE_FEATURE_ABSENT), withoutContent(featureMessage)])
-}
-
-export function isForFeature(featureMessage: Uint8Array, feature: string): boolean {
-  return equalBytes(withoutContent(featureMessage).subarray(NAME_AT), utf8(feature))
-}
-
-function withoutContent(featureMessage: Uint8Array): Uint8Array {
   const nameLength = featureMessage[NAME_LENGTH_AT] ?? 0
-  return featureMessage.subarray(0, NAME_AT + nameLength)
+  const withoutContent = featureMessage.subarray(0, NAME_AT + nameLength)
+
+  return concat([Uint8Array.of(SERVICE_FEATURE_ABSENT), withoutContent])
 }

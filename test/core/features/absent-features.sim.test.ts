@@ -57,10 +57,22 @@ it('mail is absent on a client without a persistent identity', async () => {
   expect(await greet('mail', true)).toBe(true)
 })
 
-it('a blocked peer learns only that mail is absent', async () => {
-  const { ada, bob, greet } = await meet({ identity: undefined })
+it('a blocked peer gets the same answer whether or not a feature is open', async () => {
+  const { team, ada, bob, greet } = await meet()
+  await bob.run((waypost) => waypost.block(ada.waypost.id))
+  expect(await greet('greeter', true)).toBe(true)
+
+  const { peers } = await bob.run((waypost) => team.sdk.getFeatureHost(waypost, 'greeter'))
+  peers.onMessage(() => {})
+  expect(await greet('greeter', true)).toBe(true)
+})
+
+it.each([
+  ['absent without a persistent identity', { identity: undefined }, true],
+  ['present with one', {}, false],
+])('a blocked peer learns that mail is %s', async (_, options, isAbsent) => {
+  const { ada, bob, greet } = await meet(options)
   await bob.run((waypost) => waypost.block(ada.waypost.id))
 
-  expect(await greet('greeter', true)).toBe(false)
-  expect(await greet('mail', true)).toBe(true)
+  expect(await greet('mail', true)).toBe(isAbsent)
 })
