@@ -18,7 +18,6 @@ import {
   type ApplicationRoom,
   type Endpoint,
   type FeatureHost,
-  findMember,
   nowMs,
   type WaypostStream,
 } from '../core/index.ts'
@@ -221,7 +220,7 @@ export class Peers {
       return
     }
 
-    const sender = findMember(this.#members, from)
+    const sender = this.#room.findSender(from)
     if (sender === undefined) {
       return this.#host.report.dropped('not-a-member')
     }

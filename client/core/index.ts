@@ -73,7 +73,6 @@ export { MachineRunner, oncePerMicrotask } from './base/machine-runner.ts'
 
 // Helpers for building a public API that behaves like the core's.
 export { openHandle } from './host/open-handle.ts'
-export { findMember, openInRoom, type RoomContext } from './host/open-in-room.ts'
 export type { Resource } from './host/resource.ts'
 export { OpenHandle } from './base/handles.ts'
 export { Listeners } from './base/listeners.ts'

@@ -43,7 +43,6 @@ import { splitFrames } from '../../protocol/core/wire/batch.ts'
 import { tryDecode as tryDecodeClientFrame } from '../../protocol/core/wire/client-frames.ts'
 import { tryDecodeFeatureMessage } from '../../protocol/core/wire/feature-message.ts'
 import { decode, encode, tryDecode } from '../../protocol/core/wire/frames.ts'
-import { tryDecodeRoomFeatureMessage } from '../../protocol/core/wire/room-feature-message.ts'
 import { type Decoders, ofJson, ofText, rejectingWith, roundTrip } from '../support/decoder.ts'
 
 export const decoders: Decoders = {
@@ -51,7 +50,6 @@ export const decoders: Decoders = {
   'protocol/core/wire/client-frames.ts': { tryDecode: tryDecodeClientFrame },
   'protocol/core/wire/batch.ts': { splitFrames },
   'protocol/core/wire/feature-message.ts': { tryDecodeFeatureMessage },
-  'protocol/core/wire/room-feature-message.ts': { tryDecodeRoomFeatureMessage },
   'protocol/core/base/cbor.ts': {
     decodeCbor: roundTrip(decodeCbor, (values) => encodeCbor(values, 'value')),
     tryDecodeCbor,

@@ -4,6 +4,8 @@
 // A member is an `Endpoint`: one running client of a peer, such as a tab. A `Peer` is the object
 // that the application sees for it.
 
+import { lacks } from '../../../protocol/core/room/client/roster.ts'
+import { DENIED } from '../../../protocol/core/wire/frame-registry.ts'
 import type { Fields, Peer, Room, RoomEvents, Waypost } from '../api.ts'
 import type { Endpoint } from '../base/endpoint.ts'
 import type { Listeners } from '../base/listeners.ts'
@@ -20,6 +22,11 @@ export interface RoomAccess {
    * yet. Each read returns the current list, which is empty after the room has closed.
    */
   readonly members: readonly Endpoint[]
+  /**
+   * Returns the endpoint's member, if it is in this room and may send here. Check each message from
+   * `host.peers` with this, because those come from anyone with whom we have a link.
+   */
+  findSender(from: Endpoint): Endpoint | undefined
   /**
    * Returns true if the member cannot be reached through the edge, because its socket or ours is
    * lost.
@@ -94,6 +101,11 @@ export function createRoomAccess(
     waypost: client.api,
     get members() {
       return view?.members.current ?? []
+    },
+    findSender: ({ id, connectionId }) => {
+      // A peer can have several tabs open, and only some of them may be among the members.
+      const member = view?.members.current.find((other) => other.connectionId === connectionId)
+      return member?.id === id && !lacks(member, DENIED.send) ? member : undefined
     },
     isCutOff: ({ connectionId }) => !getMachine()?.canReach(connectionId),
     password: view?.activeRoom.password,

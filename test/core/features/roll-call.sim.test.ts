@@ -1,8 +1,7 @@
-// Tests the example feature of client/core/README.md, and with it `openInRoom`, with whole clients.
+// Tests the example feature of client/core/README.md with whole clients.
 
 import { expect, it } from 'vitest'
 import type { PeerId } from '../../../protocol/core/identity/peer-id.ts'
-import { encodeRoomFeatureMessage } from '../../../protocol/core/wire/room-feature-message.ts'
 import { SECOND, startTeam, type Tab, type TabOptions, type Team } from '../../sim/clients/team.ts'
 import { reportOf } from '../../support/report.ts'
 import { encodeFrame } from './roll-call/frames.ts'
@@ -94,7 +93,7 @@ it('refuses a member who may not send in this room', async () => {
 
   await forgeAsk(team, eve.tab, ada.id)
   expect(ada.askedBy).toEqual([])
-  expect(await dropsOf(ada.tab)).toMatchObject({ 'not-allowed': 1 })
+  expect(await dropsOf(ada.tab)).toMatchObject({ 'not-a-member': 1 })
 })
 
 /** Opens the roll call in a new tab, and gives the other members time to see it join. */
@@ -112,7 +111,7 @@ async function joinLobby(team: Team, user: string, options?: TabOptions) {
 
 /** Sends a question for the lobby straight over the link, as a modified client could. */
 async function forgeAsk(team: Team, from: Tab, to: string): Promise<void> {
-  const message = encodeRoomFeatureMessage({ room: 'lobby', bytes: encodeFrame({ kind: 'ask' }) })
+  const message = encodeFrame({ kind: 'ask', room: 'lobby' })
 
   await from.run((waypost) => {
     const { peers } = team.sdk.getFeatureHost(waypost, 'roll-call')

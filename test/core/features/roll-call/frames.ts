@@ -2,7 +2,9 @@
 
 import * as t from '../../../../protocol/core/base/codec.ts'
 
-const FRAME = t.union({ ask: {}, here: {} })
+// Two peers have one link however many rooms they share, so each frame names its room.
+const room = t.sized(t.text, t.u16)
+const FRAME = t.union({ ask: { room }, here: { room } })
 
 export type Frame = t.Infer<typeof FRAME>
 

@@ -3,13 +3,18 @@
 import {
   type CallOptions,
   type Endpoint,
+  type FeatureHost,
+  getApplicationRoom,
+  getFeatureHost,
   type Handle,
   type HandleEvents,
   MachineRunner,
   type On,
-  openInRoom,
+  oncePer,
+  openHandle,
+  type Resource,
   type Room,
-  type RoomContext,
+  type RoomAccess,
   within,
 } from '../../../../client/core/index.ts'
 import { encodeFrame, type Frame, tryDecodeFrame } from './frames.ts'
@@ -39,60 +44,110 @@ export interface RollCall extends Handle {
  * const rollCall = await openRollCall(room)
  * rollCall.on('asked', (by) => console.log(`${by} is calling the roll`))
  */
-export function openRollCall(room: Room, options: CallOptions = {}): Promise<RollCall> {
-  return openInRoom(room, {
-    feature: 'roll-call',
-    caller: 'openRollCall',
+export async function openRollCall(room: Room, options: CallOptions = {}): Promise<RollCall> {
+  const access = getApplicationRoom(room, 'openRollCall')
+  const host = getFeatureHost(access.waypost, 'roll-call')
+
+  return openHandle(host, {
+    title: `the roll call in '${room.name}'`,
+    key: room.name,
+    parent: room,
     events: ['asked'],
     limits: options,
-    create: startAnswering,
-    api: (findAbsent, handle) => ({
-      findAbsent: (limits?: CallOptions) => handle.guard('findAbsent', limits, findAbsent),
-    }),
+    create: async (resource: Resource<RollCallEvents>) => new RoomCalls(host, access, resource),
+    api: (calls, handle) => {
+      // Each caller may have its own `Room` object, whose closing must not affect the others.
+      const followState = () => {
+        if (room.state !== 'closed') {
+          calls.resource.setState(room.state)
+        }
+      }
+
+      handle.addCleanup(room.on('state', followState))
+      followState()
+
+      return {
+        findAbsent: (limits?: CallOptions) =>
+          handle.guard('findAbsent', limits, (guarded) => calls.findAbsent(guarded)),
+      }
+    },
   })
 }
 
-/** Runs once for a room, however many handles are open. */
-function startAnswering({ host, room, resource, send, onMessage }: RoomContext<RollCallEvents>) {
-  const calls = new Set<MachineRunner<Input, Effect>>()
-  const sendFrame = (to: Endpoint, frame: Frame) => {
-    send(to, encodeFrame(frame)).catch(host.report.failure('sending'))
-  }
+/** Returns the rooms in which the feature is open, by name, and passes each its frames. */
+const getOpenRooms = oncePer((host: FeatureHost) => {
+  const openRooms = new Map<string, RoomCalls>()
 
-  onMessage((from, bytes) => {
+  host.peers.onMessage((from, bytes) => {
     const frame = tryDecodeFrame(bytes)
     if (frame === undefined) {
       host.report.dropped('malformed')
-    } else if (frame.kind === 'ask') {
-      sendFrame(from, { kind: 'here' })
-      resource.emit('asked', from.id)
     } else {
-      for (const call of calls) {
-        call.dispatch({ kind: 'answered', connectionId: from.connectionId })
-      }
+      openRooms.get(frame.room)?.receive(from, frame)
     }
   })
 
-  return async function findAbsent(options: CallOptions): Promise<Endpoint[]> {
-    room.requireSend() // The caller should learn of this, and `sendFrame` only counts failures.
+  return openRooms
+})
+
+/** A room has one of these, however many handles are open. */
+class RoomCalls {
+  readonly resource: Resource<RollCallEvents>
+  readonly #host: FeatureHost
+  readonly #room: RoomAccess
+  readonly #calls = new Set<MachineRunner<Input, Effect>>()
+
+  constructor(host: FeatureHost, room: RoomAccess, resource: Resource<RollCallEvents>) {
+    this.resource = resource
+    this.#host = host
+    this.#room = room
+
+    getOpenRooms(host).set(room.name, this)
+    resource.onEnd = () => getOpenRooms(host).delete(room.name)
+  }
+
+  receive(from: Endpoint, frame: Frame): void {
+    const sender = this.#room.findSender(from)
+    if (sender === undefined) {
+      this.#host.report.dropped('not-a-member')
+    } else if (frame.kind === 'ask') {
+      this.#send(sender, 'here')
+      this.resource.emit('asked', sender.id)
+    } else {
+      for (const call of this.#calls) {
+        call.dispatch({ kind: 'answered', connectionId: sender.connectionId })
+      }
+    }
+  }
+
+  async findAbsent(options: CallOptions): Promise<Endpoint[]> {
+    this.#room.requireSend() // Otherwise the members would ignore us, and all seem absent.
 
     const result = Promise.withResolvers<Endpoint[]>()
-    const call = new MachineRunner<Input, Effect>(new RollCallMachine(room.members), (effect) => {
+    const machine = new RollCallMachine(this.#room.members)
+    const call = new MachineRunner<Input, Effect>(machine, (effect) => {
       if (effect.kind === 'ask') {
-        sendFrame(effect.member, { kind: 'ask' })
+        this.#send(effect.member, 'ask')
       } else {
         result.resolve(effect.absent)
       }
     })
 
     try {
-      calls.add(call)
+      this.#calls.add(call)
       call.dispatch({ kind: 'wake' }) // A machine does nothing before its first input.
-      const limits = { ...options, closed: resource.closed }
+      const limits = { ...options, closed: this.resource.closed }
       return await within('the roll call', limits, () => result.promise)
     } finally {
-      calls.delete(call)
+      this.#calls.delete(call)
       call.stop()
     }
+  }
+
+  #send(to: Endpoint, kind: Frame['kind']): void {
+    // A large room does not link its members in advance, hence `mayHandshake`.
+    this.#host.peers
+      .send(to, encodeFrame({ kind, room: this.#room.name }), { mayHandshake: true })
+      .catch(this.#host.report.failure('sending'))
   }
 }
