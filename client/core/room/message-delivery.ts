@@ -58,10 +58,9 @@ export class MessageDelivery {
   readonly #blocked = new Set<string>()
   /** Aborts the attempts that are waiting for the room's key. */
   #sealAborter = new AbortController()
-  /** Set by `flush`, to learn when there may be nothing left to wait for. */
-  #onProgress: (() => void) | undefined
+  /** Resolves the promise of `flush`, once that has been called. */
+  #onFlushed: (() => void) | undefined
   #lastSendId = 0
-  #hasEnded = false
 
   /** `handover` has the numbers from which we continue, in case we have been in the room before. */
   constructor(
@@ -179,7 +178,7 @@ export class MessageDelivery {
 
   #dispatch(input: OutboxInput): void {
     this.#runner.dispatch(input)
-    this.#onProgress?.()
+    this.#finishFlushIfDone()
   }
 
   #perform(effect: OutboxEffect): void {
@@ -274,7 +273,7 @@ export class MessageDelivery {
     const sending = link.send(lane, bytes, options)
     const onSettled = () => {
       this.#linkSends.delete(sending)
-      this.#onProgress?.()
+      this.#finishFlushIfDone()
     }
 
     this.#linkSends.set(sending, to)
@@ -318,24 +317,27 @@ export class MessageDelivery {
   // ---- closing ----------------------------------------------------------------------------------
 
   /** Prepares to leave the room. Resolves when no member is still owed a message. */
-  async flush(): Promise<void> {
+  flush(): Promise<void> {
     // On `closing`, the outbox appends the messages that members have not acknowledged to the log.
-    this.#dispatch({ kind: 'closing' })
-
-    while (!this.#hasEnded && this.#isDelivering()) {
-      await new Promise<void>((resolve) => {
-        this.#onProgress = resolve
-      })
-    }
+    return new Promise((resolve) => {
+      this.#onFlushed = resolve
+      this.#dispatch({ kind: 'closing' })
+    })
   }
 
-  #isDelivering(): boolean {
-    if (!this.#outbox.isIdle || this.#callsBySendId.size > 0) {
-      return true
+  #finishFlushIfDone(): void {
+    if (this.#onFlushed === undefined || !this.#outbox.isIdle || this.#callsBySendId.size > 0) {
+      return
     }
 
     // A link keeps the messages for a former member in case it returns, which we do not wait for.
-    return [...this.#linkSends.values()].some((to) => this.#outbox.hasMember(to))
+    for (const recipient of this.#linkSends.values()) {
+      if (this.#outbox.hasMember(recipient)) {
+        return
+      }
+    }
+
+    this.#onFlushed()
   }
 
   /** Returns the state from which we would continue if we joined this room again. */
@@ -345,9 +347,8 @@ export class MessageDelivery {
 
   /** Called when the room's socket has closed permanently. */
   end(error: WaypostError): void {
-    this.#hasEnded = true
     this.#runner.stop()
-    this.#onProgress?.()
+    this.#onFlushed?.()
 
     for (const { reject } of this.#callsBySendId.values()) {
       reject(error)
