@@ -211,7 +211,7 @@ function canSend(link: PeerLink, mayHandshake: boolean): boolean {
 export const streamLabel = (feature: string) => `waypost/${feature}`
 
 /**
- * Returns the link to an endpoint, or to a peer's latest endpoint. An invalid peer id causes an
+ * Returns the link to an endpoint, or to a peer's best endpoint. An invalid peer id causes an
  * error, whose message names the feature.
  */
 export function linkTo(

@@ -14,7 +14,7 @@ import { getRegistry } from './feature-registry.ts'
 
 export interface LinkControl {
   readonly all: readonly LinkView[]
-  /** Returns the link to an endpoint, or to the peer's latest endpoint. */
+  /** Returns the link to an endpoint, or to the peer's best endpoint. */
   find(target: Endpoint | PeerId): LinkView | undefined
   /** Calls the handler when a link has changed its path, or has ended. */
   onChange(handler: (endpoint: Endpoint) => void): void

@@ -10,7 +10,12 @@ import { openSuite } from '../../../client/core/identity/open-suite.ts'
 import { Circuit, type Forward } from '../../../client/core/link/circuit.ts'
 import { Links, type LinksListener } from '../../../client/core/link/links.ts'
 import type { PeerLink } from '../../../client/core/link/peer-link.ts'
+import type { RoomRelay } from '../../../client/core/link/relay.ts'
+import { RoomPath } from '../../../client/core/link/room-path.ts'
 import { concat } from '../../../protocol/core/base/bytes.ts'
+import { chooseSuite } from '../../../protocol/core/crypto/suite-selector.ts'
+import { deriveSessionId } from '../../../protocol/core/identity/keys.ts'
+import type { KnownMember } from '../../../protocol/core/room/client/roster.ts'
 import { LENGTH } from '../../../protocol/core/session/handshake/layout.ts'
 
 const suite = await openSuite()
@@ -21,10 +26,11 @@ const { identity: bob } = await newIdentity(suite)
 const { sessionSecret } = await withSession(suite, { key: ada.key, id: ada.bytes })
 const thief = { ...ada, sessionSecret }
 
-/** Opens one end of a circuit. `outcome` is `linked`, or the reason for its first drop. */
-function openEnd(identity: Identity, remote: Identity, forward: Forward) {
+const ignore = () => {}
+
+/** Returns a client's links. `outcome` is `linked`, or the reason for its first drop. */
+function createClient(identity: Identity) {
   const { promise: outcome, resolve } = Promise.withResolvers<string>()
-  const ignore = () => {}
   const listener = {
     pathChanged: (link: PeerLink) => link.isReachable && resolve('linked'),
     dropped: resolve,
@@ -36,6 +42,12 @@ function openEnd(identity: Identity, remote: Identity, forward: Forward) {
   const links = new Links(parts, listener as unknown as LinksListener)
   onTestFinished(() => links.close())
 
+  return { parts, links, outcome }
+}
+
+/** Opens one end of a circuit. */
+function openEnd(identity: Identity, remote: Identity, forward: Forward) {
+  const { parts, links, outcome } = createClient(identity)
   return {
     outcome,
     circuit: new Circuit(remote, forward, parts, links, ignore),
@@ -83,5 +95,53 @@ describe.each([
     const withAdasProof = (bytes: Uint8Array) =>
       concat([bytes.subarray(0, firstMessageBytes), proof])
     expect(await claimToBeAda(thief, withAdasProof)).toBe('wrong-peer')
+  })
+})
+
+it('refuses its own handshake message if the third peer sends it back', async () => {
+  const bobsEnd = openEnd(bob, ada, (kind, bytes) => bobsEnd.circuit.receive(kind, bytes))
+  bobsEnd.dial()
+
+  expect(await bobsEnd.outcome).toBe('wrong-peer')
+})
+
+it('derives the same connection id on a page without WebCrypto', async () => {
+  const pureSuite = await chooseSuite({ subtle: undefined, random: suite.random })
+  expect(await deriveSessionId(pureSuite, ada.bytes, ada.sessionSecret)).toEqual(ada.session)
+})
+
+describe("a peer id stands for its client in the application's room", () => {
+  /** Makes a client appear in a room that carries nothing. */
+  function enterRoom(links: Links, name: string, client: Identity): PeerLink {
+    const member = { ...client, peer: client.bytes, address: 2 } as unknown as KnownMember
+    const ourAddress = { address: 1, session: bob.session }
+    const room = {
+      name,
+      pathTo: (): RoomPath => new RoomPath(room, ourAddress, member),
+    } as unknown as RoomRelay
+
+    return links.arrived(room, member)
+  }
+
+  it('even if a removed device comes back on a circuit, under its own connection id', async () => {
+    const { parts, links, outcome } = createClient(bob)
+    const ownersLink = enterRoom(links, 'chat', ada)
+
+    const removed = await withSession(suite, { key: ada.key, id: ada.bytes })
+    const thiefsEnd = openEnd(removed, bob, (kind, bytes) => bobsEnd.receive(kind, bytes))
+    const toThief: Forward = (kind, bytes) => thiefsEnd.circuit.receive(kind, bytes)
+    const bobsEnd = new Circuit(removed, toThief, parts, links, ignore)
+    thiefsEnd.dial()
+
+    expect(await outcome).toBe('linked')
+    expect(links.findByPeer(ada.id)?.connectionId).toBe(ownersLink.connectionId)
+  })
+
+  it("even if a newer tab is in a feature's room", async () => {
+    const { links } = createClient(bob)
+    const chatTab = enterRoom(links, 'chat', ada)
+    enterRoom(links, 'waypost/group', await withSession(suite, { key: ada.key, id: ada.bytes }))
+
+    expect(links.findByPeer(ada.id)?.connectionId).toBe(chatTab.connectionId)
   })
 })

@@ -8,6 +8,7 @@
 //
 // The connection id is a hash of that key (identity/keys.ts). M1 and M2 carry the key agreement, so
 // someone who replays a signed one cannot learn the link's keys, and later messages need no proof.
+// The signature need not name the recipient, because the keys are bound to both connection ids.
 
 import { concat, equalBytes, utf8 } from '../../base/bytes.ts'
 import type { Ed25519Key } from '../../crypto/ed25519.ts'
