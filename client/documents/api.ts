@@ -85,8 +85,8 @@ export interface SharedDocument<Presence extends object = DeclaredPresence>
    */
   readonly url: string
   /**
-   * This client's role, or undefined once it has left or been removed, or the document has been
-   * deleted.
+   * This client's role, or undefined once it has left, been removed or been refused by the room, or
+   * the document has been deleted.
    */
   readonly role: Role | undefined
   /**

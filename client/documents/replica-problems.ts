@@ -39,6 +39,20 @@ export function findSyncError(replica: Replica): WaypostError | undefined {
   return refusalError?.code === problem ? refusalError : problemError(problem)
 }
 
+/**
+ * True from when a document's room refuses the user until the document syncs again, even in a later
+ * page load. The document's keys cannot tell us that, because many of the room's users share them.
+ */
+export function isRefusedByRoom({ room, logSync, storedCopy }: Replica): boolean {
+  if (room === undefined || logSync.isSynced) {
+    return false
+  }
+
+  const { error, isPermanent, isBan } = logSync.refusal ?? {}
+  const isRefusedNow = error?.code === 'not-allowed' && isPermanent && !isBan
+  return isRefusedNow || storedCopy.hasLostRole
+}
+
 /** Returns a problem that reconnecting cannot solve. */
 function findPermanentProblem({
   logSync,

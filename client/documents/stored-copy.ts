@@ -35,6 +35,8 @@ export interface StoredCopyOptions extends WriteTarget {
 }
 
 export const TAB_ID_BYTES = 9
+/** Stored in place of a role that this client has lost. */
+const LOST_ROLE = 'none'
 
 export class StoredCopy {
   readonly isServerCopy: boolean
@@ -44,7 +46,7 @@ export class StoredCopy {
   readonly #pending: PendingSet
   #rows: LogRow[] = []
   #coverage: Coverage | undefined
-  #role: Role | undefined
+  #role: Role | typeof LOST_ROLE | undefined
 
   constructor(options: StoredCopyOptions) {
     const { name, tab } = options
@@ -78,7 +80,7 @@ export class StoredCopy {
 
     const rows = storedRows.map(([, bytes]) => decodeCbor(bytes)[0] as LogRow)
     this.#rows = followChain(rows)
-    this.#role = role && (new TextDecoder().decode(role) as Role)
+    this.#role = role && (new TextDecoder().decode(role) as Role | typeof LOST_ROLE)
 
     for (const [key, update] of pending) {
       this.#pending.restore(key, update)
@@ -232,13 +234,18 @@ export class StoredCopy {
 
   /** This client's last known role. */
   get role(): Role | undefined {
-    return this.#role
+    return this.#role === LOST_ROLE ? undefined : this.#role
+  }
+
+  /** Tells a client whose role has been taken away from one that has never had any. */
+  get hasLostRole(): boolean {
+    return this.#role === LOST_ROLE
   }
 
   saveRole(role: Role | undefined): void {
-    if (role !== this.#role && !this.isServerCopy) {
-      this.#role = role
-      this.#writes.set(FOLDERS.role + this.#name, role && utf8(role))
+    if (role !== this.role && !this.isServerCopy) {
+      this.#role = role ?? LOST_ROLE
+      this.#writes.set(FOLDERS.role + this.#name, utf8(this.#role))
     }
   }
 

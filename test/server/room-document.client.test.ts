@@ -220,6 +220,7 @@ it('rotates when a writer becomes a reader, and again when the room is withdrawn
   const adasKey = await keyOf(ada, room)
   access = { rooms: [] }
   await expect.poll(() => document.error?.code, { timeout: 15_000 }).toBe('not-allowed')
+  expect(document.role).toBeUndefined()
   await expect.poll(() => answerTo(adasKey, room)).toBe('denied')
 })
 
