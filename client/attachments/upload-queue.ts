@@ -45,7 +45,7 @@ export class UploadQueue<Note> {
   /** Stores the files and the note in one commit. `createNote` gets each file's reference. */
   async add(
     files: readonly Blob[],
-    createNote: (references: ReadonlyMap<Blob, Attachment>) => Note,
+    createNote: (references: ReadonlyMap<Blob, Attachment>) => Note | Promise<Note>,
   ): Promise<QueueEntry<Note>> {
     const { suite, storage } = this.#host
     const changes = new Map<string, Uint8Array>()
@@ -60,7 +60,7 @@ export class UploadQueue<Note> {
     }
 
     const attachments = [...references.values()]
-    const entry = { id: newAttachmentId(suite), attachments, note: createNote(references) }
+    const entry = { id: newAttachmentId(suite), attachments, note: await createNote(references) }
     changes.set(this.#folder + entry.id, encodeCbor([entry], 'message'))
     await storage.commit(changes)
 

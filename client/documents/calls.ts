@@ -209,7 +209,7 @@ export async function openMailHistory<Content = unknown>(
     .commit(new Map([[FOLDERS.history + opened.handle.id, MARK]]))
     .catch(host.report.failure('marking a mail history'))
 
-  return new DocumentHistory<Content>(host, opened, name, channel)
+  return new DocumentHistory<Content>(host, opened, { name, channel, schema })
 }
 
 /** Moves the user's documents to the identity that replaces the current one. */

@@ -2,12 +2,16 @@
 
 import type { WaypostError } from '../../../protocol/core/base/errors.ts'
 import type { Attachment } from '../../attachments/index.ts'
-import type { CallOptions, ChannelOptions, Handle, On } from '../../core/index.ts'
+import type { CallOptions, Handle, On, Schema } from '../../core/index.ts'
 
 /** The options of `openMailHistory()`. */
-export interface MailHistoryOptions<Content>
-  extends CallOptions,
-    Pick<ChannelOptions<Content>, 'schema'> {}
+export interface MailHistoryOptions<Content> extends CallOptions {
+  /**
+   * The channel's schema, which must accept its own output. Stored messages that do not match it
+   * are kept but not listed, and `send()` rejects with a `TypeError` for such content.
+   */
+  readonly schema?: Schema<Content>
+}
 
 /** The content that `history.send()` takes. Where it has an `Attachment`, you can pass a file. */
 export type OutgoingContent<Content> = Content extends Attachment

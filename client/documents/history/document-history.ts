@@ -12,6 +12,7 @@ import {
   type Handle,
   Listeners,
   type On,
+  type Schema,
   type To,
 } from '../../core/index.ts'
 import { getExtensions, sendToEach } from '../../core/internals.ts'
@@ -20,6 +21,7 @@ import { attachReference, toOwningDocument } from '../attachments.ts'
 import type { OpenedDocument } from '../sync-engine.ts'
 import type { HistoryMessage, MailHistory, MailHistoryEvents } from './api.ts'
 import { findFiles, isBlob, isReference, replaceFiles } from './content-files.ts'
+import { ContentValidator } from './content-validator.ts'
 import { type AttachReceived, FileCopies } from './file-copies.ts'
 import { FileOutbox, ignoreIfSentLater } from './file-outbox.ts'
 import { recordChannel } from './recorder.ts'
@@ -28,6 +30,13 @@ import { HistoryStore, type ListedMessage } from './store.ts'
 
 interface User {
   readonly userId: string
+}
+
+/** The channel whose messages the history keeps. */
+interface MailChannel {
+  readonly name: string
+  readonly channel: Channel
+  readonly schema: Schema<unknown> | undefined
 }
 
 /** What the application sees. It is built when it is first read after a change. */
@@ -50,6 +59,7 @@ export class DocumentHistory<Content> implements MailHistory<Content> {
   readonly #document: SharedDocument
   readonly #channel: Channel
   readonly #store: HistoryStore
+  readonly #validator: ContentValidator
   readonly #fileOutbox: FileOutbox
   readonly #fileCopies: FileCopies
   readonly #listeners = new Listeners<MailHistoryEvents>('history', ['change'])
@@ -57,7 +67,7 @@ export class DocumentHistory<Content> implements MailHistory<Content> {
 
   readonly on: On<MailHistoryEvents> = (event, listener) => this.#listeners.add(event, listener)
 
-  constructor(host: FeatureHost, opened: OpenedDocument, name: string, channel: Channel) {
+  constructor(host: FeatureHost, opened: OpenedDocument, { name, channel, schema }: MailChannel) {
     const { handle: document, engine } = opened
     const { doc, signal } = document
     signal.throwIfAborted()
@@ -76,6 +86,7 @@ export class DocumentHistory<Content> implements MailHistory<Content> {
     const attachReceived: AttachReceived = (file, senderBytes) =>
       attachReference(host.waypost, file, { signal }, owner, senderBytes)
 
+    this.#validator = new ContentValidator(schema, reportChange)
     this.#fileOutbox = new FileOutbox(host, document, this.#store, channel, reportChange)
     this.#fileCopies = new FileCopies(host, document, this.#store, attachReceived)
 
@@ -118,8 +129,12 @@ export class DocumentHistory<Content> implements MailHistory<Content> {
 
     const userIds = recipients.map(({ userId }) => userId)
     if (findFiles(content, isBlob).length > 0) {
-      await this.#sendWithFiles(content, userIds)
-    } else if (Array.isArray(options.to)) {
+      return this.#sendWithFiles(content, userIds)
+    }
+
+    await this.#validator.checkOutgoing(content)
+
+    if (Array.isArray(options.to)) {
       await this.#sendToList(content, recipients)
     } else {
       await this.#sendPlain(content, options.to as User)
@@ -131,7 +146,10 @@ export class DocumentHistory<Content> implements MailHistory<Content> {
     const others = listed.filter((userId) => userId !== this.#host.waypost.userId)
 
     // We skip the sender, unless the message would then silently go to nobody.
-    return this.#fileOutbox.add(content, others.length > 0 ? others : listed)
+    const recipients = others.length > 0 ? others : listed
+    return this.#fileOutbox.add(content, recipients, (withReferences) =>
+      this.#validator.checkOutgoing(withReferences),
+    )
   }
 
   /** Skips the sender too, and rejects with one error that lists the recipients who have failed. */
@@ -173,7 +191,7 @@ export class DocumentHistory<Content> implements MailHistory<Content> {
   }
 
   #createSnapshot(): Snapshot<Content> {
-    const listed = this.#store.list().sort(compareMessages)
+    const listed = this.#validator.selectValid(this.#store.list()).sort(compareMessages)
 
     const unread = new Map<string | undefined, number>()
     for (const { userId } of listed.filter(({ state }) => state === 'unread')) {

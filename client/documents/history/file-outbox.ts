@@ -69,8 +69,15 @@ export class FileOutbox {
     runOnEveryChange(host, document, 'sending files', () => this.#sendAll())
   }
 
-  /** Resolves when the message and its files are stored on this device. */
-  async add(content: unknown, userIds: readonly string[]): Promise<void> {
+  /**
+   * Resolves when the message and its files are stored on this device. `check` gets the content
+   * with references in place of the files. If it rejects, nothing is stored.
+   */
+  async add(
+    content: unknown,
+    userIds: readonly string[],
+    check: (withReferences: unknown) => Promise<void>,
+  ): Promise<void> {
     const writtenAtMs = wallClockMs()
     const files = findFiles(content, isBlob)
 
@@ -80,11 +87,12 @@ export class FileOutbox {
       })
     }
 
-    const message = await this.#queue.add(files, (references) => ({
-      content: replaceFiles(content, isBlob, (file) => references.get(file)),
-      userIds,
-      writtenAtMs,
-    }))
+    const message = await this.#queue.add(files, async (references) => {
+      const withReferences = replaceFiles(content, isBlob, (file) => references.get(file))
+      await check(withReferences)
+
+      return { content: withReferences, userIds, writtenAtMs }
+    })
 
     // This is an edit of the history, so it also triggers `#sendAll`.
     this.#addToHistory(message)

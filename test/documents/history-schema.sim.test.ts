@@ -1,0 +1,63 @@
+// Tests the `schema` option of `openMailHistory` with whole clients, in virtual time.
+
+import { beforeEach, expect, it } from 'vitest'
+import type { Schema } from '../../client/index.ts'
+import { MINUTE, startTeam, type Team } from '../sim/clients/team.ts'
+
+const checkText = (value: unknown) =>
+  typeof value === 'string' ? { value } : { issues: [{ message: 'expected a string' }] }
+
+const TEXT: Schema<unknown> = { '~standard': { validate: checkText } }
+const ASYNC_TEXT: Schema<unknown> = { '~standard': { validate: async (value) => checkText(value) } }
+
+let team: Team
+beforeEach(async () => {
+  team = await startTeam()
+})
+
+async function open(userId: string, schema?: Schema<unknown>, device = 'laptop') {
+  const tab = await team.device(userId, device).open()
+  const history = await tab.run((waypost) =>
+    team.sdk.openMailHistory(waypost, 'dm', schema && { schema }),
+  )
+  const send = (content: unknown, userId: string) =>
+    tab.run(() => history.send(content, { to: { userId } }))
+
+  return { tab, history, send, contents: () => history.messages.map(({ content }) => content) }
+}
+
+it.each([
+  ['synchronous', TEXT],
+  ['asynchronous', ASYNC_TEXT],
+])('hides stored messages that do not match a %s schema, but keeps them', async (_, schema) => {
+  const [ada, dee] = [await open('ada'), await open('dee')]
+  await dee.send(null, 'ada')
+  await team.advance(MINUTE)
+  await dee.send('Hi', 'ada')
+  await team.advance(MINUTE)
+
+  const phone = await open('ada', schema, 'phone')
+  await phone.tab.run(() => phone.history.on('change', phone.contents))
+  await team.advance(MINUTE)
+
+  expect(phone.contents()).toEqual(['Hi'])
+  expect(phone.history.unread.get('dee')).toBe(1)
+  expect(ada.contents()).toEqual([null, 'Hi'])
+})
+
+it('refuses to send a message that its own schema would hide', async () => {
+  const [ada, dee] = [await open('ada'), await open('dee', TEXT)]
+
+  await expect(dee.send(null, 'ada')).rejects.toThrow('does not match')
+  await expect(dee.send([new Blob(['photo'])], 'ada')).rejects.toThrow('does not match')
+  await team.advance(MINUTE)
+  expect(ada.contents()).toEqual([])
+})
+
+it("says why a message has failed that the recipient's schema has refused", async () => {
+  const [, dee] = [await open('ada', TEXT), await open('dee')]
+
+  await dee.send(null, 'ada')
+  await team.advance(MINUTE)
+  expect(dee.history.messages).toMatchObject([{ state: 'failed', error: { code: 'declined' } }])
+})
