@@ -22,6 +22,7 @@ export type {
   PeerState,
   PresenceEvents,
   PresenceScope,
+  RoomPeer,
   RoomSelf,
   To,
   Via,
@@ -33,7 +34,6 @@ export type {
   Room,
   RoomEvents,
   RoomHost,
-  RoomPeer,
 } from './api/rooms.ts'
 export type {
   ByteStream,

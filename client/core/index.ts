@@ -25,6 +25,7 @@ export type {
   PresenceScope,
   Receipt,
   Room,
+  RoomPeer,
   RoomSelf,
   Schema,
   SendOptions,

@@ -13,8 +13,8 @@ import { DOCUMENT_PRESENCE_BYTES_MAX } from '../../protocol/documents/limits.ts'
 import {
   type DeclaredPresence,
   Listeners,
-  type Peer,
   type PresenceEvents,
+  type RoomPeer,
   type RoomSelf,
 } from '../core/index.ts'
 import { mergePresence } from '../core/internals.ts'
@@ -42,7 +42,7 @@ interface ListedPeer {
   /** A peer has two routes while it or this client is losing or regaining the edge. */
   readonly routes: Set<Route>
   /** What the application sees. It is replaced at each change. */
-  snapshot: Peer<Presence>
+  snapshot: RoomPeer<Presence>
   /** The encoded form of the snapshot's presence, which is cheap to compare. */
   encoded: Uint8Array
 }
@@ -54,7 +54,7 @@ export class DocumentPresence {
   readonly #byKey = new Map<string, ListedPeer>()
   readonly #byRoute = new Map<Route, ListedPeer>()
   /** The cached list, which is dropped at each change. */
-  #peers: readonly Peer<Presence>[] | undefined
+  #peers: readonly RoomPeer<Presence>[] | undefined
 
   get ownPresence(): Presence {
     return this.#ownPresence
@@ -65,7 +65,7 @@ export class DocumentPresence {
     return this.#self
   }
 
-  get peers(): readonly Peer<Presence>[] {
+  get peers(): readonly RoomPeer<Presence>[] {
     this.#peers ??= Array.from(this.#byKey.values(), ({ snapshot }) => snapshot)
     return this.#peers
   }
@@ -96,7 +96,7 @@ export class DocumentPresence {
     }
 
     const via = viaOf(route)
-    const snapshot: Peer<Presence> = { ...sender, state: 'connected', via, presence }
+    const snapshot = { ...sender, state: 'connected', via, presence } as RoomPeer<Presence>
 
     const listed = this.#byKey.get(key)
     if (listed === undefined) {
@@ -149,7 +149,7 @@ export class DocumentPresence {
     this.#emit('leave', snapshot)
   }
 
-  #emit(event: 'join' | 'update' | 'leave', peer: Peer<Presence>): void {
+  #emit(event: 'join' | 'update' | 'leave', peer: RoomPeer<Presence>): void {
     this.#peers = undefined
     this.events.emit(event, peer)
   }
@@ -159,7 +159,7 @@ function viaOf(route: Route): 'relay' | 'direct' {
   return isEdgeRoute(route) ? 'relay' : 'direct'
 }
 
-function hasSameDetails(one: Peer<Presence>, other: Peer<Presence>): boolean {
+function hasSameDetails(one: RoomPeer<Presence>, other: RoomPeer<Presence>): boolean {
   const hasSameClaims = JSON.stringify(one.claims) === JSON.stringify(other.claims)
   return one.via === other.via && one.userId === other.userId && hasSameClaims
 }

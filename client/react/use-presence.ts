@@ -2,7 +2,7 @@
 // object, such as a name and a cursor position, that all others see.
 
 import { useCallback, useEffect, useMemo, useRef } from 'react'
-import type { Peer, PresenceScope, RoomSelf } from '../index.ts'
+import type { Peer, PresenceScope, RoomPeer, RoomSelf } from '../index.ts'
 import { useSelected } from './values.ts'
 
 // These are constants, so that a hook returns the same object in each render.
@@ -75,9 +75,9 @@ const PEER_EVENTS = ['join', 'leave', 'update', 'state'] as const
  * @example
  * const names = usePeers(room, (peer) => peer.presence.name)
  */
-export function usePeers<Presence extends object, Selected = Peer<Presence>>(
+export function usePeers<Presence extends object, Selected = RoomPeer<Presence>>(
   scope: PresenceScope<Presence> | undefined,
-  select?: (peer: Peer<Presence>) => Selected,
+  select?: (peer: RoomPeer<Presence>) => Selected,
 ): Selected[] {
   const watch = (scope: PresenceScope<Presence>, onChange: () => void) =>
     PEER_EVENTS.map((event) => scope.on(event, onChange))
@@ -102,12 +102,12 @@ function personId({ userId, id }: Pick<Peer, 'userId' | 'id'>): string {
  */
 export function usePeople<Presence extends object>(
   scope: PresenceScope<Presence> | undefined,
-): ReadonlyMap<string, Peer<Presence>> {
+): ReadonlyMap<string, RoomPeer<Presence>> {
   const peers = usePeers(scope)
   const ownId = scope?.self && personId(scope.self)
 
   return useMemo(() => {
-    const people = new Map<string, Peer<Presence>>()
+    const people = new Map<string, RoomPeer<Presence>>()
     for (const peer of peers) {
       const id = personId(peer)
       if (id !== ownId && people.get(id)?.state !== 'connected') {

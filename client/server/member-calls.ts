@@ -7,7 +7,7 @@ import type { Doc } from 'yjs'
 import { accessProblem } from '../../protocol/core/access/access.ts'
 import type {
   ChannelName,
-  Claims,
+  DeclaredClaims,
   DeclaredMessage,
   NameArgument,
 } from '../../protocol/core/base/declarations.ts'
@@ -23,7 +23,7 @@ export interface OnlineUser {
   /** The peer id. */
   readonly id: string
   readonly userId?: string
-  readonly claims?: Readonly<Claims>
+  readonly claims?: Readonly<DeclaredClaims>
 }
 
 /** The options of `backend.send()`. */

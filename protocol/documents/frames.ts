@@ -7,7 +7,7 @@
 
 import { Reader, utf8 } from '../core/base/bytes.ts'
 import * as t from '../core/base/codec.ts'
-import type { Claims } from '../core/base/declarations.ts'
+import type { DeclaredClaims } from '../core/base/declarations.ts'
 import { NO_BYTES } from '../core/base/units.ts'
 import { unlessThrown } from '../core/base/unless-thrown.ts'
 import { SIZES } from '../core/crypto/suite.ts'
@@ -128,7 +128,7 @@ export interface Sender {
   readonly id: string
   readonly connectionId: string
   readonly userId?: string | undefined
-  readonly claims?: Claims | undefined
+  readonly claims?: DeclaredClaims | undefined
 }
 
 export const encodeSender = (sender: Sender) => utf8(JSON.stringify(sender))

@@ -1,8 +1,9 @@
 // Peers and their presence, as rooms and shared documents show them to an application.
 
 import type {
-  Claims,
+  DeclaredClaims,
   DeclaredPresence,
+  DeclaredUser,
   PartialPresence,
 } from '../../../protocol/core/base/declarations.ts'
 import type { Handle, HandleEvents } from './handles.ts'
@@ -27,7 +28,7 @@ export interface Contact {
    * Set by your server, in the same way as `userId`. Claims apply to a room, so senders on
    * `waypost.channel()` never have any.
    */
-  readonly claims?: Readonly<Claims> | undefined
+  readonly claims?: Readonly<DeclaredClaims> | undefined
 }
 
 /**
@@ -73,6 +74,9 @@ export interface Peer<Presence extends object = DeclaredPresence> extends Contac
  */
 export type PeerState = 'connected' | 'reconnecting'
 
+/** A `Peer` in a room or a document. If you declare `Logins` as required, it has a `userId`. */
+export type RoomPeer<Presence extends object = DeclaredPresence> = Peer<Presence> & DeclaredUser
+
 /** Your own entry in a room. */
 export interface RoomSelf<Presence extends object = DeclaredPresence> extends Contact {
   readonly connectionId: string
@@ -86,7 +90,7 @@ export interface RoomSelf<Presence extends object = DeclaredPresence> extends Co
 export interface PresenceScope<Presence extends object = DeclaredPresence>
   extends Pick<Handle, 'state'> {
   /** Everyone else who is here, with their presence. Each change produces a new array. */
-  readonly peers: readonly Peer<Presence>[]
+  readonly peers: readonly RoomPeer<Presence>[]
   /**
    * You, as the others see you. Each change produces a new object. It is undefined in a document
    * whose client is still starting.
@@ -112,11 +116,11 @@ export interface PresenceScope<Presence extends object = DeclaredPresence>
 /** The events about presence, which rooms and shared documents have in common. */
 export interface PresenceEvents<Presence extends object = DeclaredPresence> extends HandleEvents {
   /** A peer was added to `peers`. */
-  join(peer: Peer<Presence>): void
+  join(peer: RoomPeer<Presence>): void
   /** A peer left, lost its access, or lost its connection. */
-  leave(peer: Peer<Presence>): void
+  leave(peer: RoomPeer<Presence>): void
   /** A peer's `presence`, `state`, `via` or user changed. */
-  update(peer: Peer<Presence>): void
+  update(peer: RoomPeer<Presence>): void
   /** Your own `presence` or `self` changed, through this handle or another one. */
   presence(presence: Presence): void
 }

@@ -17,7 +17,15 @@ import type {
 } from '../../../protocol/core/base/declarations.ts'
 import type { ChannelOptions, RoomChannel } from './channels.ts'
 import type { CallOptions, Handle, On } from './handles.ts'
-import type { Peer, PeerId, PresenceEvents, PresenceScope, RoomSelf, To } from './peers.ts'
+import type {
+  Peer,
+  PeerId,
+  PresenceEvents,
+  PresenceScope,
+  RoomPeer,
+  RoomSelf,
+  To,
+} from './peers.ts'
 
 /**
  * A room that you have joined with `waypost.join()`. It lists the other peers with their presence,
@@ -27,8 +35,6 @@ export interface Room<Presence extends object = AnyPresence>
   extends Handle,
     Omit<PresenceScope<Presence>, 'on'> {
   readonly name: string
-  /** Everyone else who is here, with their presence. Each change produces a new array. */
-  readonly peers: readonly RoomPeer<Presence>[]
   /** `self`, followed by `peers`. Each read returns a new array. */
   readonly everyone: readonly ((RoomSelf<Presence> & DeclaredUser) | RoomPeer<Presence>)[]
   /**
@@ -100,9 +106,6 @@ export interface Room<Presence extends object = AnyPresence>
   readonly on: On<RoomEvents<Presence>>
 }
 
-/** A `Peer` in a room. Its `userId` is a `string` if you have declared `Logins` as required. */
-export type RoomPeer<Presence extends object = DeclaredPresence> = Peer<Presence> & DeclaredUser
-
 /** The options of `waypost.join()`. */
 export interface JoinOptions<Presence> extends CallOptions {
   /**
@@ -165,8 +168,6 @@ export interface RoomEvents<Presence extends object> extends PresenceEvents<Pres
    * seconds.
    */
   leave(peer: RoomPeer<Presence>): void
-  /** A peer's `presence`, `state`, `via` or user changed. */
-  update(peer: RoomPeer<Presence>): void
   /**
    * `peers`, `self`, `presence`, `host` or `state` has changed. Use it to draw the room again.
    *

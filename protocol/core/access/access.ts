@@ -4,6 +4,7 @@
 // `Access` from their token, or from the application's `authorize` hook. `accessProblem` validates
 // that object, and `findDenial` compares it with what a request wants to do.
 
+import type { DeclaredClaims } from '../base/declarations.ts'
 import { SERVER_USER_ID } from './server-user.ts'
 
 export const RIGHTS = ['join', 'send', 'presence', 'mail', 'dht'] as const
@@ -25,7 +26,7 @@ export interface Access {
    */
   readonly loggedInAt?: Date | undefined
   /** JSON data that other members see as `peer.claims`. */
-  readonly claims?: Readonly<Record<string, unknown>> | undefined
+  readonly claims?: Readonly<DeclaredClaims> | undefined
   /** The networks that the user may use, as names or as prefixes such as `team-*`. */
   readonly networks?: readonly string[] | undefined
   /** The rooms and topics that the user may join, as names or as prefixes such as `team-*`. */

@@ -2,17 +2,16 @@
 // them. They are here because a server needs them too, and has none of the browser's types.
 
 /**
- * The claims that your server puts into tokens. Declare your own fields to type `peer.claims`
- * everywhere.
+ * The claims that your server puts into tokens. Declare your own fields to type them there, and in
+ * `peer.claims`.
  *
  * @example
  * declare module 'waypost' {
  *   interface Claims { role: 'teacher' | 'student' }
  * }
  */
-export interface Claims {
-  [name: string]: unknown
-}
+// biome-ignore lint/suspicious/noEmptyInterface: applications add the fields
+export interface Claims {}
 
 /**
  * What each peer shows to the others. Declare its fields once, and they are known wherever a
@@ -51,8 +50,8 @@ export interface Channels {}
 
 /**
  * Declare `required: true` if every token of your app names a user, as those from a login handler
- * do. `userId` is then a `string` for everyone in a room. Elsewhere it stays optional, because a
- * peer can reach you there before the edge has named its user.
+ * do. `userId` is then a `string` for everyone in a room, and for a document's peers. Elsewhere it
+ * stays optional, because a peer can reach you there before the edge has named its user.
  *
  * @example
  * declare module 'waypost' {
@@ -65,9 +64,12 @@ export interface Logins {}
 /** An object with arbitrary fields. */
 export type Fields = Record<string, unknown>
 
-// ---- types derived from `Presence` and `Logins` -------------------------------------------------
+// ---- types derived from `Claims`, `Presence` and `Logins` ---------------------------------------
 //
 // `keyof Presence extends never` is true if the application has not declared any field.
+
+/** Your `Claims`, or any fields if you have declared none. */
+export type DeclaredClaims = keyof Claims extends never ? Fields : Claims
 
 /** Your `Presence`, or any fields if you have declared none. */
 export type DeclaredPresence = keyof Presence extends never ? Fields : Presence

@@ -14,7 +14,7 @@ import {
   useRoom,
   useSelf,
 } from 'waypost/react'
-import type { Backend } from 'waypost/server'
+import type { Access, Backend, LoginAccess } from 'waypost/server'
 
 declare module 'waypost' {
   interface Claims {
@@ -93,7 +93,9 @@ export function users(room: Room, notes: SharedDocument): void {
   room.on('update', (peer) => expectTypeOf(peer.userId).toBeString())
   room.channel('chat').on('message', (_, { from }) => expectTypeOf(from.userId).toBeString())
 
-  expectTypeOf(notes.peers.map(({ userId }) => userId)).toEqualTypeOf<(string | undefined)[]>()
+  expectTypeOf(notes.peers.map(({ userId }) => userId)).toEqualTypeOf<string[]>()
+  notes.on('join', (peer) => expectTypeOf(peer.userId).toBeString())
+  expectTypeOf(usePeers(notes, (peer) => peer.userId)).toEqualTypeOf<string[]>()
 }
 
 export async function documents(waypost: Waypost, game: Room<Player>): Promise<void> {
@@ -184,4 +186,11 @@ export async function server(backend: Backend): Promise<void> {
 
   const [user] = await backend.online('lobby')
   expectTypeOf(user?.claims?.role).toEqualTypeOf<'teacher' | 'student' | undefined>()
+}
+
+export function claims(peer: Peer): void {
+  expectTypeOf<{ userId: 'ada'; claims: { role: 'teacher' } }>().toExtend<LoginAccess>()
+  expectTypeOf<{ userId: 'ada'; claims: { role: 'taecher' } }>().not.toExtend<LoginAccess>()
+  expectTypeOf<{ claims: { role: 'taecher' } }>().not.toExtend<Access>()
+  expectTypeOf<keyof NonNullable<typeof peer.claims>>().toEqualTypeOf<'role'>()
 }
