@@ -212,13 +212,7 @@ export class LiveFrames {
   }
 
   async #handleJoin(otherClientCount: number, payload: Uint8Array): Promise<void> {
-    // We need the keys to send anything below, and we may still be reading them from the log.
-    if (this.#options.membership.keys === undefined) {
-      await this.#options.logSync.idle
-    }
-
     this.#setOtherClientCount(otherClientCount)
-    this.#options.peers.setOffline(false)
 
     // All clients get a `joined` frame when one connects. Only the newcomer's has a payload, which
     // says how the edge identifies it. The others announce their presence for the newcomer.
@@ -230,6 +224,14 @@ export class LiveFrames {
       this.#options.presenceSync.announce()
     }
 
+    // Sending needs the keys, which we may still be reading from the log. We wait only now, because
+    // the document counts as connected after that, and must have its own claims by then.
+    if (this.#options.membership.keys === undefined) {
+      await this.#options.logSync.idle
+      this.#options.presenceSync.announce()
+    }
+
+    this.#options.peers.setOffline(false)
     this.#sendUnloggedEdits()
     this.#sweeper.restart()
     this.#options.onChange()

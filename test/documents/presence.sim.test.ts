@@ -148,3 +148,21 @@ it("an editor's awareness follows the presence, and keeps apart from its other f
   await asBob(() => bobs.updatePresence({ __yjs: 'not JSON' }))
   expect(changes).toEqual(['added', 'updated', 'removed'])
 })
+
+it('knows its own claims by the time that it is connected', async () => {
+  const team = await startTeam()
+  const claims = { role: 'editor' }
+  const [ada, bob] = [
+    await team.device('ada').open(),
+    await team.device('bob').open({ access: { claims } }),
+  ]
+  const notes = await ada.run((waypost) => team.sdk.openDocument(waypost, 'notes'))
+  await ada.run(() => notes.members.add({ userId: 'bob' }, 'write'))
+
+  const seen = await bob.run(async (waypost) => {
+    const { state, self } = await team.sdk.openDocument(waypost, notes.url)
+    return { state, claims: self?.claims }
+  })
+
+  expect(seen).toEqual({ state: 'connected', claims })
+})
