@@ -75,7 +75,7 @@ export class ReceiptEvents {
   }
 
   #emitIfStillWanted(receipt: ChannelReceipt, userId: string | undefined): void {
-    const { id, to, state, channel } = receipt
+    const { id, to, state, channel, error } = receipt
 
     // `handled` is a message's last receipt, so a `delivered` that is replayed later is obsolete.
     const isObsolete = this.#settled.has(receiptKey(id, 'handled'))
@@ -87,7 +87,10 @@ export class ReceiptEvents {
     // The listener may have been removed while we waited.
     if (this.#hasListener(channel)) {
       this.settle(receipt)
-      this.#context.channels.emitReceipt({ id, to, userId, state }, channel)
+      this.#context.channels.emitReceipt(
+        { id, to, userId, state, ...(error && { error }) },
+        channel,
+      )
     }
   }
 

@@ -48,7 +48,11 @@ export class Receipts {
   add({ message, state, failure }: Outcome): void {
     const { journal, dateMs } = this.#context.state
     const { id, to, userId, channel } = message
-    const receipt = { order: ++this.#lastOrder, atMs: dateMs(), id, to, userId, channel, state }
+    const stored = { order: ++this.#lastOrder, atMs: dateMs(), id, to, userId, channel, state }
+
+    const hasFailed = state === 'failed' && failure !== undefined
+    const error = hasFailed ? { code: failure.code, message: failure.message } : undefined
+    const receipt = { ...stored, error }
 
     // The application's server (the backend) has no receipt listeners, so its receipts are not
     // stored. They are still announced, because a failure must reject a `send()` that is waiting.
@@ -57,7 +61,7 @@ export class Receipts {
       return
     }
 
-    RECEIPTS.write(journal, String(receipt.order), receipt)
+    RECEIPTS.write(journal, String(stored.order), stored)
     journal.afterCommit(() => {
       this.#waiting.set(receipt.order, receipt)
       this.#context.announce({ kind: 'receipt', receipt, failure })

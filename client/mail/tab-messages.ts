@@ -100,7 +100,7 @@ export type FromLeader =
   /** `failure` is the error for a `send()` that is still waiting. */
   | {
       readonly kind: 'receipt'
-      readonly receipt: StoredReceipt
+      readonly receipt: ChannelReceipt
       readonly failure?: Failure | undefined
     }
   | Deliver

@@ -32,6 +32,8 @@ export interface ChannelReceipt {
   readonly userId: string | undefined
   readonly channel: string
   readonly state: ReceiptState
+  /** Why the message has `failed`. This is not stored. */
+  readonly error?: Pick<Failure, 'code' | 'message'> | undefined
   /** The serial number under which the leader has stored the receipt. Absent if it has not. */
   readonly order?: number
 }
@@ -372,7 +374,8 @@ export class RoutingMachine<Endpoint>
 
     if (pending !== undefined && !wasAwaited) {
       const { to, userId, channel } = pending.message
-      const receipt = { id, to, userId, channel, state: 'failed' } as const
+      const summary = { code: error.code, message: error.message }
+      const receipt = { id, to, userId, channel, state: 'failed', error: summary } as const
       this.#effects.push({ kind: 'reportReceipt', receipt })
     }
   }

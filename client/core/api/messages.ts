@@ -1,5 +1,6 @@
 // The options with which an application sends messages, and what it learns about their delivery.
 
+import type { WaypostError } from '../../../protocol/core/base/errors.ts'
 import type { Priority } from '../../../protocol/core/base/priority-queue.ts'
 import type { CallOptions } from './handles.ts'
 import type { Contact, PeerId, Via } from './peers.ts'
@@ -103,4 +104,6 @@ export interface MailReceipt {
    * `expired` that no device had confirmed it when its `ttlMs` ended.
    */
   readonly state: 'delivered' | 'handled' | 'failed' | 'expired'
+  /** Why the message has `failed`. A receipt from an earlier page load lacks it. */
+  readonly error?: Pick<WaypostError, 'code' | 'message'>
 }

@@ -48,7 +48,7 @@ export interface HistoryMessage<Content = unknown> {
    * the tab that is uploading them knows it.
    */
   readonly progress: number | undefined
-  /** Why the message has `failed`, if it could not leave the device that wrote it. */
+  /** Why the message has `failed`, if that is known. */
   readonly error: Pick<WaypostError, 'code' | 'message'> | undefined
 }
 

@@ -103,7 +103,7 @@ function recordArrivalsAtEdge({ host, document, store }: Recording): void {
 
 function recordReceipts({ store, channel }: Recording): () => void {
   // A `handled` receipt only means that the recipient's history has stored the message.
-  return channel.on('receipt', ({ id, state }) =>
-    store.setOutcome(id, state === 'handled' ? 'delivered' : state),
+  return channel.on('receipt', ({ id, state, error }) =>
+    store.setOutcome(id, state === 'handled' ? 'delivered' : state, error),
   )
 }

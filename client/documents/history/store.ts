@@ -110,7 +110,7 @@ export class HistoryStore {
         ...this.#decode(message),
         key,
         state: message.isOwn ? this.#getOwnState(key) : (this.#states.get(key) ?? 'unread'),
-        error: this.#errors.get(key),
+        error: this.#errors.get(key) ?? this.#errors.get(this.#resolveSentKey(key)),
         damagedIds: this.#damagedIds.get(key) ?? [],
       }))
   }
@@ -156,13 +156,27 @@ export class HistoryStore {
   }
 
   /** Records a receipt. `delivered` is final. */
-  setOutcome(mailId: string, state: 'delivered' | 'failed' | 'expired'): void {
+  setOutcome(
+    mailId: string,
+    state: 'delivered' | 'failed' | 'expired',
+    error?: HistoryMessage['error'],
+  ): void {
     const keyOfMail = sentKey(mailId)
     const isDeleted =
       this.isDeleted(keyOfMail) || [...this.#deletedKeys.values()].includes(keyOfMail)
-    if (!isDeleted && this.#states.get(keyOfMail) !== 'delivered') {
-      this.#states.set(keyOfMail, state)
+    if (isDeleted || this.#states.get(keyOfMail) === 'delivered') {
+      return
     }
+
+    this.#doc.transact(() => {
+      this.#states.set(keyOfMail, state)
+
+      if (error !== undefined) {
+        this.#errors.set(keyOfMail, error)
+      } else if (state === 'delivered') {
+        this.#errors.delete(keyOfMail)
+      }
+    })
   }
 
   markFailed(key: string, { code = 'internal', message }: WaypostError): void {
@@ -206,6 +220,7 @@ export class HistoryStore {
 
       this.#sentKeyByQueuedKey.delete(key)
       this.#states.delete(keyOfMail)
+      this.#errors.delete(keyOfMail)
       this.#storedAtEdge.delete(keyOfMail)
     })
   }

@@ -8,6 +8,12 @@ export const EXPIRED: Failure = {
   message: 'the message expired (`ttlMs`) before the peer or its mailbox could be reached',
 }
 
+/** An acknowledgement does not say why the recipient has refused a message. */
+export const REFUSED: Failure = {
+  code: 'declined',
+  message: "the recipient refused the message, for example because of the channel's schema",
+}
+
 export function noMailbox(peer: PeerId): Failure {
   return {
     code: 'peer-unreachable',

@@ -14,7 +14,7 @@ import { NEVER } from '../../core/base/units.ts'
 import { findStatus, type MessageStatus, type StatusRange } from '../acknowledgement.ts'
 import { MAIL_TTL_MS } from '../limits.ts'
 import type { Path } from '../path.ts'
-import { EXPIRED } from './failures.ts'
+import { EXPIRED, REFUSED } from './failures.ts'
 import { type Failure, hasBeenDelivered, type OutboxEffect, type OutboxMessage } from './types.ts'
 
 /** How long after its expiry a delivered message can still be reported as handled. */
@@ -175,9 +175,8 @@ export class PendingMessages {
         break
 
       case 'refused':
-        // A receipt's `failure` serves to reject `send()`. That has resolved, so we give none.
         message.state = 'finished'
-        this.#emit({ kind: 'receipt', message, state: 'failed' })
+        this.#emit({ kind: 'receipt', message, state: 'failed', failure: REFUSED })
     }
 
     this.#save(message)

@@ -64,7 +64,8 @@ it('reports queued mail as failed when the application refuses the user permanen
 
   status = 403
   await team.until(() => ada.receipts.length > 0)
-  expect(ada.receipts).toEqual([{ id: messageId, to: bob.id, state: 'failed' }])
+  const error = { code: 'not-allowed', message: expect.any(String) }
+  expect(ada.receipts).toEqual([{ id: messageId, to: bob.id, state: 'failed', error }])
 })
 
 it('keeps a mailbox socket open while its token is valid, and closes it after the token expires', async () => {

@@ -174,7 +174,10 @@ describe('mail and links', () => {
     const [alice, bob] = [await open(), await open()]
     bob.waypost.channel('mail', { schema: { '~standard': { validate: () => ({ issues: [] }) } } })
     const { id } = await alice.mail.send('invalid', { to: bob.id })
-    await expect.poll(() => alice.receipts.at(-1)).toEqual({ id, to: bob.id, state: 'failed' })
+    const error = { code: 'declined', message: expect.stringContaining('schema') }
+    await expect
+      .poll(() => alice.receipts.at(-1))
+      .toEqual({ id, to: bob.id, state: 'failed', error })
     expect([bob.messages(), bob.status()?.inbox]).toEqual([[], 0])
   })
 

@@ -168,9 +168,10 @@ describe('mail', () => {
     const error = await alice.mail
       .send('hello', { to: carol.id, timeoutMs: 1 })
       .catch((error) => error)
+    const cause = { code: 'peer-unreachable', message: expect.any(String) }
     await expect
       .poll(() => alice.receipts)
-      .toEqual([{ id: error.messageId, to: carol.id, state: 'failed' }])
+      .toEqual([{ id: error.messageId, to: carol.id, state: 'failed', error: cause }])
   })
 
   it('does not arrive if it was aborted', async () => {

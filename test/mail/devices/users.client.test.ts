@@ -159,9 +159,10 @@ it.for([
     const again = await open(ada.user.userId)
     await expect.poll(bob.texts).toEqual([...'abcd'])
     await expect.poll(() => again.states(sent[0]!.id)).toContain('handled')
+    const error = { code: 'not-found', message: expect.any(String) }
     await expect
       .poll(() => again.receipts)
-      .toContainEqual({ id: lost.id, to: undefined, ...nobody, state: 'failed' })
+      .toContainEqual({ id: lost.id, to: undefined, ...nobody, state: 'failed', error })
   },
 )
 
