@@ -8,9 +8,9 @@
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import type { LinkFrame } from '../../protocol/mail/envelope-content.ts'
 import type { Failure, NewMessage } from '../../protocol/mail/outbox/types.ts'
+import type { ChannelReceipt } from '../../protocol/mail/routing.ts'
 import type { Via } from '../core/index.ts'
 import type { DeviceReplacement } from '../users/index.ts'
-import type { StoredReceipt } from './storage.ts'
 
 export interface OutgoingMail extends Omit<NewMessage, 'bytes' | 'expiresAtMs'> {
   readonly data: Uint8Array

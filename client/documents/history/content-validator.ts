@@ -1,9 +1,15 @@
 // Applies a history's schema to the content of its messages. The channel validates only what
 // arrives, but a stored message may be older than the schema, or come from a device that has none.
 
-import type { Schema } from '../../core/index.ts'
+import { oncePerMicrotask, type Schema } from '../../core/index.ts'
 import { runSchema, type SchemaResult } from '../../core/internals.ts'
 import type { ListedMessage } from './store.ts'
+
+function throwIfInvalid({ issues }: SchemaResult): void {
+  if (issues !== undefined) {
+    throw new TypeError('history.send: the content does not match the schema', { cause: issues })
+  }
+}
 
 export class ContentValidator {
   readonly #schema: Schema<unknown> | undefined
@@ -11,10 +17,10 @@ export class ContentValidator {
   /** By the message's encoded content, so that each is validated once. */
   readonly #results = new WeakMap<Uint8Array, SchemaResult | Promise<SchemaResult>>()
 
-  /** `onLateResult` is called whenever an asynchronous schema has finished with a message. */
+  /** `onLateResult` is called when an asynchronous schema has finished with some messages. */
   constructor(schema: Schema<unknown> | undefined, onLateResult: () => void) {
     this.#schema = schema
-    this.#onLateResult = onLateResult
+    this.#onLateResult = oncePerMicrotask(onLateResult)
   }
 
   /** Returns the messages that are known to be valid, with the schema's output as their content. */
@@ -29,12 +35,13 @@ export class ContentValidator {
     })
   }
 
-  /** Rejects if the content is invalid. Such a message would be sent, but never be listed. */
-  async checkOutgoing(content: unknown): Promise<void> {
-    const { issues } = await runSchema(this.#schema, content)
-    if (issues !== undefined) {
-      throw new TypeError('history.send: the content does not match the schema', { cause: issues })
-    }
+  /**
+   * Fails if the content is invalid, because such a message would be sent but never be listed.
+   * Returns a promise only if the schema is asynchronous.
+   */
+  checkOutgoing(content: unknown): Promise<void> | void {
+    const result = runSchema(this.#schema, content)
+    return result instanceof Promise ? result.then(throwIfInvalid) : throwIfInvalid(result)
   }
 
   #validate({ encodedContent, content }: ListedMessage): SchemaResult | Promise<SchemaResult> {

@@ -132,7 +132,11 @@ export class DocumentHistory<Content> implements MailHistory<Content> {
       return this.#sendWithFiles(content, userIds)
     }
 
-    await this.#validator.checkOutgoing(content)
+    // We wait only if we must, so that the message is listed by the time that this call returns.
+    const checking = this.#validator.checkOutgoing(content)
+    if (checking instanceof Promise) {
+      await checking
+    }
 
     if (Array.isArray(options.to)) {
       await this.#sendToList(content, recipients)
@@ -147,7 +151,7 @@ export class DocumentHistory<Content> implements MailHistory<Content> {
 
     // We skip the sender, unless the message would then silently go to nobody.
     const recipients = others.length > 0 ? others : listed
-    return this.#fileOutbox.add(content, recipients, (withReferences) =>
+    return this.#fileOutbox.add(content, recipients, async (withReferences) =>
       this.#validator.checkOutgoing(withReferences),
     )
   }

@@ -95,7 +95,6 @@ export function users(room: Room, notes: SharedDocument): void {
 
   expectTypeOf(notes.peers.map(({ userId }) => userId)).toEqualTypeOf<string[]>()
   notes.on('join', (peer) => expectTypeOf(peer.userId).toBeString())
-  expectTypeOf(usePeers(notes, (peer) => peer.userId)).toEqualTypeOf<string[]>()
 }
 
 export async function documents(waypost: Waypost, game: Room<Player>): Promise<void> {
@@ -116,6 +115,7 @@ export async function documents(waypost: Waypost, game: Room<Player>): Promise<v
 export function useDocumentHooks(waypost: Waypost, game: Room<Player> | undefined): void {
   const [notes] = useDocument(waypost, 'notes')
   expectTypeOf(notes?.presence).toEqualTypeOf<Partial<Presence> | undefined>()
+  expectTypeOf(usePeers(notes, (peer) => peer.userId)).toEqualTypeOf<string[]>()
 
   const [draft] = useDocument<Caret>(waypost, { room: 'team' })
   expectTypeOf(usePeers(draft, (peer) => peer.presence)).toEqualTypeOf<
