@@ -141,7 +141,7 @@ it('says that the user is still logged in offline, before it mentions unsent wor
   for (const options of [{}, { discardUnsent: true }]) {
     await expect(signOut(tab, options)).rejects.toMatchObject({
       code: 'edge-unreachable',
-      message: 'the user is still logged in, because this device is offline',
+      message: 'could not sign out, because this device is offline',
     })
   }
 

@@ -184,8 +184,7 @@ export function requireSecret({ secret }: LoginGrant): string {
 }
 
 function changingLoginError(): WaypostError {
-  const problem =
-    'the user is still logged in, because the login handler names a new login each time'
+  const problem = 'could not sign out, because the login handler names a new login each time'
   return new WaypostError('unsupported', problem, {
     hint: 'Store the time of the login in your session, and pass that as `loggedInAt`.',
   })
@@ -196,6 +195,6 @@ function explainIfUnreachable(cause: WaypostError): never {
     throw cause
   }
 
-  const problem = `the user is still logged in, because ${cause.message}`
+  const problem = `could not sign out, because ${cause.message}`
   throw new WaypostError(cause.code, problem, { cause, hint: cause.hint ?? 'Try again online.' })
 }
