@@ -134,8 +134,10 @@ export class LiveFrames {
     }
 
     switch (kind) {
+      case 'self':
+        return this.#options.presenceSync.identifySelf(parseSender(payload))
       case 'joined':
-        return this.#handleJoin(number, payload)
+        return this.#handleJoin(number)
       case 'left':
         return this.#handleLeave(number)
       case 'edit':
@@ -211,27 +213,17 @@ export class LiveFrames {
     this.#options.presenceSync.forgetRoute(address)
   }
 
-  async #handleJoin(otherClientCount: number, payload: Uint8Array): Promise<void> {
-    this.#setOtherClientCount(otherClientCount)
-
-    // All clients get a `joined` frame when one connects. Only the newcomer's has a payload, which
-    // says how the edge identifies it. The others announce their presence for the newcomer.
-    const ownSender = parseSender(payload)
-    const areWeTheNewcomer = ownSender !== undefined
-    if (areWeTheNewcomer) {
-      this.#options.presenceSync.identifySelf(ownSender)
-    } else {
-      this.#options.presenceSync.announce()
-    }
-
-    // Sending needs the keys, which we may still be reading from the log. We wait only now, because
-    // the document counts as connected after that, and must have its own claims by then.
+  async #handleJoin(otherClientCount: number): Promise<void> {
+    // We need the keys to send anything below, and we may still be reading them from the log.
     if (this.#options.membership.keys === undefined) {
       await this.#options.logSync.idle
-      this.#options.presenceSync.announce()
     }
 
+    this.#setOtherClientCount(otherClientCount)
     this.#options.peers.setOffline(false)
+
+    // All clients get a `joined` frame when one connects, and show their presence to each other.
+    this.#options.presenceSync.announce()
     this.#sendUnloggedEdits()
     this.#sweeper.restart()
     this.#options.onChange()

@@ -69,17 +69,16 @@ export class PresenceSync {
   }
 
   /** Adopts the user and the claims with which the edge introduces this client to the others. */
-  identifySelf({ id, userId, claims }: Sender): void {
+  identifySelf(sender: Sender | undefined): void {
     const { self } = this.#peerList
 
     // We have no `self` if only the background sync has the document open. And we do not believe an
     // edge that names another id than ours.
-    if (self?.id !== id) {
-      this.announce()
+    if (self === undefined || self.id !== sender?.id) {
       return
     }
 
-    // This announces our presence too.
+    const { userId, claims } = sender
     this.#peerList.identify({ ...self, userId: userId ?? self.userId, claims })
   }
 

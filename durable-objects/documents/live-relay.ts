@@ -67,6 +67,11 @@ export class LiveRelay {
     }
   }
 
+  /** Tells a socket how the others see it. */
+  sendSelf(client: LogClient): void {
+    client.send(documentFrame('self', 0, encodeSender(client.sender())))
+  }
+
   /** Starts relaying frames to and from a socket. The others answer with their presence. */
   join(client: LogClient): void {
     client.record.getsLiveFrames = true
@@ -74,9 +79,9 @@ export class LiveRelay {
     // Everyone must introduce themselves again to the newcomer.
     this.#introduced.clear()
 
-    // The number in a `joined` frame is a count. The newcomer also learns how the others see it.
+    // The number in a `joined` frame is a count.
     const otherCount = [...this.#clients].filter(({ record }) => record.getsLiveFrames).length - 1
-    client.send(documentFrame('joined', otherCount, encodeSender(client.sender())))
+    client.send(documentFrame('joined', otherCount))
     this.#broadcast(documentFrame('joined', otherCount), client)
   }
 
@@ -92,6 +97,7 @@ export class LiveRelay {
     }
 
     // The client still gets live frames, and its next presence frame carries its new claims.
+    this.sendSelf(client)
     this.join(client)
   }
 

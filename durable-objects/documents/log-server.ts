@@ -241,6 +241,7 @@ export class LogServer {
     // `#live.join` sets `getsLiveFrames`, so a socket that lacks it has not caught up before.
     if (page.isLast && !client.record.getsLiveFrames) {
       this.#options.onFirstCatchUp?.(client)
+      this.#live.sendSelf(client)
       client.send(encodePageFrame(page))
       this.#live.join(client)
       this.#logAppender.requestCheckpointIfDue(client)

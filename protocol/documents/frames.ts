@@ -72,7 +72,7 @@ const TYPES = {
   denied: 0x91,
   /** Number: an index into `RESULTS`. Payload: the requested data, if any. */
   result: 0x92,
-  /** Number: how many other sockets there are. Payload: for the new socket, its own `Sender`. */
+  /** Number: how many other sockets there are. */
   joined: 0x93,
   /** Number: the address of the socket that has closed. */
   left: 0x94,
@@ -83,6 +83,11 @@ const TYPES = {
    * The existing shares arrive before the first page with `isLast`, and each change after it.
    */
   share: 0x96,
+  /**
+   * Payload: the socket's own `Sender`. It precedes the first page with `isLast`, so that a
+   * connected client knows its claims, and is repeated when they change.
+   */
+  self: 0x97,
 } as const
 
 /**
