@@ -120,7 +120,7 @@ it('closes an open client once its tokens are for another user, and keeps its id
   await join(await laptop.open({ identity: STORED_IDENTITY }))
 })
 
-it('says that the user is still logged in offline, before it mentions unsent work', async () => {
+it('says that it cannot sign out offline, before it mentions unsent work', async () => {
   const { waypost: bob } = await team.device('bob').open()
   const auth = async () => {
     if (!laptop.isOnline) {
