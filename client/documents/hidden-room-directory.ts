@@ -6,7 +6,7 @@
 // rights there.
 
 import { type Contact, type Endpoint, type FeatureHost, loadCode } from '../core/index.ts'
-import { getConnectivity, toContact } from '../core/internals.ts'
+import { getConnectivity } from '../core/internals.ts'
 import {
   type DirectoryListener,
   describeFromLookups,
@@ -50,10 +50,7 @@ export class HiddenRoomDirectory implements PeerDirectory {
   }
 
   describe(endpoint: Endpoint): Contact {
-    const peer = this.#present.get(endpoint.connectionId)
-    const isNamedByRoom = peer?.id === endpoint.id && peer.access !== undefined
-
-    return isNamedByRoom ? toContact(peer) : describeFromLookups(this.#options.host, endpoint)
+    return describeFromLookups(this.#options.host, endpoint)
   }
 
   /** Joins the room once another client has the document open. */

@@ -1,7 +1,9 @@
 // Tests a document's presence, and its adapter for editors, with whole clients in virtual time.
 
-import { expect, it } from 'vitest'
+import { expect, it, vi } from 'vitest'
 import { getAwareness, type SharedDocument } from '../../client/documents/index.ts'
+import { DocumentPresence } from '../../client/documents/presence.ts'
+import { PresenceSync } from '../../client/documents/presence-sync.ts'
 import type { Access } from '../../protocol/core/access/access.ts'
 import { HOUR, SECOND, startTeam, type Tab, type TabOptions } from '../sim/clients/team.ts'
 
@@ -152,17 +154,27 @@ it("an editor's awareness follows the presence, and keeps apart from its other f
 it('knows its own claims by the time that it is connected', async () => {
   const team = await startTeam()
   const claims = { role: 'editor' }
-  const [ada, bob] = [
-    await team.device('ada').open(),
-    await team.device('bob').open({ access: { claims } }),
-  ]
-  const notes = await ada.run((waypost) => team.sdk.openDocument(waypost, 'notes'))
-  await ada.run(() => notes.members.add({ userId: 'bob' }, 'write'))
+  const ada = await team.device('ada').open({ access: { claims } })
 
-  const seen = await bob.run(async (waypost) => {
-    const { state, self } = await team.sdk.openDocument(waypost, notes.url)
-    return { state, claims: self?.claims }
+  const claimsOnConnecting = await ada.run(async (waypost) => {
+    const board = await team.sdk.openDocument(waypost, { room: 'board' }, { password: 'secret' })
+    return new Promise((resolve) => board.on('state', () => resolve(board.self?.claims)))
   })
 
-  expect(seen).toEqual({ state: 'connected', claims })
+  expect(claimsOnConnecting).toEqual(claims)
+})
+
+it("does not list a linked peer until it knows that peer's user", () => {
+  const presence = new DocumentPresence()
+  const time = { nowMs: () => 0, setAlarm: vi.fn() }
+  const sync = new PresenceSync(presence, { time, isHidden: () => false }, () => {})
+  const bob = { id: 'id of bob', connectionId: 'link' }
+  presence.identify({ id: 'id of ada', connectionId: 'tab', userId: 'ada' })
+
+  sync.receive('link', bob, presence.encoded)
+  expect(presence.peers).toEqual([])
+
+  sync.setSender(1, { ...bob, userId: 'bob' })
+  sync.receive('link', bob, presence.encoded)
+  expect(presence.peers).toMatchObject([{ userId: 'bob' }])
 })
