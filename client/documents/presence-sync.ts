@@ -101,6 +101,13 @@ export class PresenceSync {
     }
 
     const sender = isEdgeRoute(route) ? from : this.#addUserFromEdge(from)
+
+    // With logins, the application may rely on `userId`, so we wait for the edge to name the peer.
+    const isNamed = sender.userId !== undefined || this.#lastSenders.has(sender.id)
+    if (!isNamed && this.#peerList.self?.userId !== undefined) {
+      return
+    }
+
     const received = { sender, encoded, presence: parsePresence(encoded) }
     this.#received.set(route, received)
     this.#showOrHide(route, received)
