@@ -2,7 +2,6 @@
 // memory.
 
 import { DatabaseSync, type SQLInputValue, type StatementSync } from 'node:sqlite'
-import { serialize } from 'node:v8'
 
 /** Like `structuredClone`, which is several times slower for the plain data that objects use. */
 export function copyValue(value: unknown): unknown {
@@ -28,6 +27,30 @@ export function copyValue(value: unknown): unknown {
   }
 
   return copy
+}
+
+/** The size of a number, and what we charge for any other value that has no length. */
+const SCALAR_BYTES = 8
+
+/**
+ * Estimates the stored size of a value. V8's `serialize` would be exact, but not reproducible: the
+ * size of a number depends on the values that its field has had earlier in the process.
+ */
+function measureValue(value: unknown): number {
+  if (typeof value === 'string') {
+    return value.length
+  }
+
+  if (ArrayBuffer.isView(value) || value instanceof ArrayBuffer) {
+    return value.byteLength
+  }
+
+  if (typeof value !== 'object' || value === null) {
+    return SCALAR_BYTES
+  }
+
+  const parts = Symbol.iterator in value ? [...(value as Iterable<unknown>)] : Object.entries(value)
+  return parts.reduce((sum: number, part) => sum + measureValue(part), 0)
 }
 
 interface Listing {
@@ -88,7 +111,7 @@ export class ObjectStorage {
   get bytes(): number {
     let bytes = 0
     for (const [key, value] of this.#values) {
-      bytes += key.length + serialize(value).length
+      bytes += key.length + measureValue(value)
     }
 
     for (const [table] of this.#query("SELECT name FROM sqlite_schema WHERE type = 'table'")) {
