@@ -6,12 +6,17 @@
 // that number. Each member has a queue in storage, which clients in other processes write to and
 // which it reads and empties. If a member's lock is free, its process has crashed, and whoever
 // notices deletes its queue. A process that is alone writes no messages.
+//
+// The election's pings and pongs continue while all processes are idle, so they bypass the queues
+// and travel as the storage's *signals*. If they were commits, a process might well be suspended in
+// the middle of one, and would then keep all others from writing.
 
 import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { SerialQueue } from '../../protocol/core/base/promises.ts'
 import { type Storage, storageBelow } from '../core/index.ts'
-import type { Processes } from '../core/internals.ts'
+import type { Processes, Signal } from '../core/internals.ts'
 import type { Changes } from './storage.ts'
+import type { TabMessage } from './tab-messages.ts'
 
 /** Maps each member's number to the id of its process. */
 const MEMBERS = 'members/'
@@ -23,6 +28,9 @@ const memberLock = (member: string) => `member ${member}`
  * older ones, as a suspended tab would.
  */
 const QUEUED_BATCHES_MAX = 1_024
+
+/** The kinds of message that are sent as signals. */
+const SIGNAL_KINDS = ['ping', 'pong'] as const
 
 /** The structured clone algorithm, as `node:v8` provides it. */
 interface Serializer {
@@ -37,32 +45,35 @@ interface Membership {
   readonly unlock: () => void
 }
 
-export interface ProcessChannelOptions<Message> {
+export interface ProcessChannelOptions {
   readonly storage: Storage
+  /** Each network has its own leader, and so its own signals. */
+  readonly network: string
   /** Clients with the same id reach each other in another way, and are skipped. */
   readonly processId: string
-  receive(message: Message): void
+  receive(message: TabMessage): void
   onFailure(problem: unknown): void
 }
 
-export class ProcessChannel<Message> {
-  readonly #options: ProcessChannelOptions<Message>
+export class ProcessChannel {
+  readonly #options: ProcessChannelOptions
   readonly #storage: Storage
-  /** Locks that all processes share, and a way to notice their commits. */
+  /** Locks and signals that all processes share, and a way to notice their commits. */
   readonly #coordination: Processes
   readonly #serializer = process.getBuiltinModule('node:v8')
   readonly #tasks = new SerialQueue()
   readonly #senderId = crypto.randomUUID()
   readonly #stopWatching: () => void
+  readonly #signals = new Map<TabMessage['kind'], Signal>()
   #membership: Membership | undefined
   /** The members that are in other processes. */
   readonly #remoteMembers = new Set<string>()
-  readonly #unsent: Message[] = []
+  readonly #unsent: TabMessage[] = []
   #nextBatch = 0
   #isClosed = false
 
   /** The client becomes a member with its first `post`, which mail makes as soon as it starts. */
-  constructor(options: ProcessChannelOptions<Message>) {
+  constructor(options: ProcessChannelOptions) {
     this.#options = options
     this.#storage = storageBelow(options.storage, 'processes/')
 
@@ -71,9 +82,15 @@ export class ProcessChannel<Message> {
 
     // Any commit by another client may have added to our queue.
     this.#stopWatching = this.#coordination.watch(() => this.#scheduleRead())
+
+    for (const kind of SIGNAL_KINDS) {
+      const name = `mail ${options.network} ${kind}`
+      const signal = this.#coordination.openSignal(name, () => options.receive({ kind }))
+      this.#signals.set(kind, signal)
+    }
   }
 
-  post(message: Message): void {
+  post(message: TabMessage): void {
     this.#unsent.push(message)
 
     // The first message schedules a flush, which also takes those that follow it.
@@ -93,6 +110,11 @@ export class ProcessChannel<Message> {
   async close(): Promise<void> {
     this.#isClosed = true
     this.#stopWatching()
+
+    for (const signal of this.#signals.values()) {
+      signal.close()
+    }
+
     await this.#tasks.settled()
 
     if (this.#membership !== undefined) {
@@ -174,7 +196,7 @@ export class ProcessChannel<Message> {
     }
 
     for (const [, bytes] of batches) {
-      for (const message of this.#serializer.deserialize(bytes) as Message[]) {
+      for (const message of this.#serializer.deserialize(bytes) as TabMessage[]) {
         this.#options.receive(message)
       }
     }
@@ -189,6 +211,17 @@ export class ProcessChannel<Message> {
       return
     }
 
+    const queued = messages.filter(({ kind }) => !this.#signals.has(kind))
+    if (queued.length > 0) {
+      await this.#addToQueues(queued)
+    }
+
+    for (const { kind } of messages) {
+      this.#signals.get(kind)?.send()
+    }
+  }
+
+  async #addToQueues(messages: readonly TabMessage[]): Promise<void> {
     const batch = this.#nextBatch++
     const bytes = this.#serializer.serialize(messages)
     const changes: Changes = new Map()

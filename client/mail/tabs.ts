@@ -51,7 +51,8 @@ function connectAcrossProcesses(
 
   // `remote` reaches the other processes. It resolves to undefined if it could not be opened.
   const onFailure = host.report.failure('reaching other processes')
-  const options = { storage: host.storage, processId: PROCESS_ID, receive, onFailure }
+  const { storage, self } = host
+  const options = { storage, network: self.network, processId: PROCESS_ID, receive, onFailure }
   const remote = loadCode(() => import('./processes.ts'))
     .then(({ ProcessChannel }) => new ProcessChannel(options))
     .catch(onFailure)

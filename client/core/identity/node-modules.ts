@@ -21,8 +21,14 @@ export interface Files {
   openSync(path: string, flags: string, mode: number): number
   closeSync(file: number): void
   readdirSync(path: string): string[]
-  statSync(path: string, options: { throwIfNoEntry: false }): { readonly ino: number } | undefined
+  statSync(path: string, options: { throwIfNoEntry: false }): FileStats | undefined
+  utimesSync(path: string, accessedAt: Date, modifiedAt: Date): void
   rmSync(path: string, options: { force: true }): void
+}
+
+interface FileStats {
+  readonly ino: number
+  readonly mtimeMs: number
 }
 
 export interface Process {

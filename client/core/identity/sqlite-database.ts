@@ -20,7 +20,7 @@ import {
 } from './database.ts'
 import { decodeIdentity, encodeIdentity } from './identity-row.ts'
 import { type Connection, type Files, type Sqlite, sqliteErrorCode } from './node-modules.ts'
-import { FileLocks, watchCommits } from './sqlite-processes.ts'
+import { FileLocks, openFileSignal, watchCommits } from './sqlite-processes.ts'
 import type { LockOptions, Processes } from './storage.ts'
 
 /** How long a call waits for the transaction of another process. */
@@ -46,6 +46,7 @@ export class SqliteDatabase implements Database {
   readonly processes: Processes = {
     watch: (onChange) => watchCommits(this.#connection, onChange),
     tryLock: (name) => this.#locks.tryAcquire(name),
+    openSignal: (name, onSignal) => openFileSignal(this.#files, this.#path, name, onSignal),
   }
   readonly #files: Files
   /** Identifies the file that we have opened, so that we notice if it is deleted or replaced. */

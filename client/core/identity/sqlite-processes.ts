@@ -1,5 +1,6 @@
 // Lets the Node processes that share an identity's SQLite file coordinate. They have no channel to
-// each other, so they lock files, and poll the database for each other's commits.
+// each other, so they lock files, and poll the database for each other's commits. They can also
+// send each other *signals*, by changing the modification time of an empty file.
 //
 // Nobody can take a file's lock from a process that has been suspended. To *steal* a lock, we
 // therefore move it to another file. A row in the database holds the lock's *generation*, which is
@@ -10,9 +11,9 @@ import { sleep } from '../../../protocol/core/base/promises.ts'
 import { type Row, wrapStorageErrors } from './database.ts'
 import { escapeName } from './file-names.ts'
 import { type Connection, type Files, type Sqlite, sqliteErrorCode } from './node-modules.ts'
-import type { LockOptions } from './storage.ts'
+import type { LockOptions, Signal } from './storage.ts'
 
-/** How often a client checks for the commits of others. The check reads no rows. */
+/** How often a client checks for the commits and signals of others. The check reads no rows. */
 const WATCH_INTERVAL_MS = 100
 /** SQLite's error code for a file that another connection has locked. */
 const BUSY_CODE = 5
@@ -152,11 +153,56 @@ function tryFileLock(DatabaseSync: Sqlite['DatabaseSync'], path: string): (() =>
   }
 }
 
+/** Calls `onSignal` soon after another client of this database sends the signal. */
+export function openFileSignal(
+  files: Files,
+  databasePath: string,
+  name: string,
+  onSignal: () => void,
+): Signal {
+  const path = `${databasePath}-signal-${escapeName(name)}`
+  const readSentAtMs = () => readModifiedAtMs(files, path)
+  let ownSentAtMs: number | undefined
+
+  const stopWatching = watchVersion(readSentAtMs, () => {
+    const sentAtMs = readSentAtMs()
+    if (sentAtMs !== undefined && sentAtMs !== ownSentAtMs) {
+      onSignal()
+    }
+  })
+
+  const send = () => {
+    files.closeSync(files.openSync(path, 'a', 0o600))
+
+    const now = new Date()
+    files.utimesSync(path, now, now)
+
+    // The file system may have rounded the time.
+    ownSentAtMs = readSentAtMs()
+  }
+
+  return { send, close: stopWatching }
+}
+
+function readModifiedAtMs(files: Files, path: string): number | undefined {
+  try {
+    return files.statSync(path, { throwIfNoEntry: false })?.mtimeMs
+  } catch {
+    // The file is out of reach, so the next attempt to send a signal gets the error.
+    return undefined
+  }
+}
+
 /** Calls `onChange` soon after another connection commits. Returns a function that stops that. */
 export function watchCommits(connection: Connection, onChange: () => void): () => void {
-  let knownVersion = readDataVersion(connection)
+  return watchVersion(() => readDataVersion(connection), onChange)
+}
+
+/** Calls `onChange` whenever the version has changed. Returns a function that stops that. */
+function watchVersion(readVersion: () => number | undefined, onChange: () => void): () => void {
+  let knownVersion = readVersion()
   const timer = setInterval(() => {
-    const version = readDataVersion(connection)
+    const version = readVersion()
     if (version !== knownVersion) {
       knownVersion = version
       onChange()

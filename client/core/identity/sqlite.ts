@@ -62,7 +62,7 @@ function directoryDevice(
       }),
     erase: (name) =>
       wrapStorageErrors('SQLite', () => {
-        // The prefix also matches the write-ahead log and the lock files.
+        // The prefix also matches the write-ahead log, and the files of locks and signals.
         const prefix = escapeName(name) + FILE_SUFFIX
         for (const file of listFiles()) {
           if (file.startsWith(prefix)) {

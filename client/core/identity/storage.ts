@@ -41,6 +41,17 @@ export interface Processes {
   watch(onChange: () => void): () => void
   /** Returns a function that releases the lock, or undefined if someone else holds it. */
   tryLock(name: string): (() => void) | undefined
+  /** Calls `onSignal` soon after another client has sent the signal with this name. */
+  openSignal(name: string, onSignal: () => void): Signal
+}
+
+/**
+ * A notification without content. Unlike a commit, it takes no lock, so a process that is suspended
+ * while sending it holds up nobody. Signals in quick succession may arrive as one.
+ */
+export interface Signal {
+  send(): void
+  close(): void
 }
 
 export interface LockOptions {
@@ -101,7 +112,7 @@ export function storageBelow(
     commit: scopeCommit((changes) => storage.commit(changes)),
     lock: (name, options) => storage.lock(folder + name, options),
     fence: async (name, onLost) => scopeCommit(await storage.fence(folder + name, onLost)),
-    // Only the locks are scoped. `watch` still reports the commits to any folder.
+    // Only the locks are scoped. All folders share their signals, and `watch` reports any commit.
     processes: processes && { ...processes, tryLock: (name) => processes.tryLock(folder + name) },
   }
 }
