@@ -203,7 +203,7 @@ export class ObjectHost extends DurableObject {
     count('wakeUps', record.label)
 
     limitStorage(ctx.storage)
-    meterStorage(ctx.storage, record)
+    meterStorage(ctx.storage, record, createCommitGuard(ctx))
     watchContext(ctx, record)
 
     this.#record = record
@@ -306,6 +306,20 @@ export class ObjectHost extends DurableObject {
       release()
     }
   }
+}
+
+/**
+ * Returns a function that makes an eviction wait until the object's writes are committed.
+ *
+ * workerd commits a moment after a write, and discards the write if it evicts the object first.
+ * Cloudflare waits ten seconds before it evicts, but our clock can skip those within that moment.
+ */
+function createCommitGuard(ctx: DurableObjectState): () => void {
+  // This is workerd's own method. The one that `watchContext` installs would bill the wait.
+  const waitUntil = ctx.waitUntil.bind(ctx)
+
+  // A failed commit resets the object, which its callers notice.
+  return () => waitUntil(Promise.allSettled([ctx.storage.sync()]))
 }
 
 function watchContext(ctx: DurableObjectState, record: ObjectRecord): void {

@@ -12,7 +12,12 @@ import { intercept } from './intercept.ts'
 /** Bills rows to the current invocation. `rows` is read later, once the count is final. */
 type Bill = (counter: 'rowsRead' | 'rowsWritten', rows: () => number) => void
 
-export function meterStorage(storage: DurableObjectStorage, object: ObjectRecord): void {
+/** `onWrite` is called after each change to the stored data. */
+export function meterStorage(
+  storage: DurableObjectStorage,
+  object: ObjectRecord,
+  onWrite: () => void,
+): void {
   const measureSize = () => {
     const bytes = storage.sql.databaseSize
 
@@ -30,6 +35,7 @@ export function meterStorage(storage: DurableObjectStorage, object: ObjectRecord
       count(counter, label, rows())
       if (counter === 'rowsWritten' && rows() > 0) {
         measureSize()
+        onWrite()
       }
     })
   }
@@ -45,6 +51,7 @@ export function meterStorage(storage: DurableObjectStorage, object: ObjectRecord
     await deleteAll()
     object.alarm = 'none'
     measureSize()
+    onWrite()
   })
 
   meterAlarm(storage, object, bill)

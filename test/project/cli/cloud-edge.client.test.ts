@@ -107,6 +107,17 @@ it('keeps sockets open across evictions and deploys, but resets an object that s
   await expect.poll(() => socket.readyState).toBe(WebSocket.CLOSED)
 })
 
+it('keeps what a timer has written just before its object hibernates', async () => {
+  await using edge = await startFixture({ cloud: { latencyMs: 0 } })
+
+  // Only about one round in twenty has the timing that puts the write at risk.
+  for (let round = 0; round < 20; round++) {
+    await get(edge, 'write-later')
+    await edge.advance(60_000)
+    expect(await get(edge, 'takeWrite')).toBe('true')
+  }
+})
+
 it('evicts objects at random', async () => {
   await using edge = await startFixture({ cloud: { evictionsPerSecond: 10 } })
   const { roundTrip } = await openSocket(edge)

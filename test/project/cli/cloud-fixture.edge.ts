@@ -48,6 +48,24 @@ export class Notes extends DurableObject<Env> {
     setTimeout(() => {}, 600_000)
   }
 
+  /** Blocks workerd for a moment, as a busy machine would. The timers that expire fire together. */
+  stallAt(atMs: number): void {
+    setTimeout(() => {
+      for (let step = 0; step < 3_000_000; step++) {
+        Math.random()
+      }
+    }, atMs - Date.now())
+  }
+
+  writeAt(atMs: number): void {
+    setTimeout(() => this.ctx.storage.kv.put('late', true), atMs - Date.now())
+  }
+
+  /** Returns false if there was no such write. */
+  takeWrite(): boolean {
+    return this.ctx.storage.kv.delete('late')
+  }
+
   hello(): void {}
 
   storeBlob(bytes: number): void {
@@ -111,8 +129,14 @@ async function answer(request: Request, env: Env, route: string): Promise<unknow
     return `${request.headers.get('CF-Connecting-IP')} ${request.cf?.country}`
   }
 
+  if (route === 'write-later') {
+    const atMs = Date.now() + 30_000
+    await env.NOTES.getByName('other').stallAt(atMs)
+    return notes.writeAt(atMs)
+  }
+
   if (route !== 'chain') {
-    return notes[route as 'write' | 'read' | 'remind' | 'linger']()
+    return notes[route as 'write' | 'read' | 'remind' | 'linger' | 'takeWrite']()
   }
 
   await Promise.all([notes.hello(), notes.hello()])
