@@ -6,10 +6,10 @@
 // copy, so they cannot leave duplicates behind.
 
 import type * as Y from 'yjs'
-import { BoundedMap } from '../../../protocol/core/base/bounded-map.ts'
+import { uploadCost } from '../../../protocol/attachments/budget.ts'
 import type { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { HOUR_MS } from '../../../protocol/core/base/units.ts'
-import type { Attachment, AttachOptions } from '../../attachments/index.ts'
+import type { Attachment } from '../../attachments/index.ts'
 import { type FeatureHost, nowMs } from '../../core/index.ts'
 import type { SharedDocument } from '../api.ts'
 import { isInterruption, runOnEveryChange } from './background-task.ts'
@@ -19,8 +19,6 @@ import type { HistoryStore } from './store.ts'
 
 /** How long we leave a file alone that the edge has refused, for example because of a quota. */
 const REFUSAL_PAUSE_MS = HOUR_MS
-/** How many damaged references we remember. Each sender can add one for each pause. */
-const DAMAGED_REFERENCES_MAX = 1_000
 
 /**
  * `fileKey` identifies a file's content, and `document` and `id` say where the edge stores it. We
@@ -28,25 +26,40 @@ const DAMAGED_REFERENCES_MAX = 1_000
  */
 const pauseKeyOf = (file: Attachment) => `${file.document} ${file.id} ${fileKey(file)}`
 
+/**
+ * Like `document.attach()`, but the edge refuses the file if the user or other senders need the
+ * budget. `senderBytes` is the storage that its sender's other files take.
+ */
+export type AttachReceived = (file: Attachment, senderBytes: number) => Promise<Attachment>
+
+/** Until this time, we skip a sender's files of at least this size. */
+interface SenderPause {
+  readonly fileBytesMin: number
+  readonly untilMs: number
+}
+
 export class FileCopies {
   readonly #host: FeatureHost
   readonly #document: SharedDocument
   readonly #store: HistoryStore
+  readonly #attachReceived: AttachReceived
   /** The copies that any of the user's devices has made, by `fileKey`. */
-  readonly #copies: Y.Map<MessageFile>
+  readonly #copies: Y.Map<PlannedFile>
   readonly #pausedUntilMs = new Map<string, number>()
-  /** The size of the last received file that did not fit the budget, and when to try again. */
-  #shortage = { fileBytes: 0, untilMs: -Infinity }
-  /** By the user id of a sender whose file has not matched its reference. */
-  readonly #distrustedUntilMs = new Map<string | undefined, number>()
-  /** The received references that have not matched their files, by `pauseKeyOf`. */
-  readonly #damaged = new BoundedMap<string, true>(DAMAGED_REFERENCES_MAX)
+  /** By the sender's user id. */
+  readonly #senderPauses = new Map<string | undefined, SenderPause>()
 
-  constructor(host: FeatureHost, document: SharedDocument, store: HistoryStore) {
+  constructor(
+    host: FeatureHost,
+    document: SharedDocument,
+    store: HistoryStore,
+    attachReceived: AttachReceived,
+  ) {
     this.#host = host
     this.#document = document
     this.#store = store
-    this.#copies = document.doc.getMap<MessageFile>('copies')
+    this.#attachReceived = attachReceived
+    this.#copies = document.doc.getMap<PlannedFile>('copies')
 
     // `#update` runs now, after each edit of the history, and after a failure.
     runOnEveryChange(host, document, 'keeping files', () => this.#update())
@@ -70,7 +83,7 @@ export class FileCopies {
     const plan = planCopies(this.#store.list(), { historyId: this.#document.id, hasCopy })
 
     for (const own of plan.own) {
-      await this.#attempt(own.file, () => this.#copy(own, { optional: false }))
+      await this.#attempt(own.file, () => this.#copy(own, () => this.#document.attach(own.file)))
     }
 
     for (const received of plan.received) {
@@ -79,42 +92,49 @@ export class FileCopies {
   }
 
   /**
-   * Once a file does not fit the budget, we skip for a while all files that are no smaller, which
-   * saves a request for each. A damaged file has cost a download, so we then skip those of its
-   * sender, who could otherwise forge any number of references. We never retry the damaged one,
-   * because it would renew that pause before the sender's older files had their turn.
+   * Once a file does not fit the budget, we skip for a while its sender's files that are no
+   * smaller, which saves a request for each. A damaged file has cost a download, so we then skip
+   * all files of its sender, who could otherwise forge any number of references. The history
+   * records the damaged one, because a retry would renew that pause before older files had a turn.
    */
   async #copyReceived(received: PlannedFile): Promise<void> {
-    const fileBytes = received.file.size
-    const isTooLarge = fileBytes >= this.#shortage.fileBytes && nowMs() < this.#shortage.untilMs
-    const isDistrusted = nowMs() < (this.#distrustedUntilMs.get(received.userId) ?? 0)
-    const isDamaged = this.#damaged.has(pauseKeyOf(received.file))
-    if (isTooLarge || isDistrusted || isDamaged) {
+    const { file, messageKey, userId } = received
+    const pause = this.#senderPauses.get(userId)
+    const isPaused =
+      pause !== undefined && file.size >= pause.fileBytesMin && nowMs() < pause.untilMs
+    if (isPaused) {
       return
     }
 
     try {
-      await this.#copy(received, { optional: true })
+      await this.#copy(received, () => this.#attachReceived(file, this.#getSenderBytes(userId)))
     } catch (error) {
       const { code } = error as WaypostError
       const untilMs = nowMs() + REFUSAL_PAUSE_MS
 
       if (code === 'damaged') {
-        this.#damaged.set(pauseKeyOf(received.file), true)
-        this.#distrustedUntilMs.set(received.userId, untilMs)
+        this.#store.markDamaged(messageKey, file)
+        this.#senderPauses.set(userId, { fileBytesMin: 0, untilMs })
       } else if (code === 'quota' && !isInterruption(error)) {
-        this.#shortage = { fileBytes, untilMs }
+        this.#senderPauses.set(userId, { fileBytesMin: file.size, untilMs })
       }
 
       throw error
     }
   }
 
-  async #copy({ file, messageKey }: MessageFile, options: AttachOptions): Promise<void> {
+  /** Returns the storage that the copies of this sender's files take. */
+  #getSenderBytes(sender: string | undefined): number {
+    return [...this.#copies.values()]
+      .filter(({ userId, isOwn }) => !isOwn && userId === sender)
+      .reduce((sum, { file }) => sum + uploadCost(file.size).bytes, 0)
+  }
+
+  async #copy(planned: PlannedFile, attach: () => Promise<Attachment>): Promise<void> {
     // A file that is in several messages is planned once for each of them.
-    if (!this.#copies.has(fileKey(file))) {
-      const copy = await this.#document.attach(file, options)
-      this.#copies.set(fileKey(file), { file: copy, messageKey })
+    const key = fileKey(planned.file)
+    if (!this.#copies.has(key)) {
+      this.#copies.set(key, { ...planned, file: await attach() })
     }
   }
 
