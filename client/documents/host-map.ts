@@ -8,9 +8,12 @@
 //
 // The terms of different rooms say nothing about which write came first, so the standing writes of
 // several rooms are ordered by their `revision` instead.
+//
+// A modified client can put anything into the array. That must neither break reading, nor keep
+// later hosts from writing.
 
 import type { Array as YArray } from 'yjs'
-import { decodeCbor, encodeCbor } from '../../protocol/core/base/cbor.ts'
+import { encodeCbor, tryDecodeCbor } from '../../protocol/core/base/cbor.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { Listeners, type Room } from '../core/index.ts'
 import type { HostMap, SharedDocument } from './api.ts'
@@ -24,6 +27,12 @@ interface Write {
   /** Encoded as CBOR. A deletion has none, and is kept so that it overrules an earlier host too. */
   readonly value: Uint8Array | undefined
 }
+
+/**
+ * A term is the edge's time at which a host connected, and the edge lets it run this far ahead of
+ * its clock (protocol/core/room/server/room-state.ts). A term beyond that has been forged.
+ */
+const TERM_LEAD_MAX_MS = 60_000
 
 /**
  * Returns a map that everyone can read, and that only the room's host can write. It is stored in
@@ -41,29 +50,40 @@ interface Write {
  * if (room.host.isSelf) winners.set('round 1', 'ada')
  */
 export function hostMap<T>(
-  room: { readonly name: string; readonly host: Pick<Room['host'], 'isSelf' | 'term'> },
+  room: Pick<Room, 'name' | 'now'> & { readonly host: Pick<Room['host'], 'isSelf' | 'term'> },
   { doc }: Pick<SharedDocument, 'doc'>,
   name: string,
 ): HostMap<T> {
-  const writes = doc.getArray<Write>(name)
-  const writesTo = (key: string) => writes.toArray().filter((write) => write.key === key)
+  const writes = doc.getArray<unknown>(name)
+  const writesTo = (key: string) => listWrites(writes).filter((write) => write.key === key)
   const read = (from: Write[]) => readValues(from) as Map<string, T>
 
   const write = (key: string, value: Uint8Array | undefined) => {
     const { isSelf, term } = room.host
-    const earlier = writesTo(key)
-
-    const isReplaced = earlier.some((other) => other.room === room.name && other.term > term)
-    if (!isSelf || isReplaced) {
+    if (!isSelf) {
       throw new WaypostError('not-allowed', `hostMap: only the host may write to '${name}'`, {
         hint: 'Check `room.host.isSelf` first, or send the change to `room.host`.',
       })
     }
 
-    const revision = Math.max(0, ...earlier.map((other) => other.revision)) + 1
+    const earlier = writesTo(key)
+    const isRival = (other: Write) => other.key === key && other.room === room.name
+    const possibleTermMax = room.now() + TERM_LEAD_MAX_MS
+
+    const isByLaterHost = (other: Write) => other.term > term && other.term <= possibleTermMax
+    if (earlier.filter(isRival).some(isByLaterHost)) {
+      const message = `hostMap: a later host has written '${key}' in '${name}'`
+      throw new WaypostError('not-allowed', message, {
+        hint: 'Wait for the `host` event. If none comes, the write was forged, so join again.',
+      })
+    }
+
+    const revision = earlier.reduce((highest, other) => Math.max(highest, other.revision), 0) + 1
+    const others = listWrites(writes).filter((other) => !isRival(other))
+
     doc.transact(() => {
+      keepOnly(writes, findStanding(others))
       writes.push([{ key, room: room.name, term, revision, value }])
-      removeOverruled(writes)
     })
   }
 
@@ -72,10 +92,26 @@ export function hostMap<T>(
     has: (key) => read(writesTo(key)).has(key),
     set: (key, value) => write(key, encodeCbor([value], 'set: value')),
     delete: (key) => write(key, undefined),
-    entries: () => [...read(writes.toArray())],
-    values: () => [...read(writes.toArray()).values()],
+    entries: () => [...read(listWrites(writes))],
+    values: () => [...read(listWrites(writes)).values()],
     on: createOn(writes),
   }
+}
+
+function listWrites(writes: YArray<unknown>): Write[] {
+  return writes.toArray().filter(isWrite)
+}
+
+function isWrite(element: unknown): element is Write {
+  const { key, room, term, revision, value } = (element ?? {}) as Partial<Write>
+
+  return (
+    typeof key === 'string' &&
+    typeof room === 'string' &&
+    Number.isFinite(term) &&
+    Number.isFinite(revision) &&
+    (value === undefined || value instanceof Uint8Array)
+  )
 }
 
 /** Returns each room's last write to each key under its highest term. */
@@ -99,29 +135,30 @@ function readValues(writes: Write[]): Map<string, unknown> {
 
   const values = new Map<string, unknown>()
   for (const { key, value } of oldestFirst) {
-    if (value === undefined) {
+    // A malformed value counts as a deletion.
+    const decoded = value === undefined ? [] : tryDecodeCbor(value)
+    if (decoded.length === 0) {
       values.delete(key)
     } else {
-      values.set(key, decodeCbor(value)[0])
+      values.set(key, decoded[0])
     }
   }
 
   return values
 }
 
-function removeOverruled(writes: YArray<Write>): void {
-  const all = writes.toArray()
-  const standing = new Set(findStanding(all))
+function keepOnly(writes: YArray<unknown>, standing: Write[]): void {
+  const kept = new Set<unknown>(standing)
 
-  for (const [index, write] of [...all.entries()].reverse()) {
-    if (!standing.has(write)) {
+  for (const [index, element] of [...writes.toArray().entries()].reverse()) {
+    if (!kept.has(element)) {
       writes.delete(index)
     }
   }
 }
 
 /** Observes the array only while there are listeners, because a document can outlive many maps. */
-function createOn(writes: YArray<Write>): HostMap<unknown>['on'] {
+function createOn(writes: YArray<unknown>): HostMap<unknown>['on'] {
   const listeners = new Listeners<{ change(): void }>('hostMap', ['change'])
   const emitChange = () => listeners.emit('change')
   let isObserving = false

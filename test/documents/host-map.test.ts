@@ -5,12 +5,14 @@ import * as Y from 'yjs'
 import type { Room } from '../../client/core/index.ts'
 import { hostMap } from '../../client/documents/index.ts'
 
+const NOW_MS = 1_000
+
 function player(term: number, { name = 'table', isSelf = true, clientID = term } = {}) {
   const doc = new Y.Doc()
   doc.clientID = clientID
-  const room = { name, host: { term, isSelf } } as Room
+  const room = { name, host: { term, isSelf }, now: () => NOW_MS } as Room
 
-  return { doc, map: hostMap<string>(room, { doc }, 'winners') }
+  return { doc, room, map: hostMap<string>(room, { doc }, 'winners') }
 }
 
 function merge(...players: { doc: Y.Doc }[]): void {
@@ -44,6 +46,64 @@ it('refuses a write by a player, and by a host that can see that it has been rep
   const refusal = expect.objectContaining({ code: 'not-allowed' })
   expect(() => guest.map.set('coin', 'cy')).toThrow(refusal)
   expect(() => earlier.map.delete('coin')).toThrow(refusal)
+  expect(() => earlier.map.delete('coin')).toThrow("a later host has written 'coin' in 'winners'")
+})
+
+it('lets the host replace a write whose term lies in the future', () => {
+  const [host, forger] = [player(10), player(Number.MAX_SAFE_INTEGER, { clientID: 1 })]
+  forger.map.set('coin', 'forged')
+  merge(host, forger)
+
+  host.map.set('coin', 'ada')
+  merge(host, forger)
+
+  expect([host.map.get('coin'), forger.map.get('coin')]).toEqual(['ada', 'ada'])
+})
+
+const FORGED = { key: 'coin', room: 'other', term: 1, revision: 1, value: undefined }
+
+it.each([
+  null,
+  'text',
+  { ...FORGED, key: 7, value: Uint8Array.of(1) },
+  { ...FORGED, room: 1n },
+  { ...FORGED, room: 'table', term: 'late' },
+  { ...FORGED, revision: 1n },
+  { ...FORGED, revision: Number.NaN },
+  { ...FORGED, revision: Number.MAX_VALUE },
+  { ...FORGED, value: 'text' },
+  { ...FORGED, value: Uint8Array.of(0xff) },
+])('can still be read and written after a modified client has added %o', (element) => {
+  const [host, forger] = [player(10), player(20)]
+  forger.doc.getArray('winners').push([element])
+  merge(host, forger)
+  expect(host.map.entries()).toEqual([])
+
+  host.map.set('coin', 'ada')
+  expect(host.map.entries()).toEqual([['coin', 'ada']])
+})
+
+it('keeps values in agreement under one key, when a replaced host has played on', () => {
+  const [replaced, successor] = [player(10), player(20)]
+  const open = ({ room, doc }: typeof replaced) =>
+    hostMap<{ round: number; winners: string[] }>(room, { doc }, 'state')
+
+  const win = (host: typeof replaced, winner: string) => {
+    const { round, winners } = open(host).get('game') ?? { round: 1, winners: [] }
+    open(host).set('game', { round: round + 1, winners: [...winners, winner] })
+  }
+
+  win(replaced, 'bob')
+  merge(replaced, successor)
+  for (const host of [replaced, replaced, replaced, successor]) {
+    win(host, host === replaced ? 'ada' : 'bob')
+  }
+
+  merge(replaced, successor)
+  win(successor, 'cy')
+
+  expect(open(replaced).get('game')).toEqual({ round: 3, winners: ['bob', 'bob'] })
+  expect(open(successor).get('game')).toEqual({ round: 4, winners: ['bob', 'bob', 'cy'] })
 })
 
 it('does not compare the terms of different rooms, and still overrules a replaced host', () => {
