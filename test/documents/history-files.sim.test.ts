@@ -64,6 +64,30 @@ it('lists a file that is written offline, and sends it after a crash, once', asy
   expect(await bob.download()).toMatchObject({ type: 'image/png', size: 600_000 })
 })
 
+it.each([
+  { ttlMs: MINUTE, state: 'expired' },
+  { ttlMs: 6 * MINUTE, state: 'expired' },
+  { ttlMs: DAY, state: 'delivered' },
+])('counts the wait for the upload towards a `ttlMs` of $ttlMs', async ({ ttlMs, state }) => {
+  const [ada, bob] = [await open('ada'), await open('bob')]
+  await team.advance(MINUTE)
+  await bob.tab.run((waypost) => waypost.close())
+  ada.tab.device.goOffline()
+  const content = { text: 'Look', file: createFile() }
+  await ada.tab.run(() => ada.history.send(content, { to: { userId: 'bob' }, ttlMs }))
+
+  await team.advance(4 * MINUTE)
+  ada.tab.device.goOnline()
+  await team.advance(4 * MINUTE)
+  expect(ada.states()).toEqual([state === 'delivered' ? 'sent' : 'expired'])
+
+  const returned = await open('bob')
+  await team.advance(MINUTE)
+
+  expect(ada.states()).toEqual([state])
+  expect(returned.states()).toEqual(state === 'delivered' ? ['unread'] : [])
+})
+
 it('lists a message once if its sender crashes after it has left', async () => {
   const [ada, bob] = [await open('ada'), await open('bob')]
   await ada.send(createFile(), 'bob')

@@ -88,6 +88,36 @@ it('rejects a message that cannot be sent, and lists it as failed', async () => 
   expect(ada.history.messages[0]?.error?.code).toBe('not-found')
 })
 
+it('lets a message expire after its `ttlMs`, and lists none whose `ttlMs` is invalid', async () => {
+  const [ada, bob] = [await open('ada'), await open('bob')]
+  await team.advance(MINUTE)
+  await bob.tab.run((waypost) => waypost.close())
+  const send = (ttlMs: number) =>
+    ada.tab.run(() => ada.history.send('Play?', { to: { userId: 'bob' }, ttlMs }))
+
+  await send(MINUTE)
+  await team.advance(5 * MINUTE)
+  const returned = await open('bob')
+  await team.advance(MINUTE)
+  expect(returned.history.messages).toEqual([])
+
+  await expect(send(0)).rejects.toThrow('ttlMs must be more than 0')
+  expect(linesOf(ada.history)).toEqual(['to bob: Play? (expired)'])
+})
+
+it('invites a player to a private match, as the guide to games describes', async () => {
+  const [ada, bob] = [await open('ada'), await open('bob')]
+  const [name, password] = [`match/${crypto.randomUUID()}`, crypto.randomUUID()]
+  const match = await ada.tab.run((waypost) => waypost.join(name, { password }))
+
+  await ada.send(JSON.stringify({ name, password }), 'bob')
+  await team.until(() => bob.history.messages.length > 0)
+  const invite = JSON.parse(bob.history.messages[0]?.content ?? '')
+  await bob.tab.run((waypost) => waypost.join(invite.name, { password: invite.password }))
+
+  await team.until(() => match.peers[0]?.userId === 'bob')
+})
+
 it('lists one conversation, and counts the unread messages of each user', async () => {
   const [ada, bob, cy] = [await open('ada'), await open('bob'), await open('cy')]
   await bob.send('Lunch?', 'ada')

@@ -78,7 +78,7 @@ export interface MailHistory<Content = unknown> extends Pick<Handle, 'state' | '
    *
    * The content may have a `File` or a `Blob` in its objects and arrays, up to four levels deep.
    * The message is then listed, and the call resolves, only once this device has encrypted and
-   * stored the files. It is sent after their upload.
+   * stored the files. It is sent after their upload, which counts towards its `ttlMs`.
    *
    * @throws {WaypostError} the errors of `channel.send()`. The message is then listed as `failed`.
    * With files, it throws only `too-large` above 64 MiB, and `storage-failed`.
@@ -89,7 +89,10 @@ export interface MailHistory<Content = unknown> extends Pick<Handle, 'state' | '
    */
   send(
     content: OutgoingContent<Content>,
-    options: { readonly to: { readonly userId: string } | readonly { readonly userId: string }[] },
+    options: {
+      readonly to: { readonly userId: string } | readonly { readonly userId: string }[]
+      readonly ttlMs?: number
+    },
   ): Promise<void>
   /**
    * Marks the messages from a user as read, on all devices. Their sender is not told. On a closed

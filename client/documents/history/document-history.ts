@@ -6,8 +6,10 @@
 // files, and file-copies.ts keeps those files from expiring.
 
 import type { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { MAIL_TTL_MAX_MS } from '../../../protocol/mail/limits.ts'
 import {
   type Channel,
+  checkDuration,
   type FeatureHost,
   type Handle,
   Listeners,
@@ -21,7 +23,7 @@ import type { OpenedDocument } from '../sync-engine.ts'
 import type { HistoryMessage, MailHistory, MailHistoryEvents } from './api.ts'
 import { findFiles, isBlob, isReference, replaceFiles } from './content-files.ts'
 import { type AttachReceived, FileCopies } from './file-copies.ts'
-import { FileOutbox, ignoreIfSentLater } from './file-outbox.ts'
+import { FileOutbox, ignoreIfSentLater, mailToUser } from './file-outbox.ts'
 import { recordChannel } from './recorder.ts'
 import { withoutStamp } from './stamps.ts'
 import { HistoryStore, type ListedMessage } from './store.ts'
@@ -29,6 +31,8 @@ import { HistoryStore, type ListedMessage } from './store.ts'
 interface User {
   readonly userId: string
 }
+
+type SendOptions = Parameters<MailHistory['send']>[1]
 
 /** What the application sees. It is built when it is first read after a change. */
 type Snapshot<Content> = Pick<MailHistory<Content>, 'messages' | 'unread'>
@@ -108,44 +112,40 @@ export class DocumentHistory<Content> implements MailHistory<Content> {
     return this.messages.filter((message) => message.userId === userId)
   }
 
-  async send(content: unknown, options: { readonly to: User | readonly User[] }): Promise<void> {
+  async send(content: unknown, options: SendOptions): Promise<void> {
     const recipients = [options?.to].flat()
     if (recipients.some((recipient) => typeof recipient?.userId !== 'string')) {
       throw new TypeError('history.send: `to` must be { userId }, or a list of them')
     }
 
+    const { to, ttlMs } = options
+    checkDuration('history.send: ttlMs', ttlMs, MAIL_TTL_MAX_MS)
     this.#document.signal.throwIfAborted()
+
+    // The message gets into the history through `recordChannel`, which sees every `send()`.
+    const sendTo = (user: To) =>
+      mailToUser(this.#channel, content, (user as User).userId, ttlMs)
+        .catch(ignoreIfSentLater)
+        .catch(ignoreIfDeleted)
 
     const userIds = recipients.map(({ userId }) => userId)
     if (findFiles(content, isBlob).length > 0) {
-      await this.#sendWithFiles(content, userIds)
-    } else if (Array.isArray(options.to)) {
-      await this.#sendToList(content, recipients)
+      await this.#sendWithFiles(content, userIds, ttlMs)
+    } else if (Array.isArray(to)) {
+      // This skips the sender, and rejects with one error that lists the recipients who failed.
+      const isSelf = (user: To) => (user as User).userId === this.#host.waypost.userId
+      await sendToEach(recipients, sendTo, isSelf)
     } else {
-      await this.#sendPlain(content, options.to as User)
+      await sendTo(to as User)
     }
   }
 
-  #sendWithFiles(content: unknown, userIds: readonly string[]): Promise<void> {
+  #sendWithFiles(content: unknown, userIds: readonly string[], ttlMs?: number): Promise<void> {
     const listed = [...new Set(userIds)]
     const others = listed.filter((userId) => userId !== this.#host.waypost.userId)
 
     // We skip the sender, unless the message would then silently go to nobody.
-    return this.#fileOutbox.add(content, others.length > 0 ? others : listed)
-  }
-
-  /** Skips the sender too, and rejects with one error that lists the recipients who have failed. */
-  #sendToList(content: unknown, recipients: readonly User[]): Promise<unknown> {
-    const isSelf = (user: To) => (user as User).userId === this.#host.waypost.userId
-    return sendToEach(recipients, (user) => this.#sendPlain(content, user as User), isSelf)
-  }
-
-  /** The message gets into the history through `recordChannel`, which sees every `send()`. */
-  #sendPlain(content: unknown, { userId }: User): Promise<unknown> {
-    return this.#channel
-      .send(content, { to: { userId } })
-      .catch(ignoreIfSentLater)
-      .catch(ignoreIfDeleted)
+    return this.#fileOutbox.add(content, others.length > 0 ? others : listed, ttlMs)
   }
 
   markRead(userId: string | undefined): void {

@@ -23,6 +23,8 @@ interface MessageNote {
   readonly content: unknown
   readonly userIds: readonly string[]
   readonly writtenAtMs: number
+  /** Counted from `writtenAtMs`. */
+  readonly ttlMs: number | undefined
 }
 
 type QueuedMessage = QueueEntry<MessageNote>
@@ -41,6 +43,12 @@ export function ignoreIfSentLater(error: WaypostError): void {
   if (error.messageId === undefined) {
     throw error
   }
+}
+
+/** Without a `ttlMs`, the mail waits for as long as the channel's default allows. */
+export function mailToUser(channel: Channel, content: unknown, userId: string, ttlMs?: number) {
+  const to = { userId }
+  return channel.send(content, ttlMs === undefined ? { to } : { to, ttlMs })
 }
 
 export class FileOutbox {
@@ -70,7 +78,7 @@ export class FileOutbox {
   }
 
   /** Resolves when the message and its files are stored on this device. */
-  async add(content: unknown, userIds: readonly string[]): Promise<void> {
+  async add(content: unknown, userIds: readonly string[], ttlMs?: number): Promise<void> {
     const writtenAtMs = wallClockMs()
     const files = findFiles(content, isBlob)
 
@@ -84,6 +92,7 @@ export class FileOutbox {
       content: replaceFiles(content, isBlob, (file) => references.get(file)),
       userIds,
       writtenAtMs,
+      ttlMs,
     }))
 
     // This is an edit of the history, so it also triggers `#sendAll`.
@@ -160,11 +169,18 @@ export class FileOutbox {
   }
 
   async #mail(message: QueuedMessage, userId: string): Promise<void> {
-    const { content, writtenAtMs } = message.note
+    const { content, writtenAtMs, ttlMs } = message.note
     const stamped = stampContent(content, { id: message.id, writtenAtMs })
     this.#document.signal.throwIfAborted()
 
-    const sending = this.#channel.send(stamped, { to: { userId } })
+    const waitedMs = Math.max(0, wallClockMs() - writtenAtMs)
+    const remainingMs = ttlMs === undefined ? undefined : ttlMs - waitedMs
+    if (remainingMs !== undefined && remainingMs <= 0) {
+      this.#store.markExpired(keyOf(message, userId))
+      return
+    }
+
+    const sending = mailToUser(this.#channel, stamped, userId, remainingMs)
     this.#store.setMailId(keyOf(message, userId), sending.id)
     await sending.catch(ignoreIfSentLater)
   }

@@ -66,7 +66,7 @@ export class HistoryStore {
   readonly #messages: Y.Map<StoredMessage>
   /**
    * Holds two kinds of state:
-   * - under a message's key, `read`, or `failed` if we could not send it;
+   * - under a message's key, `read`, or `failed` or `expired` if we could not send it;
    * - under a `sentKey`, the mail's receipt: `delivered`, `failed` or `expired`.
    */
   readonly #states: Y.Map<State>
@@ -180,6 +180,13 @@ export class HistoryStore {
     if (!this.isDeleted(key)) {
       const knownIds = this.#damagedIds.get(key) ?? []
       this.#damagedIds.set(key, [...knownIds, id])
+    }
+  }
+
+  /** Records that a queued message ran out of time before it could be mailed. */
+  markExpired(key: string): void {
+    if (!this.isDeleted(key)) {
+      this.#states.set(key, 'expired')
     }
   }
 
