@@ -30,7 +30,7 @@ export interface Room<Presence extends object = AnyPresence>
   /** Everyone else who is here, with their presence. Each change produces a new array. */
   readonly peers: readonly RoomPeer<Presence>[]
   /** `self`, followed by `peers`. Each read returns a new array. */
-  readonly everyone: readonly ((RoomSelf<Presence> & DeclaredUser) | RoomPeer<Presence>)[]
+  readonly everyone: readonly (Room<Presence>['self'] | RoomPeer<Presence>)[]
   /**
    * Your server's connections to the room. Your server joins briefly for `backend.send()`, and can
    * then read the room's messages like any member. It is not in `peers` and never becomes the host.
@@ -42,8 +42,8 @@ export interface Room<Presence extends object = AnyPresence>
    * Their `userId` is what the edge claims, and has not been verified.
    */
   readonly unapproved: readonly Pick<Peer, 'id' | 'connectionId' | 'userId'>[]
-  /** You, as the other peers see you. Each change produces a new object. */
-  readonly self: RoomSelf<Presence> & DeclaredUser
+  /** Your own entry, with the room's `state`. Each change produces a new object. */
+  readonly self: RoomSelf<Presence> & DeclaredUser & Pick<Handle, 'state'>
   /**
    * The peer that has been connected to the room for the longest time, which may be you. Let it do
    * whatever only one peer should do, such as running a game. The `host` event reports changes.

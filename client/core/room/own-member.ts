@@ -1,12 +1,19 @@
 // This client as a member of one room: its ids, its user and its presence.
 
-import type { KnownMember, Roster } from '../../../protocol/core/room/client/roster.ts'
-import type { Fields, Room } from '../api.ts'
+import type { KnownMember } from '../../../protocol/core/room/client/roster.ts'
+import type { Fields, HandleState, Room } from '../api.ts'
 import type { Endpoint } from '../base/endpoint.ts'
 import { mergePresence } from '../base/presence.ts'
+import type { RoomConnection } from './room-connection.ts'
 import type { FramesClient } from './sealed-frames.ts'
 
 type Snapshot = Room<Fields>['self']
+
+interface OwnMemberView {
+  readonly state: HandleState
+  /** Its list of members also has our own user and rights. */
+  readonly connection: RoomConnection
+}
 
 export class OwnMember {
   presence: Fields = {}
@@ -14,35 +21,39 @@ export class OwnMember {
   presenceVersion = 0
   /** The members that have confirmed a message which carried our current presence. */
   knowOurPresence = new WeakSet<KnownMember>()
+  readonly #view: OwnMemberView
   readonly #client: FramesClient
-  /** The edge's list of members, which also has our own user and rights. */
-  readonly #roster: Roster
   #snapshot: Snapshot | undefined
 
-  constructor(client: FramesClient, roster: Roster) {
+  constructor(view: OwnMemberView, client: FramesClient) {
+    this.#view = view
     this.#client = client
-    this.#roster = roster
   }
 
   get endpoint(): Endpoint {
     const { id, connectionId } = this.#client.parts.identity
-    return { id, connectionId, access: this.#roster.access.get(connectionId) }
+    const { roster } = this.#view.connection.machine
+    return { id, connectionId, access: roster.access.get(connectionId) }
   }
 
   /** The value of `room.self`. It is a new object only after a change, so that React detects it. */
   get snapshot(): Snapshot {
     const { presence } = this
+    const { state } = this.#view
     const { id, connectionId, access } = this.endpoint
     const { userId, claims } = access ?? {}
 
     const last = this.#snapshot
     const isUnchanged =
-      last?.presence === presence && last.userId === userId && last.claims === claims
+      last?.presence === presence &&
+      last.state === state &&
+      last.userId === userId &&
+      last.claims === claims
     if (isUnchanged) {
       return last
     }
 
-    this.#snapshot = { id, connectionId, userId, claims, presence } as Snapshot
+    this.#snapshot = { id, connectionId, userId, claims, state, presence } as Snapshot
     return this.#snapshot
   }
 

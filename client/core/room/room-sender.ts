@@ -39,6 +39,7 @@ export interface SenderServices extends ClientServices {
 export interface SendingView {
   readonly name: string
   readonly state: HandleState
+  readonly shared: { closedError(): Error }
   readonly connection: RoomConnection
   readonly self: OwnMember
   readonly members: MemberList
@@ -47,7 +48,6 @@ export interface SendingView {
   readonly gate: Pick<MessageGate, 'reportMissed'>
   /** Sends to everyone without acknowledgements, as often as the room's rate limit allows. */
   broadcast(bytes: Uint8Array): void
-  throwIfClosed(): void
 }
 
 /** The `ChannelOwner` of a room: its channels call this class to reach the members. */
@@ -64,7 +64,7 @@ export class RoomSender implements ChannelOwner {
   }
 
   async send(bytes: Uint8Array, { to, ...options }: OwnerSendOptions): Promise<Via> {
-    this.#view.throwIfClosed()
+    this.#throwIfClosed()
 
     const timedOptions = { ...options, timeoutMs: options.timeoutMs ?? DEFAULT_TIMEOUT_MS }
     if (to !== undefined && this.findOwnEndpoint(to)) {
@@ -128,7 +128,7 @@ export class RoomSender implements ChannelOwner {
   async #sendToSelf(bytes: Uint8Array, options: TimedOptions): Promise<Via> {
     // Listeners must not run before the call that sends to them has returned.
     await Promise.resolve()
-    this.#view.throwIfClosed()
+    this.#throwIfClosed()
 
     const { connection, self, channels } = this.#view
     const outcome = Promise.withResolvers<Via>()
@@ -181,7 +181,7 @@ export class RoomSender implements ChannelOwner {
 
   /** Returns all other members, or undefined if we do not know them at the moment. */
   listEveryone(): readonly Endpoint[] | undefined {
-    this.#view.throwIfClosed()
+    this.#throwIfClosed()
 
     // While we are reconnecting, an empty list does not mean that the room is empty.
     const { current } = this.#view.members
@@ -195,7 +195,7 @@ export class RoomSender implements ChannelOwner {
   }
 
   #requireRecipients(to: To): readonly KnownMember[] {
-    this.#view.throwIfClosed()
+    this.#throwIfClosed()
     return requireRecipients(this.#view, to)
   }
 
@@ -227,5 +227,11 @@ export class RoomSender implements ChannelOwner {
 
   dropped(reason: DropReason): void {
     this.#client.dropped(reason)
+  }
+
+  #throwIfClosed(): void {
+    if (this.#view.state === 'closed') {
+      throw this.#view.shared.closedError()
+    }
   }
 }

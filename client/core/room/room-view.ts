@@ -96,7 +96,7 @@ export class RoomView implements ApplicationView {
     this.#client = client
     this.shared = new SharedResource(`the room '${name}'`, ROOM_EVENTS, () => this.close())
 
-    this.self = new OwnMember(client, connection.machine.roster)
+    this.self = new OwnMember(this, client)
     this.members = new MemberList(client.links, this.#machine)
     this.tracker = new MemberTracker(this, client)
     this.hostTracker = new HostTracker(connection, this.self, {
@@ -408,12 +408,6 @@ export class RoomView implements ApplicationView {
     const leaving = this.activeRoom.leave(Promise.all([this.delivery.flush(), sending]))
     this.stateChanged('closed', error)
     await leaving
-  }
-
-  throwIfClosed(): void {
-    if (this.state === 'closed') {
-      throw this.shared.closedError()
-    }
   }
 
   #onClosed(error: WaypostError): void {

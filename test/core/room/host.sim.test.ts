@@ -241,6 +241,17 @@ it('shows the current presence of the host, and lists everyone', async () => {
   expect(bobs.everyone.map(({ userId }) => userId)).toEqual(['bob', 'ada'])
 })
 
+it('gives our own entry the state of the room', async () => {
+  const { team, ada, adas } = await startGame()
+  expect(adas.everyone.map(({ state }) => state)).toEqual(['connected', 'connected'])
+
+  ada.device.goOffline()
+  await team.until(() => adas.state === 'reconnecting')
+
+  expect(adas.self.state).toBe('reconnecting')
+  expect(adas.everyone[0]).toBe(adas.self)
+})
+
 it.each([0, 5 * SECOND])('leaves if the signal of `join` aborts after %i ms', async (delayMs) => {
   const { team, adas } = await startGame()
   const cy = await team.device('cy').open()
