@@ -5,8 +5,8 @@
 // recorder.ts writes the channel's traffic into it, file-outbox.ts sends the messages that contain
 // files, and file-copies.ts keeps those files from expiring.
 
+import { ATTACHMENT_TTL_MAX_MS } from '../../../protocol/attachments/limits.ts'
 import type { WaypostError } from '../../../protocol/core/base/errors.ts'
-import { MAIL_TTL_MAX_MS } from '../../../protocol/mail/limits.ts'
 import {
   type Channel,
   checkDuration,
@@ -118,8 +118,9 @@ export class DocumentHistory<Content> implements MailHistory<Content> {
       throw new TypeError('history.send: `to` must be { userId }, or a list of them')
     }
 
+    // Mail can wait for as long as its files can. The channel checks this only after their upload.
     const { to, ttlMs } = options
-    checkDuration('history.send: ttlMs', ttlMs, MAIL_TTL_MAX_MS)
+    checkDuration('history.send: ttlMs', ttlMs, ATTACHMENT_TTL_MAX_MS)
     this.#document.signal.throwIfAborted()
 
     // The message gets into the history through `recordChannel`, which sees every `send()`.
