@@ -5,9 +5,11 @@
 // recorder.ts writes the channel's traffic into it, file-outbox.ts sends the messages that contain
 // files, and file-copies.ts keeps those files from expiring.
 
+import { ATTACHMENT_TTL_MAX_MS } from '../../../protocol/attachments/limits.ts'
 import type { WaypostError } from '../../../protocol/core/base/errors.ts'
 import {
   type Channel,
+  checkDuration,
   type FeatureHost,
   type Handle,
   Listeners,
@@ -23,7 +25,7 @@ import type { HistoryMessage, MailHistory, MailHistoryEvents } from './api.ts'
 import { findFiles, isBlob, isReference, replaceFiles } from './content-files.ts'
 import { ContentValidator } from './content-validator.ts'
 import { type AttachReceived, FileCopies } from './file-copies.ts'
-import { FileOutbox, ignoreIfSentLater } from './file-outbox.ts'
+import { FileOutbox, ignoreIfSentLater, mailToUser } from './file-outbox.ts'
 import { recordChannel } from './recorder.ts'
 import { withoutStamp } from './stamps.ts'
 import { HistoryStore, type ListedMessage } from './store.ts'
@@ -38,6 +40,8 @@ interface MailChannel {
   readonly channel: Channel
   readonly schema: Schema<unknown> | undefined
 }
+
+type SendOptions = Parameters<MailHistory['send']>[1]
 
 /** What the application sees. It is built when it is first read after a change. */
 type Snapshot<Content> = Pick<MailHistory<Content>, 'messages' | 'unread'>
@@ -119,17 +123,26 @@ export class DocumentHistory<Content> implements MailHistory<Content> {
     return this.messages.filter((message) => message.userId === userId)
   }
 
-  async send(content: unknown, options: { readonly to: User | readonly User[] }): Promise<void> {
+  async send(content: unknown, options: SendOptions): Promise<void> {
     const recipients = [options?.to].flat()
     if (recipients.some((recipient) => typeof recipient?.userId !== 'string')) {
       throw new TypeError('history.send: `to` must be { userId }, or a list of them')
     }
 
+    // Mail can wait for as long as its files can. The channel checks this only after their upload.
+    const { to, ttlMs } = options
+    checkDuration('history.send: ttlMs', ttlMs, ATTACHMENT_TTL_MAX_MS)
     this.#document.signal.throwIfAborted()
+
+    // The message gets into the history through `recordChannel`, which sees every `send()`.
+    const sendTo = (user: To) =>
+      mailToUser(this.#channel, content, (user as User).userId, ttlMs)
+        .catch(ignoreIfSentLater)
+        .catch(ignoreIfDeleted)
 
     const userIds = recipients.map(({ userId }) => userId)
     if (findFiles(content, isBlob).length > 0) {
-      return this.#sendWithFiles(content, userIds)
+      return this.#sendWithFiles(content, userIds, ttlMs)
     }
 
     // We wait only if we must, so that the message is listed by the time that this call returns.
@@ -138,36 +151,23 @@ export class DocumentHistory<Content> implements MailHistory<Content> {
       await checking
     }
 
-    if (Array.isArray(options.to)) {
-      await this.#sendToList(content, recipients)
+    if (Array.isArray(to)) {
+      // This skips the sender, and rejects with one error that lists the recipients who failed.
+      const isSelf = (user: To) => (user as User).userId === this.#host.waypost.userId
+      await sendToEach(recipients, sendTo, isSelf)
     } else {
-      await this.#sendPlain(content, options.to as User)
+      await sendTo(to as User)
     }
   }
 
-  #sendWithFiles(content: unknown, userIds: readonly string[]): Promise<void> {
+  #sendWithFiles(content: unknown, userIds: readonly string[], ttlMs?: number): Promise<void> {
     const listed = [...new Set(userIds)]
     const others = listed.filter((userId) => userId !== this.#host.waypost.userId)
 
     // We skip the sender, unless the message would then silently go to nobody.
     const recipients = others.length > 0 ? others : listed
-    return this.#fileOutbox.add(content, recipients, async (withReferences) =>
-      this.#validator.checkOutgoing(withReferences),
-    )
-  }
-
-  /** Skips the sender too, and rejects with one error that lists the recipients who have failed. */
-  #sendToList(content: unknown, recipients: readonly User[]): Promise<unknown> {
-    const isSelf = (user: To) => (user as User).userId === this.#host.waypost.userId
-    return sendToEach(recipients, (user) => this.#sendPlain(content, user as User), isSelf)
-  }
-
-  /** The message gets into the history through `recordChannel`, which sees every `send()`. */
-  #sendPlain(content: unknown, { userId }: User): Promise<unknown> {
-    return this.#channel
-      .send(content, { to: { userId } })
-      .catch(ignoreIfSentLater)
-      .catch(ignoreIfDeleted)
+    const check = async (withReferences: unknown) => this.#validator.checkOutgoing(withReferences)
+    return this.#fileOutbox.add(content, recipients, { ttlMs, check })
   }
 
   markRead(userId: string | undefined): void {
