@@ -37,6 +37,7 @@ export {
   type Changes,
   DEVICE_REMOVED_KEY,
   type Processes,
+  type Signal,
   type StorageEntry,
 } from './identity/storage.ts'
 export { isServer, lockLostError, openTabChannel, requireSubtle } from './base/platform.ts'
@@ -51,6 +52,7 @@ export { watchNetwork } from './base/page-events.ts'
 export { Channels } from './channels/channels.ts'
 export { NO_ROOM } from './channels/messages.ts'
 export { distinctRecipients, sendToEach } from './channels/recipients.ts'
+export { runSchema, type SchemaResult } from './channels/run-schema.ts'
 export { compress, decompress } from './base/deflate.ts'
 export { refuseUnknown } from './base/options.ts'
 export { describeRecipient, parseRecipient, belongsTo } from './base/recipient.ts'

@@ -2,12 +2,16 @@
 
 import type { WaypostError } from '../../../protocol/core/base/errors.ts'
 import type { Attachment } from '../../attachments/index.ts'
-import type { CallOptions, ChannelOptions, Handle, On } from '../../core/index.ts'
+import type { CallOptions, Handle, On, Schema } from '../../core/index.ts'
 
 /** The options of `openMailHistory()`. */
-export interface MailHistoryOptions<Content>
-  extends CallOptions,
-    Pick<ChannelOptions<Content>, 'schema'> {}
+export interface MailHistoryOptions<Content> extends CallOptions {
+  /**
+   * The channel's schema, which must accept its own output. Stored messages that do not match it
+   * are kept but not listed, and `send()` rejects with a `TypeError` for such content.
+   */
+  readonly schema?: Schema<Content>
+}
 
 /** The content that `history.send()` takes. Where it has an `Attachment`, you can pass a file. */
 export type OutgoingContent<Content> = Content extends Attachment
@@ -44,7 +48,7 @@ export interface HistoryMessage<Content = unknown> {
    * the tab that is uploading them knows it.
    */
   readonly progress: number | undefined
-  /** Why the message has `failed`, if it could not leave the device that wrote it. */
+  /** Why the message has `failed`, if that is known. */
   readonly error: Pick<WaypostError, 'code' | 'message'> | undefined
 }
 
@@ -78,7 +82,7 @@ export interface MailHistory<Content = unknown> extends Pick<Handle, 'state' | '
    *
    * The content may have a `File` or a `Blob` in its objects and arrays, up to four levels deep.
    * The message is then listed, and the call resolves, only once this device has encrypted and
-   * stored the files. It is sent after their upload.
+   * stored the files. It is sent after their upload, which counts towards its `ttlMs`.
    *
    * @throws {WaypostError} the errors of `channel.send()`. The message is then listed as `failed`.
    * With files, it throws only `too-large` above 64 MiB, and `storage-failed`.
@@ -89,7 +93,10 @@ export interface MailHistory<Content = unknown> extends Pick<Handle, 'state' | '
    */
   send(
     content: OutgoingContent<Content>,
-    options: { readonly to: { readonly userId: string } | readonly { readonly userId: string }[] },
+    options: {
+      readonly to: { readonly userId: string } | readonly { readonly userId: string }[]
+      readonly ttlMs?: number
+    },
   ): Promise<void>
   /**
    * Marks the messages from a user as read, on all devices. Their sender is not told. On a closed

@@ -5,13 +5,16 @@
 // recorder.ts writes the channel's traffic into it, file-outbox.ts sends the messages that contain
 // files, and file-copies.ts keeps those files from expiring.
 
+import { ATTACHMENT_TTL_MAX_MS } from '../../../protocol/attachments/limits.ts'
 import type { WaypostError } from '../../../protocol/core/base/errors.ts'
 import {
   type Channel,
+  checkDuration,
   type FeatureHost,
   type Handle,
   Listeners,
   type On,
+  type Schema,
   type To,
 } from '../../core/index.ts'
 import { getExtensions, sendToEach } from '../../core/internals.ts'
@@ -20,8 +23,9 @@ import { attachReference, toOwningDocument } from '../attachments.ts'
 import type { OpenedDocument } from '../sync-engine.ts'
 import type { HistoryMessage, MailHistory, MailHistoryEvents } from './api.ts'
 import { findFiles, isBlob, isReference, replaceFiles } from './content-files.ts'
+import { ContentValidator } from './content-validator.ts'
 import { type AttachReceived, FileCopies } from './file-copies.ts'
-import { FileOutbox, ignoreIfSentLater } from './file-outbox.ts'
+import { FileOutbox, ignoreIfSentLater, mailToUser } from './file-outbox.ts'
 import { recordChannel } from './recorder.ts'
 import { withoutStamp } from './stamps.ts'
 import { HistoryStore, type ListedMessage } from './store.ts'
@@ -29,6 +33,15 @@ import { HistoryStore, type ListedMessage } from './store.ts'
 interface User {
   readonly userId: string
 }
+
+/** The channel whose messages the history keeps. */
+interface MailChannel {
+  readonly name: string
+  readonly channel: Channel
+  readonly schema: Schema<unknown> | undefined
+}
+
+type SendOptions = Parameters<MailHistory['send']>[1]
 
 /** What the application sees. It is built when it is first read after a change. */
 type Snapshot<Content> = Pick<MailHistory<Content>, 'messages' | 'unread'>
@@ -50,6 +63,7 @@ export class DocumentHistory<Content> implements MailHistory<Content> {
   readonly #document: SharedDocument
   readonly #channel: Channel
   readonly #store: HistoryStore
+  readonly #validator: ContentValidator
   readonly #fileOutbox: FileOutbox
   readonly #fileCopies: FileCopies
   readonly #listeners = new Listeners<MailHistoryEvents>('history', ['change'])
@@ -57,7 +71,7 @@ export class DocumentHistory<Content> implements MailHistory<Content> {
 
   readonly on: On<MailHistoryEvents> = (event, listener) => this.#listeners.add(event, listener)
 
-  constructor(host: FeatureHost, opened: OpenedDocument, name: string, channel: Channel) {
+  constructor(host: FeatureHost, opened: OpenedDocument, { name, channel, schema }: MailChannel) {
     const { handle: document, engine } = opened
     const { doc, signal } = document
     signal.throwIfAborted()
@@ -76,6 +90,7 @@ export class DocumentHistory<Content> implements MailHistory<Content> {
     const attachReceived: AttachReceived = (file, senderBytes) =>
       attachReference(host.waypost, file, { signal }, owner, senderBytes)
 
+    this.#validator = new ContentValidator(schema, reportChange)
     this.#fileOutbox = new FileOutbox(host, document, this.#store, channel, reportChange)
     this.#fileCopies = new FileCopies(host, document, this.#store, attachReceived)
 
@@ -108,44 +123,51 @@ export class DocumentHistory<Content> implements MailHistory<Content> {
     return this.messages.filter((message) => message.userId === userId)
   }
 
-  async send(content: unknown, options: { readonly to: User | readonly User[] }): Promise<void> {
+  async send(content: unknown, options: SendOptions): Promise<void> {
     const recipients = [options?.to].flat()
     if (recipients.some((recipient) => typeof recipient?.userId !== 'string')) {
       throw new TypeError('history.send: `to` must be { userId }, or a list of them')
     }
 
+    // Mail can wait for as long as its files can. The channel checks this only after their upload.
+    const { to, ttlMs } = options
+    checkDuration('history.send: ttlMs', ttlMs, ATTACHMENT_TTL_MAX_MS)
     this.#document.signal.throwIfAborted()
+
+    // The message gets into the history through `recordChannel`, which sees every `send()`.
+    const sendTo = (user: To) =>
+      mailToUser(this.#channel, content, (user as User).userId, ttlMs)
+        .catch(ignoreIfSentLater)
+        .catch(ignoreIfDeleted)
 
     const userIds = recipients.map(({ userId }) => userId)
     if (findFiles(content, isBlob).length > 0) {
-      await this.#sendWithFiles(content, userIds)
-    } else if (Array.isArray(options.to)) {
-      await this.#sendToList(content, recipients)
+      return this.#sendWithFiles(content, userIds, ttlMs)
+    }
+
+    // We wait only if we must, so that the message is listed by the time that this call returns.
+    const checking = this.#validator.checkOutgoing(content)
+    if (checking instanceof Promise) {
+      await checking
+    }
+
+    if (Array.isArray(to)) {
+      // This skips the sender, and rejects with one error that lists the recipients who failed.
+      const isSelf = (user: To) => (user as User).userId === this.#host.waypost.userId
+      await sendToEach(recipients, sendTo, isSelf)
     } else {
-      await this.#sendPlain(content, options.to as User)
+      await sendTo(to as User)
     }
   }
 
-  #sendWithFiles(content: unknown, userIds: readonly string[]): Promise<void> {
+  #sendWithFiles(content: unknown, userIds: readonly string[], ttlMs?: number): Promise<void> {
     const listed = [...new Set(userIds)]
     const others = listed.filter((userId) => userId !== this.#host.waypost.userId)
 
     // We skip the sender, unless the message would then silently go to nobody.
-    return this.#fileOutbox.add(content, others.length > 0 ? others : listed)
-  }
-
-  /** Skips the sender too, and rejects with one error that lists the recipients who have failed. */
-  #sendToList(content: unknown, recipients: readonly User[]): Promise<unknown> {
-    const isSelf = (user: To) => (user as User).userId === this.#host.waypost.userId
-    return sendToEach(recipients, (user) => this.#sendPlain(content, user as User), isSelf)
-  }
-
-  /** The message gets into the history through `recordChannel`, which sees every `send()`. */
-  #sendPlain(content: unknown, { userId }: User): Promise<unknown> {
-    return this.#channel
-      .send(content, { to: { userId } })
-      .catch(ignoreIfSentLater)
-      .catch(ignoreIfDeleted)
+    const recipients = others.length > 0 ? others : listed
+    const check = async (withReferences: unknown) => this.#validator.checkOutgoing(withReferences)
+    return this.#fileOutbox.add(content, recipients, { ttlMs, check })
   }
 
   markRead(userId: string | undefined): void {
@@ -173,7 +195,7 @@ export class DocumentHistory<Content> implements MailHistory<Content> {
   }
 
   #createSnapshot(): Snapshot<Content> {
-    const listed = this.#store.list().sort(compareMessages)
+    const listed = this.#validator.selectValid(this.#store.list()).sort(compareMessages)
 
     const unread = new Map<string | undefined, number>()
     for (const { userId } of listed.filter(({ state }) => state === 'unread')) {

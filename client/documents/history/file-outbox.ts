@@ -23,6 +23,14 @@ interface MessageNote {
   readonly content: unknown
   readonly userIds: readonly string[]
   readonly writtenAtMs: number
+  /** Counted from `writtenAtMs`. */
+  readonly ttlMs: number | undefined
+}
+
+interface AddOptions {
+  readonly ttlMs: number | undefined
+  /** Gets the content with references in place of the files. If it rejects, nothing is stored. */
+  check(withReferences: unknown): Promise<void>
 }
 
 type QueuedMessage = QueueEntry<MessageNote>
@@ -41,6 +49,12 @@ export function ignoreIfSentLater(error: WaypostError): void {
   if (error.messageId === undefined) {
     throw error
   }
+}
+
+/** Without a `ttlMs`, the mail waits for as long as the channel's default allows. */
+export function mailToUser(channel: Channel, content: unknown, userId: string, ttlMs?: number) {
+  const to = { userId }
+  return channel.send(content, ttlMs === undefined ? { to } : { to, ttlMs })
 }
 
 export class FileOutbox {
@@ -70,7 +84,11 @@ export class FileOutbox {
   }
 
   /** Resolves when the message and its files are stored on this device. */
-  async add(content: unknown, userIds: readonly string[]): Promise<void> {
+  async add(
+    content: unknown,
+    userIds: readonly string[],
+    { ttlMs, check }: AddOptions,
+  ): Promise<void> {
     const writtenAtMs = wallClockMs()
     const files = findFiles(content, isBlob)
 
@@ -80,11 +98,12 @@ export class FileOutbox {
       })
     }
 
-    const message = await this.#queue.add(files, (references) => ({
-      content: replaceFiles(content, isBlob, (file) => references.get(file)),
-      userIds,
-      writtenAtMs,
-    }))
+    const message = await this.#queue.add(files, async (references) => {
+      const withReferences = replaceFiles(content, isBlob, (file) => references.get(file))
+      await check(withReferences)
+
+      return { content: withReferences, userIds, writtenAtMs, ttlMs }
+    })
 
     // This is an edit of the history, so it also triggers `#sendAll`.
     this.#addToHistory(message)
@@ -160,11 +179,18 @@ export class FileOutbox {
   }
 
   async #mail(message: QueuedMessage, userId: string): Promise<void> {
-    const { content, writtenAtMs } = message.note
+    const { content, writtenAtMs, ttlMs } = message.note
     const stamped = stampContent(content, { id: message.id, writtenAtMs })
     this.#document.signal.throwIfAborted()
 
-    const sending = this.#channel.send(stamped, { to: { userId } })
+    const waitedMs = Math.max(0, wallClockMs() - writtenAtMs)
+    const remainingMs = ttlMs === undefined ? undefined : ttlMs - waitedMs
+    if (remainingMs !== undefined && remainingMs <= 0) {
+      this.#store.markExpired(keyOf(message, userId))
+      return
+    }
+
+    const sending = mailToUser(this.#channel, stamped, userId, remainingMs)
     this.#store.setMailId(keyOf(message, userId), sending.id)
     await sending.catch(ignoreIfSentLater)
   }
