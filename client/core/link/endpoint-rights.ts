@@ -44,6 +44,11 @@ export class EndpointRights {
     return this.#hasLeftAppRoomOnClosedEdge ? NO_RIGHTS : undefined
   }
 
+  /** True once the endpoint has left the last of the application's rooms on a closed edge. */
+  get hasLostAccess(): boolean {
+    return this.forApplication === NO_RIGHTS
+  }
+
   /**
    * Governs what features accept. They go on using the link after the endpoint has left all rooms,
    * so the last known rights still apply then.
@@ -66,15 +71,15 @@ export class EndpointRights {
    * Returns true if it has thereby lost all its rights in the application.
    */
   onDeparted(relay: Relay, access: StatedAccess): boolean {
-    this.#accessAtLastDeparture = access ?? this.#accessAtLastDeparture
-
-    const isEdgeClosed = access !== undefined
-    if (!isEdgeClosed || !isAppRoom(relay)) {
+    // Only a room on a closed edge states any rights.
+    if (access === undefined) {
       return false
     }
 
-    this.#hasLeftAppRoomOnClosedEdge = true
-    return this.forApplication === NO_RIGHTS
+    this.#accessAtLastDeparture = access
+    this.#hasLeftAppRoomOnClosedEdge ||= isAppRoom(relay)
+
+    return isAppRoom(relay) && this.hasLostAccess
   }
 
   #statedBy(room: RoomRelay): StatedAccess {

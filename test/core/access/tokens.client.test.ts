@@ -254,7 +254,7 @@ it('an expiring token is renewed without reconnecting, and a member that cannot 
   expect([states, renewing.peers]).toEqual([[], []])
 })
 
-it('a peer that has left the room cannot message the application through a shared internal room', async () => {
+it('a peer that has left the room cannot exchange messages with the application through a shared internal room', async () => {
   const [ada, eve] = [
     await openClient(edge.url, withAccess({})),
     await openClient(edge.url, withAccess({})),
@@ -271,6 +271,13 @@ it('a peer that has left the room cannot message the application through a share
   await eve.channel('chat').send('inside', { to: ada.id })
   await hers.close()
   await expect.poll(() => room.peers).toEqual([])
+
+  eve.channel('chat').on('message', (text) => received.push(text))
+  expect(await codeOf(ada.channel('chat').send('secret', { to: eve.id }))).toBe('peer-unreachable')
+
+  // An honest client would not send either, so Eve modifies hers.
+  const linkToAda = getClient(eve).links.findByPeer(ada.id)
+  Object.defineProperty(linkToAda?.rights, 'forApplication', { value: undefined })
   expect(await codeOf(eve.channel('chat').send('outside', { to: ada.id }))).toBe('not-allowed')
   expect(received).toEqual(['inside'])
 })

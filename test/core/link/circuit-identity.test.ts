@@ -1,21 +1,23 @@
 // A user's devices share a key, and a removed device keeps it. Rooms and topics therefore grant
 // access to a connection id. No edge vouches for that id on a circuit, so this tests that a thief
-// with the key cannot get a link under the id of its owner's running client.
+// with the key cannot get a link under the id of its owner's running client, and
+// gets none of the application's messages under its own.
 
 import { describe, expect, it, onTestFinished } from 'vitest'
 import { Failures } from '../../../client/core/base/failures.ts'
 import type { ClientParts } from '../../../client/core/client-parts.ts'
+import { ClientSender } from '../../../client/core/client-sender.ts'
 import { type Identity, newIdentity, withSession } from '../../../client/core/identity/identity.ts'
 import { openSuite } from '../../../client/core/identity/open-suite.ts'
 import { Circuit, type Forward } from '../../../client/core/link/circuit.ts'
 import { Links, type LinksListener } from '../../../client/core/link/links.ts'
 import type { PeerLink } from '../../../client/core/link/peer-link.ts'
-import type { RoomRelay } from '../../../client/core/link/relay.ts'
+import { isAppRoom, type RoomRelay } from '../../../client/core/link/relay.ts'
 import { RoomPath } from '../../../client/core/link/room-path.ts'
 import { concat } from '../../../protocol/core/base/bytes.ts'
 import { chooseSuite } from '../../../protocol/core/crypto/suite-selector.ts'
 import { deriveSessionId } from '../../../protocol/core/identity/keys.ts'
-import type { KnownMember } from '../../../protocol/core/room/client/roster.ts'
+import type { KnownMember, MemberAccess } from '../../../protocol/core/room/client/roster.ts'
 import { LENGTH } from '../../../protocol/core/session/handshake/layout.ts'
 
 const suite = await openSuite()
@@ -110,22 +112,24 @@ it('derives the same connection id on a page without WebCrypto', async () => {
   expect(await deriveSessionId(pureSuite, ada.bytes, ada.sessionSecret)).toEqual(ada.session)
 })
 
+/** Makes a client appear in a room that carries nothing. Only a closed edge states an `access`. */
+function enterRoom(links: Links, name: string, client: Identity, access?: MemberAccess) {
+  const member = { ...client, peer: client.bytes, address: 2, access } as unknown as KnownMember
+  const ourAddress = { address: 1, session: bob.session }
+  const room = {
+    name,
+    machine: { roster: { access: new Map([[client.connectionId, access]]) } },
+    pathTo: (): RoomPath => new RoomPath(room, ourAddress, member),
+  } as unknown as RoomRelay
+
+  const link = links.arrived(room, member, isAppRoom(room))
+  return { link, leave: () => links.departed(room, member, 'revoked') }
+}
+
 describe("a peer id stands for its client in the application's room", () => {
-  /** Makes a client appear in a room that carries nothing. */
-  function enterRoom(links: Links, name: string, client: Identity): PeerLink {
-    const member = { ...client, peer: client.bytes, address: 2 } as unknown as KnownMember
-    const ourAddress = { address: 1, session: bob.session }
-    const room = {
-      name,
-      pathTo: (): RoomPath => new RoomPath(room, ourAddress, member),
-    } as unknown as RoomRelay
-
-    return links.arrived(room, member)
-  }
-
   it('even if a removed device comes back on a circuit, under its own connection id', async () => {
     const { parts, links, outcome } = createClient(bob)
-    const ownersLink = enterRoom(links, 'chat', ada)
+    const { link: ownersLink } = enterRoom(links, 'chat', ada)
 
     const removed = await withSession(suite, { key: ada.key, id: ada.bytes })
     const thiefsEnd = openEnd(removed, bob, (kind, bytes) => bobsEnd.receive(kind, bytes))
@@ -139,9 +143,41 @@ describe("a peer id stands for its client in the application's room", () => {
 
   it("even if a newer tab is in a feature's room", async () => {
     const { links } = createClient(bob)
-    const chatTab = enterRoom(links, 'chat', ada)
+    const { link: chatTab } = enterRoom(links, 'chat', ada)
     enterRoom(links, 'waypost/group', await withSession(suite, { key: ada.key, id: ada.bytes }))
 
     expect(links.findByPeer(ada.id)?.connectionId).toBe(chatTab.connectionId)
+  })
+})
+
+describe('a former member that keeps its link through a circuit', () => {
+  async function removeAda(access?: MemberAccess) {
+    const { parts, links, outcome } = createClient(bob)
+    enterRoom(links, 'chat', ada, access).leave()
+
+    const adasEnd = openEnd(ada, bob, (kind, bytes) => bobsEnd.receive(kind, bytes))
+    const toAda: Forward = (kind, bytes) => adasEnd.circuit.receive(kind, bytes)
+    const bobsEnd = new Circuit(ada, toAda, parts, links, ignore)
+    adasEnd.dial()
+    expect(await outcome).toBe('linked')
+
+    const client = { parts, links } as ConstructorParameters<typeof ClientSender>[0]
+    return { links, sender: new ClientSender(client) }
+  }
+
+  it('is no recipient on a closed edge, until it joins again', async () => {
+    const access = { denied: 0, user: 'ada' }
+    const { links, sender } = await removeAda(access)
+
+    expect(sender.findLink(ada.id)?.id).toBeUndefined()
+    expect(() => sender.findEndpoint(ada)).toThrow('is in no room with this client')
+
+    enterRoom(links, 'chat', ada, access)
+    expect(sender.findLink(ada.id)?.id).toBe(ada.id)
+  })
+
+  it('remains a recipient on an open edge, where it had no access to lose', async () => {
+    const { sender } = await removeAda()
+    expect(sender.findLink(ada.id)?.id).toBe(ada.id)
   })
 })
