@@ -41,7 +41,7 @@ const optionalMeasurement = (description: string) =>
   s.optional(s.described<s.Schema<number | undefined>>(description, s.decimal))
 const linkQuality = {
   jitterMs: optionalMeasurement('Variation of the round-trip time on a direct path'),
-  loss: optionalMeasurement('Fraction of unanswered pings on a direct path'),
+  loss: optionalMeasurement('Fraction of overdue responses on a direct path'),
   bandwidthKbps: optionalMeasurement('Throughput when the link last had a backlog'),
   reliability: optionalMeasurement('Fraction of recent messages that were acknowledged in time'),
 }
