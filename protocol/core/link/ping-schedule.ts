@@ -1,7 +1,7 @@
 // Decides when to ping a direct path to see whether it still works. A path that works and has
 // carried nothing for a while is *idle*, and is pinged only rarely.
 
-import { type LinkSettings, PATH_SILENCE_MIN_MS } from './limits.ts'
+import { type LinkSettings, PATH_SILENCE_MAX_MS, PATH_SILENCE_MIN_MS } from './limits.ts'
 
 /** By default, a direct path in use is pinged if nothing has arrived on it for this long. */
 export const PATH_PING_MS = 2_000
@@ -37,6 +37,8 @@ export class PingSchedule {
   #sentAtMs = 0
   #isUnanswered = false
   #isRequested = false
+  /** True if an earlier ping was answered after we sent the last, whose pong may be as slow. */
+  #isPongDelayed = false
 
   /** `settings` is read for each decision, so a change applies to the next ping. */
   constructor(settings: Partial<LinkSettings>, idleOptions: IdleOptions) {
@@ -82,7 +84,8 @@ export class PingSchedule {
     }
 
     if (isInDoubt) {
-      return this.#sentAtMs + PATH_SILENCE_MIN_MS
+      // Only the pong of the last ping counts, so on a slow path we must wait for it.
+      return this.#sentAtMs + (this.#isPongDelayed ? PATH_SILENCE_MAX_MS : PATH_SILENCE_MIN_MS)
     }
 
     const activeIntervalMs = this.#settings.pingIntervalMs ?? PATH_PING_MS
@@ -97,13 +100,18 @@ export class PingSchedule {
     this.#sentAtMs = nowMs
     this.#isRequested = false
     this.#isUnanswered = true
+    this.#isPongDelayed = false
     this.#token = (this.#token + 1) >>> 0
 
     return this.#token
   }
 
-  /** Returns the round-trip time if the pong answers our last ping. */
+  /**
+   * Returns the round-trip time if the pong answers our last ping. Earlier pings are not measured,
+   * because they may have waited for a frozen page.
+   */
   matchPong(token: number, nowMs: number): number | undefined {
+    this.#isPongDelayed = token < this.#token
     if (token !== this.#token) {
       return undefined
     }

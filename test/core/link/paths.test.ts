@@ -15,6 +15,13 @@ function bothPaths(): World {
   return world
 }
 
+function chat(world: World, seconds: number): void {
+  for (let sent = 0; sent < seconds; sent++) {
+    world.sends(world.a, 'hello')
+    world.after(1_000)
+  }
+}
+
 describe('streams', () => {
   it('send each fragment only once on a congested direct path, while ordinary messages switch to the relay', () => {
     const world = bothPaths()
@@ -115,7 +122,7 @@ describe('a direct path', () => {
     expect(world.b.texts('messages')).toEqual(Array.from({ length: 40 }, (_, i) => `${i}`))
   })
 
-  it('reports its round-trip time, its jitter and the fraction of pings that were lost', () => {
+  it('reports its round-trip time, its jitter and the fraction of responses that were overdue', () => {
     const world = new World()
     world.opens('relay')
     world.opens('direct')
@@ -170,6 +177,31 @@ describe('a direct path', () => {
 
     expect(backAfterMs[3] as number).toBeGreaterThan(8 * PATH_PROBATION_MS)
   })
+
+  it.each([400, 600, 1_200, 1_400])(
+    'is used again after a series of outages if its round trip takes %i ms',
+    (roundTripMs) => {
+      // The relay is unaffordable, so the link takes it only while the direct path is in doubt.
+      const world = new World()
+      world.cents.relay = Number.POSITIVE_INFINITY
+      world.conditions.direct = { ...GOOD_PATH, delayMs: roundTripMs / 2 }
+      world.opens('relay')
+      world.opens('direct')
+      chat(world, 5)
+
+      for (let outages = 0; outages < 6; outages++) {
+        world.passes = (_from, _frame, path) => path !== 'direct'
+        chat(world, 4)
+        world.passes = () => true
+        chat(world, 2)
+      }
+      expect(world.a.machine.path).toBe('relay')
+
+      world.a.pathsTaken.length = 0
+      chat(world, 60)
+      expect(world.a.pathsTaken).toEqual(['direct'])
+    },
+  )
 
   it('is used even while silent if there is no other path', () => {
     const world = new World()
