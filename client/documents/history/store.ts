@@ -66,7 +66,7 @@ export class HistoryStore {
   readonly #messages: Y.Map<StoredMessage>
   /**
    * Holds two kinds of state:
-   * - under a message's key, `read`, or `failed` if we could not send it;
+   * - under a message's key, `read`, or `failed` or `expired` if we could not send it;
    * - under a `sentKey`, the mail's receipt: `delivered`, `failed` or `expired`.
    */
   readonly #states: Y.Map<State>
@@ -110,7 +110,7 @@ export class HistoryStore {
         ...this.#decode(message),
         key,
         state: message.isOwn ? this.#getOwnState(key) : (this.#states.get(key) ?? 'unread'),
-        error: this.#errors.get(key),
+        error: this.#errors.get(key) ?? this.#errors.get(this.#resolveSentKey(key)),
         damagedIds: this.#damagedIds.get(key) ?? [],
       }))
   }
@@ -156,13 +156,27 @@ export class HistoryStore {
   }
 
   /** Records a receipt. `delivered` is final. */
-  setOutcome(mailId: string, state: 'delivered' | 'failed' | 'expired'): void {
+  setOutcome(
+    mailId: string,
+    state: 'delivered' | 'failed' | 'expired',
+    error?: HistoryMessage['error'],
+  ): void {
     const keyOfMail = sentKey(mailId)
     const isDeleted =
       this.isDeleted(keyOfMail) || [...this.#deletedKeys.values()].includes(keyOfMail)
-    if (!isDeleted && this.#states.get(keyOfMail) !== 'delivered') {
-      this.#states.set(keyOfMail, state)
+    if (isDeleted || this.#states.get(keyOfMail) === 'delivered') {
+      return
     }
+
+    this.#doc.transact(() => {
+      this.#states.set(keyOfMail, state)
+
+      if (error !== undefined) {
+        this.#errors.set(keyOfMail, error)
+      } else if (state === 'delivered') {
+        this.#errors.delete(keyOfMail)
+      }
+    })
   }
 
   markFailed(key: string, { code = 'internal', message }: WaypostError): void {
@@ -180,6 +194,13 @@ export class HistoryStore {
     if (!this.isDeleted(key)) {
       const knownIds = this.#damagedIds.get(key) ?? []
       this.#damagedIds.set(key, [...knownIds, id])
+    }
+  }
+
+  /** Records that a queued message ran out of time before it could be mailed. */
+  markExpired(key: string): void {
+    if (!this.isDeleted(key)) {
+      this.#states.set(key, 'expired')
     }
   }
 
@@ -206,6 +227,7 @@ export class HistoryStore {
 
       this.#sentKeyByQueuedKey.delete(key)
       this.#states.delete(keyOfMail)
+      this.#errors.delete(keyOfMail)
       this.#storedAtEdge.delete(keyOfMail)
     })
   }
