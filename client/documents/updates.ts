@@ -49,8 +49,9 @@ function retryHeldBackEditsSooner({ store }: Y.Doc): void {
     return
   }
 
-  for (const author of awaitedClocks.keys()) {
-    awaitedClocks.set(author, Y.getState(store, author))
+  // A clock may be lower already, if an update has thrown before Yjs got to trying again.
+  for (const [author, clock] of awaitedClocks) {
+    awaitedClocks.set(author, Math.min(clock, Y.getState(store, author)))
   }
 }
 

@@ -51,6 +51,17 @@ it('applies an early edit that arrived together with a later one that depends on
   expect(doc.getText('body').toString()).toBe('abcde')
 })
 
+it('applies an early edit whose dependency first came in an update that Yjs gave up on', () => {
+  const [a, b] = takeTurns('ab')
+  const doc = new Y.Doc()
+
+  // Yjs inserts the letter, and throws when it gets to the missing list of deletions.
+  const truncated = a!.subarray(0, -1)
+  applyUpdates(doc, [b!, truncated, a!])
+
+  expect(doc.getText('body').toString()).toBe('ab')
+})
+
 function editAtRandom(doc: Y.Doc, random: Random): void {
   const text = doc.getText('body')
   const position = Math.floor(random.between(0, text.length))
