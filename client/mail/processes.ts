@@ -85,7 +85,7 @@ export class ProcessChannel {
 
     for (const kind of SIGNAL_KINDS) {
       const name = `mail ${options.network} ${kind}`
-      const signal = this.#coordination.openSignal(name, () => options.receive({ kind }))
+      const signal = this.#coordination.openSignal(name, () => this.#receiveSignal(kind))
       this.#signals.set(kind, signal)
     }
   }
@@ -122,6 +122,13 @@ export class ProcessChannel {
       await this.#deleteMember(member).catch(this.#options.onFailure)
       unlock()
     }
+  }
+
+  #receiveSignal(kind: (typeof SIGNAL_KINDS)[number]): void {
+    // If our last read has failed, there may be no further commit that makes us try again.
+    void this.#scheduleRead()
+
+    this.#options.receive({ kind })
   }
 
   #scheduleRead(): Promise<void> {

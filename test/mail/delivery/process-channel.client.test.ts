@@ -1,11 +1,13 @@
 // Tests the channel between the Node processes that share an identity. Each "process" here has its
 // own connection to the same SQLite file.
 
+import { statSync } from 'node:fs'
 import { DatabaseSync } from 'node:sqlite'
-import { expect, it } from 'vitest'
+import { expect, it, vi } from 'vitest'
 import { openPersistentIdentity } from '../../../client/core/identity/identity-manager.ts'
 import { ProcessChannel } from '../../../client/mail/processes.ts'
 import type { TabMessage } from '../../../client/mail/tab-messages.ts'
+import { sleep } from '../../../protocol/core/base/promises.ts'
 import { directory } from '../../core/identity/identity-directory.ts'
 
 async function openProcess(processId: string) {
@@ -24,6 +26,7 @@ async function openProcess(processId: string) {
     storage,
     channel,
     received,
+    failures,
     async [Symbol.asyncDispose]() {
       await channel.close()
       await release()
@@ -55,4 +58,25 @@ it('carries pings and pongs without writing to the database', async () => {
 
   expect(leader.received).toEqual(['acksFlushed', 'ping', 'ping'])
   expect(follower.received).toEqual(['pong', 'pong'])
+})
+
+it('reads its queue again after a failure, although nothing more is committed', async () => {
+  await using leader = await openProcess('leader')
+  leader.channel.post({ kind: 'elected' })
+  await expect.poll(() => leader.storage.list('processes/members/')).toHaveLength(1)
+
+  await using follower = await openProcess('follower')
+  const commit = vi.spyOn(leader.storage, 'commit').mockRejectedValue(new Error('the disk is full'))
+  follower.channel.post({ kind: 'acksFlushed' })
+  await expect.poll(() => leader.failures).not.toEqual([])
+
+  // Purging the write-ahead log looks like a commit, so the failure has to outlast that.
+  await expect.poll(() => statSync(`${directory}/ada.sqlite-wal`).size, { timeout: 10_000 }).toBe(0)
+  await sleep(200)
+
+  commit.mockRestore()
+  leader.failures.length = 0
+
+  follower.channel.post({ kind: 'ping' })
+  await expect.poll(() => leader.received).toContain('acksFlushed')
 })
