@@ -69,17 +69,16 @@ export class PresenceSync {
   }
 
   /** Adopts the user and the claims with which the edge introduces this client to the others. */
-  identifySelf({ id, userId, claims }: Sender): void {
+  identifySelf(sender: Sender | undefined): void {
     const { self } = this.#peerList
 
     // We have no `self` if only the background sync has the document open. And we do not believe an
     // edge that names another id than ours.
-    if (self?.id !== id) {
-      this.announce()
+    if (self === undefined || self.id !== sender?.id) {
       return
     }
 
-    // This announces our presence too.
+    const { userId, claims } = sender
     this.#peerList.identify({ ...self, userId: userId ?? self.userId, claims })
   }
 
@@ -102,6 +101,13 @@ export class PresenceSync {
     }
 
     const sender = isEdgeRoute(route) ? from : this.#addUserFromEdge(from)
+
+    // With logins, the application may rely on `userId`, so we wait for the edge to name the peer.
+    const isNamed = sender.userId !== undefined || this.#lastSenders.has(sender.id)
+    if (!isNamed && this.#peerList.self?.userId !== undefined) {
+      return
+    }
+
     const received = { sender, encoded, presence: parsePresence(encoded) }
     this.#received.set(route, received)
     this.#showOrHide(route, received)

@@ -14,6 +14,7 @@ import {
   type Handle,
   Listeners,
   type On,
+  type Schema,
   type To,
 } from '../../core/index.ts'
 import { getExtensions, sendToEach } from '../../core/internals.ts'
@@ -22,6 +23,7 @@ import { attachReference, toOwningDocument } from '../attachments.ts'
 import type { OpenedDocument } from '../sync-engine.ts'
 import type { HistoryMessage, MailHistory, MailHistoryEvents } from './api.ts'
 import { findFiles, isBlob, isReference, replaceFiles } from './content-files.ts'
+import { ContentValidator } from './content-validator.ts'
 import { type AttachReceived, FileCopies } from './file-copies.ts'
 import { FileOutbox, ignoreIfSentLater, mailToUser } from './file-outbox.ts'
 import { recordChannel } from './recorder.ts'
@@ -30,6 +32,13 @@ import { HistoryStore, type ListedMessage } from './store.ts'
 
 interface User {
   readonly userId: string
+}
+
+/** The channel whose messages the history keeps. */
+interface MailChannel {
+  readonly name: string
+  readonly channel: Channel
+  readonly schema: Schema<unknown> | undefined
 }
 
 type SendOptions = Parameters<MailHistory['send']>[1]
@@ -54,6 +63,7 @@ export class DocumentHistory<Content> implements MailHistory<Content> {
   readonly #document: SharedDocument
   readonly #channel: Channel
   readonly #store: HistoryStore
+  readonly #validator: ContentValidator
   readonly #fileOutbox: FileOutbox
   readonly #fileCopies: FileCopies
   readonly #listeners = new Listeners<MailHistoryEvents>('history', ['change'])
@@ -61,7 +71,7 @@ export class DocumentHistory<Content> implements MailHistory<Content> {
 
   readonly on: On<MailHistoryEvents> = (event, listener) => this.#listeners.add(event, listener)
 
-  constructor(host: FeatureHost, opened: OpenedDocument, name: string, channel: Channel) {
+  constructor(host: FeatureHost, opened: OpenedDocument, { name, channel, schema }: MailChannel) {
     const { handle: document, engine } = opened
     const { doc, signal } = document
     signal.throwIfAborted()
@@ -80,6 +90,7 @@ export class DocumentHistory<Content> implements MailHistory<Content> {
     const attachReceived: AttachReceived = (file, senderBytes) =>
       attachReference(host.waypost, file, { signal }, owner, senderBytes)
 
+    this.#validator = new ContentValidator(schema, reportChange)
     this.#fileOutbox = new FileOutbox(host, document, this.#store, channel, reportChange)
     this.#fileCopies = new FileCopies(host, document, this.#store, attachReceived)
 
@@ -131,8 +142,16 @@ export class DocumentHistory<Content> implements MailHistory<Content> {
 
     const userIds = recipients.map(({ userId }) => userId)
     if (findFiles(content, isBlob).length > 0) {
-      await this.#sendWithFiles(content, userIds, ttlMs)
-    } else if (Array.isArray(to)) {
+      return this.#sendWithFiles(content, userIds, ttlMs)
+    }
+
+    // We wait only if we must, so that the message is listed by the time that this call returns.
+    const checking = this.#validator.checkOutgoing(content)
+    if (checking instanceof Promise) {
+      await checking
+    }
+
+    if (Array.isArray(to)) {
       // This skips the sender, and rejects with one error that lists the recipients who failed.
       const isSelf = (user: To) => (user as User).userId === this.#host.waypost.userId
       await sendToEach(recipients, sendTo, isSelf)
@@ -146,7 +165,9 @@ export class DocumentHistory<Content> implements MailHistory<Content> {
     const others = listed.filter((userId) => userId !== this.#host.waypost.userId)
 
     // We skip the sender, unless the message would then silently go to nobody.
-    return this.#fileOutbox.add(content, others.length > 0 ? others : listed, ttlMs)
+    const recipients = others.length > 0 ? others : listed
+    const check = async (withReferences: unknown) => this.#validator.checkOutgoing(withReferences)
+    return this.#fileOutbox.add(content, recipients, { ttlMs, check })
   }
 
   markRead(userId: string | undefined): void {
@@ -174,7 +195,7 @@ export class DocumentHistory<Content> implements MailHistory<Content> {
   }
 
   #createSnapshot(): Snapshot<Content> {
-    const listed = this.#store.list().sort(compareMessages)
+    const listed = this.#validator.selectValid(this.#store.list()).sort(compareMessages)
 
     const unread = new Map<string | undefined, number>()
     for (const { userId } of listed.filter(({ state }) => state === 'unread')) {

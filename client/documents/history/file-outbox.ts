@@ -27,6 +27,12 @@ interface MessageNote {
   readonly ttlMs: number | undefined
 }
 
+interface AddOptions {
+  readonly ttlMs: number | undefined
+  /** Gets the content with references in place of the files. If it rejects, nothing is stored. */
+  check(withReferences: unknown): Promise<void>
+}
+
 type QueuedMessage = QueueEntry<MessageNote>
 
 /** Progress is reported in this many steps, because each report rebuilds the list of messages. */
@@ -78,7 +84,11 @@ export class FileOutbox {
   }
 
   /** Resolves when the message and its files are stored on this device. */
-  async add(content: unknown, userIds: readonly string[], ttlMs?: number): Promise<void> {
+  async add(
+    content: unknown,
+    userIds: readonly string[],
+    { ttlMs, check }: AddOptions,
+  ): Promise<void> {
     const writtenAtMs = wallClockMs()
     const files = findFiles(content, isBlob)
 
@@ -88,12 +98,12 @@ export class FileOutbox {
       })
     }
 
-    const message = await this.#queue.add(files, (references) => ({
-      content: replaceFiles(content, isBlob, (file) => references.get(file)),
-      userIds,
-      writtenAtMs,
-      ttlMs,
-    }))
+    const message = await this.#queue.add(files, async (references) => {
+      const withReferences = replaceFiles(content, isBlob, (file) => references.get(file))
+      await check(withReferences)
+
+      return { content: withReferences, userIds, writtenAtMs, ttlMs }
+    })
 
     // This is an edit of the history, so it also triggers `#sendAll`.
     this.#addToHistory(message)

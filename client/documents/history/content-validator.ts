@@ -1,0 +1,60 @@
+// Applies a history's schema to the content of its messages. The channel validates only what
+// arrives, but a stored message may be older than the schema, or come from a device that has none.
+
+import { oncePerMicrotask, type Schema } from '../../core/index.ts'
+import { runSchema, type SchemaResult } from '../../core/internals.ts'
+import type { ListedMessage } from './store.ts'
+
+function throwIfInvalid({ issues }: SchemaResult): void {
+  if (issues !== undefined) {
+    throw new TypeError('history.send: the content does not match the schema', { cause: issues })
+  }
+}
+
+export class ContentValidator {
+  readonly #schema: Schema<unknown> | undefined
+  readonly #onLateResult: () => void
+  /** By the message's encoded content, so that each is validated once. */
+  readonly #results = new WeakMap<Uint8Array, SchemaResult | Promise<SchemaResult>>()
+
+  /** `onLateResult` is called when an asynchronous schema has finished with some messages. */
+  constructor(schema: Schema<unknown> | undefined, onLateResult: () => void) {
+    this.#schema = schema
+    this.#onLateResult = oncePerMicrotask(onLateResult)
+  }
+
+  /** Returns the messages that are known to be valid, with the schema's output as their content. */
+  selectValid(messages: readonly ListedMessage[]): ListedMessage[] {
+    return messages.flatMap((message) => {
+      const result = this.#results.get(message.encodedContent) ?? this.#validate(message)
+      if (result instanceof Promise || result.issues !== undefined) {
+        return []
+      }
+
+      return [{ ...message, content: result.value }]
+    })
+  }
+
+  /**
+   * Fails if the content is invalid, because such a message would be sent but never be listed.
+   * Returns a promise only if the schema is asynchronous.
+   */
+  checkOutgoing(content: unknown): Promise<void> | void {
+    const result = runSchema(this.#schema, content)
+    return result instanceof Promise ? result.then(throwIfInvalid) : throwIfInvalid(result)
+  }
+
+  #validate({ encodedContent, content }: ListedMessage): SchemaResult | Promise<SchemaResult> {
+    const result = runSchema(this.#schema, content)
+    this.#results.set(encodedContent, result)
+
+    if (result instanceof Promise) {
+      void result.then((lateResult) => {
+        this.#results.set(encodedContent, lateResult)
+        this.#onLateResult()
+      })
+    }
+
+    return result
+  }
+}
