@@ -63,7 +63,13 @@ export function usePresence<Presence extends object>(
 export function useSelf<Presence extends object>(
   scope: PresenceScope<Presence> | undefined,
 ): RoomSelf<Presence> | undefined {
-  return useSelected(scope, { watch: watchOwnPresence, select: ({ self }) => self })
+  // A room's `self` also changes with its state, and gets new claims by reconnecting.
+  const watch = (scope: PresenceScope<Presence>, onChange: () => void) => [
+    ...watchOwnPresence(scope, onChange),
+    scope.on('state', onChange),
+  ]
+
+  return useSelected(scope, { watch, select: ({ self }) => self })
 }
 
 const PEER_EVENTS = ['join', 'leave', 'update', 'state'] as const

@@ -54,6 +54,17 @@ it('refuses to send a message that its own schema would hide', async () => {
   expect(ada.contents()).toEqual([])
 })
 
+it('sends nothing if the history closes while an asynchronous schema is running', async () => {
+  const [ada, dee] = [await open('ada'), await open('dee', ASYNC_TEXT)]
+
+  const sending = dee.tab.run(() =>
+    Promise.all([dee.history.send('Hi', { to: { userId: 'ada' } }), dee.history.close()]),
+  )
+  await expect(sending).rejects.toMatchObject({ code: 'closed' })
+  await team.advance(MINUTE)
+  expect(ada.contents()).toEqual([])
+})
+
 it("says why a message has failed that the recipient's schema has refused", async () => {
   const [, dee] = [await open('ada', TEXT), await open('dee')]
 

@@ -2,6 +2,7 @@
 
 import { expect, it } from 'vitest'
 import type { SharedDocument } from '../../client/documents/index.ts'
+import { FakeResponse } from '../sim/clients/http.ts'
 import { HOUR, MINUTE, startTeam, type Tab } from '../sim/clients/team.ts'
 
 const PASSWORD = { password: 'secret' }
@@ -47,6 +48,63 @@ it('has no role while the room refuses the user, and keeps the edits until it re
   await team.advance(MINUTE)
   device.goOffline()
   expect((await openBoard(await tab.reload())).role).toBe('write')
+})
+
+/** Opens the board, and then makes an edit after the application's server has begun to fail. */
+async function editWhileServerAnswers(failureStatus: number) {
+  const team = await startTeam()
+  const server = { status: 200 }
+  const token = async () =>
+    server.status === 200
+      ? team.token({ userId: 'dee' })
+      : (new FakeResponse('', server) as unknown as Response)
+  const openBoard = (tab: Tab) =>
+    tab.run((waypost) => team.sdk.openDocument(waypost, { room: 'board' }, PASSWORD))
+
+  const tab = await team.device('dee').open({ token })
+  const board = await openBoard(tab)
+  await tab.run(() => board.sync())
+
+  // The token expires while the device sleeps.
+  server.status = failureStatus
+  tab.device.sleep(2 * HOUR)
+  await team.advance(2 * HOUR + MINUTE)
+  await addCard(tab, board, 'unsent')
+  await team.advance(MINUTE)
+
+  return { team, server, tab, board, openBoard }
+}
+
+it('keeps its role while an expired token cannot be renewed, also after a reload', async () => {
+  const { tab, board, openBoard } = await editWhileServerAnswers(503)
+  expect([board.role, board.saved]).toEqual(['write', 'device'])
+
+  tab.device.goOffline()
+  expect((await openBoard(await tab.reload())).role).toBe('write')
+})
+
+it('sends the edits of a user whose login has ended once that user is back', async () => {
+  const { team, server, tab, board, openBoard } = await editWhileServerAnswers(401)
+  expect([board.role, board.saved]).toEqual([undefined, 'device'])
+
+  server.status = 200
+  const reopened = await openBoard(await tab.reload())
+  await team.until(() => reopened.saved === 'edge')
+  expect([reopened.role, cardsOf(reopened).toArray()]).toEqual(['write', ['unsent']])
+})
+
+it("does not sign out over a refused user's edits, which `discardUnsent()` drops", async () => {
+  const { server, tab, board, openBoard } = await editWhileServerAnswers(403)
+  expect([board.role, board.state]).toEqual([undefined, 'closed'])
+  const signingOut = tab.run((waypost) => waypost.signOut())
+  await expect(signingOut).rejects.toMatchObject({ code: 'unsent-work' })
+
+  await tab.run(() => board.discardUnsent())
+  server.status = 200
+  const returned = await tab.reload()
+  const reopened = await openBoard(returned)
+  await returned.run(() => reopened.sync())
+  expect([reopened.role, cardsOf(reopened).toArray()]).toEqual(['write', []])
 })
 
 it('keeps the edits of a removed member of a shared document in the same way', async () => {

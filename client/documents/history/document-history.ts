@@ -149,6 +149,7 @@ export class DocumentHistory<Content> implements MailHistory<Content> {
     const checking = this.#validator.checkOutgoing(content)
     if (checking instanceof Promise) {
       await checking
+      this.#document.signal.throwIfAborted() // Otherwise it would be sent, but never be listed.
     }
 
     if (Array.isArray(to)) {
