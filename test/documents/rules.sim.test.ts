@@ -360,6 +360,7 @@ it('refuses an oversized presence that arrives over a link', async () => {
   const document = await create()
   const { edge, owner } = document
   const bob = await document.admit('bob', 'write')
+  await document.settle([owner, bob]) // The owner ignores peers that it does not know as members.
   edge.unreachable.add('bob')
   edge.cut('bob')
   link(document, [tabOf(owner), tabOf(bob)])
