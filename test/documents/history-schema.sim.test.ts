@@ -72,3 +72,18 @@ it("says why a message has failed that the recipient's schema has refused", asyn
   await team.advance(MINUTE)
   expect(dee.history.messages).toMatchObject([{ state: 'failed', error: { code: 'declined' } }])
 })
+
+it.each([false, true])('transforms each message once (compress: %s)', async (compress) => {
+  const toLength = (value: unknown) =>
+    typeof value === 'string' ? { value: value.length } : checkText(value)
+  const length: Schema<unknown> = { '~standard': { validate: toLength } }
+  const ada = await open('ada', length)
+  const dee = await team.device('dee').open()
+
+  await dee.run((waypost) =>
+    waypost.channel('dm', { compress }).send('a'.repeat(5_000), { to: { userId: 'ada' } }),
+  )
+  await team.advance(MINUTE)
+
+  expect(ada.contents()).toEqual([5_000])
+})

@@ -112,14 +112,14 @@ export async function validateCompressed(
       backlog.bytes -= cost
     })
 
-    // From now on, the message occupies memory in its decompressed form. Update its size, which is
-    // what counts against the buffer limits if it has to wait for a listener.
-    Object.assign(message, { size: Math.max(message.size, plain.length) })
-    return decodeCbor(plain)
+    // From now on, the message occupies memory in its decompressed form. Its new size is what
+    // counts against the buffer limits if it has to wait for a listener.
+    const [value] = decodeCbor(plain)
+    const size = Math.max(message.size, plain.length)
+    Object.assign(message, { value, size, isCompressed: false })
+
+    return value
   })
 
-  return decompressing.then(
-    ([value]) => validate(value),
-    (error) => ({ issues: error }),
-  )
+  return decompressing.then(validate, (error) => ({ issues: error }))
 }

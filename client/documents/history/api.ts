@@ -7,8 +7,8 @@ import type { CallOptions, Handle, On, Schema } from '../../core/index.ts'
 /** The options of `openMailHistory()`. */
 export interface MailHistoryOptions<Content> extends CallOptions {
   /**
-   * The channel's schema, which must return its own output unchanged. Stored messages that do not
-   * match it are kept but not listed, and `send()` rejects with a `TypeError` for such content.
+   * The channel's schema. Stored messages that do not match it are kept but not listed, and
+   * `send()` rejects with a `TypeError` for such content.
    */
   readonly schema?: Schema<Content>
 }

@@ -39,7 +39,8 @@ export function recordChannel(recording: Recording): void {
 }
 
 function recordMessages({ document, store, channel }: Recording): () => void {
-  return channel.on('message', async (content, { id, from, to, sentAt }) => {
+  // We store the message as it was sent, because the history applies the schema when it lists it.
+  return channel.on('message', async (_output, { raw: content, id, from, to, sentAt }) => {
     const stamp = findStamp(content)
     const sender = from.userId ?? from.id
 

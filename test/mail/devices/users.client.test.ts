@@ -96,6 +96,7 @@ it.for(['relay', 'mailbox'])(
     const expected = [
       {
         text: 'Hi',
+        raw: 'Hi',
         from: ada.contact,
         id,
         via,
