@@ -8,7 +8,7 @@ import type { LogEntry } from '../../protocol/documents/entry.ts'
 import { readBlobName } from '../../protocol/documents/entry-bodies.ts'
 import type { RequestResult } from '../../protocol/documents/frames.ts'
 import { BLOB_BYTES_MAX, CHUNK_BYTES } from '../../protocol/documents/limits.ts'
-import type { LogClient } from './log-client.ts'
+import type { LogClient, SocketRecord } from './log-client.ts'
 
 /**
  * Maximum number of uploaded parts held in memory, which is enough for two blobs of the maximum
@@ -18,16 +18,17 @@ const UPLOAD_PARTS_MAX = (2 * BLOB_BYTES_MAX) / CHUNK_BYTES
 
 /**
  * Uploads in progress, the longest idle first. The map is global because all documents in an
- * isolate share its memory limit.
+ * isolate share its memory limit. Its keys are plain records, since a `LogClient` would keep its
+ * whole Durable Object in memory after an eviction.
  */
-const uploads = new Map<LogClient, Uint8Array[]>()
+const uploads = new Map<SocketRecord, Uint8Array[]>()
 
 /** Part 0 starts a new upload. A part that is out of order ends the upload with `stale`. */
 export function addUploadPart(client: LogClient, index: number, part: Uint8Array): RequestResult {
-  const parts = index === 0 ? [] : (uploads.get(client) ?? [])
+  const parts = index === 0 ? [] : (uploads.get(client.record) ?? [])
 
   // A valid upload is added again below, which moves it to the end of the map.
-  uploads.delete(client)
+  uploads.delete(client.record)
 
   // Only the last part may be shorter than the others, so nothing can follow a short one.
   const isNext = index === parts.length && parts.every(({ length }) => length === CHUNK_BYTES)
@@ -35,7 +36,7 @@ export function addUploadPart(client: LogClient, index: number, part: Uint8Array
     return 'stale'
   }
 
-  uploads.set(client, [...parts, part.slice()])
+  uploads.set(client.record, [...parts, part.slice()])
 
   dropOldestUploads()
 
@@ -43,11 +44,11 @@ export function addUploadPart(client: LogClient, index: number, part: Uint8Array
 }
 
 export function uploadedParts(client: LogClient): Uint8Array[] {
-  return uploads.get(client) ?? []
+  return uploads.get(client.record) ?? []
 }
 
 export function dropUpload(client: LogClient): void {
-  uploads.delete(client)
+  uploads.delete(client.record)
 }
 
 /** An entry names its blob by hash and length. Resolves to true if the parts have exactly those. */
@@ -71,12 +72,12 @@ export async function matchesBlobName(
 function dropOldestUploads(): void {
   let partCount = [...uploads.values()].flat().length
 
-  for (const [client, parts] of uploads) {
+  for (const [record, parts] of uploads) {
     if (partCount <= UPLOAD_PARTS_MAX) {
       break
     }
 
-    uploads.delete(client)
+    uploads.delete(record)
     partCount -= parts.length
   }
 }

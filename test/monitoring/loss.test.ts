@@ -2,10 +2,10 @@
 // long task or garbage collection. That rate decides whether a client reports itself as healthy.
 
 import { expect, it } from 'vitest'
-import { PathMonitor } from '../../../protocol/core/link/path-monitor.ts'
-import { encode } from '../../../protocol/core/wire/frames.ts'
-import { LOSS_HEALTHY } from '../../../protocol/monitoring/limits.ts'
-import { World } from './simulation.ts'
+import { PathMonitor } from '../../protocol/core/link/path-monitor.ts'
+import { encode } from '../../protocol/core/wire/frames.ts'
+import { LOSS_HEALTHY } from '../../protocol/monitoring/limits.ts'
+import { World } from '../core/link/simulation.ts'
 
 /** Links two peers. `a` is the polite one, which leaves the pings of an idle path to `b`. */
 function linkPeers(): World {
