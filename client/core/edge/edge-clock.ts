@@ -5,16 +5,19 @@
 // edge when a feature first calls `ready`. It is synchronized again whenever the device has slept
 // or its date was changed. While it waits for the edge's response, the clock keeps running as
 // before. If that request fails, the clock uses the device's date plus the last known correction.
+// That is right after a sleep, but wrong after a change of the date, so we keep asking the edge.
 //
 // An edge that lies about the time could pass off expired records as valid. The client therefore
 // only queries edges that the application configured, and corrections are limited to
 // CORRECTION_MAX_MS.
 
+import { backoffMs } from '../../../protocol/core/base/backoff.ts'
 import { withDeadline } from '../../../protocol/core/base/promises.ts'
 import { HOUR_MS } from '../../../protocol/core/base/units.ts'
-import { nowMs, wallClockMs } from '../base/clock.ts'
+import { type Alarm, nowMs, setAlarm, wallClockMs } from '../base/clock.ts'
 import { watchClock } from '../base/clock-watch.ts'
 import type { Edges } from './edges.ts'
+import { isTemporaryError } from './socket-error.ts'
 
 /**
  * Minimum clock skew that we correct. A smaller skew cannot be measured reliably, because the edge
@@ -28,23 +31,35 @@ const CORRECTION_MIN_MS = 30_000
 const CORRECTION_MAX_MS = 48 * HOUR_MS
 /** How long the first call waits for the edge's time before it falls back on the device's clock. */
 const FIRST_SYNC_TIMEOUT_MS = 1_000
+/** A failed request for the edge's time is repeated with backoff, between these bounds. */
+const RETRY_BASE_MS = 1_000
+const RETRY_MAX_MS = 30_000
 
 export class EdgeClock {
   readonly #edges: Pick<Edges, 'configured' | 'current'>
+  readonly #closed: AbortSignal
   readonly #handlers = new Set<() => void>()
   /** The date at which monotonic time was zero, including the correction. */
   #originDateMs = wallClockMs() - nowMs()
+  /**
+   * The origin that the edge confirmed last. Monotonic time can stand still but never runs ahead,
+   * so the true origin is never earlier than this one.
+   */
+  #confirmedOriginDateMs = Number.NEGATIVE_INFINITY
   /** How far the edge's clock was ahead of the device's clock at the last synchronization. */
   #skewMs = 0
   /** The wait for the first synchronization. Undefined until a feature has called `ready`. */
   #ready: Promise<void> | undefined
   #synchronizing: Promise<void> | undefined
+  #retryAlarm: Alarm | undefined
+  #failedRequests = 0
 
   constructor(edges: Pick<Edges, 'configured' | 'current'>, closed: AbortSignal) {
     this.#edges = edges
+    this.#closed = closed
 
     // This callback runs when the device has slept, or its date has been changed.
-    const stop = watchClock(() => {
+    const stopWatching = watchClock(() => {
       // The edge is contacted only once a feature has asked for its time.
       if (this.#ready === undefined) {
         this.#setClock()
@@ -52,6 +67,11 @@ export class EdgeClock {
         void this.synchronize()
       }
     })
+
+    const stop = () => {
+      stopWatching()
+      this.#retryAlarm?.cancel()
+    }
 
     if (closed.aborted) {
       stop()
@@ -99,9 +119,9 @@ export class EdgeClock {
     return this.#ready
   }
 
-  /** Requests the edge's time. Resolves even if the edge does not respond. */
+  /** Requests the edge's time, and sets the clock. Resolves even if the edge does not respond. */
   synchronize(): Promise<void> {
-    this.#synchronizing ??= this.#requestTime().then(() => {
+    this.#synchronizing ??= this.#measureSkew().then(() => {
       this.#synchronizing = undefined
       this.#setClock()
     })
@@ -109,20 +129,55 @@ export class EdgeClock {
     return this.#synchronizing
   }
 
-  async #requestTime(): Promise<void> {
+  /** Resolves to true if the edge has stated its time. A temporary failure is retried later. */
+  async #measureSkew(): Promise<boolean> {
+    this.#retryAlarm?.cancel()
+
+    let edgeDateMs: number | undefined
+    try {
+      edgeDateMs = await this.#requestDate()
+    } catch (error) {
+      // The edge's `infoError` records the error, and the last known correction still applies.
+      if (isTemporaryError(error)) {
+        this.#scheduleRetry()
+      }
+    }
+
+    if (edgeDateMs === undefined) {
+      return false
+    }
+
+    this.#failedRequests = 0
+    this.#skewMs = edgeDateMs - wallClockMs()
+    this.#confirmedOriginDateMs =
+      this.problem === undefined ? this.#deviceOriginDateMs : Number.NEGATIVE_INFINITY
+    return true
+  }
+
+  async #requestDate(): Promise<number | undefined> {
     const { configured, current } = this.#edges
     const edge = configured.includes(current) ? current : configured[0]
 
     // The edge states its time in its `info`. If that is cached already, its time is old, so we
     // refresh it. Otherwise we share the client's first request for it.
-    const request = edge?.info ? edge.refreshInfo() : edge?.fetchInfo()
+    const info = edge?.info ? await edge.refreshInfo() : await edge?.fetchInfo()
+    return info?.dateMs
+  }
 
-    // If the request fails, `edge.infoError` records the error, and the last known correction still
-    // applies.
-    const info = await request?.catch(() => undefined)
-    if (info?.dateMs !== undefined) {
-      this.#skewMs = info.dateMs - wallClockMs()
+  #scheduleRetry(): void {
+    if (this.#closed.aborted) {
+      return
     }
+
+    const delayMs = backoffMs(this.#failedRequests, RETRY_BASE_MS, RETRY_MAX_MS, Math.random)
+    this.#failedRequests += 1
+
+    this.#retryAlarm?.cancel()
+    this.#retryAlarm = setAlarm(nowMs() + delayMs, async () => {
+      if (await this.#measureSkew()) {
+        this.#setClock()
+      }
+    })
   }
 
   /**
@@ -134,8 +189,13 @@ export class EdgeClock {
     return isCorrected ? this.#skewMs : 0
   }
 
+  /** The date at which monotonic time was zero, going by the device's date and the correction. */
+  get #deviceOriginDateMs(): number {
+    return wallClockMs() - nowMs() + this.#correctionMs
+  }
+
   #setClock(): void {
-    this.#originDateMs = wallClockMs() - nowMs() + this.#correctionMs
+    this.#originDateMs = Math.max(this.#deviceOriginDateMs, this.#confirmedOriginDateMs)
     for (const handler of this.#handlers) {
       handler()
     }
