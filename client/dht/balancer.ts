@@ -10,8 +10,8 @@ import { isRegion, type Region } from '../../protocol/core/edge/regions.ts'
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import {
   type AttemptOutcome,
+  type BalancedPeer,
   type BalancedRequest,
-  type Candidate,
   LoadBalancer,
 } from '../../protocol/dht/balancer.ts'
 import { isCapability } from '../../protocol/dht/records/announcement.ts'
@@ -209,9 +209,9 @@ export class RoomBalancer {
   }
 
   /** Returns the capable members. A peer with several tabs in the room counts once. */
-  #candidates(): Candidate[] {
+  #candidates(): BalancedPeer[] {
     const { roomAccess } = this.#setup
-    const candidates = new Map<string, Candidate>()
+    const candidates = new Map<string, BalancedPeer>()
 
     for (const member of roomAccess.members) {
       const { id } = member

@@ -36,7 +36,7 @@ const BREAKER_PATIENCE = { badAfterMs: Number.POSITIVE_INFINITY, probeMs: Number
 /** The weight of the latest answer in a peer's average response time. */
 const LATENCY_GAIN = 0.25
 
-export interface Candidate {
+export interface BalancedPeer {
   readonly id: string
   readonly region: Region | undefined
   /** False while the peer is reconnecting. */
@@ -85,7 +85,7 @@ export class LoadBalancer {
    */
   begin(
     request: BalancedRequest,
-    candidates: readonly Candidate[],
+    candidates: readonly BalancedPeer[],
     nowMs: number,
   ): Attempt | undefined {
     this.#peers = new Map(candidates.map(({ id }) => [id, this.#getStats(id)]))
@@ -127,7 +127,7 @@ export class LoadBalancer {
     }
   }
 
-  #toTarget({ id, region, isConnected }: Candidate, nowMs: number): Target {
+  #toTarget({ id, region, isConnected }: BalancedPeer, nowMs: number): Target {
     const { breaker, inFlight, latencyMs } = this.#getStats(id)
     const isHealthy = isConnected && breaker.wouldPass(nowMs)
     return { id, region, latencyMs, inFlight, isHealthy, weight: 1 }

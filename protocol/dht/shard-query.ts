@@ -86,7 +86,7 @@ export class ShardQuery {
     this.#callsInFlight.delete(call)
 
     for (const [i, part] of parts.entries()) {
-      this.#onPartAnswered(part, answers?.[i])
+      this.#onPartAnswered(part, answers?.[i] ?? 'failed')
     }
   }
 
@@ -102,7 +102,7 @@ export class ShardQuery {
   /** Sends a request to the shards that hold its keys, according to the cached shard tree. */
   #route(pending: PendingRequest, request: ShardRequest, earlierAttempts: number): void {
     if (request.kind === 'closest') {
-      return this.#enqueueAll(pending, pending.search?.takeNextRound() ?? [], earlierAttempts)
+      return this.#askLeaves(pending, pending.search?.takeNextRound() ?? [], earlierAttempts)
     }
 
     if (request.kind === 'provide') {
@@ -116,7 +116,8 @@ export class ShardQuery {
     }
   }
 
-  #enqueueAll(pending: PendingRequest, shards: readonly string[], earlierAttempts: number): void {
+  /** Sends the whole of a `closest` request to each of these shards. */
+  #askLeaves(pending: PendingRequest, shards: readonly string[], earlierAttempts: number): void {
     for (const shard of shards) {
       this.#enqueue(pending, pending.original, shard, earlierAttempts)
     }
@@ -132,12 +133,11 @@ export class ShardQuery {
     this.#unsent.push({ pending, request, shard, earlierAttempts })
   }
 
-  /** Handles one shard's answer, which is undefined if the call failed. */
-  #onPartAnswered(part: RequestPart, answer: ShardAnswer | undefined): void {
+  #onPartAnswered(part: RequestPart, answer: ShardAnswer | 'failed'): void {
     const { pending } = part
     pending.unansweredParts--
 
-    if (answer === undefined) {
+    if (answer === 'failed') {
       this.#onPartFailed(part)
     } else if (answer.kind === 'moved') {
       this.#onPartMoved(part, answer)
@@ -145,9 +145,10 @@ export class ShardQuery {
       pending.answers.push(answer)
     }
 
+    // A `closest` request begins its next round once every leaf of this one has answered.
     const { search, answers, unansweredParts } = pending
     if (unansweredParts === 0 && search?.needsMore(answers)) {
-      this.#enqueueAll(pending, search.takeNextRound(), 0)
+      this.#askLeaves(pending, search.takeNextRound(), 0)
     }
   }
 
@@ -172,7 +173,7 @@ export class ShardQuery {
     if (pending.search === undefined) {
       this.#route(pending, request, earlierAttempts + 1)
     } else {
-      this.#enqueueAll(pending, pending.search.takeUnasked(moved.leaves), earlierAttempts + 1)
+      this.#askLeaves(pending, pending.search.takeUnasked(moved.leaves), earlierAttempts + 1)
     }
   }
 }

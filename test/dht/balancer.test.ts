@@ -4,8 +4,8 @@ import { describe, expect, it } from 'vitest'
 import type { BalancerStrategy } from '../../protocol/core/edge/balancing-strategies.ts'
 import {
   type Attempt,
+  type BalancedPeer,
   type BalancedRequest,
-  type Candidate,
   LoadBalancer,
 } from '../../protocol/dht/balancer.ts'
 import { Random } from '../sim/random.ts'
@@ -13,7 +13,7 @@ import { Random } from '../sim/random.ts'
 class Caller {
   readonly #balancer: LoadBalancer
   nowMs = 0
-  candidates: Candidate[] = [
+  candidates: BalancedPeer[] = [
     { id: 'a', region: undefined, isConnected: true },
     { id: 'b', region: 'apac', isConnected: true },
     { id: 'c', region: 'weur', isConnected: true },

@@ -14,7 +14,7 @@ import type { KnownMember } from '../../../protocol/core/room/client/roster.ts'
 import { verifyNodeClaim } from '../../../protocol/dht/mesh/crypto/node-id.ts'
 import { DiscoveryMachine } from '../../../protocol/dht/mesh/discovery/machine.ts'
 import { toRoomName } from '../../../protocol/dht/mesh/discovery/room-names.ts'
-import type { Bits } from '../../../protocol/dht/mesh/discovery/room-view.ts'
+import type { RoomPrefix } from '../../../protocol/dht/mesh/discovery/room-view.ts'
 import type { DiscoveryEffect, DiscoveryInput } from '../../../protocol/dht/mesh/discovery/types.ts'
 import type { Holder, HolderListener } from '../../connections/index.ts'
 import {
@@ -46,7 +46,7 @@ export class PeerDiscovery implements HolderListener {
   readonly #machine: DiscoveryMachine
   readonly #runner: MachineRunner<DiscoveryInput, DiscoveryEffect>
   /** Our membership of each room that we have joined, by the room's prefix. */
-  readonly #meetings = new Map<Bits, SelectiveMeeting>()
+  readonly #meetings = new Map<RoomPrefix, SelectiveMeeting>()
   readonly #heldLinks = new Map<PeerId, HeldLink>()
   #holder: Holder | undefined
 
@@ -81,7 +81,7 @@ export class PeerDiscovery implements HolderListener {
   }
 
   /** The node id prefix of our own room, or undefined if we have not joined one. */
-  get neighbourhood(): Bits | undefined {
+  get neighbourhood(): RoomPrefix | undefined {
     return this.#machine.neighbourhood
   }
 
@@ -171,7 +171,7 @@ export class PeerDiscovery implements HolderListener {
     }
   }
 
-  #connect(prefix: Bits, peer: PeerId): void {
+  #connect(prefix: RoomPrefix, peer: PeerId): void {
     const endpoint = this.#meetings.get(prefix)?.findEndpoint(peer)
     if (endpoint === undefined) {
       return this.#runner.dispatch({ kind: 'failed', peer })
@@ -193,7 +193,7 @@ export class PeerDiscovery implements HolderListener {
     return t.encode(MEMBER_METADATA, { isMarker, claim: this.#localNode.claim })
   }
 
-  #join(prefix: Bits): void {
+  #join(prefix: RoomPrefix): void {
     const meeting: SelectiveMeeting = meet(this.#host, toRoomName(prefix), {
       metadata: this.#encodeMetadata(false),
       joinTimeoutMs: JOIN_TIMEOUT_MS,
@@ -214,7 +214,7 @@ export class PeerDiscovery implements HolderListener {
     this.#meetings.set(prefix, meeting)
   }
 
-  #leave(prefix: Bits): void {
+  #leave(prefix: RoomPrefix): void {
     this.#meetings.get(prefix)?.leave()
     this.#meetings.delete(prefix)
   }
@@ -223,7 +223,11 @@ export class PeerDiscovery implements HolderListener {
    * Accepts a member only if its node id has a valid proof of work, since any client can join the
    * room.
    */
-  async #accept(prefix: Bits, meeting: SelectiveMeeting, member: KnownMember): Promise<boolean> {
+  async #accept(
+    prefix: RoomPrefix,
+    meeting: SelectiveMeeting,
+    member: KnownMember,
+  ): Promise<boolean> {
     const { suite, edge, report } = this.#host
 
     const metadata = t.tryDecode(MEMBER_METADATA, member.metadata)

@@ -26,6 +26,11 @@ export type ExchangeInput =
   | { readonly kind: 'provider'; readonly peer: string }
   /** The search for more providers has finished. */
   | { readonly kind: 'searched' }
+  | { readonly kind: 'wake' }
+  | StreamInput
+
+/** The inputs that report on our stream to a provider. */
+type StreamInput =
   /** The peer sent some bytes, so it has not stalled. */
   | { readonly kind: 'progress'; readonly peer: string }
   /** The block arrived and was verified. */
@@ -36,7 +41,6 @@ export type ExchangeInput =
   | { readonly kind: 'misbehaved'; readonly peer: string; readonly reason: DhtDrop }
   /** The stream to the peer ended, or could not be opened. */
   | { readonly kind: 'lost'; readonly peer: string }
-  | { readonly kind: 'wake' }
 
 export type ExchangeEffect =
   /** The host should open a stream to the peer. */
@@ -75,9 +79,6 @@ export const EXCHANGE_STALL_MS = 10_000
 /** Initial backoff after a stream to a peer fails, and the total number of attempts per peer. */
 export const EXCHANGE_RETRY_MS = 500
 export const EXCHANGE_TRIES_MAX = 4
-
-/** The inputs that report on our stream to a provider. */
-type StreamInput = Exclude<ExchangeInput, { kind: 'want' | 'provider' | 'searched' | 'wake' }>
 
 /** A peer that claims to have the content. */
 interface Provider {

@@ -24,14 +24,14 @@ const view = new DataView(input.buffer)
 const state = new Int32Array(HASH_BYTES / 4)
 let sha256: Sha256Block | undefined
 
-export interface Tree {
+export interface MerkleTree {
   readonly root: Uint8Array
   /** Returns the concatenated siblings of a leaf and of its ancestors, from the leaf up. */
   path(index: number): Uint8Array
 }
 
 /** Builds the tree over one or more 32-byte keys. */
-export function buildMerkleTree(keys: readonly Uint8Array[]): Tree {
+export function buildMerkleTree(keys: readonly Uint8Array[]): MerkleTree {
   if (keys.length === 0) {
     throw new RangeError('a tree needs at least one leaf')
   }

@@ -8,7 +8,7 @@ import { NEVER } from '../../core/base/units.ts'
 import { MESH_NEAREST_WANTED } from './limits.ts'
 import { encodeMesh } from './messages.ts'
 import type { RoutingEntry } from './routing-entry.ts'
-import { RoutingTable } from './routing-table.ts'
+import type { RoutingTable } from './routing-table.ts'
 import type { MeshEffect, Neighbour, NodeId } from './types.ts'
 
 /**
@@ -23,7 +23,7 @@ export const MESH_PING_TIMEOUT_MS = 3_000
 export const MESH_REFRESH_MS = 30_000
 
 /** A newly linked peer, which is not in the routing table yet. */
-interface Candidate {
+interface NewLink {
   readonly neighbour: Neighbour
   readonly node: NodeId
   readonly roundTripMs: number | undefined
@@ -38,11 +38,11 @@ interface Ping {
   readonly entry: RoutingEntry
   readonly sentAtMs: number
   /** The peer that replaces the pinged neighbour if the ping times out. */
-  candidate: Candidate | undefined
+  candidate: NewLink | undefined
 }
 
 export class MeshLinks {
-  readonly neighbours: RoutingTable
+  readonly #table: RoutingTable
   readonly #random: Random
   readonly #emit: (effect: MeshEffect) => void
   /** Outstanding pings by token, oldest first. */
@@ -51,8 +51,8 @@ export class MeshLinks {
   #refreshAtMs = NEVER
   #refreshedAtMs = 0
 
-  constructor(self: NodeId, random: Random, emit: (effect: MeshEffect) => void) {
-    this.neighbours = new RoutingTable(self)
+  constructor(table: RoutingTable, random: Random, emit: (effect: MeshEffect) => void) {
+    this.#table = table
     this.#random = random
     this.#emit = emit
   }
@@ -62,8 +62,8 @@ export class MeshLinks {
     return Math.min((oldest?.sentAtMs ?? NEVER) + MESH_PING_TIMEOUT_MS, this.#refreshAtMs)
   }
 
-  onLinked(candidate: Candidate, nowMs: number): void {
-    if (this.neighbours.get(candidate.neighbour) !== undefined) {
+  onLinked(candidate: NewLink, nowMs: number): void {
+    if (this.#table.get(candidate.neighbour) !== undefined) {
       throw new RangeError(`${candidate.neighbour} is already linked`)
     }
 
@@ -80,7 +80,7 @@ export class MeshLinks {
       }
     }
 
-    if (!this.neighbours.remove(neighbour)) {
+    if (!this.#table.remove(neighbour)) {
       return
     }
 
@@ -146,7 +146,7 @@ export class MeshLinks {
     }
 
     for (const [, { entry, candidate }] of overdue) {
-      const wasRemoved = this.neighbours.get(entry.neighbour) !== entry
+      const wasRemoved = this.#table.get(entry.neighbour) !== entry
       if (wasRemoved) {
         continue
       }
@@ -158,7 +158,7 @@ export class MeshLinks {
       }
 
       this.#emit({ kind: 'releaseLink', neighbour: entry.neighbour })
-      this.neighbours.remove(entry.neighbour)
+      this.#table.remove(entry.neighbour)
       this.#addOrWait(candidate, nowMs)
     }
   }
@@ -169,25 +169,24 @@ export class MeshLinks {
     }
 
     this.#refreshedAtMs = nowMs
-    this.#emit({ kind: 'needsNeighbours', buckets: this.neighbours.emptyBuckets })
+    this.#emit({ kind: 'needsNeighbours', buckets: this.#table.emptyBuckets })
     this.#refreshAtMs = nowMs + MESH_REFRESH_MS
     this.#scheduleRefresh(nowMs)
   }
 
   /** Adds the peer. If its bucket is full, the peer waits while the oldest member is pinged. */
-  #addOrWait(candidate: Candidate, nowMs: number): void {
+  #addOrWait(candidate: NewLink, nowMs: number): void {
     const { neighbour, node, roundTripMs } = candidate
-    const outcome = this.neighbours.add(neighbour, node, roundTripMs, nowMs)
+    const outcome = this.#table.add(neighbour, node, roundTripMs, nowMs)
     if (outcome.kind === 'added') {
       return
     }
 
     // Only one new peer at a time can wait to replace a given neighbour.
-    const cannotReplace = outcome.oldest === undefined || this.#isPinged(outcome.oldest)
-    if (cannotReplace) {
-      this.#emit({ kind: 'releaseLink', neighbour })
-    } else {
+    if (outcome.kind === 'bucketFull' && !this.#isPinged(outcome.oldest)) {
       this.#ping(outcome.oldest, candidate, nowMs)
+    } else {
+      this.#emit({ kind: 'releaseLink', neighbour })
     }
   }
 
@@ -195,7 +194,7 @@ export class MeshLinks {
     return [...this.#pings.values()].some((ping) => ping.entry === entry)
   }
 
-  #ping(entry: RoutingEntry, candidate: Candidate | undefined, nowMs: number): void {
+  #ping(entry: RoutingEntry, candidate: NewLink | undefined, nowMs: number): void {
     let token = randomU32(this.#random)
     while (this.#pings.has(token)) {
       token = (token + 1) >>> 0
@@ -212,7 +211,7 @@ export class MeshLinks {
   /** Schedules the next request for links, no sooner than MESH_REFRESH_MS after the last one. */
   #scheduleRefresh(nowMs: number): void {
     const needsMoreLinks =
-      this.neighbours.size < MESH_NEAREST_WANTED || this.neighbours.emptyBuckets.length > 0
+      this.#table.size < MESH_NEAREST_WANTED || this.#table.emptyBuckets.length > 0
     const isScheduled = this.#refreshAtMs !== NEVER
 
     if (!needsMoreLinks) {

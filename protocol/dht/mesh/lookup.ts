@@ -7,11 +7,11 @@ import { randomU32 } from '../../core/base/machine-interface.ts'
 import { NEVER, NO_BYTES } from '../../core/base/units.ts'
 import type { Key } from '../types.ts'
 import { MESH_DETOURS, MESH_HOPS_MAX, MESH_PATH_TIMEOUT_MS } from './limits.ts'
-import type { MeshRequest, RequestKind } from './messages.ts'
+import type { RequestKind } from './messages.ts'
 import type { NodeState } from './node-state.ts'
 import type { PathTimeout } from './path-timeout.ts'
 import { incrementHops } from './request-kinds.ts'
-import type { OwnLookup, OwnPath, PathAnswer } from './routed-request.ts'
+import type { OwnLookup, OwnPath, PathAnswer, PathListener } from './routed-request.ts'
 import type { RequestRouter } from './router.ts'
 import type { RoutingEntry } from './routing-entry.ts'
 import type { LookupResult, Neighbour } from './types.ts'
@@ -40,8 +40,13 @@ export interface LookupPlan {
   readonly totalPathsMax: number
 }
 
-type PathRequest = Pick<MeshRequest, 'kind' | 'lookup' | 'bytes' | 'detours'>
-type PathListener = Pick<OwnPath, 'onAnswer' | 'onUnanswered'>
+/** The fields in which an extra search differs from the paths of its lookup. */
+interface PathRequest {
+  readonly kind: RequestKind
+  readonly wireId: bigint
+  readonly bytes: Uint8Array
+  readonly detours: number
+}
 
 /** Sends the paths of one lookup, and limits how many run in parallel and in total. */
 export class LookupPaths implements OwnLookup {
@@ -67,7 +72,7 @@ export class LookupPaths implements OwnLookup {
     this.#state = state
     this.#router = router
     this.#pathTimeout = pathTimeout
-    this.#wireId = this.#newWireId()
+    this.#wireId = this.#registerNewWireId()
     this.#parallelMax = plan.initialParallelPaths
     this.#widenAtMs = state.nowMs + this.expectedPathMs
   }
@@ -91,7 +96,7 @@ export class LookupPaths implements OwnLookup {
 
   /** The time within which a path normally answers. */
   get expectedPathMs(): number {
-    return this.#pathTimeout.estimateMs(this.#state.links.neighbours.medianRoundTripMs)
+    return this.#pathTimeout.estimateMs(this.#state.routingTable.medianRoundTripMs)
   }
 
   get hasPathsLeft(): boolean {
@@ -135,7 +140,7 @@ export class LookupPaths implements OwnLookup {
       },
     }
 
-    const wasSent = this.#send({ ...this.plan, lookup: this.#wireId }, listener)
+    const wasSent = this.#send({ ...this.plan, wireId: this.#wireId }, listener)
     if (wasSent) {
       this.#startedCount++
       this.#runningCount++
@@ -149,7 +154,12 @@ export class LookupPaths implements OwnLookup {
    * one of the paths. Returns false if it cannot be sent.
    */
   startExtraSearch(kind: RequestKind, listener: PathListener): boolean {
-    const search = { kind, lookup: this.#newWireId(), bytes: NO_BYTES, detours: MESH_DETOURS }
+    const search = {
+      kind,
+      wireId: this.#registerNewWireId(),
+      bytes: NO_BYTES,
+      detours: MESH_DETOURS,
+    }
     return this.#send(search, listener)
   }
 
@@ -167,7 +177,7 @@ export class LookupPaths implements OwnLookup {
     this.#usedFirstHops.add(neighbour)
   }
 
-  #send({ kind, lookup: wireId, bytes, detours }: PathRequest, listener: PathListener): boolean {
+  #send({ kind, wireId, bytes, detours }: PathRequest, listener: PathListener): boolean {
     const message = {
       kind,
       token: 0, // The router assigns the real token when it sends the request.
@@ -184,7 +194,7 @@ export class LookupPaths implements OwnLookup {
   }
 
   /** The router learns the id, so that it refuses the request if that loops back to this node. */
-  #newWireId(): bigint {
+  #registerNewWireId(): bigint {
     const { random } = this.#state
     const wireId = (BigInt(randomU32(random)) << 32n) | BigInt(randomU32(random))
     this.#router.registerOwnLookup(wireId)

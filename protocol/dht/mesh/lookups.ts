@@ -29,8 +29,8 @@ import { Search } from './search.ts'
 import {
   type ItemKind,
   type LookupId,
-  type MeshConfig,
   NODE_BYTES,
+  type SearchConfig,
   type VerifiedItem,
 } from './types.ts'
 import { Write } from './write.ts'
@@ -44,17 +44,13 @@ type LookupOrigin = LookupId | 'republisher'
 export class Lookups {
   readonly #state: NodeState
   readonly #router: RequestRouter
-  readonly #searchConfig: Pick<MeshConfig, 'paths' | 'pathsMax'>
+  readonly #searchConfig: SearchConfig
   /** Learns from all lookups how long a path normally takes. */
   readonly #pathTimeout = new PathTimeout()
   readonly #republisher = new MeshRepublisher()
   readonly #originByLookup = new Map<Lookup, LookupOrigin>()
 
-  constructor(
-    state: NodeState,
-    router: RequestRouter,
-    searchConfig: Pick<MeshConfig, 'paths' | 'pathsMax'>,
-  ) {
+  constructor(state: NodeState, router: RequestRouter, searchConfig: SearchConfig) {
     this.#state = state
     this.#router = router
     this.#searchConfig = searchConfig

@@ -52,11 +52,11 @@ export class MeshNode implements MeshMachine {
 
   /** Number of records and provider entries that the node stores for others. */
   get held(): number {
-    return this.#state.store.records
+    return this.#state.store.itemCount
   }
 
   get neighbours(): number {
-    return this.#state.links.neighbours.size
+    return this.#state.routingTable.size
   }
 
   get wakeAtMs(): number | undefined {
@@ -114,8 +114,8 @@ export class MeshNode implements MeshMachine {
   }
 
   #onMessage(neighbour: Neighbour, bytes: Uint8Array): void {
-    const { links, nowMs } = this.#state
-    const entry = links.neighbours.get(neighbour)
+    const { routingTable, links, nowMs } = this.#state
+    const entry = routingTable.get(neighbour)
     if (entry === undefined) {
       return this.#state.drop('unknown-peer', neighbour)
     }

@@ -13,7 +13,6 @@ import {
   MESH_TIME_LEFT_MIN_MS,
   MESH_TRIES_MAX,
 } from './limits.ts'
-import type { MeshRequest } from './messages.ts'
 import type { NodeState } from './node-state.ts'
 import { isPut } from './request-kinds.ts'
 import { isExcludedHop, type RoutedRequest } from './routed-request.ts'
@@ -24,15 +23,15 @@ export type PathEnd = 'dead-end' | 'out-of-time'
 
 export interface NextHop {
   readonly to: RoutingEntry
-  /** The budget that the neighbour gets. */
-  readonly budget: Pick<MeshRequest, 'hops' | 'detours' | 'withinMs'>
+  /** What the request has left when it reaches the neighbour. */
+  readonly budget: { readonly hops: number; readonly detours: number; readonly withinMs: number }
   /** When to hedge if the neighbour stays silent, or undefined if the request may not. */
   readonly hedgeAtMs: number | undefined
 }
 
 export function chooseNextHop(
   request: RoutedRequest,
-  { self, links, nowMs }: Pick<NodeState, 'self' | 'links' | 'nowMs'>,
+  { self, routingTable, nowMs }: NodeState,
 ): NextHop | PathEnd {
   const { message, origin, tried } = request
 
@@ -45,7 +44,7 @@ export function chooseNextHop(
     return 'dead-end'
   }
 
-  const to = links.neighbours.next(message.key, (entry) => isExcludedHop(request, entry.neighbour))
+  const to = routingTable.bestHop(message.key, (entry) => isExcludedHop(request, entry.neighbour))
   if (to === undefined) {
     return 'dead-end'
   }

@@ -5,10 +5,12 @@
 
 import type { Random } from '../../core/base/machine-interface.ts'
 import type { Key } from '../types.ts'
+import { MESH_STORING_NODES } from './limits.ts'
 import { MeshLinks } from './links.ts'
 import { encodeMesh, type MeshMessage } from './messages.ts'
 import { RecordStore } from './record-store.ts'
 import type { RoutingEntry } from './routing-entry.ts'
+import { RoutingTable } from './routing-table.ts'
 import type { ItemKind, MeshDrop, MeshEffect, Neighbour, NodeId, VerifiedItem } from './types.ts'
 
 type OnVerified = (item: VerifiedItem | undefined) => void
@@ -16,6 +18,8 @@ type OnVerified = (item: VerifiedItem | undefined) => void
 export class NodeState {
   readonly self: NodeId
   readonly random: Random
+  readonly routingTable: RoutingTable
+  /** Adds and removes the routing table's entries. */
   readonly links: MeshLinks
   /** The records that this node stores. */
   readonly store: RecordStore
@@ -29,7 +33,8 @@ export class NodeState {
   constructor(self: NodeId, random: Random) {
     this.self = self
     this.random = random
-    this.links = new MeshLinks(self, random, (effect) => this.emit(effect))
+    this.routingTable = new RoutingTable(self)
+    this.links = new MeshLinks(this.routingTable, random, (effect) => this.emit(effect))
     this.store = new RecordStore(self, random)
   }
 
@@ -55,13 +60,18 @@ export class NodeState {
     this.#effects = []
   }
 
+  /** True if this node is among those nearest to the key, which store its items. */
+  isNear(key: Key): boolean {
+    return this.routingTable.countNearerThanUs(key) < MESH_STORING_NODES
+  }
+
   emit(effect: MeshEffect): void {
     this.#effects.push(effect)
   }
 
   /** Does nothing if the neighbour is no longer linked. */
   send({ neighbour }: RoutingEntry, message: MeshMessage): void {
-    if (this.links.neighbours.get(neighbour) === undefined) {
+    if (this.routingTable.get(neighbour) === undefined) {
       return
     }
 

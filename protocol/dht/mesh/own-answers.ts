@@ -14,7 +14,7 @@ import type { RoutedRequest } from './routed-request.ts'
 /** Returns undefined unless this node's store has what the request searches for. */
 export function answerFromStore(
   { kind, key, token }: MeshRequest,
-  { store, dateMs }: Pick<NodeState, 'store' | 'dateMs'>,
+  { store, dateMs }: NodeState,
 ): MeshAnswer | undefined {
   if (kind === 'findValue') {
     const record = store.record(key, dateMs)
@@ -33,7 +33,7 @@ export function answerFromStore(
 export function answerAtPathEnd(
   { message, isStoredHere, hasDiscardedAnswer }: RoutedRequest,
   cause: PathEnd,
-  { links }: Pick<NodeState, 'links'>,
+  { routingTable }: NodeState,
 ): MeshAnswer {
   const { kind, key, token } = message
 
@@ -54,6 +54,6 @@ export function answerAtPathEnd(
   }
 
   // For a search for a record or providers, an empty list of nodes means that nothing was found.
-  const nodes = kind === 'findNode' ? links.neighbours.nodesNear(key, MESH_NODES_MAX) : []
+  const nodes = kind === 'findNode' ? routingTable.nodesNear(key, MESH_NODES_MAX) : []
   return { kind: 'nodes', token, hops: 0, nodes }
 }

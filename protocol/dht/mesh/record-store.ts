@@ -20,24 +20,19 @@ import type { ItemKind, NodeId, VerifiedItem } from './types.ts'
 export const MESH_HELD_RECORDS_MAX = 1_024
 export const MESH_HELD_BYTES_MAX = 8 * MIB
 
-/**
- * The items under one key. In `items`, each provider is stored under its PeerId, and the record is
- * stored under RECORD_ID.
- */
+/** The items under one key. */
 interface KeySlot {
   readonly key: Key
-  readonly items: Map<string, VerifiedItem>
+  record: VerifiedItem | undefined
+  /** The provider entries, by the provider's PeerId. */
+  readonly providers: Map<string, VerifiedItem>
 }
-
-/** A provider's id is much longer, so the record cannot collide with one. */
-const RECORD_ID = 'record'
 
 export class RecordStore {
   readonly #self: NodeId
   readonly #selection: ProviderSelection
   readonly #slots = new Map<string, KeySlot>()
-  /** Counts all items, including provider entries. */
-  #records = 0
+  #itemCount = 0
   #bytes = 0
 
   constructor(self: NodeId, random: Random) {
@@ -46,8 +41,8 @@ export class RecordStore {
   }
 
   /** Number of stored records and provider entries. */
-  get records(): number {
-    return this.#records
+  get itemCount(): number {
+    return this.#itemCount
   }
 
   /** Their total size. */
@@ -65,22 +60,15 @@ export class RecordStore {
     }
 
     const slotId = toBase64url(key)
-    const slot: KeySlot = this.#slots.get(slotId) ?? { key: key.slice(), items: new Map() }
-
-    // `peer` is set in every provider entry. Its type allows undefined because records have none.
-    const itemId = itemKind === 'record' ? RECORD_ID : toBase64url(item.peer ?? item.digest)
-
-    const known = slot.items.get(itemId)
-    if (known !== undefined && known.expiresAtMs > nowMs && outranks(known, item, itemKind)) {
+    const slot = this.#slots.get(slotId) ?? createSlot(key)
+    const isAccepted =
+      itemKind === 'record'
+        ? this.#putRecord(slot, item, nowMs)
+        : this.#putProvider(slot, item, nowMs)
+    if (!isAccepted) {
       return false
     }
 
-    const isNewProvider = known === undefined && itemId !== RECORD_ID
-    if (isNewProvider) {
-      this.#makeRoomForProvider(slot, nowMs)
-    }
-
-    this.#storeCopy(slot, itemId, item)
     this.#slots.set(slotId, slot)
 
     if (this.#isOverLimit) {
@@ -92,75 +80,113 @@ export class RecordStore {
   }
 
   record(key: Key, nowMs: number): VerifiedItem | undefined {
-    const record = this.#slots.get(toBase64url(key))?.items.get(RECORD_ID)
+    const record = this.#slots.get(toBase64url(key))?.record
     return record !== undefined && record.expiresAtMs > nowMs ? record : undefined
   }
 
   providers(key: Key, nowMs: number): VerifiedItem[] {
-    const items = [...(this.#slots.get(toBase64url(key))?.items ?? [])]
-    return items
-      .filter(([itemId, item]) => itemId !== RECORD_ID && item.expiresAtMs > nowMs)
-      .map(([, item]) => item)
+    const entries = this.#slots.get(toBase64url(key))?.providers.values() ?? []
+    return [...entries].filter(({ expiresAtMs }) => expiresAtMs > nowMs)
   }
 
-  #makeRoomForProvider(slot: KeySlot, nowMs: number): void {
-    const providers = new Map([...slot.items].filter(([itemId]) => itemId !== RECORD_ID))
-    if (providers.size >= MESH_PROVIDERS_MAX) {
-      this.#remove(slot, this.#selection.chooseEviction(providers, nowMs))
+  /** Returns false if a newer version is stored and has not expired. */
+  #putRecord(slot: KeySlot, record: VerifiedItem, nowMs: number): boolean {
+    const known = slot.record
+    if (known !== undefined && known.expiresAtMs > nowMs && compareVersions(known, record) > 0) {
+      return false
     }
+
+    this.#removeRecord(slot)
+    slot.record = copyItem(record)
+    this.#addToTotals(record)
+    return true
+  }
+
+  /** Returns false if the same provider has an entry that lives longer. */
+  #putProvider(slot: KeySlot, entry: VerifiedItem, nowMs: number): boolean {
+    // `peer` is set in every provider entry. Its type allows undefined because records have none.
+    const peer = toBase64url(entry.peer ?? entry.digest)
+    const known = slot.providers.get(peer)
+    if (known !== undefined && known.expiresAtMs > entry.expiresAtMs) {
+      return false
+    }
+
+    if (known !== undefined) {
+      this.#subtractFromTotals(known)
+    } else if (slot.providers.size >= MESH_PROVIDERS_MAX) {
+      this.#removeProvider(slot, this.#selection.chooseEviction(slot.providers, nowMs))
+    }
+
+    slot.providers.set(peer, copyItem(entry))
+    this.#addToTotals(entry)
+    return true
   }
 
   get #isOverLimit(): boolean {
-    return this.#records > MESH_HELD_RECORDS_MAX || this.#bytes > MESH_HELD_BYTES_MAX
+    return this.#itemCount > MESH_HELD_RECORDS_MAX || this.#bytes > MESH_HELD_BYTES_MAX
   }
 
   /** Deletes all expired items, and then the farthest keys until the store is within its limits. */
   #evict(nowMs: number): void {
     for (const slot of this.#slots.values()) {
-      for (const [itemId, { expiresAtMs }] of slot.items) {
-        if (expiresAtMs <= nowMs) {
-          this.#remove(slot, itemId)
-        }
-      }
+      this.#removeItems(slot, ({ expiresAtMs }) => expiresAtMs <= nowMs)
     }
 
     while (this.#isOverLimit) {
       const farthest = [...this.#slots.values()].reduce((a, b) =>
         compareDistance(a.key, b.key, this.#self) < 0 ? b : a,
       )
-      for (const itemId of farthest.items.keys()) {
-        this.#remove(farthest, itemId)
+      this.#removeItems(farthest, () => true)
+    }
+  }
+
+  /** Also removes the slot itself if that leaves it empty. */
+  #removeItems(slot: KeySlot, shouldRemove: (item: VerifiedItem) => boolean): void {
+    if (slot.record !== undefined && shouldRemove(slot.record)) {
+      this.#removeRecord(slot)
+    }
+
+    for (const [peer, entry] of slot.providers) {
+      if (shouldRemove(entry)) {
+        this.#removeProvider(slot, peer)
       }
     }
+
+    if (slot.record === undefined && slot.providers.size === 0) {
+      this.#slots.delete(toBase64url(slot.key))
+    }
   }
 
-  /** Adds or replaces an item, and updates the totals. */
-  #storeCopy({ items }: KeySlot, itemId: string, item: VerifiedItem): void {
-    const replaced = items.get(itemId)
-    if (replaced === undefined) {
-      this.#records++
-    } else {
-      this.#bytes -= replaced.bytes.length
+  #removeRecord(slot: KeySlot): void {
+    if (slot.record !== undefined) {
+      this.#subtractFromTotals(slot.record)
+      slot.record = undefined
     }
-
-    this.#bytes += item.bytes.length
-    items.set(itemId, { ...item, bytes: item.bytes.slice() })
   }
 
-  #remove({ key, items }: KeySlot, itemId: string): void {
-    this.#records--
-    this.#bytes -= items.get(itemId)?.bytes.length ?? 0
-    items.delete(itemId)
-
-    if (items.size === 0) {
-      this.#slots.delete(toBase64url(key))
+  #removeProvider({ providers }: KeySlot, peer: string): void {
+    const entry = providers.get(peer)
+    if (entry !== undefined) {
+      this.#subtractFromTotals(entry)
+      providers.delete(peer)
     }
+  }
+
+  #addToTotals({ bytes }: VerifiedItem): void {
+    this.#itemCount++
+    this.#bytes += bytes.length
+  }
+
+  #subtractFromTotals({ bytes }: VerifiedItem): void {
+    this.#itemCount--
+    this.#bytes -= bytes.length
   }
 }
 
-/** Records are compared by version. Of one provider's entries, the longer-lived one wins. */
-function outranks(item: VerifiedItem, other: VerifiedItem, itemKind: ItemKind): boolean {
-  return itemKind === 'record'
-    ? compareVersions(item, other) > 0
-    : item.expiresAtMs > other.expiresAtMs
+function createSlot(key: Key): KeySlot {
+  return { key: key.slice(), record: undefined, providers: new Map() }
+}
+
+function copyItem(item: VerifiedItem): VerifiedItem {
+  return { ...item, bytes: item.bytes.slice() }
 }

@@ -16,12 +16,15 @@ export interface OwnLookup {
   addFirstHop(neighbour: Neighbour): void
 }
 
-/** The router calls either `onAnswer` or `onUnanswered`, unless the lookup ends first. */
-export interface OwnPath {
-  readonly kind: 'own'
-  readonly lookup: OwnLookup
+/** The router calls one of the two methods, unless the lookup ends first. */
+export interface PathListener {
   onAnswer(answer: PathAnswer, answeredBy: RoutingEntry): void
   onUnanswered(): void
+}
+
+export interface OwnPath extends PathListener {
+  readonly kind: 'own'
+  readonly lookup: OwnLookup
 }
 
 /** The neighbour for which we forward a request, and the token that its answer must carry. */
@@ -31,11 +34,13 @@ interface Requester {
   readonly token: number
 }
 
+type RequestOrigin = Requester | OwnPath
+
 /** Only the router changes a request. */
 export interface RoutedRequest {
   /** The request as it was received, or as it was built for one of our own paths. */
   readonly message: MeshRequest
-  readonly origin: Requester | OwnPath
+  readonly origin: RequestOrigin
   readonly deadlineMs: number
   /** The neighbours that the request has been sent to. */
   readonly tried: Neighbour[]
@@ -53,7 +58,7 @@ export interface RoutedRequest {
 
 export function createRequest(
   message: MeshRequest,
-  origin: RoutedRequest['origin'],
+  origin: RequestOrigin,
   nowMs: number,
 ): RoutedRequest {
   return {

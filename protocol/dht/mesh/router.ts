@@ -9,7 +9,7 @@
 
 import { BoundedMap } from '../../core/base/bounded-map.ts'
 import { randomU32 } from '../../core/base/machine-interface.ts'
-import { MESH_LOOKUP_IDS_MAX, MESH_STORING_NODES, MESH_VERIFYING_MAX } from './limits.ts'
+import { MESH_LOOKUP_IDS_MAX, MESH_VERIFYING_MAX } from './limits.ts'
 import type { MeshAnswer, MeshRefusal, MeshRequest } from './messages.ts'
 import { chooseNextHop, isThorough, type NextHop, type PathEnd } from './next-hop.ts'
 import type { NodeState } from './node-state.ts'
@@ -110,7 +110,7 @@ export class RequestRouter {
     )
 
     // A node that is near the key keeps a copy of a write. Any other just passes it on.
-    if (!isPut(message.kind) || !this.#isNear(message.key)) {
+    if (!isPut(message.kind) || !this.#state.isNear(message.key)) {
       return this.#forward(request)
     }
 
@@ -234,8 +234,8 @@ export class RequestRouter {
     responder: RoutingEntry,
     answer: MeshAnswer & { readonly kind: 'record' },
   ): void {
-    // An unverified record is never relayed, so a node that is too busy treats it as a refusal.
-    // If the path then ends here, the flag makes us answer `busy` rather than "not found".
+    // An unverified record is never relayed, so a node that is too busy treats it as a refusal. If
+    // the path then ends here, `hasDiscardedAnswer` makes us answer `busy` rather than "not found".
     if (this.#isTooBusyToVerify) {
       request.hasDiscardedAnswer = true
       return this.#forward(request)
@@ -251,7 +251,7 @@ export class RequestRouter {
       }
 
       const { key } = request.message
-      if (item.isImmutable && this.#isNear(key)) {
+      if (item.isImmutable && this.#state.isNear(key)) {
         this.#state.store.put('record', key, item, this.#state.dateMs)
       }
 
@@ -331,10 +331,6 @@ export class RequestRouter {
       this.#verifyingCount--
       onVerified(item)
     })
-  }
-
-  #isNear(key: Uint8Array): boolean {
-    return this.#state.links.neighbours.countNearerThanUs(key) < MESH_STORING_NODES
   }
 
   // ---- timeouts and lost neighbours -------------------------------------------------------------

@@ -21,7 +21,9 @@ export const MESH_NEIGHBOURS_MAX = 64
 
 export type AddResult =
   | { readonly kind: 'added' }
-  | { readonly kind: 'full'; readonly oldest: RoutingEntry | undefined }
+  | { readonly kind: 'tableFull' }
+  /** The new neighbour may still replace `oldest` later, if that fails to answer a ping. */
+  | { readonly kind: 'bucketFull'; readonly oldest: RoutingEntry }
 
 export class RoutingTable {
   readonly #self: NodeId
@@ -39,10 +41,6 @@ export class RoutingTable {
     return this.#entries.get(neighbour)
   }
 
-  /**
-   * Adds a neighbour. The result `full` means that the neighbour was not added. It may still
-   * replace `oldest` later, if `oldest` fails to answer a ping.
-   */
   add(
     neighbour: Neighbour,
     node: NodeId,
@@ -50,16 +48,16 @@ export class RoutingTable {
     nowMs: number,
   ): AddResult {
     if (this.#entries.size >= MESH_NEIGHBOURS_MAX) {
-      return { kind: 'full', oldest: undefined }
+      return { kind: 'tableFull' }
     }
 
-    const bucket = this.#bucketOf(node)
+    const bucket = this.#bucketIndex(node)
     const bucketMembers = [...this.#entries.values()].filter(
-      (entry) => this.#bucketOf(entry.node) === bucket,
+      (entry) => this.#bucketIndex(entry.node) === bucket,
     )
     if (bucketMembers.length >= MESH_BUCKET_MAX) {
       const oldest = bucketMembers.reduce((a, b) => (b.lastSeenAtMs < a.lastSeenAtMs ? b : a))
-      return { kind: 'full', oldest }
+      return { kind: 'bucketFull', oldest }
     }
 
     this.#entries.set(neighbour, new RoutingEntry(neighbour, node, roundTripMs, nowMs))
@@ -75,7 +73,7 @@ export class RoutingTable {
    * Returns the neighbour nearest to the key. An unresponsive or faulty neighbour is returned only
    * if no other is available.
    */
-  next(key: Uint8Array, isExcluded: (entry: RoutingEntry) => boolean): RoutingEntry | undefined {
+  bestHop(key: Uint8Array, isExcluded: (entry: RoutingEntry) => boolean): RoutingEntry | undefined {
     let best: RoutingEntry | undefined
     for (const entry of this.#entries.values()) {
       if (!isExcluded(entry) && (best === undefined || isBetterHop(entry, best, key))) {
@@ -119,16 +117,17 @@ export class RoutingTable {
    */
   get emptyBuckets(): number[] {
     // A higher index means a longer shared prefix, so this sorts the nearest neighbours first.
-    const buckets = [...this.#entries.values()].map(({ node }) => this.#bucketOf(node))
+    const buckets = [...this.#entries.values()].map(({ node }) => this.#bucketIndex(node))
     buckets.sort((a, b) => b - a)
 
-    const depth = buckets[MESH_NEAREST_WANTED - 1] ?? 0
-
-    const distantBuckets = Array.from({ length: depth }, (_, bucket) => bucket)
+    // With neighbours in the buckets 7, 5, 5, 3 and 1, the fourth nearest is in bucket 3. Of the
+    // buckets that are farther away than that, 0 and 2 are empty.
+    const lastNearBucket = buckets[MESH_NEAREST_WANTED - 1] ?? 0
+    const distantBuckets = Array.from({ length: lastNearBucket }, (_, bucket) => bucket)
     return distantBuckets.filter((bucket) => !buckets.includes(bucket))
   }
 
-  #bucketOf(node: NodeId): number {
+  #bucketIndex(node: NodeId): number {
     return sharedBits(this.#self, node)
   }
 }

@@ -24,9 +24,11 @@ const MESH_PATHS_AFTER_NOTHING = 2
  */
 const MESH_QUORUM = 3
 
-/** A path that has returned something. It counts once, however many items that was. */
-interface PathResult {
+/** A path that has returned something. */
+interface AnsweredPath {
   readonly hops: number
+  /** A path counts as one result, however many valid items it has returned. */
+  isCounted: boolean
 }
 
 export class Search implements Lookup {
@@ -34,8 +36,9 @@ export class Search implements Lookup {
   readonly #state: NodeState
   readonly #onFound: (item: VerifiedItem) => void
   readonly #findings = new LookupFindings()
-  /** The paths whose results are valid, in the order in which they were counted. */
-  readonly #results = new Set<PathResult>()
+  /** Number of paths that have returned something valid. */
+  #resultCount = 0
+  #firstResultHops: number | undefined
   /** Number of received items that are still being verified. */
   #verifyingCount = 0
   /** Once there is a result, we do not wait for unusually slow paths beyond this time. */
@@ -55,12 +58,11 @@ export class Search implements Lookup {
   }
 
   get result(): LookupResult {
-    const [firstResult] = this.#results
     return {
       items: this.#findings.items,
       nodes: this.#findings.nodesNear(this.#paths.plan.key),
       copies: 0,
-      hops: firstResult?.hops ?? this.#paths.longestHops,
+      hops: this.#firstResultHops ?? this.#paths.longestHops,
       paths: this.#paths.startedCount,
     }
   }
@@ -70,7 +72,7 @@ export class Search implements Lookup {
       this.#state.nowMs >= Math.min(this.#paths.deadlineMs, this.#patienceEndsAtMs)
 
     // An immutable record cannot have a newer version, so one result is enough.
-    const hasEnough = this.#findings.hasImmutableRecord || this.#results.size >= MESH_QUORUM
+    const hasEnough = this.#findings.hasImmutableRecord || this.#resultCount >= MESH_QUORUM
     if (isOutOfTime || hasEnough) {
       return 'finished'
     }
@@ -78,7 +80,9 @@ export class Search implements Lookup {
     this.#paths.widenIfSlow()
 
     while (this.#paths.mayStartPath && this.#needsAnotherPath) {
-      this.#paths.start((answer, answeredBy, hops) => this.#onAnswer(answer, answeredBy, { hops }))
+      this.#paths.start((answer, answeredBy, hops) =>
+        this.#onAnswer(answer, answeredBy, { hops, isCounted: false }),
+      )
     }
 
     return this.#outstandingCount > 0 ? 'running' : 'finished'
@@ -96,34 +100,34 @@ export class Search implements Lookup {
 
   /** Once there is a result, we run only as many paths as the quorum still needs. */
   get #needsAnotherPath(): boolean {
-    return this.#results.size === 0 || this.#results.size + this.#outstandingCount < MESH_QUORUM
+    return this.#resultCount === 0 || this.#resultCount + this.#outstandingCount < MESH_QUORUM
   }
 
   /** The items that this node stores itself count as the result of one path. */
   #searchLocally(): void {
     const { kind, key } = this.#paths.plan
-    const { links, store, dateMs } = this.#state
+    const { routingTable, store, dateMs } = this.#state
     if (kind === 'findNode') {
-      return this.#findings.addNodes(links.neighbours.nodesNear(key, MESH_NODES_MAX))
+      return this.#findings.addNodes(routingTable.nodesNear(key, MESH_NODES_MAX))
     }
 
-    const localResult = { hops: 0 }
+    const localPath = { hops: 0, isCounted: false }
     const items =
       kind === 'getProviders' ? store.providers(key, dateMs) : [store.record(key, dateMs)]
     for (const item of items) {
       if (item !== undefined) {
-        this.#addItem(item, localResult)
+        this.#addItem(item, localPath)
       }
     }
   }
 
-  #onAnswer(answer: PathAnswer, answeredBy: RoutingEntry, result: PathResult): void {
+  #onAnswer(answer: PathAnswer, answeredBy: RoutingEntry, path: AnsweredPath): void {
     // A search for nodes wants this answer. For any other search, it means that nothing was found.
     if (answer.kind === 'nodes') {
       this.#findings.addNodes(answer.nodes)
 
       if (this.#paths.plan.kind === 'findNode') {
-        this.#countResult(result)
+        this.#countResult(path)
       } else {
         this.#paths.widen(MESH_PATHS_AFTER_NOTHING)
       }
@@ -132,14 +136,14 @@ export class Search implements Lookup {
     // An item that another path has already delivered counts at once. A new one is verified first.
     for (const bytes of itemsIn(answer)) {
       if (this.#findings.hasItem(bytes)) {
-        this.#countResult(result)
+        this.#countResult(path)
       } else {
-        this.#verifyAndAdd(bytes, answeredBy, result)
+        this.#verifyAndAdd(bytes, answeredBy, path)
       }
     }
   }
 
-  #verifyAndAdd(bytes: Uint8Array, answeredBy: RoutingEntry, result: PathResult): void {
+  #verifyAndAdd(bytes: Uint8Array, answeredBy: RoutingEntry, path: AnsweredPath): void {
     const { kind, key } = this.#paths.plan
     this.#verifyingCount++
 
@@ -153,25 +157,31 @@ export class Search implements Lookup {
       if (item === undefined) {
         this.#state.penalize(answeredBy, 'unverified')
       } else {
-        this.#addItem(item, result)
+        this.#addItem(item, path)
       }
     })
   }
 
-  #addItem(item: VerifiedItem, result: PathResult): void {
+  #addItem(item: VerifiedItem, path: AnsweredPath): void {
     const isNew = this.#findings.addItem(toItemKind(this.#paths.plan.kind), item)
     if (isNew) {
       this.#onFound(item)
     }
 
-    this.#countResult(result)
+    this.#countResult(path)
   }
 
-  #countResult(result: PathResult): void {
-    if (this.#results.size === 0) {
-      this.#patienceEndsAtMs = this.#state.nowMs + this.#paths.expectedPathMs
+  #countResult(path: AnsweredPath): void {
+    if (path.isCounted) {
+      return
     }
 
-    this.#results.add(result)
+    path.isCounted = true
+    this.#resultCount++
+
+    if (this.#resultCount === 1) {
+      this.#firstResultHops = path.hops
+      this.#patienceEndsAtMs = this.#state.nowMs + this.#paths.expectedPathMs
+    }
   }
 }

@@ -30,7 +30,14 @@ export type MeshDrop = DropReason | 'unverified'
 /** The number that the host assigns to a neighbour's link. Numbers are never reused. */
 export type Neighbour = number
 
-export interface MeshConfig {
+export interface SearchConfig {
+  /** The number of parallel paths that a search starts with. The default is MESH_PATHS. */
+  readonly paths?: number
+  /** The maximum number of paths per search. The default is MESH_PATHS_MAX. */
+  readonly pathsMax?: number
+}
+
+export interface MeshConfig extends SearchConfig {
   readonly self: NodeId
   /**
    * Generates the ids that requests carry through the mesh. It must be unpredictable, because an
@@ -41,11 +48,6 @@ export interface MeshConfig {
    * Converts the machine's time to the wall clock that expires records. By default they are equal.
    */
   readonly toWallClockMs?: ToWallClock
-  /**
-   * Initial and maximum number of paths per search. The defaults are MESH_PATHS and MESH_PATHS_MAX.
-   */
-  readonly paths?: number
-  readonly pathsMax?: number
 }
 
 /**

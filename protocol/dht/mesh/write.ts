@@ -4,7 +4,7 @@
 // write goes on.
 
 import { equalBytes } from '../../core/base/bytes.ts'
-import { MESH_PATH_COPIES_MAX, MESH_STORING_NODES } from './limits.ts'
+import { MESH_PATH_COPIES_MAX } from './limits.ts'
 import { itemsIn, type Lookup, type LookupPaths } from './lookup.ts'
 import type { NodeState } from './node-state.ts'
 import { toItemKind } from './request-kinds.ts'
@@ -14,8 +14,8 @@ import type { LookupResult, VerifiedItem } from './types.ts'
 /** A write starts no further paths once this many copies exist (Kademlia's k). */
 const MESH_COPIES_WANTED = 20
 /**
- * After a failed read-back, we believe in only this many of those copies. Making up the difference
- * takes about two more paths.
+ * After a failed read-back, we believe in only this many of the reported copies. Making up the
+ * difference takes about two more paths.
  */
 const MESH_COPIES_BELIEVED = 10
 
@@ -31,8 +31,7 @@ export class Write implements Lookup {
     this.#state = state
 
     const { kind, key } = paths.plan
-    const isNear = state.links.neighbours.countNearerThanUs(key) < MESH_STORING_NODES
-    if (isNear && state.store.put(toItemKind(kind), key, item, state.dateMs)) {
+    if (state.isNear(key) && state.store.put(toItemKind(kind), key, item, state.dateMs)) {
       this.#copies++
     }
   }

@@ -20,6 +20,13 @@ export const SHARD_SWEEP_PAUSE_MS = 900_000
 
 const FIRST_PAGE: SweepCursor = { table: 'records', after: undefined }
 
+type SweepState =
+  /** The next sweep starts once a row may be deleted. */
+  | { readonly kind: 'idle' }
+  /** The next sweep starts whether or not a row is known to be due. */
+  | { readonly kind: 'ordered' }
+  | { readonly kind: 'running'; readonly nextPage: SweepCursor }
+
 export interface SweepResult {
   /** Number of rows that this page deleted. */
   readonly deleted: number
@@ -32,8 +39,7 @@ export interface SweepResult {
 export class ExpirySweeper {
   readonly #store: ShardStore
   readonly #config: ShardConfig
-  /** The next page of a sweep that is running or has been ordered. Undefined while idle. */
-  #nextPage: SweepCursor | undefined
+  #state: SweepState = { kind: 'idle' }
   /** Number of rows that the current sweep has left in place so far. */
   #keptRows = 0
   /** The earliest time at which a known row may be deleted. */
@@ -49,7 +55,7 @@ export class ExpirySweeper {
 
   /** When the next page should be swept. An idle sweeper waits until a row may be deleted. */
   get dueAtMs(): number {
-    const isIdle = this.#nextPage === undefined
+    const isIdle = this.#state.kind === 'idle'
     const notBeforeMs = this.#notBeforeMs ?? 0
     return isIdle ? Math.max(this.#nextDeleteAtMs, notBeforeMs) : notBeforeMs
   }
@@ -70,8 +76,10 @@ export class ExpirySweeper {
 
   /** Sweeps one page. Throws if the store throws. */
   sweepPage(nowMs: number): SweepResult {
-    const cursor = this.#nextPage ?? FIRST_PAGE
-    if (cursor === FIRST_PAGE) {
+    let cursor = FIRST_PAGE
+    if (this.#state.kind === 'running') {
+      cursor = this.#state.nextPage
+    } else {
       this.#keptRows = 0
       this.#nextDeleteAtMs = NEVER
     }
@@ -81,7 +89,7 @@ export class ExpirySweeper {
       const quota = new Quota(this.#store, this.#config)
 
       for (const row of page.deleted) {
-        quota.releaseRow(row)
+        quota.refundRow(row)
       }
 
       quota.flush()
@@ -91,16 +99,17 @@ export class ExpirySweeper {
     this.#hasSweptSinceLoading = true
     this.#keptRows += swept.keptCount
     this.#nextDeleteAtMs = Math.min(this.#nextDeleteAtMs, swept.nextDeleteAtMs)
-    this.#nextPage = swept.next
 
-    const isComplete = swept.next === undefined
+    const nextPage = swept.next
+    const isComplete = nextPage === undefined
+    this.#state = isComplete ? { kind: 'idle' } : { kind: 'running', nextPage }
     this.#notBeforeMs = isComplete ? nowMs + SHARD_SWEEP_PAUSE_MS : nowMs
     return { deleted: swept.deleted.length, kept: this.#keptRows, isComplete }
   }
 
   /** Orders a whole new sweep after the pause, even if no row is known to be due by then. */
   startOverAfterPause(nowMs: number): void {
-    this.#nextPage = FIRST_PAGE
+    this.#state = { kind: 'ordered' }
     this.#notBeforeMs = nowMs + SHARD_SWEEP_PAUSE_MS
   }
 }

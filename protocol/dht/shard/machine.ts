@@ -298,19 +298,23 @@ export class ShardMachine<Origin, Child>
       this.#summary.onRowsAdded(quota.addedRows)
 
       if (hasWrites) {
-        this.#splitPolicy.onWritten()
-      }
-
-      for (const answer of answers) {
-        if (answer.kind === 'stored' && answer.isNew) {
-          this.#sweeper.onRowAdded(answer.expiresAtMs, nowMs)
-        }
+        this.#onWritesCommitted(answers, nowMs)
       }
 
       return answers
     } catch (error) {
       this.#effects.push({ kind: 'storeFailed', error })
       return requests.map(() => refusal('internal', SHARD_RETRY_MS))
+    }
+  }
+
+  #onWritesCommitted(answers: readonly ShardAnswer[], nowMs: number): void {
+    this.#splitPolicy.onWritten()
+
+    for (const answer of answers) {
+      if (answer.kind === 'stored' && answer.isNew) {
+        this.#sweeper.onRowAdded(answer.expiresAtMs, nowMs)
+      }
     }
   }
 
@@ -339,7 +343,7 @@ export class ShardMachine<Origin, Child>
   /** Holds the call until the parent has answered these lookups. */
   #queryParent(pending: PendingCall<Origin, Child>, lookups: readonly ShardLookup[]): void {
     const token = this.#heldCalls.hold(pending, lookups)
-    if (token === undefined) {
+    if (token === 'over-limit') {
       return this.#refuseAsBusy(pending.call)
     }
 

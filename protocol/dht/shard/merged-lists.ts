@@ -28,11 +28,11 @@ export class MergedLists {
   }
 
   findProviders(lookup: ShardLookup & { readonly kind: 'providers' }): FoundRows {
-    const localRows = this.#store.providers(lookup.key)
-    const peers = new Set(localRows.map(({ peer }) => toMapKey(peer)))
+    const ownRows = this.#store.providers(lookup.key)
+    const peers = new Set(ownRows.map(({ peer }) => toMapKey(peer)))
     const inherited = this.#inherited.get(lookup) ?? NO_ROWS
     const notOverridden = inherited.providers.filter(({ peer }) => !peers.has(toMapKey(peer)))
-    const providers = [...localRows, ...notOverridden].filter((row) => isLive(row, this.#nowMs))
+    const providers = [...ownRows, ...notOverridden].filter((row) => isLive(row, this.#nowMs))
 
     return { ...NO_ROWS, providers, heads: this.#findHeads(providers, inherited.heads) }
   }
@@ -60,20 +60,20 @@ export class MergedLists {
   /** Finds the peers nearest to a key. Each peer's announcement is stored under its id. */
   findNearest(lookup: ShardLookup & { readonly kind: 'nearest' }): RecordRow[] {
     const { target, prefix } = lookup
-    const localRows = this.#localNearest(prefix, target)
+    const ownRows = this.#findOwnNearest(prefix, target)
 
     const inherited = this.#inherited.get(lookup) ?? NO_ROWS
     const notOverridden = inherited.records
       .filter((row) => isLive(row, this.#nowMs))
       .filter((row) => this.#store.record('announcement', row.key) === undefined)
 
-    const rows = [...localRows, ...notOverridden]
+    const rows = [...ownRows, ...notOverridden]
     rows.sort((a, b) => compareDistance(a.key, b.key, target))
     return rows.slice(0, DHT_CLOSEST_MAX)
   }
 
   /** `prefix` is that of the shard that wants to know, which may be a child of this one. */
-  #localNearest(prefix: string, target: Key): RecordRow[] {
+  #findOwnNearest(prefix: string, target: Key): RecordRow[] {
     const scan = (from: Key, to: Key, direction: 'up' | 'down', limit: number) =>
       this.#store.announcedKeys(from, to, direction, limit, this.#nowMs)
     const rows: RecordRow[] = []

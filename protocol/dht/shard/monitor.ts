@@ -13,10 +13,9 @@ import { hasResult, isWrite } from '../types.ts'
  */
 export const READS_REPORTED_AFTER_MS = 10_000
 
-export interface ShardGauges {
+/** A change in either of these makes the shard report at once. */
+interface Contents {
   readonly records: number
-  /** Size on disk, or 0 if the shard has never been written to. */
-  readonly bytes: number
   /**
    * True if new records go to the shard's children. The shard keeps its existing records until they
    * expire.
@@ -24,7 +23,10 @@ export interface ShardGauges {
   readonly isSplit: boolean
 }
 
-type Contents = Pick<ShardGauges, 'records' | 'isSplit'>
+export interface ShardGauges extends Contents {
+  /** Size on disk, or 0 if the shard has never been written to. */
+  readonly bytes: number
+}
 
 export class ShardMonitor {
   readonly #intervalMs: number

@@ -44,13 +44,13 @@ export interface PendingCall<Origin, Child> {
   /** What the latest query asked the parent for. */
   readonly askedLookups: readonly ShardLookup[]
   /** Number of queries that have been sent to the parent. */
-  readonly rounds: number
+  readonly queryCount: number
 }
 
 export function createPendingCall<Origin, Child>(
   call: Call<Origin, Child>,
 ): PendingCall<Origin, Child> {
-  return { call, inherited: new InheritedRows(), askedLookups: [], rounds: 0 }
+  return { call, inherited: new InheritedRows(), askedLookups: [], queryCount: 0 }
 }
 
 /** The calls that are waiting for the parent's answer to a query. */
@@ -66,17 +66,24 @@ export class HeldCalls<Origin, Child> {
 
   /**
    * Holds a call while the parent is asked for these lookups. Returns the token that identifies the
-   * query, or undefined if holding the call would exceed a limit.
+   * query.
    */
-  hold(pending: PendingCall<Origin, Child>, lookups: readonly ShardLookup[]): number | undefined {
+  hold(
+    pending: PendingCall<Origin, Child>,
+    lookups: readonly ShardLookup[],
+  ): number | 'over-limit' {
     const requestCount = this.#requestCount + countRequests(pending.call)
-    const hasUsedAllQueries = pending.rounds >= QUERIES_PER_CALL_MAX
+    const hasUsedAllQueries = pending.queryCount >= QUERIES_PER_CALL_MAX
     if (hasUsedAllQueries || requestCount > SHARD_HELD_REQUESTS_MAX) {
-      return undefined
+      return 'over-limit'
     }
 
     const token = this.#nextToken++
-    this.#callByToken.set(token, { ...pending, askedLookups: lookups, rounds: pending.rounds + 1 })
+    this.#callByToken.set(token, {
+      ...pending,
+      askedLookups: lookups,
+      queryCount: pending.queryCount + 1,
+    })
     this.#requestCount = requestCount
 
     return token

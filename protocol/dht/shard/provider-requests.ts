@@ -8,6 +8,7 @@
 import { toMapKey } from '../../core/base/encoding.ts'
 import { DHT_TTL_MS_MAX } from '../limits.ts'
 import type {
+  Key,
   ProvidedKey,
   ProviderEntry,
   ProviderListHead,
@@ -18,7 +19,7 @@ import { recordExpiryMs, refusal } from '../types.ts'
 import { chargedProviderBytes, chargedRecordBytes, type Quota } from './quota.ts'
 import { isWorthWriting } from './replacement.ts'
 import { SHARD_FULL_RETRY_MS, type ShardContext } from './request-context.ts'
-import type { ProviderRow } from './types.ts'
+import type { ProviderRow, ShardUsage } from './types.ts'
 
 /**
  * Maximum number of providers stored per key. No client tries to contact that many. When the list
@@ -81,30 +82,30 @@ export function provide(
     return refusal('expired')
   }
 
-  const { planned, accepted, earliestExpiryMs } = planProvide(context, request, expiresAtMs)
+  const { writes, accepted, earliestExpiryMs } = planProvide(context, request, expiresAtMs)
   if (accepted === 0) {
     return refusal('stale')
   }
 
-  if (planned.length === 0) {
+  if (writes.length === 0) {
     return { kind: 'stored', expiresAtMs: earliestExpiryMs, isNew: false, accepted }
   }
 
-  const { rows, bytes } = measureGrowth(context.quota, head, planned)
-  if (context.isFull && rows > 0) {
+  const growth = measureGrowth(context.quota, head, writes)
+  if (context.isFull && growth.records > 0) {
     return refusal('busy', SHARD_FULL_RETRY_MS)
   }
 
-  if (!context.quota.canStore(head.peer, rows, bytes)) {
+  if (!context.quota.canGrow(head.peer, growth)) {
     return refusal('over-quota')
   }
 
-  writeProviders(context, head, planned)
+  writeProviders(context, head, writes)
   return { kind: 'stored', expiresAtMs: earliestExpiryMs, isNew: true, accepted }
 }
 
 interface ProvidePlan {
-  readonly planned: readonly PlannedWrite[]
+  readonly writes: readonly PlannedWrite[]
   /** How many keys are accepted, including those that need no write. */
   readonly accepted: number
   /** When the first of the accepted keys will expire. */
@@ -117,12 +118,12 @@ function planProvide(
   { head, keys }: ShardRequest & { readonly kind: 'provide' },
   expiresAtMs: number,
 ): ProvidePlan {
-  const planned: PlannedWrite[] = []
+  const writes: PlannedWrite[] = []
   let accepted = 0
   let earliestExpiryMs = Number.POSITIVE_INFINITY
 
   for (const provided of distinctKeys(keys)) {
-    const existing = context.view.provider(provided.key, head.peer)
+    const existing = context.view.visibleProvider(provided.key, head.peer)
     const hasNewerList = existing !== undefined && existing.createdMs > head.createdMs
     if (hasNewerList) {
       continue
@@ -137,34 +138,26 @@ function planProvide(
       earliestExpiryMs = Math.min(earliestExpiryMs, existing.expiresAtMs)
     } else {
       earliestExpiryMs = Math.min(earliestExpiryMs, expiresAtMs)
-      planned.push(planWrite(context, head, provided, expiresAtMs))
+      writes.push(planWrite(context, head, provided, expiresAtMs))
     }
   }
 
-  return { planned, accepted, earliestExpiryMs }
+  return { writes, accepted, earliestExpiryMs }
 }
 
 /** Works out the row for one key and what it displaces, without writing anything yet. */
 function planWrite(
-  { store, view, selection, nowMs }: ShardContext,
+  context: ShardContext,
   head: ProviderListHead,
   { key, index, path }: ProvidedKey,
   expiresAtMs: number,
 ): PlannedWrite {
-  const replaced = view.localProvider(key, head.peer)
-  let evicted: ProviderRow | undefined
-
-  if (replaced === undefined) {
-    const others = store.providers(key)
-    if (others.length >= SHARD_PROVIDERS_MAX) {
-      // The key has no room for another provider. We evict one, preferably one that has expired.
-      const byPeer = new Map(others.map((row) => [toMapKey(row.peer), row]))
-      evicted = byPeer.get(selection.chooseEviction(byPeer, nowMs))
-    }
-  }
+  const { view } = context
+  const replaced = view.ownProvider(key, head.peer)
+  const evicted = replaced === undefined ? chooseEvictionIfFull(context, key) : undefined
 
   const { peer, id, region, createdMs } = head
-  const deleteAtMs = Math.max(expiresAtMs, view.minProviderDeleteAtMs(key, peer))
+  const deleteAtMs = Math.max(expiresAtMs, view.hidesParentProviderUntilMs(key, peer))
   return {
     row: { key, peer, head: id, index, path, region, createdMs, expiresAtMs, deleteAtMs },
     replaced,
@@ -172,12 +165,30 @@ function planWrite(
   }
 }
 
+/** If the key has no room for another provider, returns the one that has to go. */
+function chooseEvictionIfFull(
+  { store, selection, nowMs }: ShardContext,
+  key: Key,
+): ProviderRow | undefined {
+  const providers = store.providers(key)
+  if (providers.length < SHARD_PROVIDERS_MAX) {
+    return undefined
+  }
+
+  const byPeer = new Map(providers.map((row) => [toMapKey(row.peer), row]))
+  return byPeer.get(selection.chooseEviction(byPeer, nowMs))
+}
+
 /** Returns how many rows and bytes the planned writes would add to the provider's usage. */
-function measureGrowth(quota: Quota, head: ProviderListHead, planned: readonly PlannedWrite[]) {
+function measureGrowth(
+  quota: Quota,
+  head: ProviderListHead,
+  writes: readonly PlannedWrite[],
+): ShardUsage {
   let rows = 0
   let bytes = quota.hasHead(head.id) ? 0 : chargedRecordBytes(head)
 
-  for (const { row, replaced } of planned) {
+  for (const { row, replaced } of writes) {
     if (replaced === undefined) {
       rows++
       bytes += chargedProviderBytes(row)
@@ -186,31 +197,27 @@ function measureGrowth(quota: Quota, head: ProviderListHead, planned: readonly P
     }
   }
 
-  return { rows, bytes }
+  return { records: rows, bytes }
 }
 
 function writeProviders(
   { view, quota }: ShardContext,
   head: ProviderListHead,
-  planned: readonly PlannedWrite[],
+  writes: readonly PlannedWrite[],
 ): void {
-  quota.chargeHead({ id: head.id, peer: head.peer, bytes: head.bytes }, planned.length)
+  quota.addHeadReferences({ id: head.id, peer: head.peer, bytes: head.bytes }, writes.length)
 
-  for (const { row, replaced, evicted } of planned) {
-    for (const removed of [replaced, evicted]) {
-      if (removed === undefined) {
-        continue
-      }
-
-      quota.addUsage(removed.peer, -1, -chargedProviderBytes(removed))
-      quota.releaseHead(removed.head, 1)
+  for (const { row, replaced, evicted } of writes) {
+    if (replaced !== undefined) {
+      quota.refundProvider(replaced)
     }
 
     if (evicted !== undefined) {
+      quota.refundProvider(evicted)
       view.removeProvider(evicted)
     }
 
-    quota.addUsage(row.peer, 1, chargedProviderBytes(row))
+    quota.chargeProvider(row)
     view.putProvider(row)
   }
 }

@@ -13,10 +13,19 @@
 // once, so this class also counts the rows that refer to it.
 
 import { toMapKey } from '../../core/base/encoding.ts'
+import { NO_BYTES } from '../../core/base/units.ts'
 import { isAddressTag } from '../address-tag.ts'
 import type { ShardConfig } from './config.ts'
-import type { DeletedRow, HeadRow, ShardStore, ShardUsage } from './types.ts'
+import type {
+  DeletedRow,
+  HeadRow,
+  ProviderRow,
+  RecordRow,
+  ShardStore,
+  ShardUsage,
+} from './types.ts'
 
+export const ANONYMOUS_OWNER: Uint8Array = NO_BYTES
 /** The anonymous owner's quota is this many times that of a peer. */
 export const SHARD_ANONYMOUS_SHARES = 16
 /**
@@ -55,7 +64,8 @@ export class Quota {
     return this.#addedRows
   }
 
-  canStore(owner: Uint8Array, records: number, bytes: number): boolean {
+  /** Returns true if the owner's usage may grow by this much. */
+  canGrow(owner: Uint8Array, { records, bytes }: ShardUsage): boolean {
     // A write that takes no more space is allowed even if the owner is over its quota.
     if (records <= 0 && bytes <= 0) {
       return true
@@ -77,18 +87,30 @@ export class Quota {
     )
   }
 
-  /** Charges an owner for records, each of which is one row. Negative numbers are a refund. */
-  addUsage(owner: Uint8Array, records: number, bytes: number): void {
-    this.#addedRows += records
-    this.#addToAccount(owner, records, bytes)
+  chargeRecord(row: RecordRow): void {
+    this.#chargeRow(row.owner, chargedRecordBytes(row))
+  }
+
+  refundRecord(row: RecordRow): void {
+    this.refundRow({ owner: row.owner, chargedBytes: chargedRecordBytes(row) })
+  }
+
+  /** The row's reference to its head is added separately, by `addHeadReferences`. */
+  chargeProvider(row: ProviderRow): void {
+    this.#chargeRow(row.peer, chargedProviderBytes(row))
+  }
+
+  refundProvider(row: ProviderRow): void {
+    this.refundRow({ owner: row.peer, chargedBytes: chargedProviderBytes(row), head: row.head })
   }
 
   /** Gives back what a deleted row was charged for, including its reference to a head. */
-  releaseRow({ owner, chargedBytes, head }: DeletedRow): void {
-    this.addUsage(owner, -1, -chargedBytes)
+  refundRow({ owner, chargedBytes, head }: DeletedRow): void {
+    this.#addedRows--
+    this.#addToAccount(owner, { records: -1, bytes: -chargedBytes })
 
     if (head !== undefined) {
-      this.releaseHead(head, 1)
+      this.#removeHeadReference(head)
     }
   }
 
@@ -100,29 +122,15 @@ export class Quota {
    * Adds references to a head. With the first, its signer is charged for its bytes. A head does not
    * count as a record.
    */
-  chargeHead(head: HeadRow, rows: number): void {
+  addHeadReferences(head: HeadRow, rows: number): void {
     const references = this.#findReferences(head.id) ?? { head, stored: 0, current: 0 }
     this.#heads.set(toMapKey(head.id), references)
 
     if (references.current === 0) {
-      this.#addToAccount(head.peer, 0, chargedRecordBytes(head))
+      this.#addToAccount(head.peer, { records: 0, bytes: chargedRecordBytes(head) })
     }
 
     references.current += rows
-  }
-
-  /** Removes references to a head. With the last, its signer gets the space back. */
-  releaseHead(id: Uint8Array, rows: number): void {
-    const references = this.#findReferences(id)
-    if (references === undefined) {
-      return
-    }
-
-    references.current -= rows
-
-    if (references.current === 0) {
-      this.#addToAccount(references.head.peer, 0, -chargedRecordBytes(references.head))
-    }
   }
 
   /** Writes what has changed. The store deletes a head whose references have dropped to 0. */
@@ -143,6 +151,26 @@ export class Quota {
     }
   }
 
+  #chargeRow(owner: Uint8Array, bytes: number): void {
+    this.#addedRows++
+    this.#addToAccount(owner, { records: 1, bytes })
+  }
+
+  /** With the last reference to a head, its signer gets the space back. */
+  #removeHeadReference(id: Uint8Array): void {
+    const references = this.#findReferences(id)
+    if (references === undefined) {
+      return
+    }
+
+    references.current--
+
+    if (references.current === 0) {
+      const { head } = references
+      this.#addToAccount(head.peer, { records: 0, bytes: -chargedRecordBytes(head) })
+    }
+  }
+
   #getAccount(owner: Uint8Array): Account {
     const key = toMapKey(owner)
     const known = this.#accounts.get(key)
@@ -157,7 +185,7 @@ export class Quota {
     return account
   }
 
-  #addToAccount(owner: Uint8Array, records: number, bytes: number): void {
+  #addToAccount(owner: Uint8Array, { records, bytes }: ShardUsage): void {
     const account = this.#getAccount(owner)
     const { current } = account
     account.current = { records: current.records + records, bytes: current.bytes + bytes }

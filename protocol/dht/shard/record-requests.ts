@@ -8,7 +8,7 @@ import { equalBytes } from '../../core/base/bytes.ts'
 import { isAddressTag, regionOfAddressTag } from '../address-tag.ts'
 import { DHT_CLOSEST_MAX } from '../limits.ts'
 import { type ClosestEntry, refusal, type ShardAnswer, type ShardRequest } from '../types.ts'
-import { chargedRecordBytes, type Quota } from './quota.ts'
+import { ANONYMOUS_OWNER, chargedRecordBytes, type Quota } from './quota.ts'
 import { compareRows, toRecordRow } from './replacement.ts'
 import { SHARD_FULL_RETRY_MS, type ShardContext } from './request-context.ts'
 import type { RecordRow } from './types.ts'
@@ -40,18 +40,18 @@ export function getRecord(
 
 export function putRecord(
   context: ShardContext,
-  { record, owner, addressTag }: ShardRequest & { readonly kind: 'put' },
+  { record, owner: sender, addressTag }: ShardRequest & { readonly kind: 'put' },
 ): ShardAnswer {
   const { quota, view, nowMs } = context
 
   // A row's `owner` is whoever pays for it: the sender, or for some records its IP address.
-  const chargedTo = addressTag ?? owner
-  const newRow = toRecordRow(record, chargedTo, nowMs)
+  const owner = addressTag ?? sender ?? ANONYMOUS_OWNER
+  const newRow = toRecordRow(record, owner, nowMs)
   if (newRow.expiresAtMs <= nowMs) {
     return refusal('expired')
   }
 
-  const visibleRow = view.recordForPut(newRow.slot, newRow.key)
+  const visibleRow = view.visibleRecordForPut(newRow.slot, newRow.key)
   if (visibleRow !== undefined) {
     const verdict = compareRows(newRow, visibleRow, nowMs)
     if (verdict === 'stale') {
@@ -65,7 +65,7 @@ export function putRecord(
 
   // The visible row may be the parent's. Only a row of our own, even an expired one, is overwritten
   // and frees its space.
-  const ownRow = view.localRecord(newRow.slot, newRow.key)
+  const ownRow = view.ownRecord(newRow.slot, newRow.key)
   if (ownRow === undefined && context.isFull) {
     return refusal('busy', SHARD_FULL_RETRY_MS)
   }
@@ -75,13 +75,13 @@ export function putRecord(
   }
 
   if (ownRow !== undefined) {
-    quota.addUsage(ownRow.owner, -1, -chargedRecordBytes(ownRow))
+    quota.refundRecord(ownRow)
   }
 
-  quota.addUsage(newRow.owner, 1, chargedRecordBytes(newRow))
+  quota.chargeRecord(newRow)
 
   // Even after it has expired, the row must stay to hide any older record in the parent.
-  const hidesParentUntilMs = view.minRecordDeleteAtMs(newRow.slot, newRow.key)
+  const hidesParentUntilMs = view.hidesParentRecordUntilMs(newRow.slot, newRow.key)
   const deleteAtMs = Math.max(newRow.expiresAtMs, hidesParentUntilMs)
   view.putRecord({ ...newRow, deleteAtMs })
 
@@ -89,15 +89,12 @@ export function putRecord(
 }
 
 /** Replacing a row of the same owner costs only the difference in size. */
-function fitsQuota(
-  quota: Quota,
-  newRow: ReturnType<typeof toRecordRow>,
-  replaced: RecordRow | undefined,
-): boolean {
+function fitsQuota(quota: Quota, newRow: RecordRow, replaced: RecordRow | undefined): boolean {
   const newBytes = chargedRecordBytes(newRow)
   if (replaced !== undefined && equalBytes(replaced.owner, newRow.owner)) {
-    return quota.canStore(newRow.owner, 0, newBytes - chargedRecordBytes(replaced))
+    const addedBytes = newBytes - chargedRecordBytes(replaced)
+    return quota.canGrow(newRow.owner, { records: 0, bytes: addedBytes })
   }
 
-  return quota.canStore(newRow.owner, 1, newBytes)
+  return quota.canGrow(newRow.owner, { records: 1, bytes: newBytes })
 }

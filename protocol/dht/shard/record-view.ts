@@ -17,6 +17,7 @@ import {
   type FoundRows,
   type ProviderRow,
   type RecordRow,
+  type ServedRecord,
   type ShardLookup,
   type ShardStore,
   SLOTS_BY_KIND,
@@ -87,11 +88,11 @@ export class RecordView {
     }
 
     if (lookup.kind === 'record') {
-      return this.localRecord(lookup.slot, lookup.key) === undefined
+      return this.ownRecord(lookup.slot, lookup.key) === undefined
     }
 
     if (lookup.kind === 'provider') {
-      return this.localProvider(lookup.key, lookup.peer) === undefined
+      return this.ownProvider(lookup.key, lookup.peer) === undefined
     }
 
     return true
@@ -103,7 +104,7 @@ export class RecordView {
       case 'get':
         // The slots are in order of preference, so a live row of our own ends the search.
         for (const slot of SLOTS_BY_KIND[request.of ?? 'any']) {
-          if (isLive(this.localRecord(slot, request.key), this.#nowMs)) {
+          if (isLive(this.ownRecord(slot, request.key), this.#nowMs)) {
             return
           }
 
@@ -135,7 +136,7 @@ export class RecordView {
   // ---- this shard's own rows --------------------------------------------------------------------
 
   /** Returns this shard's own row for the key, even if the row has expired. */
-  localRecord(slot: Slot, key: Key): RecordRow | undefined {
+  ownRecord(slot: Slot, key: Key): RecordRow | undefined {
     const cacheKey = recordId(slot, key)
     if (!this.#recordCache.has(cacheKey)) {
       this.#recordCache.set(cacheKey, this.#store.record(slot, key))
@@ -144,7 +145,7 @@ export class RecordView {
     return this.#recordCache.get(cacheKey)
   }
 
-  localProvider(key: Key, peer: Uint8Array): ProviderRow | undefined {
+  ownProvider(key: Key, peer: Uint8Array): ProviderRow | undefined {
     const cacheKey = providerId(key, peer)
     if (!this.#providerCache.has(cacheKey)) {
       this.#providerCache.set(cacheKey, this.#store.provider(key, peer))
@@ -174,7 +175,7 @@ export class RecordView {
   find(lookup: ShardLookup): FoundRows {
     switch (lookup.kind) {
       case 'record': {
-        const row = this.#findRecord(lookup)
+        const row = this.#visibleRecord(lookup)
         if (row === undefined) {
           return NO_ROWS
         }
@@ -186,7 +187,7 @@ export class RecordView {
         return this.#mergedLists().findProviders(lookup)
 
       case 'provider': {
-        const row = this.provider(lookup.key, lookup.peer)
+        const row = this.visibleProvider(lookup.key, lookup.peer)
         return { ...NO_ROWS, providers: row === undefined ? [] : [row] }
       }
 
@@ -195,17 +196,8 @@ export class RecordView {
     }
   }
 
-  /**
-   * Returns the record from this shard or its parent, or undefined if it is missing or has expired.
-   */
-  record(slot: Slot, key: Key): RecordRow | undefined {
-    return this.#findRecord(lookupForGet(slot, key))
-  }
-
   /** Returns the first record in the wanted slots that has not expired. */
-  firstLiveRecord(
-    request: ShardRequest & { readonly kind: 'get' },
-  ): Pick<RecordRow, 'bytes' | 'expiresAtMs'> | undefined {
+  firstLiveRecord(request: ShardRequest & { readonly kind: 'get' }): ServedRecord | undefined {
     const { key, of: kind = 'any' } = request
 
     // Most shards have no parent to consult, and can use a single query that reads only the fields
@@ -215,7 +207,7 @@ export class RecordView {
     }
 
     for (const slot of SLOTS_BY_KIND[kind]) {
-      const row = this.record(slot, key)
+      const row = this.#visibleRecord(lookupForGet(slot, key))
       if (row !== undefined) {
         return row
       }
@@ -225,53 +217,42 @@ export class RecordView {
   }
 
   /** Returns the record that a `put` is compared with. */
-  recordForPut(slot: Slot, key: Key): RecordRow | undefined {
-    return this.#findRecord(lookupForPut(slot, key))
+  visibleRecordForPut(slot: Slot, key: Key): RecordRow | undefined {
+    return this.#visibleRecord(lookupForPut(slot, key))
+  }
+
+  visibleProvider(key: Key, peer: Uint8Array): ProviderRow | undefined {
+    const row = this.ownProvider(key, peer) ?? this.#parentProvider(key, peer)
+    return isLive(row, this.#nowMs) ? row : undefined
   }
 
   /**
-   * Returns the earliest time at which a new row may be deleted. Deleting it sooner would expose an
-   * older record in the parent.
+   * Returns until when a new row has to stay, so that an older record in the parent does not
+   * reappear. If we have a row already, its `deleteAtMs` allows for that record.
    */
-  minRecordDeleteAtMs(slot: Slot, key: Key): number {
-    const localRow = this.localRecord(slot, key)
-    if (localRow !== undefined) {
-      return localRow.deleteAtMs // This already allows for the parent's record.
-    }
-
-    const inherited = this.#inherited.get(lookupForPut(slot, key))?.records[0]
-    return inherited?.expiresAtMs ?? 0
+  hidesParentRecordUntilMs(slot: Slot, key: Key): number {
+    const ownRow = this.ownRecord(slot, key)
+    return ownRow?.deleteAtMs ?? this.#parentRecord(lookupForPut(slot, key))?.expiresAtMs ?? 0
   }
 
-  provider(key: Key, peer: Uint8Array): ProviderRow | undefined {
-    const localRow = this.localProvider(key, peer)
-    if (localRow !== undefined) {
-      return isLive(localRow, this.#nowMs) ? localRow : undefined
-    }
-
-    const inherited = this.#inherited.get({ kind: 'provider', key, peer })?.providers[0]
-    return isLive(inherited, this.#nowMs) ? inherited : undefined
+  /** Like `hidesParentRecordUntilMs`, for a provider. */
+  hidesParentProviderUntilMs(key: Key, peer: Uint8Array): number {
+    const ownRow = this.ownProvider(key, peer)
+    return ownRow?.deleteAtMs ?? this.#parentProvider(key, peer)?.expiresAtMs ?? 0
   }
 
-  /** Like `minRecordDeleteAtMs`, for a provider. */
-  minProviderDeleteAtMs(key: Key, peer: Uint8Array): number {
-    const localRow = this.localProvider(key, peer)
-    if (localRow !== undefined) {
-      return localRow.deleteAtMs
-    }
-
-    const inherited = this.#inherited.get({ kind: 'provider', key, peer })?.providers[0]
-    return inherited?.expiresAtMs ?? 0
+  /** Our own row hides the parent's even if it has expired, and then no record is visible. */
+  #visibleRecord(lookup: RecordLookup): RecordRow | undefined {
+    const row = this.ownRecord(lookup.slot, lookup.key) ?? this.#parentRecord(lookup)
+    return isLive(row, this.#nowMs) ? row : undefined
   }
 
-  #findRecord(lookup: RecordLookup): RecordRow | undefined {
-    const localRow = this.localRecord(lookup.slot, lookup.key)
-    if (localRow !== undefined) {
-      return isLive(localRow, this.#nowMs) ? localRow : undefined
-    }
+  #parentRecord(lookup: RecordLookup): RecordRow | undefined {
+    return this.#inherited.get(lookup)?.records[0]
+  }
 
-    const inherited = this.#inherited.get(lookup)?.records[0]
-    return isLive(inherited, this.#nowMs) ? inherited : undefined
+  #parentProvider(key: Key, peer: Uint8Array): ProviderRow | undefined {
+    return this.#inherited.get({ kind: 'provider', key, peer })?.providers[0]
   }
 
   #mergedLists(): MergedLists {

@@ -23,17 +23,13 @@ const TIMES_END = 28
  * Returns the row of a new record, which may be deleted as soon as it expires. The caller postpones
  * `deleteAtMs` if the row has to hide an older record in the parent shard.
  */
-export function toRecordRow(
-  record: StoredRecord,
-  owner: Uint8Array | undefined,
-  nowMs: number,
-): RecordRow {
+export function toRecordRow(record: StoredRecord, owner: Uint8Array, nowMs: number): RecordRow {
   const expiresAtMs = cappedExpiryMs(record, nowMs)
   const isValue = record.kind === 'value'
   return {
     slot: record.kind,
     key: record.key,
-    owner: owner ?? NO_BYTES,
+    owner,
     sequence: isValue ? 0n : record.sequence,
     digest: isValue ? NO_BYTES : record.digest,
     expiresAtMs,

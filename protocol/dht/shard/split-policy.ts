@@ -6,14 +6,14 @@ import type { ShardConfig } from './config.ts'
 import type { ShardStore } from './types.ts'
 
 export class SplitPolicy {
-  readonly #store: Pick<ShardStore, 'bytes'>
+  readonly #store: ShardStore
   readonly #config: ShardConfig
   /** False if the shard's prefix is already as long as a prefix may be. */
   readonly #canSplit: boolean
   /** Reading the database's size costs as much as a `get`, so we do so only after writes. */
   #isKnownToFit = false
 
-  constructor(prefix: string, store: Pick<ShardStore, 'bytes'>, config: ShardConfig) {
+  constructor(prefix: string, store: ShardStore, config: ShardConfig) {
     this.#store = store
     this.#config = config
     this.#canSplit = prefix.length < SHARD_BITS_MAX
@@ -28,10 +28,12 @@ export class SplitPolicy {
       return false
     }
 
-    this.#isKnownToFit ||= !this.#isTooBig(rowCount)
+    if (!this.#isKnownToFit && this.#isTooBig(rowCount)) {
+      return true
+    }
 
-    const isTooBusy = requestsPerSecond > this.#config.DHT_SPLIT_PER_SECOND
-    return !this.#isKnownToFit || isTooBusy
+    this.#isKnownToFit = true
+    return requestsPerSecond > this.#config.DHT_SPLIT_PER_SECOND
   }
 
   /** Returns true if the shard must refuse new rows, because it is too big and cannot split. */

@@ -50,6 +50,12 @@ export interface RecordRow {
   readonly bytes: Uint8Array
 }
 
+/** The part of a `RecordRow` that the answer to a `get` needs. */
+export interface ServedRecord {
+  readonly bytes: Uint8Array
+  readonly expiresAtMs: number
+}
+
 /** Says that a peer can supply the content of a key. A peer signs a list of such keys at once. */
 export interface ProviderRow {
   readonly key: Key
@@ -102,8 +108,8 @@ export interface Split {
 // ---- sweeps, which delete old rows one page at a time -------------------------------------------
 
 /** The primary keys of the two tables that a sweep goes through. */
-export type RecordId = Pick<RecordRow, 'slot' | 'key'>
-export type ProviderId = Pick<ProviderRow, 'key' | 'peer'>
+export type RecordId = { readonly slot: Slot; readonly key: Key }
+export type ProviderId = { readonly key: Key; readonly peer: Uint8Array }
 
 /** `after` is the last row of the previous page, or undefined at the beginning of a table. */
 export type SweepCursor =
@@ -142,11 +148,7 @@ export interface ShardStore {
 
   record(slot: Slot, key: Key): RecordRow | undefined
   /** Returns the first record in the wanted slots that has not expired. */
-  firstLiveRecord(
-    key: Key,
-    kind: LookupKind,
-    nowMs: number,
-  ): Pick<RecordRow, 'bytes' | 'expiresAtMs'> | undefined
+  firstLiveRecord(key: Key, kind: LookupKind, nowMs: number): ServedRecord | undefined
   putRecord(row: RecordRow): void
   /**
    * Returns up to `limit` keys of unexpired announcements, starting at `from`. The range is

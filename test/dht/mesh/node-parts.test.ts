@@ -93,7 +93,7 @@ describe('routing table', () => {
     }
 
     expect(table.add(100, sharing(0), undefined, 20)).toMatchObject({
-      kind: 'full',
+      kind: 'bucketFull',
       oldest: { neighbour: 7 },
     })
     expect(table.add(101, sharing(1), undefined, 20).kind).toBe('added')
@@ -107,7 +107,7 @@ describe('routing table', () => {
       table.add(i, sharing(i % 8), undefined, 0)
     }
 
-    expect(table.add(1_000, sharing(9), undefined, 0)).toEqual({ kind: 'full', oldest: undefined })
+    expect(table.add(1_000, sharing(9), undefined, 0)).toEqual({ kind: 'tableFull' })
     expect(table.size).toBe(MESH_NEIGHBOURS_MAX)
   })
 
@@ -122,17 +122,17 @@ describe('routing table', () => {
       .map((node, i) => ({ node, i }))
       .sort((a, b) => byDistance(key)(a.node, b.node))
     const [first, second] = order.map(({ i }) => table.get(i)!)
-    expect(table.next(key, () => false)).toBe(first)
-    expect(table.next(key, (entry) => entry === first)).toBe(second)
+    expect(table.bestHop(key, () => false)).toBe(first)
+    expect(table.bestHop(key, (entry) => entry === first)).toBe(second)
 
     for (let i = 0; i < 3; i++) {
       first!.addFault()
     }
 
-    expect(table.next(key, () => false)).toBe(second)
-    expect(table.next(key, (entry) => entry !== first)).toBe(first)
+    expect(table.bestHop(key, () => false)).toBe(second)
+    expect(table.bestHop(key, (entry) => entry !== first)).toBe(first)
     first!.forgiveFault()
-    expect(table.next(key, () => false)).toBe(first)
+    expect(table.bestHop(key, () => false)).toBe(first)
   })
 
   it('lists the empty buckets that are farther away than the four closest nodes', () => {
@@ -218,7 +218,7 @@ describe('record store', () => {
       expect(held.put('record', sharing(10 + (i % 20)), item(), 0)).toBe(true)
     }
 
-    expect(held.records).toBe(MESH_HELD_RECORDS_MAX)
+    expect(held.itemCount).toBe(MESH_HELD_RECORDS_MAX)
     const far = sharing(0)
     expect(held.put('record', far, item(), 0)).toBe(false)
     expect(held.record(far, 0)).toBeUndefined()
@@ -246,7 +246,7 @@ describe('record store', () => {
     }
 
     expect(held.record(far, 20)).toBeDefined()
-    expect(held.records).toBe(MESH_HELD_RECORDS_MAX)
+    expect(held.itemCount).toBe(MESH_HELD_RECORDS_MAX)
   })
 
   it('stores each provider once, and admits a new provider to a full list even if it expires sooner than the others', () => {
@@ -260,7 +260,7 @@ describe('record store', () => {
 
     const there = held.providers(ORIGIN, 0)
     expect(there.map(({ peer }) => peer)).toContainEqual(peers.at(-1))
-    expect(held.records).toBe(MESH_PROVIDERS_MAX)
+    expect(held.itemCount).toBe(MESH_PROVIDERS_MAX)
     expect(held.providers(ORIGIN, 1_100 - MESH_PROVIDERS_MAX)).toHaveLength(MESH_PROVIDERS_MAX - 1)
 
     // The records that were replaced or evicted no longer count.

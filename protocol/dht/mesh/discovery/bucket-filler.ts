@@ -4,28 +4,28 @@
 
 import { pickOne } from '../../../core/base/random.ts'
 import { sharedBits } from '../../key-space.ts'
-import type { Connections } from './connections.ts'
+import type { DiscoveryConnections } from './connections.ts'
 import { randomPrefixInBucket, shorterPrefixInBucket } from './room-names.ts'
-import { type Bits, RoomView } from './room-view.ts'
+import { DiscoveryRoomView, type RoomPrefix } from './room-view.ts'
 import type { DiscoveryConfig, DiscoveryEffect } from './types.ts'
 
 /** A temporary visit to another room, to find a neighbour for an empty bucket. */
 interface BucketSearch {
   readonly bucket: number
-  readonly room: RoomView
+  readonly room: DiscoveryRoomView
   hasTriedMember: boolean
 }
 
 export class BucketFiller {
   readonly #config: DiscoveryConfig
-  readonly #connections: Connections
+  readonly #connections: DiscoveryConnections
   readonly #emit: (effect: DiscoveryEffect) => void
   #search: BucketSearch | undefined
   #wantedBuckets: readonly number[] = []
 
   constructor(
     config: DiscoveryConfig,
-    connections: Connections,
+    connections: DiscoveryConnections,
     emit: (effect: DiscoveryEffect) => void,
   ) {
     this.#config = config
@@ -34,7 +34,7 @@ export class BucketFiller {
   }
 
   /** The room that we are visiting, if any. */
-  get visitedRoom(): RoomView | undefined {
+  get visitedRoom(): DiscoveryRoomView | undefined {
     return this.#search?.room
   }
 
@@ -50,11 +50,11 @@ export class BucketFiller {
    * Connects to nodes that would fill empty buckets. The nearest buckets can be filled from this
    * room's residents. For any other bucket, the node has to join another room temporarily.
    */
-  fill(neighbourhood: RoomView): void {
+  fill(neighbourhood: DiscoveryRoomView): void {
     this.#continueSearch()
 
     // The nodes of these buckets share the room's whole prefix with us, so they are residents.
-    const isWithinNeighbourhood = (bucket: number) => bucket >= neighbourhood.bits.length
+    const isWithinNeighbourhood = (bucket: number) => bucket >= neighbourhood.prefix.length
 
     for (const bucket of this.#wantedBuckets) {
       if (this.#connections.hasLinkInBucket(bucket)) {
@@ -65,7 +65,7 @@ export class BucketFiller {
         this.#connectToBucket(neighbourhood, bucket)
       } else if (this.#search === undefined && this.#config.hasCapacity()) {
         const { self, random } = this.#config
-        const prefix = randomPrefixInBucket(self, bucket, neighbourhood.bits.length, random)
+        const prefix = randomPrefixInBucket(self, bucket, neighbourhood.prefix.length, random)
         this.#beginSearch(bucket, prefix)
       }
     }
@@ -107,14 +107,14 @@ export class BucketFiller {
 
     // We have only guessed how long the prefixes are in that bucket. If the room had nobody to try,
     // the bucket's nodes may live in a room with a shorter prefix.
-    const largerRoomPrefix = shorterPrefixInBucket(room.bits, bucket)
+    const largerRoomPrefix = shorterPrefixInBucket(room.prefix, bucket)
     if (largerRoomPrefix !== undefined && !search.hasTriedMember && this.#config.hasCapacity()) {
       this.#beginSearch(bucket, largerRoomPrefix)
     }
   }
 
   /** Connects to a random member that belongs in the bucket. Returns true if an attempt began. */
-  #connectToBucket(room: RoomView, bucket: number): boolean {
+  #connectToBucket(room: DiscoveryRoomView, bucket: number): boolean {
     const { self, random } = this.#config
     const candidates = room.members.filter(
       ({ peer, node }) =>
@@ -125,13 +125,17 @@ export class BucketFiller {
     return chosen !== undefined && this.#connections.connect(room, chosen.peer)
   }
 
-  #beginSearch(bucket: number, prefix: Bits): void {
-    this.#search = { bucket, room: new RoomView(prefix, this.#config.self), hasTriedMember: false }
+  #beginSearch(bucket: number, prefix: RoomPrefix): void {
+    this.#search = {
+      bucket,
+      room: new DiscoveryRoomView(prefix, this.#config.self),
+      hasTriedMember: false,
+    }
     this.#emit({ kind: 'join', room: prefix })
   }
 
   #endSearch({ room }: BucketSearch): void {
     this.#search = undefined
-    this.#emit({ kind: 'leave', room: room.bits })
+    this.#emit({ kind: 'leave', room: room.prefix })
   }
 }

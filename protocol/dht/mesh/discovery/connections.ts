@@ -3,15 +3,15 @@
 import { sharedBits } from '../../key-space.ts'
 import { FAILURE_PAUSE_MS } from './limits.ts'
 import type { LinkedNode } from './link-eviction.ts'
-import type { Bits, RoomView } from './room-view.ts'
+import type { DiscoveryRoomView, RoomPrefix } from './room-view.ts'
 import type { DiscoveryConfig, DiscoveryEffect } from './types.ts'
 
-export class Connections {
+export class DiscoveryConnections {
   readonly #config: DiscoveryConfig
   readonly #emit: (effect: DiscoveryEffect) => void
   readonly #linkedPeers = new Map<string, LinkedNode<string>>()
   /** Peers that we are connecting to, each with the prefix of the room in which we found it. */
-  readonly #prefixByConnectingPeer = new Map<string, Bits>()
+  readonly #prefixByConnectingPeer = new Map<string, RoomPrefix>()
   /** When each peer that has just failed may be tried again. */
   readonly #pausedUntilMs = new Map<string, number>()
 
@@ -21,7 +21,7 @@ export class Connections {
   }
 
   /** Returns true if an attempt began. */
-  connect(room: RoomView, peer: string): boolean {
+  connect(room: DiscoveryRoomView, peer: string): boolean {
     if (
       this.#linkedPeers.has(peer) ||
       this.#prefixByConnectingPeer.has(peer) ||
@@ -30,8 +30,8 @@ export class Connections {
       return false
     }
 
-    this.#prefixByConnectingPeer.set(peer, room.bits)
-    this.#emit({ kind: 'connect', room: room.bits, peer })
+    this.#prefixByConnectingPeer.set(peer, room.prefix)
+    this.#emit({ kind: 'connect', room: room.prefix, peer })
 
     return true
   }
@@ -54,8 +54,8 @@ export class Connections {
     return [...this.#linkedPeers.values()]
   }
 
-  isConnectingIn(room: RoomView): boolean {
-    return [...this.#prefixByConnectingPeer.values()].includes(room.bits)
+  isConnectingIn(room: DiscoveryRoomView): boolean {
+    return [...this.#prefixByConnectingPeer.values()].includes(room.prefix)
   }
 
   onLinked(peer: string, node: Uint8Array): void {

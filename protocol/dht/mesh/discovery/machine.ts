@@ -17,17 +17,17 @@
 
 import type { Machine } from '../../../core/base/machine-interface.ts'
 import { BucketFiller } from './bucket-filler.ts'
-import { Connections } from './connections.ts'
+import { DiscoveryConnections } from './connections.ts'
 import { DISCOVERY_BUSY_WAKE_MS, DISCOVERY_IDLE_WAKE_MS, DISCOVERY_NEAREST } from './limits.ts'
 import { leastUsefulPeer } from './link-eviction.ts'
 import { Residence } from './residence.ts'
-import type { Bits, RoomView } from './room-view.ts'
+import type { DiscoveryRoomView, RoomPrefix } from './room-view.ts'
 import type { DiscoveryConfig, DiscoveryEffect, DiscoveryInput } from './types.ts'
 
 export class DiscoveryMachine implements Machine<DiscoveryInput, DiscoveryEffect> {
   readonly #config: DiscoveryConfig
   readonly #residence: Residence
-  readonly #connections: Connections
+  readonly #connections: DiscoveryConnections
   readonly #bucketFiller: BucketFiller
   #nowMs = 0
   #effects: DiscoveryEffect[] = []
@@ -37,7 +37,7 @@ export class DiscoveryMachine implements Machine<DiscoveryInput, DiscoveryEffect
 
     const emit = (effect: DiscoveryEffect) => this.#emit(effect)
     this.#residence = new Residence(config, emit)
-    this.#connections = new Connections(config, emit)
+    this.#connections = new DiscoveryConnections(config, emit)
     this.#bucketFiller = new BucketFiller(config, this.#connections, emit)
   }
 
@@ -57,9 +57,9 @@ export class DiscoveryMachine implements Machine<DiscoveryInput, DiscoveryEffect
   }
 
   /** The prefix of this node's neighbourhood, or undefined if it has not joined one. */
-  get neighbourhood(): Bits | undefined {
+  get neighbourhood(): RoomPrefix | undefined {
     const { neighbourhood } = this.#residence
-    return neighbourhood?.hasJoined === true ? neighbourhood.bits : undefined
+    return neighbourhood?.hasJoined === true ? neighbourhood.prefix : undefined
   }
 
   /**
@@ -128,8 +128,8 @@ export class DiscoveryMachine implements Machine<DiscoveryInput, DiscoveryEffect
     }
   }
 
-  #onRoomLost(prefix: Bits, isFull: boolean): void {
-    if (this.#bucketFiller.visitedRoom?.bits === prefix) {
+  #onRoomLost(prefix: RoomPrefix, isFull: boolean): void {
+    if (this.#bucketFiller.visitedRoom?.prefix === prefix) {
       this.#bucketFiller.onVisitedRoomLost()
     } else {
       this.#residence.onRoomLost(prefix, isFull, this.#nowMs)
@@ -137,7 +137,7 @@ export class DiscoveryMachine implements Machine<DiscoveryInput, DiscoveryEffect
   }
 
   /** Connects to the `DISCOVERY_NEAREST` nearest residents that we can reach. */
-  #connectToNearest(neighbourhood: RoomView): void {
+  #connectToNearest(neighbourhood: DiscoveryRoomView): void {
     let reachableCount = 0
     for (const { peer } of neighbourhood.residentsByDistance) {
       const isUnreachable =
@@ -158,10 +158,10 @@ export class DiscoveryMachine implements Machine<DiscoveryInput, DiscoveryEffect
     }
   }
 
-  #findRoom(prefix: Bits): RoomView | undefined {
+  #findRoom(prefix: RoomPrefix): DiscoveryRoomView | undefined {
     const { neighbourhood, markedRoom } = this.#residence
     const { visitedRoom } = this.#bucketFiller
-    return [neighbourhood, markedRoom, visitedRoom].find((room) => room?.bits === prefix)
+    return [neighbourhood, markedRoom, visitedRoom].find((room) => room?.prefix === prefix)
   }
 
   #emit(effect: DiscoveryEffect): void {

@@ -1,9 +1,12 @@
 // Decides in which room a mesh node lives, on behalf of the discovery machine (machine.ts).
 //
-// Each room is named after a prefix of node ids, its `bits`. The nodes with that prefix are the
-// room's "residents", and the room is their "neighbourhood". When a room becomes crowded, it splits
-// in two. A few nodes stay behind as "markers", so that nodes that join later can see that the room
+// Each room is named after a prefix of node ids. The nodes with that prefix are the room's
+// "residents", and the room is their "neighbourhood". When a room becomes crowded, it splits in
+// two. A few nodes stay behind as "markers", so that nodes that join later can see that the room
 // has split. A node that finds itself nearly alone moves back to the parent room.
+//
+// For example, a node whose id begins with 011 first joins the root room. It finds markers there
+// and moves to room 0, finds markers again, and settles in room 01, which has none.
 
 import { compareBytes } from '../../key-space.ts'
 import {
@@ -17,14 +20,14 @@ import {
   DISCOVERY_SPREAD_MS,
 } from './limits.ts'
 import { childPrefix, ROOT_PREFIX } from './room-names.ts'
-import { type Bits, RoomView } from './room-view.ts'
+import { DiscoveryRoomView, type RoomPrefix } from './room-view.ts'
 import type { DiscoveryConfig, DiscoveryEffect } from './types.ts'
 
 export class Residence {
   readonly #config: DiscoveryConfig
   readonly #emit: (effect: DiscoveryEffect) => void
-  #neighbourhood: RoomView | undefined
-  #markedRoom: RoomView | undefined
+  #neighbourhood: DiscoveryRoomView | undefined
+  #markedRoom: DiscoveryRoomView | undefined
   /** When to join a neighbourhood, if the node is in none. Undefined until `begin`. */
   #joinAtMs: number | undefined
   /** When to move to the child neighbourhood after a split. */
@@ -40,12 +43,12 @@ export class Residence {
   }
 
   /** The room that the node lives in or is joining. Undefined while it waits to join one. */
-  get neighbourhood(): RoomView | undefined {
+  get neighbourhood(): DiscoveryRoomView | undefined {
     return this.#neighbourhood
   }
 
   /** The split room in which this node has stayed behind as a marker. */
-  get markedRoom(): RoomView | undefined {
+  get markedRoom(): DiscoveryRoomView | undefined {
     return this.#markedRoom
   }
 
@@ -82,19 +85,19 @@ export class Residence {
   }
 
   /** Called when the node was removed from a room, or could not join it. */
-  onRoomLost(bits: Bits, isFull: boolean, nowMs: number): void {
-    if (this.#markedRoom?.bits === bits) {
+  onRoomLost(prefix: RoomPrefix, isFull: boolean, nowMs: number): void {
+    if (this.#markedRoom?.prefix === prefix) {
       this.#markedRoom = undefined
       return
     }
 
-    if (this.#neighbourhood?.bits !== bits) {
+    if (this.#neighbourhood?.prefix !== prefix) {
       return
     }
 
     // Treat a full room as if it had split, since the child neighbourhood will have space.
-    if (isFull && bits.length < DISCOVERY_BITS_MAX) {
-      return this.#moveTo(childPrefix(bits, this.#config.self))
+    if (isFull && prefix.length < DISCOVERY_BITS_MAX) {
+      return this.#moveTo(childPrefix(prefix, this.#config.self))
     }
 
     this.#neighbourhood = undefined
@@ -105,15 +108,15 @@ export class Residence {
    * Moves to a neighbourhood. If the node is already in that room as a marker, it stays and becomes
    * an ordinary resident.
    */
-  #moveTo(bits: Bits): void {
+  #moveTo(prefix: RoomPrefix): void {
     const markedRoom = this.#markedRoom
-    if (markedRoom?.bits === bits) {
+    if (markedRoom?.prefix === prefix) {
       this.#neighbourhood = markedRoom
       this.#markedRoom = undefined
-      this.#emit({ kind: 'setMarker', room: bits, isMarker: false })
+      this.#emit({ kind: 'setMarker', room: prefix, isMarker: false })
     } else {
-      this.#neighbourhood = new RoomView(bits, this.#config.self)
-      this.#emit({ kind: 'join', room: bits })
+      this.#neighbourhood = new DiscoveryRoomView(prefix, this.#config.self)
+      this.#emit({ kind: 'join', room: prefix })
     }
 
     this.#moveToChildAtMs = undefined
@@ -121,8 +124,8 @@ export class Residence {
   }
 
   /** Starts a split of the room if necessary, or follows one that other nodes have started. */
-  #handleSplit(neighbourhood: RoomView, nowMs: number): void {
-    const canSplit = neighbourhood.bits.length < DISCOVERY_BITS_MAX
+  #handleSplit(neighbourhood: DiscoveryRoomView, nowMs: number): void {
+    const canSplit = neighbourhood.prefix.length < DISCOVERY_BITS_MAX
     if (!canSplit || nowMs < this.#ignoreSplitUntilMs) {
       return
     }
@@ -137,7 +140,7 @@ export class Residence {
   }
 
   /** The residents with the lowest ids start the split, by becoming the room's markers. */
-  #startSplitIfCrowded(neighbourhood: RoomView): void {
+  #startSplitIfCrowded(neighbourhood: DiscoveryRoomView): void {
     const otherResidents = neighbourhood.residents
     const isCrowded = otherResidents.length + 1 > DISCOVERY_RESIDENTS_MAX
     const lowerIds = otherResidents.filter(({ node }) => compareBytes(node, this.#config.self) < 0)
@@ -149,7 +152,7 @@ export class Residence {
   }
 
   /** Moves to the child room, and stays behind as a marker if the split room has too few. */
-  #followSplit(neighbourhood: RoomView, markerCount: number, nowMs: number): void {
+  #followSplit(neighbourhood: DiscoveryRoomView, markerCount: number, nowMs: number): void {
     // A node that has just joined moves to the child room at once. Existing residents move at
     // random times, so that they do not all join it together.
     const hasJustJoined = neighbourhood.joinedAtMs === nowMs
@@ -162,24 +165,27 @@ export class Residence {
   }
 
   /** A node can be a marker in only one room. If it already is one, it leaves regardless. */
-  #moveToChild(neighbourhood: RoomView, { staysBehind }: { readonly staysBehind: boolean }): void {
+  #moveToChild(
+    neighbourhood: DiscoveryRoomView,
+    { staysBehind }: { readonly staysBehind: boolean },
+  ): void {
     if (staysBehind && this.#markedRoom === undefined) {
       this.#markedRoom = neighbourhood
-      this.#emit({ kind: 'setMarker', room: neighbourhood.bits, isMarker: true })
+      this.#emit({ kind: 'setMarker', room: neighbourhood.prefix, isMarker: true })
     } else {
-      this.#emit({ kind: 'leave', room: neighbourhood.bits })
+      this.#emit({ kind: 'leave', room: neighbourhood.prefix })
     }
 
-    this.#moveTo(childPrefix(neighbourhood.bits, this.#config.self))
+    this.#moveTo(childPrefix(neighbourhood.prefix, this.#config.self))
   }
 
   /**
    * Moves back to the parent neighbourhood if there are too few residents here, in order to find
    * other isolated nodes.
    */
-  #mergeIfLonely(neighbourhood: RoomView, nowMs: number): void {
+  #mergeIfLonely(neighbourhood: DiscoveryRoomView, nowMs: number): void {
     const isLonely =
-      neighbourhood.bits.length > 0 && neighbourhood.residents.length < DISCOVERY_OTHERS_MIN
+      neighbourhood.prefix.length > 0 && neighbourhood.residents.length < DISCOVERY_OTHERS_MIN
     if (!isLonely) {
       this.#lonelySinceMs = undefined
       return
@@ -192,7 +198,7 @@ export class Residence {
     }
 
     this.#ignoreSplitUntilMs = nowMs + DISCOVERY_PARENT_STAY_MS
-    this.#emit({ kind: 'leave', room: neighbourhood.bits })
-    this.#moveTo(neighbourhood.bits.slice(0, -1))
+    this.#emit({ kind: 'leave', room: neighbourhood.prefix })
+    this.#moveTo(neighbourhood.prefix.slice(0, -1))
   }
 }

@@ -1,21 +1,21 @@
 // Names the rooms in which mesh nodes find each other. Each room belongs to one prefix of node ids.
-// A prefix (`Bits`) is a string of zeros and ones, such as '0110'.
+// A prefix (`RoomPrefix`) is a string of zeros and ones, such as '0110'.
 
 import { bitAt, leadingBits } from '../../key-space.ts'
-import type { Bits } from './room-view.ts'
+import type { RoomPrefix } from './room-view.ts'
 
 /** Every node starts in the room of the empty prefix. */
-export const ROOT_PREFIX: Bits = ''
+export const ROOT_PREFIX: RoomPrefix = ''
 
 /** Applications cannot join rooms with such names (protocol/core/base/names.ts). */
 const ROOM_NAME_BASE = 'waypost/mesh'
 
-export function toRoomName(prefix: Bits): string {
+export function toRoomName(prefix: RoomPrefix): string {
   return prefix === ROOT_PREFIX ? ROOM_NAME_BASE : `${ROOM_NAME_BASE}/${prefix}`
 }
 
 /** Extends a prefix of the node id by that id's next bit. */
-export function childPrefix(prefix: Bits, nodeId: Uint8Array): Bits {
+export function childPrefix(prefix: RoomPrefix, nodeId: Uint8Array): RoomPrefix {
   return `${prefix}${bitAt(nodeId, prefix.length)}`
 }
 
@@ -29,7 +29,7 @@ export function randomPrefixInBucket(
   bucket: number,
   length: number,
   random: () => number,
-): Bits {
+): RoomPrefix {
   const differingBit = bitAt(ownNodeId, bucket) === 0 ? '1' : '0'
 
   let prefix = `${leadingBits(ownNodeId, bucket)}${differingBit}`
@@ -44,7 +44,7 @@ export function randomPrefixInBucket(
  * Returns the prefix of a larger room in the same bucket, by halving the part that goes beyond the
  * bucket's own bits. Returns undefined if the prefix already covers the whole bucket.
  */
-export function shorterPrefixInBucket(prefix: Bits, bucket: number): Bits | undefined {
+export function shorterPrefixInBucket(prefix: RoomPrefix, bucket: number): RoomPrefix | undefined {
   const bucketLength = bucket + 1
   const extraLength = prefix.length - bucketLength
   if (extraLength === 0) {

@@ -1,5 +1,6 @@
 // Tracks the members of one room in which mesh nodes find each other. The discovery machine
-// (machine.ts) has a `RoomView` for each room that it is in, and asks it whom to connect to.
+// (machine.ts) has a `DiscoveryRoomView` for each room that it is in, and asks it whom to connect
+// to.
 
 import { compareDistance, hasPrefix } from '../../key-space.ts'
 
@@ -7,7 +8,7 @@ import { compareDistance, hasPrefix } from '../../key-space.ts'
  * A prefix of node ids, written as zeros and ones. It identifies the room in which the nodes with
  * that prefix find each other. The empty prefix is the root room.
  */
-export type Bits = string
+export type RoomPrefix = string
 
 /** A member of a room with a verified node id. */
 export interface DiscoveryMember {
@@ -37,8 +38,8 @@ interface TrackedMember {
   readonly knownSinceMs: number
 }
 
-export class RoomView {
-  readonly bits: Bits
+export class DiscoveryRoomView {
+  readonly prefix: RoomPrefix
   readonly #self: Uint8Array
   #joinedAtMs: number | undefined
   readonly #members = new Map<string, TrackedMember>()
@@ -51,8 +52,8 @@ export class RoomView {
   /** When a member last joined or changed its metadata. */
   #lastUpdateAtMs = 0
 
-  constructor(bits: Bits, self: Uint8Array) {
-    this.bits = bits
+  constructor(prefix: RoomPrefix, self: Uint8Array) {
+    this.prefix = prefix
     this.#self = self
   }
 
@@ -74,7 +75,7 @@ export class RoomView {
    * temporarily.
    */
   get residents(): readonly DiscoveryMember[] {
-    this.#residents ??= this.members.filter(({ node }) => hasPrefix(this.bits, node))
+    this.#residents ??= this.members.filter(({ node }) => hasPrefix(this.prefix, node))
     return this.#residents
   }
 
@@ -121,13 +122,13 @@ export class RoomView {
     return wasHereBeforeUs || nowMs >= knownSinceMs + DISCOVERY_CONNECT_DELAY_MS
   }
 
-  #clearCache(): void {
-    this.#residents = undefined
-    this.#residentsByDistance = undefined
-  }
-
   /** True while a member that was just seen may still be about to connect to us. */
   hasRecentJoins(nowMs: number): boolean {
     return nowMs < this.#lastUpdateAtMs + DISCOVERY_CONNECT_DELAY_MS
+  }
+
+  #clearCache(): void {
+    this.#residents = undefined
+    this.#residentsByDistance = undefined
   }
 }

@@ -3,7 +3,7 @@
 // splits, a few nodes stay behind as "markers", so that later arrivals can see that it has split.
 
 import type { Random } from '../../../core/base/machine-interface.ts'
-import type { Bits, DiscoveryMember } from './room-view.ts'
+import type { DiscoveryMember, RoomPrefix } from './room-view.ts'
 
 export interface DiscoveryConfig {
   readonly self: Uint8Array
@@ -24,16 +24,16 @@ export type DiscoveryInput =
    * The node has joined the room. All members that were already there have been reported with
    * `memberUpdated`.
    */
-  | { readonly kind: 'joined'; readonly room: Bits }
+  | { readonly kind: 'joined'; readonly room: RoomPrefix }
   /**
    * The node is no longer in the room, or could not join it: the room is full, the edge refused the
    * join, or the edge is unreachable.
    */
-  | { readonly kind: 'roomLost'; readonly room: Bits; readonly isFull: boolean }
+  | { readonly kind: 'roomLost'; readonly room: RoomPrefix; readonly isFull: boolean }
   /** A member joined, or changed its metadata. */
-  | { readonly kind: 'memberUpdated'; readonly room: Bits; readonly member: DiscoveryMember }
+  | { readonly kind: 'memberUpdated'; readonly room: RoomPrefix; readonly member: DiscoveryMember }
   /** A member left the room. */
-  | { readonly kind: 'memberLeft'; readonly room: Bits; readonly peer: string }
+  | { readonly kind: 'memberLeft'; readonly room: RoomPrefix; readonly peer: string }
   /** The peer has become a neighbour in the mesh, whether or not it shares a room with us. */
   | { readonly kind: 'linked'; readonly peer: string; readonly node: Uint8Array }
   | { readonly kind: 'unlinked'; readonly peer: string }
@@ -45,11 +45,11 @@ export type DiscoveryInput =
 
 export type DiscoveryEffect =
   /** The host should join the room, and report `joined` or `roomLost`. */
-  | { readonly kind: 'join'; readonly room: Bits }
-  | { readonly kind: 'leave'; readonly room: Bits }
+  | { readonly kind: 'join'; readonly room: RoomPrefix }
+  | { readonly kind: 'leave'; readonly room: RoomPrefix }
   /**
    * The host should update this node's metadata in the room to say whether the node is a marker.
    */
-  | { readonly kind: 'setMarker'; readonly room: Bits; readonly isMarker: boolean }
+  | { readonly kind: 'setMarker'; readonly room: RoomPrefix; readonly isMarker: boolean }
   /** The host should connect to this member, and report `linked` or `failed`. */
-  | { readonly kind: 'connect'; readonly room: Bits; readonly peer: string }
+  | { readonly kind: 'connect'; readonly room: RoomPrefix; readonly peer: string }

@@ -7,7 +7,7 @@ import type { ManagerEffect, ManagerInput } from '../../../../protocol/connectio
 import { DEFAULTS } from '../../../../protocol/connections/settings.ts'
 import { FEATURE_LINKS_MAX } from '../../../../protocol/core/webrtc/negotiation/limits.ts'
 import { DiscoveryMachine } from '../../../../protocol/dht/mesh/discovery/machine.ts'
-import type { Bits } from '../../../../protocol/dht/mesh/discovery/room-view.ts'
+import type { RoomPrefix } from '../../../../protocol/dht/mesh/discovery/room-view.ts'
 import type {
   DiscoveryEffect,
   DiscoveryInput,
@@ -27,7 +27,7 @@ export class Node {
   readonly place: Uint8Array
   readonly discovery: DiscoveryMachine
   readonly pool: ConnectionManager
-  readonly rooms = new Map<Bits, { isMarker: boolean }>()
+  readonly rooms = new Map<RoomPrefix, { isMarker: boolean }>()
   readonly linked = new Map<Node, number>()
   readonly making = new Set<Node>()
   /** The peak number of rooms that the node was in at once, and the total number that it joined. */
@@ -71,7 +71,7 @@ export class Node {
 export class DiscoveryWorld {
   readonly #world = new World('discovery')
   readonly nodes = new Map<string, Node>()
-  readonly #rooms = new Map<Bits, Set<Node>>()
+  readonly #rooms = new Map<RoomPrefix, Set<Node>>()
   readonly #random: Random
 
   /** Number of node pairs, out of every ten, that cannot connect. */
@@ -179,7 +179,7 @@ export class DiscoveryWorld {
     }
   }
 
-  residents(bits: Bits): number {
+  residents(bits: RoomPrefix): number {
     return [...(this.#rooms.get(bits) ?? [])].filter(
       ({ discovery }) => discovery.neighbourhood === bits,
     ).length
@@ -240,7 +240,7 @@ export class DiscoveryWorld {
     return other.connections < FEATURE_LINKS_MAX && fnv1a(pair) % 10 >= this.#unconnectable
   }
 
-  #entered(node: Node, bits: Bits): void {
+  #entered(node: Node, bits: RoomPrefix): void {
     if (!node.rooms.has(bits) || this.nodes.get(node.name) !== node) {
       return
     }
@@ -265,7 +265,7 @@ export class DiscoveryWorld {
     room.add(node)
   }
 
-  #reportMember(to: Node, room: Bits, { name, place, rooms }: Node): void {
+  #reportMember(to: Node, room: RoomPrefix, { name, place, rooms }: Node): void {
     if (to.name === name) {
       return
     }
@@ -278,7 +278,7 @@ export class DiscoveryWorld {
     })
   }
 
-  #leaveRoom(node: Node, bits: Bits): void {
+  #leaveRoom(node: Node, bits: RoomPrefix): void {
     node.rooms.delete(bits)
 
     const room = this.#rooms.get(bits)

@@ -3,7 +3,7 @@
 import { expect } from 'vitest'
 import { DISCOVERY_MARKERS } from '../../../../protocol/dht/mesh/discovery/limits.ts'
 import { DiscoveryMachine } from '../../../../protocol/dht/mesh/discovery/machine.ts'
-import type { Bits } from '../../../../protocol/dht/mesh/discovery/room-view.ts'
+import type { RoomPrefix } from '../../../../protocol/dht/mesh/discovery/room-view.ts'
 import type {
   DiscoveryEffect,
   DiscoveryInput,
@@ -54,7 +54,7 @@ export class SingleMachine {
    * effects.
    */
   joinRoom(
-    room: Bits,
+    room: RoomPrefix,
     others = 0,
     markers = 0,
     nodeOf = (i: number) => nodeIdStartingWith(0, 0, i + 1),
@@ -70,7 +70,7 @@ export class SingleMachine {
   }
 
   /** Descends through split rooms to the room `home`, which has `others` other members. */
-  descendTo(home: Bits, others: number): void {
+  descendTo(home: RoomPrefix, others: number): void {
     for (let bits = ''; bits.length < home.length; bits += '0') {
       this.joinRoom(bits, DISCOVERY_MARKERS, DISCOVERY_MARKERS)
     }
@@ -101,6 +101,10 @@ export const connectedPeers = (effects: readonly DiscoveryEffect[]) =>
   effects.flatMap((effect) => (effect.kind === 'connect' ? [effect.peer] : []))
 export const roomEffects = (effects: readonly DiscoveryEffect[]) =>
   effects.filter(({ kind }) => kind !== 'connect')
-export const enter = (room: Bits) => ({ kind: 'join', room })
-export const leave = (room: Bits) => ({ kind: 'leave', room })
-export const setMarker = (room: Bits, isMarker: boolean) => ({ kind: 'setMarker', room, isMarker })
+export const enter = (room: RoomPrefix) => ({ kind: 'join', room })
+export const leave = (room: RoomPrefix) => ({ kind: 'leave', room })
+export const setMarker = (room: RoomPrefix, isMarker: boolean) => ({
+  kind: 'setMarker',
+  room,
+  isMarker,
+})

@@ -17,8 +17,8 @@ import {
 } from '../../../../protocol/dht/mesh/discovery/limits.ts'
 import { DiscoveryMachine } from '../../../../protocol/dht/mesh/discovery/machine.ts'
 import {
-  type Bits,
   DISCOVERY_CONNECT_DELAY_MS,
+  type RoomPrefix,
 } from '../../../../protocol/dht/mesh/discovery/room-view.ts'
 import {
   connectedPeers,
@@ -61,7 +61,7 @@ describe('a node choosing its neighbourhood', () => {
     const one = new SingleMachine(nodeIdStartingWith(0))
     one.joinRoom('', DISCOVERY_OTHERS_MIN)
     one.random = 0.5
-    const marker = (room: Bits) => {
+    const marker = (room: RoomPrefix) => {
       const member = { peer: 'marker', node: nodeIdStartingWith(0, 0, 99), isMarker: true }
       one.nowMs++
       return roomEffects(one.dispatch({ kind: 'memberUpdated', room, member }))
@@ -90,7 +90,7 @@ describe('a node choosing its neighbourhood', () => {
     const one = new SingleMachine(nodeIdStartingWith(0))
     one.descendTo('0'.repeat(DISCOVERY_BITS_MAX), DISCOVERY_OTHERS_MIN)
     const marker = { peer: 'marker', node: nodeIdStartingWith(0, 0, 99), isMarker: true }
-    const room = one.discovery.neighbourhood as Bits
+    const room = one.discovery.neighbourhood as RoomPrefix
     expect(roomEffects(one.dispatch({ kind: 'memberUpdated', room, member: marker }))).toEqual([])
     expect(roomEffects(one.dispatch({ kind: 'roomLost', room, isFull: true }))).toEqual([])
     expect(roomEffects(one.onWake(DISCOVERY_RETRY_MS - 1))).toEqual([])
@@ -212,7 +212,7 @@ describe('an empty bucket', () => {
   const OTHER = (peer: string) => ({ peer, node: nodeIdStartingWith(0x80), isMarker: false })
 
   /** Returns a machine that has joined a neighbourhood and has links to its members. */
-  function settled(home: Bits = '000'): SingleMachine {
+  function settled(home: RoomPrefix = '000'): SingleMachine {
     const one = new SingleMachine(nodeIdStartingWith(0))
     one.descendTo(home, DISCOVERY_OTHERS_MIN)
 
