@@ -2,15 +2,14 @@
 // in the DHT and identified by the hash of its content (its CID).
 //
 // The DHT stores small content at the edge, but larger content only on this device. To keep a large
-// checkpoint available after we leave, `save` sends `replicate` frames to other peers in the room.
-// Each of them downloads a *replica*, stores it (checkpoint-store.ts), and answers `replicated`.
+// checkpoint available after we leave, `save` asks other peers in the room to store a *replica*
+// (replicator.ts). When a peer asks us in turn, we download its checkpoint and store it too.
 
 import { decodeValues, viewAsBytes } from '../../protocol/compute/averaging/compression.ts'
 import type { Vector } from '../../protocol/compute/averaging/types.ts'
-import type { Frame } from '../../protocol/compute/frames.ts'
 import { equalBytes, utf8, Writer } from '../../protocol/core/base/bytes.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
-import { SerialQueue, withDeadline } from '../../protocol/core/base/promises.ts'
+import { SerialQueue } from '../../protocol/core/base/promises.ts'
 import { MIB } from '../../protocol/core/base/units.ts'
 import { DHT_VALUE_BYTES_MAX } from '../../protocol/dht/limits.ts'
 import {
@@ -24,16 +23,13 @@ import { type DhtCalls, requireDht } from '../dht/index.ts'
 import { readVector } from './calls.ts'
 import { CheckpointStore } from './checkpoint-store.ts'
 import type { Peers } from './peers.ts'
+import { REPLICATION_TIMEOUT_MS, Replicator } from './replicator.ts'
 
-/** How many other peers hold a checkpoint when `save` resolves. */
-const CHECKPOINT_REPLICAS = 3
 /**
  * Maximum size of a checkpoint, which is four million values. Three such checkpoints fit on one
  * device. Saving a larger one fails with `too-large`.
  */
 const CHECKPOINT_BYTES_MAX = 16 * MIB
-/** How long a peer has to fetch a checkpoint before we request a replica from the next peer. */
-const REPLICATION_TIMEOUT_MS = 60_000
 /** Maximum number of checkpoints that we queue for download from one peer. */
 const QUEUED_DOWNLOADS_MAX = 8
 
@@ -45,19 +41,12 @@ const MAGIC = utf8('waypost/float32\n')
 
 type DhtOptions = CallOptions & { readonly signal: AbortSignal }
 
-interface ReplicationRequest {
-  readonly connectionId: string
-  readonly cid: string
-  resolve(isStored: boolean): void
-}
-
 export class Checkpoints {
   readonly #host: FeatureHost
   readonly #peers: Peers
   readonly #dht: DhtCalls
   readonly #store: CheckpointStore
-  /** Replication requests whose answers `save` is waiting for. */
-  readonly #requests = new Set<ReplicationRequest>()
+  readonly #replicator: Replicator
   /** Each peer's queue of replica downloads. The downloads in a queue run one at a time. */
   readonly #downloads = new Map<string, SerialQueue>()
 
@@ -66,21 +55,11 @@ export class Checkpoints {
     this.#peers = peers
     this.#dht = requireDht(host.waypost)
     this.#store = new CheckpointStore(host.storage, this.#dht, host.suite.hash)
+    this.#replicator = new Replicator(peers)
 
     peers.onFrame((connectionId, frame) => {
       if (frame.kind === 'replicate') {
         void this.#storeReplicaFor(connectionId, frame.cid)
-      } else if (frame.kind === 'replicated') {
-        this.#receiveAnswer(connectionId, frame)
-      }
-    })
-
-    // A peer that leaves will not answer.
-    peers.onChange((connectionId, isPresent) => {
-      for (const request of this.#requests) {
-        if (request.connectionId === connectionId && !isPresent) {
-          request.resolve(false)
-        }
       }
     })
 
@@ -99,7 +78,7 @@ export class Checkpoints {
       }
 
       const cid = await this.#store.add(bytes, this.#host.self.id, dhtOptions)
-      await this.#replicateToPeers(cid, dhtOptions.signal)
+      await this.#replicator.replicate(cid, dhtOptions.signal)
 
       return cid
     })
@@ -143,7 +122,7 @@ export class Checkpoints {
   async #fetch(
     cid: string,
     dhtOptions: DhtOptions,
-    onProgress?: Transfer['onProgress'],
+    onProgress?: (fraction: number) => void,
   ): Promise<Uint8Array> {
     const bytes = await this.#downloadUnlessTooLarge(cid, dhtOptions, onProgress)
     if (bytes === undefined || !isCheckpoint(bytes)) {
@@ -157,7 +136,7 @@ export class Checkpoints {
   async #downloadUnlessTooLarge(
     cid: string,
     dhtOptions: DhtOptions,
-    onProgress: Transfer['onProgress'],
+    onProgress?: (fraction: number) => void,
   ): Promise<Uint8Array | undefined> {
     const tooLarge = new AbortController()
 
@@ -185,65 +164,6 @@ export class Checkpoints {
       }
 
       throw cause
-    }
-  }
-
-  /**
-   * Has other peers store the checkpoint. If the room has too few peers, fewer replicas are enough.
-   * So this rejects only if we got too few replicas, and a peer that failed us is still present.
-   */
-  async #replicateToPeers(cid: string, signal: AbortSignal): Promise<void> {
-    const untried = this.#peers.list.map(({ connectionId }) => connectionId)
-    const failed: string[] = []
-    let storedCount = 0
-
-    // The replicas are made in parallel. Each tries one peer after another, until one has stored
-    // it.
-    const makeReplica = async () => {
-      for (let next = untried.shift(); next !== undefined; next = untried.shift()) {
-        if (await this.#requestReplica(next, cid, signal)) {
-          storedCount++
-          return
-        }
-
-        failed.push(next)
-      }
-    }
-
-    await Promise.all(Array.from({ length: CHECKPOINT_REPLICAS }, makeReplica))
-
-    const isPresent = (connectionId: string) => this.#peers.findPeer(connectionId) !== undefined
-    if (storedCount < CHECKPOINT_REPLICAS && failed.some(isPresent)) {
-      throw new WaypostError('declined', `save: too few peers stored the checkpoint ${cid}`, {
-        hint: 'The checkpoint is stored on this device. Save it again to make more copies.',
-      })
-    }
-  }
-
-  /** Resolves to false if the peer refuses, leaves, or takes too long. */
-  async #requestReplica(connectionId: string, cid: string, signal: AbortSignal): Promise<boolean> {
-    signal.throwIfAborted()
-
-    if (this.#peers.findPeer(connectionId) === undefined) {
-      return false
-    }
-
-    const { promise, resolve } = Promise.withResolvers<boolean>()
-    const request = { connectionId, cid, resolve }
-    signal.addEventListener('abort', () => resolve(false))
-    this.#requests.add(request)
-    this.#peers.send(connectionId, { kind: 'replicate', cid })
-
-    const isStored = await withDeadline(promise, REPLICATION_TIMEOUT_MS, () => false)
-    this.#requests.delete(request)
-    return isStored
-  }
-
-  #receiveAnswer(connectionId: string, { cid, isStored }: Frame<'replicated'>): void {
-    for (const request of this.#requests) {
-      if (request.connectionId === connectionId && request.cid === cid) {
-        request.resolve(isStored)
-      }
     }
   }
 

@@ -18,7 +18,7 @@ import {
   type Resource,
   type Room,
 } from '../core/index.ts'
-import type { Compute, ComputeEvents, ComputeOptions } from './api.ts'
+import type { Compute, ComputeEvents, ComputeOptions, NodeWorker } from './api.ts'
 import { Averages } from './averages.ts'
 import { checkCount } from './calls.ts'
 import { Checkpoints } from './checkpoints.ts'
@@ -74,7 +74,7 @@ export async function openCompute<Presence extends object>(
 }
 
 interface ResolvedOptions {
-  readonly startWorker: ComputeOptions['worker']
+  readonly startWorker: (() => Worker | NodeWorker) | undefined
   readonly workersMax: number
   readonly isClustering: boolean
 }
@@ -111,7 +111,7 @@ async function createInstance(
   }
 
   peers.onChange(() => resource.emit('peers', peers.list))
-  await peers.greet()
+  await peers.greetAndWait()
   return { resource, peers, averages, jobs, checkpoints }
 }
 
@@ -130,7 +130,7 @@ function followRoom<Presence extends object>(
     }
 
     if (!peers.closeSignal.aborted) {
-      peers.update()
+      peers.syncWithRoom()
     }
   }
 

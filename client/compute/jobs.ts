@@ -9,7 +9,7 @@ import { unlessMalformed } from '../../protocol/core/base/basic-codecs.ts'
 import { decodeCbor, encodeCbor } from '../../protocol/core/base/cbor.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { checkOptions, type FeatureHost, nowMs, type Resource, within } from '../core/index.ts'
-import type { ComputeEvents, MapOptions } from './api.ts'
+import type { ComputeEvents, MapOptions, ResultInfo } from './api.ts'
 import { checkCount } from './calls.ts'
 import type { Peers } from './peers.ts'
 import { type JobCall, RunningJob } from './running-job.ts'
@@ -17,11 +17,17 @@ import { SavedResults } from './saved-results.ts'
 
 const NAME_LENGTH_MAX = 200
 
+/** A `RunningJob` with any type of result. */
+interface JobListener {
+  updateWorkers(): void
+  receive(from: string, frame: Frame<'result' | 'heartbeat'>): void
+}
+
 export class Jobs {
   readonly #host: FeatureHost
   readonly #peers: Peers
   readonly #resource: Resource<ComputeEvents>
-  readonly #running = new Map<number, Pick<RunningJob<unknown>, 'updateWorkers' | 'receive'>>()
+  readonly #running = new Map<number, JobListener>()
 
   constructor(host: FeatureHost, peers: Peers, resource: Resource<ComputeEvents>) {
     this.#host = host
@@ -55,20 +61,7 @@ export class Jobs {
     checkOptions('map', options, ['copies', 'job', 'onProgress', 'onResult', 'timeoutMs', 'signal'])
 
     const { copies = 2, job: jobName } = options
-    if (!Array.isArray(values)) {
-      throw new TypeError('map: the first argument must be an array, with one input for each task')
-    }
-
-    if (typeof task !== 'string') {
-      throw new TypeError(
-        "map: the second argument must be the name of a task in your worker's serve({ … }); code is never sent",
-      )
-    }
-
-    if (task.length > NAME_LENGTH_MAX) {
-      throw new TypeError(`map: the name of a task may have at most ${NAME_LENGTH_MAX} characters`)
-    }
-
+    checkInputsAndTask(values, task)
     checkCount('map: copies', copies, PEERS_MAX)
 
     if (jobName !== undefined && typeof jobName !== 'string') {
@@ -85,7 +78,7 @@ export class Jobs {
 
     // By default, the call times out only when results stop arriving.
     let lastResultAtMs = 0
-    const onResult: MapOptions<Result>['onResult'] = (result, info) => {
+    const onResult = (result: Result, info: ResultInfo) => {
       lastResultAtMs = nowMs()
       options.onResult?.(result, info)
     }
@@ -121,6 +114,22 @@ export class Jobs {
       this.#running.delete(job.id)
     }
   }
+}
+
+function checkInputsAndTask(values: unknown, task: unknown): void {
+    if (!Array.isArray(values)) {
+      throw new TypeError('map: the first argument must be an array, with one input for each task')
+    }
+
+    if (typeof task !== 'string') {
+      throw new TypeError(
+        "map: the second argument must be the name of a task in your worker's serve({ … }); code is never sent",
+      )
+    }
+
+    if (task.length > NAME_LENGTH_MAX) {
+      throw new TypeError(`map: the name of a task may have at most ${NAME_LENGTH_MAX} characters`)
+    }
 }
 
 function encodeInputs(values: readonly unknown[]): Uint8Array[] {

@@ -7,7 +7,7 @@
 // opened compute, it announces itself with a `response`, and later leaves with a `goodbye`.
 // Announcements are ordinary messages. All other frames go on streams (peer-streams.ts).
 
-import type { Link } from '../../protocol/compute/averaging/types.ts'
+import type { LinkQuality } from '../../protocol/compute/averaging/types.ts'
 import { encodeFrame, type Frame } from '../../protocol/compute/frames.ts'
 import { HEARTBEAT_MS, PEERS_MAX, WORKERS_MAX } from '../../protocol/compute/limits.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
@@ -78,7 +78,8 @@ export class Peers {
       },
     })
 
-    const timer = setInterval(() => this.update(), HEARTBEAT_MS)
+    // This also greets members again whose greeting or streams have failed.
+    const timer = setInterval(() => this.syncWithRoom(), HEARTBEAT_MS)
 
     // A frozen page runs no code, so it sends a goodbye first to keep other peers from waiting for
     // it. When the page resumes, the timer above greets them again.
@@ -119,7 +120,7 @@ export class Peers {
   }
 
   /** Returns the measured quality of our connection to a peer. Unknown numbers are 0. */
-  linkTo(connectionId: string): Link {
+  linkTo(connectionId: string): LinkQuality {
     const peer = this.#peers.get(connectionId)
     const connection = peer && getLinks(this.#host).find(peer.endpoint)
     const kbps = Math.round(peer?.streams.rateKbps ?? 0)
@@ -156,8 +157,8 @@ export class Peers {
 
   // ---- who takes part ---------------------------------------------------------------------------
 
-  /** Resolves when all members have answered, or after `GREETING_WAIT_MS`. */
-  greet(): Promise<void> {
+  /** Greets all members. Resolves when they have answered, or after `GREETING_WAIT_MS`. */
+  greetAndWait(): Promise<void> {
     const { promise, resolve } = Promise.withResolvers<void>()
     const resolveIfAllAnswered = () => {
       if (this.#peers.size >= this.#members.length) {
@@ -166,14 +167,14 @@ export class Peers {
     }
 
     this.onChange(resolveIfAllAnswered)
-    this.update()
+    this.syncWithRoom()
     resolveIfAllAnswered()
 
     return waitAtMost(promise, GREETING_WAIT_MS)
   }
 
   /** Removes peers that have left the room, and greets new members. */
-  update(): void {
+  syncWithRoom(): void {
     const members = new Map(this.#members.map((endpoint) => [endpoint.connectionId, endpoint]))
     for (const [connectionId, peer] of this.#peers) {
       if (!members.has(connectionId)) {
@@ -207,7 +208,7 @@ export class Peers {
     this.#host.peers
       .send(endpoint, encodeFrame(this.#createAnnouncement(purpose)))
       .catch((error: WaypostError) => {
-        // The next call of `update` greets the member again, unless it has left.
+        // The next `syncWithRoom` greets the member again, unless it has left.
         this.#greeted.delete(endpoint.connectionId)
         if (error.code !== 'peer-unreachable') {
           this.#host.report.failure('announcing ourselves to a member')(error)
@@ -272,7 +273,7 @@ export class Peers {
 
   /**
    * Removes a peer and resets its streams, which signals to the peer that frames may have been
-   * lost. If the peer is still in the room, the next call of `update` greets it again.
+   * lost. If the peer is still in the room, the next `syncWithRoom` greets it again.
    */
   #remove(peer: Peer): void {
     const { connectionId } = peer.endpoint

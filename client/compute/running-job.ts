@@ -6,7 +6,7 @@
 import { type Frame, TRACE_ID_BYTES } from '../../protocol/compute/frames.ts'
 import { JOB_IDLE_MS_MAX } from '../../protocol/compute/limits.ts'
 import { Job } from '../../protocol/compute/tasks/machine.ts'
-import type { JobEffect, JobInput } from '../../protocol/compute/tasks/types.ts'
+import type { JobEffect, JobFailure, JobInput } from '../../protocol/compute/tasks/types.ts'
 import { decodeCbor } from '../../protocol/core/base/cbor.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { randomU32 } from '../../protocol/core/base/machine-interface.ts'
@@ -173,7 +173,7 @@ export class RunningJob<Result> {
 }
 
 function jobError(
-  { why, index, message }: JobEffect & { kind: 'reject' },
+  { why, index, message }: JobFailure,
   taskName: string,
   copies: number,
 ): Error {

@@ -4,7 +4,7 @@
 import {
   type SchedulerEffect,
   type SchedulerInput,
-  type Task,
+  type ReceivedTask,
   type TaskOutcome,
   WorkerScheduler,
 } from '../../protocol/compute/worker-scheduler.ts'
@@ -94,7 +94,7 @@ export class WorkerPool {
     }
   }
 
-  #run(id: number, { from, name, data }: Task): void {
+  #run(id: number, { from, name, data }: ReceivedTask): void {
     const thread = this.#threads.get(id) as Thread
     thread.isRunningOurTask = from === this.#peers.self
     thread.worker.postMessage({ waypost: 'task', name, data } satisfies TaskRequest)
@@ -120,7 +120,7 @@ export class WorkerPool {
     }
   }
 
-  #answer({ from, job, index }: Task, { status, result }: TaskOutcome): void {
+  #answer({ from, job, index }: ReceivedTask, { status, result }: TaskOutcome): void {
     const data = typeof result === 'string' ? encodeError(result) : result
     this.#peers.send(from, { kind: 'result', job, index, status, data })
   }

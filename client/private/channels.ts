@@ -3,11 +3,10 @@
 // through sender.ts instead of over links, and feeds them the messages from inbox.ts. Recipients
 // are given by their private addresses. Streams and files are not supported.
 
-import { fromBase64url } from '../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { decodeMessage } from '../../protocol/core/channels/messages.ts'
-import { isPeerId, type PeerId } from '../../protocol/core/identity/peer-id.ts'
-import { type PrivateAddress, tryDecodeAddress } from '../../protocol/private/address.ts'
+import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
+import type { PrivateAddress } from '../../protocol/private/address.ts'
 import { BODY_ID_BYTES, type EnvelopeBody } from '../../protocol/private/crypto/envelope.ts'
 import { PRIVATE_MESSAGE_BYTES_MAX, SEND_TIMEOUT_TICKS } from '../../protocol/private/limits.ts'
 import {
@@ -23,11 +22,12 @@ import {
 import { Channels, NO_ROOM, refuseUnknown } from '../core/internals.ts'
 import type { PrivateChannel, PrivateSendOptions } from './api.ts'
 import type { RoutesContext } from './context.ts'
+import { resolveRecipient } from './recipient.ts'
 import type { PrivateSender } from './sender.ts'
 
 /**
- * `Channels` sends requests and replies to an `Endpoint` that it has got from us. A private route
- * has only an address, so this class gives the address that shape.
+ * `Channels` addresses each request and reply to an `Endpoint`, which is normally one tab of a
+ * peer. On a private route we know only the peer's address, so this class presents it as one.
  */
 class AddressEndpoint implements Endpoint {
   readonly id: PeerId
@@ -60,7 +60,7 @@ export class PrivateChannels {
       // A route carries only one message every few seconds, so we do not spend one on telling the
       // peer that a request was cancelled.
       cancelsSilently: true,
-      send: (bytes, options, mailable) => this.#send(bytes, options, mailable?.id),
+      send: (bytes, options, message) => this.#send(bytes, options, message?.id),
       findEndpoint: (to) => this.#findEndpoint(to),
       // The only right that private routes need is `mail`, which was checked when they were opened.
       assertMaySend: () => {},
@@ -173,49 +173,8 @@ export class PrivateChannels {
   }
 
   #findEndpoint(to: To | undefined): AddressEndpoint {
-    return new AddressEndpoint(this.#resolveAddress(to), 'message')
+    const { addressBook, clock } = this.#context
+    const address = resolveRecipient(to, addressBook, clock.time.nowMs())
+    return new AddressEndpoint(address, 'message')
   }
-
-  /** Returns the newest address of a recipient, which is given by an address or by its peer id. */
-  #resolveAddress(to: To | undefined): PrivateAddress {
-    const idOrAddress =
-      typeof to === 'string' ? to.trim() : (to as Partial<Contact> | undefined)?.id
-    if (typeof idOrAddress !== 'string') {
-      throw new TypeError('`to` must be an address, a peer or its id')
-    }
-
-    const givenAddress = isPeerId(idOrAddress)
-      ? this.#findContact(idOrAddress)
-      : toAddress(idOrAddress)
-    const address = this.#context.addressBook.newest(givenAddress)
-    if (address.expiresAtSeconds * 1_000 < this.#context.clock.time.nowMs()) {
-      throw new WaypostError('not-found', `the address of ${address.id} has expired`, {
-        hint: 'Ask for a new address.',
-      })
-    }
-
-    return address
-  }
-
-  #findContact(id: PeerId): PrivateAddress {
-    const address = this.#context.addressBook.contacts.get(id)
-    if (address === undefined) {
-      throw new WaypostError('not-found', `no private address of ${id} is known`, {
-        hint: 'Ask the peer for its address.',
-      })
-    }
-
-    return address
-  }
-}
-
-function toAddress(text: string): PrivateAddress {
-  const address = tryDecodeAddress(fromBase64url(text) ?? new Uint8Array())
-  if (address === undefined) {
-    throw new RangeError(
-      '`to` is not an address from `routes.address()`; check that it is complete',
-    )
-  }
-
-  return address
 }

@@ -5,36 +5,21 @@
 //
 // The edge serves a snapshot, which it renews once per polling interval. Senders do not use a new
 // snapshot at once. They all switch to it at the same later time, so that they see the same hops.
-// To save traffic, the edge omits a hop's records if they have not changed since our last poll.
 //
 // Time is counted in *ticks* of a few seconds on the edge's clock (edge-clock.ts), which each
 // response sets. Times named `local` are on this device's own clock.
 
 import { utf8 } from '../../protocol/core/base/bytes.ts'
-import { fromBase64url } from '../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { sleep } from '../../protocol/core/base/promises.ts'
-import { isPeerId, type PeerId } from '../../protocol/core/identity/peer-id.ts'
-import { type HopKey, readHopRecord } from '../../protocol/private/crypto/hop-record.ts'
-import {
-  type Hop,
-  type HopList,
-  hopsIn,
-  LAYERS,
-  type ListedHop,
-} from '../../protocol/private/directory.ts'
-import { LAYER_HOPS_MAX, POLL_TICKS, WARM_UP_TICKS } from '../../protocol/private/limits.ts'
+import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
+import type { Hop, HopList } from '../../protocol/private/directory.ts'
+import { POLL_TICKS, WARM_UP_TICKS } from '../../protocol/private/limits.ts'
 import { type FeatureHost, nowMs as localNowMs } from '../core/index.ts'
 import { watchClock } from '../core/internals.ts'
 import { EdgeClock } from './edge-clock.ts'
 import { requestEdge } from './requests.ts'
-
-interface KeyedHop extends Hop {
-  /** The verified keys from the hop's records. */
-  readonly keys: readonly HopKey[]
-  /** When the hop published those records, or undefined if we lack them. */
-  readonly recordsAtMs: number | undefined
-}
+import { BEGINNING_MS, type KeyedHop, VerifiedHops } from './verified-hops.ts'
 
 interface Snapshot {
   /** The tick at which all senders switch to this snapshot. */
@@ -51,10 +36,6 @@ interface ListResponse {
 const OPEN_RETRY_MS = 1_000
 /** The time that a poll may take before the directory counts as out of date. */
 const POLL_GRACE_TICKS = 2
-/** A hop has one key for the current period, and possibly another for the next. */
-const RECORDS_MAX = 2
-/** Asking for the records since this time returns all of them. */
-const BEGINNING_MS = 0
 /** The shortest tick that an edge may be configured with. */
 const TICK_MS_MIN = 100
 /** How many snapshots we remember besides the newest. */
@@ -66,11 +47,9 @@ export class Directory {
   readonly keyTicks: number
   readonly #host: FeatureHost
   readonly #closed: AbortSignal
-  #newestHops: readonly KeyedHop[] = []
+  readonly #verified: VerifiedHops
   /** Oldest first. There is at least one as soon as `open` has resolved. */
   #snapshots: readonly Snapshot[] = []
-  /** When the edge took the last snapshot that we read. It omits older records from its answers. */
-  #recordsSinceMs = BEGINNING_MS
   #localAnsweredAtMs = 0
   readonly #confirmationHandlers: ((ids: readonly string[]) => void)[] = []
 
@@ -80,6 +59,7 @@ export class Directory {
     this.#closed = closed
     this.clock = new EdgeClock(host, closed, tickMs)
     this.keyTicks = keyTicks
+    this.#verified = new VerifiedHops(host.suite)
   }
 
   /**
@@ -107,7 +87,7 @@ export class Directory {
 
   /** The newest snapshot's hops, which may not be in use yet. Hops need them to connect early. */
   get hops(): readonly Hop[] {
-    return this.#newestHops
+    return this.#verified.hops
   }
 
   /**
@@ -166,7 +146,7 @@ export class Directory {
   }
 
   async #poll(): Promise<void> {
-    const response = await fetchList(this.#host, this.#recordsSinceMs, this.#closed)
+    const response = await fetchList(this.#host, this.#verified.recordsSinceMs, this.#closed)
     await this.#applyList(response)
   }
 
@@ -175,56 +155,27 @@ export class Directory {
       throw new RangeError('the edge returned an invalid list of hops')
     }
 
-    const { atMs: edgeNowMs, frozenAtMs: snapshotAtMs, stored: confirmationIds } = list
+    const { atMs: edgeNowMs, stored: confirmationIds } = list
     this.clock.synchronize(edgeNowMs, localRequestedAtMs)
     this.#localAnsweredAtMs = localNowMs()
 
-    await this.#addSnapshot(validHops(list), snapshotAtMs)
+    await this.#addSnapshot(list)
 
     for (const handler of this.#confirmationHandlers) {
       handler(confirmationIds)
     }
   }
 
-  async #addSnapshot(listed: readonly ListedHop[], snapshotAtMs: number): Promise<void> {
-    // If the edge has omitted records that we do not have, probably because we have switched edges,
-    // we request all records next time.
-    const lacksRecords = listed.some(
-      (hop) => areRecordsOmitted(hop.records) && !this.#findKnown(hop),
-    )
-    this.#recordsSinceMs = lacksRecords ? BEGINNING_MS : snapshotAtMs
-
-    const hops = await Promise.all(listed.map((hop) => this.#resolveKeys(hop)))
-    this.#newestHops = hops
-
+  async #addSnapshot(list: HopList): Promise<void> {
+    const hops = await this.#verified.update(list)
     const digest = await this.#host.suite.hash.sha256(...digestInput(hops, this.keyTicks))
-    const fromTick = activationTick(snapshotAtMs, this.clock.tickMs)
+    const fromTick = activationTick(list.frozenAtMs, this.clock.tickMs)
     this.#snapshots = [...this.#snapshots.slice(-OLD_SNAPSHOTS_MAX), { fromTick, hops, digest }]
   }
 
   #hasValidTimes({ tickMs, keyTicks, atMs }: HopList): boolean {
     const isUnchanged = tickMs === this.clock.tickMs && keyTicks === this.keyTicks
     return isUnchanged && tickMs >= TICK_MS_MIN && keyTicks >= 1 && Number.isSafeInteger(atMs)
-  }
-
-  /** Returns our copy of a hop, unless its records have changed since. */
-  #findKnown(hop: Pick<ListedHop, 'id' | 'recordsAtMs'>): KeyedHop | undefined {
-    return this.#newestHops.find(
-      ({ id, recordsAtMs }) => id === hop.id && recordsAtMs === hop.recordsAtMs,
-    )
-  }
-
-  /** Verifies a hop's records, or reuses the keys that we have if the edge has omitted them. */
-  async #resolveKeys({ records, ...hop }: ListedHop): Promise<KeyedHop> {
-    if (areRecordsOmitted(records)) {
-      const known = this.#findKnown(hop)
-      return { ...hop, recordsAtMs: known?.recordsAtMs, keys: known?.keys ?? [] }
-    }
-
-    const readKey = (record: string) =>
-      readHopRecord(this.#host.suite, hop.id, fromBase64url(record) ?? new Uint8Array())
-    const keys = await Promise.all(records.slice(0, RECORDS_MAX).map(readKey))
-    return { ...hop, keys: keys.filter((key) => key !== undefined) }
   }
 }
 
@@ -236,10 +187,6 @@ async function fetchList(
   const localRequestedAtMs = localNowMs()
   const list = await requestEdge<HopList>(host, `hops?since=${sinceMs}`, signal)
   return { list, localRequestedAtMs }
-}
-
-function areRecordsOmitted(records: ListedHop['records']): boolean {
-  return records.length === 0
 }
 
 /**
@@ -254,14 +201,6 @@ function activationTick(snapshotAtMs: number, tickMs: number): number {
 /** Returns true if the edge has refused us, so that asking again would not help. */
 function isRefusal(error: unknown): boolean {
   return error instanceof WaypostError && !['edge-unreachable', 'quota'].includes(error.code)
-}
-
-/** Leaves out invalid ids, repeated hops, and the hops beyond the size limit of their layer. */
-function validHops(list: HopList): ListedHop[] {
-  const listed = LAYERS.flatMap((layer) => hopsIn(list.hops, layer).slice(0, LAYER_HOPS_MAX))
-  const isFirst = (id: PeerId, index: number) => listed.findIndex((hop) => hop.id === id) === index
-
-  return listed.filter(({ id }, index) => isPeerId(id) && isFirst(id, index))
 }
 
 /**

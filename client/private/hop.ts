@@ -1,32 +1,24 @@
 // Makes this client a hop of private routes. It runs the hop machine (protocol/private/hop), and
-// maintains the hop's keys, its links, and its entry in the edge's directory of hops. Only clients
-// that act as hops load this module.
+// maintains the hop's links and its entry in the edge's directory of hops. Only clients that act as
+// hops load this module.
 //
 // A hop forwards other users' fixed-size packets (*cells*) in the entry, middle or delivery layer.
-// Time is counted in *ticks* of a few seconds. A hop changes its encryption key every *period*, a
-// fixed number of ticks, and publishes each key in a signed record.
+// Time is counted in *ticks* of a few seconds.
 
-import { toBase64url } from '../../protocol/core/base/encoding.ts'
-import { type KemKeyPair, SIZES } from '../../protocol/core/crypto/suite.ts'
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
 import { openBox } from '../../protocol/private/crypto/boxes.ts'
-import { signHopRecord } from '../../protocol/private/crypto/hop-record.ts'
 import { privateMailboxId } from '../../protocol/private/crypto/mailbox-id.ts'
 import { hopsIn, LAYERS, type Layer } from '../../protocol/private/directory.ts'
 import type { Cell, RouteFrame } from '../../protocol/private/frames.ts'
 import { HopMachine } from '../../protocol/private/hop/machine.ts'
 import type { HopEffect, HopInput } from '../../protocol/private/hop/types.ts'
-import { HOP_USERS_MAX, OLD_KEY_TICKS, POLL_TICKS } from '../../protocol/private/limits.ts'
+import { HOP_USERS_MAX, POLL_TICKS } from '../../protocol/private/limits.ts'
 import { MachineRunner } from '../core/index.ts'
 import { isServer } from '../core/internals.ts'
 import { type RoutesContext, secureRandom } from './context.ts'
+import { HopKeys } from './hop-keys.ts'
 import { requestEdge } from './requests.ts'
-
-/** The next period's key is published once this fraction of the current period remains. */
-const PUBLISH_AHEAD_FRACTION = 1 / 6
-/** Even with short periods, a new key needs a few polls of the directory to reach all senders. */
-const PUBLISH_AHEAD_TICKS_MIN = 4 * POLL_TICKS
 
 /** The layer that the directory has assigned to this hop, and the machine that serves it. */
 interface Assignment {
@@ -40,14 +32,14 @@ type FrameForHop = Extract<RouteFrame, { kind: 'cell' | 'batchEnd' | 'hello' }>
 export class RunningHop {
   readonly #context: RoutesContext
   readonly #wantedLayer: Layer | undefined
-  /** The hop's keys by period. They are never written to storage. */
-  readonly #keys = new Map<number, { readonly pair: KemKeyPair; readonly record: string }>()
+  readonly #keys: HopKeys
   /** Undefined while the directory has no free slot for this hop. */
   #assignment: Assignment | undefined
 
   constructor(context: RoutesContext, wantedLayer: Layer | undefined) {
     this.#context = context
     this.#wantedLayer = wantedLayer
+    this.#keys = new HopKeys(context.host, context.directory.keyTicks)
 
     const { clock, closed } = context
     clock.every(POLL_TICKS, () => this.#renew())
@@ -88,8 +80,8 @@ export class RunningHop {
 
   /** Renews our entry in the directory, and starts over if the edge assigns another layer. */
   async #renew(): Promise<void> {
-    const { host, closed } = this.#context
-    const records = await this.#rotateKeys()
+    const { host, clock, closed } = this.#context
+    const records = await this.#keys.rotate(clock.tick)
     const registration = {
       layer: this.#wantedLayer ?? this.layer,
       users: this.#assignment?.machine.activeUserCount ?? 0,
@@ -102,39 +94,6 @@ export class RunningHop {
       const assignedLayer = LAYERS.find((known) => known === layer)
       this.#switchLayer(assignedLayer)
     }
-  }
-
-  /** Returns the records to publish: the current period's key, and towards its end the next one. */
-  async #rotateKeys(): Promise<string[]> {
-    const { host, clock, directory } = this.#context
-    const { tick } = clock
-    const { keyTicks: periodTicks } = directory
-    const periodAt = (someTick: number) => Math.floor(someTick / periodTicks)
-
-    for (const period of this.#keys.keys()) {
-      if (period < periodAt(tick - OLD_KEY_TICKS)) {
-        this.#keys.delete(period)
-      }
-    }
-
-    const aheadTicks = Math.max(PUBLISH_AHEAD_FRACTION * periodTicks, PUBLISH_AHEAD_TICKS_MIN)
-    const periods = new Set([periodAt(tick), periodAt(tick + aheadTicks)])
-    const records: string[] = []
-
-    for (const period of periods) {
-      let key = this.#keys.get(period)
-      if (key === undefined) {
-        const pair = await host.suite.kem.keyPair(host.suite.random(SIZES.kemSeed))
-        const record = await signHopRecord(host.self.key, { key: pair.publicKey, period })
-
-        key = { pair, record: toBase64url(record) }
-        this.#keys.set(period, key)
-      }
-
-      records.push(key.record)
-    }
-
-    return records
   }
 
   #updateLinks(): void {
@@ -169,7 +128,7 @@ export class RunningHop {
       tickMs: clock.tickMs,
       usersMax: isServer() ? HOP_USERS_MAX.server : HOP_USERS_MAX.browser,
       random: secureRandom,
-      layerOf: (peer) => directory.hops.find(({ id }) => id === peer)?.layer,
+      findLayer: (peer) => directory.hops.find(({ id }) => id === peer)?.layer,
       directoryDigestAt: (tick) => directory.digestAt(tick),
       nextHops: () => this.#nextHops().filter((hop) => links.canReach(hop)),
     })
@@ -205,12 +164,12 @@ export class RunningHop {
 
   /** Decrypts the cell with our key, and passes the result to the machine. */
   async #openCell(cell: Cell): Promise<void> {
-    const { host, directory } = this.#context
+    const { host } = this.#context
     const { layer } = this
-    const key = this.#keys.get(Math.floor(cell.tick / directory.keyTicks))
+    const key = this.#keys.find(cell.tick)
 
     const canOpen = key !== undefined && layer !== undefined
-    const content = canOpen ? await openBox(host.suite, key.pair, layer, cell) : undefined
+    const content = canOpen ? await openBox(host.suite, key, layer, cell) : undefined
     this.#dispatch({ kind: 'opened', tick: cell.tick, content })
   }
 }

@@ -41,8 +41,10 @@ export type {
 const OPEN_TIMEOUT_MS = 20_000
 
 interface Settings {
-  /** Set if this client also acts as a hop. It may ask for a position on the routes of others. */
-  readonly forwarding: { readonly wantedLayer: Layer | undefined } | undefined
+  /** True if this client also forwards the cells of others. */
+  readonly isHop: boolean
+  /** The position on a route in which it wants to do that, or undefined to let the edge choose. */
+  readonly wantedLayer: Layer | undefined
   readonly trustedHops: readonly PeerId[]
   readonly sharesAddress: boolean
 }
@@ -78,8 +80,8 @@ export async function openPrivateRoutes(
     api: (routes, handle): Omit<PrivateRoutes, keyof Handle> => ({
       channel: ((name, channelOptions) =>
         routes.channels.open(name, channelOptions, handle)) as PrivateRoutes['channel'],
-      address: (callOptions) => handle.guard('address', callOptions, routes.address),
-      status: routes.status,
+      address: (callOptions) => handle.guard('address', callOptions, (guarded) => routes.address(guarded)),
+      status: () => routes.status(),
     }),
   })
 }
@@ -88,7 +90,7 @@ export async function openPrivateRoutes(
 async function startRoutes(
   host: FeatureHost,
   resource: Resource<HandleEvents>,
-  { forwarding, trustedHops, sharesAddress }: Settings,
+  { isHop, wantedLayer, trustedHops, sharesAddress }: Settings,
 ): Promise<Routes> {
   const { closed } = resource
 
@@ -105,7 +107,7 @@ async function startRoutes(
   const addressBook = await AddressBook.open(host, ownAddress)
 
   // Most clients are not hops, so that code is loaded only on demand.
-  const hopModule = forwarding && (await loadCode(() => import('./hop.ts')))
+  const hopModule = isHop ? await loadCode(() => import('./hop.ts')) : undefined
   closed.throwIfAborted()
 
   const links = new HopLinks(host, closed)
@@ -118,7 +120,7 @@ async function startRoutes(
     addressBook,
     links,
   }
-  const hop = hopModule && new hopModule.RunningHop(context, forwarding?.wantedLayer)
+  const hop = hopModule && new hopModule.RunningHop(context, wantedLayer)
   resource.setState('connected')
 
   return new Routes(context, { seenMessages, hop, trustedHops, sharesAddress })
@@ -166,9 +168,9 @@ function readSettings(options: PrivateRoutesOptions): Settings {
     checkPeerId(id)
   }
 
-  const wantedLayer = typeof hop === 'boolean' ? undefined : hop
   return {
-    forwarding: hop === false ? undefined : { wantedLayer },
+    isHop: hop !== false,
+    wantedLayer: typeof hop === 'boolean' ? undefined : hop,
     trustedHops: [...trustedHops],
     sharesAddress: shareAddress === true,
   }

@@ -16,14 +16,15 @@ import {
   tryDecodeRouteFrame,
 } from '../../protocol/private/frames.ts'
 import { POLL_TICKS, SEND_TIMEOUT_TICKS } from '../../protocol/private/limits.ts'
-import { checkOptions, within } from '../core/index.ts'
+import { type CallOptions, checkOptions, within } from '../core/index.ts'
 import { getEdges } from '../core/internals.ts'
 import { AddressSharing } from './address-sharing.ts'
-import type { PrivateRoutes } from './api.ts'
+import type { PrivateStatus } from './api.ts'
 import { PrivateChannels } from './channels.ts'
 import type { RoutesContext } from './context.ts'
 import type { RunningHop } from './hop.ts'
-import { Inbox } from './inbox.ts'
+import { PrivateInbox } from './inbox.ts'
+import { MailboxReader } from './mailbox-reader.ts'
 import type { SeenMessages } from './seen-messages.ts'
 import { PrivateSender } from './sender.ts'
 
@@ -41,7 +42,8 @@ export class Routes {
   readonly channels: PrivateChannels
   readonly #context: RoutesContext
   readonly #sender: PrivateSender
-  readonly #inbox: Inbox
+  readonly #inbox: PrivateInbox
+  readonly #mailbox: MailboxReader
   readonly #hop: RunningHop | undefined
   readonly #addressSharing: AddressSharing
   /** Resolves after the next periodic update of our address. */
@@ -54,7 +56,7 @@ export class Routes {
     this.#sender = new PrivateSender(context, setup.trustedHops)
     this.#addressSharing = new AddressSharing(context, this.#sender, setup.sharesAddress)
     this.channels = new PrivateChannels(context, this.#sender)
-    this.#inbox = new Inbox(context, setup.seenMessages, {
+    this.#inbox = new PrivateInbox(context, setup.seenMessages, {
       deliver: (body, via) => this.channels.receive(body, via),
       sendReceipt: ({ from, id }) => {
         this.#addressSharing.noteCorrespondent(from.id)
@@ -65,6 +67,7 @@ export class Routes {
         this.#sender.onReceipt(body)
       },
     })
+    this.#mailbox = new MailboxReader(context, this.#inbox)
 
     host.peers.onMessage((from, bytes) => {
       if (!closed.aborted) {
@@ -72,14 +75,14 @@ export class Routes {
       }
     })
 
-    getEdges(host).on('moved', () => this.#inbox.onEdgeMoved())
+    getEdges(host).on('moved', () => this.#mailbox.onEdgeMoved())
 
-    clock.every(POLL_TICKS, () => this.#inbox.syncMailbox())
+    clock.every(POLL_TICKS, () => this.#mailbox.sync())
     clock.every(EVERY_TICK, () => ownAddress.saveHopRanking(this.#sender.hopRanking))
     clock.every(EVERY_TICK, () => this.#updateAddress())
   }
 
-  status: PrivateRoutes['status'] = () => {
+  status(): PrivateStatus {
     const { directory, closed } = this.#context
     const hops = directory.usableHops()
     const isReady = this.#sender.isReady && !closed.aborted
@@ -89,7 +92,7 @@ export class Routes {
 
   // ---- the address at which others can write to us ----------------------------------------------
 
-  address: PrivateRoutes['address'] = async (options = {}) => {
+  async address(options: CallOptions & { readonly renew?: boolean } = {}): Promise<string> {
     checkOptions('address', options, ['renew', 'timeoutMs', 'signal'])
     const { clock, closed, ownAddress } = this.#context
     const { renew = false, timeoutMs = SEND_TIMEOUT_TICKS * clock.tickMs, signal } = options
@@ -108,7 +111,7 @@ export class Routes {
   async #waitForUsableAddress(signal: AbortSignal): Promise<string> {
     for (;;) {
       const address = this.#context.ownAddress.current
-      if (address !== undefined && this.#inbox.isAccessKeySet(address.accessKey)) {
+      if (address !== undefined && this.#mailbox.isAccessKeySet(address.accessKey)) {
         return toBase64url(encodeAddress(address))
       }
 
@@ -153,7 +156,7 @@ export class Routes {
     return from === this.#sender.deliveryHop && cell.next === undefined
   }
 
-  /** The sender hears of each cell too, because that tells it whether our route still works. */
+  /** Passes a cell to the inbox. Our sending side also counts it as a sign that the route works. */
   async #receiveOwnCell(from: PeerId, cell: Cell): Promise<void> {
     // At the end of its route, a cell holds only the encrypted message, or zeros if there is none.
     const envelope = cell.box.subarray(0, PRIVATE_ENVELOPE_BYTES)

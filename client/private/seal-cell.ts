@@ -16,34 +16,37 @@ import type { PrivateAddress } from '../../protocol/private/address.ts'
 import { type Payload, sealBoxes } from '../../protocol/private/crypto/boxes.ts'
 import { type EnvelopeBody, sealPrivateEnvelope } from '../../protocol/private/crypto/envelope.ts'
 import { confirmationId } from '../../protocol/private/crypto/mailbox-id.ts'
-import type { CellOrder, ItemCargo, Outgoing } from '../../protocol/private/sender/types.ts'
+import type { CellOrder, ItemCargo, ItemKind } from '../../protocol/private/sender/types.ts'
 import type { RoutesContext } from './context.ts'
 
 const COVER: Payload = { kind: 'cover' }
 
-export interface SealableItem {
-  readonly kind: Outgoing['kind']
+/** A message, the reply to a request, or a receipt that confirms either of those. */
+export interface PrivateItem {
+  readonly kind: ItemKind
   readonly id: Uint8Array
   readonly to: PrivateAddress
   readonly data: Uint8Array
-  /**
-   * For each copy that we seal for the mailbox, we add the id under which the edge will confirm it.
-   */
-  readonly confirmationIds: string[]
+}
+
+interface SealerOptions {
+  /** Marks the envelopes that we send to ourselves in order to test the route. */
+  readonly loopId: Uint8Array
+  /** The edge will publish `confirmationId` once this copy of the item is in the mailbox. */
+  onSealedForMailbox(item: PrivateItem, confirmationId: string): void
 }
 
 export class CellSealer {
   readonly #context: RoutesContext
-  readonly #loopId: Uint8Array
+  readonly #options: SealerOptions
 
-  /** `loopId` marks the envelopes that we send to ourselves in order to test the route. */
-  constructor(context: RoutesContext, loopId: Uint8Array) {
+  constructor(context: RoutesContext, options: SealerOptions) {
     this.#context = context
-    this.#loopId = loopId
+    this.#options = options
   }
 
   /** Resolves to the outer box. */
-  async seal(order: CellOrder<SealableItem>): Promise<Uint8Array> {
+  async seal(order: CellOrder<PrivateItem>): Promise<Uint8Array> {
     const { host, directory } = this.#context
     const { tick, middleHop, deliveryHop } = order
 
@@ -66,7 +69,7 @@ export class CellSealer {
     return box
   }
 
-  async #sealCargo({ tick, cargo }: CellOrder<SealableItem>): Promise<Payload> {
+  async #sealCargo({ tick, cargo }: CellOrder<PrivateItem>): Promise<Payload> {
     const sentAtMs = tick * this.#context.clock.tickMs
 
     // Every envelope carries our own address, so we can send none before we have one.
@@ -76,7 +79,8 @@ export class CellSealer {
     }
 
     if (cargo === 'loop') {
-      const body = { kind: 'loop', id: this.#loopId, sentAtMs, from, data: NO_BYTES } as const
+      const { loopId } = this.#options
+      const body = { kind: 'loop', id: loopId, sentAtMs, from, data: NO_BYTES } as const
       return this.#sealForRecipient(from, body)
     }
 
@@ -84,7 +88,7 @@ export class CellSealer {
   }
 
   #sealItem(
-    { item, destination }: ItemCargo<SealableItem>,
+    { item, destination }: ItemCargo<PrivateItem>,
     from: PrivateAddress,
     sentAtMs: number,
   ): Promise<Payload> {
@@ -96,7 +100,7 @@ export class CellSealer {
 
     return destination === 'recipient'
       ? this.#sealForRecipient(to, body)
-      : this.#sealForMailbox(to, body, item.confirmationIds)
+      : this.#sealForMailbox(to, body, item)
   }
 
   async #sealForRecipient(to: PrivateAddress, body: EnvelopeBody): Promise<Payload> {
@@ -107,12 +111,13 @@ export class CellSealer {
   async #sealForMailbox(
     to: PrivateAddress,
     body: EnvelopeBody,
-    confirmationIds: string[],
+    item: PrivateItem,
   ): Promise<Payload> {
     const { hash } = this.#context.host.suite
     const envelope = await this.#sealEnvelope(to, body)
     const digest = await envelopeHash(hash, envelope)
-    confirmationIds.push(await confirmationId(hash, to.mailbox, toEnvelopeId(digest)))
+    const expectedId = await confirmationId(hash, to.mailbox, toEnvelopeId(digest))
+    this.#options.onSealedForMailbox(item, expectedId)
 
     // The mailbox wants proof that we know the access key from the recipient's address.
     const day = utcDayNumber(body.sentAtMs)

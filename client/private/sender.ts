@@ -26,17 +26,20 @@ import type {
 } from '../../protocol/private/sender/types.ts'
 import { type CallOptions, MachineRunner, type Via, within } from '../core/index.ts'
 import { type RoutesContext, secureRandom } from './context.ts'
-import { CellSealer, type SealableItem } from './seal-cell.ts'
+import { CellSealer, type PrivateItem } from './seal-cell.ts'
 import { explainTimeout } from './timeout-error.ts'
 
-/**
- * After this long, the peer that waits for a receipt has sent its message to our mailbox instead.
- */
+/** We discard an unsent receipt after this long, when its peer has turned to our mailbox. */
 const RECEIPT_LIFETIME_TICKS = 2 * RETRY_TICKS
 
-/** A message, the reply to a request, or a receipt that confirms either of those. */
-type Content = Pick<SealableItem, 'kind' | 'id' | 'to' | 'data'>
-type OutboxItem = SealableItem & Outgoing
+type OutboxItem = PrivateItem & Outgoing
+
+/** A call of `send` whose message or reply has not been confirmed yet. */
+interface PendingSend {
+  /** One id for each copy that we have sent to the mailbox. The edge may confirm any of them. */
+  readonly confirmationIds: string[]
+  resolve(via: Via): void
+}
 
 export class PrivateSender {
   readonly #context: RoutesContext
@@ -48,8 +51,7 @@ export class PrivateSender {
    * We test our route by sending loops to ourselves. This secret id keeps others from forging one.
    */
   readonly #loopId: Uint8Array
-  /** The unconfirmed messages and replies, each with the function that resolves its `send`. */
-  readonly #unconfirmed = new Map<OutboxItem, (via: Via) => void>()
+  readonly #unconfirmed = new Map<PrivateItem, PendingSend>()
   readonly #unsentReceipts = new Set<OutboxItem>()
 
   constructor(context: RoutesContext, trustedHops: readonly PeerId[]) {
@@ -57,7 +59,10 @@ export class PrivateSender {
     this.#context = context
     this.#trustedHops = trustedHops
     this.#loopId = host.suite.random(BODY_ID_BYTES)
-    this.#sealer = new CellSealer(context, this.#loopId)
+    this.#sealer = new CellSealer(context, {
+      loopId: this.#loopId,
+      onSealedForMailbox: (item, id) => this.#unconfirmed.get(item)?.confirmationIds.push(id),
+    })
     this.#machine = new SenderMachine({
       self: host.self.id,
       tickMs: clock.tickMs,
@@ -104,7 +109,7 @@ export class PrivateSender {
    * Queues a message or a reply. Resolves to `relay` once the recipient's receipt has arrived, or
    * to `mailbox` once the edge has confirmed that the recipient's mailbox holds it.
    */
-  async send(content: Content, limits: CallOptions): Promise<Via> {
+  async send(content: PrivateItem, limits: CallOptions): Promise<Via> {
     const { clock, closed } = this.#context
     const { timeoutMs = SEND_TIMEOUT_TICKS * clock.tickMs, signal } = limits
 
@@ -118,7 +123,7 @@ export class PrivateSender {
     // The item needs no deadline, because we remove it when this call ends.
     const item = this.#createItem(content, Infinity)
     const { promise, resolve } = Promise.withResolvers<Via>()
-    this.#unconfirmed.set(item, resolve)
+    this.#unconfirmed.set(item, { confirmationIds: [], resolve })
     this.#runner.dispatch({ kind: 'add', item })
 
     try {
@@ -149,7 +154,7 @@ export class PrivateSender {
   }
 
   onReceipt({ from, id }: EnvelopeBody): void {
-    for (const [item, resolve] of this.#unconfirmed) {
+    for (const [item, { resolve }] of this.#unconfirmed) {
       if (item.to.id === from.id && equalBytes(item.id, id)) {
         resolve('relay')
       }
@@ -158,18 +163,16 @@ export class PrivateSender {
 
   /** A mailbox does not know who we are, so the edge publishes its confirmations to everyone. */
   #onMailboxConfirmations(ids: readonly string[]): void {
-    for (const [item, resolve] of this.#unconfirmed) {
-      if (item.confirmationIds.some((id) => ids.includes(id))) {
+    for (const { confirmationIds, resolve } of this.#unconfirmed.values()) {
+      if (confirmationIds.some((id) => ids.includes(id))) {
         resolve('mailbox')
       }
     }
   }
 
-  #createItem(content: Content, deadlineMs: number): OutboxItem {
+  #createItem(content: PrivateItem, deadlineMs: number): OutboxItem {
     const getRecipientHop = () => this.#context.addressBook.newest(content.to).deliveryHop
-
-    // The sealer adds a confirmation id each time that it encrypts the item for the mailbox.
-    return { ...content, deadlineMs, confirmationIds: [], getRecipientHop }
+    return { ...content, deadlineMs, getRecipientHop }
   }
 
   // ---- signs that our route works ---------------------------------------------------------------

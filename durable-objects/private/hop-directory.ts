@@ -11,8 +11,8 @@ import { readSettings } from '../../protocol/core/edge/settings/setting-types.ts
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import {
   chooseLayer,
-  type Hop,
   type HopDirectoryService,
+  type HopIdentity,
   type HopList,
   type HopRegistration,
   type Layer,
@@ -29,7 +29,6 @@ import { hops, snapshots } from './schema.ts'
 
 type Row = typeof hops.$inferSelect
 type Snapshot = typeof snapshots.$inferSelect
-type HopIdentity = Pick<Hop, 'id' | 'asn' | 'country'>
 
 /** The table `snapshots` has a single row, and this is its key. */
 const SNAPSHOT_KEY = 1

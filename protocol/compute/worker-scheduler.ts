@@ -21,7 +21,8 @@ export const PEER_TASK_MS_MAX = 300_000
 /** How long a worker has to load its script and call `serve` before its task is declined. */
 export const WORKER_START_MS = 20_000
 
-export type Task = Frame<'task'> & { readonly from: string }
+/** A task to run here. `from` is the peer that wants its result, which may be this client. */
+export type ReceivedTask = Frame<'task'> & { readonly from: string }
 
 export interface TaskOutcome {
   readonly status: Frame<'result'>['status']
@@ -31,7 +32,7 @@ export interface TaskOutcome {
 
 /** Workers are identified by numbers, which the scheduler chooses and never reuses. */
 export type SchedulerInput =
-  | { readonly kind: 'task'; readonly task: Task }
+  | { readonly kind: 'task'; readonly task: ReceivedTask }
   /** Cancels the tasks of one job, or without `job` all tasks of the peer. */
   | { readonly kind: 'cancel'; readonly from: string; readonly job?: number }
   /** The worker has loaded its script, which offers the tasks with these names. */
@@ -43,9 +44,9 @@ export type SchedulerInput =
 
 export type SchedulerEffect =
   | { readonly kind: 'start' | 'terminate'; readonly worker: number }
-  | { readonly kind: 'run'; readonly worker: number; readonly task: Task }
+  | { readonly kind: 'run'; readonly worker: number; readonly task: ReceivedTask }
   /** Send the outcome to the peer that the task came from. */
-  | { readonly kind: 'answer'; readonly task: Task; readonly outcome: TaskOutcome }
+  | { readonly kind: 'answer'; readonly task: ReceivedTask; readonly outcome: TaskOutcome }
   | { readonly kind: 'heartbeat'; readonly to: string }
 
 export interface SchedulerOptions {
@@ -58,7 +59,7 @@ interface WorkerState {
   readonly id: number
   /** Undefined until the worker has called `serve`. */
   names?: readonly string[]
-  task?: Task | undefined
+  task?: ReceivedTask | undefined
   /** When the worker is replaced, and what its task's owner is then told. */
   deadline?: { readonly atMs: number; readonly message: string } | undefined
 }
@@ -67,7 +68,7 @@ export class WorkerScheduler implements Machine<SchedulerInput, SchedulerEffect>
   readonly #options: SchedulerOptions
   readonly #workers = new Map<number, WorkerState>()
   /** Each peer's queued tasks, in round-robin order. Empty queues are removed. */
-  readonly #queues = new Map<string, Task[]>()
+  readonly #queues = new Map<string, ReceivedTask[]>()
   #effects: SchedulerEffect[] = []
   #lastWorkerId = 0
   #heartbeatAtMs: number | undefined
@@ -115,7 +116,7 @@ export class WorkerScheduler implements Machine<SchedulerInput, SchedulerEffect>
 
   // ---- the queues -------------------------------------------------------------------------------
 
-  #enqueue(task: Task, nowMs: number): void {
+  #enqueue(task: ReceivedTask, nowMs: number): void {
     const queue = [...(this.#queues.get(task.from) ?? []), task]
     const bytes = queue.reduce((sum, { data }) => sum + data.length, 0)
 
@@ -131,7 +132,7 @@ export class WorkerScheduler implements Machine<SchedulerInput, SchedulerEffect>
   }
 
   #cancel(from: string, job: number | undefined): void {
-    const isCancelled = (task: Task) =>
+    const isCancelled = (task: ReceivedTask) =>
       task.from === from && (job === undefined || task.job === job)
 
     const remaining = this.#queues.get(from)?.filter((task) => !isCancelled(task)) ?? []

@@ -15,14 +15,18 @@ export type Layer = (typeof LAYERS)[number]
 /** Stands for the autonomous system of a hop whose network the edge cannot tell. */
 export const UNKNOWN_ASN = 0
 
-export interface Hop {
+/** What the edge can tell about a hop without relying on the hop's word. */
+export interface HopIdentity {
   readonly id: PeerId
-  readonly layer: Layer
   /**
    * The hop's autonomous system and country, as the edge sees them. They are 0 and '' if unknown.
    */
   readonly asn: number
   readonly country: string
+}
+
+export interface Hop extends HopIdentity {
+  readonly layer: Layer
   /** The number of active users that are connected to this hop, as reported by the hop itself. */
   readonly users: number
 }
@@ -117,7 +121,7 @@ export function takeCensus(listed: readonly Hop[]): Census {
 export interface HopDirectoryService {
   list(sinceMs: number): HopList
   /** Lists a hop or renews its entry. Returns its layer, or undefined if it is not admitted. */
-  renew(peer: Pick<Hop, 'id' | 'asn' | 'country'>, registration: HopRegistration): Layer | undefined
+  renew(peer: HopIdentity, registration: HopRegistration): Layer | undefined
   /** A delivery hop reports that it has put the message with this id into a mailbox. */
   confirmDelivery(hop: PeerId, id: string): void
 }

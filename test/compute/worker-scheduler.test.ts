@@ -5,7 +5,7 @@ import { HEARTBEAT_MS } from '../../protocol/compute/limits.ts'
 import {
   PEER_TASK_MS_MAX,
   QUEUED_TASKS_MAX,
-  type Task,
+  type ReceivedTask,
   WORKER_START_MS,
   WorkerScheduler,
 } from '../../protocol/compute/worker-scheduler.ts'
@@ -15,8 +15,8 @@ const DONE = { status: 'done', result: new Uint8Array() } as const
 /** Returns a scheduler with room for one worker. */
 function createScheduler() {
   const scheduler = new WorkerScheduler({ self: 'self', workersMax: 1 })
-  const submit = (from: string, fields: Partial<Task> = {}) => {
-    const task = { from, job: 1, index: 0, name: 'add', data: new Uint8Array(1), ...fields } as Task
+  const submit = (from: string, fields: Partial<ReceivedTask> = {}) => {
+    const task = { from, job: 1, index: 0, name: 'add', data: new Uint8Array(1), ...fields } as ReceivedTask
     return scheduler.receive({ kind: 'task', task }, 0)
   }
 

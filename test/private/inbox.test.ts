@@ -2,7 +2,8 @@
 
 import { expect, it, vi } from 'vitest'
 import type { RoutesContext } from '../../client/private/context.ts'
-import { Inbox } from '../../client/private/inbox.ts'
+import { PrivateInbox } from '../../client/private/inbox.ts'
+import { MailboxReader } from '../../client/private/mailbox-reader.ts'
 import { SeenMessages } from '../../client/private/seen-messages.ts'
 import type { EnvelopeBody } from '../../protocol/private/crypto/envelope.ts'
 
@@ -35,7 +36,7 @@ function stubContext() {
 async function openInbox(context: RoutesContext) {
   const listener = { deliver: vi.fn(), sendReceipt: vi.fn(), onReceipt: vi.fn() }
   return {
-    inbox: new Inbox(context, await SeenMessages.open(context.host.storage), listener),
+    inbox: new PrivateInbox(context, await SeenMessages.open(context.host.storage), listener),
     listener,
   }
 }
@@ -59,11 +60,12 @@ it('sends no receipt for the replay of a resent message after a restart', async 
 it("opens the new edge's mailbox even if the old edge answers after the move", async () => {
   const { context, fetch } = stubContext()
   const { inbox } = await openInbox(context)
+  const mailbox = new MailboxReader(context, inbox)
 
-  const syncing = inbox.syncMailbox()
-  inbox.onEdgeMoved()
+  const syncing = mailbox.sync()
+  mailbox.onEdgeMoved()
   await syncing
-  await inbox.syncMailbox()
+  await mailbox.sync()
 
   const [first, second] = fetch.mock.calls.map(([, { body }]) => JSON.parse(body))
   expect(second).toEqual(first)

@@ -5,7 +5,7 @@
 import type { Frame } from '../frames.ts'
 import { decodeValues } from './compression.ts'
 import { stallDeadlineMs } from './timeouts.ts'
-import type { Context, Vector } from './types.ts'
+import type { AveragingContext, Vector } from './types.ts'
 
 /** A request to one member. */
 interface Attempt {
@@ -16,14 +16,14 @@ interface Attempt {
 }
 
 export class BaseDownload {
-  readonly #context: Context
+  readonly #context: AveragingContext
   readonly #group: Frame<'group'>
   /** The members that have the base and that we have not asked yet, nearest first. */
   readonly #sources: string[]
   #attempt: Attempt | undefined
 
   /** Nothing is requested until `advance` is called. */
-  constructor(context: Context, group: Frame<'group'>) {
+  constructor(context: AveragingContext, group: Frame<'group'>) {
     const { self, linkTo } = context
     this.#context = context
     this.#group = group

@@ -1,5 +1,8 @@
 // Works out one member's place in a butterfly all-reduce (butterfly.ts). The members are arranged
 // in rows. Each row cuts the vector into segments, and the member that averages one is its *owner*.
+//
+// For example, 18 members form two rows of five and two rows of four. Every row has four segments,
+// so the fifth member of a row owns none.
 
 import type { Frame } from '../frames.ts'
 import { arrangeGrid } from './grid.ts'

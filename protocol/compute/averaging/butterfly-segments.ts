@@ -44,7 +44,7 @@ export class Segments {
   /** Takes a part out of the residual, and returns its encoding. */
   takePart(index: number): Uint8Array {
     const data = encodeLeavingResidual(
-      this.#residualOf(index),
+      this.#segmentResidual(index),
       this.#compression,
       PART_TOP_FRACTION,
     )
@@ -56,13 +56,13 @@ export class Segments {
   putPartBack(index: number): void {
     const part = this.decode(index, this.#sentParts.get(index)!)
     if (part !== undefined) {
-      addInPlace(this.#residualOf(index), part)
+      addInPlace(this.#segmentResidual(index), part)
     }
   }
 
   /** Returns undefined unless the data is a valid encoding of this segment. */
   decode(index: number, data: Uint8Array): Vector | undefined {
-    return decodeValues(data, this.#lengthOf(index), this.#compression)
+    return decodeValues(data, this.#segmentLength(index), this.#compression)
   }
 
   /** Averages the versions of one segment that peers have sent us, and encodes their mean. */
@@ -71,14 +71,14 @@ export class Segments {
     versions: readonly WeightedSegment[],
     contributorCount: number,
   ): Uint8Array {
-    const mean = this.#average(versions, this.#lengthOf(index))
+    const mean = this.#average(versions, this.#segmentLength(index))
     const data = encodeLeavingResidual(mean, this.#compression, MEAN_TOP_FRACTION)
 
     // Encoding has overwritten `mean` with what the compression lost, which for `top` is most of
     // it. We contribute that in the next round. That round will divide it by the number of
     // contributors again, so we multiply it by that number now.
     if (this.#compression === 'top') {
-      addInPlace(this.#residualOf(index), mean, contributorCount)
+      addInPlace(this.#segmentResidual(index), mean, contributorCount)
     }
 
     return data
@@ -116,12 +116,12 @@ export class Segments {
       : weightedMean(vectors, weights, length)
   }
 
-  #lengthOf(index: number): number {
+  #segmentLength(index: number): number {
     return this.#bounds[index + 1]! - this.#bounds[index]!
   }
 
   /** Returns a view, through which the residual can be changed. */
-  #residualOf(index: number): Vector {
+  #segmentResidual(index: number): Vector {
     return this.residual.subarray(this.#bounds[index], this.#bounds[index + 1])
   }
 }

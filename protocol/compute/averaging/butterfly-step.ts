@@ -4,7 +4,7 @@
 // on without the slowest senders once half of the others have delivered.
 
 import { stallDeadlineMs } from './timeouts.ts'
-import type { Context, Vector } from './types.ts'
+import type { AveragingContext, Vector } from './types.ts'
 
 /** Slow senders get twice the estimated duration of the round, but at least this long. */
 const STRAGGLER_WAIT_MS_MIN = 1_000
@@ -25,7 +25,7 @@ interface StepTiming {
 }
 
 export class Step {
-  readonly #context: Context
+  readonly #context: AveragingContext
   readonly #senders: readonly string[]
   readonly #timing: StepTiming
   readonly #roundBeganAtMs: number
@@ -34,7 +34,7 @@ export class Step {
   #halfDeliveredAfterMs: number | undefined
 
   /** All steps are created when the round begins. `senders` may include ourselves. */
-  constructor(context: Context, senders: readonly string[], timing: StepTiming) {
+  constructor(context: AveragingContext, senders: readonly string[], timing: StepTiming) {
     this.#context = context
     this.#senders = senders
     this.#timing = timing

@@ -6,12 +6,15 @@
 //    other owners in its column, and averages again.
 // 3. Each owner sends the result to its row, and every member joins the segments.
 //
+// For example, Ada has [1, 2] and Bob has [3, 6]. Ada owns the first value and averages 1 and 3,
+// while Bob averages 2 and 6. They swap their results, and both end up with [2, 4].
+//
 // This file decides who sends what and when. butterfly-segments.ts does the arithmetic.
 
 import { type Layout, layOutButterfly } from './butterfly-layout.ts'
 import { Segments, type WeightedSegment } from './butterfly-segments.ts'
 import { Step } from './butterfly-step.ts'
-import type { Context, Exchange, ExchangeSetup, ExchangeStatus, StepValues } from './types.ts'
+import type { AveragingContext, Exchange, ExchangeSetup, ExchangeStatus, StepValues } from './types.ts'
 
 const PARTS_STEP = 0
 const COLUMN_STEP = 1
@@ -27,7 +30,7 @@ const NOBODY = 0
 
 export class Butterfly implements Exchange {
   readonly schedule = 'butterfly'
-  readonly #context: Context
+  readonly #context: AveragingContext
   readonly #setup: ExchangeSetup
   readonly #layout: Layout
   readonly #segments: Segments
@@ -36,7 +39,7 @@ export class Butterfly implements Exchange {
   /** The members of our row whose parts are included in the segment that we own. */
   #contributorMask = NOBODY
 
-  constructor(context: Context, setup: ExchangeSetup) {
+  constructor(context: AveragingContext, setup: ExchangeSetup) {
     const { group, compression, contribution } = setup
     this.#context = context
     this.#setup = setup

@@ -11,7 +11,7 @@ import { GATHER_MS_MAX } from '../limits.ts'
 import { orderMembers } from './grid.ts'
 import { planRound } from './plan.ts'
 import { downloadAllowanceMs } from './timeouts.ts'
-import type { Candidate, Context } from './types.ts'
+import type { ReadyPeer, AveragingContext } from './types.ts'
 import { median } from './vectors.ts'
 
 /**
@@ -37,19 +37,19 @@ type Group = Omit<Frame<'group'>, 'kind' | 'ticket'>
 
 /** The peers that are waiting for the next group of one tag. */
 interface Gathering {
-  readonly ready: Map<string, Candidate>
+  readonly ready: Map<string, ReadyPeer>
   /** When the group is formed from whoever is ready by then. */
   closesAtMs: number
   heartbeatAtMs: number
 }
 
 export class Coordinator {
-  readonly #context: Context
+  readonly #context: AveragingContext
   readonly #gatherings = new Map<string, Gathering>()
   /** The most recent group of each tag. */
   readonly #lastGroups = new BoundedMap<string, Group>(GROUPS_KNOWN_MAX)
 
-  constructor(context: Context) {
+  constructor(context: AveragingContext) {
     this.#context = context
   }
 
@@ -158,7 +158,7 @@ export class Coordinator {
     gathering.closesAtMs = Math.min(gathering.closesAtMs, graceEndsAtMs)
   }
 
-  #formGroup(tag: string, ready: Candidate[]): void {
+  #formGroup(tag: string, ready: ReadyPeer[]): void {
     const { self, random, emit } = this.#context
     this.#gatherings.delete(tag)
 
@@ -196,19 +196,19 @@ export class Coordinator {
  * that have one, the coordinator prefers its own.
  */
 function chooseBase(
-  ready: readonly Candidate[],
+  ready: readonly ReadyPeer[],
   self: string,
-): Pick<Candidate, 'baseHash' | 'lastRound'> {
-  const medianRound = (peers: readonly Candidate[]) => median(peers.map((peer) => peer.lastRound))
+): { readonly baseHash: string; readonly lastRound: number } {
+  const medianRound = (peers: readonly ReadyPeer[]) => median(peers.map((peer) => peer.lastRound))
 
   const holders = ready.filter(({ baseHash }) => baseHash !== NO_BASE_HASH)
   if (holders.length === 0) {
     return { baseHash: NO_BASE_HASH, lastRound: medianRound(ready) }
   }
 
-  const holdersOfSameBase = (candidate: Candidate) =>
-    holders.filter(({ baseHash }) => baseHash === candidate.baseHash)
-  const mostSharedFirst = (a: Candidate, b: Candidate) =>
+  const holdersOfSameBase = (holder: ReadyPeer) =>
+    holders.filter(({ baseHash }) => baseHash === holder.baseHash)
+  const mostSharedFirst = (a: ReadyPeer, b: ReadyPeer) =>
     holdersOfSameBase(b).length - holdersOfSameBase(a).length || b.lastRound - a.lastRound
 
   const best = holders.toSorted(mostSharedFirst)[0]!

@@ -6,7 +6,7 @@
 
 import { clusterByRoundTrip } from '../../connections/clustering.ts'
 import { ROUND_TRIP_MS_MAX } from '../limits.ts'
-import type { Candidate } from './types.ts'
+import type { ReadyPeer } from './types.ts'
 
 /** A group of up to this size is a single row. */
 export const ROW_PEERS_MAX = 16
@@ -44,7 +44,7 @@ function listByColumn<Member>(rows: readonly Member[][]): Member[] {
  * averages, so the order rotates in every round, and no peer controls the same segment for long. If
  * there are several rows, and members have reported their round trips, nearby peers share a row.
  */
-export function orderMembers(members: readonly Candidate[], round: number): Candidate[] {
+export function orderMembers(members: readonly ReadyPeer[], round: number): ReadyPeer[] {
   const reporterCount = members.filter(({ roundTrips }) => roundTrips.length > 0).length
   if (members.length <= ROW_PEERS_MAX || reporterCount < 2) {
     return rotate(members, round)
@@ -57,15 +57,15 @@ export function orderMembers(members: readonly Candidate[], round: number): Cand
 }
 
 /** Puts nearby peers next to each other. A pair is near only if neither peer reports otherwise. */
-function sortByProximity(members: readonly Candidate[]): Candidate[] {
-  const reports = new Map<Candidate, Map<string, number>>()
+function sortByProximity(members: readonly ReadyPeer[]): ReadyPeer[] {
+  const reports = new Map<ReadyPeer, Map<string, number>>()
   for (const member of members) {
     reports.set(member, new Map(member.roundTrips.map(({ peer, ms }) => [peer, ms])))
   }
 
-  const reportedMs = (from: Candidate, to: Candidate) =>
+  const reportedMs = (from: ReadyPeer, to: ReadyPeer) =>
     reports.get(from)!.get(to.peer) ?? ROUND_TRIP_MS_MAX
-  const roundTripMs = (a: Candidate, b: Candidate) => Math.max(reportedMs(a, b), reportedMs(b, a))
+  const roundTripMs = (a: ReadyPeer, b: ReadyPeer) => Math.max(reportedMs(a, b), reportedMs(b, a))
 
   return clusterByRoundTrip(members, roundTripMs, Number.POSITIVE_INFINITY).flat()
 }

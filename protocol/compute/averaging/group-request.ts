@@ -1,7 +1,6 @@
 // Before each round of averaging, a peer asks one peer of the room, the *coordinator*, to put it in
 // a group. This class is one such request, which series.ts makes. It sends `ready`, and turns to
 // another coordinator if the first stays silent or takes too long. The answer is a `group` frame.
-// Until that arrives, the request also buffers the values that other members already send us.
 //
 // A *tag* identifies the vector, and all peers derive the same coordinator from it.
 
@@ -9,33 +8,25 @@ import { randomU32 } from '../../core/base/machine-interface.ts'
 import type { Frame } from '../frames.ts'
 import { GATHER_MS_MAX, RING_PEERS_MAX, ROUND_TRIP_MS_MAX } from '../limits.ts'
 import { downloadAllowanceMs } from './timeouts.ts'
-import type { Context } from './types.ts'
+import type { AveragingContext } from './types.ts'
 
 /** A coordinator is replaced if it sends nothing for this long. */
 const COORDINATOR_SILENCE_MS = 2_000
-/**
- * Other members may send us their values before our own `group` frame has arrived. We buffer those
- * frames up to a limit for each sender, and count each as this much larger than its data.
- */
-const EARLY_FRAME_OVERHEAD_BYTES = 256
-/** Added to a sender's limit, to leave room for that overhead. */
-const EARLY_SLACK_BYTES = 4_096
 
 /** What a `ready` frame says about our vector. */
-type VectorDescription = Pick<
-  Frame<'ready'>,
-  'tag' | 'lastRound' | 'vectorLength' | 'isExact' | 'baseHash'
->
-
-interface EarlyValues {
-  readonly from: string
-  readonly frame: Frame<'values'>
+interface VectorDescription {
+  readonly tag: string
+  /** The number of the last round that we have completed. */
+  readonly lastRound: number
+  readonly vectorLength: number
+  /** True if the values are sent without compression. */
+  readonly isExact: boolean
+  /** The hash of the previous average, if we have one. */
+  readonly baseHash: string
 }
 
 export class GroupRequest {
-  /** Values from members whose `group` frame arrived before ours. */
-  readonly earlyValues: EarlyValues[] = []
-  readonly #context: Context
+  readonly #context: AveragingContext
   readonly #vector: VectorDescription
   /** A random number that the `group` frame must repeat, so that we recognize a stale one. */
   readonly #ticket: number
@@ -51,7 +42,7 @@ export class GroupRequest {
   /** When we give up on the coordinator even if it keeps sending heartbeats. */
   #giveUpAtMs = Infinity
 
-  constructor(context: Context, vector: VectorDescription) {
+  constructor(context: AveragingContext, vector: VectorDescription) {
     this.#context = context
     this.#vector = vector
     this.#ticket = randomU32(context.random)
@@ -92,8 +83,8 @@ export class GroupRequest {
     const reason = nowMs < this.#giveUpAtMs ? 'silent' : 'slow'
     skippedCoordinators.skip(coordinator, reason, nowMs)
 
-    // That list is shared by all requests, and forgives a peer that recovers. We also keep our own,
-    // so that a peer that fails again and again cannot keep this request waiting for ever.
+    // `skippedCoordinators` forgives a peer that recovers. This request never does, so that a peer
+    // that fails again and again cannot keep it waiting for ever.
     this.#failedCoordinators.add(coordinator)
   }
 
@@ -145,25 +136,6 @@ export class GroupRequest {
     }
   }
 
-  /** Returns false if this would buffer more than two whole vectors of one sender. */
-  bufferEarlyValues(early: EarlyValues): boolean {
-    let bytes = chargedBytes(early)
-    for (const buffered of this.earlyValues) {
-      if (buffered.from === early.from) {
-        bytes += chargedBytes(buffered)
-      }
-    }
-
-    const vectorBytes = this.#vector.vectorLength * Float32Array.BYTES_PER_ELEMENT
-    const bytesMax = 2 * vectorBytes + EARLY_SLACK_BYTES
-    if (bytes > bytesMax) {
-      return false
-    }
-
-    this.earlyValues.push(early)
-    return true
-  }
-
   /** Describes our vector and our links, from which the coordinator plans the round. */
   #readyFrame(): Frame<'ready'> {
     const { peers, linkTo, reportsRoundTrips } = this.#context
@@ -189,10 +161,6 @@ export class GroupRequest {
       roundTrips,
     }
   }
-}
-
-function chargedBytes({ frame }: EarlyValues): number {
-  return frame.data.length + EARLY_FRAME_OVERHEAD_BYTES
 }
 
 /** Returns true if `a` is closer to the tag than `b` is, by XOR distance. */

@@ -17,11 +17,11 @@ import type {
   AveragingEffect,
   AveragingFrame,
   AveragingInput,
-  Context,
+  AveragingContext,
 } from './types.ts'
 
 /** The coordinator and every series read this context. Only the machine changes these fields. */
-interface MutableContext extends Context {
+interface MutableContext extends AveragingContext {
   nowMs: number
   readonly peers: Set<string>
 }

@@ -10,7 +10,7 @@
 
 import { RING_PEERS_MAX } from '../limits.ts'
 import { ROW_PEERS_MAX } from './grid.ts'
-import type { Candidate } from './types.ts'
+import type { ReadyPeer } from './types.ts'
 import { estimateUplinks, MEDIAN_KBPS_MIN } from './uplinks.ts'
 import { median } from './vectors.ts'
 
@@ -27,14 +27,14 @@ export interface Plan {
   readonly isRing: boolean
   readonly estimatedMs: number
   /** For a ring, in the order of the ring. Otherwise in the order in which they were given. */
-  readonly members: readonly Candidate[]
+  readonly members: readonly ReadyPeer[]
 }
 
 /**
  * Returns the faster schedule. The estimated time is the number of steps times the highest latency,
  * plus the transfer time of the busiest link.
  */
-export function planRound(members: readonly Candidate[]): Plan {
+export function planRound(members: readonly ReadyPeer[]): Plan {
   const count = members.length
   const isExact = members.every((member) => member.isExact)
   const bitsPerValue = isExact ? 32 : 8
@@ -61,7 +61,7 @@ export function planRound(members: readonly Candidate[]): Plan {
 }
 
 /** Returns the one-way latency of the slowest link. */
-function estimateLatencyMs(members: readonly Candidate[]): number {
+function estimateLatencyMs(members: readonly ReadyPeer[]): number {
   const reportedMs = members.map(({ slowestRoundTripMs }) => slowestRoundTripMs)
   const credibleMs = ROUND_TRIP_MEDIANS_MAX * median(reportedMs)
 
@@ -69,7 +69,7 @@ function estimateLatencyMs(members: readonly Candidate[]): number {
 }
 
 /** Each member uploads all segments but one, twice: to be averaged, and as the result. */
-function estimateUploadMs(members: readonly Candidate[], vectorBits: number): number {
+function estimateUploadMs(members: readonly ReadyPeer[], vectorBits: number): number {
   const uploadedBits = (2 * vectorBits * (members.length - 1)) / members.length
   const uplinksKbps = estimateUplinks(members.map(({ uplinkKbps }) => uplinkKbps))
 
@@ -77,7 +77,7 @@ function estimateUploadMs(members: readonly Candidate[], vectorBits: number): nu
 }
 
 /** In a butterfly, a relayed link between two members carries one segment in each step. */
-function estimateRelayMs(members: readonly Candidate[], vectorBits: number): number {
+function estimateRelayMs(members: readonly ReadyPeer[], vectorBits: number): number {
   const memberIds = new Set(members.map(({ peer }) => peer))
   const links = members
     .flatMap(({ relayedLinks }) => relayedLinks)
@@ -97,9 +97,9 @@ function estimateRelayMs(members: readonly Candidate[], vectorBits: number): num
  * there is no such ring.
  */
 function findDirectRing(
-  path: readonly Candidate[],
-  others: readonly Candidate[],
-): readonly Candidate[] | undefined {
+  path: readonly ReadyPeer[],
+  others: readonly ReadyPeer[],
+): readonly ReadyPeer[] | undefined {
   const last = path.at(-1)!
   if (others.length === 0) {
     return isDirect(last, path[0]!) ? path : undefined
@@ -119,8 +119,8 @@ function findDirectRing(
   return undefined
 }
 
-function isDirect(a: Candidate, b: Candidate): boolean {
-  const isRelayed = (from: Candidate, to: Candidate) =>
+function isDirect(a: ReadyPeer, b: ReadyPeer): boolean {
+  const isRelayed = (from: ReadyPeer, to: ReadyPeer) =>
     from.relayedLinks.some(({ peer }) => peer === to.peer)
 
   return !isRelayed(a, b) && !isRelayed(b, a)

@@ -1,11 +1,15 @@
 // Runs one member's side of a ring all-reduce, in which each member needs links to only two
 // neighbours. Each segment travels around the ring once to be summed, and once more to distribute
 // the mean.
+//
+// For example, in the ring Ada, Bob, Carol, Ada sends her first segment to Bob. He adds his own and
+// sends the sum to Carol, who adds hers. The finished segment then goes on to Ada, and from her to
+// Bob. Meanwhile the second segment makes the same trip starting at Bob, and the third at Carol.
 
 import { decodeValues, viewAsBytes } from './compression.ts'
 import { stallDeadlineMs } from './timeouts.ts'
 import type {
-  Context,
+  AveragingContext,
   Exchange,
   ExchangeSetup,
   ExchangeStatus,
@@ -17,14 +21,14 @@ import { addInPlace, scaleInPlace } from './vectors.ts'
 export class Ring implements Exchange {
   readonly schedule = 'ring'
   readonly #beganAtMs: number
-  readonly #context: Context
+  readonly #context: AveragingContext
   readonly #setup: ExchangeSetup
   readonly #members: readonly string[]
   readonly #position: number
   readonly #mean: Vector
   #step = 0
 
-  constructor(context: Context, setup: ExchangeSetup) {
+  constructor(context: AveragingContext, setup: ExchangeSetup) {
     this.#context = context
     this.#setup = setup
     this.#members = setup.group.members.map(({ peer }) => peer)
@@ -33,7 +37,7 @@ export class Ring implements Exchange {
     this.#mean = setup.contribution
     scaleInPlace(this.#mean, 1 / this.#members.length)
     this.#beganAtMs = context.nowMs
-    this.#send()
+    this.#sendToNext()
   }
 
   get wakeAtMs(): number {
@@ -51,7 +55,7 @@ export class Ring implements Exchange {
     }
 
     // What we receive in this step is what we pass on in the next.
-    const segment = this.#segment(step + 1)
+    const segment = this.#segmentSentIn(step + 1)
     const values = decodeValues(data, segment.length, 'none')
     if (values === undefined) {
       return false
@@ -67,7 +71,7 @@ export class Ring implements Exchange {
     this.#step++
 
     if (!this.#isDone) {
-      this.#send()
+      this.#sendToNext()
     }
 
     return true
@@ -87,9 +91,9 @@ export class Ring implements Exchange {
     return this.#step === 2 * (this.#members.length - 1)
   }
 
-  #send(): void {
+  #sendToNext(): void {
     const next = this.#members[(this.#position + 1) % this.#members.length]!
-    const data = viewAsBytes(this.#segment(this.#step).slice())
+    const data = viewAsBytes(this.#segmentSentIn(this.#step).slice())
 
     // A ring never leaves a member out, so its frames need no real `contributorMask`.
     this.#setup.send(next, { step: this.#step, contributorMask: 1, data })
@@ -99,7 +103,7 @@ export class Ring implements Exchange {
    * Returns the segment that this member sends in the given step, which is the one it received in
    * the previous step.
    */
-  #segment(step: number): Vector {
+  #segmentSentIn(step: number): Vector {
     const count = this.#members.length
 
     // Each step goes back by one segment. Adding two laps keeps the index from being negative.

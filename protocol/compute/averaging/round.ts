@@ -8,7 +8,7 @@
 import { type Frame, NO_BASE_HASH } from '../frames.ts'
 import { BaseDownload } from './base-download.ts'
 import { type Base, type RoundSetup, startExchange } from './start-exchange.ts'
-import type { Context, Exchange, Vector } from './types.ts'
+import type { AveragingContext, Exchange, Schedule, Vector } from './types.ts'
 import { addInPlace } from './vectors.ts'
 
 export type RoundStatus =
@@ -32,13 +32,13 @@ type BaseState =
 
 export class Round {
   readonly group: Frame<'group'>
-  readonly #context: Context
+  readonly #context: AveragingContext
   readonly #setup: RoundSetup
   readonly #exchange: Exchange
   #baseState: BaseState
   #phase: Phase = { kind: 'exchanging' }
 
-  constructor(context: Context, setup: RoundSetup) {
+  constructor(context: AveragingContext, setup: RoundSetup) {
     this.group = setup.group
     this.#context = context
     this.#setup = setup
@@ -47,7 +47,7 @@ export class Round {
   }
 
   /** The name of the algorithm by which the group exchanges its values. */
-  get schedule(): Exchange['schedule'] {
+  get schedule(): Schedule {
     return this.#exchange.schedule
   }
 
@@ -149,7 +149,7 @@ export class Round {
   }
 }
 
-function findBase(context: Context, { group, compression, bases }: RoundSetup): BaseState {
+function findBase(context: AveragingContext, { group, compression, bases }: RoundSetup): BaseState {
   // In these cases the mean is that of whole vectors, and not of changes.
   const isAlone = group.members.length === 1
   const isFirstRound = group.baseHash === NO_BASE_HASH

@@ -11,11 +11,20 @@ import { NO_BYTES } from '../../core/base/units.ts'
 import { type Frame, NO_BASE_HASH } from '../frames.ts'
 import { AVERAGE_ATTEMPTS_MAX } from '../limits.ts'
 import { viewAsBytes } from './compression.ts'
+import { EarlyValues } from './early-values.ts'
 import { GroupRequest } from './group-request.ts'
 import { deinterleave, interleave } from './interleave.ts'
 import { Round } from './round.ts'
 import type { Base } from './start-exchange.ts'
-import type { Compression, Context, FrameForMember, Vector } from './types.ts'
+import type { Compression, AveragingContext, FrameForMember, Vector } from './types.ts'
+
+interface AwaitingGroup {
+  readonly kind: 'awaitingGroup'
+  readonly request: GroupRequest
+  readonly earlyValues: EarlyValues
+}
+
+type CallState = AwaitingGroup | { readonly kind: 'inRound'; readonly round: Round }
 
 interface Call {
   /** The application's vector. If it is to be compressed, its values are interleaved. */
@@ -23,11 +32,11 @@ interface Call {
   readonly beganAtMs: number
   attempts: number
   sentBytes: number
-  state: GroupRequest | Round
+  state: CallState
 }
 
 export class Series {
-  readonly #context: Context
+  readonly #context: AveragingContext
   readonly #tag: string
   readonly #compression: Compression
   /**
@@ -45,14 +54,19 @@ export class Series {
   #lastRoundNumber = 0
   #call: Call | undefined
 
-  constructor(context: Context, tag: string, compression: Compression) {
+  constructor(context: AveragingContext, tag: string, compression: Compression) {
     this.#context = context
     this.#tag = tag
     this.#compression = compression
   }
 
   get wakeAtMs(): number {
-    return this.#call?.state.wakeAtMs ?? Infinity
+    if (this.#call === undefined) {
+      return Infinity
+    }
+
+    const { state } = this.#call
+    return state.kind === 'inRound' ? state.round.wakeAtMs : state.request.wakeAtMs
   }
 
   // ---- inputs -----------------------------------------------------------------------------------
@@ -72,8 +86,8 @@ export class Series {
 
   abort(): void {
     const state = this.#call?.state
-    if (state instanceof GroupRequest) {
-      state.cancel()
+    if (state?.kind === 'awaitingGroup') {
+      state.request.cancel()
     }
 
     this.#call = undefined
@@ -95,59 +109,61 @@ export class Series {
     const { state } = call
     switch (frame.kind) {
       case 'coordinatorAlive':
-        if (state instanceof GroupRequest) {
-          state.noteHeartbeat(from)
+        if (state.kind === 'awaitingGroup') {
+          state.request.noteHeartbeat(from)
         }
         return true
 
       case 'group':
-        return state instanceof GroupRequest && this.#joinGroup(call, state, from, frame)
+        return state.kind === 'awaitingGroup' && this.#joinGroup(call, state, from, frame)
 
       case 'values':
-        if (state instanceof GroupRequest) {
-          return state.bufferEarlyValues({ from, frame })
+        if (state.kind === 'awaitingGroup') {
+          return state.earlyValues.add(from, frame)
         }
-        return state.receiveValues(from, frame)
+        return state.round.receiveValues(from, frame)
 
       case 'baseData':
-        return state instanceof Round && state.receiveBase(from, frame.data)
+        return state.kind === 'inRound' && state.round.receiveBase(from, frame.data)
     }
   }
 
   /** Passes on the answer to a `hash` effect, which the current round has emitted. */
   onHashComputed(vector: Vector, hash: string): void {
-    if (this.#call?.state instanceof Round) {
-      this.#call.state.onHashComputed(vector, hash)
+    if (this.#call?.state.kind === 'inRound') {
+      this.#call.state.round.onHashComputed(vector, hash)
     }
   }
 
   /** Makes whatever progress the latest input or the passage of time allows. */
   advance(): void {
     const call = this.#call
-    if (call?.state instanceof Round) {
-      this.#advanceRound(call, call.state)
+    if (call?.state.kind === 'inRound') {
+      this.#advanceRound(call, call.state.round)
     }
 
     // This includes the new request after a round that has just failed.
-    if (call?.state instanceof GroupRequest) {
-      call.state.advance()
+    if (call?.state.kind === 'awaitingGroup') {
+      call.state.request.advance()
     }
   }
 
-  #requestGroup({ length }: Vector): GroupRequest {
-    return new GroupRequest(this.#context, {
+  #requestGroup({ length }: Vector): AwaitingGroup {
+    const request = new GroupRequest(this.#context, {
       tag: this.#tag,
       lastRound: this.#lastRoundNumber,
       vectorLength: length,
       isExact: this.#compression === 'none',
       baseHash: this.#bases[0]?.hash ?? NO_BASE_HASH,
     })
+
+    return { kind: 'awaitingGroup', request, earlyValues: new EarlyValues(length) }
   }
 
   // ---- running a round --------------------------------------------------------------------------
 
   /** Starts a round with the group. Returns false if the group is stale or invalid. */
-  #joinGroup(call: Call, request: GroupRequest, from: string, group: Frame<'group'>): boolean {
+  #joinGroup(call: Call, { request, earlyValues }: AwaitingGroup, from: string, group: Frame<'group'>): boolean {
     const { self } = this.#context
     const names = new Set(group.members.map(({ peer }) => peer))
 
@@ -171,11 +187,11 @@ export class Series {
       residual: this.#residual,
       send: (to, frame) => this.#send(to, frame),
     })
-    for (const early of request.earlyValues) {
+    for (const early of earlyValues.frames) {
       round.receiveValues(early.from, early.frame)
     }
 
-    call.state = round
+    call.state = { kind: 'inRound', round }
     this.#servedPeers.clear()
     return true
   }

@@ -9,7 +9,7 @@ import { type Frame, NO_BASE_HASH } from '../frames.ts'
 import { RING_PEERS_MAX } from '../limits.ts'
 import { Butterfly } from './butterfly.ts'
 import { Ring } from './ring.ts'
-import type { Compression, Context, Exchange, ExchangeSetup, StepValues, Vector } from './types.ts'
+import type { Compression, AveragingContext, Exchange, ExchangeSetup, StepValues, Vector } from './types.ts'
 import { addInPlace, subtractInPlace } from './vectors.ts'
 
 export interface Base {
@@ -28,7 +28,7 @@ export interface RoundSetup {
   send(to: string, frame: Frame<'values'>): void
 }
 
-export function startExchange(context: Context, setup: RoundSetup): Exchange {
+export function startExchange(context: AveragingContext, setup: RoundSetup): Exchange {
   const { group, vector } = setup
   if (group.members.length === 1) {
     return exchangeWithNobody(vector)

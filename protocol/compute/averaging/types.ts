@@ -11,6 +11,8 @@ import type { SkippedCoordinators } from './skipped-coordinators.ts'
 /** 8 bits per value, only the largest values, or no compression. See compression.ts. */
 export type Compression = 'int8' | 'top' | 'none'
 export type Vector = Float32Array<ArrayBuffer>
+/** In a butterfly, every member sends to every other. In a ring, each sends to its neighbour. */
+export type Schedule = 'butterfly' | 'ring'
 
 export type FrameForCoordinator = Frame<'ready' | 'cancelReady'>
 export type FrameForMember = Frame<
@@ -19,10 +21,10 @@ export type FrameForMember = Frame<
 export type AveragingFrame = FrameForCoordinator | FrameForMember
 
 /** A peer that is ready to average, with what it has reported about its vector and links. */
-export type Candidate = Frame<'ready'> & { readonly peer: string }
+export type ReadyPeer = Frame<'ready'> & { readonly peer: string }
 
 /** Measurements of the link to a peer. The numbers are 0 until they have been measured. */
-export interface Link {
+export interface LinkQuality {
   readonly isRelayed: boolean
   readonly roundTripMs: number
   readonly kbps: number
@@ -31,7 +33,7 @@ export interface Link {
 export interface AveragingConfig {
   readonly self: string
   readonly random: Random
-  linkTo(peer: string): Link
+  linkTo(peer: string): LinkQuality
   /**
    * Whether to report round trips to the coordinator, so that it can have nearby peers
    * exchange values with each other in a large group.
@@ -72,7 +74,7 @@ export interface RoundReport {
   /** Counts only vector data. */
   readonly sentBytes: number
   readonly durationMs: number
-  readonly schedule: Exchange['schedule']
+  readonly schedule: Schedule
 }
 
 export type AveragingEffect =
@@ -94,7 +96,7 @@ export type AveragingEffect =
   | { readonly kind: 'drop'; readonly reason: 'stale' | 'rate-limited' }
 
 /** The state that the averaging machine shares with its components. */
-export interface Context extends AveragingConfig {
+export interface AveragingContext extends AveragingConfig {
   readonly nowMs: number
   /** The other peers, excluding this one. */
   readonly peers: ReadonlySet<string>
@@ -103,7 +105,13 @@ export interface Context extends AveragingConfig {
 }
 
 /** What one member sends to another in one step of an exchange. */
-export type StepValues = Pick<Frame<'values'>, 'step' | 'contributorMask' | 'data'>
+export interface StepValues {
+  readonly step: number
+  /** Has one bit set for each member whose values are included. */
+  readonly contributorMask: number
+  /** One segment of the vector, encoded. */
+  readonly data: Uint8Array
+}
 
 /** The inputs that one member needs for exchanging values with its group. */
 export interface ExchangeSetup {
@@ -127,8 +135,7 @@ export type ExchangeStatus =
 
 /** One member's side of the algorithm with which a group computes the mean of its vectors. */
 export interface Exchange {
-  /** In a butterfly, every member sends to every other. In a ring, each sends to its neighbour. */
-  readonly schedule: 'butterfly' | 'ring'
+  readonly schedule: Schedule
   readonly wakeAtMs: number
   /** Returns false if the values are invalid, or not expected from this peer. */
   receive(from: string, values: StepValues): boolean

@@ -38,7 +38,7 @@ export class Assigner {
     for (let peer = queue.shift(); peer !== undefined; peer = queue.shift()) {
       const task = this.#hasCapacity(peer, nowMs) ? this.#chooseTask(peer, nowMs) : undefined
       if (task !== undefined) {
-        recordAssignment(task, peer, nowMs)
+        this.#peers.assign(peer, task, nowMs)
         effects.push({ kind: 'assign', peer: peer.id, index: task.index })
         queue.push(peer)
       }
@@ -113,14 +113,4 @@ export class Assigner {
       return assignmentTimesMs.length > 0 && nowMs - Math.max(...assignmentTimesMs) > slowMs
     })
   }
-}
-
-function recordAssignment(task: Task, peer: JobPeer, nowMs: number): void {
-  // An idle peer sends no heartbeats, so its silence counts only from now on.
-  if (peer.tasks.size === 0) {
-    peer.lastSeenAtMs = nowMs
-  }
-
-  peer.tasks.add(task)
-  task.assignees.set(peer.id, nowMs)
 }

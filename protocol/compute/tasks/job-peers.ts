@@ -13,11 +13,11 @@ export interface JobPeer {
   readonly workerCount: number
   /** The tasks that the peer is working on, or has queued. */
   readonly tasks: Set<Task>
-  lastSeenAtMs: number
 }
 
 export class JobPeers {
   readonly #peers = new Map<string, JobPeer>()
+  readonly #lastSeenAtMs = new Map<string, number>()
   readonly #excludedIds = new Set<string>()
 
   get all(): JobPeer[] {
@@ -38,7 +38,27 @@ export class JobPeers {
 
   /** Returns how long ago we last heard from the peer. */
   silenceMs(id: string, nowMs: number): number {
-    return nowMs - (this.#peers.get(id)?.lastSeenAtMs ?? 0)
+    return nowMs - (this.#lastSeenAtMs.get(id) ?? 0)
+  }
+
+  markSeen({ id }: JobPeer, nowMs: number): void {
+    this.#lastSeenAtMs.set(id, nowMs)
+  }
+
+  /** Records in both the peer and the task that the peer is working on it. */
+  assign(peer: JobPeer, task: Task, nowMs: number): void {
+    // An idle peer sends no heartbeats, so its silence counts only from now on.
+    if (peer.tasks.size === 0) {
+      this.markSeen(peer, nowMs)
+    }
+
+    peer.tasks.add(task)
+    task.assignees.set(peer.id, nowMs)
+  }
+
+  unassign(peer: JobPeer, task: Task): void {
+    peer.tasks.delete(task)
+    task.assignees.delete(peer.id)
   }
 
   /** Takes the number of workers of each peer that is present now. */
@@ -51,7 +71,8 @@ export class JobPeers {
 
     for (const [id, workerCount] of workerCounts) {
       if (workerCount > 0 && !this.#peers.has(id) && !this.#excludedIds.has(id)) {
-        this.#peers.set(id, { id, workerCount, tasks: new Set(), lastSeenAtMs: nowMs })
+        this.#peers.set(id, { id, workerCount, tasks: new Set() })
+        this.#lastSeenAtMs.set(id, nowMs)
       }
     }
   }
@@ -68,5 +89,6 @@ export class JobPeers {
     }
 
     this.#peers.delete(id)
+    this.#lastSeenAtMs.delete(id)
   }
 }

@@ -72,7 +72,7 @@ export class Job implements Machine<JobInput, JobEffect> {
       return
     }
 
-    peer.lastSeenAtMs = nowMs
+    this.#peers.markSeen(peer, nowMs)
 
     if (frame.kind === 'result') {
       this.#receiveAnswer(peer, frame, nowMs)
@@ -86,8 +86,7 @@ export class Job implements Machine<JobInput, JobEffect> {
       return
     }
 
-    peer.tasks.delete(task)
-    task.assignees.delete(peer.id)
+    this.#peers.unassign(peer, task)
 
     switch (status) {
       case 'declined':
@@ -150,7 +149,7 @@ export class Job implements Machine<JobInput, JobEffect> {
     const winner = task.findWinner({ self, copies, hasOwnWorker: this.#hasOwnWorker })
 
     // A new result, or the loss of a distrusted peer's result, can overturn an accepted one.
-    const accepted = this.#tasks.acceptedResultOf(task)
+    const accepted = this.#tasks.findAcceptedResult(task)
     const isOverturned =
       accepted !== undefined && (winner === undefined || !equalBytes(winner.data, accepted))
     if (isOverturned) {
@@ -175,9 +174,9 @@ export class Job implements Machine<JobInput, JobEffect> {
     this.#peers.exclude(peer)
     this.#effects.push({ kind: 'distrust', peer, index: caughtAt.index })
 
-    const answeredTasks = this.#tasks.started.filter((task) => task.hasResultOf(peer))
+    const answeredTasks = this.#tasks.started.filter((task) => task.hasResultFrom(peer))
     for (const task of answeredTasks) {
-      task.removeResultOf(peer)
+      task.removeResultFrom(peer)
     }
 
     return answeredTasks

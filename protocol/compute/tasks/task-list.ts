@@ -58,7 +58,7 @@ export class TaskList {
     return this.#open.has(task)
   }
 
-  acceptedResultOf(task: Task): Uint8Array | undefined {
+  findAcceptedResult(task: Task): Uint8Array | undefined {
     return this.#acceptedResults.get(task)
   }
 

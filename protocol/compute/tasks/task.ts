@@ -42,10 +42,10 @@ export class Task {
 
   /** True if the peer has neither answered the task, nor is working on it. */
   isNewTo(peer: string): boolean {
-    return !this.hasResultOf(peer) && !this.errors.has(peer) && !this.assignees.has(peer)
+    return !this.hasResultFrom(peer) && !this.errors.has(peer) && !this.assignees.has(peer)
   }
 
-  hasResultOf(peer: string): boolean {
+  hasResultFrom(peer: string): boolean {
     return this.#results.some((result) => result.peer === peer)
   }
 
@@ -55,7 +55,7 @@ export class Task {
     this.#setResults([...this.#results, { peer, data: equal?.data ?? data }])
   }
 
-  removeResultOf(peer: string): void {
+  removeResultFrom(peer: string): void {
     this.#setResults(this.#results.filter((result) => result.peer !== peer))
   }
 

@@ -31,9 +31,12 @@ export type JobEffect =
   /** Report a peer whose result was wrong. That peer gets no more tasks. */
   | { readonly kind: 'distrust'; readonly peer: string; readonly index: number }
   | { readonly kind: 'resolve' }
-  | ({ readonly kind: 'reject'; readonly index: number } & Failure)
+  | JobFailure
 
-export interface Failure {
+export interface JobFailure {
+  readonly kind: 'reject'
+  /** The task that has made the job fail. */
+  readonly index: number
   /**
    * The task threw an error, a peer refused to run it, the peers disagree about its result, or too
    * few peers are available.

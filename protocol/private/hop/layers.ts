@@ -50,7 +50,7 @@ export function createLayerRules(ports: HopPorts, users: HopUsers): LayerRules {
       return {
         hasUsers: false,
         cellsPerSenderMax: HOP_CELLS_MAX,
-        acceptsCellsFrom: (peer) => ports.layerOf(peer) === 'entry',
+        acceptsCellsFrom: (peer) => ports.findLayer(peer) === 'entry',
         receiveCell: openUnlessReplayed,
         passOn: (batch) => forwardAsMiddle(batch, ports.nextHops()),
       }
@@ -59,7 +59,7 @@ export function createLayerRules(ports: HopPorts, users: HopUsers): LayerRules {
       return {
         hasUsers: true,
         cellsPerSenderMax: HOP_CELLS_MAX,
-        acceptsCellsFrom: (peer) => ports.layerOf(peer) === 'middle',
+        acceptsCellsFrom: (peer) => ports.findLayer(peer) === 'middle',
         receiveCell: openUnlessReplayed,
         passOn: (batch) => deliver(batch, users),
       }

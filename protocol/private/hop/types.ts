@@ -15,7 +15,7 @@ export interface HopPorts {
   readonly usersMax: number
   readonly random: Random
   /** Returns the layer in which the edge's directory of hops lists a peer. */
-  layerOf(peer: PeerId): Layer | undefined
+  findLayer(peer: PeerId): Layer | undefined
   /** Returns the hops of the next layer that are currently reachable. */
   nextHops(): readonly PeerId[]
   /** Returns a hash of our copy of the directory, which our users compare with theirs. */

@@ -12,7 +12,7 @@ import type { PeerId } from '../../core/identity/peer-id.ts'
 import { type Hop, hopsIn, UNKNOWN_ASN } from '../directory.ts'
 import { LAYER_HOPS_MIN } from '../limits.ts'
 
-export type End = 'entry' | 'delivery'
+export type RouteEnd = 'entry' | 'delivery'
 
 export interface ChoicePorts {
   readonly self: PeerId
@@ -75,7 +75,7 @@ export class HopChoice {
   }
 
   /** Chooses the hop for one end of the route. `other` is the hop at the other end. */
-  choose(end: End, hops: readonly Hop[], other: Hop | undefined): Hop | undefined {
+  choose(end: RouteEnd, hops: readonly Hop[], other: Hop | undefined): Hop | undefined {
     const allowed = this.#findAllowed(end, hops, other)
     const [best] = allowed.sort(this.#bestFirst(other))
 
@@ -87,7 +87,7 @@ export class HopChoice {
     return best
   }
 
-  #findAllowed(end: End, hops: readonly Hop[], other: Hop | undefined): Hop[] {
+  #findAllowed(end: RouteEnd, hops: readonly Hop[], other: Hop | undefined): Hop[] {
     const { self, trusted } = this.#ports
     const candidates = hopsIn(hops, end).filter(({ id }) => id !== self)
 

@@ -71,7 +71,7 @@ export class Loops {
   /** Evaluates the loops that are due, and returns a suspect if too many have been lost. */
   evaluate(tick: number): Suspect | undefined {
     for (const [sentTick, loop] of this.#inTransit) {
-      const fate = fateOf(loop, tick - sentTick)
+      const fate = judgeLoop(loop, tick - sentTick)
 
       // Loops are evaluated in the order in which they were sent, so the later ones wait too.
       if (fate === 'in-transit') {
@@ -140,7 +140,7 @@ function areEndsFailing(finished: readonly Loop[]): boolean {
   return lostViaOthers > LOOPS_LOST_MAX
 }
 
-function fateOf(loop: Loop, ageTicks: number): 'returned' | 'crowded-out' | 'lost' | 'in-transit' {
+function judgeLoop(loop: Loop, ageTicks: number): 'returned' | 'crowded-out' | 'lost' | 'in-transit' {
   if (loop.hasReturned) {
     return 'returned'
   }

@@ -9,12 +9,12 @@
 import type { Machine } from '../../core/base/machine-interface.ts'
 import { pickOne } from '../../core/base/random.ts'
 import type { PeerId } from '../../core/identity/peer-id.ts'
-import { type Hop, hopsIn, takeCensus } from '../directory.ts'
+import { type Hop, hopsIn, type Layer, takeCensus } from '../directory.ts'
 import type { EntryStatus } from '../frames.ts'
 import { AVOID_TICKS, POLL_TICKS, SEND_FRACTION_MAX, SEND_FRACTION_MIN } from '../limits.ts'
 import { DeliverySchedule } from './delivery-schedule.ts'
 import { canEntryServeUs, findReachableMiddles, MIDDLES_MIN } from './entry-checks.ts'
-import { type End, HopChoice } from './hop-choice.ts'
+import { type RouteEnd, HopChoice } from './hop-choice.ts'
 import { Loops } from './loops.ts'
 import { PrivateOutbox } from './outbox.ts'
 import { ENDS, RouteEnds } from './route-ends.ts'
@@ -68,7 +68,7 @@ export class SenderMachine<Item extends Outgoing>
     return this.#choice.ranking
   }
 
-  hopAt(end: End): PeerId | undefined {
+  hopAt(end: RouteEnd): PeerId | undefined {
     return this.#ends.hopAt(end)
   }
 
@@ -186,7 +186,7 @@ export class SenderMachine<Item extends Outgoing>
     return status !== undefined && canEntryServeUs(status, hops, ownDigest)
   }
 
-  #onHopAbandoned(end: End, lostSinceTick: number): void {
+  #onHopAbandoned(end: RouteEnd, lostSinceTick: number): void {
     this.#loops.clear()
     this.#outbox.markLostSince(lostSinceTick)
 
@@ -256,6 +256,6 @@ export class SenderMachine<Item extends Outgoing>
   }
 }
 
-function idsIn(hops: readonly Hop[], layer: Hop['layer']): PeerId[] {
+function idsIn(hops: readonly Hop[], layer: Layer): PeerId[] {
   return hopsIn(hops, layer).map(({ id }) => id)
 }

@@ -5,7 +5,7 @@
 import type { PeerId } from '../../core/identity/peer-id.ts'
 import { type Hop, hopsIn, LAYERS } from '../directory.ts'
 import { AVOID_TICKS, LAYER_HOPS_MIN, POLL_TICKS, SILENT_TICKS } from '../limits.ts'
-import type { End, HopChoice } from './hop-choice.ts'
+import type { RouteEnd, HopChoice } from './hop-choice.ts'
 
 export const ENDS = ['entry', 'delivery'] as const
 
@@ -47,12 +47,12 @@ interface RouteEndsPorts {
   /** Returns false while our own connection, through which we reach this hop, is down. */
   isOurConnectionUp(hop: PeerId): boolean
   /** What we have sent since `lostSinceTick` may have been lost with the hop. */
-  onAbandoned(end: End, lostSinceTick: number): void
+  onAbandoned(end: RouteEnd, lostSinceTick: number): void
 }
 
 export class RouteEnds {
   readonly #ports: RouteEndsPorts
-  readonly #chosen = new Map<End, ChosenHop>()
+  readonly #chosen = new Map<RouteEnd, ChosenHop>()
 
   constructor(ports: RouteEndsPorts) {
     this.#ports = ports
@@ -65,12 +65,12 @@ export class RouteEnds {
     })
   }
 
-  hopAt(end: End): PeerId | undefined {
+  hopAt(end: RouteEnd): PeerId | undefined {
     return this.#chosen.get(end)?.hop.id
   }
 
   /** Notes a sign of life. Returns false if the sender is not our hop at this end. */
-  acceptFrame(end: End, from: PeerId): boolean {
+  acceptFrame(end: RouteEnd, from: PeerId): boolean {
     const chosen = this.#chosen.get(end)
     if (chosen?.hop.id !== from) {
       return false
@@ -98,7 +98,7 @@ export class RouteEnds {
   }
 
   /** Gives up the hop at this end. `beginTick` then chooses another. */
-  abandon(end: End, reason: AbandonReason, tick: number): void {
+  abandon(end: RouteEnd, reason: AbandonReason, tick: number): void {
     const chosen = this.#chosen.get(end)
     if (chosen === undefined) {
       return
@@ -117,14 +117,14 @@ export class RouteEnds {
     this.#ports.onAbandoned(end, lostSinceTick)
   }
 
-  #countSilentTick(end: End): void {
+  #countSilentTick(end: RouteEnd): void {
     const chosen = this.#chosen.get(end)
     if (chosen !== undefined && this.#ports.isOurConnectionUp(chosen.hop.id)) {
       chosen.silentTicks++
     }
   }
 
-  #findReasonToAbandon(end: End, hops: readonly Hop[]): AbandonReason | undefined {
+  #findReasonToAbandon(end: RouteEnd, hops: readonly Hop[]): AbandonReason | undefined {
     const chosen = this.#chosen.get(end)
     if (chosen === undefined) {
       return undefined
@@ -144,7 +144,7 @@ export class RouteEnds {
     return hasChoiceNow ? 'provisional' : undefined
   }
 
-  #choose(end: End, hops: readonly Hop[]): void {
+  #choose(end: RouteEnd, hops: readonly Hop[]): void {
     const hop = this.#ports.choice.choose(end, hops, this.#otherEnd(end)?.hop)
     if (hop !== undefined) {
       const isProvisional = !this.#hasEnoughAlternatives(hop)
@@ -157,7 +157,7 @@ export class RouteEnds {
     return this.#ports.choice.ranking.includes(hop.id)
   }
 
-  #otherEnd(end: End): ChosenHop | undefined {
+  #otherEnd(end: RouteEnd): ChosenHop | undefined {
     return this.#chosen.get(end === 'entry' ? 'delivery' : 'entry')
   }
 }

@@ -21,13 +21,15 @@ export interface SenderPorts extends ChoicePorts {
   isOurConnectionUp(hop: PeerId): boolean
 }
 
+/**
+ * A reply answers a request. A receipt confirms that a message or a reply has arrived, and is sent
+ * only once, because nothing confirms it in turn.
+ */
+export type ItemKind = 'message' | 'reply' | 'receipt'
+
 /** An item that waits to be sent. The host's own type for it, `Item`, adds the content. */
 export interface Outgoing {
-  /**
-   * A reply answers a request. A receipt confirms that a message or a reply has arrived, and is
-   * sent only once, because nothing confirms it in turn.
-   */
-  readonly kind: 'message' | 'reply' | 'receipt'
+  readonly kind: ItemKind
   readonly deadlineMs: number
   /** Returns the recipient's most recently known delivery hop. */
   getRecipientHop(): PeerId

@@ -37,7 +37,7 @@ async function hopUnderAttack(layer: 'entry' | 'middle') {
 
   const machine = new HopMachine({
     ...ports,
-    layerOf: () => 'entry',
+    findLayer: () => 'entry',
     directoryDigestAt: () => new Uint8Array(32),
   })
 
@@ -343,7 +343,7 @@ export const ATTACKS = {
       directoryDigestAt: () => new Uint8Array(),
     }
 
-    const hop = new HopMachine({ ...ports, layer: 'delivery', layerOf: () => 'middle' })
+    const hop = new HopMachine({ ...ports, layer: 'delivery', findLayer: () => 'middle' })
     const envelope = new Uint8Array(16_384)
     hop.receive({ kind: 'hello', from: HONEST, mailbox: HONEST }, 10)
     hop.receive({ kind: 'batchEnd', from: HOSTILE, tick: 8 }, 10)

@@ -124,7 +124,7 @@ export class SimNetwork {
       usersMax: 250,
       random: () => this.random.unit(),
       directoryDigestAt: () => LIST,
-      layerOf: (peer) => this.hops.get(peer)?.layer,
+      findLayer: (peer) => this.hops.get(peer)?.layer,
       nextHops: () => (next === undefined ? [] : this.living(next).map(({ id }) => id)),
     })
 
