@@ -117,19 +117,19 @@ export class Jobs {
 }
 
 function checkInputsAndTask(values: unknown, task: unknown): void {
-    if (!Array.isArray(values)) {
-      throw new TypeError('map: the first argument must be an array, with one input for each task')
-    }
+  if (!Array.isArray(values)) {
+    throw new TypeError('map: the first argument must be an array, with one input for each task')
+  }
 
-    if (typeof task !== 'string') {
-      throw new TypeError(
-        "map: the second argument must be the name of a task in your worker's serve({ … }); code is never sent",
-      )
-    }
+  if (typeof task !== 'string') {
+    throw new TypeError(
+      "map: the second argument must be the name of a task in your worker's serve({ … }); code is never sent",
+    )
+  }
 
-    if (task.length > NAME_LENGTH_MAX) {
-      throw new TypeError(`map: the name of a task may have at most ${NAME_LENGTH_MAX} characters`)
-    }
+  if (task.length > NAME_LENGTH_MAX) {
+    throw new TypeError(`map: the name of a task may have at most ${NAME_LENGTH_MAX} characters`)
+  }
 }
 
 function encodeInputs(values: readonly unknown[]): Uint8Array[] {

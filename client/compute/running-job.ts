@@ -172,11 +172,7 @@ export class RunningJob<Result> {
   }
 }
 
-function jobError(
-  { why, index, message }: JobFailure,
-  taskName: string,
-  copies: number,
-): Error {
+function jobError({ why, index, message }: JobFailure, taskName: string, copies: number): Error {
   const [text] = message === undefined ? [] : decodeCbor(message)
   const reason = typeof text === 'string' ? text.slice(0, REASON_LENGTH_MAX) : 'no reason'
 

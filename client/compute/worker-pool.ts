@@ -2,9 +2,9 @@
 // protocol/compute/worker-scheduler.ts decides which worker runs which task.
 
 import {
+  type ReceivedTask,
   type SchedulerEffect,
   type SchedulerInput,
-  type ReceivedTask,
   type TaskOutcome,
   WorkerScheduler,
 } from '../../protocol/compute/worker-scheduler.ts'

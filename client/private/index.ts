@@ -80,7 +80,8 @@ export async function openPrivateRoutes(
     api: (routes, handle): Omit<PrivateRoutes, keyof Handle> => ({
       channel: ((name, channelOptions) =>
         routes.channels.open(name, channelOptions, handle)) as PrivateRoutes['channel'],
-      address: (callOptions) => handle.guard('address', callOptions, (guarded) => routes.address(guarded)),
+      address: (callOptions) =>
+        handle.guard('address', callOptions, (guarded) => routes.address(guarded)),
       status: () => routes.status(),
     }),
   })

@@ -9,13 +9,19 @@ import type { Contact, To } from '../core/index.ts'
 import type { AddressBook } from './address-book.ts'
 
 /** Returns the recipient's newest address. Throws if we know none, or if it has expired. */
-export function resolveRecipient(to: To | undefined, addressBook: AddressBook, nowMs: number): PrivateAddress {
+export function resolveRecipient(
+  to: To | undefined,
+  addressBook: AddressBook,
+  nowMs: number,
+): PrivateAddress {
   const idOrAddress = typeof to === 'string' ? to.trim() : (to as Partial<Contact> | undefined)?.id
   if (typeof idOrAddress !== 'string') {
     throw new TypeError('`to` must be an address, a peer or its id')
   }
 
-  const givenAddress = isPeerId(idOrAddress) ? requireContact(addressBook, idOrAddress) : requireAddress(idOrAddress)
+  const givenAddress = isPeerId(idOrAddress)
+    ? requireContact(addressBook, idOrAddress)
+    : requireAddress(idOrAddress)
 
   const address = addressBook.newest(givenAddress)
   if (address.expiresAtSeconds * 1_000 < nowMs) {

@@ -8,7 +8,13 @@ import { fromBase64url } from '../../protocol/core/base/encoding.ts'
 import type { Suite } from '../../protocol/core/crypto/suite.ts'
 import { isPeerId, type PeerId } from '../../protocol/core/identity/peer-id.ts'
 import { type HopKey, readHopRecord } from '../../protocol/private/crypto/hop-record.ts'
-import { type Hop, type HopList, hopsIn, LAYERS, type ListedHop } from '../../protocol/private/directory.ts'
+import {
+  type Hop,
+  type HopList,
+  hopsIn,
+  LAYERS,
+  type ListedHop,
+} from '../../protocol/private/directory.ts'
 import { LAYER_HOPS_MAX } from '../../protocol/private/limits.ts'
 
 /** Asking for the records since this time returns all of them. */
@@ -71,7 +77,9 @@ export class VerifiedHops {
 
   /** Returns our copy of a hop, unless its records have changed since. */
   #findUnchanged(hop: ListedHop): KeyedHop | undefined {
-    return this.#hops.find(({ id, recordsAtMs }) => id === hop.id && recordsAtMs === hop.recordsAtMs)
+    return this.#hops.find(
+      ({ id, recordsAtMs }) => id === hop.id && recordsAtMs === hop.recordsAtMs,
+    )
   }
 }
 

@@ -16,7 +16,14 @@ const DONE = { status: 'done', result: new Uint8Array() } as const
 function createScheduler() {
   const scheduler = new WorkerScheduler({ self: 'self', workersMax: 1 })
   const submit = (from: string, fields: Partial<ReceivedTask> = {}) => {
-    const task = { from, job: 1, index: 0, name: 'add', data: new Uint8Array(1), ...fields } as ReceivedTask
+    const task = {
+      from,
+      job: 1,
+      index: 0,
+      name: 'add',
+      data: new Uint8Array(1),
+      ...fields,
+    } as ReceivedTask
     return scheduler.receive({ kind: 'task', task }, 0)
   }
 

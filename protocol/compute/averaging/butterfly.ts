@@ -14,7 +14,13 @@
 import { type Layout, layOutButterfly } from './butterfly-layout.ts'
 import { Segments, type WeightedSegment } from './butterfly-segments.ts'
 import { Step } from './butterfly-step.ts'
-import type { AveragingContext, Exchange, ExchangeSetup, ExchangeStatus, StepValues } from './types.ts'
+import type {
+  AveragingContext,
+  Exchange,
+  ExchangeSetup,
+  ExchangeStatus,
+  StepValues,
+} from './types.ts'
 
 const PARTS_STEP = 0
 const COLUMN_STEP = 1

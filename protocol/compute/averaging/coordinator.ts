@@ -11,7 +11,7 @@ import { GATHER_MS_MAX } from '../limits.ts'
 import { orderMembers } from './grid.ts'
 import { planRound } from './plan.ts'
 import { downloadAllowanceMs } from './timeouts.ts'
-import type { ReadyPeer, AveragingContext } from './types.ts'
+import type { AveragingContext, ReadyPeer } from './types.ts'
 import { median } from './vectors.ts'
 
 /**

@@ -14,10 +14,10 @@ import { Series } from './series.ts'
 import { SkippedCoordinators } from './skipped-coordinators.ts'
 import type {
   AveragingConfig,
+  AveragingContext,
   AveragingEffect,
   AveragingFrame,
   AveragingInput,
-  AveragingContext,
 } from './types.ts'
 
 /** The coordinator and every series read this context. Only the machine changes these fields. */

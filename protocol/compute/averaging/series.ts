@@ -16,7 +16,7 @@ import { GroupRequest } from './group-request.ts'
 import { deinterleave, interleave } from './interleave.ts'
 import { Round } from './round.ts'
 import type { Base } from './start-exchange.ts'
-import type { Compression, AveragingContext, FrameForMember, Vector } from './types.ts'
+import type { AveragingContext, Compression, FrameForMember, Vector } from './types.ts'
 
 interface AwaitingGroup {
   readonly kind: 'awaitingGroup'
@@ -163,7 +163,12 @@ export class Series {
   // ---- running a round --------------------------------------------------------------------------
 
   /** Starts a round with the group. Returns false if the group is stale or invalid. */
-  #joinGroup(call: Call, { request, earlyValues }: AwaitingGroup, from: string, group: Frame<'group'>): boolean {
+  #joinGroup(
+    call: Call,
+    { request, earlyValues }: AwaitingGroup,
+    from: string,
+    group: Frame<'group'>,
+  ): boolean {
     const { self } = this.#context
     const names = new Set(group.members.map(({ peer }) => peer))
 

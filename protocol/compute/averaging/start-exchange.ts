@@ -9,7 +9,14 @@ import { type Frame, NO_BASE_HASH } from '../frames.ts'
 import { RING_PEERS_MAX } from '../limits.ts'
 import { Butterfly } from './butterfly.ts'
 import { Ring } from './ring.ts'
-import type { Compression, AveragingContext, Exchange, ExchangeSetup, StepValues, Vector } from './types.ts'
+import type {
+  AveragingContext,
+  Compression,
+  Exchange,
+  ExchangeSetup,
+  StepValues,
+  Vector,
+} from './types.ts'
 import { addInPlace, subtractInPlace } from './vectors.ts'
 
 export interface Base {

@@ -140,7 +140,10 @@ function areEndsFailing(finished: readonly Loop[]): boolean {
   return lostViaOthers > LOOPS_LOST_MAX
 }
 
-function judgeLoop(loop: Loop, ageTicks: number): 'returned' | 'crowded-out' | 'lost' | 'in-transit' {
+function judgeLoop(
+  loop: Loop,
+  ageTicks: number,
+): 'returned' | 'crowded-out' | 'lost' | 'in-transit' {
   if (loop.hasReturned) {
     return 'returned'
   }

@@ -5,7 +5,7 @@
 import type { PeerId } from '../../core/identity/peer-id.ts'
 import { type Hop, hopsIn, LAYERS } from '../directory.ts'
 import { AVOID_TICKS, LAYER_HOPS_MIN, POLL_TICKS, SILENT_TICKS } from '../limits.ts'
-import type { RouteEnd, HopChoice } from './hop-choice.ts'
+import type { HopChoice, RouteEnd } from './hop-choice.ts'
 
 export const ENDS = ['entry', 'delivery'] as const
 
