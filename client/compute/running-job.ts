@@ -6,7 +6,7 @@
 import { type Frame, TRACE_ID_BYTES } from '../../protocol/compute/frames.ts'
 import { JOB_IDLE_MS_MAX } from '../../protocol/compute/limits.ts'
 import { Job } from '../../protocol/compute/tasks/machine.ts'
-import type { JobEffect, JobInput } from '../../protocol/compute/tasks/types.ts'
+import type { JobEffect, JobFailure, JobInput } from '../../protocol/compute/tasks/types.ts'
 import { decodeCbor } from '../../protocol/core/base/cbor.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { randomU32 } from '../../protocol/core/base/machine-interface.ts'
@@ -172,11 +172,7 @@ export class RunningJob<Result> {
   }
 }
 
-function jobError(
-  { why, index, message }: JobEffect & { kind: 'reject' },
-  taskName: string,
-  copies: number,
-): Error {
+function jobError({ why, index, message }: JobFailure, taskName: string, copies: number): Error {
   const [text] = message === undefined ? [] : decodeCbor(message)
   const reason = typeof text === 'string' ? text.slice(0, REASON_LENGTH_MAX) : 'no reason'
 

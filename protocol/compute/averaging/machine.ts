@@ -14,14 +14,14 @@ import { Series } from './series.ts'
 import { SkippedCoordinators } from './skipped-coordinators.ts'
 import type {
   AveragingConfig,
+  AveragingContext,
   AveragingEffect,
   AveragingFrame,
   AveragingInput,
-  Context,
 } from './types.ts'
 
 /** The coordinator and every series read this context. Only the machine changes these fields. */
-interface MutableContext extends Context {
+interface MutableContext extends AveragingContext {
   nowMs: number
   readonly peers: Set<string>
 }
