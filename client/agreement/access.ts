@@ -5,8 +5,8 @@
 // proposals or decisions, and a member abstains on such a key unless a feature has claimed it.
 
 import type { Endpoint, FeatureHost, Waypost } from '../core/index.ts'
-import type { Decision, Proposal } from './api.ts'
-import { toDecision, toPublicProposal } from './decisions.ts'
+import type { Decision } from './api.ts'
+import type { Claimant, Claims } from './claims.ts'
 import type { RunningMember } from './member.ts'
 import type { Proposals } from './proposals.ts'
 import { endpointsWithSendRight, type Scope } from './scope.ts'
@@ -37,64 +37,6 @@ export interface AgreementAccess {
   claim(key: string, signal: AbortSignal, claimant: Claimant): void
 }
 
-/**
- * Another feature, such as the DAG, that makes its own decisions under a reserved key. It takes the
- * application's place for that key, and is asked to approve every proposal, including its own.
- */
-export interface Claimant {
-  /** To approve the proposal, the feature calls `approve`, now or later. */
-  requestApproval(proposal: Proposal): void
-  onDecision(decision: Decision): void
-}
-
-/** Records which feature has claimed each reserved key. */
-export class Claims {
-  readonly #member: RunningMember
-  readonly #claimants = new Map<string, Claimant>()
-
-  constructor(member: RunningMember) {
-    this.#member = member
-  }
-
-  findClaimant(key: string): Claimant | undefined {
-    return this.#claimants.get(key)
-  }
-
-  /**
-   * Registers a claimant until the signal aborts, and tells it what has happened so far. The caller
-   * must end any earlier claim on this key first.
-   */
-  add(key: string, signal: AbortSignal, claimant: Claimant): void {
-    signal.throwIfAborted()
-    this.#claimants.set(key, claimant)
-    signal.addEventListener('abort', () => this.#claimants.delete(key))
-
-    this.#reportPastDecisions(key, claimant)
-    this.#requestApprovals(key, claimant)
-  }
-
-  #reportPastDecisions(key: string, claimant: Claimant): void {
-    // Each decision is stored as a certificate, which holds the proposal and the votes for it.
-    const { ledger, decisions: certificates } = this.#member.machine
-    for (const certificate of certificates) {
-      if (certificate.proposal.key === key) {
-        const decision = toDecision(ledger.founding, certificates, certificate)
-        claimant.onDecision(decision)
-      }
-    }
-  }
-
-  /** Asks for approval of the key's open proposals. Only the voting tab can approve them. */
-  #requestApprovals(key: string, claimant: Claimant): void {
-    const openProposals = this.#member.machine.ledger.open
-    for (const proposal of openProposals.values()) {
-      if (proposal.key === key && this.#member.isVotingTab) {
-        claimant.requestApproval(toPublicProposal(proposal))
-      }
-    }
-  }
-}
-
 interface AgreementParts {
   readonly member: RunningMember
   readonly proposals: Proposals
@@ -102,7 +44,12 @@ interface AgreementParts {
 }
 
 /** Maps each object that `openAgreement` has returned to its interface for features. */
-export const accessByHandle = new WeakMap<object, AgreementAccess>()
+const accessByHandle = new WeakMap<object, AgreementAccess>()
+
+/** Lets the features to which the application passes `agreement` find its `access`. */
+export function registerAccess(agreement: object, access: AgreementAccess): void {
+  accessByHandle.set(agreement, access)
+}
 
 /** For features only. `caller` names the public function in the error message. */
 export function getAgreementAccess(agreement: object, caller: string): AgreementAccess {
@@ -122,7 +69,7 @@ export function createAccess(
   { member, proposals, claims }: AgreementParts,
 ): AgreementAccess {
   // The ledger's `epoch` is the current list of members.
-  const { ledger } = member.machine
+  const { ledger } = member
   const isUnbannedMember = (peer: string) => ledger.epoch.isMember(peer) && !ledger.isBanned(peer)
 
   return {

@@ -13,7 +13,7 @@ import type { RunningMember } from './member.ts'
 /** The application's function that decides whether to vote for a proposal. */
 type Approve = (proposal: OpenProposal) => boolean | Promise<boolean>
 
-interface Request {
+interface ApprovalRequest {
   readonly proposal: SignedProposal
   /** Controls the `signal` that `approve` gets with the proposal. */
   readonly controller: AbortController
@@ -28,7 +28,7 @@ export class ApprovalRequests {
    */
   readonly #approvers = new Listeners<{ approve: Approve }>('agreement', ['approve'])
   /** Keyed by proposal id. */
-  readonly #requests = new Map<string, Request>()
+  readonly #requests = new Map<string, ApprovalRequest>()
   /**
    * How we answer the proposals of other members.
    *
@@ -59,7 +59,7 @@ export class ApprovalRequests {
       return
     }
 
-    const request: Request = { proposal, controller: new AbortController(), isAnswered: false }
+    const request: ApprovalRequest = { proposal, controller: new AbortController(), isAnswered: false }
     const { signal } = request.controller
     this.#requests.set(proposal.id, request)
 
@@ -99,8 +99,8 @@ export class ApprovalRequests {
   /** Aborts the requests whose answers are no longer needed. */
   abortObsolete(): void {
     for (const [id, request] of this.#requests) {
-      const { canVote, machine } = this.#member
-      const isNeeded = !this.#isClosed && canVote && machine.ledger.open.has(id)
+      const { canVote, ledger } = this.#member
+      const isNeeded = !this.#isClosed && canVote && ledger.open.has(id)
 
       if (!isNeeded) {
         this.#abort(request)
@@ -123,7 +123,7 @@ export class ApprovalRequests {
     }
   }
 
-  #abort({ proposal, controller }: Request): void {
+  #abort({ proposal, controller }: ApprovalRequest): void {
     this.#requests.delete(proposal.id)
     controller.abort()
   }
@@ -135,7 +135,7 @@ export class ApprovalRequests {
    * edge could be posing as a member.
    */
   #isApprovedAutomatically({ proposer, key }: SignedProposal): boolean {
-    const { self, ledger } = this.#member.machine
+    const { self, ledger } = this.#member
     const isNetworkMemberList = ledger.isNetworkWide && key === 'members'
 
     return proposer === self || isNetworkMemberList || isHousekeepingKey(key)
@@ -144,7 +144,7 @@ export class ApprovalRequests {
   /** Returns each answer, or a promise of it. The list is empty if nobody is there to answer. */
   #collectAnswers(proposal: SignedProposal, signal: AbortSignal): readonly unknown[] {
     if (this.#policy === 'ordinary-only') {
-      return [!isPrivilegedKey(proposal.key, this.#member.machine.ledger)]
+      return [!isPrivilegedKey(proposal.key, this.#member.ledger)]
     }
 
     return this.#approvers.emit('approve', { ...toPublicProposal(proposal), signal })

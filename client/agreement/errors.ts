@@ -1,8 +1,7 @@
 // The errors with which an agreement rejects a proposal, or reports a problem.
 
 import type { Objection } from '../../protocol/agreement/ledger.ts'
-import type { MemberMachine } from '../../protocol/agreement/member/machine.ts'
-import type { SignedProposal } from '../../protocol/agreement/types.ts'
+import type { AnswerCounts } from '../../protocol/agreement/member/answers.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 
 /** How many peers an error message lists by their ids. */
@@ -39,19 +38,18 @@ export function objectionError(objection: Objection, key: string): Error {
 }
 
 /** Too many members have refused our proposal. The error's `tally` shows how they answered. */
-export function rejectedError(machine: MemberMachine, proposal: SignedProposal): WaypostError {
-  const tally = machine.countAnswers(proposal)
-  const count = `${tally.no.length} of ${machine.ledger.epoch.validators.length} members`
-  const problem = `the proposal for '${proposal.key}' was rejected by ${count}`
+export function rejectedError(key: string, tally: AnswerCounts): WaypostError {
+  const validatorCount = tally.yes.length + tally.no.length + tally.missing.length
+  const count = `${tally.no.length} of ${validatorCount} members`
+  const problem = `the proposal for '${key}' was rejected by ${count}`
 
   return Object.assign(new WaypostError('rejected', problem, { hint: 'See `tally`.' }), { tally })
 }
 
-export function voteTimeoutError(machine: MemberMachine, proposal: SignedProposal): WaypostError {
-  const tally = machine.countAnswers(proposal)
+export function voteTimeoutError(key: string, tally: AnswerCounts): WaypostError {
   const unanswered =
     tally.missing.length > 0 ? `, with no answer from ${formatPeers(tally.missing)}` : ''
-  const problem = `the vote on '${proposal.key}' did not finish in time${unanswered}`
+  const problem = `the vote on '${key}' did not finish in time${unanswered}`
   const hint = 'The proposal may still become final. `tally` shows who has answered.'
 
   return Object.assign(new WaypostError('timeout', problem, { hint }), { tally })

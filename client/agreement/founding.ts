@@ -3,7 +3,7 @@
 // open a room's agreement signs it. For the agreement of a whole network, the edge does.
 
 import { signProposal } from '../../protocol/agreement/crypto/signatures.ts'
-import { Epoch, edgeOfFounding, foundingValue } from '../../protocol/agreement/epoch.ts'
+import { Epoch, foundingEdgeId, foundingValue } from '../../protocol/agreement/epoch.ts'
 import type { SignedProposal } from '../../protocol/agreement/types.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import type { FeatureHost } from '../core/index.ts'
@@ -51,7 +51,7 @@ export async function hasExpectedFounders(
 }
 
 export function isFoundedByEdge(founding: SignedProposal): boolean {
-  return founding.proposer === edgeOfFounding(founding)
+  return founding.proposer === foundingEdgeId(founding)
 }
 
 export function missingAgreementError(room: string): WaypostError {

@@ -2,7 +2,7 @@
 // proposals. Each decision is final, and has a proof that can be verified offline.
 //
 // `openAgreement` validates the options and returns a handle. All handles for the same room share
-// one `OpenAgreement` (open-agreement.ts), which does the work.
+// one `SharedAgreement` (shared-agreement.ts), which does the work.
 
 import { checkProof } from '../../protocol/agreement/crypto/proofs.ts'
 import { NETWORK_ROOM } from '../../protocol/agreement/settings.ts'
@@ -15,7 +15,6 @@ import {
   type Handle,
   type OpenHandle,
   openHandle,
-  type Resource,
   type Room,
   type Waypost,
 } from '../core/index.ts'
@@ -23,7 +22,8 @@ import { openSuite } from '../core/internals.ts'
 import type { Agreement, AgreementEvents, AgreementOptions, VerifiedDecision } from './api.ts'
 import { toPublicProposal } from './decisions.ts'
 import { checkMembership, checkValidatorCount } from './members.ts'
-import { OpenAgreement } from './open-agreement.ts'
+import type { AgreementMethods } from './methods.ts'
+import { SharedAgreement } from './shared-agreement.ts'
 import { createRoomScope, joinNetworkScope, type Scope } from './scope.ts'
 
 export { type AgreementAccess, getAgreementAccess } from './access.ts'
@@ -39,6 +39,7 @@ export type {
   VerifiedDecision,
 } from './api.ts'
 
+/** The part of a room that does not depend on the type of its presence. */
 type AnyRoom = Pick<Room, 'name' | keyof Handle>
 
 /**
@@ -57,40 +58,38 @@ export async function openAgreement<Value = unknown>(
   checkAgreementOptions(untypedOptions)
 
   const { host, name, room, createScope } = resolveTarget(target)
+  const { timeoutMs, signal } = options
 
-  /** Runs once for each room, when its first handle opens. */
-  const create = async (resource: Resource<AgreementEvents>) => {
-    const scope = await createScope(resource.closed)
-    return OpenAgreement.start(host, scope, untypedOptions, resource)
-  }
-
-  /** Runs for each handle. */
-  const api = async (agreement: OpenAgreement, handle: OpenHandle<AgreementEvents>) => {
-    // The agreement's state depends on which members are present. In a large room we have no
-    // connection to most of them, so only the room's events tell us.
-    if (room) {
-      handle.addCleanup(room.on('join', () => agreement.updateState()))
-      handle.addCleanup(room.on('leave', () => agreement.updateState()))
-    }
-
-    agreement.updateState()
-    return agreement.createApi(untypedOptions, handle)
-  }
-
-  const agreement = await openHandle<AgreementEvents, OpenAgreement, Omit<Agreement, keyof Handle>>(
-    host,
-    {
-      title: `the agreement of '${name}'`,
-      key: name,
-      events: ['decision', 'problem'],
-      limits: options, // Their `timeoutMs` and `signal` limit the opening.
-      parent: room,
-      create,
-      api,
+  const handle = await openHandle<AgreementEvents, SharedAgreement, AgreementMethods>(host, {
+    title: `the agreement of '${name}'`,
+    key: name,
+    events: ['decision', 'problem'],
+    limits: { timeoutMs, signal },
+    parent: room,
+    create: async (resource) => {
+      const scope = await createScope(resource.closed)
+      return SharedAgreement.start(host, scope, untypedOptions, resource)
     },
-  )
+    api: async (agreement, newHandle) => {
+      if (room) {
+        followRoom(agreement, room, newHandle)
+      }
 
-  return agreement as Agreement<Value>
+      agreement.updateState()
+      return agreement.addHandle(newHandle, untypedOptions)
+    },
+  })
+
+  return handle as Agreement<Value>
+}
+
+/**
+ * The agreement's state depends on which members are present. In a large room we have no link to
+ * most of them, so only the room's events tell us.
+ */
+function followRoom(agreement: SharedAgreement, room: AnyRoom, handle: OpenHandle<AgreementEvents>): void {
+  handle.addCleanup(room.on('join', () => agreement.updateState()))
+  handle.addCleanup(room.on('leave', () => agreement.updateState()))
 }
 
 /** The room or network whose agreement is being opened. */

@@ -12,6 +12,7 @@ import { checkMessage, signBallot } from '../../protocol/agreement/crypto/signat
 import { encodeMessage } from '../../protocol/agreement/crypto/wire.ts'
 import { Ledger } from '../../protocol/agreement/ledger.ts'
 import { AGREEMENT_FRAME_BYTES_MAX } from '../../protocol/agreement/limits.ts'
+import type { AnswerCounts } from '../../protocol/agreement/member/answers.ts'
 import { MemberMachine } from '../../protocol/agreement/member/machine.ts'
 import type { MemberEffect, MemberInput } from '../../protocol/agreement/member/types.ts'
 import {
@@ -55,7 +56,11 @@ export interface MemberOwner {
 }
 
 export class RunningMember {
-  readonly machine: MemberMachine
+  /** Our own peer id. */
+  readonly self: string
+  /** The agreement's current members (its `epoch`), open proposals and rules. */
+  readonly ledger: Ledger
+  readonly #machine: MemberMachine
   readonly #host: FeatureHost
   readonly #owner: MemberOwner
   readonly #store: MemberStore
@@ -79,8 +84,10 @@ export class RunningMember {
     this.#owner = owner
     this.#store = new MemberStore(host, founding.id)
     this.#participation = new Participation(host)
-    this.machine = new MemberMachine(host.self.id, new Ledger(founding), Math.random)
-    this.#votingDevice = new VotingDevice(this.machine, (name) => owner.isThisDevice(name))
+    this.self = host.self.id
+    this.ledger = new Ledger(founding)
+    this.#machine = new MemberMachine(this.self, this.ledger, Math.random)
+    this.#votingDevice = new VotingDevice(this.#machine, (name) => owner.isThisDevice(name))
 
     this.#enqueue(async () => {
       await this.#votingDevice.check()
@@ -99,6 +106,16 @@ export class RunningMember {
   /** True in the one tab that signs this member's votes. */
   get isVotingTab(): boolean {
     return this.canVote && this.#releaseTabLock !== undefined
+  }
+
+  /** The certificates of all decisions, ordered by number. */
+  get certificates(): readonly Certificate[] {
+    return this.#machine.decisions
+  }
+
+  /** Returns how the voting members have answered one of our proposals. */
+  countAnswers(proposal: SignedProposal): AnswerCounts {
+    return this.#machine.countAnswers(proposal)
   }
 
   /** Queues an input for the machine. */
@@ -153,7 +170,7 @@ export class RunningMember {
   }
 
   async #verifyAndRun(from: string, bytes: Uint8Array): Promise<void> {
-    const message = await checkMessage(this.#host.suite, this.machine.ledger, bytes)
+    const message = await checkMessage(this.#host.suite, this.ledger, bytes)
     // Votes on an earlier or later decision are normal, so they do not count as drops.
     if (message === 'other-decision') {
       return
@@ -167,7 +184,7 @@ export class RunningMember {
 
     // The edge ends each response with a `head`, which says which decision it is working on.
     if (message.kind === 'head' && from === EDGE) {
-      const isCaughtUp = this.machine.ledger.nextNumber >= message.number
+      const isCaughtUp = this.ledger.nextNumber >= message.number
       if (isCaughtUp) {
         this.#participation.markCaughtUp()
       }
@@ -179,7 +196,7 @@ export class RunningMember {
   /** Passes an input to the machine, and performs its effects. Only a queued task calls this. */
   async #runMachine(input: MemberInput): Promise<void> {
     const deviceBefore = this.#votingDevice.nameInLedger
-    for (const effect of this.machine.receive(input, nowMs())) {
+    for (const effect of this.#machine.receive(input, nowMs())) {
       await this.#perform(effect)
     }
 
@@ -193,7 +210,7 @@ export class RunningMember {
   }
 
   #scheduleWake(): void {
-    const atMs = this.machine.wakeAtMs
+    const atMs = this.#machine.wakeAtMs
     if (atMs === this.#alarm?.atMs) {
       return
     }
@@ -244,12 +261,13 @@ export class RunningMember {
     }
   }
 
+  /** `to` is a peer id, `EDGE`, `VALIDATORS` or `EVERYONE`. The last two may include ourselves. */
   #send(to: string, message: Message): void {
     if (to === EDGE) {
       return this.#owner.send(EDGE, encodeMessage(message))
     }
 
-    const { self, ledger } = this.machine
+    const { self, ledger } = this
     const isRecipient = (peer: string) =>
       to === peer || to === EVERYONE || (to === VALIDATORS && ledger.epoch.isValidator(peer))
     const bytes = encodeMessage(message)
@@ -267,7 +285,7 @@ export class RunningMember {
 
   async #vote(to: string, ballot: Ballot): Promise<void> {
     const { self } = this.#host
-    const { founding, epoch } = this.machine.ledger
+    const { founding, epoch } = this.ledger
     const keyAndSignature = await signBallot(self.key, founding.id, epoch, ballot)
     this.#send(to, { kind: 'vote', ...ballot, signer: self.id, keyAndSignature })
   }
@@ -321,12 +339,12 @@ export class RunningMember {
 
   /** Loads stored decisions, including any that another tab has stored in the meantime. */
   async #loadDecisions(): Promise<void> {
-    const { ledger } = this.machine
+    const { ledger } = this
 
     for await (const certificate of this.#store.decisionsAfter(ledger.lastNumber)) {
-      // Each tab stores the decisions that it receives. Most have the votes of a quorum of members,
-      // but those with which a new peer skips ahead have only the edge's. Our ledger expects one
-      // kind at a time, so we stop at a certificate with another number of votes.
+      // A new peer of a network skips ahead with certificates that only the edge has signed, while
+      // all others have the votes of a quorum. Another tab may have stored the kind that our ledger
+      // does not expect now, which we recognize by its number of votes.
       const fitsOurLedger = certificate.votes.length === ledger.epoch.quorum
       if (!fitsOurLedger) {
         return

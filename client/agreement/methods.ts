@@ -18,6 +18,9 @@ import { checkMembership, resolveMembership } from './members.ts'
 import type { ProposalContent, Proposals } from './proposals.ts'
 import type { Scope } from './scope.ts'
 
+/** What an agreement adds to the members that every handle has. */
+export type AgreementMethods = Omit<Agreement, keyof Handle>
+
 /** What all handles of one agreement share. */
 interface SharedParts {
   /** The room or network that the agreement belongs to. */
@@ -33,9 +36,9 @@ export function createMethods(
   host: FeatureHost,
   handle: OpenHandle<AgreementEvents>,
   parts: SharedParts,
-): Omit<Agreement, keyof Handle> {
+): AgreementMethods {
   const { localMember, newestDecisions, missingValidators } = parts
-  const { ledger } = localMember.machine
+  const { ledger } = localMember
   const { propose, updateMembers, moveVoteHere } = createProposingMethods(host, parts)
 
   // An agreement that covers a whole network is founded by the edge, which lists itself as a member
@@ -73,7 +76,7 @@ function createProposingMethods(
   host: FeatureHost,
   { scope, localMember, proposals }: SharedParts,
 ): Pick<Agreement, 'propose' | 'updateMembers' | 'moveVoteHere'> {
-  const { ledger } = localMember.machine
+  const { ledger } = localMember
 
   const submit = (methodName: string, content: ProposalContent, callOptions: CallOptions = {}) => {
     checkOptions(methodName, callOptions, ['timeoutMs', 'signal'])
@@ -95,19 +98,16 @@ function createProposingMethods(
       // before the asynchronous lookups, so that if another member list is decided meanwhile, ours
       // is refused as a conflict instead of overwriting it.
       const seen = ledger.lastNumber
-      const { members: value, ...voting } = await resolveMembership(
-        host,
-        { members, validators },
-        scope.endpoints(),
-        ledger,
-      )
+      const resolved = await resolveMembership(host, { members, validators }, scope.endpoints(), ledger)
+      const content = {
+        key: 'members',
+        value: resolved.members,
+        seen,
+        validators: resolved.validators,
+        devices: resolved.devices,
+      }
 
-      const decision = submit(
-        'updateMembers',
-        { key: 'members', value, seen, ...voting },
-        callOptions,
-      )
-      return decision as Promise<Decision<string[]>>
+      return submit('updateMembers', content, callOptions) as Promise<Decision<string[]>>
     },
     moveVoteHere: async (callOptions) => {
       const { id, connectionId } = host.self

@@ -2,7 +2,6 @@
 // have decided or refused its proposal.
 
 import { signProposal } from '../../protocol/agreement/crypto/signatures.ts'
-import type { Draft } from '../../protocol/agreement/crypto/wire.ts'
 import { withdrawalKey } from '../../protocol/agreement/keys.ts'
 import type { Objection } from '../../protocol/agreement/ledger.ts'
 import { OPEN_PROPOSALS_MAX } from '../../protocol/agreement/limits.ts'
@@ -15,8 +14,16 @@ import { objectionError, rejectedError, voteTimeoutError } from './errors.ts'
 import { isPeerList, isSupernodesKey } from './keys.ts'
 import type { RunningMember } from './member.ts'
 
-/** What a caller chooses about a proposal. The other fields of the draft are filled in. */
-export type ProposalContent = Pick<Draft, 'key' | 'value'> & Partial<Draft>
+/** What a caller chooses about a proposal. */
+export interface ProposalContent {
+  readonly key: string
+  readonly value: unknown
+  /** The number of the newest decision that the caller knew. By default, the newest at signing. */
+  readonly seen?: number
+  /** Only in a list of members: those who vote, and the device from which each of them votes. */
+  readonly validators?: readonly string[]
+  readonly devices?: readonly string[]
+}
 
 export class Proposals {
   readonly #host: FeatureHost
@@ -37,7 +44,7 @@ export class Proposals {
   /** Signs and submits a proposal, and resolves once it has been decided. */
   async propose(content: ProposalContent, callOptions: CallOptions): Promise<Decision> {
     const { key, value } = content
-    const { ledger } = this.#member.machine
+    const { ledger } = this.#member
 
     if (isSupernodesKey(key, ledger) && !isPeerList(value)) {
       throw new TypeError("propose: the key 'supernodes' takes an array of peer ids")
@@ -54,7 +61,7 @@ export class Proposals {
 
     try {
       const proposal = await this.#sign(content)
-      const objection = ledger.objection(proposal)
+      const objection = ledger.findObjection(proposal)
       this.#closing.signal.throwIfAborted()
 
       if (objection !== undefined) {
@@ -72,7 +79,7 @@ export class Proposals {
     this.#pendingCalls.set(proposal.id, call)
 
     const proposedAtMs = nowMs()
-    const timeoutError = () => voteTimeoutError(this.#member.machine, proposal)
+    const timeoutError = () => voteTimeoutError(proposal.key, this.#member.countAnswers(proposal))
     const limits = { ...callOptions, closed: this.#closing.signal, timeoutError }
 
     try {
@@ -112,7 +119,7 @@ export class Proposals {
     const call = this.#pendingCalls.get(proposal.id)
     call?.reject(
       objection === 'withdrawn'
-        ? rejectedError(this.#member.machine, proposal)
+        ? rejectedError(proposal.key, this.#member.countAnswers(proposal))
         : objectionError(objection, proposal.key),
     )
   }
@@ -124,7 +131,7 @@ export class Proposals {
   #sign(content: ProposalContent): Promise<SignedProposal> {
     // A proposal names its agreement by the id of the first proposal, and states the number of the
     // newest decision that its proposer has seen.
-    const { founding, lastNumber: seen } = this.#member.machine.ledger
+    const { founding, lastNumber: seen } = this.#member.ledger
     const draft = { agreement: founding.id, timeMs: Date.now(), seen, ...content }
     return signProposal(this.#host.suite.hash, this.#host.self.key, draft)
   }

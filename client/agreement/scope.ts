@@ -1,5 +1,5 @@
 // An agreement belongs either to one room or to a whole network. A `Scope` hides the differences
-// from open-agreement.ts: the room in which the members meet, and the decisions that the client
+// from shared-agreement.ts: the room in which the members meet, and the decisions that the client
 // applies by itself. The members of a network meet in a hidden room.
 
 import { passwordTag } from '../../protocol/agreement/crypto/signatures.ts'

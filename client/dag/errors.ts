@@ -1,4 +1,4 @@
-// The errors with which a DAG rejects a vertex, or closes.
+// The errors with which a DAG rejects a vertex, fails to open, or closes.
 
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 
@@ -40,4 +40,11 @@ const ERRORS = {
 export function dagError(code: keyof typeof ERRORS): WaypostError {
   const { message, hint } = ERRORS[code]
   return new WaypostError(code, message, { hint })
+}
+
+export function openTimeoutError(name: string): WaypostError {
+  const problem = `no member has supplied the newest state of the DAG '${name}'`
+  return new WaypostError('timeout', problem, {
+    hint: 'Only members can read a DAG, and the edge does not store it. A validator must have it open.',
+  })
 }

@@ -1,4 +1,4 @@
-// Carries the messages of one DAG between this client and the other members, for open-dag.ts. It
+// Carries the messages of one DAG between this client and the other members, for shared-dag.ts. It
 // verifies the signed changes (*vertices*) in incoming messages, and limits how much verification
 // time and upload bandwidth one member can use.
 //

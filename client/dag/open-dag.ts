@@ -1,358 +1,115 @@
-// A DAG that this client has open: a graph of changes that all members apply in the same order.
-// They settle that order by voting in an *agreement*, where each DAG has one reserved key.
-//
-// This class runs the DAG machine (protocol/dag), signs vertices for it, and connects it to the
-// agreement. messenger.ts carries the machine's messages, and store.ts keeps its state.
-//
-// A *vertex* is one signed change. A *batch* is the set of vertices that one decision makes final,
-// and a *checkpoint* is the state that results from it.
+// Implements `openDag`, which checks its arguments and returns a *handle*: the caller's own object,
+// with its own listeners and `close`. All handles for the same DAG share one `SharedDag`
+// (shared-dag.ts), which does the work.
 
-import { encodeCbor } from '../../protocol/core/base/cbor.ts'
-import { SerialQueue } from '../../protocol/core/base/promises.ts'
-import { type Batch, copyData } from '../../protocol/dag/batch.ts'
-import * as wire from '../../protocol/dag/crypto/wire.ts'
-import { VALUE_BYTES_MAX } from '../../protocol/dag/limits.ts'
-import { DagMachine } from '../../protocol/dag/machine.ts'
-import type { Effect, Input } from '../../protocol/dag/types.ts'
-import type { AgreementAccess, Decision } from '../agreement/index.ts'
+import { changesMembership } from '../../protocol/agreement/keys.ts'
+import { HOUR_MS } from '../../protocol/core/base/units.ts'
+import { type Agreement, getAgreementAccess } from '../agreement/index.ts'
 import {
-  type CallOptions,
-  type Endpoint,
-  type FeatureHost,
+  checkDuration,
+  checkOptions,
+  getFeatureHost,
   type Handle,
-  MachineRunner,
-  type Resource,
-  within,
+  type OpenHandle,
+  openHandle,
 } from '../core/index.ts'
-import type { DagEvents, DagOptions, FinalVertex } from './api.ts'
-import { ApplicationRules } from './application-rules.ts'
-import { dagError } from './errors.ts'
-import { Messenger } from './messenger.ts'
-import { DagStore } from './store.ts'
-import { agreementKey, toFinalVertices, toPublicVertex } from './vertices.ts'
+import type { Dag, DagEvents, DagOptions } from './api.ts'
+import { SharedDag } from './shared-dag.ts'
 
-const DEFAULT_BATCH_MS = 250
+/** The part of an agreement that does not depend on the type of its values. */
+export type AnyAgreement = Pick<Agreement, 'id' | 'members' | keyof Handle>
 
-export class OpenDag {
-  readonly #host: FeatureHost
-  readonly #agreement: AgreementAccess
-  /** The key in the agreement under which our batches are decided. */
-  readonly #agreementKey: string
-  /** The hash that identifies this DAG in vertices, messages and storage. */
-  readonly #scope: string
-  /** Carries our state and events to all handles, and closes them when it ends. */
-  readonly #resource: Resource<DagEvents>
+/** What a DAG adds to the members that every handle has. */
+type DagMethods = Omit<Dag, keyof Handle>
 
-  readonly #machine: DagMachine
-  readonly #runner: MachineRunner<Input, Effect>
-  readonly #messenger: Messenger
-  readonly #store: DagStore
-  readonly #rules: ApplicationRules
+/**
+ * Opens one of an agreement's DAGs, and resolves once it has caught up with the newest decision.
+ * Only members can read it and append to it.
+ *
+ * @example
+ * const seats = await openDag<string, string>(agreement, 'seats', {
+ *   apply: ({ author, value }, data) => !data.has(value) && Boolean(data.set(value, author)),
+ * })
+ * // Rejects with `declined` if another member's vertex for this seat comes first.
+ * await seats.append('12A')
+ */
+export async function openDag<Value = unknown, Entry = unknown>(
+  agreement: AnyAgreement,
+  name: string,
+  options: DagOptions<Value, Entry> = {},
+): Promise<Dag<Value, Entry>> {
+  const access = getAgreementAccess(agreement, 'openDag')
+  const untypedOptions = options as DagOptions
+  checkArguments(name, untypedOptions)
 
-  #data = new Map<string, unknown>()
-  /** Resolves once we have the newest checkpoint. `start` waits for it if we are behind. */
-  readonly #caughtUp = Promise.withResolvers<OpenDag>()
-  /** The agreement's decision for each checkpoint number, from which proofs are made. */
-  readonly #decisions = new Map<number, Decision>()
+  const { validate, apply, batchMs, timeoutMs, signal } = options
+  const host = getFeatureHost(access.waypost, 'dag')
 
-  /** Pending `append` calls, keyed by vertex id. */
-  readonly #appends = new Map<string, PromiseWithResolvers<FinalVertex>>()
-  /** We sign one vertex at a time, because its parents depend on the one before it. */
-  readonly #signing = new SerialQueue()
-  /** The id of the last vertex that we have appended. */
-  #lastAppendedId: string | undefined
+  const handle = await openHandle<DagEvents, SharedDag, DagMethods>(host, {
+    title: `the DAG '${name}'`,
+    key: `${agreement.id}/${name}`,
+    events: ['vertex', 'final', 'checkpoint'],
+    limits: { timeoutMs, signal },
+    settings: { validate, apply, batchMs }, // All handles of the DAG must agree on these.
+    parent: agreement,
+    create: (resource) => SharedDag.start(host, access, resource, { ...untypedOptions, name }),
+    api: (dag, newHandle) => {
+      followAgreement(dag, agreement as Agreement, newHandle)
+      return createMethods(dag, newHandle)
+    },
+  })
 
-  constructor(
-    agreement: AgreementAccess,
-    host: FeatureHost,
-    resource: Resource<DagEvents>,
-    options: DagOptions & { name: string },
-  ) {
-    const { name, batchMs = DEFAULT_BATCH_MS } = options
-    this.#host = host
-    this.#agreement = agreement
-    this.#resource = resource
-    this.#agreementKey = agreementKey(name)
-    this.#scope = wire.deriveScope(agreement.id, name)
-    this.#rules = new ApplicationRules(options, host.report.failure('checking a vertex'))
+  return handle as Dag<Value, Entry>
+}
 
-    this.#machine = new DagMachine({
-      self: host.self.id,
-      batchMs,
-      random: Math.random,
-      members: agreement.members,
-      validators: agreement.validators,
-      peers: agreement.endpoints,
-      isOpen: agreement.isOpen,
-      validate: (vertex) => this.#rules.validate(vertex),
-      apply: (vertex, data) => this.#rules.apply(vertex, data),
-      hasBacklog: () => this.#messenger.hasBacklog(),
-      isOpening: () => resource.state === 'connecting',
-      // Of a member's tabs, only the one that signs its votes proposes. Nobody does while the
-      // agreement has halted, which it reports as `too-few-peers`.
-      mayPropose: () => agreement.isVotingTab() && resource.error?.code !== 'too-few-peers',
-    })
+function checkArguments(name: string, options: DagOptions): void {
+  if (typeof name !== 'string' || !/^[\w ./:-]{1,100}$/.test(name)) {
+    throw new TypeError('openDag: the name must have 1 to 100 letters, digits, spaces or _./:-')
+  }
 
-    this.#runner = new MachineRunner(this.#machine, (effect) => this.#perform(effect))
-    this.#messenger = new Messenger(host, agreement, {
-      scope: this.#scope,
-      verifiedVertices: this.#machine.pool.pending,
-      closed: resource.closed,
-      onMessage: (from, message) => this.#runner.dispatch({ ...message, from }),
-      onFailure: (error) => resource.end(error),
-    })
-    this.#store = new DagStore(host.storage, this.#scope, (error) => void resource.end(error))
+  checkOptions('openDag', options, ['validate', 'apply', 'batchMs', 'timeoutMs', 'signal'])
+  const { validate, apply, batchMs } = options
+  checkDuration('openDag: batchMs', batchMs, HOUR_MS)
 
-    resource.onEnd = () => {
-      this.#runner.stop()
-      return this.#store.settled()
+  if ([validate, apply].some((rule) => rule !== undefined && typeof rule !== 'function')) {
+    throw new TypeError('openDag: validate and apply must be functions')
+  }
+}
+
+/**
+ * Tells the DAG when the agreement's members or connection change, until `handle` closes. This runs
+ * for every handle, because each may have been opened with a different `agreement` object, and any
+ * of those may close first.
+ */
+function followAgreement(dag: SharedDag, agreement: Agreement, handle: OpenHandle<DagEvents>): void {
+  const onDecision = ({ key }: { key: string }) => {
+    if (changesMembership(key)) {
+      dag.updateMembers()
     }
   }
 
-  /** Resolves once we have the newest checkpoint that the agreement knows. */
-  async start(): Promise<OpenDag> {
-    // The state is stored in the form of messages, so it is verified like those from the network.
-    for (const bytes of await this.#store.load()) {
-      const stored = await this.#messenger.verify(bytes)
-      if (stored !== undefined) {
-        this.#runner.dispatch({ kind: 'restore', stored })
-      }
-    }
+  handle.addCleanup(agreement.on('decision', onDecision))
+  handle.addCleanup(agreement.on('state', () => dag.mirrorConnectionState(agreement)))
+  dag.mirrorConnectionState(agreement)
+}
 
-    this.#data = copyData(this.#machine.checkpoint)
-
-    // Claiming the key reports its past decisions at once, so afterwards the machine knows whether
-    // it is behind.
-    this.#agreement.claim(this.#agreementKey, this.#resource.closed, {
-      requestApproval: (proposal) => this.#runner.dispatch({ kind: 'proposed', proposal }),
-      onDecision: (decision) => this.#receiveDecision(decision),
-    })
-
-    return this.#machine.isBehind ? this.#caughtUp.promise : this
-  }
-
-  #receiveDecision(decision: Decision): void {
-    // The decided value is the *summary* of a batch. We and the machine ignore a malformed one.
-    const summary = wire.decodeValue(wire.SUMMARY, decision.value)
-    if (summary !== undefined) {
-      this.#decisions.set(summary.checkpointNumber, decision)
-    }
-
-    this.#runner.dispatch({ kind: 'decided', proposal: decision })
-  }
-
-  /** A DAG's handles show the connection state and error of its agreement. */
-  mirrorConnectionState({ state, error }: Pick<Handle, 'state' | 'error'>): void {
-    if (state !== 'closed') {
-      this.#resource.setState(state, error)
-    }
-  }
-
-  /** Tells the machine that the agreement has added, removed or banned a member. */
-  updateMembers(): void {
-    this.#runner.dispatch({ kind: 'membersChanged' })
-  }
-
-  /** Handles a message from a peer, unless it is for another DAG. */
-  receive(from: Endpoint, bytes: Uint8Array): void {
-    this.#messenger.receive(from, bytes)
-  }
-
-  // ---- reading ----------------------------------------------------------------------------------
-
-  /** The data of the newest checkpoint. Each checkpoint replaces the map. */
-  get data(): ReadonlyMap<string, unknown> {
-    return this.#data
-  }
-
-  get checkpointNumber(): number {
-    return this.#machine.checkpoint.number
-  }
-
-  /** Counts only the pending vertices whose ancestors have all arrived. */
-  get pendingCount(): number {
-    return this.#machine.pool.readyCount
-  }
-
-  history(): FinalVertex[] {
-    return this.#machine.history.flatMap((batch) => this.#toFinalVertices(batch))
-  }
-
-  // ---- appending --------------------------------------------------------------------------------
-
-  async append(value: unknown, options: CallOptions): Promise<FinalVertex> {
-    const cbor = encodeCbor([value], 'value')
-    if (cbor.length > VALUE_BYTES_MAX) {
-      throw dagError('too-large')
-    }
-
-    const limits = {
-      ...options,
-      closed: this.#resource.closed,
-      timeoutError: () => dagError('timeout'),
-    }
-    return within('appending', limits, (signal) => {
-      const call = Promise.withResolvers<FinalVertex>()
-      this.#signing.run(() => this.#signAndAppend(cbor, call, signal)).catch(call.reject)
-      return call.promise
-    })
-  }
-
-  async #signAndAppend(
-    value: Uint8Array,
-    call: PromiseWithResolvers<FinalVertex>,
-    signal: AbortSignal,
-  ): Promise<void> {
-    const { self, suite } = this.#host
-    const { pool, checkpoint } = this.#machine
-    const vertex = await wire.signVertex(suite.hash, self.key, {
-      scope: this.#scope,
-      timeMs: Date.now(),
-      seen: checkpoint.number,
-      parents: pool.parentsAfter(this.#lastAppendedId),
-      value,
-    })
-
-    const members = this.#agreement.members()
-    signal.throwIfAborted()
-    this.#agreement.assertMaySend()
-
-    if (!members.includes(self.id)) {
-      throw dagError('not-allowed')
-    }
-
-    if (!this.#rules.validate(vertex)) {
-      throw dagError('rejected')
-    }
-
-    if (!pool.hasRoomFor(vertex, this.#agreement)) {
-      throw dagError('queue-full')
-    }
-
-    this.#lastAppendedId = vertex.id
-    this.#appends.set(vertex.id, call)
-    this.#runner.dispatch({ kind: 'append', vertex })
-  }
-
-  // ---- the machine's effects --------------------------------------------------------------------
-
-  #perform(effect: Effect): void {
-    switch (effect.kind) {
-      case 'send':
-        return this.#messenger.send(effect.to as Endpoint, effect.message)
-
-      case 'ready':
-        this.#resource.emit('vertex', toPublicVertex(effect.vertex))
-        return
-
-      case 'dropped':
-        return this.#host.report.dropped(effect.reason)
-
-      case 'checkpoint':
-        return this.#applyCheckpoint(effect.checkpoint, effect.batch)
-
-      case 'mismatch':
-        this.#resource.end(dagError('checkpoint-mismatch'))
-        return
-
-      case 'propose':
-        return this.#propose(effect.summary)
-
-      case 'approve':
-        return this.#storeAndApprove(effect.id, effect.batch)
-    }
-  }
-
-  /** `summary` identifies a batch and the checkpoint that it leads to. */
-  #propose(summary: Uint8Array): void {
-    this.#agreement.propose(this.#agreementKey, summary, this.#resource.closed).catch((error) => {
-      if (error.code === 'declined' || this.#resource.closed.aborted) {
-        // Another proposal has won, or we have closed.
-        return
-      }
-
-      this.#host.report.failure('proposing a batch')(error)
-      this.#runner.dispatch({ kind: 'proposalFailed' })
-    })
-  }
-
-  /**
-   * Approves a proposed batch once it has been stored. If the batch is decided, other members may
-   * ask us for it, and we must be able to supply it even after a reload.
-   */
-  #storeAndApprove(proposalId: string, batch: Batch): void {
-    this.#store.saveBatch(batch)
-
-    // If the write fails, the DAG has closed by the time the store settles.
-    void this.#store.settled().then(() => {
-      if (!this.#resource.closed.aborted) {
-        this.#agreement.approve(proposalId)
-      }
-    })
-  }
-
-  /**
-   * Stores a new checkpoint, settles the calls of `append` that it decides, and emits the events.
-   * `batch` is undefined if we were behind, and have downloaded the checkpoint without its batch.
-   */
-  #applyCheckpoint(checkpoint: wire.Checkpoint, batch: Batch | undefined): void {
-    const { number } = checkpoint
-    this.#store.saveCheckpoint(checkpoint)
-    this.#data = copyData(checkpoint)
-
-    const finalVertices = batch === undefined ? [] : this.#toFinalVertices(batch)
-    for (const vertex of finalVertices) {
-      this.#settleAppend(vertex)
-      this.#resource.emit('final', vertex)
-    }
-
-    this.#resource.emit('checkpoint', {
-      number,
-      size: batch?.vertices.length ?? 0,
-      isSkipped: batch === undefined,
-    })
-
-    // The machine can pass several checkpoints at once, and then reports them one by one. A later
-    // one may still settle calls of `append`, so the remaining steps wait for the newest.
-    const isNewest = checkpoint === this.#machine.checkpoint
-    if (!isNewest) {
-      return
-    }
-
-    this.#rejectLostAppends()
-
-    if (!this.#machine.isBehind) {
-      this.#caughtUp.resolve(this)
-    }
-  }
-
-  /** Settles the call of `append` that made this vertex, if the vertex is ours. */
-  #settleAppend(vertex: FinalVertex): void {
-    const call = this.#appends.get(vertex.id)
-    if (vertex.isAccepted) {
-      call?.resolve(vertex)
-    } else {
-      call?.reject(dagError('declined'))
-    }
-
-    this.#appends.delete(vertex.id)
-  }
-
-  /**
-   * A vertex is lost if it is no longer pending, but was in no batch that we saw. It has either
-   * expired, or become final in a batch that we skipped.
-   */
-  #rejectLostAppends(): void {
-    for (const [id, call] of this.#appends) {
-      if (this.#machine.pool.isSettled(id)) {
-        this.#appends.delete(id)
-        call.reject(dagError('not-found'))
-      }
-    }
-  }
-
-  #toFinalVertices(batch: Batch): FinalVertex[] {
-    // The machine applies a batch only after `#receiveDecision` has recorded its decision.
-    return toFinalVertices(batch, this.#decisions.get(batch.number) as Decision)
+function createMethods(dag: SharedDag, handle: OpenHandle<DagEvents>): DagMethods {
+  return {
+    get data() {
+      return dag.data
+    },
+    get checkpoint() {
+      return dag.checkpointNumber
+    },
+    get pending() {
+      return dag.pendingCount
+    },
+    history: () => dag.history(),
+    // `guard` makes a call reject if this handle is closed, or closes while the call is pending.
+    append: (value, options) =>
+      handle.guard('append', options, async (guardedOptions) => {
+        checkOptions('append', guardedOptions, ['timeoutMs', 'signal'])
+        return dag.append(value, guardedOptions)
+      }),
   }
 }

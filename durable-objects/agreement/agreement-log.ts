@@ -44,7 +44,7 @@ import { BanForwarder, type Rooms } from './ban-forwarder.ts'
 import { FramePacer } from './frame-pacer.ts'
 import { LogStore } from './log-store.ts'
 import { type ConnectedPeer, NetworkMembers } from './network-members.ts'
-import { type Attachment, identifyPeer, PLEASE_RECONNECT, tryMakeRoom } from './socket-admission.ts'
+import { type PeerAttachment, identifyPeer, PLEASE_RECONNECT, tryAdmitSocket } from './socket-admission.ts'
 import { StoredLog } from './stored-log.ts'
 
 /**
@@ -82,7 +82,7 @@ export class AgreementLog extends SocketObject<LogSettings> {
     : undefined
 
   // The peers' sockets
-  protected readonly sockets = new LeasedSockets<Attachment>(this.ctx, this.env, {
+  protected readonly sockets = new LeasedSockets<PeerAttachment>(this.ctx, this.env, {
     binding: 'AGREEMENT_LOGS',
     version: 1,
     unreadMax: AGREEMENT_UNREAD_BYTES_MAX,
@@ -120,7 +120,7 @@ export class AgreementLog extends SocketObject<LogSettings> {
         return { code: 'not-allowed', retryAfterMs: 0 }
       }
 
-      if (!tryMakeRoom(this.sockets, upgrade, attachment.peer, log)) {
+      if (!tryAdmitSocket(this.sockets, upgrade, attachment.peer, log)) {
         return BUSY
       }
 
@@ -366,7 +366,7 @@ export class AgreementLog extends SocketObject<LogSettings> {
     }
   }
 
-  #isBanned({ peer, userId }: Attachment): boolean {
+  #isBanned({ peer, userId }: PeerAttachment): boolean {
     return [peer, userId].some((name) => name !== undefined && this.#log?.ledger?.isBanned(name))
   }
 }

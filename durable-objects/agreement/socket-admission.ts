@@ -13,19 +13,19 @@ const AGREEMENT_SOCKETS_MAX = 1_000
 export const PLEASE_RECONNECT = 'edge-busy'
 
 /** Who is at the other end of a socket. */
-export interface Attachment extends Omit<Caller, 'pass'> {
+export interface PeerAttachment extends Omit<Caller, 'pass'> {
   readonly userId: string | undefined
 }
 
 /** Reads what the Worker has found out about the peer, and any pass that it has just issued. */
-export function identifyPeer(upgrade: Upgrade): { attachment: Attachment; newPass: string } {
+export function identifyPeer(upgrade: Upgrade): { attachment: PeerAttachment; newPass: string } {
   const { pass, ...verified } = JSON.parse(upgrade.headers.get(CALLER_HEADER) ?? '') as Caller
   return { attachment: { ...verified, userId: readUserId(upgrade.lease) }, newPass: pass }
 }
 
-/** Returns true if the new socket fits within the limits. */
-export function tryMakeRoom(
-  sockets: LeasedSockets<Attachment>,
+/** Closes surplus and silent sockets, and returns true if the new one then fits the limits. */
+export function tryAdmitSocket(
+  sockets: LeasedSockets<PeerAttachment>,
   upgrade: Upgrade,
   peer: string,
   log: StoredLog,
@@ -43,7 +43,7 @@ export function tryMakeRoom(
 }
 
 /** Closes the peer's oldest sockets, so that one more fits within its limit. */
-function closeSurplusSockets(sockets: LeasedSockets<Attachment>, peer: string): void {
+function closeSurplusSockets(sockets: LeasedSockets<PeerAttachment>, peer: string): void {
   const peerSockets = [...sockets.all].filter(([, attachment]) => attachment.peer === peer)
   const surplusCount = Math.max(0, peerSockets.length + 1 - PEER_SOCKETS_MAX)
 

@@ -16,7 +16,7 @@ import {
   ignoreMalformed,
 } from '../../protocol/agreement/crypto/wire.ts'
 import { encodeBatch } from '../../protocol/agreement/edge-frames.ts'
-import { edgeOfFounding } from '../../protocol/agreement/epoch.ts'
+import { foundingEdgeId } from '../../protocol/agreement/epoch.ts'
 import type { Ledger } from '../../protocol/agreement/ledger.ts'
 import { type LogEffect, LogMachine } from '../../protocol/agreement/log/machine.ts'
 import type { Ballot, Message, SignedProposal } from '../../protocol/agreement/types.ts'
@@ -100,7 +100,7 @@ export class StoredLog {
     const isValid =
       proposal.key === 'founding' &&
       proposal.proposer === peer &&
-      edgeOfFounding(proposal) === this.signer.id &&
+      foundingEdgeId(proposal) === this.signer.id &&
       (await isSignedFor(suite, await this.hashRoom(), proposal))
     if (!isValid) {
       return false

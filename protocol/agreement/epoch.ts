@@ -5,19 +5,19 @@
 import type { SignedProposal } from './types.ts'
 
 /** A `founding` or `members` proposal. The decoder has checked that its value is a list of ids. */
-type MemberList = Pick<SignedProposal, 'key' | 'value'>
+type MemberListProposal = Pick<SignedProposal, 'key' | 'value'>
 
 /** A founding proposal lists the id with which the edge signs, followed by the first members. */
 export function foundingValue(edgeId: string, members: readonly string[]): string[] {
   return [edgeId, ...members]
 }
 
-export function edgeOfFounding({ value }: MemberList): string {
+export function foundingEdgeId({ value }: MemberListProposal): string {
   const [edgeId] = value as [string, ...string[]]
   return edgeId
 }
 
-export function listedMembers({ key, value }: MemberList): readonly string[] {
+export function listedMembers({ key, value }: MemberListProposal): readonly string[] {
   const ids = value as string[]
   return key === 'founding' ? ids.slice(1) : ids
 }

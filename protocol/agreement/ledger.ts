@@ -9,7 +9,7 @@
 // *Housekeeping* keys are those that a member sets about itself: `device/…` moves its vote to
 // another of its devices, and `withdrawn/…` withdraws one of its proposals.
 
-import { Epoch, edgeOfFounding, listedMembers } from './epoch.ts'
+import { Epoch, foundingEdgeId, listedMembers } from './epoch.ts'
 import {
   isHousekeepingKey,
   isRuleKey,
@@ -75,7 +75,7 @@ export class Ledger {
     const { entries, nextNumber, epoch, open = [] } = stored
 
     this.founding = founding
-    this.edgeId = edgeOfFounding(founding)
+    this.edgeId = foundingEdgeId(founding)
     this.#entries = entries ?? new Map()
     this.#open = new Map(open.map((proposal) => [proposal.id, proposal]))
     this.#epoch = epoch ?? new Epoch(founding)
@@ -139,7 +139,7 @@ export class Ledger {
   }
 
   /** Returns the reason why the proposal may not be decided now, or undefined if it may. */
-  objection(proposal: SignedProposal): Objection | undefined {
+  findObjection(proposal: SignedProposal): Objection | undefined {
     const { key, value, seen } = proposal
     if (this.#entries.get(withdrawalKey(proposal)) !== undefined) {
       return 'withdrawn'
@@ -157,11 +157,11 @@ export class Ledger {
       return 'invalid'
     }
 
-    return this.#objectionToProposer(proposal)
+    return this.#findObjectionToProposer(proposal)
   }
 
   /** Returns the reason why this proposer may not make this change, or undefined if it may. */
-  #objectionToProposer(proposal: SignedProposal): Objection | undefined {
+  #findObjectionToProposer(proposal: SignedProposal): Objection | undefined {
     const { proposer, key } = proposal
 
     const isAboutOtherMember = isHousekeepingKey(key) && memberInKey(key) !== proposer
@@ -190,7 +190,7 @@ export class Ledger {
    * then over its limit, it loses its oldest proposal, unless that is being voted on.
    */
   add(proposal: SignedProposal, idBeingVotedOn?: string): AddResult {
-    if (this.#open.has(proposal.id) || this.objection(proposal) !== undefined) {
+    if (this.#open.has(proposal.id) || this.findObjection(proposal) !== undefined) {
       return { isAdded: false }
     }
 
@@ -250,7 +250,7 @@ export class Ledger {
     this.#open.delete(proposal.id)
 
     const forbidden = [...this.#open.values()].filter(
-      (other) => this.objection(other) !== undefined,
+      (other) => this.findObjection(other) !== undefined,
     )
     for (const { id } of forbidden) {
       this.#open.delete(id)

@@ -80,7 +80,7 @@ function chooseApplicants(
       continue
     }
 
-    const quota = quotaOf(applicant)
+    const quota = findQuota(applicant)
     const earlierApplicants = applicantsByQuota.get(quota.key) ?? 0
     if (earlierApplicants < quota.membersMax) {
       chosen.add(applicant.peer)
@@ -93,7 +93,7 @@ function chooseApplicants(
 }
 
 /** Applicants with the same key share a quota: that of their user, or else of their block. */
-function quotaOf({ peer, userId, block }: Applicant): { key: string; membersMax: number } {
+function findQuota({ peer, userId, block }: Applicant): { key: string; membersMax: number } {
   if (userId !== undefined) {
     return { key: `user/${userId}`, membersMax: 1 }
   }

@@ -32,7 +32,7 @@ export interface Batch {
   readonly digest: string
 }
 
-export interface Outcome {
+export interface BatchOutcome {
   readonly checkpoint: Checkpoint
   readonly batch: Batch
 }
@@ -70,7 +70,7 @@ export function computeOutcome(
   before: Checkpoint,
   vertices: readonly Vertex[],
   apply: Apply,
-): Outcome {
+): BatchOutcome {
   const applied = applyWhatFits(before, vertices, apply)
 
   // A checkpoint lists the ids of final vertices until they expire, so that none is applied twice.

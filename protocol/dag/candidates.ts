@@ -3,7 +3,7 @@
 // *outcome* adds the resulting state. We keep all candidates until the decision, because the voters
 // may have locked on to any one of them, and could then decide no other.
 
-import { type Apply, computeOutcome, type Outcome } from './batch.ts'
+import { type Apply, computeOutcome, type BatchOutcome } from './batch.ts'
 import type { Checkpoint, Vertex } from './crypto/wire.ts'
 import type { FindVertex, Pool } from './pool.ts'
 import type { BatchSummary } from './types.ts'
@@ -13,7 +13,7 @@ export class Candidates {
   readonly checkpoint: Checkpoint
   readonly #pool: Pool
   readonly #apply: Apply
-  readonly #byDigest = new Map<string, Outcome>()
+  readonly #byDigest = new Map<string, BatchOutcome>()
 
   constructor(checkpoint: Checkpoint, pool: Pool, apply: Apply) {
     this.checkpoint = checkpoint
@@ -21,12 +21,12 @@ export class Candidates {
     this.#apply = apply
   }
 
-  find(digest: string): Outcome | undefined {
+  find(digest: string): BatchOutcome | undefined {
     return this.#byDigest.get(digest)
   }
 
   /** Computes and keeps the outcome of vertices that are in their final order. */
-  add(vertices: readonly Vertex[]): Outcome {
+  add(vertices: readonly Vertex[]): BatchOutcome {
     const outcome = computeOutcome(this.checkpoint, vertices, this.#apply)
     this.#byDigest.set(outcome.batch.digest, outcome)
     return outcome
@@ -36,7 +36,7 @@ export class Candidates {
    * Returns the outcome that follows from a summary's newest vertices, which the caller compares
    * with what the summary claims. Returns undefined if some of their ancestors are missing.
    */
-  reproduce({ digest, tips }: BatchSummary, findVertex: FindVertex): Outcome | undefined {
+  reproduce({ digest, tips }: BatchSummary, findVertex: FindVertex): BatchOutcome | undefined {
     const known = this.find(digest)
     if (known !== undefined) {
       return known

@@ -13,7 +13,6 @@
 
 import * as t from '../core/base/codec.ts'
 import type { Machine } from '../core/base/machine-interface.ts'
-import { admitVertices } from './admit-vertices.ts'
 import { type Batch, FIRST_CHECKPOINT } from './batch.ts'
 import { BatchHistory } from './batch-history.ts'
 import { Candidates } from './candidates.ts'
@@ -21,10 +20,10 @@ import * as wire from './crypto/wire.ts'
 import { type FindVertex, Pool } from './pool.ts'
 import { ProposalReview } from './proposal-review.ts'
 import { type Peer, RequestSchedule, VERTEX_WAIT_MS } from './requests.ts'
-import { SyncClient } from './sync-client.ts'
-import { type Sync, SyncServer } from './sync-server.ts'
+import { SyncClient, type SyncReason } from './sync-client.ts'
+import { type SyncRequest, SyncServer } from './sync-server.ts'
 import { Turns } from './turns.ts'
-import type { BatchSummary, Context, Effect, Input, Proposal } from './types.ts'
+import type { BatchSummary, DagContext, DagEffect, DagInput, Proposal } from './types.ts'
 
 /** How often the machine checks its deadlines while it has vertices to propose. */
 const TICK_MS = 100
@@ -34,13 +33,13 @@ const TICK_MS = 100
  */
 const OVERDUE_CHECKPOINTS = 4
 
-export class DagMachine implements Machine<Input, Effect> {
+export class DagMachine implements Machine<DagInput, DagEffect> {
   wakeAtMs: number | undefined
   readonly pool = new Pool()
   #checkpoint = FIRST_CHECKPOINT
   readonly #history = new BatchHistory()
-  readonly #context: Context
-  readonly #effects: Effect[] = []
+  readonly #context: DagContext
+  readonly #effects: DagEffect[] = []
   /** The decisions after our checkpoint, by number. */
   readonly #unappliedDecisions = new Map<number, BatchSummary>()
   /** The batches that may follow our checkpoint. */
@@ -56,7 +55,7 @@ export class DagMachine implements Machine<Input, Effect> {
   /** Answers the requests of other members. */
   readonly #syncServer: SyncServer
 
-  constructor(context: Context) {
+  constructor(context: DagContext) {
     this.#context = context
     this.#candidates = new Candidates(this.#checkpoint, this.pool, context.apply)
     this.#turns = this.#createTurns()
@@ -82,7 +81,7 @@ export class DagMachine implements Machine<Input, Effect> {
     return this.#unappliedDecisions.size > 0
   }
 
-  receive(input: Input, nowMs: number): readonly Effect[] {
+  receive(input: DagInput, nowMs: number): readonly DagEffect[] {
     const checkpointBefore = this.#checkpoint
     this.#handle(input, nowMs)
 
@@ -91,7 +90,7 @@ export class DagMachine implements Machine<Input, Effect> {
     const arrived = input.kind === 'vertices' ? input.vertices : []
     this.#applyDecisions(this.#createVertexLookup(arrived))
 
-    const validArrivals = admitVertices(arrived, this.pool, this.#context, this.#effects)
+    const validArrivals = this.#admitVertices(arrived)
     this.#review.forgetClosed((id) => this.#context.isOpen(id))
 
     const hasAdvanced = this.#checkpoint !== checkpointBefore
@@ -109,7 +108,7 @@ export class DagMachine implements Machine<Input, Effect> {
   }
 
   /** Does what is specific to an input. `receive` deals with arriving vertices. */
-  #handle(input: Input, nowMs: number): void {
+  #handle(input: DagInput, nowMs: number): void {
     switch (input.kind) {
       case 'restore':
         if (input.stored.kind === 'checkpoint') {
@@ -133,7 +132,7 @@ export class DagMachine implements Machine<Input, Effect> {
         return this.#answerSync(input.from, input, nowMs)
 
       case 'checkpoint':
-        return this.#skipTo(input.checkpoint, input.from, nowMs)
+        return this.#receiveCheckpoint(input.checkpoint, input.from, nowMs)
 
       case 'proposed':
       case 'decided':
@@ -165,6 +164,39 @@ export class DagMachine implements Machine<Input, Effect> {
   }
 
   // ---- vertices and batches ---------------------------------------------------------------------
+
+  /**
+   * Adds other members' vertices to the pool, and announces all that have become ready. Returns the
+   * new and valid ones, including any that did not fit into the pool.
+   */
+  #admitVertices(arrived: readonly wire.Vertex[]): wire.Vertex[] {
+    const { pool } = this
+    const context = this.#context
+    const distinct = new Map(arrived.map((vertex) => [vertex.id, vertex]))
+    const unknown = [...distinct.values()].filter(({ id }) => !pool.isKnown(id))
+    const valid: wire.Vertex[] = []
+
+    for (const vertex of unknown) {
+      if (!context.members().includes(vertex.author) || !context.validate(vertex)) {
+        this.#effects.push({ kind: 'dropped', reason: 'invalid' })
+        continue
+      }
+
+      valid.push(vertex)
+
+      if (pool.hasRoomFor(vertex, context)) {
+        pool.add(vertex)
+      } else {
+        this.#effects.push({ kind: 'dropped', reason: 'over-window' })
+      }
+    }
+
+    for (const vertex of pool.markReady()) {
+      this.#effects.push({ kind: 'ready', vertex })
+    }
+
+    return valid
+  }
 
   /**
    * The pool holds only a limited amount from each author, so a vertex that a batch needs may not
@@ -288,7 +320,7 @@ export class DagMachine implements Machine<Input, Effect> {
   /**
    * Handles a later checkpoint that a validator has sent in place of the batch that we requested.
    */
-  #skipTo(checkpoint: wire.Checkpoint, from: Peer, nowMs: number): void {
+  #receiveCheckpoint(checkpoint: wire.Checkpoint, from: Peer, nowMs: number): void {
     const decided = this.#unappliedDecisions.get(checkpoint.number)
     if (decided === undefined) {
       return
@@ -344,7 +376,7 @@ export class DagMachine implements Machine<Input, Effect> {
   }
 
   /** Without a `digest`, the request is for the next decided batch, if we know of one. */
-  #sendRequest(to: Peer, reason: Sync['reason'], digest?: string): void {
+  #sendRequest(to: Peer, reason: SyncReason, digest?: string): void {
     this.#send(to, {
       kind: 'sync',
       reason,
@@ -354,7 +386,7 @@ export class DagMachine implements Machine<Input, Effect> {
     })
   }
 
-  #answerSync(peer: Peer, request: Sync, nowMs: number): void {
+  #answerSync(peer: Peer, request: SyncRequest, nowMs: number): void {
     const answer = this.#syncServer.answer(peer, request, this.#checkpoint, nowMs)
     if (answer.kind === 'rate-limited') {
       this.#effects.push({ kind: 'dropped', reason: 'rate-limited' })

@@ -193,7 +193,7 @@ export class Pool {
   /**
    * Returns the tips and their unsettled ancestors in the final order, which is depth first with
    * parents before children. Returns undefined if `find` lacks one of them, or if they are too
-   * large for a batch.
+   * large for a batch. If the tip C has the parents A and B, the order is B, A, C.
    */
   ancestry(tips: readonly string[], find: FindVertex): Vertex[] | undefined {
     const visited = new Map<string, Vertex>()

@@ -11,28 +11,29 @@
 
 import type { Peer, RequestSchedule } from './requests.ts'
 import { SkipPlan } from './skip-plan.ts'
-import type { Sync } from './sync-server.ts'
 import { TURN_MS } from './turns.ts'
-import type { BatchSummary, Context } from './types.ts'
+import type { BatchSummary, DagContext } from './types.ts'
 
 /** The wait between our requests doubles with each one. Beyond this, we consider the DAG stuck. */
 const STUCK_WAIT_MS = 2 * TURN_MS
+
+export type SyncReason = 'behind' | 'fetch' | 'gossip'
 
 export interface SyncOwner {
   /** The endpoints of the validators that are present. */
   validatorPeers(): readonly Peer[]
   /** Without a `digest`, the request is for the next decided batch, if we know of one. */
-  sendRequest(to: Peer, reason: Sync['reason'], digest?: string): void
+  sendRequest(to: Peer, reason: SyncReason, digest?: string): void
 }
 
 export class SyncClient {
-  readonly #context: Context
+  readonly #context: DagContext
   readonly #schedule: RequestSchedule
   readonly #owner: SyncOwner
   /** Decides when to give up on a decided batch, and *skip* to a later checkpoint instead. */
   readonly #skipPlan = new SkipPlan()
 
-  constructor(context: Context, schedule: RequestSchedule, owner: SyncOwner) {
+  constructor(context: DagContext, schedule: RequestSchedule, owner: SyncOwner) {
     this.#context = context
     this.#schedule = schedule
     this.#owner = owner
@@ -91,7 +92,7 @@ export class SyncClient {
     this.#skipPlan.reset()
   }
 
-  #requestFromOne(peers: readonly Peer[], reason: Sync['reason']): void {
+  #requestFromOne(peers: readonly Peer[], reason: SyncReason): void {
     const peer = this.#schedule.choosePeer(peers, this.#context.random)
     if (peer !== undefined) {
       this.#owner.sendRequest(peer, reason)

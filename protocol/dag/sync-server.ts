@@ -17,9 +17,9 @@ import type { Peer } from './requests.ts'
  */
 const SYNC_RATE = { perSecond: 2, burst: LIFETIME_CHECKPOINTS }
 
-export type Sync = Extract<Message, { kind: 'sync' }>
+export type SyncRequest = Extract<Message, { kind: 'sync' }>
 /** The message to send, unless we have nothing that the peer lacks. */
-type Answer = Exclude<Message, Sync> | { readonly kind: 'nothing' }
+type Answer = Exclude<Message, SyncRequest> | { readonly kind: 'nothing' }
 
 export class SyncServer {
   readonly #roles: Roles
@@ -36,7 +36,7 @@ export class SyncServer {
   /** Charges the request to the peer, and returns the answer. `checkpoint` is our newest one. */
   answer(
     peer: Peer,
-    request: Sync,
+    request: SyncRequest,
     checkpoint: Checkpoint,
     nowMs: number,
   ): Answer | { readonly kind: 'rate-limited' } {
@@ -57,7 +57,7 @@ export class SyncServer {
    * Returns the vertices that the peer lacks, either of the requested batch or else of the pool. A
    * peer that is behind gets our checkpoint if we no longer have the batch.
    */
-  #buildAnswer(peer: Peer, request: Sync, checkpoint: Checkpoint): Answer {
+  #buildAnswer(peer: Peer, request: SyncRequest, checkpoint: Checkpoint): Answer {
     const { reason, digest, have, checkpointNumber: peerCheckpointNumber } = request
     const batch = this.#findBatch(digest)
 

@@ -10,7 +10,7 @@ import type { Roles } from './limits.ts'
 import type { Peer } from './requests.ts'
 
 /** What the machine reads from the agreement and the application. */
-export interface Context extends Roles {
+export interface DagContext extends Roles {
   readonly self: string
   /** How long we collect vertices before we propose them. */
   readonly batchMs: number
@@ -39,7 +39,7 @@ export type BatchSummary = Infer<typeof wire.SUMMARY> & {
   readonly proposer: string
 }
 
-export type Input =
+export type DagInput =
   /** A verified message from another member. */
   | (wire.Message & { readonly from: Peer })
   /** A checkpoint or an approved batch that we stored before a reload. */
@@ -50,7 +50,7 @@ export type Input =
   | { readonly kind: 'proposed' | 'decided'; readonly proposal: Proposal }
   | { readonly kind: 'membersChanged' | 'proposalFailed' | 'wake' }
 
-export type Effect =
+export type DagEffect =
   | { readonly kind: 'send'; readonly to: Peer; readonly message: wire.Message }
   /** The vertex and all its ancestors have arrived. */
   | { readonly kind: 'ready'; readonly vertex: wire.Vertex }

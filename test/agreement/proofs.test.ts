@@ -203,6 +203,6 @@ it('does not let the edge of a network take the vote from members by naming vali
   const list = { ...proposal, proposer: eve, key: 'members', value: epoch.members }
   ledger.append(list)
 
-  expect(ledger.objection({ ...list, seen: 1 })).toBeUndefined()
-  expect(ledger.objection({ ...list, seen: 1, validators: [ada] })).toBe('restricted')
+  expect(ledger.findObjection({ ...list, seen: 1 })).toBeUndefined()
+  expect(ledger.findObjection({ ...list, seen: 1, validators: [ada] })).toBe('restricted')
 })

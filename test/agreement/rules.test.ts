@@ -49,9 +49,9 @@ it('closes the open proposals for a key once a competing proposal is decided', (
 
   expect(ledger.append(red)).toEqual([blue])
   expect([...ledger.open.values()]).toEqual([other])
-  expect(ledger.objection(red)).toBe('conflict')
-  expect(ledger.objection(proposalOf(bob, 'colour', 'blue', 1))).toBeUndefined()
-  expect(ledger.objection(proposalOf(bob, 'colour', 'blue', 2))).toBe('unknown-past')
+  expect(ledger.findObjection(red)).toBe('conflict')
+  expect(ledger.findObjection(proposalOf(bob, 'colour', 'blue', 1))).toBeUndefined()
+  expect(ledger.findObjection(proposalOf(bob, 'colour', 'blue', 2))).toBe('unknown-past')
 })
 
 it('lets only the owner and moderators propose bans, roles and members once a room has an owner', () => {
@@ -61,15 +61,15 @@ it('lets only the owner and moderators propose bans, roles and members once a ro
       proposalOf(peer, `ban/${eve}`, true),
       proposalOf(peer, `role/${eve}`, 'guest'),
       proposalOf(peer, 'members', [ada]),
-    ].map((each) => ledger.objection(each))
+    ].map((each) => ledger.findObjection(each))
 
   expect(new Set(objections(cy))).toEqual(new Set([undefined]))
   ledger.append(proposalOf(ada, 'owner', ada))
   ledger.append(proposalOf(ada, `role/${bob}`, 'moderator'))
   expect(new Set([...objections(ada), ...objections(bob)])).toEqual(new Set([undefined]))
   expect(new Set(objections(cy))).toEqual(new Set(['restricted']))
-  expect(ledger.objection(proposalOf(cy, 'owner', cy, 2))).toBeUndefined()
-  expect(ledger.objection(proposalOf(eve, 'owner', eve, 2))).toBe('not-a-validator')
+  expect(ledger.findObjection(proposalOf(cy, 'owner', cy, 2))).toBeUndefined()
+  expect(ledger.findObjection(proposalOf(eve, 'owner', eve, 2))).toBe('not-a-validator')
 })
 
 it("drops a member's oldest open proposal when the member makes a ninth, unless that proposal is already being voted on", () => {
@@ -88,9 +88,9 @@ it("lets only the edge propose a network's members, and change at most a tenth o
   const ledger = new Ledger(proposalOf('edge', 'founding', ['edge', 'edge']))
   const peers = Array.from({ length: 30 }, (_, at) => `${at}`)
   ledger.append(proposalOf('edge', 'members', peers.slice(0, 20)))
-  expect(ledger.objection(proposalOf('edge', 'members', peers.slice(1, 21), 1))).toBeUndefined()
-  expect(ledger.objection(proposalOf('edge', 'members', peers.slice(1, 22), 1))).toBe('restricted')
-  expect(ledger.objection(proposalOf('1', 'members', peers.slice(0, 21), 1))).toBe('restricted')
+  expect(ledger.findObjection(proposalOf('edge', 'members', peers.slice(1, 21), 1))).toBeUndefined()
+  expect(ledger.findObjection(proposalOf('edge', 'members', peers.slice(1, 22), 1))).toBe('restricted')
+  expect(ledger.findObjection(proposalOf('1', 'members', peers.slice(0, 21), 1))).toBe('restricted')
 })
 
 it('picks long-connected peers as network members, at most one per user and four per address block', () => {
@@ -308,12 +308,12 @@ it('signs for only one of two conflicting offers when a member has two devices w
 it("moves a vote only at its member's request, and never through a new list of members", () => {
   const ledger = newLedger()
   const phone = `${'p'.repeat(21)}A`
-  expect(ledger.objection(proposalOf(ada, `device/${bob}`, phone))).toBe('restricted')
-  expect(ledger.objection(proposalOf(bob, `device/${bob}`, 'not a device'))).toBe('invalid')
+  expect(ledger.findObjection(proposalOf(ada, `device/${bob}`, phone))).toBe('restricted')
+  expect(ledger.findObjection(proposalOf(bob, `device/${bob}`, 'not a device'))).toBe('invalid')
   ledger.append(proposalOf(bob, `device/${bob}`, phone))
   const listOf = (devices: string[]) => ({ ...proposalOf(ada, 'members', [bob, eve], 1), devices })
-  expect(ledger.objection(listOf([ORIGINAL_DEVICE, phone]))).toBe('conflict')
-  expect(ledger.objection(listOf([phone, phone]))).toBeUndefined()
+  expect(ledger.findObjection(listOf([ORIGINAL_DEVICE, phone]))).toBe('conflict')
+  expect(ledger.findObjection(listOf([phone, phone]))).toBeUndefined()
   ledger.append(listOf([phone, phone]))
   expect([ada, bob, eve].map((peer) => ledger.votingDevice(peer))).toEqual([
     undefined,
@@ -331,12 +331,12 @@ it('lets only the proposer withdraw a proposal, which then stays closed even und
     ledger.add(proposal)
   }
 
-  expect(ledger.objection(proposalOf(bob, withdrawalKey(target), null))).toBe('restricted')
+  expect(ledger.findObjection(proposalOf(bob, withdrawalKey(target), null))).toBe('restricted')
   const withdrawal = proposalOf(ada, withdrawalKey(target), null)
   expect(ledger.add(withdrawal)).toEqual({ isAdded: true })
   expect(ledger.append(withdrawal)).toEqual([target])
   ledger.append(proposalOf(ada, 'members', [ada], 1))
-  expect(ledger.objection(target)).toBe('withdrawn')
+  expect(ledger.findObjection(target)).toBe('withdrawn')
 })
 
 it('counts refusals only from members, and once for each member', () => {
@@ -404,6 +404,6 @@ it('does not let a member veto a pending list of members by moving its vote', ()
 
 it('does not let a member use housekeeping to get other keys or values decided without approval', () => {
   const ledger = newLedger()
-  expect(ledger.objection(proposalOf(bob, `device/${bob}/winner`, ORIGINAL_DEVICE))).toBe('invalid')
-  expect(ledger.objection(proposalOf(bob, `withdrawn/${bob}/1`, 'text'))).toBe('invalid')
+  expect(ledger.findObjection(proposalOf(bob, `device/${bob}/winner`, ORIGINAL_DEVICE))).toBe('invalid')
+  expect(ledger.findObjection(proposalOf(bob, `withdrawn/${bob}/1`, 'text'))).toBe('invalid')
 })

@@ -12,7 +12,7 @@ import { encodeCbor } from '../../protocol/core/base/cbor.ts'
 import { NEVER } from '../../protocol/core/base/units.ts'
 import { computeDigest, encodeMessage, type Message } from '../../protocol/dag/crypto/wire.ts'
 import { DagMachine } from '../../protocol/dag/machine.ts'
-import type { Effect, Input } from '../../protocol/dag/types.ts'
+import type { DagEffect, DagInput } from '../../protocol/dag/types.ts'
 import { World as AgreementWorld, type Peer } from '../agreement/simulation/world.ts'
 import { Random } from '../sim/random.ts'
 
@@ -113,7 +113,7 @@ class Device {
     }
   }
 
-  #dispatch(input: Input): void {
+  #dispatch(input: DagInput): void {
     const { queue } = this.#world.agreement
     for (const effect of this.#dag.receive(input, queue.nowMs)) {
       this.#perform(effect)
@@ -131,7 +131,7 @@ class Device {
     }
   }
 
-  #perform(effect: Effect): void {
+  #perform(effect: DagEffect): void {
     if (effect.kind === 'send') {
       this.#send(effect.to as Device, effect.message)
     } else if (effect.kind === 'approve') {

@@ -10,7 +10,7 @@ import { type Apply, type Batch, computeOutcome, copyData } from '../../protocol
 import { computeDigest, type Message, type Vertex } from '../../protocol/dag/crypto/wire.ts'
 import { DagMachine } from '../../protocol/dag/machine.ts'
 import type { Peer } from '../../protocol/dag/requests.ts'
-import type { Effect, Input } from '../../protocol/dag/types.ts'
+import type { DagEffect, DagInput } from '../../protocol/dag/types.ts'
 import { Random } from '../sim/random.ts'
 
 /** The size of a real vertex with a small value. All simulated vertices share these bytes. */
@@ -218,7 +218,7 @@ export class World {
     })
   }
 
-  dispatch(device: Device, input: Input): void {
+  dispatch(device: Device, input: DagInput): void {
     if (device.isOnline) {
       for (const effect of device.machine.receive(input, this.nowMs)) {
         this.#perform(device, effect)
@@ -247,7 +247,7 @@ export class World {
     this.#events.push({ atMs: this.nowMs + delayMs, run })
   }
 
-  #perform(device: Device, effect: Effect): void {
+  #perform(device: Device, effect: DagEffect): void {
     if (effect.kind === 'send') {
       this.send(device, effect.to, effect.message)
     } else if (effect.kind === 'dropped') {

@@ -133,7 +133,7 @@ async function areValidatorVotes(
   return areSignaturesValid(crypto, encodeBallot(epoch.id, ballot), votes)
 }
 
-function ballotOf({ number, round, phase, proposal }: Certificate): Ballot {
+function toBallot({ number, round, phase, proposal }: Certificate): Ballot {
   return { number, round, phase, proposal: proposal.id }
 }
 
@@ -147,7 +147,7 @@ export async function hasQuorum(
   return (
     votes.length === epoch.quorum &&
     isSorted(votes.map(({ signer }) => signer)) &&
-    areValidatorVotes(crypto, epoch, ballotOf(certificate), votes)
+    areValidatorVotes(crypto, epoch, toBallot(certificate), votes)
   )
 }
 
@@ -157,7 +157,7 @@ async function isSignedOffer(
   { founding, epoch }: Ledger,
   offer: Certificate,
 ): Promise<boolean> {
-  const bytes = ballotBytes(founding.id, epoch, ballotOf(offer))
+  const bytes = ballotBytes(founding.id, epoch, toBallot(offer))
   return (
     offer.votes.length === 1 &&
     (await areSignaturesValid(crypto, bytes, offer.votes)) &&

@@ -30,10 +30,7 @@ export const KEY_AND_SIGNATURE_BYTES = SIZES.signaturePublicKey + SIZES.signatur
 const APPROVALS_MAX = 2 * OPEN_PROPOSALS_MAX * VALIDATORS_MAX
 
 /** A proposal before it is signed. */
-export type Draft = Pick<
-  SignedProposal,
-  'agreement' | 'timeMs' | 'seen' | 'key' | 'value' | 'validators' | 'devices'
->
+export type Draft = Omit<SignedProposal, 'id' | 'proposer' | 'bytes'>
 
 const ID = t.base64url(SIZES.hash)
 const DRAFT_FIELDS = t.record({

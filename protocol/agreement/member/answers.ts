@@ -7,7 +7,7 @@ import type { SignedProposal } from '../types.ts'
 /**
  * The voting members who have approved a proposal, who have refused it, and who have done neither.
  */
-export type AnswerCounts = Record<'yes' | 'no' | 'missing', string[]>
+export type AnswerCounts = { yes: string[]; no: string[]; missing: string[] }
 
 export class Answers {
   readonly #ledger: Ledger

@@ -158,7 +158,7 @@ export class CatchUp {
       return
     }
 
-    // Because of those gaps, a decision's number is not its index in our list. But the missed
+    // After a checkpoint, a decision's number is not its index in our list. But the missed
     // decisions are the newest ones, so they are at the end.
     const missed = this.#decisions.slice(-missedCount)
 

@@ -12,7 +12,7 @@
 
 import { NEVER } from '../../core/base/units.ts'
 import { LEADER_TIMEOUT_MS } from '../limits.ts'
-import { type Certificate, EDGE, VALIDATORS } from '../types.ts'
+import { type Certificate, EDGE, EDGE_ROUND, VALIDATORS } from '../types.ts'
 import type { MemberContext, Send } from './types.ts'
 
 /** Number of members with which we gossip or compare offers at a time. */
@@ -91,7 +91,7 @@ export class EdgeWatch {
 
   /** Keeps an offer only if it is the edge's offer for the decision in progress. */
   #remember(offer: Certificate): void {
-    const isSignedByEdge = offer.round === 0
+    const isSignedByEdge = offer.round === EDGE_ROUND
     if (isSignedByEdge && offer.number === this.#context.ledger.nextNumber) {
       this.#currentOffer = offer
     }

@@ -28,7 +28,7 @@ import { type AnswerCounts, Answers } from './answers.ts'
 import { CatchUp } from './catch-up.ts'
 import { EdgeWatch } from './edge-watch.ts'
 import { ProgressTimer } from './progress-timer.ts'
-import { TwoPhase } from './two-phase.ts'
+import { type Progress, TwoPhase } from './two-phase.ts'
 import type { MemberContext, MemberEffect, MemberInput, Send, VotingRecord } from './types.ts'
 
 /**
@@ -36,9 +36,6 @@ import type { MemberContext, MemberEffect, MemberInput, Send, VotingRecord } fro
  * late.
  */
 const EDGE_GRACE_MS = 1_000
-
-/** A snapshot of how far the voting on one decision has come. */
-type Progress = TwoPhase['progress']
 
 /** What a tab starts with when it becomes responsible for voting. */
 interface VotingTab {
@@ -156,7 +153,7 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Member
   // ---- proposals and answers --------------------------------------------------------------------
 
   #propose(proposal: SignedProposal, nowMs: number): void {
-    const objection = this.ledger.objection(proposal)
+    const objection = this.ledger.findObjection(proposal)
     if (objection !== undefined) {
       return this.emit({ kind: 'proposalLost', proposal, objection })
     }
@@ -176,7 +173,7 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Member
       this.#route = 'direct'
 
       if (this.approved.size > 0) {
-        this.#updatePeers(VALIDATORS)
+        this.#announceProgress(VALIDATORS)
       }
     }
 
@@ -221,7 +218,7 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Member
     this.approved.add(id)
     this.#sendStatus(EDGE)
     if (this.#route === 'direct') {
-      this.#updatePeers(VALIDATORS)
+      this.#announceProgress(VALIDATORS)
     }
   }
 
@@ -339,7 +336,7 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Member
     // Enough validators want a new leader that we have joined them, so we tell the others.
     if (after.requestedRound > before.requestedRound) {
       this.#route = 'direct'
-      this.#updatePeers(VALIDATORS)
+      this.#announceProgress(VALIDATORS)
     }
 
     this.#adjustTimeout(before, after, message, nowMs)
@@ -381,7 +378,7 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Member
     this.approved.delete(certificate.proposal.id)
 
     for (const proposal of invalidated) {
-      const objection = ledger.objection(proposal) as Objection
+      const objection = ledger.findObjection(proposal) as Objection
       this.approved.delete(proposal.id)
       this.emit({ kind: 'proposalLost', proposal, objection })
     }
@@ -439,7 +436,7 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Member
    * Tells peers which decision we are working on, so that those who are ahead help us. A tab that
    * only follows has no status, and asks them for later decisions instead.
    */
-  #updatePeers(to: string): void {
+  #announceProgress(to: string): void {
     if (this.#voting === undefined) {
       this.#catchUp.requestFrom(to)
     } else {
@@ -506,7 +503,7 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Member
       }
     }
 
-    this.#updatePeers(VALIDATORS)
+    this.#announceProgress(VALIDATORS)
   }
 
   // ---- the edge ---------------------------------------------------------------------------------
@@ -541,7 +538,7 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Member
    */
   #gossip(): void {
     for (const peer of this.#edgeWatch.beginGossip()) {
-      this.#updatePeers(peer)
+      this.#announceProgress(peer)
     }
 
     if (this.#timer.hasTimedOut) {

@@ -2,7 +2,7 @@
 // the *validators*, vote. Each decision sets the value of a key. All handles for one room share it.
 //
 // This class connects the parts. It passes the messages from the edge (edge-connection.ts) and from
-// peers to `RunningMember` (member.ts), which votes, and turns that one's reports into events.
+// peers to `RunningMember` (member.ts), which votes, and turns its reports into events.
 // proposals.ts submits our proposals, and approvals.ts answers those of other members.
 
 import { encodeMessage } from '../../protocol/agreement/crypto/wire.ts'
@@ -14,10 +14,11 @@ import { fromBase64url, toBase64url } from '../../protocol/core/base/encoding.ts
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { DEFAULT_TIMEOUT_MS } from '../../protocol/core/base/timeouts.ts'
 import { SIZES } from '../../protocol/core/crypto/suite.ts'
-import type { Endpoint, FeatureHost, Handle, OpenHandle, Resource } from '../core/index.ts'
+import type { Endpoint, FeatureHost, OpenHandle, Resource } from '../core/index.ts'
 import { getLinks, lockLostError } from '../core/internals.ts'
-import { accessByHandle, Claims, createAccess } from './access.ts'
-import type { Agreement, AgreementEvents, AgreementOptions, Decision } from './api.ts'
+import { createAccess, registerAccess } from './access.ts'
+import { Claims } from './claims.ts'
+import type { AgreementEvents, AgreementOptions, Decision } from './api.ts'
 import { ApprovalRequests } from './approvals.ts'
 import { toDecision, toPublicProposal } from './decisions.ts'
 import { EdgeConnection } from './edge-connection.ts'
@@ -25,13 +26,13 @@ import { conflictingOffersError, fullError, haltedError, openTimeoutError } from
 import { differentAgreementError, hasExpectedFounders } from './founding.ts'
 import { isFeatureKey } from './keys.ts'
 import { type MemberReport, RunningMember } from './member.ts'
-import { isThisDevice } from './members.ts'
-import { createMethods } from './methods.ts'
+import { isThisDevice } from './device-names.ts'
+import { type AgreementMethods, createMethods } from './methods.ts'
 import { Proposals } from './proposals.ts'
 import { getRouter } from './router.ts'
 import { endpointsWithSendRight, type Scope } from './scope.ts'
 
-export class OpenAgreement {
+export class SharedAgreement {
   readonly #host: FeatureHost
   /** The room or network that the agreement belongs to. */
   readonly #scope: Scope
@@ -62,7 +63,7 @@ export class OpenAgreement {
     scope: Scope,
     options: AgreementOptions,
     resource: Resource<AgreementEvents>,
-  ): Promise<OpenAgreement> {
+  ): Promise<SharedAgreement> {
     resource.closed.throwIfAborted()
 
     // The router passes messages from peers, and changes of links, to each open agreement.
@@ -74,7 +75,7 @@ export class OpenAgreement {
     const founding = await edge.open()
     resource.closed.throwIfAborted()
 
-    const agreement = new OpenAgreement(host, scope, resource, edge, founding)
+    const agreement = new SharedAgreement(host, scope, resource, edge, founding)
     router.add(agreement, resource.closed)
     await agreement.#caughtUp.promise
 
@@ -96,7 +97,7 @@ export class OpenAgreement {
 
     const member = this.#createMember(founding)
     this.#localMember = member
-    this.#ledger = member.machine.ledger
+    this.#ledger = member.ledger
     this.#proposals = new Proposals(host, member)
     this.#approvals = new ApprovalRequests(member)
     this.#claims = new Claims(member)
@@ -111,12 +112,13 @@ export class OpenAgreement {
   }
 
   /**
-   * Returns the methods of one handle. Throws unless this is the agreement that the caller expects.
+   * Starts to use a new handle's `approve` function, and resolves to the handle's methods. Rejects
+   * unless this is the agreement that the options describe.
    */
-  async createApi(
-    options: AgreementOptions,
+  async addHandle(
     handle: OpenHandle<AgreementEvents>,
-  ): Promise<Omit<Agreement, keyof Handle>> {
+    options: AgreementOptions,
+  ): Promise<AgreementMethods> {
     const { founding } = this.#ledger
     const hasExpectedId = options.id === undefined || options.id === founding.id
     if (!hasExpectedId || !(await hasExpectedFounders(this.#host, founding, options))) {
@@ -125,7 +127,7 @@ export class OpenAgreement {
 
     this.#approvals.addHandle(handle, options.approve)
 
-    const api = createMethods(this.#host, handle, {
+    const methods = createMethods(this.#host, handle, {
       scope: this.#scope,
       localMember: this.#localMember,
       proposals: this.#proposals,
@@ -133,11 +135,14 @@ export class OpenAgreement {
       missingValidators: () => this.#missingValidators,
     })
 
-    // The application may pass `api` to another feature, which then looks up our internals by it.
-    const parts = { member: this.#localMember, proposals: this.#proposals, claims: this.#claims }
-    accessByHandle.set(api, createAccess(this.#host, this.#scope, parts))
+    const access = createAccess(this.#host, this.#scope, {
+      member: this.#localMember,
+      proposals: this.#proposals,
+      claims: this.#claims,
+    })
+    registerAccess(methods, access)
 
-    return api
+    return methods
   }
 
   #stop(): Promise<void> {
@@ -280,8 +285,9 @@ export class OpenAgreement {
       }
 
       case 'decided': {
-        const { decisions } = this.#localMember.machine
-        return this.#applyDecision(toDecision(this.#ledger.founding, decisions, report.certificate))
+        const { certificates } = this.#localMember
+        const decision = toDecision(this.#ledger.founding, certificates, report.certificate)
+        return this.#applyDecision(decision)
       }
     }
   }
