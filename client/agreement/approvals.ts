@@ -59,7 +59,11 @@ export class ApprovalRequests {
       return
     }
 
-    const request: ApprovalRequest = { proposal, controller: new AbortController(), isAnswered: false }
+    const request: ApprovalRequest = {
+      proposal,
+      controller: new AbortController(),
+      isAnswered: false,
+    }
     const { signal } = request.controller
     this.#requests.set(proposal.id, request)
 

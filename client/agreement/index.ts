@@ -23,8 +23,8 @@ import type { Agreement, AgreementEvents, AgreementOptions, VerifiedDecision } f
 import { toPublicProposal } from './decisions.ts'
 import { checkMembership, checkValidatorCount } from './members.ts'
 import type { AgreementMethods } from './methods.ts'
-import { SharedAgreement } from './shared-agreement.ts'
 import { createRoomScope, joinNetworkScope, type Scope } from './scope.ts'
+import { SharedAgreement } from './shared-agreement.ts'
 
 export { type AgreementAccess, getAgreementAccess } from './access.ts'
 export type {
@@ -87,7 +87,11 @@ export async function openAgreement<Value = unknown>(
  * The agreement's state depends on which members are present. In a large room we have no link to
  * most of them, so only the room's events tell us.
  */
-function followRoom(agreement: SharedAgreement, room: AnyRoom, handle: OpenHandle<AgreementEvents>): void {
+function followRoom(
+  agreement: SharedAgreement,
+  room: AnyRoom,
+  handle: OpenHandle<AgreementEvents>,
+): void {
   handle.addCleanup(room.on('join', () => agreement.updateState()))
   handle.addCleanup(room.on('leave', () => agreement.updateState()))
 }

@@ -98,7 +98,12 @@ function createProposingMethods(
       // before the asynchronous lookups, so that if another member list is decided meanwhile, ours
       // is refused as a conflict instead of overwriting it.
       const seen = ledger.lastNumber
-      const resolved = await resolveMembership(host, { members, validators }, scope.endpoints(), ledger)
+      const resolved = await resolveMembership(
+        host,
+        { members, validators },
+        scope.endpoints(),
+        ledger,
+      )
       const content = {
         key: 'members',
         value: resolved.members,

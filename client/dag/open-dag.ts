@@ -81,7 +81,11 @@ function checkArguments(name: string, options: DagOptions): void {
  * for every handle, because each may have been opened with a different `agreement` object, and any
  * of those may close first.
  */
-function followAgreement(dag: SharedDag, agreement: Agreement, handle: OpenHandle<DagEvents>): void {
+function followAgreement(
+  dag: SharedDag,
+  agreement: Agreement,
+  handle: OpenHandle<DagEvents>,
+): void {
   const onDecision = ({ key }: { key: string }) => {
     if (changesMembership(key)) {
       dag.updateMembers()

@@ -1,5 +1,5 @@
-// Keeps the state of a DAG on this device, for shared-dag.ts. A *batch* is the set of signed changes
-// that one decision makes final, and a *checkpoint* is the state that results from it.
+// Keeps the state of a DAG on this device, for shared-dag.ts. A *batch* is the set of signed
+// changes that one decision makes final, and a *checkpoint* is the state that results from it.
 //
 // We store the newest checkpoint, and the batches that we have approved since then. Writes happen
 // in order, in the background.

@@ -44,7 +44,12 @@ import { BanForwarder, type Rooms } from './ban-forwarder.ts'
 import { FramePacer } from './frame-pacer.ts'
 import { LogStore } from './log-store.ts'
 import { type ConnectedPeer, NetworkMembers } from './network-members.ts'
-import { type PeerAttachment, identifyPeer, PLEASE_RECONNECT, tryAdmitSocket } from './socket-admission.ts'
+import {
+  identifyPeer,
+  type PeerAttachment,
+  PLEASE_RECONNECT,
+  tryAdmitSocket,
+} from './socket-admission.ts'
 import { StoredLog } from './stored-log.ts'
 
 /**

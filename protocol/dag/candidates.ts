@@ -3,7 +3,7 @@
 // *outcome* adds the resulting state. We keep all candidates until the decision, because the voters
 // may have locked on to any one of them, and could then decide no other.
 
-import { type Apply, computeOutcome, type BatchOutcome } from './batch.ts'
+import { type Apply, type BatchOutcome, computeOutcome } from './batch.ts'
 import type { Checkpoint, Vertex } from './crypto/wire.ts'
 import type { FindVertex, Pool } from './pool.ts'
 import type { BatchSummary } from './types.ts'

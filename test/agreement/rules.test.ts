@@ -89,7 +89,9 @@ it("lets only the edge propose a network's members, and change at most a tenth o
   const peers = Array.from({ length: 30 }, (_, at) => `${at}`)
   ledger.append(proposalOf('edge', 'members', peers.slice(0, 20)))
   expect(ledger.findObjection(proposalOf('edge', 'members', peers.slice(1, 21), 1))).toBeUndefined()
-  expect(ledger.findObjection(proposalOf('edge', 'members', peers.slice(1, 22), 1))).toBe('restricted')
+  expect(ledger.findObjection(proposalOf('edge', 'members', peers.slice(1, 22), 1))).toBe(
+    'restricted',
+  )
   expect(ledger.findObjection(proposalOf('1', 'members', peers.slice(0, 21), 1))).toBe('restricted')
 })
 
@@ -404,6 +406,8 @@ it('does not let a member veto a pending list of members by moving its vote', ()
 
 it('does not let a member use housekeeping to get other keys or values decided without approval', () => {
   const ledger = newLedger()
-  expect(ledger.findObjection(proposalOf(bob, `device/${bob}/winner`, ORIGINAL_DEVICE))).toBe('invalid')
+  expect(ledger.findObjection(proposalOf(bob, `device/${bob}/winner`, ORIGINAL_DEVICE))).toBe(
+    'invalid',
+  )
   expect(ledger.findObjection(proposalOf(bob, `withdrawn/${bob}/1`, 'text'))).toBe('invalid')
 })
