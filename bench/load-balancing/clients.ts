@@ -7,7 +7,7 @@ import {
   LOAD_FACTOR_MAX,
   type Strategy,
   type Target,
-} from '../../protocol/core/edge/balancing-strategies.ts'
+} from '../../protocol/dht/balancing-strategies.ts'
 import type { Region } from '../../protocol/core/edge/regions.ts'
 import { peopleIn, seededLatency, seededRegion } from '../../test/sim/latency.ts'
 import { Random } from '../../test/sim/random.ts'

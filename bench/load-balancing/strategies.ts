@@ -7,7 +7,7 @@ import {
   pickWeighted,
   type Strategy,
   type Target,
-} from '../../protocol/core/edge/balancing-strategies.ts'
+} from '../../protocol/dht/balancing-strategies.ts'
 import { relayScore } from '../../protocol/core/edge/relay-score.ts'
 
 export const STRATEGIES = { ...PRODUCT_STRATEGIES, 'power-of-two': powerOfTwo }

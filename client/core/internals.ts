@@ -63,7 +63,7 @@ export { type Handling, UNACKNOWLEDGED } from './link/handling.ts'
 // The details of talking to an edge.
 export type { EdgeClock } from './edge/edge-clock.ts'
 export { parseEdgeError } from '../../protocol/core/edge/error-response.ts'
-export { edgeUrl } from './edge/discovered-edges.ts'
+export { normalizeEdgeUrl } from './edge/discovered-edges.ts'
 export type { FeatureSocketOptions } from './edge/feature-socket.ts'
 export { solve, solveChallenge } from './edge/proof-of-work.ts'
 

@@ -5,7 +5,7 @@
 // repeated.
 
 import { WaypostError } from '../../protocol/core/base/errors.ts'
-import { type BalancerStrategy, STRATEGIES } from '../../protocol/core/edge/balancing-strategies.ts'
+import { type BalancerStrategy, STRATEGIES } from '../../protocol/dht/balancing-strategies.ts'
 import { isRegion, type Region } from '../../protocol/core/edge/regions.ts'
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import {

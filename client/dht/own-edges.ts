@@ -2,7 +2,7 @@
 
 import { OWN_EDGES_MAX } from '../../protocol/core/failover/limits.ts'
 import type { FeatureHost } from '../core/index.ts'
-import { edgeUrl, getEdges } from '../core/internals.ts'
+import { normalizeEdgeUrl, getEdges } from '../core/internals.ts'
 
 /**
  * Returns the edges at which other peers can reach this client. An edge whose URL has a path is
@@ -11,7 +11,7 @@ import { edgeUrl, getEdges } from '../core/internals.ts'
 export function ownEdges(host: FeatureHost): readonly string[] {
   const edges = [host.edge, ...getEdges(host).configured]
   const urls = new Set(edges.map(({ url }) => url.href))
-  const origins = [...urls].filter((url) => edgeUrl(url, false) === url)
+  const origins = [...urls].filter((url) => normalizeEdgeUrl(url, false) === url)
 
   return origins.slice(0, OWN_EDGES_MAX)
 }

@@ -10,7 +10,7 @@ import {
   REFERRED_EDGES_STORED_MAX,
 } from '../../protocol/core/failover/limits.ts'
 import { type FeatureHost, wallClockMs } from '../core/index.ts'
-import { edgeUrl, getEdges } from '../core/internals.ts'
+import { normalizeEdgeUrl, getEdges } from '../core/internals.ts'
 
 const STORAGE_KEY = 'referred edges'
 
@@ -20,7 +20,7 @@ const STORAGE_KEY = 'referred edges'
  */
 export function referredUrl({ edge }: FeatureHost, text: unknown): string | undefined {
   const requiresHttps = edge.url.protocol === 'https:'
-  return edgeUrl(text, requiresHttps)
+  return normalizeEdgeUrl(text, requiresHttps)
 }
 
 /** Resolves to the stored edges, except for entries that are damaged or too old. */

@@ -26,7 +26,7 @@ import { networkOfRoom, roomObjectName } from '../../protocol/core/base/names.ts
 import { SerialQueue } from '../../protocol/core/base/promises.ts'
 import { KIB, MIB, NO_BYTES } from '../../protocol/core/base/units.ts'
 import { Budget } from '../../protocol/core/edge/budget/budget.ts'
-import { payerOf } from '../../protocol/core/edge/budget/payer.ts'
+import { fromStoredPayer } from '../../protocol/core/edge/budget/payer.ts'
 import { findQuotaProblem } from '../../protocol/core/edge/budget/quota.ts'
 import type { ServiceEnv } from '../../protocol/core/edge/service-object.ts'
 import { fixedLimits } from '../../protocol/core/edge/settings/fixed-limits.ts'
@@ -111,7 +111,7 @@ export class AgreementLog extends SocketObject<LogSettings> {
   protected async accept(upgrade: Upgrade): Promise<Refusal | undefined> {
     // The first caller pays for the storage that a new agreement needs.
     if (this.#store.isEmpty) {
-      await this.#budget.pay(payerOf(upgrade.caller), NEW_AGREEMENT_COST)
+      await this.#budget.pay(fromStoredPayer(upgrade.caller), NEW_AGREEMENT_COST)
     }
 
     return this.#enqueue(async (log) => {
@@ -265,7 +265,7 @@ export class AgreementLog extends SocketObject<LogSettings> {
     }
 
     const numberBefore = log.ledger.nextNumber
-    const outcome = await log.receive(peer, bytes, payerOf(this.sockets.tagsOf(socket)))
+    const outcome = await log.receive(peer, bytes, fromStoredPayer(this.sockets.tagsOf(socket)))
     if (outcome.kind === 'invalid') {
       return this.sockets.close(socket, 'malformed')
     }
@@ -293,7 +293,7 @@ export class AgreementLog extends SocketObject<LogSettings> {
       return this.sockets.close(socket, 'not-allowed')
     }
 
-    const isFounded = await log.receiveFounding(peer, bytes, payerOf(this.sockets.tagsOf(socket)))
+    const isFounded = await log.receiveFounding(peer, bytes, fromStoredPayer(this.sockets.tagsOf(socket)))
     if (!isFounded) {
       return this.sockets.close(socket, 'malformed')
     }

@@ -25,7 +25,7 @@ import {
   parseObjectName,
 } from '../../protocol/attachments/service.ts'
 import { type Amount, NOTHING } from '../../protocol/core/edge/budget/machine.ts'
-import { accountOf, payerOf, type StoredPayer } from '../../protocol/core/edge/budget/payer.ts'
+import { toStoredPayer, fromStoredPayer, type StoredPayer } from '../../protocol/core/edge/budget/payer.ts'
 import { markStored } from '../core/storage-events.ts'
 
 const TOTALS_KEY = 'totals'
@@ -90,7 +90,7 @@ export class AttachmentBudget implements AttachmentBudgetService {
     const { kv } = this.#storage
     const record = kv.get<ChargeRecord>(CHARGES_PREFIX + objectName)
     if (record !== undefined) {
-      kv.put(TOTALS_KEY, addStored(this.#totals, payerOf(record), -record.charged.bytes))
+      kv.put(TOTALS_KEY, addStored(this.#totals, fromStoredPayer(record), -record.charged.bytes))
       kv.delete(CHARGES_PREFIX + objectName)
     }
   }
@@ -118,7 +118,7 @@ export class AttachmentBudget implements AttachmentBudgetService {
     const { index, fileBytes, userId, payer, senderBytes } = chunk
     const nowMs = Date.now()
     const newRecord = {
-      payer: accountOf(payer),
+      ...toStoredPayer(payer),
       userId,
       size: fileBytes,
       uploadedAtMs: nowMs,
@@ -136,7 +136,7 @@ export class AttachmentBudget implements AttachmentBudgetService {
     const chunkCost = minus(totalWithChunk, record.charged)
     const unpaidCostOfFile = minus(uploadCost(fileBytes), record.charged)
     const upload = {
-      payer: payerOf(record),
+      payer: fromStoredPayer(record),
       cost: chunkCost,
       remaining: unpaidCostOfFile,
       senderBytes,

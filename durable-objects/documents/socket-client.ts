@@ -7,7 +7,7 @@ import { networkOfRoom } from '../../protocol/core/base/names.ts'
 import { NO_BYTES } from '../../protocol/core/base/units.ts'
 import type { Budget } from '../../protocol/core/edge/budget/budget.ts'
 import { ASSUMED_LIFETIME_DAYS } from '../../protocol/core/edge/budget/limits.ts'
-import { payerOf, withReserve } from '../../protocol/core/edge/budget/payer.ts'
+import { fromStoredPayer, withReserve } from '../../protocol/core/edge/budget/payer.ts'
 import type { ServiceEnv } from '../../protocol/core/edge/service-object.ts'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import type { Sender } from '../../protocol/documents/frames.ts'
@@ -61,7 +61,7 @@ export function createSocketClient(
  * have no expiry date, so we charge for an assumed lifetime.
  */
 function budgetOf({ ctx, sockets, budget }: SocketHost, socket: WebSocket): StorageBudget {
-  const payer = () => payerOf(sockets.tagsOf(socket))
+  const payer = () => fromStoredPayer(sockets.tagsOf(socket))
 
   return {
     payer,

@@ -13,7 +13,7 @@ import type { PassSecrets } from '../../protocol/core/admission/pass-secret.ts'
 import { fromBase64url } from '../../protocol/core/base/encoding.ts'
 import { SIZES } from '../../protocol/core/crypto/suite.ts'
 import { Budget } from '../../protocol/core/edge/budget/budget.ts'
-import { type Payer, payerOf } from '../../protocol/core/edge/budget/payer.ts'
+import { type Payer, fromStoredPayer } from '../../protocol/core/edge/budget/payer.ts'
 import type { ServiceEnv } from '../../protocol/core/edge/service-object.ts'
 import { KEEP_ALIVE_MS } from '../../protocol/core/room/server/limits.ts'
 import { WIRE_VERSION } from '../../protocol/core/wire/frame-registry.ts'
@@ -104,7 +104,7 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
       binding: 'MAILBOXES',
       version: ATTACHMENT_VERSION,
       silenceMs: 3 * KEEP_ALIVE_MS,
-      onClose: (socket) => this.#onOwnerLeft(payerOf(this.sockets.tagsOf(socket))),
+      onClose: (socket) => this.#onOwnerLeft(fromStoredPayer(this.sockets.tagsOf(socket))),
     })
     this.#ownerSocket = new OwnerSocket(ctx, this.sockets, {
       deleteEnvelopes: (ids) => this.deleteEnvelopes(ids),
@@ -212,7 +212,7 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
       return BAD_REQUEST
     }
 
-    await this.#createOrKeepAlive(payerOf(upgrade.caller))
+    await this.#createOrKeepAlive(fromStoredPayer(upgrade.caller))
 
     if (!this.sockets.tryAdmit(upgrade.caller)) {
       return BUSY

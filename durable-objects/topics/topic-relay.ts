@@ -14,7 +14,7 @@ import { lazy, SerialQueue } from '../../protocol/core/base/promises.ts'
 import { FULL_BUCKET } from '../../protocol/core/base/token-bucket.ts'
 import { nativeEd25519 } from '../../protocol/core/crypto/ed25519.ts'
 import { UNATTRIBUTED_PAYER } from '../../protocol/core/edge/budget/limits.ts'
-import { payerOf } from '../../protocol/core/edge/budget/payer.ts'
+import { fromStoredPayer } from '../../protocol/core/edge/budget/payer.ts'
 import { fixedLimits } from '../../protocol/core/edge/settings/fixed-limits.ts'
 import { DENIED } from '../../protocol/core/wire/frame-registry.ts'
 import {
@@ -302,7 +302,7 @@ export class TopicRelay extends SocketObject<Settings> {
 
   #reportMetrics(input: RelayInput<WebSocket>, nowMs: number): void {
     const payer =
-      'socket' in input ? payerOf(this.sockets.tagsOf(input.socket)) : UNATTRIBUTED_PAYER
+      'socket' in input ? fromStoredPayer(this.sockets.tagsOf(input.socket)) : UNATTRIBUTED_PAYER
     const isActivity = input.kind !== 'frame' || !isSweep(input.frame)
     if (isActivity) {
       this.#reporter?.observe(this.#machine, payer, nowMs)

@@ -14,7 +14,7 @@ import {
   STRATEGIES,
   type Strategy,
   type Target,
-} from '../core/edge/balancing-strategies.ts'
+} from './balancing-strategies.ts'
 import { type BreakerCall, CircuitBreaker } from '../core/edge/circuit-breaker/circuit-breaker.ts'
 import type { Region } from '../core/edge/regions.ts'
 

@@ -16,7 +16,7 @@ import {
   parsePathInfo,
   parseTurnServers,
 } from '../../protocol/core/edge/bootstrap.ts'
-import { parseEdges } from '../../protocol/core/edge/settings/filter-lists.ts'
+import { parseEdges } from '../../protocol/core/edge/settings/edge-list.ts'
 import { parseTraceparent } from '../../protocol/core/edge/trace/trace-context.ts'
 import { decodeEvent } from '../../protocol/core/edge/tunnel/events.ts'
 import { unpackDatagram } from '../../protocol/core/link/datagrams.ts'
@@ -64,7 +64,7 @@ export const decoders: Decoders = {
     parseAttemptInfo: ofJson(parseAttemptInfo),
   },
   'protocol/core/channels/messages.ts': { decodeMessage, readFlags, readSentAtMs },
-  'protocol/core/edge/settings/filter-lists.ts': { parseEdges: ofJson(parseEdges) },
+  'protocol/core/edge/settings/edge-list.ts': { parseEdges: ofJson(parseEdges) },
   'protocol/core/edge/trace/trace-context.ts': { parseTraceparent: ofText(parseTraceparent) },
   'protocol/core/edge/tunnel/events.ts': { decodeEvent: ofText(decodeEvent) },
   'protocol/core/room/key/frames.ts': { readFrame, unpad },

@@ -1,7 +1,7 @@
 // The load balancer's decisions: its five strategies, failover and circuit breakers.
 
 import { describe, expect, it } from 'vitest'
-import type { BalancerStrategy } from '../../protocol/core/edge/balancing-strategies.ts'
+import type { BalancerStrategy } from '../../protocol/dht/balancing-strategies.ts'
 import {
   type Attempt,
   type BalancedRequest,

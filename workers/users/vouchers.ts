@@ -2,7 +2,7 @@
 // whose identity has existed for a while, the *sponsor*, can get a voucher that spares the newcomer
 // this work. protocol/users/vouchers.ts explains their quota.
 
-import { accountOf } from '../../protocol/core/edge/budget/payer.ts'
+import { isAccount } from '../../protocol/core/edge/budget/payer.ts'
 import { fixedLimits } from '../../protocol/core/edge/settings/fixed-limits.ts'
 import { readSettings } from '../../protocol/core/edge/settings/setting-types.ts'
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
@@ -48,7 +48,8 @@ export async function vouch(c: EdgeContext): Promise<Response> {
  */
 async function tryCountVoucher(c: EdgeContext, sponsor: PeerId, quota: number): Promise<boolean> {
   // A local request, as in development, has no account.
-  const payer = accountOf(await getPayer(c)) ?? sponsor
+  const callerPayer = await getPayer(c)
+  const payer = isAccount(callerPayer) ? callerPayer : sponsor
   const quotaHolders = [sponsor, `payer ${payer}`]
   const count = () => getUserShard(c, 'vouchers').tryCountVoucher(quotaHolders, quota)
 

@@ -11,7 +11,7 @@ import { isTemporaryError } from './socket-error.ts'
 import type { TunnelTransport } from './tunnel-transport.ts'
 
 /** The part of the class `Edge` that a diagnosis uses. */
-interface Edge extends RequestTarget {
+interface DiagnosedEdge extends RequestTarget {
   /** True if this URL has behaved like a Waypost edge before. */
   readonly isKnown: boolean
   /** Carries the sockets' traffic over HTTP. `diagnose` sets it while WebSockets are blocked. */
@@ -49,7 +49,7 @@ const loadTunnel = () => loadCode(() => import('./tunnel-transport.ts'))
  * Probes an edge that has not accepted a socket. If the server cannot serve this client, further
  * attempts are stopped. If only WebSockets fail, the client switches to HTTP.
  */
-export async function diagnose(edge: Edge, failure: SocketFailure): Promise<void> {
+export async function diagnose(edge: DiagnosedEdge, failure: SocketFailure): Promise<void> {
   if (!edge.isKnown) {
     await checkIsCompatibleEdge(edge)
   }
@@ -77,7 +77,7 @@ export async function diagnose(edge: Edge, failure: SocketFailure): Promise<void
 }
 
 /** Requests the server's description, and stops further attempts if a retry would not help. */
-async function checkIsCompatibleEdge(edge: Edge): Promise<void> {
+async function checkIsCompatibleEdge(edge: DiagnosedEdge): Promise<void> {
   try {
     await edge.fetchInfo()
   } catch (error) {
@@ -99,7 +99,7 @@ async function checkIsCompatibleEdge(edge: Edge): Promise<void> {
  * WebSockets after failed ones (RFC 6455, section 7.2.3), and run only one handshake with a host at
  * a time (section 4.1).
  */
-async function blocksWebSockets(edge: Edge): Promise<boolean> {
+async function blocksWebSockets(edge: DiagnosedEdge): Promise<boolean> {
   // Any probe may set this at any time, even while we are waiting for a later one.
   let hasAnswered = false
   const probe = async () => {
@@ -120,7 +120,7 @@ async function blocksWebSockets(edge: Edge): Promise<boolean> {
   return !hasAnswered
 }
 
-function answersHttp(edge: Edge): Promise<boolean> {
+function answersHttp(edge: DiagnosedEdge): Promise<boolean> {
   return edge.refreshInfo(AbortSignal.timeout(PROBE_WAIT_MS)).then(
     () => true,
     () => false, // `refreshInfo` has recorded the cause.
@@ -131,7 +131,7 @@ function answersHttp(edge: Edge): Promise<boolean> {
  * Tests whether WebSockets get through, by opening one without credentials. That is cheap, because
  * the Worker refuses such a socket without calling a Durable Object.
  */
-async function answersWebSocket(edge: Edge): Promise<boolean> {
+async function answersWebSocket(edge: DiagnosedEdge): Promise<boolean> {
   const { promise: answer, resolve } = Promise.withResolvers<boolean>()
   let socket: WebSocket | undefined
 

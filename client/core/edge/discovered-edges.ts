@@ -4,7 +4,7 @@
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import { parseJsonBody } from '../../../protocol/core/edge/error-response.ts'
 import {
-  DISCOVERED_EDGES_MAX,
+  ADVERTISED_EDGES_MAX,
   EDGE_URL_LENGTH_MAX,
 } from '../../../protocol/core/failover/limits.ts'
 import type { EdgeClient } from './edge-client.ts'
@@ -13,7 +13,7 @@ import type { RequestTarget } from './plain-request.ts'
 /** Holds the lists of clients with an ephemeral identity, which have no storage. */
 const listsInMemory = new WeakMap<RequestTarget, readonly string[]>()
 
-const storageKeyOf = ({ url, client }: RequestTarget) => `other edges ${url.href} ${client.network}`
+const storageKey = ({ url, client }: RequestTarget) => `other edges ${url.href} ${client.network}`
 
 /**
  * Returns false if the client may contact only edges that the application configured. This matters
@@ -37,14 +37,14 @@ export async function storeAdvertisedEdges(
     return
   }
 
-  const changes = new Map([[storageKeyOf(edge), utf8(JSON.stringify(urls))]])
+  const changes = new Map([[storageKey(edge), utf8(JSON.stringify(urls))]])
   await storage.commit(changes).catch(failures.reporter('storing the list of edges'))
 }
 
 export async function loadAdvertisedEdges(edge: RequestTarget): Promise<readonly string[]> {
   const { storage, failures } = edge.client
   const bytes = await storage
-    ?.get(storageKeyOf(edge))
+    ?.get(storageKey(edge))
     .catch(failures.reporter('reading the list of edges'))
   if (bytes === undefined) {
     return listsInMemory.get(edge) ?? []
@@ -56,31 +56,31 @@ export async function loadAdvertisedEdges(edge: RequestTarget): Promise<readonly
 /** Skips entries that are not the URL of another edge. */
 export function parseAdvertisedEdges(list: unknown, ownUrl: URL): string[] {
   const entries: unknown[] = Array.isArray(list) ? list : []
-  const isSecure = ownUrl.protocol === 'https:'
+  const requiresHttps = ownUrl.protocol === 'https:'
   const urls = new Set<string>()
 
   for (const entry of entries) {
     // A stored list holds strings, whereas an edge sends objects.
     const text = typeof entry === 'string' ? entry : (entry as { url?: unknown } | null)?.url
-    const url = edgeUrl(text, isSecure)
+    const url = normalizeEdgeUrl(text, requiresHttps)
     if (url !== undefined && url !== `${ownUrl.origin}/`) {
       urls.add(url)
     }
   }
 
-  return [...urls].slice(0, DISCOVERED_EDGES_MAX)
+  return [...urls].slice(0, ADVERTISED_EDGES_MAX)
 }
 
 /**
  * Normalizes an edge's URL to its origin and a slash. Returns undefined if the text is not an HTTP
- * or HTTPS URL, or if it uses plain HTTP and `isSecure` is true.
+ * or HTTPS URL, or if it uses plain HTTP and `requiresHttps` is true.
  */
-export function edgeUrl(text: unknown, isSecure: boolean): string | undefined {
+export function normalizeEdgeUrl(text: unknown, requiresHttps: boolean): string | undefined {
   if (typeof text !== 'string' || text.length > EDGE_URL_LENGTH_MAX || !URL.canParse(text)) {
     return undefined
   }
 
   const { protocol, origin } = new URL(text)
-  const isAllowed = protocol === 'https:' || (protocol === 'http:' && !isSecure)
+  const isAllowed = protocol === 'https:' || (protocol === 'http:' && !requiresHttps)
   return isAllowed ? `${origin}/` : undefined
 }

@@ -16,7 +16,7 @@ import { withDeadline } from '../../../protocol/core/base/promises.ts'
 import { HOUR_MS } from '../../../protocol/core/base/units.ts'
 import { type Alarm, nowMs, setAlarm, wallClockMs } from '../base/clock.ts'
 import { watchClock } from '../base/clock-watch.ts'
-import type { Edges } from './edges.ts'
+import type { Edge } from './edge.ts'
 import { isTemporaryError } from './socket-error.ts'
 
 /**
@@ -35,8 +35,14 @@ const FIRST_SYNC_TIMEOUT_MS = 1_000
 const RETRY_BASE_MS = 1_000
 const RETRY_MAX_MS = 30_000
 
+/** The clock asks the edge in use if the application has configured it, and else the first one. */
+interface ClockEdges {
+  readonly configured: readonly Edge[]
+  readonly current: Edge
+}
+
 export class EdgeClock {
-  readonly #edges: Pick<Edges, 'configured' | 'current'>
+  readonly #edges: ClockEdges
   readonly #closed: AbortSignal
   readonly #handlers = new Set<() => void>()
   /** The date at which monotonic time was zero, including the correction. */
@@ -54,7 +60,7 @@ export class EdgeClock {
   #retryAlarm: Alarm | undefined
   #failedRequests = 0
 
-  constructor(edges: Pick<Edges, 'configured' | 'current'>, closed: AbortSignal) {
+  constructor(edges: ClockEdges, closed: AbortSignal) {
     this.#edges = edges
     this.#closed = closed
 

@@ -27,11 +27,11 @@ import type { Edge } from './edge.ts'
 import { followLeaseNotice } from './lease-notice.ts'
 import {
   type AdmissionOptions,
-  backgroundKindOf,
+  getBackgroundKind,
   getCredentials,
   isPermanentFailure,
 } from './socket-admission.ts'
-import { errorForCloseCode } from './socket-error.ts'
+import { errorForCloseCode, type FailedOutcome } from './socket-error.ts'
 import type { TunnelSocket } from './tunnel-socket.ts'
 
 export type EdgeSocketInput =
@@ -100,7 +100,7 @@ export class EdgeSocket {
   constructor(options: EdgeSocketOptions) {
     this.#options = options
     this.edge = options.edge ?? options.edges.current
-    this.#backgroundKind = backgroundKindOf(options)
+    this.#backgroundKind = getBackgroundKind(options)
     this.#unusedEarlyJoin = options.earlyJoin
   }
 
@@ -108,7 +108,7 @@ export class EdgeSocket {
   get cause(): unknown {
     const { client, infoError } = this.edge
     const isAwaitingToken = this.#credentialsRequest !== undefined
-    const tokenError = isAwaitingToken ? client.tokens?.problem(this.#options.room) : undefined
+    const tokenError = isAwaitingToken ? client.tokens?.problem(this.#options.scope) : undefined
     return this.#attemptError ?? tokenError ?? this.#closeError ?? infoError
   }
 
@@ -320,7 +320,7 @@ export class EdgeSocket {
     this.#options.edges.recordOutcome(this.edge, outcome)
   }
 
-  #describeFailure() {
+  #describeFailure(): FailedOutcome {
     const isEdgeSilent = this.#phase === 'opening' || this.#phase === 'abandoned'
 
     // The socket was working. Then the edge stopped answering, or the socket closed.

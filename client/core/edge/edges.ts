@@ -12,7 +12,7 @@ import type { EdgeStatus } from '../base/status-report.ts'
 import { Edge } from './edge.ts'
 import type { EdgeClient } from './edge-client.ts'
 import { loadRequestCode } from './edge-server.ts'
-import type { SocketOutcome } from './socket-error.ts'
+import type { FailedOutcome, SocketOutcome } from './socket-error.ts'
 
 export interface EdgeEvents {
   /** The client has switched to another edge. */
@@ -97,8 +97,7 @@ export class Edges {
 
   /**
    * The client remembers when the application's `token()` callback or an edge has denied the user
-   * access.
-   * This forgets that, so that background work tries again. The user may have signed in since.
+   * access. Call this when the user may have signed in since, so that background work tries again.
    */
   forgetDenials(): void {
     this.client.tokens?.forgetDenials()
@@ -147,7 +146,7 @@ export class Edges {
    * Call this when a socket has failed. It is `refused` or `unanswered` if the edge had not
    * accepted it yet, and otherwise `lost` or `silent`.
    */
-  recordOutcome(edge: Edge, outcome: Exclude<SocketOutcome, 'accepted'>): void {
+  recordOutcome(edge: Edge, outcome: FailedOutcome): void {
     // A socket that had been accepted needs no diagnosis, because it has shown that this is an
     // edge, and that sockets get through.
     if (outcome === 'refused' || outcome === 'unanswered') {

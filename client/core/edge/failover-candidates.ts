@@ -1,20 +1,23 @@
 // The list of edges that failover (failover.ts) chooses from. The failover machine knows each edge
 // by its index in this list, so an entry never moves. It can only be replaced by another edge.
+//
+// An edge is in the list for one of three reasons. It is *configured* if the application has passed
+// it to `connect()`, *advertised* if a configured edge has named it, and *recommended* if a peer
+// has. The machine treats the last two alike, and calls them *discovered*.
 
 import { rendezvousOrder } from '../../../protocol/core/base/rendezvous-hash.ts'
 import {
-  DISCOVERED_EDGES_MAX,
+  ADVERTISED_EDGES_MAX,
   EDGES_MAX,
-  REFERRED_EDGES_TRIED_MAX,
+  RECOMMENDED_EDGES_TRIED_MAX,
 } from '../../../protocol/core/failover/limits.ts'
 import { type FailoverInput, WITHDRAWN_RANK } from '../../../protocol/core/failover/types.ts'
 import { loadAdvertisedEdges } from './discovered-edges.ts'
 import { Edge } from './edge.ts'
 import type { EdgeClient } from './edge-client.ts'
 
-export interface Candidate {
+export interface EdgeCandidate {
   readonly edge: Edge
-  /** The application configures edges, those advertise others, and peers recommend yet more. */
   readonly source: 'configured' | 'advertised' | 'recommended'
 }
 
@@ -25,34 +28,34 @@ const FIRST_RECOMMENDED_RANK = 1_000
 export async function findAdvertised(
   configured: readonly Edge[],
   client: EdgeClient,
-): Promise<Candidate[]> {
+): Promise<EdgeCandidate[]> {
   const storedLists = await Promise.all(configured.map(loadAdvertisedEdges))
   const isConfigured = (url: string) => configured.some((edge) => edge.url.href === url)
   const urls = [...new Set(storedLists.flat())].filter((url) => !isConfigured(url))
 
   // Rendezvous hashing orders the edges by the network's name. All clients that have lost the same
   // edges therefore choose the same replacement, and meet again there.
-  const countMax = Math.min(DISCOVERED_EDGES_MAX, EDGES_MAX - configured.length)
+  const countMax = Math.min(ADVERTISED_EDGES_MAX, EDGES_MAX - configured.length)
   return rendezvousOrder(urls, client.network)
     .slice(0, countMax)
     .map((url) => ({ edge: new Edge(new URL(url), client), source: 'advertised' }))
 }
 
 export class CandidateList {
-  readonly #candidates: Candidate[]
+  readonly #candidates: EdgeCandidate[]
   readonly #notifyMachine: (input: FailoverInput) => void
 
-  constructor(candidates: Candidate[], notifyMachine: (input: FailoverInput) => void) {
+  constructor(candidates: EdgeCandidate[], notifyMachine: (input: FailoverInput) => void) {
     this.#candidates = candidates
     this.#notifyMachine = notifyMachine
   }
 
-  get all(): readonly Candidate[] {
+  get all(): readonly EdgeCandidate[] {
     return this.#candidates
   }
 
   edgeAt(index: number): Edge {
-    return (this.#candidates[index] as Candidate).edge
+    return (this.#candidates[index] as EdgeCandidate).edge
   }
 
   /**
@@ -60,35 +63,52 @@ export class CandidateList {
    * list as withdrawn, until a new one needs its place. The edge in use is never replaced.
    */
   setRecommended(urls: readonly string[], edgeInUse: Edge): void {
-    const hasOtherSource = (url: string) =>
-      this.#candidates.some(({ edge, source }) => edge.url.href === url && source !== 'recommended')
-    const wanted = urls.filter((url) => !hasOtherSource(url)).slice(0, REFERRED_EDGES_TRIED_MAX)
+    const wanted = urls
+      .filter((url) => !this.#isConfiguredOrAdvertised(url))
+      .slice(0, RECOMMENDED_EDGES_TRIED_MAX)
 
     for (const url of wanted) {
-      const isKnown = this.#candidates.some(({ edge }) => edge.url.href === url)
-      const index = isKnown ? undefined : this.#findPlace(wanted, edgeInUse)
-
-      if (index !== undefined) {
-        const edge = new Edge(new URL(url), edgeInUse.client)
-        this.#candidates[index] = { edge, source: 'recommended' }
-        this.#notifyMachine({ kind: 'edgeAdded', edge: index, rank: FIRST_RECOMMENDED_RANK })
+      if (this.#find(url) === undefined) {
+        this.#addIfThereIsRoom(url, wanted, edgeInUse)
       }
     }
 
     this.#rankRecommended(wanted)
   }
 
-  /** Returns the index for a newly recommended edge, or undefined if there is no room for it. */
+  #find(url: string): EdgeCandidate | undefined {
+    return this.#candidates.find(({ edge }) => edge.url.href === url)
+  }
+
+  #isConfiguredOrAdvertised(url: string): boolean {
+    const source = this.#find(url)?.source
+    return source === 'configured' || source === 'advertised'
+  }
+
+  #addIfThereIsRoom(url: string, wanted: readonly string[], edgeInUse: Edge): void {
+    const index = this.#findPlace(wanted, edgeInUse)
+    if (index === undefined) {
+      return
+    }
+
+    const newEdge = new Edge(new URL(url), edgeInUse.client)
+    this.#candidates[index] = { edge: newEdge, source: 'recommended' }
+    this.#notifyMachine({ kind: 'edgeAdded', edge: index, rank: FIRST_RECOMMENDED_RANK })
+  }
+
+  /** Returns the end of the list if it may grow, or else the index of a withdrawn edge, if any. */
   #findPlace(wanted: readonly string[], edgeInUse: Edge): number | undefined {
     const recommended = this.#candidates.filter(({ source }) => source === 'recommended')
-    if (recommended.length < REFERRED_EDGES_TRIED_MAX && this.#candidates.length < EDGES_MAX) {
+    const mayGrow =
+      recommended.length < RECOMMENDED_EDGES_TRIED_MAX && this.#candidates.length < EDGES_MAX
+    if (mayGrow) {
       return this.#candidates.length
     }
 
-    const replaceable = recommended.find(
+    const withdrawn = recommended.find(
       ({ edge }) => edge !== edgeInUse && !wanted.includes(edge.url.href),
     )
-    return replaceable && this.#candidates.indexOf(replaceable)
+    return withdrawn === undefined ? undefined : this.#candidates.indexOf(withdrawn)
   }
 
   #rankRecommended(wanted: readonly string[]): void {

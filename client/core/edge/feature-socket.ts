@@ -98,17 +98,14 @@ export class FeatureSocket {
     const { path, room, scope, leaseHeaders } = options
     const dispatch = (input: Input) => this.#inputs.dispatch(input)
 
-    const needsPass = !room
-    const tokenScope = room ?? scope
-
     this.#options = options
     this.#transport = new EdgeSocket({
       edges,
       edge,
       path,
-      room: tokenScope,
+      scope: room ?? scope,
+      room,
       leaseHeaders,
-      needsPass,
       dispatch,
     })
     this.#machine = this.#createMachine(edges)

@@ -21,7 +21,8 @@ const REQUEST_TIMEOUT_MS = 5_000
 export interface LeasedSocket {
   readonly edge: CredentialedEdge
   readonly path: string
-  readonly room?: string | undefined
+  /** The room, topic or document that the token must cover, if any. */
+  readonly scope: string | undefined
   readonly leaseHeaders?: Record<string, string> | undefined
   /**
    * Aborted when the socket closes, or when the edge confirms this renewal by scheduling the next
@@ -71,7 +72,7 @@ export function scheduleRenewal(leaseId: string, delayMs: number, socket: Leased
 
 async function requestRenewal(
   leaseId: string,
-  { edge, path, room, leaseHeaders = {}, signal }: LeasedSocket,
+  { edge, path, scope, leaseHeaders = {}, signal }: LeasedSocket,
 ): Promise<{ isRefused: boolean }> {
   const url = edge.urlOf(path)
   url.pathname += '/lease'
@@ -81,7 +82,7 @@ async function requestRenewal(
     const response = await fetchFromEdge(edge, url.href, {
       method: 'POST',
       headers: leaseHeaders,
-      room,
+      room: scope,
       signal: AbortSignal.any([signal, AbortSignal.timeout(REQUEST_TIMEOUT_MS)]),
     })
     return { isRefused: (await readDenial(response)) !== undefined }

@@ -8,18 +8,13 @@ import { leaseClockMs } from '../base/clock.ts'
 import { type Auth, callLoginHandler, type LoginAnswer } from './login-handler.ts'
 
 export class LoginGrants {
-  /** The latest grant, without its secrets. It is undefined after an offline start. */
-  latest: LoginGrant | undefined
-  /**
-   * True once a sign-out has begun, unless it has failed. The end of the login is then expected,
-   * and must not close the client before the user's data has been deleted.
-   */
-  isSigningOut = false
   readonly #loginEnd = Promise.withResolvers<WaypostError>()
   readonly #auth: Auth
   readonly #userId: string
   readonly #clientClosed = new AbortController()
+  #latest: LoginGrant | undefined
   #grantedAtMs = 0
+  #isSigningOut = false
   #renewal: Promise<LoginGrant> | undefined
   /** Why the last renewal failed. Cleared by the next grant. */
   #renewalError: WaypostError | undefined
@@ -31,6 +26,15 @@ export class LoginGrants {
     if (firstGrant !== undefined) {
       this.#store(firstGrant)
     }
+  }
+
+  /** The latest grant, without its secrets. It is undefined after an offline start. */
+  get latest(): LoginGrant | undefined {
+    return this.#latest
+  }
+
+  get isSigningOut(): boolean {
+    return this.#isSigningOut
   }
 
   /** Resolves when the client has to close, with the reason. */
@@ -92,9 +96,22 @@ export class LoginGrants {
     return this.#renewal
   }
 
+  /**
+   * Normally the client closes when its login ends. During a sign-out it must stay open, because it
+   * has yet to delete the user's data.
+   */
+  beginSignOut(): void {
+    this.#isSigningOut = true
+  }
+
+  /** Call this if the sign-out has failed. */
+  cancelSignOut(): void {
+    this.#isSigningOut = false
+  }
+
   /** Makes the client close, unless a sign-out is going to do that. */
   reportLoginEnd(error: WaypostError): void {
-    if (!this.isSigningOut) {
+    if (!this.#isSigningOut) {
       this.#loginEnd.resolve(error)
     }
   }
@@ -117,14 +134,14 @@ export class LoginGrants {
     }
   }
 
-  /** The other answers are a word that means that nobody is logged in, and another user's grant. */
+  /** Returns false if nobody is logged in, or if the grant is for another user. */
   #isOwnGrant(answer: LoginAnswer): answer is LoginGrant {
     return typeof answer !== 'string' && answer.userId === this.#userId
   }
 
   /** Keeps the grant without its secrets, so that they do not stay in memory. */
   #store({ secret: _, abandonedSecrets: __, ...grant }: LoginGrant): void {
-    this.latest = grant
+    this.#latest = grant
     this.#grantedAtMs = leaseClockMs()
     this.#renewalError = undefined
   }

@@ -90,26 +90,12 @@ async function readAnswer(pending: Promise<Response>, signal: AbortSignal): Prom
 
   if (status === 403) {
     // The body only adds detail, so the refusal counts even if we cannot read it.
-    const body = (await readJson(response, signal).catch(() => undefined)) as
-      | Partial<LoginRefusal>
-      | undefined
-    const problem = body?.message ?? 'the login handler refused this user'
-    throw new WaypostError('not-allowed', problem, {
-      hint: body?.hint ?? 'Check what your route does before it calls `backend.authorize()`.',
-    })
-  }
-
-  // A browser hides the status of a redirect.
-  const isRedirect = response.type === 'opaqueredirect' || (status >= 300 && status < 400)
-  if (isRedirect) {
-    throw new WaypostError('not-allowed', 'the login handler answered with a redirect', {
-      hint: 'If nobody is logged in, answer 401 instead of redirecting to your login page. Otherwise, give `auth` the final URL.',
-    })
+    const refusal = await readJson(response, signal).catch(() => undefined)
+    throw userRefusedError(refusal as Partial<LoginRefusal> | undefined)
   }
 
   if (!ok) {
-    const hint = status >= 500 ? "Look for the cause in your server's log." : CHECK_ROUTE_HINT
-    throw new WaypostError('edge-unreachable', `the login handler answered ${status}`, { hint })
+    throw unexpectedStatusError(response)
   }
 
   const body = (await readJson(response, signal)) as Partial<LoginGrant> | undefined
@@ -128,6 +114,26 @@ async function readJson(response: Response, signal: AbortSignal): Promise<unknow
   } catch {
     return undefined
   }
+}
+
+function userRefusedError(refusal: Partial<LoginRefusal> | undefined): WaypostError {
+  const problem = refusal?.message ?? 'the login handler refused this user'
+  return new WaypostError('not-allowed', problem, {
+    hint: refusal?.hint ?? 'Check what your route does before it calls `backend.authorize()`.',
+  })
+}
+
+function unexpectedStatusError({ type, status }: Response): WaypostError {
+  // A browser hides the status of a redirect.
+  const isRedirect = type === 'opaqueredirect' || (status >= 300 && status < 400)
+  if (isRedirect) {
+    return new WaypostError('not-allowed', 'the login handler answered with a redirect', {
+      hint: 'If nobody is logged in, answer 401 instead of redirecting to your login page. Otherwise, give `auth` the final URL.',
+    })
+  }
+
+  const hint = status >= 500 ? "Look for the cause in your server's log." : CHECK_ROUTE_HINT
+  return new WaypostError('edge-unreachable', `the login handler answered ${status}`, { hint })
 }
 
 function handlerError(cause: unknown): WaypostError {

@@ -85,8 +85,7 @@ export class LoginSession implements Login {
 
   /** Ends the login. `removeDevice` runs first, while it can still get tokens for the edge. */
   async signOut(removeDevice: () => Promise<unknown>): Promise<void> {
-    // Normally the client closes when its login ends. Now it must first delete the user's data.
-    this.#grants.isSigningOut = true
+    this.#grants.beginSignOut()
 
     try {
       const grant = await this.#requestGrantForSignOut().catch(explainIfUnreachable)
@@ -97,7 +96,7 @@ export class LoginSession implements Login {
         await this.#endLogin()
       }
     } catch (error) {
-      this.#grants.isSigningOut = false
+      this.#grants.cancelSignOut()
       throw error
     }
   }

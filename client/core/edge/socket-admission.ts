@@ -11,10 +11,13 @@ export interface AdmissionOptions {
   readonly edges: Edges
   /** Relative to the edge's URL. */
   readonly path: string
-  /** The room, topic or document that the socket is for, if any. The token must cover it. */
-  readonly room?: string | undefined
-  /** True if we must have a pass before we connect, because this route cannot issue one. */
-  readonly needsPass?: boolean
+  /** The room, topic or document that the token must cover, if any. */
+  readonly scope: string | undefined
+  /**
+   * Set if the socket joins a room or a topic. These routes can issue a pass themselves, which
+   * saves a new client an HTTP request. For any other route, we must have a pass before we connect.
+   */
+  readonly room: string | undefined
   /** The socket's first attempt, if the page began it while this code was still downloading. */
   readonly earlyJoin?: EarlyJoin | undefined
 }
@@ -24,25 +27,21 @@ export function getCredentials(
   options: AdmissionOptions,
   signal: AbortSignal,
 ): Promise<string> {
-  const { room, needsPass, earlyJoin } = options
+  const { scope, room, earlyJoin } = options
   if (earlyJoin?.edge === edge && !earlyJoin.isOver) {
     return earlyJoin.edgeCredentials
   }
 
-  // A room's route can issue a pass itself, which saves a new client an HTTP request. Given `room`,
-  // `credentials` therefore returns a signed request for a pass if we have no pass yet.
-  const passOptions = needsPass ? { signal } : { room, signal }
-  const tokenScope = room
-
   // The token's provider tells a retry from a first attempt by whether it has seen this object
   // before. An early join has used itself as the key, so we keep that one.
   const socketKey = earlyJoin ?? options
-  return edge.credentials(passOptions, tokenScope, socketKey)
+  return edge.credentials({ room, signal }, scope, socketKey)
 }
 
 /** Returns true if another call of `getCredentials` would fail in the same way. */
-export function isPermanentFailure(error: unknown, { edges, room }: AdmissionOptions): boolean {
-  // An unreachable edge or an exhausted quota may recover. Any other error would recur there.
+export function isPermanentFailure(error: unknown, { edges, scope }: AdmissionOptions): boolean {
+  // An unreachable edge or an exhausted quota may recover. Any other error would recur at
+  // the same edge.
   if (isTemporaryError(error)) {
     return false
   }
@@ -50,7 +49,7 @@ export function isPermanentFailure(error: unknown, { edges, room }: AdmissionOpt
   // Another edge may still admit us, unless the application itself has refused us a token. In that
   // case, the error is the very one that the token's provider has recorded as its `problem`.
   const hasOtherEdges = edges.status !== undefined // A client with a single edge has no `status`.
-  const isRefusedByApplication = error === edges.client.tokens?.problem(room)
+  const isRefusedByApplication = error === edges.client.tokens?.problem(scope)
   return !hasOtherEdges || isRefusedByApplication
 }
 
@@ -59,11 +58,11 @@ export function isPermanentFailure(error: unknown, { edges, room }: AdmissionOpt
  * kind fail without trying. This returns that kind, or undefined for the application's own rooms
  * and topics, which always get to try.
  */
-export function backgroundKindOf({ path, room }: AdmissionOptions): string | undefined {
-  if (room === undefined) {
+export function getBackgroundKind({ path, scope }: AdmissionOptions): string | undefined {
+  if (scope === undefined) {
     return path
   }
 
   // The names of one feature's rooms all begin with `waypost/FEATURE`.
-  return isReservedName(room) ? room.split('/', 2).join('/') : undefined
+  return isReservedName(scope) ? scope.split('/', 2).join('/') : undefined
 }

@@ -6,8 +6,10 @@ import { refusalError } from '../../../protocol/core/edge/refusal-error.ts'
 import type { EndReason } from '../../../protocol/core/room/client/machine.ts'
 import { CLOSE_CODE_BASE, isDenial, REFUSAL } from '../../../protocol/core/wire/frame-registry.ts'
 
-export type SocketOutcome =
-  | 'accepted'
+export type SocketOutcome = 'accepted' | FailedOutcome
+
+/** How a socket has failed. */
+export type FailedOutcome =
   /** It was accepted, and has been closed since. */
   | 'lost'
   /** It was accepted, and the edge has stopped answering pings. */

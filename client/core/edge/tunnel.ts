@@ -4,7 +4,7 @@
 
 import { BROKEN, GOODBYE, isOpenedEvent } from '../../../protocol/core/edge/tunnel/events.ts'
 import { TunnelMachine } from '../../../protocol/core/edge/tunnel/machine.ts'
-import type { TunnelEffect, TunnelInput } from '../../../protocol/core/edge/tunnel/types.ts'
+import type { PostEffect, TunnelEffect, TunnelInput } from '../../../protocol/core/edge/tunnel/types.ts'
 import { nowMs } from '../base/clock.ts'
 import { MachineRunner } from '../base/machine-runner.ts'
 import { watchPageHide } from '../base/page-events.ts'
@@ -124,7 +124,7 @@ export class Tunnel {
     }
   }
 
-  async #post({ route, socket: socketId, key, body }: Extract<TunnelEffect, { kind: 'post' }>) {
+  async #post({ route, socket: socketId, key, body }: PostEffect): Promise<void> {
     // Node warns if many requests listen to the same signal, so each one derives its own.
     const signal = AbortSignal.any([this.#ended.signal])
     const response = await this.#request(route, key, socketId, { body, signal })

@@ -4,13 +4,13 @@
 
 import { challengeFromText } from '../../../protocol/core/admission/challenge.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
-import { type Edge, postPassRequest } from './pass-request.ts'
+import { type PassIssuer, postPassRequest } from './pass-request.ts'
 
 /**
  * Requests a pass with a voucher as the challenge. If the edge refuses the voucher, this rejects
  * instead of doing a proof of work.
  */
-export async function redeemVoucher(edge: Edge, voucher: string): Promise<void> {
+export async function redeemVoucher(edge: PassIssuer, voucher: string): Promise<void> {
   const isVoucher = challengeFromText(voucher)?.bits === 0
   if (!isVoucher) {
     throw new TypeError('redeemVoucher: the second argument must be a voucher from vouchFor()')

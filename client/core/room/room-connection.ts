@@ -94,6 +94,7 @@ export class RoomConnection implements RoomRelay {
     this.#socket = new EdgeSocket({
       edges,
       path: roomPath(name),
+      scope: name,
       room: name,
       earlyJoin: options.earlyJoin,
       dispatch: (input) => this.dispatch(input),

@@ -23,7 +23,7 @@ import {
   toPeerjsSignal,
 } from '../../../protocol/compat/peerjs/signals.ts'
 import { Budget } from '../../../protocol/core/edge/budget/budget.ts'
-import { payerOf } from '../../../protocol/core/edge/budget/payer.ts'
+import { fromStoredPayer } from '../../../protocol/core/edge/budget/payer.ts'
 import { SIGNALING_LIMITS } from '../../../protocol/core/edge/compat/limits.ts'
 import type { ServiceEnv } from '../../../protocol/core/edge/service-object.ts'
 import { CLOSE_ABNORMAL } from '../../../protocol/core/wire/frame-registry.ts'
@@ -96,7 +96,7 @@ export class PeerjsShard extends SocketObject<Bindings> {
 
   protected async accept(upgrade: Upgrade): Promise<AcceptResult> {
     const budget = new Budget(this.env, Date.now, logFailure)
-    const canReserve = await budget.tryToPay(payerOf(upgrade.caller), RESERVATION_COST)
+    const canReserve = await budget.tryToPay(fromStoredPayer(upgrade.caller), RESERVATION_COST)
 
     const id = upgrade.headers.get(PEERJS_ID_HEADER) ?? ''
     const owner = upgrade.headers.get(PEERJS_OWNER_HEADER) ?? ''

@@ -22,7 +22,7 @@ import { KIB, MIB } from '../../../protocol/core/base/units.ts'
 import { Budget } from '../../../protocol/core/edge/budget/budget.ts'
 import { ASSUMED_LIFETIME_DAYS } from '../../../protocol/core/edge/budget/limits.ts'
 import { type Amount, NOTHING, plus } from '../../../protocol/core/edge/budget/machine.ts'
-import { type Payer, payerOf } from '../../../protocol/core/edge/budget/payer.ts'
+import { type Payer, fromStoredPayer } from '../../../protocol/core/edge/budget/payer.ts'
 import { findQuotaProblem } from '../../../protocol/core/edge/budget/quota.ts'
 import type { ServiceEnv } from '../../../protocol/core/edge/service-object.ts'
 import { CompatSockets } from '../../core/compat-sockets.ts'
@@ -176,7 +176,7 @@ export class YWebsocketRoom extends SocketObject<Settings> {
   }
 
   #receiveUpdate(socket: WebSocket, update: Uint8Array, kind: 'difference' | 'update'): void {
-    const payer = payerOf(this.sockets.tagsOf(socket))
+    const payer = fromStoredPayer(this.sockets.tagsOf(socket))
     const buffered = this.#buffered.get(socket) ?? {
       payer,
       isOpenEdge: this.#isOpenEdge(socket),

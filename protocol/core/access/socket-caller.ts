@@ -5,7 +5,7 @@
 // A *client of another library* is one that connects through a compatibility route, such as the one
 // for partyserver's clients, instead of using Waypost's own client.
 
-import { accountOf, type Payer, type StoredPayer } from '../edge/budget/payer.ts'
+import { toStoredPayer, type Payer, type StoredPayer } from '../edge/budget/payer.ts'
 import type { Grant } from './grant.ts'
 
 export interface SocketCaller extends StoredPayer {
@@ -51,7 +51,7 @@ export const OBJECT_FULL_STATUS = 503
 const PARAMETER = '_waypost'
 
 export function setSocketCaller(url: URL, caller: AdmittedCaller): void {
-  const forwarded: SocketCaller = { ...caller, payer: accountOf(caller.payer) }
+  const forwarded: SocketCaller = { ...caller, ...toStoredPayer(caller.payer) }
   url.searchParams.set(PARAMETER, JSON.stringify(forwarded))
 }
 

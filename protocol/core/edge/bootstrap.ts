@@ -23,7 +23,7 @@ export interface IceServer {
 }
 
 /** An edge that clients may use. The bootstrap response lists these under `relays`. */
-export interface Relay {
+export interface AdvertisedEdge {
   readonly url: string
   readonly region?: Region
 }

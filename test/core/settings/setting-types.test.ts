@@ -6,10 +6,10 @@ import {
   isAsn,
   isCountry,
   isOrigin,
-  parseEdges,
   parseFilterList,
   parseOrigins,
 } from '../../../protocol/core/edge/settings/filter-lists.ts'
+import { parseEdges } from '../../../protocol/core/edge/settings/edge-list.ts'
 import {
   integer,
   json,

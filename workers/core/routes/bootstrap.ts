@@ -7,12 +7,12 @@ import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { VERSION } from '../../../protocol/core/base/version.ts'
 import {
   bootstrapLimits,
-  type Relay as EdgeEntry,
+  type AdvertisedEdge,
   type PathInfo,
 } from '../../../protocol/core/edge/bootstrap.ts'
 import { REGIONS, type Region } from '../../../protocol/core/edge/regions.ts'
 import { relayScore } from '../../../protocol/core/edge/relay-score.ts'
-import type { NamedEdge } from '../../../protocol/core/edge/settings/filter-lists.ts'
+import type { NamedEdge } from '../../../protocol/core/edge/settings/edge-list.ts'
 import { roomConfig } from '../../../protocol/core/room/server/config.ts'
 import { METADATA_BYTES_MAX } from '../../../protocol/core/room/server/limits.ts'
 import { CLOUDFLARE_TURN_CENTS } from '../../../protocol/core/webrtc/paths/limits.ts'
@@ -180,7 +180,7 @@ function rankEdges(
   ownUrl: string,
   configured: readonly NamedEdge[],
   clientRegion: Region | undefined,
-): EdgeEntry[] {
+): AdvertisedEdge[] {
   const own = { url: ownUrl, region: clientRegion, weight: DEFAULT_WEIGHT }
   const others = configured
     .filter(({ url }) => url !== ownUrl)

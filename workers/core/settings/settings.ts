@@ -16,11 +16,10 @@ import { isRegion, REGIONS } from '../../../protocol/core/edge/regions.ts'
 import {
   isAsn,
   isCountry,
-  type NamedEdge,
-  parseEdges,
   parseFilterList,
   parseOrigins,
 } from '../../../protocol/core/edge/settings/filter-lists.ts'
+import { type NamedEdge, parseEdges } from '../../../protocol/core/edge/settings/edge-list.ts'
 import {
   integer,
   json,

@@ -8,8 +8,8 @@
 // keep that waste small, a payer's first draw covers only the current write. Each later draw also
 // requests an *advance*: half of what the payer has spent here so far, up to `ADVANCE_MAX`.
 
+import { type Amount, covers, NOTHING, plus } from './amount.ts'
 import { ADVANCE_MAX } from './limits.ts'
-import { type Amount, covers, NOTHING, plus } from './machine.ts'
 
 /** What to request from the ledger for a payment that the allowance does not cover. */
 export interface Shortfall {

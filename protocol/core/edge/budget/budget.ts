@@ -9,7 +9,7 @@
 // This file chains promises with `then`, because a repository rule forbids `async` in this folder.
 
 import { SerialQueue } from '../../base/promises.ts'
-import { type ServiceEnv, serviceClient } from '../service-object.ts'
+import { type Remote, type ServiceEnv, serviceClient } from '../service-object.ts'
 import { Allowance } from './allowance.ts'
 import { REFUSAL_CACHE_MS } from './limits.ts'
 import {
@@ -22,7 +22,7 @@ import {
   type Refill,
   utcDayNumber,
 } from './machine.ts'
-import { isAccount, type Payer, splitPayer } from './payer.ts'
+import { isAccount, type PackedAccount, type Payer, unpackAccount } from './payer.ts'
 import { findQuotaProblem, quotaError } from './quota.ts'
 
 export interface BudgetStatus {
@@ -37,8 +37,8 @@ export interface BudgetStatus {
 
 /** The remote interface of `Ledger` (machine.ts), which documents these methods. */
 export interface BudgetService {
-  draw(payer: number, cost: Cost, advance: Amount): Draw
-  refillReserve(payer: number, refill: Refill): void
+  draw(payer: PackedAccount, cost: Cost, advance: Amount): Draw
+  refillReserve(accountId: number, refill: Refill): void
   release(bytes: number): void
   recordRestored(bytes: number): void
   status(): BudgetStatus
@@ -60,7 +60,7 @@ const isolateState = { day: 0, allowances: new Map<string, Allowance>() }
  * storage.kv.put(key, value)
  */
 export class Budget {
-  readonly #service: ReturnType<typeof serviceClient<BudgetService>>
+  readonly #service: Remote<BudgetService>
   readonly #nowMs: () => number
   readonly #logFailure: LogFailure | undefined
   /**
@@ -116,7 +116,8 @@ export class Budget {
       return Promise.resolve(0)
     }
 
-    const paySeparately = () => this.pay(payer, first).then(() => this.#payFrom(1, payer, costs))
+    const paySeparately = () =>
+      this.pay(payer, first).then(() => this.#payRemaining(1, payer, costs))
 
     const haveSameRetention = costs.every((cost) => cost.retentionDays === first.retentionDays)
     if (costs.length === 1 || !haveSameRetention) {
@@ -130,14 +131,14 @@ export class Budget {
   }
 
   /** Pays for the writes from `index` on, and resolves to the index of the first unpaid one. */
-  #payFrom(index: number, payer: Payer, costs: readonly Cost[]): Promise<number> {
+  #payRemaining(index: number, payer: Payer, costs: readonly Cost[]): Promise<number> {
     const cost = costs[index]
     if (cost === undefined) {
       return Promise.resolve(index)
     }
 
     return this.tryToPay(payer, cost).then((isPaid) =>
-      isPaid ? this.#payFrom(index + 1, payer, costs) : index,
+      isPaid ? this.#payRemaining(index + 1, payer, costs) : index,
     )
   }
 
@@ -169,15 +170,15 @@ export class Budget {
       .catch((error: unknown) => this.#logFailure?.('deleted bytes could not be released', error))
   }
 
-  refillReserve(payer: number, refill: Refill): Promise<void> {
-    return this.#service.refillReserve(payer, refill)
+  refillReserve(accountId: number, refill: Refill): Promise<void> {
+    return this.#service.refillReserve(accountId, refill)
   }
 
   /**
    * Pays from the allowance, and draws whatever is missing from the ledger. Returns undefined if no
    * draw is needed.
    */
-  #payFromAllowance(payer: number, cost: Cost): Promise<void> | undefined {
+  #payFromAllowance(payer: PackedAccount, cost: Cost): Promise<void> | undefined {
     const allowance = this.#getAllowance(payer, cost)
 
     // If the ledger has just refused this amount or a smaller one, there is no point in asking.
@@ -201,9 +202,9 @@ export class Budget {
 
       allowance.undoSpend(cost, shortfall)
 
-      // We remember the refusal, unless the payer may use its reserve, which is the extra budget
-      // for recovering from a theft. A reserve can be refilled at any moment.
-      if (!splitPayer(payer).mayUseReserve) {
+      // A write that revokes access may use the payer's reserve (reserves.ts). A reserve can be
+      // refilled at any moment, so we do not remember the refusal of such a write.
+      if (!unpackAccount(payer).mayUseReserve) {
         allowance.rememberRefusal({ ...draw, missing, untilMs: this.#nowMs() + REFUSAL_CACHE_MS })
       }
 
@@ -212,7 +213,7 @@ export class Budget {
   }
 
   /** Allowances expire at 00:00 UTC, so that nobody can accumulate them over several days. */
-  #getAllowance(payer: number, { retentionDays }: Cost): Allowance {
+  #getAllowance(payer: PackedAccount, { retentionDays }: Cost): Allowance {
     const day = utcDayNumber(this.#nowMs())
     if (day !== isolateState.day) {
       isolateState.day = day

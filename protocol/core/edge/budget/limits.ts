@@ -34,8 +34,8 @@ export const DEPLOYMENT_BUDGET = { rows: 70_000, bytes: 400 * MB } as const
 export const PAYER_BUDGET = { rows: 6_000, bytes: 60 * MB } as const
 /**
  * A payer's *reserve* is what it may still write after a budget is used up, but only to take access
- * away from someone or to recover from a theft. It is enough to move about 250 documents to a new
- * identity.
+ * away from someone, such as the thief of a device. It is enough to move about 250 documents to a
+ * new identity.
  */
 export const PAYER_RESERVE = { rows: 1_500, bytes: 10 * MB } as const
 /** The sum of all payers' reserves. One payer cannot use it up, even with all of its refills. */

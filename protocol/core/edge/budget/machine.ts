@@ -18,13 +18,13 @@ import { DAY_MS } from '../../base/units.ts'
 import { type Amount, type Cost, covers, NOTHING, plus } from './amount.ts'
 import { DailyBudgets } from './daily-budgets.ts'
 import { TYPICAL_WRITE } from './limits.ts'
-import { splitPayer } from './payer.ts'
+import { type PackedAccount, unpackAccount } from './payer.ts'
 import {
   drawCredit,
   drawReserve,
   grantCredit,
   type ReserveState,
-  type Revocation,
+  type RefillReason,
   refillReserve,
   unusedReserves,
 } from './reserves.ts'
@@ -54,7 +54,7 @@ export function isGranted(draw: Draw): draw is { readonly advance: Amount } {
   return 'advance' in draw
 }
 
-export interface Refill extends Revocation {
+export interface Refill extends RefillReason {
   /** True if the application's server has revoked the access by itself, and not for a user. */
   readonly isByServer?: boolean | undefined
 }
@@ -89,11 +89,10 @@ export class Ledger {
    * both. An advance lets the caller pay for later writes without another draw. The host must store
    * the state before it reports a grant.
    */
-  draw(payer: number, cost: Cost, wantedAdvance: Amount, nowMs: number): Draw {
+  draw(payer: PackedAccount, cost: Cost, wantedAdvance: Amount, nowMs: number): Draw {
     this.#advanceDay(nowMs)
 
-    // The number `payer` encodes both the id of the payer's account and this write's permission.
-    const { accountId, mayUseReserve } = splitPayer(payer)
+    const { accountId, mayUseReserve } = unpackAccount(payer)
     const needed = plus(cost, LEDGER_ROW)
 
     // Bytes that are written late today are kept until late on their last day, so we count them

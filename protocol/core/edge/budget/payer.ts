@@ -4,12 +4,25 @@
 
 import { PAYER_ACCOUNTS } from './limits.ts'
 
+/** The account that is charged for one write, and what that write may draw on. */
+interface ChargedAccount {
+  /** From 0 to `PAYER_ACCOUNTS - 1`. */
+  readonly accountId: number
+  readonly mayUseReserve: boolean
+}
+
 /**
- * An account, or the reason why no account is charged. An account travels as one number, which is
- * its id, plus `PAYER_ACCOUNTS` if the write may use the reserve.
+ * A `ChargedAccount` as it is stored and sent: the id, plus `RESERVE_OFFSET` if the write may use
+ * the reserve. For example, account 7 is 7, or 4103 with its reserve.
  */
+export type PackedAccount = number
+
+/** Greater than every account id. */
+const RESERVE_OFFSET = PAYER_ACCOUNTS
+
+/** An account, or the reason why no account is charged. */
 export type Payer =
-  | number
+  | PackedAccount
   /** The client's IP address is unknown, as in local development, so nothing is limited. */
   | 'local'
   /** The price of another write has included this one. */
@@ -17,34 +30,31 @@ export type Payer =
   /** The edge writes this for its own purposes, and no client has asked for it. */
   | 'edge'
 
-/** How a socket or a stored record holds its payer. It has no account if the client was local. */
-export interface StoredPayer {
-  readonly payer?: number | undefined
-}
-
-interface PayerParts {
-  readonly accountId: number
-  readonly mayUseReserve: boolean
-}
-
-export function isAccount(payer: Payer): payer is number {
+export function isAccount(payer: Payer): payer is PackedAccount {
   return typeof payer === 'number'
 }
 
-export function payerOf(stored: StoredPayer): Payer {
-  return stored.payer ?? 'local'
-}
-
-/** Returns the value to store, from which `payerOf` restores a client's payer. */
-export function accountOf(payer: Payer): number | undefined {
-  return isAccount(payer) ? payer : undefined
-}
-
-export function splitPayer(payer: number): PayerParts {
-  return { accountId: payer % PAYER_ACCOUNTS, mayUseReserve: payer >= PAYER_ACCOUNTS }
+export function unpackAccount(packed: PackedAccount): ChargedAccount {
+  return { accountId: packed % RESERVE_OFFSET, mayUseReserve: packed >= RESERVE_OFFSET }
 }
 
 /** Returns the same payer, with permission to draw on its reserve. */
 export function withReserve(payer: Payer): Payer {
-  return isAccount(payer) ? splitPayer(payer).accountId + PAYER_ACCOUNTS : payer
+  return isAccount(payer) ? unpackAccount(payer).accountId + RESERVE_OFFSET : payer
+}
+
+/**
+ * The field in which a socket or a stored record remembers who pays for a client's later writes.
+ * Only an account is stored, so every other payer comes back as `'local'`, which is free too.
+ */
+export interface StoredPayer {
+  readonly payer?: PackedAccount | undefined
+}
+
+export function toStoredPayer(payer: Payer): StoredPayer {
+  return { payer: isAccount(payer) ? payer : undefined }
+}
+
+export function fromStoredPayer(stored: StoredPayer): Payer {
+  return stored.payer ?? 'local'
 }

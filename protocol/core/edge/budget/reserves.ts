@@ -24,11 +24,11 @@ interface Reserve {
   /** What has been drawn since the last refill. */
   readonly used: Amount
   /** The revocations that have refilled this reserve today. */
-  readonly refills: readonly Revocation[]
+  readonly refills: readonly RefillReason[]
 }
 
-/** Describes how a user has revoked access, perhaps after a theft. */
-export interface Revocation {
+/** Describes how a user has revoked access, for example that of a stolen device. */
+export interface RefillReason {
   /**
    * What was revoked. A user logs in on each device, and each login obtains short-lived tokens. A
    * thief who is logged in can get new tokens, so only ending the logins locks that thief out.
@@ -73,7 +73,7 @@ export function drawReserve(
 export function refillReserve(
   state: ReserveState,
   accountId: number,
-  revocation: Revocation,
+  revocation: RefillReason,
 ): boolean {
   const { used, refills } = state.reserves.get(accountId) ?? UNUSED_RESERVE
   if (used.rows === 0) {

@@ -16,7 +16,7 @@ import {
   type CallCounts,
   type CallOutcome,
   CircuitBreaker,
-  type Health,
+  type BreakerHealth,
 } from './circuit-breaker.ts'
 import { CLASS_CALLS_MIN, OBJECT_CALLS_MIN } from './thresholds.ts'
 
@@ -121,7 +121,7 @@ export class BreakerTable {
     return this.#classBreaker.state
   }
 
-  health(nowMs: number): Health {
+  health(nowMs: number): BreakerHealth {
     return this.#classBreaker.health(nowMs)
   }
 

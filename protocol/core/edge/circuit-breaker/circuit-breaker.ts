@@ -37,7 +37,7 @@ function addCounts(a: CallCounts, b: CallCounts): CallCounts {
 export const BREAKER_STATES = ['closed', 'half-open', 'open'] as const
 export type BreakerState = (typeof BREAKER_STATES)[number]
 export const HEALTHS = ['healthy', 'degraded', 'unhealthy', 'unknown'] as const
-export type Health = (typeof HEALTHS)[number]
+export type BreakerHealth = (typeof HEALTHS)[number]
 
 /** Returns the index of the time slice that contains this moment. */
 const sliceIndexAt = (nowMs: number) => Math.floor(nowMs / (BREAKER.windowMs / BREAKER.slices))
@@ -189,7 +189,7 @@ export class CircuitBreaker {
     return recent.reduce((total, { counts }) => addCounts(total, counts), NO_CALLS)
   }
 
-  health(nowMs: number): Health {
+  health(nowMs: number): BreakerHealth {
     return classifyHealth(this.#state, this.counts(nowMs))
   }
 
@@ -266,7 +266,7 @@ export class CircuitBreaker {
  * - healthy: at least 95 % of the calls succeeded within `lateAfterMs`
  * - degraded: anything in between
  */
-function classifyHealth(state: BreakerState, { calls, failed, late }: CallCounts): Health {
+function classifyHealth(state: BreakerState, { calls, failed, late }: CallCounts): BreakerHealth {
   if (state !== 'closed') {
     return 'unhealthy'
   }

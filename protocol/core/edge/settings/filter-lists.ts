@@ -1,7 +1,4 @@
-// Parsers for list settings: the countries, autonomous systems and origins that are allowed or
-// denied, and the edges that clients may use.
-
-import { isRegion, type Region } from '../regions.ts'
+// Parses and applies the settings that allow or deny countries, autonomous systems and origins.
 
 /**
  * An allow-list (`only`), a deny-list whose entries start with `!` (`except`), or an empty list
@@ -73,32 +70,6 @@ export function isOrigin(text: string): boolean {
 export function parseOrigins(text: string): ReadonlySet<string> | undefined {
   const origins = splitAtCommas(text)
   return origins.every(isOrigin) ? new Set(origins) : undefined
-}
-
-/** An edge that a client may use. */
-export interface NamedEdge {
-  readonly url: string
-  readonly region?: Region
-  readonly weight?: number
-}
-
-/** Returns undefined unless the value is a list of edges with valid origins. */
-export function parseEdges(value: unknown): readonly NamedEdge[] | undefined {
-  return Array.isArray(value) && value.every(isNamedEdge) ? value : undefined
-}
-
-function isNamedEdge(value: unknown): value is NamedEdge {
-  if (typeof value !== 'object' || value === null) {
-    return false
-  }
-
-  const { url, region, weight, ...unknownFields } = value as Record<string, unknown>
-  const hasValidUrl = typeof url === 'string' && isOrigin(url)
-  const hasValidRegion = region === undefined || (typeof region === 'string' && isRegion(region))
-  const hasValidWeight =
-    weight === undefined || (typeof weight === 'number' && weight > 0 && weight < Infinity)
-
-  return hasValidUrl && hasValidRegion && hasValidWeight && Object.keys(unknownFields).length === 0
 }
 
 function splitAtCommas(text: string): readonly string[] {

@@ -14,25 +14,23 @@ export interface TraceContext {
 /** The name of the trace header, which the Worker also sets on its requests to Durable Objects. */
 export const TRACE_HEADER = 'traceparent'
 
-const FORM = /^([0-9a-f]{2})-([0-9a-f]{32})-([0-9a-f]{16})-([0-9a-f]{2})(-.*)?$/
+const TRACEPARENT_PATTERN = /^([0-9a-f]{2})-([0-9a-f]{32})-([0-9a-f]{16})-([0-9a-f]{2})(-.*)?$/
 const ALL_ZEROS = /^0+$/
 const SAMPLED_FLAG = 1
 
-/**
- * Returns undefined if the header is invalid. Later versions may add fields at the end; version 00
- * may not.
- */
+/** Returns undefined if the header is invalid. */
 export function parseTraceparent(text: string | null | undefined): TraceContext | undefined {
-  const match = FORM.exec(text ?? '')
+  const match = TRACEPARENT_PATTERN.exec(text ?? '')
   if (match === null) {
     return undefined
   }
 
   const [, version, traceId = '', spanId = '', flags = '', extraFields] = match
 
-  // The specification forbids version ff, and ids that consist only of zeros.
+  // Version ff is forbidden. Versions after 00 may add fields at the end.
   const isValidVersion = version === '00' ? extraFields === undefined : version !== 'ff'
-  if (!isValidVersion || ALL_ZEROS.test(traceId) || ALL_ZEROS.test(spanId)) {
+  const hasValidIds = !ALL_ZEROS.test(traceId) && !ALL_ZEROS.test(spanId)
+  if (!isValidVersion || !hasValidIds) {
     return undefined
   }
 

@@ -20,7 +20,7 @@ import {
   TUNNEL_POST_LENGTH_MAX,
   TUNNEL_SOCKETS_MAX,
 } from './events.ts'
-import type { TunnelEffect, TunnelInput, TunnelRequest } from './types.ts'
+import type { PostAnswer, TunnelEffect, TunnelInput, TunnelRequest } from './types.ts'
 
 /** Minimum interval between a socket's posts. All clients behind one proxy share a rate limit. */
 export const POST_PERIOD_MS = 50
@@ -218,7 +218,7 @@ export class TunnelMachine implements Machine<TunnelInput, TunnelEffect> {
     this.#effects.push({ kind: 'post', socket: socket.number, key: this.#key, ...request })
   }
 
-  #onAnswer(answer: Extract<TunnelInput, { kind: 'answered' }>, nowMs: number): void {
+  #onAnswer(answer: PostAnswer, nowMs: number): void {
     const socket = this.#getSocket(answer.socket)
     const { posting } = socket
 

@@ -7,6 +7,15 @@
 
 import type { TunnelEvent } from './events.ts'
 
+/** The response to a `post`. */
+export interface PostAnswer {
+  readonly kind: 'answered'
+  readonly socket: number
+  readonly status: number
+  /** 0 if the response names no delay. */
+  readonly retryAfterMs: number
+}
+
 export type TunnelInput =
   /**
    * Opens a socket. `body` is JSON with the `path` and `subprotocols` that a WebSocket would have.
@@ -19,13 +28,7 @@ export type TunnelInput =
   /** The headers of the stream have arrived. */
   | { readonly kind: 'streamStarted' }
   | { readonly kind: 'streamData'; readonly text: string }
-  /** The response to a `post`. `retryAfterMs` is 0 if it names no delay. */
-  | {
-      readonly kind: 'answered'
-      readonly socket: number
-      readonly status: number
-      readonly retryAfterMs: number
-    }
+  | PostAnswer
   /** The stream has ended or could not be opened, or a request has failed without a response. */
   | { readonly kind: 'broken' }
   /** The page is closing, or navigating away. */
@@ -39,11 +42,17 @@ export type TunnelRequest =
   /** Carries the lines that a socket has queued. The last line may continue in the next request. */
   | { readonly route: 'events'; readonly body: string }
 
+/** Send the request, and report its response as `answered`. */
+export type PostEffect = TunnelRequest & {
+  readonly kind: 'post'
+  readonly socket: number
+  readonly key: string
+}
+
 export type TunnelEffect =
   /** Starts the stream, and opens the first socket. `body` is that of its `add` input. */
   | { readonly kind: 'openStream'; readonly body: string }
-  /** Send the request, and report its response as `answered`. */
-  | ({ readonly kind: 'post'; readonly socket: number; readonly key: string } & TunnelRequest)
+  | PostEffect
   /** The socket has opened, received a message, or closed. Pass that on to its owner. */
   | { readonly kind: 'deliver'; readonly socket: number; readonly event: TunnelEvent }
   /** Closes all sockets with one request that outlives the page. */

@@ -1,10 +1,10 @@
 // The strategies by which a load balancer chooses one of several targets. The balancer
-// (protocol/dht/balancer.ts) creates one strategy from `STRATEGIES`, and calls it for each request.
+// (balancer.ts) creates one strategy from `STRATEGIES`, and calls it for each request.
 // Most strategies give every target a cost, and let `cheapestHealthy` pick the lowest.
 
-import type { Random } from '../base/machine-interface.ts'
-import { hash } from '../base/rendezvous-hash.ts'
-import { milesBetween, type Region } from './regions.ts'
+import type { Random } from '../core/base/machine-interface.ts'
+import { hash } from '../core/base/rendezvous-hash.ts'
+import { milesBetween, type Region } from '../core/edge/regions.ts'
 
 export interface Target {
   readonly id: string
@@ -108,6 +108,8 @@ function geographic(targets: readonly Target[], caller: Caller): number {
   return cheapestHealthy(targets, (target) => {
     const miles =
       caller.region && target.region ? milesBetween(caller.region, target.region) : UNKNOWN_MILES
+
+    // Adding less than `LOAD_MILES_MAX` prefers the least busy target within a region.
     return miles + (LOAD_MILES_MAX * relativeLoad(target)) / (maxLoad + 1)
   })
 }
@@ -124,8 +126,10 @@ function consistentHash(targets: readonly Target[], { key }: Caller): number {
     const loadMax = Math.ceil((LOAD_FACTOR_MAX * requests * weight) / totalWeight)
     const isOverloaded = inFlight + 1 > loadMax
 
-    // The logarithm of a uniform hash makes each target win in proportion to its weight.
+    // Map the 32-bit hash to a fraction that is strictly between 0 and 1.
     const fraction = (hash(`${key}\n${id}`) + 1) / (2 ** 32 + 1)
+
+    // The logarithm of a uniform fraction makes each target win in proportion to its weight.
     return -Math.log(fraction) / weight + (isOverloaded ? OVERLOADED_PENALTY : 0)
   })
 }
