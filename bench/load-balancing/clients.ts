@@ -2,13 +2,13 @@
 // what real clients could know: the relay order from the bootstrap response, ping times for the
 // first few relays, and slightly stale loads.
 
+import type { Region } from '../../protocol/core/edge/regions.ts'
 import {
   cheapestHealthy,
   LOAD_FACTOR_MAX,
   type Strategy,
   type Target,
 } from '../../protocol/dht/balancing-strategies.ts'
-import type { Region } from '../../protocol/core/edge/regions.ts'
 import { peopleIn, seededLatency, seededRegion } from '../../test/sim/latency.ts'
 import { Random } from '../../test/sim/random.ts'
 import { byScore, STRATEGIES } from './strategies.ts'

@@ -1,6 +1,7 @@
 // The product's load balancing strategies, and two more ways to choose a relay for comparison.
 
 import type { Random } from '../../protocol/core/base/machine-interface.ts'
+import { relayScore } from '../../protocol/core/edge/relay-score.ts'
 import {
   type Caller,
   STRATEGIES as PRODUCT_STRATEGIES,
@@ -8,7 +9,6 @@ import {
   type Strategy,
   type Target,
 } from '../../protocol/dht/balancing-strategies.ts'
-import { relayScore } from '../../protocol/core/edge/relay-score.ts'
 
 export const STRATEGIES = { ...PRODUCT_STRATEGIES, 'power-of-two': powerOfTwo }
 

@@ -5,7 +5,6 @@
 // repeated.
 
 import { WaypostError } from '../../protocol/core/base/errors.ts'
-import { type BalancerStrategy, STRATEGIES } from '../../protocol/dht/balancing-strategies.ts'
 import { isRegion, type Region } from '../../protocol/core/edge/regions.ts'
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import {
@@ -14,6 +13,7 @@ import {
   type Candidate,
   LoadBalancer,
 } from '../../protocol/dht/balancer.ts'
+import { type BalancerStrategy, STRATEGIES } from '../../protocol/dht/balancing-strategies.ts'
 import { isCapability } from '../../protocol/dht/records/announcement.ts'
 import {
   type ApplicationRoom,

@@ -2,7 +2,7 @@
 
 import { OWN_EDGES_MAX } from '../../protocol/core/failover/limits.ts'
 import type { FeatureHost } from '../core/index.ts'
-import { normalizeEdgeUrl, getEdges } from '../core/internals.ts'
+import { getEdges, normalizeEdgeUrl } from '../core/internals.ts'
 
 /**
  * Returns the edges at which other peers can reach this client. An edge whose URL has a path is

@@ -10,7 +10,7 @@ import {
   REFERRED_EDGES_STORED_MAX,
 } from '../../protocol/core/failover/limits.ts'
 import { type FeatureHost, wallClockMs } from '../core/index.ts'
-import { normalizeEdgeUrl, getEdges } from '../core/internals.ts'
+import { getEdges, normalizeEdgeUrl } from '../core/internals.ts'
 
 const STORAGE_KEY = 'referred edges'
 

@@ -293,7 +293,11 @@ export class AgreementLog extends SocketObject<LogSettings> {
       return this.sockets.close(socket, 'not-allowed')
     }
 
-    const isFounded = await log.receiveFounding(peer, bytes, fromStoredPayer(this.sockets.tagsOf(socket)))
+    const isFounded = await log.receiveFounding(
+      peer,
+      bytes,
+      fromStoredPayer(this.sockets.tagsOf(socket)),
+    )
     if (!isFounded) {
       return this.sockets.close(socket, 'malformed')
     }

@@ -25,7 +25,11 @@ import {
   parseObjectName,
 } from '../../protocol/attachments/service.ts'
 import { type Amount, NOTHING } from '../../protocol/core/edge/budget/machine.ts'
-import { toStoredPayer, fromStoredPayer, type StoredPayer } from '../../protocol/core/edge/budget/payer.ts'
+import {
+  fromStoredPayer,
+  type StoredPayer,
+  toStoredPayer,
+} from '../../protocol/core/edge/budget/payer.ts'
 import { markStored } from '../core/storage-events.ts'
 
 const TOTALS_KEY = 'totals'

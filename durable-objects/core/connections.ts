@@ -12,7 +12,7 @@
 import type { Lease } from '../../protocol/core/access/lease.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { NO_BYTES } from '../../protocol/core/base/units.ts'
-import { type Payer, fromStoredPayer } from '../../protocol/core/edge/budget/payer.ts'
+import { fromStoredPayer, type Payer } from '../../protocol/core/edge/budget/payer.ts'
 import { isRegion, type Region } from '../../protocol/core/edge/regions.ts'
 import type { MemberDirectory } from '../../protocol/core/room/server/host-interface.ts'
 import {

@@ -8,6 +8,8 @@
 // 3. A peer whose circuit breaker is open is chosen only if no healthy peer is left to try.
 
 import type { Random } from '../core/base/machine-interface.ts'
+import { type BreakerCall, CircuitBreaker } from '../core/edge/circuit-breaker/circuit-breaker.ts'
+import type { Region } from '../core/edge/regions.ts'
 import {
   type BalancerStrategy,
   type Caller,
@@ -15,8 +17,6 @@ import {
   type Strategy,
   type Target,
 } from './balancing-strategies.ts'
-import { type BreakerCall, CircuitBreaker } from '../core/edge/circuit-breaker/circuit-breaker.ts'
-import type { Region } from '../core/edge/regions.ts'
 
 /**
  * Maximum number of peers that one request is sent to. Without a limit, a request that makes every

@@ -1,13 +1,13 @@
 // The load balancer's decisions: its five strategies, failover and circuit breakers.
 
 import { describe, expect, it } from 'vitest'
-import type { BalancerStrategy } from '../../protocol/dht/balancing-strategies.ts'
 import {
   type Attempt,
   type BalancedRequest,
   type Candidate,
   LoadBalancer,
 } from '../../protocol/dht/balancer.ts'
+import type { BalancerStrategy } from '../../protocol/dht/balancing-strategies.ts'
 import { Random } from '../sim/random.ts'
 
 class Caller {

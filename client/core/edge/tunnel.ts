@@ -4,7 +4,11 @@
 
 import { BROKEN, GOODBYE, isOpenedEvent } from '../../../protocol/core/edge/tunnel/events.ts'
 import { TunnelMachine } from '../../../protocol/core/edge/tunnel/machine.ts'
-import type { PostEffect, TunnelEffect, TunnelInput } from '../../../protocol/core/edge/tunnel/types.ts'
+import type {
+  PostEffect,
+  TunnelEffect,
+  TunnelInput,
+} from '../../../protocol/core/edge/tunnel/types.ts'
 import { nowMs } from '../base/clock.ts'
 import { MachineRunner } from '../base/machine-runner.ts'
 import { watchPageHide } from '../base/page-events.ts'

@@ -5,7 +5,7 @@
 // A *client of another library* is one that connects through a compatibility route, such as the one
 // for partyserver's clients, instead of using Waypost's own client.
 
-import { toStoredPayer, type Payer, type StoredPayer } from '../edge/budget/payer.ts'
+import { type Payer, type StoredPayer, toStoredPayer } from '../edge/budget/payer.ts'
 import type { Grant } from './grant.ts'
 
 export interface SocketCaller extends StoredPayer {

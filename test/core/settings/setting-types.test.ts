@@ -1,6 +1,7 @@
 // Tests the valid values, defaults and error messages of each type of setting.
 
 import { describe, expect, it } from 'vitest'
+import { parseEdges } from '../../../protocol/core/edge/settings/edge-list.ts'
 import {
   isAllowed,
   isAsn,
@@ -9,7 +10,6 @@ import {
   parseFilterList,
   parseOrigins,
 } from '../../../protocol/core/edge/settings/filter-lists.ts'
-import { parseEdges } from '../../../protocol/core/edge/settings/edge-list.ts'
 import {
   integer,
   json,

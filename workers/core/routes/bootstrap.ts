@@ -6,8 +6,8 @@
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { VERSION } from '../../../protocol/core/base/version.ts'
 import {
-  bootstrapLimits,
   type AdvertisedEdge,
+  bootstrapLimits,
   type PathInfo,
 } from '../../../protocol/core/edge/bootstrap.ts'
 import { REGIONS, type Region } from '../../../protocol/core/edge/regions.ts'

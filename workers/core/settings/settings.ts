@@ -13,13 +13,13 @@ import type { IceServer } from '../../../protocol/core/edge/bootstrap.ts'
 import { BUDGET_SCALE_SETTING } from '../../../protocol/core/edge/budget/limits.ts'
 import { SOCKETS_PER_ADDRESS_SETTING } from '../../../protocol/core/edge/rate-limit/limits.ts'
 import { isRegion, REGIONS } from '../../../protocol/core/edge/regions.ts'
+import { type NamedEdge, parseEdges } from '../../../protocol/core/edge/settings/edge-list.ts'
 import {
   isAsn,
   isCountry,
   parseFilterList,
   parseOrigins,
 } from '../../../protocol/core/edge/settings/filter-lists.ts'
-import { type NamedEdge, parseEdges } from '../../../protocol/core/edge/settings/edge-list.ts'
 import {
   integer,
   json,

@@ -23,8 +23,8 @@ import {
   drawCredit,
   drawReserve,
   grantCredit,
-  type ReserveState,
   type RefillReason,
+  type ReserveState,
   refillReserve,
   unusedReserves,
 } from './reserves.ts'

@@ -51,7 +51,7 @@ export interface StoredPayer {
   readonly payer?: PackedAccount | undefined
 }
 
-export function toStoredPayer(payer: Payer): StoredPayer {
+export function toStoredPayer(payer: Payer): { readonly payer: PackedAccount | undefined } {
   return { payer: isAccount(payer) ? payer : undefined }
 }
 

@@ -12,11 +12,11 @@ import { BoundedMap } from '../../base/bounded-map.ts'
 import type { Random } from '../../base/machine-interface.ts'
 import {
   type BreakerCall,
+  type BreakerHealth,
   type BreakerState,
   type CallCounts,
   type CallOutcome,
   CircuitBreaker,
-  type BreakerHealth,
 } from './circuit-breaker.ts'
 import { CLASS_CALLS_MIN, OBJECT_CALLS_MIN } from './thresholds.ts'
 
