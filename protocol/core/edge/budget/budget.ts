@@ -22,7 +22,7 @@ import {
   type Refill,
   utcDayNumber,
 } from './machine.ts'
-import { isAccount, type PackedAccount, type Payer, unpackAccount } from './payer.ts'
+import { isAccount, type PackedAccount, type Payer, splitAccount } from './payer.ts'
 import { findQuotaProblem, quotaError } from './quota.ts'
 
 export interface BudgetStatus {
@@ -204,7 +204,7 @@ export class Budget {
 
       // A write that revokes access may use the payer's reserve (reserves.ts). A reserve can be
       // refilled at any moment, so we do not remember the refusal of such a write.
-      if (!unpackAccount(payer).mayUseReserve) {
+      if (!splitAccount(payer).mayUseReserve) {
         allowance.rememberRefusal({ ...draw, missing, untilMs: this.#nowMs() + REFUSAL_CACHE_MS })
       }
 

@@ -18,7 +18,7 @@ import { DAY_MS } from '../../base/units.ts'
 import { type Amount, type Cost, covers, NOTHING, plus } from './amount.ts'
 import { DailyBudgets } from './daily-budgets.ts'
 import { TYPICAL_WRITE } from './limits.ts'
-import { type PackedAccount, unpackAccount } from './payer.ts'
+import { type PackedAccount, splitAccount } from './payer.ts'
 import {
   drawCredit,
   drawReserve,
@@ -92,7 +92,7 @@ export class Ledger {
   draw(payer: PackedAccount, cost: Cost, wantedAdvance: Amount, nowMs: number): Draw {
     this.#advanceDay(nowMs)
 
-    const { accountId, mayUseReserve } = unpackAccount(payer)
+    const { accountId, mayUseReserve } = splitAccount(payer)
     const needed = plus(cost, LEDGER_ROW)
 
     // Bytes that are written late today are kept until late on their last day, so we count them

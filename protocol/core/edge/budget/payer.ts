@@ -34,13 +34,13 @@ export function isAccount(payer: Payer): payer is PackedAccount {
   return typeof payer === 'number'
 }
 
-export function unpackAccount(packed: PackedAccount): ChargedAccount {
+export function splitAccount(packed: PackedAccount): ChargedAccount {
   return { accountId: packed % RESERVE_OFFSET, mayUseReserve: packed >= RESERVE_OFFSET }
 }
 
 /** Returns the same payer, with permission to draw on its reserve. */
 export function withReserve(payer: Payer): Payer {
-  return isAccount(payer) ? unpackAccount(payer).accountId + RESERVE_OFFSET : payer
+  return isAccount(payer) ? splitAccount(payer).accountId + RESERVE_OFFSET : payer
 }
 
 /**
