@@ -1,14 +1,14 @@
 // The product's load balancing strategies, and two more ways to choose a relay for comparison.
 
 import type { Random } from '../../protocol/core/base/machine-interface.ts'
+import { relayScore } from '../../protocol/core/edge/relay-score.ts'
 import {
   type Caller,
   STRATEGIES as PRODUCT_STRATEGIES,
   pickWeighted,
   type Strategy,
   type Target,
-} from '../../protocol/core/edge/balancing-strategies.ts'
-import { relayScore } from '../../protocol/core/edge/relay-score.ts'
+} from '../../protocol/dht/balancing-strategies.ts'
 
 export const STRATEGIES = { ...PRODUCT_STRATEGIES, 'power-of-two': powerOfTwo }
 

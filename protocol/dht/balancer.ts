@@ -8,15 +8,15 @@
 // 3. A peer whose circuit breaker is open is chosen only if no healthy peer is left to try.
 
 import type { Random } from '../core/base/machine-interface.ts'
+import { type BreakerCall, CircuitBreaker } from '../core/edge/circuit-breaker/circuit-breaker.ts'
+import type { Region } from '../core/edge/regions.ts'
 import {
   type BalancerStrategy,
   type Caller,
   STRATEGIES,
   type Strategy,
   type Target,
-} from '../core/edge/balancing-strategies.ts'
-import { type BreakerCall, CircuitBreaker } from '../core/edge/circuit-breaker/circuit-breaker.ts'
-import type { Region } from '../core/edge/regions.ts'
+} from './balancing-strategies.ts'
 
 /**
  * Maximum number of peers that one request is sent to. Without a limit, a request that makes every

@@ -1,12 +1,12 @@
 // Tests the valid values, defaults and error messages of each type of setting.
 
 import { describe, expect, it } from 'vitest'
+import { parseEdges } from '../../../protocol/core/edge/settings/edge-list.ts'
 import {
   isAllowed,
   isAsn,
   isCountry,
   isOrigin,
-  parseEdges,
   parseFilterList,
   parseOrigins,
 } from '../../../protocol/core/edge/settings/filter-lists.ts'

@@ -12,11 +12,11 @@ import { BoundedMap } from '../../base/bounded-map.ts'
 import type { Random } from '../../base/machine-interface.ts'
 import {
   type BreakerCall,
+  type BreakerHealth,
   type BreakerState,
   type CallCounts,
   type CallOutcome,
   CircuitBreaker,
-  type Health,
 } from './circuit-breaker.ts'
 import { CLASS_CALLS_MIN, OBJECT_CALLS_MIN } from './thresholds.ts'
 
@@ -121,7 +121,7 @@ export class BreakerTable {
     return this.#classBreaker.state
   }
 
-  health(nowMs: number): Health {
+  health(nowMs: number): BreakerHealth {
     return this.#classBreaker.health(nowMs)
   }
 
