@@ -7,7 +7,7 @@ import { Store } from '../ui/store.ts'
  * `degraded` means that the edge responds but cannot reach all of its objects. `quota` means that a
  * budget or plan limit is exhausted.
  */
-export type Health =
+export type EdgeHealth =
   | { readonly kind: 'up'; readonly roundTripMs: number; readonly warning?: string | undefined }
   | { readonly kind: 'quota'; readonly reason: string }
   | { readonly kind: 'checking' | 'degraded' | 'down' }
@@ -17,7 +17,7 @@ const EVERY_MS = 60_000
 const EVERY_WHILE_NOT_UP_MS = 2_000
 const TIMEOUT_MS = 6_000
 
-export const edgeHealth = new Store<Health>({ kind: 'checking' })
+export const edgeHealth = new Store<EdgeHealth>({ kind: 'checking' })
 
 let timer: ReturnType<typeof setTimeout> | undefined
 let isPolling = false
@@ -55,7 +55,7 @@ async function poll(): Promise<void> {
   schedule(mayRecoverSoon ? EVERY_WHILE_NOT_UP_MS : EVERY_MS)
 }
 
-async function readHealth(): Promise<Health> {
+async function readHealth(): Promise<EdgeHealth> {
   const startedAtMs = performance.now()
   try {
     const response = await fetch('health', {

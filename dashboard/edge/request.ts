@@ -8,7 +8,7 @@ import { adminToken } from './admin-token.ts'
 const TIMEOUT_MS = 10_000
 const MESSAGE_CHARS_MAX = 160
 
-export interface Failure {
+export interface RequestFailure {
   /** The edge's error code, or the dashboard's own `no-answer` or `not-readable`. */
   readonly code: string
   /** A complete sentence to show to the user. */
@@ -16,11 +16,11 @@ export interface Failure {
 }
 
 /** Whether the edge refused a request because the admin token is missing or wrong. */
-export function isUnauthorized(failure: Failure | undefined): boolean {
+export function isUnauthorized(failure: RequestFailure | undefined): boolean {
   return failure?.code.startsWith('admin-') ?? false
 }
 
-export type Result<T> = { readonly value: T } | { readonly failure: Failure }
+export type Result<T> = { readonly value: T } | { readonly failure: RequestFailure }
 
 interface RequestOptions {
   readonly method?: 'GET' | 'POST' | 'DELETE'
@@ -32,7 +32,7 @@ interface RequestOptions {
   readonly token?: string | undefined
 }
 
-/** Never rejects: network errors and refusals are returned as a `Failure`. */
+/** Never rejects: network errors and refusals are returned as a `RequestFailure`. */
 export async function requestJson<T>(
   path: string,
   options: RequestOptions = {},
@@ -97,7 +97,7 @@ const MESSAGES = new Map([
 function toFailure(
   status: number,
   error: { code?: string; message?: string; retryAfterMs?: number },
-): Failure {
+): RequestFailure {
   const { code = `status-${status}`, message = `HTTP ${status}`, retryAfterMs } = error
   const text =
     MESSAGES.get(code) ??

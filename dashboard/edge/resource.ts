@@ -3,14 +3,14 @@
 import { useCallback, useLayoutEffect, useState } from 'hono/jsx/dom'
 import { Store, useStore } from '../ui/store.ts'
 import { adminToken } from './admin-token.ts'
-import { type Failure, isUnauthorized, requestJson } from './request.ts'
+import { type RequestFailure, isUnauthorized, requestJson } from './request.ts'
 
 interface Outcome<T> {
   /** The last value that was loaded. It outlasts a failure, unless the token was refused. */
   readonly value?: T
   readonly loadedAtMs?: number
   /** Set if the last request failed. */
-  readonly failure?: Failure
+  readonly failure?: RequestFailure
 }
 
 export interface EdgeResource<T> extends Outcome<T> {

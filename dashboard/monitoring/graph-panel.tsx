@@ -92,13 +92,13 @@ function useTopology({ everyMs, ...resourceOptions }: GraphPanelProps) {
   usePolling(resource, everyMs)
 
   const known = useStore(knownPeers)
-  const { value = NO_TOPOLOGY, failure } = resource
+  const value = resource.value ?? NO_TOPOLOGY
   const topology = useMemo<Topology>(
     () => ({ ...value, peers: value.peers.map((peer) => ({ ...peer, ...known[peer.id] })) }),
     [value, known],
   )
 
-  return { topology, isLoaded: value !== NO_TOPOLOGY, failure }
+  return { topology, isLoaded: resource.value !== undefined, failure: resource.failure }
 }
 
 function summarize({ peers, rooms, links }: Topology): string {

@@ -26,21 +26,14 @@ const CHARTS: readonly ChartSpec<HistoryPoint>[] = [
       { label: 'Rooms', color: 'warning', value: ({ rooms }) => rooms },
     ],
   },
-  lineChart(MESSAGES_TITLE, count, ({ messages }) => messages),
-  lineChart(
-    DATA_TITLE,
-    (size) => `${rounded(size)} KiB`,
-    (point) => point.bytes / 1_024,
-  ),
-  lineChart(REFUSED_TITLE, count, ({ refused }) => refused, 'bad'),
-  lineChart('Median latency', latency, ({ medianRttMs }) => medianRttMs),
-  {
-    ...lineChart('Direct links', (value) => `${Math.round(value)} %`, directPercent, 'good'),
-    max: 100,
-  },
+  lineChart(MESSAGES_TITLE, { format: count, value: ({ messages }) => messages }),
+  lineChart(DATA_TITLE, { format: (size) => `${rounded(size)} KiB`, value: (point) => point.bytes / 1_024 }),
+  lineChart(REFUSED_TITLE, { format: count, value: ({ refused }) => refused, color: 'bad' }),
+  lineChart('Median latency', { format: latency, value: ({ medianRttMs }) => medianRttMs }),
+  lineChart('Direct links', { format: (value) => `${Math.round(value)} %`, value: directPercent, color: 'good', max: 100 }),
 ]
 
-export function HistoryPanel({ history, traffic }: NetworkHealth) {
+export function NetworkHistoryPanel({ history, traffic }: NetworkHealth) {
   const note =
     history.length === 0
       ? 'No history yet. It is recorded while the network has peers.'

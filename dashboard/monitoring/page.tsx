@@ -14,7 +14,7 @@ import { HAS_TOUR, TourPanel } from '../tour/panel.tsx'
 import { NetworkForm, parseNetwork } from '../ui/network-form.tsx'
 import { QueuePanel, RefusalsPanel } from './bar-panels.tsx'
 import { GraphPanel } from './graph-panel.tsx'
-import { HistoryPanel } from './history-panel.tsx'
+import { NetworkHistoryPanel } from './history-panel.tsx'
 import type { NetworkHealth } from './responses.ts'
 import { StatusPanel } from './status-panel.tsx'
 
@@ -71,7 +71,7 @@ function NetworkPanels({ network, isActive }: { network: string; isActive: boole
     <div class="network-panels">
       <StatusPanel health={health} everyMs={everyMs} />
       <GraphPanel {...polling} revision={revision} />
-      {totals && <HistoryPanel {...totals} />}
+      {totals && <NetworkHistoryPanel {...totals} />}
       {FEATURE_PANELS.map(([name, FeaturePanel]) => (
         <FeaturePanel key={name} {...polling} />
       ))}

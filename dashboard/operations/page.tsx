@@ -7,7 +7,7 @@ import { clock } from '../format.ts'
 import type { DeploymentView } from '../monitoring/responses.ts'
 import { type PageProps, pageAddress } from '../router.ts'
 import { Problem } from '../ui/form.tsx'
-import { HistoryPanel } from './history-panel.tsx'
+import { DeploymentHistoryPanel } from './history-panel.tsx'
 import { CausePanel, LinkPanel, RegionPanel } from './table-panels.tsx'
 import { AlertPanel, GoalPanel } from './verdict-panels.tsx'
 
@@ -66,7 +66,7 @@ function Metrics({ range, isActive }: { range: string; isActive: boolean }) {
           <AlertPanel {...value} />
           <GoalPanel {...value} />
           <CausePanel {...value} />
-          <HistoryPanel {...value} />
+          <DeploymentHistoryPanel {...value} />
           <RegionPanel {...value} />
           <LinkPanel {...value} />
         </>

@@ -5,7 +5,7 @@ import { useState } from 'hono/jsx/dom'
 import { plural } from '../format.ts'
 import { Pill } from '../ui/pill.tsx'
 import type { Stage } from './stage.ts'
-import { reachesEdge, Topology } from './topology.tsx'
+import { reachesEdge, TopologyDiagram } from './topology.tsx'
 import { findFrames, type TappedFrame } from './wiretap.ts'
 
 interface StageProps {
@@ -35,7 +35,7 @@ export function EdgeView({ stage, isTapped }: StageProps & { isTapped: boolean }
         </header>
         {isTapped && stage ? <Frames frames={stage.wiretap.frames} /> : <Services stage={stage} />}
       </div>
-      <Topology stage={stage} />
+      <TopologyDiagram stage={stage} />
     </section>
   )
 }

@@ -11,7 +11,7 @@ import { type Experiment, type Script, SEVERAL_OUTAGES, WELCOME } from './experi
 import { openStage, openVisitor, type Stage } from './stage.ts'
 import { Story } from './story.ts'
 import { Switchboard } from './switchboard.ts'
-import { waitForOtherTabs } from './visit.ts'
+import { acquireStageLock } from './visit.ts'
 
 interface Ready {
   readonly phase: 'ready'
@@ -72,17 +72,13 @@ export class Playground {
     this.#onChange()
 
     try {
-      await this.#waitUntilStageIsFree(signal)
+      await this.#claimStage(signal)
       const stage = await openStage(signal, this.#onChange)
       signal.throwIfAborted()
 
-      for (const { name, room, waypost } of [stage.ada, stage.bob]) {
-        addKnownPeers({ [waypost.id]: { name } })
-        room.on('state', (state, error) => {
-          if (state === 'closed' && error !== undefined && !signal.aborted) {
-            this.stop(`${name} was disconnected: ${error.message}`)
-          }
-        })
+      for (const user of [stage.ada, stage.bob]) {
+        addKnownPeers({ [user.waypost.id]: { name: user.name } })
+        this.#stopWhenDisconnected(user, signal)
       }
 
       const ready: Ready = { phase: 'ready', stage, switches: new Switchboard(stage) }
@@ -99,25 +95,40 @@ export class Playground {
    * Only one tab can run Ada and Bob, so this waits until no other does. If that takes longer than
    * a reload would, this tab joins them as a third user in the meantime.
    */
-  async #waitUntilStageIsFree(signal: AbortSignal): Promise<void> {
+  async #claimStage(signal: AbortSignal): Promise<void> {
     const visiting = new AbortController()
+    void this.#visitOtherTab(visiting.signal)
 
-    const visit = async () => {
-      await sleep(RELOAD_MS, visiting.signal)
-      const visitor = await openVisitor(visiting.signal, this.#onChange)
-      this.#state = { phase: 'visiting', visitor }
-      this.#onChange()
+    try {
+      await acquireStageLock(signal)
+    } finally {
+      visiting.abort()
     }
 
-    visit().catch((error: Error) => {
-      if (!visiting.signal.aborted) {
-        this.stop(`This tab could not join Ada and Bob: ${error.message}`)
-      }
-    })
-
-    await waitForOtherTabs(signal).finally(() => visiting.abort())
     this.#state = { phase: 'starting' }
     this.#onChange()
+  }
+
+  /** Joins the other tab's Ada and Bob after a short delay, and stays until the signal is aborted. */
+  async #visitOtherTab(signal: AbortSignal): Promise<void> {
+    try {
+      await sleep(RELOAD_MS, signal)
+      const visitor = await openVisitor(signal, this.#onChange)
+      this.#state = { phase: 'visiting', visitor }
+      this.#onChange()
+    } catch (error) {
+      if (!signal.aborted) {
+        this.stop(`This tab could not join Ada and Bob: ${(error as Error).message}`)
+      }
+    }
+  }
+
+  #stopWhenDisconnected({ name, room }: User, stageSignal: AbortSignal): void {
+    room.on('state', (state, error) => {
+      if (state === 'closed' && error !== undefined && !stageSignal.aborted) {
+        this.stop(`${name} was disconnected: ${error.message}`)
+      }
+    })
   }
 
   stop(reason: string): void {
@@ -141,7 +152,7 @@ export class Playground {
     // The click interrupts the current story, whose switch may be on without any effect yet. The
     // switchboard makes that switch and the stage agree.
     const interrupted = this.#experiment
-    ready.switches.onInterrupted(interrupted, experiment)
+    ready.switches.reconcileInterrupted(interrupted, experiment)
 
     if (experiment.offScript !== undefined && ready.switches.isOn(experiment)) {
       this.#stopExperiment(ready, experiment, experiment.offScript)

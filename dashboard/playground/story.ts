@@ -5,9 +5,9 @@
 import { orAborted, sleep } from '../../protocol/core/base/promises.ts'
 import type { ChatMessage, User } from './device/user.ts'
 
-export interface Step {
-  text: string
-  state: 'running' | 'done' | 'failed'
+interface StoryStep {
+  readonly text: string
+  readonly state: 'running' | 'done' | 'failed'
 }
 
 const POLL_MS = 50
@@ -16,26 +16,34 @@ const KEYSTROKE_MS = 45
 const WAIT_MAX_MS = 45_000
 
 export class Story {
-  readonly steps: Step[] = []
-  /** What the visitor could do next. It is set when all steps are done. */
-  suggestion: string | undefined
   readonly signal: AbortSignal
   readonly #onChange: () => void
+  readonly #steps: StoryStep[] = []
+  #suggestion: string | undefined
 
   constructor(signal: AbortSignal, onChange: () => void) {
     this.signal = signal
     this.#onChange = onChange
   }
 
+  get steps(): readonly StoryStep[] {
+    return this.#steps
+  }
+
+  /** What the visitor could do next. It is set when all steps are done. */
+  get suggestion(): string | undefined {
+    return this.#suggestion
+  }
+
   /** Runs a script that resolves to its suggestion. A failure becomes the story's last step. */
   async play(script: () => Promise<string>): Promise<void> {
     try {
-      this.suggestion = await script()
+      this.#suggestion = await script()
     } catch (error) {
       // The failure replaces the step that was running, if there was one.
-      const running = this.steps.at(-1)?.state === 'running' ? this.steps.pop() : undefined
+      const running = this.#steps.at(-1)?.state === 'running' ? this.#steps.pop() : undefined
       const text = `${running?.text ?? 'This'} failed: ${(error as Error).message}.`
-      this.steps.push({ text, state: 'failed' })
+      this.#steps.push({ text, state: 'failed' })
     }
 
     this.#onChange()
@@ -47,14 +55,14 @@ export class Story {
    */
   async step(activity: string, work: () => Promise<string | undefined>): Promise<void> {
     this.signal.throwIfAborted()
-    this.steps.push({ text: activity, state: 'running' })
+    this.#steps.push({ text: activity, state: 'running' })
     this.#onChange()
 
     const outcome = await orAborted(work(), this.signal)
-    this.steps.pop()
+    this.#steps.pop()
 
     if (outcome !== undefined) {
-      this.steps.push({ text: outcome, state: 'done' })
+      this.#steps.push({ text: outcome, state: 'done' })
     }
   }
 

@@ -46,7 +46,7 @@ export class Switchboard {
   }
 
   /** Call this when a click interrupts the script of an experiment, which may be the same one. */
-  onInterrupted(experiment: Experiment, clicked: Experiment): void {
+  reconcileInterrupted(experiment: Experiment, clicked: Experiment): void {
     // We can start an outage without the script.
     if (experiment.outage !== undefined && this.isOn(experiment)) {
       this.#stage.devices.cut(experiment.outage)

@@ -20,7 +20,7 @@ const GUEST_PLACES = [
 export const reachesEdge = (user: User | undefined) => user?.room.state === 'connected'
 
 /** Draws the users and their wires. The stylesheet colours each wire by its `data-wire`. */
-export function Topology({ stage }: { stage: Stage | undefined }) {
+export function TopologyDiagram({ stage }: { stage: Stage | undefined }) {
   const { path, label } = describePath(stage)
 
   // A wire to the edge is idle while Ada and Bob chat over their direct link.

@@ -3,7 +3,7 @@
 import { useLayoutEffect, useRef } from 'hono/jsx/dom'
 import { handleSubmit, readField } from '../ui/form.tsx'
 import { type Label, Pill } from '../ui/pill.tsx'
-import type { Run } from './device/notes.ts'
+import type { AuthoredText } from './device/notes.ts'
 import type { ChatMessage, User } from './device/user.ts'
 
 interface WindowProps {
@@ -118,7 +118,7 @@ function describeSaving({ notes, room }: User): string {
 }
 
 /** A run is a stretch of text with a single author. */
-function highlight({ text, author }: Run) {
+function highlight({ text, author }: AuthoredText) {
   return author === undefined ? <span>{text}</span> : <mark data-user={author}>{text}</mark>
 }
 

@@ -36,7 +36,7 @@ function loadSecret(name: string): string {
  * Resolves once this is the only tab that runs Ada and Bob, and keeps it so until the signal is
  * aborted. Bob could not go offline if a second tab kept him connected.
  */
-export function waitForOtherTabs(signal: AbortSignal): Promise<void> {
+export function acquireStageLock(signal: AbortSignal): Promise<void> {
   return new Promise((resolve, reject) => {
     const holdLock = () => {
       resolve()

@@ -1,9 +1,9 @@
 // Records the WebSocket frames between the playground's users and the edge, so that a visitor can
 // check that the edge cannot read them.
 
-import type { Frame } from './device/network.ts'
+import type { EdgeFrame } from './device/network.ts'
 
-export interface TappedFrame extends Frame {
+export interface TappedFrame extends EdgeFrame {
   readonly key: number
   readonly user: string
 }
@@ -20,7 +20,7 @@ export class Wiretap {
     return this.#frames
   }
 
-  record(user: string, frame: Frame): void {
+  record(user: string, frame: EdgeFrame): void {
     this.#frames.push({ ...frame, user, key: this.#nextKey++ })
 
     if (this.#frames.length > FRAMES_MAX) {

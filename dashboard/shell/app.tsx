@@ -3,7 +3,7 @@
 
 import { useLayoutEffect, useState } from 'hono/jsx/dom'
 import { type Access, fetchAccess, isClosed } from '../edge/access.ts'
-import { edgeHealth, type Health } from '../edge/health.ts'
+import { edgeHealth, type EdgeHealth } from '../edge/health.ts'
 import { type PageName, parseRoute } from '../router.ts'
 import { announce } from '../ui/announce.ts'
 import { useStore } from '../ui/store.ts'
@@ -104,7 +104,7 @@ function QuotaNotice() {
   )
 }
 
-function describeQuota(health: Health): string | undefined {
+function describeQuota(health: EdgeHealth): string | undefined {
   if (health.kind === 'quota') {
     return `The edge is out of quota: ${health.reason}`
   }

@@ -1,6 +1,6 @@
 // The dashboard's header: the tabs of its pages, further links, and the edge's status.
 
-import { edgeHealth, type Health } from '../edge/health.ts'
+import { edgeHealth, type EdgeHealth } from '../edge/health.ts'
 import { latency } from '../format.ts'
 import { PAGE_NAMES, type PageName, pageAddress } from '../router.ts'
 import type { Label } from '../ui/pill.tsx'
@@ -56,7 +56,7 @@ export function Resources() {
   )
 }
 
-function describeHealth(health: Health): Label {
+function describeHealth(health: EdgeHealth): Label {
   switch (health.kind) {
     case 'checking':
       return { tone: 'quiet', text: 'Checking…' }

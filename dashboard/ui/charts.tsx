@@ -4,17 +4,22 @@
 import { useLayoutEffect, useRef } from 'hono/jsx/dom'
 import { dateTime, UNKNOWN } from '../format.ts'
 import { Panel } from './panel.tsx'
-import { type ChartSpec, type Line, Plot } from './plot.ts'
+import { type ChartSpec, type LineColor, Plot } from './plot.ts'
 import { type Column, Table } from './table.tsx'
 
+interface SingleLine<Point> {
+  readonly format: (value: number) => string
+  /** Returns null if the value was not measured. */
+  readonly value: (point: Point) => number | null
+  readonly color?: LineColor
+  /** A fixed end for the y axis. */
+  readonly max?: number
+}
+
 /** Describes a chart with a single line. */
-export function lineChart<Point>(
-  title: string,
-  format: ChartSpec<Point>['format'],
-  value: Line<Point>['value'],
-  color: Line<Point>['color'] = 'accent-text',
-): ChartSpec<Point> {
-  return { title, format, lines: [{ label: title, color, value }] }
+export function lineChart<Point>(title: string, line: SingleLine<Point>): ChartSpec<Point> {
+  const { value, color = 'accent-text', ...axis } = line
+  return { title, lines: [{ label: title, color, value }], ...axis }
 }
 
 interface Timed {
@@ -34,11 +39,11 @@ interface ChartPanelProps<Point> {
    * True if most points have no measurement. Each value is then drawn as a dot, and the headline
    * shows the last one that was measured, labelled "Latest".
    */
-  readonly isSparse?: boolean
+  readonly hasGaps?: boolean
 }
 
 export function ChartPanel<Point extends Timed>(props: ChartPanelProps<Point>) {
-  const { id, note, charts, points, tablePoints, headlineByTitle, isSparse = false } = props
+  const { id, note, charts, points, tablePoints, headlineByTitle, hasGaps = false } = props
 
   return (
     <Panel id={id} title="History" class="charts-panel" beside={<p class="empty">{note}</p>}>
@@ -47,9 +52,9 @@ export function ChartPanel<Point extends Timed>(props: ChartPanelProps<Point>) {
           <figure key={spec.title} class="chart">
             <figcaption>{spec.title}</figcaption>
             <p class="chart-now">
-              {headlineByTitle[spec.title] ?? describeLatest({ spec, points, isSparse })}
+              {headlineByTitle[spec.title] ?? describeLatest({ spec, points, hasGaps })}
             </p>
-            <Chart spec={spec} points={points} isSparse={isSparse} />
+            <Chart spec={spec} points={points} hasGaps={hasGaps} />
           </figure>
         ))}
       </div>
@@ -64,34 +69,34 @@ export function ChartPanel<Point extends Timed>(props: ChartPanelProps<Point>) {
 interface ChartProps<Point> {
   readonly spec: ChartSpec<Point>
   readonly points: readonly Point[]
-  readonly isSparse: boolean
+  readonly hasGaps: boolean
 }
 
-function Chart<Point extends Timed>({ spec, points, isSparse }: ChartProps<Point>) {
+function Chart<Point extends Timed>({ spec, points, hasGaps }: ChartProps<Point>) {
   const container = useRef<HTMLDivElement>(null)
   const plot = useRef<Plot<Point>>(null)
 
   useLayoutEffect(() => {
-    plot.current = new Plot(container.current as HTMLElement, spec, { isSparse })
+    plot.current = new Plot(container.current as HTMLElement, spec, { hasGaps })
     return () => plot.current?.dispose()
-  }, [spec, isSparse])
+  }, [spec, hasGaps])
 
   // A new plot needs the points too.
-  useLayoutEffect(() => plot.current?.show(points), [points, spec, isSparse])
+  useLayoutEffect(() => plot.current?.show(points), [points, spec, hasGaps])
 
   return <div ref={container} class="chart-place" aria-hidden="true" />
 }
 
 /** Returns the text above a chart: the latest value of each of its lines. */
-function describeLatest<Point>({ spec, points, isSparse }: ChartProps<Point>): string {
+function describeLatest<Point>({ spec, points, hasGaps }: ChartProps<Point>): string {
   const texts = spec.lines.map(({ label, value }) => {
     const values = points.map(value)
-    const latest = isSparse ? values.findLast((measured) => measured !== null) : values.at(-1)
+    const latest = hasGaps ? values.findLast((measured) => measured !== null) : values.at(-1)
     const text = formatValue(latest ?? null, spec.format)
     return spec.lines.length > 1 ? `${text} ${label.toLowerCase()}` : text
   })
 
-  return `${isSparse ? 'Latest: ' : ''}${texts.join(', ')}`
+  return `${hasGaps ? 'Latest: ' : ''}${texts.join(', ')}`
 }
 
 function tableColumns<Point extends Timed>(charts: readonly ChartSpec<Point>[]): Column<Point>[] {

@@ -4,9 +4,12 @@ import uPlot from 'uplot'
 import { clock } from '../format.ts'
 import { resolveColor, watchColorScheme } from './canvas-colors.ts'
 
-export interface Line<Point> {
+/** The name of a colour in the stylesheet. */
+export type LineColor = 'accent-text' | 'warning' | 'bad' | 'good'
+
+interface Line<Point> {
   readonly label: string
-  readonly color: 'accent-text' | 'warning' | 'bad' | 'good'
+  readonly color: LineColor
   /** Returns null if the value was not measured. */
   readonly value: (point: Point) => number | null
 }
@@ -52,16 +55,16 @@ export class Plot<Point extends { readonly atMs: number }> {
   readonly #container: HTMLElement
   readonly #spec: ChartSpec<Point>
   /** Marks each value with a dot, because one between two gaps has no line. */
-  readonly #isSparse: boolean
+  readonly #hasGaps: boolean
   readonly #resizeObserver = new ResizeObserver(() => this.#createOrResize())
   readonly #stopWatchingColors = watchColorScheme(() => this.#restyle())
   #plot: uPlot | undefined
   #data: uPlot.AlignedData = [[]]
 
-  constructor(container: HTMLElement, spec: ChartSpec<Point>, { isSparse = false } = {}) {
+  constructor(container: HTMLElement, spec: ChartSpec<Point>, { hasGaps = false } = {}) {
     this.#container = container
     this.#spec = spec
-    this.#isSparse = isSparse
+    this.#hasGaps = hasGaps
     this.#resizeObserver.observe(container)
   }
 
@@ -157,7 +160,7 @@ export class Plot<Point extends { readonly atMs: number }> {
       width: 1.75,
       ...pattern,
       points: {
-        show: ({ data: [times] }) => this.#isSparse || times.length === 1,
+        show: ({ data: [times] }) => this.#hasGaps || times.length === 1,
         size: 4,
         fill: resolveColor(color),
       },

@@ -1,6 +1,7 @@
 // The blacklist panel, where an administrator can list, add and remove banned peers.
 
 import { useRef, useState } from 'hono/jsx/dom'
+import type { Ban } from '../../../protocol/admin/blacklist/machine.ts'
 import { isPeerId } from '../../../protocol/core/identity/peer-id.ts'
 import type { EdgeResource } from '../../edge/resource.ts'
 import { count, dateTime, plural, shortId } from '../../format.ts'
@@ -9,7 +10,7 @@ import { Note, Panel } from '../../ui/panel.tsx'
 import { type Column, Table } from '../../ui/table.tsx'
 import { sanitize } from '../../untrusted-text.ts'
 import { DurationOptions, parseBanDuration } from './ban-controls.tsx'
-import { type Ban, banPeer, unbanPeer } from './requests.ts'
+import { banPeer, unbanPeer } from './requests.ts'
 
 const REASONS: Readonly<Record<Ban['reason'], string>> = {
   admin: 'Added by an administrator',

@@ -1,11 +1,9 @@
 // Requests that add a peer to the blacklist or remove it. Each announces its success to screen
 // readers, and resolves to the failure if there is one.
 
-import { type Failure, type Result, requestJson } from '../../edge/request.ts'
+import { type RequestFailure, type Result, requestJson } from '../../edge/request.ts'
 import { shortId } from '../../format.ts'
 import { announce } from '../../ui/announce.ts'
-
-export type { Ban } from '../../../protocol/admin/blacklist/machine.ts'
 
 interface BanRequest {
   readonly network: string
@@ -15,7 +13,7 @@ interface BanRequest {
   readonly note?: string
 }
 
-export async function banPeer({ network, id, forMs, reason = 'admin', note }: BanRequest) {
+export async function banPeer({ network, id, forMs, reason = 'admin', note }: BanRequest): Promise<RequestFailure | undefined> {
   const body = {
     network,
     id,
@@ -28,13 +26,13 @@ export async function banPeer({ network, id, forMs, reason = 'admin', note }: Ba
   return announceOrFail(result, `Added ${shortId(id)} to the blacklist`)
 }
 
-export async function unbanPeer(network: string, id: string) {
+export async function unbanPeer(network: string, id: string): Promise<RequestFailure | undefined> {
   const path = `network/blacklist/${encodeURIComponent(id)}`
   const result = await requestJson(path, { method: 'DELETE', network })
   return announceOrFail(result, `Removed ${shortId(id)} from the blacklist`)
 }
 
-function announceOrFail(result: Result<unknown>, success: string): Failure | undefined {
+function announceOrFail(result: Result<unknown>, success: string): RequestFailure | undefined {
   if ('failure' in result) {
     return result.failure
   }

@@ -12,7 +12,7 @@ import {
 import { watchColorScheme } from '../../ui/canvas-colors.ts'
 import type { Topology } from '../responses.ts'
 import { draw } from './canvas-renderer.ts'
-import { Layout } from './layout.ts'
+import { GraphLayout } from './layout.ts'
 import { type Palette, readPalette } from './palette.ts'
 import { peerPosition } from './scene.ts'
 import { type Emphasis, radiusAt } from './view.ts'
@@ -36,7 +36,7 @@ export class GraphView {
   })
   readonly #onSelect: OnSelect
   readonly #context: CanvasRenderingContext2D
-  readonly #layout: Layout
+  readonly #layout: GraphLayout
   readonly #zoom: ZoomBehavior<HTMLCanvasElement, unknown>
   #transform: ZoomTransform = zoomIdentity
   #palette: Palette | undefined
@@ -63,7 +63,7 @@ export class GraphView {
       .on('zoom', (event) => this.#onZoom(event))
     select(this.#canvas).call(this.#zoom)
 
-    this.#layout = new Layout(canvas, (progress) => this.#onMoved(progress))
+    this.#layout = new GraphLayout(canvas, (progress) => this.#onMoved(progress))
     this.#canvas.addEventListener('pointermove', (event) => this.#onPointer(this.#peerAt(event)))
     this.#canvas.addEventListener('pointerleave', () => this.#onPointer(undefined))
     this.#canvas.addEventListener('click', (event) => onSelect(this.#peerAt(event)))

@@ -1,10 +1,11 @@
 // Keeps the graph's *scene*, which is a topology together with the positions of its peers. A Web
 // Worker computes those positions, so that the page stays responsive with a thousand peers. It
-// sends many updates for each topology, while the peers move into place.
+// gets one *task* for each topology, and sends many updates while the peers move into place. The
+// scene also has each room's *hull*, the outline around its members.
 
 import type { Topology } from '../responses.ts'
 import type { LayoutTask, LayoutUpdate } from './layout-worker.ts'
-import { buildScene, roomHulls, type Scene } from './scene.ts'
+import { buildScene, type Hull, roomHulls, type Scene } from './scene.ts'
 
 /** If the canvas changes its shape by more, as when a phone is turned, the layout is redone. */
 const ASPECT_CHANGE_MAX = 0.25
@@ -13,7 +14,7 @@ const HULLS_EVERY_MS = 100
 /** `isSettled` is true once there are peers, and they have stopped moving. */
 type OnMoved = (progress: { isSettled: boolean }) => void
 
-export class Layout {
+export class GraphLayout {
   readonly #canvas: HTMLCanvasElement
   readonly #onMoved: OnMoved
   readonly #worker = new Worker(new URL('./layout-worker.js', import.meta.url), { type: 'module' })
@@ -22,7 +23,7 @@ export class Layout {
   #scene: Scene | undefined
   /** Updates that belong to an earlier task are ignored. */
   #latestTaskNumber = 0
-  /** The aspect ratio of the canvas when that task began. */
+  /** The aspect ratio of the canvas when the latest task began. */
   #taskAspectRatio = 1
   #hullsUpdatedAtMs = 0
 
@@ -51,7 +52,7 @@ export class Layout {
     // The positions can be reused, unless the worker has yet to lay out the previous topology.
     const scene = this.#scene
     if (scene?.topology === previous) {
-      this.#scene = { ...buildScene(topology, scene.positions), hulls: scene.hulls }
+      this.#scene = buildScene(topology, scene.positions, scene.hulls)
     }
   }
 
@@ -98,7 +99,7 @@ export class Layout {
     const scene = this.#scene
     if (scene?.topology !== topology) {
       const hulls = this.#computeHulls(topology, positions)
-      this.#scene = { ...buildScene(topology, positions), hulls }
+      this.#scene = buildScene(topology, positions, hulls)
     } else {
       // Room outlines are expensive, so they are updated less often while peers are moving.
       const areHullsDue = isSettled || performance.now() - this.#hullsUpdatedAtMs > HULLS_EVERY_MS
@@ -109,7 +110,7 @@ export class Layout {
     this.#onMoved({ isSettled: isSettled && positions.length > 0 })
   }
 
-  #computeHulls(topology: Topology, positions: Float32Array): Scene['hulls'] {
+  #computeHulls(topology: Topology, positions: Float32Array): Hull[] {
     this.#hullsUpdatedAtMs = performance.now()
     return roomHulls(topology, positions)
   }

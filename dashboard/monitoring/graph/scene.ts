@@ -59,8 +59,8 @@ const LINK_STYLES = [
   { aboveMs: -1, width: 1.6, alpha: 0.65 },
 ]
 
-/** The scene has no hulls yet, because they are costly and are updated separately. */
-export function buildScene(topology: Topology, positions: Float32Array): Scene {
+/** The caller passes in the rooms' outlines, because they are costly and can often be reused. */
+export function buildScene(topology: Topology, positions: Float32Array, hulls: readonly Hull[]): Scene {
   const peersByGroup = Map.groupBy(topology.peers.keys(), (index) =>
     peerGroup(topology.peers[index]),
   )
@@ -74,7 +74,7 @@ export function buildScene(topology: Topology, positions: Float32Array): Scene {
   return {
     topology,
     positions,
-    hulls: [],
+    hulls,
     links: splitLinksByStyle(topology.links),
     peersByGroup,
     linksByPeer,

@@ -1,4 +1,4 @@
-// The network of one device. It wraps the browser's networking APIs in this frame, to cut their
+// The network of one device. It wraps the browser's networking APIs in the device's iframe, to cut their
 // connections and to show their traffic. The client knows nothing about it, and reacts as it would
 // to any other outage.
 
@@ -9,7 +9,7 @@ export interface Reach {
 }
 
 /** A binary WebSocket message between this device and the edge. */
-export interface Frame {
+export interface EdgeFrame {
   readonly direction: 'sent' | 'received'
   readonly url: string
   readonly bytes: Uint8Array
@@ -20,27 +20,30 @@ const ABNORMAL_CLOSURE = 1006
 /** A connection that may only use TURN servers, and has none, can never open. */
 const BLOCKED_CONFIGURATION: RTCConfiguration = { iceTransportPolicy: 'relay', iceServers: [] }
 
-export class Network {
-  #onFrame: ((frame: Frame) => void) | undefined
-  /** The two routes. Aborting one ends all the connections that use it. */
+export class DeviceNetwork {
+  #onFrame: ((frame: EdgeFrame) => void) | undefined
+  /**
+   * A device has two *routes*, to the edge and to its peers. Aborting a route's controller ends all
+   * the connections that use it. Restoring the route replaces the controller.
+   */
   #toEdge = new AbortController()
   #toPeers = new AbortController()
 
   constructor() {
-    const toEdge = () => this.#toEdge.signal
+    const getEdgeSignal = () => this.#toEdge.signal
 
-    wrapFetch(toEdge)
-    wrapWebSockets(toEdge, (frame) => this.#onFrame?.(frame))
+    wrapFetch(getEdgeSignal)
+    wrapWebSockets(getEdgeSignal, (frame) => this.#onFrame?.(frame))
     wrapPeerConnections(() => this.#toPeers.signal)
 
     // A client that believes it has a network would report the outage in the edge's metrics.
     Object.defineProperty(navigator, 'onLine', {
-      get: () => parent.navigator.onLine && !toEdge().aborted,
+      get: () => parent.navigator.onLine && !getEdgeSignal().aborted,
     })
   }
 
   /** Calls the listener with each frame between this device and the edge. */
-  watchFrames(listener: (frame: Frame) => void): void {
+  watchFrames(listener: (frame: EdgeFrame) => void): void {
     this.#onFrame = listener
   }
 
@@ -67,19 +70,19 @@ function switchRoute(route: AbortController, isOpen: boolean): AbortController {
   return route.signal.aborted ? new AbortController() : route
 }
 
-function wrapFetch(route: () => AbortSignal): void {
+function wrapFetch(getRouteSignal: () => AbortSignal): void {
   const browserFetch = fetch
 
   window.fetch = (input, init) => {
-    const signal = init?.signal ? AbortSignal.any([init.signal, route()]) : route()
+    const signal = init?.signal ? AbortSignal.any([init.signal, getRouteSignal()]) : getRouteSignal()
     return browserFetch(input, { ...init, signal })
   }
 }
 
-function wrapWebSockets(route: () => AbortSignal, onFrame: (frame: Frame) => void): void {
+function wrapWebSockets(getRouteSignal: () => AbortSignal, onFrame: (frame: EdgeFrame) => void): void {
   window.WebSocket = class extends WebSocket {
     constructor(url: string | URL, protocols?: string | string[]) {
-      const signal = route()
+      const signal = getRouteSignal()
       signal.throwIfAborted()
       super(url, protocols)
 
@@ -107,7 +110,7 @@ function wrapWebSockets(route: () => AbortSignal, onFrame: (frame: Frame) => voi
       this.#record('sent', data)
     }
 
-    #record(direction: Frame['direction'], data: unknown): void {
+    #record(direction: 'sent' | 'received', data: unknown): void {
       if (data instanceof ArrayBuffer || data instanceof Uint8Array) {
         onFrame({ direction, url: this.url, bytes: new Uint8Array(data.slice(0)) })
       }
@@ -115,21 +118,21 @@ function wrapWebSockets(route: () => AbortSignal, onFrame: (frame: Frame) => voi
   }
 }
 
-function wrapPeerConnections(route: () => AbortSignal): void {
+function wrapPeerConnections(getRouteSignal: () => AbortSignal): void {
   if (typeof RTCPeerConnection !== 'function') {
     return
   }
 
   window.RTCPeerConnection = class extends RTCPeerConnection {
-    readonly #route = route()
+    readonly #routeSignal = getRouteSignal()
 
     constructor(configuration?: RTCConfiguration) {
-      super(route().aborted ? BLOCKED_CONFIGURATION : configuration)
-      this.#route.addEventListener('abort', this.#cut)
+      super(getRouteSignal().aborted ? BLOCKED_CONFIGURATION : configuration)
+      this.#routeSignal.addEventListener('abort', this.#cut)
     }
 
     override close(): void {
-      this.#route.removeEventListener('abort', this.#cut)
+      this.#routeSignal.removeEventListener('abort', this.#cut)
       super.close()
     }
 

@@ -4,7 +4,7 @@ import * as Y from 'yjs'
 import type { SharedDocument } from '../../../client/documents/index.ts'
 
 /** A piece of text by one author. The initial text has none. */
-export interface Run {
+export interface AuthoredText {
   readonly text: string
   readonly author: string | undefined
 }
@@ -45,7 +45,7 @@ export class Notes {
     return this.#text.toString()
   }
 
-  get runs(): Run[] {
+  get runs(): AuthoredText[] {
     const delta: { insert: string; attributes?: { author?: string } }[] = this.#text.toDelta()
     return delta.map(({ insert, attributes }) => ({ text: insert, author: attributes?.author }))
   }

@@ -10,14 +10,14 @@ import type { Visit } from '../visit.ts'
 import { fillNotes, Notes } from './notes.ts'
 
 /** A position within a user's window, in fractions of its size. */
-export interface Point {
+export interface PointerPosition {
   readonly x: number
   readonly y: number
 }
 
 interface Presence {
   name: string
-  pointer?: Point | null
+  pointer?: PointerPosition | null
 }
 
 export interface ChatMessage {
@@ -147,7 +147,7 @@ export class User {
   }
 
   /** Shares the position of our mouse pointer, or null when it has left our window. */
-  sharePointer(position: Point | null): void {
+  sharePointer(position: PointerPosition | null): void {
     if (this.room.state !== 'closed') {
       this.room.updatePresence({ pointer: position && { x: position.x, y: position.y } })
     }

@@ -2,7 +2,7 @@
 // are patched in place, so the application does not have to change its exports. The objects run the
 // same script as the Worker, so they use the patched classes too.
 //
-// A *party* is one object of such a class, and its *guard* is the `CompatSockets` that tracks its
+// A *party* is one such class. Each of its objects has a *guard*, the `CompatSockets` that tracks its
 // sockets. `patchPartyClass` patches a class at startup. The first time that a patched method runs
 // on an object, `installGuard` creates that object's guard and wraps its handlers.
 
@@ -15,7 +15,7 @@ import { CompatSockets } from '../../core/compat-sockets.ts'
 import type { ObjectFeature } from '../../core/feature.ts'
 import type { SocketSettings } from '../../core/sockets.ts'
 import { answerClose } from '../../core/websocket.ts'
-import { callerOf, PartyStore } from './party-store.ts'
+import { getCallerFromUrl, PartyStore } from './party-store.ts'
 
 const PARTY_LIMITS: SocketLimits = {
   ...SIGNALING_LIMITS,
@@ -36,7 +36,7 @@ type Frame = ArrayBuffer | ArrayBufferView | string
  * The parts of `Server` that are used here. The edge does not import partyserver: the application
  * brings its own version.
  */
-interface Party extends SocketHolder {
+interface PartyObject extends SocketHolder {
   readonly ctx: DurableObjectState
   readonly env: SocketSettings
   getConnections(): Iterable<WebSocket>
@@ -48,7 +48,7 @@ interface Party extends SocketHolder {
 }
 
 interface PartyClass {
-  readonly prototype: Party
+  readonly prototype: PartyObject
   /** An idle timeout cannot be set, because it would close healthy sockets that send no pings. */
   readonly socketLimits?: Partial<Omit<SocketLimits, 'silenceMs'>>
 }
@@ -65,20 +65,20 @@ const ENTRY_POINTS = [
   'getConnections',
 ]
 
-/** We keep no data of our own with a party's sockets. */
+/** We keep no data of our own with an object's sockets. */
 type PartyGuard = CompatSockets<never>
 
-const guards = new WeakMap<Party, PartyGuard>()
+const guards = new WeakMap<PartyObject, PartyGuard>()
 const frameLength = (frame: Frame) => (typeof frame === 'string' ? frame.length : frame.byteLength)
 
 /** Patches a class, so that each of its objects installs a guard before it touches a socket. */
 function patchPartyClass(binding: string, { prototype, socketLimits }: PartyClass): void {
   const limits = { ...PARTY_LIMITS, ...socketLimits, silenceMs: PARTY_LIMITS.silenceMs }
-  const ensureGuard = (party: Party) => guards.get(party) ?? installGuard(party, binding, limits)
+  const ensureGuard = (object: PartyObject) => guards.get(object) ?? installGuard(object, binding, limits)
 
   for (const name of ENTRY_POINTS) {
     const original = Reflect.get(prototype, name)
-    Reflect.set(prototype, name, function (this: Party, ...args: unknown[]) {
+    Reflect.set(prototype, name, function (this: PartyObject, ...args: unknown[]) {
       ensureGuard(this)
       return original.apply(this, args)
     })
@@ -107,19 +107,15 @@ function patchPartyClass(binding: string, { prototype, socketLimits }: PartyClas
   }
 }
 
-/**
- * Wraps the handlers on the instance rather than on the prototype, because a class may define its
- * handlers as fields.
- */
-function installGuard(party: Party, binding: string, limits: SocketLimits): PartyGuard {
-  const { onConnect, onMessage, onClose, onError } = party
+/** Creates an object's guard, and puts the object's existing and future sockets under it. */
+function installGuard(object: PartyObject, binding: string, limits: SocketLimits): PartyGuard {
   const store = new PartyStore()
   const options = { binding, limits, store, network: DEFAULT_NETWORK }
-  const guard: PartyGuard = new CompatSockets(party.ctx, party.env, options)
+  const guard: PartyGuard = new CompatSockets(object.ctx, object.env, options)
 
   // `getConnections` is patched to install a guard, so this one must be registered first.
-  guards.set(party, guard)
-  store.load(party.getConnections())
+  guards.set(object, guard)
+  store.load(object.getConnections())
 
   // These sockets have survived hibernation. Their peers may have been banned in the meantime.
   for (const connection of [...guard.all.keys()]) {
@@ -127,12 +123,23 @@ function installGuard(party: Party, binding: string, limits: SocketLimits): Part
     void guard.bans.closeIfBanned(connection)
   }
 
-  party.onConnect = async (connection, context) => {
-    guard.adopt(connection, callerOf(connection))
+  wrapHandlers(object, guard)
+  return guard
+}
+
+/**
+ * Wraps the handlers on the instance rather than on the prototype, because a class may define its
+ * handlers as fields.
+ */
+function wrapHandlers(object: PartyObject, guard: PartyGuard): void {
+  const { onConnect, onMessage, onClose, onError } = object
+
+  object.onConnect = async (connection, context) => {
+    guard.adopt(connection, getCallerFromUrl(connection))
     limitSends(guard, connection)
 
     try {
-      await onConnect.call(party, connection, context)
+      await onConnect.call(object, connection, context)
     } catch (error) {
       // After an error, partyserver responds with a different socket, so no close event will follow
       // for this one.
@@ -142,14 +149,14 @@ function installGuard(party: Party, binding: string, limits: SocketLimits): Part
   }
 
   // `charge` closes the socket if it returns false.
-  party.onMessage = (connection, frame) => {
+  object.onMessage = (connection, frame) => {
     const isWithinLimits = guard.charge(connection, frameLength(frame))
-    return isWithinLimits ? onMessage.call(party, connection, frame) : undefined
+    return isWithinLimits ? onMessage.call(object, connection, frame) : undefined
   }
 
-  party.onClose = async (connection, code, reason, wasClean) => {
+  object.onClose = async (connection, code, reason, wasClean) => {
     try {
-      await onClose.call(party, connection, code, reason, wasClean)
+      await onClose.call(object, connection, code, reason, wasClean)
     } finally {
       guard.remove(connection)
       // partyserver 0.5.10 does not answer a close without a code, so the browser's `close()`
@@ -158,12 +165,10 @@ function installGuard(party: Party, binding: string, limits: SocketLimits): Part
     }
   }
 
-  party.onError = (connection, error) => {
+  object.onError = (connection, error) => {
     guard.remove(connection)
-    return onError.call(party, connection, error)
+    return onError.call(object, connection, error)
   }
-
-  return guard
 }
 
 /**

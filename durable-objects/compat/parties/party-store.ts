@@ -12,7 +12,7 @@ interface Connection extends WebSocket {
   readonly uri: string | null
 }
 
-export function callerOf(socket: WebSocket): SocketCaller {
+export function getCallerFromUrl(socket: WebSocket): SocketCaller {
   const { uri } = socket as Connection
   return uri ? getSocketCaller(uri) : {}
 }
@@ -24,7 +24,7 @@ export class PartyStore implements SocketStore {
   /** Adds the sockets that the object had when it woke. */
   load(sockets: Iterable<WebSocket>): void {
     for (const socket of sockets) {
-      const state: CompatState<never> = { activeAtMs: Date.now(), grant: callerOf(socket).grant }
+      const state: CompatState<never> = { activeAtMs: Date.now(), grant: getCallerFromUrl(socket).grant }
       this.#attachments.set(socket, state)
     }
   }
@@ -40,7 +40,7 @@ export class PartyStore implements SocketStore {
   readTags(socket: WebSocket): Tags {
     let tags = this.#tags.get(socket)
     if (tags === undefined) {
-      const { address, peer, payer, untilMs, fingerprint } = callerOf(socket)
+      const { address, peer, payer, untilMs, fingerprint } = getCallerFromUrl(socket)
       tags = { address, peer, payer, untilMs, fingerprint, version: COMPAT_VERSION }
       this.#tags.set(socket, tags)
     }

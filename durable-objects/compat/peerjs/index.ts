@@ -59,6 +59,13 @@ interface Claim {
   readonly isPaid: boolean
 }
 
+/** An offer from one of this shard's clients that is queued for an offline peer. */
+interface PendingOffer {
+  readonly src: string
+  readonly dst: string
+  readonly expiresAtMs: number
+}
+
 /**
  * Each reservation writes three rows: when it is created, when it gets an expiry time, and when it
  * is deleted.
@@ -79,11 +86,8 @@ export class PeerjsShard extends SocketObject<Bindings> {
   readonly #reservations = new Reservations(this.ctx.storage.kv, (id) => this.#socketById.has(id))
   readonly #shards = new Shards<Shard>(this.ctx, this.env.PEERJS_SHARDS, this)
   readonly #queue = new SignalQueue()
-  /**
-   * The queued offers of this shard's clients, each with the time at which it expires, oldest
-   * first.
-   */
-  readonly #pendingOffers = new Map<PeerjsSignal, number>()
+  /** The oldest comes first. */
+  readonly #pendingOffers = new Set<PendingOffer>()
 
   constructor(ctx: DurableObjectState, env: Bindings) {
     super(ctx, env)
@@ -96,7 +100,7 @@ export class PeerjsShard extends SocketObject<Bindings> {
 
   protected async accept(upgrade: Upgrade): Promise<AcceptResult> {
     const budget = new Budget(this.env, Date.now, logFailure)
-    const canReserve = await budget.tryToPay(payerOf(upgrade.caller), RESERVATION_COST)
+    const isPaid = await budget.tryToPay(payerOf(upgrade.caller), RESERVATION_COST)
 
     const id = upgrade.headers.get(PEERJS_ID_HEADER) ?? ''
     const owner = upgrade.headers.get(PEERJS_OWNER_HEADER) ?? ''
@@ -113,10 +117,10 @@ export class PeerjsShard extends SocketObject<Bindings> {
       }
 
       this.#socketById.set(id, socket)
-      this.sockets.setData(socket, { id, owner, isPaid: canReserve })
+      this.sockets.setData(socket, { id, owner, isPaid })
 
       // A random id is reserved at once, so that it stays its owner's even if this object crashes.
-      if (canReserve && isRandomPeerjsId(id)) {
+      if (isPaid && isRandomPeerjsId(id)) {
         this.#reservations.reserve(id, owner)
       }
 
@@ -129,7 +133,7 @@ export class PeerjsShard extends SocketObject<Bindings> {
     socket: WebSocket,
     data: string | ArrayBuffer,
   ): Promise<void> | undefined {
-    this.#expireOffers()
+    this.#expireOverdueOffers()
 
     const fields = this.sockets.readJson(socket, data)
     const claim = this.sockets.getData(socket)
@@ -188,7 +192,7 @@ export class PeerjsShard extends SocketObject<Bindings> {
    *   released, because a reloaded page may claim the same id with a new token.
    */
   #onSocketClosed(
-    { id, owner, isPaid: canReserve }: Claim,
+    { id, owner, isPaid }: Claim,
     { code, refusal: closeReason }: Closure,
   ): void {
     this.#socketById.delete(id)
@@ -200,7 +204,7 @@ export class PeerjsShard extends SocketObject<Bindings> {
 
     const couldBeProvoked = closeReason !== undefined && !UNPROVOKED_REASONS.has(closeReason)
     const lostRandomId = code === CLOSE_ABNORMAL && isRandomPeerjsId(id)
-    if (canReserve && (couldBeProvoked || lostRandomId)) {
+    if (isPaid && (couldBeProvoked || lostRandomId)) {
       this.#reservations.reserveBriefly(id, owner)
     } else {
       this.#reservations.release(id)
@@ -222,33 +226,32 @@ export class PeerjsShard extends SocketObject<Bindings> {
       return
     }
 
-    // The offer's text is large, and is not needed for the reply.
-    this.#pendingOffers.set({ ...signal, text: '' }, Date.now() + PEERJS_OFFER_TIMEOUT_MS)
+    const { src, dst } = signal
+    this.#pendingOffers.add({ src, dst, expiresAtMs: Date.now() + PEERJS_OFFER_TIMEOUT_MS })
     this.#updateAutoResponse()
   }
 
-  /** Withdraws overdue offers, and tells their senders, unless they were delivered meanwhile. */
-  #expireOffers(): void {
-    for (const [offer, dueAtMs] of this.#pendingOffers) {
-      if (Date.now() < dueAtMs) {
+  #expireOverdueOffers(): void {
+    for (const offer of this.#pendingOffers) {
+      if (Date.now() < offer.expiresAtMs) {
         return
       }
 
       this.#pendingOffers.delete(offer)
       this.#updateAutoResponse()
+      void this.#expireOffer(offer)
+    }
+  }
 
-      // If the recipient's shard cannot be reached, we assume that the offer was still queued.
-      const withdrawn = this.#callShard<boolean>(
-        offer.dst,
-        (shard) => shard.withdraw(offer.src, offer.dst),
-        { fallbackResult: true },
-      )
+  /** Withdraws an offer and tells its sender, unless it has been delivered in the meantime. */
+  async #expireOffer({ src, dst }: PendingOffer): Promise<void> {
+    // If the recipient's shard cannot be reached, we assume that the offer was still queued.
+    const wasQueued = await this.#callShard<boolean>(dst, (shard) => shard.withdraw(src, dst), {
+      fallbackResult: true,
+    })
 
-      void withdrawn.then((wasQueued) => {
-        if (wasQueued) {
-          this.deliver(createExpirySignal(offer))
-        }
-      })
+    if (wasQueued) {
+      this.deliver(createExpirySignal({ src, dst }))
     }
   }
 

@@ -7,14 +7,10 @@
 // hibernation, a shard rebuilds its swarms by asking all shards for their members
 // (`listMemberships`).
 
-import { TRACKER_LIMITS, TRACKER_SHARDS } from '../../../protocol/compat/tracker/limits.ts'
-import {
-  type Membership,
-  type Memberships,
-  readTrackerRequest,
-  type SwarmRequest,
-} from '../../../protocol/compat/tracker/requests.ts'
-import { type SocketId, type SwarmCounts, Swarms } from '../../../protocol/compat/tracker/swarms.ts'
+import { TRACKER_LIMITS, TRACKER_SHARDS, TRACKER_SWARMS_MAX } from '../../../protocol/compat/tracker/limits.ts'
+import { type Membership, updateMembership } from '../../../protocol/compat/tracker/membership.ts'
+import { type Announce, type Answer, buildFailureFrame, buildRelayFrame, parseTrackerRequest } from '../../../protocol/compat/tracker/requests.ts'
+import { type SocketId, type SwarmCounts, type SwarmRequest, Swarms } from '../../../protocol/compat/tracker/swarms.ts'
 import { shardIndex } from '../../../protocol/core/base/names.ts'
 import { CompatSockets } from '../../core/compat-sockets.ts'
 import { logFailure } from '../../core/log-failure.ts'
@@ -56,7 +52,7 @@ interface SocketState {
   /** This shard's index, a space, and a random suffix. */
   readonly id: SocketId
   /** The swarms that the socket is in, by info hash. */
-  readonly joined: Memberships
+  readonly joined: Map<string, Membership>
 }
 
 export class Tracker extends SocketObject<Bindings> {
@@ -94,33 +90,27 @@ export class Tracker extends SocketObject<Bindings> {
     data: string | ArrayBuffer,
   ): Promise<void> | undefined {
     const fields = this.sockets.readJson(socket, data)
-    const socketState = this.sockets.getData(socket)
-    if (fields === undefined || socketState === undefined) {
+    const state = this.sockets.getData(socket)
+    if (fields === undefined || state === undefined) {
       return undefined
     }
 
-    // `readTrackerRequest` updates `joined`, and replaces a membership only if it has changed.
-    const membershipBefore = socketState.joined.get(fields.info_hash as string)
-    const request = readTrackerRequest(fields, socketState.joined, Date.now(), Math.random)
-    if (request === undefined) {
-      return undefined
+    const request = parseTrackerRequest(fields)
+    switch (request.kind) {
+      case 'announce':
+        return this.#announce(socket, state, request)
+      case 'answer':
+        return this.#answer(state, request)
+      case 'stop':
+        return this.#stop(socket, state, request.hash)
+      case 'scrape':
+        return this.#scrape(socket, request.hashes)
+      case 'invalid':
+        this.sockets.send(socket, buildFailureFrame('invalid action, info_hash or peer_id'))
+        return undefined
+      case 'invalid-answer':
+        return undefined
     }
-
-    if (request.kind === 'scrape') {
-      return this.#scrape(socket, request.hashes)
-    }
-
-    if (request.kind === 'failure') {
-      this.sockets.send(socket, request.reply)
-      return
-    }
-
-    const hasMembershipChanged = socketState.joined.get(request.hash) !== membershipBefore
-    if (hasMembershipChanged) {
-      this.sockets.setData(socket, socketState)
-    }
-
-    return this.#passToSwarmOwner(socketState.id, request)
   }
 
   /** Handles a request for a swarm that this object owns. */
@@ -149,7 +139,7 @@ export class Tracker extends SocketObject<Bindings> {
       const state = isAlive ? this.sockets.getData(socket) : undefined
 
       for (const [hash, membership] of state?.joined ?? []) {
-        if (this.#ownerOf(hash) === shard) {
+        if (this.#findOwningShard(hash) === shard) {
           entries.push({ hash, socket: id, membership })
         }
       }
@@ -170,8 +160,7 @@ export class Tracker extends SocketObject<Bindings> {
     return { swarms: this.#swarms.size }
   }
 
-  /** Returns the index of the shard that owns a swarm. */
-  #ownerOf(hash: string): number {
+  #findOwningShard(hash: string): number {
     return this.#shardCount === 1 ? 0 : shardIndex(hash, this.#shardCount)
   }
 
@@ -191,6 +180,44 @@ export class Tracker extends SocketObject<Bindings> {
     this.#shards.call(index, (shard) => shard.deliver(to, frame))?.catch(logFailedCall)
   }
 
+  #announce(socket: WebSocket, state: SocketState, announce: Announce): Promise<void> | undefined {
+    const { hash, peerId } = announce
+    const previous = state.joined.get(hash)
+    if (previous === undefined && state.joined.size >= TRACKER_SWARMS_MAX) {
+      this.sockets.send(socket, buildFailureFrame('too many swarms on this socket', hash))
+      return undefined
+    }
+
+    const { membership, mustSave, cursor } = updateMembership(previous, announce, Date.now(), Math.random)
+    if (mustSave) {
+      state.joined.set(hash, membership)
+      this.sockets.setData(socket, state)
+    }
+
+    const offers = announce.offers.map((offer) => buildRelayFrame(hash, peerId, offer))
+    return this.#passToSwarmOwner(state.id, { kind: 'announce', hash, membership, offers, cursor })
+  }
+
+  /** Only a member of the swarm may answer, and only under the peer id that it has announced. */
+  #answer(state: SocketState, { hash, toPeerId, signal }: Answer): Promise<void> | undefined {
+    const membership = state.joined.get(hash)
+    if (membership === undefined) {
+      return undefined
+    }
+
+    const answer = buildRelayFrame(hash, membership.peerId, signal)
+    return this.#passToSwarmOwner(state.id, { kind: 'answer', hash, toPeerId, answer })
+  }
+
+  #stop(socket: WebSocket, state: SocketState, hash: string): Promise<void> | undefined {
+    const wasMember = state.joined.delete(hash)
+    if (wasMember) {
+      this.sockets.setData(socket, state)
+    }
+
+    return this.#passToSwarmOwner(state.id, { kind: 'stop', hash })
+  }
+
   #leaveAllSwarms({ id, joined }: SocketState): void {
     this.#socketById.delete(id)
 
@@ -200,13 +227,13 @@ export class Tracker extends SocketObject<Bindings> {
   }
 
   #passToSwarmOwner(from: SocketId, request: SwarmRequest): Promise<void> | undefined {
-    const owner = this.#ownerOf(request.hash)
+    const owner = this.#findOwningShard(request.hash)
     return this.#shards.call(owner, (shard) => shard.handle(from, request))?.catch(logFailedCall)
   }
 
   /** Answers a scrape, which asks for the sizes of swarms, by querying the shards that own them. */
   async #scrape(socket: WebSocket, hashes: readonly string[]): Promise<void> {
-    const groups = [...Map.groupBy(hashes, (hash) => this.#ownerOf(hash))]
+    const groups = [...Map.groupBy(hashes, (hash) => this.#findOwningShard(hash))]
     const countsByShard = await Promise.all(
       groups.map(([index, group]) => this.#shards.call(index, (shard) => shard.counts(group))),
     )

@@ -5,8 +5,8 @@
 
 import {
   areTopicsWithinLimits,
-  parseTopicFrame,
-  publishFrame,
+  parseYWebrtcFrame,
+  buildPublishFrame,
   Y_WEBRTC_LIMITS,
   Y_WEBRTC_PING,
   Y_WEBRTC_PONG,
@@ -45,7 +45,7 @@ export class YWebrtcHub extends SocketObject<SocketSettings> {
       return
     }
 
-    const frame = typeof data === 'string' ? parseTopicFrame(data) : undefined
+    const frame = typeof data === 'string' ? parseYWebrtcFrame(data) : undefined
     if (frame === undefined) {
       this.sockets.close(socket, 'malformed')
       return
@@ -82,7 +82,7 @@ export class YWebrtcHub extends SocketObject<SocketSettings> {
     // The subscriber count must not include clients that have silently disconnected.
     this.sockets.closeDead(subscribers)
 
-    const frame = publishFrame(topic, dataJson, subscribers.size)
+    const frame = buildPublishFrame(topic, dataJson, subscribers.size)
     for (const socket of subscribers) {
       this.sockets.send(socket, frame)
     }

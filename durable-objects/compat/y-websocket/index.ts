@@ -62,9 +62,9 @@ interface BufferedUpdates {
   readonly isOpenEdge: boolean
   readonly updates: Uint8Array[]
   /**
-   * True if one of them came in an `update` frame, as live edits do. If those depend on edits that
-   * we lack, we request them from the client. A `difference` frame with such a gap shows that the
-   * client lacks them too.
+   * True if any of the updates is a live edit (an `update` frame). If a live edit builds on edits
+   * that we lack, we ask the client for the missing ones. We do not ask after a `difference` frame,
+   * which already holds everything that the client has.
    */
   hasLiveUpdate: boolean
 }
@@ -207,14 +207,16 @@ export class YWebsocketRoom extends SocketObject<Settings> {
     // events must be blocked.
     void this.ctx.blockConcurrencyWhile(async () => {
       for (const [socket, buffered] of this.#buffered) {
-        await this.#write(socket, buffered).catch((error) => {
+        try {
+          await this.#write(socket, buffered)
+        } catch (error) {
           const quota = findQuotaProblem(error)
           if (quota === undefined) {
             throw error
           }
 
           this.#closeForGood(socket, CLOSE_QUOTA, `quota ${quota}`)
-        })
+        }
       }
 
       this.#buffered.clear()

@@ -16,6 +16,12 @@ export const TRACKER_SHARDS = integer(
 )
 
 /**
+ * Maximum number of swarms per socket, chosen so that they fit into the socket's attachment. This
+ * limit also caps the swarms in one scrape.
+ */
+export const TRACKER_SWARMS_MAX = 64
+
+/**
  * Trystero sends only one offer per announce. A new member therefore has a warm-up period, during
  * which the tracker gives it the shortest announce interval that Trystero accepts.
  */

@@ -6,7 +6,7 @@
 
 import { firstIndex } from '../../core/base/binary-search.ts'
 import { TRACKER_WARM_UP } from './limits.ts'
-import type { Membership, SwarmRequest } from './requests.ts'
+import { isWarmingUp, type Membership } from './membership.ts'
 
 /**
  * How often clients are asked to announce. Each announce wakes the object, so a longer interval is
@@ -19,6 +19,25 @@ export const TRACKER_RECEIVERS_MAX = 4
 /** Identifies a socket across all tracker objects of a network. */
 export type SocketId = string
 
+/** What the object with a client's socket asks of the object that holds the swarm. */
+export type SwarmRequest =
+  | SwarmAnnounce
+  /** `answer` is the frame that the other member receives. */
+  | { readonly kind: 'answer'; readonly hash: string; readonly toPeerId: string; readonly answer: string }
+  /** `stop` comes from the client, and gets a reply. `leave` means that its socket has closed. */
+  | { readonly kind: 'stop' | 'leave'; readonly hash: string }
+
+interface SwarmAnnounce {
+  readonly kind: 'announce'
+  readonly hash: string
+  readonly membership: Membership
+  /** The frames for other members, one for each. */
+  readonly offers: readonly string[]
+  /** The position, among the other members, of the first one that gets an offer. */
+  readonly cursor: number
+}
+
+/** The numbers of seeders and of other members, under the names that the protocol gives them. */
 export interface SwarmCounts {
   readonly complete: number
   readonly incomplete: number
@@ -69,14 +88,13 @@ export class Swarms {
   }
 
   /** Adds or updates the member, replies with the swarm's size, and passes its offers on. */
-  #announce(from: SocketId, request: Extract<SwarmRequest, { kind: 'announce' }>): void {
+  #announce(from: SocketId, request: SwarmAnnounce): void {
     const { hash, membership, offers, cursor } = request
     const swarm = this.join(hash, from, membership)
     const receivers = swarm.chooseOtherMembers(from, cursor, offers.length)
 
     // A member's first few announces have an interval of their own.
-    const isWarmingUp = membership.announces < TRACKER_WARM_UP.announces
-    const interval = isWarmingUp ? TRACKER_WARM_UP.intervalSeconds : TRACKER_INTERVAL_SECONDS
+    const interval = isWarmingUp(membership) ? TRACKER_WARM_UP.intervalSeconds : TRACKER_INTERVAL_SECONDS
     this.#send(from, this.#buildReply(hash, interval))
 
     for (let index = 0; index < receivers.length; index++) {

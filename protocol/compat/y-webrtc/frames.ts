@@ -21,46 +21,54 @@ export function areTopicsWithinLimits(topics: readonly string[]): boolean {
 export const Y_WEBRTC_PING = '{"type":"ping"}'
 export const Y_WEBRTC_PONG = '{"type":"pong"}'
 
-export type TopicFrame =
+export type YWebrtcFrame =
   | { readonly type: 'subscribe' | 'unsubscribe'; readonly topics: readonly string[] }
   | { readonly type: 'publish'; readonly topic: string; readonly dataJson: string }
   | { readonly type: 'ping' }
 
 /** Returns undefined if the frame is malformed. */
-export function parseTopicFrame(text: string): TopicFrame | undefined {
+export function parseYWebrtcFrame(text: string): YWebrtcFrame | undefined {
   try {
     const { type, topic, topics, data = null } = JSON.parse(text) as Record<string, unknown>
-    if (type === 'ping') {
-      return { type }
-    }
 
-    // `stringify` can throw on deeply nested data, so we encode the data here, inside the `try`
-    // block.
-    if (type === 'publish' && typeof topic === 'string') {
-      // Receivers copy `from` into their replies, which a long one could push over the size limit.
-      const senderJson = JSON.stringify(jsonFields(data).from ?? null)
-      if (senderJson.length > ECHOED_ID_LENGTH_MAX) {
+    switch (type) {
+      case 'ping':
+        return { type }
+      case 'publish':
+        return toPublishFrame(topic, data, text.length)
+      case 'subscribe':
+      case 'unsubscribe':
+        return isListOfStrings(topics) ? { type, topics } : undefined
+      default:
         return undefined
-      }
-
-      const dataJson = JSON.stringify(data)
-
-      // A number such as 1e20 becomes longer when it is re-encoded, so a client could use such
-      // numbers to evade the size limits.
-      return dataJson.length > text.length ? undefined : { type, topic, dataJson }
     }
-
-    if (type !== 'subscribe' && type !== 'unsubscribe') {
-      return undefined
-    }
-
-    const areStrings = Array.isArray(topics) && topics.every((name) => typeof name === 'string')
-    return areStrings ? { type, topics } : undefined
   } catch {
+    // The text is not a JSON object, or its data is nested too deeply to be encoded again.
     return undefined
   }
 }
 
-export function publishFrame(topic: string, dataJson: string, clients: number): string {
+function toPublishFrame(topic: unknown, data: unknown, frameLength: number): YWebrtcFrame | undefined {
+  if (typeof topic !== 'string') {
+    return undefined
+  }
+
+  // Receivers copy `from` into their replies, which a long one could push over the size limit.
+  const senderJson = JSON.stringify(jsonFields(data).from ?? null)
+  if (senderJson.length > ECHOED_ID_LENGTH_MAX) {
+    return undefined
+  }
+
+  // A number such as 1e20 becomes longer when it is re-encoded, so a client could use such numbers
+  // to evade the size limits.
+  const dataJson = JSON.stringify(data)
+  return dataJson.length > frameLength ? undefined : { type: 'publish', topic, dataJson }
+}
+
+function isListOfStrings(value: unknown): value is string[] {
+  return Array.isArray(value) && value.every((item) => typeof item === 'string')
+}
+
+export function buildPublishFrame(topic: string, dataJson: string, clients: number): string {
   return `{"type":"publish","topic":${JSON.stringify(topic)},"data":${dataJson},"clients":${clients}}`
 }

@@ -1,9 +1,10 @@
-// The awareness states of a room. Clients also echo the states of other clients, so each state is
-// attributed to the socket that first sent its newest clock value. Clocks survive hibernation, but
-// states do not.
+// The table in which the y-websocket object keeps its clients' *awareness*: their short-lived
+// state, such as a name and a cursor. Each state has a *clock*, which counts its changes. A socket
+// can speak for several clients, such as a browser's tabs.
 //
-// In Yjs, awareness is a client's short-lived state, such as its name and cursor. Its clock counts
-// the changes to that state. A socket can speak for several clients, such as a browser's tabs.
+// When a socket closes, we must know which clients have left, but clients also echo each other's
+// states. A state therefore belongs to the socket that first sent its newest clock value. Clocks
+// survive hibernation, but states do not.
 
 import type { AwarenessEntry } from './frames.ts'
 import { AWARENESS_SOCKET_CLIENTS_MAX } from './limits.ts'
@@ -44,13 +45,20 @@ export class AwarenessTable<Socket> {
       .map(({ client, clock }) => ({ client, clock }))
   }
 
-  /** Returns the entries that changed the table. */
+  /** Applies the entries that a socket has sent, and returns the ones that changed the table. */
   receive(
     socket: Socket,
     entries: readonly AwarenessEntry[],
     nowMs: number,
   ): readonly AwarenessEntry[] {
-    return entries.filter((entry) => this.#apply(socket, entry, nowMs))
+    const changed: AwarenessEntry[] = []
+    for (const entry of entries) {
+      if (this.#apply(socket, entry, nowMs)) {
+        changed.push(entry)
+      }
+    }
+
+    return changed
   }
 
   /** Returns true if the entry changed the table. */
