@@ -27,10 +27,18 @@ const CHARTS: readonly ChartSpec<HistoryPoint>[] = [
     ],
   },
   lineChart(MESSAGES_TITLE, { format: count, value: ({ messages }) => messages }),
-  lineChart(DATA_TITLE, { format: (size) => `${rounded(size)} KiB`, value: (point) => point.bytes / 1_024 }),
+  lineChart(DATA_TITLE, {
+    format: (size) => `${rounded(size)} KiB`,
+    value: (point) => point.bytes / 1_024,
+  }),
   lineChart(REFUSED_TITLE, { format: count, value: ({ refused }) => refused, color: 'bad' }),
   lineChart('Median latency', { format: latency, value: ({ medianRttMs }) => medianRttMs }),
-  lineChart('Direct links', { format: (value) => `${Math.round(value)} %`, value: directPercent, color: 'good', max: 100 }),
+  lineChart('Direct links', {
+    format: (value) => `${Math.round(value)} %`,
+    value: directPercent,
+    color: 'good',
+    max: 100,
+  }),
 ]
 
 export function NetworkHistoryPanel({ history, traffic }: NetworkHealth) {

@@ -24,14 +24,22 @@ function downtimePercent({ availability }: Point): number | null {
 
 const CHARTS: readonly ChartSpec<Point>[] = [
   lineChart(REQUESTS_TITLE, { format: rounded, value: ({ requests }) => requests }),
-  lineChart('Error rate', { format: formatPercent, value: ({ errors }) => toPercent(errors), color: 'bad' }),
+  lineChart('Error rate', {
+    format: formatPercent,
+    value: ({ errors }) => toPercent(errors),
+    color: 'bad',
+  }),
   lineChart(REFUSALS_TITLE, { format: rounded, value: ({ refused }) => refused, color: 'bad' }),
   lineChart(CLIENTS_TITLE, { format: rounded, value: ({ clients }) => clients }),
   lineChart(SOCKETS_TITLE, { format: rounded, value: ({ joins }) => joins }),
   lineChart('Downtime', { format: formatPercent, value: downtimePercent, color: 'bad' }),
   lineChart('Edge latency (p95)', { format: formatMs, value: ({ edgeRttMs }) => edgeRttMs }),
   lineChart('Link latency (p95)', { format: formatMs, value: ({ linkRttMs }) => linkRttMs }),
-  lineChart('Message loss', { format: formatPercent, value: ({ loss }) => toPercent(loss), color: 'bad' }),
+  lineChart('Message loss', {
+    format: formatPercent,
+    value: ({ loss }) => toPercent(loss),
+    color: 'bad',
+  }),
 ]
 
 export function DeploymentHistoryPanel({ points, stepMs }: DeploymentView) {

@@ -109,7 +109,9 @@ export class Playground {
     this.#onChange()
   }
 
-  /** Joins the other tab's Ada and Bob after a short delay, and stays until the signal is aborted. */
+  /**
+   * Joins the other tab's Ada and Bob after a short delay, and stays until the signal is aborted.
+   */
   async #visitOtherTab(signal: AbortSignal): Promise<void> {
     try {
       await sleep(RELOAD_MS, signal)

@@ -3,7 +3,7 @@
 
 import { useLayoutEffect, useState } from 'hono/jsx/dom'
 import { type Access, fetchAccess, isClosed } from '../edge/access.ts'
-import { edgeHealth, type EdgeHealth } from '../edge/health.ts'
+import { type EdgeHealth, edgeHealth } from '../edge/health.ts'
 import { type PageName, parseRoute } from '../router.ts'
 import { announce } from '../ui/announce.ts'
 import { useStore } from '../ui/store.ts'

@@ -1,6 +1,6 @@
 // The dashboard's header: the tabs of its pages, further links, and the edge's status.
 
-import { edgeHealth, type EdgeHealth } from '../edge/health.ts'
+import { type EdgeHealth, edgeHealth } from '../edge/health.ts'
 import { latency } from '../format.ts'
 import { PAGE_NAMES, type PageName, pageAddress } from '../router.ts'
 import type { Label } from '../ui/pill.tsx'

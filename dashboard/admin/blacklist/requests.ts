@@ -13,7 +13,13 @@ interface BanRequest {
   readonly note?: string
 }
 
-export async function banPeer({ network, id, forMs, reason = 'admin', note }: BanRequest): Promise<RequestFailure | undefined> {
+export async function banPeer({
+  network,
+  id,
+  forMs,
+  reason = 'admin',
+  note,
+}: BanRequest): Promise<RequestFailure | undefined> {
   const body = {
     network,
     id,

@@ -60,7 +60,11 @@ const LINK_STYLES = [
 ]
 
 /** The caller passes in the rooms' outlines, because they are costly and can often be reused. */
-export function buildScene(topology: Topology, positions: Float32Array, hulls: readonly Hull[]): Scene {
+export function buildScene(
+  topology: Topology,
+  positions: Float32Array,
+  hulls: readonly Hull[],
+): Scene {
   const peersByGroup = Map.groupBy(topology.peers.keys(), (index) =>
     peerGroup(topology.peers[index]),
   )

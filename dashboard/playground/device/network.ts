@@ -1,6 +1,6 @@
-// The network of one device. It wraps the browser's networking APIs in the device's iframe, to cut their
-// connections and to show their traffic. The client knows nothing about it, and reacts as it would
-// to any other outage.
+// The network of one device. It wraps the browser's networking APIs in the device's iframe, to cut
+// their connections and to show their traffic. The client knows nothing about it, and reacts as it
+// would to any other outage.
 
 /** What a device can reach. */
 export interface Reach {
@@ -74,12 +74,17 @@ function wrapFetch(getRouteSignal: () => AbortSignal): void {
   const browserFetch = fetch
 
   window.fetch = (input, init) => {
-    const signal = init?.signal ? AbortSignal.any([init.signal, getRouteSignal()]) : getRouteSignal()
+    const signal = init?.signal
+      ? AbortSignal.any([init.signal, getRouteSignal()])
+      : getRouteSignal()
     return browserFetch(input, { ...init, signal })
   }
 }
 
-function wrapWebSockets(getRouteSignal: () => AbortSignal, onFrame: (frame: EdgeFrame) => void): void {
+function wrapWebSockets(
+  getRouteSignal: () => AbortSignal,
+  onFrame: (frame: EdgeFrame) => void,
+): void {
   window.WebSocket = class extends WebSocket {
     constructor(url: string | URL, protocols?: string | string[]) {
       const signal = getRouteSignal()

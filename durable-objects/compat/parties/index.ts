@@ -2,9 +2,9 @@
 // are patched in place, so the application does not have to change its exports. The objects run the
 // same script as the Worker, so they use the patched classes too.
 //
-// A *party* is one such class. Each of its objects has a *guard*, the `CompatSockets` that tracks its
-// sockets. `patchPartyClass` patches a class at startup. The first time that a patched method runs
-// on an object, `installGuard` creates that object's guard and wraps its handlers.
+// A *party* is one such class. Each of its objects has a *guard*, the `CompatSockets` that tracks
+// its sockets. `patchPartyClass` patches a class at startup. The first time that a patched method
+// runs on an object, `installGuard` creates that object's guard and wraps its handlers.
 
 import type { RevokedUser, SocketHolder } from '../../../protocol/core/access/grant.ts'
 import { getSocketCaller, OBJECT_FULL_STATUS } from '../../../protocol/core/access/socket-caller.ts'
@@ -74,7 +74,8 @@ const frameLength = (frame: Frame) => (typeof frame === 'string' ? frame.length 
 /** Patches a class, so that each of its objects installs a guard before it touches a socket. */
 function patchPartyClass(binding: string, { prototype, socketLimits }: PartyClass): void {
   const limits = { ...PARTY_LIMITS, ...socketLimits, silenceMs: PARTY_LIMITS.silenceMs }
-  const ensureGuard = (object: PartyObject) => guards.get(object) ?? installGuard(object, binding, limits)
+  const ensureGuard = (object: PartyObject) =>
+    guards.get(object) ?? installGuard(object, binding, limits)
 
   for (const name of ENTRY_POINTS) {
     const original = Reflect.get(prototype, name)

@@ -24,7 +24,10 @@ export class PartyStore implements SocketStore {
   /** Adds the sockets that the object had when it woke. */
   load(sockets: Iterable<WebSocket>): void {
     for (const socket of sockets) {
-      const state: CompatState<never> = { activeAtMs: Date.now(), grant: getCallerFromUrl(socket).grant }
+      const state: CompatState<never> = {
+        activeAtMs: Date.now(),
+        grant: getCallerFromUrl(socket).grant,
+      }
       this.#attachments.set(socket, state)
     }
   }

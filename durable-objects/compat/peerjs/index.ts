@@ -191,10 +191,7 @@ export class PeerjsShard extends SocketObject<Bindings> {
    * - The connection broke and the id is a random one. An id that the application chose is
    *   released, because a reloaded page may claim the same id with a new token.
    */
-  #onSocketClosed(
-    { id, owner, isPaid }: Claim,
-    { code, refusal: closeReason }: Closure,
-  ): void {
+  #onSocketClosed({ id, owner, isPaid }: Claim, { code, refusal: closeReason }: Closure): void {
     this.#socketById.delete(id)
 
     // The owner's new socket is taking the id over.

@@ -7,10 +7,25 @@
 // hibernation, a shard rebuilds its swarms by asking all shards for their members
 // (`listMemberships`).
 
-import { TRACKER_LIMITS, TRACKER_SHARDS, TRACKER_SWARMS_MAX } from '../../../protocol/compat/tracker/limits.ts'
+import {
+  TRACKER_LIMITS,
+  TRACKER_SHARDS,
+  TRACKER_SWARMS_MAX,
+} from '../../../protocol/compat/tracker/limits.ts'
 import { type Membership, updateMembership } from '../../../protocol/compat/tracker/membership.ts'
-import { type Announce, type Answer, buildFailureFrame, buildRelayFrame, parseTrackerRequest } from '../../../protocol/compat/tracker/requests.ts'
-import { type SocketId, type SwarmCounts, type SwarmRequest, Swarms } from '../../../protocol/compat/tracker/swarms.ts'
+import {
+  type Announce,
+  type Answer,
+  buildFailureFrame,
+  buildRelayFrame,
+  parseTrackerRequest,
+} from '../../../protocol/compat/tracker/requests.ts'
+import {
+  type SocketId,
+  type SwarmCounts,
+  type SwarmRequest,
+  Swarms,
+} from '../../../protocol/compat/tracker/swarms.ts'
 import { shardIndex } from '../../../protocol/core/base/names.ts'
 import { CompatSockets } from '../../core/compat-sockets.ts'
 import { logFailure } from '../../core/log-failure.ts'
@@ -188,7 +203,12 @@ export class Tracker extends SocketObject<Bindings> {
       return undefined
     }
 
-    const { membership, mustSave, cursor } = updateMembership(previous, announce, Date.now(), Math.random)
+    const { membership, mustSave, cursor } = updateMembership(
+      previous,
+      announce,
+      Date.now(),
+      Math.random,
+    )
     if (mustSave) {
       state.joined.set(hash, membership)
       this.sockets.setData(socket, state)

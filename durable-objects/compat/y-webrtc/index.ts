@@ -5,8 +5,8 @@
 
 import {
   areTopicsWithinLimits,
-  parseYWebrtcFrame,
   buildPublishFrame,
+  parseYWebrtcFrame,
   Y_WEBRTC_LIMITS,
   Y_WEBRTC_PING,
   Y_WEBRTC_PONG,

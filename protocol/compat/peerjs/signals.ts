@@ -109,7 +109,10 @@ export function toPeerjsSignal(src: string, fields: JsonFields): PeerjsSignal | 
 }
 
 /** Returns the reply to an offer that was not delivered. The client reports `peer-unavailable`. */
-export function createExpirySignal(offer: { readonly src: string; readonly dst: string }): PeerjsSignal {
+export function createExpirySignal(offer: {
+  readonly src: string
+  readonly dst: string
+}): PeerjsSignal {
   const message = { type: 'EXPIRE', src: offer.dst, dst: offer.src } as const
   return { ...message, text: JSON.stringify(message) }
 }

@@ -2,10 +2,10 @@
 // tracker's Durable Object saves each membership with its socket, so that it survives hibernation.
 //
 // An announce's offers go to consecutive members of the swarm, beginning at a *cursor* that wraps
-// around the list of members. During a client's first announces (its *warm-up*), the cursor advances
-// by the number of offers. A client that sends one offer each time therefore reaches members 7, 8, 9
-// and so on, and none of them twice. After the warm-up, the cursor is random, so that most announces
-// leave nothing to save.
+// around the list of members. During a client's first announces (its *warm-up*), the cursor
+// advances by the number of offers. A client that sends one offer each time therefore reaches
+// members 7, 8, 9 and so on, and none of them twice. After the warm-up, the cursor is random, so
+// that most announces leave nothing to save.
 
 import { type Random, randomU32 } from '../../core/base/machine-interface.ts'
 import { TRACKER_WARM_UP } from './limits.ts'

@@ -23,7 +23,12 @@ export type SocketId = string
 export type SwarmRequest =
   | SwarmAnnounce
   /** `answer` is the frame that the other member receives. */
-  | { readonly kind: 'answer'; readonly hash: string; readonly toPeerId: string; readonly answer: string }
+  | {
+      readonly kind: 'answer'
+      readonly hash: string
+      readonly toPeerId: string
+      readonly answer: string
+    }
   /** `stop` comes from the client, and gets a reply. `leave` means that its socket has closed. */
   | { readonly kind: 'stop' | 'leave'; readonly hash: string }
 
@@ -94,7 +99,9 @@ export class Swarms {
     const receivers = swarm.chooseOtherMembers(from, cursor, offers.length)
 
     // A member's first few announces have an interval of their own.
-    const interval = isWarmingUp(membership) ? TRACKER_WARM_UP.intervalSeconds : TRACKER_INTERVAL_SECONDS
+    const interval = isWarmingUp(membership)
+      ? TRACKER_WARM_UP.intervalSeconds
+      : TRACKER_INTERVAL_SECONDS
     this.#send(from, this.#buildReply(hash, interval))
 
     for (let index = 0; index < receivers.length; index++) {

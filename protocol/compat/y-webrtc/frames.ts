@@ -48,7 +48,11 @@ export function parseYWebrtcFrame(text: string): YWebrtcFrame | undefined {
   }
 }
 
-function toPublishFrame(topic: unknown, data: unknown, frameLength: number): YWebrtcFrame | undefined {
+function toPublishFrame(
+  topic: unknown,
+  data: unknown,
+  frameLength: number,
+): YWebrtcFrame | undefined {
   if (typeof topic !== 'string') {
     return undefined
   }

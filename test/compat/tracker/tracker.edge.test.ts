@@ -4,7 +4,11 @@
 import { evictDurableObject, runInDurableObject } from 'cloudflare:test'
 import { env } from 'cloudflare:workers'
 import { expect, it } from 'vitest'
-import { TRACKER_LIMITS, TRACKER_SWARMS_MAX, TRACKER_WARM_UP } from '../../../protocol/compat/tracker/limits.ts'
+import {
+  TRACKER_LIMITS,
+  TRACKER_SWARMS_MAX,
+  TRACKER_WARM_UP,
+} from '../../../protocol/compat/tracker/limits.ts'
 import { TRACKER_RECEIVERS_MAX } from '../../../protocol/compat/tracker/swarms.ts'
 import { setSocketCaller } from '../../../protocol/core/access/socket-caller.ts'
 import { shardIndex } from '../../../protocol/core/base/names.ts'
