@@ -30,8 +30,8 @@ interface NewAnnouncement {
 }
 
 interface LocalAnnouncement extends Published {
-  /** Tells whether a later call announces the same. See `fingerprintOf`. */
-  readonly fingerprint: Uint8Array
+  /** A later call announces the same thing if `encodeForComparison` gives it the same bytes. */
+  readonly comparedBytes: Uint8Array
   /** When we began to publish it, which is where its lifetime is measured from. */
   readonly startMs: number
   readonly ttlMs: number
@@ -48,19 +48,20 @@ export class Announcer {
 
   /** This client's latest announcement, or undefined once it has expired. */
   get current(): Verified<SignedRecord> | undefined {
-    const { record, expiresAt = 0 } = this.#latest ?? {}
-    return this.#parts.host.edge.clock.dateMs() < expiresAt ? record : undefined
+    const latest = this.#latest
+    const dateMs = this.#parts.host.edge.clock.dateMs()
+    return latest !== undefined && dateMs < latest.expiresAt ? latest.record : undefined
   }
 
   /** Publishes the announcement, unless it is unchanged and not yet due for renewal. */
   async announce(announcement: NewAnnouncement, signal: AbortSignal): Promise<Published> {
     const { about, ttlMs } = announcement
     const { host } = this.#parts
-    const fingerprint = fingerprintOf(about, await this.#detectRegion())
+    const comparedBytes = encodeForComparison(about, await this.#detectRegion())
 
     const latest = this.#latest
     const isSame =
-      latest !== undefined && equalBytes(latest.fingerprint, fingerprint) && latest.ttlMs === ttlMs
+      latest !== undefined && equalBytes(latest.comparedBytes, comparedBytes) && latest.ttlMs === ttlMs
     if (isSame && host.edge.clock.dateMs() < renewAtMs(latest.startMs, latest.expiresAt)) {
       return toPublished(latest)
     }
@@ -84,7 +85,7 @@ export class Announcer {
     // The region, the edges and the node id may have changed since the last renewal.
     const clientFields = { node: await mesh.waitForNodeClaim(), edges: ownEdges(host) }
     const region = await this.#detectRegion()
-    const fingerprint = fingerprintOf(about, region)
+    const comparedBytes = encodeForComparison(about, region)
     const value = encodeOwnAnnouncement(completeFields(about, region), clientFields)
 
     const startMs = host.edge.clock.dateMs()
@@ -97,7 +98,7 @@ export class Announcer {
       signal,
     )
 
-    const latest = { fingerprint, startMs, ttlMs, ...published }
+    const latest = { comparedBytes, startMs, ttlMs, ...published }
     this.#latest = latest
 
     // Our entries under the capabilities can expire before the announcement does, because the edge
@@ -123,7 +124,7 @@ export class Announcer {
  * Encodes an announcement without the fields that the client adds (its edges and node id). A change
  * in those does not cause a new publication, and is picked up by the next renewal.
  */
-function fingerprintOf(about: AboutPeer, region: string): Uint8Array {
+function encodeForComparison(about: AboutPeer, region: string): Uint8Array {
   return encodeOwnAnnouncement(completeFields(about, region))
 }
 

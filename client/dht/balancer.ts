@@ -90,17 +90,20 @@ export class RoomBalancer {
 
   /** Looks up which members have the capability. Concurrent calls share one lookup. */
   refresh(): Promise<void> {
-    this.#refreshing ??= this.#findCapable()
-      .catch((error: unknown) => {
-        this.#refreshFailure = { error }
-        throw error
-      })
-      .finally(() => {
-        this.#refreshing = undefined
-        this.#refreshedAtMs = nowMs()
-      })
-
+    this.#refreshing ??= this.#runRefresh()
     return this.#refreshing
+  }
+
+  async #runRefresh(): Promise<void> {
+    try {
+      await this.#updateCapablePeers()
+    } catch (error) {
+      this.#refreshFailure = { error }
+      throw error
+    } finally {
+      this.#refreshing = undefined
+      this.#refreshedAtMs = nowMs()
+    }
   }
 
   async request(
@@ -179,7 +182,7 @@ export class RoomBalancer {
     }
   }
 
-  async #findCapable(): Promise<void> {
+  async #updateCapablePeers(): Promise<void> {
     const { host, dht, roomAccess, capability, closed } = this.#setup
     this.#hasNewMembers = false
 

@@ -88,7 +88,7 @@ export class BlockStore {
     bytesMax = BLOCK_STORE_BYTES_MAX,
   ): Promise<BlockStore> {
     const store = new BlockStore(storage, nowMs, bytesMax)
-    await store.#withLock(async () => {}) // Taking the lock loads the index.
+    await store.#lockAndReload(async () => {})
     return store
   }
 
@@ -118,7 +118,7 @@ export class BlockStore {
    * before writing anything.
    */
   add(tree: FileTree, untilMs: number, signal: AbortSignal): Promise<void> {
-    return this.#withLock(async () => {
+    return this.#lockAndReload(async () => {
       signal.throwIfAborted()
 
       const known = this.#contents.get(tree.root.cid.toString())
@@ -154,7 +154,7 @@ export class BlockStore {
   }
 
   forget(root: ContentAddress): Promise<void> {
-    return this.#withLock(async () => {
+    return this.#lockAndReload(async () => {
       const content = this.#contents.get(root.cid.toString())
       if (content !== undefined) {
         await this.#deleteContent(content)
@@ -247,12 +247,15 @@ export class BlockStore {
    * Runs `work` under a lock that all browser tabs of this identity share, after reloading what the
    * other tabs have stored.
    */
-  #withLock<T>(work: () => Promise<T>): Promise<T> {
-    return withLock(this.#storage, 'contents', () => this.#load().then(work))
+  #lockAndReload<T>(work: () => Promise<T>): Promise<T> {
+    return withLock(this.#storage, 'contents', async () => {
+      await this.#reloadAndPrune()
+      return work()
+    })
   }
 
   /** Rebuilds the index, deleting content that has expired or whose write was interrupted. */
-  async #load(): Promise<void> {
+  async #reloadAndPrune(): Promise<void> {
     this.#contents.clear()
     this.#referenceCounts.clear()
     this.#storedBytes = 0

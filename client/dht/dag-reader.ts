@@ -33,7 +33,7 @@ const PARALLEL_READS_MAX = 32
 /** Supplies the blocks of a tree (which IPFS calls a DAG), and is told of the progress. */
 export interface DagSource {
   /** Resolves to the verified block. */
-  readonly block: (address: ContentAddress) => Promise<Uint8Array>
+  readonly getBlock: (address: ContentAddress) => Promise<Uint8Array>
   readonly readNode: (bytes: Uint8Array) => FileNode
   readonly onProgress: (bytes: number, total: number) => void
   /**
@@ -149,7 +149,7 @@ class DagReader {
       return this.#reportProgress(earlier.length)
     }
 
-    const block = await this.#source.block(address)
+    const block = await this.#source.getBlock(address)
     const node = isLeaf ? toLeafNode(block) : this.#source.readNode(block)
 
     const isRoot = length === undefined

@@ -23,12 +23,10 @@ interface DownloadParts {
   readonly onProgress: () => void
 }
 
-export interface Download {
-  /** Resolves to the verified block. The first call starts the download. */
-  fetchBlock(name: BlockName): Promise<Uint8Array>
-  /** Rejects the outstanding blocks with the reason, as well as later ones, and frees the slot. */
-  end(reason: unknown): void
-}
+type DownloadState =
+  | { readonly kind: 'prepared' }
+  | { readonly kind: 'started'; readonly opening: Promise<BlockFetcher> }
+  | { readonly kind: 'ended'; readonly reason: unknown }
 
 export class Downloads {
   readonly #parts: DownloadParts
@@ -40,37 +38,7 @@ export class Downloads {
 
   /** Prepares a download, which costs nothing until a block is requested. It must be ended. */
   prepare(root: ContentAddress, signal: AbortSignal): Download {
-    let openingFetcher: Promise<BlockFetcher> | undefined
-    let ended: { readonly reason: unknown } | undefined
-
-    return {
-      fetchBlock: (name) => {
-        if (ended !== undefined) {
-          return Promise.reject(ended.reason)
-        }
-
-        openingFetcher ??= this.#slots.acquire().then(() => this.#openFetcher(root, signal))
-        const downloading = openingFetcher.then((fetcher) => fetcher.fetchBlock(name))
-        return orAborted(downloading, signal)
-      },
-      end: (reason) => {
-        // A download that never fetched a block has no slot to release.
-        if (ended === undefined && openingFetcher !== undefined) {
-          void this.#closeAndReleaseSlot(openingFetcher, reason)
-        }
-
-        ended ??= { reason }
-      },
-    }
-  }
-
-  async #closeAndReleaseSlot(opening: Promise<BlockFetcher>, reason: unknown): Promise<void> {
-    await opening
-      .then(
-        (fetcher) => fetcher.close(reason),
-        () => {}, // `fetchBlock` has already rejected with this error.
-      )
-      .finally(() => this.#slots.release())
+    return new Download(this.#slots, () => this.#openFetcher(root, signal), signal)
   }
 
   /** Looks up the providers of the content, and returns a fetcher that downloads from them. */
@@ -91,11 +59,67 @@ export class Downloads {
     const reachable = others.filter((peer) => rendezvous.isReachable(peer))
     const findMoreProviders = () => {
       const unreachable = others.filter((peer) => !rendezvous.isReachable(peer))
-      return rendezvous.joinRoomsOf(unreachable, signal)
+      return rendezvous.reachThroughRooms(unreachable, signal)
     }
 
     const options = { host, findMoreProviders, onProgress, onClose: () => rendezvous.leaveRooms() }
     return new BlockFetcher(options, reachable)
+  }
+}
+
+/** One download. It occupies a slot from its first request for a block until it is ended. */
+class Download {
+  readonly #slots: Semaphore
+  readonly #openFetcher: () => Promise<BlockFetcher>
+  readonly #signal: AbortSignal
+  #state: DownloadState = { kind: 'prepared' }
+
+  constructor(slots: Semaphore, openFetcher: () => Promise<BlockFetcher>, signal: AbortSignal) {
+    this.#slots = slots
+    this.#openFetcher = openFetcher
+    this.#signal = signal
+  }
+
+  /** Resolves to the verified block. The first call starts the download. */
+  fetchBlock(name: BlockName): Promise<Uint8Array> {
+    if (this.#state.kind === 'ended') {
+      return Promise.reject(this.#state.reason)
+    }
+
+    if (this.#state.kind === 'prepared') {
+      this.#state = { kind: 'started', opening: this.#takeSlotAndOpen() }
+    }
+
+    const downloading = this.#state.opening.then((fetcher) => fetcher.fetchBlock(name))
+    return orAborted(downloading, this.#signal)
+  }
+
+  /** Rejects the outstanding blocks with the reason, as well as later ones, and frees the slot. */
+  end(reason: unknown): void {
+    if (this.#state.kind === 'ended') {
+      return
+    }
+
+    if (this.#state.kind === 'started') {
+      void this.#closeAndReleaseSlot(this.#state.opening, reason)
+    }
+
+    this.#state = { kind: 'ended', reason }
+  }
+
+  async #takeSlotAndOpen(): Promise<BlockFetcher> {
+    await this.#slots.acquire()
+    return this.#openFetcher()
+  }
+
+  async #closeAndReleaseSlot(opening: Promise<BlockFetcher>, reason: unknown): Promise<void> {
+    try {
+      // If the fetcher has failed to open, `fetchBlock` has already rejected with the error.
+      const fetcher = await opening.catch(() => undefined)
+      fetcher?.close(reason)
+    } finally {
+      this.#slots.release()
+    }
   }
 }
 

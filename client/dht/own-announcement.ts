@@ -4,13 +4,17 @@
 
 import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { DHT_ANNOUNCEMENT_BYTES_MAX } from '../../protocol/dht/limits.ts'
-import { type Announcement, encodeAnnouncement } from '../../protocol/dht/records/announcement.ts'
+import { encodeAnnouncement, type NodeClaim } from '../../protocol/dht/records/announcement.ts'
 import type { AboutPeer } from './api.ts'
 
 /** Number of bytes to reserve in the announcement's JSON for the proof of this client's node id. */
 const NODE_CLAIM_BYTES = 64
 
-type ClientFields = Pick<Announcement, 'node' | 'edges'>
+/** The fields that the client adds to those of the application. */
+interface ClientFields {
+  node?: NodeClaim | undefined
+  edges?: readonly string[] | undefined
+}
 
 /** Fills in the fields that the application has omitted. */
 export function completeFields(about: AboutPeer, detectedRegion = ''): Required<AboutPeer> {
@@ -22,7 +26,7 @@ export function completeFields(about: AboutPeer, detectedRegion = ''): Required<
  * Encodes an announcement. Throws a RangeError if the application's fields are invalid or too long.
  */
 export function encodeOwnAnnouncement(
-  fields: Omit<Announcement, keyof ClientFields>,
+  fields: Required<AboutPeer>,
   { node, edges = [] }: ClientFields = {},
 ): Uint8Array<ArrayBuffer> {
   const bytes = encodeAnnouncement(fields)
@@ -38,7 +42,7 @@ export function encodeOwnAnnouncement(
     return true
   }
 
-  const included: { node?: Announcement['node']; edges?: Announcement['edges'] } = {}
+  const included: ClientFields = {}
   if (node !== undefined && tryReserve(NODE_CLAIM_BYTES)) {
     included.node = node
   }

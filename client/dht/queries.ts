@@ -1,35 +1,21 @@
 // All reads and writes of DHT records pass through this file. It queries two sources in parallel:
 // the edge, and the *mesh* of peers that store records for each other. Neither is trusted, so each
-// answer is verified, which yields a *verdict*: `ok`, `nothing`, `refused`, `invalid` or
-// `unreachable`.
+// answer is verified (answer-checker.ts), which yields a *verdict*: `ok`, `nothing`, `refused`,
+// `invalid` or `unreachable`.
 //
 // A read uses the edge's value if that arrives in time, and otherwise the mesh's. If neither has a
 // value, the edge's verdict says why, or the mesh's if the edge is unreachable. Any verdict other
 // than `ok` or `nothing` makes the read throw. `#write` describes how the result of a write is
 // chosen.
 
-import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { sleep } from '../../protocol/core/base/promises.ts'
 import { KIB } from '../../protocol/core/base/units.ts'
-import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
-import { isProvided, verifyProviderListHead } from '../../protocol/dht/crypto/provider-list.ts'
-import { verifyRecord } from '../../protocol/dht/crypto/record-signature.ts'
 import { compareRecords } from '../../protocol/dht/records/precedence.ts'
-import {
-  type DhtAnswer,
-  type DhtDrop,
-  type DhtRefusal,
-  type DhtRequest,
-  isDhtRefusal,
-  type Key,
-  recordExpiryMs,
-  type StoredRecord,
-  type Verified,
-} from '../../protocol/dht/types.ts'
-import type { EdgeAccess, FeatureHost } from '../core/index.ts'
+import type { DhtAnswer, DhtRequest, Key } from '../../protocol/dht/types.ts'
+import { AnswerChecker, type DhtHost, type FoundRecord } from './answer-checker.ts'
 import type { Provider } from './api.ts'
-import { invalidAnswerError, isTemporary, refusedError } from './errors.ts'
+import { isTemporary, refusedError } from './errors.ts'
 import {
   awaitBestVerdict,
   chooseVerdict,
@@ -71,29 +57,18 @@ export interface DhtSource {
   query(request: SourceRequest, options: QueryOptions): Promise<DhtAnswer | undefined>
 }
 
-export interface FoundRecord {
-  readonly record: Verified<StoredRecord>
-  /**
-   * When the source will delete the record, or when the record itself expires if that is sooner.
-   */
-  readonly expiresAtMs: number
-}
-
 /** Verifies an answer that is neither empty nor a refusal. */
 type Check<Value> = (answer: DhtAnswer) => Verdict<Value> | Promise<Verdict<Value>>
-
-export interface DhtHost extends Pick<FeatureHost, 'suite'> {
-  readonly edge: Pick<EdgeAccess, 'clock'>
-  readonly report: { dropped(reason: DhtDrop): void }
-}
 
 export class DhtQueries {
   readonly #edge: DhtSource
   readonly #mesh: DhtSource
   readonly #host: DhtHost
+  readonly #checker: AnswerChecker
 
   constructor(host: DhtHost, edge: DhtSource, mesh: DhtSource) {
     this.#host = host
+    this.#checker = new AnswerChecker(host)
     this.#edge = edge
     this.#mesh = mesh
   }
@@ -108,7 +83,7 @@ export class DhtQueries {
     type: 'signed' | 'value',
     { fallback, ...options }: QueryOptions & { readonly fallback?: FoundRecord | undefined },
   ): Promise<FoundRecord | undefined> {
-    const check = (answer: DhtAnswer) => this.#checkRecord(answer, key)
+    const check = (answer: DhtAnswer) => this.#checker.checkRecord(answer, key)
     const request = { kind: 'get', key, of: type } as const
     const { edgeVerdict, meshVerdict } = this.#queryBoth(request, check, options)
     void this.#reportDisagreement(edgeVerdict, meshVerdict)
@@ -144,7 +119,7 @@ export class DhtQueries {
     limit: number,
     options: QueryOptions,
   ): Promise<readonly Provider[]> {
-    const check = (answer: DhtAnswer) => this.#checkProviders(answer, key, limit)
+    const check = (answer: DhtAnswer) => this.#checker.checkProviders(answer, key, limit)
     const request = { kind: 'providers', key, limit, near: ANY_REGION } as const
     const { edgeVerdict, meshVerdict } = this.#queryBoth(request, check, options)
 
@@ -164,8 +139,7 @@ export class DhtQueries {
    * or temporarily overloaded.
    */
   async #write(request: SourceRequest, signal: AbortSignal): Promise<Verdict<number>> {
-    const check: Check<number> = (answer) =>
-      answer.kind === 'stored' ? { kind: 'ok', value: answer.expiresAtMs } : this.#dropUnexpected()
+    const check = (answer: DhtAnswer) => this.#checker.checkStored(answer)
 
     const edgeVerdict = this.#verify(this.#queryEdge(request, signal), check)
     const writeToMesh = () => this.#verify(this.#queryMesh(request, edgeVerdict, { signal }), check)
@@ -250,77 +224,6 @@ export class DhtQueries {
     }
   }
 
-  async #checkRecord(answer: DhtAnswer, key: Key): Promise<Verdict<FoundRecord>> {
-    if (answer.kind !== 'record') {
-      return this.#dropUnexpected()
-    }
-
-    const dateMs = this.#host.edge.clock.dateMs()
-    const record = await verifyRecord(this.#host.suite, answer.bytes, key, dateMs)
-
-    if (isDhtRefusal(record)) {
-      return this.#dropInvalid(record)
-    }
-
-    const expiresAtMs = Math.min(answer.expiresAtMs, signedExpiryMs(record))
-    return { kind: 'ok', value: { record, expiresAtMs } }
-  }
-
-  /**
-   * Verifies a list of *providers*, which are peers that claim to have the content with this key.
-   * Each has signed a *head*, which covers all the keys that it provides. An entry is valid if its
-   * peer signed that head, and its Merkle path shows that the head covers this key.
-   */
-  async #checkProviders(
-    answer: DhtAnswer,
-    key: Key,
-    limit: number,
-  ): Promise<Verdict<readonly Provider[]>> {
-    if (answer.kind !== 'providers') {
-      return this.#dropUnexpected()
-    }
-
-    const nowMs = this.#host.edge.clock.dateMs()
-    const heads = await Promise.all(
-      answer.heads
-        .slice(0, limit)
-        .map((bytes) => verifyProviderListHead(this.#host.suite, bytes, nowMs)),
-    )
-
-    const found = new Map<string, Provider>()
-    let lastFailure: Verdict<never> | undefined
-
-    for (const { peer, headIndex, index, path, expiresAtMs } of answer.providers.slice(0, limit)) {
-      const head = heads[headIndex]
-      if (head === undefined) {
-        lastFailure = this.#dropInvalid('malformed')
-        continue
-      }
-
-      // If a head has failed verification, we have the reason in its place.
-      if (isDhtRefusal(head)) {
-        lastFailure = this.#dropInvalid(head)
-        continue
-      }
-
-      const providesKey = equalBytes(head.peer, peer) && isProvided(head, { key, index, path })
-      if (!providesKey) {
-        lastFailure = this.#dropInvalid('wrong-key')
-        continue
-      }
-
-      const id = peerIdText(peer)
-      const expiresAt = Math.min(expiresAtMs, recordExpiryMs(head))
-      found.set(id, { peer: id, region: head.region, expiresAt })
-    }
-
-    if (found.size > 0) {
-      return { kind: 'ok', value: [...found.values()] }
-    }
-
-    return lastFailure ?? NOTHING_FOUND
-  }
-
   /**
    * Increments the `disagreement` drop counter if the mesh has a newer record than the edge. A
    * newer record at the edge is normal, since the mesh can lag by minutes.
@@ -339,19 +242,6 @@ export class DhtQueries {
       this.#host.report.dropped('disagreement')
     }
   }
-
-  #dropUnexpected(): Verdict<never> {
-    this.#host.report.dropped('unexpected')
-    return {
-      kind: 'invalid',
-      error: new WaypostError('unverified', 'the answer does not match the request'),
-    }
-  }
-
-  #dropInvalid(reason: DhtRefusal): Verdict<never> {
-    this.#host.report.dropped(toDropReason(reason))
-    return { kind: 'invalid', error: invalidAnswerError(reason) }
-  }
 }
 
 /** Returns the expiry time from the verdict of a write. */
@@ -364,24 +254,6 @@ function expiryOrThrow(verdict: Verdict<number>): number {
   }
 
   return expiresAtMs
-}
-
-function toDropReason(reason: DhtRefusal): DhtDrop {
-  const dropReasons = ['wrong-key', 'wrong-signature', 'too-large', 'expired'] as const
-  return dropReasons.find((known) => known === reason) ?? 'malformed'
-}
-
-/** Returns the expiry time that the record's signer has set. A value is unsigned and has none. */
-function signedExpiryMs(record: StoredRecord): number {
-  if (record.kind === 'ipns') {
-    return record.expiresAtMs
-  }
-
-  if (record.kind === 'value') {
-    return Number.POSITIVE_INFINITY
-  }
-
-  return recordExpiryMs(record)
 }
 
 function isEmpty(answer: DhtAnswer): boolean {

@@ -20,8 +20,9 @@ import {
   type SignedRecord,
   type Verified,
 } from '../../protocol/dht/types.ts'
+import type { DhtHost, FoundRecord } from './answer-checker.ts'
 import type { Published } from './api.ts'
-import type { DhtHost, DhtQueries, FoundRecord, QueryOptions } from './queries.ts'
+import type { DhtQueries, QueryOptions } from './queries.ts'
 import { RecentRecords } from './recent-records.ts'
 import type { SequenceStore } from './sequence-store.ts'
 
@@ -46,6 +47,10 @@ export interface ResolvedRecord extends Published {
 }
 
 export interface PublishedRecord extends Published {
+  readonly record: Verified<SignedRecord>
+}
+
+interface FoundSignedRecord extends FoundRecord {
   readonly record: Verified<SignedRecord>
 }
 
@@ -152,7 +157,7 @@ export class SignedRecords {
       this.#host.report.dropped('stale')
     }
 
-    await this.#rejectRollback(key, newest.sequence)
+    await this.#rememberOrRejectRollback(key, newest.sequence)
 
     // The record has been verified, so it can be parsed.
     const { value } = readSignedRecord(newest.bytes) as ParsedSignedRecord
@@ -165,7 +170,7 @@ export class SignedRecords {
    * memory. If an earlier session saw a newer version, we therefore know that this one is outdated,
    * but have nothing better to return, so the lookup fails.
    */
-  async #rejectRollback(key: Key, sequence: bigint): Promise<void> {
+  async #rememberOrRejectRollback(key: Key, sequence: bigint): Promise<void> {
     const highestSeen = await this.#sequences.getSequence('seen', key)
     if (highestSeen !== undefined && highestSeen > sequence) {
       this.#host.report.dropped('stale')
@@ -185,7 +190,7 @@ export class SignedRecords {
     key: Key,
     kind: SignedKind,
     options: QueryOptions,
-  ): Promise<(FoundRecord & Pick<PublishedRecord, 'record'>) | undefined> {
+  ): Promise<FoundSignedRecord | undefined> {
     const cached =
       kind === 'name' ? this.#recent.get(key, this.#host.edge.clock.dateMs()) : undefined
     const fallback = cached && { record: cached, expiresAtMs: recordExpiryMs(cached) }

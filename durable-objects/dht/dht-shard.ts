@@ -41,7 +41,7 @@ interface ParentShard {
   childSplit(prefixes: readonly string[]): Promise<void>
 }
 
-interface Settings extends MetricsEnv {
+interface ShardEnv extends MetricsEnv {
   readonly SHARDS: { getByName(name: string): ParentShard }
 }
 
@@ -52,18 +52,16 @@ interface Settings extends MetricsEnv {
 type ReplyToWorker = (answers: readonly ShardAnswer[], quotaError: unknown) => void
 type ReplyToChild = (answer: ParentAnswer | undefined) => void
 
-/** Stands in for the address of the object that the health check probes, which is not a shard. */
-const NO_ADDRESS: ShardAddress = { network: '', region: '', prefix: '' }
-
 interface LoadedShard {
   readonly machine: ShardMachine<ReplyToWorker, ReplyToChild>
   /** Counts requests, and decides when a metrics report is due. */
   readonly monitor: ShardMonitor
 }
 
-export class DhtShard extends EdgeObject<Settings> {
+export class DhtShard extends EdgeObject<ShardEnv> {
   readonly #config: ShardConfig
-  readonly #address: ShardAddress
+  /** Undefined in the object that the health check probes, which is not a shard. */
+  readonly #address: ShardAddress | undefined
   readonly #store: SqliteShardStore
   readonly #alarm: Alarm
   #loaded: LoadedShard | undefined
@@ -74,16 +72,16 @@ export class DhtShard extends EdgeObject<Settings> {
   #requestCount = 0
   #storeFailures = 0
 
-  constructor(ctx: DurableObjectState, env: Settings) {
+  constructor(ctx: DurableObjectState, env: ShardEnv) {
     super(ctx, env)
     this.#config = fixedLimits(SHARD_LIMITS, env)
-    this.#address = parseShardName(ctx.id.name) ?? NO_ADDRESS
+    this.#address = parseShardName(ctx.id.name)
     this.#store = new SqliteShardStore(ctx.storage)
 
     // A shard that has stored something may still have an alarm from an earlier instance.
     this.#alarm = new Alarm(ctx, { mayBePending: this.#store.hasBeenWritten })
 
-    const { network, region, prefix } = this.#address
+    const { network = '', region = '', prefix = '' } = this.#address ?? {}
 
     // The DHT can be copied to further regions. Only those copies have a region in their names.
     const isReplica = region !== ''
@@ -153,7 +151,7 @@ export class DhtShard extends EdgeObject<Settings> {
    */
   probe() {
     const counts = { requests: this.#requestCount, storeFailures: this.#storeFailures }
-    if (this.#address === NO_ADDRESS) {
+    if (this.#address === undefined) {
       return counts
     }
 
@@ -161,15 +159,19 @@ export class DhtShard extends EdgeObject<Settings> {
     return { ...machine.stats(Date.now()), ...counts }
   }
 
-  /** Reads the shard's state from storage on first use. */
-  #loadOnce(): LoadedShard {
-    if (this.#address === NO_ADDRESS) {
+  #requireAddress(): ShardAddress {
+    if (this.#address === undefined) {
       throw new TypeError('the name of this object is not a shard name')
     }
 
+    return this.#address
+  }
+
+  /** Reads the shard's state from storage on first use. */
+  #loadOnce(): LoadedShard {
     if (this.#loaded === undefined) {
       const machine = new ShardMachine<ReplyToWorker, ReplyToChild>(
-        this.#address.prefix,
+        this.#requireAddress().prefix,
         this.#store,
         this.#config,
         Math.random,
@@ -274,7 +276,7 @@ export class DhtShard extends EdgeObject<Settings> {
   }
 
   #getShard(prefix: string): ParentShard {
-    const { network, region } = this.#address
+    const { network, region } = this.#requireAddress()
     return this.env.SHARDS.getByName(shardObjectName(network, prefix, region))
   }
 }

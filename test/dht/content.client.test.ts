@@ -46,7 +46,7 @@ class Shelf {
     signal = never,
     onProgress: (bytes: number, total: number) => void = () => {},
   ) {
-    const block = async ({ block }: ContentAddress) => {
+    const getBlock = async ({ block }: ContentAddress) => {
       this.asked++
       const bytes = this.blocks.get(blockId(block))
       if (bytes === undefined) {
@@ -56,7 +56,7 @@ class Shelf {
       return bytes
     }
 
-    return readDag(root, { block, readNode, onProgress, onBlock: () => {} }, signal)
+    return readDag(root, { getBlock, readNode, onProgress, onBlock: () => {} }, signal)
   }
 }
 

@@ -21,7 +21,7 @@ import type { ClosestEntry } from '../../protocol/dht/types.ts'
 import { accessMode } from '../core/access/authorization.ts'
 import type { EdgeContext, EdgeFeature } from '../core/feature.ts'
 import * as s from '../core/schema.ts'
-import { queryShard } from './verified-requests.ts'
+import { queryShard } from './shard-client.ts'
 
 /**
  * Maximum number of networks whose peer samples are cached. A sample holds up to twenty

@@ -3,7 +3,7 @@
 //
 // A record is either an immutable *value*, stored under its own digest, or a signed record, which
 // its owner can replace. A *provider* of a key is a peer that offers the key's content. The
-// handlers only translate between HTTP and verified-requests.ts.
+// handlers only translate between HTTP and the requests of the DHT.
 
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
@@ -30,7 +30,8 @@ import { getRequestRegion } from '../core/region.ts'
 import * as s from '../core/schema.ts'
 import { getMediaType } from '../core/validation.ts'
 import { type ParsedKey, parseKey } from './record-keys.ts'
-import { handleGet, handleWrite, queryShard, type WriteRequest } from './verified-requests.ts'
+import { queryShard } from './shard-client.ts'
+import { readThroughCaches, verifyAndWrite, type WriteRequest } from './verified-requests.ts'
 
 /**
  * The media type of signed records (names and announcements). Plain values are sent as octet
@@ -249,7 +250,7 @@ function toValueRecord(
 
 async function getRecord(c: EdgeContext, { key }: ParsedKey): Promise<Response> {
   const of = c.req.query('of') as 'signed' | 'value' | undefined
-  const answer = await handleGet(c, of ? { kind: 'get', key, of } : { kind: 'get', key })
+  const answer = await readThroughCaches(c, of ? { kind: 'get', key, of } : { kind: 'get', key })
   if (answer.kind === 'nothing') {
     return refuse(c, 404, 'no-such-record', 'nothing is stored under this key')
   }
@@ -364,7 +365,7 @@ async function findProviders(c: EdgeContext, { key }: ParsedKey): Promise<Respon
 /** Sends a write on behalf of the peer that the request's pass was issued to. */
 async function storeAndRespond(c: EdgeContext, request: WriteRequest): Promise<Response> {
   const { subject } = c.get('pass')
-  const answer = await handleWrite(c, request, subject)
+  const answer = await verifyAndWrite(c, request, subject)
 
   // Only forged records are reported to the blacklist here. The shards report all other offences.
   if (answer.kind === 'refused' && answer.reason.startsWith('wrong-')) {

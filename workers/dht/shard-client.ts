@@ -12,17 +12,16 @@ import { findQuotaProblem } from '../../protocol/core/edge/budget/quota.ts'
 import type { Region } from '../../protocol/core/edge/regions.ts'
 import { costOfRequests } from '../../protocol/dht/cost.ts'
 import { shardObjectName } from '../../protocol/dht/key-space.ts'
-import { DHT_CLOSEST_MAX } from '../../protocol/dht/limits.ts'
 import { RegionQuery } from '../../protocol/dht/region-query.ts'
 import { type ShardCall, ShardQuery } from '../../protocol/dht/shard-query.ts'
 import { CachedShardTrees } from '../../protocol/dht/shard-tree.ts'
 import { nearestFirst, readSites, type ShardSite } from '../../protocol/dht/sites.ts'
-import type { ClosestRequest, ShardAnswer, ShardRequest } from '../../protocol/dht/types.ts'
+import { type DhtAnswer, refusal, type ShardAnswer, type ShardRequest } from '../../protocol/dht/types.ts'
 import { getPayer, paidWrite } from '../core/budget.ts'
 import type { EdgeContext, Env, Namespace } from '../core/feature.ts'
 import { logFailure } from '../core/metrics/log.ts'
 import { getRequestRegion } from '../core/region.ts'
-import { SharedLoads } from '../core/shared-loads.ts'
+import { forgetClosestPeers, queryClosest } from './closest-cache.ts'
 
 interface ShardStub {
   /** Resolves to one answer per request, in the same order. */
@@ -38,21 +37,7 @@ interface Bindings extends Env {
 
 const trees = new CachedShardTrees()
 
-/**
- * Maximum delay before a peer that announced itself through another isolate appears in the result
- * of `closest`.
- */
-const PEER_LIST_CACHE_MS = 60_000
-const PEER_LISTS_CACHED_MAX = 64
-
-interface PeerList {
-  /** The request that the shard was asked. */
-  readonly request: ClosestRequest
-  readonly answer: ShardAnswer | undefined
-}
-
-/** Caches each shard's last answer to `closest`, by the shard's object name. */
-const peerLists = new SharedLoads<PeerList>('a shard of the DHT', PEER_LISTS_CACHED_MAX)
+const RETRY_AFTER_MS = 1_000
 
 /**
  * Resolves to one answer per request, in order. An unreachable shard produces a refusal rather than
@@ -73,6 +58,15 @@ export function queryShards(
   }
 
   return paidWrite(c, cost, run, (answers) => mayHaveWritten(sites, requests, answers))
+}
+
+/** Like `queryShards`, for a single request. */
+export async function queryShard(c: EdgeContext, shardRequest: ShardRequest): Promise<DhtAnswer> {
+  const [answer] = await queryShards(c, [shardRequest])
+
+  // `queryShards` answers every request and follows redirects, which its type does not express.
+  const isFinal = answer !== undefined && answer.kind !== 'moved'
+  return isFinal ? answer : refusal('internal', RETRY_AFTER_MS)
 }
 
 /** The budget refunds a write only if it has certainly stored nothing. */
@@ -97,10 +91,10 @@ async function querySites(
   requests: readonly ShardRequest[],
 ): Promise<readonly ShardAnswer[]> {
   const siteAt = (index: number) => sites[index] as ShardSite
-  const treeOf = (site: ShardSite) => trees.get(c.get('network'), site)
+  const getTree = (site: ShardSite) => trees.get(c.get('network'), site)
 
   // The first site is listed separately, because the type requires a non-empty list.
-  const query = new RegionQuery([treeOf(siteAt(0)), ...sites.slice(1).map(treeOf)], requests)
+  const query = new RegionQuery([getTree(siteAt(0)), ...sites.slice(1).map(getTree)], requests)
 
   let answers = query.answers()
   while (answers === undefined) {
@@ -110,7 +104,7 @@ async function querySites(
 
   for (const replication of query.pendingReplications()) {
     const site = siteAt(replication.siteIndex)
-    c.executionCtx.waitUntil(replicate(c, site, new ShardQuery(treeOf(site), replication.requests)))
+    c.executionCtx.waitUntil(replicate(c, site, new ShardQuery(getTree(site), replication.requests)))
   }
 
   return answers
@@ -166,7 +160,7 @@ async function callShard(
     const answers = await send(requests)
     // The write may be a new announcement, which the cached list of peers would lack.
     if (requests.some(({ kind }) => kind === 'put')) {
-      peerLists.delete(name)
+      forgetClosestPeers(name)
     }
 
     return answers
@@ -178,39 +172,4 @@ async function callShard(
     logFailure('calling a shard of the DHT')(error)
     return undefined
   }
-}
-
-/**
- * Asks a shard for the peers closest to a key. A shard with few peers returns all of them for any
- * key, so we reuse that answer. Otherwise, each search in a small network would cost a request to
- * every shard. `ShardQuery` sorts the peers afterwards, and applies the request's limit.
- */
-async function queryClosest(
-  name: string,
-  request: ClosestRequest,
-  send: (requests: readonly ShardRequest[]) => Promise<readonly ShardAnswer[]>,
-): Promise<readonly ShardAnswer[]> {
-  const load = async () => {
-    const [answer] = await send([{ ...request, limit: DHT_CLOSEST_MAX }])
-    return { atMs: Date.now(), value: { request, answer } }
-  }
-
-  const cached = await peerLists.get(name, PEER_LIST_CACHE_MS, load).catch((error: unknown) => {
-    peerLists.delete(name) // The query retries a failed call, which must then reach the shard.
-    throw error
-  })
-
-  const { answer } = cached
-  if (answer === undefined) {
-    return send([request])
-  }
-
-  const wasLoadedForThisRequest = cached.request === request
-  const listsAllPeers = answer.kind === 'closest' && answer.records.length < DHT_CLOSEST_MAX
-  if (wasLoadedForThisRequest || listsAllPeers) {
-    return [answer]
-  }
-
-  // The cached answer is for another search, and may lack the peers closest to our key.
-  return send([request])
 }

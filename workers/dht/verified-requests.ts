@@ -20,7 +20,7 @@ import { admissionContext } from '../core/admission-context.ts'
 import type { EdgeContext } from '../core/feature.ts'
 import { hashAddress } from '../core/middleware/client-address.ts'
 import { getRequestRegion } from '../core/region.ts'
-import { queryShards } from './shard-client.ts'
+import { queryShard } from './shard-client.ts'
 import { cacheIfValue, readCachedValue } from './value-cache.ts'
 
 /**
@@ -33,13 +33,11 @@ const RECENT_SIGNED_TTL_MS = 5_000
 /** Shared by all requests of this isolate. */
 const recentRecords = new RecordCache(RECENT_BYTES_MAX, RECENT_SIGNED_TTL_MS)
 
-const RETRY_AFTER_MS = 1_000
-
 type GetRequest = Extract<DhtRequest, { kind: 'get' }>
 export type WriteRequest = Extract<DhtRequest, { kind: 'put' | 'provide' }>
 
 /** Looks up a record in the caches, and then in its shard. */
-export async function handleGet(c: EdgeContext, request: GetRequest): Promise<DhtAnswer> {
+export async function readThroughCaches(c: EdgeContext, request: GetRequest): Promise<DhtAnswer> {
   const network = c.get('network')
   const cacheKey = toCacheKey(network, request)
   const nowMs = Date.now()
@@ -75,7 +73,7 @@ export async function handleGet(c: EdgeContext, request: GetRequest): Promise<Dh
 }
 
 /** Verifies a write from the authenticated peer `sender`, and stores it. */
-export async function handleWrite(
+export async function verifyAndWrite(
   c: EdgeContext,
   request: WriteRequest,
   sender: Uint8Array,
@@ -127,13 +125,4 @@ export async function withAddressTag(c: EdgeContext, request: ShardRequest): Pro
   }
 
   return { ...request, addressTag: createAddressTag(addressHash, getRequestRegion(c.req.raw)) }
-}
-
-/** Sends one request to the shards, past all caches. */
-export async function queryShard(c: EdgeContext, shardRequest: ShardRequest): Promise<DhtAnswer> {
-  const [answer] = await queryShards(c, [shardRequest])
-
-  // `queryShards` answers every request and follows redirects, which its type does not express.
-  const isFinal = answer !== undefined && answer.kind !== 'moved'
-  return isFinal ? answer : refusal('internal', RETRY_AFTER_MS)
 }

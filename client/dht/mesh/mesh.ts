@@ -86,10 +86,7 @@ export class Mesh implements DhtSource {
   /** Opens our handle on the connection pool, which keeps links to chosen peers open. */
   readonly #openHolder: (listener: HolderListener) => Promise<Holder>
   readonly #connectedPeers = new Set<PeerId>()
-  /** The machine identifies each neighbour by a number, which is never reused. */
-  readonly #neighbourIdByPeer = new Map<PeerId, number>()
-  readonly #peerByNeighbourId = new Map<number, PeerId>()
-  #lastNeighbourId = 0
+  readonly #neighbourIds = new NeighbourIds()
   readonly #queries: MeshQueries
   #starting = Promise.resolve()
   /** Undefined until `begin` has our node id. */
@@ -172,7 +169,7 @@ export class Mesh implements DhtSource {
   onPeerChange(peer: PeerId, isConnected: boolean): void {
     if (isConnected) {
       this.#connectedPeers.add(peer)
-      if (!this.#neighbourIdByPeer.has(peer)) {
+      if (this.#neighbourIds.findId(peer) === undefined) {
         this.#sendHello(peer, { wantsAnswer: true })
       }
     } else {
@@ -187,7 +184,7 @@ export class Mesh implements DhtSource {
       return
     }
 
-    const neighbourId = this.#neighbourIdByPeer.get(peer)
+    const neighbourId = this.#neighbourIds.findId(peer)
     if (neighbourId === undefined) {
       return this.#host.report.dropped('unknown-peer')
     }
@@ -196,13 +193,11 @@ export class Mesh implements DhtSource {
   }
 
   #removeNeighbour(peer: PeerId): void {
-    const neighbourId = this.#neighbourIdByPeer.get(peer)
+    const neighbourId = this.#neighbourIds.remove(peer)
     if (neighbourId === undefined) {
       return
     }
 
-    this.#neighbourIdByPeer.delete(peer)
-    this.#peerByNeighbourId.delete(neighbourId)
     this.#running?.runner.dispatch({ kind: 'unlinked', neighbour: neighbourId })
     this.#running?.discovery?.onNeighbourRemoved(peer)
   }
@@ -257,10 +252,7 @@ export class Mesh implements DhtSource {
     // A second hello means that the peer restarted, or has a new node id.
     this.#removeNeighbour(peer)
 
-    const neighbourId = ++this.#lastNeighbourId
-    this.#neighbourIdByPeer.set(peer, neighbourId)
-    this.#peerByNeighbourId.set(neighbourId, peer)
-
+    const neighbourId = this.#neighbourIds.add(peer)
     this.#running.runner.dispatch({
       kind: 'linked',
       neighbour: neighbourId,
@@ -286,7 +278,7 @@ export class Mesh implements DhtSource {
   #perform(effect: MeshEffect): void {
     switch (effect.kind) {
       case 'send': {
-        const peer = this.#peerByNeighbourId.get(effect.neighbour)
+        const peer = this.#neighbourIds.findPeer(effect.neighbour)
         if (peer !== undefined) {
           this.#send(peer, effect.bytes)
         }
@@ -307,7 +299,7 @@ export class Mesh implements DhtSource {
         return this.#running?.discovery?.fillBuckets(effect.buckets)
 
       case 'releaseLink': {
-        const peer = this.#peerByNeighbourId.get(effect.neighbour)
+        const peer = this.#neighbourIds.findPeer(effect.neighbour)
         if (peer !== undefined) {
           this.#running?.discovery?.release(peer)
         }
@@ -328,5 +320,39 @@ export class Mesh implements DhtSource {
     const item = await verifying.catch(this.#host.report.failure('verifying a record'))
 
     this.#running?.runner.dispatch({ kind: 'verified', task, item })
+  }
+}
+
+/** The machine identifies each neighbour by a number, which is never reused. */
+class NeighbourIds {
+  readonly #idByPeer = new Map<PeerId, number>()
+  readonly #peerById = new Map<number, PeerId>()
+  #lastId = 0
+
+  findId(peer: PeerId): number | undefined {
+    return this.#idByPeer.get(peer)
+  }
+
+  findPeer(id: number): PeerId | undefined {
+    return this.#peerById.get(id)
+  }
+
+  /** Gives the peer a new id, and returns it. */
+  add(peer: PeerId): number {
+    const id = ++this.#lastId
+    this.#idByPeer.set(peer, id)
+    this.#peerById.set(id, peer)
+    return id
+  }
+
+  /** Returns the id that the peer had, or undefined if it was not a neighbour. */
+  remove(peer: PeerId): number | undefined {
+    const id = this.#idByPeer.get(peer)
+    if (id !== undefined) {
+      this.#idByPeer.delete(peer)
+      this.#peerById.delete(id)
+    }
+
+    return id
   }
 }

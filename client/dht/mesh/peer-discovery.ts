@@ -57,10 +57,7 @@ export class PeerDiscovery implements HolderListener {
       self: localNode.id,
       random: Math.random,
       hasCapacity: () => this.#holder?.hasCapacity === true,
-      isBackingOff: (peer) =>
-        this.#findEndpoints(peer as PeerId).some((endpoint) =>
-          this.#holder?.isBackingOff(endpoint),
-        ),
+      isBackingOff: (peer) => this.#isBackingOff(peer as PeerId),
     })
 
     this.#runner = new MachineRunner(this.#machine, (effect) => this.#perform(effect))
@@ -185,8 +182,11 @@ export class PeerDiscovery implements HolderListener {
     this.#holder?.hold(endpoint, requestConnection)
   }
 
-  #findEndpoints(peer: PeerId): readonly Endpoint[] {
-    return [...this.#meetings.values()].flatMap((meeting) => meeting.findEndpoint(peer) ?? [])
+  /** True if the pool is waiting before it tries one of the peer's tabs again. */
+  #isBackingOff(peer: PeerId): boolean {
+    const meetings = [...this.#meetings.values()]
+    const endpoints = meetings.flatMap((meeting) => meeting.findEndpoint(peer) ?? [])
+    return endpoints.some((endpoint) => this.#holder?.isBackingOff(endpoint))
   }
 
   #encodeMetadata(isMarker: boolean): Uint8Array {
