@@ -61,7 +61,9 @@ export class Announcer {
 
     const latest = this.#latest
     const isSame =
-      latest !== undefined && equalBytes(latest.comparedBytes, comparedBytes) && latest.ttlMs === ttlMs
+      latest !== undefined &&
+      equalBytes(latest.comparedBytes, comparedBytes) &&
+      latest.ttlMs === ttlMs
     if (isSame && host.edge.clock.dateMs() < renewAtMs(latest.startMs, latest.expiresAt)) {
       return toPublished(latest)
     }

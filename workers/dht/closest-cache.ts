@@ -36,10 +36,13 @@ export async function queryClosest(
     return { atMs: Date.now(), value: { request, answer } }
   }
 
-  const cached = await peerLists.get(shardName, PEER_LIST_CACHE_MS, load).catch((error: unknown) => {
-    peerLists.delete(shardName) // The query retries a failed call, which must then reach the shard.
-    throw error
-  })
+  const cached = await peerLists
+    .get(shardName, PEER_LIST_CACHE_MS, load)
+    .catch((error: unknown) => {
+      // The query retries a failed call, which must then reach the shard.
+      peerLists.delete(shardName)
+      throw error
+    })
 
   const { answer } = cached
   if (answer === undefined) {

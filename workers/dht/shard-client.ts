@@ -16,7 +16,12 @@ import { RegionQuery } from '../../protocol/dht/region-query.ts'
 import { type ShardCall, ShardQuery } from '../../protocol/dht/shard-query.ts'
 import { CachedShardTrees } from '../../protocol/dht/shard-tree.ts'
 import { nearestFirst, readSites, type ShardSite } from '../../protocol/dht/sites.ts'
-import { type DhtAnswer, refusal, type ShardAnswer, type ShardRequest } from '../../protocol/dht/types.ts'
+import {
+  type DhtAnswer,
+  refusal,
+  type ShardAnswer,
+  type ShardRequest,
+} from '../../protocol/dht/types.ts'
 import { getPayer, paidWrite } from '../core/budget.ts'
 import type { EdgeContext, Env, Namespace } from '../core/feature.ts'
 import { logFailure } from '../core/metrics/log.ts'
@@ -104,7 +109,9 @@ async function querySites(
 
   for (const replication of query.pendingReplications()) {
     const site = siteAt(replication.siteIndex)
-    c.executionCtx.waitUntil(replicate(c, site, new ShardQuery(getTree(site), replication.requests)))
+    c.executionCtx.waitUntil(
+      replicate(c, site, new ShardQuery(getTree(site), replication.requests)),
+    )
   }
 
   return answers
