@@ -4,7 +4,7 @@ import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { DEFAULT_TIMEOUT_MS } from '../../protocol/core/base/timeouts.ts'
 import { type FeatureHost, within } from '../core/index.ts'
 import type { AttachmentCallOptions } from './api.ts'
-import { getAttachmentEdge, getLastSuccess } from './requests.ts'
+import { getAttachmentEdge, lastSuccessAtMs } from './requests.ts'
 
 /**
  * Runs `work` until the caller's timeout or signal ends it. Without a `timeoutMs`, it fails only
@@ -27,7 +27,7 @@ export function withinLimits<Result>(
     return new WaypostError('timeout', `${callName} ${problem}${reason}`, { cause })
   }
 
-  const progressAtMs = () => getLastSuccess(host).atMs
+  const progressAtMs = () => lastSuccessAtMs(host)
   return within(
     callName,
     { timeoutMs, signal, closed: host.signal, progressAtMs, timeoutError },

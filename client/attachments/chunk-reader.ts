@@ -9,13 +9,12 @@ import { CHUNK_BYTES } from '../../protocol/attachments/limits.ts'
 import type { ParsedReference } from '../../protocol/attachments/reference.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import type { FeatureHost } from '../core/index.ts'
-import type { AttachmentTransferOptions } from './api.ts'
 import { cacheChunk, readCachedChunk } from './chunk-cache.ts'
 import { request } from './requests.ts'
 import { readQueuedChunk } from './upload-queue.ts'
 
 export interface ChunkReaderOptions {
-  readonly onProgress: AttachmentTransferOptions['onProgress']
+  readonly onProgress: ((fraction: number) => void) | undefined
   /** Whether chunks are looked up in this device's cache, and added to it. */
   readonly usesCache: boolean
 }

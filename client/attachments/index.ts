@@ -13,19 +13,14 @@
 
 import {
   ATTACHMENT_BYTES_MAX,
-  ATTACHMENT_ID_BYTES,
   ATTACHMENT_TTL_MAX_MS,
-  CHUNK_BYTES,
   DOWNLOAD_BYTES_DEFAULT,
 } from '../../protocol/attachments/limits.ts'
 import { type ParsedReference, parseReference } from '../../protocol/attachments/reference.ts'
-import { utf8 } from '../../protocol/core/base/bytes.ts'
-import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import {
   checkDuration,
   checkOptions,
-  type FeatureHost,
   getFeatureHost,
   type Waypost,
 } from '../core/index.ts'
@@ -39,8 +34,10 @@ import type {
 import { withinLimits } from './call-limits.ts'
 import { CACHED_FILE_BYTES_MAX } from './chunk-cache.ts'
 import { ChunkReader } from './chunk-reader.ts'
-import { type AttachmentRequest, budgetCheck, chunkUpload, request } from './requests.ts'
-import { type Address, newAttachmentId, sealFile } from './sealing.ts'
+import { copyIntoDocument } from './copy.ts'
+import { belongsTo, type OwningDocument, sendChange, toAddress } from './owning-document.ts'
+import { chunkUpload, uploadedFraction } from './requests.ts'
+import { newAttachmentId, sealFile } from './sealing.ts'
 
 export type {
   Attachment,
@@ -50,15 +47,8 @@ export type {
   AttachmentTransferOptions,
   AttachmentUploadOptions,
 } from './api.ts'
+export type { OwningDocument } from './owning-document.ts'
 export { type QueueEntry, UploadQueue } from './upload-queue.ts'
-
-/** The document that an attachment belongs to, as the feature `documents` provides it. */
-export interface OwningDocument {
-  readonly id: string
-  readonly room: string | undefined
-  /** Runs a request that needs a writer's access key. */
-  asWriter(signal: AbortSignal, send: (accessKey: Uint8Array) => Promise<unknown>): Promise<void>
-}
 
 const CALL_OPTIONS = ['timeoutMs', 'signal']
 const TRANSFER_OPTIONS = [...CALL_OPTIONS, 'onProgress']
@@ -202,82 +192,10 @@ export async function attachReference(
     }
 
     const { name, type, size, key, hash } = attachment
-    const address = await copy(host, reference, document, { ...options, senderBytes, signal })
+    const copyOptions = { ...options, senderBytes, signal }
+    const address = await copyIntoDocument(host, reference, document, copyOptions)
     return { name, type, size, ...address, key, hash }
   })
-}
-
-interface CopyOptions extends AttachmentTransferOptions {
-  readonly senderBytes: number | undefined
-  readonly signal: AbortSignal
-}
-
-/**
- * Stores the same encrypted chunks under an address in the document, and resolves to that address.
- * The upload starts with the chunk that is downloaded last, so all chunks are held in memory.
- */
-async function copy(
-  host: FeatureHost,
-  source: ParsedReference,
-  document: OwningDocument,
-  { signal, onProgress, senderBytes }: CopyOptions,
-): Promise<Address> {
-  const { size } = source
-  if (size > DOWNLOAD_BYTES_DEFAULT) {
-    throw new WaypostError('too-large', `the attachment exceeds ${DOWNLOAD_BYTES_DEFAULT} bytes`, {
-      hint: 'Download it, and attach the file.',
-    })
-  }
-
-  // We ask first, so that we do not download a file that the edge then refuses to store.
-  const address = toAddress(await deriveCopyId(host, source), document)
-  const target = { address, size, senderBytes, signal }
-  await sendChange(host, budgetCheck(target), document)
-
-  const reader = await ChunkReader.open(host, source, { onProgress: undefined, usesCache: false })
-  const chunks: Uint8Array[] = []
-  while (!reader.isDone) {
-    const { sealed } = await reader.readNext(signal)
-    chunks.push(sealed)
-  }
-
-  for (const [index, sealed] of [...chunks.entries()].reverse()) {
-    await sendChange(host, chunkUpload(target, index, sealed), document)
-    onProgress?.(uploadedFraction(size, index))
-  }
-
-  return address
-}
-
-/**
- * A copy's id depends only on the file and the user, so repeating the copy, even on another device,
- * takes no more storage. The file's key makes the id impossible to guess.
- */
-async function deriveCopyId(host: FeatureHost, { key, hash }: ParsedReference): Promise<string> {
-  const uploader = host.waypost.userId ?? host.self.id
-  const input = `waypost attachment copy ${toBase64url(key)} ${toBase64url(hash)} ${uploader}`
-  const digest = await host.suite.hash.sha256(utf8(input))
-
-  return toBase64url(digest.subarray(0, ATTACHMENT_ID_BYTES))
-}
-
-/** Returns the progress of an upload that has sent the chunks from the last one down to `index`. */
-function uploadedFraction(size: number, index: number): number {
-  return index === 0 ? 1 : (size - index * CHUNK_BYTES) / size
-}
-
-/** A reference is plain JSON, so the fields that do not apply are left out. */
-function toAddress(id: string, document: OwningDocument | undefined): Address {
-  if (document === undefined) {
-    return { id }
-  }
-
-  const { room } = document
-  return room === undefined ? { id, document: document.id } : { id, document: document.id, room }
-}
-
-function belongsTo(reference: ParsedReference, document: OwningDocument | undefined): boolean {
-  return reference.document === document?.id && reference.room === document?.room
 }
 
 /** Returns the attachment's address, and throws unless it belongs where the caller expects. */
@@ -291,22 +209,6 @@ function checkedAddress(callName: string, attachment: Attachment, document?: Own
   }
 
   return address
-}
-
-/**
- * Sends a request that uploads, deletes or restores an attachment. If it belongs to a document, the
- * request must carry the access key of a member who may write to that document.
- */
-async function sendChange(
-  host: FeatureHost,
-  details: AttachmentRequest,
-  document?: OwningDocument,
-) {
-  if (document === undefined) {
-    await request(host, details)
-  } else {
-    await document.asWriter(details.signal, (accessKey) => request(host, { ...details, accessKey }))
-  }
 }
 
 function checkFile(callName: string, file: Blob): void {

@@ -37,20 +37,23 @@ const ERROR_ANSWERS_MAX = 8
 const SMALL_CHUNK_BYTES = CHUNK_BYTES / 8
 
 /**
- * The queues that limit a client to one large upload and one large download at a time. On a slow
- * connection, the requests for a whole gallery would otherwise share the bandwidth until all of
- * them time out.
+ * What all requests of one client share. The queues limit it to one large upload and one large
+ * download at a time. On a slow connection, the requests for a whole gallery would otherwise share
+ * the bandwidth until all of them time out.
  */
-const getQueues = oncePer((_: FeatureHost) => ({
+const getTraffic = oncePer((_: FeatureHost) => ({
   uploads: new SerialQueue(),
   downloads: new SerialQueue(),
+  lastSuccessAtMs: -Infinity,
 }))
 
 /**
  * When any attachment request of this client last succeeded. The default timeout counts from this
  * time, so that a transfer does not time out merely because it is queued behind others.
  */
-export const getLastSuccess = oncePer((_: FeatureHost) => ({ atMs: -Infinity }))
+export function lastSuccessAtMs(host: FeatureHost): number {
+  return getTraffic(host).lastSuccessAtMs
+}
 
 export interface AttachmentRequest {
   readonly method: 'GET' | 'PUT' | 'DELETE'
@@ -69,7 +72,9 @@ export interface AttachmentRequest {
 }
 
 /** The attachment that an upload creates. */
-interface UploadTarget extends Pick<AttachmentRequest, 'address' | 'signal'> {
+interface UploadTarget {
+  readonly address: AttachmentAddress
+  readonly signal: AbortSignal
   readonly size: number
   readonly ttlMs?: number | undefined
   /** If the file is someone else's, the storage that its sender's other files take. */
@@ -107,6 +112,11 @@ export function chunkUpload(
   }
 }
 
+/** Returns the progress of an upload that has sent the chunks from the last one down to `index`. */
+export function uploadedFraction(size: number, index: number): number {
+  return index === 0 ? 1 : (size - index * CHUNK_BYTES) / size
+}
+
 /** Returns a request that fails with `quota` if the upload would, and that stores nothing. */
 export function budgetCheck(target: UploadTarget): AttachmentRequest {
   const upload = chunkUpload(target, 0, NO_BYTES)
@@ -118,6 +128,9 @@ interface Answer {
   readonly body: Uint8Array
 }
 
+/** `outage` means that the edge is out of reach, or that its answer has broken off. */
+type SendResult = Answer | 'outage'
+
 /**
  * Sends a request, and resolves to the body of the response. While the edge is unreachable, it
  * keeps retrying until the request's signal aborts.
@@ -127,21 +140,21 @@ export async function request(host: FeatureHost, details: AttachmentRequest): Pr
 
   for (let retry = 0; ; retry++) {
     const answer = await sendQueued(host, details)
-    if (answer !== undefined && answer.status < 300) {
-      getLastSuccess(host).atMs = nowMs()
+    if (answer !== 'outage' && answer.status < 300) {
+      getTraffic(host).lastSuccessAtMs = nowMs()
       return answer.body
     }
 
     // We ask the browser only after an attempt, because a local edge needs no network.
-    if (answer === undefined && details.failsOffline && globalThis.navigator?.onLine === false) {
+    if (answer === 'outage' && details.failsOffline && globalThis.navigator?.onLine === false) {
       throw new WaypostError('edge-unreachable', 'this device is offline', {
         hint: 'Try again when the device is online. Only `history.send()` queues its files.',
       })
     }
 
-    // No answer means an outage, which we wait out. An error is retried only if it is temporary.
+    // We wait out an outage, but retry after an error only if it is temporary.
     let delayMs = backoffMs(retry, RETRY_BASE_MS, RETRY_MAX_MS, Math.random)
-    if (answer !== undefined) {
+    if (answer !== 'outage') {
       const { error, retryAfterMs } = parseRefusal(host, answer)
       errorAnswerCount += 1
 
@@ -158,18 +171,17 @@ export async function request(host: FeatureHost, details: AttachmentRequest): Pr
   }
 }
 
-function sendQueued(host: FeatureHost, details: AttachmentRequest): Promise<Answer | undefined> {
+function sendQueued(host: FeatureHost, details: AttachmentRequest): Promise<SendResult> {
   if ((details.chunk?.length ?? 0) <= SMALL_CHUNK_BYTES) {
     return send(host, details)
   }
 
-  const { uploads, downloads } = getQueues(host)
+  const { uploads, downloads } = getTraffic(host)
   const queue = details.method === 'PUT' ? uploads : downloads
   return queue.run(() => send(host, details))
 }
 
-/** Resolves to undefined if the edge is out of reach, or if its answer breaks off. */
-async function send(host: FeatureHost, details: AttachmentRequest): Promise<Answer | undefined> {
+async function send(host: FeatureHost, details: AttachmentRequest): Promise<SendResult> {
   const { method, address, body, accessKey, signal } = details
   signal.throwIfAborted()
 
@@ -192,7 +204,7 @@ async function send(host: FeatureHost, details: AttachmentRequest): Promise<Answ
       throw error
     }
 
-    return undefined
+    return 'outage'
   }
 }
 

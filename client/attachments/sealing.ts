@@ -12,8 +12,12 @@ import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { SIZES, type Suite } from '../../protocol/core/crypto/suite.ts'
 import type { Attachment } from './api.ts'
 
-/** Where the edge stores an attachment. */
-export type Address = Pick<Attachment, 'id' | 'document' | 'room'>
+/** The fields of a reference that say where the edge stores the attachment. */
+export interface ReferenceAddress {
+  readonly id: string
+  readonly document?: string
+  readonly room?: string
+}
 
 export function newAttachmentId(suite: Suite): string {
   return toBase64url(suite.random(ATTACHMENT_ID_BYTES))
@@ -26,7 +30,7 @@ export function newAttachmentId(suite: Suite): string {
 export async function sealFile(
   suite: Suite,
   file: Blob,
-  address: Address,
+  address: ReferenceAddress,
   onChunk: (index: number, sealed: Uint8Array) => unknown,
 ): Promise<Attachment> {
   const key = suite.random(SIZES.aeadKey)

@@ -8,6 +8,7 @@
 import { chunkCount } from '../../protocol/attachments/layout.ts'
 import { ATTACHMENT_TTL_MAX_MS } from '../../protocol/attachments/limits.ts'
 import { decodeCbor, encodeCbor } from '../../protocol/core/base/cbor.ts'
+import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { type FeatureHost, getFeatureHost, type Storage, type Waypost } from '../core/index.ts'
 import type { Attachment } from './api.ts'
@@ -20,6 +21,12 @@ export interface QueueEntry<Note> {
   readonly attachments: readonly Attachment[]
   readonly note: Note
 }
+
+const ENTRY_ID_BYTES = 16
+
+// Our CBOR functions work on a sequence of values. 'message' names the value in error messages.
+const encodeEntry = (entry: QueueEntry<unknown>) => encodeCbor([entry], 'message')
+const decodeEntry = <Note>(bytes: Uint8Array) => decodeCbor(bytes)[0] as QueueEntry<Note>
 
 const chunkKey = (attachmentId: string, index: number) => `queued-chunks/${attachmentId}/${index}`
 
@@ -60,8 +67,9 @@ export class UploadQueue<Note> {
     }
 
     const attachments = [...references.values()]
-    const entry = { id: newAttachmentId(suite), attachments, note: await createNote(references) }
-    changes.set(this.#folder + entry.id, encodeCbor([entry], 'message'))
+    const entryId = toBase64url(suite.random(ENTRY_ID_BYTES))
+    const entry = { id: entryId, attachments, note: await createNote(references) }
+    changes.set(this.#folder + entryId, encodeEntry(entry))
     await storage.commit(changes)
 
     return entry
@@ -70,7 +78,7 @@ export class UploadQueue<Note> {
   /** Resolves to the entries in no particular order. */
   async list(): Promise<QueueEntry<Note>[]> {
     const stored = await this.#host.storage.list(this.#folder)
-    return stored.map(([, bytes]) => decodeCbor(bytes)[0] as QueueEntry<Note>)
+    return stored.map(([, bytes]) => decodeEntry<Note>(bytes))
   }
 
   /**
@@ -115,6 +123,7 @@ export class UploadQueue<Note> {
   ): Promise<void> {
     const target = { address: { id }, size, ttlMs: ATTACHMENT_TTL_MAX_MS, signal }
 
+    // The edge expects the last chunk of a file first.
     for (let index = chunkCount(size) - 1; index >= 0; index--) {
       const sealed = await readQueuedChunk(this.#host.storage, id, index)
       if (sealed === undefined) {

@@ -8,7 +8,7 @@ import type { Transport } from './transport.ts'
 /** What the edge knows about an attachment. It knows neither its name nor its key. */
 export interface ListedAttachment {
   readonly id: string
-  /** The id of the document that it belongs to. Without one, the attachment expires. */
+  /** The id of the document that it belongs to. An attachment without a document expires. */
   readonly document?: string
   /** The name of the room, if it belongs to a room's document. */
   readonly room?: string
@@ -23,7 +23,7 @@ export interface ListedAttachment {
 export interface AttachmentCalls {
   /**
    * Resolves to the attachments that take storage in this network, including detached and
-   * unfinished ones. It reads one row for each of them, even if you pass a filter.
+   * unfinished ones. A filter does not make the call cheaper: it reads one row per attachment.
    *
    * @example
    * const uploads = await backend.listAttachments({ userId: 'mallory' })
@@ -58,7 +58,7 @@ export function attachmentCalls(transport: Transport): AttachmentCalls {
       const found: ListedAttachment[] = []
       let after: string | undefined
       do {
-        const page = await transport.call<AttachmentPage>('attachments', { ...filter, after })
+        const page = await transport.callRoute<AttachmentPage>('attachments', { ...filter, after })
         for (const { uploadedAtMs, ...attachment } of page.attachments) {
           found.push({ ...attachment, uploadedAt: new Date(uploadedAtMs) } as ListedAttachment)
         }
@@ -70,7 +70,7 @@ export function attachmentCalls(transport: Transport): AttachmentCalls {
     },
 
     async deleteAttachment({ id, document, room }) {
-      await transport.call('attachments/delete', { id, document, room })
+      await transport.callRoute('attachments/delete', { id, document, room })
     },
   }
 }

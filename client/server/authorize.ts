@@ -20,14 +20,14 @@ import { SECOND_MS } from '../../protocol/core/base/units.ts'
 import { BucketTable } from '../../protocol/core/edge/rate-limit/bucket-table.ts'
 import type { Visit, VisitOutcome, VisitRefusal } from '../../protocol/users/visits.ts'
 import { createIdentitySecret, createToken } from '../create-token.ts'
+import { addUsers } from './add-users.ts'
 import {
   checkKnownUsers,
   checkLoginAccess,
   type LoginAccess,
-  type Secrets,
+  type ServerSecrets,
 } from './login-access.ts'
 import { NO_STORE, readRequest } from './login-request.ts'
-import { addUsers } from './member-calls.ts'
 import { signOutEverywhere } from './sign-out-everywhere.ts'
 import type { Transport } from './transport.ts'
 
@@ -62,7 +62,7 @@ type AdmittedVisit = Extract<VisitOutcome, { kind: 'admitted' }>
  */
 export async function authorize(
   transport: Transport,
-  secrets: Secrets,
+  secrets: ServerSecrets,
   httpRequest: Request,
   loginAccess: LoginAccess | null | undefined,
 ): Promise<Response> {
@@ -100,13 +100,13 @@ export async function authorize(
 
   // For `replace`, the edge ends the user's other logins here, and picks the secret's new version.
   const visit: Visit = { loggedInAtMs, wantsReplacement: action === 'replace', nowMs }
-  const outcome = await transport.call<VisitOutcome>('visit', { userId, ...visit })
+  const outcome = await transport.callRoute<VisitOutcome>('visit', { userId, ...visit })
   if (outcome.kind === 'refused') {
     return refuseLogin(outcome.reason)
   }
 
   if (action === 'sign-out') {
-    await transport.call('sign-out', { userId, loggedInAtMs, nowMs })
+    await transport.callRoute('sign-out', { userId, loggedInAtMs, nowMs })
     return noContent()
   }
 
@@ -199,7 +199,7 @@ async function isKnownUser(knownUsers: LoginAccess['knownUsers'], userId: string
  * never finished, so that the page can recover the documents that were already moved to them.
  */
 async function deriveIdentitySecrets(
-  { IDENTITY_SECRET }: Secrets,
+  { IDENTITY_SECRET }: ServerSecrets,
   userId: string,
   { version, abandonedVersions }: AdmittedVisit,
 ): Promise<Pick<LoginGrant, 'secret' | 'abandonedSecrets'>> {

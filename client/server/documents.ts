@@ -93,7 +93,7 @@ async function readAndCompact(
   transport: Transport,
   version: JobInput<'readDocument'>,
 ): Promise<readonly Uint8Array[]> {
-  const { updates, checkpointRequest } = await transport.run('readDocument', version)
+  const { updates, checkpointRequest } = await transport.runJob('readDocument', version)
   if (checkpointRequest === undefined) {
     return updates
   }
@@ -105,14 +105,14 @@ async function readAndCompact(
   }
 
   const { room } = version
-  await transport.run('compactDocument', { room, request: checkpointRequest, update: checkpoint })
+  await transport.runJob('compactDocument', { room, request: checkpointRequest, update: checkpoint })
   return [checkpoint]
 }
 
 /** Stores an edit. If the log is full, it compacts the log and tries once more. */
 async function append(transport: Transport, room: string, update: Uint8Array): Promise<void> {
   try {
-    return await transport.run('editDocument', { room, update })
+    return await transport.runJob('editDocument', { room, update })
   } catch (error) {
     if (!(error instanceof WaypostError && error.code === 'too-large')) {
       throw error
@@ -121,5 +121,5 @@ async function append(transport: Transport, room: string, update: Uint8Array): P
 
   // When the log is full, the edge asks for a checkpoint, after which the edit may fit.
   await readAndCompact(transport, { room })
-  await transport.run('editDocument', { room, update })
+  await transport.runJob('editDocument', { room, update })
 }

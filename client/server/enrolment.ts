@@ -14,6 +14,6 @@ export async function enrolFromSecrets(
 
   for (const { userId, secret } of users) {
     const identity = await derivePublicIdentity(secret, transport.network)
-    await transport.call('users', { userId, ...identity })
+    await transport.callRoute('users', { userId, ...identity })
   }
 }

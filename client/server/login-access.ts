@@ -23,7 +23,7 @@ export interface LoginAccess
 }
 
 /** The secrets in the `env` of `createBackend`. */
-export interface Secrets {
+export interface ServerSecrets {
   readonly TOKEN_SECRET?: string
   readonly IDENTITY_SECRET?: string
 }
@@ -54,7 +54,7 @@ export function checkLoginAccess(access: LoginAccess): void {
   }
 }
 
-export function checkKnownUsers(knownUsers: unknown, { IDENTITY_SECRET }: Secrets): void {
+export function checkKnownUsers(knownUsers: unknown, { IDENTITY_SECRET }: ServerSecrets): void {
   if (knownUsers === undefined) {
     return
   }

@@ -3,7 +3,7 @@
 // logins have ended.
 
 import { authorize } from './authorize.ts'
-import { checkLoginTime, checkUserId, type LoginAccess, type Secrets } from './login-access.ts'
+import { checkLoginTime, checkUserId, type LoginAccess, type ServerSecrets } from './login-access.ts'
 import { signOutEverywhere } from './sign-out-everywhere.ts'
 import type { Transport } from './transport.ts'
 
@@ -51,7 +51,7 @@ export interface LoginCalls {
   revoke(userId: string): Promise<void>
 }
 
-export function loginCalls(transport: Transport, secrets: Secrets): LoginCalls {
+export function loginCalls(transport: Transport, secrets: ServerSecrets): LoginCalls {
   return {
     authorize: (request, access) => authorize(transport, secrets, request, access),
 
@@ -60,7 +60,7 @@ export function loginCalls(transport: Transport, secrets: Secrets): LoginCalls {
       checkLoginTime('hasLoginEnded', loggedInAt)
 
       const login = { userId, loggedInAtMs: loggedInAt.getTime() }
-      const { hasEnded } = await transport.call<{ hasEnded: boolean }>('check-login', login)
+      const { hasEnded } = await transport.callRoute<{ hasEnded: boolean }>('check-login', login)
       return hasEnded
     },
 
@@ -71,7 +71,7 @@ export function loginCalls(transport: Transport, secrets: Secrets): LoginCalls {
 
     async revoke(userId) {
       checkUserId('revoke', userId)
-      await transport.call('revoke', { userId, nowMs: Date.now() })
+      await transport.callRoute('revoke', { userId, nowMs: Date.now() })
     },
   }
 }

@@ -1,10 +1,9 @@
 // The calls with which the application's server acts as a member of its network: it sends messages,
 // reads and edits documents, and adds users. They check their arguments here. Most of the work is
-// done by the backend's Durable Object (member/), which runs a Waypost client: `transport.run`
-// sends it a *job*, whereas `transport.call` only requests a route of the edge.
+// done by the backend's Durable Object (member/), which runs a Waypost client. Each request to that
+// object is called a *job*.
 
 import type { Doc } from 'yjs'
-import { accessProblem } from '../../protocol/core/access/access.ts'
 import type {
   ChannelName,
   DeclaredClaims,
@@ -13,9 +12,8 @@ import type {
 } from '../../protocol/core/base/declarations.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { isReservedName, isRoomName } from '../../protocol/core/base/names.ts'
-import { type JobInput, USERS_PER_JOB_MAX } from '../../protocol/server/jobs.ts'
-import { createIdentitySecret } from '../create-token.ts'
-import { enrolFromSecrets } from './enrolment.ts'
+import type { JobInput } from '../../protocol/server/jobs.ts'
+import { addUsers, checkTokenUserId, publishUserKeys, type Server } from './add-users.ts'
 import type { Transport } from './transport.ts'
 
 /** Someone who is connected to a room. `userId` and `claims` are those that your server gave. */
@@ -117,21 +115,15 @@ export interface MemberCalls {
   addUsers(userIds: readonly string[]): Promise<void>
 }
 
-/** What the application's server needs to reach the edge, and to derive its users' keys. */
-interface Server {
-  readonly transport: Transport
-  readonly identitySecret: string | undefined
-}
-
 export function memberCalls(transport: Transport, env: object): MemberCalls {
   const server = { transport, identitySecret: Reflect.get(env, 'IDENTITY_SECRET') }
   return {
-    online: (room) => transport.call('online', { room }),
+    online: (room) => transport.callRoute('online', { room }),
     send: (channel, message, options) => send(server, channel, message, options),
     readDocument: (room, options) => readDocument(transport, room, options),
     editDocument: (room, edit) => editDocument(transport, room, edit),
     restoreDocument: (room, options) => restoreDocument(transport, room, options),
-    deleteDocument: async (room) => transport.run('deleteDocument', parseDocumentArguments(room)),
+    deleteDocument: async (room) => transport.runJob('deleteDocument', parseDocumentArguments(room)),
     addUsers: (userIds) => addUsers(server, userIds),
   }
 }
@@ -151,12 +143,12 @@ async function send(
   const { userId, room } = (to ?? {}) as { userId?: string; room?: string }
   if (room !== undefined && userId === undefined) {
     checkRoomName(room)
-    const id = await server.transport.run('sendToRoom', { channel, message, room, options })
+    const id = await server.transport.runJob('sendToRoom', { channel, message, room, options })
     return { id }
   }
 
   if (userId !== undefined && room === undefined) {
-    checkUserId('send', userId)
+    checkTokenUserId('send', userId)
     const id = await sendToUser(server, { channel, message, userId, options })
     return { id }
   }
@@ -169,15 +161,15 @@ async function send(
  */
 async function sendToUser(server: Server, mail: JobInput<'sendToUser'>): Promise<string> {
   try {
-    return await server.transport.run('sendToUser', mail)
+    return await server.transport.runJob('sendToUser', mail)
   } catch (error) {
     if (!(error instanceof WaypostError && error.reason === 'user-unknown')) {
       throw error
     }
   }
 
-  await enrol(server, [mail.userId])
-  return server.transport.run('sendToUser', mail)
+  await publishUserKeys(server, [mail.userId])
+  return server.transport.runJob('sendToUser', mail)
 }
 
 function checkRoomName(room: string): void {
@@ -239,7 +231,7 @@ async function restoreDocument(
   options?: BackendVersionOptions,
 ): Promise<void> {
   const { at } = parseDocumentArguments(room, options)
-  await transport.run('undeleteDocument', { room })
+  await transport.runJob('undeleteDocument', { room })
 
   if (at !== undefined) {
     const documents = await loadDocuments()
@@ -247,61 +239,3 @@ async function restoreDocument(
   }
 }
 
-export async function addUsers(server: Server, userIds: readonly string[]): Promise<void> {
-  if (!Array.isArray(userIds)) {
-    throw new TypeError('addUsers: pass a list of user ids')
-  }
-
-  for (const userId of userIds) {
-    checkUserId('addUsers', userId)
-  }
-
-  const distinct = [...new Set(userIds)]
-  for (let start = 0; start < distinct.length; start += USERS_PER_JOB_MAX) {
-    const batch = distinct.slice(start, start + USERS_PER_JOB_MAX)
-    const unknownIds = await server.transport.run('findUnknownUsers', { userIds: batch })
-
-    // The answer comes from the edge, so we ignore any id that we did not ask about.
-    const newUserIds = batch.filter((userId) => unknownIds.includes(userId))
-    if (newUserIds.length > 0) {
-      await enrol(server, newUserIds)
-    }
-  }
-}
-
-/**
- * Publishes the keys of users who have never logged in. The secrets are derived here, so that they
- * are the ones that this server's logins get.
- */
-async function enrol({ transport, identitySecret }: Server, userIds: string[]): Promise<void> {
-  if (!identitySecret) {
-    const problem = `the user '${userIds[0]}' has never logged in, and this server cannot derive their keys`
-    throw new WaypostError('not-found', problem, {
-      reason: 'user-unknown',
-      hint: "Set IDENTITY_SECRET on this server, or wait for the user's first login.",
-    })
-  }
-
-  const users = await Promise.all(
-    userIds.map(async (userId) => ({
-      userId,
-      secret: await createIdentitySecret(identitySecret, { userId }),
-    })),
-  )
-
-  // Deriving the keys is slow. If the edge runs in this Worker, it has IDENTITY_SECRET anyway, so
-  // we leave that to the backend's object, which has more CPU time than a request. An edge
-  // elsewhere must never see a secret, so then we derive the keys here.
-  if (transport.isLocal) {
-    await transport.run('enrolUsers', { users })
-  } else {
-    await enrolFromSecrets(transport, { users })
-  }
-}
-
-function checkUserId(call: string, userId: string): void {
-  const problem = userId ? accessProblem({ userId }) : 'a user id must not be empty'
-  if (problem !== undefined) {
-    throw new TypeError(`${call}: ${problem}`)
-  }
-}

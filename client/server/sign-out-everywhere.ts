@@ -23,7 +23,7 @@ export async function signOutEverywhere(
   await sleep(nextSecondMs + TIMER_MARGIN_MS - Date.now())
 
   const body = { userId, loginsUntilMs: nextSecondMs - 1, nowMs: Date.now(), isByServer }
-  const { hasEnded } = await transport.call<{ hasEnded: boolean }>('sign-out-everywhere', body)
+  const { hasEnded } = await transport.callRoute<{ hasEnded: boolean }>('sign-out-everywhere', body)
 
   if (!hasEnded) {
     const problem = `the tokens of '${userId}' were revoked, but the logins cannot be ended`

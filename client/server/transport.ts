@@ -75,7 +75,7 @@ export class Transport {
   }
 
   /** Posts JSON to `/v1/server/ROUTE`, and resolves to the JSON of the response. */
-  async call<Result>(route: string, body: object): Promise<Result> {
+  async callRoute<Result>(route: string, body: object): Promise<Result> {
     const response = await this.#post(route, 'application/json', JSON.stringify(body))
 
     const answer = parseJsonBody(await response.text())
@@ -87,7 +87,7 @@ export class Transport {
   }
 
   /** Has the backend's Durable Object do a job. */
-  async run<Name extends JobName>(name: Name, input: JobInput<Name>): Promise<JobResult<Name>> {
+  async runJob<Name extends JobName>(name: Name, input: JobInput<Name>): Promise<JobResult<Name>> {
     const job = encodeJob({ name, input })
     const response = await this.#post('jobs', 'application/octet-stream', job)
     return decodeJobResult<Name>(new Uint8Array(await response.arrayBuffer()))

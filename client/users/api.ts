@@ -4,7 +4,7 @@
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { identityError } from '../../protocol/core/base/identity-errors.ts'
 import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
-import { newestRecord, type Pin } from '../../protocol/users/pins.ts'
+import { newestRecord } from '../../protocol/users/pins.ts'
 import { safetyNumber } from '../../protocol/users/safety-number.ts'
 import { type ConnectOptions, getFeatureHost, type PeerId, type Waypost } from '../core/index.ts'
 import { getAccount } from '../core/internals.ts'
@@ -128,7 +128,7 @@ async function approve(
   waypost: Waypost,
   userId: string,
   comparedNumber: string,
-  trust: Pick<Pin, 'isVerified'>,
+  trust: { readonly isVerified: boolean },
 ): Promise<void> {
   if (typeof comparedNumber !== 'string') {
     throw new TypeError('the safety number must be a string, as `findUser()` returns it')

@@ -19,7 +19,7 @@ import { getAccount, getEdges, hasFeature } from '../core/internals.ts'
 import { type AttemptOptions, EdgeEnrolment } from './edge-enrolment.ts'
 import { isOtherIdentityEnrolled } from './enrolment-errors.ts'
 import { type FirstOutcome, waitForAcceptance } from './first-acceptance.ts'
-import type { Enrolment, OwnEntryStore } from './own-entry.ts'
+import type { EnrolmentAnswer, OwnEntryStore } from './own-entry.ts'
 import { requestDirectory } from './requests.ts'
 import { encodeOwnKeyRecord } from './sealing-key.ts'
 
@@ -173,6 +173,7 @@ export class Enroller {
     }
   }
 
+  /** Makes one attempt at this edge. If the edge may have missed a replacement, it tries twice. */
   async #enrol(edge: EdgeAccess, options: AttemptOptions): Promise<void> {
     try {
       await this.#sendRequest(edge, options)
@@ -215,7 +216,7 @@ export class Enroller {
     const headers = deviceHeaders(await this.#options.deviceCredentials())
     const init = { method: 'PUT', headers, body: JSON.stringify(body), withNewToken }
 
-    const { user } = await requestDirectory<Enrolment>(edge, 'v1/users/me', init)
+    const { user } = await requestDirectory<EnrolmentAnswer>(edge, 'v1/users/me', init)
     if (user !== undefined) {
       this.#ownEntryStore.accept(user)
     }

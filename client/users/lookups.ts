@@ -35,7 +35,7 @@ interface RecentLookup {
 }
 
 /** Whom a key stands for. */
-export type KeyHolder =
+export type KeyOwner =
   | { readonly kind: 'user'; readonly userId: string }
   /** A peer that may be at this edge without a user. */
   | { readonly kind: 'guest' }
@@ -46,7 +46,7 @@ export type KeyHolder =
 
 /** The sender of mail. `replaced` means that the key was this user's until `replacedAtMs`. */
 export type Sender =
-  | KeyHolder
+  | KeyOwner
   | { readonly kind: 'replaced'; readonly userId: string; readonly replacedAtMs: number }
 
 export class Lookups {
@@ -72,7 +72,7 @@ export class Lookups {
     return this.#pins.table.get(userId)
   }
 
-  async findByKey(keyId: PeerId): Promise<KeyHolder> {
+  async findKeyOwner(keyId: PeerId): Promise<KeyOwner> {
     // Our own key needs no lookup. It has a pin if we have a user, and otherwise we are a guest.
     const isOwn = keyId === this.#host.self.id
     const answer = isOwn ? undefined : await this.#queryUnlessRecent({ peer: keyId })
@@ -87,17 +87,17 @@ export class Lookups {
     return pin.id === keyId ? { kind: 'user', userId: pin.userId } : { kind: 'unapproved' }
   }
 
-  /** Like `findByKey`, but also recognises a key that its user has replaced, and says when. */
+  /** Like `findKeyOwner`, but also recognises a key that its user has replaced, and says when. */
   async findSender(keyId: PeerId): Promise<Sender> {
     const { table } = this.#pins
-    const holder = await this.findByKey(keyId)
-    if (holder.kind === 'guest') {
-      return holder
+    const owner = await this.findKeyOwner(keyId)
+    if (owner.kind === 'guest') {
+      return owner
     }
 
     const isReplaced = table.findOwnerOfReplacedKey(keyId) !== undefined
     if (!isReplaced) {
-      return holder
+      return owner
     }
 
     const replacedAtMs = await this.#findReplacementTime(keyId)

@@ -17,7 +17,7 @@ const ENROLMENT_KEY = 'enrolment'
 export type OwnEntry = Omit<UserEntry, 'tokensFromMs'>
 
 /** The edge's answer when a device enters the directory. It lacks `user` for a guest. */
-export interface Enrolment {
+export interface EnrolmentAnswer {
   readonly user?: OwnEntry
 }
 
@@ -39,7 +39,7 @@ export class OwnEntryStore {
   async load(): Promise<{ readonly hasEnrolledBefore: boolean }> {
     const [isRemoved, stored] = await Promise.all([
       this.#read(DEVICE_REMOVED_KEY),
-      this.#read<Enrolment>(ENROLMENT_KEY),
+      this.#read<EnrolmentAnswer>(ENROLMENT_KEY),
       this.#pins.open(),
     ])
 

@@ -12,7 +12,7 @@ import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { SerialQueue } from '../../protocol/core/base/promises.ts'
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import type { UserRecord } from '../../protocol/users/directory.ts'
-import { type Pin, PinTable } from '../../protocol/users/pins.ts'
+import { hasPendingKey, type Pin, PinTable } from '../../protocol/users/pins.ts'
 import { type FeatureHost, Listeners, type To, withLock } from '../core/index.ts'
 import { getAccount, openTabChannel, parseRecipient } from '../core/internals.ts'
 
@@ -92,8 +92,7 @@ export class Pins {
     const { id, userId } = parseRecipient(to) // A recipient always has one of the two.
     const pin = id === undefined ? this.table.get(userId as string) : this.table.findByKey(id)
 
-    const pendingKey = pin?.change
-    if (pin === undefined || pendingKey === undefined) {
+    if (pin === undefined || !hasPendingKey(pin)) {
       return undefined
     }
 
@@ -127,7 +126,7 @@ export class Pins {
   }
 
   /** Trusts this key. Rejects if the user has a newer one, or if that cannot be stored. */
-  async approve(userId: string, keyId: PeerId, trust: Pick<Pin, 'isVerified'>): Promise<void> {
+  async approve(userId: string, keyId: PeerId, trust: { readonly isVerified: boolean }): Promise<void> {
     await this.#updateUnderLock(() => {
       const pin = trust.isVerified
         ? this.table.proposeVerification(userId, keyId)

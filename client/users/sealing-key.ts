@@ -11,6 +11,7 @@ import { fromBase64url, toBase64url } from '../../protocol/core/base/encoding.ts
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { identityError } from '../../protocol/core/base/identity-errors.ts'
 import { NO_BYTES } from '../../protocol/core/base/units.ts'
+import type { Suite } from '../../protocol/core/crypto/suite.ts'
 import { isKeyOf } from '../../protocol/core/identity/keys.ts'
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
@@ -93,7 +94,7 @@ export async function fetchIdentityKeys(
 }
 
 async function isSignedBy(
-  suite: FeatureHost['suite'],
+  suite: Suite,
   peerId: PeerId,
   { signingKey, sealingKey, signature }: KeyRecord,
 ): Promise<boolean> {

@@ -9,20 +9,18 @@ import type { DeviceCredentials } from '../../protocol/core/access/device-key.ts
 import { fromBase64url, toBase64url } from '../../protocol/core/base/encoding.ts'
 import type { WaypostError } from '../../protocol/core/base/errors.ts'
 import { identityError } from '../../protocol/core/base/identity-errors.ts'
-import { PEER_ID_BYTES, type PeerId, peerIdText } from '../../protocol/core/identity/peer-id.ts'
+import { type PeerId, peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import type { UserRecord } from '../../protocol/users/directory.ts'
 import { hasPendingKey, type Pin } from '../../protocol/users/pins.ts'
-import { type FeatureHost, Listeners, type To, withLock } from '../core/index.ts'
+import { type FeatureHost, Listeners, type To } from '../core/index.ts'
 import { extendCore, getAccount, getEdges } from '../core/internals.ts'
+import { getOrCreateDeviceSecret } from './device-secret.ts'
 import { Enroller } from './enrolment.ts'
 import { mustCloseClient } from './enrolment-errors.ts'
 import { Lookups, type Sender } from './lookups.ts'
 import { OwnEntryStore } from './own-entry.ts'
 import { keyChangedError, Pins } from './pins.ts'
 import { requestDirectory } from './requests.ts'
-
-/** The name under which this device's secret is stored, and of the lock for creating it. */
-const DEVICE_SECRET_KEY = 'device'
 
 /** A device has taken over the mailbox of another, as reported by `onDeviceReplaced()`. */
 export interface DeviceReplacement {
@@ -139,31 +137,13 @@ export class Users {
    * device's secret, in the format of a peer id.
    */
   async deviceId(): Promise<PeerId> {
-    const secret = await this.#getOrCreateDeviceSecret()
+    const secret = await getOrCreateDeviceSecret(this.#host)
     return peerIdText(await this.#host.suite.hash.sha256(secret))
   }
 
   /** Resolves to what this device shows the edge to prove that a mailbox is its own. */
   async deviceCredentials(): Promise<DeviceCredentials> {
-    return { id: await this.deviceId(), key: toBase64url(await this.#getOrCreateDeviceSecret()) }
-  }
-
-  /**
-   * Resolves to this device's random secret, and creates it on first use. It is not included in
-   * backups, and the user's other devices never learn it.
-   */
-  async #getOrCreateDeviceSecret(): Promise<Uint8Array> {
-    const { storage, suite } = this.#host
-    const known = await storage.get(DEVICE_SECRET_KEY)
-    if (known !== undefined) {
-      return known
-    }
-
-    return withLock(storage, DEVICE_SECRET_KEY, async () => {
-      const secret = (await storage.get(DEVICE_SECRET_KEY)) ?? suite.random(PEER_ID_BYTES)
-      await storage.commit(new Map([[DEVICE_SECRET_KEY, secret]]))
-      return secret
-    })
+    return { id: await this.deviceId(), key: toBase64url(await getOrCreateDeviceSecret(this.#host)) }
   }
 
   /**
@@ -293,8 +273,8 @@ export class Users {
 
   /** Resolves to the user whose pinned key this is, or to undefined if there is none. */
   async findUserId(keyId: string): Promise<string | undefined> {
-    const holder = await this.#lookups.findByKey(keyId as PeerId)
-    return holder.kind === 'user' ? holder.userId : undefined
+    const owner = await this.#lookups.findKeyOwner(keyId as PeerId)
+    return owner.kind === 'user' ? owner.userId : undefined
   }
 
   /** Resolves to the most recently seen device of the user with this key, if the edge knows one. */

@@ -9,6 +9,7 @@
 import { chunkCount } from '../../protocol/attachments/layout.ts'
 import { UPLOAD_LIFETIME_MS } from '../../protocol/attachments/limits.ts'
 import {
+  type AttachmentBudgetService,
   type AttachmentService,
   type ChargeResult,
   type ChunkUpload,
@@ -18,7 +19,7 @@ import {
 } from '../../protocol/attachments/service.ts'
 import { SerialQueue } from '../../protocol/core/base/promises.ts'
 import { HOUR_MS } from '../../protocol/core/base/units.ts'
-import type { ServiceEnv } from '../../protocol/core/edge/service-object.ts'
+import type { Remote, ServiceEnv } from '../../protocol/core/edge/service-object.ts'
 import { deleteEverything, markStored } from '../core/storage-events.ts'
 
 const HEADER_KEY = 'header'
@@ -40,7 +41,7 @@ const chunkKey = (index: number) => `chunk/${index}`
 
 export class StoredAttachment implements AttachmentService {
   readonly #storage: DurableObjectStorage
-  readonly #budget: ReturnType<typeof getAttachmentBudget>
+  readonly #budget: Remote<AttachmentBudgetService>
   readonly #name: string
   /**
    * Runs uploads and deletions one at a time. Each of them awaits the budget service, and another

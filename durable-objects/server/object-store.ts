@@ -3,7 +3,7 @@
 
 import { concat } from '../../protocol/core/base/bytes.ts'
 import { MIB } from '../../protocol/core/base/units.ts'
-import type { BackendStore, StoredEntry } from '../../protocol/server/backend-host.ts'
+import type { BackendStore, BackendStoreEntry } from '../../protocol/server/backend-host.ts'
 import { markStored } from '../core/storage-events.ts'
 
 /** Cloudflare allows 2 MB for a key and its value. */
@@ -25,7 +25,7 @@ export class ObjectStore implements BackendStore {
     this.#storage = storage
   }
 
-  read(from: string, to: string, limit?: number): StoredEntry[] {
+  read(from: string, to: string, limit?: number): BackendStoreEntry[] {
     if (limit === 0) {
       return []
     }

@@ -52,9 +52,12 @@ export function storeEnrolment(
   }
 
   const existingEntry = readEntry(storage, userId)
+  if (existingEntry?.id === applicant.id) {
+    return existingEntry
+  }
+
   const outcome = applyEnrolment(existingEntry, applicant, request, Date.now())
-  const isUnchanged = outcome === existingEntry
-  if (isEnrolRefusal(outcome) || isUnchanged) {
+  if (isEnrolRefusal(outcome)) {
     return outcome
   }
 

@@ -1,6 +1,9 @@
 // The service that stores one *shard* of a network's user directory, which maps the application's
 // user ids to their identities (key pairs) and back. Each user id and each peer id belongs to one
 // shard. A user's *entry* names its identity, and a *claim* leads back from there to the user.
+//
+// Two other things exist once in a network, and are kept in one fixed shard each: the count of
+// vouchers, and the records that the client of the application's server must never lose.
 
 import type { Grant, GrantStatus, ObjectAddress } from '../../protocol/core/access/grant.ts'
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
@@ -107,17 +110,16 @@ class DirectoryShard implements DirectoryService {
   /** A *visit* is a login's request for a token. This decides whether it may have one. */
   recordVisit(userId: string, visit: Visit): VisitOutcome {
     const loginsBefore = this.logins(userId)
-    const loginsOrRefusal = admitVisit(loginsBefore, visit)
-    if (isVisitRefusal(loginsOrRefusal)) {
-      return { kind: 'refused', reason: loginsOrRefusal }
+    const outcome = admitVisit(loginsBefore, visit)
+    if (isVisitRefusal(outcome)) {
+      return { kind: 'refused', reason: outcome }
     }
 
-    const loginsAfter = loginsOrRefusal
-    if (loginsAfter !== loginsBefore) {
-      writeLogins(this.#storage, userId, loginsAfter)
+    if (outcome !== loginsBefore) {
+      writeLogins(this.#storage, userId, outcome)
     }
 
-    return describeVisit(loginsAfter, visit, this.entry(userId)?.id)
+    return describeVisit(outcome, visit, this.entry(userId)?.id)
   }
 
   endLogin(userId: string, login: LoginId): void {
@@ -147,7 +149,7 @@ class DirectoryShard implements DirectoryService {
   async checkGrant(grant: Grant, object: ObjectAddress): Promise<GrantStatus> {
     const status = this.#checkGrantNow(grant, object)
 
-    // This user's list of objects is full. We drop some that no longer have a socket, and retry.
+    // `busy` means that the user's list of objects is full. We drop some unused ones, and retry.
     if (status === 'busy') {
       await this.#sockets.dropUnused(grant.userId)
       return this.#checkGrantNow(grant, object)
@@ -175,7 +177,8 @@ class DirectoryShard implements DirectoryService {
   recheckSockets(userId: string): Promise<number> {
     const entry = this.entry(userId)
 
-    // If the user has replaced their identity, sockets of the previous one may still be open.
+    // If the user has replaced their identity, sockets of the previous one may still be open. Those
+    // of older identities were closed by the revocations that followed their own replacement.
     const peerIds = entry === undefined ? [] : [entry.id, ...entry.previousIds.slice(-1)]
     return this.#sockets.recheck({ userId, peerIds })
   }

@@ -9,15 +9,9 @@ import type { AttachmentAddress } from './reference.ts'
 /** The header with which a member of a document shows its access key. */
 export const ACCESS_KEY_HEADER = 'Waypost-Key'
 
-export interface ChunkUpload {
-  readonly index: number
-  /** The encrypted chunk. */
-  readonly sealed: Uint8Array
+/** What the budget needs to know about a file. */
+export interface FileCharge {
   readonly fileBytes: number
-  /** How long the finished attachment is kept, unless `cancelExpiry` is called. */
-  readonly ttlMs: number
-  /** The user id or peer id of the caller. */
-  readonly uploader: string
   readonly userId: string | undefined
   /** The address or user whose budget is charged. */
   readonly payer: Payer
@@ -25,12 +19,18 @@ export interface ChunkUpload {
   readonly senderBytes: number | undefined
 }
 
-export type ChunkCharge = Pick<
-  ChunkUpload,
-  'index' | 'fileBytes' | 'userId' | 'payer' | 'senderBytes'
->
+export interface ChunkCharge extends FileCharge {
+  readonly index: number
+}
 
-export type FileCharge = Omit<ChunkCharge, 'index'>
+export interface ChunkUpload extends ChunkCharge {
+  /** The encrypted chunk. */
+  readonly sealed: Uint8Array
+  /** How long the finished attachment is kept, unless `cancelExpiry` is called. */
+  readonly ttlMs: number
+  /** The user id or peer id of the caller. */
+  readonly uploader: string
+}
 
 export interface AttachmentSearch {
   readonly room?: string | undefined

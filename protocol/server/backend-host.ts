@@ -32,12 +32,12 @@ export interface BackendStore {
   /**
    * Returns the entries from `from` (inclusive) to `to` (exclusive), in the order of their keys.
    */
-  read(from: string, to: string, limit?: number): readonly StoredEntry[]
+  read(from: string, to: string, limit?: number): readonly BackendStoreEntry[]
   /** Writes all entries atomically, and deletes those whose value is undefined. */
   write(changes: ReadonlyMap<string, Uint8Array | undefined>): void
 }
 
-export interface StoredEntry {
+export interface BackendStoreEntry {
   readonly key: string
   readonly bytes: Uint8Array
 }

@@ -61,7 +61,18 @@ function chargeRotation(holder: KeyHolder, nowMs: number): KeyHolder {
   return { ...holder, caused: 'rotation', paidUntilMs }
 }
 
-/** Returns the user's record once it has been given a key: the same object if nothing changes. */
+/** True if the two records say the same, so that the newer one need not be stored. */
+export function isSameRecord(one: KeyHolder, other: KeyHolder): boolean {
+  return (
+    one.generation === other.generation &&
+    one.role === other.role &&
+    one.caused === other.caused &&
+    one.paidUntilMs === other.paidUntilMs &&
+    one.isRecovering === other.isRecovering
+  )
+}
+
+/** Returns the user's record once it has been given a key. */
 export function afterGrant(before: KeyHolder | undefined, key: RoomKeyName): KeyHolder {
   const { generation, role } = key
   if (before?.generation !== generation) {
@@ -98,7 +109,7 @@ export function isObsolete(
 }
 
 export interface ChangeOutcome {
-  /** The same object as before, if the record does not change. */
+  /** The user's record after the change. */
   readonly holder: KeyHolder
   /** Undefined if the change makes no further rotation due. */
   readonly rotateAtMs?: number
@@ -133,7 +144,7 @@ export function afterChange(
   }
 }
 
-/** Returns the same object if `isRecovering` does not change. */
+/** A recovery begins when all logins of a user in debt are ended, and lasts as long as the debt. */
 function updateRecovery(holder: KeyHolder, change: AccessChange, nowMs: number): KeyHolder {
   const endsAllLogins = change.kind === 'revoked' && change.cause === 'logins-ended'
   const isInDebt = holder.paidUntilMs > nowMs

@@ -8,7 +8,7 @@ afterEach(() => vi.unstubAllGlobals())
 function callWithResponse(status: number, body: string) {
   vi.stubGlobal('fetch', async () => new Response(body, { status }))
   const transport = new Transport({ TOKEN_SECRET: 'x'.repeat(64) }, { edge: 'https://edge.test' })
-  return transport.call('users', {})
+  return transport.callRoute('users', {})
 }
 
 const refusal = (code: string) =>

@@ -14,9 +14,9 @@ function backendWith(updates: Uint8Array[], checkpointRequest?: object): Transpo
   const withSession = (work: (session: object) => unknown) => work({ documents })
   const member = { withSession } as unknown as JobContext
 
-  const run = async (name: string, job: { room: string; update: Uint8Array }) =>
+  const runJob = async (name: string, job: { room: string; update: Uint8Array }) =>
     name === 'readDocument' ? readDocument(member, job) : updates.push(job.update)
-  return { run } as unknown as Transport
+  return { runJob } as unknown as Transport
 }
 
 it('refuses the edit that would make the log unreadable, and still lets it delete', async () => {
@@ -65,9 +65,9 @@ it('refuses a restore that would make the log unreadable, but not one that just 
 
   const latest = backendWith([updateOf(30 * MIB)])
   const restoreTo = (bytes: number) => {
-    const run: Transport['run'] = (name, job) =>
-      ('at' in job ? backendWith([updateOf(bytes)]) : latest).run(name, job)
-    return restore({ run } as Transport, 'room', new Date(0))
+    const runJob: Transport['runJob'] = (name, job) =>
+      ('at' in job ? backendWith([updateOf(bytes)]) : latest).runJob(name, job)
+    return restore({ runJob } as Transport, 'room', new Date(0))
   }
 
   await expect(restoreTo(2 * MIB)).rejects.toMatchObject({ code: 'too-large' })

@@ -8,7 +8,7 @@ import { createBackend } from '../../client/server/index.ts'
 import { editDocument, readDocument } from '../../client/server/member/documents.ts'
 import { IdlePool } from '../../client/server/member/idle-pool.ts'
 import type { JobContext } from '../../client/server/member/job-context.ts'
-import type { Session } from '../../client/server/member/session.ts'
+import type { BackendSession } from '../../client/server/member/session.ts'
 import { Transport } from '../../client/server/transport.ts'
 import { KIB } from '../../protocol/core/base/units.ts'
 import { harmfulUpdate } from '../documents/simulation/hostile-device.ts'
@@ -40,7 +40,7 @@ function updateOf(edit: (doc: Y.Doc) => void): Uint8Array {
 /** Lets the object's jobs run in this process, where a spy can watch them. */
 async function localMember(): Promise<JobContext> {
   const waypost = await openClient(edge.url, withAccess({}))
-  const documents: Session['documents'] = new IdlePool({
+  const documents: BackendSession['documents'] = new IdlePool({
     idleMs: 0,
     open: (room) => openRoomLog(waypost, room),
     isUsable: () => true,
@@ -49,7 +49,7 @@ async function localMember(): Promise<JobContext> {
   })
 
   onTestFinished(() => documents.closeAll())
-  return { withSession: (work) => work({ waypost, documents } as Session) } as JobContext
+  return { withSession: (work) => work({ waypost, documents } as BackendSession) } as JobContext
 }
 
 it('applies no content in the object, where a slow edit would stall every room', async () => {
@@ -76,7 +76,7 @@ it('compacts a log that only the server writes, and a page reads the result', as
     await push(room, card)
   }
 
-  const { updates } = await jobs().run('readDocument', { room })
+  const { updates } = await jobs().runJob('readDocument', { room })
   expect(updates.length).toBeLessThanOrEqual(5)
   expect(await cardsOf(room)).toEqual(cards)
 
@@ -90,7 +90,7 @@ it('counts malformed and harmful entries as empty, also in the checkpoint', asyn
   await push(room, 'before')
 
   for (const update of [Uint8Array.of(9, 9, 9), harmfulUpdate()]) {
-    await jobs().run('editDocument', { room, update })
+    await jobs().runJob('editDocument', { room, update })
   }
 
   const dated = await backend().readDocument(room, { at: new Date(Date.now() + 60_000) })
@@ -98,7 +98,7 @@ it('counts malformed and harmful entries as empty, also in the checkpoint', asyn
   await push(room, 'after')
   expect(await cardsOf(room)).toEqual(['before', 'after'])
 
-  const { updates } = await jobs().run('readDocument', { room })
+  const { updates } = await jobs().runJob('readDocument', { room })
   expect(updates.flatMap((update) => Y.decodeUpdate(update).structs).length).toBe(2)
 })
 

@@ -18,7 +18,7 @@ it.each([0, 400, 999])(
 
     const transport = new Transport({}, {})
     let revokedAtMs = 0
-    const call = vi.spyOn(transport, 'call').mockImplementation(async () => {
+    const call = vi.spyOn(transport, 'callRoute').mockImplementation(async () => {
       revokedAtMs = Date.now()
       return { hasEnded: true }
     })

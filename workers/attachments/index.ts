@@ -22,10 +22,12 @@ import {
   CHUNK_BYTES,
 } from '../../protocol/attachments/limits.ts'
 import {
+  type AttachmentService,
   type FileCharge,
   getAttachment,
   getAttachmentBudget,
 } from '../../protocol/attachments/service.ts'
+import type { Remote } from '../../protocol/core/edge/service-object.ts'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { getPayer } from '../core/budget.ts'
 import type { EdgeContext, EdgeFeature, Env, PeerRule } from '../core/feature.ts'
@@ -33,7 +35,8 @@ import type { MetricsPage } from '../core/metrics/prometheus.ts'
 import { refuse } from '../core/refusal.ts'
 import * as s from '../core/schema.ts'
 
-type Attachment = ReturnType<typeof getAttachment>
+/** The Durable Object that stores one attachment. */
+type AttachmentObject = Remote<AttachmentService>
 
 interface Bindings extends Env {
   readonly ATTACHMENT_BUDGET_SCALE?: string | number
@@ -131,7 +134,7 @@ export const attachments: EdgeFeature = {
 /** Stores the chunk in the request's body. Resolves to a refusal, or to undefined on success. */
 export async function putChunk(
   c: EdgeContext,
-  attachment: Attachment,
+  attachment: AttachmentObject,
   ttlMs: number,
 ): Promise<Response | undefined> {
   const index = Number(c.req.param('index'))
@@ -160,7 +163,7 @@ export async function putChunk(
 }
 
 /** Answers whether the budget covers the whole file, without storing anything. */
-export async function checkBudget(c: EdgeContext, attachment: Attachment): Promise<Response> {
+export async function checkBudget(c: EdgeContext, attachment: AttachmentObject): Promise<Response> {
   const result = await attachment.checkBudget(await requestedCharge(c))
   return result.kind === 'quota' ? refuseOverBudget(c, result.problem) : c.body(null, 204)
 }
@@ -191,7 +194,7 @@ export function refuseLostUpload(c: EdgeContext): Response {
   return refuse(c, 404, 'not-found', `the edge no longer has the start of this upload; ${advice}`)
 }
 
-export async function readChunk(c: EdgeContext, attachment: Attachment): Promise<Response> {
+export async function readChunk(c: EdgeContext, attachment: AttachmentObject): Promise<Response> {
   const encryptedChunk = await attachment.read(Number(c.req.param('index')))
   if (encryptedChunk === undefined) {
     const advice = 'ask its sender to attach the file again'
@@ -201,7 +204,7 @@ export async function readChunk(c: EdgeContext, attachment: Attachment): Promise
   return c.body(encryptedChunk as Uint8Array<ArrayBuffer>, 200, { 'Content-Type': s.OCTETS })
 }
 
-function expiringAttachment(c: EdgeContext): Attachment {
+function expiringAttachment(c: EdgeContext): AttachmentObject {
   return getAttachment(c.env, c.get('network'), c.req.param('attachment') ?? '')
 }
 

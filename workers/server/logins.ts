@@ -12,7 +12,7 @@ import { hasEnded } from '../../protocol/users/logins.ts'
 import type { EdgeContext, Routes } from '../core/feature.ts'
 import * as s from '../core/schema.ts'
 import { getBody } from '../core/validation.ts'
-import { getUserShard, revokeAccess } from '../users/index.ts'
+import { getDirectoryShard, revokeAccess } from '../users/index.ts'
 
 const userId = s.text({ maxLength: 512 })
 const BODY_BYTES_MAX = 4_096
@@ -97,7 +97,7 @@ export const loginRoutes: Routes = {
 
 async function decideVisit(c: EdgeContext): Promise<Response> {
   const { userId, ...visit } = getBody(c, VisitBody)
-  const outcome = await getUserShard(c, userId).recordVisit(userId, visit)
+  const outcome = await getDirectoryShard(c, userId).recordVisit(userId, visit)
 
   // The user wants to replace their identity key, usually because a device was stolen. We first
   // revoke the access of all other logins, so that the thief cannot disturb the replacement. The
@@ -116,7 +116,7 @@ async function decideVisit(c: EdgeContext): Promise<Response> {
 
 async function checkLogin(c: EdgeContext): Promise<Response> {
   const { userId, loggedInAtMs } = getBody(c, LoginBody)
-  const logins = await getUserShard(c, userId).logins(userId)
+  const logins = await getDirectoryShard(c, userId).logins(userId)
 
   return c.json({ hasEnded: hasEnded(logins, loggedInAtMs) })
 }
@@ -133,7 +133,7 @@ async function signOutEverywhere(c: EdgeContext): Promise<Response> {
   const { userId, loginsUntilMs, nowMs, isByServer } = body
 
   // This fails if the user's last visit came without `loggedInAtMs`. The tokens are revoked anyway.
-  const couldEndLogins = await getUserShard(c, userId).endAllLogins(userId, loginsUntilMs)
+  const couldEndLogins = await getDirectoryShard(c, userId).endAllLogins(userId, loginsUntilMs)
   await revokeAccess(c, {
     userId,
     reason: 'signed-out-everywhere',

@@ -26,14 +26,14 @@ export const onlineRoute: Route = {
 
 async function listOnline(c: EdgeContext): Promise<Response> {
   const { room } = getBody(c, OnlineBody)
-  const members = await c.env.ROOMS.getByName(
-    roomObjectName(c.get('network'), room),
-  ).listConnected()
+  const roomObject = c.env.ROOMS.getByName(roomObjectName(c.get('network'), room))
+  const members = await roomObject.listConnected()
 
-  // A user with several tabs or devices is listed once, and so is a guest's peer id. The
-  // application's own server is left out.
+  // A user with several tabs or devices is listed once, in the position of the first and with the
+  // peer id of the last. Guests have no user id, so we tell them apart by their peer ids.
   const users = new Map<string, OnlineUser>()
   for (const { peer, user: userJson } of members) {
+    // The JSON has the `userId` and the `claims` of the member's token.
     const online: OnlineUser = { id: peerIdText(peer), ...JSON.parse(userJson) }
     const key = online.userId === undefined ? `peer ${online.id}` : `user ${online.userId}`
 

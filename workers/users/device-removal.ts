@@ -11,7 +11,7 @@ import type { EdgeContext } from '../core/feature.ts'
 import { refuse, refuseWith } from '../core/refusal.ts'
 import { callerId, issuedAtMs } from './caller.ts'
 import { findDeviceStore } from './devices.ts'
-import { entryCost, getUserShard } from './directory.ts'
+import { entryCost, getDirectoryShard } from './directory.ts'
 import { userRefusal } from './refusals.ts'
 import { refillReserveAndUnban, revokeAccess } from './revocation.ts'
 
@@ -72,7 +72,7 @@ async function findCallingUser(c: EdgeContext): Promise<CallingUser | undefined>
     return undefined
   }
 
-  return { userId, entry: await getUserShard(c, userId).entry(userId) }
+  return { userId, entry: await getDirectoryShard(c, userId).entry(userId) }
 }
 
 /**

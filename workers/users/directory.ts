@@ -22,8 +22,8 @@ export function entryCost(bytes: number) {
   return { rows: 6, bytes: KIB + bytes, retentionDays: ASSUMED_LIFETIME_DAYS }
 }
 
-/** `key` is a user id or a peer id. */
-export function getUserShard(c: EdgeContext, key: string) {
+/** Returns the shard that is responsible for `key`, which is usually a user id or a peer id. */
+export function getDirectoryShard(c: EdgeContext, key: string) {
   return directoryShard(c.env, c.get('network'), key)
 }
 
@@ -40,7 +40,7 @@ const stateByUser = new SharedLoads<UserState>('the user directory', CACHED_MAX)
 const entryByPeer = new SharedLoads<UserEntry | undefined>('the user directory', CACHED_MAX)
 
 export function cachedUserState(c: EdgeContext, userId: string): Promise<UserState> {
-  return readCached(c, stateByUser, userId, () => getUserShard(c, userId).userState(userId))
+  return readCached(c, stateByUser, userId, () => getDirectoryShard(c, userId).userState(userId))
 }
 
 export function cachedOwnerEntry(c: EdgeContext, id: PeerId): Promise<UserEntry | undefined> {

@@ -25,7 +25,7 @@ import type { EdgeContext } from '../core/feature.ts'
 import { refuse, refuseWith } from '../core/refusal.ts'
 import { callerId, callerMayReplace, issuedAtMs } from './caller.ts'
 import { findDeviceStore } from './devices.ts'
-import { entryCost, getUserShard, invalidateCachedUser } from './directory.ts'
+import { entryCost, getDirectoryShard, invalidateCachedUser } from './directory.ts'
 import { isUserRefusal, type UserRefusal, userRefusal } from './refusals.ts'
 import { revokeAccess } from './revocation.ts'
 
@@ -54,7 +54,7 @@ export async function enrolCaller(c: EdgeContext, request: EnrolRequest): Promis
 
   // The token was checked against a cache, which may not show a recent revocation. We check again
   // with fresh data, so that a stolen device that has just lost access cannot spend the reserve.
-  const { entry: existingEntry, ...revocations } = await getUserShard(c, userId).userState(userId)
+  const { entry: existingEntry, ...revocations } = await getDirectoryShard(c, userId).userState(userId)
   if (isRevoked(applicant, revocations)) {
     return refuseWith(c, userRefusal('token-expired'))
   }
@@ -95,12 +95,14 @@ async function writeEntry(
   request: EnrolRequest,
 ): Promise<UserEntry | UserRefusal> {
   const { userId, id } = applicant
+  if (existingEntry?.id === id) {
+    return existingEntry
+  }
 
   // The user's shard makes the real decision. We first apply the same rules to our copy of the
   // entry, so that a refused enrolment writes nothing and leaves no claim on the identity.
   const predicted = applyEnrolment(existingEntry, applicant, request, Date.now())
-  const isUnchanged = predicted === existingEntry
-  if (isEnrolRefusal(predicted) || isUnchanged) {
+  if (isEnrolRefusal(predicted)) {
     return predicted
   }
 
@@ -108,13 +110,13 @@ async function writeEntry(
   await pay(c, entryCost(requestBody.length))
 
   // The identity's shard records its user first, so that two users cannot enrol the same one.
-  const identityShard = getUserShard(c, id)
+  const identityShard = getDirectoryShard(c, id)
   const claimant = await identityShard.claim(id, userId, request.keys)
   if (claimant !== userId) {
     return 'identity-foreign'
   }
 
-  return getUserShard(c, userId).enrol(applicant, request)
+  return getDirectoryShard(c, userId).enrol(applicant, request)
 }
 
 /** Revokes the access of the identity that the entry has replaced, and then removes its devices. */
@@ -160,12 +162,12 @@ export async function enrolWithoutDevice(
   await findDeviceStore(c)?.prepare(c, id)
 
   // The server has derived this identity from the user id, so no other user can have claimed it.
-  const identityShard = getUserShard(c, id)
+  const identityShard = getDirectoryShard(c, id)
   await identityShard.claim(id, userId, keys)
 
   // This is refused only if the user has enrolled in the meantime, and then has an entry already.
   const applicant = { userId, id, issuedAtMs: Date.now(), mayReplace: false }
-  await getUserShard(c, userId).enrol(applicant, { replaces: [] })
+  await getDirectoryShard(c, userId).enrol(applicant, { replaces: [] })
   invalidateCachedUser(c, userId, [id])
 }
 
@@ -182,12 +184,12 @@ async function enrolGuest(c: EdgeContext, id: PeerId): Promise<void> {
 
   // A token without a list of rights has all of them.
   const mayMail = access.rights?.includes('mail') ?? true
-  if (!mayMail || (await getUserShard(c, id).isGuest(id))) {
+  if (!mayMail || (await getDirectoryShard(c, id).isGuest(id))) {
     return
   }
 
   await pay(c, entryCost(0))
-  await getUserShard(c, id).addGuest(id)
+  await getDirectoryShard(c, id).addGuest(id)
 }
 
 /** A device's id is the hash of the secret key that it presents, in the format of a peer id. */

@@ -25,7 +25,7 @@ import { vouch } from './vouchers.ts'
 
 export { issuedAtMs } from './caller.ts'
 export type { DeviceStore } from './devices.ts'
-export { getUserShard, invalidateCachedUser } from './directory.ts'
+export { getDirectoryShard, invalidateCachedUser } from './directory.ts'
 export { enrolWithoutDevice } from './enrolment.ts'
 export { isEnrolled } from './lookup.ts'
 export { userRefusal } from './refusals.ts'

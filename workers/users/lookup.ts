@@ -14,7 +14,7 @@ import { allowedLookups } from '../../protocol/users/token-rules.ts'
 import type { EdgeContext } from '../core/feature.ts'
 import { refuse } from '../core/refusal.ts'
 import { findDeviceStore } from './devices.ts'
-import { findOwnerEntry, getUserShard } from './directory.ts'
+import { findOwnerEntry, getDirectoryShard } from './directory.ts'
 
 interface Query {
   readonly userId?: string
@@ -56,7 +56,7 @@ export async function findUser(c: EdgeContext): Promise<Response> {
   }
 
   if (identity !== undefined) {
-    return c.json({ keys: await getUserShard(c, identity).publishedKeys(identity) })
+    return c.json({ keys: await getDirectoryShard(c, identity).publishedKeys(identity) })
   }
 
   if (peer !== undefined) {
@@ -71,7 +71,7 @@ async function findByUserId(
   userId: string,
   { wantsDevice }: { readonly wantsDevice: boolean },
 ): Promise<Answer> {
-  const entry = await getUserShard(c, userId).entry(userId)
+  const entry = await getDirectoryShard(c, userId).entry(userId)
   if (entry === undefined) {
     return {}
   }
@@ -88,7 +88,7 @@ async function findByPeer(
   // A peer without a user is either a guest, or not in the directory yet.
   const entry = await findOwnerEntry(c, peer)
   if (entry === undefined) {
-    return mayNameOwner ? { isGuest: await getUserShard(c, peer).isGuest(peer) } : {}
+    return mayNameOwner ? { isGuest: await getDirectoryShard(c, peer).isGuest(peer) } : {}
   }
 
   const deviceId = wantsDevice ? await findLastSeenDevice(c, entry) : undefined
@@ -114,5 +114,5 @@ async function findLastSeenDevice(c: EdgeContext, entry: UserEntry): Promise<str
 }
 
 export async function isEnrolled(c: EdgeContext, userId: string): Promise<boolean> {
-  return (await getUserShard(c, userId).entry(userId)) !== undefined
+  return (await getDirectoryShard(c, userId).entry(userId)) !== undefined
 }

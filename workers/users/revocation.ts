@@ -12,7 +12,7 @@ import type { LoginId } from '../../protocol/users/logins.ts'
 import { payerOfUser } from '../core/budget.ts'
 import { Unavailable } from '../core/errors.ts'
 import type { EdgeContext } from '../core/feature.ts'
-import { getUserShard, invalidateCachedUser } from './directory.ts'
+import { getDirectoryShard, invalidateCachedUser } from './directory.ts'
 
 type RevocationReason =
   /** One device has left by itself, or has been removed by another. */
@@ -65,18 +65,18 @@ export async function revokeAccess(c: EdgeContext, revocation: Revocation): Prom
   // We end the login before we revoke its tokens. Otherwise it could fetch a newer token between
   // the two steps.
   if ('loginToEnd' in revocation && revocation.loginToEnd !== undefined) {
-    await getUserShard(c, userId).endLogin(userId, revocation.loginToEnd)
+    await getDirectoryShard(c, userId).endLogin(userId, revocation.loginToEnd)
   }
 
   // The directory records whether someone who has lost access may still hold the identity's current
   // private key. That is not so after a sign-out, which deletes the key from the device, or after a
   // replacement, which has changed the key.
   const isKeyExposed = reason !== 'signed-out' && reason !== 'identity-replaced'
-  await getUserShard(c, userId).revokeTokens(userId, beforeMs, { isKeyExposed })
+  await getDirectoryShard(c, userId).revokeTokens(userId, beforeMs, { isKeyExposed })
   invalidateCachedUser(c, userId)
 
   // The Durable Objects in which the user has sockets now close those whose token is revoked.
-  const unreachedObjectCount = await getUserShard(c, userId).recheckSockets(userId)
+  const unreachedObjectCount = await getDirectoryShard(c, userId).recheckSockets(userId)
   await Promise.all(c.get('features').map((feature) => feature.onAccessRevoked?.(c, revocation)))
 
   const refill = findRefill(revocation)
@@ -127,7 +127,7 @@ export async function refillReserveAndUnban(
   const payer = await payerOfUser(c.env, userId)
   await budget.refillReserve(payer, refill)
 
-  const entry = await getUserShard(c, userId).entry(userId)
+  const entry = await getDirectoryShard(c, userId).entry(userId)
   if (entry !== undefined) {
     await Promise.all(c.get('features').map(({ pardon }) => pardon?.(c, parsePeerId(entry.id))))
   }

@@ -14,7 +14,7 @@ import type { EdgeContext } from '../core/feature.ts'
 import { refuse } from '../core/refusal.ts'
 import { callerId } from './caller.ts'
 import { findDeviceStore } from './devices.ts'
-import { getUserShard } from './directory.ts'
+import { getDirectoryShard } from './directory.ts'
 
 export async function vouch(c: EdgeContext): Promise<Response> {
   const quota = readSettings(VOUCHER_SETTINGS, c.env as object).VOUCHERS_PER_DAY
@@ -51,7 +51,7 @@ async function tryCountVoucher(c: EdgeContext, sponsor: PeerId, quota: number): 
   const callerPayer = await getPayer(c)
   const payer = isAccount(callerPayer) ? callerPayer : sponsor
   const quotaHolders = [sponsor, `payer ${payer}`]
-  const count = () => getUserShard(c, 'vouchers').tryCountVoucher(quotaHolders, quota)
+  const count = () => getDirectoryShard(c, 'vouchers').tryCountVoucher(quotaHolders, quota)
 
   // The write is charged to the payer's storage budget, and refunded unless it was counted.
   return paidWrite(c, VOUCHER_COST, count, (wasCounted) => wasCounted)

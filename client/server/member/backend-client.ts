@@ -26,7 +26,7 @@ import { IdlePool } from './idle-pool.ts'
 import type { JobContext } from './job-context.ts'
 import { JOBS } from './jobs.ts'
 import { LaterJobs } from './later-jobs.ts'
-import { Session } from './session.ts'
+import { BackendSession } from './session.ts'
 
 /** Opening the client costs more than most jobs, so a burst of calls should share it. */
 const SESSION_IDLE_MS = 5_000
@@ -50,7 +50,7 @@ export class BackendClient implements JobRunner {
     const stored = readValue(host.store, SCHEDULE_STORAGE_KEY)
     this.#mailSchedule = stored === undefined ? NO_MAIL : (decodeCbor(stored)[0] as MailSchedule)
 
-    const sessions = new IdlePool<Session>({
+    const sessions = new IdlePool<BackendSession>({
       idleMs: SESSION_IDLE_MS,
       open: () => this.#openSession(),
       isUsable: (session) => !session.isClosed,
@@ -108,7 +108,7 @@ export class BackendClient implements JobRunner {
    * An open session sends its mail by itself, so we only wait for that. `#closeSession` resets the
    * backoff too, but a busy session may never close.
    */
-  async #sendMailAndResetBackoff(session: Session): Promise<void> {
+  async #sendMailAndResetBackoff(session: BackendSession): Promise<void> {
     await session.waitForOutbox()
 
     if (session.backlog === 'unsent') {
@@ -120,12 +120,12 @@ export class BackendClient implements JobRunner {
     this.#armMailRetry()
   }
 
-  #openSession(): Promise<Session> {
+  #openSession(): Promise<BackendSession> {
     this.#armMailRetry()
-    return Session.open(this.#host)
+    return BackendSession.open(this.#host)
   }
 
-  async #closeSession(session: Session): Promise<void> {
+  async #closeSession(session: BackendSession): Promise<void> {
     const { backlog } = session
     await session.close()
     this.#reschedule(scheduleAfterClosing(this.#mailSchedule, backlog, wallClockMs()))

@@ -14,7 +14,7 @@ import {
 import { type RoomLog, undeleteRoomDocument } from '../../documents/room-admin.ts'
 import type { JobContext } from './job-context.ts'
 import { getRoomKeys } from './room-key-jobs.ts'
-import type { Session } from './session.ts'
+import type { BackendSession } from './session.ts'
 
 /** With the date `at`, this reads the document as it was then. */
 export async function readDocument(
@@ -74,7 +74,7 @@ export function undeleteDocument(
  * that only until someone edits the new one.
  */
 async function findDeletionState(
-  { documents }: Session,
+  { documents }: BackendSession,
   room: string,
 ): Promise<'live' | 'deleted' | 'erased'> {
   try {

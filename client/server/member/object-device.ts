@@ -3,7 +3,6 @@
 //
 // Cloudflare runs one instance of an object at a time, so locks can live in memory.
 
-import { orAborted } from '../../../protocol/core/base/promises.ts'
 import type { BackendStore } from '../../../protocol/server/backend-host.ts'
 import { type Changes, requireSubtle } from '../../core/internals.ts'
 import {
@@ -16,6 +15,7 @@ import {
   type StoredIdentity,
   wrapStorageErrors,
 } from '../../hosted.ts'
+import { MemoryLocks } from './memory-locks.ts'
 
 const PREFIX = 'device/'
 
@@ -40,8 +40,7 @@ class ObjectDatabase implements Database {
    * next holder sets a new token, and writes that still carry the old one fail.
    */
   readonly #fences = new Map<string, string>()
-  /** For each lock, a promise that resolves when everyone who has asked for it so far is done. */
-  readonly #lockQueues = new Map<string, Promise<unknown>>()
+  readonly #locks = new MemoryLocks()
 
   constructor(store: BackendStore) {
     this.#store = store
@@ -84,30 +83,8 @@ class ObjectDatabase implements Database {
     this.#fences.set(name, token)
   }
 
-  /** Resolves to the function that releases the lock, once all earlier holders have released it. */
-  async lock(name: string, { signal }: { readonly signal: AbortSignal }): Promise<() => void> {
-    const ourTurn = this.#lockQueues.get(name) ?? Promise.resolve()
-    const { promise: released, resolve: release } = Promise.withResolvers<void>()
-
-    // The next caller waits for everyone before us, and then for our release.
-    const queueEnd = ourTurn.then(() => released)
-    this.#lockQueues.set(name, queueEnd)
-
-    // Forget the lock once it is free, unless someone has queued behind us.
-    void queueEnd.then(() => {
-      if (this.#lockQueues.get(name) === queueEnd) {
-        this.#lockQueues.delete(name)
-      }
-    })
-
-    try {
-      await orAborted(ourTurn, signal)
-      return release
-    } catch (error) {
-      // A caller that gives up must not block those that are queued behind it.
-      release()
-      throw error
-    }
+  lock(name: string, { signal }: { readonly signal: AbortSignal }): Promise<() => void> {
+    return this.#locks.acquire(name, signal)
   }
 
   close(): void {}

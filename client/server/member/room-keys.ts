@@ -22,6 +22,7 @@ import {
   afterChange,
   afterGrant,
   grantWaitMs,
+  isSameRecord,
   owesStorageCharge,
   type RevocationCause,
 } from '../../../protocol/server/key-holders.ts'
@@ -198,7 +199,7 @@ export class RoomKeys {
 
     if (before === undefined) {
       this.#records.addHolder(userId, { ...holder, room }, this.#ports.nowMs())
-    } else if (holder !== before) {
+    } else if (!isSameRecord(holder, before)) {
       this.#records.updateHolders(userId, [{ ...holder, room }])
     }
   }
@@ -216,7 +217,7 @@ export class RoomKeys {
       const { room } = before
       const generation = this.#records.room(room)?.generation
       const { holder, rotateAtMs } = afterChange(before, change, generation, nowMs)
-      if (holder !== before) {
+      if (!isSameRecord(holder, before)) {
         changedHolders.push({ ...holder, room })
       }
 

@@ -31,14 +31,14 @@ const DOCUMENT_IDLE_MS = 5_000
 const MAIL_WAIT_MS = 20_000
 const MAIL_POLL_MS = 100
 
-export class Session {
+export class BackendSession {
   readonly waypost: Waypost
   readonly rooms: IdlePool<Room>
   /** The documents of rooms, by the name of the room. */
   readonly documents: IdlePool<RoomLog>
   #isClosed = false
 
-  static async open(host: BackendHost): Promise<Session> {
+  static async open(host: BackendHost): Promise<BackendSession> {
     const secret = await backendSecret(host)
     const waypost = await connectHosted({
       ...localNetwork(host.env),
@@ -49,7 +49,7 @@ export class Session {
       secret: () => secret,
     })
 
-    return new Session(waypost)
+    return new BackendSession(waypost)
   }
 
   private constructor(waypost: Waypost) {

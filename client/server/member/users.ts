@@ -11,7 +11,7 @@ export function findUnknownUsers(
   context: JobContext,
   { userIds }: JobInput<'findUnknownUsers'>,
 ): Promise<string[]> {
-  return connectToEdge(context).call('users/unknown', { userIds })
+  return connectToEdge(context).callRoute('users/unknown', { userIds })
 }
 
 export function enrolUsers(context: JobContext, input: JobInput<'enrolUsers'>): Promise<void> {
