@@ -5,24 +5,26 @@
 // Cloudflare overwrites that header, and so does cli/front-server.ts, with the address of the TCP
 // connection. Forwarding headers count only if that connection comes from a proxy that the operator
 // has declared.
+//
+// It also drops the connections of refused WebSockets, which workerd would keep open.
 
-import {
-  type AddressList,
-  isAddressAllowed,
-  parseAddressList,
-} from '../protocol/core/edge/settings/address-list.ts'
+import { isAddressAllowed, parseAddressList } from '../protocol/core/edge/settings/address-list.ts'
 import { getRefusedSocket } from './core/refusal.ts'
 
+/** `env` has the type `never`, so that a handler with any type of environment fits. */
 interface Handler {
   fetch(request: Request, env: never, context: ExecutionContext): Response | Promise<Response>
 }
 
-/**
- * The headers that we remove from each request. Cloudflare or a proxy normally sets them, so an
- * application may trust them, but here a client could have forged them. Cloudflare Access's token
- * is signed, and can stay.
- */
-const FORGEABLE = /^(cf-(?!access-jwt)|x-forwarded-|(forwarded|x-real-ip|true-client-ip)$)/
+type ProxyCheck = (address: string) => boolean
+
+// We remove these headers from each request. Cloudflare or a proxy normally sets them, so an
+// application may trust them, but here a client could have forged them.
+const FORGEABLE_NAMES = ['forwarded', 'x-real-ip', 'true-client-ip']
+const FORGEABLE_PREFIXES = ['cf-', 'x-forwarded-']
+/** Cloudflare Access's token is signed, so its header can stay. */
+const SIGNED_PREFIX = 'cf-access-jwt'
+
 const WARNING_INTERVAL_MS = 60_000
 /** A refused client has this long to read the reason and answer the close frame. */
 const CLOSE_MS = 3_000
@@ -32,8 +34,7 @@ const CLOSE_MS = 3_000
  * validated it. If it is empty, no proxy is trusted.
  */
 export function selfHosted(worker: Handler, proxies: string): Handler {
-  const parsed = parseAddressList(proxies)
-  const trusted: AddressList = parsed?.kind === 'only' ? parsed : { kind: 'only', ranges: [] }
+  const isTrustedProxy = createProxyCheck(proxies)
   const warnOfUndeclaredProxy = proxyWarning()
 
   return {
@@ -43,7 +44,7 @@ export function selfHosted(worker: Handler, proxies: string): Handler {
       const forwarded = request.headers.get('X-Forwarded-For')?.split(',') ?? []
       const connectedFrom = bareAddress(request.headers.get('CF-Connecting-IP') ?? '')
 
-      const isFromProxy = isAddressAllowed(trusted, connectedFrom)
+      const isFromProxy = isTrustedProxy(connectedFrom)
       if (isFromProxy && request.headers.get('X-Forwarded-Proto') === 'https') {
         url.protocol = 'https:'
       }
@@ -52,9 +53,10 @@ export function selfHosted(worker: Handler, proxies: string): Handler {
         warnOfUndeclaredProxy(connectedFrom)
       }
 
-      const address = findClientAddress(connectedFrom, forwarded, trusted)
+      const address = findClientAddress(connectedFrom, forwarded, isTrustedProxy)
       const headers = trustworthyHeaders(request, address, url)
-      const rewritten = new Request(url, new Request(request, { headers }))
+      const withHeaders = new Request(request, { headers })
+      const rewritten = new Request(url, withHeaders)
       const response = await worker.fetch(rewritten, env, context)
 
       const refused = getRefusedSocket(response)
@@ -67,6 +69,13 @@ export function selfHosted(worker: Handler, proxies: string): Handler {
   }
 }
 
+function createProxyCheck(proxies: string): ProxyCheck {
+  const list = parseAddressList(proxies)
+
+  // The other kinds of list, such as the empty one, would allow addresses that they do not name.
+  return (address) => list?.kind === 'only' && isAddressAllowed(list, address)
+}
+
 /**
  * Each proxy appends the address that called it, and the client may have made up the entries before
  * that. So we read from the right, and stop at the first address that is not a trusted proxy.
@@ -74,12 +83,12 @@ export function selfHosted(worker: Handler, proxies: string): Handler {
 function findClientAddress(
   connectedFrom: string,
   forwarded: readonly string[],
-  trusted: AddressList,
+  isTrustedProxy: ProxyCheck,
 ): string {
   let address = connectedFrom
 
   for (const entry of forwarded.toReversed()) {
-    if (!isAddressAllowed(trusted, address)) {
+    if (!isTrustedProxy(address)) {
       break
     }
 
@@ -93,7 +102,7 @@ function findClientAddress(
 function trustworthyHeaders(request: Request, clientAddress: string, url: URL): Headers {
   const headers = new Headers(request.headers)
   for (const name of request.headers.keys()) {
-    if (FORGEABLE.test(name)) {
+    if (isForgeable(name)) {
       headers.delete(name)
     }
   }
@@ -105,6 +114,15 @@ function trustworthyHeaders(request: Request, clientAddress: string, url: URL): 
   headers.set('X-Forwarded-Proto', url.protocol.slice(0, -1))
 
   return headers
+}
+
+function isForgeable(name: string): boolean {
+  if (name.startsWith(SIGNED_PREFIX)) {
+    return false
+  }
+
+  const hasForgeablePrefix = FORGEABLE_PREFIXES.some((prefix) => name.startsWith(prefix))
+  return hasForgeablePrefix || FORGEABLE_NAMES.includes(name)
 }
 
 /** Returns a function that warns of an undeclared proxy, at most once in each interval. */
@@ -145,6 +163,10 @@ async function dropUnlessClosed(socket: WebSocket, context: ExecutionContext): P
  * `[::ffff:192.0.2.1]:4711`.
  */
 function bareAddress(text: string): string {
-  const [, ipv6, ipv4] = /^\[(.*)\](?::\d+)?$|^([\d.]+):\d+$/.exec(text.trim()) ?? []
-  return (ipv6 ?? ipv4 ?? text.trim()).replace(/^::ffff:(?=\d+\.)/i, '')
+  const trimmed = text.trim()
+  const ipv6InBrackets = /^\[(.*)\](?::\d+)?$/.exec(trimmed)?.[1]
+  const ipv4BeforePort = /^([\d.]+):\d+$/.exec(trimmed)?.[1]
+
+  const address = ipv6InBrackets ?? ipv4BeforePort ?? trimmed
+  return address.replace(/^::ffff:(?=\d+\.)/i, '')
 }

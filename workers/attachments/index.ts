@@ -136,7 +136,7 @@ export async function putChunk(
 ): Promise<Response | undefined> {
   const index = Number(c.req.param('index'))
   const size = requestedSize(c)
-  const encryptedChunk = c.get('bytes')
+  const encryptedChunk = c.get('bodyBytes')
   if (index >= chunkCount(size) || encryptedChunk.length !== sealedLength(size, index)) {
     return refuse(c, 400, 'malformed', 'a file of this size has no such chunk')
   }

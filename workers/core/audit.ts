@@ -21,7 +21,12 @@ import { getAddressOrPrefix } from './middleware/client-address.ts'
 import * as s from './schema.ts'
 
 /** The part of an audit entry that describes the request. */
-type RequestEntry = Parameters<AuditService['record']>[0]
+interface RequestEntry {
+  /** The method and the route's pattern. */
+  readonly action: string
+  readonly details: AuditDetails
+  readonly address: string | null
+}
 
 /** The audit entries of write requests that are still being handled. */
 const pendingWrites = new WeakMap<EdgeContext, { readonly id: number; details: AuditDetails }>()

@@ -37,7 +37,7 @@ import type { RequestRefusal } from './refusal.ts'
  * An authenticated peer and the access token that it presented. The token has not been verified
  * yet.
  */
-export interface Caller {
+export interface AuthenticatedPeer {
   readonly pass: Pass
   readonly token: string | undefined
 }
@@ -77,7 +77,7 @@ const PASS_REQUEST_LENGTHS = [PASS_REQUEST_BYTES, EPHEMERAL_PASS_REQUEST_BYTES].
 export async function authenticateRequest(
   c: EdgeContext,
   owner: Uint8Array | undefined,
-): Promise<Caller | RequestRefusal> {
+): Promise<AuthenticatedPeer | RequestRefusal> {
   const presented = readBearer(c.req.raw)
   if (presented === undefined) {
     // `BEARER` adds the WWW-Authenticate header to a refusal.
@@ -101,7 +101,7 @@ export async function authenticateSocket(
   c: EdgeContext,
   owner: Uint8Array | undefined,
   room: string | undefined,
-): Promise<Caller | RequestRefusal> {
+): Promise<AuthenticatedPeer | RequestRefusal> {
   const offered = c.req.header('Sec-WebSocket-Protocol')
   if (!offersWaypost(offered)) {
     return {
@@ -128,7 +128,7 @@ async function authenticateJoin(
   room: string,
   passOrRequest: string,
   token: string | undefined,
-): Promise<Caller | RequestRefusal> {
+): Promise<AuthenticatedPeer | RequestRefusal> {
   const join = offeredJoin(c.req.header('Sec-WebSocket-Protocol'))
   if (join === undefined) {
     return { status: 400, code: 'bad-request', message: 'the upgrade offers no valid join' }
@@ -202,7 +202,7 @@ async function authenticate(
   passText: string,
   token: string | undefined,
   owner: Uint8Array | undefined,
-): Promise<Caller | RequestRefusal> {
+): Promise<AuthenticatedPeer | RequestRefusal> {
   const ring = await getKeyRing(c.env)
   const expected = { network: c.get('network'), subject: owner }
   const pass = await checkPass(hash, ring, passText, expected, Date.now())

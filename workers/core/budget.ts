@@ -22,7 +22,10 @@ export async function getPayer(c: EdgeContext, userId = c.get('userId')): Promis
   return c.get('mayUseReserve') ? withReserve(payer) : payer
 }
 
-/** Returns the user's account if there is a user id, or else that of the client's address. */
+/**
+ * Returns the user's account if there is a user id, or else that of the client's address. A request
+ * that is exempt from rate limits, as in development, has no account, and its payer is `local`.
+ */
 export async function getPayerWithoutReserve(
   request: Request,
   env: Env,
@@ -34,7 +37,7 @@ export async function getPayerWithoutReserve(
   }
 
   if (userId !== undefined) {
-    return payerOfUser(env, userId)
+    return getUserPayer(env, userId)
   }
 
   return hashToPayer(env, accountNameFor(address))
@@ -59,14 +62,12 @@ function accountNameFor(address: string): string {
   const home = subnet >> 8
 
   // The /56 selects an account for its even subnets, and its odd subnets use the next one.
-  const evenSubnetsAccount = home % ACCOUNTS_PER_RANGE
-  const oddSubnetsAccount = (evenSubnetsAccount + 1) % ACCOUNTS_PER_RANGE
-  const account = subnet % 2 === 0 ? evenSubnetsAccount : oddSubnetsAccount
+  const account = (home + (subnet % 2)) % ACCOUNTS_PER_RANGE
 
   return `payer at ${range} ${account}`
 }
 
-export const payerOfUser = (env: Env, userId: string) => hashToPayer(env, `payer named ${userId}`)
+export const getUserPayer = (env: Env, userId: string) => hashToPayer(env, `payer named ${userId}`)
 
 /** The hash is keyed, so an attacker cannot choose a name that shares someone else's account. */
 async function hashToPayer(env: Env, name: string): Promise<number> {

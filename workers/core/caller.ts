@@ -45,6 +45,6 @@ interface UserVariables {
   readonly userId: string | undefined
   /** Identifies the token, so that revoking it closes its sockets. The users feature sets it. */
   readonly grant: Grant | undefined
-  /** True if the user is recovering from a theft, and may draw on an extra storage budget. */
+  /** True if the user is locking out a stolen device, and may draw on an extra storage budget. */
   readonly mayUseReserve: boolean | undefined
 }

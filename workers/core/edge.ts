@@ -4,7 +4,6 @@
 import { waitUntil } from 'cloudflare:workers'
 import { Hono, type MiddlewareHandler, type Next } from 'hono'
 import { requestId } from 'hono/request-id'
-import { routePath } from 'hono/route'
 import { TrieRouter } from 'hono/router/trie-router'
 import { LOCAL_EDGE, type LocalEdge } from '../../protocol/core/access/server.ts'
 import { noteAuthorizeHook } from '../../protocol/core/admission/fingerprint.ts'
@@ -24,10 +23,8 @@ import type {
   Route,
 } from './feature.ts'
 import { firstRefusal } from './feature-hooks.ts'
-import { registerObjectClass } from './metrics/breakers.ts'
 import { ensureIsolateStarted } from './metrics/isolate.ts'
-import { createBindingMeter } from './metrics/metered-bindings.ts'
-import { measure, startMeter } from './metrics/middleware.ts'
+import { getRoutePattern, meterRequests } from './metrics/middleware.ts'
 import { refuseDisabled, refuseUnlistedNetwork } from './middleware/enabled.ts'
 import { shedEarly, shedLoad } from './middleware/load-shedding.ts'
 import { checkRates } from './middleware/rate-limit.ts'
@@ -35,8 +32,8 @@ import { checkRequest } from './middleware/request-filter.ts'
 import { responseHeaders } from './middleware/response-headers.ts'
 import { isUpgrade, refuse, setRefusalStyle } from './refusal.ts'
 import { checkRoute } from './route-checks.ts'
-import { type Settings, settings, turnProblem } from './settings/settings.ts'
-import { isRehearsal, warmUp } from './warm-up.ts'
+import { settings, turnProblem } from './settings/settings.ts'
+import { type EdgeWorker, isRehearsal, warmUp } from './warm-up.ts'
 
 /** The checks that every request must pass, cheapest first. The first refusal ends the request. */
 const REQUEST_CHECKS = [
@@ -62,13 +59,20 @@ type RouteTable = Readonly<Record<string, Route | undefined>>
 /** Describes the first invalid setting or missing binding, if there is one. */
 type FindMisconfiguration = (env: Env) => string | undefined
 
-interface EdgeParts {
+/** Handles a request that the edge makes to itself, such as for a tunnelled socket. */
+type FetchSelf = (
+  request: Request,
+  env: Env,
+  context: EdgeContext['executionCtx'],
+) => Promise<Response>
+
+/** What `setUpContext` makes available to every request. */
+interface EdgeSetup {
   readonly features: readonly EdgeFeature[]
   readonly routes: RouteTable
   readonly authorize: Authorize | undefined
   readonly findMisconfiguration: FindMisconfiguration
-  /** Handles a request that the edge makes to itself, such as for a tunnelled socket. */
-  fetchSelf(request: Request, env: Env, context: EdgeContext['executionCtx']): Promise<Response>
+  readonly fetchSelf: FetchSelf
 }
 
 export function createEdge(features: readonly EdgeFeature[], authorize?: Authorize) {
@@ -88,7 +92,7 @@ export function createEdge(features: readonly EdgeFeature[], authorize?: Authori
 
   // The edge calls itself only on behalf of a client's request. That has already passed the flood
   // check in `worker.fetch` below, so this goes straight to the app.
-  const fetchSelf: EdgeParts['fetchSelf'] = async (request, env, context) => {
+  const fetchSelf: FetchSelf = async (request, env, context) => {
     const response = await app.fetch(request, env, context)
     notifyFeatures(features, { request, response, env, context })
     return response
@@ -142,7 +146,7 @@ function notifyFeatures(features: readonly EdgeFeature[], exchange: Exchange): v
   }
 }
 
-function setUpContext({ features, routes, authorize, findMisconfiguration, fetchSelf }: EdgeParts) {
+function setUpContext({ features, routes, authorize, findMisconfiguration, fetchSelf }: EdgeSetup) {
   return (c: EdgeContext, next: Next) => {
     const { env } = c
     const method = c.req.method === 'HEAD' ? 'GET' : c.req.method
@@ -163,7 +167,7 @@ function setUpContext({ features, routes, authorize, findMisconfiguration, fetch
     }
 
     c.set('features', features)
-    c.set('unmeteredEnv', env)
+    c.set('unguardedEnv', env)
     c.set('route', route)
     c.set('fetchSelf', (request) => fetchSelf(request, env, c.executionCtx))
     c.set('priority', route?.priority ?? DEFAULT_PRIORITIES[method] ?? 'low')
@@ -174,30 +178,6 @@ function setUpContext({ features, routes, authorize, findMisconfiguration, fetch
     }
 
     return next()
-  }
-}
-
-/** The last matching path is the route's own, because the middleware is registered first. */
-function getRoutePattern(c: EdgeContext): string {
-  return routePath(c, -1)
-}
-
-function meterRequests(features: readonly EdgeFeature[]) {
-  const classNameByBinding = Object.assign({}, ...features.map((feature) => feature.objects))
-  const meterBindings = createBindingMeter(classNameByBinding)
-
-  for (const objectClass of Object.values<string>(classNameByBinding)) {
-    registerObjectClass(objectClass)
-  }
-
-  return (c: EdgeContext, next: Next) => {
-    // A request is measured even if the settings are invalid, and so missing from the context.
-    const validSettings: Settings | undefined = c.get('settings')
-    const meter = startMeter(c, validSettings)
-    c.set('meter', meter)
-    c.env = meterBindings(c.env, meter)
-
-    return measure(c, getRoutePattern(c), next, validSettings)
   }
 }
 
@@ -220,7 +200,7 @@ function screenRequests(findMisconfiguration: FindMisconfiguration) {
  * (`waypost/server`) and the Durable Object that acts for it can then call the edge directly if
  * they run in the same Worker. Such a call passes its access rights along, and needs no token.
  */
-function serveLocally(worker: ReturnType<typeof createEdge>): void {
+function serveLocally(worker: EdgeWorker): void {
   const context = { waitUntil } as ExecutionContext
   const localEdge: LocalEdge<Request, Response> = (request, env, access) => {
     markLocal(request, access)

@@ -34,7 +34,7 @@ export interface RouteDeclaration<Context> {
    */
   readonly authenticate?: (c: Context) => Promise<Response | undefined>
   /**
-   * The body is read and checked after the caller has been admitted. It becomes `c.get('bytes')`,
+   * The body is read and checked after the caller has been admitted. It becomes `c.get('bodyBytes')`,
    * and `getBody(c, schema)` returns it as parsed JSON.
    */
   readonly body?: Body

@@ -31,7 +31,7 @@ import { resetCountersAndBreakers } from './metrics/breakers.ts'
 import { logFailure } from './metrics/log.ts'
 import { settingsIfValid } from './settings/settings.ts'
 
-interface Worker {
+export interface EdgeWorker {
   fetch(request: Request, env: Env, context: ExecutionContext): Promise<Response>
 }
 
@@ -59,11 +59,11 @@ const zeros = (length: number) => new Uint8Array(length)
 export const isRehearsal = (c: EdgeContext) => c.executionCtx === REHEARSAL_CONTEXT
 
 /** Starts the rehearsal, unless the isolate has already started. */
-export function warmUp(worker: Worker, features: readonly EdgeFeature[]): void {
+export function warmUp(worker: EdgeWorker, features: readonly EdgeFeature[]): void {
   rehearseAtStartup(worker, features).catch(logFailure('rehearsing a join at startup'))
 }
 
-async function rehearseAtStartup(worker: Worker, features: readonly EdgeFeature[]): Promise<void> {
+async function rehearseAtStartup(worker: EdgeWorker, features: readonly EdgeFeature[]): Promise<void> {
   // Let the module's top level finish first. At startup, `isInRequest` provokes an error. With the
   // top level still on the stack, V8 would compile the whole script again to locate that error.
   await Promise.resolve()
@@ -91,7 +91,7 @@ function createRehearsalEnv(features: readonly EdgeFeature[]): Env {
 }
 
 /** Rejects unless the join reaches the room. */
-async function rehearseJoin(worker: Worker, features: readonly EdgeFeature[]): Promise<void> {
+async function rehearseJoin(worker: EdgeWorker, features: readonly EdgeFeature[]): Promise<void> {
   const env = createRehearsalEnv(features)
   const ring = await getKeyRing(env)
 

@@ -223,7 +223,7 @@ function withKey(
 }
 
 async function putRecord(c: EdgeContext, parsed: ParsedKey): Promise<Response> {
-  const body = c.get('bytes')
+  const body = c.get('bodyBytes')
   // A signed record arrives complete. A bare value gets its record header here.
   const record = getMediaType(c) === RECORD_TYPE ? body : toValueRecord(c, parsed, body)
   if (record === undefined) {
@@ -325,13 +325,13 @@ async function findClosestPeers(c: EdgeContext, { key }: ParsedKey): Promise<Res
 }
 
 function provide(c: EdgeContext): Promise<Response> {
-  return storeAndRespond(c, { kind: 'provide', list: c.get('bytes') })
+  return storeAndRespond(c, { kind: 'provide', list: c.get('bodyBytes') })
 }
 
 /** Stores a provider list, which must contain the key in the path. */
 async function provideKey(c: EdgeContext, { key }: ParsedKey): Promise<Response> {
   // A malformed list is refused later, when it is verified.
-  const list = readProviderList(c.get('bytes'))
+  const list = readProviderList(c.get('bodyBytes'))
   if (list !== undefined && !list.keys.some((listed) => equalBytes(listed, key))) {
     return refuse(c, 403, 'wrong-key', 'the provider list does not contain the key in the path')
   }

@@ -40,7 +40,7 @@ async function putShare(c: EdgeContext): Promise<Response> {
   const document = c.req.param('id') ?? ''
   const recipient = parsePeerId(c.req.param('peer') ?? '')
   const sender = c.get('userId')
-  const sealed = c.get('bytes')
+  const sealed = c.get('bodyBytes')
 
   if (sealed.length === 0) {
     return refuse(c, 400, 'malformed', 'the body is empty')

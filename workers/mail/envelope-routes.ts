@@ -196,7 +196,7 @@ async function putEnvelopes(c: EdgeContext): Promise<Response> {
     addressHash: await addressTag(c.req.raw, c.env),
     isBackend: isFromBackend(c),
   }
-  const result = await stub.put(c.get('bytes'), origin, await getPayer(c))
+  const result = await stub.put(c.get('bodyBytes'), origin, await getPayer(c))
 
   if (!result.ok) {
     const { reason, retryAfterMs } = result

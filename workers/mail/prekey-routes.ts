@@ -146,7 +146,7 @@ const PUBLICATION_ERRORS: Readonly<Record<PrekeyProblem, RequestRefusal>> = {
 }
 
 async function publishPrekeys(c: EdgeContext): Promise<Response> {
-  const body = c.get('bytes')
+  const body = c.get('bodyBytes')
   const context = await admissionContext(c.env)
 
   const problem = await verifyPublication(context, body, parsePeerId(getOwner(c)), Date.now())

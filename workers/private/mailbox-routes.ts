@@ -105,7 +105,7 @@ function getMailbox(c: EdgeContext, id: string): MailboxStub {
  * it has arrived. We therefore publish a confirmation with the list of hops, which everyone polls.
  */
 async function storeForwardedEnvelope(c: EdgeContext): Promise<Response> {
-  const body = c.get('bytes')
+  const body = c.get('bodyBytes')
   if (body.length !== PUT_BYTES) {
     return refuse(c, 400, 'malformed', `the body must have ${PUT_BYTES} bytes`)
   }

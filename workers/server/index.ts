@@ -24,7 +24,7 @@ const routes: Routes = {
     bytesMax: JOB_BYTES_MAX,
     responses: { 200: s.bytes("The job's result or error, in CBOR") },
     async handler(c) {
-      const outcome = await forwardJob(c, c.get('bytes'))
+      const outcome = await forwardJob(c, c.get('bodyBytes'))
       return c.body(outcome, 200, { 'Content-Type': s.OCTETS })
     },
   },

@@ -104,7 +104,7 @@ async function writeEntry(
     return predicted
   }
 
-  const requestBody = c.get('bytes')
+  const requestBody = c.get('bodyBytes')
   await pay(c, entryCost(requestBody.length))
 
   // The identity's shard records its user first, so that two users cannot enrol the same one.

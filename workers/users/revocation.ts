@@ -9,7 +9,7 @@ import { Budget } from '../../protocol/core/edge/budget/budget.ts'
 import type { Refill } from '../../protocol/core/edge/budget/machine.ts'
 import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
 import type { LoginId } from '../../protocol/users/logins.ts'
-import { payerOfUser } from '../core/budget.ts'
+import { getUserPayer } from '../core/budget.ts'
 import { Unavailable } from '../core/errors.ts'
 import type { EdgeContext } from '../core/feature.ts'
 import { getUserShard, invalidateCachedUser } from './directory.ts'
@@ -124,7 +124,7 @@ export async function refillReserveAndUnban(
   refill: Refill,
 ): Promise<void> {
   const budget = new Budget(c.env, Date.now)
-  const payer = await payerOfUser(c.env, userId)
+  const payer = await getUserPayer(c.env, userId)
   await budget.refillReserve(payer, refill)
 
   const entry = await getUserShard(c, userId).entry(userId)

@@ -124,8 +124,7 @@ function objectRoute(
       )
     }
 
-    // `unmeteredEnv` has the bindings without their circuit breakers.
-    const objects = Reflect.get(c.get('unmeteredEnv'), binding) as Objects
+    const objects = Reflect.get(c.get('unguardedEnv'), binding) as Objects
     try {
       return await handle(c, (request) => callObject(objects, name, request))
     } catch (error) {
@@ -195,7 +194,7 @@ async function readPage(c: EdgeContext, send: SendToObject): Promise<Response> {
 
 async function writePage(c: EdgeContext, send: SendToObject): Promise<Response> {
   const { restore: operationId = crypto.randomUUID(), page = '0', last, replace } = c.req.query()
-  const content = c.get('bytes')
+  const content = c.get('bodyBytes')
   const write = {
     operationId,
     number: Number(page),

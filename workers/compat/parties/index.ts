@@ -16,7 +16,7 @@ import { isUpgrade, refuse } from '../../core/refusal.ts'
 import { type CompatObjects, translateFullResponse } from '../../core/routes/compat-socket.ts'
 import { UPGRADE_RESPONSE } from '../../core/routes/socket.ts'
 import * as s from '../../core/schema.ts'
-import { readBody } from '../../core/validation.ts'
+import { readBody } from '../../core/read-body.ts'
 
 /** The application reads `{ userId, claims }` from this query parameter. */
 const USER_PARAMETER = 'waypostUser'

@@ -2,21 +2,25 @@
 // open on an edge with access control. The route has the same access rule as its socket, so the
 // caller has been authorized again by the time that the handler runs.
 
-import type { EdgeContext, LeaseStub, Route } from '../feature.ts'
+import type { AccessRule, EdgeContext, LeaseStub, Route } from '../feature.ts'
 import { refuse } from '../refusal.ts'
 import * as s from '../schema.ts'
 
 /** Returns the object that holds the caller's socket, or undefined if the request names none. */
 export type FindObject = (c: EdgeContext) => LeaseStub | undefined | Promise<LeaseStub | undefined>
 
+/** The part of a socket's route that its lease route repeats. */
+export interface SocketParameters {
+  readonly access: AccessRule
+  readonly path: Readonly<Record<string, s.Schema>>
+  readonly query: Readonly<Record<string, s.Schema>>
+}
+
 /**
  * Returns the route that renews the lease of a socket. Its path is the socket's path followed by
  * `/lease`.
  */
-export function leaseRoute(
-  socketRoute: Required<Pick<Route, 'access' | 'path' | 'query'>>,
-  findObject: FindObject,
-): Route {
+export function leaseRoute(socketRoute: SocketParameters, findObject: FindObject): Route {
   return {
     ...socketRoute,
     summary: 'Renew the lease of a socket on a closed edge',

@@ -2,7 +2,7 @@
 // do not use jose's remote key set, because it neither limits failed downloads nor survives an
 // outage.
 
-import { createLocalJWKSet, type JWTVerifyGetKey } from 'jose'
+import { type CompactJWSHeaderParameters, createLocalJWKSet, type FlattenedJWSInput, type JWTVerifyGetKey } from 'jose'
 import { sleep } from '../../../protocol/core/base/promises.ts'
 import { Unavailable } from '../errors.ts'
 import { logFailure } from '../metrics/log.ts'
@@ -21,13 +21,14 @@ let publicKeys: PublicKeys | undefined
 /** Resolves to the key that verifies a token. See `PublicKeys.find`. */
 export function findPublicKey(
   url: string,
-  ...token: Parameters<JWTVerifyGetKey>
+  header: CompactJWSHeaderParameters,
+  token: FlattenedJWSInput,
 ): ReturnType<JWTVerifyGetKey> {
   if (publicKeys?.url !== url) {
     publicKeys = new PublicKeys(url)
   }
 
-  return publicKeys.find(...token)
+  return publicKeys.find(header, token)
 }
 
 /** A cached copy of the key set at one URL. */
@@ -47,12 +48,12 @@ class PublicKeys {
    * Finds the key for a token. Rejects with `Unavailable` if the key is unknown but might appear in
    * a later download of the key set.
    */
-  async find(...token: Parameters<JWTVerifyGetKey>) {
+  async find(header: CompactJWSHeaderParameters, token: FlattenedJWSInput) {
     const isStale = Date.now() - this.#loadedAtMs > REFRESH_MS
     const hasJustDownloaded = isStale && (await this.#download())
 
     try {
-      return await this.#findInCache(...token)
+      return await this.#findInCache(header, token)
     } catch (error) {
       if (hasJustDownloaded) {
         throw error
@@ -60,19 +61,19 @@ class PublicKeys {
 
       // The token may be signed with a key that was added after our last download.
       if (await this.#download()) {
-        return this.#findInCache(...token)
+        return this.#findInCache(header, token)
       }
 
       throw unavailableError()
     }
   }
 
-  #findInCache(...token: Parameters<JWTVerifyGetKey>) {
+  #findInCache(header: CompactJWSHeaderParameters, token: FlattenedJWSInput) {
     if (this.#keys === undefined || Date.now() - this.#loadedAtMs > AGE_MAX_MS) {
       throw unavailableError()
     }
 
-    return this.#keys(...token)
+    return this.#keys(header, token)
   }
 
   /**

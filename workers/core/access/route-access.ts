@@ -9,7 +9,7 @@ import type { Lease } from '../../../protocol/core/access/lease.ts'
 import type { Pass } from '../../../protocol/core/admission/pass.ts'
 import { offeredPass } from '../../../protocol/core/room/upgrade-headers.ts'
 import { isViewOpen, refuseUnlessAdmin } from '../admin-token.ts'
-import { authenticateRequest, authenticateSocket, type Caller } from '../authentication.ts'
+import { authenticateRequest, authenticateSocket, type AuthenticatedPeer } from '../authentication.ts'
 import { readBearer } from '../bearer.ts'
 import type { EdgeContext, PeerRule, Route } from '../feature.ts'
 import { findBan, findRevocation } from '../feature-hooks.ts'
@@ -122,7 +122,7 @@ function authenticate(
   c: EdgeContext,
   rule: PeerRule,
   route: Route,
-): Promise<Caller | RequestRefusal> {
+): Promise<AuthenticatedPeer | RequestRefusal> {
   const expectedPeer = rule.owner?.(c)
 
   // A route that declares the status 101 (Switching Protocols) is a WebSocket.
@@ -131,7 +131,7 @@ function authenticate(
     : authenticateRequest(c, expectedPeer)
 }
 
-function isRefusal(result: Caller | RequestRefusal): result is RequestRefusal {
+function isRefusal(result: AuthenticatedPeer | RequestRefusal): result is RequestRefusal {
   return 'status' in result
 }
 

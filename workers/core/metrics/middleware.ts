@@ -2,12 +2,15 @@
 // has a *meter*, which collects its start time, its trace spans and any failed call to an object.
 
 import type { Next } from 'hono'
-import type { EdgeContext } from '../feature.ts'
+import { routePath } from 'hono/route'
+import type { EdgeContext, EdgeFeature } from '../feature.ts'
 import { METHODS } from '../middleware/request-filter.ts'
 import { isUpgrade, wasRefused } from '../refusal.ts'
 import type { Settings } from '../settings/settings.ts'
+import { registerObjectClass } from './breakers.ts'
 import { counters } from './counters.ts'
 import { log } from './log.ts'
+import { createBindingMeter } from './metered-bindings.ts'
 import { createMeter, type RequestMeter, type TraceSettings } from './request-meter.ts'
 import { exportSpans } from './span-export.ts'
 
@@ -35,25 +38,39 @@ const failedRoutes = new WeakMap<Request, string>()
  */
 export const getFailedRoute = (request: Request) => failedRoutes.get(request)
 
-/** Creates the request's meter. `settings` is undefined while they are invalid. */
-export function startMeter(c: EdgeContext, settings: Settings | undefined): RequestMeter {
-  return createMeter(c.req.raw, settings ?? NO_TRACES, Date.now())
+/** The last matching path is the route's own, because the middleware is registered first. */
+export function getRoutePattern(c: EdgeContext): string {
+  return routePath(c, -1)
 }
 
-/** Runs the rest of the request, and records its outcome. The context must have a `meter`. */
-export async function measure(
-  c: EdgeContext,
-  pattern: string,
-  next: Next,
-  settings: Settings | undefined,
-): Promise<void> {
-  const meter = c.get('meter')
+/**
+ * Returns the middleware that measures each request. It replaces the bindings in `c.env`, so that
+ * the request's calls to the features' objects are measured too.
+ */
+export function meterRequests(features: readonly EdgeFeature[]) {
+  const classNameByBinding = Object.assign({}, ...features.map((feature) => feature.objects))
+  const meterBindings = createBindingMeter(classNameByBinding)
 
-  // The runtime cancels a request when its client disconnects. `waitUntil` ensures that such a
-  // request is still counted and releases its resources.
-  const done = next().then(() => recordResponse(c, pattern, meter, settings ?? NO_TRACES))
-  c.executionCtx.waitUntil(done)
-  await done
+  for (const objectClass of Object.values<string>(classNameByBinding)) {
+    registerObjectClass(objectClass)
+  }
+
+  return async (c: EdgeContext, next: Next): Promise<void> => {
+    // A request is measured even if the settings are invalid, and so missing from the context.
+    const validSettings: Settings | undefined = c.get('settings')
+    const settings = validSettings ?? NO_TRACES
+
+    const meter = createMeter(c.req.raw, settings, Date.now())
+    c.set('meter', meter)
+    c.env = meterBindings(c.env, meter)
+
+    // The runtime cancels a request when its client disconnects. `waitUntil` ensures that such a
+    // request is still counted and releases its resources.
+    const pattern = getRoutePattern(c)
+    const done = next().then(() => recordResponse(c, pattern, meter, settings))
+    c.executionCtx.waitUntil(done)
+    await done
+  }
 }
 
 /** Counts every response. A failed or traced one is also logged, and its spans are exported. */

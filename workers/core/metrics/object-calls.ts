@@ -162,21 +162,14 @@ function recordCall(call: Call, outcome: ObjectCallOutcome, timing?: ObjectTimin
     'rpc.method': method,
     'waypost.outcome': outcome,
   }
-  meter.endCall(span, {
-    name: `${objectClass}.${method}`,
-    beganAtMs,
-    endedAtMs,
-    failed,
-    attributes,
-  })
+
+  // One span shows the call as the Worker saw it, and another the time spent inside the object.
+  const callName = `${objectClass}.${method}`
+  meter.endCall(span, { name: callName, beganAtMs, endedAtMs, failed, attributes })
 
   if (timing !== undefined) {
-    meter.addObjectSpan(span, {
-      name: `${objectClass} handles ${method}`,
-      ...timing,
-      failed,
-      attributes,
-    })
+    const handlingName = `${objectClass} handles ${method}`
+    meter.addObjectSpan(span, { name: handlingName, ...timing, failed, attributes })
   }
 }
 

@@ -70,24 +70,16 @@ export async function checkRates(c: EdgeContext): Promise<Response | undefined> 
     return undefined
   }
 
-  const priority = c.get('priority')
   const nowMs = Date.now()
-  const { RATE_ADDRESS_PER_SECOND } = settings(env)
-  let retryAfterMs = takeByPriority(
-    addressBuckets,
-    address,
-    RATE_ADDRESS_PER_SECOND,
-    priority,
-    nowMs,
-  )
+  let addressWaitMs = takeAddressToken(c, address, nowMs)
 
   // Cloudflare's binding is unaware of priorities, so critical requests skip it.
-  if (retryAfterMs === 0 && priority !== 'critical') {
-    retryAfterMs = await takeBindingToken(env, address)
+  if (addressWaitMs === 0 && c.get('priority') !== 'critical') {
+    addressWaitMs = await takeBindingToken(env, address)
   }
 
-  if (retryAfterMs > 0) {
-    return refuseRateLimited(c, 'too many requests from this address', retryAfterMs)
+  if (addressWaitMs > 0) {
+    return refuseRateLimited(c, 'too many requests from this address', addressWaitMs)
   }
 
   const socketWaitMs = isUpgrade(req.raw) ? takeSocketToken(env, address, nowMs) : 0
@@ -97,25 +89,28 @@ export async function checkRates(c: EdgeContext): Promise<Response | undefined> 
     })
   }
 
-  // An invalid network name is refused later, by the route's validation.
-  const network = req.query('network') ?? DEFAULT_NETWORK
-  if (!isNetworkName(network)) {
-    return undefined
-  }
-
-  const { RATE_NETWORK_PER_SECOND } = fixedLimits(REQUEST_LIMITS, env)
-  const networkWaitMs = takeByPriority(
-    networkBuckets,
-    network,
-    RATE_NETWORK_PER_SECOND,
-    priority,
-    Date.now(),
-  )
+  const networkWaitMs = takeNetworkToken(c)
   if (networkWaitMs > 0) {
     return refuseRateLimited(c, 'too many requests to this network', networkWaitMs)
   }
 
   return undefined
+}
+
+function takeAddressToken(c: EdgeContext, address: string, nowMs: number): WaitMs {
+  const perSecond = settings(c.env).RATE_ADDRESS_PER_SECOND
+  return takeByPriority(addressBuckets, address, perSecond, c.get('priority'), nowMs)
+}
+
+function takeNetworkToken(c: EdgeContext): WaitMs {
+  // An invalid network name is refused later, by the route's validation.
+  const network = c.req.query('network') ?? DEFAULT_NETWORK
+  if (!isNetworkName(network)) {
+    return 0
+  }
+
+  const perSecond = fixedLimits(REQUEST_LIMITS, c.env).RATE_NETWORK_PER_SECOND
+  return takeByPriority(networkBuckets, network, perSecond, c.get('priority'), Date.now())
 }
 
 /** Applies the rate limit of an authenticated peer. A peer that ignores it may get banned. */
@@ -127,15 +122,9 @@ export function takePeerToken(c: EdgeContext, peer: Uint8Array): WaitMs {
 
   const nowMs = Date.now()
   const name = `${c.get('network')}/${peerIdText(peer)}`
-  const { RATE_PEER_PER_SECOND } = fixedLimits(REQUEST_LIMITS, c.env)
-  const retryAfterMs = takeByPriority(
-    peerBuckets,
-    name,
-    RATE_PEER_PER_SECOND,
-    c.get('priority'),
-    nowMs,
-  )
+  const perSecond = fixedLimits(REQUEST_LIMITS, c.env).RATE_PEER_PER_SECOND
 
+  const retryAfterMs = takeByPriority(peerBuckets, name, perSecond, c.get('priority'), nowMs)
   if (retryAfterMs > 0) {
     noteRefusal(c, peer, name, nowMs)
   }

@@ -4,10 +4,9 @@
 import { REQUEST_BYTES_MAX } from '../../../protocol/core/edge/rate-limit/limits.ts'
 import { isAllowed } from '../../../protocol/core/edge/settings/filter-lists.ts'
 import { getLocalAccess } from '../access/local-requests.ts'
-import type { EdgeContext, Env } from '../feature.ts'
+import type { EdgeContext } from '../feature.ts'
 import { refuse } from '../refusal.ts'
 import { getCfProperties } from '../region.ts'
-import { settingsIfValid } from '../settings/settings.ts'
 import { isOwnOrigin } from './own-origin.ts'
 
 export const METHODS = ['GET', 'HEAD', 'POST', 'PUT', 'DELETE', 'OPTIONS']
@@ -93,17 +92,4 @@ function checkAllowLists(c: EdgeContext): Response | undefined {
 
 function toOptionalText(value: unknown): string | undefined {
   return value === undefined || value === null ? undefined : `${value}`
-}
-
-/**
- * Returns the origin for `Access-Control-Allow-Origin`, or null if this page may not read the
- * response. While a setting is invalid, any page may read the resulting error response.
- */
-export function allowedOrigin(origin: string, env: Env): string | null {
-  const origins = settingsIfValid(env)?.ORIGINS
-  if (origins === undefined || origins.size === 0) {
-    return '*'
-  }
-
-  return origins.has(origin) ? origin : null
 }

@@ -9,7 +9,8 @@
 import type { MiddlewareHandler, Next } from 'hono'
 import type { EdgeContext, Env } from '../feature.ts'
 import { isUpgrade } from '../refusal.ts'
-import { allowedOrigin, METHODS } from './request-filter.ts'
+import { settingsIfValid } from '../settings/settings.ts'
+import { METHODS } from './request-filter.ts'
 
 /**
  * Strict-Transport-Security is left to the owner of the domain: it applies to the whole host, and
@@ -50,6 +51,19 @@ export function requiredHeaders({ method, headers }: Request, env: Env): Record<
   }
 
   return required
+}
+
+/**
+ * Returns the origin for `Access-Control-Allow-Origin`, or null if this page may not read the
+ * response. While a setting is invalid, any page may read the resulting error response.
+ */
+function allowedOrigin(origin: string, env: Env): string | null {
+  const origins = settingsIfValid(env)?.ORIGINS
+  if (origins === undefined || origins.size === 0) {
+    return '*'
+  }
+
+  return origins.has(origin) ? origin : null
 }
 
 export function responseHeaders(c: EdgeContext, next: Next): ReturnType<MiddlewareHandler> {

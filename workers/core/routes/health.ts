@@ -3,27 +3,15 @@
 // also probes one object of each class and reports budget usage. Either way, it says whether this
 // isolate has just refused requests to protect itself.
 
-import { withDeadline } from '../../../protocol/core/base/promises.ts'
 import { VERSION } from '../../../protocol/core/base/version.ts'
-import type { BudgetService, BudgetStatus } from '../../../protocol/core/edge/budget/budget.ts'
-import { findQuotaProblem } from '../../../protocol/core/edge/budget/quota.ts'
-import { serviceClient } from '../../../protocol/core/edge/service-object.ts'
+import type { BudgetStatus } from '../../../protocol/core/edge/budget/budget.ts'
 import { refuseUnlessAdmin } from '../admin-token.ts'
-import type { EdgeContext, EdgeFeature, Namespace, Route } from '../feature.ts'
+import type { EdgeContext, EdgeFeature, Route } from '../feature.ts'
 import { ensureIsolateStarted } from '../metrics/isolate.ts'
 import { shedder } from '../middleware/load-shedding.ts'
 import { ADMIN_ERRORS } from '../openapi.ts'
 import * as s from '../schema.ts'
-
-/** A healthy object responds in milliseconds, and uptime monitors give up after a few seconds. */
-const PROBE_TIMEOUT_MS = 3_000
-/**
- * How long a result is reused for anonymous callers, so that they cannot use up the plan's Durable
- * Object requests.
- */
-const CHECK_CACHE_MS = 30_000
-/** The name of the object that is probed. It cannot collide with a network's name. */
-const PROBED_NAME = '/health'
+import { type CheckResult, type Classes, checkBudget, checkBudgetCached, probeClasses } from './health-checks.ts'
 
 const SHEDDING_REASONS = {
   'in-flight': 'too many requests are in flight',
@@ -35,10 +23,6 @@ const PROBE_SCHEMA = s.anyOf(
   s.object({ ok: s.only(true), latencyMs: s.ms }),
   s.object({ ok: s.only(false), latencyMs: s.ms, reason: s.text() }),
 )
-
-/** The names of the Durable Object classes, keyed by binding. */
-type Classes = Readonly<Record<string, string>>
-type ProbedNamespace = Namespace<{ probe(): Promise<unknown> }>
 
 export function healthRoute(features: readonly EdgeFeature[]): Route {
   const classes: Classes = Object.assign({}, ...features.map((feature) => feature.objects))
@@ -86,14 +70,6 @@ export function healthRoute(features: readonly EdgeFeature[]): Route {
   }
 }
 
-/** The outcome of one call to a Durable Object. */
-interface CheckResult<Value> {
-  readonly status: 'ok' | 'quota' | 'unavailable'
-  readonly reason?: string
-  readonly latencyMs: number
-  readonly value?: Value
-}
-
 /** The fields of the response that do not depend on its status. */
 interface HealthDetails {
   readonly uptimeMs: number
@@ -113,11 +89,6 @@ interface BudgetUsage {
   readonly bytesToday: number
   readonly storedBytes: number
 }
-
-/** The last check for anonymous callers. */
-let cached:
-  | { readonly atMs: number; readonly check: Promise<CheckResult<BudgetStatus>> }
-  | undefined
 
 async function serveHealth(c: EdgeContext, classes: Classes): Promise<Response> {
   const { startedAtMs } = ensureIsolateStarted()
@@ -169,32 +140,6 @@ function respond(c: EdgeContext, result: CheckResult<unknown>, details: HealthDe
   return c.json(body, status === 'ok' ? 200 : 503)
 }
 
-/**
- * Returns the result of a recent check. In workerd, a promise may never settle once the request
- * that created it has ended. Sharing this one is safe, because the metrics middleware (`measure`)
- * keeps that request alive until its handler has finished.
- */
-function checkBudgetCached(c: EdgeContext): Promise<CheckResult<BudgetStatus>> {
-  if (cached === undefined || Date.now() - cached.atMs >= CHECK_CACHE_MS) {
-    cached = { atMs: Date.now(), check: checkBudget(c) }
-  }
-
-  return cached.check
-}
-
-function probeClasses(c: EdgeContext, classes: Classes) {
-  return Promise.all(Object.entries(classes).map(([binding, name]) => probeClass(c, binding, name)))
-}
-
-async function probeClass(c: EdgeContext, binding: string, name: string) {
-  const bindings = c.env as unknown as Readonly<Record<string, ProbedNamespace>>
-  const result = await timeCall(() =>
-    (bindings[binding] as ProbedNamespace).getByName(PROBED_NAME).probe(),
-  )
-
-  return { name, ...result }
-}
-
 function budgetWarning(status: BudgetStatus | undefined): string | undefined {
   if (status === undefined || status.payerShare >= 1) {
     return undefined
@@ -202,44 +147,4 @@ function budgetWarning(status: BudgetStatus | undefined): string | undefined {
 
   const percent = Math.floor(100 * status.payerShare)
   return `each address or user gets only ${percent}% of its daily storage budget, because the edge's own budget or storage is running out`
-}
-
-async function checkBudget(c: EdgeContext): Promise<CheckResult<BudgetStatus>> {
-  const result = await timeCall(() => serviceClient<BudgetService>(c.env, 'budget').status())
-  const reason = result.value?.exhausted
-  return reason === undefined ? result : { ...result, status: 'quota', reason }
-}
-
-/** Makes a call and times it. Never rejects. */
-async function timeCall<Value>(call: () => Promise<Value>): Promise<CheckResult<Value>> {
-  const beganAtMs = Date.now()
-
-  try {
-    const value = await withDeadline(call(), PROBE_TIMEOUT_MS, () => {
-      throw new ProbeTimeout()
-    })
-    return { status: 'ok', value, latencyMs: Date.now() - beganAtMs }
-  } catch (error) {
-    return { ...describeFailure(error), latencyMs: Date.now() - beganAtMs }
-  }
-}
-
-class ProbeTimeout extends Error {}
-
-/**
- * Anyone may read the reason, so it never quotes an unknown error. The metered bindings have
- * already recorded that error for the request's log line.
- */
-function describeFailure(error: unknown): Pick<CheckResult<never>, 'status' | 'reason'> {
-  if (error instanceof ProbeTimeout) {
-    return { status: 'unavailable', reason: 'no answer in time' }
-  }
-
-  const quotaProblem = findQuotaProblem(error)
-  if (quotaProblem !== undefined) {
-    return { status: 'quota', reason: quotaProblem }
-  }
-
-  const isDiskFull = String(error).includes('SQLITE_FULL')
-  return { status: 'unavailable', reason: isDiskFull ? 'the disk is full' : 'the object failed' }
 }

@@ -96,7 +96,7 @@ export const passRoutes: Routes = {
 }
 
 async function servePass(c: EdgeContext): Promise<Response> {
-  const issued = await issuePass(c, c.get('bytes'))
+  const issued = await issuePass(c, c.get('bodyBytes'))
   if (isAdmissionRefusal(issued)) {
     const { status, message } = ERRORS[issued]
     return refuse(c, status, issued, message)

@@ -18,6 +18,8 @@ import { getCfProperties, getRequestRegion } from '../region.ts'
 import * as s from '../schema.ts'
 import { socketRequest, socketRoute } from './socket.ts'
 
+const UNKNOWN_PROVIDER = 0
+
 const path = {
   room: s.described('The name of the room, which can be any single line of text', s.roomName),
 }
@@ -71,19 +73,24 @@ async function joinRoom(c: EdgeContext): Promise<Response> {
 /** Puts the member's coarse location, provider and time of joining in front of its metadata. */
 async function withOrigin(c: EdgeContext, join: JoinFrame): Promise<JoinFrame> {
   const { latitude, longitude, asn } = getCfProperties(c.req.raw)
-
-  // Members can tell whether they share a provider, but not which one it is.
-  const providerHash =
-    typeof asn === 'number' ? await keyedHash(c.env, `ASN ${asn} in ${c.get('network')}`) : []
-  const [high = 0, middle = 0, low = 0] = providerHash
+  const provider = typeof asn === 'number' ? await hashProvider(c, asn) : UNKNOWN_PROVIDER
 
   const origin = encodeOrigin({
     cell: toGridCell(Number(latitude), Number(longitude)),
-    network: (high << 16) | (middle << 8) | low,
+    network: provider,
     joinedAtSeconds: Math.floor(Date.now() / 1_000),
   })
 
   return { ...join, metadata: concat([origin, join.metadata]) }
+}
+
+/**
+ * Returns a 24-bit hash of the number of an internet provider's autonomous system. Members can tell
+ * from it whether they share a provider, but not which one it is.
+ */
+async function hashProvider(c: EdgeContext, asn: number): Promise<number> {
+  const [high = 0, middle = 0, low = 0] = await keyedHash(c.env, `ASN ${asn} in ${c.get('network')}`)
+  return (high << 16) | (middle << 8) | low
 }
 
 /**

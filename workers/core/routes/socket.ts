@@ -10,7 +10,7 @@ import { setSocketCaller } from '../../../protocol/core/access/socket-caller.ts'
 import { admissionFingerprint } from '../../../protocol/core/admission/fingerprint.ts'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { SUBPROTOCOL } from '../../../protocol/core/wire/frame-registry.ts'
-import { type FindObject, leaseRoute } from '../access/lease-route.ts'
+import { type FindObject, leaseRoute, type SocketParameters } from '../access/lease-route.ts'
 import { getPayer } from '../budget.ts'
 import type { EdgeContext, Route, Routes } from '../feature.ts'
 import { addressTag } from '../middleware/client-address.ts'
@@ -27,10 +27,13 @@ export const SOCKET_ROUTE_DEFAULTS = {
   errors: { 426: ['upgrade-required'] },
 } as const
 
-/** An ordinary route without those defaults. `path` and `query` hold its parameters' schemas. */
-interface SocketRoute
-  extends Required<Pick<Route, 'summary' | 'access' | 'path' | 'query' | 'handler'>>,
-    Pick<Route, 'description' | 'errors' | 'onDenied'> {
+/** A `Route` without the fields of `SOCKET_ROUTE_DEFAULTS`. route.ts documents the others. */
+interface SocketRoute extends SocketParameters {
+  readonly summary: string
+  readonly description?: string
+  readonly errors?: Readonly<Record<number, readonly string[]>>
+  readonly onDenied?: (c: EdgeContext) => void
+  handler(c: EdgeContext): Response | Promise<Response>
   /** Takes a request to renew a lease, and returns the stub of the object that holds its socket. */
   readonly findObject: FindObject
 }

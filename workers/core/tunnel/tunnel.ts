@@ -70,7 +70,7 @@ export class Tunnel {
   readonly #acceptsSocketsUntilMs = Date.now() + TUNNEL_ADMISSION_PERIOD_MS
   #openedCount = 0
   #keptAliveUntilMs = 0
-  /** It only ever moves forward in this list. */
+  /** A tunnel never returns to an earlier one of these states. */
   #state: 'open' | 'evicted' | 'closed' = 'open'
 
   constructor(firstSocket: WebSocket, host: TunnelHost) {

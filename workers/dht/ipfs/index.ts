@@ -266,7 +266,7 @@ async function putIpns(c: EdgeContext): Promise<Response> {
     return refuseBadKey(c)
   }
 
-  const record = await verifyIpns(name, c.get('bytes'))
+  const record = await verifyIpns(name, c.get('bodyBytes'))
   if (record === undefined) {
     const message = 'the record is malformed, expired, or not signed by the key of the name'
     return refuse(c, 422, 'unprocessable', message)
