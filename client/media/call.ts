@@ -14,7 +14,7 @@ import {
   type CallInput,
   CallMachine,
   type ConnectionSnapshot,
-  type Operation,
+  type CallOperation,
 } from '../../protocol/media/machine.ts'
 import type { ListedStream, Signal, SignalContent } from '../../protocol/media/signals.ts'
 import type { Endpoint, FeatureHost, MediaBlockedReason, RoomAccess, To } from '../core/index.ts'
@@ -22,7 +22,7 @@ import { getConnectivity, withCurrentRole, withLowHostPriority } from '../core/i
 import { BlockageWatch, diagnoseBlockage } from './blockage.ts'
 import { CallStreams } from './call-streams.ts'
 import { SignalSender } from './signal-sender.ts'
-import { type Outgoing, OutgoingTracks } from './tracks.ts'
+import { type OutgoingStreams, OutgoingTracks } from './tracks.ts'
 
 export interface CallStatus {
   readonly peer: string
@@ -47,14 +47,14 @@ let lastCallNumber = 0
 /** Marks a failure that the peer has caused, by sending something that cannot be applied. */
 class MalformedSignalError extends Error {}
 
-function blamePeer(cause: unknown): never {
+function throwMalformedSignal(cause: unknown): never {
   throw new MalformedSignalError('the peer sent a malformed signal', { cause })
 }
 
 export class Call {
   readonly #endpoint: Endpoint
   readonly #host: FeatureHost
-  readonly #machine: CallMachine<Outgoing>
+  readonly #machine: CallMachine<OutgoingStreams>
   readonly #streams: CallStreams
   readonly #signals: SignalSender
   readonly #tracks = new OutgoingTracks()
@@ -111,7 +111,7 @@ export class Call {
    */
   setStreams(shared: ReadonlyMap<MediaStream, SharedStream>, receiverCount: number): void {
     this.#streams.setOurStreams([...shared.values()].map(toListedStream))
-    this.#watchBlockage()
+    this.#updateBlockageWatch()
 
     const outgoing = { streams: [...shared.keys()], receiverCount }
     this.#dispatch({ kind: 'streamsChanged', outgoing })
@@ -184,7 +184,7 @@ export class Call {
         this.#blockageWatch.clear()
       }
 
-      this.#watchBlockage()
+      this.#updateBlockageWatch()
       this.#dispatch({ kind: 'connectionStateChanged' })
     }
 
@@ -199,14 +199,14 @@ export class Call {
 
   // ---- the machine's effects --------------------------------------------------------------------
 
-  #dispatch(input: CallInput<Outgoing>): void {
+  #dispatch(input: CallInput<OutgoingStreams>): void {
     const snapshot = this.#connection && toSnapshot(this.#connection)
     for (const effect of this.#machine.receive(input, snapshot)) {
       this.#perform(effect)
     }
   }
 
-  #perform(effect: CallEffect<Outgoing>): void {
+  #perform(effect: CallEffect<OutgoingStreams>): void {
     if (effect.kind === 'introduce') {
       // Even an empty signal carries the number of this call, which the endpoint does not know yet.
       return this.#sendSignal({})
@@ -249,7 +249,7 @@ export class Call {
 
   async #runOperation(
     connection: RTCPeerConnection,
-    operation: Operation<Outgoing>,
+    operation: CallOperation<OutgoingStreams>,
   ): Promise<void> {
     switch (operation.kind) {
       case 'updateTracks':
@@ -260,7 +260,7 @@ export class Call {
 
       case 'acceptAnswer':
         this.#setTheirStreams(operation.theirStreams)
-        return connection.setRemoteDescription(operation.description).catch(blamePeer)
+        return connection.setRemoteDescription(operation.description).catch(throwMalformedSignal)
 
       case 'answer': {
         const { theirStreams, description, needsNewConnection } = operation
@@ -295,14 +295,14 @@ export class Call {
 
   async #addCandidate(
     connection: RTCPeerConnection,
-    { candidate, mayFail }: Extract<Operation<Outgoing>, { kind: 'addCandidate' }>,
+    { candidate, mayFail }: { candidate: object; mayFail: boolean },
   ): Promise<void> {
     try {
       await connection.addIceCandidate(candidate)
     } catch (error) {
       // A candidate may fail if it belongs to an offer that we have ignored.
       if (!mayFail) {
-        blamePeer(error)
+        throwMalformedSignal(error)
       }
     }
   }
@@ -313,7 +313,7 @@ export class Call {
       const sdp = withCurrentRole(offer.sdp ?? '', connection)
       await connection.setRemoteDescription({ type: 'offer', sdp })
     } catch (error) {
-      blamePeer(error)
+      throwMalformedSignal(error)
     }
 
     await connection.setLocalDescription()
@@ -340,14 +340,14 @@ export class Call {
     try {
       this.#streams.setTheirStreams(streams)
     } catch (error) {
-      blamePeer(error)
+      throwMalformedSignal(error)
     }
 
-    this.#watchBlockage()
+    this.#updateBlockageWatch()
   }
 
   #sendDescription({ localDescription }: RTCPeerConnection): void {
-    this.#watchBlockage()
+    this.#updateBlockageWatch()
 
     if (localDescription !== null) {
       this.#sendSignal({
@@ -370,7 +370,7 @@ export class Call {
    * Starts or clears the timeout after which the call is reported as blocked. The connection stays
    * open after the last stream has been removed, but a call without streams is never reported.
    */
-  #watchBlockage(): void {
+  #updateBlockageWatch(): void {
     if (!this.#streams.hasStreams || this.#connection?.connectionState === 'connected') {
       this.#blockageWatch.clear()
     } else if (this.#connection?.localDescription) {

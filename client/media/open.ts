@@ -41,7 +41,7 @@ export function open(waypost: Waypost): void {
     return
   }
 
-  // That feature slows down bulk transfers, such as files, so that they do not delay a call.
+  // The `connections` feature slows down bulk transfers, such as files, so they do not delay a call.
   enableConnections(waypost)
 
   getRooms(host).onMembersChange(() => calls?.updateCalls())

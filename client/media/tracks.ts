@@ -8,7 +8,7 @@ const VIDEO_BITS_PER_SECOND = 3_000_000
 /** Video is unusable below this rate. */
 const VIDEO_BITS_PER_SECOND_MIN = 150_000
 
-export interface Outgoing {
+export interface OutgoingStreams {
   readonly streams: readonly MediaStream[]
   /** How many endpoints we send to in all calls together, which decides the video's quality. */
   readonly receiverCount: number
@@ -25,7 +25,7 @@ export class OutgoingTracks {
   }
 
   /** Removes what is no longer shared, and then adds what is new. */
-  async update(connection: RTCPeerConnection, { streams, receiverCount }: Outgoing): Promise<void> {
+  async update(connection: RTCPeerConnection, { streams, receiverCount }: OutgoingStreams): Promise<void> {
     for (const [stream, senders] of this.#senders) {
       const isShared = streams.includes(stream)
       const wantedTracks = isShared ? stream.getTracks() : []

@@ -99,9 +99,9 @@ export class TopicCodec {
   /**
    * Sets the key with which the edge endorses publishers, which is empty if it requires no tokens.
    * It arrives in the edge's first frame, before any message. Endorsements by the previous key are
-   * no longer accepted, because that key may have been replaced after a theft.
+   * no longer accepted, because the operator may have replaced it after it was stolen.
    */
-  trust(edgeKey: Uint8Array): void {
+  setEdgeKey(edgeKey: Uint8Array): void {
     if (equalBytes(edgeKey, this.#edgeKey ?? new Uint8Array())) {
       return
     }
@@ -121,7 +121,7 @@ export class TopicCodec {
     { flags, compressFromBytes, edgeNowMs, previousId, originalId }: SignOptions,
   ): Promise<{ readonly certificate: Certificate; readonly message: TopicMessage }> {
     const compressed = plain.length >= compressFromBytes ? await compress(plain) : undefined
-    const signer = await this.#currentSigner(edgeNowMs)
+    const signer = await this.#getOrRenewSigner(edgeNowMs)
     this.#lastTimeMs = Math.max(edgeNowMs, this.#lastTimeMs + 1)
 
     const header = messageHeader(
@@ -220,7 +220,7 @@ export class TopicCodec {
   }
 
   /** Resolves to our signer. It is replaced first if its certificate is about to expire. */
-  async #currentSigner(edgeNowMs: number): Promise<MessageSigner> {
+  async #getOrRenewSigner(edgeNowMs: number): Promise<MessageSigner> {
     // If our clock was ahead and the edge has corrected it, we need a new certificate, because the
     // timestamps of messages under one certificate must never decrease.
     const wasAhead = this.#lastTimeMs > edgeNowMs + RELAYED_AHEAD_MAX_MS

@@ -4,7 +4,7 @@
 
 import { groupCount, needsOtherGroups, REGROUP_MS } from '../../protocol/topics/groups.ts'
 
-export interface Groups {
+export interface AssignedGroups {
   /** The group in which we stay. */
   readonly home: string
   /** A group that we only visit, to get links to random peers outside our own. */
@@ -15,7 +15,7 @@ export class GroupAssignment {
   readonly #requestGroups: () => void
   readonly #closed: AbortSignal
   /** Our groups, and how many groups the topic had when we got them. */
-  #current: { readonly groups: Groups; readonly groupCount: number } | undefined
+  #current: { readonly groups: AssignedGroups; readonly groupCount: number } | undefined
   /** The relay sends the first assignment without being asked. */
   #isAwaitingGroups = true
   #timer: ReturnType<typeof setTimeout> | undefined
@@ -27,7 +27,7 @@ export class GroupAssignment {
   }
 
   /** Undefined until the first assignment has arrived. */
-  get groups(): Groups | undefined {
+  get groups(): AssignedGroups | undefined {
     return this.#current?.groups
   }
 
@@ -38,7 +38,7 @@ export class GroupAssignment {
   }
 
   /** Handles an assignment from the relay. Returns true if we have adopted it. */
-  tryAdopt(groups: Groups, topicSize: number): boolean {
+  tryAdopt(groups: AssignedGroups, topicSize: number): boolean {
     // Groups that we did not ask for may come from a relay that has just restarted, which
     // undercounts its subscribers until they have all reconnected.
     if (!this.#isAwaitingGroups) {

@@ -9,7 +9,7 @@ import type { TopicEvents, TopicMessageInfo } from './api.ts'
  */
 const WAITING_MAX = 100
 
-export class Inbox {
+export class TopicInbox {
   readonly #handle: OpenHandle<TopicEvents<unknown>>
   readonly #waiting: { readonly message: unknown; readonly info: TopicMessageInfo }[] = []
   /** Like messages, the `missed` event is buffered until the application adds a listener for it. */

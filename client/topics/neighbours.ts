@@ -14,7 +14,7 @@ import { decodeFrames, encodeFrames, type TopicFrame } from '../../protocol/topi
 import type { Conduct, GossipInput } from '../../protocol/topics/gossip/types.ts'
 import { joinOverlay, type Overlay } from '../connections/index.ts'
 import type { Endpoint, FeatureHost, Waypost } from '../core/index.ts'
-import { GroupAssignment, type Groups } from './group-assignment.ts'
+import { GroupAssignment, type AssignedGroups } from './group-assignment.ts'
 
 export interface NeighbourPorts {
   readonly waypost: Waypost
@@ -89,7 +89,7 @@ export class Neighbours {
     this.#reconcileMembership()
   }
 
-  #onGroups(groups: Groups): void {
+  #onGroups(groups: AssignedGroups): void {
     if (this.#assignment.tryAdopt(groups, this.#topicSize)) {
       this.#reconcileMembership()
       this.#enterGroups()

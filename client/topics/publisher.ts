@@ -10,10 +10,10 @@ import { DEGREE_MAX } from '../../protocol/connections/limits.ts'
 import { encodeCbor } from '../../protocol/core/base/cbor.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { PRIORITIES } from '../../protocol/core/base/priority-queue.ts'
-import { SerialQueue } from '../../protocol/core/base/promises.ts'
+import { SerialQueue, sleep } from '../../protocol/core/base/promises.ts'
 import { RateLimiter } from '../../protocol/core/base/rate-limiter.ts'
 import { DEFAULT_TIMEOUT_MS } from '../../protocol/core/base/timeouts.ts'
-import type { GossipEffect, GossipInput } from '../../protocol/topics/gossip/types.ts'
+import type { GossipInput, PublishOutcome, PublishRefusal } from '../../protocol/topics/gossip/types.ts'
 import {
   INFLATED_BYTES_MAX,
   messageCost,
@@ -32,7 +32,7 @@ export interface PublisherPorts {
   /** Aborted when the topic closes. Pending `send` calls reject with its reason. */
   readonly closed: AbortSignal
   /** Resolves to the time on the edge's clock. After a sleep, that may take a reconnect. */
-  edgeTime(): Promise<number>
+  waitForEdgeTime(): Promise<number>
   /** Returns the minimum size of a message that is worth compressing. */
   compressFromBytes(): number
   dispatch(input: GossipInput): void
@@ -91,18 +91,7 @@ export class Publisher {
   }
 
   async send(value: unknown, options: TopicSendOptions = {}): Promise<void> {
-    checkOptions('send', options, ['timeoutMs', 'signal', 'priority', 'reliable', 'confirmations'])
-    checkChoice('send: priority', options.priority ?? 'normal', PRIORITIES)
-
-    const { confirmations = 0 } = options
-    if (!Number.isInteger(confirmations) || confirmations < 0 || confirmations > DEGREE_MAX) {
-      throw new RangeError(`send: confirmations must be a whole number from 0 to ${DEGREE_MAX}`)
-    }
-
-    if (confirmations > 0 && options.reliable === false) {
-      throw new TypeError('send: an unreliable message cannot have confirmations')
-    }
-
+    checkSendOptions(options)
     this.#ports.closed.throwIfAborted()
 
     const plain = encodeBody([value])
@@ -131,7 +120,7 @@ export class Publisher {
         break
       }
 
-      await new Promise((resolve) => setTimeout(resolve, ANNOUNCE_RETRY_MS))
+      await sleep(ANNOUNCE_RETRY_MS)
     }
 
     this.#isAnnouncing = false
@@ -203,10 +192,10 @@ export class Publisher {
 
   /** Signs a message and hands it to the gossip machine, unless the caller has stopped waiting. */
   async #signAndDispatch(outgoing: OutgoingMessage): Promise<void> {
-    const { codec, edgeTime, compressFromBytes, dispatch } = this.#ports
+    const { codec, waitForEdgeTime, compressFromBytes, dispatch } = this.#ports
     const { plain, flags, progress } = outgoing
 
-    const edgeMs = await edgeTime()
+    const edgeMs = await waitForEdgeTime()
     const signed = await codec.sign(plain, {
       flags,
       compressFromBytes: compressFromBytes(),
@@ -257,7 +246,7 @@ export class Publisher {
   }
 
   /** Handles the relay's acceptance or refusal, or a neighbour's confirmation. */
-  onOutcome(effect: Extract<GossipEffect, { kind: 'accepted' | 'confirmed' | 'refused' }>): void {
+  onOutcome(effect: PublishOutcome): void {
     switch (effect.kind) {
       case 'accepted':
         return this.#onAccepted(effect.id)
@@ -299,7 +288,7 @@ export class Publisher {
     }
   }
 
-  #onRefused(refusal: Extract<GossipEffect, { kind: 'refused' }>): void {
+  #onRefused(refusal: PublishRefusal): void {
     const outgoing = this.#takeRefused(refusal.id)
     outgoing?.outcome.reject(refusalError(refusal, this.#ports.name))
   }
@@ -324,10 +313,24 @@ export class Publisher {
   }
 }
 
+function checkSendOptions(options: TopicSendOptions): void {
+    checkOptions('send', options, ['timeoutMs', 'signal', 'priority', 'reliable', 'confirmations'])
+    checkChoice('send: priority', options.priority ?? 'normal', PRIORITIES)
+
+    const { confirmations = 0 } = options
+    if (!Number.isInteger(confirmations) || confirmations < 0 || confirmations > DEGREE_MAX) {
+      throw new RangeError(`send: confirmations must be a whole number from 0 to ${DEGREE_MAX}`)
+    }
+
+    if (confirmations > 0 && options.reliable === false) {
+      throw new TypeError('send: an unreliable message cannot have confirmations')
+    }
+}
+
 function refusalError(
-  { reason, retryAfterMs }: Extract<GossipEffect, { kind: 'refused' }>,
+  { reason, retryAfterMs }: PublishRefusal,
   topic: string,
-) {
+): WaypostError {
   if (reason === 'rate-limited') {
     return new WaypostError(reason, `send: the topic '${topic}' is at its rate limit`, {
       retryAfterMs,

@@ -4,16 +4,22 @@
 // The relay is the Durable Object that distributes a topic's messages. Its first frame on each
 // socket is a *welcome*, which carries the edge's time.
 
+import type { WaypostError } from '../../protocol/core/base/errors.ts'
 import { withDeadline } from '../../protocol/core/base/promises.ts'
 import { FRAME } from '../../protocol/core/wire/frame-registry.ts'
 import { decodeFrames, encodeFrames, type TopicFrame } from '../../protocol/topics/frames.ts'
 import { TOPIC_PING_MS } from '../../protocol/topics/limits.ts'
 import { type FeatureHost, type FeatureSocket, nowMs, wallClockMs } from '../core/index.ts'
-import type { FeatureSocketOptions } from '../core/internals.ts'
 
-interface RelayListener
-  extends Pick<FeatureSocketOptions, 'getPingMessage' | 'onPong' | 'onLost' | 'onEnd'> {
-  received(frames: readonly TopicFrame[]): void
+interface RelayListener {
+  /** Called before each ping. It may return a frame to send along with the ping. */
+  getPingMessage?(): Uint8Array | undefined
+  onPong?(pingedAtMs: number): void
+  /** The connection was lost, and the socket is going to reconnect. */
+  onLost(): void
+  /** The edge has refused the socket for good. */
+  onEnd(error: WaypostError): void
+  onFrames(frames: readonly TopicFrame[]): void
 }
 
 /**
@@ -33,7 +39,7 @@ function readClockSkewMs(): number {
 }
 
 export class RelaySocket {
-  readonly socket: FeatureSocket
+  readonly #socket: FeatureSocket
   readonly #listener: RelayListener
   /** The clock skew at the last welcome, or when we last noticed a sleep. */
   #lastSkewMs = readClockSkewMs()
@@ -45,7 +51,7 @@ export class RelaySocket {
 
     // Only a topic with a password has a tag.
     const query = tag === '' ? '' : `?tag=${tag}`
-    this.socket = host.edge.createSocket({
+    this.#socket = host.edge.createSocket({
       ...listener,
       path: `v1/topics/${encodeURIComponent(name)}${query}`,
       room: name,
@@ -53,10 +59,19 @@ export class RelaySocket {
     })
   }
 
+  start(): void {
+    this.#socket.start()
+  }
+
+  /** Returns the error for a relay that has not answered in time. */
+  toUnreachableError(): WaypostError {
+    return this.#socket.toError('unreachable')
+  }
+
   /** Drops the frames unless the relay has accepted the socket, which it does with a welcome. */
   send(frames: readonly TopicFrame[]): void {
-    if (this.socket.isAccepted) {
-      this.socket.send(encodeFrames(frames))
+    if (this.#socket.isAccepted) {
+      this.#socket.send(encodeFrames(frames))
     }
   }
 
@@ -83,7 +98,7 @@ export class RelaySocket {
   /** Reconnects, and makes `waitForEdgeTime` wait for the next welcome. */
   reconnectToSyncClock(): void {
     this.#nextWelcome ??= Promise.withResolvers<void>()
-    this.socket.reconnect()
+    this.#socket.reconnect()
   }
 
   #stopAwaitingWelcome(): void {
@@ -93,15 +108,15 @@ export class RelaySocket {
 
   close(): void {
     this.#stopAwaitingWelcome()
-    this.socket.close()
+    this.#socket.close()
   }
 
   receive(bytes: Uint8Array): void {
     // A relay sends a refusal only just before it closes the socket. If the client has never
     // written to the socket, workerd 1.20261208.1 reports that close ten seconds late. Most
     // subscribers never write, so we treat the refusal itself as the close.
-    if (this.socket.isAccepted && bytes[0] === FRAME.refusal) {
-      return this.socket.handleRefusal(bytes[1] ?? 0)
+    if (this.#socket.isAccepted && bytes[0] === FRAME.refusal) {
+      return this.#socket.handleRefusal(bytes[1] ?? 0)
     }
 
     const frames = decodeFrames(bytes, 'relay')
@@ -114,12 +129,12 @@ export class RelaySocket {
       this.#onWelcome(first)
     }
 
-    this.#listener.received(frames)
+    this.#listener.onFrames(frames)
   }
 
   #onWelcome(welcome: Extract<TopicFrame, { kind: 'welcome' }>): void {
     this.#lastSkewMs = readClockSkewMs()
     this.#stopAwaitingWelcome()
-    this.socket.markAccepted(TOPIC_PING_MS, welcome.pass)
+    this.#socket.markAccepted(TOPIC_PING_MS, welcome.pass)
   }
 }

@@ -8,17 +8,16 @@
 // Each call of `openTopic` returns its own *handle*. All handles on a topic share one subscription,
 // which reaches them through the core's `Resource`: it holds their state and emits their events.
 
-import { SerialQueue, withDeadline } from '../../protocol/core/base/promises.ts'
+import { withDeadline } from '../../protocol/core/base/promises.ts'
 import { CLOSE_TIMEOUT_MS } from '../../protocol/core/base/timeouts.ts'
 import type { TopicCipher } from '../../protocol/topics/crypto/password.ts'
 import { encodeFrames, type TopicFrame } from '../../protocol/topics/frames.ts'
 import { GOSSIP_DEFAULTS } from '../../protocol/topics/gossip/limits.ts'
 import { Gossip } from '../../protocol/topics/gossip/machine.ts'
 import {
-  type Check,
+  type DeliverEffect,
   type GossipEffect,
   type GossipInput,
-  type PermitCheck,
   RELAY,
 } from '../../protocol/topics/gossip/types.ts'
 import { TOPIC_SWEEPERS } from '../../protocol/topics/limits.ts'
@@ -34,8 +33,9 @@ import {
 } from '../core/index.ts'
 import { getEdges, getExtensions } from '../core/internals.ts'
 import type { Topic, TopicEvents, TopicOptions, TopicSendOptions } from './api.ts'
-import { type CheckResult, NO_VALUE, TopicCodec } from './codec.ts'
-import { Inbox } from './inbox.ts'
+import { CheckQueue } from './checks.ts'
+import { NO_VALUE, TopicCodec } from './codec.ts'
+import { TopicInbox } from './inbox.ts'
 import { Neighbours } from './neighbours.ts'
 import { Publisher } from './publisher.ts'
 import { RelaySocket } from './relay-socket.ts'
@@ -60,9 +60,8 @@ export class Subscription {
   readonly #runner: MachineRunner<GossipInput, GossipEffect>
   readonly #publisher: Publisher
   readonly #neighbours: Neighbours
-  readonly #getInbox = oncePer((handle: OpenHandle<Events>) => new Inbox(handle))
-  /** Signature checks run sequentially, so that messages stay in order. */
-  readonly #checks = new SerialQueue()
+  readonly #getInbox = oncePer((handle: OpenHandle<Events>) => new TopicInbox(handle))
+  readonly #checks: CheckQueue
   /** Aborted at the end. Unlike `resource.closed`, it waits until the last messages were sent. */
   readonly #closing = new AbortController()
   readonly #stopWatchingEdges: () => void
@@ -85,22 +84,32 @@ export class Subscription {
     this.#gossip = new Gossip({ settings, random: Math.random })
     this.#runner = new MachineRunner(this.#gossip, (effect) => this.#perform(effect))
 
+    this.#checks = this.#createCheckQueue()
     this.#relay = this.#createRelaySocket(cipher.tag)
     this.#neighbours = this.#createNeighbours(cipher.tag)
     this.#publisher = this.#createPublisher(options)
 
     reportLinks(host, () => this.#neighbours.endpoints, this.#closing.signal)
     this.#stopWatchingEdges = getEdges(host).on('moved', () => this.#onEdgeSwitched())
-    resource.timeoutError = () => this.#relay.socket.toError('unreachable')
+    resource.timeoutError = () => this.#relay.toUnreachableError()
     resource.onEnd = (error) => this.#shutDown(error)
 
-    this.#relay.socket.start()
+    this.#relay.start()
+  }
+
+  #createCheckQueue(): CheckQueue {
+    return new CheckQueue({
+      codec: this.#codec,
+      hasSeen: (messageId) => this.#gossip.hasSeen(messageId),
+      dispatch: (input) => this.#runner.dispatch(input),
+      reportFailure: (error) => this.#host.report.failure('verifying a message')(error),
+    })
   }
 
   #createRelaySocket(tag: string): RelaySocket {
     return new RelaySocket(this.#host, this.#name, tag, {
-      received: (frames) => this.#onRelayFrames(frames),
-      getPingMessage: () => this.#sweepRequest(),
+      onFrames: (frames) => this.#onRelayFrames(frames),
+      getPingMessage: () => this.#drawSweepFrame(),
       onPong: (pingedAtMs) => this.#runner.dispatch({ kind: 'pong', pingedAtMs }),
       onLost: () => {
         this.#runner.dispatch({ kind: 'relayLost' })
@@ -128,7 +137,7 @@ export class Subscription {
       codec: this.#codec,
       dropped: this.#host.report.dropped,
       closed: this.#closing.signal,
-      edgeTime: async () => {
+      waitForEdgeTime: async () => {
         await this.#relay.waitForEdgeTime()
         return this.#gossip.edgeTime(nowMs())
       },
@@ -167,7 +176,7 @@ export class Subscription {
     }
   }
 
-  #forEachInbox(action: (inbox: Inbox) => void): void {
+  #forEachInbox(action: (inbox: TopicInbox) => void): void {
     for (const handle of [...this.#resource.handles]) {
       action(this.#getInbox(handle))
     }
@@ -180,7 +189,7 @@ export class Subscription {
    * subscriber adds one to its ping at random, so that about `TOPIC_SWEEPERS` of them do so in each
    * round of pings. A lone subscriber sends none, because there is nobody to remove.
    */
-  #sweepRequest(): Uint8Array | undefined {
+  #drawSweepFrame(): Uint8Array | undefined {
     const isOurTurn = this.#topicSize > 1 && Math.random() * this.#topicSize < TOPIC_SWEEPERS
     return isOurTurn ? encodeFrames([{ kind: 'sweep' }]) : undefined
   }
@@ -217,10 +226,9 @@ export class Subscription {
   }
 
   #onWelcome(edgeKey: Uint8Array): void {
-    this.#codec.trust(edgeKey)
+    this.#codec.setEdgeKey(edgeKey)
 
-    // We tell the subscribers the id of our last message, so that they notice if the switch lost
-    // it.
+    // The subscribers at the new edge may lack our last message, so we tell them its id.
     if (this.#hasSwitchedEdge) {
       this.#hasSwitchedEdge = false
       void this.#publisher.announceLastMessage()
@@ -242,12 +250,8 @@ export class Subscription {
 
       case 'checkCertificate':
       case 'checkMessage':
-        void this.#checks.run(() => this.#check(effect))
-        return
-
       case 'checkPermit':
-        void this.#checks.run(() => this.#checkPermit(effect))
-        return
+        return this.#checks.add(effect)
 
       case 'deliver':
         return this.#deliver(effect)
@@ -272,7 +276,7 @@ export class Subscription {
   }
 
   /** Passes a verified message to every handle, unless it is empty, blocked or from an impostor. */
-  #deliver(effect: Extract<GossipEffect, { kind: 'deliver' }>): void {
+  #deliver(effect: DeliverEffect): void {
     const { value, certificate, message } = effect
     if (value === NO_VALUE || this.#host.peers.isBlocked(certificate.peer)) {
       return
@@ -289,33 +293,5 @@ export class Subscription {
     traceReceived(this.#host, message, via)
 
     this.#forEachInbox((inbox) => inbox.deliver(value, { from, sentAt, via }))
-  }
-
-  /** Verifies a linked peer's proof that the edge lets it read the topic. */
-  async #checkPermit(check: PermitCheck): Promise<void> {
-    const holder = { peer: check.peer, connectionId: check.from }
-    const isValid = await this.#codec.checkPermit(holder, check.permit)
-    this.#runner.dispatch({ kind: 'permitChecked', check, isValid })
-  }
-
-  /** Verifies a certificate or a message, and gives the machine the verdict. */
-  async #check(check: Check): Promise<void> {
-    if (check.kind === 'checkMessage' && this.#gossip.hasSeen(check.message.id)) {
-      return this.#runner.dispatch({ kind: 'checked', check, verdict: 'duplicate' })
-    }
-
-    const result = await this.#verify(check)
-    this.#runner.dispatch({ kind: 'checked', check, ...result })
-  }
-
-  async #verify(check: Check): Promise<CheckResult> {
-    try {
-      return check.kind === 'checkCertificate'
-        ? await this.#codec.checkCertificate(check.certificate)
-        : await this.#codec.checkMessage(check.certificate, check.message)
-    } catch (error) {
-      this.#host.report.failure('verifying a message')(error)
-      return { verdict: 'unacceptable' }
-    }
   }
 }

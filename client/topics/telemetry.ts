@@ -11,7 +11,7 @@ type GetNeighbours = () => readonly Endpoint[]
 
 /** Lists the links of all of a client's open topics whenever the client makes a report. */
 class TopicLinkReports {
-  readonly openTopics = new Set<GetNeighbours>()
+  readonly #openTopics = new Set<GetNeighbours>()
   readonly #host: FeatureHost
 
   constructor(host: FeatureHost) {
@@ -19,9 +19,14 @@ class TopicLinkReports {
     extendCore(host, { topicLinks: () => this.#listLinks() })
   }
 
+  addTopic(getNeighbours: GetNeighbours, closed: AbortSignal): void {
+    this.#openTopics.add(getNeighbours)
+    closed.addEventListener('abort', () => this.#openTopics.delete(getNeighbours))
+  }
+
   #listLinks() {
     const links = getLinks(this.#host)
-    const neighbours = [...this.openTopics].flatMap((getNeighbours) => getNeighbours())
+    const neighbours = [...this.#openTopics].flatMap((getNeighbours) => getNeighbours())
 
     return neighbours
       .map((neighbour) => links.find(neighbour))
@@ -42,9 +47,7 @@ export function reportLinks(
   getNeighbours: GetNeighbours,
   closed: AbortSignal,
 ): void {
-  const { openTopics } = getLinkReports(host)
-  openTopics.add(getNeighbours)
-  closed.addEventListener('abort', () => openTopics.delete(getNeighbours))
+  getLinkReports(host).addTopic(getNeighbours, closed)
 }
 
 /** Records a span that lasts until our own message has been sent, or has failed. */

@@ -31,7 +31,7 @@ import { CRASH_CHECK_MS, TOPIC_LIMITS } from '../../protocol/topics/relay/limits
 import { Relay } from '../../protocol/topics/relay/machine.ts'
 import type { StoredTree, Tally } from '../../protocol/topics/relay/tree.ts'
 import type {
-  Attachment,
+  RelayAttachment,
   NewSubscriber,
   RelayCall,
   RelayEffect,
@@ -60,7 +60,7 @@ const TOPIC_SILENCE_MS = 3 * TOPIC_PING_MS + 5_000
 /** A busy object looks for such subscribers at most this often. */
 const SWEEP_INTERVAL_MS = 5_000
 
-interface Settings extends PassSecrets, SocketSettings, MetricsEnv {
+interface TopicRelayEnv extends PassSecrets, SocketSettings, MetricsEnv {
   readonly TOPIC_RELAYS: DurableObjectNamespace
 }
 
@@ -79,9 +79,9 @@ function mayPublish(lease: Lease | undefined): boolean {
   return (deniedRights & DENIED.send) === 0
 }
 
-export class TopicRelay extends SocketObject<Settings> {
+export class TopicRelay extends SocketObject<TopicRelayEnv> {
   protected readonly className = 'TopicRelay'
-  protected readonly sockets: LeasedSockets<Attachment>
+  protected readonly sockets: LeasedSockets<RelayAttachment>
   readonly #topic: TopicAddress
   readonly #machine: Relay<WebSocket>
   readonly #signatures: TopicSignatures
@@ -97,7 +97,7 @@ export class TopicRelay extends SocketObject<Settings> {
   readonly #frameQueue = new SerialQueue()
   readonly #timer = new WakeTimer(() => this.#dispatch({ kind: 'wake' }))
 
-  constructor(ctx: DurableObjectState, env: Settings) {
+  constructor(ctx: DurableObjectState, env: TopicRelayEnv) {
     super(ctx, env)
     const { topic, node } = parseRelayObjectName(ctx.id.name ?? '')
     this.#alarm = new Alarm(ctx, { mayBePending: ctx.getWebSockets().length > 0 })
@@ -141,8 +141,8 @@ export class TopicRelay extends SocketObject<Settings> {
 
   /** Responds with 307 if the new subscriber should connect to another relay object. */
   protected async accept(upgrade: Upgrade): Promise<AcceptResult> {
-    const { headers, caller, lease, socket } = upgrade
-    const keys = await this.#loadKeys()
+    const { headers, caller } = upgrade
+    const { edgeKey } = await this.#loadKeys()
     const header = headers.get(RELAY_HEADER.subscriber) ?? ''
     const joining = JSON.parse(decodeURIComponent(header)) as NewSubscriber
 
@@ -167,6 +167,13 @@ export class TopicRelay extends SocketObject<Settings> {
       return BUSY
     }
 
+    this.#addSubscriber(upgrade, joining, edgeKey.publicKey, nowMs)
+    return undefined
+  }
+
+  /** Accepts the socket, and sends its first frame, the *welcome*, before the machine sends any. */
+  #addSubscriber(upgrade: Upgrade, joining: NewSubscriber, edgePublicKey: Uint8Array, nowMs: number): void {
+    const { caller, lease, socket } = upgrade
     const { peer, connectionId, region, pass } = joining
     const subscriber: Subscriber = {
       peer,
@@ -182,15 +189,13 @@ export class TopicRelay extends SocketObject<Settings> {
     this.sockets.add(upgrade, { subscriber }, { leaseId: `${node}:${connectionId}` })
 
     // An edge without tokens endorses nobody, which it signals with an empty key.
-    const edgeKey = lease === undefined ? new Uint8Array() : keys.edgeKey.publicKey
+    const edgeKey = lease === undefined ? new Uint8Array() : edgePublicKey
     sendTo(socket, encodeFrames([{ kind: 'welcome', nowMs, node, edgeKey, pass }]))
 
     // A parent that redirects a subscriber to us also tells us the size of the rest of the tree.
     const subscribersOutsideSubtree = joining.redirect?.outside
     this.#dispatch({ kind: 'join', socket, subscriber, outside: subscribersOutsideSubtree })
     void this.#sendPermit(socket)
-
-    return undefined
   }
 
   /** Called by other objects of this topic. */
@@ -259,7 +264,7 @@ export class TopicRelay extends SocketObject<Settings> {
 
       const lease = this.sockets.leaseOf(socket)
       const maySend = mayPublish(lease)
-      const effects = this.#dispatchAndGetEffects({ kind: 'frame', socket, frame, maySend })
+      const effects = this.#dispatch({ kind: 'frame', socket, frame, maySend })
 
       for (const effect of effects) {
         if (effect.kind === 'verifyMessage') {
@@ -273,15 +278,11 @@ export class TopicRelay extends SocketObject<Settings> {
 
   // ---- running the machine ----------------------------------------------------------------------
 
-  #dispatch(input: RelayInput<WebSocket>): void {
-    this.#dispatchAndGetEffects(input)
-  }
-
   /**
    * Passes an input to the machine, and performs all its effects except verifications. Only frames
    * cause those, and `#handleFrames` takes them from the result, because it must await each one.
    */
-  #dispatchAndGetEffects(input: RelayInput<WebSocket>): readonly RelayEffect<WebSocket>[] {
+  #dispatch(input: RelayInput<WebSocket>): readonly RelayEffect<WebSocket>[] {
     const nowMs = Date.now()
     const effects = this.#machine.receive(input, nowMs)
     for (const effect of effects) {

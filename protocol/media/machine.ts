@@ -40,7 +40,7 @@ export type CallInput<Outgoing> =
   | { readonly kind: 'linkRestored' }
 
 /** An asynchronous change to the connection. */
-export type Operation<Outgoing> =
+export type CallOperation<Outgoing> =
   | { readonly kind: 'updateTracks'; readonly outgoing: Outgoing }
   /** `mayFail` means that the candidate may belong to an offer that we have ignored. */
   | { readonly kind: 'addCandidate'; readonly candidate: object; readonly mayFail: boolean }
@@ -57,7 +57,7 @@ export interface RemoteDescription {
 }
 
 export type CallEffect<Outgoing> =
-  | { readonly kind: 'start'; readonly operation: Operation<Outgoing> }
+  | { readonly kind: 'start'; readonly operation: CallOperation<Outgoing> }
   /** Create an offer and send it. The browser orders this among the operations by itself. */
   | { readonly kind: 'offer' }
   | { readonly kind: 'resendOffer' }
@@ -69,7 +69,7 @@ type Task<Outgoing> =
   | Extract<CallInput<Outgoing>, { kind: 'signal' | 'streamsChanged' }>
   | { readonly kind: 'reconnectUnlessConnected' }
 
-export interface CallOptions {
+export interface CallMachineOptions {
   /** Higher than the number of every earlier call of this endpoint. */
   readonly number: number
   /** True on exactly one side. */
@@ -86,7 +86,7 @@ export class CallMachine<Outgoing> {
   /** True if the other side's latest description was an offer that we ignored. */
   #hasIgnoredOffer = false
 
-  constructor({ number, isPolite }: CallOptions) {
+  constructor({ number, isPolite }: CallMachineOptions) {
     this.#ourCallNumber = number
     this.#isPolite = isPolite
   }
@@ -179,7 +179,7 @@ export class CallMachine<Outgoing> {
   }
 
   /** Works through the tasks until one of them needs an operation. */
-  #takeOperation(connection: ConnectionSnapshot | undefined): Operation<Outgoing> | undefined {
+  #takeOperation(connection: ConnectionSnapshot | undefined): CallOperation<Outgoing> | undefined {
     while (this.#state === 'idle') {
       const task = this.#tasks.shift()
       if (task === undefined) {
@@ -200,7 +200,7 @@ export class CallMachine<Outgoing> {
   #chooseOperation(
     task: Task<Outgoing>,
     connection: ConnectionSnapshot,
-  ): Operation<Outgoing> | undefined {
+  ): CallOperation<Outgoing> | undefined {
     switch (task.kind) {
       case 'streamsChanged':
         return { kind: 'updateTracks', outgoing: task.outgoing }
@@ -223,7 +223,7 @@ export class CallMachine<Outgoing> {
   #chooseOperationForSignal(
     signal: Signal,
     connection: ConnectionSnapshot,
-  ): Operation<Outgoing> | undefined {
+  ): CallOperation<Outgoing> | undefined {
     const { description, candidate, needsIceRestart, streams: theirStreams = [] } = signal
 
     if (needsIceRestart && !this.#isPolite) {

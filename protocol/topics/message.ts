@@ -12,7 +12,7 @@ import * as t from '../core/base/codec.ts'
 import { fromHex, toHex } from '../core/base/encoding.ts'
 import { PRIORITIES, type Priority } from '../core/base/priority-queue.ts'
 import { SIZES } from '../core/crypto/suite.ts'
-import { PEER_ID_BYTES } from '../core/identity/peer-id.ts'
+import { PEER_ID_BYTES, type PeerId } from '../core/identity/peer-id.ts'
 import { peerIdCodec } from '../core/identity/peer-id-codec.ts'
 import { BODY_BYTES_MAX } from './limits.ts'
 
@@ -66,7 +66,7 @@ const NO_ID = '00'.repeat(TOPIC_MESSAGE_ID_BYTES)
 /** The fields are only a claim until the certificate has been verified. */
 export interface Certificate {
   readonly id: string
-  readonly peer: t.Infer<typeof peerIdCodec>
+  readonly peer: PeerId
   readonly expiresAtMs: number
   readonly bytes: Uint8Array
 }
@@ -139,7 +139,7 @@ export function parseMessage(bytes: Uint8Array): TopicMessage {
   const { flags } = header
   return {
     id,
-    certificateId: certificateIdOf(id),
+    certificateId: extractCertificateId(id),
     priority: PRIORITIES[flags & PRIORITY_MASK] as Priority,
     isReliable: (flags & FLAG.unreliable) === 0,
     isCompressed: (flags & FLAG.compressed) !== 0,
@@ -194,7 +194,7 @@ export function readPreviousId({ bytes }: TopicMessage): string | undefined {
   return previousId.some((byte) => byte !== 0) ? toHex(previousId) : undefined
 }
 
-export function certificateIdOf(messageId: string): string {
+export function extractCertificateId(messageId: string): string {
   return messageId.slice(0, CERTIFICATE_ID_LENGTH)
 }
 

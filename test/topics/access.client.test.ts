@@ -31,13 +31,13 @@ async function attacker(name: string, access: Access) {
   const frames: TopicFrame[] = []
   const state = { losses: 0 }
   const relay = new RelaySocket(host, name, '', {
-    received: (got) => frames.push(...got),
+    onFrames: (got) => frames.push(...got),
     onLost: () => state.losses++,
     onEnd: () => {},
   })
 
   onTestFinished(() => relay.close())
-  relay.socket.start()
+  relay.start()
   await expect.poll(() => frames[0]?.kind).toBe('welcome')
   const codec = new TopicCodec(host, name, PUBLIC, undefined)
   const signed = await codec.sign(encodeCbor(['spam'], 'message'), {
@@ -75,7 +75,7 @@ it('rejects an unauthorized certificate, both at the relay and at subscribers, e
     { kind: 'message', message },
   ])
   await expect.poll(() => frames.at(-1)?.kind).toBe('wantCertificate')
-  codec.trust((frames[0] as Extract<TopicFrame, { kind: 'welcome' }>).edgeKey)
+  codec.setEdgeKey((frames[0] as Extract<TopicFrame, { kind: 'welcome' }>).edgeKey)
   expect(await codec.checkCertificate(certificate)).toEqual({ verdict: 'unacceptable' })
 })
 
@@ -132,14 +132,14 @@ it('refuses a tag that would redirect a subscription from an allowed topic to a 
     'chat',
     '/acme',
     {
-      received: ([frame]) => seen.push(`${frame?.kind}`),
+      onFrames: ([frame]) => seen.push(`${frame?.kind}`),
       onLost: () => {},
       onEnd: () => seen.push('refused'),
     },
   )
 
   onTestFinished(() => relay.close())
-  relay.socket.start()
+  relay.start()
   await expect.poll(() => seen[0]).toBeDefined()
   expect(seen).toEqual(['refused'])
 })

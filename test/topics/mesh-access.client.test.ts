@@ -120,7 +120,7 @@ async function eavesdropper(topic: string, options: NodeOptions = SHORT_TOKENS) 
   })
 
   const relay = new RelaySocket(host, topic, '', {
-    received(frames) {
+    onFrames(frames) {
       for (const frame of frames) {
         neighbours.onRelayFrame(frame)
         permits = frame.kind === 'permit' ? [frame] : permits
@@ -129,7 +129,7 @@ async function eavesdropper(topic: string, options: NodeOptions = SHORT_TOKENS) 
     onLost: () => {},
     onEnd: () => {},
   })
-  relay.socket.start()
+  relay.start()
 
   return {
     relay,

@@ -28,7 +28,7 @@ async function publisherOf() {
     name: TOPIC.name,
     codec,
     closed: closing.signal,
-    edgeTime: async () => clock.edgeMs,
+    waitForEdgeTime: async () => clock.edgeMs,
     compressFromBytes: () => Number.POSITIVE_INFINITY,
     dispatch: (input) => input.kind === 'publish' && published.push(input),
     trace: () => {},
@@ -91,12 +91,12 @@ it('stops trusting the endorsements of an edge key that has been replaced', asyn
   const oldKey = await suite.ed25519.signingKey(new Uint8Array(32).fill(1))
   const newKey = await suite.ed25519.signingKey(new Uint8Array(32).fill(2))
 
-  codec.trust(oldKey.publicKey)
+  codec.setEdgeKey(oldKey.publicKey)
   const { certificate } = await sendAndConfirm('Before')
   const endorsed = await new TopicSignatures(suite, TOPIC).endorse(certificate, oldKey, '{}')
   expect(await codec.checkCertificate(endorsed)).toEqual({ verdict: 'valid' })
 
-  codec.trust(newKey.publicKey)
+  codec.setEdgeKey(newKey.publicKey)
   expect(await codec.checkCertificate(endorsed)).toEqual({ verdict: 'unacceptable' })
   expect((await sendAndConfirm('After')).certificate.id).not.toBe(certificate.id)
 })

@@ -36,7 +36,7 @@ export const PUBLIC: TopicCipher = {
 export async function topicCipher(
   subtle: Subtle,
   { hash, aead }: Pick<Suite, 'hash' | 'aead'>,
-  { network, name, password }: Readonly<Record<'network' | 'name' | 'password', string>>,
+  { network, name, password }: { network: string; name: string; password: string },
 ): Promise<TopicCipher> {
   const salt = utf8(`waypost/1 topic password${JSON.stringify([network, name])}`)
   const root = await passphraseKey(subtle, password, salt)
@@ -47,12 +47,12 @@ export async function topicCipher(
 
   return {
     tag: toBase64url(tagBytes),
-    seal: (header, body) => key.seal(nonceOf(header), header, body),
-    open: (header, sealed) => key.open(nonceOf(header), header, sealed),
+    seal: (header, body) => key.seal(extractNonce(header), header, body),
+    open: (header, sealed) => key.open(extractNonce(header), header, sealed),
   }
 }
 
 /** A header begins with the message's id, which serves as the nonce. */
-function nonceOf(header: Uint8Array) {
+function extractNonce(header: Uint8Array) {
   return header.slice(0, TOPIC_MESSAGE_ID_BYTES)
 }

@@ -27,7 +27,7 @@ const WAITING_MS_MAX = REPLAY_MS
 const REQUEST_AGAIN_MS = 5_000
 
 /** A message that has not been verified yet. */
-export interface Arrival {
+export interface UnverifiedMessage {
   readonly from: string
   readonly message: TopicMessage
   /** True if the relay might not distribute the message, so that we should forward it. */
@@ -35,7 +35,7 @@ export interface Arrival {
 }
 
 interface WaitingMessages {
-  readonly arrivals: Arrival[]
+  readonly arrivals: UnverifiedMessage[]
   readonly sinceMs: number
   /**
    * Set once we expect the certificate from the relay: we have asked for it, or it has arrived and
@@ -112,7 +112,7 @@ export class Certificates {
   }
 
   /** Has the message verified, either now or as soon as its certificate is known. */
-  verifyWhenPossible(arrival: Arrival, nowMs: number): void {
+  verifyWhenPossible(arrival: UnverifiedMessage, nowMs: number): void {
     const { from, message } = arrival
     const { certificateId } = message
     const certificate = this.#verified.get(certificateId)
@@ -176,7 +176,7 @@ export class Certificates {
   }
 
   /** Removes and returns a certificate's waiting messages, and refunds their sources. */
-  #release(certificateId: string): readonly Arrival[] {
+  #release(certificateId: string): readonly UnverifiedMessage[] {
     const { arrivals = [] } = this.#waiting.get(certificateId) ?? {}
     this.#waiting.delete(certificateId)
 

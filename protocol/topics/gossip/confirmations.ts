@@ -8,9 +8,15 @@
 
 import { NEVER } from '../../core/base/units.ts'
 import { idFrames } from '../frames.ts'
-import type { OutboxPorts } from './outbox.ts'
+import type { GossipSettings } from './limits.ts'
+import type { Neighbour } from './neighbour.ts'
+import type { Emit } from './types.ts'
 
-type Ports = Pick<OutboxPorts, 'settings' | 'neighbours' | 'emit'>
+interface Ports {
+  readonly settings: GossipSettings
+  readonly neighbours: ReadonlyMap<string, Neighbour>
+  readonly emit: Emit
+}
 
 export class Confirmations {
   #wakeAtMs = NEVER

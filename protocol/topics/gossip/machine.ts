@@ -4,7 +4,7 @@
 //
 // The *relay* is the Durable Object that distributes the topic, and *neighbours* are the
 // subscribers to which we have direct links. A message is verified with its publisher's
-// certificate, which travels separately. The host does the cryptography: we emit a `Check`, and it
+// certificate, which travels separately. The host does the cryptography: we emit a check, and it
 // answers with `checked`.
 //
 // This file routes each input to the part that handles it, and handles the relay's frames itself.

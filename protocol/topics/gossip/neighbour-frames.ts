@@ -12,7 +12,7 @@
 import { equalBytes } from '../../core/base/bytes.ts'
 import { idFrames, type TopicFrame } from '../frames.ts'
 import { messageCost, rateFor } from '../limits.ts'
-import type { Certificate } from '../message.ts'
+import type { Certificate, TopicMessage } from '../message.ts'
 import type { Certificates } from './certificates.ts'
 import type { Confirmations } from './confirmations.ts'
 import type { TopicClock } from './edge-clock.ts'
@@ -173,8 +173,8 @@ export class NeighbourFrames {
   ): void {
     const { id } = message
 
-    // We do not verify a message that we already have. Without this check, a neighbour could answer
-    // our request with a forgery under the same id, and be rated as having delivered it.
+    // We never verify a second copy of a message, so we compare it with ours. Otherwise a neighbour
+    // could answer our request with a forgery under the same id, and be rated as having delivered.
     if (this.#differsFromOurCopy(message)) {
       return
     }
@@ -202,7 +202,7 @@ export class NeighbourFrames {
     this.#ports.certificates.verifyWhenPossible({ from, message, isFlooded }, nowMs)
   }
 
-  #differsFromOurCopy(message: MessageFrame['message']): boolean {
+  #differsFromOurCopy(message: TopicMessage): boolean {
     const ourCopy = this.#ports.store.getCached(message.id)
     if (ourCopy === undefined) {
       return false

@@ -36,7 +36,7 @@ import { UnreliablePacer } from './unreliable-pacer.ts'
  */
 const RESEND_WINDOW_MS = 5_000
 
-export interface OutboxPorts {
+interface OutboxPorts {
   readonly settings: GossipSettings
   readonly neighbours: ReadonlyMap<string, Neighbour>
   readonly emit: Emit

@@ -11,7 +11,7 @@
 import { BoundedMap } from '../../core/base/bounded-map.ts'
 import {
   type Certificate,
-  certificateIdOf,
+  extractCertificateId,
   readOriginalId,
   readPreviousId,
   type TopicMessage,
@@ -45,7 +45,7 @@ export class References {
   }
 
   /** Records a message with a new id. It is a duplicate if we may have had it under another id. */
-  checkDuplicate({ peer }: Certificate, message: TopicMessage, nowMs: number): 'new' | 'duplicate' {
+  recordAndClassify({ peer }: Certificate, message: TopicMessage, nowMs: number): 'new' | 'duplicate' {
     const originalId = readOriginalId(message)
 
     // A redated copy came first. This is either the original, or yet another copy.
@@ -61,7 +61,7 @@ export class References {
     this.#redatedIds.set(`${peer} ${originalId}`, true)
 
     // This copy fills the gap that the original left, provided that both have the same publisher.
-    const originalPublisher = certificates.get(certificateIdOf(originalId))?.peer
+    const originalPublisher = certificates.get(extractCertificateId(originalId))?.peer
     if (originalPublisher === peer) {
       continuity.markFound(originalId)
     }
@@ -80,7 +80,7 @@ export class References {
   }
 
   /** Starts to wait for the predecessor, unless we have seen it or a redated copy of it. */
-  checkPredecessor({ peer }: Certificate, message: TopicMessage, nowMs: number): void {
+  expectUnseenPredecessor({ peer }: Certificate, message: TopicMessage, nowMs: number): void {
     const { clock, store, continuity } = this.#ports
     const id = readPreviousId(message)
 

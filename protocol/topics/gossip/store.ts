@@ -10,7 +10,7 @@
 // way, a clock that jumps ahead and is then corrected cannot cause a second delivery.
 
 import { BoundedMap } from '../../core/base/bounded-map.ts'
-import { certificateIdOf, messageTimeMs, type TopicMessage } from '../message.ts'
+import { extractCertificateId, messageTimeMs, type TopicMessage } from '../message.ts'
 import { AGE_MAX_MS, AHEAD_MAX_MS } from './limits.ts'
 
 /** Maximum number of recent message ids that are announced to a new neighbour. */
@@ -60,14 +60,14 @@ export class MessageStore {
     }
 
     const highWaterMs =
-      this.#highWaterMsByCertificate.get(certificateIdOf(id)) ?? this.#sharedHighWaterMs
+      this.#highWaterMsByCertificate.get(extractCertificateId(id)) ?? this.#sharedHighWaterMs
     return highWaterMs !== undefined && messageTimeMs(id, highWaterMs) <= highWaterMs
   }
 
   /** Returns true only if we know for certain that we have seen the message. */
   hasSeen(id: string): boolean {
     // A certificate's mark is the timestamp of a message that we have seen.
-    const highWaterMs = this.#highWaterMsByCertificate.get(certificateIdOf(id))
+    const highWaterMs = this.#highWaterMsByCertificate.get(extractCertificateId(id))
     const isAtMark = highWaterMs !== undefined && messageTimeMs(id, highWaterMs) === highWaterMs
     return this.#seenIds.has(id) || isAtMark
   }
@@ -128,7 +128,7 @@ export class MessageStore {
     this.#seenIds.delete(id)
     this.#uncache(id)
 
-    const certificateId = certificateIdOf(id)
+    const certificateId = extractCertificateId(id)
     const previousMs = this.#highWaterMsByCertificate.get(certificateId) ?? timeMs
     this.#highWaterMsByCertificate.set(certificateId, Math.max(timeMs, previousMs))
   }

@@ -32,7 +32,7 @@ export interface MessageCheck {
   readonly isFlooded: boolean
 }
 
-export type Check = CertificateCheck | MessageCheck
+export type SignatureCheck = CertificateCheck | MessageCheck
 
 /** Asks the host to verify that the edge has issued this permit to the client that has shown it. */
 export interface PermitCheck {
@@ -79,12 +79,12 @@ export type GossipInput =
   /** The application has stopped waiting for this message to be sent. */
   | { readonly kind: 'cancel'; readonly id: string }
   /**
-   * The result of a `Check`. The host must dispatch results in the order in which the checks were
+   * The result of a `SignatureCheck`. The host must dispatch results in the order in which the checks were
    * requested. `value` is the decoded message, which the machine passes on in the `deliver` effect.
    */
   | {
       readonly kind: 'checked'
-      readonly check: Check
+      readonly check: SignatureCheck
       readonly verdict: Verdict
       readonly value?: unknown
     }
@@ -94,31 +94,39 @@ export type GossipInput =
 /** A neighbour has `delivered` a message that we requested, left it `undelivered`, or forged it. */
 export type Conduct = 'delivered' | 'undelivered' | 'forged'
 
-export type GossipEffect =
-  | Check
-  | PermitCheck
-  | { readonly kind: 'send'; readonly to: string; readonly frames: readonly TopicFrame[] }
-  /** Pass a verified message to the application. */
-  | {
-      readonly kind: 'deliver'
-      readonly value: unknown
-      readonly certificate: Certificate
-      readonly message: TopicMessage
-      readonly from: string
-    }
-  /** We may have missed some messages. */
-  | { readonly kind: 'missed' }
+/** Asks the host to pass a verified message to the application. */
+export interface DeliverEffect {
+  readonly kind: 'deliver'
+  readonly value: unknown
+  readonly certificate: Certificate
+  readonly message: TopicMessage
+  readonly from: string
+}
+
+/** The relay refused our message for good. A `stale` refusal leads to `signAgain` instead. */
+export interface PublishRefusal {
+  readonly kind: 'refused'
+  readonly id: string
+  readonly reason: Exclude<RefusalReason, 'stale'>
+  readonly retryAfterMs: number
+}
+
+/** What has become of a message that we have published. */
+export type PublishOutcome =
   /** The relay accepted our message. */
   | { readonly kind: 'accepted'; readonly id: string }
   /** Another peer has confirmed our message. `count` peers have done so by now. */
   | { readonly kind: 'confirmed'; readonly id: string; readonly count: number }
-  /** The relay refused our message for good. A `stale` refusal leads to `signAgain` instead. */
-  | {
-      readonly kind: 'refused'
-      readonly id: string
-      readonly reason: Exclude<RefusalReason, 'stale'>
-      readonly retryAfterMs: number
-    }
+  | PublishRefusal
+
+export type GossipEffect =
+  | SignatureCheck
+  | PermitCheck
+  | { readonly kind: 'send'; readonly to: string; readonly frames: readonly TopicFrame[] }
+  | DeliverEffect
+  /** We may have missed some messages. */
+  | { readonly kind: 'missed' }
+  | PublishOutcome
   /**
    * The relay does not accept our message's timestamp. The host should sign it with a new one, and
    * publish it again.

@@ -1,6 +1,6 @@
-// When a topic is at its rate limit, the edge refuses unreliable messages first, but a refused
-// message still costs it a billed request. The outbox (outbox.ts) therefore passes our unreliable
-// messages through this pacer, which slows them down after a refusal.
+// When a topic is at its rate limit, its relay (a Durable Object) refuses unreliable messages
+// first, but each refusal still costs a billed request. The outbox (outbox.ts) therefore passes our
+// unreliable messages through this pacer, which slows them down after a refusal.
 //
 // Each refusal halves our rate, which then grows back. A faster publisher is refused more often, so
 // all publishers tend towards the same rate. Only the newest message waits for its turn, so that
@@ -12,17 +12,22 @@ import { messageCost, PUBLISH_RATE } from '../limits.ts'
 import type { TopicMessage } from '../message.ts'
 
 /**
- * The square root of the rate grows by this much per second. Linear growth would make a large
- * audience overshoot the limit, and with exponential growth a slow publisher would never catch up.
+ * The rate recovers quadratically: its square root grows by this much per second. Linear growth
+ * would make a large audience overshoot the limit, and with exponential growth a slow publisher
+ * would never catch up.
  */
 const ROOT_GROWTH_PER_SECOND = 0.05
 /** However busy the topic is, we send a message at least this often. */
 const PAUSE_MAX_MS = 10_000
+const PER_SECOND_MIN = 1_000 / PAUSE_MAX_MS
 
 export class UnreliablePacer {
   /** The rate that the last refusal left us with. Undefined until there has been one. */
   #reduced: { readonly perSecond: number; readonly atMs: number } | undefined
-  /** Only these messages can reduce the rate again. Earlier ones say nothing about the new rate. */
+  /**
+   * The ids sent since the rate was last reduced, up to one burst of them. Only their refusal
+   * reduces the rate again, because earlier messages say nothing about the new rate.
+   */
   readonly #sentAtThisRate = new BoundedMap<string, true>(PUBLISH_RATE.burst)
   #pausedUntilMs = 0
   #waiting: TopicMessage | undefined
@@ -61,7 +66,7 @@ export class UnreliablePacer {
       return
     }
 
-    const perSecond = Math.max(this.#perSecond(nowMs) / 2, 1_000 / PAUSE_MAX_MS)
+    const perSecond = Math.max(this.#perSecond(nowMs) / 2, PER_SECOND_MIN)
     this.#reduced = { perSecond, atMs: nowMs }
     this.#sentAtThisRate.clear()
   }

@@ -123,10 +123,10 @@ export class Verdicts {
     continuity.markFound(id)
 
     // The id is new, but a publisher that had to sign a message again has sent it under two ids.
-    const isNewContent = this.#references.checkDuplicate(certificate, message, nowMs) === 'new'
+    const isNewContent = this.#references.recordAndClassify(certificate, message, nowMs) === 'new'
 
     // A message names the one before it, which lets us notice a gap.
-    this.#references.checkPredecessor(certificate, message, nowMs)
+    this.#references.expectUnseenPredecessor(certificate, message, nowMs)
 
     // An unacceptable message is authentic, but fails another check, such as the application's
     // schema. We have recorded it above like any other, so that it is not reported as missing.

@@ -31,14 +31,15 @@ import { CertificateCache } from './certificate-cache.ts'
 import { CrashDetector } from './crash-detector.ts'
 import type { RelaySettings } from './limits.ts'
 import { OutgoingCalls } from './outgoing-calls.ts'
-import { type Applicant, Placement } from './placement.ts'
+import { type PlacementRequest, Placement } from './placement.ts'
 import { type LogSnapshot, ReplayLog } from './replay-log.ts'
 import { SavedLog } from './saved-log.ts'
 import { SubscriberFrames } from './subscriber-frames.ts'
 import { Subscribers } from './subscribers.ts'
 import { type StoredTree, type Tally, Tree } from './tree.ts'
+import { TreeRow } from './tree-row.ts'
 import type {
-  Attachment,
+  RelayAttachment,
   CachedCertificate,
   Origin,
   QueuedMessage,
@@ -58,12 +59,13 @@ export interface RelayOptions<Socket> {
   /** Returns the number of bytes in a socket's send buffer. */
   readonly unreadBytes: (socket: Socket) => number
   /** The sockets and the stored row that survived hibernation. */
-  readonly attachments?: Iterable<readonly [Socket, Attachment]>
+  readonly attachments?: Iterable<readonly [Socket, RelayAttachment]>
   readonly stored?: StoredTree | undefined
 }
 
 export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<Socket>> {
   readonly tree: Tree
+  readonly #treeRow: TreeRow
   readonly #placement: Placement<Socket>
   readonly #subscribers: Subscribers<Socket>
   readonly #subscriberFrames: SubscriberFrames<Socket>
@@ -104,6 +106,7 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
     }
 
     this.tree = new Tree(node, this.subscribers.size, settings.TOPIC_SOCKETS_MAX, stored)
+    this.#treeRow = new TreeRow(stored)
     this.#calls = new OutgoingCalls({
       tree: this.tree,
       log: this.#log,
@@ -126,10 +129,7 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
       certificates: this.#certificates,
       log: this.#log,
       savedLog: this.#savedLog,
-      emit: (effect) => {
-        this.#isVerifying ||= effect.kind === 'verifyMessage'
-        this.#effects.push(effect)
-      },
+      emit,
     })
 
     this.#crashDetector = new CrashDetector({
@@ -167,7 +167,6 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
 
   receive(input: RelayInput<Socket>, nowMs: number): readonly RelayEffect<Socket>[] {
     const wasEmpty = this.tree.isEmpty
-    this.#isVerifying = false
 
     // Only the first input after a start can reveal a crash. A crash closes all sockets, so if that
     // input is the closing of a socket, the object was only hibernating.
@@ -195,6 +194,7 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
 
     const effects = this.#effects
     this.#effects = []
+    this.#isVerifying = effects.some(({ kind }) => kind === 'verifyMessage')
 
     return effects
   }
@@ -230,8 +230,8 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
    * Places a new subscriber. Returns undefined if it may join here, and otherwise the node that now
    * expects it. Dispatch `wake` after a redirect, so that the other node is told.
    */
-  placeSubscriber(applicant: Applicant, nowMs: number): Redirect | undefined {
-    return this.#placement.place(applicant, nowMs)
+  placeSubscriber(request: PlacementRequest, nowMs: number): Redirect | undefined {
+    return this.#placement.place(request, nowMs)
   }
 
   #onJoin({ socket, subscriber, outside }: JoinInput<Socket>): void {
@@ -259,7 +259,7 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
     }
   }
 
-  #onLeave(socket: Socket, attachment: Attachment | undefined, nowMs: number): void {
+  #onLeave(socket: Socket, attachment: RelayAttachment | undefined, nowMs: number): void {
     // If the close event woke the object, the constructor did not see this socket.
     const wasWokenByClose = attachment !== undefined && !this.subscribers.has(socket)
     if (wasWokenByClose) {
@@ -401,14 +401,15 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
     })
 
     // The row comes first among the effects, so that it is stored before anything is sent.
-    const store = this.tree.updateRow({ isActive: this.#crashDetector.isActive })
-    if (store !== undefined) {
-      this.#effects.unshift(store)
+    const row = this.tree.toRow({ isActive: this.#crashDetector.isActive })
+    const saveTree = this.#treeRow.update(row)
+    if (saveTree !== undefined) {
+      this.#effects.unshift(saveTree)
     }
   }
 
   /** Recovers the log and certificates from a closed socket, and has them saved on another one. */
-  #rescueAttachment(socket: Socket, attachment: Attachment, nowMs: number): void {
+  #rescueAttachment(socket: Socket, attachment: RelayAttachment, nowMs: number): void {
     this.#savedLog.restore(socket, attachment)
     this.#savedLog.onSubscriberLeft(attachment.subscriber)
 

@@ -170,7 +170,7 @@ export class OutgoingCalls {
     // The receiver needs the certificates for the messages in both the log and the batch.
     const messagesInLog = isNewChild ? this.#log.since(0, nowMs) : []
     const certificates = new Set([
-      ...this.#cachedCertificatesOf(messagesInLog),
+      ...this.#findCachedCertificates(messagesInLog),
       ...batch.map(({ cached }) => cached.certificate),
     ])
 
@@ -199,7 +199,7 @@ export class OutgoingCalls {
   }
 
   /** Returns the certificates that verify these messages, except those that have left the cache. */
-  #cachedCertificatesOf(messages: readonly TopicMessage[]): Certificate[] {
+  #findCachedCertificates(messages: readonly TopicMessage[]): Certificate[] {
     return messages
       .map(({ certificateId }) => this.#certificates.get(certificateId)?.certificate)
       .filter((certificate) => certificate !== undefined)

@@ -2,17 +2,34 @@
 // Objects (tree.ts), each of which is named by its *node*. The Worker offers the subscriber to one
 // of them, which either keeps it or redirects it to another.
 //
-// The root can have one child for each region, whose node is the name of that region.
+// The root can have one child for each region, whose node is the name of that region. Any full
+// object gets *numbered* children, such as `weur.1` and `weur.2` below `weur`.
 
-import type { Region } from '../../core/edge/regions.ts'
+import { milesBetween, type Region } from '../../core/edge/regions.ts'
 import { ROOT } from '../address.ts'
 import { SMALL_TOPIC_BELOW } from '../limits.ts'
 import type { RelaySettings } from './limits.ts'
 import type { Subscribers } from './subscribers.ts'
 import type { Tree } from './tree.ts'
-import type { NewSubscriber, Redirect } from './types.ts'
+import type { Redirect } from './types.ts'
 
-export type Applicant = Pick<NewSubscriber, 'region' | 'redirect'>
+/** Maximum number of numbered children per object, which can make only six concurrent calls. */
+const NUMBERED_CHILDREN_MAX = 6
+/** Maximum number of regions per topic, counting the one that the root serves itself. */
+const REGIONS_MAX = 6
+/**
+ * A parent stops redirecting subscribers to a child once this fraction of the child's capacity is
+ * used. The headroom is needed because the parent's count may be out of date.
+ */
+const CHILD_FILL = 0.8
+
+/** What the placement of a new subscriber depends on. */
+export interface PlacementRequest {
+  /** The subscriber's region, or an empty string if it is unknown. */
+  readonly region: Region | ''
+  /** The redirect that has led the subscriber to this object, if there was one. */
+  readonly redirect?: Redirect | undefined
+}
 
 interface Ports<Socket> {
   readonly tree: Tree
@@ -32,7 +49,7 @@ export class Placement<Socket> {
   }
 
   /** Returns undefined if the subscriber may join here, and otherwise the node that expects it. */
-  place({ region, redirect: previousRedirect }: Applicant, nowMs: number): Redirect | undefined {
+  place({ region, redirect: previousRedirect }: PlacementRequest, nowMs: number): Redirect | undefined {
     const { tree, onNewChild } = this.#ports
 
     // Without a redirect, a subscriber reaches a child only because the Worker has cached its node.
@@ -47,7 +64,7 @@ export class Placement<Socket> {
       return undefined
     }
 
-    if (tree.isChildEmpty(node)) {
+    if (tree.childSize(node) === 0) {
       onNewChild(node)
     }
 
@@ -59,14 +76,14 @@ export class Placement<Socket> {
   }
 
   /** Returns the child that takes a subscriber from this region, or undefined if we keep it. */
-  #chooseChild(region: Applicant['region']): string | undefined {
+  #chooseChild(region: Region | ''): string | undefined {
     const isRegionKnown = region !== ''
     const regionalChild = isRegionKnown ? this.#chooseRegionalChild(region) : undefined
     if (regionalChild !== undefined) {
       return regionalChild
     }
 
-    return this.#isFull ? this.#ports.tree.childWithCapacity() : undefined
+    return this.#isFull ? this.#chooseNumberedChild() : undefined
   }
 
   get #isFull(): boolean {
@@ -85,20 +102,62 @@ export class Placement<Socket> {
       return undefined
     }
 
-    // The root runs near its first subscriber, so it serves that subscriber's region itself. An
-    // unknown region is an empty string.
-    const [firstSubscriber] = subscribers.all.values()
-    const regionSizeWithApplicant = subscribers.countInRegion(region) + 1
-    const node = tree.regionFor(region, {
-      rootRegion: firstSubscriber?.region || undefined,
-      deservesObject: this.#isFull || regionSizeWithApplicant >= settings.TOPIC_REGION_MIN,
-    })
-
-    const isNewRegionalChild = node === region && !tree.regions.includes(region)
-    if (isNewRegionalChild) {
-      onNewRegion(region)
+    if (tree.hasChild(region)) {
+      return region
     }
 
-    return node
+    // The root runs near its first subscriber, so it serves that subscriber's region itself.
+    const [firstSubscriber] = subscribers.all.values()
+    const rootRegion = firstSubscriber?.region || undefined
+    const regionSizeWithApplicant = subscribers.countInRegion(region) + 1
+    const deservesObject = this.#isFull || regionSizeWithApplicant >= settings.TOPIC_REGION_MIN
+    if (region === rootRegion || !deservesObject) {
+      return undefined
+    }
+
+    const childRegions = tree.regions as readonly Region[]
+    const regionCountWithRoot = childRegions.length + 1
+    if (regionCountWithRoot < REGIONS_MAX) {
+      onNewRegion(region)
+      return region
+    }
+
+    // The topic has all the regions that it may have, so the subscriber joins the nearest one.
+    const candidates = rootRegion === undefined ? childRegions : [rootRegion, ...childRegions]
+    const [nearest] = candidates.toSorted(
+      (a, b) => milesBetween(region, a) - milesBetween(region, b),
+    )
+    return nearest === rootRegion ? undefined : nearest
   }
+
+  /**
+   * Returns the first child whose subtree has spare capacity. Each level is filled before the next,
+   * so the tree stays flat.
+   */
+  #chooseNumberedChild(): string {
+    const { tree, settings } = this.#ports
+    const names = Array.from({ length: NUMBERED_CHILDREN_MAX }, (_, i) => `${tree.node}.${i + 1}`)
+
+    // Prefer existing children, because a new one cannot replay what a subscriber missed while
+    // reconnecting.
+    const existing = names.filter((name) => tree.hasChild(name))
+    const unused = names.filter((name) => !tree.hasChild(name))
+    const candidates = [...existing, ...unused]
+
+    const subscribersPerObject = Math.floor(settings.TOPIC_SOCKETS_MAX * CHILD_FILL)
+
+    // We allow the children another level of descendants only if all are full at the current depth.
+    for (let levels = 1; ; levels++) {
+      const capacity = countObjectsInFullTree(levels) * subscribersPerObject
+      const child = candidates.find((name) => tree.childSize(name) < capacity)
+      if (child !== undefined) {
+        return child
+      }
+    }
+  }
+}
+
+/** Counts the objects in a tree of this depth whose parents all have the most children. */
+function countObjectsInFullTree(levels: number): number {
+  return levels === 1 ? 1 : 1 + NUMBERED_CHILDREN_MAX * countObjectsInFullTree(levels - 1)
 }

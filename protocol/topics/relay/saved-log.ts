@@ -10,7 +10,7 @@
 import type { Certificate } from '../message.ts'
 import type { CertificateCache } from './certificate-cache.ts'
 import type { ReplayLog } from './replay-log.ts'
-import type { Attachment, LogBackup, RelayEffect, Subscriber } from './types.ts'
+import type { RelayAttachment, LogBackup, RelayEffect, Subscriber } from './types.ts'
 
 /**
  * How much of the replay log survives hibernation. A socket's attachment holds 16 KiB, and the
@@ -48,7 +48,7 @@ export class SavedLog<Socket> {
   }
 
   /** Recovers what was saved with a socket. The socket may have closed in the meantime. */
-  restore(socket: Socket, { subscriber, logBackup }: Attachment): void {
+  restore(socket: Socket, { subscriber, logBackup }: RelayAttachment): void {
     if (subscriber.certificate !== undefined) {
       this.#certificates.restore(subscriber.certificate)
     }

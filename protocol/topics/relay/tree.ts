@@ -1,6 +1,6 @@
 // One Durable Object can serve only so many sockets, so a large topic is distributed by a tree of
 // them, called *relay objects*. This is one object's view of that tree: its parent and children,
-// how many subscribers are behind each, and where a new subscriber or a message goes next.
+// how many subscribers are behind each, and where a message goes next.
 //
 // Each object has a name, its *node*. The root can have children that are named after regions, and
 // any object can have numbered children, such as `weur.1` and `weur.2` below the region `weur`.
@@ -9,23 +9,14 @@
 // *tallies*. Messages travel along the tree too, but also go directly from region to region,
 // because a detour through the root could cross an ocean twice.
 
-import { isRegion, milesBetween, type Region } from '../../core/edge/regions.ts'
+import { isRegion } from '../../core/edge/regions.ts'
 import { parentNode, ROOT } from '../address.ts'
 
-/** Maximum number of numbered children per object, which can make only six concurrent calls. */
-const NUMBERED_CHILDREN_MAX = 6
-/** Maximum number of regions per topic, counting the one that the root serves itself. */
-const REGIONS_MAX = 6
 /**
  * An object reports its subscriber count when the count has changed by more than this fraction.
  * Calls that carry messages always include the exact count.
  */
 const COUNT_DRIFT = 0.1
-/**
- * A parent stops redirecting subscribers to a child once this fraction of the child's capacity is
- * used. The headroom is needed because the parent's count may be out of date.
- */
-const CHILD_FILL = 0.8
 /**
  * A parent takes over a child's subscribers if the subscribers of both objects would fill at most
  * this fraction of its capacity.
@@ -70,19 +61,6 @@ export interface StoredTree {
   readonly isActive: boolean
 }
 
-/** Writes the object's row to storage, or deletes it if `stored` is undefined. */
-export interface StoreEffect {
-  readonly kind: 'saveTree'
-  readonly stored: StoredTree | undefined
-}
-
-interface RegionDemand {
-  /** The region that the root serves itself, if it is known. */
-  readonly rootRegion: Region | undefined
-  /** True if the new subscriber's region has enough subscribers for an object of its own. */
-  readonly deservesObject: boolean
-}
-
 interface ChildState {
   /** The subscribers and the objects in the subtree of this child. */
   size: number
@@ -97,11 +75,6 @@ interface ChildState {
  */
 export function hasDrifted(count: number, before: number | undefined): boolean {
   return before === undefined || Math.abs(count - before) > before * COUNT_DRIFT
-}
-
-/** Counts the objects in a tree of this depth whose parents all have the most children. */
-function countObjectsInFullTree(levels: number): number {
-  return levels === 1 ? 1 : 1 + NUMBERED_CHILDREN_MAX * countObjectsInFullTree(levels - 1)
 }
 
 export class Tree {
@@ -121,14 +94,12 @@ export class Tree {
   #sizeSentToParent: number | undefined
   /** When our count is next sent to the parent, even if it has not changed. */
   #repeatAtMs = 0
-  #stored: StoredTree | undefined
 
   constructor(node: string, localSize: number, socketsMax: number, stored?: StoredTree) {
     this.node = node
     this.#localSize = localSize
     this.#socketsMax = socketsMax
     this.#parent = parentNode(node)
-    this.#stored = stored
     this.#outsideSize = stored?.outside ?? 0
     this.#otherRegions = stored?.regions ?? []
 
@@ -184,8 +155,12 @@ export class Tree {
   }
 
   /** The number of subscribers in the subtree of a child. */
-  #childSize(node: string): number {
+  childSize(node: string): number {
     return this.#children.get(node)?.size ?? 0
+  }
+
+  hasChild(node: string): boolean {
+    return this.#children.has(node)
   }
 
   #isParentOf(node: string): boolean {
@@ -245,7 +220,7 @@ export class Tree {
     if (this.#isParentOf(node)) {
       this.#topicSizeAtLastTally.set(node, topicSize)
 
-      const sizeOutsideChild = topicSize - this.#childSize(node)
+      const sizeOutsideChild = topicSize - this.childSize(node)
       return { size: sizeOutsideChild, objects, regions }
     }
 
@@ -285,57 +260,7 @@ export class Tree {
     }
   }
 
-  // ---- placing subscribers ----------------------------------------------------------------------
-
-  /**
-   * Only the root calls this. It returns the regional node for a new subscriber, or undefined if
-   * the subscriber stays in the root's own subtree.
-   */
-  regionFor(region: Region, { rootRegion, deservesObject }: RegionDemand): string | undefined {
-    if (this.#children.has(region)) {
-      return region
-    }
-
-    if (region === rootRegion || !deservesObject) {
-      return undefined
-    }
-
-    const regions = this.regions as readonly Region[]
-    const regionCount = regions.length + 1 // The root serves one region itself.
-    if (regionCount < REGIONS_MAX) {
-      return region
-    }
-
-    // The topic has all the regions that it may have, so the subscriber joins the nearest one.
-    const candidates = rootRegion === undefined ? regions : [rootRegion, ...regions]
-    const [nearest] = candidates.toSorted(
-      (a, b) => milesBetween(region, a) - milesBetween(region, b),
-    )
-    return nearest === rootRegion ? undefined : nearest
-  }
-
-  /**
-   * Returns the first child whose subtree has spare capacity. Each level is filled before the next,
-   * so the tree stays flat.
-   */
-  childWithCapacity(): string {
-    const names = Array.from({ length: NUMBERED_CHILDREN_MAX }, (_, i) => `${this.node}.${i + 1}`)
-
-    // Prefer existing children, because a new one cannot replay what a subscriber missed while
-    // reconnecting.
-    const existing = names.filter((name) => this.#children.has(name))
-    const unused = names.filter((name) => !this.#children.has(name))
-    const candidates = [...existing, ...unused]
-
-    // We allow the children another level of descendants only if all are full at the current depth.
-    for (let levels = 1; ; levels++) {
-      const capacity = countObjectsInFullTree(levels) * Math.floor(this.#socketsMax * CHILD_FILL)
-      const child = candidates.find((name) => this.#childSize(name) < capacity)
-      if (child !== undefined) {
-        return child
-      }
-    }
-  }
+  // ---- moving subscribers -----------------------------------------------------------------------
 
   /**
    * Returns a child whose subscribers would fit into this object. Every object costs one request
@@ -353,10 +278,6 @@ export class Tree {
     return undefined
   }
 
-  isChildEmpty(node: string): boolean {
-    return this.#childSize(node) === 0
-  }
-
   /**
    * Counts a subscriber that we are redirecting to a child, so that messages are forwarded there
    * immediately.
@@ -372,50 +293,17 @@ export class Tree {
 
   // ---- storage ----------------------------------------------------------------------------------
 
-  /** Returns the effect that brings the stored row up to date, unless it is so already. */
-  updateRow({ isActive }: Pick<StoredTree, 'isActive'>): StoreEffect | undefined {
-    const oldRow = this.#stored
-
+  /** Returns what the object needs after hibernation, or undefined if it needs nothing. */
+  toRow({ isActive }: { readonly isActive: boolean }): StoredTree | undefined {
     // A root without children, or a leaf that is idle, has nothing to remember.
     const needsRow = this.#children.size > 0 || (this.#parent !== undefined && isActive)
     if (!needsRow) {
-      return this.#deleteRow()
-    }
-
-    const hasChanged =
-      oldRow === undefined || oldRow.isActive !== isActive || this.#differsFrom(oldRow)
-    if (!hasChanged) {
       return undefined
     }
 
     const children = [...this.#children].map(
       ([node, { size, objects }]) => [node, size, objects] as const,
     )
-    this.#stored = { children, outside: this.#outsideSize, regions: this.#otherRegions, isActive }
-    return { kind: 'saveTree', stored: this.#stored }
-  }
-
-  #deleteRow(): StoreEffect | undefined {
-    if (this.#stored === undefined) {
-      return undefined
-    }
-
-    this.#stored = undefined
-    return { kind: 'saveTree', stored: undefined }
-  }
-
-  /** True if the children or regions have changed, or a count has drifted from the stored one. */
-  #differsFrom({ children, outside, regions }: StoredTree): boolean {
-    const hasChildChanged = ([node, storedSize]: StoredTree['children'][number]) => {
-      const child = this.#children.get(node)
-      return child === undefined || hasDrifted(child.size, storedSize)
-    }
-
-    return (
-      children.length !== this.#children.size ||
-      children.some(hasChildChanged) ||
-      hasDrifted(this.#outsideSize, outside) ||
-      regions.join() !== this.#otherRegions.join()
-    )
+    return { children, outside: this.#outsideSize, regions: this.#otherRegions, isActive }
   }
 }

@@ -10,7 +10,8 @@ import type { RefusalCode } from '../../core/wire/frame-registry.ts'
 import type { TopicFrame } from '../frames.ts'
 import type { Certificate, TopicMessage } from '../message.ts'
 import type { LogSnapshot } from './replay-log.ts'
-import type { StoreEffect, Tally } from './tree.ts'
+import type { Tally } from './tree.ts'
+import type { SaveTreeEffect } from './tree-row.ts'
 
 /** A subscriber that the Worker has admitted. */
 export interface NewSubscriber {
@@ -42,7 +43,11 @@ export interface Redirect {
 }
 
 /** What a relay object knows about one of its subscribers. */
-export interface Subscriber extends Pick<NewSubscriber, 'peer' | 'connectionId' | 'region'> {
+export interface Subscriber {
+  readonly peer: string
+  readonly connectionId: string
+  /** An empty string if it is unknown. */
+  readonly region: Region | ''
   /** A keyed hash of the subscriber's IP address, or its peer id if per-address limits are off. */
   readonly address: string
   readonly joinedAtMs: number
@@ -59,12 +64,12 @@ export interface Subscriber extends Pick<NewSubscriber, 'peer' | 'connectionId' 
 export interface LogBackup {
   /** The newest messages. */
   readonly log: LogSnapshot
-  /** As many as fit of their certificates, except those that connected subscribers keep. */
+  /** The certificates of publishers that are no longer connected, as far as they fit. */
   readonly certificates: readonly Certificate[]
 }
 
 /** What is saved with a socket. */
-export interface Attachment {
+export interface RelayAttachment {
   readonly subscriber: Subscriber
   /** This belongs to the whole object, and only one of its sockets carries it. */
   readonly logBackup?: LogBackup
@@ -142,7 +147,7 @@ export type RelayInput<Socket> =
       readonly outside?: number | undefined
     }
   /** A socket has closed. The attachment is needed if this event woke the object. */
-  | { readonly kind: 'leave'; readonly socket: Socket; readonly attachment?: Attachment }
+  | { readonly kind: 'leave'; readonly socket: Socket; readonly attachment?: RelayAttachment }
   /** A frame from a subscriber. `maySend` is false if its access is read-only. */
   | {
       readonly kind: 'frame'
@@ -189,6 +194,6 @@ export type RelayEffect<Socket> =
   /** Call another object, and dispatch `reply` with the result. */
   | { readonly kind: 'call'; readonly to: string; readonly call: RelayCall }
   /** Replace what is saved with this socket. */
-  | { readonly kind: 'saveAttachment'; readonly socket: Socket; readonly attachment: Attachment }
-  | StoreEffect
+  | { readonly kind: 'saveAttachment'; readonly socket: Socket; readonly attachment: RelayAttachment }
+  | SaveTreeEffect
   | { readonly kind: 'close'; readonly socket: Socket; readonly code: RefusalCode }

@@ -13,7 +13,7 @@ import {
 import { Relay } from '../../../protocol/topics/relay/machine.ts'
 import type { StoredTree, Tally } from '../../../protocol/topics/relay/tree.ts'
 import type {
-  Attachment,
+  RelayAttachment,
   Redirect,
   RelayEffect,
   RelayInput,
@@ -122,7 +122,7 @@ export class RelayObject {
   readonly #tree: RelayTree
   readonly #node: string
   readonly #alarm: WheelAlarm
-  readonly #attachments = new WeakMap<RelayClient, Attachment>()
+  readonly #attachments = new WeakMap<RelayClient, RelayAttachment>()
   /** When the last write was sent. Later writes must not overtake it. */
   #writtenAtMs = 0
   #calls = 0
@@ -200,7 +200,7 @@ export class RelayObject {
   #start(clients: readonly RelayClient[]): Relay<RelayClient> {
     const { settings } = this.#tree
     const attachments = clients.map(
-      (client) => [client, this.#attachments.get(client) as Attachment] as const,
+      (client) => [client, this.#attachments.get(client) as RelayAttachment] as const,
     )
 
     return new Relay({
