@@ -13,8 +13,8 @@ import {
   type CallEffect,
   type CallInput,
   CallMachine,
-  type ConnectionSnapshot,
   type CallOperation,
+  type ConnectionSnapshot,
 } from '../../protocol/media/machine.ts'
 import type { ListedStream, Signal, SignalContent } from '../../protocol/media/signals.ts'
 import type { Endpoint, FeatureHost, MediaBlockedReason, RoomAccess, To } from '../core/index.ts'

@@ -41,7 +41,8 @@ export function open(waypost: Waypost): void {
     return
   }
 
-  // The `connections` feature slows down bulk transfers, such as files, so they do not delay a call.
+  // The `connections` feature slows down bulk transfers, so that they do not delay a
+  // call.
   enableConnections(waypost)
 
   getRooms(host).onMembersChange(() => calls?.updateCalls())

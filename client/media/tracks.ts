@@ -25,7 +25,10 @@ export class OutgoingTracks {
   }
 
   /** Removes what is no longer shared, and then adds what is new. */
-  async update(connection: RTCPeerConnection, { streams, receiverCount }: OutgoingStreams): Promise<void> {
+  async update(
+    connection: RTCPeerConnection,
+    { streams, receiverCount }: OutgoingStreams,
+  ): Promise<void> {
     for (const [stream, senders] of this.#senders) {
       const isShared = streams.includes(stream)
       const wantedTracks = isShared ? stream.getTracks() : []

@@ -3,7 +3,11 @@
 // an input. Checks run one at a time, so that messages stay in order.
 
 import { SerialQueue } from '../../protocol/core/base/promises.ts'
-import type { GossipInput, PermitCheck, SignatureCheck } from '../../protocol/topics/gossip/types.ts'
+import type {
+  GossipInput,
+  PermitCheck,
+  SignatureCheck,
+} from '../../protocol/topics/gossip/types.ts'
 import type { CheckResult, TopicCodec } from './codec.ts'
 
 interface CheckPorts {

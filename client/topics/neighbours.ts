@@ -14,7 +14,7 @@ import { decodeFrames, encodeFrames, type TopicFrame } from '../../protocol/topi
 import type { Conduct, GossipInput } from '../../protocol/topics/gossip/types.ts'
 import { joinOverlay, type Overlay } from '../connections/index.ts'
 import type { Endpoint, FeatureHost, Waypost } from '../core/index.ts'
-import { GroupAssignment, type AssignedGroups } from './group-assignment.ts'
+import { type AssignedGroups, GroupAssignment } from './group-assignment.ts'
 
 export interface NeighbourPorts {
   readonly waypost: Waypost

@@ -13,7 +13,11 @@ import { PRIORITIES } from '../../protocol/core/base/priority-queue.ts'
 import { SerialQueue, sleep } from '../../protocol/core/base/promises.ts'
 import { RateLimiter } from '../../protocol/core/base/rate-limiter.ts'
 import { DEFAULT_TIMEOUT_MS } from '../../protocol/core/base/timeouts.ts'
-import type { GossipInput, PublishOutcome, PublishRefusal } from '../../protocol/topics/gossip/types.ts'
+import type {
+  GossipInput,
+  PublishOutcome,
+  PublishRefusal,
+} from '../../protocol/topics/gossip/types.ts'
 import {
   INFLATED_BYTES_MAX,
   messageCost,
@@ -314,23 +318,20 @@ export class Publisher {
 }
 
 function checkSendOptions(options: TopicSendOptions): void {
-    checkOptions('send', options, ['timeoutMs', 'signal', 'priority', 'reliable', 'confirmations'])
-    checkChoice('send: priority', options.priority ?? 'normal', PRIORITIES)
+  checkOptions('send', options, ['timeoutMs', 'signal', 'priority', 'reliable', 'confirmations'])
+  checkChoice('send: priority', options.priority ?? 'normal', PRIORITIES)
 
-    const { confirmations = 0 } = options
-    if (!Number.isInteger(confirmations) || confirmations < 0 || confirmations > DEGREE_MAX) {
-      throw new RangeError(`send: confirmations must be a whole number from 0 to ${DEGREE_MAX}`)
-    }
+  const { confirmations = 0 } = options
+  if (!Number.isInteger(confirmations) || confirmations < 0 || confirmations > DEGREE_MAX) {
+    throw new RangeError(`send: confirmations must be a whole number from 0 to ${DEGREE_MAX}`)
+  }
 
-    if (confirmations > 0 && options.reliable === false) {
-      throw new TypeError('send: an unreliable message cannot have confirmations')
-    }
+  if (confirmations > 0 && options.reliable === false) {
+    throw new TypeError('send: an unreliable message cannot have confirmations')
+  }
 }
 
-function refusalError(
-  { reason, retryAfterMs }: PublishRefusal,
-  topic: string,
-): WaypostError {
+function refusalError({ reason, retryAfterMs }: PublishRefusal, topic: string): WaypostError {
   if (reason === 'rate-limited') {
     return new WaypostError(reason, `send: the topic '${topic}' is at its rate limit`, {
       retryAfterMs,

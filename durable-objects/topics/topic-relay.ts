@@ -31,8 +31,8 @@ import { CRASH_CHECK_MS, TOPIC_LIMITS } from '../../protocol/topics/relay/limits
 import { Relay } from '../../protocol/topics/relay/machine.ts'
 import type { StoredTree, Tally } from '../../protocol/topics/relay/tree.ts'
 import type {
-  RelayAttachment,
   NewSubscriber,
+  RelayAttachment,
   RelayCall,
   RelayEffect,
   RelayInput,
@@ -172,7 +172,12 @@ export class TopicRelay extends SocketObject<TopicRelayEnv> {
   }
 
   /** Accepts the socket, and sends its first frame, the *welcome*, before the machine sends any. */
-  #addSubscriber(upgrade: Upgrade, joining: NewSubscriber, edgePublicKey: Uint8Array, nowMs: number): void {
+  #addSubscriber(
+    upgrade: Upgrade,
+    joining: NewSubscriber,
+    edgePublicKey: Uint8Array,
+    nowMs: number,
+  ): void {
     const { caller, lease, socket } = upgrade
     const { peer, connectionId, region, pass } = joining
     const subscriber: Subscriber = {

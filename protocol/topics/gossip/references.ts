@@ -45,7 +45,11 @@ export class References {
   }
 
   /** Records a message with a new id. It is a duplicate if we may have had it under another id. */
-  recordAndClassify({ peer }: Certificate, message: TopicMessage, nowMs: number): 'new' | 'duplicate' {
+  recordAndClassify(
+    { peer }: Certificate,
+    message: TopicMessage,
+    nowMs: number,
+  ): 'new' | 'duplicate' {
     const originalId = readOriginalId(message)
 
     // A redated copy came first. This is either the original, or yet another copy.

@@ -79,8 +79,9 @@ export type GossipInput =
   /** The application has stopped waiting for this message to be sent. */
   | { readonly kind: 'cancel'; readonly id: string }
   /**
-   * The result of a `SignatureCheck`. The host must dispatch results in the order in which the checks were
-   * requested. `value` is the decoded message, which the machine passes on in the `deliver` effect.
+   * The result of a `SignatureCheck`. The host must dispatch results in the order in which the
+   * checks were requested. `value` is the decoded message, which the machine passes on in the
+   * `deliver` effect.
    */
   | {
       readonly kind: 'checked'

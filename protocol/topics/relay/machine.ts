@@ -31,7 +31,7 @@ import { CertificateCache } from './certificate-cache.ts'
 import { CrashDetector } from './crash-detector.ts'
 import type { RelaySettings } from './limits.ts'
 import { OutgoingCalls } from './outgoing-calls.ts'
-import { type PlacementRequest, Placement } from './placement.ts'
+import { Placement, type PlacementRequest } from './placement.ts'
 import { type LogSnapshot, ReplayLog } from './replay-log.ts'
 import { SavedLog } from './saved-log.ts'
 import { SubscriberFrames } from './subscriber-frames.ts'
@@ -39,11 +39,11 @@ import { Subscribers } from './subscribers.ts'
 import { type StoredTree, type Tally, Tree } from './tree.ts'
 import { TreeRow } from './tree-row.ts'
 import type {
-  RelayAttachment,
   CachedCertificate,
   Origin,
   QueuedMessage,
   Redirect,
+  RelayAttachment,
   RelayCall,
   RelayEffect,
   RelayInput,

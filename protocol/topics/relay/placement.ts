@@ -49,7 +49,10 @@ export class Placement<Socket> {
   }
 
   /** Returns undefined if the subscriber may join here, and otherwise the node that expects it. */
-  place({ region, redirect: previousRedirect }: PlacementRequest, nowMs: number): Redirect | undefined {
+  place(
+    { region, redirect: previousRedirect }: PlacementRequest,
+    nowMs: number,
+  ): Redirect | undefined {
     const { tree, onNewChild } = this.#ports
 
     // Without a redirect, a subscriber reaches a child only because the Worker has cached its node.

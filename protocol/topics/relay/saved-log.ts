@@ -10,7 +10,7 @@
 import type { Certificate } from '../message.ts'
 import type { CertificateCache } from './certificate-cache.ts'
 import type { ReplayLog } from './replay-log.ts'
-import type { RelayAttachment, LogBackup, RelayEffect, Subscriber } from './types.ts'
+import type { LogBackup, RelayAttachment, RelayEffect, Subscriber } from './types.ts'
 
 /**
  * How much of the replay log survives hibernation. A socket's attachment holds 16 KiB, and the

@@ -194,6 +194,10 @@ export type RelayEffect<Socket> =
   /** Call another object, and dispatch `reply` with the result. */
   | { readonly kind: 'call'; readonly to: string; readonly call: RelayCall }
   /** Replace what is saved with this socket. */
-  | { readonly kind: 'saveAttachment'; readonly socket: Socket; readonly attachment: RelayAttachment }
+  | {
+      readonly kind: 'saveAttachment'
+      readonly socket: Socket
+      readonly attachment: RelayAttachment
+    }
   | SaveTreeEffect
   | { readonly kind: 'close'; readonly socket: Socket; readonly code: RefusalCode }

@@ -13,8 +13,8 @@ import {
 import { Relay } from '../../../protocol/topics/relay/machine.ts'
 import type { StoredTree, Tally } from '../../../protocol/topics/relay/tree.ts'
 import type {
-  RelayAttachment,
   Redirect,
+  RelayAttachment,
   RelayEffect,
   RelayInput,
 } from '../../../protocol/topics/relay/types.ts'
