@@ -12,14 +12,14 @@ import { writeWorker } from './worker-config.ts'
 export async function buildForCloud(project: Project, site?: string): Promise<EdgeBuild> {
   const { configPath, runtimeConfig: config } = await writeWorker(
     project,
-    project.workFolder('dev'),
+    project.ensureWorkFolder('dev'),
     site,
   )
   const folder = dirname(configPath)
   const packaged = packagedBuild()
 
   // wrangler bundles a deployment with this copy of esbuild, and with the same conditions.
-  const require = createRequire(project.resolve('wrangler/package.json'))
+  const require = createRequire(project.resolveTool('wrangler/package.json'))
   const esbuild: typeof import('esbuild') = require('esbuild')
   const bundling = esbuild.build({
     entryPoints: [join(folder, config.main)],

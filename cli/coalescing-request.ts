@@ -1,4 +1,4 @@
-// A request that joins the small chunks of its body.
+// An HTTP request that merges the small chunks of its body.
 //
 // Node's streams limit the bytes that they queue, but not the chunks, and each queued chunk takes
 // hundreds of bytes of memory. A body of one-byte chunks would take a hundred times its size.

@@ -244,8 +244,8 @@ export const COMMANDS: Readonly<Record<string, Command>> = {
   wrangler: {
     summary: "Run Cloudflare's wrangler, also if your app does not have it installed",
     async run(_, args) {
-      const { wrangler } = await import('./wrangler.ts')
-      process.exitCode = wrangler(new Project('.'), args, 'inherit').status ?? 1
+      const { runWrangler } = await import('./wrangler.ts')
+      process.exitCode = runWrangler(new Project('.'), args, 'inherit').status ?? 1
     },
   },
 }

@@ -45,7 +45,7 @@ export async function deploy(
     throw new CommandError('--turn needs an account of your own.', 'Leave out --temporary.')
   }
 
-  if (project.hasWorker) {
+  if (project.hasOwnWorker) {
     await deployOwnWorker(project, prebuiltFolder, options)
   } else {
     await deployGeneratedWorker(project, prebuiltFolder, options)
@@ -60,7 +60,7 @@ async function deployOwnWorker(
   await prepareOwnAssets(project, prebuiltFolder)
 
   const target = await readTarget(project, options, {
-    configPath: project.wranglerConfig,
+    configPath: project.wranglerConfigPath,
     configFlags: [],
     nameFlags: [],
     assetFlags: prebuiltFolder === undefined ? [] : ['--assets', prebuiltFolder],
@@ -76,7 +76,7 @@ async function deployOwnWorker(
 /** Builds the site of an application's own Worker if necessary, and adds the dashboard to it. */
 async function prepareOwnAssets(project: Project, prebuiltFolder: string | undefined) {
   if (prebuiltFolder !== undefined) {
-    await addDashboardToOwnWorker(project, project.site(prebuiltFolder))
+    await addDashboardToOwnWorker(project, project.requireSiteFolder(prebuiltFolder))
   } else if (project.hasWorkerPlugin) {
     // A build with Cloudflare's plugin takes the dashboard as an input, so we add that first.
     await addDashboardToOwnWorker(project)
@@ -94,8 +94,8 @@ async function deployGeneratedWorker(
   options: DeployOptions,
 ): Promise<void> {
   const site =
-    prebuiltFolder === undefined ? await project.buildSite() : project.site(prebuiltFolder)
-  const workFolder = project.workFolder('deploy')
+    prebuiltFolder === undefined ? await project.buildSite() : project.requireSiteFolder(prebuiltFolder)
+  const workFolder = project.ensureWorkFolder('deploy')
   const { name, configPath } = await writeWorker(project, workFolder, site)
 
   const target = await readTarget(project, options, {

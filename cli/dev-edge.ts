@@ -2,7 +2,7 @@
 // bare workerd if the project has nothing but the edge, and otherwise in wrangler.
 
 import { mkdirSync } from 'node:fs'
-import { dirname, join } from 'node:path'
+import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Controls } from '../protocol/testing/controls.ts'
 import { buildForCloud } from './cloud-build.ts'
@@ -41,19 +41,19 @@ export async function startEdge(
 
   // Bare workerd starts much faster than wrangler, but our launcher knows only the edge's bindings.
   // A wrangler configuration may add others, or even a Worker of the application's own.
-  const hasWranglerConfig = project.wranglerConfig !== undefined
+  const hasWranglerConfig = project.wranglerConfigPath !== undefined
   if (!hasWranglerConfig && !project.hasSiteOrFunctions(site)) {
     return startInWorkerd(project, port)
   }
 
-  const workerFlags = project.hasWorker
+  const workerFlags = project.hasOwnWorker
     ? await prepareOwnWorker(project, site)
     : await prepareGeneratedWorker(project, site)
 
   return startInWrangler(project, port, workerFlags)
 }
 
-export function reportCrash(): never {
+export function throwEdgeStopped(): never {
   throw new CommandError(
     'The local edge has stopped.',
     'See its output above for the cause. Start it again with `npx waypost dev`.',
@@ -61,11 +61,11 @@ export function reportCrash(): never {
 }
 
 function startInWorkerd(project: Project, port: number): Promise<LocalEdge> {
-  const wrangler = dirname(project.resolve('wrangler/package.json'))
+  const wrangler = project.findToolPackage('wrangler')
 
   // This is where `wrangler dev --persist-to` keeps objects, so the data survives when the
   // application gains functions.
-  const stateFolder = join(project.workFolder('state'), 'v3', 'do')
+  const stateFolder = join(project.ensureWorkFolder('state'), 'v3', 'do')
   const vars = readDevVars(project.folder)
   return launchPackagedEdge({ resolveFrom: wrangler, port, stateFolder, name: project.name, vars })
 }
@@ -78,7 +78,7 @@ async function startInMiniflare(project: Project, port: number, site?: string): 
   const { controls, close } = await startMiniflareEdge({
     ...(project.hasSiteOrFunctions(site) && { build: await buildForCloud(project, site) }),
     port,
-    stateFolder: project.workFolder('state'),
+    stateFolder: project.ensureWorkFolder('state'),
     vars: { ...(vars as Record<string, string>), ...devVars },
     cloud: { evictionsPerSecond: EVICTIONS_PER_SECOND },
   })
@@ -117,9 +117,9 @@ function printMetersPeriodically(controls: Controls): () => void {
 
 /** Writes a Worker for an application that has none, and returns wrangler's flags for it. */
 async function prepareGeneratedWorker(project: Project, site: string | undefined) {
-  const { configPath } = await writeWorker(project, project.workFolder('dev'), site)
+  const { configPath } = await writeWorker(project, project.ensureWorkFolder('dev'), site)
   const secrets = join(project.folder, DEV_VARS)
-  const state = project.workFolder('state')
+  const state = project.ensureWorkFolder('state')
 
   return ['--config', configPath, '--env-file', secrets, '--persist-to', state]
 }
@@ -145,7 +145,7 @@ async function startInWrangler(
 ): Promise<LocalEdge> {
   const args = [...flags, '--port', `${port}`, '--show-interactive-dev-session=false']
   const tool = startTool(project, 'wrangler', args, EDGE_NOISE)
-  const failed = tool.ended.then(reportCrash)
+  const failed = tool.ended.then(throwEdgeStopped)
 
   for (;;) {
     // The request fails until wrangler listens.

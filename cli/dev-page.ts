@@ -14,7 +14,7 @@ import type { Project, Vite } from './project.ts'
  */
 const SECRET_FILES = [`${DEV_VARS}*`, '**/.waypost/**', '**/.wrangler/**']
 
-export interface Page {
+export interface PageServer {
   readonly url: string
   /** The URLs at which other devices can reach the page. */
   readonly networkUrls: readonly string[]
@@ -29,13 +29,13 @@ export async function servePage(
   project: Project,
   edgeUrl: string,
   { port, isShared }: { readonly port: number | undefined; readonly isShared: boolean },
-): Promise<Page> {
-  const vite = await project.vite()
+): Promise<PageServer> {
+  const vite = await project.importVite()
   const { root, server: defaults } = await vite.resolveConfig({ root: project.folder }, 'serve')
 
   // An application's own Worker does its own routing.
-  const functionsUrl = project.functions === undefined ? undefined : edgeUrl
-  const routing = project.hasWorker
+  const functionsUrl = project.functionsPath === undefined ? undefined : edgeUrl
+  const routing = project.hasOwnWorker
     ? {}
     : { appType: 'mpa', plugins: [devRoutes(root, functionsUrl)] }
   const address = port === undefined ? {} : { port, strictPort: true }
@@ -75,11 +75,11 @@ function quietLogger(vite: Vite) {
 
 function proxyRules(project: Project, edgeUrl: string) {
   const paths = ['^/edge($|[/?])']
-  if (project.hasWorker || project.functions !== undefined) {
+  if (project.hasOwnWorker || project.functionsPath !== undefined) {
     paths.push('/api/')
   }
 
-  if (project.hasWorker) {
+  if (project.hasOwnWorker) {
     paths.push('/parties/')
   }
 

@@ -1,7 +1,7 @@
 // Runs Vite's or wrangler's development server as a child process of `npx waypost dev`.
 
 import { spawn } from 'node:child_process'
-import { dirname, join } from 'node:path'
+import { join } from 'node:path'
 import { createInterface } from 'node:readline'
 import { stripVTControlCharacters } from 'node:util'
 import { say } from './output.ts'
@@ -16,7 +16,7 @@ export function startTool(
   options: readonly string[],
   hidden?: RegExp,
 ) {
-  const script = join(dirname(project.resolve(`${tool}/package.json`)), 'bin', `${tool}.js`)
+  const script = join(project.findToolPackage(tool), 'bin', `${tool}.js`)
   const child = spawn(process.execPath, [script, 'dev', ...options], {
     cwd: project.folder,
     stdio: ['inherit', hidden ? 'pipe' : 'inherit', 'pipe'],

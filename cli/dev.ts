@@ -2,7 +2,7 @@
 // three ways. `chooseMode` picks among them.
 
 import { CommandError } from './command-error.ts'
-import { reportCrash, startEdge } from './dev-edge.ts'
+import { throwEdgeStopped, startEdge } from './dev-edge.ts'
 import { servePage } from './dev-page.ts'
 import { startTool } from './dev-tool.ts'
 import { DEV_VARS, ensureDevVars } from './dev-vars.ts'
@@ -45,9 +45,9 @@ interface AppUrls {
 }
 
 export async function dev(project: Project, options: DevOptions): Promise<void> {
-  const builtSite = options.folder === undefined ? undefined : project.site(options.folder)
+  const builtSite = options.folder === undefined ? undefined : project.requireSiteFolder(options.folder)
 
-  if (options.isCloud && project.hasWorker) {
+  if (options.isCloud && project.hasOwnWorker) {
     throw new CommandError(
       '`--cloud` cannot serve a Worker of your own.',
       'Run it in an empty folder, and connect your application to the URL that it prints.',
@@ -69,7 +69,7 @@ export async function dev(project: Project, options: DevOptions): Promise<void> 
     say(`The secrets of the local edge are in ${DEV_VARS}, which .gitignore keeps out of git.`)
   }
 
-  if (project.hasWorker) {
+  if (project.hasOwnWorker) {
     await addDashboardToOwnWorker(project, builtSite)
   }
 
@@ -91,7 +91,7 @@ function chooseMode(project: Project, builtSite: string | undefined): Mode {
   }
 
   // With Cloudflare's plugin, Vite runs the Worker too.
-  if (project.hasWorker && project.hasWorkerPlugin) {
+  if (project.hasOwnWorker && project.hasWorkerPlugin) {
     return { kind: 'singleTool', tool: 'vite' }
   }
 
@@ -99,7 +99,7 @@ function chooseMode(project: Project, builtSite: string | undefined): Mode {
     return { kind: 'viteInFront' }
   }
 
-  return project.hasWorker ? { kind: 'singleTool', tool: 'wrangler' } : { kind: 'edgeServer' }
+  return project.hasOwnWorker ? { kind: 'singleTool', tool: 'wrangler' } : { kind: 'edgeServer' }
 }
 
 function usesVite(mode: Mode): boolean {
@@ -138,7 +138,7 @@ async function runViteInFront(project: Project, options: DevOptions): Promise<vo
   const viteServer = await servePage(project, origin, { port: vitePort, isShared })
   printAddresses(`${origin}/edge`, viteServer)
 
-  await Promise.race([stopped, edge.ended.then(reportCrash)])
+  await Promise.race([stopped, edge.ended.then(throwEdgeStopped)])
   await Promise.all([viteServer.close(), edge.stop()])
 }
 
@@ -156,10 +156,10 @@ async function runEdgeServer(
   }
 
   const origin = `http://localhost:${edge.port}`
-  const hasApp = project.hasWorker || project.hasSiteOrFunctions(builtSite)
+  const hasApp = project.hasOwnWorker || project.hasSiteOrFunctions(builtSite)
   printAddresses(`${origin}/edge`, hasApp ? { url: `${origin}/`, networkUrls: [] } : undefined)
 
-  await Promise.race([stopped, edge.ended.then(reportCrash)])
+  await Promise.race([stopped, edge.ended.then(throwEdgeStopped)])
   await edge.stop()
 }
 

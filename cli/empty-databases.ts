@@ -11,6 +11,7 @@ import type { ChildProcess } from 'node:child_process'
 import { globSync, readdirSync, readFileSync, readlinkSync, rmSync, statSync } from 'node:fs'
 import { basename, join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
+import { say } from './output.ts'
 
 /** A SQLite file of one page holds only the header, because every table needs a page of its own. */
 const EMPTY_DATABASE_BYTES = 4_096
@@ -18,11 +19,22 @@ const EMPTY_DATABASE_BYTES = 4_096
 const BATCH_SIZE = 500
 const PAUSE_ATTEMPTS_MAX = 200
 const BETWEEN_PAUSES_MS = 100
+const SWEEP_EVERY_MS = 30_000
 
 const fileSize = (path: string) => statSync(path, { throwIfNoEntry: false })?.size ?? 0
 /** An object's data may be only in its write-ahead log, for example after a crash. */
 const isEmpty = (path: string) =>
   fileSize(path) <= EMPTY_DATABASE_BYTES && fileSize(`${path}-wal`) === 0
+
+/** Runs until workerd has ended. A failed sweep loses nothing, so the server keeps running. */
+export async function sweepEmptyDatabases(stateFolder: string, workerd: ChildProcess): Promise<void> {
+  while (workerd.exitCode === null) {
+    await removeEmptyDatabases(stateFolder, workerd).catch((error) =>
+      say(`Could not remove empty databases: ${error}`),
+    )
+    await sleep(SWEEP_EVERY_MS, undefined, { ref: false })
+  }
+}
 
 /**
  * Removes the empty databases under `stateFolder` that the running `workerd` does not have open. It

@@ -72,7 +72,7 @@ export function init(project: Project, example: string): void {
   const packages = packagesImportedBy([...files.values()].join('\n'))
   writePackageJson(project, packages, toolsFor(files, packages))
 
-  if (!project.hasWorker) {
+  if (!project.hasOwnWorker) {
     writeWorkerConfig(project, files.get('worker.ts'))
   }
 

@@ -8,7 +8,7 @@ import { readWranglerConfig } from './wrangler-config.ts'
 
 /** `site` replaces the folder that the Worker's wrangler configuration names. */
 export async function addDashboardToOwnWorker(project: Project, site?: string): Promise<void> {
-  const config = await readWranglerConfig(project, project.wranglerConfig)
+  const config = await readWranglerConfig(project, project.wranglerConfigPath)
   const assets = config.env?.[process.env.CLOUDFLARE_ENV ?? '']?.assets ?? config.assets
 
   // Cloudflare's Vite plugin ignores the configured folder, and takes the assets from Vite.

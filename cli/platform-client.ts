@@ -67,11 +67,11 @@ export class PlatformClient {
 
     // JSON would turn an omitted argument into null.
     const givenCount = args.findLastIndex((argument) => argument !== undefined) + 1
-    return control(this.#origin, method, args.slice(0, givenCount))
+    return callPlatform(this.#origin, method, args.slice(0, givenCount))
   }
 
   #callInBackground(method: keyof Housekeeping, args: readonly unknown[]): Promise<unknown> {
-    return control(this.#origin, method, args).catch((error: Error) => {
+    return callPlatform(this.#origin, method, args).catch((error: Error) => {
       if (!this.isClosed) {
         process.emitWarning(error)
       }
@@ -80,7 +80,7 @@ export class PlatformClient {
 }
 
 /** Calls one method of the simulated platform over HTTP, and resolves to its result. */
-export async function control(
+export async function callPlatform(
   origin: URL,
   method: string,
   args: readonly unknown[],

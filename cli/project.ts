@@ -79,7 +79,7 @@ export class Project {
    * Creates a folder for Waypost's own files, which git ignores. Each command has its own folder,
    * so that commands can run at the same time.
    */
-  workFolder(name: 'dev' | 'deploy' | 'serve' | 'state'): string {
+  ensureWorkFolder(name: 'dev' | 'deploy' | 'serve' | 'state'): string {
     const path = join(this.folder, WORK_ROOT, name)
     mkdirSync(path, { recursive: true })
     writeFileSync(join(this.folder, WORK_ROOT, '.gitignore'), '*\n')
@@ -87,7 +87,7 @@ export class Project {
     return path
   }
 
-  get wranglerConfig(): string | undefined {
+  get wranglerConfigPath(): string | undefined {
     return this.#findFile(WRANGLER_CONFIGS)
   }
 
@@ -95,13 +95,13 @@ export class Project {
    * True if the application has a Worker of its own, which then mounts the edge. A wrangler
    * configuration without `main` only provides settings for the generated Worker.
    */
-  get hasWorker(): boolean {
-    const config = this.wranglerConfig
+  get hasOwnWorker(): boolean {
+    const config = this.wranglerConfigPath
     return config !== undefined && MAIN_KEY.test(readFileSync(config, 'utf8'))
   }
 
   /** The path of the file that defines the application's functions, if there is one. */
-  get functions(): string | undefined {
+  get functionsPath(): string | undefined {
     return this.#findFile(FUNCTIONS_FILES)
   }
 
@@ -137,12 +137,12 @@ export class Project {
 
   /** True if there is a built `site`, or functions. The edge then shares its Worker with them. */
   hasSiteOrFunctions(site: string | undefined): boolean {
-    return site !== undefined || this.functions !== undefined
+    return site !== undefined || this.functionsPath !== undefined
   }
 
-  async vite(): Promise<Vite> {
+  async importVite(): Promise<Vite> {
     // Up to version 6, `require` resolves to a CommonJS build, which lacks most of the API.
-    const folder = dirname(this.resolve('vite/package.json'))
+    const folder = this.findToolPackage('vite')
     return import(pathToFileURL(join(folder, 'dist', 'node', 'index.js')).href)
   }
 
@@ -152,7 +152,7 @@ export class Project {
       return undefined
     }
 
-    const { build, createBuilder } = await this.vite()
+    const { build, createBuilder } = await this.importVite()
     const options = { root: this.folder, logLevel: 'warn' }
     const building = createBuilder
       ? createBuilder(options, null).then((builder) => builder.buildApp())
@@ -167,20 +167,20 @@ export class Project {
 
   /** Returns the folder into which Vite builds the site. */
   async builtFolder(command: 'build' | 'serve'): Promise<string> {
-    const vite = await this.vite()
+    const vite = await this.importVite()
     const { build } = await vite.resolveConfig({ root: this.folder }, command)
     return resolve(this.folder, build.outDir)
   }
 
   /** Returns the folder whose files Vite serves as they are, and copies into the built site. */
   async publicFolder(): Promise<string | undefined> {
-    const vite = await this.vite()
+    const vite = await this.importVite()
     const { publicDir } = await vite.resolveConfig({ root: this.folder }, 'build')
     return publicDir || undefined
   }
 
-  /** Returns the path of a folder that the developer has built. */
-  site(name: string): string {
+  /** Returns the path of a site that the developer has built. Throws if it cannot be published. */
+  requireSiteFolder(name: string): string {
     const path = resolve(this.folder, name)
     const isFolder = statSync(path, { throwIfNoEntry: false })?.isDirectory()
     if (!isFolder || readdirSync(path).length === 0) {
@@ -203,19 +203,24 @@ export class Project {
   }
 
   /** True if the application has installed this package. */
-  has(tool: string): boolean {
+  hasInstalled(tool: string): boolean {
     const folders = createRequire(join(this.folder, 'package.json')).resolve.paths(tool) ?? []
     return folders.some((folder) => existsSync(join(folder, tool, 'package.json')))
   }
 
   /**
    * Returns the path of a tool's module. The application's own version of the tool is used if it
-   * has one.
+   * has one. Otherwise, the first call downloads the tested version.
    */
-  resolve(name: string): string {
+  resolveTool(name: string): string {
     const [tool = name] = name.split('/')
-    const folder = this.has(tool) ? this.folder : toolFolder(tool)
+    const folder = this.hasInstalled(tool) ? this.folder : toolFolder(tool)
     return createRequire(join(folder, 'package.json')).resolve(name)
+  }
+
+  /** Returns the folder of a tool's package, in the version that `resolveTool` chooses. */
+  findToolPackage(tool: string): string {
+    return dirname(this.resolveTool(`${tool}/package.json`))
   }
 
   #findFile(names: readonly string[]): string | undefined {

@@ -1,33 +1,26 @@
-// Builds the configuration with which `npx waypost serve` starts workerd. Settings come from the
-// application's wrangler configuration, then from settings.env, and then from the environment.
+// Writes the Worker that `npx waypost serve` runs, and builds workerd's configuration for it. It
+// wraps the application's own Worker, or else a generated one.
 
-import { appendFileSync, cpSync, existsSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { cpSync, rmSync, writeFileSync } from 'node:fs'
 import { join, resolve } from 'node:path'
-import { parseEnv } from 'node:util'
 import { copyDashboard } from './assets.ts'
-import { CommandError } from './command-error.ts'
-import { newSecret } from './dev-vars.ts'
 import { addEarlierReleases } from './earlier-releases.ts'
 import { BUILT_EDGE } from './local-edge.ts'
-import { say } from './output.ts'
 import type { Project } from './project.ts'
+import type { WorkerVars } from './serve-settings.ts'
 import { writeWorker } from './worker-config.ts'
 import { importSpecifier } from './worker-source.ts'
 import {
-  importSettingChecks,
   readConfigForGeneratedWorker,
   readWranglerConfig,
   type WranglerConfig,
 } from './wrangler-config.ts'
-
-export type Vars = Readonly<Record<string, unknown>>
 
 /**
  * workerd stores objects under the Worker's name. It is fixed, so that renaming the application
  * does not make its data disappear.
  */
 const WORKER_NAME = 'waypost'
-const GENERATED_SECRETS = ['PASS_SECRET', 'ADMIN_TOKEN']
 
 /**
  * Keys of a wrangler configuration that only concern Cloudflare's service. workerd itself names any
@@ -36,75 +29,9 @@ const GENERATED_SECRETS = ['PASS_SECRET', 'ADMIN_TOKEN']
 const CLOUDFLARE_ONLY =
   /^(account_id|cache|dev|env|keep_names|keep_vars|limits|logpush|minify|observability|placement|preview_urls|routes?|upload_source_maps|workers_dev)$/
 
-/**
- * Resolves to the contents of the settings file, overridden by the environment. On a server's first
- * start, it also adds new secrets to that file.
- */
-export async function prepareOverrides(
-  file: string,
-  { isCluster }: { readonly isCluster: boolean },
-): Promise<Vars> {
-  const fromEnvironment = await readEnvironment()
-  ensureSecrets(file, fromEnvironment, { isCluster })
-
-  const fromFile = readEnvFile(file)
-  const overrides = { ...fromFile, ...fromEnvironment }
-
-  for (const name of Object.keys(fromFile)) {
-    if (fromFile[name] !== overrides[name]) {
-      say(`${name} in ${file} is ignored, because the environment sets it too.`)
-    }
-  }
-
-  return overrides
-}
-
-/** Returns the environment variables that are meant for the Worker. */
-async function readEnvironment(): Promise<Vars> {
-  const { SETTINGS } = await importSettingChecks()
-
-  // The rest of the environment is withheld from the Worker, because it includes the keys to the
-  // cluster and its bucket. WAYPOST_VARS lists further names that the application needs.
-  const names = [
-    ...Object.keys(SETTINGS),
-    'IDENTITY_SECRET',
-    ...(process.env.WAYPOST_VARS?.match(/\w+/g) ?? []),
-  ]
-
-  return Object.fromEntries(Object.entries(process.env).filter(([name]) => names.includes(name)))
-}
-
-function readEnvFile(file: string) {
-  return existsSync(file) ? parseEnv(readFileSync(file, 'utf8')) : {}
-}
-
-/** Appends the secrets to the settings file that neither it nor the environment has. */
-function ensureSecrets(
-  file: string,
-  fromEnvironment: Vars,
-  { isCluster }: { readonly isCluster: boolean },
-): void {
-  const fromFile = readEnvFile(file)
-  const missing = GENERATED_SECRETS.filter((name) => !(name in fromFile || name in fromEnvironment))
-  if (missing.length === 0) {
-    return
-  }
-
-  if (isCluster) {
-    throw new CommandError(
-      `All nodes of a cluster need the same ${missing.join(' and ')}, so one node cannot create them.`,
-      "Create each once with `openssl rand -base64 32`, and put it in every node's environment.",
-    )
-  }
-
-  const lines = missing.map((name) => `${name}=${newSecret()}\n`)
-  appendFileSync(file, `\n${lines.join('')}`, { mode: 0o600, flush: true })
-  say(`Created ${missing.join(' and ')} in ${file}.`)
-}
-
 /** A configuration in the subset of wrangler's format that workerd understands. */
-export interface WorkerdConfig {
-  readonly vars: Vars
+export interface ServeConfig {
+  readonly vars: WorkerVars
   readonly kv_namespaces?: readonly object[]
   readonly d1_databases?: readonly object[]
   readonly r2_buckets?: readonly object[]
@@ -116,7 +43,7 @@ interface WorkerInputs {
   readonly workFolder: string
   /** The folder of the built site, if there is one. */
   readonly site: string | undefined
-  readonly overrides: Vars
+  readonly overrides: WorkerVars
   /** The value of `--proxy`. */
   readonly proxy: string
 }
@@ -125,9 +52,9 @@ interface WorkerInputs {
 export async function prepareWorker(
   project: Project,
   inputs: WorkerInputs,
-): Promise<WorkerdConfig> {
+): Promise<ServeConfig> {
   const { workFolder, overrides, proxy } = inputs
-  const { config, entryPoint } = project.hasWorker
+  const { config, entryPoint } = project.hasOwnWorker
     ? await prepareOwnWorker(project, inputs)
     : await generateWorker(project, inputs)
 
@@ -142,7 +69,7 @@ export async function prepareWorker(
   ]
   writeFileSync(join(workFolder, 'main.js'), `${mainLines.join('\n')}\n`)
 
-  const vars: Vars = { ...config.vars, ...overrides, SELF_HOSTED: 'true' }
+  const vars: WorkerVars = { ...config.vars, ...overrides, SELF_HOSTED: 'true' }
   const supported = Object.entries(config).filter(([key]) => !CLOUDFLARE_ONLY.test(key))
 
   return {
@@ -161,7 +88,7 @@ interface PreparedWorker {
 }
 
 async function prepareOwnWorker(project: Project, inputs: WorkerInputs): Promise<PreparedWorker> {
-  const appConfig = await readWranglerConfig(project, project.wranglerConfig)
+  const appConfig = await readWranglerConfig(project, project.wranglerConfigPath)
 
   return {
     config: { ...appConfig, assets: ownWorkerAssets(project, appConfig, inputs) },
@@ -208,7 +135,7 @@ function ownWorkerAssets(
 
   const directory = join(workFolder, 'site')
   rmSync(directory, { recursive: true, force: true })
-  cpSync(project.site(original), directory, { recursive: true, dereference: true })
+  cpSync(project.requireSiteFolder(original), directory, { recursive: true, dereference: true })
   copyDashboard(directory)
 
   return { ...assets, directory }

@@ -7,21 +7,21 @@
 // settings beforehand, passes connections on (front-server.ts) and supervises the shutdown. It does
 // not restart a crashed workerd, which is the job of systemd or the container runtime.
 //
-// serve-data.ts describes the data folder, and serve-config.ts the configuration of workerd.
+// serve-data.ts describes the data folder, serve-settings.ts the settings, and serve-config.ts the
+// configuration of workerd.
 
-import type { ChildProcess } from 'node:child_process'
 import { rmSync, writeFileSync } from 'node:fs'
 import { createRequire } from 'node:module'
-import { dirname, join } from 'node:path'
-import { setTimeout as sleep } from 'node:timers/promises'
+import { join } from 'node:path'
 import { CommandError } from './command-error.ts'
-import { removeEmptyDatabases } from './empty-databases.ts'
+import { sweepEmptyDatabases } from './empty-databases.ts'
 import { FrontServer } from './front-server.ts'
-import { findAuthSetting, refuseIfAuthIsOnlyLocal } from './open-edge.ts'
+import { findAuthSetting } from './open-edge.ts'
 import { say } from './output.ts'
 import { type Project, readPackageJson } from './project.ts'
-import { prepareOverrides, prepareWorker, type Vars, type WorkerdConfig } from './serve-config.ts'
+import { prepareWorker, type ServeConfig } from './serve-config.ts'
 import { type DataFolder, lockDataFolder } from './serve-data.ts'
+import { checkSettings, prepareOverrides } from './serve-settings.ts'
 import { stopSignal } from './stop-signal.ts'
 import { testedVersion, toolFolder } from './tools.ts'
 import { OPEN_TURN_RISK } from './turn-risk.ts'
@@ -48,9 +48,6 @@ const DRAIN_MS = 2_000
  */
 const HANDOVER_MS = 9_000
 
-/** How often we remove the database files of objects that have stored nothing. */
-const SWEEP_EVERY_MS = 30_000
-
 /** Runs until the process is told to stop. If no `folder` is given, Vite builds the site. */
 export async function serve(project: Project, folder: string | undefined, options: ServeOptions) {
   const { listen = '127.0.0.1:8787', proxy = '', cluster } = options
@@ -58,7 +55,7 @@ export async function serve(project: Project, folder: string | undefined, option
   checkClusterOptions(options)
   await checkAddresses(listen, proxy)
 
-  const data = lockDataFolder(options.data ?? project.workFolder('serve'))
+  const data = lockDataFolder(options.data ?? project.ensureWorkFolder('serve'))
   if (!isCluster) {
     clearCache(data)
   }
@@ -76,8 +73,8 @@ export async function serve(project: Project, folder: string | undefined, option
   const front = new FrontServer(workerdPort, proxy)
   const port = await listenInFrontOf(workerd, front, listen)
 
-  const hasApp = project.hasWorker || project.hasSiteOrFunctions(site)
-  printAddresses(`http://${hostOf(listen)}:${port}`, data, { hasApp, cluster })
+  const hasApp = project.hasOwnWorker || project.hasSiteOrFunctions(site)
+  printAddresses(`http://${printableHost(listen)}:${port}`, data, { hasApp, cluster })
   printWarnings(config)
 
   // The sweep has to ask which files workerd has open, which it can do only on Linux.
@@ -113,7 +110,7 @@ function clearCache({ state }: DataFolder): void {
 
 /** Resolves to the port. If either of the two servers fails, the other is stopped too. */
 async function listenInFrontOf(
-  workerd: Pick<Workerd, 'ended' | 'stop'>,
+  workerd: Workerd,
   front: FrontServer,
   address: string,
 ): Promise<number> {
@@ -128,13 +125,13 @@ async function listenInFrontOf(
 }
 
 /** Returns a host name for the URLs that we print, from an address such as `[::1]:80` or `*:80`. */
-function hostOf(address: string): string {
+function printableHost(address: string): string {
   const host = address.slice(0, address.lastIndexOf(':'))
   return host === '*' ? 'localhost' : host
 }
 
 /** Resolves when we are told to stop, and throws if workerd ends before that. */
-async function waitForStopOrCrash(stopped: Promise<void>, workerd: Pick<Workerd, 'ended'>) {
+async function waitForStopOrCrash(stopped: Promise<void>, workerd: Workerd) {
   const hasCrashed = await Promise.race([stopped.then(() => false), workerd.ended.then(() => true)])
   if (hasCrashed) {
     throw new CommandError('workerd has stopped.', 'See its output above for the cause.')
@@ -144,7 +141,7 @@ async function waitForStopOrCrash(stopped: Promise<void>, workerd: Pick<Workerd,
 /** Uses the workerd and esbuild that come with the wrangler in `wranglerFolder`. */
 async function startWorkerd(
   wranglerFolder: string,
-  config: WorkerdConfig,
+  config: ServeConfig,
   { work, state }: DataFolder,
   { cluster, node }: ServeOptions,
 ) {
@@ -167,18 +164,6 @@ async function startWorkerd(
   // The file contains the secrets, and workerd reads it only once.
   const { port } = await workerd.listening.finally(() => rmSync(configFile))
   return { workerd, workerdPort: port }
-}
-
-async function checkSettings(project: Project, vars: Vars, settingsFile: string): Promise<void> {
-  const where = `in ${settingsFile} or in the environment`
-
-  const { selfHostingProblems } = await importSettingChecks()
-  const problems: readonly string[] = selfHostingProblems(vars)
-  if (problems.length > 0) {
-    throw new CommandError(problems.join('\n'), `Correct this ${where}.`)
-  }
-
-  refuseIfAuthIsOnlyLocal(project.folder, vars, (name) => `Set ${name} ${where}.`)
 }
 
 async function checkAddresses(listen: string, proxy: string): Promise<void> {
@@ -213,7 +198,7 @@ function printAddresses(
   say(`Waypost is running.\n  ${lines.join('\n  ')}`)
 }
 
-function printWarnings(config: WorkerdConfig): void {
+function printWarnings(config: ServeConfig): void {
   const { kv_namespaces = [], d1_databases = [], r2_buckets = [] } = config
   if (kv_namespaces.length + d1_databases.length + r2_buckets.length > 0) {
     say(
@@ -237,22 +222,12 @@ async function siteToServe(
   folder: string | undefined,
 ): Promise<string | undefined> {
   if (folder !== undefined) {
-    return project.site(folder)
+    return project.requireSiteFolder(folder)
   }
 
   // An application's own Worker names the folder of its files in its configuration.
   const built = await project.buildSite()
-  return project.hasWorker ? undefined : built
-}
-
-/** Runs until workerd has ended. A failed sweep loses nothing, so the server keeps running. */
-async function sweepEmptyDatabases(state: string, child: ChildProcess): Promise<void> {
-  while (child.exitCode === null) {
-    await removeEmptyDatabases(state, child).catch((error) =>
-      say(`Could not remove empty databases: ${error}`),
-    )
-    await sleep(SWEEP_EVERY_MS, undefined, { ref: false })
-  }
+  return project.hasOwnWorker ? undefined : built
 }
 
 /**
@@ -260,8 +235,8 @@ async function sweepEmptyDatabases(state: string, child: ChildProcess): Promise<
  * store its data differently.
  */
 function pinnedWrangler(project: Project): string {
-  if (project.has('wrangler')) {
-    const installedFolder = dirname(project.resolve('wrangler/package.json'))
+  if (project.hasInstalled('wrangler')) {
+    const installedFolder = project.findToolPackage('wrangler')
     if (readPackageJson(installedFolder)?.version === testedVersion('wrangler')) {
       return installedFolder
     }

@@ -50,7 +50,7 @@ export async function writeWorker(
 
   writeAssets(join(folder, ASSETS.directory), site)
 
-  const parts = { features, functions: project.functions, hasSite: site !== undefined }
+  const parts = { features, functions: project.functionsPath, hasSite: site !== undefined }
   const source = workerSource(folder, parts) + dormantSource(dormantClasses)
   writeFileSync(join(folder, 'worker.js'), source)
 

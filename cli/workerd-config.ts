@@ -35,13 +35,13 @@ export interface WorkerSetup {
 }
 
 /** A listening socket in workerd's configuration. `service` names the isolate that answers. */
-export interface Socket {
+export interface ListeningSocket {
   readonly name: string
   readonly address: string
   readonly service: string
 }
 
-export function listSockets({ port, spareIsolates = 0 }: WorkerSetup): readonly Socket[] {
+export function listSockets({ port, spareIsolates = 0 }: WorkerSetup): readonly ListeningSocket[] {
   const sockets = [{ name: 'http', address: `127.0.0.1:${port}`, service: 'edge' }]
 
   // Browsers resolve "localhost" to either loopback address.
@@ -62,7 +62,7 @@ export function listSockets({ port, spareIsolates = 0 }: WorkerSetup): readonly 
 const quote = (text: string) => JSON.stringify(text)
 
 /** Returns the configuration in workerd's own format, which is Cap'n Proto text. */
-export function workerdConfig(setup: WorkerSetup, sockets: readonly Socket[]): string {
+export function workerdConfig(setup: WorkerSetup, sockets: readonly ListeningSocket[]): string {
   const { config, stateFolder, assetsFolder, cfHeader } = setup
   const worker = workerFields(setup)
 

@@ -47,7 +47,7 @@ export async function readWranglerConfig(
     return {}
   }
 
-  const wrangler = await import(pathToFileURL(project.resolve('wrangler')).href)
+  const wrangler = await import(pathToFileURL(project.resolveTool('wrangler')).href)
   try {
     return wrangler.experimental_readRawConfig({ config: configPath }).rawConfig
   } catch (error) {
@@ -64,7 +64,7 @@ export async function readWranglerConfig(
  * only for such a project. worker-config.ts merges the result into the Worker that it generates.
  */
 export async function readConfigForGeneratedWorker(project: Project): Promise<WranglerConfig> {
-  const configPath = project.wranglerConfig
+  const configPath = project.wranglerConfigPath
   const config = await readWranglerConfig(project, configPath)
 
   const unsupportedKey = findKeyNeedingOwnWorker(config)

@@ -2,13 +2,13 @@
 
 import { spawnSync } from 'node:child_process'
 import { rmSync, writeFileSync } from 'node:fs'
-import { dirname, join } from 'node:path'
+import { join } from 'node:path'
 import { CommandError } from './command-error.ts'
 import type { Project } from './project.ts'
 
 /** Returns the accounts that the user can deploy to. */
 export function requireLogin(project: Project): readonly { readonly id: string }[] {
-  const { status, stdout, stderr } = wrangler(project, ['whoami', '--json'], 'pipe')
+  const { status, stdout, stderr } = runWrangler(project, ['whoami', '--json'], 'pipe')
   if (status === 0) {
     return JSON.parse(stdout).accounts
   }
@@ -25,7 +25,7 @@ export function requireLogin(project: Project): readonly { readonly id: string }
  * new secrets would overwrite those in use.
  */
 export function listSecrets(project: Project, flags: readonly string[]): readonly string[] {
-  const { status, stdout, stderr } = wrangler(project, ['secret', 'list', ...flags], 'pipe')
+  const { status, stdout, stderr } = runWrangler(project, ['secret', 'list', ...flags], 'pipe')
   if (status === 0) {
     return (JSON.parse(stdout) as { name: string }[]).map(({ name }) => name)
   }
@@ -57,7 +57,7 @@ export function upload(
     return runDeploy(project, flags)
   }
 
-  const file = join(project.workFolder('deploy'), 'secrets.json')
+  const file = join(project.ensureWorkFolder('deploy'), 'secrets.json')
   writeFileSync(file, JSON.stringify(secrets), { mode: 0o600 })
 
   try {
@@ -68,14 +68,14 @@ export function upload(
 }
 
 export function runDeploy(project: Project, flags: readonly string[]): void {
-  const { status } = wrangler(project, ['deploy', ...flags], 'inherit')
+  const { status } = runWrangler(project, ['deploy', ...flags], 'inherit')
   if (status !== 0) {
     throw new CommandError('The deploy failed.', 'See the output above for the cause.')
   }
 }
 
-export function wrangler(project: Project, args: readonly string[], output: 'inherit' | 'pipe') {
-  const folder = dirname(project.resolve('wrangler/package.json'))
+export function runWrangler(project: Project, args: readonly string[], output: 'inherit' | 'pipe') {
+  const folder = project.findToolPackage('wrangler')
   const result = spawnSync(process.execPath, [join(folder, 'bin', 'wrangler.js'), ...args], {
     cwd: project.folder,
     stdio: ['inherit', output, output],

@@ -77,12 +77,17 @@ export interface Meters extends Usage, Readonly<Totals> {
   readonly by: Readonly<Record<Counter, Readonly<Record<string, number>>>>
 }
 
-export class Ledger {
-  limits: Partial<Usage> = {}
+export class BillingLedger {
+  #limits: Partial<Usage> = {}
   readonly #amountsByLabel = mapCounters((): Record<string, number> => ({}))
   /** The usage that counts against the daily limits. Unlike the meters, it survives `reset`. */
   #today = mapCounters(() => 0)
   #day = 0
+
+  /** Replaces the daily limits. Usage that they omit is unlimited. */
+  setLimits(limits: Partial<Usage>): void {
+    this.#limits = limits
+  }
 
   add(counter: Counter, label: string, amount: number, nowMs: number): void {
     if (amount === 0) {
@@ -97,7 +102,7 @@ export class Ledger {
   findLimitError(nowMs: number, ...meters: readonly (keyof Usage)[]): string | undefined {
     const used = toUsage(this.#totalsOfDay(nowMs))
     const meter = meters.find(
-      (name) => used[name] >= (this.limits[name] ?? Number.POSITIVE_INFINITY),
+      (name) => used[name] >= (this.#limits[name] ?? Number.POSITIVE_INFINITY),
     )
 
     return meter && LIMIT_ERRORS[meter]

@@ -10,7 +10,7 @@ import { createServer, type Server } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { type EdgeBuild, mainModule } from '../../cli/miniflare-edge.ts'
-import { control } from '../../cli/platform-client.ts'
+import { callPlatform } from '../../cli/platform-client.ts'
 import { launchWorker, type Workerd } from '../../cli/workerd.ts'
 import type { Modules, WorkerConfig } from '../../cli/workerd-config.ts'
 import { type CloudOptions, TICK_MS } from '../../protocol/testing/controls.ts'
@@ -189,7 +189,7 @@ export class LocalEdge {
   #startTicking(): void {
     this.#ticker = setTimeout(async () => {
       // The request fails while the edge is down, which is expected.
-      const evicted = await control(new URL(this.url), 'tick', []).catch(() => 0)
+      const evicted = await callPlatform(new URL(this.url), 'tick', []).catch(() => 0)
       this.evictions += Number(evicted)
       this.#ticker?.refresh()
     }, TICK_MS)

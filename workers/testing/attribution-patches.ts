@@ -6,7 +6,7 @@ import { clock } from './clock.ts'
 
 export function installAttributionPatches(): void {
   // An object cannot hibernate while it has a pending timer.
-  clock.onTimerStart = keepCurrentObjectAwake
+  clock.setTimerHook(keepCurrentObjectAwake)
 
   patchAccept()
   patchReadableStream()

@@ -20,8 +20,6 @@ export const system = {
 /** Called when a timer starts. It may return a function to call when that timer ends. */
 type TimerHook = () => (() => void) | undefined
 
-const NO_HOOK: TimerHook = () => undefined
-
 interface Timer {
   dueAtMs: number
   systemId?: number
@@ -30,14 +28,18 @@ interface Timer {
 
 const timers = new Map<number, Timer>()
 let lastTimerId = 0
+let onTimerStart: TimerHook | undefined
 /** When the clock jumped, and how far ahead of the real one it was afterwards. */
 const jumps = [{ systemMs: 0, aheadMs: 0 }]
 
 export const clock = {
   /** How far this clock is ahead of the real one. */
   aheadMs: 0,
-  /** The simulated platform sets this, to keep an object awake while it has a timer. */
-  onTimerStart: NO_HOOK,
+
+  /** The simulated platform uses this to keep an object awake while it has a timer. */
+  setTimerHook(hook: TimerHook): void {
+    onTimerStart = hook
+  },
 
   nextTimerAtMs: () => Math.min(...Array.from(timers.values(), ({ dueAtMs }) => dueAtMs)),
 
@@ -77,7 +79,7 @@ function startTimer(
   { repeats }: { repeats: boolean },
 ): number {
   const id = ++lastTimerId
-  const timer: Timer = { dueAtMs: Date.now() + delayMs, onEnd: clock.onTimerStart() }
+  const timer: Timer = { dueAtMs: Date.now() + delayMs, onEnd: onTimerStart?.() }
 
   function fire(): void {
     if (repeats) {

@@ -7,7 +7,7 @@
 
 import type { Controls, PlatformOptions } from '../../protocol/testing/controls.ts'
 import { checkVariables } from './limits.ts'
-import { meteredNamespaces, type Namespaces } from './objects.ts'
+import { meteredNamespaces, type Namespaces } from './object-calls.ts'
 import { createSeededRandom } from './seeded-random.ts'
 
 /** How long Cloudflare lets a busy object run its old code after a deferred update. */

@@ -20,14 +20,9 @@ import { installAttributionPatches } from './attribution-patches.ts'
 import { clock, system } from './clock.ts'
 import { type DeployChanges, Deployments, type EdgeModule } from './deployments.ts'
 import { limitGlobals } from './limits.ts'
-import {
-  assumedPing,
-  callsInProgress,
-  type Namespaces,
-  type ObjectClass,
-  ObjectHost,
-  objects,
-} from './objects.ts'
+import type { Namespaces } from './object-calls.ts'
+import { assumePingsAt, type ObjectClass, ObjectHost } from './object-host.ts'
+import { callsInProgress, isOfClass, objects } from './objects.ts'
 import { createSeededRandom } from './seeded-random.ts'
 
 /**
@@ -55,7 +50,7 @@ export class Platform implements Controls, Housekeeping {
     this.#namespaces = env as Namespaces
     this.#deployments = new Deployments(load, env, options)
     this.#random = createSeededRandom(options.seed)
-    ledger.limits = options.plan === 'free' ? FREE_PLAN : {}
+    ledger.setLimits(options.plan === 'free' ? FREE_PLAN : {})
 
     installAttributionPatches()
     limitGlobals(options.plan)
@@ -120,7 +115,7 @@ export class Platform implements Controls, Housekeeping {
       const nextStopMs = Math.min(targetMs, clock.nextTimerAtMs(), ...alarmTimesMs)
 
       if (assumePings) {
-        assumedPing.atMs = nextStopMs
+        assumePingsAt(nextStopMs)
       }
 
       await clock.jumpTo(nextStopMs)
@@ -162,7 +157,7 @@ export class Platform implements Controls, Housekeeping {
   }
 
   async setLimits(limits: Partial<Usage>): Promise<void> {
-    ledger.limits = limits
+    ledger.setLimits(limits)
   }
 
   /** Runs what is due, and sometimes evicts a random object. Returns 1 if it did, or else 0. */
@@ -265,11 +260,6 @@ export class Platform implements Controls, Housekeeping {
 function isIdle(object: ObjectRecord): boolean {
   const isCalled = [...callsInProgress.values()].some((call) => call.object === object)
   return object.isRunning && !object.isBusy && !isCalled
-}
-
-/** The label of a service's object is its class, followed by `#` and the name of the service. */
-function isOfClass({ label }: ObjectRecord, className: string): boolean {
-  return label === className || label.startsWith(`${className}#`)
 }
 
 /** Brings the ledger up to date with the time for which busy objects have been awake. */

@@ -2,8 +2,8 @@
 // alarm on the test's clock. SQL rows are counted by workerd itself. Key-value operations count one
 // row per key, and `setAlarm()` counts one written row.
 //
-// This is part of the simulated Cloudflare (platform.ts). objects.ts calls `meterStorage` before it
-// creates an object, which replaces the methods of that object's storage with counting wrappers.
+// This is part of the simulated Cloudflare (platform.ts). Before object-host.ts creates an object,
+// it calls `meterStorage`, which replaces the methods of its storage with counting wrappers.
 
 import { count, invocations, ledger, type ObjectRecord, throwIfAtLimit } from './accounting.ts'
 import { clock } from './clock.ts'

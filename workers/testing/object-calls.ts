@@ -1,0 +1,131 @@
+// The caller's end of a call to a Durable Object, in the simulated Cloudflare (platform.ts). The
+// edge gets wrapped namespaces and stubs, which count, delay and limit each call. An *invocation*
+// is one request to the Worker, or one event in an object.
+
+import type { PlatformOptions } from '../../protocol/testing/controls.ts'
+import { count, type Invocation, invocations, newInvocation, type ObjectRecord, throwIfAtLimit } from './accounting.ts'
+import { system } from './clock.ts'
+import type { ObjectHost } from './object-host.ts'
+import { CALL_HEADER, callsInProgress, getOrCreateRecord } from './objects.ts'
+
+/** Maximum number of Durable Object calls per invocation. */
+const OBJECT_CALLS_MAX = { free: 1_000, paid: 10_000 }
+
+export type Namespaces = Readonly<Record<string, DurableObjectNamespace<ObjectHost>>>
+
+let lastCallId = 0
+
+/** Returns the bindings that the edge sees in place of workerd's. */
+export function meteredNamespaces(namespaces: Namespaces, options: PlatformOptions): object {
+  const bindings: Record<string, object> = {}
+
+  for (const [binding, className] of Object.entries(options.classes)) {
+    const namespace = namespaces[binding] as Namespaces[string]
+    const get = (id: DurableObjectId) =>
+      meteredStub({ stub: namespace.get(id), record: getOrCreateRecord(className, binding, id) }, options)
+
+    bindings[binding] = {
+      [Symbol.toStringTag]: 'DurableObjectNamespace',
+      get,
+      getByName: (name: string) => get(namespace.idFromName(name)),
+      idFromName: (name: string) => namespace.idFromName(name),
+    }
+  }
+
+  return bindings
+}
+
+interface CallTarget {
+  readonly stub: DurableObjectStub<ObjectHost>
+  readonly record: ObjectRecord
+}
+
+/** Returns a stub that sends every method call through `callObject`. */
+function meteredStub(target: CallTarget, options: PlatformOptions): object {
+  const getMethod = (_: object, name: string | symbol) => {
+    // A stub must have no `then`, or awaiting it would count as a call.
+    if (typeof name !== 'string' || name === 'then') {
+      return undefined
+    }
+
+    return (...args: unknown[]) => callObject(target, name, args, options)
+  }
+
+  return new Proxy({}, { get: getMethod })
+}
+
+/** Forwards a call to an object, with Cloudflare's limits and latency, and records it. */
+async function callObject(
+  { stub, record }: CallTarget,
+  method: string,
+  args: readonly unknown[],
+  { latencyMs, plan }: PlatformOptions,
+): Promise<unknown> {
+  const caller = invocations.getStore() ?? newInvocation('unknown')
+  caller.ownCallCount++
+  if (caller.ownCallCount > OBJECT_CALLS_MAX[plan]) {
+    throw new Error('Too many API requests by single worker invocation.')
+  }
+
+  throwIfAtLimit('objectRequests', 'objectGbSeconds')
+
+  // The first argument of a ServiceObject's `run` is the name of the service method to call.
+  const name = method === 'run' && typeof args[0] === 'string' ? args[0] : method
+  const callee = newInvocation(`${record.label}.${name}`, record, caller.allCalls)
+  const { callId, finish } = beginCall(caller, callee)
+
+  // A *chain* lists calls that ran one after another, and so shows how many round trips a request
+  // took. We count the calls that the callee has made by the time it answers, and none if it fails.
+  let calleeChain: readonly string[] = []
+
+  try {
+    if (latencyMs > 0) {
+      await system.sleep(latencyMs / 2)
+    }
+
+    const call =
+      method === 'fetch' ? fetchObject(stub, callId, args) : stub.invoke(callId, method, args)
+    const answer = await call
+    calleeChain = callee.longestChain
+
+    if (latencyMs > 0) {
+      await system.sleep(latencyMs / 2)
+    }
+
+    return answer
+  } finally {
+    finish(calleeChain)
+  }
+}
+
+/** Records that a call has begun. `finish` takes the chain of calls that the callee has made. */
+function beginCall(caller: Invocation, callee: Invocation) {
+  const callId = `${++lastCallId}`
+  const chainBefore = caller.longestChain
+
+  // A calling object stays awake while it waits.
+  const release = caller.object?.keepAwake()
+
+  count('calls', callee.label)
+  caller.allCalls.push(callee.label)
+  callsInProgress.set(callId, callee)
+
+  function finish(calleeChain: readonly string[]): void {
+    // Parallel calls extend the same chain, and the caller keeps the longest result.
+    const chain = [...chainBefore, callee.label, ...calleeChain]
+    if (chain.length > caller.longestChain.length) {
+      caller.longestChain = chain
+    }
+
+    callsInProgress.delete(callId)
+    release?.()
+  }
+
+  return { callId, finish }
+}
+
+function fetchObject(stub: Fetcher, callId: string, args: readonly unknown[]): Promise<Response> {
+  const request = new Request(...(args as [Request, RequestInit?]))
+  request.headers.set(CALL_HEADER, callId)
+  return stub.fetch(request)
+}
