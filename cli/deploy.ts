@@ -94,7 +94,9 @@ async function deployGeneratedWorker(
   options: DeployOptions,
 ): Promise<void> {
   const site =
-    prebuiltFolder === undefined ? await project.buildSite() : project.requireSiteFolder(prebuiltFolder)
+    prebuiltFolder === undefined
+      ? await project.buildSite()
+      : project.requireSiteFolder(prebuiltFolder)
   const workFolder = project.ensureWorkFolder('deploy')
   const { name, configPath } = await writeWorker(project, workFolder, site)
 

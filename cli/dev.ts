@@ -2,7 +2,7 @@
 // three ways. `chooseMode` picks among them.
 
 import { CommandError } from './command-error.ts'
-import { throwEdgeStopped, startEdge } from './dev-edge.ts'
+import { startEdge, throwEdgeStopped } from './dev-edge.ts'
 import { servePage } from './dev-page.ts'
 import { startTool } from './dev-tool.ts'
 import { DEV_VARS, ensureDevVars } from './dev-vars.ts'
@@ -45,7 +45,8 @@ interface AppUrls {
 }
 
 export async function dev(project: Project, options: DevOptions): Promise<void> {
-  const builtSite = options.folder === undefined ? undefined : project.requireSiteFolder(options.folder)
+  const builtSite =
+    options.folder === undefined ? undefined : project.requireSiteFolder(options.folder)
 
   if (options.isCloud && project.hasOwnWorker) {
     throw new CommandError(

@@ -27,7 +27,10 @@ const isEmpty = (path: string) =>
   fileSize(path) <= EMPTY_DATABASE_BYTES && fileSize(`${path}-wal`) === 0
 
 /** Runs until workerd has ended. A failed sweep loses nothing, so the server keeps running. */
-export async function sweepEmptyDatabases(stateFolder: string, workerd: ChildProcess): Promise<void> {
+export async function sweepEmptyDatabases(
+  stateFolder: string,
+  workerd: ChildProcess,
+): Promise<void> {
   while (workerd.exitCode === null) {
     await removeEmptyDatabases(stateFolder, workerd).catch((error) =>
       say(`Could not remove empty databases: ${error}`),

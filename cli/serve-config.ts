@@ -49,10 +49,7 @@ interface WorkerInputs {
 }
 
 /** Writes the Worker's files, and returns its configuration. */
-export async function prepareWorker(
-  project: Project,
-  inputs: WorkerInputs,
-): Promise<ServeConfig> {
+export async function prepareWorker(project: Project, inputs: WorkerInputs): Promise<ServeConfig> {
   const { workFolder, overrides, proxy } = inputs
   const { config, entryPoint } = project.hasOwnWorker
     ? await prepareOwnWorker(project, inputs)

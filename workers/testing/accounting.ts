@@ -5,7 +5,7 @@
 // request or event it is running for, and `ledger` adds up what Cloudflare would bill.
 
 import { AsyncLocalStorage } from 'node:async_hooks'
-import { type Counter, BillingLedger, type Usage } from '../../protocol/testing/ledger.ts'
+import { BillingLedger, type Counter, type Usage } from '../../protocol/testing/ledger.ts'
 
 /** One invocation: a request to the Worker, or an event in an object. */
 export interface Invocation {

@@ -3,7 +3,14 @@
 // is one request to the Worker, or one event in an object.
 
 import type { PlatformOptions } from '../../protocol/testing/controls.ts'
-import { count, type Invocation, invocations, newInvocation, type ObjectRecord, throwIfAtLimit } from './accounting.ts'
+import {
+  count,
+  type Invocation,
+  invocations,
+  newInvocation,
+  type ObjectRecord,
+  throwIfAtLimit,
+} from './accounting.ts'
 import { system } from './clock.ts'
 import type { ObjectHost } from './object-host.ts'
 import { CALL_HEADER, callsInProgress, getOrCreateRecord } from './objects.ts'
@@ -22,7 +29,10 @@ export function meteredNamespaces(namespaces: Namespaces, options: PlatformOptio
   for (const [binding, className] of Object.entries(options.classes)) {
     const namespace = namespaces[binding] as Namespaces[string]
     const get = (id: DurableObjectId) =>
-      meteredStub({ stub: namespace.get(id), record: getOrCreateRecord(className, binding, id) }, options)
+      meteredStub(
+        { stub: namespace.get(id), record: getOrCreateRecord(className, binding, id) },
+        options,
+      )
 
     bindings[binding] = {
       [Symbol.toStringTag]: 'DurableObjectNamespace',

@@ -4,7 +4,13 @@
 
 import { DurableObject } from 'cloudflare:workers'
 import { SOCKET_HEADER } from '../../protocol/testing/controls.ts'
-import { count, invocations, newInvocation, type ObjectRecord, throwIfAtLimit } from './accounting.ts'
+import {
+  count,
+  invocations,
+  newInvocation,
+  type ObjectRecord,
+  throwIfAtLimit,
+} from './accounting.ts'
 import { clock } from './clock.ts'
 import { intercept } from './intercept.ts'
 import { limitStorage } from './limits.ts'

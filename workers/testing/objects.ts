@@ -16,7 +16,11 @@ export const objects = new Map<string, ObjectRecord>()
  */
 export const callsInProgress = new Map<string, Invocation>()
 
-export function getOrCreateRecord(className: string, binding: string, id: DurableObjectId): ObjectRecord {
+export function getOrCreateRecord(
+  className: string,
+  binding: string,
+  id: DurableObjectId,
+): ObjectRecord {
   const label = getLabel(className, id)
   const record = objects.get(`${id}`) ?? new ObjectRecord(label, binding, id)
   objects.set(`${id}`, record)
