@@ -20,7 +20,10 @@ import type { ReportSource } from '../core/internals.ts'
 /** The delay before a check, so that an ordinary burst of messages is not seen as a backlog. */
 const CHECK_DELAY_MS = 2_000
 
-export type MessageCounts = Readonly<Record<'delivered' | 'failed', number>>
+export interface MessageCounts {
+  readonly delivered: number
+  readonly failed: number
+}
 
 export class ConditionReports {
   readonly #source: ReportSource

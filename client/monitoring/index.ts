@@ -30,19 +30,9 @@ const EDGE_HANDLER = 'network'
 export function startReports(waypost: Waypost): void {
   const source = createReportSource(waypost, EDGE_HANDLER)
   const reports = new Reports(source)
+
   const firstConnection = Promise.withResolvers<void>()
-
-  source.setWatcher({
-    sampleLink: reports.telemetry.loadIfTroubled,
-    pathChanged(connectionId, path) {
-      reports.counters.recordPath(connectionId, path)
-
-      const isConnected = path !== undefined
-      if (isConnected) {
-        firstConnection.resolve()
-      }
-    },
-  })
+  reports.watchLinks({ onConnected: firstConnection.resolve })
 
   const aloneForAWhile = pause(START_WHEN_ALONE_MS, source.signal)
   void Promise.race([firstConnection.promise, aloneForAWhile]).then(() =>
@@ -69,7 +59,7 @@ async function reportPeriodically(source: ReportSource, reports: Reports): Promi
       return
     }
 
-    reports.telemetry.configure(settings)
+    reports.configure(settings)
     await pause(isFirst ? firstDelayMs(reportEveryMs) : nextDelayMs(reportEveryMs), signal)
     isFirst = false
 

@@ -9,6 +9,7 @@ import {
 } from '../../protocol/monitoring/limits.ts'
 import { loadCode } from '../core/index.ts'
 import type { ReportSource } from '../core/internals.ts'
+import type { MessageCounts } from './condition-reports.ts'
 import type { ReportSettings, TelemetryCollector } from './telemetry.ts'
 
 /** The measurements of a link that can reveal trouble. */
@@ -18,14 +19,9 @@ interface LinkMeasurements {
   readonly waitingMessages?: number | undefined
 }
 
-export interface MessageCounts {
-  readonly delivered: number
-  readonly failed: number
-}
-
 export class LazyTelemetry {
   /** Undefined until the code has loaded. */
-  collector: TelemetryCollector | undefined
+  #collector: TelemetryCollector | undefined
   readonly #source: ReportSource
   /** Returns the client's message totals at its last report, from which the collector counts on. */
   readonly #getReportedTotals: () => MessageCounts
@@ -41,7 +37,7 @@ export class LazyTelemetry {
 
   configure(settings: ReportSettings): void {
     this.#settings = settings
-    this.collector?.configure(settings)
+    this.#collector?.configure(settings)
 
     // The links of topics are reported by telemetry.ts too.
     const usesTopics = this.#source.extensions?.topicLinks !== undefined
@@ -50,8 +46,11 @@ export class LazyTelemetry {
     }
   }
 
-  /** Call this for each link that is used or reported. Once loaded, it triggers a health check. */
-  readonly loadIfTroubled = (link: LinkMeasurements, hasFailed = false): void => {
+  /**
+   * Call this for each link that is used or reported. The first sign of trouble loads the code.
+   * From then on, each call schedules a check of the client's health.
+   */
+  readonly sampleLink = (link: LinkMeasurements, hasFailed = false): void => {
     const { roundTripMs = 0, loss = 0, waitingMessages = 0 } = link
     const isPoor = roundTripMs > ROUND_TRIP_HEALTHY_MS || loss > LOSS_HEALTHY
     this.#hasSeenTrouble ||= hasFailed || isPoor || waitingMessages >= BACKLOG_MIN
@@ -60,15 +59,25 @@ export class LazyTelemetry {
       this.#load()
     }
 
-    this.collector?.conditions.checkSoon()
+    this.#collector?.conditions.checkSoon()
+  }
+
+  /** Returns what the next report to this room should carry, if anything. */
+  take(room: string): Uint8Array | undefined {
+    return this.#collector?.take(room)
+  }
+
+  /** Call this once the reports of a period have been sent. */
+  endPeriod(): void {
+    this.#collector?.conditions.endPeriod()
   }
 
   #load(): void {
     const retryWhile = () => !this.#source.signal.aborted
     this.#loading ??= loadCode(() => import('./telemetry.ts'), { retryWhile }).then(
       (code) => {
-        this.collector = new code.TelemetryCollector(this.#source, this.#getReportedTotals())
-        this.collector.configure(this.#settings)
+        this.#collector = new code.TelemetryCollector(this.#source, this.#getReportedTotals())
+        this.#collector.configure(this.#settings)
       },
       () => {}, // The download is given up only when the client has closed.
     )

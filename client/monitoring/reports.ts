@@ -13,22 +13,43 @@ import {
 import { REPORT_LINKS_MAX, REPORT_SILENT_PERIODS } from '../../protocol/monitoring/limits.ts'
 import type { ReportSource, RoomLink } from '../core/internals.ts'
 import { ClientCounters } from './client-counters.ts'
-import { LazyTelemetry, type MessageCounts } from './lazy-telemetry.ts'
+import type { MessageCounts } from './condition-reports.ts'
+import { LazyTelemetry } from './lazy-telemetry.ts'
+import type { ReportSettings } from './telemetry.ts'
 
 const NO_MESSAGES: MessageCounts = { delivered: 0, failed: 0 }
 
 export class Reports {
-  readonly counters: ClientCounters
-  /** Adds traces and the client's health. Its `collector` is downloaded only when needed. */
-  readonly telemetry: LazyTelemetry
   readonly #source: ReportSource
+  readonly #counters: ClientCounters
+  /** Adds traces and the client's health, with code that is downloaded only when needed. */
+  readonly #telemetry: LazyTelemetry
   #periodNumber = 0
   #reportedMessageTotals = NO_MESSAGES
 
   constructor(source: ReportSource) {
     this.#source = source
-    this.counters = new ClientCounters(source)
-    this.telemetry = new LazyTelemetry(source, () => this.#reportedMessageTotals)
+    this.#counters = new ClientCounters(source)
+    this.#telemetry = new LazyTelemetry(source, () => this.#reportedMessageTotals)
+  }
+
+  /** Starts to measure the client's links. Calls `onConnected` whenever a link gets a path. */
+  watchLinks({ onConnected }: { onConnected: () => void }): void {
+    this.#source.setWatcher({
+      sampleLink: this.#telemetry.sampleLink,
+      pathChanged: (connectionId, path) => {
+        this.#counters.recordPath(connectionId, path)
+
+        if (path !== undefined) {
+          onConnected()
+        }
+      },
+    })
+  }
+
+  /** Applies the edge's settings. Call this at the start of each period. */
+  configure(settings: ReportSettings): void {
+    this.#telemetry.configure(settings)
   }
 
   /** Sends one report to each room that has something to report. */
@@ -50,18 +71,18 @@ export class Reports {
     let isFirstReport = true
 
     for (const { room, links } of rooms) {
-      const telemetry = this.telemetry.collector?.take(room.name)
+      const telemetry = this.#telemetry.take(room.name)
       const hasNews = links.length > 0 || telemetry !== undefined || (isFirstReport && hasMessages)
       if (hasNews || isEmptyReportDue) {
         const aboutClient = isFirstReport
-          ? { ...messageCounts, counts: this.counters.take() }
+          ? { ...messageCounts, counts: this.#counters.take() }
           : NO_MESSAGES
         room.sendToEdge(encodeReport({ native, ...aboutClient, telemetry, links }))
         isFirstReport = false
       }
     }
 
-    this.telemetry.collector?.conditions.endPeriod()
+    this.#telemetry.endPeriod()
   }
 
   /** Returns the number of messages that were delivered or failed since the last call. */
@@ -75,7 +96,7 @@ export class Reports {
 
   /**
    * Returns the rooms, each with the links to report there. While it visits the links, it also lets
-   * `telemetry` check each one for trouble.
+   * `#telemetry` check each one for trouble.
    *
    * Each link is reported only in the first room that has it. Rooms are sorted by name, so that
    * both ends choose the same one. The hidden rooms of topics (groups) come last, so that the
@@ -91,7 +112,7 @@ export class Reports {
       const newLinks = room.links.filter(({ peer }) => !peersInEarlierRooms.has(peer))
       for (const link of room.links) {
         peersInEarlierRooms.add(link.peer)
-        this.telemetry.loadIfTroubled(link)
+        this.#telemetry.sampleLink(link)
       }
 
       return { room, links: this.#chooseLinks(newLinks) }

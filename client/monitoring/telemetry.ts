@@ -1,6 +1,6 @@
 // The optional part of the reports to the edge: changes in the client's health and backlog (its
-// *condition*), its traces, and the links of its topics. reports.ts loads this file when a link
-// first shows trouble, when the edge asks for traces, or when the client has opened a topic.
+// *condition*), its traces, and the links of its topics. lazy-telemetry.ts loads this file when a
+// link first shows trouble, when the edge asks for traces, or when the client has opened a topic.
 
 import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
 import { GROUP_PREFIX } from '../../protocol/core/room/origin.ts'

@@ -14,7 +14,12 @@ import type { StateRow } from './state-row.ts'
 const JSON_LENGTH_MAX = 900_000
 
 export type SourceRow = typeof sources.$inferSelect
-type RowId = Pick<SourceRow, 'kind' | 'network' | 'name'>
+
+export interface RowId {
+  readonly kind: string
+  readonly network: string
+  readonly name: string
+}
 
 export class BufferedRows {
   /** Oldest first. */

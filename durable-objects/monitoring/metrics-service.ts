@@ -38,7 +38,6 @@ import { BufferedRows } from './buffered-rows.ts'
 import { HistoryTable, startOfStep } from './history-table.ts'
 import { HistoryWriter } from './history-writer.ts'
 import { migrations } from './migrations/index.ts'
-import { SavedSums } from './saved-sums.ts'
 import { SourceTable } from './source-table.ts'
 import { StateRow } from './state-row.ts'
 import { SumCache, sumCacheLifetimeMs } from './sum-cache.ts'
@@ -81,7 +80,7 @@ export class MetricsService implements SourceService, MetricsApi {
     this.#allowances = new Allowances(stateRow, budgetScale)
     this.#waitingCounts = new WaitingCounts(stateRow)
     this.#sources = new SourceTable(tables, bufferedRows, stateRow)
-    this.#sumCache = new SumCache(this.#sources, new SavedSums(bufferedRows, stateRow))
+    this.#sumCache = new SumCache(this.#sources, bufferedRows, stateRow)
     this.#history = new HistoryTable(tables)
     this.#alerting = new Alerting(ctx, stateRow, this.#history, env.ALERT_URL)
     this.#historyWriter = new HistoryWriter(tables, this.#history, this.#sources, this.#alerting)

@@ -31,31 +31,36 @@ export class NoteStore {
   }
 
   /** Saves the state of the room, at most once per `SAVE_EVERY_MS`. */
-  saveSoon(nowMs: number): void {
+  saveRoomStateSoon(nowMs: number): void {
     if (this.#isSaveScheduled) {
       return
     }
 
     if (nowMs - this.#savedAtMs >= SAVE_EVERY_MS) {
-      this.save()
+      this.saveRoomState()
       return
     }
 
     this.#isSaveScheduled = true
     setTimeout(() => {
       this.#isSaveScheduled = false
-      this.save()
+      this.saveRoomState()
     }, SAVE_EVERY_MS)
   }
 
-  /** Saves the state of the room, and the last report of `member` if it is given. */
-  save(member?: ConnectedMember): void {
+  /** Saves what a member has reported, and also the state of the room. */
+  saveMemberAndRoom(member: ConnectedMember): void {
+    // The first member's note is written together with the state of the room.
     const [first] = this.#room.members()
-
-    if (member !== undefined && member !== first) {
+    if (member !== first) {
       this.#room.saveNote(member, encodeNote(this.#monitor.createNote(member.address)))
     }
 
+    this.saveRoomState()
+  }
+
+  saveRoomState(): void {
+    const [first] = this.#room.members()
     if (first !== undefined) {
       this.#room.saveNote(first, encodeNote(this.#monitor.createNoteWithRoomState(first.address)))
     }

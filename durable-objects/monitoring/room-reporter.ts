@@ -35,14 +35,11 @@ export class RoomReporter implements RoomObserver {
   readonly #room: ObservedRoom
   readonly #uploader: MetricsReporter
   readonly #monitor: RoomMonitor
-  /**
-   * Lets the monitor's state survive hibernation, in a *note* attached to each member's socket.
-   * Every save stores the room's counts. Given a member, it also stores what that one has reported.
-   */
+  /** Lets the monitor's state survive hibernation, in a *note* on each member's socket. */
   readonly #notes: NoteStore
 
   constructor(room: ObservedRoom) {
-    const source: SourceId = { kind: 'room', network: room.network, name: roomNameOf(room) }
+    const source: SourceId = { kind: 'room', network: room.network, name: getRoomName(room) }
     const isGroup = source.name.startsWith(GROUP_PREFIX)
 
     this.#room = room
@@ -89,13 +86,15 @@ export class RoomReporter implements RoomObserver {
       return undefined
     }
 
-    const region = this.#regionOf(from)
-    if (!this.#monitor.receive(from.address, region, report, nowMs, telemetry.outsideLinks)) {
+    const region = this.#getRegion(from)
+    const { outsideLinks, spans } = telemetry
+    const isAccepted = this.#monitor.receive(from.address, region, report, nowMs, outsideLinks)
+    if (!isAccepted) {
       return 'rate-limited'
     }
 
-    this.#notes.save(from)
-    exportClientSpans(this.#room, telemetry.spans, region, nowMs)
+    this.#notes.saveMemberAndRoom(from)
+    exportClientSpans(this.#room, spans, region, nowMs)
     return undefined
   }
 
@@ -113,7 +112,7 @@ export class RoomReporter implements RoomObserver {
       return outcome
     }
 
-    this.#notes.save(from)
+    this.#notes.saveMemberAndRoom(from)
 
     if (outcome === 'changed') {
       this.#scheduleUpload(from)
@@ -138,7 +137,7 @@ export class RoomReporter implements RoomObserver {
         joinedOrLeft = effect.member
 
         // A member that resumes has a new socket, which has no note yet.
-        this.#notes.save(effect.member)
+        this.#notes.saveMemberAndRoom(effect.member)
       } else if (effect.kind === 'remove') {
         joinedOrLeft = effect.member
         this.#recordRemoval(effect, nowMs)
@@ -155,7 +154,7 @@ export class RoomReporter implements RoomObserver {
     }
 
     if (haveCountsChanged || joinedOrLeft !== undefined) {
-      this.#notes.saveSoon(nowMs)
+      this.#notes.saveRoomStateSoon(nowMs)
     }
   }
 
@@ -188,28 +187,28 @@ export class RoomReporter implements RoomObserver {
       address: member.address, // The number that identifies the member within the room.
       peer: member.peer,
       joinedAtMs: member.joinedAtMs,
-      userId: this.#userIdOf(member),
-      region: this.#regionOf(member),
+      userId: this.#readUserId(member),
+      region: this.#getRegion(member),
     }))
 
     // Taking a summary resets the counts in it. We save that, so that they are not sent twice.
     const summary = this.#monitor.takeSummary(members, Date.now())
-    this.#notes.save()
+    this.#notes.saveRoomState()
     return summary
   }
 
   /** On an edge with access control, each socket has a lease with its user's access as JSON. */
-  #userIdOf(member: ConnectedMember): string | undefined {
+  #readUserId(member: ConnectedMember): string | undefined {
     const access: Access = JSON.parse(this.#room.leaseOf(member)?.user ?? '{}')
     return access.userId
   }
 
-  #regionOf(member: ConnectedMember): RegionName {
+  #getRegion(member: ConnectedMember): RegionName {
     return this.#room.regionOf(member) || 'unknown'
   }
 }
 
 /** A room's Durable Object is named `<network>/<room>`. */
-function roomNameOf({ ctx, network }: ObservedRoom): string {
+function getRoomName({ ctx, network }: ObservedRoom): string {
   return (ctx.id.name ?? '').slice(`${network}/`.length)
 }

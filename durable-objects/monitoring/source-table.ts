@@ -16,7 +16,7 @@ import {
   type SourceState,
 } from '../../protocol/core/edge/metrics.ts'
 import { type Tables, upsert } from '../core/tables.ts'
-import type { BufferedRows, SourceRow } from './buffered-rows.ts'
+import type { BufferedRows, RowId, SourceRow } from './buffered-rows.ts'
 import { sources as table } from './schema.ts'
 import type { StateRow } from './state-row.ts'
 
@@ -123,7 +123,7 @@ export class SourceTable {
     return this.#tables.read()?.select().from(table).where(whereSource(id)).get() !== undefined
   }
 
-  #isSuperseded(row: Pick<SourceRow, 'kind' | 'network' | 'name'>): boolean {
+  #isSuperseded(row: RowId): boolean {
     return this.#deferred.get(row) !== undefined
   }
 

@@ -24,13 +24,14 @@ export class StateRow {
   /** The row as it was when the object woke up. */
   readonly #loaded: Record<string, unknown>
   readonly #parts: Part[] = []
-  readonly #own: { nextSaveAtMs: number }
+  /** This class's own part of the row. It is stored, so that the limit survives hibernation. */
+  readonly #rateLimit: { nextSaveAtMs: number }
   #isSaveScheduled = false
 
   constructor(kv: SyncKvStorage) {
     this.#kv = kv
     this.#loaded = kv.get<Record<string, unknown>>(ROW_KEY) ?? {}
-    this.#own = this.restore({ nextSaveAtMs: 0 })
+    this.#rateLimit = this.restore({ nextSaveAtMs: 0 })
   }
 
   /**
@@ -61,7 +62,7 @@ export class StateRow {
     setTimeout(() => {
       this.#isSaveScheduled = false
       this.saveSoon()
-    }, this.#own.nextSaveAtMs - Date.now())
+    }, this.#rateLimit.nextSaveAtMs - Date.now())
   }
 
   /**
@@ -69,11 +70,11 @@ export class StateRow {
    * changes that are safe to lose.
    */
   saveIfDue(): boolean {
-    if (Date.now() < this.#own.nextSaveAtMs) {
+    if (Date.now() < this.#rateLimit.nextSaveAtMs) {
       return false
     }
 
-    this.#own.nextSaveAtMs = Date.now() + SAVE_EVERY_MS
+    this.#rateLimit.nextSaveAtMs = Date.now() + SAVE_EVERY_MS
     this.save()
     return true
   }

@@ -2,27 +2,32 @@
 
 import { DEGRADED, HEALTHY, SUCCESS_MESSAGES_MIN } from './condition.ts'
 
-export const STATUSES = ['healthy', 'degraded', 'unhealthy', 'unknown'] as const
-export type HealthStatus = (typeof STATUSES)[number]
+export const HEALTH_STATUSES = ['healthy', 'degraded', 'unhealthy', 'unknown'] as const
+export type HealthStatus = (typeof HEALTH_STATUSES)[number]
 
 /** Maximum median and p95 round-trip times of a healthy network. */
 const RTT_MEDIAN_HEALTHY_MS = HEALTHY.roundTripMs
 const RTT_P95_HEALTHY_MS = 1_500
 
-/** The measurements from which a network's status is derived. */
-export interface Evidence {
-  readonly hasReports: boolean
+interface Deliveries {
   readonly delivered: number
   readonly failed: number
+}
+
+/** The measurements from which a network's status is derived. */
+export interface Evidence extends Deliveries {
+  readonly hasReports: boolean
   readonly medianRttMs: number | null
   readonly p95RttMs: number | null
 }
 
-/** Returns the status of a network, with the reasons for it as sentences. */
-export function evaluateHealth(evidence: Evidence): {
+export interface Verdict {
   readonly status: HealthStatus
+  /** The reasons for the status, as sentences. */
   readonly reasons: string[]
-} {
+}
+
+export function evaluateHealth(evidence: Evidence): Verdict {
   const { hasReports, medianRttMs, p95RttMs } = evidence
   if (!hasReports) {
     return { status: 'unknown', reasons: ['No room has reported recently.'] }
@@ -65,9 +70,6 @@ function describeLatency({ medianRttMs, p95RttMs }: Evidence, isSlow: boolean): 
 }
 
 /** Returns null if there are too few messages to tell. */
-export function successRate({
-  delivered,
-  failed,
-}: Pick<Evidence, 'delivered' | 'failed'>): number | null {
+export function successRate({ delivered, failed }: Deliveries): number | null {
   return delivered + failed < SUCCESS_MESSAGES_MIN ? null : delivered / (delivered + failed)
 }

@@ -5,7 +5,7 @@
 import { HOUR_MS, MINUTE_MS } from '../core/base/units.ts'
 import { VERSION } from '../core/base/version.ts'
 import { addMetric, type Metrics, sumMetrics } from '../core/edge/metrics.ts'
-import { evaluateHealth, successRate } from './health-status.ts'
+import { evaluateHealth, successRate, type Verdict } from './health-status.ts'
 import { periodInWholeMinutesMs, roomLifetimeMs } from './limits.ts'
 import {
   countMembers,
@@ -46,23 +46,48 @@ export interface NetworkMetrics {
   readonly minutes: readonly Minute[]
 }
 
-/** One minute of the history chart. */
-export interface HistoryPoint {
-  readonly atMs: number
-  readonly peers: number
-  readonly rooms: number
-  /** The traffic per minute. */
+interface TrafficSummary {
   readonly messages: number
   readonly bytes: number
   readonly refused: number
+}
+
+interface LinkSummary {
   /** The number of links on each path. */
   readonly direct: number
   readonly relay: number
   readonly medianRttMs: number | null
 }
 
-/** The overall status and the reasons for it. */
-type Verdict = ReturnType<typeof evaluateHealth>
+interface DhtSummary {
+  readonly shards: number
+  readonly splits: number
+  readonly records: number
+  readonly bytes: number
+  readonly gets: number
+  readonly found: number
+  readonly puts: number
+  readonly refusals: Metrics
+}
+
+interface ConsensusSummary {
+  readonly decisions: number
+  readonly meanDecisionMs: number | null
+  readonly participation: number | null
+}
+
+interface MailSummary {
+  readonly mailboxes: number
+  readonly messages: number
+  readonly bytes: number
+}
+
+/** One minute of the history chart. Its traffic is per minute. */
+export interface HistoryPoint extends TrafficSummary, LinkSummary {
+  readonly atMs: number
+  readonly peers: number
+  readonly rooms: number
+}
 
 export interface NetworkHealth extends Verdict {
   readonly atMs: number
@@ -74,12 +99,12 @@ export interface NetworkHealth extends Verdict {
   readonly rooms: number
   /** A topic's mesh is made up of hidden rooms called groups. These are their totals. */
   readonly meshes: { readonly groups: number; readonly members: number }
-  readonly links: ReturnType<typeof summarizeLinks> & {
+  readonly links: LinkSummary & {
     /** The links that only one of their two ends has reported. */
     readonly oneSided: number
     readonly p95RttMs: number | null
   }
-  readonly traffic: ReturnType<typeof summarizeTraffic> & {
+  readonly traffic: TrafficSummary & {
     readonly windowMs: number
     readonly dropped: number
     readonly successRate: number | null
@@ -87,10 +112,10 @@ export interface NetworkHealth extends Verdict {
   /** The number of peers in each region. */
   readonly regions: Metrics
   readonly refusals: Metrics
-  readonly dht: ReturnType<typeof summarizeDht>
+  readonly dht: DhtSummary
   readonly backlog: ClientQueues
-  readonly consensus: ReturnType<typeof summarizeConsensus>
-  readonly mail: ReturnType<typeof summarizeMail>
+  readonly consensus: ConsensusSummary
+  readonly mail: MailSummary
   readonly history: HistoryPoint[]
 }
 
@@ -175,7 +200,7 @@ function mostFrequent(counts: Metrics, kind: string): Metrics {
   return Object.fromEntries(listLargestFirst(counts, kind).slice(0, REFUSALS_SHOWN))
 }
 
-function summarizeDht(shardSum: Metrics, counts: Metrics) {
+function summarizeDht(shardSum: Metrics, counts: Metrics): DhtSummary {
   return {
     shards: readMetric(shardSum, 'shards'),
     splits: readMetric(shardSum, 'splits'),
@@ -188,7 +213,7 @@ function summarizeDht(shardSum: Metrics, counts: Metrics) {
   }
 }
 
-function summarizeMail(mailboxSum: Metrics) {
+function summarizeMail(mailboxSum: Metrics): MailSummary {
   return {
     mailboxes: countSources(mailboxSum),
     messages: readMetric(mailboxSum, 'depth'), // A mailbox's depth is the messages that wait in it.
@@ -196,7 +221,7 @@ function summarizeMail(mailboxSum: Metrics) {
   }
 }
 
-function summarizeConsensus(counts: Metrics) {
+function summarizeConsensus(counts: Metrics): ConsensusSummary {
   const decisions = readMetric(counts, 'decisions')
   const decisionMs = readMetric(counts, 'decisionMs')
   const votesCast = readMetric(counts, 'votes')
@@ -209,13 +234,13 @@ function summarizeConsensus(counts: Metrics) {
   }
 }
 
-const summarizeLinks = (gauges: Metrics) => ({
+const summarizeLinks = (gauges: Metrics): LinkSummary => ({
   direct: readMetric(gauges, 'links', 'direct'),
   relay: readMetric(gauges, 'links', 'relay'),
   medianRttMs: readPercentile(gauges, 'linkRtt', 0.5).ms,
 })
 
-function summarizeTraffic(counts: Metrics, minuteCount = 1) {
+function summarizeTraffic(counts: Metrics, minuteCount = 1): TrafficSummary {
   const count = (kind: string) => Math.round(readMetric(counts, kind) / minuteCount)
   return { messages: count('messages'), bytes: count('bytes'), refused: count('refused') }
 }

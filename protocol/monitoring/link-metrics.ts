@@ -3,7 +3,7 @@
 
 import { addMetric, type Metrics } from '../core/edge/metrics.ts'
 import { addRoundTrip } from './metrics.ts'
-import type { RoomDetail } from './room-detail.ts'
+import { type RoomDetail, toMemberFields } from './room-detail.ts'
 
 /** The number of breadth-first searches used to estimate a room's diameter. */
 const DIAMETER_SEARCHES = 8
@@ -30,6 +30,7 @@ export function groupLinkMetrics(group: RoomDetail): Metrics {
 function countLinks({ members, links }: RoomDetail) {
   const metrics: Metrics = {}
   const neighbours = members.map((): number[] => [])
+  const regions = members.map((member) => toMemberFields(member).region)
 
   // `a` and `b` are the indexes of a link's two ends in `members`.
   for (const [a, b, path, rttMs, oneSided] of links) {
@@ -42,11 +43,9 @@ function countLinks({ members, links }: RoomDetail) {
     neighbours[a]?.push(b)
     neighbours[b]?.push(a)
 
-    const [, regionA] = members[a] ?? []
-    const [, regionB] = members[b] ?? []
-    const regions = [regionA, regionB].sort().join('/')
     if (rttMs !== null) {
-      addRoundTrip(metrics, 'linkRtt', regions, rttMs)
+      const regionPair = [regions[a], regions[b]].sort().join('/')
+      addRoundTrip(metrics, 'linkRtt', regionPair, rttMs)
     }
   }
 

@@ -6,7 +6,7 @@ import { addMetric, type Metrics } from '../core/edge/metrics.ts'
 import { peerIdText } from '../core/identity/peer-id.ts'
 import type { MemberReports } from './member-reports.ts'
 import { mergeLinks } from './merge-links.ts'
-import type { Link, OutsideLink, PeerFacts, RegionName, ReportedMember } from './room-detail.ts'
+import type { ListedLink, OutsideLink, PeerFacts, RegionName, ReportedMember } from './room-detail.ts'
 
 /** Maximum number of links to peers in other rooms. */
 const OUTSIDE_LINKS_MAX = 2_000
@@ -52,7 +52,7 @@ export function listLinks(
   members: readonly MonitoredMember[],
   reports: MemberReports,
   nowMs: number,
-): Link[] {
+): ListedLink[] {
   const linksOfEach = members.map(({ address }) => {
     return { address, links: reports.currentReport(address, nowMs)?.links ?? [] }
   })

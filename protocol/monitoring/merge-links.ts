@@ -4,7 +4,7 @@
 
 import type { LinkQuality } from '../core/link/link-meter.ts'
 import type { ReportedLink } from './client-report.ts'
-import { type Link, type Path, shorterRoundTrip } from './room-detail.ts'
+import { type ListedLink, type Path, shorterRoundTrip } from './room-detail.ts'
 
 /**
  * A room lists at most this many links, and the quality of fewer still, so that its summary always
@@ -43,7 +43,7 @@ interface LinkReport {
 }
 
 /** Returns the links between these members, which it refers to by index. */
-export function mergeLinks(members: readonly ReportingMember[]): Link[] {
+export function mergeLinks(members: readonly ReportingMember[]): ListedLink[] {
   const indexByAddress = new Map(members.map(({ address }, index) => [address, index]))
   const merged = new Map<string, LinkReport>()
 

@@ -15,13 +15,13 @@ const BUCKET_GROWTH = 1.25
 /** The index of the last bucket, which holds all round-trip times of 3.9 s or more. */
 const LAST_BUCKET = 35
 
-function bucketOf(ms: number): number {
+function findBucket(ms: number): number {
   const bucket = 1 + Math.floor(Math.log(ms / FIRST_BUCKET_MS) / Math.log(BUCKET_GROWTH))
   return Math.max(0, Math.min(LAST_BUCKET, bucket))
 }
 
 /** Returns the time in the middle of a bucket. */
-function middleMsOf(bucket: number): number {
+function bucketMiddleMs(bucket: number): number {
   if (bucket === 0) {
     return FIRST_BUCKET_MS / 2
   }
@@ -30,7 +30,7 @@ function middleMsOf(bucket: number): number {
 }
 
 export function addRoundTrip(metrics: Metrics, kind: Histogram, label: string, ms: number): void {
-  addMetric(metrics, `${kind} ${label} ${bucketOf(ms)}`)
+  addMetric(metrics, `${kind} ${label} ${findBucket(ms)}`)
 }
 
 /**
@@ -48,7 +48,7 @@ export function readPercentile(metrics: Metrics, kind: Histogram, share: number,
   for (const { bucket, count } of buckets) {
     samplesSoFar += count
     if (samplesSoFar >= samples * share) {
-      return { ms: Math.round(middleMsOf(bucket)), samples }
+      return { ms: Math.round(bucketMiddleMs(bucket)), samples }
     }
   }
 

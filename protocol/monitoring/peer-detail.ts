@@ -85,14 +85,14 @@ function addRoom(result: PeerDetail, room: ReportedRoom, id: string): void {
   result.seenAtMs = Math.max(result.seenAtMs ?? 0, room.reportedAtMs)
   result.native ??= first.native ?? null
   result.rooms.push({ name: room.name, sinceMs: first.sinceMs })
-  result.links.push(...listLinksOf(id, room.detail))
+  result.links.push(...listPeerLinks(id, room.detail))
 
   if (first.region !== 'unknown') {
     result.region = first.region
   }
 }
 
-function listLinksOf(id: string, room: RoomDetail): PeerLink[] {
+function listPeerLinks(id: string, room: RoomDetail): PeerLink[] {
   const memberIds = room.members.map((member) => toMemberFields(member).id)
   const links: PeerLink[] = []
 

@@ -14,7 +14,7 @@ export interface RoomDetail {
   /** The total number of members. In a very large room, `members` lists only some of them. */
   readonly size: number
   readonly members: readonly ReportedMember[]
-  readonly links: readonly Link[]
+  readonly links: readonly ListedLink[]
   readonly outsideLinks?: readonly OutsideLink[]
   /**
    * Peers that recently lost their connection to the room, each with the time until which it counts
@@ -60,7 +60,7 @@ export interface PeerFacts {
  * `a` and `b` are indexes into `RoomDetail.members`, the lower one first. `oneSided` means that
  * only one end has reported the link.
  */
-export type Link = readonly [
+export type ListedLink = readonly [
   a: number,
   b: number,
   path: Path,
@@ -81,10 +81,17 @@ export interface OutsideLink {
   readonly rttMs: number | null
 }
 
-/**
- * `sinceMs` is the time at which the member joined. `native` is true if all of its cryptography
- * uses native implementations, and null until it has reported.
- */
+export interface MemberFields {
+  readonly id: string
+  readonly region: RegionName
+  /** When the member joined. */
+  readonly sinceMs: number
+  /** True if all of its cryptography uses native implementations. Null until it has reported. */
+  readonly native: boolean | null
+  readonly facts: PeerFacts | undefined
+}
+
+/** `MemberFields` in the compact form in which they are sent and stored. */
 export type ReportedMember = readonly [
   id: string,
   region: RegionName,
@@ -93,13 +100,11 @@ export type ReportedMember = readonly [
   facts?: PeerFacts,
 ]
 
-export function toMemberFields([id, region, sinceMs, native, facts]: ReportedMember) {
+export function toMemberFields([id, region, sinceMs, native, facts]: ReportedMember): MemberFields {
   return { id, region, sinceMs, native, facts }
 }
 
-export type MemberFields = ReturnType<typeof toMemberFields>
-
-export function toLinkFields([a, b, path, rttMs, oneSided, quality]: Link) {
+export function toLinkFields([a, b, path, rttMs, oneSided, quality]: ListedLink) {
   return { a, b, path, rttMs, oneSided, quality }
 }
 

@@ -7,7 +7,7 @@ import type { LinkQuality } from '../core/link/link-meter.ts'
 import { LinksBetweenGroups } from './group-links.ts'
 import { addFacts, distinctPeers } from './peers.ts'
 import {
-  type Link,
+  type ListedLink,
   type MemberFields,
   type Path,
   type PeerFacts,
@@ -146,7 +146,7 @@ class TopologyLinks {
   }
 
   /** Adds the links of a room, which name their ends by their positions in `members`. */
-  addRoom(members: readonly MemberFields[], links: readonly Link[]): void {
+  addRoom(members: readonly MemberFields[], links: readonly ListedLink[]): void {
     for (const { a, b, quality, ...report } of links.map(toLinkFields)) {
       const from = members[a]
       const to = members[b]

@@ -2,7 +2,7 @@
 // isolate, so they have no `isolate` label.
 
 import { PRIORITIES } from '../../protocol/core/base/priority-queue.ts'
-import { STATUSES } from '../../protocol/monitoring/health-status.ts'
+import { HEALTH_STATUSES } from '../../protocol/monitoring/health-status.ts'
 import type { NetworkStatus } from '../../protocol/monitoring/service.ts'
 import type { EdgeContext } from '../core/feature.ts'
 import { type Labels, labels, type MetricsPage } from '../core/metrics/prometheus.ts'
@@ -24,7 +24,7 @@ const GAUGES: Readonly<Record<string, Gauge>> = {
   waypost_network_health: {
     help: 'Health of a network: 1 for its current status.',
     read: ({ health }) =>
-      STATUSES.map((status) => ({ labels: { status }, value: status === health.status ? 1 : 0 })),
+      HEALTH_STATUSES.map((status) => ({ labels: { status }, value: status === health.status ? 1 : 0 })),
   },
   waypost_network_peers: {
     help: 'Distinct peers in rooms.',

@@ -2,7 +2,7 @@
 
 import { REGIONS } from '../../protocol/core/edge/regions.ts'
 import { MAIL_REFUSALS, type MailRefusal } from '../../protocol/mail/put-request.ts'
-import { STATUSES } from '../../protocol/monitoring/health-status.ts'
+import { HEALTH_STATUSES } from '../../protocol/monitoring/health-status.ts'
 import type { EdgeContext, Routes } from '../core/feature.ts'
 import * as s from '../core/schema.ts'
 import { cacheLifetimeMs, getNetworkStatus } from './shared-reads.ts'
@@ -28,7 +28,7 @@ const Health = s.object(
       'Some rooms are too large to list all their members, so `peers` may count a peer twice',
       s.flag,
     ),
-    status: s.oneOf(STATUSES),
+    status: s.oneOf(HEALTH_STATUSES),
     reasons: s.described('Human-readable reasons for the status', s.list(s.text())),
     peers: s.described('Distinct peers in all rooms', s.count),
     peerStatus: s.described(

@@ -38,7 +38,7 @@ const SAMPLED_RECORDS = 100
 const sha256 = (bytes: Uint8Array) => createHash('sha256').update(bytes).digest()
 
 /** Records are stored under the hash of their content, written in the same format as a peer id. */
-const recordKeyOf = (record: Uint8Array) => peerIdText(sha256(record))
+const computeRecordKey = (record: Uint8Array) => peerIdText(sha256(record))
 
 /** A client that writes test data. Its messages go to its own mailbox. */
 interface DrillUser {
@@ -167,7 +167,7 @@ export class DrillData {
       services.edge.fetch(`v1/dht/records/${key}`),
     )
 
-    return record !== undefined && recordKeyOf(record) === key
+    return record !== undefined && computeRecordKey(record) === key
   }
 
   async #putMessage(user: DrillUser): Promise<void> {
@@ -186,7 +186,7 @@ export class DrillData {
 
   async #putRecord(user: DrillUser): Promise<void> {
     const body = randomBytes(RECORD_BYTES)
-    const key = recordKeyOf(body)
+    const key = computeRecordKey(body)
     await this.#put(user, 'PUT', `v1/dht/records/${key}?ttl=${TTL_S}`, body)
     this.#recordKeys.push(key)
   }

@@ -5,7 +5,7 @@
 // backup holds each object's storage as a run of *pages*, each of which fits into one request.
 
 import { storeName } from '../../../protocol/admin/recovery/catalog.ts'
-import type { Outcome } from '../../../protocol/admin/recovery/pages.ts'
+import type { PageOutcome } from '../../../protocol/admin/recovery/pages.ts'
 import { plural } from '../../../protocol/core/base/format.ts'
 import { AdminApi } from '../../admin-api.ts'
 import { CommandError } from '../../command-error.ts'
@@ -77,7 +77,7 @@ export async function restoreFile(
     // The query names the object, the page's number, and whether it is the object's last page.
     const query = { ...page, restore: restoreId, replace }
     const { outcome } = await api
-      .request<{ outcome: Outcome }>('PUT', STORAGE_ROUTE, query, JSON.stringify(content))
+      .request<{ outcome: PageOutcome }>('PUT', STORAGE_ROUTE, query, JSON.stringify(content))
       .catch((error: Error) => {
         const hint = `${plural(counts.restored, 'object')} restored so far. Each object is restored completely or not at all.`
         throw new CommandError(`${page.binding} ${page.name}: ${error.message}`, hint)

@@ -10,7 +10,7 @@
 
 import { BACKED_UP_STORES, storeName } from '../../../protocol/admin/recovery/catalog.ts'
 import type {
-  Outcome,
+  PageOutcome,
   PageWrite,
   RecoveryAnswers,
   RecoveryRequest,
@@ -138,7 +138,7 @@ class Recovery implements ObjectPart {
   }
 
   /** Returns a page's outcome. After the last page of a restore, the object restarts instead. */
-  #write(write: PageWrite): Outcome | Promise<undefined> {
+  #write(write: PageWrite): PageOutcome | Promise<undefined> {
     const { storage } = this.#ctx
 
     // A finished restore leaves its id under `RESTORE_KEY`. The client resends the last page if our
@@ -147,12 +147,12 @@ class Recovery implements ObjectPart {
       return 'restored'
     }
 
-    const { outcome, alarmAtMs } = writePage(storage, write)
-    const hasReplacedStorage = outcome === 'restored'
-    if (!hasReplacedStorage) {
-      return outcome
+    const result = writePage(storage, write)
+    if (result.outcome !== 'restored') {
+      return result.outcome
     }
 
+    const { alarmAtMs } = result
     return this.#restartAfter(() =>
       alarmAtMs ? storage.setAlarm(alarmAtMs) : storage.deleteAlarm(),
     )

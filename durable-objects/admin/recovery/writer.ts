@@ -3,7 +3,6 @@
 // an interrupted restore changes nothing.
 
 import {
-  type Outcome,
   type PageContent,
   type PageWrite,
   STAGED_ROW_BYTES,
@@ -21,21 +20,22 @@ const CREATE_STAGING_TABLE = `CREATE TABLE IF NOT EXISTS ${STAGING_TABLE} (resto
  */
 const INVALID_SQL = /\bSQLITE_(?:ERROR|CONSTRAINT|MISMATCH|RANGE|TOOBIG|AUTH)/
 
-/** The result of writing a page. */
-export interface Written {
-  readonly outcome: Outcome
-  /** Present once `restored`: the alarm that the caller must set, or null to clear the alarm. */
-  readonly alarmAtMs?: number | null | undefined
-}
+export type WriteResult =
+  /** The page is held back until the last one arrives. */
+  | { readonly outcome: 'staged' }
+  /** The object has data that must not be replaced. */
+  | { readonly outcome: 'skipped' }
+  /** The data has been replaced. The caller must set this alarm, or clear the alarm if null. */
+  | { readonly outcome: 'restored'; readonly alarmAtMs: number | null }
 
 /**
  * Stages or applies one page. If the page is invalid or out of order, this throws and changes
  * nothing.
  */
-export function writePage(storage: DurableObjectStorage, write: PageWrite): Written {
+export function writePage(storage: DurableObjectStorage, write: PageWrite): WriteResult {
   const { sql } = storage
 
-  return storage.transactionSync((): Written => {
+  return storage.transactionSync((): WriteResult => {
     if (!write.mayReplace && hasData(storage)) {
       discardStagedPages(sql)
       return { outcome: 'skipped' }
@@ -92,7 +92,7 @@ function stagePage(sql: SqlStorage, { operationId, number: pageNumber, bytes }: 
 }
 
 /** Replaces the object's data with the staged pages, followed by the last page. */
-function applyPages(storage: DurableObjectStorage, lastPage: PageWrite): Written {
+function applyPages(storage: DurableObjectStorage, lastPage: PageWrite): WriteResult {
   const { sql } = storage
   deleteAllData(storage)
 
@@ -112,8 +112,10 @@ function applyPages(storage: DurableObjectStorage, lastPage: PageWrite): Written
   discardStagedPages(sql)
   storage.kv.put(RESTORE_KEY, lastPage.operationId)
 
-  const hasAlarm = typeof alarmAtMs === 'number' && alarmAtMs > 0
-  return { outcome: 'restored', alarmAtMs: hasAlarm ? alarmAtMs : null }
+  return {
+    outcome: 'restored',
+    alarmAtMs: typeof alarmAtMs === 'number' && alarmAtMs > 0 ? alarmAtMs : null,
+  }
 }
 
 function readStagedPage(sql: SqlStorage, page: number): string {

@@ -79,7 +79,7 @@ export interface StorageState {
 export interface RecoveryAnswers {
   /** A `Page` as JSON. */
   readonly read: string
-  readonly write: Outcome
+  readonly write: PageOutcome
   readonly mark: undefined
   readonly rewind: undefined
   readonly erase: undefined
@@ -93,7 +93,7 @@ export interface RecoveryAnswers {
  * itself does if the last page is repeated.
  */
 export const OUTCOMES = ['staged', 'restored', 'skipped'] as const
-export type Outcome = (typeof OUTCOMES)[number]
+export type PageOutcome = (typeof OUTCOMES)[number]
 
 export function isEmptyPage({ rows, entries }: PageContent): boolean {
   return rows.length + entries.length === 0

@@ -17,7 +17,7 @@ import {
 } from '../../../protocol/admin/recovery/catalog.ts'
 import {
   OUTCOMES,
-  type Outcome,
+  type PageOutcome,
   PAGE_BYTES_MAX,
   type RecoveryAnswers,
   type RecoveryRequest,
@@ -33,7 +33,7 @@ type SendToObject = <Sent extends RecoveryRequest>(
   request: Sent,
 ) => Promise<RecoveryAnswers[Sent['kind']]>
 
-type Objects = Namespace<{
+type ObjectNamespace = Namespace<{
   requestFeature<Sent extends RecoveryRequest>(
     feature: 'recovery',
     request: Sent,
@@ -125,7 +125,7 @@ function objectRoute(
     }
 
     // `unmeteredEnv` has the bindings without their circuit breakers.
-    const objects = Reflect.get(c.get('unmeteredEnv'), binding) as Objects
+    const objects = Reflect.get(c.get('unmeteredEnv'), binding) as ObjectNamespace
     try {
       return await handle(c, (request) => callObject(objects, name, request))
     } catch (error) {
@@ -156,7 +156,7 @@ const isBackedUp = (c: EdgeContext, object: StoredObject) =>
   c.get('features').some(({ objects = {} }) => Object.hasOwn(objects, object.binding))
 
 async function callObject<Sent extends RecoveryRequest>(
-  objects: Objects,
+  objects: ObjectNamespace,
   name: string,
   request: Sent,
 ): Promise<RecoveryAnswers[Sent['kind']]> {
@@ -268,10 +268,10 @@ async function applyChange(
   send: SendToObject,
   change: Change,
   wasApplied: (state: StorageState) => boolean,
-): Promise<Outcome> {
+): Promise<PageOutcome> {
   try {
     // Only writing a page can return without a restart.
-    return (await send(change)) as Outcome
+    return (await send(change)) as PageOutcome
   } catch (error) {
     if (error instanceof ObjectRefusal) {
       throw error
