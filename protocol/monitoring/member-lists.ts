@@ -6,7 +6,13 @@ import { addMetric, type Metrics } from '../core/edge/metrics.ts'
 import { peerIdText } from '../core/identity/peer-id.ts'
 import type { MemberReports } from './member-reports.ts'
 import { mergeLinks } from './merge-links.ts'
-import type { ListedLink, OutsideLink, PeerFacts, RegionName, ReportedMember } from './room-detail.ts'
+import type {
+  ListedLink,
+  OutsideLink,
+  PeerFacts,
+  RegionName,
+  ReportedMember,
+} from './room-detail.ts'
 
 /** Maximum number of links to peers in other rooms. */
 const OUTSIDE_LINKS_MAX = 2_000

@@ -24,7 +24,10 @@ const GAUGES: Readonly<Record<string, Gauge>> = {
   waypost_network_health: {
     help: 'Health of a network: 1 for its current status.',
     read: ({ health }) =>
-      HEALTH_STATUSES.map((status) => ({ labels: { status }, value: status === health.status ? 1 : 0 })),
+      HEALTH_STATUSES.map((status) => ({
+        labels: { status },
+        value: status === health.status ? 1 : 0,
+      })),
   },
   waypost_network_peers: {
     help: 'Distinct peers in rooms.',

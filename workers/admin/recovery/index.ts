@@ -17,8 +17,8 @@ import {
 } from '../../../protocol/admin/recovery/catalog.ts'
 import {
   OUTCOMES,
-  type PageOutcome,
   PAGE_BYTES_MAX,
+  type PageOutcome,
   type RecoveryAnswers,
   type RecoveryRequest,
   type StorageState,
