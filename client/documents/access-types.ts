@@ -1,5 +1,6 @@
 // The types that describe how a client gets into a document.
 
+import type { DocumentOrigin } from './catalogue-items.ts'
 import type { MemberKeys } from '../../protocol/documents/crypto/member-keys.ts'
 import type { DocumentRole, GroupRole } from '../../protocol/documents/entry.ts'
 
@@ -23,13 +24,29 @@ export interface DocumentAccess {
    */
   readonly former?: readonly MemberKeys[]
   /** Set for a room's document. */
-  readonly room?: { readonly name: string; readonly password?: string | undefined }
+  readonly room?: OwningRoom
   /** Set if this client shares `self` with the other users of its role. */
   readonly group?: GroupAccess
   /** True for the application's server, which is the only admin of a room's document. */
   readonly isServer?: boolean
   /** True if this client undoes the document's deletion, instead of erasing its copy. */
   readonly wantsUndelete?: boolean
+}
+
+/** The application's room to which a document belongs. */
+export interface OwningRoom {
+  readonly name: string
+  readonly password?: string | undefined
+}
+
+/** The document to which the arguments of `openDocument()` have led. */
+export interface FoundDocument {
+  /** The document's id, and the keys that open it. */
+  readonly access: DocumentAccess
+  /** How the user has found the document, for the user's list of documents. */
+  readonly origin: DocumentOrigin
+  /** True if this device has erased the document, which therefore needs no initial content. */
+  readonly wasDeleted?: boolean
 }
 
 /**

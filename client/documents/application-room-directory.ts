@@ -3,7 +3,7 @@
 
 import type { Contact, Endpoint, FeatureHost } from '../core/index.ts'
 import { getRooms, toContact } from '../core/internals.ts'
-import type { DocumentAccess } from './access-types.ts'
+import type { OwningRoom } from './access-types.ts'
 import {
   type DirectoryListener,
   describeFromLookups,
@@ -14,7 +14,7 @@ import { NOTHING_DENIED } from './sync-peer.ts'
 
 interface Options extends DirectoryListener {
   readonly host: FeatureHost
-  readonly room: NonNullable<DocumentAccess['room']>
+  readonly room: OwningRoom
   isLinked(connectionId: string): boolean
 }
 

@@ -12,6 +12,8 @@ import { type DocumentUrl, parseUrl } from './document-url.ts'
 /** A log entry has 16 bits for the version. */
 const VERSION_MAX = 0xffff
 
+const OPTION_NAMES = ['password', 'doc', 'initial', 'version', 'listed', 'presence', 'timeoutMs', 'signal']
+
 /** What the application has asked to open. The URL of a room's document has a `room` too. */
 export interface DocumentTarget {
   readonly name?: string
@@ -40,24 +42,21 @@ export function toPasswordScope({ name = '', room }: DocumentTarget): PasswordSc
   return room === undefined ? name : { room }
 }
 
-/**
- * The options of `openDocument()`, with their defaults. The option `version` is called `schema`
- * from here on, because the list of members has versions too.
- */
-export type DocumentSettings = ReturnType<typeof checkSettings>
+/** The options of `openDocument()`, checked and with their defaults. */
+export interface DocumentSettings {
+  /** The options as the application has passed them. */
+  readonly options: DocumentOptions
+  readonly password: string | undefined
+  /** The application's own Y.Doc, or else a new one. */
+  readonly doc: Y.Doc
+  readonly initial: ((doc: Y.Doc) => void) | undefined
+  /** The option `version`. It has another name, because the list of members has versions too. */
+  readonly schema: number
+  readonly listed: boolean
+}
 
-export function checkSettings(options: DocumentOptions, url?: DocumentUrl) {
-  const known = [
-    'password',
-    'doc',
-    'initial',
-    'version',
-    'listed',
-    'presence',
-    'timeoutMs',
-    'signal',
-  ]
-  checkOptions('openDocument', options, known)
+export function checkSettings(options: DocumentOptions, url?: DocumentUrl): DocumentSettings {
+  checkOptions('openDocument', options, OPTION_NAMES)
 
   const { password, doc = new Y.Doc(), initial, version = 0, listed = true } = options
 

@@ -4,6 +4,7 @@
 // Most calls begin with `forgetRefusal()`. The client does not contact an edge that has refused it,
 // but the user may have signed in since.
 
+import type { FoundDocument } from './access-types.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { DEFAULT_TIMEOUT_MS } from '../../protocol/core/base/timeouts.ts'
@@ -33,7 +34,7 @@ import { parseUrl } from './document-url.ts'
 import { findAccess } from './find-access.ts'
 import type { MailHistory, MailHistoryOptions } from './history/api.ts'
 import { OpenDocuments } from './open-documents.ts'
-import { type FoundDocument, openFound } from './opening.ts'
+import { openFound } from './opening.ts'
 import { saveShortcut } from './shortcuts.ts'
 import { FOLDERS, MARK } from './storage-keys.ts'
 import type { OpenedDocument } from './sync-engine.ts'

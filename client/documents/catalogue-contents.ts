@@ -43,13 +43,13 @@ export function buildListing(sources: ListingSources): DocumentListing {
   const namesById = new Map<string, string | undefined>()
 
   for (const [id, item] of allItems) {
+    // A report of a deletion is no proof. The document stays listed and keeps syncing, until we
+    // have verified the deletion and erased our copy.
+    const staysListed = item.isDeleted || !item.isRemoved
+
     if (erasedIds.has(id)) {
       erasedItems.set(id, item)
-    } else if (item.isDeleted) {
-      // A report of a deletion is no proof. The document stays listed and keeps syncing, until we
-      // have verified the deletion and erased our copy.
-      items.set(id, item)
-    } else if (!item.isRemoved) {
+    } else if (staysListed) {
       items.set(id, item)
     }
 

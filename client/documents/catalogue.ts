@@ -53,7 +53,7 @@ interface ConnectionStatus {
 /** Resolves to this device's copy of the catalogue, without contacting the edge. */
 export async function readStoredCatalogue(documents: OpenDocuments): Promise<CatalogueContents> {
   const catalogue = await loadWithNotes(documents)
-  return catalogue.refresh().finally(() => catalogue.replica.close())
+  return catalogue.tidyAndList().finally(() => catalogue.replica.close())
 }
 
 /** Syncs the catalogue, for at most `timeoutMs`, and resolves to its contents. */
@@ -68,7 +68,7 @@ export async function syncCatalogue(
 
   const catalogue = await loadWithNotes(documents)
   return runSync(documents, catalogue.access, catalogue.replica, { timeoutMs }, (connection) =>
-    catalogue.refresh(connection),
+    catalogue.tidyAndList(connection),
   )
 }
 
@@ -151,10 +151,10 @@ export class Catalogue {
   }
 
   /**
-   * Does the catalogue's housekeeping, and resolves to what it lists then. Pass its connection to
-   * the edge if it has one.
+   * Brings the catalogue in line with the shares, deletes the spent ones, and resolves to what it
+   * then lists. Pass its connection to the edge if it has one.
    */
-  async refresh(connection?: SyncedDocument): Promise<CatalogueContents> {
+  async tidyAndList(connection?: SyncedDocument): Promise<CatalogueContents> {
     const { doc } = this.replica
 
     // If this identity has replaced another, it takes over that one's list.
@@ -168,7 +168,7 @@ export class Catalogue {
     const listing = buildListing({ allItems, shares, erasedIds, dateMs: wallClockMs() })
 
     // We delete a share only when the edge has the item and the details that replace it. Details
-    // that we copy below are not at the edge yet, so their share waits for a later refresh.
+    // that we copy below are not at the edge yet, so their share waits for a later call.
     if (connection?.synced && connection.saved === 'edge') {
       this.#deleteSpentShares(listing)
     }

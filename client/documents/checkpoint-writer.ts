@@ -5,17 +5,21 @@
 import { CheckpointSchedule } from '../../protocol/documents/checkpoint-schedule.ts'
 import type { RequestResult } from '../../protocol/documents/frames.ts'
 import { CHUNK_BYTES } from '../../protocol/documents/limits.ts'
-import type { ConnectionManager } from './connection-manager.ts'
+import type { LogConnector } from './log-connector.ts'
 import type { ContentUploader, MergedLog } from './content-uploader.ts'
 import type { LogConnection } from './log-connection.ts'
-import type { LogSyncOptions } from './sync-types.ts'
+import type { StoredCopy } from './stored-copy.ts'
+import type { Time } from '../core/internals.ts'
 
 /** An edit up to this size surely fits into one frame, whatever its encryption adds. */
 const SINGLE_FRAME_EDIT_BYTES = CHUNK_BYTES / 2
 
-interface Options extends Pick<LogSyncOptions, 'storedCopy' | 'time'> {
+interface Options {
+  readonly time: Time
+  /** This device's copy of the log. */
+  readonly storedCopy: StoredCopy
   readonly uploader: ContentUploader
-  readonly connections: Pick<ConnectionManager, 'tasks' | 'handleFailure'>
+  readonly connections: Pick<LogConnector, 'tasks' | 'handleFailure'>
   /** True while this client has read the whole log, and may send its content to others. */
   mayUpload(): boolean
   /** Called after each attempt, whatever its outcome. */
@@ -45,9 +49,10 @@ export class CheckpointWriter {
   }
 
   /**
-   * Makes one attempt to replace the checkpoint `base`, unless an upload is under way, and returns
-   * `upload`. If the attempt fails, the edge asks again. Without `merged`, the content comes from
-   * this device's copy.
+   * Makes one attempt to replace the checkpoint `base`, and resolves when it ends. If an upload is
+   * under way already, this only waits for that one. After a failure, the edge asks again.
+   *
+   * The application's server passes the content as `merged`. A page uses its stored copy.
    */
   write(connection: LogConnection, base: number, merged?: MergedLog): Promise<void> {
     this.#upload ??= this.#attempt(connection, base, merged).finally(() => {

@@ -7,7 +7,8 @@
 import { type ClosedDocument, planRound } from '../../protocol/documents/background-round.ts'
 import type { RoundOutcome } from '../../protocol/documents/background-sync.ts'
 import { type Storage, wallClockMs } from '../core/index.ts'
-import { type CatalogueContents, syncCatalogue } from './catalogue.ts'
+import { syncCatalogue } from './catalogue.ts'
+import type { CatalogueItem } from './catalogue-items.ts'
 import { listCheckDates, SYNC_TIMEOUT_MS, syncListedDocument } from './listed-sync.ts'
 import type { OpenDocuments } from './open-documents.ts'
 import { documentIdOf, FOLDERS } from './storage-keys.ts'
@@ -15,7 +16,8 @@ import { documentIdOf, FOLDERS } from './storage-keys.ts'
 /** How long a round waits for that of another tab, which the browser may have frozen. */
 const LOCK_WAIT_MS = 60_000
 
-type Items = CatalogueContents['items']
+/** What the catalogue says about each document, by document id. */
+type Items = ReadonlyMap<string, CatalogueItem>
 
 interface RoundOptions {
   /** True to also check a few copies that are not known to be outdated, for others' changes. */
@@ -23,11 +25,15 @@ interface RoundOptions {
 }
 
 /** Runs one round, in one tab at a time. Rejects if the edge refuses this client. */
-export function syncClosedDocuments(
+export async function syncClosedDocuments(
   documents: OpenDocuments,
-  { isRefresh }: RoundOptions = { isRefresh: true },
+  options: RoundOptions,
 ): Promise<RoundOutcome> {
-  return withRoundLock(documents.host.storage, async () => {
+  const unlock = await takeRoundLock(documents.host.storage)
+  return runRound(documents, options).finally(unlock)
+}
+
+async function runRound(documents: OpenDocuments, { isRefresh }: RoundOptions): Promise<RoundOutcome> {
     const { items, status } = await syncCatalogue(documents, SYNC_TIMEOUT_MS)
     if (status?.error?.code === 'not-allowed') {
       throw status.error
@@ -52,7 +58,6 @@ export function syncClosedDocuments(
     }
 
     return hasBacklog ? 'backlog' : 'done'
-  })
 }
 
 /** Resolves to true if no document has failed. */
@@ -97,27 +102,24 @@ async function downloadAll(
 }
 
 /**
- * Runs a round under a lock that all tabs share. If another tab holds it for too long, we steal it.
- * That is safe, because the lock only avoids duplicate work.
+ * Takes a lock that all tabs share, and resolves to the function that releases it. If another tab
+ * holds it for too long, we steal it. That is safe, because the lock only avoids duplicate work.
  */
-async function withRoundLock(
-  storage: Storage,
-  round: () => Promise<RoundOutcome>,
-): Promise<RoundOutcome> {
+async function takeRoundLock(storage: Storage): Promise<() => void> {
   const waiting = new AbortController()
   const timer = setTimeout(() => waiting.abort(), LOCK_WAIT_MS)
-  const unlock = await storage
-    .lock('sync', { signal: waiting.signal })
-    .catch((error) => {
-      if (!waiting.signal.aborted) {
-        throw error
-      }
 
-      return storage.lock('sync', { steal: true })
-    })
-    .finally(() => clearTimeout(timer))
+  try {
+    return await storage.lock('sync', { signal: waiting.signal })
+  } catch (error) {
+    if (!waiting.signal.aborted) {
+      throw error
+    }
 
-  return round().finally(unlock)
+    return await storage.lock('sync', { steal: true })
+  } finally {
+    clearTimeout(timer)
+  }
 }
 
 /**

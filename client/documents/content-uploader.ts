@@ -13,7 +13,9 @@ import { BLOB_BYTES_MAX, CHUNK_BYTES } from '../../protocol/documents/limits.ts'
 import type { EntryOpener } from './entry-opener.ts'
 import type { LogConnection, RunRequest } from './log-connection.ts'
 import type { SchemaGuard } from './schema-guard.ts'
-import type { LogSyncOptions } from './sync-types.ts'
+import type { StoredCopy } from './stored-copy.ts'
+import type { Membership } from './membership.ts'
+import type { Suite } from '../../protocol/core/crypto/suite.ts'
 import { mergeLog } from './updates.ts'
 
 /** The content of a checkpoint, and the last entry that it covers. */
@@ -29,7 +31,14 @@ export interface Checkpoint {
   readonly update: Uint8Array
 }
 
-interface Options extends Pick<LogSyncOptions, 'suite' | 'membership' | 'storedCopy' | 'schema'> {
+interface Options {
+  readonly suite: Suite
+  /** Has the document's current keys, and signs entries in our name. */
+  readonly membership: Membership
+  /** This device's copy of the log. */
+  readonly storedCopy: StoredCopy
+  /** The version of the application's data model. */
+  readonly schema: number
   readonly schemaGuard: Pick<SchemaGuard, 'highestMemberSchema'>
   /** Remembers our last blob, so that we need not download it when its entry comes back. */
   readonly opener: Pick<EntryOpener, 'rememberUpload'>
@@ -91,24 +100,6 @@ export class ContentUploader {
   }
 
   /**
-   * The open Y.Doc is not used for this, because it may hold edits that are not in the log, and
-   * deleted content that is kept for undo.
-   */
-  #mergeStoredLog(): MergedLog | undefined {
-    const { storedCopy } = this.#options
-    const merge = () => mergeLog(storedCopy.rows.map((row) => row.update))
-
-    // Merging fails if an update would damage a Y.Doc, so we try once more without such updates.
-    let update = merge()
-    if (update === undefined) {
-      storedCopy.dropHarmful()
-      update = merge()
-    }
-
-    return update && { update, position: storedCopy.position }
-  }
-
-  /**
    * Without `merged`, the content comes from this device's copy. Resolves to undefined if that
    * cannot be merged, or if we lack the current keys.
    */
@@ -123,8 +114,8 @@ export class ContentUploader {
     const hash = await suite.hash.sha256(sealed)
     const body = checkpointBody({ hash, length: sealed.length }, position)
 
-    // An entry's `schema` is the version of the application's data model. A page may not write once
-    // a current member has used a higher one, so a checkpoint carries on the log's highest.
+    // A page may not write once a current member has signed an entry with a higher `schema` than
+    // its own. A checkpoint replaces such entries, so it takes over the highest schema among them.
     //
     // A malicious writer can block a document with a high schema, until that writer is removed. The
     // application's server is never removed, so it signs with 0 to avoid making a block permanent.
@@ -132,5 +123,24 @@ export class ContentUploader {
     const entry = await membership.sign('checkpoint', body, { schema })
 
     return { entry, sealed, update }
+  }
+
+  /**
+   * Merges the stored updates, and deletes from the copy any that would damage a Y.Doc. We do not
+   * encode the open Y.Doc instead, because it may hold edits that are not in the log, and deleted
+   * content that is kept for undo.
+   */
+  #mergeStoredLog(): MergedLog | undefined {
+    const { storedCopy } = this.#options
+    const merge = () => mergeLog(storedCopy.rows.map((row) => row.update))
+
+    // Merging fails if an update would damage a Y.Doc, so we try once more without such updates.
+    let update = merge()
+    if (update === undefined) {
+      storedCopy.dropHarmful()
+      update = merge()
+    }
+
+    return update && { update, position: storedCopy.position }
   }
 }

@@ -34,7 +34,7 @@ export async function derivePrivateAccess(
 /** Derives the access to a document whose id we know, and the keys of an invitation to it. */
 export async function deriveMemberAccess(
   host: FeatureHost,
-  { id, seed: invitationSeed }: DocumentUrl,
+  { id, invitationSeed }: DocumentUrl,
 ): Promise<DocumentAccess> {
   // If the user has replaced their identity, an earlier one may still be the member.
   const formerIdentities = getReplacement(host).former

@@ -8,8 +8,9 @@
 // This file runs before the core has loaded, so it may use only those helpers from core/index.ts
 // that are bundled apart from the core. ARCHITECTURE.md lists them under "How a page starts".
 
+import type { Doc } from 'yjs'
 import { type CallOptions, type Handle, loadCode, type OpenHandle, within } from '../core/index.ts'
-import type { DocumentEvents, DocumentMembers, SharedDocument } from './api.ts'
+import type { DocumentEvents, DocumentMembers, Role, SharedDocument } from './api.ts'
 import { type DocumentPresence, PRESENCE_EVENTS } from './presence.ts'
 import type { SyncEngine } from './sync-engine.ts'
 
@@ -19,8 +20,12 @@ export const DOCUMENT_EVENTS = ['status', 'members', ...PRESENCE_EVENTS] as cons
 export type DocumentApi = Omit<SharedDocument, keyof Handle>
 
 /** What the object shows, and where its calls go. */
-export interface DocumentSource
-  extends Pick<SharedDocument, 'id' | 'doc' | 'url' | 'role' | 'saved'> {
+export interface DocumentSource {
+  readonly id: string
+  readonly doc: Doc
+  readonly url: string
+  readonly role: Role | undefined
+  readonly saved: 'memory' | 'device' | 'edge'
   readonly presence: DocumentPresence
   /** This is a promise until the client has started and opened the document. */
   readonly engine: SyncEngine | Promise<SyncEngine>

@@ -4,6 +4,7 @@
 // The *catalogue* is a private document with an *item* for each document in the list. A *share* is
 // the notice that someone has added the user to a document, and is listed until the user opens it.
 
+import type { SyncedDocument } from './synced-document.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { SerialQueue } from '../../protocol/core/base/promises.ts'
 import type { ListedDocument, ListListener } from './api.ts'
@@ -56,48 +57,11 @@ export async function watchDocuments(
   documents: OpenDocuments,
   signal: AbortSignal,
   listener: ListListener,
-) {
+): Promise<void> {
   const catalogue = await Catalogue.load(documents)
   const connection = await documents.connect(catalogue.access, catalogue.replica, { signal })
-
-  const queue = new SerialQueue()
-  let isQueued = false
-  let lastReported: string | undefined
-  let list: ListedDocument[] = []
-
-  const update = async () => {
-    isQueued = false
-
-    if (signal.aborted) {
-      return
-    }
-
-    let { error } = connection
-    try {
-      // Opening a document only stores a note on the device, which must get into the catalogue.
-      await catalogue.mergeNotes()
-      list = toList(await catalogue.refresh(connection))
-    } catch (cause) {
-      error = new WaypostError('storage-failed', 'the list of documents could not be read', {
-        cause,
-      })
-    }
-
-    const snapshot = JSON.stringify([list, error?.code])
-    if (snapshot !== lastReported && !signal.aborted) {
-      lastReported = snapshot
-      listener(list, error)
-    }
-  }
-
-  // Changes that arrive while an update is waiting share that update.
-  const queueUpdate = () => {
-    if (!isQueued) {
-      queue.run(update).catch(reportUncaught)
-    }
-
-    isQueued = true
-  }
+  const reporter = new ListReporter(catalogue, connection, signal, listener)
+  const queueUpdate = () => reporter.queueUpdate()
 
   // The list depends on the shares in the inbox, on the catalogue itself, and on the notes.
   catalogue.inbox.setListener(queueUpdate)
@@ -112,6 +76,63 @@ export async function watchDocuments(
 
   stopWatchingNotes()
   await connection.close()
+}
+
+/** Reads the list again whenever it may have changed, and calls the listener if it really has. */
+class ListReporter {
+  readonly #catalogue: Catalogue
+  readonly #connection: SyncedDocument
+  readonly #stopped: AbortSignal
+  readonly #listener: ListListener
+  readonly #updates = new SerialQueue()
+  #isUpdateWaiting = false
+  /** The last list that could be read. After a failure, it is reported again with the error. */
+  #list: ListedDocument[] = []
+  #lastReportJson: string | undefined
+
+  constructor(catalogue: Catalogue, connection: SyncedDocument, stopped: AbortSignal, listener: ListListener) {
+    this.#catalogue = catalogue
+    this.#connection = connection
+    this.#stopped = stopped
+    this.#listener = listener
+  }
+
+  /** Changes that arrive while an update is waiting share that update. */
+  queueUpdate(): void {
+    if (!this.#isUpdateWaiting) {
+      this.#updates.run(() => this.#update()).catch(reportUncaught)
+    }
+
+    this.#isUpdateWaiting = true
+  }
+
+  async #update(): Promise<void> {
+    this.#isUpdateWaiting = false
+    if (this.#stopped.aborted) {
+      return
+    }
+
+    let { error } = this.#connection
+    try {
+      // Opening a document only stores a note on the device, which must get into the catalogue.
+      await this.#catalogue.mergeNotes()
+      this.#list = toList(await this.#catalogue.tidyAndList(this.#connection))
+    } catch (cause) {
+      error = new WaypostError('storage-failed', 'the list of documents could not be read', {
+        cause,
+      })
+    }
+
+    this.#reportIfChanged(error)
+  }
+
+  #reportIfChanged(error: WaypostError | undefined): void {
+    const reportJson = JSON.stringify([this.#list, error?.code])
+    if (reportJson !== this.#lastReportJson && !this.#stopped.aborted) {
+      this.#lastReportJson = reportJson
+      this.#listener(this.#list, error)
+    }
+  }
 }
 
 /**

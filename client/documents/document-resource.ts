@@ -51,7 +51,7 @@ export function bindResource(
 }
 
 function mirrorState(resource: Resource<DocumentEvents>, document: SyncedDocument): void {
-  const { error, hasEnded: hasStoppedSyncing, synced: isSynced } = document
+  const { error, hasStoppedSyncing, synced } = document
 
   // Once the device's copy is erased or discarded, no more edits can be saved. So we skip to the
   // second stage, instead of waiting for the application to call `close()`.
@@ -59,7 +59,7 @@ function mirrorState(resource: Resource<DocumentEvents>, document: SyncedDocumen
     resource.end(error)
   } else if (hasStoppedSyncing) {
     resource.setState('closed', error)
-  } else if (isSynced) {
+  } else if (synced) {
     resource.setState('connected', error)
   } else {
     const hasConnectedBefore = resource.state !== 'connecting'

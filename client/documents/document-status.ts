@@ -8,20 +8,19 @@
 
 import type { WaypostError } from '../../protocol/core/base/errors.ts'
 import type { FeatureHost } from '../core/index.ts'
-import type { Role, SharedDocument } from './api.ts'
+import type { Role } from './api.ts'
 import { type DocumentProblem, problemError, unsavedEditsError } from './problems.ts'
 import type { Replica } from './replica.ts'
 import { findProblem, findSyncError, isRefusedByRoom } from './replica-problems.ts'
 
 /** The base class of `SyncedDocument` (synced-document.ts). */
 export class DocumentStatus {
-  /** False if only the background sync has used the document, so the user cannot have edited it. */
-  wasOpenedByApplication = false
   /** True if the Y.Doc was edited after the document had closed. Such edits are not saved. */
   protected wasEditedAfterClosing = false
   readonly #host: FeatureHost
   readonly #replica: Replica
   #cachedError: WaypostError | undefined
+  #wasOpenedByApplication = false
 
   constructor(host: FeatureHost, replica: Replica) {
     this.#host = host
@@ -54,7 +53,7 @@ export class DocumentStatus {
   }
 
   /** True if the document will not sync again unless it is reopened. */
-  get hasEnded(): boolean {
+  get hasStoppedSyncing(): boolean {
     const isRefusedForGood = this.#replica.logSync.refusal?.isPermanent === true
     return this.problem === 'removed' || this.problem === 'damaged' || isRefusedForGood
   }
@@ -89,8 +88,17 @@ export class DocumentStatus {
 
   // ---- how safe the edits are -------------------------------------------------------------------
 
+  /** False if only the background sync has used the document, so the user cannot have edited it. */
+  get wasOpenedByApplication(): boolean {
+    return this.#wasOpenedByApplication
+  }
+
+  markOpenedByApplication(): void {
+    this.#wasOpenedByApplication = true
+  }
+
   /** The safest place that everything in the Y.Doc has reached. */
-  get saved(): SharedDocument['saved'] {
+  get saved(): 'memory' | 'device' | 'edge' {
     const { storedCopy, isDamaged, hasDiverged } = this.#replica
 
     // A Y.Doc is *damaged* if a malicious update has broken it. It has *diverged* if it contains

@@ -21,8 +21,8 @@ const ID_AND_SEED_BYTES = 2 * SIZES.hash
 
 export interface DocumentUrl {
   readonly id: Uint8Array
-  /** The secret of an invitation. */
-  readonly seed?: Uint8Array
+  /** The secret from which the keys of an invitation are derived. */
+  readonly invitationSeed?: Uint8Array
   /** The document's name, which an invitation carries for the guest's list. */
   readonly name?: string
   /** The room, if it is a room's document. */
@@ -35,17 +35,17 @@ export function parseId(id: string): Uint8Array {
 }
 
 /** In a browser, the URL points to the current page. */
-export function formatUrl({ id, seed, name = '', room }: DocumentUrl): string {
+export function formatUrl({ id, invitationSeed, name = '', room }: DocumentUrl): string {
   const page = globalThis.location?.href.split('#')[0] ?? ''
   if (room !== undefined) {
     return `${page}${FRAGMENT_PREFIX}${toBase64url(id)}.${toBase64url(utf8(room))}`
   }
 
-  if (seed === undefined) {
+  if (invitationSeed === undefined) {
     return page + FRAGMENT_PREFIX + toBase64url(id)
   }
 
-  const invitation = concat([id, seed, utf8(name.slice(0, NAME_LENGTH_MAX))])
+  const invitation = concat([id, invitationSeed, utf8(name.slice(0, NAME_LENGTH_MAX))])
   return page + FRAGMENT_PREFIX + toBase64url(invitation)
 }
 
@@ -91,10 +91,10 @@ function parsePayload(payload: string): DocumentUrl {
 
 function parseInvitation(bytes: Uint8Array): DocumentUrl {
   const id = bytes.slice(0, SIZES.hash)
-  const seed = bytes.slice(SIZES.hash, ID_AND_SEED_BYTES)
+  const invitationSeed = bytes.slice(SIZES.hash, ID_AND_SEED_BYTES)
   const name = new TextDecoder().decode(bytes.subarray(ID_AND_SEED_BYTES))
 
-  return { id, seed, name: name.slice(0, NAME_LENGTH_MAX) }
+  return { id, invitationSeed, name: name.slice(0, NAME_LENGTH_MAX) }
 }
 
 function incompleteUrlError(): WaypostError {

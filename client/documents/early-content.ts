@@ -20,7 +20,8 @@ import { readShortcut } from './shortcuts.ts'
 import { StoredCopy, TAB_ID_BYTES } from './stored-copy.ts'
 import { applyUpdates } from './updates.ts'
 
-export interface StoredContent {
+/** What this device has stored of a document, ready to be shown. */
+export interface EarlyContent {
   readonly id: string
   readonly role: Role
   readonly doc: Y.Doc
@@ -38,7 +39,7 @@ export async function loadEarlyContent(
   connecting: Promise<Waypost>,
   target: DocumentTarget,
   password: string | undefined,
-): Promise<{ storage: EarlyStorage; content: StoredContent } | undefined> {
+): Promise<{ storage: EarlyStorage; content: EarlyContent } | undefined> {
   const opening = openEarlyStorage(connecting, 'documents')
 
   // A failure of the storage can be ignored here, because the client reads the same entries, and
@@ -79,7 +80,7 @@ async function findContent(
   storage: EarlyStorage,
   target: DocumentTarget,
   password: string | undefined,
-): Promise<StoredContent | undefined> {
+): Promise<EarlyContent | undefined> {
   let seed: Uint8Array | undefined
   if (password !== undefined) {
     seed = await loadOrDeriveSeed(connecting, storage, { scope: toPasswordScope(target), password })
@@ -93,7 +94,7 @@ async function findContent(
 async function readContent(
   { storage, suite }: EarlyStorage,
   id: string,
-): Promise<StoredContent | undefined> {
+): Promise<EarlyContent | undefined> {
   const storedCopy = new StoredCopy({
     storage,
     name: id,
@@ -125,7 +126,7 @@ async function readContent(
  * Waits until we know that the current user may see this storage. Resolves to false if not, or if
  * another tab has meanwhile discarded unsent edits, which the content that we read may include.
  */
-async function mayShow(storage: EarlyStorage, { id }: StoredContent): Promise<boolean> {
+async function mayShow(storage: EarlyStorage, { id }: EarlyContent): Promise<boolean> {
   let isDiscarded = false
   const discardChannel = openDiscardChannel(storage.network, storage.identityId, id)
   discardChannel?.addEventListener('message', () => {

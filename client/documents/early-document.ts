@@ -5,15 +5,18 @@
 // takes over our Y.Doc, our stored copy and our presence. If the client is refused, or the user
 // signs out first, there is no successor, and we end.
 //
+// Two kinds of users hold a reference to us: the application's handles (early-handle.ts), and the
+// client while it loads the successor (first-opening.ts).
+//
 // A Y.Doc has *diverged* if it holds edits that will never be saved: a reader's, or discarded ones.
 
 import type { Doc } from 'yjs'
 import type { WaypostError } from '../../protocol/core/base/errors.ts'
 import { Listeners, OpenHandle } from '../core/index.ts'
 import type { EarlyStorage, SharedResource } from '../core/internals.ts'
-import type { DocumentEvents, Role, SharedDocument } from './api.ts'
+import type { DocumentEvents, Role } from './api.ts'
 import { diverged, openDiscardChannel } from './divergence.ts'
-import type { StoredContent } from './early-content.ts'
+import type { EarlyContent } from './early-content.ts'
 import { DocumentPresence } from './presence.ts'
 import { isVoluntarySignOut, problemError, unsavedEditsError } from './problems.ts'
 import type { StoredCopy, StoredCopyOptions } from './stored-copy.ts'
@@ -32,6 +35,7 @@ export class EarlyDocument {
   readonly doc: Doc
   readonly presence = new DocumentPresence()
   readonly storedCopy: StoredCopy
+  /** The signed entries that say who the members are. */
   readonly roster: readonly Uint8Array[]
   readonly events = new Listeners<{ change(): void }>('early document', ['change'])
   readonly #storage: EarlyStorage
@@ -47,7 +51,7 @@ export class EarlyDocument {
   #endReason: WaypostError | undefined
   #isDiscarded = false
 
-  constructor(storage: EarlyStorage, { id, role, doc, storedCopy, roster }: StoredContent) {
+  constructor(storage: EarlyStorage, { id, role, doc, storedCopy, roster }: EarlyContent) {
     this.id = id
     this.role = role
     this.doc = doc
@@ -77,7 +81,7 @@ export class EarlyDocument {
   }
 
   /** The safest place that all edits have reached. */
-  get saved(): SharedDocument['saved'] {
+  get saved(): 'memory' | 'device' | 'edge' {
     if (diverged.has(this.doc) || this.#endReason?.reason === 'storage-evicted') {
       return 'memory'
     }
@@ -174,10 +178,11 @@ export class EarlyDocument {
       return this.storedCopy.commit()
     }
 
-    return this.#closeLastReference()
+    return this.#shutDown()
   }
 
-  async #closeLastReference(): Promise<void> {
+  async #shutDown(): Promise<void> {
+    // After the handover, the successor stores the edits, and reports any that are lost.
     if (this.#state === 'handed-over') {
       return this.#successorHandle?.close()
     }

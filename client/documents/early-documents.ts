@@ -14,7 +14,7 @@ import { reportUncaught } from './problems.ts'
 
 /** The early documents of one client. */
 interface Registry {
-  /** Those that still store their own edits. */
+  /** The early documents that still store their own edits. */
   readonly byId: Map<string, EarlyDocument>
   /** The documents that the client has begun to open. It is too late to open them early. */
   readonly claimedIds: Set<string>
@@ -66,11 +66,15 @@ export async function openEarlyDocument(
 
   // While we were reading, the client or another call may have opened the same document.
   const { storage, content } = loaded
-  const isClaimed = claimedIds.has(content.id)
-  const existing = byId.get(content.id)
-  if (isClaimed || existing !== undefined) {
+  if (claimedIds.has(content.id)) {
     void storage.close()
-    return isClaimed ? undefined : existing?.retain()
+    return undefined
+  }
+
+  const existing = byId.get(content.id)
+  if (existing !== undefined) {
+    void storage.close()
+    return existing.retain()
   }
 
   const early = new EarlyDocument(storage, content)

@@ -11,7 +11,7 @@ import type { Doc, Transaction } from 'yjs'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { OpenHandle } from '../core/index.ts'
 import { SharedResource } from '../core/internals.ts'
-import type { DocumentEvents, SharedDocument } from './api.ts'
+import type { DocumentEvents, Role, SharedDocument } from './api.ts'
 import { createDocumentApi, DOCUMENT_EVENTS, type DocumentSource } from './document-api.ts'
 import type { EarlyDocument } from './early-document.ts'
 import type { DocumentPresence } from './presence.ts'
@@ -32,8 +32,6 @@ export class EarlyHandle implements DocumentSource {
   readonly doc: Doc
   readonly url: string
   readonly presence: DocumentPresence
-  /** Carries out the calls on `api`. In the first phase it is a promise, for which they wait. */
-  engine: SyncEngine | Promise<SyncEngine>
   readonly #early: EarlyDocument
   /** Sets `api.state` and emits its events. Its `end()`, which `api.close()` calls, releases us. */
   readonly #stateAndEvents = new SharedResource<DocumentEvents>(
@@ -44,6 +42,7 @@ export class EarlyHandle implements DocumentSource {
   /** Gives `api` its `on`, `close` and `signal`. The signal aborts once the state is `closed`. */
   readonly #lifetime = new OpenHandle(this.#stateAndEvents)
   readonly #stopWatchingEarly: () => void
+  #engine: SyncEngine | Promise<SyncEngine>
   #successor: SharedDocument | undefined
   /** True if the Y.Doc was edited after it had stopped being saved. */
   #hasLostEdit = false
@@ -69,17 +68,22 @@ export class EarlyHandle implements DocumentSource {
     // Destroying the Y.Doc closes the document too.
     early.doc.once('destroy', () => void this.#stateAndEvents.end().catch(reportUncaught))
 
-    this.engine = openSuccessor(this.#lifetime.signal).then((opened) =>
-      this.#mirrorSuccessor(opened),
+    this.#engine = openSuccessor(this.#lifetime.signal).then((opened) =>
+      this.#switchToSuccessor(opened),
     )
-    this.engine.catch((error) => this.#handleOpenFailure(error))
+    this.#engine.catch((error) => this.#handleOpenFailure(error))
   }
 
-  get role(): SharedDocument['role'] {
+  /** Carries out the calls on `api`. In the first phase it is a promise, for which they wait. */
+  get engine(): SyncEngine | Promise<SyncEngine> {
+    return this.#engine
+  }
+
+  get role(): Role | undefined {
     return (this.#successor ?? this.#early).role
   }
 
-  get saved(): SharedDocument['saved'] {
+  get saved(): 'memory' | 'device' | 'edge' {
     return this.#hasLostEdit ? 'memory' : (this.#successor ?? this.#early).saved
   }
 
@@ -94,7 +98,7 @@ export class EarlyHandle implements DocumentSource {
     }
   }
 
-  async #mirrorSuccessor({ handle: successor, engine }: OpenedDocument): Promise<SyncEngine> {
+  async #switchToSuccessor({ handle: successor, engine }: OpenedDocument): Promise<SyncEngine> {
     // We cannot use the successor if we have closed meanwhile, or if it has another Y.Doc than the
     // one that the application is editing.
     const isSameDoc = successor.doc === this.doc
@@ -107,10 +111,15 @@ export class EarlyHandle implements DocumentSource {
       throw this.#early.successorError ?? otherDocumentError()
     }
 
-    this.engine = engine
+    this.#engine = engine
     this.#successor = successor
     this.#stopWatchingEarly()
+    this.#mirrorSuccessor(successor)
 
+    return engine
+  }
+
+  #mirrorSuccessor(successor: SharedDocument): void {
     successor.on('state', (state, error) => this.#stateAndEvents.setState(state, error))
     successor.on('status', () => this.#reportStatus())
     successor.on('members', (members) => this.#stateAndEvents.emit('members', members))
@@ -121,8 +130,6 @@ export class EarlyHandle implements DocumentSource {
     if (successor.members.list().length > 0) {
       this.#stateAndEvents.emit('members', successor.members.list())
     }
-
-    return engine
   }
 
   /** The early document normally goes on storing edits, until the application calls `close()`. */

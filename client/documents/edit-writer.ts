@@ -8,7 +8,7 @@
 // A *checkpoint* is a snapshot of the log. If another writer's checkpoint leaves out content, that
 // content becomes pending again. Appending it is called a *repair*, and has a daily allowance.
 
-import { earliestAppendAtMs } from '../../protocol/documents/append-schedule.ts'
+import { type AppendSchedule, earliestAppendAtMs } from '../../protocol/documents/append-schedule.ts'
 import type { RequestResult } from '../../protocol/documents/frames.ts'
 import {
   PROBLEM_BY_RESULT,
@@ -24,13 +24,17 @@ import { mergeOldest, type PendingUpdate } from './pending-updates.ts'
 import type { RosterWriter } from './roster-writer.ts'
 import type { SchemaGuard } from './schema-guard.ts'
 import type { SyncCalls } from './sync-calls.ts'
-import type { LogSyncOptions } from './sync-types.ts'
+import type { StoredCopy } from './stored-copy.ts'
+import type { Membership } from './membership.ts'
+import type { Time } from '../core/internals.ts'
 
-interface Options
-  extends Pick<
-    LogSyncOptions,
-    'membership' | 'storedCopy' | 'appendSchedule' | 'time' | 'findUnloggedContent'
-  > {
+interface Options {
+  readonly time: Time
+  /** Knows our role in the document, and the state of its keys. */
+  readonly membership: Membership
+  /** This device's copy of the log, which also holds the pending edits. */
+  readonly storedCopy: StoredCopy
+  readonly appendSchedule: AppendSchedule
   /** Remembers why the edge has refused our last entry. */
   readonly state: Pick<SyncState, 'writeProblem' | 'recordAppendResult' | 'clearWriteProblem'>
   readonly uploader: Pick<ContentUploader, 'appendEdit'>
@@ -40,6 +44,8 @@ interface Options
   readonly syncCalls: Pick<SyncCalls, 'isWaitingForEdits' | 'beginRoundTrip'>
   readonly checkpointWriter: Pick<CheckpointWriter, 'wouldBeDisplacedBy'>
   readonly rosterWriter: Pick<RosterWriter, 'rotationResult'>
+  /** Returns the content of the Y.Doc that is not in the log yet. */
+  findUnloggedContent(): Uint8Array | undefined
   /** Called when the alarm rings. The owner then calls `appendIfDue` from its task queue. */
   onDue(): void
 }
@@ -61,7 +67,7 @@ export class EditWriter {
 
   /** Why this client cannot append its edits. */
   get problem(): SyncProblem | undefined {
-    const { membership, storedCopy, appendSchedule, time, schemaGuard, state } = this.#options
+    const { membership, storedCopy, schemaGuard, state } = this.#options
     if (schemaGuard.isOutdated) {
       return 'version-mismatch'
     }
@@ -75,7 +81,7 @@ export class EditWriter {
       return 'read-only'
     }
 
-    return appendSchedule.allowances.isRepairPaused(time.nowMs()) ? 'quota' : state.writeProblem
+    return this.#isRepairPaused ? 'quota' : state.writeProblem
   }
 
   /**
@@ -124,6 +130,12 @@ export class EditWriter {
     return this.#options.storedCopy.pending.size > 0 && this.mayAppend
   }
 
+  /** True while today's allowance for repairs is used up. */
+  get #isRepairPaused(): boolean {
+    const { appendSchedule, time } = this.#options
+    return appendSchedule.allowances.isRepairPaused(time.nowMs())
+  }
+
   get #dueAtMs(): number {
     const { appendSchedule, time, schemaGuard } = this.#options
 
@@ -153,11 +165,11 @@ export class EditWriter {
     const { time, appendSchedule, checkpointWriter, syncCalls, membership } = this.#options
 
     // Any entry would contain the repair too, so we append nothing while repairs are paused.
-    if (appendSchedule.allowances.isRepairPaused(time.nowMs())) {
+    if (this.#isRepairPaused) {
       return
     }
 
-    // The schedule marks the other writers' edits that we take over now, and we merge all of them.
+    // `fillEntry` chooses which edits of other writers we take over, for `#editsOfNextEntry`.
     appendSchedule.fillEntry(time.nowMs(), urgency)
     const update = mergeOldest(this.#editsOfNextEntry, this.#options.findUnloggedContent())
     if (update === undefined) {
@@ -178,7 +190,8 @@ export class EditWriter {
       return
     }
 
-    // Waiting calls of `sync()` can use this request as their round trip, if it succeeds.
+    // A call of `sync()` needs one answer from the edge to know that we have read the whole log. If
+    // this append succeeds, its answer serves for the calls that are waiting now.
     const confirmRoundTrip = syncCalls.beginRoundTrip()
     const result = await this.#options.uploader.appendEdit(connection, update)
     this.#recordResult(result)

@@ -9,7 +9,6 @@ import { isEdit, type LogEntry } from '../../protocol/documents/entry.ts'
 import { readBlobName } from '../../protocol/documents/entry-bodies.ts'
 import type { LogConnection } from './log-connection.ts'
 import type { Membership } from './membership.ts'
-import type { StoredCopy } from './stored-copy.ts'
 import { SyncFailure } from './sync-failure.ts'
 import { decodeUpdate, withoutHarmful } from './updates.ts'
 
@@ -17,7 +16,10 @@ import { decodeUpdate, withoutHarmful } from './updates.ts'
  * The application's server decrypts content, but never lets Yjs parse it (`isServerCopy`). If it
  * only changes the list of members, it does not even decrypt (`isRosterOnly`).
  */
-type CopyKind = Pick<StoredCopy, 'isServerCopy' | 'isRosterOnly'>
+interface CopyKind {
+  readonly isServerCopy: boolean
+  readonly isRosterOnly: boolean
+}
 
 export class EntryOpener {
   readonly #hash: Hash
@@ -68,8 +70,9 @@ export class EntryOpener {
   }
 
   /**
-   * Resolves to the Yjs update in a verified entry. Every member treats content that cannot be
-   * decrypted or decoded as empty, so that such content cannot block the log.
+   * Resolves to the Yjs update in a verified entry, and downloads its blob if it has one. Every
+   * member treats content that cannot be decrypted or decoded as empty, so that such content cannot
+   * block the log.
    */
   async decrypt(connection: LogConnection, seq: number, entry: LogEntry): Promise<Uint8Array> {
     if (this.#copyKind.isRosterOnly) {

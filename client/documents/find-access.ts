@@ -8,7 +8,7 @@
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { type FeatureHost, loadCode } from '../core/index.ts'
 import { getExtensions, getReplacement } from '../core/internals.ts'
-import type { DocumentAccess } from './access-types.ts'
+import type { DocumentAccess, FoundDocument } from './access-types.ts'
 import type { DocumentTarget } from './arguments.ts'
 import {
   deriveMemberAccess,
@@ -18,7 +18,6 @@ import {
 } from './document-access.ts'
 import type { DocumentUrl } from './document-url.ts'
 import { OpenDocuments } from './open-documents.ts'
-import type { FoundDocument } from './opening.ts'
 import { FOLDERS, SUCCESSOR_MARKS } from './storage-keys.ts'
 
 /** A target has a room, a URL or a name. A URL never comes with a password. */
@@ -80,8 +79,7 @@ async function findByUrl(host: FeatureHost, url: DocumentUrl): Promise<FoundDocu
 
 /** Resolves to the seed if this device has opened the URL's document by its password before. */
 async function readStoredPasswordSeed(host: FeatureHost, url: DocumentUrl) {
-  // The `seed` in a URL is the secret of an invitation, and has nothing to do with a password.
-  const isInvitation = url.seed !== undefined
+  const isInvitation = url.invitationSeed !== undefined
   return isInvitation ? undefined : host.storage.get(FOLDERS.seed + toBase64url(url.id))
 }
 

@@ -9,12 +9,11 @@ import type * as Y from 'yjs'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { lazy } from '../../protocol/core/base/promises.ts'
 import { loadCode, type Resource } from '../core/index.ts'
-import type { DocumentAccess } from './access-types.ts'
+import type { FoundDocument } from './access-types.ts'
 import type { DocumentEvents } from './api.ts'
 import type { DocumentSettings } from './arguments.ts'
 import { syncInBackground } from './background-sync.ts'
 import { callLimits } from './call-limits.ts'
-import type { DocumentOrigin } from './catalogue-items.ts'
 import { createCatalogueUpdater } from './catalogue-updater.ts'
 import { bindResource } from './document-resource.ts'
 import type { EarlyDocument } from './early-document.ts'
@@ -24,15 +23,6 @@ import type { OpenDocuments } from './open-documents.ts'
 import { reportUncaught } from './problems.ts'
 import type { Replica } from './replica.ts'
 import type { SyncedDocument } from './synced-document.ts'
-
-export interface FoundDocument {
-  /** The document's id, and the keys that open it. */
-  readonly access: DocumentAccess
-  /** How the user has found the document, for the catalogue. */
-  readonly origin: DocumentOrigin
-  /** True if this device has erased the document, which therefore needs no initial content. */
-  readonly wasDeleted?: boolean
-}
 
 export async function createSyncedDocument(
   documents: OpenDocuments,
@@ -65,11 +55,12 @@ export async function createSyncedDocument(
   // Each caller has its own timeout. If all of them give up, `resource.closed` aborts, and
   // `connect` closes the replica again.
   const limits = { signal: resource.closed, timeoutMs: Infinity }
-  const updateCatalogue = createCatalogueUpdater(documents, found, settings, replica)
-  const onClosed = updateCatalogue
-  const document = await documents.connect(found.access, replica, limits, onClosed)
 
-  document.wasOpenedByApplication = true
+  // The catalogue is updated twice: below, and by `connect` when the document has closed.
+  const updateCatalogue = createCatalogueUpdater(documents, found, settings, replica)
+  const document = await documents.connect(found.access, replica, limits, updateCatalogue)
+
+  document.markOpenedByApplication()
   bindResource(resource, document, { ownsDoc: suppliedDoc === undefined })
   enableSharing(documents, document, found.origin.name)
   void documents.syncWithPeers(document)

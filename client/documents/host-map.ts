@@ -6,6 +6,9 @@
 // the highest term *stands*, and the next write removes the others. (A Y.Map with an entry for each
 // term would keep the names of removed entries forever.)
 //
+// For example, host A (term 100) is cut off, and host B (term 200) takes over and sets `turn` to
+// 'bob'. A has not noticed, and sets it to 'ada' a moment later. Everyone reads 'bob'.
+//
 // The terms of different rooms say nothing about which write came first, so the standing writes of
 // several rooms are ordered by their `revision` instead.
 //
@@ -15,7 +18,7 @@
 import type { Array as YArray } from 'yjs'
 import { encodeCbor, tryDecodeCbor } from '../../protocol/core/base/cbor.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
-import { Listeners, type Room } from '../core/index.ts'
+import { Listeners, type On, type Room } from '../core/index.ts'
 import type { HostMap, SharedDocument } from './api.ts'
 
 interface Write {
@@ -67,11 +70,11 @@ export function hostMap<T>(
     }
 
     const earlier = writesTo(key)
-    const isRival = (other: Write) => other.key === key && other.room === room.name
-    const possibleTermMax = room.now() + TERM_LEAD_MAX_MS
+    const isSameRoomAndKey = (other: Write) => other.key === key && other.room === room.name
 
+    const possibleTermMax = room.now() + TERM_LEAD_MAX_MS
     const isByLaterHost = (other: Write) => other.term > term && other.term <= possibleTermMax
-    if (earlier.filter(isRival).some(isByLaterHost)) {
+    if (earlier.filter(isSameRoomAndKey).some(isByLaterHost)) {
       const message = `hostMap: a later host has written '${key}' in '${name}'`
       throw new WaypostError('not-allowed', message, {
         hint: 'Wait for the `host` event. If none comes, the write was forged, so join again.',
@@ -79,8 +82,9 @@ export function hostMap<T>(
     }
 
     const revision = earlier.reduce((highest, other) => Math.max(highest, other.revision), 0) + 1
-    const others = listWrites(writes).filter((other) => !isRival(other))
+    const others = listWrites(writes).filter((other) => !isSameRoomAndKey(other))
 
+    // Our write replaces this room's earlier ones. We also remove all that have been overruled.
     doc.transact(() => {
       keepOnly(writes, findStanding(others))
       writes.push([{ key, room: room.name, term, revision, value }])
@@ -158,7 +162,7 @@ function keepOnly(writes: YArray<unknown>, standing: Write[]): void {
 }
 
 /** Observes the array only while there are listeners, because a document can outlive many maps. */
-function createOn(writes: YArray<unknown>): HostMap<unknown>['on'] {
+function createOn(writes: YArray<unknown>): On<{ change(): void }> {
   const listeners = new Listeners<{ change(): void }>('hostMap', ['change'])
   const emitChange = () => listeners.emit('change')
   let isObserving = false

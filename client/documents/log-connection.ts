@@ -3,7 +3,7 @@
 // *blob* is an edit or a snapshot that is too large for an entry, and travels in parts.
 //
 // Responses carry no id, so a caller must await each request before it makes the next. The task
-// queue in connection-manager.ts ensures that.
+// queue in log-connector.ts ensures that.
 
 import { concat, Writer } from '../../protocol/core/base/bytes.ts'
 import { decode, encode, u64 } from '../../protocol/core/base/codec.ts'

@@ -18,7 +18,7 @@ import {
   SyncState,
 } from '../../protocol/documents/sync-state.ts'
 import { CheckpointWriter } from './checkpoint-writer.ts'
-import { ConnectionManager } from './connection-manager.ts'
+import { LogConnector } from './log-connector.ts'
 import { ContentUploader } from './content-uploader.ts'
 import { EditWriter } from './edit-writer.ts'
 import { EntryOpener } from './entry-opener.ts'
@@ -43,7 +43,7 @@ export class LogSync {
    * Reconnects, and runs all work in one queue. Its `enqueue` ties a task to a connection: the task
    * is skipped if the connection has closed, and a task that fails ends the connection.
    */
-  readonly #connections: ConnectionManager
+  readonly #connections: LogConnector
   /** Verifies and decrypts the log's entries. */
   readonly #opener: EntryOpener
   /** Presents our access keys to the edge, until it accepts one. */
@@ -67,7 +67,7 @@ export class LogSync {
 
     // Connecting
     this.#admission = new LogAdmission({ ...options, state, rosterWriter: this.#rosterWriter })
-    this.#connections = new ConnectionManager({
+    this.#connections = new LogConnector({
       ...options,
       state,
       beginAttempt: () => this.#admission.beginConnection(),

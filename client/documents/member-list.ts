@@ -174,7 +174,7 @@ export class MemberList implements DocumentMembers {
     const build = () => this.#membership.changes.invite(guest, role, wallClockMs())
     await this.#document.changeRoster('invite', build, options)
 
-    return formatUrl({ id: parseId(this.#document.id), seed, name })
+    return formatUrl({ id: parseId(this.#document.id), invitationSeed: seed, name })
   }
 
   // ---- removing ---------------------------------------------------------------------------------
@@ -228,7 +228,7 @@ export class MemberList implements DocumentMembers {
       return [parsePeerId(who)]
     }
 
-    const seed = typeof who === 'string' ? parseUrl(who)?.seed : undefined
+    const seed = typeof who === 'string' ? parseUrl(who)?.invitationSeed : undefined
     if (seed === undefined) {
       throw new TypeError('remove: expected { userId } or a peer id, or a URL from `invite`')
     }

@@ -223,7 +223,7 @@ export class OpenDocuments {
    */
   async releaseDoc(doc: unknown): Promise<void> {
     for (const document of this.#entries.keys()) {
-      if (document.doc === doc && document.hasEnded) {
+      if (document.doc === doc && document.hasStoppedSyncing) {
         await document.close()
       }
     }

@@ -4,6 +4,7 @@
 // All handles on the same document share one `SyncedDocument`. The first call creates that
 // (first-opening.ts), and later calls only add a handle to it.
 
+import type { FoundDocument } from './access-types.ts'
 import * as Y from 'yjs'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { type FeatureHost, type OpenHandle, openHandle, type Room } from '../core/index.ts'
@@ -11,13 +12,11 @@ import type { DocumentEvents } from './api.ts'
 import type { DocumentSettings } from './arguments.ts'
 import { DOCUMENT_EVENTS } from './document-api.ts'
 import { createHandle } from './document-handle.ts'
-import { createSyncedDocument, type FoundDocument } from './first-opening.ts'
+import { createSyncedDocument } from './first-opening.ts'
 import { initialUpdate } from './initial-content.ts'
 import { OpenDocuments } from './open-documents.ts'
 import type { OpenedDocument } from './sync-engine.ts'
 import type { SyncedDocument } from './synced-document.ts'
-
-export type { FoundDocument }
 
 /** What a handle is built from. `lifetime` is the core's record of this one caller. */
 interface HandleParts {

@@ -61,7 +61,7 @@ export class RoomLog {
 
   /** True if the log will not sync again unless it is reopened. */
   get hasEnded(): boolean {
-    return this.#document.hasEnded
+    return this.#document.hasStoppedSyncing
   }
 
   /**

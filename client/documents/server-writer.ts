@@ -9,13 +9,13 @@
 import type { RequestResult } from '../../protocol/documents/frames.ts'
 import { PROBLEM_BY_RESULT, type SyncState } from '../../protocol/documents/sync-state.ts'
 import type { CheckpointWriter } from './checkpoint-writer.ts'
-import type { ConnectionManager } from './connection-manager.ts'
+import type { LogConnector } from './log-connector.ts'
 import type { ContentUploader, MergedLog } from './content-uploader.ts'
 import { problemError } from './problems.ts'
 
 interface Options {
   readonly state: SyncState
-  readonly connections: ConnectionManager
+  readonly connections: LogConnector
   readonly uploader: ContentUploader
   readonly checkpointWriter: CheckpointWriter
 }

@@ -1,5 +1,5 @@
 // The error with which a step of syncing a document ends its connection to the edge.
-// connection-manager.ts catches it, records the problem, and connects again unless it is permanent.
+// log-connector.ts catches it, records the problem, and connects again unless it is permanent.
 
 import type { Interruption, SyncProblem } from '../../protocol/documents/sync-state.ts'
 

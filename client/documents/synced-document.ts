@@ -133,7 +133,7 @@ export class SyncedDocument extends DocumentStatus {
     const { userIdsFingerprint } = this.members.directory
 
     return {
-      status: `${this.role} ${this.synced} ${this.saved} ${problems} ${this.hasEnded}`,
+      status: `${this.role} ${this.synced} ${this.saved} ${problems} ${this.hasStoppedSyncing}`,
       members: `${rosterVersion} ${this.hasLostAccess} ${userIdsFingerprint}`,
       userLookup: `${rosterVersion} ${this.synced}`,
     }

@@ -2,7 +2,7 @@
 // snapshot of the log's beginning) if there was one at that time, and then the edits after it.
 
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
-import type { ConnectionManager } from './connection-manager.ts'
+import type { LogConnector } from './log-connector.ts'
 import type { EntryOpener } from './entry-opener.ts'
 import type { LogConnection } from './log-connection.ts'
 import { problemError } from './problems.ts'
@@ -20,7 +20,7 @@ export interface StoredVersion {
  * caller should try again on the next connection.
  */
 export async function readVersion(
-  connections: ConnectionManager,
+  connections: LogConnector,
   opener: EntryOpener,
   dateMs: number,
 ): Promise<StoredVersion | undefined> {

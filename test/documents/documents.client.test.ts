@@ -232,7 +232,7 @@ it('background sync uploads the edits of closed documents, and downloads them to
   await first.close()
   await edge.up()
   const sync = (waypost: Waypost) =>
-    syncClosedDocuments(OpenDocuments.of(getFeatureHost(waypost, 'documents')))
+    syncClosedDocuments(OpenDocuments.of(getFeatureHost(waypost, 'documents')), { isRefresh: true })
   await sync(await client('ada'))
   const identities = identitiesIn(directory)
   await identities.import(

@@ -163,7 +163,7 @@ it('a share that has moved to a new identity is not synced until the user opens 
   await replace(mallory)
   const phone = await open(who.userId, 2, { version: 2 })
   const host = getFeatureHost(phone, 'documents')
-  await syncClosedDocuments(OpenDocuments.of(host))
+  await syncClosedDocuments(OpenDocuments.of(host), { isRefresh: true })
   expect(await host.storage.list(`roster/${spec.id}/`)).toEqual([])
   expect(await listDocuments(phone)).toMatchObject([{ id: spec.id, openedAt: undefined }])
   await shows(await openDocument(phone, spec.url), 'large')

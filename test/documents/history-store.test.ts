@@ -200,7 +200,7 @@ it('stores no receipt for a deleted message', async () => {
   const { doc, store, add } = createHistory()
   const { key, mailId } = await add('to', 'bob')
   store.delete(key)
-  store.setOutcome(mailId, 'delivered')
+  store.recordReceipt(mailId, 'delivered')
 
   expect(doc.getMap('states').size).toBe(0)
 })
@@ -214,7 +214,7 @@ it('stores no receipt for a deleted message with files', () => {
 
   store.delete(key)
   store.delete(key)
-  store.setOutcome('mail', 'delivered')
+  store.recordReceipt('mail', 'delivered')
 
   expect(doc.getMap('states').size).toBe(0)
 })

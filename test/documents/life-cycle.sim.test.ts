@@ -16,7 +16,7 @@ const open = (userId: string, device?: string) => team.device(userId, device).op
 const internals = (waypost: Waypost) =>
   team.sdk.OpenDocuments.of(team.sdk.getFeatureHost(waypost, 'documents'))
 const syncClosed = (tab: Tab) =>
-  tab.run((waypost) => team.sdk.syncClosedDocuments(internals(waypost)))
+  tab.run((waypost) => team.sdk.syncClosedDocuments(internals(waypost), { isRefresh: true }))
 
 /** Any device of a user can write this to the user's catalogue, without being an admin. */
 function claimDeletion(tab: Tab, { url }: DocumentCopy) {
@@ -339,7 +339,7 @@ it('closes the catalogue again if its notes cannot be read', async () => {
     storage.list = (prefix) =>
       prefix === 'opened/' ? Promise.reject(new Error('unreadable')) : list(prefix)
 
-    return team.sdk.syncClosedDocuments(documents)
+    return team.sdk.syncClosedDocuments(documents, { isRefresh: true })
   })
 
   await expect(listing).rejects.toThrow('unreadable')

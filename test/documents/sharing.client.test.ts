@@ -35,7 +35,7 @@ const roles = ({ members }: SharedDocument) =>
   members.list().map(({ userId, role }) => [userId, role])
 const summary = (list: ListedDocument[]) => list.map(({ name, sharedBy }) => [name, sharedBy])
 const backgroundSync = (waypost: Waypost) =>
-  syncClosedDocuments(OpenDocuments.of(getFeatureHost(waypost, 'documents')))
+  syncClosedDocuments(OpenDocuments.of(getFeatureHost(waypost, 'documents')), { isRefresh: true })
 const initial = (doc: Doc) => body({ doc }).insert(0, 'plan')
 
 function watched(waypost: Waypost) {

@@ -78,17 +78,17 @@ function takeTurns(files: readonly PlannedFile[]): PlannedFile[] {
 
 /** Charges the existing copies to the strangers' allowance, and returns the others that fit. */
 function selectWithinAllowance(files: readonly PlannedFile[], history: History): PlannedFile[] {
-  const costOf = ({ file }: MessageFile) => Math.max(file.size, STRANGER_FILE_BYTES_MIN)
+  const chargedBytes = ({ file }: MessageFile) => Math.max(file.size, STRANGER_FILE_BYTES_MIN)
 
   // A file has one copy, however many messages contain it, so it is charged only once.
   const copied = files.filter(({ file }) => history.hasCopy(file))
-  const costByFile = new Map(copied.map((each) => [fileKey(each.file), costOf(each)]))
-  let usedBytes = [...costByFile.values()].reduce((sum, cost) => sum + cost, 0)
+  const bytesByFile = new Map(copied.map((each) => [fileKey(each.file), chargedBytes(each)]))
+  let usedBytes = [...bytesByFile.values()].reduce((sum, bytes) => sum + bytes, 0)
 
   const fitting: PlannedFile[] = []
   for (const candidate of files.filter(({ file }) => !history.hasCopy(file))) {
-    if (usedBytes + costOf(candidate) <= STRANGERS_BYTES_MAX) {
-      usedBytes += costOf(candidate)
+    if (usedBytes + chargedBytes(candidate) <= STRANGERS_BYTES_MAX) {
+      usedBytes += chargedBytes(candidate)
       fitting.push(candidate)
     }
   }

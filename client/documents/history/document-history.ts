@@ -25,7 +25,8 @@ import type { HistoryMessage, MailHistory, MailHistoryEvents } from './api.ts'
 import { findFiles, isBlob, isReference, replaceFiles } from './content-files.ts'
 import { ContentValidator } from './content-validator.ts'
 import { type AttachReceived, FileCopies } from './file-copies.ts'
-import { FileOutbox, ignoreIfSentLater, mailToUser } from './file-outbox.ts'
+import { FileOutbox } from './file-outbox.ts'
+import { ignoreIfSentLater, mailToUser } from './mailing.ts'
 import { recordChannel } from './recorder.ts'
 import { withoutStamp } from './stamps.ts'
 import { HistoryStore, type ListedMessage } from './store.ts'
@@ -41,10 +42,19 @@ interface MailChannel {
   readonly schema: Schema<unknown> | undefined
 }
 
-type SendOptions = Parameters<MailHistory['send']>[1]
+interface SendOptions {
+  readonly to: User | readonly User[]
+  readonly ttlMs?: number
+}
+
+/** The number of unread messages, by their sender's user id. Guests count under undefined. */
+type UnreadCounts = ReadonlyMap<string | undefined, number>
 
 /** What the application sees. It is built when it is first read after a change. */
-type Snapshot<Content> = Pick<MailHistory<Content>, 'messages' | 'unread'>
+interface Snapshot<Content> {
+  readonly messages: readonly HistoryMessage<Content>[]
+  readonly unread: UnreadCounts
+}
 
 /** The keys break ties, so that all devices list the same order. */
 function compareMessages(one: ListedMessage, other: ListedMessage): number {
@@ -109,12 +119,12 @@ export class DocumentHistory<Content> implements MailHistory<Content> {
     return this.#document.error
   }
 
-  get messages(): MailHistory<Content>['messages'] {
+  get messages(): readonly HistoryMessage<Content>[] {
     this.#snapshot ??= this.#createSnapshot()
     return this.#snapshot.messages
   }
 
-  get unread(): MailHistory['unread'] {
+  get unread(): UnreadCounts {
     this.#snapshot ??= this.#createSnapshot()
     return this.#snapshot.unread
   }
@@ -134,14 +144,8 @@ export class DocumentHistory<Content> implements MailHistory<Content> {
     checkDuration('history.send: ttlMs', ttlMs, ATTACHMENT_TTL_MAX_MS)
     this.#document.signal.throwIfAborted()
 
-    // The message gets into the history through `recordChannel`, which sees every `send()`.
-    const sendTo = (user: To) =>
-      mailToUser(this.#channel, content, (user as User).userId, ttlMs)
-        .catch(ignoreIfSentLater)
-        .catch(ignoreIfDeleted)
-
-    const userIds = recipients.map(({ userId }) => userId)
     if (findFiles(content, isBlob).length > 0) {
+      const userIds = recipients.map(({ userId }) => userId)
       return this.#sendWithFiles(content, userIds, ttlMs)
     }
 
@@ -153,20 +157,27 @@ export class DocumentHistory<Content> implements MailHistory<Content> {
     }
 
     if (Array.isArray(to)) {
-      // This skips the sender, and rejects with one error that lists the recipients who failed.
+      const sendTo = (user: To) => this.#mail(content, user as User, ttlMs)
       const isSelf = (user: To) => (user as User).userId === this.#host.waypost.userId
+
+      // This skips the sender, and rejects with one error that lists the recipients who failed.
       await sendToEach(recipients, sendTo, isSelf)
     } else {
-      await sendTo(to as User)
+      await this.#mail(content, to as User, ttlMs)
     }
   }
 
+  /** The message gets into the history through `recordChannel`, which sees every `send()`. */
+  #mail(content: unknown, { userId }: User, ttlMs: number | undefined): Promise<unknown> {
+    return mailToUser(this.#channel, content, userId, ttlMs).catch(ignoreIfSentLater).catch(ignoreIfDeleted)
+  }
+
   #sendWithFiles(content: unknown, userIds: readonly string[], ttlMs?: number): Promise<void> {
-    const listed = [...new Set(userIds)]
-    const others = listed.filter((userId) => userId !== this.#host.waypost.userId)
+    const distinct = [...new Set(userIds)]
+    const others = distinct.filter((userId) => userId !== this.#host.waypost.userId)
 
     // We skip the sender, unless the message would then silently go to nobody.
-    const recipients = others.length > 0 ? others : listed
+    const recipients = others.length > 0 ? others : distinct
     const check = async (withReferences: unknown) => this.#validator.checkOutgoing(withReferences)
     return this.#fileOutbox.add(content, recipients, { ttlMs, check })
   }
@@ -203,10 +214,10 @@ export class DocumentHistory<Content> implements MailHistory<Content> {
       unread.set(userId, (unread.get(userId) ?? 0) + 1)
     }
 
-    return { messages: listed.map((message) => this.#present(message)), unread }
+    return { messages: listed.map((message) => this.#toHistoryMessage(message)), unread }
   }
 
-  #present(message: ListedMessage): HistoryMessage<Content> {
+  #toHistoryMessage(message: ListedMessage): HistoryMessage<Content> {
     const { key, userId, isOwn, sentAtMs, state, error } = message
 
     // Each reference to a file should lead to our lasting copy, and lose the id that the sender's

@@ -24,7 +24,7 @@ const REFUSAL_PAUSE_MS = HOUR_MS
  * `fileKey` identifies a file's content, and `document` and `id` say where the edge stores it. We
  * pause by both, so that a forged reference to the same content cannot hold up the genuine one.
  */
-const pauseKeyOf = (file: Attachment) => `${file.document} ${file.id} ${fileKey(file)}`
+const toPauseKey = (file: Attachment) => `${file.document} ${file.id} ${fileKey(file)}`
 
 /**
  * Like `document.attach()`, but the edge refuses the file if the user or other senders need the
@@ -45,6 +45,7 @@ export class FileCopies {
   readonly #attachReceived: AttachReceived
   /** The copies that any of the user's devices has made, by `fileKey`. */
   readonly #copies: Y.Map<PlannedFile>
+  /** Until when we skip each file that the edge has refused, by `toPauseKey`. */
   readonly #pausedUntilMs = new Map<string, number>()
   /** By the sender's user id. */
   readonly #senderPauses = new Map<string | undefined, SenderPause>()
@@ -61,8 +62,8 @@ export class FileCopies {
     this.#attachReceived = attachReceived
     this.#copies = document.doc.getMap<PlannedFile>('copies')
 
-    // `#update` runs now, after each edit of the history, and after a failure.
-    runOnEveryChange(host, document, 'keeping files', () => this.#update())
+    // `#updateCopies` runs now, after each edit of the history, and after a failure.
+    runOnEveryChange(host, document, 'keeping files', () => this.#updateCopies())
   }
 
   /** Returns a reference to the file's copy, or the given one while there is no copy. */
@@ -71,9 +72,9 @@ export class FileCopies {
     return copy === undefined ? file : { ...copy, name: file.name, type: file.type }
   }
 
-  async #update(): Promise<void> {
+  async #updateCopies(): Promise<void> {
     for (const { file } of this.#listUnusedCopies()) {
-      await this.#attempt(file, async () => {
+      await this.#runUnlessPaused(file, async () => {
         await this.#document.detach(file)
         this.#copies.delete(fileKey(file))
       })
@@ -83,43 +84,47 @@ export class FileCopies {
     const plan = planCopies(this.#store.list(), { historyId: this.#document.id, hasCopy })
 
     for (const own of plan.own) {
-      await this.#attempt(own.file, () => this.#copy(own, () => this.#document.attach(own.file)))
+      await this.#runUnlessPaused(own.file, () => this.#copy(own, () => this.#document.attach(own.file)))
     }
 
     for (const received of plan.received) {
-      await this.#attempt(received.file, () => this.#copyReceived(received))
+      await this.#runUnlessPaused(received.file, () => this.#copyReceived(received))
     }
   }
 
-  /**
-   * Once a file does not fit the budget, we skip for a while its sender's files that are no
-   * smaller, which saves a request for each. A damaged file has cost a download, so we then skip
-   * all files of its sender, who could otherwise forge any number of references. The history
-   * records the damaged one, because a retry would renew that pause before older files had a turn.
-   */
   async #copyReceived(received: PlannedFile): Promise<void> {
-    const { file, messageKey, userId } = received
-    const pause = this.#senderPauses.get(userId)
-    const isPaused =
-      pause !== undefined && file.size >= pause.fileBytesMin && nowMs() < pause.untilMs
-    if (isPaused) {
+    if (this.#isSenderPaused(received)) {
       return
     }
 
+    const { file, userId } = received
     try {
       await this.#copy(received, () => this.#attachReceived(file, this.#getSenderBytes(userId)))
     } catch (error) {
-      const { code } = error as WaypostError
-      const untilMs = nowMs() + REFUSAL_PAUSE_MS
-
-      if (code === 'damaged') {
-        this.#store.markDamaged(messageKey, file)
-        this.#senderPauses.set(userId, { fileBytesMin: 0, untilMs })
-      } else if (code === 'quota' && !isInterruption(error)) {
-        this.#senderPauses.set(userId, { fileBytesMin: file.size, untilMs })
-      }
-
+      this.#recordRefusal(received, error as WaypostError)
       throw error
+    }
+  }
+
+  #isSenderPaused({ file, userId }: PlannedFile): boolean {
+    const pause = this.#senderPauses.get(userId)
+    return pause !== undefined && file.size >= pause.fileBytesMin && nowMs() < pause.untilMs
+  }
+
+  /** Pauses the sender of a received file, if more of that sender's files are likely to fail. */
+  #recordRefusal({ file, messageKey, userId }: PlannedFile, error: WaypostError): void {
+    const untilMs = nowMs() + REFUSAL_PAUSE_MS
+
+    if (error.code === 'damaged') {
+      // We never try this file again. Each retry would renew the pause, and the sender's older
+      // files would never get their turn.
+      this.#store.markDamaged(messageKey, file)
+
+      // Finding the damage has cost a download, and a sender can forge any number of references.
+      this.#senderPauses.set(userId, { fileBytesMin: 0, untilMs })
+    } else if (error.code === 'quota' && !isInterruption(error)) {
+      // Files that are at least as large would not fit either, so we save the requests for them.
+      this.#senderPauses.set(userId, { fileBytesMin: file.size, untilMs })
     }
   }
 
@@ -138,9 +143,9 @@ export class FileCopies {
     }
   }
 
-  /** Runs one step. If the edge refuses it, that must not hold up the other files. */
-  async #attempt(file: Attachment, step: () => Promise<void>): Promise<void> {
-    const pauseKey = pauseKeyOf(file)
+  /** If the edge refuses the step, this pauses its file and resolves, so that others get a turn. */
+  async #runUnlessPaused(file: Attachment, step: () => Promise<void>): Promise<void> {
+    const pauseKey = toPauseKey(file)
     if (nowMs() < (this.#pausedUntilMs.get(pauseKey) ?? 0)) {
       return
     }

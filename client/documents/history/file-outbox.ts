@@ -6,6 +6,7 @@
 // only repeats that step. It is mailed with a *stamp*, an id by which the recipient recognises a
 // repetition.
 
+import { ignoreIfSentLater, mailToUser } from './mailing.ts'
 import { DOWNLOAD_BYTES_DEFAULT } from '../../../protocol/attachments/limits.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { type QueueEntry, UploadQueue } from '../../attachments/index.ts'
@@ -39,23 +40,7 @@ type QueuedMessage = QueueEntry<MessageNote>
 const PROGRESS_STEPS = 20
 
 /** Each recipient's conversation lists the message under a key of its own. */
-const keyOf = ({ id }: QueuedMessage, userId: string) => queuedKey(id, userId)
-
-/**
- * `channel.send()` can time out although the mail feature has stored the message, and will send it
- * later. Only such an error has a `messageId`. This ignores it, and throws any other.
- */
-export function ignoreIfSentLater(error: WaypostError): void {
-  if (error.messageId === undefined) {
-    throw error
-  }
-}
-
-/** Without a `ttlMs`, the mail waits for as long as the channel's default allows. */
-export function mailToUser(channel: Channel, content: unknown, userId: string, ttlMs?: number) {
-  const to = { userId }
-  return channel.send(content, ttlMs === undefined ? { to } : { to, ttlMs })
-}
+const messageKey = ({ id }: QueuedMessage, userId: string) => queuedKey(id, userId)
 
 export class FileOutbox {
   readonly #document: SharedDocument
@@ -115,7 +100,7 @@ export class FileOutbox {
   }
 
   #setProgress(message: QueuedMessage, fraction: number): void {
-    const keys = message.note.userIds.map((userId) => keyOf(message, userId))
+    const keys = message.note.userIds.map((userId) => messageKey(message, userId))
     const progress = Math.floor(fraction * PROGRESS_STEPS) / PROGRESS_STEPS
 
     if (keys.some((key) => this.getProgress(key) !== progress)) {
@@ -131,7 +116,7 @@ export class FileOutbox {
 
     for (const userId of userIds) {
       const stored = { userId, isOwn: true, encodedContent, sentAtMs: writtenAtMs }
-      this.#store.add(keyOf(message, userId), stored)
+      this.#store.add(messageKey(message, userId), stored)
     }
   }
 
@@ -154,7 +139,7 @@ export class FileOutbox {
   /** Resolves when the message has been mailed, has failed or is deleted, for each recipient. */
   async #send(message: QueuedMessage): Promise<void> {
     const getWaitingUsers = () =>
-      message.note.userIds.filter((userId) => this.#store.isPending(keyOf(message, userId)))
+      message.note.userIds.filter((userId) => this.#store.isPending(messageKey(message, userId)))
 
     if (getWaitingUsers().length === 0) {
       return
@@ -186,12 +171,12 @@ export class FileOutbox {
     const waitedMs = Math.max(0, wallClockMs() - writtenAtMs)
     const remainingMs = ttlMs === undefined ? undefined : ttlMs - waitedMs
     if (remainingMs !== undefined && remainingMs <= 0) {
-      this.#store.markExpired(keyOf(message, userId))
+      this.#store.markExpired(messageKey(message, userId))
       return
     }
 
     const sending = mailToUser(this.#channel, stamped, userId, remainingMs)
-    this.#store.setMailId(keyOf(message, userId), sending.id)
+    this.#store.setMailId(messageKey(message, userId), sending.id)
     await sending.catch(ignoreIfSentLater)
   }
 
@@ -202,7 +187,7 @@ export class FileOutbox {
     }
 
     for (const userId of userIds) {
-      this.#store.markFailed(keyOf(message, userId), error as WaypostError)
+      this.#store.markFailed(messageKey(message, userId), error as WaypostError)
     }
   }
 }

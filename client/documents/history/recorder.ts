@@ -8,7 +8,7 @@ import { unlessThrown } from '../../../protocol/core/base/unless-thrown.ts'
 import type { Channel, FeatureHost, To } from '../../core/index.ts'
 import { getExtensions, parseRecipient, watchSends } from '../../core/internals.ts'
 import type { SharedDocument } from '../api.ts'
-import { ignoreIfSentLater } from './file-outbox.ts'
+import { ignoreIfSentLater } from './mailing.ts'
 import { findStamp } from './stamps.ts'
 import { encodeContent, type HistoryStore, receivedKey, sentKey } from './store.ts'
 import { waitUntilSaved } from './wait-until-saved.ts'
@@ -105,6 +105,6 @@ function recordArrivalsAtEdge({ host, document, store }: Recording): void {
 function recordReceipts({ store, channel }: Recording): () => void {
   // A `handled` receipt only means that the recipient's history has stored the message.
   return channel.on('receipt', ({ id, state, error }) =>
-    store.setOutcome(id, state === 'handled' ? 'delivered' : state, error),
+    store.recordReceipt(id, state === 'handled' ? 'delivered' : state, error),
   )
 }

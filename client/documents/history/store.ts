@@ -77,7 +77,10 @@ export class HistoryStore {
   readonly #storedAtEdge: Y.Map<true>
   readonly #errors: Y.Map<HistoryMessage['error']>
   readonly #damagedIds: Y.Map<readonly string[]>
-  /** The value is true, or the `sentKey` of the message's mail if that is another key. */
+  /**
+   * The keys of the deleted messages. A queued message that had been mailed has its `sentKey` as
+   * the value, so that we can ignore a late receipt for that mail. All others have `true`.
+   */
   readonly #deletedKeys: Y.Map<true | string>
   /** Leads from a message with files to its mail, once the files have been uploaded. */
   readonly #sentKeyByQueuedKey: Y.Map<string>
@@ -155,8 +158,8 @@ export class HistoryStore {
     return true
   }
 
-  /** Records a receipt. `delivered` is final. */
-  setOutcome(
+  /** `delivered` is final, so any later receipt is ignored. */
+  recordReceipt(
     mailId: string,
     state: 'delivered' | 'failed' | 'expired',
     error?: HistoryMessage['error'],

@@ -95,7 +95,7 @@ it('stops requesting tokens in the background when the edge rejects them, and re
     for (const work of [
       () => meet(host, `waypost/test/${token.mock.calls.length}`).wait(),
       () => host.edge.fetch('v1/turn', { withPass: true, isBackground: true }),
-      () => syncClosedDocuments(OpenDocuments.of(host)),
+      () => syncClosedDocuments(OpenDocuments.of(host), { isRefresh: true }),
     ]) {
       const before = token.mock.calls.length
       await codeOf(work())

@@ -3,6 +3,7 @@
 // Cryptography is asynchronous, so the work runs as tasks in a single queue. A task that fails ends
 // its connection, and the next connection resumes from what the device has stored.
 
+import type { Time } from '../core/internals.ts'
 import type { WaypostError } from '../../protocol/core/base/errors.ts'
 import { SerialQueue } from '../../protocol/core/base/promises.ts'
 import type { DocumentFrame } from '../../protocol/documents/frames.ts'
@@ -10,12 +11,14 @@ import type { Interruption, SyncState } from '../../protocol/documents/sync-stat
 import type { Alarm } from '../core/index.ts'
 import { LogConnection } from './log-connection.ts'
 import { toInterruption } from './sync-errors.ts'
-import type { LogSocket, LogSyncOptions } from './sync-types.ts'
+import type { LogSocket, SocketListener } from './sync-types.ts'
 
-interface Options
-  extends Pick<LogSyncOptions, 'time' | 'connect' | 'onError' | 'onEdgeLost' | 'onChange'> {
+interface Options {
+  readonly time: Time
   /** Records why a connection has ended, and decides whether and when the next one follows. */
   readonly state: SyncState
+  /** Opens the socket to the document's log. */
+  connect(listener: SocketListener): LogSocket
   /** Prepares for a new connection, and returns the first frame to send on it. */
   beginAttempt(): Uint8Array
   onFrame(connection: LogConnection, frame: DocumentFrame): void
@@ -23,9 +26,15 @@ interface Options
   onDisconnect(): void
   /** Called when the edge has refused this client for good. */
   onPermanentRefusal(error: WaypostError): void
+  /** Called whenever a connection has ended, for whatever reason. */
+  onEdgeLost(): void
+  /** Called when the document's status may have changed. */
+  onChange(): void
+  /** Called when a task has failed with an unexpected error. */
+  onError(error: unknown): void
 }
 
-export class ConnectionManager {
+export class LogConnector {
   readonly tasks = new SerialQueue()
   readonly #options: Options
   /** After a network failure the socket reconnects by itself, each time with a new connection. */
@@ -66,8 +75,13 @@ export class ConnectionManager {
           this.#options.onFrame(this.#connection, frame)
         }
       },
-      onLost: (refusal) =>
-        refusal ? this.#interrupt({ problem: 'refused', refusal }) : this.#handleConnectionLoss(),
+      onLost: (refusal) => {
+        if (refusal) {
+          this.#interrupt({ problem: 'refused', refusal })
+        } else {
+          this.#handleConnectionLoss() // The socket reconnects by itself.
+        }
+      },
     })
   }
 
