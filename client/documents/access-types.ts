@@ -1,8 +1,8 @@
 // The types that describe how a client gets into a document.
 
-import type { DocumentOrigin } from './catalogue-items.ts'
 import type { MemberKeys } from '../../protocol/documents/crypto/member-keys.ts'
 import type { DocumentRole, GroupRole } from '../../protocol/documents/entry.ts'
+import type { DocumentOrigin } from './catalogue-items.ts'
 
 /** The id of a document, and the keys that open it. */
 export interface DocumentAccess {

@@ -12,7 +12,16 @@ import { type DocumentUrl, parseUrl } from './document-url.ts'
 /** A log entry has 16 bits for the version. */
 const VERSION_MAX = 0xffff
 
-const OPTION_NAMES = ['password', 'doc', 'initial', 'version', 'listed', 'presence', 'timeoutMs', 'signal']
+const OPTION_NAMES = [
+  'password',
+  'doc',
+  'initial',
+  'version',
+  'listed',
+  'presence',
+  'timeoutMs',
+  'signal',
+]
 
 /** What the application has asked to open. The URL of a room's document has a `room` too. */
 export interface DocumentTarget {

@@ -4,7 +4,6 @@
 // Most calls begin with `forgetRefusal()`. The client does not contact an edge that has refused it,
 // but the user may have signed in since.
 
-import type { FoundDocument } from './access-types.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { DEFAULT_TIMEOUT_MS } from '../../protocol/core/base/timeouts.ts'
@@ -21,6 +20,7 @@ import {
 } from '../core/index.ts'
 import { getEdges, hasFeature, isServer, missingFeatureError } from '../core/internals.ts'
 import type { DocumentMover } from '../users/index.ts'
+import type { FoundDocument } from './access-types.ts'
 import type {
   DocumentOptions,
   ListedDocument,

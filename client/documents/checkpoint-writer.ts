@@ -5,11 +5,11 @@
 import { CheckpointSchedule } from '../../protocol/documents/checkpoint-schedule.ts'
 import type { RequestResult } from '../../protocol/documents/frames.ts'
 import { CHUNK_BYTES } from '../../protocol/documents/limits.ts'
-import type { LogConnector } from './log-connector.ts'
+import type { Time } from '../core/internals.ts'
 import type { ContentUploader, MergedLog } from './content-uploader.ts'
 import type { LogConnection } from './log-connection.ts'
+import type { LogConnector } from './log-connector.ts'
 import type { StoredCopy } from './stored-copy.ts'
-import type { Time } from '../core/internals.ts'
 
 /** An edit up to this size surely fits into one frame, whatever its encryption adds. */
 const SINGLE_FRAME_EDIT_BYTES = CHUNK_BYTES / 2

@@ -33,31 +33,34 @@ export async function syncClosedDocuments(
   return runRound(documents, options).finally(unlock)
 }
 
-async function runRound(documents: OpenDocuments, { isRefresh }: RoundOptions): Promise<RoundOutcome> {
-    const { items, status } = await syncCatalogue(documents, SYNC_TIMEOUT_MS)
-    if (status?.error?.code === 'not-allowed') {
-      throw status.error
-    }
+async function runRound(
+  documents: OpenDocuments,
+  { isRefresh }: RoundOptions,
+): Promise<RoundOutcome> {
+  const { items, status } = await syncCatalogue(documents, SYNC_TIMEOUT_MS)
+  if (status?.error?.code === 'not-allowed') {
+    throw status.error
+  }
 
-    if (!status?.hasEdgeAnswered) {
-      return 'failed'
-    }
+  if (!status?.hasEdgeAnswered) {
+    return 'failed'
+  }
 
-    const strandedIds = await findStrandedEdits(documents)
-    const candidates = await describeCandidates(documents, items, strandedIds)
-    const options = { dateMs: wallClockMs(), isRefresh, isDataSaverOn: isDataSaverOn() }
-    const { ids, hasBacklog } = planRound(candidates, options)
+  const strandedIds = await findStrandedEdits(documents)
+  const candidates = await describeCandidates(documents, items, strandedIds)
+  const options = { dateMs: wallClockMs(), isRefresh, isDataSaverOn: isDataSaverOn() }
+  const { ids, hasBacklog } = planRound(candidates, options)
 
-    const uploadIds = ids.filter((id) => strandedIds.has(id))
-    const downloadIds = ids.filter((id) => !strandedIds.has(id))
-    const hasUploadedAll = await uploadAll(documents, items, uploadIds)
-    const hasDownloadedAll = await downloadAll(documents, items, downloadIds)
+  const uploadIds = ids.filter((id) => strandedIds.has(id))
+  const downloadIds = ids.filter((id) => !strandedIds.has(id))
+  const hasUploadedAll = await uploadAll(documents, items, uploadIds)
+  const hasDownloadedAll = await downloadAll(documents, items, downloadIds)
 
-    if (!hasUploadedAll || !hasDownloadedAll) {
-      return 'failed'
-    }
+  if (!hasUploadedAll || !hasDownloadedAll) {
+    return 'failed'
+  }
 
-    return hasBacklog ? 'backlog' : 'done'
+  return hasBacklog ? 'backlog' : 'done'
 }
 
 /** Resolves to true if no document has failed. */

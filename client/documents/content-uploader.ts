@@ -2,6 +2,7 @@
 // edit, or a *checkpoint*: a snapshot that replaces the beginning of the log. If it is too large
 // for an entry, it is uploaded as a *blob*, which the entry names by its hash.
 
+import type { Suite } from '../../protocol/core/crypto/suite.ts'
 import type { LogEntry } from '../../protocol/documents/entry.ts'
 import {
   checkpointBody,
@@ -12,10 +13,9 @@ import type { RequestResult } from '../../protocol/documents/frames.ts'
 import { BLOB_BYTES_MAX, CHUNK_BYTES } from '../../protocol/documents/limits.ts'
 import type { EntryOpener } from './entry-opener.ts'
 import type { LogConnection, RunRequest } from './log-connection.ts'
+import type { Membership } from './membership.ts'
 import type { SchemaGuard } from './schema-guard.ts'
 import type { StoredCopy } from './stored-copy.ts'
-import type { Membership } from './membership.ts'
-import type { Suite } from '../../protocol/core/crypto/suite.ts'
 import { mergeLog } from './updates.ts'
 
 /** The content of a checkpoint, and the last entry that it covers. */

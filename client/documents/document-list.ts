@@ -4,7 +4,6 @@
 // The *catalogue* is a private document with an *item* for each document in the list. A *share* is
 // the notice that someone has added the user to a document, and is listed until the user opens it.
 
-import type { SyncedDocument } from './synced-document.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { SerialQueue } from '../../protocol/core/base/promises.ts'
 import type { ListedDocument, ListListener } from './api.ts'
@@ -19,6 +18,7 @@ import { formatUrl, parseId } from './document-url.ts'
 import type { OpenDocuments } from './open-documents.ts'
 import { reportUncaught } from './problems.ts'
 import { deleteShare, type ReceivedShare } from './shares.ts'
+import type { SyncedDocument } from './synced-document.ts'
 
 /**
  * Syncs the catalogue and lists it. If the edge is unreachable, the list comes from this device's
@@ -90,7 +90,12 @@ class ListReporter {
   #list: ListedDocument[] = []
   #lastReportJson: string | undefined
 
-  constructor(catalogue: Catalogue, connection: SyncedDocument, stopped: AbortSignal, listener: ListListener) {
+  constructor(
+    catalogue: Catalogue,
+    connection: SyncedDocument,
+    stopped: AbortSignal,
+    listener: ListListener,
+  ) {
     this.#catalogue = catalogue
     this.#connection = connection
     this.#stopped = stopped

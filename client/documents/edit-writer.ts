@@ -8,7 +8,10 @@
 // A *checkpoint* is a snapshot of the log. If another writer's checkpoint leaves out content, that
 // content becomes pending again. Appending it is called a *repair*, and has a daily allowance.
 
-import { type AppendSchedule, earliestAppendAtMs } from '../../protocol/documents/append-schedule.ts'
+import {
+  type AppendSchedule,
+  earliestAppendAtMs,
+} from '../../protocol/documents/append-schedule.ts'
 import type { RequestResult } from '../../protocol/documents/frames.ts'
 import {
   PROBLEM_BY_RESULT,
@@ -17,16 +20,16 @@ import {
 } from '../../protocol/documents/sync-state.ts'
 import { isInNextEntry } from '../../protocol/documents/waiting-edit.ts'
 import type { Alarm } from '../core/index.ts'
+import type { Time } from '../core/internals.ts'
 import type { CheckpointWriter } from './checkpoint-writer.ts'
 import type { ContentUploader } from './content-uploader.ts'
 import type { LogConnection } from './log-connection.ts'
+import type { Membership } from './membership.ts'
 import { mergeOldest, type PendingUpdate } from './pending-updates.ts'
 import type { RosterWriter } from './roster-writer.ts'
 import type { SchemaGuard } from './schema-guard.ts'
-import type { SyncCalls } from './sync-calls.ts'
 import type { StoredCopy } from './stored-copy.ts'
-import type { Membership } from './membership.ts'
-import type { Time } from '../core/internals.ts'
+import type { SyncCalls } from './sync-calls.ts'
 
 interface Options {
   readonly time: Time

@@ -3,12 +3,12 @@
 // Cryptography is asynchronous, so the work runs as tasks in a single queue. A task that fails ends
 // its connection, and the next connection resumes from what the device has stored.
 
-import type { Time } from '../core/internals.ts'
 import type { WaypostError } from '../../protocol/core/base/errors.ts'
 import { SerialQueue } from '../../protocol/core/base/promises.ts'
 import type { DocumentFrame } from '../../protocol/documents/frames.ts'
 import type { Interruption, SyncState } from '../../protocol/documents/sync-state.ts'
 import type { Alarm } from '../core/index.ts'
+import type { Time } from '../core/internals.ts'
 import { LogConnection } from './log-connection.ts'
 import { toInterruption } from './sync-errors.ts'
 import type { LogSocket, SocketListener } from './sync-types.ts'

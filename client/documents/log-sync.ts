@@ -18,12 +18,12 @@ import {
   SyncState,
 } from '../../protocol/documents/sync-state.ts'
 import { CheckpointWriter } from './checkpoint-writer.ts'
-import { LogConnector } from './log-connector.ts'
 import { ContentUploader } from './content-uploader.ts'
 import { EditWriter } from './edit-writer.ts'
 import { EntryOpener } from './entry-opener.ts'
 import { LogAdmission } from './log-admission.ts'
 import type { LogConnection } from './log-connection.ts'
+import { LogConnector } from './log-connector.ts'
 import { LogContent } from './log-content.ts'
 import { LogReader } from './log-reader.ts'
 import { RosterWriter } from './roster-writer.ts'

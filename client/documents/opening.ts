@@ -4,10 +4,10 @@
 // All handles on the same document share one `SyncedDocument`. The first call creates that
 // (first-opening.ts), and later calls only add a handle to it.
 
-import type { FoundDocument } from './access-types.ts'
 import * as Y from 'yjs'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { type FeatureHost, type OpenHandle, openHandle, type Room } from '../core/index.ts'
+import type { FoundDocument } from './access-types.ts'
 import type { DocumentEvents } from './api.ts'
 import type { DocumentSettings } from './arguments.ts'
 import { DOCUMENT_EVENTS } from './document-api.ts'

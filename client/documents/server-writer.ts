@@ -9,8 +9,8 @@
 import type { RequestResult } from '../../protocol/documents/frames.ts'
 import { PROBLEM_BY_RESULT, type SyncState } from '../../protocol/documents/sync-state.ts'
 import type { CheckpointWriter } from './checkpoint-writer.ts'
-import type { LogConnector } from './log-connector.ts'
 import type { ContentUploader, MergedLog } from './content-uploader.ts'
+import type { LogConnector } from './log-connector.ts'
 import { problemError } from './problems.ts'
 
 interface Options {

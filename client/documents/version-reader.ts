@@ -2,9 +2,9 @@
 // snapshot of the log's beginning) if there was one at that time, and then the edits after it.
 
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
-import type { LogConnector } from './log-connector.ts'
 import type { EntryOpener } from './entry-opener.ts'
 import type { LogConnection } from './log-connection.ts'
+import type { LogConnector } from './log-connector.ts'
 import { problemError } from './problems.ts'
 import { toInterruption } from './sync-errors.ts'
 import { SyncFailure } from './sync-failure.ts'

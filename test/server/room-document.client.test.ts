@@ -253,7 +253,9 @@ it('reopens offline, asks for no key on a reload, and sends old edits in the bac
   }
 
   const back = await openUser(edge.url, ada)
-  await syncClosedDocuments(OpenDocuments.of(getFeatureHost(back, 'documents')), { isRefresh: true })
+  await syncClosedDocuments(OpenDocuments.of(getFeatureHost(back, 'documents')), {
+    isRefresh: true,
+  })
   await shows(await openDocument(await visitor({}), { room }), 'offline, online')
 })
 

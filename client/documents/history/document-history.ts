@@ -169,7 +169,9 @@ export class DocumentHistory<Content> implements MailHistory<Content> {
 
   /** The message gets into the history through `recordChannel`, which sees every `send()`. */
   #mail(content: unknown, { userId }: User, ttlMs: number | undefined): Promise<unknown> {
-    return mailToUser(this.#channel, content, userId, ttlMs).catch(ignoreIfSentLater).catch(ignoreIfDeleted)
+    return mailToUser(this.#channel, content, userId, ttlMs)
+      .catch(ignoreIfSentLater)
+      .catch(ignoreIfDeleted)
   }
 
   #sendWithFiles(content: unknown, userIds: readonly string[], ttlMs?: number): Promise<void> {

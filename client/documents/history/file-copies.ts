@@ -84,7 +84,9 @@ export class FileCopies {
     const plan = planCopies(this.#store.list(), { historyId: this.#document.id, hasCopy })
 
     for (const own of plan.own) {
-      await this.#runUnlessPaused(own.file, () => this.#copy(own, () => this.#document.attach(own.file)))
+      await this.#runUnlessPaused(own.file, () =>
+        this.#copy(own, () => this.#document.attach(own.file)),
+      )
     }
 
     for (const received of plan.received) {

@@ -6,7 +6,6 @@
 // only repeats that step. It is mailed with a *stamp*, an id by which the recipient recognises a
 // repetition.
 
-import { ignoreIfSentLater, mailToUser } from './mailing.ts'
 import { DOWNLOAD_BYTES_DEFAULT } from '../../../protocol/attachments/limits.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { type QueueEntry, UploadQueue } from '../../attachments/index.ts'
@@ -14,6 +13,7 @@ import { type Channel, type FeatureHost, wallClockMs } from '../../core/index.ts
 import type { SharedDocument } from '../api.ts'
 import { isInterruption, runOnEveryChange } from './background-task.ts'
 import { findFiles, isBlob, replaceFiles } from './content-files.ts'
+import { ignoreIfSentLater, mailToUser } from './mailing.ts'
 import { stampContent } from './stamps.ts'
 import { encodeContent, type HistoryStore, queuedKey } from './store.ts'
 import { waitUntilSaved } from './wait-until-saved.ts'
