@@ -94,6 +94,11 @@ export async function validateCompressed(
   message: ReceivedMessage<ContentMessage>,
   validate: (value: unknown) => SchemaResult | Promise<SchemaResult>,
 ): Promise<SchemaResult> {
+  // If the channel's schema has changed, the validation for the old one may have come first.
+  if (!message.isCompressed) {
+    return validate(message.value)
+  }
+
   const body = message.value
   if (!(body instanceof Uint8Array)) {
     return { issues: 'the compressed value does not consist of bytes' }

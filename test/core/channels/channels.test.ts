@@ -4,9 +4,11 @@
 import { getEventListeners } from 'node:events'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import type { Contact } from '../../../client/core/api.ts'
+import { compress } from '../../../client/core/base/deflate.ts'
 import type { Endpoint } from '../../../client/core/base/endpoint.ts'
 import { Channels } from '../../../client/core/channels/channels.ts'
 import { loadCompression } from '../../../client/core/channels/lazy-modules.ts'
+import { encodeCbor } from '../../../protocol/core/base/cbor.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { MIB } from '../../../protocol/core/base/units.ts'
 import { decodeMessage, type MessageBody } from '../../../protocol/core/channels/messages.ts'
@@ -234,4 +236,15 @@ it('does not acknowledge a compressed message if the client closes before its co
 
   expect(handling.accept).not.toHaveBeenCalled()
   expect(handling.finish).not.toHaveBeenCalled()
+})
+
+it('validates a compressed message again after an earlier validation has decompressed it', async () => {
+  // Each validation retries the download on its own timer, so the second can begin this late.
+  const { validateCompressed } = await loadCompression()
+  const text = 'a'.repeat(1_000)
+  const value = await compress(encodeCbor([text], 'message'))
+  const message = { endpoint: bob, value, size: 20, isCompressed: true }
+  const validate = () => validateCompressed(message as never, (plain) => ({ value: plain }))
+
+  expect([await validate(), await validate()]).toEqual([{ value: text }, { value: text }])
 })
