@@ -45,6 +45,26 @@ it.each([
   expect(ada.contents()).toEqual([null, 'Hi'])
 })
 
+it.each([
+  ['synchronous', TEXT],
+  ['asynchronous', ASYNC_TEXT],
+])('lets the application delete the messages that a %s schema rejects', async (_, schema) => {
+  const [ada, dee] = [await open('ada'), await open('dee')]
+  await dee.send(42, 'ada')
+  await dee.send('Hi', 'ada')
+  await team.advance(MINUTE)
+
+  const { tab, history } = await open('ada', schema, 'phone')
+  await tab.run(() => history.on('change', () => history.invalid))
+  await team.advance(MINUTE)
+  await tab.run(() => history.invalid)
+  expect(history.invalid).toMatchObject([{ userId: 'dee', content: 42 }])
+
+  await tab.run(() => history.delete(history.invalid[0]?.id as string))
+  await team.advance(MINUTE)
+  expect([history.invalid, ada.contents()]).toEqual([[], ['Hi']])
+})
+
 it('refuses to send a message that its own schema would hide', async () => {
   const [ada, dee] = [await open('ada'), await open('dee', TEXT)]
 

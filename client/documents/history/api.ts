@@ -7,7 +7,7 @@ import type { CallOptions, Handle, On, Schema } from '../../core/index.ts'
 /** The options of `openMailHistory()`. */
 export interface MailHistoryOptions<Content> extends CallOptions {
   /**
-   * The channel's schema. Stored messages that do not match it are kept but not listed, and
+   * The channel's schema. Stored messages that do not match it are listed only in `invalid`, and
    * `send()` rejects with a `TypeError` for such content.
    */
   readonly schema?: Schema<Content>
@@ -54,7 +54,7 @@ export interface HistoryMessage<Content = unknown> {
 
 /** The events of a `MailHistory`. */
 export interface MailHistoryEvents {
-  /** `messages`, `state` or `error` has changed. */
+  /** `messages`, `invalid`, `state` or `error` has changed. */
   change(): void
 }
 
@@ -62,6 +62,11 @@ export interface MailHistoryEvents {
 export interface MailHistory<Content = unknown> extends Pick<Handle, 'state' | 'error'> {
   /** The messages of all conversations, oldest first. Each change produces a new array. */
   readonly messages: readonly HistoryMessage<Content>[]
+  /**
+   * The stored messages that do not match the schema, for example because they are older than it.
+   * They and their files stay until you `delete()` them.
+   */
+  readonly invalid: readonly HistoryMessage[]
   /** The number of unread messages from each user who has any. */
   readonly unread: ReadonlyMap<string | undefined, number>
   /**

@@ -23,16 +23,28 @@ export class ContentValidator {
     this.#onLateResult = oncePerMicrotask(onLateResult)
   }
 
-  /** Returns the messages that are known to be valid, with the schema's output as their content. */
-  selectValid(messages: readonly ListedMessage[]): ListedMessage[] {
-    return messages.flatMap((message) => {
+  /**
+   * The valid messages get the schema's output as their content. A message is in neither list while
+   * an asynchronous schema is running.
+   */
+  partition(messages: readonly ListedMessage[]): Record<'valid' | 'invalid', ListedMessage[]> {
+    const valid: ListedMessage[] = []
+    const invalid: ListedMessage[] = []
+
+    for (const message of messages) {
       const result = this.#results.get(message.encodedContent) ?? this.#validate(message)
-      if (result instanceof Promise || result.issues !== undefined) {
-        return []
+      if (result instanceof Promise) {
+        continue
       }
 
-      return [{ ...message, content: result.value }]
-    })
+      if (result.issues === undefined) {
+        valid.push({ ...message, content: result.value })
+      } else {
+        invalid.push(message)
+      }
+    }
+
+    return { valid, invalid }
   }
 
   /**

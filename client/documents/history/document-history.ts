@@ -44,7 +44,7 @@ interface MailChannel {
 type SendOptions = Parameters<MailHistory['send']>[1]
 
 /** What the application sees. It is built when it is first read after a change. */
-type Snapshot<Content> = Pick<MailHistory<Content>, 'messages' | 'unread'>
+type Snapshot<Content> = Pick<MailHistory<Content>, 'messages' | 'invalid' | 'unread'>
 
 /** The keys break ties, so that all devices list the same order. */
 function compareMessages(one: ListedMessage, other: ListedMessage): number {
@@ -112,6 +112,11 @@ export class DocumentHistory<Content> implements MailHistory<Content> {
   get messages(): MailHistory<Content>['messages'] {
     this.#snapshot ??= this.#createSnapshot()
     return this.#snapshot.messages
+  }
+
+  get invalid(): MailHistory['invalid'] {
+    this.#snapshot ??= this.#createSnapshot()
+    return this.#snapshot.invalid
   }
 
   get unread(): MailHistory['unread'] {
@@ -196,14 +201,15 @@ export class DocumentHistory<Content> implements MailHistory<Content> {
   }
 
   #createSnapshot(): Snapshot<Content> {
-    const listed = this.#validator.selectValid(this.#store.list()).sort(compareMessages)
+    const { valid, invalid } = this.#validator.partition(this.#store.list().sort(compareMessages))
 
     const unread = new Map<string | undefined, number>()
-    for (const { userId } of listed.filter(({ state }) => state === 'unread')) {
+    for (const { userId } of valid.filter(({ state }) => state === 'unread')) {
       unread.set(userId, (unread.get(userId) ?? 0) + 1)
     }
 
-    return { messages: listed.map((message) => this.#present(message)), unread }
+    const present = (message: ListedMessage) => this.#present(message)
+    return { messages: valid.map(present), invalid: invalid.map(present), unread }
   }
 
   #present(message: ListedMessage): HistoryMessage<Content> {
