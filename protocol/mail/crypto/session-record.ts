@@ -101,16 +101,23 @@ const UNANSWERED_MAX = 32
  */
 export function needsEmptyReply(record: SessionRecord): boolean {
   const session = lastUsedSession(record)
-  if (session?.phase.kind !== 'receiving') {
+  if (session === undefined) {
     return false
   }
 
-  const isPeerIntroducing = session.turn === 0
-  const [currentChain] = session.receivingChains
   // Messages are numbered from 0 in each turn, so the next number is also their count.
-  const unansweredCount = currentChain?.nextNumber ?? 0
+  const [currentChain] = session.receivingChains
+  const receivedCount = currentChain?.nextNumber ?? 0
 
-  return isPeerIntroducing || unansweredCount >= UNANSWERED_MAX
+  // The peer starts a new turn once it has read a reply. If it goes on with its old one, then our
+  // replies may have been refused or lost, so we send one more for each `UNANSWERED_MAX` messages.
+  if (session.phase.kind === 'sending') {
+    const repliesSent = session.phase.nextNumber
+    return receivedCount >= (repliesSent + 1) * UNANSWERED_MAX
+  }
+
+  const isPeerIntroducing = session.turn === 0
+  return isPeerIntroducing || receivedCount >= UNANSWERED_MAX
 }
 
 /**
