@@ -21,8 +21,6 @@ import { fetchSealingBundle } from './next-login.ts'
 import { explainMissingPrekeys, explainRefusal } from './put-outcomes.ts'
 import type { MailState } from './state.ts'
 
-/** After these refusals there is no point in repeating an acknowledgement. */
-const FINAL_REFUSALS: readonly string[] = ['no-such-mailbox', 'blocked', 'malformed']
 /** A mailbox may name an expiry that is this much earlier than ours, because clocks differ. */
 const EXPIRY_TOLERANCE_MS = HOUR_MS
 
@@ -86,7 +84,7 @@ export class EnvelopeWriter {
     const address = deviceAddress(to, device)
 
     // With `listVersion`, the edge refuses the put if our list of the peer's devices is outdated.
-    const options = { accessKey, listVersion, retriesRefusedProof: true }
+    const options = { accessKey, listVersion, fallsBackOnWork: true }
     const unsent = [...sealedParts]
     const storedParts: Part[] = []
     let repeatDateMs: number | undefined
@@ -141,10 +139,12 @@ export class EnvelopeWriter {
     const answer = await this.#mailboxes.put(address, envelopes, {
       accessKey,
       listVersion: undefined,
-      retriesRefusedProof: false, // A retry would need a proof of work.
+      fallsBackOnWork: false,
     })
 
-    const isDone = answer.kind === 'stored' || FINAL_REFUSALS.includes(answer.reason)
+    // A device whose mailbox is gone has been removed, or else resends its messages once it has a
+    // new one, and we then acknowledge them again.
+    const isDone = answer.kind === 'stored' || answer.reason === 'no-such-mailbox'
     return isDone ? 'done' : 'retryLater'
   }
 

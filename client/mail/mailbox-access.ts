@@ -5,6 +5,7 @@
 // A sender must prove that it may write (prover.ts). It uses the mailbox's *access key* if the peer
 // has given it one, and otherwise solves the mailbox's *challenge* with a proof of work.
 
+import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
@@ -20,8 +21,8 @@ import type { ReachableEdges } from './mailboxes.ts'
 import { Prover } from './prover.ts'
 import type { MailState } from './state.ts'
 
-/** This allows one retry for an outdated access key, and another for an expired challenge. */
-const PROOF_ATTEMPTS_MAX = 3
+/** This allows one retry each for a wrong day, an outdated access key and an expired challenge. */
+const PROOF_ATTEMPTS_MAX = 4
 
 export interface SealedEnvelope extends Pick<HashedPut, 'envelope' | 'digest' | 'priority'> {
   readonly expiresAtMs: number
@@ -32,10 +33,10 @@ interface PutOptions {
   /** If set, the edge refuses the put unless the peer's list of devices still has this version. */
   readonly listVersion: string | undefined
   /**
-   * Whether to try again with a new proof of work if the mailbox refuses our proof. An access key
-   * that was refused is forgotten only then.
+   * Whether to fall back on a proof of work if the mailbox refuses the access key. The key is
+   * forgotten only then.
    */
-  readonly retriesRefusedProof: boolean
+  readonly fallsBackOnWork: boolean
 }
 
 export type BundleResult =
@@ -85,6 +86,10 @@ export class MailboxAccess {
       // to another edge. So only the preferred edge is asked to check `listVersion`.
       const listVersion = edge === edges[0] ? options.listVersion : undefined
       const answer = await this.#putAtEdge(edge, mailbox, envelopes, { ...options, listVersion })
+      if (answer.kind === 'refused' && answer.reason === 'failed') {
+        this.#host.report.failure('writing to a mailbox')(new Error(answer.problem))
+      }
+
       if (answer.kind === 'stored' || answer.reason !== 'no-such-mailbox') {
         return answer
       }
@@ -108,31 +113,52 @@ export class MailboxAccess {
 
     for (let attempt = 1; ; attempt++) {
       const proved = await this.#addProofs(edge, mailbox, envelopes, accessKey)
-      const answer =
-        proved.kind === 'refused'
-          ? proved
-          : await edge.put(mailbox, proved.puts, options.listVersion)
+      if (proved.kind === 'refused') {
+        return proved
+      }
 
-      const mayRetry = options.retriesRefusedProof && attempt < PROOF_ATTEMPTS_MAX
-      if (answer.kind === 'stored' || !mayRetry) {
+      const answer = await edge.put(mailbox, proved.puts, options.listVersion)
+      if (answer.kind === 'stored' || attempt === PROOF_ATTEMPTS_MAX) {
         return answer
       }
 
       // Discard whatever the mailbox has rejected, so that the next attempt makes a new proof.
-      if (answer.reason === 'bad-access') {
-        accessKey = undefined
-        await this.#forgetAccessKey(mailbox)
-      } else if (answer.reason === 'bad-proof-of-work' || answer.reason === 'stale-proof-of-work') {
+      if (answer.reason === 'bad-proof-of-work' || answer.reason === 'stale-proof-of-work') {
         this.#prover.forgetChallenge(edge, mailbox)
-      } else {
+        continue
+      }
+
+      const { proof } = proved.puts[0] as HashedPut
+      if (answer.reason !== 'bad-access' || proof.kind !== 'access') {
         return answer
+      }
+
+      const diagnosis = await this.#prover.diagnoseRefusedMac(edge, mailbox, proof.day)
+      if (diagnosis.kind === 'refused') {
+        return diagnosis
+      }
+
+      if (diagnosis.kind === 'wrong-key') {
+        if (!options.fallsBackOnWork) {
+          return answer
+        }
+
+        await this.#forgetAccessKey(mailbox, accessKey as Uint8Array)
+        accessKey = undefined
       }
     }
   }
 
-  #forgetAccessKey(mailbox: DeviceAddress): Promise<void> {
+  /** A new key may have arrived since the request began, and that one must stay. */
+  #forgetAccessKey(mailbox: DeviceAddress, refusedKey: Uint8Array): Promise<void> {
     const state = this.#state
-    return state.update((changes) => state.updateDevice(mailbox, { accessKey: undefined }, changes))
+
+    return state.update((changes) => {
+      const { accessKey } = state.getDevice(mailbox)
+      if (accessKey !== undefined && equalBytes(accessKey, refusedKey)) {
+        state.updateDevice(mailbox, { accessKey: undefined }, changes)
+      }
+    })
   }
 
   /** Adds a proof to as many envelopes as fit into one request. A proof of work covers only one. */

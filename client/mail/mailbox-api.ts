@@ -39,8 +39,17 @@ export type PutAnswer =
 
 export interface PutRefusal {
   readonly kind: 'refused'
-  readonly reason: MailRefusal | 'devices-changed' | 'unreachable'
+  readonly reason:
+    | Exclude<MailRefusal, 'malformed' | 'internal'>
+    | 'devices-changed'
+    | 'unreachable'
+    /** The edge does not let this client make the request. */
+    | 'denied'
+    /** Any other error, such as a fault of the edge or an upload that has broken off. */
+    | 'failed'
   readonly retryAfterMs: number
+  /** What the edge has answered, if it has. */
+  readonly problem?: string
 }
 
 export type PrekeysAnswer =
@@ -102,13 +111,19 @@ export class MailboxApi {
     }
 
     // A success that echoes no id cannot have come from the mailbox.
-    const reason = isSuccess ? 'unreachable' : readRefusalReason(answer)
+    if (answer === undefined || isSuccess) {
+      return { kind: 'refused', reason: 'unreachable', retryAfterMs: 0 }
+    }
+
+    const { code, message = 'no reason given', retryAfterMs } = parseEdgeError(answer.body)
+    const reason = toRefusalReason(answer.status, code)
     if (reason === 'bad-access') {
       // Another device may have become the first, so the next attempt must name its device.
       this.#firstDevices.delete(splitAddress(mailbox).peer)
     }
 
-    return { kind: 'refused', reason, retryAfterMs: parseEdgeError(answer?.body).retryAfterMs }
+    const problem = `${this.origin} answered with status ${answer.status}: ${message}`
+    return { kind: 'refused', reason, retryAfterMs, problem }
   }
 
   /**
@@ -194,19 +209,15 @@ function readBase64url(value: unknown): Uint8Array | undefined {
   return typeof value === 'string' ? fromBase64url(value) : undefined
 }
 
-function readRefusalReason(answer: Answer | undefined): PutRefusal['reason'] {
-  if (answer === undefined) {
-    return 'unreachable'
+function toRefusalReason(status: number, code: string | undefined): PutRefusal['reason'] {
+  // Our puts are well-formed, so `malformed` means that the request did not arrive intact.
+  if (code === 'malformed' || code === 'internal') {
+    return 'failed'
   }
 
-  const { code } = parseEdgeError(answer.body)
-  if (code === 'devices-changed') {
-    return code
+  if (code === 'devices-changed' || MAIL_REFUSALS.includes(code as MailRefusal)) {
+    return code as PutRefusal['reason']
   }
 
-  if (MAIL_REFUSALS.includes(code as MailRefusal)) {
-    return code as MailRefusal
-  }
-
-  return answer.status >= 500 || answer.status === 429 ? 'internal' : 'malformed'
+  return status === 401 || status === 403 ? 'denied' : 'failed'
 }

@@ -8,7 +8,12 @@ import { hashAudience } from '../../protocol/core/admission/pass-request.ts'
 import { proofOfWorkBinding } from '../../protocol/core/admission/proof-of-work.ts'
 import { BoundedMap } from '../../protocol/core/base/bounded-map.ts'
 import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
-import { accessMac, mailResource, utcDayNumber } from '../../protocol/mail/crypto/put-proof.ts'
+import {
+  accessMac,
+  isDayNear,
+  mailResource,
+  utcDayNumber,
+} from '../../protocol/mail/crypto/put-proof.ts'
 import { type DeviceAddress, splitAddress } from '../../protocol/mail/device-address.ts'
 import { MAIL_PEERS_MAX } from '../../protocol/mail/limits.ts'
 import type { Proof } from '../../protocol/mail/put-request.ts'
@@ -36,6 +41,11 @@ export class Prover {
   readonly #network: string
   /** The latest challenge from each mailbox, keyed by `challengeKey`. */
   readonly #challenges = new BoundedMap<string, KnownChallenge>(MAIL_PEERS_MAX)
+  /**
+   * The edges that have refused the day in a MAC of ours, by origin. For these we take the date
+   * from one of their challenges, because our clock is too far off to have been corrected.
+   */
+  readonly #dateSources = new Map<string, KnownChallenge>()
   readonly #closing = new AbortController()
 
   constructor(state: MailState, network: string) {
@@ -57,7 +67,7 @@ export class Prover {
     const owner = parsePeerId(splitAddress(mailbox).peer)
 
     if (accessKey !== undefined) {
-      const day = utcDayNumber(this.#state.dateMs())
+      const day = utcDayNumber(this.#dateMsAt(api))
       return { kind: 'access', day, mac: await accessMac(hash, accessKey, owner, day, digest) }
     }
 
@@ -69,6 +79,40 @@ export class Prover {
     const { challenge } = answer
     const proofOfWork = await this.solve(api, mailbox, challenge, digest)
     return { kind: 'proofOfWork', challenge: challenge.bytes, proofOfWork }
+  }
+
+  /**
+   * A mailbox refuses a MAC for the wrong day just as it does one with the wrong key. A new
+   * challenge tells the two apart, because it states the edge's time. If the day was wrong, later
+   * MACs go by that time.
+   */
+  async diagnoseRefusedMac(
+    api: MailboxApi,
+    mailbox: DeviceAddress,
+    day: number,
+  ): Promise<{ readonly kind: 'wrong-day' | 'wrong-key' } | PutRefusal> {
+    this.forgetChallenge(api, mailbox)
+    const answer = await this.#fetchChallenge(api, mailbox)
+    if (answer.kind === 'refused') {
+      return answer
+    }
+
+    const { challenge } = answer
+    if (isDayNear(day, challenge.timeMs)) {
+      return { kind: 'wrong-key' }
+    }
+
+    this.#dateSources.set(api.origin, { challenge, receivedAtMs: nowMs() })
+    return { kind: 'wrong-day' }
+  }
+
+  #dateMsAt({ origin }: MailboxApi): number {
+    const source = this.#dateSources.get(origin)
+    if (source === undefined) {
+      return this.#state.dateMs()
+    }
+
+    return source.challenge.timeMs + nowMs() - source.receivedAtMs
   }
 
   /** Reuses the mailbox's last challenge during the first half of its lifetime. */

@@ -29,12 +29,15 @@ export function explainMissingPrekeys(
   }
 }
 
-export function explainRefusal({ reason, retryAfterMs }: PutRefusal, to: PeerId): PutOutcome {
+export function explainRefusal(refusal: PutRefusal, to: PeerId): PutOutcome {
+  const { reason, retryAfterMs, problem } = refusal
+
   switch (reason) {
     case 'unreachable':
-    case 'internal':
+    case 'failed':
       return { kind: 'requestFailed', retryAfterMs }
     case 'rate-limited':
+    case 'stale-proof-of-work':
       return { kind: 'rateLimited', retryAfterMs }
     case 'devices-changed':
       return { kind: 'devicesChanged' }
@@ -48,6 +51,10 @@ export function explainRefusal({ reason, retryAfterMs }: PutRefusal, to: PeerId)
     case 'quota': {
       const message = `the edge cannot store the message, because a quota is used up (${to})`
       return { kind: 'refused', failure: { code: 'quota', message } }
+    }
+    case 'denied': {
+      const message = `the edge denies this client access to the mailbox of ${to} (${problem})`
+      return { kind: 'refused', failure: { code: 'not-allowed', message } }
     }
     default: {
       const message = `the peer's mailbox refuses messages from this client (${to}: ${reason})`

@@ -53,7 +53,7 @@ export function accessMac(
   return mac(hash, key, ACCESS, mailbox, dayBytes, digest)
 }
 
-function isDayNear(day: number, nowMs: number): boolean {
+export function isDayNear(day: number, nowMs: number): boolean {
   return Math.abs(day - utcDayNumber(nowMs)) <= DAYS_OFF_MAX
 }
 
