@@ -63,7 +63,10 @@ export function warmUp(worker: EdgeWorker, features: readonly EdgeFeature[]): vo
   rehearseAtStartup(worker, features).catch(logFailure('rehearsing a join at startup'))
 }
 
-async function rehearseAtStartup(worker: EdgeWorker, features: readonly EdgeFeature[]): Promise<void> {
+async function rehearseAtStartup(
+  worker: EdgeWorker,
+  features: readonly EdgeFeature[],
+): Promise<void> {
   // Let the module's top level finish first. At startup, `isInRequest` provokes an error. With the
   // top level still on the stack, V8 would compile the whole script again to locate that error.
   await Promise.resolve()

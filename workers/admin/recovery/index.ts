@@ -17,8 +17,8 @@ import {
 } from '../../../protocol/admin/recovery/catalog.ts'
 import {
   OUTCOMES,
-  type Outcome,
   PAGE_BYTES_MAX,
+  type PageOutcome,
   type RecoveryAnswers,
   type RecoveryRequest,
   type StorageState,
@@ -33,7 +33,7 @@ type SendToObject = <Sent extends RecoveryRequest>(
   request: Sent,
 ) => Promise<RecoveryAnswers[Sent['kind']]>
 
-type Objects = Namespace<{
+type ObjectNamespace = Namespace<{
   requestFeature<Sent extends RecoveryRequest>(
     feature: 'recovery',
     request: Sent,
@@ -124,7 +124,7 @@ function objectRoute(
       )
     }
 
-    const objects = Reflect.get(c.get('unguardedEnv'), binding) as Objects
+    const objects = Reflect.get(c.get('unguardedEnv'), binding) as ObjectNamespace
     try {
       return await handle(c, (request) => callObject(objects, name, request))
     } catch (error) {
@@ -155,7 +155,7 @@ const isBackedUp = (c: EdgeContext, object: StoredObject) =>
   c.get('features').some(({ objects = {} }) => Object.hasOwn(objects, object.binding))
 
 async function callObject<Sent extends RecoveryRequest>(
-  objects: Objects,
+  objects: ObjectNamespace,
   name: string,
   request: Sent,
 ): Promise<RecoveryAnswers[Sent['kind']]> {
@@ -267,10 +267,10 @@ async function applyChange(
   send: SendToObject,
   change: Change,
   wasApplied: (state: StorageState) => boolean,
-): Promise<Outcome> {
+): Promise<PageOutcome> {
   try {
     // Only writing a page can return without a restart.
-    return (await send(change)) as Outcome
+    return (await send(change)) as PageOutcome
   } catch (error) {
     if (error instanceof ObjectRefusal) {
       throw error

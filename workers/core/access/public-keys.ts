@@ -2,7 +2,12 @@
 // do not use jose's remote key set, because it neither limits failed downloads nor survives an
 // outage.
 
-import { type CompactJWSHeaderParameters, createLocalJWKSet, type FlattenedJWSInput, type JWTVerifyGetKey } from 'jose'
+import {
+  type CompactJWSHeaderParameters,
+  createLocalJWKSet,
+  type FlattenedJWSInput,
+  type JWTVerifyGetKey,
+} from 'jose'
 import { sleep } from '../../../protocol/core/base/promises.ts'
 import { Unavailable } from '../errors.ts'
 import { logFailure } from '../metrics/log.ts'

@@ -9,7 +9,11 @@ import type { Lease } from '../../../protocol/core/access/lease.ts'
 import type { Pass } from '../../../protocol/core/admission/pass.ts'
 import { offeredPass } from '../../../protocol/core/room/upgrade-headers.ts'
 import { isViewOpen, refuseUnlessAdmin } from '../admin-token.ts'
-import { authenticateRequest, authenticateSocket, type AuthenticatedPeer } from '../authentication.ts'
+import {
+  type AuthenticatedPeer,
+  authenticateRequest,
+  authenticateSocket,
+} from '../authentication.ts'
 import { readBearer } from '../bearer.ts'
 import type { EdgeContext, PeerRule, Route } from '../feature.ts'
 import { findBan, findRevocation } from '../feature-hooks.ts'

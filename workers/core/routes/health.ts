@@ -11,7 +11,13 @@ import { ensureIsolateStarted } from '../metrics/isolate.ts'
 import { shedder } from '../middleware/load-shedding.ts'
 import { ADMIN_ERRORS } from '../openapi.ts'
 import * as s from '../schema.ts'
-import { type CheckResult, type Classes, checkBudget, checkBudgetCached, probeClasses } from './health-checks.ts'
+import {
+  type CheckResult,
+  type Classes,
+  checkBudget,
+  checkBudgetCached,
+  probeClasses,
+} from './health-checks.ts'
 
 const SHEDDING_REASONS = {
   'in-flight': 'too many requests are in flight',

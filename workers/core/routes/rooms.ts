@@ -89,7 +89,10 @@ async function withOrigin(c: EdgeContext, join: JoinFrame): Promise<JoinFrame> {
  * from it whether they share a provider, but not which one it is.
  */
 async function hashProvider(c: EdgeContext, asn: number): Promise<number> {
-  const [high = 0, middle = 0, low = 0] = await keyedHash(c.env, `ASN ${asn} in ${c.get('network')}`)
+  const [high = 0, middle = 0, low = 0] = await keyedHash(
+    c.env,
+    `ASN ${asn} in ${c.get('network')}`,
+  )
   return (high << 16) | (middle << 8) | low
 }
 
