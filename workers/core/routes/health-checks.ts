@@ -42,8 +42,8 @@ export async function checkBudget(c: EdgeContext): Promise<CheckResult<BudgetSta
 
 /**
  * Returns the result of a recent check. In workerd, a promise may never settle once the request
- * that created it has ended. Sharing this one is safe, because the metrics middleware
- * keeps that request alive until its handler has finished.
+ * that created it has ended. Sharing this one is safe, because the metrics middleware keeps that
+ * request alive until its handler has finished.
  */
 export function checkBudgetCached(c: EdgeContext): Promise<CheckResult<BudgetStatus>> {
   if (cached === undefined || Date.now() - cached.atMs >= CHECK_CACHE_MS) {
