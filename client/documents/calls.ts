@@ -20,6 +20,7 @@ import {
 } from '../core/index.ts'
 import { getEdges, hasFeature, isServer, missingFeatureError } from '../core/internals.ts'
 import type { DocumentMover } from '../users/index.ts'
+import type { FoundDocument } from './access-types.ts'
 import type {
   DocumentOptions,
   ListedDocument,
@@ -33,7 +34,7 @@ import { parseUrl } from './document-url.ts'
 import { findAccess } from './find-access.ts'
 import type { MailHistory, MailHistoryOptions } from './history/api.ts'
 import { OpenDocuments } from './open-documents.ts'
-import { type FoundDocument, openFound } from './opening.ts'
+import { openFound } from './opening.ts'
 import { saveShortcut } from './shortcuts.ts'
 import { FOLDERS, MARK } from './storage-keys.ts'
 import type { OpenedDocument } from './sync-engine.ts'
