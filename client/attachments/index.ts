@@ -18,12 +18,7 @@ import {
 } from '../../protocol/attachments/limits.ts'
 import { type ParsedReference, parseReference } from '../../protocol/attachments/reference.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
-import {
-  checkDuration,
-  checkOptions,
-  getFeatureHost,
-  type Waypost,
-} from '../core/index.ts'
+import { checkDuration, checkOptions, getFeatureHost, type Waypost } from '../core/index.ts'
 import type {
   Attachment,
   AttachmentCallOptions,

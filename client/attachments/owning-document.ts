@@ -25,7 +25,10 @@ export function toAddress(id: string, document: OwningDocument | undefined): Ref
   return room === undefined ? { id, document: document.id } : { id, document: document.id, room }
 }
 
-export function belongsTo(reference: ParsedReference, document: OwningDocument | undefined): boolean {
+export function belongsTo(
+  reference: ParsedReference,
+  document: OwningDocument | undefined,
+): boolean {
   return reference.document === document?.id && reference.room === document?.room
 }
 

@@ -41,7 +41,10 @@ export async function addUsers(server: Server, userIds: readonly string[]): Prom
  * Publishes the keys of users who have never logged in. The secrets are derived here, so that they
  * are the ones that this server's logins get.
  */
-export async function publishUserKeys({ transport, identitySecret }: Server, userIds: string[]): Promise<void> {
+export async function publishUserKeys(
+  { transport, identitySecret }: Server,
+  userIds: string[],
+): Promise<void> {
   if (!identitySecret) {
     const problem = `the user '${userIds[0]}' has never logged in, and this server cannot derive their keys`
     throw new WaypostError('not-found', problem, {

@@ -105,7 +105,11 @@ async function readAndCompact(
   }
 
   const { room } = version
-  await transport.runJob('compactDocument', { room, request: checkpointRequest, update: checkpoint })
+  await transport.runJob('compactDocument', {
+    room,
+    request: checkpointRequest,
+    update: checkpoint,
+  })
   return [checkpoint]
 }
 

@@ -3,7 +3,12 @@
 // logins have ended.
 
 import { authorize } from './authorize.ts'
-import { checkLoginTime, checkUserId, type LoginAccess, type ServerSecrets } from './login-access.ts'
+import {
+  checkLoginTime,
+  checkUserId,
+  type LoginAccess,
+  type ServerSecrets,
+} from './login-access.ts'
 import { signOutEverywhere } from './sign-out-everywhere.ts'
 import type { Transport } from './transport.ts'
 

@@ -123,7 +123,8 @@ export function memberCalls(transport: Transport, env: object): MemberCalls {
     readDocument: (room, options) => readDocument(transport, room, options),
     editDocument: (room, edit) => editDocument(transport, room, edit),
     restoreDocument: (room, options) => restoreDocument(transport, room, options),
-    deleteDocument: async (room) => transport.runJob('deleteDocument', parseDocumentArguments(room)),
+    deleteDocument: async (room) =>
+      transport.runJob('deleteDocument', parseDocumentArguments(room)),
     addUsers: (userIds) => addUsers(server, userIds),
   }
 }
@@ -238,4 +239,3 @@ async function restoreDocument(
     await documents.restore(transport, room, at)
   }
 }
-

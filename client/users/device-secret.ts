@@ -8,7 +8,10 @@ import { type FeatureHost, withLock } from '../core/index.ts'
 /** The name under which this device's secret is stored, and of the lock for creating it. */
 const DEVICE_SECRET_KEY = 'device'
 
-export async function getOrCreateDeviceSecret({ storage, suite }: FeatureHost): Promise<Uint8Array> {
+export async function getOrCreateDeviceSecret({
+  storage,
+  suite,
+}: FeatureHost): Promise<Uint8Array> {
   const known = await storage.get(DEVICE_SECRET_KEY)
   if (known !== undefined) {
     return known

@@ -126,7 +126,11 @@ export class Pins {
   }
 
   /** Trusts this key. Rejects if the user has a newer one, or if that cannot be stored. */
-  async approve(userId: string, keyId: PeerId, trust: { readonly isVerified: boolean }): Promise<void> {
+  async approve(
+    userId: string,
+    keyId: PeerId,
+    trust: { readonly isVerified: boolean },
+  ): Promise<void> {
     await this.#updateUnderLock(() => {
       const pin = trust.isVerified
         ? this.table.proposeVerification(userId, keyId)

@@ -143,7 +143,10 @@ export class Users {
 
   /** Resolves to what this device shows the edge to prove that a mailbox is its own. */
   async deviceCredentials(): Promise<DeviceCredentials> {
-    return { id: await this.deviceId(), key: toBase64url(await getOrCreateDeviceSecret(this.#host)) }
+    return {
+      id: await this.deviceId(),
+      key: toBase64url(await getOrCreateDeviceSecret(this.#host)),
+    }
   }
 
   /**

@@ -110,16 +110,17 @@ class DirectoryShard implements DirectoryService {
   /** A *visit* is a login's request for a token. This decides whether it may have one. */
   recordVisit(userId: string, visit: Visit): VisitOutcome {
     const loginsBefore = this.logins(userId)
-    const outcome = admitVisit(loginsBefore, visit)
-    if (isVisitRefusal(outcome)) {
-      return { kind: 'refused', reason: outcome }
+    const loginsAfter = admitVisit(loginsBefore, visit)
+    if (isVisitRefusal(loginsAfter)) {
+      return { kind: 'refused', reason: loginsAfter }
     }
 
-    if (outcome !== loginsBefore) {
-      writeLogins(this.#storage, userId, outcome)
+    // Most visits change nothing, and `admitVisit` then returns the object that it was given.
+    if (loginsAfter !== loginsBefore) {
+      writeLogins(this.#storage, userId, loginsAfter)
     }
 
-    return describeVisit(outcome, visit, this.entry(userId)?.id)
+    return describeVisit(loginsAfter, visit, this.entry(userId)?.id)
   }
 
   endLogin(userId: string, login: LoginId): void {

@@ -54,7 +54,9 @@ export async function enrolCaller(c: EdgeContext, request: EnrolRequest): Promis
 
   // The token was checked against a cache, which may not show a recent revocation. We check again
   // with fresh data, so that a stolen device that has just lost access cannot spend the reserve.
-  const { entry: existingEntry, ...revocations } = await getDirectoryShard(c, userId).userState(userId)
+  const { entry: existingEntry, ...revocations } = await getDirectoryShard(c, userId).userState(
+    userId,
+  )
   if (isRevoked(applicant, revocations)) {
     return refuseWith(c, userRefusal('token-expired'))
   }
