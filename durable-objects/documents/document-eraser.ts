@@ -51,15 +51,8 @@ export class DocumentEraser {
 
   /** If the document is deleted, sets the alarm for the time at which that becomes final. */
   scheduleErasure(): void {
-    const { log, isDeletionFinal } = this.#options.server()
-    const hasContent = log.head.seq > 0
-    const isAlreadyErased = isDeletionFinal && !hasContent
-    if (isAlreadyErased) {
-      return
-    }
-
-    // `erasesAtMs` is undefined unless the document is deleted, and then no alarm is set.
-    this.#options.alarm.noLaterThan(log.rosterStore.erasesAtMs)
+    const { alarm, server } = this.#options
+    alarm.noLaterThan(server().pendingErasureAtMs)
   }
 
   get #hasAttachmentsToErase(): boolean {
@@ -71,9 +64,7 @@ export class DocumentEraser {
   async #eraseIfIdle(): Promise<void> {
     const { alarm, attachments, idleExpiry, server } = this.#options
 
-    // `getsLiveFrames` marks the sockets of members who have the document open.
-    const isInUse = [...server().clients].some(({ record }) => record.getsLiveFrames)
-    if (idleExpiry.isDisabled || isInUse) {
+    if (idleExpiry.isDisabled || server().isInUse) {
       idleExpiry.postpone()
     }
 

@@ -48,7 +48,7 @@ import { IdleExpiry } from './idle-expiry.ts'
 import type { LogClient } from './log-client.ts'
 import { LogServer } from './log-server.ts'
 import { ShareList } from './share-list.ts'
-import { createSocketClient, lookUpKeyStatus, type StoredRecord } from './socket-client.ts'
+import { createSocketClient, lookUpKeyStatus, type StoredSocketRecord } from './socket-client.ts'
 import { chooseSocketToEvict } from './socket-eviction.ts'
 import {
   baseCost,
@@ -72,7 +72,7 @@ export class DocumentLog extends SocketObject<LogSettings> {
     version: 1,
     unreadMax: DOCUMENT_UNREAD_BYTES_MAX,
     silenceMs: DOCUMENT_SILENCE_MS,
-    restore: (record, socket) => this.#addClient(socket, record as StoredRecord),
+    restore: (record, socket) => this.#addClient(socket, record as StoredSocketRecord),
     onClose: (_, client) => this.#server.remove(client),
     onAccessChanged: (client) => this.#server.reviewAccess(client),
   })
@@ -115,7 +115,7 @@ export class DocumentLog extends SocketObject<LogSettings> {
       },
       onUse: ({ budget }) => {
         markStored(this.ctx.storage)
-        this.#idleExpiry.recordUse(budget?.payer() ?? 'edge')
+        this.#idleExpiry.recordUse(budget.payer())
         this.#eraser.scheduleErasure()
       },
     })
@@ -243,10 +243,10 @@ export class DocumentLog extends SocketObject<LogSettings> {
     return this.#server.receive(client, frame)?.catch((error) => this.ctx.abort(String(error)))
   }
 
-  #addClient(socket: WebSocket, record: StoredRecord): LogClient {
+  #addClient(socket: WebSocket, record: StoredSocketRecord): LogClient {
     const host = { ctx: this.ctx, env: this.env, sockets: this.sockets, budget: this.#budget }
     const client = createSocketClient(host, socket, record)
-    this.#server.clients.add(client)
+    this.#server.add(client)
 
     return client
   }

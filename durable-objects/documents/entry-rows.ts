@@ -17,18 +17,18 @@ export interface Rows {
   list<T>(options: { prefix: string; reverse: true; limit: 1 }): Iterable<[string, T]>
 }
 
-export interface StoredEntry {
+export interface EntryRow {
   /** When the edge stored the entry. */
   readonly atMs: number
   readonly bytes: Uint8Array
   readonly hash: Uint8Array
 }
 
-export function toRow(entry: LogEntry, atMs: number): StoredEntry {
+export function toRow(entry: LogEntry, atMs: number): EntryRow {
   return { bytes: encodeLogEntry(entry).slice(), hash: entry.hash, atMs }
 }
 
-export function fromRow({ bytes, hash }: StoredEntry): LogEntry {
+export function fromRow({ bytes, hash }: EntryRow): LogEntry {
   return { ...parseLogEntry(bytes), hash }
 }
 
@@ -39,7 +39,7 @@ export function fromRow({ bytes, hash }: StoredEntry): LogEntry {
 export function storedBytes(entries: readonly LogEntry[]): number {
   return entries.reduce((sum, entry) => {
     const hasBlob = entry.kind === 'largeEdit' || entry.kind === 'checkpoint'
-    const { length: blobBytes } = hasBlob ? readBlobName(entry) : { length: 0 }
+    const blobBytes = hasBlob ? readBlobName(entry).length : 0
     return sum + encodedSize(entry) + blobBytes
   }, 0)
 }

@@ -6,16 +6,31 @@
 // an admin has added without an invitation is recognized by its authenticated peer id instead.
 
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
-import { NO_BYTES } from '../../protocol/core/base/units.ts'
 import type { PlatformSuite } from '../../protocol/core/crypto/platform-suite.ts'
 import type { Denial } from '../../protocol/documents/frames.ts'
 import { INVITATION_LIFETIME_MS } from '../../protocol/documents/limits.ts'
 import { type RosterSlot, slotKind } from '../../protocol/documents/roster-slot.ts'
-import { type Caller, hasRight, type KeyStatus, type LogClient } from './log-client.ts'
+import type { KeyStatus, LogCaller } from './log-caller.ts'
+import { hasRight, type LogClient } from './log-client.ts'
 import type { LogStore } from './log-store.ts'
 
 export function isLogDenial(outcome: RosterSlot | Denial): outcome is Denial {
   return typeof outcome === 'string'
+}
+
+/**
+ * In a room's document, all writers share one *group* slot and its key, and all readers another.
+ * Returns true if the client's slot does not match its token. A user who has lost the right to send
+ * must stop using the writers' key. A user who has gained it must fetch that key in order to write.
+ */
+export function hasWrongRole(client: LogClient, { isGroup, role }: RosterSlot): boolean {
+  if (!isGroup) {
+    return false
+  }
+
+  const isWritersSlot = role === 'write'
+  const tokenAllowsWriting = hasRight(client, 'send')
+  return isWritersSlot !== tokenAllowsWriting
 }
 
 interface AccessOptions {
@@ -42,21 +57,21 @@ export class LogAccess {
    */
   async authenticate(
     accessKey: Uint8Array,
-    caller: Caller,
+    caller: LogCaller,
     checkedSlotNumber?: number,
   ): Promise<RosterSlot | Denial> {
-    const slot = await this.#findSlot(accessKey, caller.peerId?.())
+    const slot = await this.#findSlot(accessKey, caller.peerId())
     if (isLogDenial(slot) || slot.number === checkedSlotNumber) {
       return slot
     }
 
-    const status = await this.keyStatusOf(slot, caller)
+    const status = await this.checkKeyStatus(slot, caller)
     return status === 'usable' ? slot : 'unknown'
   }
 
   async #findSlot(
     accessKey: Uint8Array,
-    peerId: Uint8Array = NO_BYTES,
+    peerId: Uint8Array,
   ): Promise<RosterSlot | Denial> {
     const hash = await this.#options.suite.hash.sha256(accessKey)
     const { roster } = this.#log
@@ -71,15 +86,14 @@ export class LogAccess {
   }
 
   /** Resolves to `usable`, unless the slot's key belongs to another user than the caller's. */
-  async keyStatusOf(slot: RosterSlot, caller: Caller): Promise<KeyStatus> {
+  async checkKeyStatus(slot: RosterSlot, caller: LogCaller): Promise<KeyStatus> {
     // The key of a password, a group or an invitation belongs to no user.
-    const isCallersOwn = equalBytes(slot.id, caller.peerId?.() ?? NO_BYTES)
+    const isCallersOwn = equalBytes(slot.id, caller.peerId())
     if (slotKind(slot) !== 'member' || isCallersOwn) {
       return 'usable'
     }
 
-    // Only the simulator, which has no users, offers no lookup.
-    return caller.lookUpKeyStatus?.(slot.id) ?? 'usable'
+    return caller.lookUpKeyStatus(slot.id)
   }
 
   /** Returns the reason to give a caller whose slot has ended, or who never had one. */
@@ -119,7 +133,7 @@ export class LogAccess {
    * Checks the role behind an HTTP request, such as an attachment's upload. The Worker has already
    * checked that the request's token allows writing.
    */
-  async hasWriterRole(accessKey: Uint8Array, caller: Caller): Promise<boolean> {
+  async hasWriterRole(accessKey: Uint8Array, caller: LogCaller): Promise<boolean> {
     const slot = await this.authenticate(accessKey, caller)
     return !isLogDenial(slot) && this.maySeeContent(slot) && slot.role !== 'read'
   }

@@ -97,7 +97,7 @@ export class LogAppender {
     }
 
     const blobParts = isLarge ? parts : []
-    await client.budget?.pay(storageCost([entry], { partCount: blobParts.length }))
+    await client.budget.pay(storageCost([entry], { partCount: blobParts.length }))
 
     const frame = feed.newEntryFrame(bytes, { after: log.head.seq })
     const position = await signatures.positionAfter(log.head, entry)
@@ -146,11 +146,11 @@ export class LogAppender {
       return 'needs-blob'
     }
 
-    await client.budget?.pay(storageCost([entry], { partCount: parts.length }))
+    await client.budget.pay(storageCost([entry], { partCount: parts.length }))
 
     const freedBytes = log.compact(entry, parts, this.#options.nowMs())
     if (freedBytes > 0) {
-      client.budget?.refund(freedBytes)
+      client.budget.refund(freedBytes)
     }
 
     this.#options.feed.announceChange()

@@ -31,9 +31,10 @@ import {
 import { WritePauses } from '../../protocol/documents/write-pauses.ts'
 import type { Rows } from './entry-rows.ts'
 import { LiveRelay } from './live-relay.ts'
-import { isLogDenial, LogAccess } from './log-access.ts'
+import { hasWrongRole, isLogDenial, LogAccess } from './log-access.ts'
 import { LogAppender } from './log-appender.ts'
-import { type Caller, hasWrongRole, type LogClient } from './log-client.ts'
+import type { LogCaller } from './log-caller.ts'
+import type { LogClient } from './log-client.ts'
 import { LogFeed } from './log-feed.ts'
 import { LogStore } from './log-store.ts'
 import { RosterAppender } from './roster-appender.ts'
@@ -48,12 +49,12 @@ export interface LogServerOptions {
   /** Called whenever a member reads or changes the document. */
   onUse(client: LogClient): void
   /** Called when a member's socket first catches up, just before it is sent the last page. */
-  onFirstCatchUp?(client: LogClient): void
+  onFirstCatchUp(client: LogClient): void
 }
 
 export class LogServer {
-  readonly clients = new Set<LogClient>()
   readonly log: LogStore
+  readonly #clients = new Set<LogClient>()
   readonly #options: LogServerOptions
   readonly #access: LogAccess
   readonly #live: LiveRelay
@@ -67,11 +68,11 @@ export class LogServer {
     this.#options = options
     this.log = new LogStore(options.rows)
     this.#access = new LogAccess(this.log, options)
-    this.#live = new LiveRelay(this.clients, this.#access)
+    this.#live = new LiveRelay(this.#clients, this.#access)
 
     const isDeletionFinal = () => this.isDeletionFinal
     const commonOptions = { ...options, log: this.log, access: this.#access, isDeletionFinal }
-    this.#feed = new LogFeed({ ...commonOptions, clients: this.clients, live: this.#live })
+    this.#feed = new LogFeed({ ...commonOptions, clients: this.#clients, live: this.#live })
 
     const appenderOptions = { ...commonOptions, feed: this.#feed, pauses: this.#pauses }
     this.#logAppender = new LogAppender(appenderOptions)
@@ -90,7 +91,7 @@ export class LogServer {
 
     return this.#requests.run(async () => {
       try {
-        if (this.clients.has(client)) {
+        if (this.#clients.has(client)) {
           await this.#handleRequest(client, frame)
         }
       } catch (error) {
@@ -103,8 +104,21 @@ export class LogServer {
     })
   }
 
+  get clients(): ReadonlySet<LogClient> {
+    return this.#clients
+  }
+
+  /** True while any member has the document open. */
+  get isInUse(): boolean {
+    return [...this.#clients].some(({ record }) => record.getsLiveFrames)
+  }
+
+  add(client: LogClient): void {
+    this.#clients.add(client)
+  }
+
   remove(client: LogClient): void {
-    this.clients.delete(client)
+    this.#clients.delete(client)
     dropUpload(client)
     this.#live.remove(client)
   }
@@ -114,16 +128,25 @@ export class LogServer {
     return this.#options.nowMs() >= (this.log.rosterStore.erasesAtMs ?? NEVER)
   }
 
+  /** When to call `eraseIfDue`. Undefined if the document is not deleted, or is already erased. */
+  get pendingErasureAtMs(): number | undefined {
+    const isErased = this.isDeletionFinal && !this.#hasContent
+    return isErased ? undefined : this.log.rosterStore.erasesAtMs
+  }
+
+  get #hasContent(): boolean {
+    return this.log.head.seq > 0
+  }
+
   /** Erases the content if the document was deleted a week ago. Resolves to the bytes freed. */
   eraseIfDue(): Promise<number> {
     return this.#requests.run(async () => {
-      const hasContent = this.log.head.seq > 0
-      return this.isDeletionFinal && hasContent ? this.log.deleteContent() : 0
+      return this.isDeletionFinal && this.#hasContent ? this.log.deleteContent() : 0
     })
   }
 
   /** Checks write access for a request that has no socket, such as an attachment's upload. */
-  isWriter(accessKey: Uint8Array, caller: Caller): Promise<boolean> {
+  isWriter(accessKey: Uint8Array, caller: LogCaller): Promise<boolean> {
     return this.#access.hasWriterRole(accessKey, caller)
   }
 
@@ -146,7 +169,7 @@ export class LogServer {
     const isWrite = frame.kind === 'append' || frame.kind === 'appendRun'
     if (isWrite) {
       // If the user has lost access, `confirmAccess` closes the socket, so no answer is needed.
-      const hasAccess = (await client.confirmAccess?.()) ?? true
+      const hasAccess = await client.confirmAccess()
       if (!hasAccess) {
         return
       }
@@ -204,7 +227,7 @@ export class LogServer {
     const { record } = client
     const outcome = await this.#access.authenticate(request.accessKey, client, record.slot)
 
-    if (!this.clients.has(client)) {
+    if (!this.#clients.has(client)) {
       return
     }
 
@@ -238,9 +261,9 @@ export class LogServer {
   #sendContentPage(client: LogClient, page: LogPage): void {
     client.record.getsNewEntries = page.isLast
 
-    // `#live.join` sets `getsLiveFrames`, so a socket that lacks it has not caught up before.
-    if (page.isLast && !client.record.getsLiveFrames) {
-      this.#options.onFirstCatchUp?.(client)
+    const isFirstCatchUp = page.isLast && !client.record.getsLiveFrames
+    if (isFirstCatchUp) {
+      this.#options.onFirstCatchUp(client)
       this.#live.sendSelf(client)
       client.send(encodePageFrame(page))
       this.#live.join(client)

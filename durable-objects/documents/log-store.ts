@@ -26,7 +26,7 @@ import {
 } from '../../protocol/documents/entry-bodies.ts'
 import type { VersionPage } from '../../protocol/documents/frames.ts'
 import type { DocumentRoster } from '../../protocol/documents/roster.ts'
-import { fromRow, type Rows, type StoredEntry, storedBytes, toRow } from './entry-rows.ts'
+import { fromRow, type Rows, type EntryRow, storedBytes, toRow } from './entry-rows.ts'
 import { packLogPage } from './page-packing.ts'
 import { RosterStore } from './roster-store.ts'
 
@@ -279,8 +279,8 @@ export class LogStore {
 
   // ---- rows -------------------------------------------------------------------------------------
 
-  #entryRow(seq: number): StoredEntry & CountedPosition {
-    return this.#rows.get(entryKey(seq)) as StoredEntry & CountedPosition
+  #entryRow(seq: number): EntryRow & CountedPosition {
+    return this.#rows.get(entryKey(seq)) as EntryRow & CountedPosition
   }
 
   #saveBackups(backups: Backups<LogSpan>): void {

@@ -15,7 +15,7 @@ import { storedBytes } from './entry-rows.ts'
 const withoutSignature = (entry: LogEntry): LogEntry => ({ ...entry, signature: NO_BYTES })
 
 /** Identifies an entry in a map. A map compares byte arrays by identity, so the key is text. */
-const entryKey = (signer: LogEntry['signer'], hash: Uint8Array) => `${signer} ${hash}`
+const entryKey = (signer: number, hash: Uint8Array) => `${signer} ${hash}`
 
 /** Encodes as many of the log's next `count` entries as fit into a page. It loads only those. */
 export function packLogPage(count: number, loadEntry: (index: number) => LogEntry): Uint8Array[] {

@@ -98,8 +98,8 @@ export class RosterAppender {
     }
 
     // The client may have lost its access while we were verifying and paying.
-    const hasAccess = await client.confirmAccess?.()
-    if (hasAccess === false) {
+    const hasAccess = await client.confirmAccess()
+    if (!hasAccess) {
       return 'not-allowed'
     }
 
@@ -125,7 +125,7 @@ export class RosterAppender {
   }
 
   /** Charges for a run of roster entries. Demotions and `RESERVE_KINDS` may use the reserve. */
-  #payForRun(client: LogClient, run: readonly LogEntry[], change: RosterChange) {
+  #payForRun(client: LogClient, run: readonly LogEntry[], change: RosterChange): Promise<void> {
     // Besides its own storage, a run pays for setting up a new document, or else in advance for
     // removing the members that it adds.
     const isNewDocument = run[0]?.kind === 'create'
@@ -134,7 +134,7 @@ export class RosterAppender {
     const isDemotion = run.length === 1 && change.added?.isDemoted === true
     const mayUseReserve = isDemotion || run.every(({ kind }) => RESERVE_KINDS.includes(kind))
 
-    return client.budget?.pay(storageCost(run, { extra }), { mayUseReserve })
+    return client.budget.pay(storageCost(run, { extra }), { mayUseReserve })
   }
 
   async #addMissingEnvelopes(
@@ -146,7 +146,7 @@ export class RosterAppender {
       return 'stale'
     }
 
-    await client.budget?.pay(storageCost([entry]))
+    await client.budget.pay(storageCost([entry]))
     this.#log.rosterStore.addEnvelopes(entry, this.#options.nowMs())
     this.#options.feed.announceChange()
 
@@ -167,7 +167,7 @@ export class RosterAppender {
     const unpaidBytes = unpaidEnvelopeBytes(change, paidBytes)
     const refundBytes = replacedBytes - unpaidBytes
     if (refundBytes > 0) {
-      client.budget?.refund(refundBytes)
+      client.budget.refund(refundBytes)
     }
 
     const endedSlots = change.ended ?? []

@@ -62,7 +62,7 @@ export class RosterUploadRules {
 
     // A key is *exposed* if a thief may have it. We check the signer and not the uploader, because
     // honest members upload each other's entries, and would upload a thief's too.
-    const status = await this.#access.keyStatusOf(signer, client)
+    const status = await this.#access.checkKeyStatus(signer, client)
     return status !== 'exposed'
   }
 

@@ -2,6 +2,7 @@
 // with. On an edge with logins, the socket has a *lease*, which holds its user and their rights.
 
 import type { Lease } from '../../protocol/core/access/lease.ts'
+import type { DeclaredClaims } from '../../protocol/core/base/declarations.ts'
 import { fromBase64url } from '../../protocol/core/base/encoding.ts'
 import { networkOfRoom } from '../../protocol/core/base/names.ts'
 import { NO_BYTES } from '../../protocol/core/base/units.ts'
@@ -10,13 +11,13 @@ import { ASSUMED_LIFETIME_DAYS } from '../../protocol/core/edge/budget/limits.ts
 import { fromStoredPayer, withReserve } from '../../protocol/core/edge/budget/payer.ts'
 import type { ServiceEnv } from '../../protocol/core/edge/service-object.ts'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
-import type { Sender } from '../../protocol/documents/frames.ts'
 import { findOwner } from '../../protocol/users/shards.ts'
 import type { LeasedSockets } from '../core/leased-sockets.ts'
-import type { KeyStatus, LogClient, SocketRecord, StorageBudget } from './log-client.ts'
+import type { KeyStatus } from './log-caller.ts'
+import type { LogClient, SocketRecord, StorageBudget } from './log-client.ts'
 
 /** What a socket keeps while the object hibernates. */
-export interface StoredRecord extends SocketRecord {
+export interface StoredSocketRecord extends SocketRecord {
   readonly connectionId: string
 }
 
@@ -27,16 +28,21 @@ interface SocketHost {
   readonly budget: Budget
 }
 
+interface ShownUser {
+  readonly userId?: string | undefined
+  readonly claims?: DeclaredClaims | undefined
+}
+
 /** `deniedRights` is a bit mask. A socket without a lease is denied nothing. */
 const NO_DENIED_RIGHTS = 0
 
 export function createSocketClient(
   host: SocketHost,
   socket: WebSocket,
-  record: StoredRecord,
+  record: StoredSocketRecord,
 ): LogClient {
   const { ctx, env, sockets } = host
-  const getPeerId = () => fromBase64url(sockets.tagsOf(socket).peer ?? '')
+  const getPeerId = () => fromBase64url(sockets.tagsOf(socket).peer ?? '') ?? NO_BYTES
 
   return {
     record,
@@ -45,14 +51,14 @@ export function createSocketClient(
     send: (frame) => void sockets.send(socket, frame),
     close: (refusal) => sockets.close(socket, refusal),
     sender: () => ({
-      id: peerIdText(getPeerId() ?? NO_BYTES),
+      id: peerIdText(getPeerId()),
       connectionId: record.connectionId,
       ...describeUser(sockets.leaseOf(socket)),
     }),
     deniedRights: () => sockets.leaseOf(socket)?.denied ?? NO_DENIED_RIGHTS,
     confirmAccess: () => sockets.confirmAccess(socket),
     lookUpKeyStatus: (keyId) => lookUpKeyStatus(ctx, env, keyId, sockets.leaseOf(socket)),
-    budget: budgetOf(host, socket),
+    budget: createStorageBudget(host, socket),
   }
 }
 
@@ -60,7 +66,7 @@ export function createSocketClient(
  * Charges the socket's writes to its *payer*, the storage account of its user or address. Documents
  * have no expiry date, so we charge for an assumed lifetime.
  */
-function budgetOf({ ctx, sockets, budget }: SocketHost, socket: WebSocket): StorageBudget {
+function createStorageBudget({ ctx, sockets, budget }: SocketHost, socket: WebSocket): StorageBudget {
   const payer = () => fromStoredPayer(sockets.tagsOf(socket))
 
   return {
@@ -77,8 +83,8 @@ function budgetOf({ ctx, sockets, budget }: SocketHost, socket: WebSocket): Stor
  * Returns what the other members see of the socket's user. In a room's document, that is the id and
  * the claims in `lease.user`. Elsewhere it is only the user id from the socket's token.
  */
-function describeUser(lease: Lease | undefined): Pick<Sender, 'userId' | 'claims'> {
-  const shown: Pick<Sender, 'userId' | 'claims'> = JSON.parse(lease?.user || '{}')
+function describeUser(lease: Lease | undefined): ShownUser {
+  const shown: ShownUser = JSON.parse(lease?.user || '{}')
   return { userId: shown.userId ?? lease?.grant?.userId, claims: shown.claims }
 }
 

@@ -72,7 +72,8 @@ const FIELDS = t.prefixed(
 )
 export type EntryFields = t.Infer<typeof FIELDS>
 
-export interface LogEntry extends EntryFields {
+/** The parts of an entry that are sent and stored. The rest is derived from them. */
+interface SignedContent {
   /** The encoded `EntryFields`, including the body. */
   readonly content: Uint8Array
   /** Empty if the signature of a later entry, which is sent along with this one, covers it. */
@@ -82,6 +83,9 @@ export interface LogEntry extends EntryFields {
    * once a removal has replaced the keys.
    */
   readonly envelopes: readonly Uint8Array[]
+}
+
+export interface LogEntry extends EntryFields, SignedContent {
   /** The hash of the document's id and `content`. This is what the signature covers. */
   readonly hash: Uint8Array
 }
@@ -101,12 +105,12 @@ export function encodeEntryFields(fields: EntryFields): Uint8Array {
 }
 
 export function encodeLogEntry(
-  entry: Pick<LogEntry, 'signature' | 'envelopes' | 'content'>,
+  entry: SignedContent,
 ): Uint8Array {
   return t.encode(SIGNED, entry, encodedSize(entry))
 }
 
-export function encodedSize(entry: Pick<LogEntry, 'signature' | 'envelopes' | 'content'>): number {
+export function encodedSize(entry: SignedContent): number {
   const { signature, envelopes, content } = entry
   const envelopeBytes = envelopes.length * KEY_ENVELOPE_BYTES
   return LENGTH_FIELDS_BYTES + signature.length + envelopeBytes + content.length

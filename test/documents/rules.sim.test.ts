@@ -18,6 +18,7 @@ import { documentFrame, parseDocumentFrame, RESULTS } from '../../protocol/docum
 import { REMOVAL_PAUSE_MS, UNDELETE_PERIOD_MS } from '../../protocol/documents/limits.ts'
 import { link, type SimulatedDevice, type SimulatedTab } from './simulation/device.ts'
 import { SimulatedDocument } from './simulation/document.ts'
+import { WITHOUT_LOGINS_OR_BUDGETS } from './simulation/edge.ts'
 import { HostileDevice, harmfulUpdate } from './simulation/hostile-device.ts'
 
 const replicaOf = ({ replica }: SimulatedDevice) => replica as Replica
@@ -472,8 +473,9 @@ it('a deleted document accepts no edits, and the edge erases its content after a
   const send = (frame: Uint8Array) => results.push(RESULTS[parseDocumentFrame(frame)?.number ?? 0])
   const record = { id: owner.access.id, address: 0, slot: 0 }
   const sender = () => ({ id: 'ada', connectionId: 'tab' })
-  const client = { record, send, sender, deniedRights: () => 0, save() {}, close() {} }
-  edge.server.clients.add(client)
+  const socket = { record, send, sender, deniedRights: () => 0, save() {}, close() {} }
+  const client = { ...WITHOUT_LOGINS_OR_BUDGETS, ...socket }
+  edge.server.add(client)
 
   for (const kind of ['edit', 'checkpoint', 'delete'] as const) {
     const payload = encodeLogEntry(await admin.sign(kind, NO_BYTES))

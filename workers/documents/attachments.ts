@@ -79,14 +79,14 @@ export function attachmentRoutes(documentRoute: DocumentRoute): Routes {
       summary: 'Restore a detached attachment, as a writer',
       headers,
       errors: { 403: ['not-allowed'], 404: ['not-found'] },
-      handler: (c) => restore(c, getRequestedLog(c)),
+      handler: restoreAttachment,
     },
     'DELETE /v1/documents/:id/attachments/:attachment': {
       ...inDocument(wholeAttachment),
       summary: "Detach a document's attachment, as a writer, which erases it after a week",
       headers,
       errors: { 403: ['not-allowed'] },
-      handler: detach,
+      handler: detachAttachment,
     },
   }
 }
@@ -125,7 +125,8 @@ async function downloadChunk(c: EdgeContext): Promise<Response> {
   return refuse(c, 404, 'not-found', `the attachment's document was deleted; ${advice}`)
 }
 
-async function restore(c: EdgeContext, log: LogStub): Promise<Response> {
+async function restoreAttachment(c: EdgeContext): Promise<Response> {
+  const log = getRequestedLog(c)
   const refusal = await refuseUnlessWriter(c, log)
   if (refusal !== undefined) {
     return refusal
@@ -140,7 +141,7 @@ async function restore(c: EdgeContext, log: LogStub): Promise<Response> {
   return refuse(c, 404, 'not-found', 'the attachment has been erased; attach the file again')
 }
 
-async function detach(c: EdgeContext): Promise<Response> {
+async function detachAttachment(c: EdgeContext): Promise<Response> {
   const refusal = await refuseUnlessWriter(c, getRequestedLog(c))
   if (refusal !== undefined) {
     return refusal

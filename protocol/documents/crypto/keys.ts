@@ -12,7 +12,7 @@ import { concat, equalBytes, utf8 } from '../../core/base/bytes.ts'
 import { NO_BYTES } from '../../core/base/units.ts'
 import * as hpke from '../../core/crypto/hpke.ts'
 import { type AeadKey, SIZES, type Suite } from '../../core/crypto/suite.ts'
-import { KEY_ENVELOPE_BYTES, ROLES } from '../entry.ts'
+import { type DocumentRole, KEY_ENVELOPE_BYTES, ROLES } from '../entry.ts'
 import type { DocumentRoster } from '../roster.ts'
 import type { RosterSlot } from '../roster-slot.ts'
 import { deriveDocumentKey } from './derive-key.ts'
@@ -35,7 +35,11 @@ type KeyUse =
 /** A presence is bound to its sender, so that it cannot be passed off as another peer's. */
 export const presenceUse = (senderId: string): KeyUse => `presence ${senderId}`
 
-type Recipient = Pick<RosterSlot, 'id' | 'sealingKey' | 'role'>
+interface Recipient {
+  readonly id: Uint8Array
+  readonly sealingKey: Uint8Array
+  readonly role: DocumentRole
+}
 
 /**
  * Returns the HPKE context that binds an envelope to its recipient and the recipient's role. The
@@ -156,7 +160,7 @@ export class EpochKeys {
     return envelope ?? new Uint8Array(KEY_ENVELOPE_BYTES)
   }
 
-  async #keyForRole(role: Recipient['role']): Promise<Uint8Array> {
+  async #keyForRole(role: DocumentRole): Promise<Uint8Array> {
     // A reader passes keys on only to its own new identity, which is a reader too.
     if (this.#access.kind === 'reader') {
       return this.#access.verifyKey

@@ -5,10 +5,19 @@ import type { LogSocket, SocketListener } from '../../../client/documents/sync-t
 import type { Rows } from '../../../durable-objects/documents/entry-rows.ts'
 import type { LogClient } from '../../../durable-objects/documents/log-client.ts'
 import { LogServer } from '../../../durable-objects/documents/log-server.ts'
+import { NO_BYTES } from '../../../protocol/core/base/units.ts'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
 import { parseDocumentFrame } from '../../../protocol/documents/frames.ts'
 import type { Random } from '../../sim/random.ts'
 import type { World } from '../../sim/simulator.ts'
+
+/** The parts of a `LogClient` for an edge that knows no users and charges nothing. */
+export const WITHOUT_LOGINS_OR_BUDGETS = {
+  peerId: () => NO_BYTES,
+  lookUpKeyStatus: async () => 'usable',
+  confirmAccess: async () => true,
+  budget: { pay: async () => {}, refund: () => {}, payer: () => 'edge' },
+} satisfies Partial<LogClient>
 
 export class MemoryRows implements Rows {
   values = new Map<string, unknown>()
@@ -78,7 +87,7 @@ export class SimulatedEdge {
     this.server = this.#load()
 
     for (const client of clients) {
-      this.server.clients.add(client)
+      this.server.add(client)
     }
   }
 
@@ -156,6 +165,7 @@ export class SimulatedEdge {
     }
 
     const client: LogClient = {
+      ...WITHOUT_LOGINS_OR_BUDGETS,
       record: { id: this.#id, address: ++this.#addresses },
       sender: () => ({ id: device, connectionId: String(client.record.address) }),
       deniedRights: () => this.deniedTo(device),
@@ -165,7 +175,7 @@ export class SimulatedEdge {
     }
 
     this.#cuts.set(cut, device)
-    this.server.clients.add(client)
+    this.server.add(client)
 
     const serve: SocketListener['onFrame'] = (frame) => {
       if (frame.kind !== 'sweep') {
@@ -208,6 +218,7 @@ export class SimulatedEdge {
       suite: this.#suite,
       nowMs: () => this.#world.nowMs,
       onUse: () => {},
+      onFirstCatchUp: () => {},
     })
   }
 }
