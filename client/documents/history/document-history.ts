@@ -53,6 +53,7 @@ type UnreadCounts = ReadonlyMap<string | undefined, number>
 /** What the application sees. It is built when it is first read after a change. */
 interface Snapshot<Content> {
   readonly messages: readonly HistoryMessage<Content>[]
+  readonly invalid: readonly HistoryMessage[]
   readonly unread: UnreadCounts
 }
 
@@ -122,6 +123,11 @@ export class DocumentHistory<Content> implements MailHistory<Content> {
   get messages(): readonly HistoryMessage<Content>[] {
     this.#snapshot ??= this.#createSnapshot()
     return this.#snapshot.messages
+  }
+
+  get invalid(): readonly HistoryMessage[] {
+    this.#snapshot ??= this.#createSnapshot()
+    return this.#snapshot.invalid
   }
 
   get unread(): UnreadCounts {
@@ -209,14 +215,15 @@ export class DocumentHistory<Content> implements MailHistory<Content> {
   }
 
   #createSnapshot(): Snapshot<Content> {
-    const listed = this.#validator.selectValid(this.#store.list()).sort(compareMessages)
+    const { valid, invalid } = this.#validator.partition(this.#store.list().sort(compareMessages))
 
     const unread = new Map<string | undefined, number>()
-    for (const { userId } of listed.filter(({ state }) => state === 'unread')) {
+    for (const { userId } of valid.filter(({ state }) => state === 'unread')) {
       unread.set(userId, (unread.get(userId) ?? 0) + 1)
     }
 
-    return { messages: listed.map((message) => this.#toHistoryMessage(message)), unread }
+    const convert = (message: ListedMessage) => this.#toHistoryMessage(message)
+    return { messages: valid.map(convert), invalid: invalid.map(convert), unread }
   }
 
   #toHistoryMessage(message: ListedMessage): HistoryMessage<Content> {
