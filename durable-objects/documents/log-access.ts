@@ -69,10 +69,7 @@ export class LogAccess {
     return status === 'usable' ? slot : 'unknown'
   }
 
-  async #findSlot(
-    accessKey: Uint8Array,
-    peerId: Uint8Array,
-  ): Promise<RosterSlot | Denial> {
+  async #findSlot(accessKey: Uint8Array, peerId: Uint8Array): Promise<RosterSlot | Denial> {
     const hash = await this.#options.suite.hash.sha256(accessKey)
     const { roster } = this.#log
     const callerSlots = roster.slots.filter(

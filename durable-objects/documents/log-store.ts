@@ -26,7 +26,7 @@ import {
 } from '../../protocol/documents/entry-bodies.ts'
 import type { VersionPage } from '../../protocol/documents/frames.ts'
 import type { DocumentRoster } from '../../protocol/documents/roster.ts'
-import { fromRow, type Rows, type EntryRow, storedBytes, toRow } from './entry-rows.ts'
+import { type EntryRow, fromRow, type Rows, storedBytes, toRow } from './entry-rows.ts'
 import { packLogPage } from './page-packing.ts'
 import { RosterStore } from './roster-store.ts'
 

@@ -8,7 +8,7 @@ import type { LogEntry } from '../../protocol/documents/entry.ts'
 import { UNDELETE_PERIOD_MS } from '../../protocol/documents/limits.ts'
 import { DocumentRoster } from '../../protocol/documents/roster.ts'
 import type { RosterChange, RosterSlot } from '../../protocol/documents/roster-slot.ts'
-import { fromRow, type Rows, type EntryRow, storedBytes, toRow } from './entry-rows.ts'
+import { type EntryRow, fromRow, type Rows, storedBytes, toRow } from './entry-rows.ts'
 import { packRosterPage } from './page-packing.ts'
 
 const NO_CHANGE: RosterChange = {}

@@ -66,7 +66,10 @@ export function createSocketClient(
  * Charges the socket's writes to its *payer*, the storage account of its user or address. Documents
  * have no expiry date, so we charge for an assumed lifetime.
  */
-function createStorageBudget({ ctx, sockets, budget }: SocketHost, socket: WebSocket): StorageBudget {
+function createStorageBudget(
+  { ctx, sockets, budget }: SocketHost,
+  socket: WebSocket,
+): StorageBudget {
   const payer = () => fromStoredPayer(sockets.tagsOf(socket))
 
   return {

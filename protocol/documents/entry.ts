@@ -104,9 +104,7 @@ export function encodeEntryFields(fields: EntryFields): Uint8Array {
   return t.encode(FIELDS, fields, CONTENT_HEADER_BYTES + fields.body.length)
 }
 
-export function encodeLogEntry(
-  entry: SignedContent,
-): Uint8Array {
+export function encodeLogEntry(entry: SignedContent): Uint8Array {
   return t.encode(SIGNED, entry, encodedSize(entry))
 }
 
