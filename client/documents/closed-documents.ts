@@ -11,7 +11,7 @@ import { syncCatalogue } from './catalogue.ts'
 import type { CatalogueItem } from './catalogue-items.ts'
 import { listCheckDates, SYNC_TIMEOUT_MS, syncListedDocument } from './listed-sync.ts'
 import type { OpenDocuments } from './open-documents.ts'
-import { documentIdOf, FOLDERS } from './storage-keys.ts'
+import { documentIdInKey, FOLDERS } from './storage-keys.ts'
 
 /** How long a round waits for that of another tab, which the browser may have frozen. */
 const LOCK_WAIT_MS = 60_000
@@ -133,7 +133,7 @@ async function findStrandedEdits(documents: OpenDocuments): Promise<Set<string>>
   const pending = await documents.host.storage.list(FOLDERS.pending)
   const stranded = pending.filter(([key]) => !documents.isSending(key))
 
-  return new Set(stranded.map(([key]) => documentIdOf(key)))
+  return new Set(stranded.map(([key]) => documentIdInKey(key)))
 }
 
 /** Collects what `planRound` needs to know about each document that it may choose. */

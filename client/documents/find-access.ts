@@ -58,9 +58,9 @@ async function findInRoom(
     seed = await readStoredPasswordSeed(host, url)
   }
 
-  const { roomAccess } = await loadCode(() => import('./room-document.ts'))
+  const { findRoomAccess } = await loadCode(() => import('./room-document.ts'))
   const documents = OpenDocuments.of(host)
-  const access = await roomAccess(documents, { name: room, password }, { id: url?.id, seed })
+  const access = await findRoomAccess(documents, { name: room, password }, { id: url?.id, seed })
 
   return { access, origin: seed ? { room, seed } : { room } }
 }

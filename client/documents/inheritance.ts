@@ -2,7 +2,7 @@
 // once, because its version of an old catalogue may list documents that no other device knows.
 //
 // The *catalogue* is the private document that lists all of the user's other documents. A
-// *predecessor* is an identity that the user has replaced, for example after a theft.
+// *predecessor* is an identity that the user has replaced, as when its key was stolen.
 
 import * as Y from 'yjs'
 import { CATALOGUE_SALT, documentId } from '../../protocol/documents/crypto/document-id.ts'
@@ -58,7 +58,7 @@ async function copyPredecessorCatalogues(
   }
 
   for (const predecessor of predecessors) {
-    copyCatalogue(await readCatalogueOf(documents, predecessor), catalogue.doc)
+    copyCatalogue(await loadPredecessorCatalogue(documents, predecessor), catalogue.doc)
   }
 
   markInherited(catalogue.doc)
@@ -71,7 +71,7 @@ async function copyPredecessorCatalogues(
 }
 
 /** Reads what this device has stored of a predecessor's catalogue. */
-async function readCatalogueOf(documents: OpenDocuments, predecessor: Identity): Promise<Y.Doc> {
+async function loadPredecessorCatalogue(documents: OpenDocuments, predecessor: Identity): Promise<Y.Doc> {
   const { host } = documents
   const id = await documentId(host.suite.hash, predecessor.bytes, CATALOGUE_SALT)
   const access = { id, self: await deriveMemberKeys(host, id, predecessor) }

@@ -4,6 +4,7 @@
 // The *roster* is the signed list of members and invitations, with a numbered *slot* for each. An
 // *envelope* holds the new keys, encrypted for one slot.
 
+import type { LogRow } from './log-rows.ts'
 import { concat, Writer } from '../../protocol/core/base/bytes.ts'
 import { SIZES, type Suite } from '../../protocol/core/crypto/suite.ts'
 import { EpochKeys } from '../../protocol/documents/crypto/keys.ts'
@@ -104,7 +105,7 @@ function listRetainedHashes(
 }
 
 /** Returns the log entries that `dropHarmful` has not dropped. */
-function listRemainingEntries(storedCopy: StoredCopy): StoredCopy['rows'] {
+function listRemainingEntries(storedCopy: StoredCopy): readonly LogRow[] {
   // The application's server may have a copy without any content, in which it cannot recognise
   // harmful entries. It retains them all, and each device detects the harmful ones by itself.
   if (storedCopy.isRosterOnly) {

@@ -4,6 +4,7 @@
 // this device about them. A successful sync records it by itself. We record it for a document that
 // the edge refuses for good, or the background sync would choose that document every time.
 
+import { WaypostError } from '../../protocol/core/base/errors.ts'
 import * as Y from 'yjs'
 import { decodeCbor, encodeCbor } from '../../protocol/core/base/cbor.ts'
 import { judgeFailedSync } from '../../protocol/documents/outcomes.ts'
@@ -15,9 +16,9 @@ import { parseId } from './document-url.ts'
 import type { OpenDocuments } from './open-documents.ts'
 import type { Replica } from './replica.ts'
 import { NO_SCHEMA } from './replica-options.ts'
-import { roomAccess } from './room-document.ts'
+import { findRoomAccess } from './room-document.ts'
 import { runSync } from './run-sync.ts'
-import { documentIdOf, FOLDERS } from './storage-keys.ts'
+import { documentIdInKey, FOLDERS } from './storage-keys.ts'
 import type { SyncedDocument } from './synced-document.ts'
 
 export const SYNC_TIMEOUT_MS = 60_000
@@ -53,13 +54,15 @@ async function deriveAccess(
   const id = parseId(documentId)
 
   if (room !== undefined) {
-    return roomAccess(documents, { name: room }, { id, seed: passwordSeed }).catch((error) => {
-      if (error.code === 'not-allowed') {
+    try {
+      return await findRoomAccess(documents, { name: room }, { id, seed: passwordSeed })
+    } catch (error) {
+      if (error instanceof WaypostError && error.code === 'not-allowed') {
         return undefined
       }
 
       throw error
-    })
+    }
   }
 
   if (passwordSeed !== undefined) {
@@ -113,7 +116,7 @@ async function judgeSync(replica: Replica, document: SyncedDocument | undefined)
 /** Resolves to the check dates by document id. Each is stored as one number of milliseconds. */
 export async function listCheckDates(storage: Storage): Promise<Map<string, number>> {
   const entries = await storage.list(FOLDERS.checked)
-  return new Map(entries.map(([key, bytes]) => [documentIdOf(key), decodeCbor(bytes)[0] as number]))
+  return new Map(entries.map(([key, bytes]) => [documentIdInKey(key), decodeCbor(bytes)[0] as number]))
 }
 
 /** Records the check date of a document that cannot be synced, so that others get their turn. */

@@ -188,10 +188,15 @@ export class LiveFrames {
     open: (keys: EpochKeys) => Promise<Uint8Array | undefined>,
   ): Promise<Uint8Array | undefined> {
     const { membership, logSync } = this.#options
-    const attempt = () => membership.keys && open(membership.keys)
+    const tryCurrentKeys = () => membership.keys && open(membership.keys)
 
-    const plaintext = await attempt()
-    return plaintext ?? logSync.idle.then(attempt)
+    const plaintext = await tryCurrentKeys()
+    if (plaintext !== undefined) {
+      return plaintext
+    }
+
+    await logSync.idle
+    return tryCurrentKeys()
   }
 
   // ---- who is connected -------------------------------------------------------------------------

@@ -8,6 +8,8 @@
 //
 // Each step either sends another `read` frame, or throws a `SyncFailure` to end the connection.
 
+import type { Membership } from './membership.ts'
+import type { StoredCopy } from './stored-copy.ts'
 import { MemberAdmission } from '../../protocol/documents/admission.ts'
 import {
   DENIALS,
@@ -25,12 +27,17 @@ import { renewRoomKey } from './room-key-renewal.ts'
 import type { RosterWriter } from './roster-writer.ts'
 import { missingKeysRefusal, replacedRefusal } from './sync-errors.ts'
 import { SyncFailure } from './sync-failure.ts'
-import type { LogSyncOptions } from './sync-types.ts'
 
-interface Options
-  extends Pick<LogSyncOptions, 'membership' | 'storedCopy' | 'onEdgeLost' | 'onChange'> {
+interface Options {
+  readonly membership: Membership
+  /** This device's copy of the log, which says where we continue to read. */
+  readonly storedCopy: StoredCopy
   readonly state: SyncState
   readonly rosterWriter: Pick<RosterWriter, 'upload'>
+  /** Called when the edge stops accepting our key, although the socket stays open. */
+  onEdgeLost(): void
+  /** Called when the document's status may have changed. */
+  onChange(): void
 }
 
 interface KeyRejection {

@@ -27,7 +27,7 @@ import { SyncFailure } from './sync-failure.ts'
  * Calls `send` for one request of a longer exchange, once the connection is free for it. To end the
  * exchange instead, it resolves to a refusal of its own, such as `stale`.
  */
-export type RunRequest = (send: () => Promise<Result>) => Promise<Result>
+export type RunRequest = (send: () => Promise<ResultIfKnown>) => Promise<ResultIfKnown>
 
 /**
  * The socket treats a long silence after a frame as a sign that it is dead. `responseBytes` makes
@@ -36,10 +36,10 @@ export type RunRequest = (send: () => Promise<Result>) => Promise<Result>
 type SendFrame = (frame: Uint8Array, responseBytes?: number) => void
 
 /** Undefined if the edge has answered with a code that this version does not know. */
-type Result = RequestResult | undefined
+type ResultIfKnown = RequestResult | undefined
 
 interface EdgeResponse {
-  readonly result: Result
+  readonly result: ResultIfKnown
   readonly payload: Uint8Array
 }
 
@@ -96,16 +96,16 @@ export class LogConnection {
   }
 
   /** Like `send`, but expects a large page in return. */
-  requestPage(encodeReadFrame: Uint8Array): void {
+  requestPage(readFrame: Uint8Array): void {
     if (this.isOpen) {
-      this.#send(encodeReadFrame, CHUNK_BYTES)
+      this.#send(readFrame, CHUNK_BYTES)
     }
   }
 
   /** Handles the response to the request in flight. */
   receiveResult({ number: resultCode, payload }: DocumentFrame): void {
     const result = RESULTS[resultCode]
-    this.pages.recordResponse(result)
+    this.pages.recordResponse({ isStale: result === 'stale' })
     this.#response?.resolve({ result, payload })
   }
 
@@ -120,7 +120,7 @@ export class LogConnection {
   async append(
     entry: LogEntry,
     { blob, unreadSeq, runRequest = (send) => send() }: AppendOptions = {},
-  ): Promise<Result> {
+  ): Promise<ResultIfKnown> {
     const request = (frame: Uint8Array) =>
       runRequest(async () => (await this.#request(frame)).result)
     const appendEntry = () => request(documentFrame('append', unreadSeq, encodeLogEntry(entry)))
@@ -142,7 +142,7 @@ export class LogConnection {
   }
 
   /** Appends a series of membership entries, of which only the last needs a signature. */
-  async appendRun(run: readonly LogEntry[]): Promise<Result> {
+  async appendRun(run: readonly LogEntry[]): Promise<ResultIfKnown> {
     const payload = encode(ENTRY_LIST, run.map(encodeLogEntry))
     const { result } = await this.#request(documentFrame('appendRun', undefined, payload))
     return result

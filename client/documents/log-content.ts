@@ -1,5 +1,6 @@
-// Adds the content of a page of the edge's log to this device's copy, as one *row* for each entry.
-// A page has edits, and may begin with a *checkpoint*: a snapshot that replaces the log so far.
+// Adds a page of the edge's log to this device's copy, for log-reader.ts. An *entry* is what the
+// edge stores, an *update* is its decrypted content, and a *row* is what we store of both. A page
+// has edits, and may begin with a *checkpoint*: a snapshot that replaces the log so far.
 //
 // An entry is *void* if its author has been removed, and the removal did not list it as still
 // valid. Its row then has no content.
@@ -19,9 +20,9 @@ import type { LogRow } from './log-rows.ts'
 import type { Membership } from './membership.ts'
 import type { StoredCopy } from './stored-copy.ts'
 import { SyncFailure } from './sync-failure.ts'
-import { mergeLog } from './updates.ts'
+import { wouldDamageDoc } from './updates.ts'
 
-export interface PageContent {
+export interface AddedPage {
   readonly updates: Uint8Array[]
   /** How much content the page's checkpoint lacks, compared with the rows that it replaces. */
   readonly omittedBytes: number
@@ -48,50 +49,65 @@ export class LogContent {
     )
   }
 
-  /**
-   * Deletes all rows, so that the log is read again. Their edits are kept on this device as
-   * pending until they are found in the log. Updates that would damage a Y.Doc are dropped.
-   */
-  deleteRows(): void {
+  /** Empties our copy of the log, so that it is read again. No harmless edit is lost. */
+  moveRowsToPending(): void {
+    // This order keeps the updates that would damage a Y.Doc from becoming pending.
     this.#storedCopy.dropHarmful()
     this.#storedCopy.reset()
   }
 
   /**
-   * Verifies and decrypts a page, and adds it to the stored copy. There are two kinds of pages:
-   *
-   * - A normal page continues after our last row. Its checkpoint, if any, replaces only the rows
-   *   that it covers.
-   * - The edge sets `isRestart` if our rows are not a prefix of its log. Such a page replaces all
-   *   our rows. Its edits follow its checkpoint, or the start of the log if it has none.
+   * Verifies and decrypts a page, and adds it to the stored copy. The edge sets `isRestart` if our
+   * rows are not a prefix of its log.
    */
-  async addPage(connection: LogConnection, page: LogPage): Promise<PageContent> {
-    const checkpoint =
-      page.checkpoint.length > 0 ? await this.#readCheckpoint(connection, page) : undefined
-
-    const start = page.isRestart ? (checkpoint ?? LOG_START) : this.#storedCopy.position
-    const rows = await this.#readEdits(connection, page, start)
-    connection.throwIfClosed()
-
-    const omittedBytes = this.#replaceOldRows(page, checkpoint)
-    this.#storedCopy.addRows(rows)
-
-    const addedRows = checkpoint ? [checkpoint, ...rows] : rows
-    return { updates: addedRows.map(({ update }) => update), omittedBytes }
+  addPage(connection: LogConnection, page: LogPage): Promise<AddedPage> {
+    return page.isRestart
+      ? this.#restartFromPage(connection, page)
+      : this.#appendPage(connection, page)
   }
 
-  /** Returns how many bytes of the old rows the checkpoint lacks, or 0 if there is none. */
-  #replaceOldRows({ isRestart }: LogPage, checkpoint: LogRow | undefined): number {
-    const storedCopy = this.#storedCopy
-    if (checkpoint !== undefined) {
-      return isRestart ? storedCopy.reset(checkpoint) : storedCopy.compact(checkpoint)
+  /** Continues after our last row. A checkpoint replaces only the rows that it covers. */
+  async #appendPage(connection: LogConnection, page: LogPage): Promise<AddedPage> {
+    let checkpoint: LogRow | undefined
+    if (page.checkpoint.length > 0) {
+      const entry = await this.#opener.verifyCheckpoint(page.checkpoint)
+      if (!this.#hasRowAt(readLogPosition(entry))) {
+        throw new SyncFailure('unverified')
+      }
+
+      checkpoint = await this.#readCheckpoint(connection, entry)
     }
 
-    if (isRestart) {
-      storedCopy.reset()
+    const edits = await this.#readEdits(connection, page, this.#storedCopy.position)
+    connection.throwIfClosed()
+
+    const omittedBytes = checkpoint ? this.#storedCopy.compact(checkpoint) : 0
+    this.#storedCopy.addRows(edits)
+
+    return { updates: listUpdates(checkpoint, edits), omittedBytes }
+  }
+
+  /** Replaces all our rows. The page's edits follow its checkpoint, or else the log's start. */
+  async #restartFromPage(connection: LogConnection, page: LogPage): Promise<AddedPage> {
+    let checkpoint: LogRow | undefined
+    if (page.checkpoint.length > 0) {
+      const entry = await this.#opener.verifyCheckpoint(page.checkpoint)
+      checkpoint = await this.#readCheckpoint(connection, entry)
     }
 
-    return 0
+    const start: LogPosition = checkpoint ?? LOG_START
+    const edits = await this.#readEdits(connection, page, start)
+    connection.throwIfClosed()
+
+    const newlyPendingBytes = this.#storedCopy.reset(checkpoint)
+    this.#storedCopy.addRows(edits)
+
+    const omittedBytes = checkpoint ? newlyPendingBytes : 0
+    return { updates: listUpdates(checkpoint, edits), omittedBytes }
+  }
+
+  #hasRowAt({ seq, digest }: LogPosition): boolean {
+    return this.#storedCopy.rows.some((row) => row.seq === seq && equalBytes(row.digest, digest))
   }
 
   async #readEdits(
@@ -120,20 +136,13 @@ export class LogContent {
     return rows
   }
 
-  /** Unless the page replaces all our rows, its checkpoint must end at an entry that we have. */
-  async #readCheckpoint(connection: LogConnection, page: LogPage): Promise<LogRow> {
-    const { rows } = this.#storedCopy
-    const entry = await this.#opener.verifyCheckpoint(page.checkpoint)
+  async #readCheckpoint(connection: LogConnection, entry: LogEntry): Promise<LogRow> {
     const { seq, digest } = readLogPosition(entry)
-
-    const endsInOurRows = rows.some((row) => row.seq === seq && equalBytes(row.digest, digest))
-    if (!page.isRestart && !endsInOurRows) {
-      throw new SyncFailure('unverified')
-    }
-
     const update = this.#membership.roster.isVoid(entry)
       ? NO_BYTES
       : await this.#decryptCheckpoint(connection, seq, entry)
+
+    // `digest` is a view of the entry's bytes. Copying it keeps the row from holding on to them.
     return { seq, digest: digest.slice(), previous: undefined, source: toSource(entry), update }
   }
 
@@ -146,14 +155,23 @@ export class LogContent {
     }
 
     const update = await this.#opener.decrypt(connection, seq, entry)
+    return this.#isUnsafeToAccept(update) ? NO_BYTES : update
+  }
 
-    // Accepting a checkpoint deletes the updates that it contains, so finding the damage only
-    // afterwards would lose them. We therefore try it on a scratch Y.Doc first. The application's
-    // server skips that, because it never lets Yjs parse content.
+  /**
+   * Accepting a checkpoint deletes the updates that it contains, so finding out only afterwards
+   * that it damages a Y.Doc would lose them. We therefore try it on a scratch Y.Doc first.
+   */
+  #isUnsafeToAccept(checkpointUpdate: Uint8Array): boolean {
     const { rows, pending, isServerCopy } = this.#storedCopy
     const hasContentToLose = rows.length + pending.size > 0
-    const isHarmful = hasContentToLose && !isServerCopy && mergeLog([update]) === undefined
 
-    return isHarmful ? NO_BYTES : update
+    // The application's server never lets Yjs parse content.
+    return hasContentToLose && !isServerCopy && wouldDamageDoc([checkpointUpdate])
   }
+}
+
+function listUpdates(checkpoint: LogRow | undefined, edits: readonly LogRow[]): Uint8Array[] {
+  const rows = checkpoint ? [checkpoint, ...edits] : edits
+  return rows.map(({ update }) => update)
 }

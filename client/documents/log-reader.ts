@@ -4,6 +4,9 @@
 //
 // A roster's *version* is its number of entries. An edit is *pending* until we see it in the log.
 
+import type { Membership } from './membership.ts'
+import type { Time } from '../core/internals.ts'
+import type { AppendSchedule } from '../../protocol/documents/append-schedule.ts'
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import type { LogPage } from '../../protocol/documents/frames.ts'
 import type { SyncState } from '../../protocol/documents/sync-state.ts'
@@ -15,9 +18,13 @@ import type { RosterWriter } from './roster-writer.ts'
 import type { SchemaGuard } from './schema-guard.ts'
 import type { SyncCalls } from './sync-calls.ts'
 import { SyncFailure } from './sync-failure.ts'
-import type { LogSyncOptions } from './sync-types.ts'
 
-interface Options extends Pick<LogSyncOptions, 'membership' | 'appendSchedule' | 'time' | 'apply'> {
+interface Options {
+  readonly time: Time
+  /** Holds the roster and our keys. */
+  readonly membership: Membership
+  /** Decides when our edits are appended to the log. */
+  readonly appendSchedule: AppendSchedule
   /** Tracks whether we have read everything, and what keeps us from doing so. */
   readonly state: SyncState
   /** Gets us the document's keys, and builds the request for the next page. */
@@ -30,6 +37,8 @@ interface Options extends Pick<LogSyncOptions, 'membership' | 'appendSchedule' |
   readonly schemaGuard: Pick<SchemaGuard, 'noteSchemasInRoomLog'>
   /** The application's calls of `sync()` that are waiting. */
   readonly syncCalls: Pick<SyncCalls, 'alsoWaitForPendingEdits'>
+  /** Applies updates from the log to the Y.Doc. */
+  apply(updates: Uint8Array[]): void
   /** Called whenever the log has been read to its end, so that the client can write. */
   onCaughtUp(connection: LogConnection): Promise<void>
 }
@@ -96,8 +105,8 @@ export class LogReader {
 
     membership.storedRoster.confirm(page.rosterVersion)
 
-    // A new *epoch* begins when a member is shut out. That member may have written the incomplete
-    // snapshots, so it renews our daily allowance for repairing them.
+    // We append again what a snapshot has left out, up to a daily allowance. A new *epoch* renews
+    // the allowance, because it shuts out a member who may have written such snapshots.
     appendSchedule.allowances.setEpoch(roster.epoch)
     return 'complete'
   }
@@ -107,7 +116,7 @@ export class LogReader {
 
     // The removal of a member has invalidated edits that we had accepted, so we start over.
     if (content.hasVoidedContent) {
-      content.deleteRows()
+      content.moveRowsToPending()
       syncCalls.alsoWaitForPendingEdits()
       throw SyncFailure.reconnect('the log must be read again')
     }

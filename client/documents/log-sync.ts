@@ -37,7 +37,7 @@ export class LogSync {
   /** How the application's server writes, since it has no Y.Doc to edit. */
   readonly serverWriter: ServerWriter
   readonly #options: LogSyncOptions
-  /** `isSynced` means that this connection has read the log, `isCurrent` that we are not behind. */
+  /** `hasSyncedOnce`: this connection has read the log. `isCurrent`: we are not behind now. */
   readonly #state = new SyncState()
   /**
    * Reconnects, and runs all work in one queue. Its `enqueue` ties a task to a connection: the task
@@ -215,7 +215,7 @@ export class LogSync {
 
     // The edge answers `stale` to a request that was based on an outdated log. Trying again is
     // useless until we have read the pages that came before that answer.
-    if (!connection.pages.isReadUpToLastStale) {
+    if (!connection.pages.isReadUpToStaleResponse) {
       return
     }
 

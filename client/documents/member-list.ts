@@ -18,7 +18,7 @@ import type { DocumentMember, DocumentMembers, Role } from './api.ts'
 import { formatUrl, parseId, parseUrl } from './document-url.ts'
 import { MemberDirectory } from './member-directory.ts'
 import type { Membership } from './membership.ts'
-import type { RosterTask } from './sync-types.ts'
+import type { BuildRosterEntry } from './sync-types.ts'
 
 /** What the list needs from the document that owns it. */
 interface ListOwner {
@@ -26,7 +26,7 @@ interface ListOwner {
   readonly isClosing: boolean
   readonly hasLostAccess: boolean
   reportChanges(): void
-  changeRoster(what: string, build: RosterTask['build'], options?: CallOptions): Promise<void>
+  changeRoster(what: string, build: BuildRosterEntry, options?: CallOptions): Promise<void>
   /** Runs the work under the call's timeout and signal. `what` names the call in errors. */
   runCall<Result>(
     what: string,
@@ -147,7 +147,6 @@ export class MemberList implements DocumentMembers {
     const { changes, roster } = this.#membership
     const id = parsePeerId(peerId)
 
-    // `follow` finds the active slots of an id, and of the keys that have replaced it.
     const [slot] = roster.findWithSuccessors(id)
     if (slot === undefined) {
       const problem = 'add: this peer is neither a member nor a logged-in user'
@@ -252,8 +251,8 @@ export class MemberList implements DocumentMembers {
   }
 
   /** Takes the document out of a user's list. Only `add` puts it there, not an invitation. */
-  async withdrawShare({ id, isAddedByAdmin: wasAddedByAdmin }: RosterSlot): Promise<void> {
-    if (wasAddedByAdmin) {
+  async withdrawShare({ id, isAddedByAdmin }: RosterSlot): Promise<void> {
+    if (isAddedByAdmin) {
       await this.directory.withdrawShare(peerIdText(id))
     }
   }

@@ -8,7 +8,7 @@
 import { DOCUMENT_SCOPE } from '../../protocol/core/access/access.ts'
 import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
 import type { KnownMember as RoomPeer } from '../../protocol/core/room/client/roster.ts'
-import { openHolder } from '../connections/index.ts'
+import { type Holder, openHolder } from '../connections/index.ts'
 import {
   type Endpoint,
   type FeatureHost,
@@ -28,9 +28,6 @@ const LINKS_MAX = 3
 
 /** Called when a peer arrives, when its rights change, and when it stops counting as present. */
 type PeerListener = (endpoint: Endpoint, isPresent: boolean) => void
-
-/** Keeps our links to other peers open. */
-type LinkHolder = Awaited<ReturnType<typeof openHolder>>
 
 /** Resolves to a function that leaves the room. */
 export async function joinMemberRoom(
@@ -58,7 +55,8 @@ export async function joinMemberRoom(
 interface MemberRoomOptions {
   readonly replica: Replica
   readonly name: string
-  readonly holder: LinkHolder
+  /** Keeps our links to other peers open. */
+  readonly holder: Holder
   readonly onPeerChange: PeerListener
 }
 

@@ -2,13 +2,11 @@
 // handle a response as soon as it arrives, but pages wait in a queue until they are decrypted. A
 // response can therefore overtake the pages before it. These counts tell when they have caught up.
 
-import type { RequestResult } from '../../protocol/documents/frames.ts'
-
 export class PageCounter {
   #receivedCount = 0
   #readCount = 0
   #receivedAtLastResponse = 0
-  #receivedAtLastStale = 0
+  #receivedAtStaleResponse = 0
 
   get receivedCount(): number {
     return this.#receivedCount
@@ -23,8 +21,8 @@ export class PageCounter {
    * The response `stale` means that a request was based on an outdated state of the document. Until
    * this is true, repeating the request would get the same response.
    */
-  get isReadUpToLastStale(): boolean {
-    return this.#readCount >= this.#receivedAtLastStale
+  get isReadUpToStaleResponse(): boolean {
+    return this.#readCount >= this.#receivedAtStaleResponse
   }
 
   countReceived(): void {
@@ -35,11 +33,11 @@ export class PageCounter {
     this.#readCount++
   }
 
-  recordResponse(result: RequestResult | undefined): void {
+  recordResponse({ isStale }: { readonly isStale: boolean }): void {
     this.#receivedAtLastResponse = this.#receivedCount
 
-    if (result === 'stale') {
-      this.#receivedAtLastStale = this.#receivedCount
+    if (isStale) {
+      this.#receivedAtStaleResponse = this.#receivedCount
     }
   }
 }

@@ -9,7 +9,7 @@ import type { Replica } from './replica.ts'
 export interface PeerEventTarget {
   readonly replica: Replica
   /** Set once the document syncs with other tabs and peers. */
-  links?: PeerLinks | undefined
+  readonly links?: PeerLinks | undefined
 }
 
 /** Returns the peers that the client is linked to, as a set that stays up to date. */

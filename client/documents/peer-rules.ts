@@ -8,24 +8,32 @@ import type { Role } from './api.ts'
 import type { Membership } from './membership.ts'
 import { hasRight, isOtherTabs, type SyncPeer } from './sync-peer.ts'
 
-export class PeerRules {
+interface Options {
+  readonly membership: Membership
+  /** Returns the current date, which is used to expire invitations. */
+  dateMs(): number
   /**
-   * Set while our roster conflicts with the edge's. It may then list members that have been
+   * True while our roster conflicts with the edge's. It may then list members that have been
    * removed, so we sync only with our own tabs.
    */
-  isRosterInDoubt = false
+  hasRosterConflict(): boolean
+}
+
+export class PeerRules {
   readonly #membership: Membership
   readonly #dateMs: () => number
+  readonly #hasRosterConflict: () => boolean
 
-  constructor(membership: Membership, dateMs: () => number) {
+  constructor({ membership, dateMs, hasRosterConflict }: Options) {
     this.#membership = membership
     this.#dateMs = dateMs
+    this.#hasRosterConflict = hasRosterConflict
   }
 
   /** If this is false, we neither send the peer anything nor accept anything from it. */
   maySyncWith(peer: SyncPeer): boolean {
     const areRightsKnown = peer.deniedRights() !== undefined
-    const isSuspended = this.isRosterInDoubt && !isOtherTabs(peer)
+    const isSuspended = this.#hasRosterConflict() && !isOtherTabs(peer)
     if (!areRightsKnown || isSuspended) {
       return false
     }

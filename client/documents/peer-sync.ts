@@ -53,10 +53,15 @@ export class PeerSync {
   readonly #peers = new Map<SyncPeer, RemoteState>()
   /** True if this client is disconnected from the edge. */
   #isOffline = false
+  #hasRosterConflict = false
 
   constructor(options: PeerSyncOptions) {
     this.#options = options
-    this.#rules = new PeerRules(options.membership, options.dateMs)
+    this.#rules = new PeerRules({
+      membership: options.membership,
+      dateMs: options.dateMs,
+      hasRosterConflict: () => this.#hasRosterConflict,
+    })
   }
 
   // ---- the peers --------------------------------------------------------------------------------
@@ -105,7 +110,7 @@ export class PeerSync {
 
   /** While our roster conflicts with the edge's, we sync only with our own tabs. */
   setRosterConflict(hasConflict: boolean): void {
-    this.#rules.isRosterInDoubt = hasConflict
+    this.#hasRosterConflict = hasConflict
     for (const peer of this.#peers.keys()) {
       this.greet(peer)
     }

@@ -5,7 +5,7 @@
 // single rule covers offline edits, key rotation, and an edge that has lost its data.
 
 import { LIVE_BYTES_MAX } from '../../protocol/documents/limits.ts'
-import { isInNextEntry, type WaitingEdit } from '../../protocol/documents/waiting-edit.ts'
+import { isInNextEntry } from '../../protocol/documents/waiting-edit.ts'
 import { Coverage } from './coverage.ts'
 import { mergeBatch, type PendingUpdate } from './pending-updates.ts'
 import type { WriteBuffer } from './write-buffer.ts'
@@ -16,6 +16,13 @@ import type { WriteBuffer } from './write-buffer.ts'
  */
 const MERGE_EVERY_UPDATES = 256
 const SMALL_UPDATE_BYTES = LIVE_BYTES_MAX
+
+export interface EditTimes {
+  /** When the edge relayed the edit to the other clients. Undefined if they have not seen it. */
+  readonly sentLiveAtMs?: number | undefined
+  /** For another client's edit, when we stop waiting for its author and append it ourselves. */
+  readonly adoptAtMs?: number | undefined
+}
 
 export class PendingSet {
   readonly #writes: WriteBuffer
@@ -44,13 +51,12 @@ export class PendingSet {
   }
 
   /** Adds an update, unless it is malformed or the log already contains it. */
-  add(update: Uint8Array, times: Omit<WaitingEdit, 'update'>): void {
+  add(update: Uint8Array, times: EditTimes): void {
     const coverage = Coverage.fromUpdate(update)
     if (coverage === undefined || this.#isLogged(coverage)) {
       return
     }
 
-    // Only another client's edit has a time at which we take it over from its author.
     const isOwn = times.adoptAtMs === undefined
     this.#store({ update, coverage, ...times, isOwn })
 
@@ -109,9 +115,9 @@ export class PendingSet {
     }
 
     // The other clients have seen the merged update only if they have seen all of its parts.
-    const sharedTimes = parts.flatMap((part) => part.sentLiveAtMs ?? [])
-    const wereAllShared = sharedTimes.length === parts.length
-    const sentLiveAtMs = wereAllShared ? Math.min(...sharedTimes) : undefined
+    const sentTimes = parts.flatMap((part) => part.sentLiveAtMs ?? [])
+    const wereAllSent = sentTimes.length === parts.length
+    const sentLiveAtMs = wereAllSent ? Math.min(...sentTimes) : undefined
 
     this.deleteWhere(isMergeable)
     this.#store({ update, coverage, sentLiveAtMs, isOwn: parts.some((part) => part.isOwn) })

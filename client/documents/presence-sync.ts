@@ -19,7 +19,7 @@ import {
   LIVE_BYTES_MAX,
   LIVE_PERIOD_MS,
 } from '../../protocol/documents/limits.ts'
-import type { Contact } from '../core/index.ts'
+import type { Contact, DeclaredPresence } from '../core/index.ts'
 import type { Time } from '../core/internals.ts'
 import {
   type DocumentPresence,
@@ -181,7 +181,7 @@ export class PresenceSync {
   }
 }
 
-function parsePresence(encoded: Uint8Array): ReceivedPresence['presence'] {
+function parsePresence(encoded: Uint8Array): Partial<DeclaredPresence> {
   // The edge enforces this limit too, but a link would carry far more.
   if (encoded.length > LIVE_BYTES_MAX) {
     throw new WireError('bad-value')
@@ -193,5 +193,5 @@ function parsePresence(encoded: Uint8Array): ReceivedPresence['presence'] {
     throw new WireError('bad-value')
   }
 
-  return presence as ReceivedPresence['presence']
+  return presence as Partial<DeclaredPresence>
 }

@@ -95,7 +95,7 @@ export class DocumentPresence {
       this.removeRoute(route)
     }
 
-    const via = viaOf(route)
+    const via = describeRoute(route)
     const snapshot = { ...sender, state: 'connected', via, presence } as RoomPeer<Presence>
 
     const listed = this.#byKey.get(key)
@@ -129,8 +129,8 @@ export class DocumentPresence {
     const [remainingRoute] = listed.routes
     if (remainingRoute === undefined) {
       this.#unlist(listed)
-    } else if (viaOf(remainingRoute) !== listed.snapshot.via) {
-      listed.snapshot = { ...listed.snapshot, via: viaOf(remainingRoute) }
+    } else if (describeRoute(remainingRoute) !== listed.snapshot.via) {
+      listed.snapshot = { ...listed.snapshot, via: describeRoute(remainingRoute) }
       this.#emit('update', listed.snapshot)
     }
   }
@@ -155,7 +155,7 @@ export class DocumentPresence {
   }
 }
 
-function viaOf(route: Route): 'relay' | 'direct' {
+function describeRoute(route: Route): 'relay' | 'direct' {
   return isEdgeRoute(route) ? 'relay' : 'direct'
 }
 

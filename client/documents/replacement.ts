@@ -17,11 +17,16 @@ import { NO_SCHEMA } from './replica-options.ts'
 const CATALOGUE_TIMEOUT_MS = 30_000
 const PARALLEL_DOCUMENTS = 8
 
-/**
- * Resolves to the URLs of the documents that can never move (`lost`), to those that have moved but
- * keep keys that the old identity knows (`unrotated`), and to the last step of the replacement.
- */
-export async function moveAll(waypost: Waypost, newIdentity: OpenIdentity) {
+export interface MovedDocuments {
+  /** The URLs of the documents that can never move. */
+  readonly lost: string[]
+  /** The URLs of the documents that have moved, but keep keys that the old identity knows. */
+  readonly unrotated: string[]
+  /** The last step of the replacement. Call it with a client of the new identity. */
+  finish(newClient: Waypost): Promise<void>
+}
+
+export async function moveAll(waypost: Waypost, newIdentity: OpenIdentity): Promise<MovedDocuments> {
   const documents = OpenDocuments.of(getFeatureHost(waypost, 'documents'))
   const catalogue = await syncCatalogue(documents, CATALOGUE_TIMEOUT_MS)
 
@@ -40,7 +45,6 @@ export async function moveAll(waypost: Waypost, newIdentity: OpenIdentity) {
   return { lost: toUrls(lost), unrotated: toUrls(unrotated), finish: inheritCatalogue }
 }
 
-/** The caller runs this last, with a client of the new identity. */
 async function inheritCatalogue(newClient: Waypost): Promise<void> {
   const documents = OpenDocuments.of(getFeatureHost(newClient, 'documents'))
 

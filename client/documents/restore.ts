@@ -8,7 +8,7 @@
 // does not say whether a top-level type is a text, an array or a map.
 
 import * as Y from 'yjs'
-import { applyUpdates, mergeLog } from './updates.ts'
+import { applyUpdates, wouldDamageDoc } from './updates.ts'
 
 type SharedType = Y.ContentType['type']
 
@@ -36,16 +36,11 @@ export function restoringUpdate(current: Y.Doc, earlier: Y.Doc): Uint8Array {
   })
 
   const update = Y.encodeStateAsUpdate(draft, Y.encodeStateVector(current))
-  if (!appliesCleanly(currentState, update)) {
+  if (wouldDamageDoc([currentState, update])) {
     throw new Error('the restoring edit does not apply cleanly')
   }
 
   return update
-}
-
-/** Tries an update on a scratch Y.Doc. Merging fails if Yjs throws or a deletion is too deep. */
-function appliesCleanly(state: Uint8Array, update: Uint8Array): boolean {
-  return mergeLog([state, update]) !== undefined
 }
 
 /** Returns a type's keyed items, followed by its sequence. */

@@ -21,12 +21,12 @@ import { derivePrivateAccess } from './document-access.ts'
 import { OpenDocuments } from './open-documents.ts'
 import type { Replica } from './replica.ts'
 import { NO_SCHEMA } from './replica-options.ts'
-import { RoomLog } from './room-log.ts'
+import { RoomDocumentLog } from './room-log.ts'
 import { FOLDERS } from './storage-keys.ts'
 import type { SyncedDocument } from './synced-document.ts'
 import { undeleteAtEdge } from './undelete.ts'
 
-export type { RoomLog }
+export type { RoomDocumentLog }
 
 /** The current epoch of a room's document. */
 export interface RoomEpoch {
@@ -46,12 +46,12 @@ export interface RoomRoster {
   rotate(): Promise<void>
 }
 
-interface CurrentDocument {
+interface ConnectedDocument {
   readonly access: DocumentAccess
   /** The server's copy of the document, with its roster. */
   readonly replica: Replica
   /** Keeps the replica connected to the edge. Closing this closes both. */
-  readonly connection: SyncedDocument
+  readonly document: SyncedDocument
   /** True if the room had an earlier document, which has been deleted for good. */
   readonly isSuccessor: boolean
 }
@@ -60,13 +60,13 @@ interface CurrentDocument {
  * Opens the log of a room's document as its admin, and creates it if necessary. It opens even if it
  * cannot sync, and its calls then report why.
  */
-export async function openRoomLog(waypost: Waypost, room: string): Promise<RoomLog> {
+export async function openRoomLog(waypost: Waypost, room: string): Promise<RoomDocumentLog> {
   const host = getFeatureHost(waypost, 'documents')
-  const { replica, connection, isSuccessor } = await connectCurrent(host, room, {
+  const { replica, document, isSuccessor } = await connectCurrent(host, room, {
     isRosterOnly: false,
   })
 
-  return new RoomLog(host, replica, connection, { isSuccessor })
+  return new RoomDocumentLog(host, replica, document, { isSuccessor })
 }
 
 /**
@@ -79,12 +79,12 @@ export async function withRoomRoster<Result>(
   work: (roster: RoomRoster) => Promise<Result>,
 ): Promise<Result> {
   const host = getFeatureHost(waypost, 'documents')
-  const { replica, connection } = await connectCurrent(host, room, { isRosterOnly: true })
+  const { replica, document } = await connectCurrent(host, room, { isRosterOnly: true })
   const { membership, logSync } = replica
 
   if (!logSync.isSynced) {
-    const { syncError } = connection
-    await connection.close()
+    const { syncError } = document
+    await document.close()
     throw syncError
   }
 
@@ -93,12 +93,12 @@ export async function withRoomRoster<Result>(
       return describeEpoch(replica.id, membership.roster)
     },
     addGroup: (role) =>
-      connection.changeRoster("creating a room's key", async () => {
+      document.changeRoster("creating a room's key", async () => {
         const seed = await groupSeed(waypost, roster.epoch, role)
         return membership.changes.addGroup(await memberKeys(host.suite, seed), role)
       }),
     rotate: () =>
-      connection.changeRoster("rotating a room's keys", () =>
+      document.changeRoster("rotating a room's keys", () =>
         membership.changes.removeGroups(Date.now()),
       ),
   }
@@ -106,14 +106,14 @@ export async function withRoomRoster<Result>(
   try {
     return await work(roster)
   } finally {
-    await connection.close()
+    await document.close()
   }
 }
 
 export async function undeleteRoomDocument(waypost: Waypost, room: string): Promise<void> {
   const host = getFeatureHost(waypost, 'documents')
-  const { access, connection } = await connectCurrent(host, room, { isRosterOnly: true })
-  await connection.close()
+  const { access, document } = await connectCurrent(host, room, { isRosterOnly: true })
+  await document.close()
 
   // Reading a deleted document erases our stored copy of it. That must be over first.
   await OpenDocuments.of(host).erasures.finished()
@@ -141,7 +141,7 @@ async function connectCurrent(
   host: FeatureHost,
   room: string,
   { isRosterOnly }: { readonly isRosterOnly: boolean },
-): Promise<CurrentDocument> {
+): Promise<ConnectedDocument> {
   const documents = OpenDocuments.of(host)
   const deletedCountKey = FOLDERS.deletedRoomDocumentCount + room
   const stored = await host.storage.get(deletedCountKey)
@@ -160,22 +160,22 @@ async function connectCurrent(
       schema: NO_SCHEMA,
       isRosterOnly,
     })
-    const connection = await documents.connect(access, replica)
+    const document = await documents.connect(access, replica)
     const { logSync } = replica
 
     try {
       const hasAnswer = () => logSync.isSynced || logSync.confirmedProblem !== undefined
-      await connection.until("reading a room's document", hasAnswer)
+      await document.until("reading a room's document", hasAnswer)
     } catch (error) {
-      await connection.close()
+      await document.close()
       throw error
     }
 
     if (!logSync.isDeletedForGood) {
-      return { access, replica, connection, isSuccessor }
+      return { access, replica, document, isSuccessor }
     }
 
-    await connection.close()
+    await document.close()
     await host.storage.commit(new Map([[deletedCountKey, encode(u64, index + 1)]]))
   }
 }

@@ -38,7 +38,7 @@ const toBytes = (text: string) => fromBase64url(text) ?? NO_BYTES
 const parseJson = (text: string): unknown => unlessThrown(() => JSON.parse(text))
 
 /** Needs the edge only if the room has no password, and this device has no grant yet. */
-export async function roomAccess(
+export async function findRoomAccess(
   documents: OpenDocuments,
   room: NonNullable<DocumentAccess['room']>,
   { id: requestedId, seed: passwordSeed }: KnownDetails,

@@ -38,7 +38,7 @@ interface Batch {
   bytes: number
 }
 
-export class RoomLog {
+export class RoomDocumentLog {
   readonly #host: FeatureHost
   readonly #replica: Replica
   readonly #document: SyncedDocument

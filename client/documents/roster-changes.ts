@@ -108,7 +108,7 @@ export class RosterChanges {
   ): Promise<LogEntry | undefined> {
     const epochKeys = this.#requireAdminKeys()
 
-    // `follow` returns the active slots of an id, and of every key that has replaced it.
+    // An id's *successors* are the keys that have replaced it.
     const currentSlots = this.#roster.findWithSuccessors(identity.id)
     const previousSlots = previousIds.flatMap((id) => this.#roster.findWithSuccessors(id))
 

@@ -5,15 +5,25 @@
 // A change of the members goes in a cycle: we build an entry and append it, the caller reads the
 // log, and we build again. The change is done when there is nothing left to build.
 
+import type { Membership } from './membership.ts'
+import type { StoredCopy } from './stored-copy.ts'
 import { encodeLogEntry, type LogEntry, splitIntoRuns } from '../../protocol/documents/entry.ts'
 import type { RequestResult } from '../../protocol/documents/frames.ts'
 import { PROBLEM_BY_RESULT, type SyncProblem } from '../../protocol/documents/sync-state.ts'
 import type { LogConnection } from './log-connection.ts'
 import { refusedChangeError } from './sync-errors.ts'
 import { SyncFailure } from './sync-failure.ts'
-import type { LogSyncOptions, RosterTask } from './sync-types.ts'
+import type { RosterTask } from './sync-types.ts'
 
-type Options = Pick<LogSyncOptions, 'membership' | 'storedCopy' | 'dateMs' | 'onConflictChange'>
+interface Options {
+  readonly membership: Membership
+  /** This device's copy of the log, which says how far we have read. */
+  readonly storedCopy: StoredCopy
+  /** Returns the current date, which is used to expire invitations. */
+  dateMs(): number
+  /** Called whenever `hasConflict` changes. */
+  onConflictChange(hasConflict: boolean): void
+}
 
 /** `must-read` means that the caller must read the log's new entries before it calls again. */
 type Progress = 'must-read' | 'idle'

@@ -4,9 +4,15 @@
 // count, so removing a malicious writer makes the document writable again.
 
 import type { LogRow } from './log-rows.ts'
-import type { LogSyncOptions } from './sync-types.ts'
+import type { Membership } from './membership.ts'
+import type { StoredCopy } from './stored-copy.ts'
 
-type Options = Pick<LogSyncOptions, 'schema' | 'membership' | 'storedCopy'>
+interface Options {
+  /** The schema with which this page writes. */
+  readonly schema: number
+  readonly membership: Membership
+  readonly storedCopy: StoredCopy
+}
 
 function highestSchema(rows: readonly LogRow[]): number {
   return rows.reduce((highest, { source }) => Math.max(highest, source.schema), 0)

@@ -49,7 +49,7 @@ export class ServerWriter {
 
       // If the edge has refused a request as `stale` (outdated), it would do so again until we have
       // read everything that it had sent us by then.
-      if (!connection.pages.isReadUpToLastStale) {
+      if (!connection.pages.isReadUpToStaleResponse) {
         return
       }
 

@@ -4,6 +4,7 @@
 // The *catalogue* is the private document that lists the user's other documents. A share holds only
 // the document's id, and its name encrypted for the recipient.
 
+import type { FeatureHost } from '../core/index.ts'
 import { DOCUMENT_SCOPE } from '../../protocol/core/access/access.ts'
 import { tryDecode } from '../../protocol/core/base/basic-codecs.ts'
 import { utf8 } from '../../protocol/core/base/bytes.ts'
@@ -65,7 +66,7 @@ export async function deleteShare(
  * are listed offline too.
  */
 export class ShareInbox {
-  readonly #host: OpenDocuments['host']
+  readonly #host: FeatureHost
   readonly #sharesByKey = new Map<string, Share>()
   #onChange: (() => void) | undefined
 

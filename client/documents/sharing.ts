@@ -5,7 +5,7 @@
 // document that lists all of the user's other documents.
 
 import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
-import { fetchKeys, getUsers } from '../users/index.ts'
+import { fetchKeys, getUsers, type Users } from '../users/index.ts'
 import { listedName, syncCatalogue } from './catalogue.ts'
 import type { Sharing } from './member-directory.ts'
 import type { OpenDocuments } from './open-documents.ts'
@@ -52,7 +52,7 @@ export function createSharing(
 }
 
 /** Resolves to the ids of all identities that a user has or had, trusted or not. */
-async function listPeerIds(users: ReturnType<typeof getUsers>, userId: string): Promise<string[]> {
+async function listPeerIds(users: Users, userId: string): Promise<string[]> {
   // This device remembers (pins) one identity for each user. If the directory has a newer one, that
   // awaits the application's approval.
   const pinned = await users.requirePin(userId, { bypassCache: true })

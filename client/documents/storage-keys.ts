@@ -74,7 +74,7 @@ export const SHARES_KEY = 'shares'
 export const MARK = Uint8Array.of(1)
 
 /** Returns the id of the document that a key in one of the `BY_DOCUMENT_ID` folders belongs to. */
-export function documentIdOf(key: string): string {
+export function documentIdInKey(key: string): string {
   const [_folder, id = ''] = key.split('/')
   return id
 }

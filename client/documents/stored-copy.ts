@@ -10,11 +10,10 @@ import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { decodeCbor, encodeCbor } from '../../protocol/core/base/cbor.ts'
 import { NO_BYTES } from '../../protocol/core/base/units.ts'
 import { LOG_START, type LogPosition } from '../../protocol/documents/entry-bodies.ts'
-import type { WaitingEdit } from '../../protocol/documents/waiting-edit.ts'
 import type { Role } from './api.ts'
 import { Coverage } from './coverage.ts'
 import { followChain, isCheckpoint, type LogRow, rowName } from './log-rows.ts'
-import { PendingSet } from './pending-set.ts'
+import { type EditTimes, PendingSet } from './pending-set.ts'
 import type { PendingUpdate } from './pending-updates.ts'
 import { FOLDERS } from './storage-keys.ts'
 import { findHarmfulUpdates } from './updates.ts'
@@ -41,7 +40,7 @@ const LOST_ROLE = 'none'
 export class StoredCopy {
   readonly isServerCopy: boolean
   readonly isRosterOnly: boolean
-  readonly #name: string
+  readonly #id: string
   readonly #writes: WriteBuffer
   readonly #pending: PendingSet
   #rows: LogRow[] = []
@@ -49,12 +48,12 @@ export class StoredCopy {
   #role: Role | typeof LOST_ROLE | undefined
 
   constructor(options: StoredCopyOptions) {
-    const { name, tab } = options
+    const { name: id, tab } = options
     this.isServerCopy = options.isServerCopy
     this.isRosterOnly = options.isRosterOnly
-    this.#name = name
+    this.#id = id
     this.#writes = new WriteBuffer(options)
-    this.#pending = new PendingSet(this.#writes, `${FOLDERS.pending}${name}/${tab}/`, (coverage) =>
+    this.#pending = new PendingSet(this.#writes, `${FOLDERS.pending}${id}/${tab}/`, (coverage) =>
       this.coverage.contains(coverage),
     )
   }
@@ -62,7 +61,7 @@ export class StoredCopy {
   /** Resolves to the stored entries of the *roster* (the list of members), and to all updates. */
   async load(): Promise<{ roster: Uint8Array[]; updates: Uint8Array[] }> {
     const { storage } = this.#writes
-    const list = (folder: string) => storage.list(`${folder}${this.#name}/`)
+    const list = (folder: string) => storage.list(`${folder}${this.#id}/`)
 
     if (this.isServerCopy) {
       const roster = await list(FOLDERS.roster)
@@ -75,7 +74,7 @@ export class StoredCopy {
     const [roster, storedRows, role] = await Promise.all([
       list(FOLDERS.roster),
       list(FOLDERS.log),
-      storage.get(FOLDERS.role + this.#name),
+      storage.get(FOLDERS.role + this.#id),
     ])
 
     const rows = storedRows.map(([, bytes]) => decodeCbor(bytes)[0] as LogRow)
@@ -132,7 +131,7 @@ export class StoredCopy {
   }
 
   /** Records an update as pending, unless the log already contains it. */
-  addPending(update: Uint8Array, times: Omit<WaitingEdit, 'update'> = {}): void {
+  addPending(update: Uint8Array, times: EditTimes = {}): void {
     if (!this.isServerCopy) {
       this.#pending.add(update, times)
     }
@@ -226,7 +225,7 @@ export class StoredCopy {
 
   #writeRow(row: LogRow, value: Uint8Array | undefined): void {
     if (!this.isServerCopy) {
-      this.#writes.set(`${FOLDERS.log}${this.#name}/${rowName(row)}`, value)
+      this.#writes.set(`${FOLDERS.log}${this.#id}/${rowName(row)}`, value)
     }
   }
 
@@ -245,26 +244,26 @@ export class StoredCopy {
   saveRole(role: Role | undefined): void {
     if (role !== this.role && !this.isServerCopy) {
       this.#role = role ?? LOST_ROLE
-      this.#writes.set(FOLDERS.role + this.#name, utf8(this.#role))
+      this.#writes.set(FOLDERS.role + this.#id, utf8(this.#role))
     }
   }
 
   saveRosterEntry(index: number, bytes: Uint8Array): void {
-    this.#writes.set(`${FOLDERS.roster}${this.#name}/${index}`, bytes)
+    this.#writes.set(`${FOLDERS.roster}${this.#id}/${index}`, bytes)
   }
 
   /** Loads the hash of the newest roster entry that we know the edge to have too. */
   loadConfirmedHash(): Promise<Uint8Array | undefined> {
-    return this.#writes.storage.get(FOLDERS.confirmed + this.#name)
+    return this.#writes.storage.get(FOLDERS.confirmed + this.#id)
   }
 
   saveConfirmedHash(hash: Uint8Array): void {
-    this.#writes.set(FOLDERS.confirmed + this.#name, hash.slice())
+    this.#writes.set(FOLDERS.confirmed + this.#id, hash.slice())
   }
 
   /** Records that the edge has answered, so that the background sync can skip the document. */
   saveCheckedDate(dateMs: number): void {
-    this.#writes.set(FOLDERS.checked + this.#name, encodeCbor([dateMs], 'date'))
+    this.#writes.set(FOLDERS.checked + this.#id, encodeCbor([dateMs], 'date'))
   }
 
   // ---- committing -------------------------------------------------------------------------------

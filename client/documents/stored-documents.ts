@@ -3,7 +3,7 @@
 
 import type { Storage } from '../core/index.ts'
 import { listShortcutKeys } from './shortcuts.ts'
-import { documentIdOf, FOLDERS, MARK } from './storage-keys.ts'
+import { documentIdInKey, FOLDERS, MARK } from './storage-keys.ts'
 
 /** Resolves to the changes that delete all of a document's data in these folders. */
 export async function listDeletions(
@@ -50,7 +50,7 @@ export async function deleteUnusedLogs(
 ): Promise<boolean> {
   const listIds = async (folder: string) => {
     const stored = await storage.list(folder)
-    return new Set(stored.map(([key]) => documentIdOf(key)))
+    return new Set(stored.map(([key]) => documentIdInKey(key)))
   }
 
   const idsWithUnsentEdits = await listIds(FOLDERS.pending)

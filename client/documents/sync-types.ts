@@ -66,8 +66,12 @@ export interface LogSyncOptions extends SyncPorts {
   onChange(): void
 }
 
+/** Builds the next entry of a change, or resolves to undefined if the roster has the change. */
+export type BuildRosterEntry = () => Promise<LogEntry | undefined>
+
 /** A membership change that the application is waiting for. */
-export interface RosterTask extends Pick<PromiseWithResolvers<void>, 'resolve' | 'reject'> {
-  /** Builds the roster entry, or resolves to undefined if the roster already has the change. */
-  build(): Promise<LogEntry | undefined>
+export interface RosterTask {
+  readonly build: BuildRosterEntry
+  resolve(): void
+  reject(error: unknown): void
 }

@@ -25,7 +25,7 @@ import { MemberList } from './member-list.ts'
 import type { DocumentPresence } from './presence.ts'
 import type { Replica } from './replica.ts'
 import { saveBeforeClosing } from './save-before-closing.ts'
-import type { RosterTask } from './sync-types.ts'
+import type { BuildRosterEntry } from './sync-types.ts'
 import { downloadVersion, restoreVersion } from './versions.ts'
 
 /** How long `close()` waits for the device's storage. */
@@ -210,7 +210,7 @@ export class SyncedDocument extends DocumentStatus {
   }
 
   /** Appends the entries that `build` returns, until it has none left and the edge has them all. */
-  async changeRoster(what: string, build: RosterTask['build'], options?: CallOptions) {
+  async changeRoster(what: string, build: BuildRosterEntry, options?: CallOptions) {
     const { logSync } = this.#replica
     if (this.role === undefined) {
       throw new WaypostError('not-allowed', `${what}: this client is not a member`, {

@@ -61,17 +61,17 @@ async function waitForEdge(
   replica: Replica,
   limits: CallOptions,
 ): Promise<void> {
-  const connection = await documents.connect(access, replica, limits)
+  const document = await documents.connect(access, replica, limits)
 
   try {
-    const hasAnswer = () => connection.synced || connection.syncError !== undefined
-    await connection.until('undeleteDocument', hasAnswer, limits)
+    const hasAnswer = () => document.synced || document.syncError !== undefined
+    await document.until('undeleteDocument', hasAnswer, limits)
 
-    if (!connection.synced) {
-      throw connection.syncError
+    if (!document.synced) {
+      throw document.syncError
     }
   } finally {
-    await connection.close() // This closes the replica too.
+    await document.close() // This closes the replica too.
   }
 }
 

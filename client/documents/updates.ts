@@ -64,6 +64,11 @@ export function mergeLog(updates: readonly Uint8Array[]): Uint8Array | undefined
   return tryUpdates(doc, updates) ? unlessThrown(() => Y.encodeStateAsUpdate(doc)) : undefined
 }
 
+/** Tries the updates on a scratch Y.Doc, and returns true if one of them is harmful. */
+export function wouldDamageDoc(updates: readonly Uint8Array[]): boolean {
+  return mergeLog(updates) === undefined
+}
+
 /** Returns false if an update is harmful. The caller must then throw `scratchDoc` away. */
 export function tryUpdates(scratchDoc: Y.Doc, updates: readonly Uint8Array[]): boolean {
   let isTooDeep = false
@@ -133,10 +138,10 @@ function isFormatMark(struct: Y.Item | Y.GC): boolean {
 export function findHarmfulUpdates(updates: readonly Uint8Array[]): Uint8Array[] {
   const remaining = [...updates]
   const harmful: Uint8Array[] = []
-  const failsUpTo = (last: number) => !mergeLog(remaining.slice(0, last + 1))
+  const failsUpTo = (last: number) => wouldDamageDoc(remaining.slice(0, last + 1))
 
   // A binary search finds the first update at which merging fails. We drop it, and try again.
-  while (remaining.length > 0 && !mergeLog(remaining)) {
+  while (remaining.length > 0 && wouldDamageDoc(remaining)) {
     // We know that it fails at the last index, which is the result if no earlier one does.
     const lastIndex = remaining.length - 1
     const index = firstIndex(lastIndex, failsUpTo)

@@ -11,7 +11,7 @@ import { CheckpointWriter } from '../../client/documents/checkpoint-writer.ts'
 import { syncClosedDocuments } from '../../client/documents/closed-documents.ts'
 import { listDocuments, openDocument } from '../../client/documents/index.ts'
 import { OpenDocuments } from '../../client/documents/open-documents.ts'
-import { roomAccess } from '../../client/documents/room-document.ts'
+import { findRoomAccess } from '../../client/documents/room-document.ts'
 import type { Waypost } from '../../client/index.ts'
 import { connect } from '../../client/node.ts'
 import { type Access, createBackend, createToken } from '../../client/server/index.ts'
@@ -43,7 +43,7 @@ const visitor = (access: Access) => openClient(edge.url, withAccess(access))
 
 /** Resolves to the key that this client has for the room's document. */
 const keyOf = (waypost: Waypost, name: string) =>
-  roomAccess(OpenDocuments.of(getFeatureHost(waypost, 'documents')), { name }, {})
+  findRoomAccess(OpenDocuments.of(getFeatureHost(waypost, 'documents')), { name }, {})
 
 /** Tries an access key with a token that may enter every room. */
 async function answerTo(key: Awaited<ReturnType<typeof keyOf>>, room: string, at = edge) {

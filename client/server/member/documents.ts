@@ -11,7 +11,7 @@ import {
   type JobInput,
   type JobResult,
 } from '../../../protocol/server/jobs.ts'
-import { type RoomLog, undeleteRoomDocument } from '../../documents/room-admin.ts'
+import { type RoomDocumentLog, undeleteRoomDocument } from '../../documents/room-admin.ts'
 import type { JobContext } from './job-context.ts'
 import { getRoomKeys } from './room-key-jobs.ts'
 import type { Session } from './session.ts'
@@ -100,7 +100,7 @@ export function deleteDocument(
 function withLog<Result>(
   context: JobContext,
   room: string,
-  work: (log: RoomLog) => Promise<Result>,
+  work: (log: RoomDocumentLog) => Promise<Result>,
 ): Promise<Result> {
   return context.withSession(({ documents }) => documents.use(room, work))
 }

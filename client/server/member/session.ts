@@ -9,7 +9,7 @@ import { sleep } from '../../../protocol/core/base/promises.ts'
 import type { BackendHost } from '../../../protocol/server/backend-host.ts'
 import type { Backlog } from '../../../protocol/server/schedule.ts'
 import { getFeatureHost, nowMs, type Room, type Waypost } from '../../core/index.ts'
-import { openRoomLog, type RoomLog } from '../../documents/room-admin.ts'
+import { openRoomLog, type RoomDocumentLog } from '../../documents/room-admin.ts'
 import { connectHosted } from '../../hosted.ts'
 import { type MailStatus, mail } from '../../mail/index.ts'
 import { backendSecret } from './backend-secret.ts'
@@ -35,7 +35,7 @@ export class Session {
   readonly waypost: Waypost
   readonly rooms: IdlePool<Room>
   /** The documents of rooms, by the name of the room. */
-  readonly documents: IdlePool<RoomLog>
+  readonly documents: IdlePool<RoomDocumentLog>
   #isClosed = false
 
   static async open(host: BackendHost): Promise<Session> {
@@ -64,7 +64,7 @@ export class Session {
       onCloseError: report.failure('leaving a room'),
     })
 
-    this.documents = new IdlePool<RoomLog>({
+    this.documents = new IdlePool<RoomDocumentLog>({
       idleMs: DOCUMENT_IDLE_MS,
       open: (room) => openRoomLog(waypost, room),
       isUsable: (log) => !log.hasEnded,
