@@ -71,7 +71,10 @@ async function copyPredecessorCatalogues(
 }
 
 /** Reads what this device has stored of a predecessor's catalogue. */
-async function loadPredecessorCatalogue(documents: OpenDocuments, predecessor: Identity): Promise<Y.Doc> {
+async function loadPredecessorCatalogue(
+  documents: OpenDocuments,
+  predecessor: Identity,
+): Promise<Y.Doc> {
   const { host } = documents
   const id = await documentId(host.suite.hash, predecessor.bytes, CATALOGUE_SALT)
   const access = { id, self: await deriveMemberKeys(host, id, predecessor) }

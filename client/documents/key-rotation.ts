@@ -4,12 +4,12 @@
 // The *roster* is the signed list of members and invitations, with a numbered *slot* for each. An
 // *envelope* holds the new keys, encrypted for one slot.
 
-import type { LogRow } from './log-rows.ts'
 import { concat, Writer } from '../../protocol/core/base/bytes.ts'
 import { SIZES, type Suite } from '../../protocol/core/crypto/suite.ts'
 import { EpochKeys } from '../../protocol/documents/crypto/keys.ts'
 import type { DocumentRoster } from '../../protocol/documents/roster.ts'
 import { invitationExpiresAtMs, type RosterSlot } from '../../protocol/documents/roster-slot.ts'
+import type { LogRow } from './log-rows.ts'
 import type { StoredCopy } from './stored-copy.ts'
 
 /**

@@ -4,9 +4,9 @@
 // this device about them. A successful sync records it by itself. We record it for a document that
 // the edge refuses for good, or the background sync would choose that document every time.
 
-import { WaypostError } from '../../protocol/core/base/errors.ts'
 import * as Y from 'yjs'
 import { decodeCbor, encodeCbor } from '../../protocol/core/base/cbor.ts'
+import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { judgeFailedSync } from '../../protocol/documents/outcomes.ts'
 import { type FeatureHost, type Storage, wallClockMs } from '../core/index.ts'
 import type { DocumentAccess } from './access-types.ts'
@@ -116,7 +116,9 @@ async function judgeSync(replica: Replica, document: SyncedDocument | undefined)
 /** Resolves to the check dates by document id. Each is stored as one number of milliseconds. */
 export async function listCheckDates(storage: Storage): Promise<Map<string, number>> {
   const entries = await storage.list(FOLDERS.checked)
-  return new Map(entries.map(([key, bytes]) => [documentIdInKey(key), decodeCbor(bytes)[0] as number]))
+  return new Map(
+    entries.map(([key, bytes]) => [documentIdInKey(key), decodeCbor(bytes)[0] as number]),
+  )
 }
 
 /** Records the check date of a document that cannot be synced, so that others get their turn. */

@@ -8,8 +8,6 @@
 //
 // Each step either sends another `read` frame, or throws a `SyncFailure` to end the connection.
 
-import type { Membership } from './membership.ts'
-import type { StoredCopy } from './stored-copy.ts'
 import { MemberAdmission } from '../../protocol/documents/admission.ts'
 import {
   DENIALS,
@@ -22,9 +20,11 @@ import { RoomKeyAdmission } from '../../protocol/documents/room-key-admission.ts
 import { PROBLEM_BY_RESULT, type SyncState } from '../../protocol/documents/sync-state.ts'
 import type { GroupAccess } from './access-types.ts'
 import type { LogConnection } from './log-connection.ts'
+import type { Membership } from './membership.ts'
 import { problemError } from './problems.ts'
 import { renewRoomKey } from './room-key-renewal.ts'
 import type { RosterWriter } from './roster-writer.ts'
+import type { StoredCopy } from './stored-copy.ts'
 import { missingKeysRefusal, replacedRefusal } from './sync-errors.ts'
 import { SyncFailure } from './sync-failure.ts'
 

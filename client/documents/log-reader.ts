@@ -4,16 +4,16 @@
 //
 // A roster's *version* is its number of entries. An edit is *pending* until we see it in the log.
 
-import type { Membership } from './membership.ts'
-import type { Time } from '../core/internals.ts'
-import type { AppendSchedule } from '../../protocol/documents/append-schedule.ts'
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
+import type { AppendSchedule } from '../../protocol/documents/append-schedule.ts'
 import type { LogPage } from '../../protocol/documents/frames.ts'
 import type { SyncState } from '../../protocol/documents/sync-state.ts'
+import type { Time } from '../core/internals.ts'
 import type { EditWriter } from './edit-writer.ts'
 import type { LogAdmission } from './log-admission.ts'
 import type { LogConnection } from './log-connection.ts'
 import type { LogContent } from './log-content.ts'
+import type { Membership } from './membership.ts'
 import type { RosterWriter } from './roster-writer.ts'
 import type { SchemaGuard } from './schema-guard.ts'
 import type { SyncCalls } from './sync-calls.ts'

@@ -26,7 +26,10 @@ export interface MovedDocuments {
   finish(newClient: Waypost): Promise<void>
 }
 
-export async function moveAll(waypost: Waypost, newIdentity: OpenIdentity): Promise<MovedDocuments> {
+export async function moveAll(
+  waypost: Waypost,
+  newIdentity: OpenIdentity,
+): Promise<MovedDocuments> {
   const documents = OpenDocuments.of(getFeatureHost(waypost, 'documents'))
   const catalogue = await syncCatalogue(documents, CATALOGUE_TIMEOUT_MS)
 

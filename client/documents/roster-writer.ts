@@ -5,12 +5,12 @@
 // A change of the members goes in a cycle: we build an entry and append it, the caller reads the
 // log, and we build again. The change is done when there is nothing left to build.
 
-import type { Membership } from './membership.ts'
-import type { StoredCopy } from './stored-copy.ts'
 import { encodeLogEntry, type LogEntry, splitIntoRuns } from '../../protocol/documents/entry.ts'
 import type { RequestResult } from '../../protocol/documents/frames.ts'
 import { PROBLEM_BY_RESULT, type SyncProblem } from '../../protocol/documents/sync-state.ts'
 import type { LogConnection } from './log-connection.ts'
+import type { Membership } from './membership.ts'
+import type { StoredCopy } from './stored-copy.ts'
 import { refusedChangeError } from './sync-errors.ts'
 import { SyncFailure } from './sync-failure.ts'
 import type { RosterTask } from './sync-types.ts'

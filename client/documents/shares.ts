@@ -4,7 +4,6 @@
 // The *catalogue* is the private document that lists the user's other documents. A share holds only
 // the document's id, and its name encrypted for the recipient.
 
-import type { FeatureHost } from '../core/index.ts'
 import { DOCUMENT_SCOPE } from '../../protocol/core/access/access.ts'
 import { tryDecode } from '../../protocol/core/base/basic-codecs.ts'
 import { utf8 } from '../../protocol/core/base/bytes.ts'
@@ -19,6 +18,7 @@ import {
   shareContext,
   shareKey,
 } from '../../protocol/documents/shares.ts'
+import type { FeatureHost } from '../core/index.ts'
 import { deriveSealingKeyPair, requestDirectory, type UserKeys } from '../users/index.ts'
 import type { OpenDocuments } from './open-documents.ts'
 import { SHARES_KEY } from './storage-keys.ts'
