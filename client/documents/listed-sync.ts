@@ -6,7 +6,7 @@
 
 import * as Y from 'yjs'
 import { decodeCbor, encodeCbor } from '../../protocol/core/base/cbor.ts'
-import { WaypostError } from '../../protocol/core/base/errors.ts'
+import type { WaypostError } from '../../protocol/core/base/errors.ts'
 import { judgeFailedSync } from '../../protocol/documents/outcomes.ts'
 import { type FeatureHost, type Storage, wallClockMs } from '../core/index.ts'
 import type { DocumentAccess } from './access-types.ts'
@@ -57,7 +57,7 @@ async function deriveAccess(
     try {
       return await findRoomAccess(documents, { name: room }, { id, seed: passwordSeed })
     } catch (error) {
-      if (error instanceof WaypostError && error.code === 'not-allowed') {
+      if ((error as WaypostError).code === 'not-allowed') {
         return undefined
       }
 
