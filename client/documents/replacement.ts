@@ -8,6 +8,7 @@
 
 import { getFeatureHost, type Waypost } from '../core/index.ts'
 import type { OpenIdentity } from '../core/internals.ts'
+import type { PreparedMove } from '../users/index.ts'
 import { type CatalogueContents, notSyncedError, syncCatalogue } from './catalogue.ts'
 import { type DocumentToMove, moveDocument } from './document-move.ts'
 import { formatUrl, parseId } from './document-url.ts'
@@ -17,19 +18,10 @@ import { NO_SCHEMA } from './replica-options.ts'
 const CATALOGUE_TIMEOUT_MS = 30_000
 const PARALLEL_DOCUMENTS = 8
 
-export interface MovedDocuments {
-  /** The URLs of the documents that can never move. */
-  readonly lost: string[]
-  /** The URLs of the documents that have moved, but keep keys that the old identity knows. */
-  readonly unrotated: string[]
-  /** The last step of the replacement. Call it with a client of the new identity. */
-  finish(newClient: Waypost): Promise<void>
-}
-
 export async function moveAll(
   waypost: Waypost,
   newIdentity: OpenIdentity,
-): Promise<MovedDocuments> {
+): Promise<PreparedMove> {
   const documents = OpenDocuments.of(getFeatureHost(waypost, 'documents'))
   const catalogue = await syncCatalogue(documents, CATALOGUE_TIMEOUT_MS)
 
@@ -48,6 +40,7 @@ export async function moveAll(
   return { lost: toUrls(lost), unrotated: toUrls(unrotated), finish: inheritCatalogue }
 }
 
+/** The caller runs this last, with a client of the new identity. */
 async function inheritCatalogue(newClient: Waypost): Promise<void> {
   const documents = OpenDocuments.of(getFeatureHost(newClient, 'documents'))
 

@@ -6,7 +6,7 @@
 import { type FeatureHost, getFeatureHost, oncePer, type Waypost } from '../core/index.ts'
 import { Users } from './users.ts'
 
-export type { DocumentMover } from './document-mover.ts'
+export type { DocumentMover, PreparedMove } from './document-mover.ts'
 export type { Sender } from './lookups.ts'
 export type { Pins } from './pins.ts'
 export { requestDirectory } from './requests.ts'
