@@ -18,10 +18,7 @@ import { NO_SCHEMA } from './replica-options.ts'
 const CATALOGUE_TIMEOUT_MS = 30_000
 const PARALLEL_DOCUMENTS = 8
 
-export async function moveAll(
-  waypost: Waypost,
-  newIdentity: OpenIdentity,
-): Promise<PreparedMove> {
+export async function moveAll(waypost: Waypost, newIdentity: OpenIdentity): Promise<PreparedMove> {
   const documents = OpenDocuments.of(getFeatureHost(waypost, 'documents'))
   const catalogue = await syncCatalogue(documents, CATALOGUE_TIMEOUT_MS)
 
