@@ -104,7 +104,7 @@ export class CompatSockets<Data> {
   /** Accepts the socket and calls `onOpen`, or returns the response that refuses it. */
   acceptOrRefuse(upgrade: Upgrade, onOpen?: (socket: WebSocket) => void): Response | undefined {
     const { socket, caller } = upgrade
-    this.adoptSettingsOf(caller)
+    this.closeIfSettingsChanged(caller)
 
     if (!this.#tryMakeRoomFor(caller)) {
       return new Response(null, { status: OBJECT_FULL_STATUS })
@@ -127,7 +127,7 @@ export class CompatSockets<Data> {
    * A deployment can change the settings that decide whom the edge admits. If this caller was
    * admitted under other settings than the open sockets, we close those sockets.
    */
-  adoptSettingsOf(caller: SocketCaller): void {
+  closeIfSettingsChanged(caller: SocketCaller): void {
     this.#sockets.adoptFingerprint(caller.fingerprint)
   }
 

@@ -9,6 +9,7 @@
 // *attachment*. We save the member's record in the attachment, with a text *note* for monitoring.
 // After waking, `sockets` calls `#restore` for a socket when its connection is first needed.
 
+import type { RevokedUser } from '../../protocol/core/access/grant.ts'
 import type { Lease } from '../../protocol/core/access/lease.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { NO_BYTES } from '../../protocol/core/base/units.ts'
@@ -17,6 +18,7 @@ import { isRegion, type Region } from '../../protocol/core/edge/regions.ts'
 import type { MemberDirectory } from '../../protocol/core/room/server/host-interface.ts'
 import {
   type ConnectedMember,
+  type Endpoint,
   packMember,
   RECORD_VERSION,
   unpackMember,
@@ -25,10 +27,10 @@ import { REGION_HEADER } from '../../protocol/core/room/upgrade-headers.ts'
 import { DENIED, type RefusalCode } from '../../protocol/core/wire/frame-registry.ts'
 import { encode } from '../../protocol/core/wire/frames.ts'
 import { addressSlot } from '../../protocol/core/wire/member-address.ts'
-import { LeasedSockets, type LeaseOptions } from './leased-sockets.ts'
+import { LeasedSockets } from './leased-sockets.ts'
 import { MemberOutbox } from './outbox.ts'
 import { ipHashOf, type Tags } from './socket-tags.ts'
-import type { SocketSettings } from './sockets.ts'
+import type { Closure, SocketSettings } from './sockets.ts'
 import type { Upgrade } from './upgrade.ts'
 
 /** A member and its socket. */
@@ -40,6 +42,17 @@ export interface Connection {
   record: Uint8Array | undefined
 }
 
+interface ConnectionCallbacks {
+  /** Must tell the room's machine, which then removes the member. */
+  beforeClose(connection: Connection, closure: Closure): void
+  /** Called after the sockets of a banned peer have been closed, even if it had none. */
+  onPeerBanned(peer: Uint8Array): void
+  /** Called when a renewal has changed the member's claims or its rights. */
+  onAccessChanged(connection: Connection, lease: Lease): void
+  /** Called once a user's revoked sockets have been closed, even if there were none. */
+  onRevoked(user: RevokedUser): void
+}
+
 export class Connections implements MemberDirectory {
   readonly sockets: LeasedSockets<Connection>
   readonly #ctx: DurableObjectState
@@ -48,11 +61,10 @@ export class Connections implements MemberDirectory {
   /** Each member's latest socket, whose tags are still needed just after the member has left. */
   readonly #lastSockets = new WeakMap<ConnectedMember, WebSocket>()
 
-  /** `callbacks.beforeClose` must tell the room's machine, which then removes the member. */
   constructor(
     ctx: DurableObjectState,
     env: SocketSettings,
-    callbacks: Omit<LeaseOptions<Connection>, 'binding' | 'version' | 'restore'>,
+    callbacks: ConnectionCallbacks,
   ) {
     this.#ctx = ctx
     this.sockets = new LeasedSockets(ctx, env, {
@@ -69,12 +81,12 @@ export class Connections implements MemberDirectory {
 
   /** Returns undefined if the member has left. */
   connectionOf(member: ConnectedMember): Connection | undefined {
-    const connection = this.connectionInSlotOf(member)
+    const connection = this.#bySlot.get(addressSlot(member.address))
     return connection?.member === member ? connection : undefined
   }
 
-  /** Returns the connection that `add` would replace. */
-  connectionInSlotOf({ address }: ConnectedMember): Connection | undefined {
+  /** Returns the connection in the member's slot, which adding the member would replace. */
+  findReplacedBy({ address }: ConnectedMember): Connection | undefined {
     return this.#bySlot.get(addressSlot(address))
   }
 
@@ -125,7 +137,7 @@ export class Connections implements MemberDirectory {
   }
 
   /** Returns the frame that announces the member's rights, or no bytes without access control. */
-  getAccess(member: ConnectedMember): Uint8Array {
+  getAccessFrame(member: ConnectedMember): Uint8Array {
     const lease = this.leaseOf(member)
     return lease === undefined ? NO_BYTES : encodeAccessFrame(member, lease)
   }
@@ -137,7 +149,7 @@ export class Connections implements MemberDirectory {
   }
 
   /** Returns the hash of the member's IP address, or an empty string if it is unknown. */
-  getSourceHash(member: ConnectedMember): string {
+  getIpHash(member: ConnectedMember): string {
     return ipHashOf(this.#tagsOf(member)) ?? ''
   }
 
@@ -177,7 +189,7 @@ export class Connections implements MemberDirectory {
 
   /** Accepts the member's socket, and closes the member's previous socket if there is one. */
   add(member: ConnectedMember, upgrade: Upgrade): Connection {
-    const previous = this.connectionInSlotOf(member)
+    const previous = this.findReplacedBy(member)
     if (previous !== undefined) {
       this.sockets.remove(previous.socket, 'superseded')
     }
@@ -257,7 +269,7 @@ export class Connections implements MemberDirectory {
 }
 
 export function encodeAccessFrame(
-  { session }: Pick<ConnectedMember, 'session'>,
+  { session }: Endpoint,
   lease: Lease,
 ): Uint8Array {
   return encode({ kind: 'access', session, denied: lease.denied, user: lease.user })

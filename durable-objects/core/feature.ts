@@ -92,8 +92,11 @@ export interface PeerGuard {
   onDropped(peer: Uint8Array, reason: string): void
 }
 
-/** Returns true if this peer is to be banned. Without access control, there is no lease. */
-export type BanTest = (peer: Uint8Array, lease: Pick<Lease, 'user'> | undefined) => boolean
+/**
+ * Returns true if this peer is to be banned. `lease.user` is the user's id and claims as JSON.
+ * Without access control, there is no lease.
+ */
+export type BanTest = (peer: Uint8Array, lease: { readonly user: string } | undefined) => boolean
 
 /** What a feature may use of a signaling room. */
 export interface ObservedRoom extends SocketHost {

@@ -79,16 +79,19 @@ export class LeasedSockets<State> extends Sockets<State> {
   /** Accepts the socket at once, and checks in the background that its grant is not revoked. */
   override add(upgrade: Upgrade, state: State, tags: Tags = {}, attachment: unknown = state): void {
     const { socket } = upgrade
-    const lease = upgrade.lease && startLease(upgrade.lease)
-    const leaseId = lease && (tags.leaseId ?? crypto.randomUUID())
-
-    this.#store.setFirstLease(socket, lease)
-    super.add(upgrade, state, { ...tags, leaseId }, attachment)
-    if (lease === undefined) {
+    if (upgrade.lease === undefined) {
+      this.#store.setFirstLease(socket, undefined)
+      super.add(upgrade, state, { ...tags, leaseId: undefined }, attachment)
       return
     }
 
-    this.#scheduleRenewal(socket, lease)
+    const lease = startLease(upgrade.lease)
+    const leaseId = tags.leaseId ?? crypto.randomUUID()
+
+    this.#store.setFirstLease(socket, lease)
+    super.add(upgrade, state, { ...tags, leaseId }, attachment)
+    this.#watchExpiry(lease)
+    this.#sendRenewalTime(socket, lease)
 
     if (lease.grant !== undefined) {
       this.#pendingChecks.set(socket, this.#checkGrant(socket, lease.peer, lease.grant))
@@ -124,7 +127,12 @@ export class LeasedSockets<State> extends Sockets<State> {
 
     const [socket] = this.find('leaseId', id)
     const current = socket && this.leaseOf(socket)
-    if (socket === undefined || current?.peer !== next.peer) {
+    if (socket === undefined || current === undefined) {
+      return 'not-renewed'
+    }
+
+    // Only the peer that holds a lease may renew it.
+    if (next.peer !== current.peer) {
       return 'not-renewed'
     }
 
@@ -138,7 +146,8 @@ export class LeasedSockets<State> extends Sockets<State> {
 
     // The renewal has come too early, so we tell the client again when it is due.
     if (Date.now() < renewAtMs(current)) {
-      this.#scheduleRenewal(socket, current)
+      this.#watchExpiry(current)
+      this.#sendRenewalTime(socket, current)
       return 'not-renewed'
     }
 
@@ -187,24 +196,28 @@ export class LeasedSockets<State> extends Sockets<State> {
     }
 
     for (const socket of this.all.keys()) {
-      const { untilMs = 0, isInDoubt } = this.leaseOf(socket) ?? {}
-      if (untilMs <= nowMs) {
-        this.close(socket, isInDoubt ? NEEDS_NEW_TOKEN : 'lease-ended')
+      const lease = this.leaseOf(socket)
+      if (lease !== undefined && lease.untilMs > nowMs) {
+        this.#watchExpiry(lease)
       } else {
-        this.#nextExpiryMs = Math.min(this.#nextExpiryMs, untilMs)
+        this.close(socket, lease?.isInDoubt ? NEEDS_NEW_TOKEN : 'lease-ended')
       }
     }
   }
 
   #replaceLease(socket: WebSocket, lease: ActiveLease): void {
     this.#store.replaceLease(socket, lease)
-    this.#scheduleRenewal(socket, lease)
+    this.#watchExpiry(lease)
+    this.#sendRenewalTime(socket, lease)
   }
 
-  /** Notes when the lease ends, and tells the client the lease's id and when to renew it. */
-  #scheduleRenewal(socket: WebSocket, lease: ActiveLease): void {
+  /** Makes `closeExpired` look at the leases again once this one has ended. */
+  #watchExpiry(lease: ActiveLease): void {
     this.#nextExpiryMs = Math.min(this.#nextExpiryMs, lease.untilMs)
+  }
 
+  /** Tells the client the lease's id, and when to renew it. */
+  #sendRenewalTime(socket: WebSocket, lease: ActiveLease): void {
     const delayMs = Math.max(0, Math.ceil(renewAtMs(lease) - Date.now()))
     sendTo(socket, `${RENEW_LEASE_PREFIX}${this.tagsOf(socket).leaseId} ${delayMs}`)
   }

@@ -15,8 +15,8 @@ import type { BanTest, Refusal } from './feature.ts'
 import type { FrameBatcher } from './frame-batcher.ts'
 
 /** Both a lease and an `access` frame hold the user's id and claims as JSON. */
-function userIdOf(rights: Pick<Lease, 'user'>): unknown {
-  return parseJsonFields(rights.user)?.userId
+function extractUserId(userJson: string): unknown {
+  return parseJsonFields(userJson)?.userId
 }
 
 export class RoomRights {
@@ -77,7 +77,7 @@ export class RoomRights {
   banAbsentDevices({ userId, peerIds }: RevokedUser): void {
     this.#banAbsentWhere((peer, rights) => {
       const isRevokedPeer = peerIds.includes(peerIdText(peer))
-      return isRevokedPeer || (rights !== undefined && userIdOf(rights) === userId)
+      return isRevokedPeer || (rights !== undefined && extractUserId(rights.user) === userId)
     })
   }
 

@@ -296,7 +296,7 @@ export class SignalingRoom extends SocketObject<Settings> {
   #addMember(member: ConnectedMember, upgrade: Upgrade): void {
     // A member that resumes may still have its previous socket, which `add` is about to close. We
     // first send the frames that were queued for that socket.
-    const previous = this.#connections.connectionInSlotOf(member)
+    const previous = this.#connections.findReplacedBy(member)
     if (previous !== undefined) {
       this.#batcher.flushBeforeClose(previous)
     }

@@ -3,13 +3,22 @@
 // closes the sockets of the peers that they ban.
 
 import { fromBase64url, toBase64url } from '../../protocol/core/base/encoding.ts'
-import type { Refusal, SocketHost } from './feature.ts'
-import type { HibernatingSockets } from './hibernating-sockets.ts'
+import type { RefusalCode } from '../../protocol/core/wire/frame-registry.ts'
+import type { Refusal } from './feature.ts'
 import { PeerGuards } from './peer-guards.ts'
+import type { Tags } from './socket-tags.ts'
 
-type SocketTable = Pick<HibernatingSockets<unknown>, 'find' | 'tagsOf' | 'close'>
+/** The object's open sockets. Each has a `peer` tag, which names its client. */
+interface SocketTable {
+  find(tag: 'peer', value: string): WebSocket[]
+  tagsOf(socket: WebSocket): Tags
+  close(socket: WebSocket, refusal: RefusalCode, retryAfterMs: number): void
+}
 
-interface BanOptions extends Omit<SocketHost, 'close'> {
+interface BanOptions {
+  readonly ctx: DurableObjectState
+  readonly env: unknown
+  readonly network: string
   /** Called after the sockets of a banned peer have been closed, even if it had none. */
   readonly onPeerBanned: ((peer: Uint8Array) => void) | undefined
 }
@@ -17,7 +26,7 @@ interface BanOptions extends Omit<SocketHost, 'close'> {
 export class SocketBans {
   readonly #sockets: SocketTable
   readonly guards: PeerGuards
-  readonly #onPeerBanned: BanOptions['onPeerBanned']
+  readonly #onPeerBanned: ((peer: Uint8Array) => void) | undefined
   /** Saves decoding a socket's `peer` tag for every frame. */
   readonly #peers = new WeakMap<WebSocket, Uint8Array | undefined>()
 

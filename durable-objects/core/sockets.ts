@@ -12,6 +12,7 @@ import {
 } from '../../protocol/core/edge/rate-limit/limits.ts'
 import { HibernatingSockets, type HibernationOptions } from './hibernating-sockets.ts'
 import { SocketBans } from './socket-bans.ts'
+import type { Tags } from './socket-tags.ts'
 import type { TraceSettings } from './tracing.ts'
 import { UnreadBytes } from './unread-bytes.ts'
 import { sendTo } from './websocket.ts'
@@ -38,10 +39,7 @@ export interface SocketOptions<State> extends HibernationOptions<State> {
 const SWEEP_EVERY_MS = 1_000
 
 /** Unread bytes are charged to the client's IP address, or to its peer id if that is unknown. */
-function unreadQuotaKey({
-  address,
-  peer,
-}: Pick<SocketCaller, 'address' | 'peer'>): string | undefined {
+function unreadQuotaKey({ address, peer }: SocketCaller | Tags): string | undefined {
   return address ?? peer
 }
 

@@ -172,7 +172,7 @@ export class RoomHost implements MemberDirectory {
     return this.#findConnection(member)?.unreadBytes ?? 0
   }
 
-  getAccess(): Uint8Array {
+  getAccessFrame(): Uint8Array {
     return NO_BYTES
   }
 
@@ -180,7 +180,7 @@ export class RoomHost implements MemberDirectory {
     return true
   }
 
-  getSourceHash(): string {
+  getIpHash(): string {
     return ''
   }
 

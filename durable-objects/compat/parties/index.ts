@@ -97,7 +97,7 @@ function patchPartyClass(binding: string, { prototype, socketLimits }: PartyClas
     const guard = ensureGuard(this)
     if (request.headers.has('Upgrade')) {
       const caller = getSocketCaller(request.url)
-      guard.adoptSettingsOf(caller)
+      guard.closeIfSettingsChanged(caller)
 
       if (!guard.hasRoomFor(caller)) {
         return new Response(null, { status: OBJECT_FULL_STATUS })

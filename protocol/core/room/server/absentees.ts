@@ -16,8 +16,8 @@ import { RECONNECT_GRACE_MS } from '../../base/timeouts.ts'
 import { NO_BYTES } from '../../base/units.ts'
 import { FRAME } from '../../wire/frame-registry.ts'
 import { FORMER_HOLDER_MS } from '../key/limits.ts'
+import { type RoomLogEntry, unpackEndpoint } from './log-entry.ts'
 import type { ConnectedMember, Endpoint } from './member.ts'
-import { type StoredEntry, unpackEndpoint } from './room-log.ts'
 import { WitnessAllowances } from './witness-allowances.ts'
 
 interface AbsentEndpoint extends Endpoint {
@@ -75,7 +75,7 @@ export class Absentees {
    * Applies an entry of the log. A leave adds a former member. A revocation removes the absentee,
    * because that entry has told the members to replace the key.
    */
-  applyEntry({ endpointBytes, accessFrame, frame, atMs }: StoredEntry): void {
+  applyEntry({ endpointBytes, accessFrame, frame, atMs }: RoomLogEntry): void {
     // Only a leave or a revocation names an endpoint.
     if (endpointBytes.length === 0) {
       return

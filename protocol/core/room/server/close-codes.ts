@@ -18,7 +18,7 @@ export function removalReason(
       // The client says that it has lost its access. That makes the others replace the room's key.
       // On an edge without access control, any member could force this at will, so there it is an
       // ordinary leave.
-      const hadAccess = directory.getAccess(member).length > 0
+      const hadAccess = directory.getAccessFrame(member).length > 0
       return hadAccess ? 'revoked' : 'closed'
     }
 

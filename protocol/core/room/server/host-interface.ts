@@ -14,11 +14,11 @@ import type { ConnectedMember, Endpoint } from './member.ts'
 /** The connected members. Only the host adds and removes them, when it performs effects. */
 export interface MemberDirectory {
   readonly count: number
-  /** Looks up a member by the number with which frames refer to it. */
+  /** Looks up a member by its *address*, the number with which frames refer to it. */
   at(address: number): ConnectedMember | undefined
   /** The peer's connections: one for each of its tabs and devices. */
   ofPeer(peer: Uint8Array): readonly ConnectedMember[]
-  /** That number contains a slot in the table of members, which is reused after a leave. */
+  /** An address contains the number of the member's *slot*, which is reused after it has left. */
   isSlotTaken(slot: number): boolean
   all(): Iterable<ConnectedMember>
   /** When the member last pinged. Joining counts as a ping. */
@@ -26,11 +26,11 @@ export interface MemberDirectory {
   /** Bytes sent to the member that it has not yet reported as read. */
   unreadBytes(member: ConnectedMember): number
   /** On a closed edge, the `access` frame with the member's rights. Otherwise empty. */
-  getAccess(member: ConnectedMember): Uint8Array
+  getAccessFrame(member: ConnectedMember): Uint8Array
   /** False if the member's lease lacks the right to send. */
   maySend(member: ConnectedMember): boolean
   /** The hash of the member's IP address. Empty if there is no limit per IP address. */
-  getSourceHash(member: ConnectedMember): string
+  getIpHash(member: ConnectedMember): string
 }
 
 /** The IP address that a join comes from. */

@@ -18,7 +18,6 @@ import { Leaves } from './leaves.ts'
 import { CONNECTIONS_OF_PEER_MAX } from './limits.ts'
 import { type ConnectedMember, newMember, setMetadata } from './member.ts'
 import type { RoomContext } from './room-context.ts'
-import { ROOM_ITSELF } from './room-log.ts'
 import type { RoomState } from './room-state.ts'
 import type { ReconnectingMember } from './shares.ts'
 import { type WelcomeFlags, welcomeFrames } from './welcome.ts'
@@ -137,7 +136,7 @@ export class Joins {
     // keeps the member's rights, which are replayed ahead of its join.
     const withoutMetadata = { ...entry, metadata: NO_BYTES }
     const frame = encode({ kind: 'joined', member: withoutMetadata, hello: NO_BYTES })
-    this.#state.append({ sender: ROOM_ITSELF, frame, accessFrame }, nowMs, { savedWith: member })
+    this.#state.append({ kind: 'join', frame, accessFrame }, nowMs, { savedWith: member })
 
     emit({ kind: 'accept', member })
     this.#sendWelcome(member, join, { resumed: false, greeted: hello.length > 0 })

@@ -8,15 +8,14 @@
 
 import { equalBytes } from '../../base/bytes.ts'
 import { RECONNECT_GRACE_MS } from '../../base/timeouts.ts'
-import { NO_BYTES } from '../../base/units.ts'
 import { PONG_TIMEOUT_MS } from '../../reconnecting-socket/limits.ts'
 import type { LeftReason } from '../../wire/frame-registry.ts'
 import { encode, type RosterMember } from '../../wire/frames.ts'
 import type { ConnectedMembers } from './connected-members.ts'
 import type { RemovalNotice, RemovalReason } from './host-interface.ts'
+import type { NewEntry } from './log-entry.ts'
 import type { ConnectedMember, Endpoint } from './member.ts'
 import type { RoomContext } from './room-context.ts'
-import { type NewEntry, packEndpoint, ROOM_ITSELF } from './room-log.ts'
 import type { RoomState } from './room-state.ts'
 import type { ReconnectingMember } from './shares.ts'
 import { keepAliveIntervalMs } from './welcome.ts'
@@ -44,8 +43,8 @@ export class Leaves {
   disconnect(member: ConnectedMember, reason: RemovalReason, notice: RemovalNotice = {}): void {
     const { directory, nowMs } = this.#context
     const untilMs = Math.floor(this.#lostAtMs(member, reason) + RECONNECT_GRACE_MS)
-    const accessFrame = directory.getAccess(member)
-    const ipHash = directory.getSourceHash(member)
+    const accessFrame = directory.getAccessFrame(member)
+    const ipHash = directory.getIpHash(member)
 
     this.#state.removeConnected(member)
     this.#connected.remove(member, reason, notice)
@@ -103,7 +102,7 @@ export class Leaves {
       const frame = encode({ kind: 'revoked', position, peer, session: absentee.session })
 
       // This entry also ends the endpoint's time as an absentee.
-      this.#appendAndSendToAll({ frame, endpointBytes: packEndpoint(absentee) })
+      this.#appendAndSendToAll({ kind: 'revocation', frame, absentee })
     }
   }
 
@@ -191,13 +190,13 @@ export class Leaves {
 
     // We remember a member that leaves as an absentee, in case it is banned while its key is still
     // in use. A revoked member is not remembered, because the others stop using its keys at once.
-    const endpointBytes = reason === 'revoked' ? NO_BYTES : packEndpoint({ peer, session })
-    this.#appendAndSendToAll({ frame, endpointBytes, accessFrame })
+    const absentee = reason === 'revoked' ? undefined : { peer, session }
+    this.#appendAndSendToAll({ kind: 'leave', frame, accessFrame, absentee })
   }
 
-  #appendAndSendToAll(details: Omit<NewEntry, 'sender'>): void {
-    this.#state.append({ sender: ROOM_ITSELF, ...details }, this.#context.nowMs)
-    this.#sendToAll(details.frame)
+  #appendAndSendToAll(entry: NewEntry): void {
+    this.#state.append(entry, this.#context.nowMs)
+    this.#sendToAll(entry.frame)
   }
 
   #sendToAll(frame: Uint8Array): void {

@@ -164,7 +164,7 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
 
   // ---- joining and leaving ----------------------------------------------------------------------
 
-  #join(join: JoinFrame, access: Uint8Array, source: IpAllowance | undefined): void {
+  #join(join: JoinFrame, accessFrame: Uint8Array, ip: IpAllowance | undefined): void {
     if (join.version !== WIRE_VERSION) {
       return this.#emit({ kind: 'refuseJoin', code: 'version-mismatch' })
     }
@@ -177,7 +177,7 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
       return this.#emit({ kind: 'refuseJoin', code: 'too-large' })
     }
 
-    new Joins(this.#createContext()).join(join, access, source)
+    new Joins(this.#createContext()).join(join, accessFrame, ip)
   }
 
   /**

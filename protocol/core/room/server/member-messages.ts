@@ -34,7 +34,6 @@ import {
 } from './limits.ts'
 import { type ConnectedMember, setMetadata } from './member.ts'
 import { PeerBuckets } from './peer-buckets.ts'
-import { ownerKey } from './room-log.ts'
 import type { RoomState } from './room-state.ts'
 
 /** Takes the place of a frame type in the refusal of a message that has none. */
@@ -210,8 +209,7 @@ export class MemberMessages {
     const { address, audience } = from
     const position = state.position + 1
     const frame = encode({ kind: 'logged', position, address, payload })
-    const entry = { sender: address, owner: ownerKey(from.peer), audience, appendId, frame }
-    state.append(entry, this.#nowMs, { savedWith: from })
+    state.append({ kind: 'append', frame, from, appendId }, this.#nowMs, { savedWith: from })
 
     this.#sendToAudience(from, frame, { lossy: false })
 

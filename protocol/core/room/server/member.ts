@@ -12,7 +12,10 @@ import { SESSION_BYTES } from '../../wire/frame-registry.ts'
 import type { RosterMember } from '../../wire/frames.ts'
 
 /** One tab or process of a peer. */
-export type Endpoint = Pick<RosterMember, 'peer' | 'session'>
+export interface Endpoint {
+  readonly peer: Uint8Array
+  readonly session: Uint8Array
+}
 
 /** The counters of a room (room-state.ts). */
 export interface RoomCounters {

@@ -14,8 +14,9 @@ import { equalBytes } from '../../base/bytes.ts'
 import { toBase64url } from '../../base/encoding.ts'
 import { addressSlot } from '../../wire/member-address.ts'
 import { Absentees } from './absentees.ts'
+import { createEntry, type NewEntry, type RoomLogEntry } from './log-entry.ts'
 import type { ConnectedMember, Endpoint, RoomCounters } from './member.ts'
-import { EMPTY_ENTRY_FIELDS, type NewEntry, RoomLog, type StoredEntry } from './room-log.ts'
+import { RoomLog } from './room-log.ts'
 import { type ReconnectingMember, Shares } from './shares.ts'
 
 /**
@@ -86,7 +87,7 @@ export class RoomState {
     const state = new RoomState(counters)
     const records = members.flatMap((member) => state.#shares.restore(member))
 
-    const entries: StoredEntry[] = []
+    const entries: RoomLogEntry[] = []
     for (const record of records) {
       if (record.kind === 'entry') {
         entries.push(record)
@@ -206,8 +207,7 @@ export class RoomState {
     { savedWith }: { savedWith?: ConnectedMember } = {},
   ): void {
     const position = ++this.#position
-    const atMs = Math.floor(nowMs)
-    const entry: StoredEntry = { ...EMPTY_ENTRY_FIELDS, ...details, kind: 'entry', position, atMs }
+    const entry = createEntry(details, position, Math.floor(nowMs))
 
     this.#log.expire(nowMs)
     this.#shares.add(entry, savedWith)
@@ -221,7 +221,7 @@ export class RoomState {
     this.#log.expire(nowMs)
   }
 
-  entriesAfter(position: number): readonly StoredEntry[] {
+  entriesAfter(position: number): readonly RoomLogEntry[] {
     return this.#log.after(position)
   }
 

@@ -10,8 +10,8 @@
 import * as t from '../../base/codec.ts'
 import { type RosterMember, rosterMember } from '../../wire/client-frames.ts'
 import { SHARE_BYTES_MAX } from './limits.ts'
+import { entryBytes, isAppend, STORED_ENTRY_FIELDS, type RoomLogEntry } from './log-entry.ts'
 import type { ConnectedMember } from './member.ts'
-import { entryBytes, ROOM_ITSELF, STORED_ENTRY_FIELDS, type StoredEntry } from './room-log.ts'
 
 /** A member that has lost its socket, and keeps its place until `untilMs`. */
 export interface ReconnectingMember {
@@ -28,7 +28,7 @@ export interface ReconnectingMember {
   readonly accessFrame: Uint8Array
 }
 
-export type RoomRecord = StoredEntry | ReconnectingMember
+export type RoomRecord = RoomLogEntry | ReconnectingMember
 
 const RECORD = t.union({
   entry: STORED_ENTRY_FIELDS,
@@ -230,7 +230,7 @@ export class Shares {
  * the one that uses the most space, so that a flood displaces only itself. Reconnecting members are
  * never displaced.
  */
-function oldestOfHeaviestOwner(records: readonly RoomRecord[]): StoredEntry | undefined {
+function oldestOfHeaviestOwner(records: readonly RoomRecord[]): RoomLogEntry | undefined {
   const entries = records.filter((record) => record.kind === 'entry')
   const bytesByOwner = new Map<string, number>()
 
@@ -245,7 +245,7 @@ function oldestOfHeaviestOwner(records: readonly RoomRecord[]): StoredEntry | un
 }
 
 function isEntryByMember(record: RoomRecord): boolean {
-  return record.kind === 'entry' && record.sender !== ROOM_ITSELF
+  return record.kind === 'entry' && isAppend(record)
 }
 
 function fits(record: RoomRecord, share: Share): boolean {

@@ -10,9 +10,9 @@ import { FRAME, WIRE_VERSION } from '../../wire/frame-registry.ts'
 import { encode, type JoinFrame, type RosterMember } from '../../wire/frames.ts'
 import type { RoomConfig } from './config.ts'
 import { KEEP_ALIVE_MS } from './limits.ts'
+import { isAppend, type RoomLogEntry } from './log-entry.ts'
 import type { ConnectedMember } from './member.ts'
 import type { PeerBuckets } from './peer-buckets.ts'
-import { ROOM_ITSELF, type StoredEntry } from './room-log.ts'
 import type { RoomState } from './room-state.ts'
 
 /**
@@ -119,7 +119,7 @@ function missedFrames(
 function entriesSinceRestart(
   { state, roster }: WelcomeContext,
   member: ConnectedMember,
-): StoredEntry[] {
+): RoomLogEntry[] {
   const witnessJoinPosition = state.absentees.witnessJoinPosition(member)
   const first = Math.min(member.joinPosition, witnessJoinPosition ?? member.joinPosition)
   const joinPositions = new Set(roster.map(({ joinPosition }) => joinPosition))
@@ -130,9 +130,9 @@ function entriesSinceRestart(
 }
 
 /** Returns the frames with which an entry is replayed to a member. */
-function replayFrames(entry: StoredEntry, member: ConnectedMember): Uint8Array[] {
+function replayFrames(entry: RoomLogEntry, member: ConnectedMember): Uint8Array[] {
   const { sender, position, appendId, frame } = entry
-  if (sender === ROOM_ITSELF) {
+  if (!isAppend(entry)) {
     // The announcement of a join is preceded by the frame with that member's rights.
     return frame[0] === FRAME.joined ? [...accessFrames(entry), frame] : [frame]
   }

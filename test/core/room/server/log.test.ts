@@ -336,7 +336,7 @@ describe('a user cannot weaken a later revocation', () => {
 
   it.each(Object.entries(tricks))('by %s', (_, trick) => {
     const { room, alice } = meeting()
-    vi.spyOn(room.host, 'getAccess').mockReturnValue(accessOf('eve'))
+    vi.spyOn(room.host, 'getAccessFrame').mockReturnValue(accessOf('eve'))
 
     for (let count = 0; count < 10; count++) {
       trick(new Person('eve').joins(room), room)
