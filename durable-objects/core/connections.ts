@@ -61,11 +61,7 @@ export class Connections implements MemberDirectory {
   /** Each member's latest socket, whose tags are still needed just after the member has left. */
   readonly #lastSockets = new WeakMap<ConnectedMember, WebSocket>()
 
-  constructor(
-    ctx: DurableObjectState,
-    env: SocketSettings,
-    callbacks: ConnectionCallbacks,
-  ) {
+  constructor(ctx: DurableObjectState, env: SocketSettings, callbacks: ConnectionCallbacks) {
     this.#ctx = ctx
     this.sockets = new LeasedSockets(ctx, env, {
       binding: 'ROOMS',
@@ -268,9 +264,6 @@ export class Connections implements MemberDirectory {
   }
 }
 
-export function encodeAccessFrame(
-  { session }: Endpoint,
-  lease: Lease,
-): Uint8Array {
+export function encodeAccessFrame({ session }: Endpoint, lease: Lease): Uint8Array {
   return encode({ kind: 'access', session, denied: lease.denied, user: lease.user })
 }

@@ -10,7 +10,7 @@
 import * as t from '../../base/codec.ts'
 import { type RosterMember, rosterMember } from '../../wire/client-frames.ts'
 import { SHARE_BYTES_MAX } from './limits.ts'
-import { entryBytes, isAppend, STORED_ENTRY_FIELDS, type RoomLogEntry } from './log-entry.ts'
+import { entryBytes, isAppend, type RoomLogEntry, STORED_ENTRY_FIELDS } from './log-entry.ts'
 import type { ConnectedMember } from './member.ts'
 
 /** A member that has lost its socket, and keeps its place until `untilMs`. */
