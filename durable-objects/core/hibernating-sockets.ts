@@ -125,7 +125,7 @@ export class HibernatingSockets<State> {
 
     if (fingerprint !== undefined && fingerprint !== this.#staleCheck.fingerprint) {
       this.#closeAllAndNotify('edge-changed')
-      this.#staleCheck.fingerprint = fingerprint
+      this.#staleCheck.adopt(fingerprint)
     }
   }
 

@@ -6,25 +6,32 @@ import { admissionFingerprint } from '../../protocol/core/admission/fingerprint.
 import type { Tags } from './socket-tags.ts'
 
 export class StaleCheck {
-  /**
-   * The fingerprint that a socket must have. At first, it is that of the object's own settings.
-   *
-   * During a deployment, the Worker may admit a client under different settings.
-   * hibernating-sockets.ts then closes all open sockets, and assigns the client's fingerprint here.
-   */
-  fingerprint: string
   readonly #env: object
   readonly #version: number
+  #fingerprint: string
   #hasSeenFreshSocket = false
 
   constructor(env: object, version: number) {
     this.#env = env
     this.#version = version
-    this.fingerprint = admissionFingerprint(env)
+    this.#fingerprint = admissionFingerprint(env)
+  }
+
+  /** The fingerprint that a socket must have. At first, it is that of the object's own settings. */
+  get fingerprint(): string {
+    return this.#fingerprint
+  }
+
+  /**
+   * During a deployment, the Worker may admit a client under other settings than the object's. Call
+   * this with that client's fingerprint, after closing all open sockets.
+   */
+  adopt(fingerprint: string): void {
+    this.#fingerprint = fingerprint
   }
 
   get matchesOwnSettings(): boolean {
-    return this.fingerprint === admissionFingerprint(this.#env)
+    return this.#fingerprint === admissionFingerprint(this.#env)
   }
 
   /**
@@ -47,7 +54,7 @@ export class StaleCheck {
       return false
     }
 
-    if (fingerprint !== this.fingerprint) {
+    if (fingerprint !== this.#fingerprint) {
       return true
     }
 

@@ -13,6 +13,7 @@ import { MESSAGE_BYTES_MAX, trySplitFrames } from '../../wire/batch.ts'
 import {
   ADDRESS_AT,
   FRAME,
+  NO_FRAME_TYPE,
   PAYLOAD_AT,
   SERVICE_FEATURE,
   type UndeliverableReason,
@@ -35,9 +36,6 @@ import {
 import { type ConnectedMember, setMetadata } from './member.ts'
 import { PeerBuckets } from './peer-buckets.ts'
 import type { RoomState } from './room-state.ts'
-
-/** Takes the place of a frame type in the refusal of a message that has none. */
-const NO_FRAME_TYPE = 0
 
 /** What this class needs from the room's machine (machine.ts). */
 interface Room {
