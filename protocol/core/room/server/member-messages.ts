@@ -13,6 +13,7 @@ import { MESSAGE_BYTES_MAX, trySplitFrames } from '../../wire/batch.ts'
 import {
   ADDRESS_AT,
   FRAME,
+  NO_FRAME_TYPE,
   PAYLOAD_AT,
   SERVICE_FEATURE,
   type UndeliverableReason,
@@ -34,11 +35,7 @@ import {
 } from './limits.ts'
 import { type ConnectedMember, setMetadata } from './member.ts'
 import { PeerBuckets } from './peer-buckets.ts'
-import { ownerKey } from './room-log.ts'
 import type { RoomState } from './room-state.ts'
-
-/** Takes the place of a frame type in the refusal of a message that has none. */
-const NO_FRAME_TYPE = 0
 
 /** What this class needs from the room's machine (machine.ts). */
 interface Room {
@@ -210,8 +207,7 @@ export class MemberMessages {
     const { address, audience } = from
     const position = state.position + 1
     const frame = encode({ kind: 'logged', position, address, payload })
-    const entry = { sender: address, owner: ownerKey(from.peer), audience, appendId, frame }
-    state.append(entry, this.#nowMs, { savedWith: from })
+    state.append({ kind: 'append', frame, from, appendId }, this.#nowMs, { savedWith: from })
 
     this.#sendToAudience(from, frame, { lossy: false })
 
